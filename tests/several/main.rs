@@ -10,6 +10,7 @@ mod certificates;
 mod clocks;
 mod failover;
 mod false_witness;
+mod firewall;
 mod intruder;
 mod key_use;
 mod load;
