@@ -188,9 +188,14 @@ fn install(programs: &Path, destination: &Path) -> Said {
 #[test]
 fn a_package_has_every_file_and_keeps_what_an_operator_wrote() {
     let directory = tempfile::tempdir().unwrap();
-    let programs = program(Build::Plain, "casemate").parent().unwrap().to_owned();
-    // It reports whether the jars are included, which depends on earlier stages.
-    install(&programs, directory.path()).ended(0, "");
+    // Without the JNI library the installer ignores the jars, which another stage may be rebuilding.
+    let programs = directory.path().join("programs");
+    std::fs::create_dir(&programs).unwrap();
+    let executables = ["casemate", "casemate-hsmd", "casemate-cloud", "casemate-exporter"];
+    for name in executables.into_iter().chain(["libcasemate_pkcs11.so"]) {
+        std::os::unix::fs::symlink(program(Build::Plain, name), programs.join(name)).unwrap();
+    }
+    install(&programs, directory.path()).ended(0, "the jars are left out");
     let path = |name: &str| directory.path().join(name);
     let unit =
         std::fs::read_to_string(path("usr/lib/systemd/system/casemate-hsmd.service")).unwrap();
