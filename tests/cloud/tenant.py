@@ -87,6 +87,20 @@ class Account:
             self.iam.put_user_policy(UserName=name, PolicyName="inline", PolicyDocument=policy(*statements))
         return self.using(self.iam.create_access_key(UserName=name)["AccessKey"])
 
+    def recreate_user(self, name, *statements):
+        for key in self.iam.list_access_keys(UserName=name)["AccessKeyMetadata"]:
+            self.iam.delete_access_key(UserName=name, AccessKeyId=key["AccessKeyId"])
+        for inline in self.iam.list_user_policies(UserName=name)["PolicyNames"]:
+            self.iam.delete_user_policy(UserName=name, PolicyName=inline)
+        self.iam.delete_user(UserName=name)
+        return self.create_user(name, *statements)
+
+    @property
+    def identity(self):
+        """The caller's ARN and unique id."""
+        caller = self.sts.get_caller_identity()
+        return caller["Arn"], caller["UserId"]
+
     def create_cluster(self, **request):
         request = {"HsmType": "hsm2m.medium", "Mode": "NON_FIPS", "SubnetIds": self.subnets} | request
         return Cluster(self, self.hsm.create_cluster(**request)["Cluster"]["ClusterId"])

@@ -109,6 +109,16 @@ def check_sharing(source, backup, recipient):
     clone.delete()
     assert hsm.delete_resource_policy(ResourceArn=arn)["Policy"] == document
 
+    # A recreated user does not inherit the backup.
+    describe = {"Action": "cloudhsm:DescribeBackups", "Resource": "*"}
+    old = recipient.create_user("restorer", describe)
+    name, old_id = old.identity
+    hsm.put_resource_policy(ResourceArn=arn, Policy=policy(describe | {"Principal": {"AWS": name}}))
+    assert len(old.hsm.describe_backups(Shared=True)["Backups"]) == 1
+    assert recipient.recreate_user("restorer", describe).hsm.describe_backups(Shared=True)["Backups"] == []
+    assert old_id in hsm.get_resource_policy(ResourceArn=arn)["Policy"]
+    hsm.delete_resource_policy(ResourceArn=arn)
+
 
 def test_all_operations_in_the_life_of_a_cluster(cloud, account, other_account):
     # One run on each database covers both protocols.

@@ -30,7 +30,7 @@ pub(crate) fn start(backend: &Backend) -> Result<Gateway> {
 
     let secrets = Secrets::new(backend.installation.clone());
     let clusters = Arc::new(KmsClusters::new(backend));
-    let kms = Kms::open(database.clone(), secrets, Arc::clone(iam), clusters, config.kms.clone());
+    let kms = Kms::open(database.clone(), secrets, clusters, config.kms.clone());
     let kms = runtime.block_on(kms)?;
     gateway.register(kms.clone(), config.kms.requests_per_second);
 

@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 
 use casemate_aws_wire::{Tags, ids, now_millis};
 use casemate_database::{Migration, Record, Schema};
+use casemate_iam::policy::PrincipalIds;
 use serde::{Deserialize, Serialize};
 
 /// The tables of clusters, backups and networks.
@@ -219,6 +220,9 @@ pub struct Backup {
     pub source: Option<BackupSource>,
     /// The resource policy that shares the backup.
     pub policy: Option<String>,
+    /// The users and roles that `policy` named when it was stored.
+    #[serde(default)]
+    pub principal_ids: PrincipalIds,
     /// The customer's tags.
     pub tags: Tags,
     /// When the backup was taken.
@@ -248,6 +252,7 @@ impl Backup {
             never_expires: false,
             source: None,
             policy: None,
+            principal_ids: PrincipalIds::default(),
             tags: cluster.tags.clone(),
             created: now_millis(),
             delete_at: None,

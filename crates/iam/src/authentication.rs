@@ -3,16 +3,15 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use casemate_aws_wire::sigv4::{Signature, SigningKey};
-use casemate_aws_wire::{Arn, Error, Result};
+use casemate_aws_wire::{Error, Result};
 use casemate_crypto::{Secret, constant_time_eq, digest};
 use casemate_database::{Cache, Database, Evict, Record as _, Secrets};
 
 use crate::call::Origin;
 use crate::caller::Caller;
 use crate::directory::Directory;
-use crate::policy::Principal;
 use crate::rate::RateLimiter;
-use crate::records::{AccessKey, Account, Entity, SCHEMA};
+use crate::records::{AccessKey, Entity, SCHEMA};
 
 const CREDENTIALS_CACHED: usize = 50_000;
 const ACCOUNTS_CACHED: usize = 10_000;
@@ -128,20 +127,6 @@ impl Iam {
     /// The current state of a caller who signed in earlier. This checks no secret.
     pub async fn resume(&self, access_key_id: &str, origin: &Origin<'_>) -> Result<Arc<Caller>> {
         self.resolve(&*self.credential(access_key_id, origin).await?, origin).await
-    }
-
-    /// Whether the account, user or role that a policy names exists.
-    pub async fn principal_exists(&self, principal: &Principal) -> Result<bool> {
-        Ok(match principal {
-            Principal::Everyone | Principal::External(_) => true,
-            Principal::Account(id) => self.database.get::<Account>(id).await?.is_some(),
-            Principal::Arn(text) => match Arn::parse(text) {
-                Some(Arn { service: "iam", account, .. }) => {
-                    self.directory(account).await?.find(text).is_some()
-                }
-                session => session.is_some(),
-            },
-        })
     }
 
     async fn credential(&self, id: &str, origin: &Origin<'_>) -> Result<Arc<Credential>> {

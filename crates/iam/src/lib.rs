@@ -14,6 +14,7 @@ mod events;
 mod gateway;
 mod history;
 pub mod policy;
+pub mod principals;
 mod rate;
 mod records;
 mod sts;

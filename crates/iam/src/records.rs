@@ -7,6 +7,7 @@ use casemate_database::{Encrypted, Migration, Record, Schema};
 use serde::{Deserialize, Serialize};
 
 use crate::caller::Session;
+use crate::policy::PrincipalIds;
 
 pub(crate) const SCHEMA: Schema = Schema {
     component: "iam",
@@ -84,6 +85,8 @@ pub(crate) struct Entity {
     /// The unique ids of a user's groups.
     pub(crate) groups: BTreeSet<String>,
     pub(crate) trust_policy: Option<String>,
+    #[serde(default)]
+    pub(crate) trusted_ids: PrincipalIds,
     pub(crate) max_session_seconds: Option<i64>,
     pub(crate) versions: Versions,
 }
@@ -134,6 +137,7 @@ impl Entity {
             boundary: None,
             groups: BTreeSet::new(),
             trust_policy: None,
+            trusted_ids: PrincipalIds::default(),
             max_session_seconds: None,
             versions: Versions::default(),
         }

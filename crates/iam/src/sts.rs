@@ -174,7 +174,8 @@ fn authorize<'a>(
         (!session.tags.is_empty()).then_some("sts:TagSession"),
         session.source_identity.is_some().then_some("sts:SetSourceIdentity"),
     ];
-    let (owner, policy) = (Some(role.account.as_str()), ResourcePolicy::Required(&trust));
+    let owner = Some(role.account.as_str());
+    let policy = ResourcePolicy::Required(&trust, &role.trusted_ids);
     for action in actions.into_iter().flatten() {
         call.authorize(&Access { owner, policy, context: &context, ..Access::new(action, arn) })?;
     }

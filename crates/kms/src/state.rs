@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use casemate_aws_wire::{Error, Result};
 use casemate_database::{Cache, Database, Evict, Record, Secrets};
+use casemate_iam::RateLimiter;
 use casemate_iam::policy::{Policy, PolicyKind};
-use casemate_iam::{Iam, RateLimiter};
 use serde::{Deserialize, Serialize};
 
 use crate::group_commit::GroupCommit;
@@ -64,7 +64,6 @@ pub struct Kms {
     pub(crate) database: Database,
     pub(crate) group_commit: GroupCommit,
     pub(crate) secrets: Secrets,
-    pub(crate) iam: Arc<Iam>,
     pub(crate) hsms: Pool,
     pub(crate) quotas: Quotas,
     pub(crate) write_rate: RateLimiter,
@@ -101,7 +100,6 @@ impl Kms {
     pub async fn open(
         database: Database,
         secrets: Secrets,
-        iam: Arc<Iam>,
         clusters: Arc<dyn Clusters>,
         quotas: Quotas,
     ) -> Result<Arc<Self>> {
@@ -121,7 +119,6 @@ impl Kms {
             unsaved_uses: Mutex::default(),
             database,
             secrets,
-            iam,
             quotas,
         }))
     }

@@ -2,10 +2,10 @@
 
 use casemate_aws_wire::{Arn, Error, Output, Result, Tags, validate};
 use casemate_database::Transaction;
-use casemate_iam::Call;
 use casemate_iam::policy::{
     Access, Denial, Policy, PolicyKind, Principal, ResourcePolicy, tag_context,
 };
+use casemate_iam::{Call, principals};
 use serde_json::json;
 
 use super::CloudHsm;
@@ -46,7 +46,7 @@ fn decide(
     let policy = Policy::parse(backup.policy.as_ref()?, PolicyKind::Resource).ok()?;
     Some(call.decide(&Access {
         owner: Some(&backup.account),
-        policy: ResourcePolicy::Optional(&policy),
+        policy: ResourcePolicy::Optional(&policy, &backup.principal_ids),
         context: &|key| tag_context(key, &backup.tags, NO_TAGS),
         ..Access::new(action, &Backup::arn(&backup.region, &backup.account, &backup.id))
     }))
@@ -103,8 +103,9 @@ impl CloudHsm {
         if policy.principals().any(|principal| *principal == Principal::Everyone) {
             return Err(invalid("A backup's policy must name its principals; * is not allowed."));
         }
+        let ids = principals::bind(&self.database, &Vec::from_iter(policy.principals())).await?;
         let change = |backup: &mut Backup| {
-            backup.policy = Some(document.into());
+            (backup.policy, backup.principal_ids) = (Some(document.into()), ids);
             require_state(&backup.id, backup.state, &[BackupState::Ready])
         };
         modify(&self.database, call, request.own_backup_id(call)?, NO_TAGS, change).await?;
@@ -115,7 +116,9 @@ impl CloudHsm {
         let request: Request = input::parse(call)?;
         let id = request.own_backup_id(call)?;
         let backup: Backup = owned(call, id, self.database.get(id).await?, NO_TAGS)?;
-        call.reply(&Shape::new(json!({ "Policy": backup.policy })))
+        let deleted = principals::deleted(&self.database, &backup.principal_ids).await?;
+        let policy = backup.policy.map(|document| deleted.substitute_in(&document));
+        call.reply(&Shape::new(json!({ "Policy": policy })))
     }
 
     pub(super) async fn delete_resource_policy(&self, call: &Call<'_>) -> Result<Output> {

@@ -15,8 +15,9 @@ use casemate_database::Record as _;
 use serde_json::{Value, json};
 
 use self::request::{Outcome, Request, conflict};
+use crate::policy::{Policy, PolicyKind, PrincipalIds};
 use crate::records::{AccessKey, Entity, Kind};
-use crate::{Call, CallerKind, Iam, Reply, Service, ServiceInfo};
+use crate::{Call, CallerKind, Iam, Reply, Service, ServiceInfo, principals};
 
 type Handler = fn(&Request<'_>) -> Result<Outcome>;
 
@@ -94,19 +95,30 @@ impl Service for Iam {
 }
 
 impl Iam {
+    async fn trusted_ids(&self, role: &Entity) -> Result<PrincipalIds> {
+        let document = role.trust_policy.as_deref().unwrap_or_default();
+        let policy = Policy::parse(document, PolicyKind::Trust).map_err(Error::internal)?;
+        principals::bind(&self.database, &Vec::from_iter(policy.principals())).await
+    }
+
     async fn call_on_entities(&self, call: &Call<'_>) -> Result<Value> {
         let operation = find_operation(call.operation);
         let (kind, handler) = operation.ok_or_else(|| Error::unknown_operation(call.operation))?;
         let account = &call.caller.account;
         // Reads and refused calls end here, without the write lock.
         let request = Request::new(call, kind, self.database.list(account).await?)?;
-        if let Outcome::Read(result) = handler(&request)? {
-            return Ok(result);
-        }
+        let trusted_ids = match (handler(&request)?, call.operation) {
+            (Outcome::Read(result), _) => return Ok(result),
+            (Outcome::Store(role, _), "CreateRole" | "UpdateAssumeRolePolicy") => {
+                Some(self.trusted_ids(&role).await?)
+            }
+            _ => None,
+        };
         let mut transaction = self.database.begin().await?;
         let result = match handler(&Request::new(call, kind, transaction.list(account).await?)?)? {
             Outcome::Read(result) => result,
-            Outcome::Store(entity, result) => {
+            Outcome::Store(mut entity, result) => {
+                entity.trusted_ids = trusted_ids.unwrap_or(entity.trusted_ids);
                 transaction.put(&entity).await?;
                 result
             }

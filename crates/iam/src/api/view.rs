@@ -1,6 +1,6 @@
 //! Entities as the API returns them.
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::{Arn, Timestamp};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
@@ -21,6 +21,16 @@ pub(super) fn attachments(request: &Request<'_>, policy: &Entity) -> usize {
     request.entities.iter().filter(|entity| entity.attached.contains(&arn)).count()
 }
 
+/// Shows the deleted principals of the role's own account by their ids.
+fn trust_policy(request: &Request<'_>, role: &Entity) -> Option<String> {
+    let mut deleted = role.trusted_ids.clone();
+    deleted.0.retain(|arn, id| {
+        Arn::parse(arn).is_some_and(|arn| arn.account == role.account)
+            && request.entities.iter().all(|entity| entity.unique_id != *id)
+    });
+    Some(document(&deleted.substitute_in(role.trust_policy.as_ref()?)))
+}
+
 pub(super) fn entity(request: &Request<'_>, entity: &Entity) -> Value {
     let noun = entity.kind.noun();
     let boundary =
@@ -34,7 +44,7 @@ pub(super) fn entity(request: &Request<'_>, entity: &Entity) -> Value {
         "Description": entity.description,
         "Tags": (!entity.tags.is_empty()).then(|| Vec::from_iter(entity.tags.iter().map(tag))),
         "PermissionsBoundary": entity.boundary.as_ref().map(boundary),
-        "AssumeRolePolicyDocument": entity.trust_policy.as_deref().map(document),
+        "AssumeRolePolicyDocument": trust_policy(request, entity),
         "MaxSessionDuration": entity.max_session_seconds,
     });
     if entity.kind == Kind::Policy {

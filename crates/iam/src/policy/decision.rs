@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Context, Policy, PrincipalMatch};
+use super::{Context, Policy, PrincipalIds, PrincipalMatch};
 use crate::caller::{Caller, CallerKind};
 
 const IDENTITY: &str = "identity-based policy";
@@ -16,9 +16,9 @@ pub enum ResourcePolicy<'a> {
     /// There is none.
     None,
     /// It adds to the owner's identity policies, as on a backup.
-    Optional(&'a Policy),
+    Optional(&'a Policy, &'a PrincipalIds),
     /// It must allow even the owner's account, as a key policy or trust policy does.
-    Required(&'a Policy),
+    Required(&'a Policy, &'a PrincipalIds),
 }
 
 /// An action on a resource.
@@ -70,13 +70,15 @@ impl Denial {
 
 /// Decides whether `caller` may perform `access`.
 pub fn decide(caller: &Caller, access: &Access<'_>) -> Result<(), Denial> {
-    let evaluate = |policy: &Policy, kind| {
-        let allowed = policy.evaluate(caller, access.action, access.resource, access.context);
+    let evaluate = |policy: &Policy, ids, kind| {
+        let allowed = policy.evaluate(caller, ids, access.action, access.resource, access.context);
         allowed.ok_or(Denial::Explicit(kind))
     };
     let any_allows = |policies: &[Arc<Policy>], kind| {
         policies.iter().try_fold(false, |allowed, policy| {
-            Ok::<_, Denial>(evaluate(policy, kind)? != PrincipalMatch::None || allowed)
+            Ok::<_, Denial>(
+                evaluate(policy, PrincipalIds::NONE, kind)? != PrincipalMatch::None || allowed,
+            )
         })
     };
     let within = |limit: &Option<Vec<Arc<Policy>>>, kind| {
@@ -87,8 +89,8 @@ pub fn decide(caller: &Caller, access: &Access<'_>) -> Result<(), Denial> {
     let by_boundary = within(&caller.boundary, BOUNDARY)?;
     let (by_resource, required) = match access.policy {
         ResourcePolicy::None => (PrincipalMatch::None, false),
-        ResourcePolicy::Optional(policy) => (evaluate(policy, RESOURCE)?, false),
-        ResourcePolicy::Required(policy) => (evaluate(policy, RESOURCE)?, true),
+        ResourcePolicy::Optional(policy, ids) => (evaluate(policy, ids, RESOURCE)?, false),
+        ResourcePolicy::Required(policy, ids) => (evaluate(policy, ids, RESOURCE)?, true),
     };
 
     let require = |allowed: bool, kind| allowed.then_some(()).ok_or(Denial::Implicit(kind));

@@ -2,11 +2,11 @@
 
 use casemate_aws_wire::Arn;
 
-use super::Context;
 use super::condition::Condition;
 use super::pattern::{self, Template, Token};
 use super::principal::{Principal, PrincipalMatch};
 use super::syntax::{Members, Node};
+use super::{Context, PrincipalIds};
 use crate::caller::Caller;
 
 /// Why a document is not a policy.
@@ -133,11 +133,12 @@ impl Statement {
         Ok(statement)
     }
 
-    fn names(&self, caller: &Caller) -> PrincipalMatch {
+    fn names(&self, caller: &Caller, ids: &PrincipalIds) -> PrincipalMatch {
         let Some(Element { negated, values }) = &self.principals else {
             return PrincipalMatch::Exact;
         };
-        let closest = values.iter().map(|named| named.matches(caller)).max().unwrap_or_default();
+        let closest =
+            values.iter().map(|named| named.matches(caller, ids)).max().unwrap_or_default();
         match negated {
             false => closest,
             true if closest >= PrincipalMatch::Role => PrincipalMatch::None,
@@ -197,13 +198,14 @@ impl Policy {
     pub(super) fn evaluate(
         &self,
         caller: &Caller,
+        ids: &PrincipalIds,
         action: &str,
         resource: &str,
         context: Context<'_>,
     ) -> Option<PrincipalMatch> {
         let mut allowed = PrincipalMatch::None;
         for statement in &self.statements {
-            let named = statement.names(caller);
+            let named = statement.names(caller, ids);
             if named != PrincipalMatch::None && statement.covers(action, resource, context) {
                 if statement.denies {
                     return None;

@@ -3,6 +3,7 @@
 mod condition;
 mod decision;
 mod document;
+mod ids;
 mod pattern;
 mod principal;
 mod syntax;
@@ -11,6 +12,7 @@ mod tests;
 
 pub use decision::{Access, Denial, ResourcePolicy, decide};
 pub use document::{MalformedPolicy, Policy, PolicyKind};
+pub use ids::PrincipalIds;
 pub use pattern::wildcard_match;
 pub use principal::{Principal, PrincipalMatch};
 

@@ -2,6 +2,7 @@
 
 use casemate_aws_wire::{Arn, validate};
 
+use super::PrincipalIds;
 use super::syntax::Node;
 use crate::caller::{Caller, CallerKind};
 
@@ -79,12 +80,13 @@ impl Principal {
 
     /// How closely this names `caller`.
     #[must_use]
-    pub fn matches(&self, caller: &Caller) -> PrincipalMatch {
+    pub fn matches(&self, caller: &Caller, ids: &PrincipalIds) -> PrincipalMatch {
         match self {
             Self::Everyone => PrincipalMatch::Role,
             Self::Account(account) if *account != caller.account => PrincipalMatch::None,
             Self::Account(_) if caller.kind == CallerKind::Root => PrincipalMatch::Exact,
             Self::Account(_) => PrincipalMatch::Account,
+            Self::Arn(arn) if !ids.admit(arn, caller) => PrincipalMatch::None,
             Self::Arn(arn) if *arn == caller.arn => PrincipalMatch::Exact,
             Self::Arn(arn) if *arn == caller.principal_arn => PrincipalMatch::Role,
             Self::Arn(_) | Self::External(_) => PrincipalMatch::None,

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use proptest::prelude::{any, proptest};
 use serde_json::{Value, json};
 
-use super::{Access, Denial, Policy, PolicyKind, ResourcePolicy, decide, wildcard_match};
+use super::{
+    Access, Denial, Policy, PolicyKind, PrincipalIds, ResourcePolicy, decide, wildcard_match,
+};
 use crate::{Caller, CallerKind};
 
 const OWN: &str = "111111111111";
@@ -110,7 +112,7 @@ fn a_key_policy_combines_with_identity_and_session_policies() {
     ] {
         let policy = document(json!({ "Principal": { "AWS": principal } }));
         let policy = Policy::parse(&policy, PolicyKind::Resource).unwrap();
-        let policy = ResourcePolicy::Required(&policy);
+        let policy = ResourcePolicy::Required(&policy, PrincipalIds::NONE);
         let access = Access { owner: Some(owner), policy, ..Access::new("kms:Decrypt", "*") };
         let limited = Caller { session_policies: Some(vec![]), ..session(&[json!({})]) };
         let callers = [session(&[]), session(&[json!({})]), limited];

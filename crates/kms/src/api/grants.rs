@@ -3,7 +3,8 @@
 use casemate_aws_wire::{Arn, Error, Output, Result, Timestamp, ids, now_millis};
 use casemate_crypto::digest::sha256;
 use casemate_database::Record;
-use casemate_iam::policy::{Principal, PrincipalMatch};
+use casemate_iam::policy::{Principal, PrincipalIds, PrincipalMatch};
+use casemate_iam::principals;
 use serde_json::{Value, json};
 
 use super::aliases::check_alphabet;
@@ -117,7 +118,7 @@ fn conditions(terms: &Terms) -> Vec<(&str, &str)> {
         .collect()
 }
 
-async fn check_terms(request: &Request<'_>, key: &Key, terms: &Terms) -> Result<()> {
+async fn check_terms(request: &Request<'_>, key: &Key, terms: &Terms) -> Result<PrincipalIds> {
     for operation in &terms.operations {
         ensure(is_grantable(operation, key), || {
             Error::validation(format!("{operation} is not a valid grant operation for this key."))
@@ -127,11 +128,15 @@ async fn check_terms(request: &Request<'_>, key: &Key, terms: &Terms) -> Result<
     ensure(!has_context || key.spec == Spec::Symmetric, || {
         Error::validation("Encryption context constraints require a symmetric encryption key.")
     })?;
-    for name in terms.grantee_principal.iter().chain(&terms.retiring_principal) {
-        let principal = Principal::parse(name).ok_or_else(|| invalid_principal(name))?;
-        ensure(request.kms.iam.principal_exists(&principal).await?, || invalid_principal(name))?;
+    let names = Vec::from_iter(terms.grantee_principal.iter().chain(&terms.retiring_principal));
+    let parse = |name: &&String| Principal::parse(name).ok_or_else(|| invalid_principal(name));
+    let named = names.iter().map(parse).collect::<Result<Vec<_>>>()?;
+    let database = &request.kms.database;
+    let ids = principals::bind(database, &Vec::from_iter(&named)).await?;
+    for (name, principal) in names.into_iter().zip(&named) {
+        ensure(principals::exists(database, principal, &ids).await?, || invalid_principal(name))?;
     }
-    Ok(())
+    Ok(ids)
 }
 
 pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Output> {
@@ -145,7 +150,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     let found = request.find(&input.key_id).await?;
     let key = request.admit(found, permission, &input.grant_tokens).await?;
     key.require_enabled()?;
-    check_terms(request, &key, &terms).await?;
+    let principal_ids = check_terms(request, &key, &terms).await?;
     stop_dry_run(input.dry_run)?;
     // A named grant's id follows from its terms, which makes retries idempotent.
     let id = match input.name {
@@ -153,14 +158,18 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
         None => ids::hex("", 64),
     };
     let (region, key_id, key_arn) = (key.region.clone(), key.id.clone(), key.arn.clone());
-    let grant = Grant { id, region, key_id, key_arn, created: now_millis(), terms };
+    let grant = Grant { id, region, key_id, key_arn, created: now_millis(), terms, principal_ids };
     let mut tx = request.kms.database.begin().await?;
     storage::reload(&mut tx, &key).await?;
-    if tx.get::<Grant>(&grant.id).await?.is_none() {
+    let existing = tx.get::<Grant>(&grant.id).await?;
+    if existing.is_none() {
         let quota = request.kms.quotas.grants_per_key;
         ensure(tx.count::<Grant>(&grant.scope()).await? < quota, || {
             limit_exceeded(format!("A KMS key has at most {quota} grants."))
         })?;
+    }
+    // The same terms for a recreated principal replace its predecessor's grant.
+    if existing.is_none_or(|it| it.principal_ids != grant.principal_ids) {
         tx.put(&grant).await?;
         if input.retiring_principal.is_some() || input.retiring_service_principal.is_some() {
             tx.put(&Retirable(grant.clone())).await?;
@@ -171,12 +180,20 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     request.reply(json!({ "GrantId": grant.id, "GrantToken": GrantToken::new(&grant) }))
 }
 
-fn entry(grant: Grant) -> (String, Value) {
-    let mut entry = json!(grant.terms);
-    entry["KeyId"] = json!(grant.key_arn);
-    entry["GrantId"] = json!(grant.id);
-    entry["CreationDate"] = json!(Timestamp(grant.created));
-    (grant.id, entry)
+async fn entries(request: &Request<'_>, grants: Vec<Grant>) -> Result<Vec<(String, Value)>> {
+    let mut entries = Vec::new();
+    for Grant { id, key_arn, created, mut terms, principal_ids, .. } in grants {
+        let deleted = principals::deleted(&request.kms.database, &principal_ids).await?;
+        for name in terms.grantee_principal.iter_mut().chain(&mut terms.retiring_principal) {
+            deleted.substitute(name);
+        }
+        let mut entry = json!(terms);
+        entry["KeyId"] = json!(key_arn);
+        entry["GrantId"] = json!(id);
+        entry["CreationDate"] = json!(Timestamp(created));
+        entries.push((id, entry));
+    }
+    Ok(entries)
 }
 
 pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
@@ -195,7 +212,8 @@ pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
         ];
         filters.iter().zip(values).all(|(filter, value)| filter.is_none() || *filter == value)
     });
-    request.reply_page("Grants", &page, grants.into_iter().map(entry))
+    grants.truncate(page.limit + 1);
+    request.reply_page("Grants", &page, entries(request, grants).await?)
 }
 
 pub(super) async fn list_retirable(request: &Request<'_>, input: ListRetirable) -> Result<Output> {
@@ -215,7 +233,8 @@ pub(super) async fn list_retirable(request: &Request<'_>, input: ListRetirable) 
     let mut grants = request.kms.database.page::<Retirable>(&scope, &page.after, limit).await?;
     // All accounts share a service principal.
     grants.retain(|grant| is_own(&principal) || is_own(&grant.0.key_arn));
-    request.reply_page("Grants", &page, grants.into_iter().map(|grant| entry(grant.0)))
+    let grants = grants.into_iter().take(page.limit + 1).map(|grant| grant.0).collect();
+    request.reply_page("Grants", &page, entries(request, grants).await?)
 }
 
 async fn find(request: &Request<'_>, key_id: &str, id: &str) -> Result<Grant> {
@@ -251,7 +270,7 @@ pub(super) async fn retire(request: &Request<'_>, input: Retire) -> Result<Outpu
     let grantee_may = terms.operations.iter().any(|operation| operation == "RetireGrant");
     let grantee = terms.grantee_principal.as_ref().filter(|_| grantee_may);
     let allowed = [grantee, terms.retiring_principal.as_ref(), Some(&terms.issuing_account)];
-    let best = allowed.into_iter().flatten().map(|name| request.matches_caller(name)).max();
+    let best = allowed.into_iter().flatten().map(|name| request.matches_caller(name, &grant)).max();
     match best.unwrap_or_default() {
         PrincipalMatch::None => {
             return Err(request.denied(&key.arn, "because the grant does not allow it"));

@@ -45,7 +45,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     let bypass = input.bypass_policy_lockout_safety_check;
     let policy_given = input.policy.is_some();
     let mut key = requested_key(request, input)?;
-    authorize_creation(request, &key, bypass, policy_given).await?;
+    authorize_creation(request, &mut key, bypass, policy_given).await?;
     if let Some(store) = &key.store {
         stores::check_ready_for_keys(request, store).await?;
     }
@@ -107,10 +107,10 @@ fn requested_key(request: &Request<'_>, input: Create) -> Result<Key> {
     })
 }
 
-/// The checks that `CreateKey` and `ReplicateKey` share.
+/// The checks that `CreateKey` and `ReplicateKey` share. Binds the policy's principals.
 pub(super) async fn authorize_creation(
     request: &Request<'_>,
-    key: &Key,
+    key: &mut Key,
     bypass: Option<bool>,
     policy_given: bool,
 ) -> Result<()> {
@@ -127,7 +127,7 @@ pub(super) async fn authorize_creation(
         request.authorize_account(&key.arn(), Some(&untagged), permission("kms:TagResource"))?;
     }
     if policy_given {
-        request.check_policy(key, &key.policy, bypass == Some(true)).await?;
+        key.principal_ids = request.check_policy(key, &key.policy, bypass == Some(true)).await?;
     }
     Ok(())
 }

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use casemate_aws_wire::{Output, Result};
+use casemate_iam::policy::PrincipalIds;
+use casemate_iam::principals;
 use serde_json::json;
 
 use crate::errors::{ensure, not_found};
@@ -61,7 +63,8 @@ fn check_name(name: Option<&str>) -> Result<()> {
 pub(super) async fn get(request: &Request<'_>, input: Get) -> Result<Output> {
     let key = request.key_with(&input.key_id, Permission::with(NAME_CONDITION)).await?;
     check_name(input.policy_name.as_deref())?;
-    request.reply(json!({ "Policy": key.policy, "PolicyName": NAME }))
+    let deleted = principals::deleted(&request.kms.database, &key.principal_ids).await?;
+    request.reply(json!({ "Policy": deleted.substitute_in(&key.policy), "PolicyName": NAME }))
 }
 
 pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
@@ -70,13 +73,13 @@ pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
     request.reply_page("PolicyNames", &page, [(NAME.into(), NAME.into())])
 }
 
-async fn check_put(request: &Request<'_>, input: &Put) -> Result<Arc<LoadedKey>> {
+async fn check_put(request: &Request<'_>, input: &Put) -> Result<(Arc<LoadedKey>, PrincipalIds)> {
     let bypass = input.bypass_policy_lockout_safety_check;
     let conditions = [NAME_CONDITION, bypass_condition(bypass)].concat();
     let key = request.key_with(&input.key_id, Permission::with(&conditions)).await?;
     check_name(input.policy_name.as_deref())?;
-    request.check_policy(&key, &input.policy, bypass == Some(true)).await?;
-    Ok(key)
+    let ids = request.check_policy(&key, &input.policy, bypass == Some(true)).await?;
+    Ok((key, ids))
 }
 
 pub(super) async fn validate(request: &Request<'_>, input: Put) -> Result<Output> {
@@ -85,9 +88,9 @@ pub(super) async fn validate(request: &Request<'_>, input: Put) -> Result<Output
 }
 
 pub(super) async fn put(request: &Request<'_>, input: Put) -> Result<Output> {
-    let key = check_put(request, &input).await?;
+    let (key, ids) = check_put(request, &input).await?;
     let change = |key: &mut Key| {
-        key.policy = input.policy.0;
+        (key.policy, key.principal_ids) = (input.policy.0, ids);
         Ok(())
     };
     request.kms.update(&key, change).await?;

@@ -20,10 +20,6 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     ("CreateKey", "ML-KEM material cannot be imported."),
     (
-        "CreateKey PutKeyPolicy CreateGrant",
-        "Principals are stored by ARN, so a user or role that is recreated under the same name regains access.",
-    ),
-    (
         "Decrypt DeriveSharedSecret GenerateDataKey GenerateDataKeyPair GenerateRandom",
         "No `Recipient`.",
     ),

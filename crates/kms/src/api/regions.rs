@@ -55,7 +55,7 @@ pub(super) async fn replicate(request: &Request<'_>, input: Replicate) -> Result
         tags: tags::collect(input.tags.unwrap_or_default())?,
         ..Key::new(&primary.account, region, policies::or_default(input.policy, &primary.account))
     };
-    keys::authorize_creation(&there, &replica, bypass, policy_given).await?;
+    keys::authorize_creation(&there, &mut replica, bypass, policy_given).await?;
 
     let mut tx = request.kms.database.begin().await?;
     let mut primary = storage::reload(&mut tx, &primary).await?;

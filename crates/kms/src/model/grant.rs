@@ -1,6 +1,7 @@
 //! Grants, their constraints and their tokens.
 
 use casemate_aws_wire::{Error, Result, Tags, ids, validate};
+use casemate_iam::policy::PrincipalIds;
 use serde::{Deserialize, Serialize};
 
 use super::algorithms::{Spec, Usage};
@@ -16,6 +17,8 @@ pub(crate) struct Grant {
     pub(crate) key_arn: String,
     pub(crate) created: i64,
     pub(crate) terms: Terms,
+    #[serde(default)]
+    pub(crate) principal_ids: PrincipalIds,
 }
 record!(Grant, "kms_grants", |it| id: it.id.clone(), scope: path(&it.region, &it.key_id));
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use casemate_aws_wire::{Blob, Error, Result, Tags, ids, now_millis};
+use casemate_iam::policy::PrincipalIds;
 use serde::{Deserialize, Serialize};
 
 use super::algorithms::{Spec, Usage, WrappingAlgorithm};
@@ -38,6 +39,8 @@ pub(crate) struct Key {
     pub(crate) created: i64,
     pub(crate) description: String,
     pub(crate) policy: String,
+    #[serde(default)]
+    pub(crate) principal_ids: PrincipalIds,
     pub(crate) tags: Tags,
     pub(crate) aliases: BTreeSet<String>,
     pub(crate) enabled: bool,
@@ -142,6 +145,7 @@ impl Key {
             created: now_millis(),
             description: String::new(),
             policy,
+            principal_ids: PrincipalIds::default(),
             tags: Tags::new(),
             aliases: BTreeSet::new(),
             enabled: true,

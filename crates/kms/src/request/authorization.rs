@@ -2,12 +2,14 @@
 
 use casemate_aws_wire::{Error, Result, Tags};
 use casemate_iam::policy::{
-    Access, Policy, PolicyKind, Principal, PrincipalMatch, ResourcePolicy, tag_context, tag_values,
+    Access, Policy, PolicyKind, Principal, PrincipalIds, PrincipalMatch, ResourcePolicy,
+    tag_context, tag_values,
 };
+use casemate_iam::principals;
 
 use super::Request;
 use crate::errors::{ensure, limit_exceeded};
-use crate::model::grant::Terms;
+use crate::model::grant::{Grant, Terms};
 use crate::model::key::Key;
 use crate::model::root_arn;
 use crate::state::LoadedKey;
@@ -65,7 +67,7 @@ impl Request<'_> {
             action: permission.action.unwrap_or(self.action),
             resource: &key.arn,
             owner: Some(&key.account),
-            policy: ResourcePolicy::Required(&key.parsed_policy),
+            policy: ResourcePolicy::Required(&key.parsed_policy, &key.principal_ids),
             grant,
             context: &|name| self.condition(name, Some(key), &permission),
         })
@@ -79,7 +81,7 @@ impl Request<'_> {
         let access = key.map_or(access, |key| Access {
             resource: &key.arn,
             owner: Some(&key.account),
-            policy: ResourcePolicy::Required(&key.parsed_policy),
+            policy: ResourcePolicy::Required(&key.parsed_policy, &key.principal_ids),
             grant: self.best_grant(key, &permission),
             ..access
         });
@@ -93,8 +95,9 @@ impl Request<'_> {
         ))
     }
 
-    pub(crate) fn matches_caller(&self, principal: &str) -> PrincipalMatch {
-        Principal::parse(principal).map(|it| it.matches(self.call.caller)).unwrap_or_default()
+    pub(crate) fn matches_caller(&self, principal: &str, grant: &Grant) -> PrincipalMatch {
+        let matches = |it: Principal| it.matches(self.call.caller, &grant.principal_ids);
+        Principal::parse(principal).map(matches).unwrap_or_default()
     }
 
     fn best_grant(&self, key: &LoadedKey, permission: &Permission<'_>) -> PrincipalMatch {
@@ -110,8 +113,11 @@ impl Request<'_> {
         // The most specific name comes first.
         [&caller.arn, &caller.principal_arn, &root_arn(&caller.account)]
             .into_iter()
-            .find(|name| key.grants.get(*name).into_iter().flatten().any(|it| applies(&it.terms)))
-            .map_or(PrincipalMatch::None, |name| self.matches_caller(name))
+            .flat_map(|name| key.grants.get(name).into_iter().flatten().map(move |it| (name, it)))
+            .filter(|(_, grant)| applies(&grant.terms))
+            .map(|(name, grant)| self.matches_caller(name, grant))
+            .find(|closeness| *closeness != PrincipalMatch::None)
+            .unwrap_or_default()
     }
 
     /// Validates a new policy for `key`, and checks that it does not lock the caller out.
@@ -120,22 +126,24 @@ impl Request<'_> {
         key: &Key,
         document: &str,
         bypass_lockout: bool,
-    ) -> Result<()> {
+    ) -> Result<PrincipalIds> {
         let malformed = |message: &str| Error::new("MalformedPolicyDocumentException", message);
         ensure(document.len() <= POLICY_BYTES_MAX, || {
             limit_exceeded(format!("A key policy has at most {POLICY_BYTES_MAX} bytes."))
         })?;
         let policy = Policy::parse(document, PolicyKind::Resource)
             .map_err(|error| malformed(&error.to_string()))?;
-        for principal in Vec::from_iter(policy.principals()) {
-            ensure(self.kms.iam.principal_exists(principal).await?, || {
+        let named = Vec::from_iter(policy.principals());
+        let ids = principals::bind(&self.kms.database, &named).await?;
+        for principal in named {
+            ensure(principals::exists(&self.kms.database, principal, &ids).await?, || {
                 malformed("Policy contains a statement with one or more invalid principals.")
             })?;
         }
         let update = Permission::with(&[("kms:policyname", "default")]);
         let decision = self.call.decide(&Access {
             owner: Some(&key.account),
-            policy: ResourcePolicy::Required(&policy),
+            policy: ResourcePolicy::Required(&policy, &ids),
             context: &|name| self.condition(name, Some(key), &update),
             ..Access::new("kms:PutKeyPolicy", &key.arn())
         });
@@ -143,7 +151,8 @@ impl Request<'_> {
             malformed(
                 "The new key policy will not allow you to update the key policy in the future.",
             )
-        })
+        })?;
+        Ok(ids)
     }
 
     fn condition(&self, name: &str, key: Option<&Key>, permission: &Permission<'_>) -> Vec<String> {

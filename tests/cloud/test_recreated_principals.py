@@ -1,0 +1,98 @@
+"""A user or role that is recreated under the same name inherits nothing from policies and grants."""
+
+import json
+
+import pytest
+from kms_keys import create, encrypt
+from tenant import policy, refused
+
+DENIED = "AccessDeniedException"
+
+
+@pytest.fixture
+def owner(sqlite_cloud):
+    return sqlite_cloud.create_account()
+
+
+def key_policy(owner, name, **statement):
+    return policy(
+        {"Principal": {"AWS": owner.id}, "Action": "kms:*", "Resource": "*"},
+        {"Principal": {"AWS": [name]}, "Action": "kms:Encrypt", "Resource": "*"} | statement,
+    )
+
+
+def test_key_policies_and_their_replicas(owner):
+    old = owner.create_user("app")
+    name, old_id = old.identity
+    document = key_policy(owner, name, Condition={"ArnEquals": {"aws:PrincipalArn": name}})
+    created, updated = create(owner.kms, Policy=document, MultiRegion=True), create(owner.kms)
+    owner.kms.put_key_policy(KeyId=updated, Policy=document)
+    replica = owner.kms.replicate_key(KeyId=created, ReplicaRegion="eu-west-1", Policy=document)["ReplicaKeyMetadata"]["Arn"]
+    keys = {created: "us-east-1", updated: "us-east-1", replica: "eu-west-1"}
+    for key, region in keys.items():
+        encrypt(old.client("kms", region), key)
+        assert owner.client("kms", region).get_key_policy(KeyId=key)["Policy"] == document
+
+    new = owner.recreate_user("app")
+    for key, region in keys.items():
+        with refused(DENIED):
+            encrypt(new.client("kms", region), key)
+    shown = owner.kms.get_key_policy(KeyId=updated)["Policy"]
+    expected = json.loads(document)
+    expected["Statement"][1]["Principal"]["AWS"] = [old_id]
+    assert json.loads(shown) == expected
+    with refused("MalformedPolicyDocumentException", old_id):
+        owner.kms.put_key_policy(KeyId=updated, Policy=shown)
+    owner.kms.put_key_policy(KeyId=updated, Policy=document)
+    encrypt(new.kms, updated)
+
+
+def test_grants(owner):
+    old, key = owner.create_user("app"), create(owner.kms)
+    name, old_id = old.identity
+    terms = {"KeyId": key, "Name": "g", "GranteePrincipal": name, "RetiringPrincipal": name, "Operations": ["Encrypt"]}
+    grant = owner.kms.create_grant(**terms)["GrantId"]
+    encrypt(old.kms, key)
+
+    new = owner.recreate_user("app")
+    with refused(DENIED):
+        encrypt(new.kms, key)
+    with refused(DENIED):
+        new.kms.retire_grant(KeyId=key, GrantId=grant)
+    [listed] = owner.kms.list_grants(KeyId=key)["Grants"]
+    assert listed["GranteePrincipal"] == listed["RetiringPrincipal"] == old_id
+    grant = owner.kms.create_grant(**terms)["GrantId"]
+    encrypt(new.kms, key)
+    new.kms.retire_grant(KeyId=key, GrantId=grant)
+
+
+def test_trust_policies(owner):
+    old = owner.create_user("app")
+    name, old_id = old.identity
+    trust = policy({"Principal": {"AWS": name}, "Action": "sts:AssumeRole"})
+    role = owner.iam.create_role(RoleName="r", AssumeRolePolicyDocument=trust)["Role"]["Arn"]
+    old.sts.assume_role(RoleArn=role, RoleSessionName="s1")
+
+    new = owner.recreate_user("app")
+    owner.iam.update_role(RoleName="r", Description="Other changes leave the binding as it is.")
+    with refused("AccessDenied"):
+        new.sts.assume_role(RoleArn=role, RoleSessionName="s1")
+    assert owner.iam.get_role(RoleName="r")["Role"]["AssumeRolePolicyDocument"]["Statement"][0]["Principal"] == {"AWS": old_id}
+    owner.iam.update_assume_role_policy(RoleName="r", PolicyDocument=trust)
+    new.sts.assume_role(RoleArn=role, RoleSessionName="s1")
+
+
+@pytest.mark.parametrize("named", ["iam::{}:role/ops/r", "sts::{}:assumed-role/r/s1"])
+def test_roles_and_their_sessions(owner, named):
+    def session_of_a_new_role():
+        trust = policy({"Principal": {"AWS": owner.id}, "Action": "sts:AssumeRole"})
+        role = owner.iam.create_role(RoleName="r", Path="/ops/", AssumeRolePolicyDocument=trust)["Role"]["Arn"]
+        return owner.using(owner.sts.assume_role(RoleArn=role, RoleSessionName="s1")["Credentials"])
+
+    old = session_of_a_new_role()
+    key = create(owner.kms, Policy=key_policy(owner, "arn:aws:" + named.format(owner.id)))
+    encrypt(old.kms, key)
+    owner.iam.delete_role(RoleName="r")
+    new = session_of_a_new_role()
+    with refused(DENIED):
+        encrypt(new.kms, key)
