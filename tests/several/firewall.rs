@@ -1,45 +1,31 @@
 //! Peer links through a firewall that silently drops packets.
 
 use std::io::{Read as _, Write as _};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::os::fd::AsRawFd as _;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
 
 use casemate_tests::{Build, Cluster, until};
+use nix::sys::socket;
 
 use crate::{expect_equal, leader, make, only, status};
 
-/// Forwards the connections to one HSM's peer port.
-struct Firewall {
-    address: SocketAddr,
+/// The same for all three, because the sandbox lets an HSM connect only to ports that its configuration names.
+const PORT: u16 = 2299;
+
+#[derive(Default)]
+struct Rules {
     /// Flows that began in an earlier epoch stay open and carry nothing.
     epoch: AtomicUsize,
-    /// Whether new flows carry nothing either.
-    blocking: AtomicBool,
+    /// Flows from this address carry nothing.
+    blocked: Mutex<Option<IpAddr>>,
 }
 
-impl Firewall {
-    fn start(target: String) -> Arc<Self> {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap();
-        let firewall = Arc::new(Self { address, epoch: 0.into(), blocking: false.into() });
-        let accepting = Arc::clone(&firewall);
-        std::thread::spawn(move || {
-            for near in listener.incoming().map_while(Result::ok) {
-                let Ok(far) = TcpStream::connect(&target) else { continue };
-                let epoch = accepting.epoch.load(SeqCst);
-                let reverse = (far.try_clone().unwrap(), near.try_clone().unwrap());
-                for (from, into) in [(near, far), reverse] {
-                    let firewall = Arc::clone(&accepting);
-                    std::thread::spawn(move || firewall.forward(epoch, &from, &into));
-                }
-            }
-        });
-        firewall
-    }
-
-    fn forward(&self, epoch: usize, mut from: &TcpStream, mut into: &TcpStream) {
-        let passes = || !self.blocking.load(SeqCst) && self.epoch.load(SeqCst) == epoch;
+impl Rules {
+    fn forward(&self, epoch: usize, source: IpAddr, mut from: &TcpStream, mut into: &TcpStream) {
+        let passes =
+            || self.epoch.load(SeqCst) == epoch && *self.blocked.lock().unwrap() != Some(source);
         into.set_nodelay(true).unwrap();
         let mut buffer = [0; 16_384];
         while let Ok(length @ 1..) = from.read(&mut buffer) {
@@ -51,27 +37,63 @@ impl Firewall {
             drop(into.shutdown(Shutdown::Both));
         }
     }
+}
 
-    fn drop_flows(&self) {
-        self.epoch.fetch_add(1, SeqCst);
+/// Forwards connections to one HSM's peer port.
+struct Firewall {
+    listener: TcpListener,
+    rules: Arc<Rules>,
+}
+
+impl Firewall {
+    fn start(host: String) -> Self {
+        let listener = TcpListener::bind((host.as_str(), PORT)).unwrap();
+        let firewall = Self { listener: listener.try_clone().unwrap(), rules: Arc::default() };
+        let rules = Arc::clone(&firewall.rules);
+        std::thread::spawn(move || {
+            while let Ok((near, source)) = listener.accept() {
+                let Ok(far) = TcpStream::connect((host.as_str(), 2224)) else { continue };
+                let epoch = rules.epoch.load(SeqCst);
+                let reverse = (far.try_clone().unwrap(), near.try_clone().unwrap());
+                for (from, into) in [(near, far), reverse] {
+                    let rules = Arc::clone(&rules);
+                    std::thread::spawn(move || rules.forward(epoch, source.ip(), &from, &into));
+                }
+            }
+        });
+        firewall
     }
 
-    fn set_blocking(&self, blocking: bool) {
-        self.drop_flows();
-        self.blocking.store(blocking, SeqCst);
+    fn address(&self) -> SocketAddr {
+        self.listener.local_addr().unwrap()
+    }
+
+    fn drop_flows(&self) {
+        self.rules.epoch.fetch_add(1, SeqCst);
+    }
+
+    fn block(&self, source: Option<IpAddr>) {
+        *self.rules.blocked.lock().unwrap() = source;
+    }
+}
+
+impl Drop for Firewall {
+    /// Ends the accepting thread, which frees the address for the network's next test.
+    fn drop(&mut self) {
+        socket::shutdown(self.listener.as_raw_fd(), socket::Shutdown::Both).unwrap();
     }
 }
 
 /// Three HSMs, each of which advertises its firewall as its peer address.
-fn cluster_behind_firewalls() -> (Cluster, [Arc<Firewall>; 3]) {
+fn cluster_behind_firewalls() -> (Cluster, [Firewall; 3]) {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     cluster.dev(&["down"]).unwrap();
     let firewalls = [1, 2, 3].map(|number| {
-        let target = cluster.address().replace(".1.1:2223", &format!(".{number}.1:2224"));
-        let firewall = Firewall::start(target);
+        let host = cluster.address().replace(".1.1:2223", &format!(".{number}.1"));
+        let firewall = Firewall::start(host);
         let path = cluster.path().join(format!("hsm-{number}/hsmd.toml"));
         let settings = std::fs::read_to_string(&path).unwrap();
-        let advertise = format!("peer_advertise = \"{}\"\n", firewall.address);
+        let advertise = format!("peer_advertise = \"{}\"\n", firewall.address());
         std::fs::write(path, advertise + &settings).unwrap();
         firewall
     });
@@ -80,7 +102,7 @@ fn cluster_behind_firewalls() -> (Cluster, [Arc<Firewall>; 3]) {
         let client = only(&cluster, number);
         until("the advertised addresses", || {
             let hsms = status(&client).hsms;
-            hsms.iter().all(|hsm| hsm.peer_address.starts_with("127.0.0.1:")).then_some(())
+            hsms.iter().all(|hsm| hsm.peer_address.ends_with(&format!(":{PORT}"))).then_some(())
         });
     }
     (cluster, firewalls)
@@ -105,16 +127,22 @@ fn after_established_flows_are_dropped_writes_resume_and_a_new_leader_can_be_ele
 #[test]
 fn status_reports_a_broken_peer_link_until_it_recovers() {
     let (cluster, firewalls) = cluster_behind_firewalls();
-    let follower = leader(&cluster) % 3 + 1;
-    let firewall = &firewalls[usize::from(follower) - 1];
+    // Both followers still hear the leader, so each is healthy.
+    let leads = usize::from(leader(&cluster));
+    let [from, to] = [leads % 3, (leads + 1) % 3];
+    let firewall = &firewalls[to];
     let report = || cluster.casemate(&["cluster", "status"]).unwrap();
-    firewall.set_blocking(true);
-    let end = format!("(zone {follower}) at {}", firewall.address);
+    firewall.block(Some(firewalls[from].address().ip()));
+    let parts = [
+        "broken peer link".to_owned(),
+        format!("(zone {}) cannot reach", from + 1),
+        format!("(zone {}) at {}", to + 1, firewall.address()),
+    ];
     until("a warning that names the link", || {
-        let names_it = |line: &str| line.contains("broken peer link") && line.contains(&end);
+        let names_it = |line: &str| parts.iter().all(|part| line.contains(part));
         report().lines().any(names_it).then_some(())
     });
-    firewall.set_blocking(false);
+    firewall.block(None);
     until("no warning", || (!report().contains("warning")).then_some(()));
     make(&cluster.user().unwrap(), "after the link recovered");
     expect_equal(&cluster, &[1, 2, 3]);
