@@ -67,8 +67,10 @@ fn main() -> Result<()> {
 
     let chain = CertificateDer::pem_file_iter(chain)?.collect::<Result<_, _>>()?;
     let identity = Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, Arc::new(key))));
-    let config =
-        Arc::new(ServerConfig::builder().with_no_client_auth().with_cert_resolver(identity));
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let builder =
+        ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+    let config = Arc::new(builder.with_no_client_auth().with_cert_resolver(identity));
 
     for socket in TcpListener::bind(address)?.incoming() {
         let (config, socket) = (Arc::clone(&config), socket?);

@@ -3,7 +3,7 @@
 use prost::Oneof;
 
 #[cfg(doc)]
-use super::Ask;
+use super::{Ask, QuorumAsk};
 use super::{
     Attributes, AuditLog, BackupPiece, Csr, Data, Empty, Encapsulated, Found, JoinRequests,
     KeyAttestation, LoggedIn, MadeObject, MadePair, Members, MtlsPolicy, QuorumSettings,
