@@ -19,9 +19,10 @@ use welch::{Verdict, compare};
 const KEY: &[u8] = include_bytes!("../../src/self_test/rsa_2048.pk8");
 /// Ciphertexts of one class: so many that none is remembered by a cache or a branch predictor.
 const PER_CLASS: usize = 512;
-/// Measurements of a run: of the whole decryption, which takes a millisecond, and of what takes microseconds.
+/// Measurements of the first run: of the whole decryption, which takes a millisecond, and of what takes microseconds.
 const WHOLE: usize = 400;
 const PADDING: usize = 16_000;
+const DOUBLINGS_MAX: u32 = 8;
 
 /// A way in which padding is wrong.
 #[derive(Clone, Copy, Debug)]
@@ -100,49 +101,30 @@ fn inputs(key: &PrivateKey, wrong: Wrong) -> [Vec<Input>; 2] {
     })
 }
 
-/// Compares right padding with wrong ones; `leaks` says what is expected of all of them.
-fn compare_with(
-    wrongs: &[Wrong],
-    what: &str,
-    leaks: bool,
-    measurements: usize,
-    operation: impl Fn(&PrivateKey, &Input) -> Option<Secret>,
-) {
+type Operation = fn(&PrivateKey, &Input) -> Option<Secret>;
+
+fn measure(wrong: Wrong, measurements: usize, operation: Operation) -> Verdict {
     let key = PrivateKey::from_pkcs8(KEY).unwrap();
-    for &wrong in wrongs {
-        let inputs = inputs(&key, wrong);
-        let prepare =
-            |class: bool, round: usize| inputs[usize::from(class)][round % PER_CLASS].clone();
-        let measure = |times: usize| {
-            compare((measurements * times, Duration::ZERO), prepare, |input| {
-                (operation(&key, &input), input)
-            })
-        };
-        let mut verdict = measure(1);
-        // A busy machine may hide what is planted, not show what is not there: the control may look longer.
-        for times in if leaks { &[2, 4, 8, 16][..] } else { &[] } {
-            if matches!(verdict, Verdict::Leak(_)) {
-                break;
-            }
-            verdict = measure(*times);
-        }
-        println!("{what}, {wrong:?}: {verdict:?}");
-        assert_eq!(matches!(verdict, Verdict::Leak(_)), leaks, "{what}, {wrong:?}: {verdict:?}");
-    }
+    let inputs = inputs(&key, wrong);
+    let prepare = |class: bool, round: usize| inputs[usize::from(class)][round % PER_CLASS].clone();
+    compare((measurements, Duration::ZERO), prepare, |input| (operation(&key, &input), input))
 }
 
-#[test]
-fn our_decryption_takes_the_same_time_for_right_and_wrong_padding() {
-    compare_with(&WRONG, "ours, whole", false, WHOLE, |key, input| {
-        key.decrypt_pkcs1(&input.ciphertext).ok()
+/// Doubles the sample until the control's leak shows: a smaller one proves nothing on this machine.
+fn sample_that_finds(wrong: Wrong, first: usize, control: Operation) -> usize {
+    let found = (0..=DOUBLINGS_MAX).map(|doublings| first << doublings).find(|&measurements| {
+        let verdict = measure(wrong, measurements, control);
+        println!("control, {wrong:?}, {measurements} measurements: {verdict:?}");
+        matches!(verdict, Verdict::Leak(_))
     });
+    assert!(found.is_some(), "{wrong:?}: the control's leak was not found");
+    found.unwrap()
 }
 
-#[test]
-fn our_removal_of_padding_takes_the_same_time_for_right_and_wrong_padding() {
-    compare_with(&WRONG, "ours, padding", false, PADDING, |key, input| {
-        key.remove_pkcs1_padding(&input.ciphertext, &input.encoded).ok()
-    });
+fn expect_no_leak(wrong: Wrong, measurements: usize, operation: Operation) {
+    let verdict = measure(wrong, measurements, operation);
+    println!("ours, {wrong:?}, {measurements} measurements: {verdict:?}");
+    assert!(matches!(verdict, Verdict::None(_)), "{wrong:?}: {verdict:?}");
 }
 
 /// As it is written in haste: a search that stops at the first zero, and a comparison that returns early.
@@ -154,21 +136,29 @@ fn remove_in_haste(encoded: &[u8]) -> Option<Secret> {
     Some(Secret::from_slice(&encoded[separator + 1..]))
 }
 
-/// The control: rejection that is computed only when it is needed is found in the time of the whole decryption.
+/// The control computes the rejection only when it is needed.
 #[test]
-fn a_planted_leak_of_the_whole_decryption_is_found() {
-    compare_with(&WRONG, "planted, whole", true, WHOLE, |key, input| {
-        let encoded = key.raw(&input.ciphertext).ok()?;
-        remove_in_haste(encoded.expose())
-            .or_else(|| key.remove_pkcs1_padding(&input.ciphertext, encoded.expose()).ok())
-    });
+fn our_decryption_takes_the_same_time_for_right_and_wrong_padding() {
+    for wrong in WRONG {
+        let measurements = sample_that_finds(wrong, WHOLE, |key, input| {
+            let encoded = key.raw(&input.ciphertext).ok()?;
+            remove_in_haste(encoded.expose())
+                .or_else(|| key.remove_pkcs1_padding(&input.ciphertext, encoded.expose()).ok())
+        });
+        expect_no_leak(wrong, measurements, |key, input| key.decrypt_pkcs1(&input.ciphertext).ok());
+    }
 }
 
-/// The control: a search that stops early, tens of nanoseconds beside twenty microseconds of ours, is found.
+/// The control's search stops early: tens of nanoseconds beside twenty microseconds of ours.
 #[test]
-fn a_planted_leak_of_the_removal_is_found() {
-    compare_with(&[Wrong::SeparatorTooEarly], "planted, padding", true, PADDING, |key, input| {
+fn our_removal_of_padding_takes_the_same_time_for_right_and_wrong_padding() {
+    let measurements = sample_that_finds(Wrong::SeparatorTooEarly, PADDING, |key, input| {
         let same = key.remove_pkcs1_padding(&input.ciphertext, &input.encoded).ok();
         remove_in_haste(&input.encoded).or(same)
     });
+    for wrong in WRONG {
+        expect_no_leak(wrong, measurements, |key, input| {
+            key.remove_pkcs1_padding(&input.ciphertext, &input.encoded).ok()
+        });
+    }
 }
