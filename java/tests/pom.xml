@@ -4,7 +4,7 @@
   <parent>
     <groupId>casemate</groupId>
     <artifactId>casemate-java</artifactId>
-    <version>0.3.0</version>
+    <version>0.4.0</version>
   </parent>
   <artifactId>casemate-jce-tests</artifactId>
   <description>Integration tests of the packaged jars, which tests/java/run starts</description>

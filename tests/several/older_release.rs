@@ -172,7 +172,7 @@ fn applications_see_no_error_while_each_hsm_gets_this_release() {
         cluster.casemate(&["audit", "export", "--logins", &logins]).unwrap_err().to_string();
     assert!(early.contains("raise-feature-level"), "{early}");
     let raised = cluster.casemate(&["cluster", "raise-feature-level"]).unwrap();
-    assert!(raised.contains("the feature level is 2"), "{raised}");
+    assert!(raised.contains("the feature level is 3"), "{raised}");
     cluster.casemate(&["cluster", "rotate-masking-key"]).unwrap();
     cluster.casemate(&["audit", "export", &changes]).unwrap();
     cluster.casemate(&["audit", "export", "--logins", &logins]).unwrap();
@@ -196,6 +196,6 @@ fn a_cluster_with_a_witness_reaches_the_new_feature_level() {
     cluster.become_admin();
     cluster.dev(&["upgrade"]).unwrap();
     let raised = until("the raise", || cluster.casemate(&["cluster", "raise-feature-level"]).ok());
-    assert!(raised.contains("the feature level is 2"), "{raised}");
+    assert!(raised.contains("the feature level is 3"), "{raised}");
     expect_equal(&cluster, &[1, 2]);
 }

@@ -27,10 +27,12 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["iam", "database", "aws-wire", "local", "sdk", "keyfile", "x509", "crypto"],
     ),
     ("crates/kms", &["iam", "database", "aws-wire", "sdk", "keyfile", "crypto"]),
+    ("crates/backup", &["database", "aws-wire", "sdk", "keyfile", "crypto"]),
     ("crates/console", &["iam", "database", "aws-wire", "crypto"]),
     (
         "crates/cloud",
         &[
+            "backup",
             "console",
             "kms",
             "control-plane",

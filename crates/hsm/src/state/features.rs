@@ -104,10 +104,10 @@ impl Feature {
 }
 
 /// The newest level that this build knows.
-pub const NEWEST: u32 = 2;
+pub const NEWEST: u32 = 3;
 
 /// Each level, and the first version (major, minor) that knows it. What came before knows level 0.
-const LEVELS: [(u32, (u64, u64)); 2] = [(1, (0, 2)), (NEWEST, (0, 3))];
+const LEVELS: [(u32, (u64, u64)); 3] = [(1, (0, 2)), (2, (0, 3)), (NEWEST, (0, 4))];
 
 /// Returns the newest level that a version of the software knows.
 pub(crate) fn known_by(version: &str) -> u32 {
@@ -157,7 +157,8 @@ mod tests {
             ("0.2.0", 1),
             ("0.2.0-rc.1", 1),
             ("0.3.0", 2),
-            ("1.0", 2),
+            ("0.4.0", 3),
+            ("1.0", 3),
             ("", 0),
         ] {
             assert_eq!(known_by(version), level, "{version}");

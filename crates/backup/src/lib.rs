@@ -1,0 +1,2 @@
+//! Continuous backup of a cloud installation to an object store.
+#![forbid(unsafe_code)]
