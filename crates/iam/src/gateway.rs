@@ -8,7 +8,7 @@ use casemate_aws_wire::{Error, Output, Protocol, Result};
 use casemate_database::Database;
 
 use crate::call::Call;
-use crate::events::EventLog;
+use crate::event_log::EventLog;
 use crate::rate::RateLimiter;
 
 /// How a service appears on the wire.

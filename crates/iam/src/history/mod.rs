@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 
 use self::reader::Position;
 use crate::call::Call;
-use crate::events::EventLog;
+use crate::event_log::EventLog;
 use crate::gateway::{Reply, Service, ServiceInfo};
 use crate::policy::Access;
 
