@@ -86,7 +86,7 @@ def test_a_wrong_configuration_names_its_fault(sqlite_cloud, line, fault):
     config = sqlite_cloud.directory / "wrong.toml"
     config.write_text(f"{line}\n{sqlite_cloud.front_end.config.read_text()}")
     done = run(BIN / "casemate-cloud", "account", "list", "--config", config, check=False)
-    assert done.returncode == 1 and fault in done.stderr and "hunter2" not in done.stderr
+    assert done.returncode == 2 and fault in done.stderr and "hunter2" not in done.stderr
 
 
 def test_an_installation_is_neither_initialized_twice_nor_wiped(sqlite_cloud):

@@ -7,13 +7,13 @@ use std::time::Duration;
 use casemate_control_plane::driver::{
     Driver, Fabric, KubernetesDriver, NetnsDriver, ProcessDriver,
 };
-use casemate_control_plane::{Installation, Reconciler, model};
+use casemate_control_plane::{HostingError, Installation, Reconciler, model};
 use casemate_database::{Database, Secrets};
 use casemate_iam::Iam;
 use tokio::runtime::Runtime;
 
 use crate::config::{Config, DriverKind};
-use crate::error::Result;
+use crate::error::{Context as _, Exit, Result};
 
 /// How long a command waits for the service cluster.
 pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(120);
@@ -32,15 +32,31 @@ pub(crate) struct Backend {
 impl Backend {
     /// Opens and migrates the database. It contacts no HSM.
     pub(crate) fn open(config_file: &Path) -> Result<Self> {
+        let (config, runtime) = (Self::load_config(config_file)?, Runtime::new()?);
+        let url = config.prepare_database_url().exit(Exit::Configuration)?;
+        let database = runtime.block_on(Database::open(&url))?;
+        Self::with_database(config, runtime, database)
+    }
+
+    /// The configuration of an installation that exists.
+    pub(crate) fn load_config(config_file: &Path) -> Result<Config> {
         let config = Config::load(config_file)?;
         if !Installation::exists(&config.hsms) {
-            return Err("there is no installation yet: run `casemate-cloud init`".into());
+            let message = "there is no installation yet: run `casemate-cloud init`";
+            return Err(Exit::Configuration.because(message));
         }
-        let runtime = Runtime::new()?;
+        Ok(config)
+    }
+
+    /// Like [`Self::open`], on a database that `runtime` has opened.
+    pub(crate) fn with_database(
+        config: Config,
+        runtime: Runtime,
+        database: Database,
+    ) -> Result<Self> {
         let handle = runtime.handle();
-        let database = runtime.block_on(Database::open(&config.prepare_database_url()?))?;
         runtime.block_on(database.migrate(&model::SCHEMA))?;
-        let process = || ProcessDriver::new(&config.hsms);
+        let process = || ProcessDriver::new(&config.hsms).exit(Exit::Configuration);
         let (driver, fabric): (Arc<dyn Driver>, _) = match config.driver {
             DriverKind::Process => (Arc::new(process()?), None),
             DriverKind::Kubernetes => {
@@ -56,7 +72,12 @@ impl Backend {
             database.clone(),
             Arc::clone(&driver),
             handle.clone(),
-        )?;
+        );
+        let installation = installation.map_err(|error| match error {
+            HostingError::Database(error) => error.into(),
+            // The `[hsms]` table or the credentials file.
+            other => Exit::Configuration.because(other),
+        })?;
         let iam =
             runtime.block_on(Iam::open(database.clone(), Secrets::new(installation.clone())))?;
         Ok(Self { config, database, driver, fabric, installation, iam, runtime })

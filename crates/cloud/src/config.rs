@@ -9,7 +9,7 @@ use casemate_control_plane::{ApiSettings, HostingConfig, Quotas};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
-use crate::error::{Context as _, Result};
+use crate::error::{Context as _, Exit, Result};
 use crate::files;
 
 #[derive(Deserialize)]
@@ -78,6 +78,10 @@ impl Default for Limits {
 
 impl Config {
     pub(crate) fn load(path: &Path) -> Result<Self> {
+        Self::read(path).exit(Exit::Configuration)
+    }
+
+    fn read(path: &Path) -> Result<Self> {
         let text = casemate_keyfile::read_text(path)?;
         // The parser's own rendering quotes the line, which may hold the database's password.
         let parsed = toml::from_str::<Self>(&text).map_err(|error| {

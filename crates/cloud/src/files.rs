@@ -7,7 +7,7 @@ use std::path::Path;
 
 use nix::unistd::Pid;
 
-use crate::error::{Context as _, Result};
+use crate::error::{Context as _, Exit, Result};
 
 pub(crate) const PRIVATE: u32 = 0o600;
 pub(crate) const PUBLIC: u32 = 0o644;
@@ -33,7 +33,9 @@ pub(crate) fn write(path: &Path, mode: u32, content: &str) -> Result<()> {
 /// Writes this process's id. The file is locked while it is open, so a stale id is never trusted.
 pub(crate) fn hold_pid_file(path: &Path) -> Result<File> {
     let mut file = append(path, PUBLIC)?;
-    file.try_lock().context(format!("another process holds {}", path.display()))?;
+    file.try_lock()
+        .context(format!("another process holds {}", path.display()))
+        .exit(Exit::InUse)?;
     file.set_len(0)?;
     file.write_all(std::process::id().to_string().as_bytes())?;
     Ok(file)
