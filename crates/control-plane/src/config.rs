@@ -62,7 +62,9 @@ impl HostingConfig {
         }
     }
 
-    pub(crate) fn credentials_file(&self) -> PathBuf {
+    /// Where the front end's credentials are.
+    #[must_use]
+    pub fn credentials_file(&self) -> PathBuf {
         self.credentials.clone().unwrap_or_else(|| self.directory.join("credentials.json"))
     }
 

@@ -47,7 +47,17 @@ pub(crate) fn reconcile(
     monitor: &mut Monitor,
 ) -> Result<Report> {
     let mut pass = Pass::begin(site, id, plan, custodian, monitor)?;
-    let mut problem = None;
+    let votes = |it: &&record::Instance| {
+        let listed = pass.view.as_ref().is_some_and(|view| view.member(it).is_some());
+        match it.phase {
+            record::Phase::Member | record::Phase::Leaving | record::Phase::Removed => true,
+            phase => phase == record::Phase::Joining && listed,
+        }
+    };
+    let mut problem = match pass.record.instances.iter().filter(votes).count() {
+        0 => None,
+        members => site.driver.protect(id, plan.account.as_deref(), members).err().map(Into::into),
+    };
     for step in STEPS {
         match step(&mut pass) {
             Ok(false) => {}

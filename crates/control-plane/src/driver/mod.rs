@@ -43,6 +43,34 @@ pub trait Driver: Send + Sync {
     fn destroy(&self, name: &str) -> io::Result<()>;
     /// Names all daemons, running or not.
     fn list(&self) -> io::Result<Vec<String>>;
+    /// Reads back where `start` placed a daemon, running or not. `None` if nothing is left of that.
+    fn address(&self, _name: &str) -> io::Result<Option<Addresses>> {
+        Ok(None)
+    }
+    /// Updates what a cluster's daemons share, such as a disruption budget. Called on every pass
+    /// while the cluster has members.
+    fn protect(&self, _cluster: &str, _account: Option<&str>, _members: usize) -> io::Result<()> {
+        Ok(())
+    }
+    /// Keeps a daemon's log within its size limit, unless the platform does.
+    fn rotate_log(&self, _name: &str) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Where a daemon was started, and for whom. It lets a stale database adopt the daemon.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Addresses {
+    /// The address of ports 2224 and 2225.
+    pub provider_ip: Ipv4Addr,
+    /// The address at which applications reach it; `None` for a witness.
+    pub client_ip: Option<Ipv4Addr>,
+    /// The availability zone.
+    pub zone: String,
+    /// [`Launch::cluster`], if the driver has kept it.
+    pub cluster: Option<String>,
+    /// [`Launch::account`], if the driver has kept it.
+    pub account: Option<String>,
 }
 
 /// What exists of a daemon.
@@ -52,7 +80,7 @@ pub struct Presence {
     pub running: bool,
     /// Whether its storage holds a cluster's secrets.
     pub has_keys: bool,
-    /// Why it exited, for the operator's log.
+    /// Why it exited or cannot start. Only the operator sees this.
     pub last_error: Option<String>,
 }
 

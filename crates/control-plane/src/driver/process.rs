@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read as _, Write as _};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -10,10 +10,22 @@ use std::process::Command;
 
 use casemate_crypto::digest;
 use casemate_local::{Daemon, DaemonConfig, installed_daemon};
+use serde::{Deserialize, Serialize};
 
-use super::{CLIENT_PORT, Driver, Launch, PEER_PORT, PROVIDER_PORT, Presence};
+use super::{Addresses, CLIENT_PORT, Driver, Launch, PEER_PORT, PROVIDER_PORT, Presence};
 use crate::config::HostingConfig;
 use crate::files;
+
+const OWNER_FILE: &str = "owner.json";
+/// A log that has grown past this becomes `log.1`, which replaces the previous one.
+const LOG_BYTES_MAX: u64 = 16 << 20;
+
+/// Whose daemon a directory holds.
+#[derive(Default, Serialize, Deserialize)]
+struct Owner {
+    cluster: Option<String>,
+    account: Option<String>,
+}
 
 /// The default driver. It needs no privileges and gives no network isolation.
 pub struct ProcessDriver {
@@ -80,6 +92,8 @@ fn configure(daemon: &Daemon, launch: &Launch, listen: Ipv4Addr) -> io::Result<(
     let ca = write("installation-ca.crt", &launch.tls.ca)?;
     let certificate = write("provider-port.crt", &launch.tls.certificate)?;
     let key = write("provider-port.key", &launch.tls.key)?;
+    let owner = Owner { cluster: Some(launch.cluster.clone()), account: launch.account.clone() };
+    write(OWNER_FILE, &serde_json::to_string(&owner)?)?;
     let provider = format!("{}:{PROVIDER_PORT}", launch.provider_ip);
     let mut extra = toml::toml! {
         sealing = { provider = "passphrase", file = "/dev/stdin" }
@@ -97,6 +111,38 @@ fn configure(daemon: &Daemon, launch: &Launch, listen: Ipv4Addr) -> io::Result<(
         extra,
     };
     daemon.configure(&config).map_err(io::Error::other)
+}
+
+fn read_if_present(path: &Path) -> io::Result<Option<String>> {
+    match fs::read_to_string(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        text => text.map(Some).map_err(files::at(path)),
+    }
+}
+
+/// Reads back what [`configure`] wrote.
+fn addresses(config: &str, owner: Owner) -> Option<Addresses> {
+    let config: toml::Table = config.parse().ok()?;
+    let text = |key: &str| config.get(key)?.as_str();
+    let ip = |key: &str| text(key)?.parse().ok().map(|address: SocketAddrV4| *address.ip());
+    Some(Addresses {
+        provider_ip: ip("peer_listen")?,
+        client_ip: ip("advertise"),
+        zone: text("zone")?.to_owned(),
+        cluster: owner.cluster,
+        account: owner.account,
+    })
+}
+
+/// Copies and truncates, because the daemon keeps the file open for appending.
+fn rotate(log: &Path, limit: u64) -> io::Result<()> {
+    if fs::metadata(log).is_ok_and(|file| file.len() > limit) {
+        // On a full disk the copy fails, and truncating is then all the more urgent.
+        let copied = fs::copy(log, log.with_extension("1"));
+        File::options().write(true).open(log)?.set_len(0)?;
+        copied?;
+    }
+    Ok(())
 }
 
 impl Driver for ProcessDriver {
@@ -134,5 +180,20 @@ impl Driver for ProcessDriver {
 
     fn list(&self) -> io::Result<Vec<String>> {
         files::list(&self.directory)
+    }
+
+    fn address(&self, name: &str) -> io::Result<Option<Addresses>> {
+        let directory = self.directory.join(name);
+        if !directory.is_dir() {
+            return Ok(None);
+        }
+        let owner = read_if_present(&directory.join(OWNER_FILE))?;
+        let owner = owner.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
+        Ok(read_if_present(&directory.join("hsmd.toml"))?.and_then(|text| addresses(&text, owner)))
+    }
+
+    fn rotate_log(&self, name: &str) -> io::Result<()> {
+        let log = self.directory.join(name).join("log");
+        rotate(&log, LOG_BYTES_MAX).map_err(files::at(&log))
     }
 }

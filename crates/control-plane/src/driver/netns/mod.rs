@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 pub use self::endpoint::Endpoint;
 pub use self::fabric::Fabric;
-use super::{Driver, Launch, Presence, ProcessDriver};
+use super::{Addresses, Driver, Launch, Presence, ProcessDriver};
 
 /// A daemon's uid and gid are this plus the low 24 bits of its provider address. The range is
 /// above those of login users, subordinate ids and systemd's containers.
@@ -104,5 +104,13 @@ impl Driver for NetnsDriver {
 
     fn list(&self) -> io::Result<Vec<String>> {
         self.process.list()
+    }
+
+    fn address(&self, name: &str) -> io::Result<Option<Addresses>> {
+        self.process.address(name)
+    }
+
+    fn rotate_log(&self, name: &str) -> io::Result<()> {
+        self.process.rotate_log(name)
     }
 }
