@@ -1,0 +1,167 @@
+# Alerts on the front ends of the cloud. A `page` needs action now, a `ticket` within days. See docs/cloud/monitoring.md.
+groups:
+  - name: casemate-cloud
+    rules:
+      - alert: CasemateCloudDown
+        expr: up{job="casemate-cloud"} == 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: A front end does not answer
+          description: See `journalctl -u casemate-cloud`, or the pod.
+      - alert: CasemateCloudUnavailable
+        expr: casemate_cloud_healthy == 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: A front end cannot serve KMS
+          description: "`casemate-cloud status` names the cause."
+      - alert: CasemateCloudErrors
+        expr: >-
+          sum by (job) (rate(casemate_cloud_requests_total{code=~"InternalFailure|KMSInternalException|CloudHsmInternalFailureException|ServiceFailure|InternalError|KeyUnavailableException|ServiceUnavailable"}[5m]))
+          / sum by (job) (rate(casemate_cloud_requests_total[5m])) > 0.05
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: More than 5% of calls fail through faults of the service
+          description: Search the log for `request failed`.
+      - alert: CasemateCloudNoMajority
+        expr: casemate_cloud_service_cluster_majority == 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: The service cluster {{ $labels.cluster }} has no majority
+          description: No key can be created, and a restarted front end cannot log in. Bring the HSMs back with their disks.
+      - alert: CasemateCloudHsmDown
+        expr: casemate_cloud_service_cluster_hsms_healthy < casemate_cloud_service_cluster_hsms_wanted
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: The service cluster {{ $labels.cluster }} lacks an HSM
+          description: It has not been repaired. `casemate-cloud status` names the cause.
+      - alert: CasemateCloudDatabaseDown
+        expr: casemate_cloud_database_up == 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: A front end cannot read or write its database
+          description: Check the database server, its disk and the network to it.
+      - alert: CasemateCloudDatabaseUnverified
+        expr: casemate_cloud_database_warnings > 0
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: The database server is not verified
+          description: Add sslmode=verify-full and sslrootcert to the database URL.
+      - alert: CasemateCloudNoReconciler
+        expr: casemate_cloud_reconciler_running == 0
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: No front end runs the reconciler
+          description: No HSM is restarted or replaced. See the logs of the front ends.
+      - alert: CasemateCloudMaintenanceStuck
+        expr: casemate_cloud_reconciler_pass_age_seconds > 900
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: A maintenance job does not finish its pass
+          description: Restart this front end.
+      - alert: CasemateCloudMaintenanceFails
+        expr: casemate_cloud_reconciler_failing_jobs > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: Maintenance keeps failing
+          description: "`casemate-cloud status` on this front end names the cluster and the step."
+      - alert: CasemateCloudClockAlarm
+        expr: casemate_cloud_clock_alarm == 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: The clock is not trusted
+          description: Nothing is deleted on schedule. Correct the clock.
+      - alert: CasemateCloudDeletionsSuspended
+        expr: casemate_cloud_deletions_suspended == 1
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: Scheduled deletions are suspended
+          description: "`casemate-cloud status` says why."
+      - alert: CasemateCloudUnknownHsms
+        expr: casemate_cloud_unknown_daemons > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: The database does not know some HSMs
+          description: Restore a newer database, or run `casemate-cloud adopt`.
+      - alert: CasemateCloudNoBackupStore
+        expr: casemate_cloud_backup_configured == 0
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: There is no backup store
+          description: Losing the disks loses all keys. Set `url` in the [backup] table.
+      - alert: CasemateCloudBackupBehind
+        expr: casemate_cloud_backup_lag_seconds{stream!="customers"} > 300
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: The backup of {{ $labels.stream }} is behind
+          description: Check the backup store, its credentials and the network to it.
+      - alert: CasemateCloudCustomerBackupBehind
+        expr: casemate_cloud_backup_lag_seconds{stream="customers"} > 3600
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: The backup of a customer's cluster is behind
+          description: "`casemate-cloud status` names the cluster."
+      - alert: CasemateCloudSecondWriter
+        expr: casemate_cloud_backup_second_writer == 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: Another installation writes to the backup store
+          description: Stop one of the two, or give it a store of its own.
+      - alert: CasemateCloudDiskLow
+        expr: casemate_cloud_disk_free_bytes / casemate_cloud_disk_size_bytes < 0.1
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: The {{ $labels.disk }} disk is nearly full
+          description: With a full disk, HSMs and SQLite reject writes.
+      - alert: CasemateCloudEventLogFails
+        expr: casemate_cloud_event_log_up == 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: A front end cannot write its event log
+          description: Free or enlarge the disk of the events directory.
+      - alert: CasemateCloudEventsDropped
+        expr: increase(casemate_cloud_events_dropped_total[1h]) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: Events were dropped
+          description: Tell those who rely on the event log.
+      - alert: CasemateCloudEventsNotShipped
+        expr: casemate_cloud_event_log_unshipped_seconds > 3600
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: Events are not shipped
+          description: They cannot be pruned. Check the backup store.
+      - alert: CasemateCloudCertificateExpires
+        expr: casemate_cloud_certificate_expiry_timestamp_seconds{certificate="api"} - time() < 14 * 86400
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: The API's certificate expires within 14 days
+          description: Replace it, and run `systemctl reload casemate-cloud`.
+      - alert: CasemateCloudHsmCertificateExpires
+        expr: casemate_cloud_certificate_expiry_timestamp_seconds{certificate!="api"} - time() < 3 * 86400
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: A certificate of {{ $labels.certificate }} expires within 3 days
+          description: Automatic renewal fails; see the logs of its HSMs.
