@@ -1,33 +1,80 @@
-//! Large opaque values, such as encrypted backups.
+//! Large opaque values, such as encrypted backups. Triggers name them in the journal.
 
-use crate::{Database, Result};
+use std::io::{Read, Write};
+
+use crate::engine::{Connection, Purpose, Statement};
+use crate::locks::Exclude;
+use crate::{Database, Error, Result};
 
 /// Both engines limit one value to about 1 GB, so a blob is stored in parts.
-const PART_BYTES: usize = 1 << 20;
-const DELETE: &str = "DELETE FROM blobs WHERE name = $1";
+const PART_BYTES: u64 = 1 << 20;
+
+pub(crate) async fn delete(connection: &mut Connection, name: &str) -> Result<()> {
+    connection.execute(Statement::new("DELETE FROM blobs WHERE name = $1").text(name)).await
+}
+
+/// Part 0 replaces the blob.
+pub(crate) async fn put_part(
+    connection: &mut Connection,
+    name: &str,
+    part: i64,
+    bytes: &[u8],
+) -> Result<()> {
+    if part == 0 {
+        delete(connection, name).await?;
+    }
+    let upsert = Statement::new(
+        "INSERT INTO blobs VALUES ($1, $2, $3) ON CONFLICT (name, part) DO UPDATE SET bytes = excluded.bytes",
+    );
+    connection.execute(upsert.text(name).integer(part).bytes(bytes)).await
+}
 
 impl Database {
     /// Stores or replaces a blob atomically. An empty blob counts as absent.
     pub async fn put_blob(&self, name: &str, bytes: &[u8]) -> Result<()> {
-        let mut transaction = self.pool.begin().await?;
-        sqlx::query(DELETE).bind(name).execute(&mut *transaction).await?;
-        for (index, part) in (0_i64..).zip(bytes.chunks(PART_BYTES)) {
-            let insert = sqlx::query("INSERT INTO blobs VALUES ($1, $2, $3)");
-            insert.bind(name).bind(index).bind(part).execute(&mut *transaction).await?;
+        self.put_blob_from(name, bytes).await
+    }
+
+    /// Like [`Self::put_blob`], with one part in memory. `source` must be as fast as a local file.
+    pub async fn put_blob_from(&self, name: &str, mut source: impl Read) -> Result<()> {
+        let mut writer = self.writer(Purpose::Write, Exclude::Account(name)).await?;
+        let mut bytes = Vec::new();
+        for part in 0.. {
+            bytes.clear();
+            source.by_ref().take(PART_BYTES).read_to_end(&mut bytes).map_err(Error::Blob)?;
+            if bytes.is_empty() {
+                if part == 0 {
+                    delete(&mut writer.connection, name).await?;
+                }
+                break;
+            }
+            put_part(&mut writer.connection, name, part, &bytes).await?;
         }
-        Ok(transaction.commit().await?)
+        self.commit(&mut writer).await
     }
 
     /// The blob with this name.
     pub async fn get_blob(&self, name: &str) -> Result<Option<Vec<u8>>> {
-        let select = sqlx::query_scalar("SELECT bytes FROM blobs WHERE name = $1 ORDER BY part");
-        let parts: Vec<Vec<u8>> = select.bind(name).fetch_all(&self.pool).await?;
-        Ok((!parts.is_empty()).then(|| parts.concat()))
+        let mut blob = Vec::new();
+        Ok(self.get_blob_into(name, &mut blob).await?.then_some(blob))
+    }
+
+    /// Like [`Self::get_blob`], with one part in memory. Returns whether the blob exists.
+    pub async fn get_blob_into(&self, name: &str, mut sink: impl Write) -> Result<bool> {
+        let mut snapshot = self.shared.pool.acquire().await?;
+        snapshot.begin(Purpose::Snapshot, "").await?;
+        let mut parts = 0_i64;
+        let select = || Statement::new("SELECT bytes FROM blobs WHERE name = $1 AND part = $2");
+        while let Some(row) = snapshot.fetch(select().text(name).integer(parts)).await?.pop() {
+            sink.write_all(row.bytes(0)?).map_err(Error::Blob)?;
+            parts += 1;
+        }
+        snapshot.rollback().await?;
+        Ok(parts > 0)
     }
 
     /// Deletes a blob if it exists.
     pub async fn delete_blob(&self, name: &str) -> Result<()> {
-        sqlx::query(DELETE).bind(name).execute(&self.pool).await?;
-        Ok(())
+        self.put_blob(name, &[]).await
     }
 }

@@ -1,10 +1,10 @@
-//! Bounded caches that the change log invalidates.
+//! Bounded caches that the journal invalidates.
 
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use crate::Database;
-use crate::changes::Change;
+use crate::journal::Change;
 
 /// Which entry a write to a table invalidates.
 #[derive(Clone, Copy)]
@@ -19,16 +19,19 @@ pub enum Evict {
 
 struct Entries<V> {
     values: HashMap<String, Arc<V>>,
-    /// Counts invalidations, so that a load that overlapped one is not stored.
-    generation: u64,
+    /// The keys that are being loaded. An invalidation removes its key, and the load is then not
+    /// stored. Loads of other keys are, so one tenant's writes do not keep another's out.
+    loading: HashMap<String, Arc<()>>,
 }
 
 impl<V> Entries<V> {
     fn evict(&mut self, key: Option<&str>) {
-        self.generation += 1;
-        match key {
-            Some(key) => drop(self.values.remove(key)),
-            None => self.values.clear(),
+        if let Some(key) = key {
+            self.values.remove(key);
+            self.loading.remove(key);
+        } else {
+            self.values.clear();
+            self.loading.clear();
         }
     }
 
@@ -46,6 +49,35 @@ impl<V> Entries<V> {
     }
 }
 
+/// Registers a load until it ends or is cancelled.
+struct Load<'a, V> {
+    entries: &'a RwLock<Entries<V>>,
+    key: &'a str,
+    ticket: Arc<()>,
+}
+
+impl<'a, V> Load<'a, V> {
+    fn start(entries: &'a RwLock<Entries<V>>, key: &'a str) -> Self {
+        let mut locked = entries.write().unwrap_or_else(PoisonError::into_inner);
+        Self { entries, key, ticket: Arc::clone(locked.loading.entry(key.into()).or_default()) }
+    }
+
+    fn is_current(&self, entries: &Entries<V>) -> bool {
+        entries.loading.get(self.key).is_some_and(|ticket| Arc::ptr_eq(ticket, &self.ticket))
+    }
+}
+
+impl<V> Drop for Load<'_, V> {
+    fn drop(&mut self) {
+        let mut entries = self.entries.write().unwrap_or_else(PoisonError::into_inner);
+        let current = self.is_current(&entries);
+        let others = Arc::strong_count(&std::mem::take(&mut self.ticket)) > 2;
+        if current && !others {
+            entries.loading.remove(self.key);
+        }
+    }
+}
+
 /// Values derived from records. A write invalidates them at once in the writing process, and
 /// within a second in the others.
 pub struct Cache<V> {
@@ -57,9 +89,10 @@ impl<V: Send + Sync + 'static> Cache<V> {
     /// `rules` lists the tables from which the values are derived.
     #[must_use]
     pub fn new(database: &Database, capacity: usize, rules: &[(&'static str, Evict)]) -> Self {
-        let entries = Arc::new(RwLock::new(Entries { values: HashMap::new(), generation: 0 }));
+        let entries =
+            Arc::new(RwLock::new(Entries { values: HashMap::new(), loading: HashMap::new() }));
         let (weak, rules) = (Arc::downgrade(&entries), rules.to_vec());
-        database.feed.subscribe(Box::new(move |changes| {
+        database.shared.feed.subscribe(Box::new(move |changes| {
             let Some(entries) = weak.upgrade() else { return false };
             entries.write().unwrap_or_else(PoisonError::into_inner).apply(&rules, changes);
             true
@@ -82,11 +115,11 @@ impl<V: Send + Sync + 'static> Cache<V> {
         if let Some(value) = self.get(key) {
             return Ok(Some(value));
         }
-        let generation = self.entries.read().unwrap_or_else(PoisonError::into_inner).generation;
+        let registered = Load::start(&self.entries, key);
         // Boxing keeps the future of a cache hit small.
         let Some(value) = Box::pin(load()).await?.map(Arc::new) else { return Ok(None) };
         let mut entries = self.entries.write().unwrap_or_else(PoisonError::into_inner);
-        if entries.generation == generation {
+        if registered.is_current(&entries) {
             if entries.values.len() >= self.capacity {
                 // Hash order is random, so this evicts a random eighth.
                 let mut position = (0..8).cycle();

@@ -1,5 +1,7 @@
 //! Failures of the storage layer.
 
+use std::time::Duration;
+
 /// The result of a database operation.
 pub type Result<T> = std::result::Result<T, Error>;
 
@@ -9,22 +11,106 @@ pub enum Error {
     /// The engine failed or is unreachable.
     #[error("database: {0}")]
     Engine(#[from] sqlx::Error),
+    /// A deadline passed. If it was that of a commit, the write may have happened.
+    #[error("database: {} took more than {} s", .0, .1.as_secs())]
+    Timeout(&'static str, Duration),
+    /// No server can take the operation at present.
+    #[error("database: {0}")]
+    Unavailable(String),
     /// A stored document does not have the form of its record type.
     #[error("database: malformed record: {0}")]
     Record(#[from] serde_json::Error),
     /// The URL names no supported engine.
     #[error("the database URL must begin with sqlite: or postgres://")]
     UnknownEngine,
+    /// The URL is malformed. The text does not repeat it, because it can hold a password.
+    #[error("the database URL is invalid: {0}")]
+    Url(&'static str),
     /// A later release has migrated the database.
     #[error("the {0} schema has version {1}, which is newer than this program; upgrade it")]
     NewerSchema(&'static str, i64),
+    /// The source or destination of a blob failed.
+    #[error("copying a blob: {0}")]
+    Blob(std::io::Error),
     /// A stored secret could not be encrypted or decrypted.
     #[error("stored secret: {0}")]
     Cipher(String),
+    /// An import would overwrite records.
+    #[error("the database already holds an installation; restore into an empty database")]
+    NotEmpty,
+    /// An import from the named source has begun, and another was asked for.
+    #[error("the database holds an unfinished restore of {0}; repeat it, or use an empty database")]
+    OtherImport(String),
+    /// An import from the named source has not finished.
+    #[error("the database holds an unfinished restore of {0}; repeat the restore to finish it")]
+    ImportUnfinished(String),
+    /// An entry to import is not one that an export produces.
+    #[error("cannot import {0}")]
+    InvalidEntry(String),
+}
+
+impl Error {
+    /// Whether the operation can succeed later without a change of configuration.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        const SQLITE_BUSY: &str = "5";
+        // Insufficient resources, a statement timeout, a read-only server, a lock timeout.
+        const STATES: [&str; 4] = ["53", "57014", "25006", "55P03"];
+        matches!(self, Self::Timeout(..) | Self::Unavailable(_))
+            || self.is_disconnection()
+            || self.has_state(&STATES)
+            || self.code().is_some_and(|code| code == SQLITE_BUSY)
+    }
+
+    /// Whether stored data is damaged.
+    #[must_use]
+    pub fn is_corrupt(&self) -> bool {
+        // The low byte of SQLite's code is `SQLITE_CORRUPT` or `SQLITE_NOTADB`.
+        let sqlite =
+            self.code().filter(|code| code.len() < 5).and_then(|code| code.parse::<u32>().ok());
+        matches!(self, Self::Record(_))
+            || self.has_state(&["XX001", "XX002"])
+            || sqlite.is_some_and(|code| matches!(code & 0xff, 11 | 26))
+    }
+
+    /// Whether the connection is lost. rustls reports a rejected certificate as invalid data.
+    pub(crate) fn is_disconnection(&self) -> bool {
+        use std::io::ErrorKind::{InvalidData, PermissionDenied};
+        match self {
+            Self::Engine(sqlx::Error::Io(error)) => {
+                !matches!(error.kind(), InvalidData | PermissionDenied)
+            }
+            _ => self.has_state(&["08", "57P", "25P03"]),
+        }
+    }
+
+    pub(crate) fn is_lock_timeout(&self) -> bool {
+        self.has_state(&["55P03"])
+    }
+
+    /// Whether PostgreSQL's SQLSTATE begins with one of `prefixes`.
+    fn has_state(&self, prefixes: &[&str]) -> bool {
+        let state = self.code().filter(|code| code.len() == 5);
+        state.is_some_and(|state| prefixes.iter().any(|prefix| state.starts_with(prefix)))
+    }
+
+    fn code(&self) -> Option<std::borrow::Cow<'_, str>> {
+        let Self::Engine(sqlx::Error::Database(error)) = self else { return None };
+        error.code()
+    }
 }
 
 impl From<Error> for casemate_aws_wire::Error {
     fn from(error: Error) -> Self {
         Self::internal(error)
     }
+}
+
+/// Fails with [`Error::Timeout`] if `work` takes longer than `limit`.
+pub(crate) async fn within<T>(
+    limit: Duration,
+    what: &'static str,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    tokio::time::timeout(limit, work).await.unwrap_or(Err(Error::Timeout(what, limit)))
 }

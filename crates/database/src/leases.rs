@@ -2,27 +2,48 @@
 
 use std::time::Duration;
 
+use crate::engine::{Purpose, Statement};
+use crate::locks::Exclude;
 use crate::{Database, Result};
 
 impl Database {
     /// Takes or renews a lease. Returns `false` while another holder's lease is valid.
     pub async fn acquire_lease(&self, name: &str, holder: &str, term: Duration) -> Result<bool> {
-        let now = self.dialect.now;
-        let sql = sqlx::AssertSqlSafe(format!(
+        let now = self.shared.pool.dialect.now;
+        let upsert = Statement::new(format!(
             "INSERT INTO leases VALUES ($1, $2, {now} + $3) ON CONFLICT (name) DO UPDATE \
              SET holder = excluded.holder, expires = excluded.expires \
-             WHERE leases.holder = excluded.holder OR leases.expires <= {now}"
+             WHERE leases.holder = excluded.holder OR leases.expires <= {now} RETURNING name"
         ));
-        let term = i64::from(u32::try_from(term.as_millis()).unwrap_or(u32::MAX));
-        let _turn = self.writer.lock().await;
-        let done = sqlx::query(sql).bind(name).bind(holder).bind(term).execute(&self.pool).await?;
-        Ok(done.rows_affected() == 1)
+        let term = u32::try_from(term.as_millis()).unwrap_or(u32::MAX);
+        self.write_lease(upsert.text(name).text(holder).integer(term)).await
     }
 
     /// Ends a lease if `holder` has it.
     pub async fn release_lease(&self, name: &str, holder: &str) -> Result<()> {
-        let delete = sqlx::query("DELETE FROM leases WHERE name = $1 AND holder = $2");
-        delete.bind(name).bind(holder).execute(&self.pool).await?;
-        Ok(())
+        let delete =
+            Statement::new("DELETE FROM leases WHERE name = $1 AND holder = $2 RETURNING name");
+        self.write_lease(delete.text(name).text(holder)).await.map(drop)
+    }
+
+    /// The holder of a lease that has not expired.
+    pub async fn lease_holder(&self, name: &str) -> Result<Option<String>> {
+        let now = self.shared.pool.dialect.now;
+        let select = Statement::new(format!(
+            "SELECT holder FROM leases WHERE name = $1 AND expires > {now}"
+        ));
+        self.read(select.text(name))
+            .await?
+            .pop()
+            .map(|row| row.text(0).map(String::from))
+            .transpose()
+    }
+
+    async fn write_lease(&self, statement: Statement<'_>) -> Result<bool> {
+        let mut writer = self.writer(Purpose::Write, Exclude::Nobody).await?;
+        if writer.connection.fetch(statement).await?.is_empty() {
+            return writer.connection.rollback().await.map(|()| false);
+        }
+        self.commit(&mut writer).await.map(|()| true)
     }
 }

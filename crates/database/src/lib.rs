@@ -1,26 +1,42 @@
 //! The cloud's metadata store, on SQLite or PostgreSQL. It never holds key material.
 //!
-//! Each [`Record`] type has a table of JSON documents, addressed by id and listed by scope. Write
-//! transactions take one database-wide lock. That makes them serializable on both engines and
-//! orders the change log from which every front end invalidates its caches.
+//! Each [`Record`] type has a table of JSON documents, addressed by id and listed by scope. A write
+//! transaction locks one account or the whole database, which makes it serializable on both
+//! engines. It names what it changed in a journal, from which every front end invalidates its
+//! caches and a backup takes its increments.
 #![forbid(unsafe_code)]
 #![expect(clippy::missing_errors_doc, reason = "every failure is an `Error` of the storage layer")]
 
 mod blobs;
 mod cache;
-mod changes;
-mod connection;
+mod database;
+mod engine;
 mod error;
+mod journal;
 mod leases;
+mod locks;
+mod monitor;
+mod properties;
 mod records;
 mod schema;
 mod secrets;
 #[cfg(test)]
 mod tests;
+mod transaction;
+mod transfer;
 
 pub use cache::{Cache, Evict};
-pub use connection::Database;
+pub use database::Database;
+pub use engine::Engine;
 pub use error::{Error, Result};
-pub use records::{Record, Transaction};
+pub use journal::position::{Position, Shipping};
+pub use monitor::State;
+pub use records::Record;
 pub use schema::{Migration, Schema};
 pub use secrets::{Encrypted, SecretCipher, Secrets};
+pub use transaction::Transaction;
+pub use transfer::{Entry, Export, Import, Since};
+
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}

@@ -1,8 +1,9 @@
 //! Versioned migrations. Each component has its own sequence.
 
-use sqlx::{AssertSqlSafe, Executor as _};
+use std::ops::RangeInclusive;
 
-use crate::connection::Dialect;
+use crate::engine::{Connection, Dialect, Engine, Purpose, Statement};
+use crate::locks::Exclude;
 use crate::{Database, Error, Result};
 
 /// The tables of one component.
@@ -19,22 +20,29 @@ pub enum Migration {
     Tables(&'static [&'static str]),
     /// Creates a table for a `Record` type that is read by `Database::search`.
     SearchTable(&'static str),
-    /// Statements for both engines. `{key}` and `{bytes}` stand for column types.
+    /// Statements for both engines. `{key}` and `{bytes}` stand for column types. An import
+    /// does not repeat them, so only this crate's own tables may depend on them.
     Sql(&'static str),
+}
+
+fn table_statements(dialect: &Dialect, table: &str, columns: &str) -> String {
+    let key = dialect.key_type;
+    format!(
+        "CREATE TABLE {table} (id {key} PRIMARY KEY, scope {key} NOT NULL, body TEXT NOT NULL);
+         CREATE INDEX {table}_by_scope ON {table} ({columns});"
+    )
 }
 
 impl Migration {
     fn statements(&self, dialect: &Dialect) -> String {
-        let create = |table: &str, columns: &str| {
-            format!(
-                "CREATE TABLE {table} (id {{key}} PRIMARY KEY, scope {{key}} NOT NULL, body TEXT NOT NULL);
-                 CREATE INDEX {table}_by_scope ON {table} ({columns});"
-            )
-        };
         match self {
-            Self::Tables(tables) => tables.iter().map(|it| create(it, "scope, id")).collect(),
-            Self::SearchTable(table) => create(table, dialect.search_columns),
-            Self::Sql(statements) => (*statements).to_owned(),
+            Self::Tables(tables) => {
+                tables.iter().map(|table| table_statements(dialect, table, "scope, id")).collect()
+            }
+            Self::SearchTable(table) => table_statements(dialect, table, dialect.search_columns),
+            Self::Sql(statements) => {
+                statements.replace("{key}", dialect.key_type).replace("{bytes}", dialect.bytes_type)
+            }
         }
     }
 }
@@ -50,26 +58,59 @@ pub(crate) const OWN: Schema = Schema {
     )],
 };
 
+pub(crate) async fn create_table(connection: &mut Connection, table: &str) -> Result<()> {
+    let create = table_statements(connection.dialect(), table, "scope, id");
+    connection.execute(Statement::script(create)).await
+}
+
+pub(crate) async fn mark_applied(
+    connection: &mut Connection,
+    component: &str,
+    versions: RangeInclusive<i64>,
+) -> Result<()> {
+    for version in versions {
+        let insert =
+            Statement::new("INSERT INTO migrations VALUES ($1, $2) ON CONFLICT DO NOTHING");
+        connection.execute(insert.text(component).integer(version)).await?;
+    }
+    Ok(())
+}
+
+/// An import gives every table the plain index, which SQLite searches at half the speed.
+async fn widen_search_index(connection: &mut Connection, table: &str) -> Result<()> {
+    let (index, columns) = (format!("{table}_by_scope"), connection.dialect().search_columns);
+    let select = Statement::new("SELECT 1 FROM pragma_index_info($1) WHERE name = 'body'");
+    if connection.fetch(select.text(&index)).await?.is_empty() {
+        let replace = format!("DROP INDEX {index}; CREATE INDEX {index} ON {table} ({columns})");
+        connection.execute(Statement::script(replace)).await?;
+    }
+    Ok(())
+}
+
 impl Database {
     /// Applies the migrations that the database lacks, all or none.
     pub async fn migrate(&self, schema: &Schema) -> Result<()> {
-        let mut transaction = self.pool.begin_with(self.dialect.begin_migration).await?;
+        let mut writer = self.writer(Purpose::Bulk, Exclude::Nobody).await?;
+        let connection = &mut writer.connection;
         let create = "CREATE TABLE IF NOT EXISTS migrations \
                       (component TEXT, version BIGINT, PRIMARY KEY (component, version))";
-        transaction.execute(create).await?;
-        let count = sqlx::query_scalar("SELECT COUNT(*) FROM migrations WHERE component = $1");
-        let applied: i64 = count.bind(schema.component).fetch_one(&mut *transaction).await?;
-        let pending = usize::try_from(applied).ok().and_then(|from| schema.migrations.get(from..));
-        let pending = pending.ok_or(Error::NewerSchema(schema.component, applied))?;
-        for (version, migration) in (applied + 1..).zip(pending) {
-            let statements = migration
-                .statements(self.dialect)
-                .replace("{key}", self.dialect.key_type)
-                .replace("{bytes}", self.dialect.bytes_type);
-            transaction.execute(AssertSqlSafe(statements)).await?;
-            let insert = sqlx::query("INSERT INTO migrations VALUES ($1, $2)");
-            insert.bind(schema.component).bind(version).execute(&mut *transaction).await?;
+        connection.execute(Statement::script(create)).await?;
+        let count = Statement::new("SELECT COUNT(*) FROM migrations WHERE component = $1");
+        let applied = connection.one(count.text(schema.component)).await?.integer(0)?;
+        let split =
+            usize::try_from(applied).ok().and_then(|at| schema.migrations.split_at_checked(at));
+        let (done, pending) = split.ok_or(Error::NewerSchema(schema.component, applied))?;
+        for migration in done {
+            if let (Migration::SearchTable(table), Engine::Sqlite) = (migration, self.engine()) {
+                widen_search_index(connection, table).await?;
+            }
         }
-        Ok(transaction.commit().await?)
+        for (version, migration) in (applied + 1..).zip(pending) {
+            connection
+                .execute(Statement::script(migration.statements(connection.dialect())))
+                .await?;
+            mark_applied(connection, schema.component, version..=version).await?;
+        }
+        self.commit(&mut writer).await
     }
 }

@@ -1,4 +1,4 @@
-//! Two handles on one SQLite file stand for two front ends. `tests/cloud` covers PostgreSQL.
+//! Two handles on one SQLite file stand for two front ends. `tests/engines` covers PostgreSQL.
 
 use std::time::Duration;
 
@@ -73,6 +73,15 @@ async fn a_load_that_overlaps_a_write_is_not_cached() {
     let load = || async { database.put(&Counter(1)).await.map(|()| Some(Counter(0))) };
     assert!(cache.get_or_load("all", load).await.unwrap().is_some());
     assert!(cache.get("all").is_none());
+}
+
+#[tokio::test]
+async fn a_load_that_overlaps_a_write_to_another_key_is_cached() {
+    let (_directory, database, _) = front_ends().await;
+    let cache = Cache::new(&database, 8, &[("counters", Evict::Scope)]);
+    let load = || async { database.put(&Counter(1)).await.map(|()| Some(Counter(0))) };
+    cache.get_or_load("other", load).await.unwrap();
+    assert!(cache.get("other").is_some());
 }
 
 #[tokio::test]

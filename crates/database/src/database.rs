@@ -1,0 +1,65 @@
+//! Opening a database.
+
+use std::sync::Arc;
+
+use crate::engine::{Engine, Pool, Row, Statement};
+use crate::journal::feed::Feed;
+use crate::locks::Queues;
+use crate::monitor::Health;
+use crate::properties::{self, Property};
+use crate::{Error, Result, journal, monitor, schema};
+
+/// A connection pool. Clones share it.
+#[derive(Clone)]
+pub struct Database {
+    pub(crate) shared: Arc<Shared>,
+}
+
+pub(crate) struct Shared {
+    pub(crate) pool: Arc<Pool>,
+    pub(crate) queues: Queues,
+    pub(crate) feed: Feed,
+    pub(crate) health: Health,
+}
+
+impl Database {
+    /// Opens `sqlite:PATH?mode=rwc` or `postgres://...` and starts following its journal.
+    pub async fn open(url: &str) -> Result<Self> {
+        let database = Self::open_unfinished(url).await?;
+        let mut connection = database.shared.pool.acquire().await?;
+        match properties::get(&mut connection, Property::ImportSource).await? {
+            Some(source) => Err(Error::ImportUnfinished(source)),
+            None => Ok(database),
+        }
+    }
+
+    pub(crate) async fn open_unfinished(url: &str) -> Result<Self> {
+        let pool = Pool::new(url)?;
+        let queues = Queues::new(pool.size);
+        let shared = Shared { pool, queues, feed: Feed::new(), health: Health::default() };
+        let database = Self { shared: Arc::new(shared) };
+        database.migrate(&schema::OWN).await?;
+        database.migrate(journal::schema(database.engine())).await?;
+        monitor::start(&database).await?;
+        for warning in &database.shared.pool.warnings {
+            tracing::warn!("{warning}");
+        }
+        Ok(database)
+    }
+
+    /// The database system.
+    #[must_use]
+    pub fn engine(&self) -> Engine {
+        self.shared.pool.dialect.engine
+    }
+
+    /// The database's clock, in Unix milliseconds. SQLite's is the clock of this process.
+    pub async fn now(&self) -> Result<i64> {
+        self.shared.pool.acquire().await?.now().await
+    }
+
+    /// Runs a statement that only reads.
+    pub(crate) async fn read(&self, statement: Statement<'_>) -> Result<Vec<Row>> {
+        self.shared.pool.acquire().await?.fetch(statement).await
+    }
+}

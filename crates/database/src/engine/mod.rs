@@ -1,0 +1,107 @@
+//! Connections to SQLite and PostgreSQL, and the few places where their SQL differs.
+
+mod link;
+mod pool;
+mod postgres;
+mod url;
+
+use std::time::Duration;
+
+pub(crate) use self::link::{Row, Statement};
+pub(crate) use self::pool::{Connection, Pool};
+
+/// The database system.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Engine {
+    /// A file on this machine.
+    Sqlite,
+    /// A server.
+    Postgres,
+}
+
+/// What a transaction is for. It decides the isolation and the server's time limits.
+#[derive(Clone, Copy)]
+pub(crate) enum Purpose {
+    Write,
+    /// A migration or an import.
+    Bulk,
+    /// Reads that all see one moment.
+    Snapshot,
+}
+
+pub(crate) struct Dialect {
+    pub(crate) engine: Engine,
+    /// How long this process waits for one statement.
+    deadline: Duration,
+    begin_write: &'static str,
+    begin_bulk: &'static str,
+    begin_snapshot: &'static str,
+    /// Text that sorts by bytes.
+    pub(crate) key_type: &'static str,
+    pub(crate) bytes_type: &'static str,
+    /// The database's clock, in Unix milliseconds.
+    pub(crate) now: &'static str,
+    /// `primary`, `read-only` or `standby`.
+    pub(crate) role: &'static str,
+    /// Lists the tables of records, which have an index by scope.
+    pub(crate) record_tables: &'static str,
+    /// The index that a search reads.
+    pub(crate) search_columns: &'static str,
+    /// The condition that `body` contains a word, and the value to bind as its parameter.
+    pub(crate) contains: fn(parameter: usize, word: &str) -> (String, String),
+}
+
+/// Longer than the `statement_timeout` of a bulk transaction.
+const BULK_DEADLINE: Duration = Duration::from_secs(65);
+
+const SQLITE: Dialect = Dialect {
+    engine: Engine::Sqlite,
+    // Longer than `busy_timeout`.
+    deadline: Duration::from_secs(30),
+    begin_write: "BEGIN IMMEDIATE",
+    begin_bulk: "BEGIN IMMEDIATE",
+    begin_snapshot: "BEGIN",
+    key_type: "TEXT",
+    bytes_type: "BLOB",
+    now: "CAST(unixepoch('subsec') * 1000 AS INTEGER)",
+    role: "'primary'",
+    record_tables: "SELECT tbl_name FROM sqlite_master \
+                    WHERE type = 'index' AND name = tbl_name || '_by_scope' ORDER BY 1",
+    // A covering index and GLOB take half the time of table lookups and instr.
+    search_columns: "scope, id, body",
+    contains: |parameter, word| {
+        let literal = word.replace('[', "[[]").replace('*', "[*]").replace('?', "[?]");
+        (format!("body GLOB ${parameter}"), format!("*{literal}*"))
+    },
+};
+
+// Settings and locks last for one transaction, so that a pooler may share server connections.
+const POSTGRES: Dialect = Dialect {
+    engine: Engine::Postgres,
+    deadline: Duration::from_secs(10),
+    // A front end that is frozen or partitioned can obtain a lock for 4 s more, and then keeps it
+    // for 8 s. Other writers therefore resume within 12 s.
+    begin_write: "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '4s'; \
+                  SET LOCAL idle_in_transaction_session_timeout = '8s'; \
+                  SET LOCAL statement_timeout = '9s'",
+    begin_bulk: "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '20s'; \
+                 SET LOCAL idle_in_transaction_session_timeout = '15s'; \
+                 SET LOCAL statement_timeout = '60s'; SET LOCAL client_min_messages = warning; \
+                 SELECT pg_advisory_xact_lock(2223)",
+    begin_snapshot: "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; \
+                     SET LOCAL idle_in_transaction_session_timeout = '5min'; \
+                     SET LOCAL statement_timeout = '9s'",
+    key_type: "TEXT COLLATE \"C\"",
+    bytes_type: "BYTEA",
+    now: "CAST(EXTRACT(EPOCH FROM clock_timestamp()) * 1000 AS BIGINT)",
+    role: "CASE WHEN pg_is_in_recovery() THEN 'standby' \
+           WHEN current_setting('transaction_read_only') = 'on' THEN 'read-only' \
+           ELSE 'primary' END",
+    record_tables: "SELECT CAST(tablename AS TEXT) FROM pg_indexes \
+                    WHERE schemaname = current_schema() AND indexname = tablename || '_by_scope' \
+                    ORDER BY tablename",
+    // An index row is limited to 2,704 bytes, which a body can exceed.
+    search_columns: "scope, id",
+    contains: |parameter, word| (format!("strpos(body, ${parameter}) > 0"), word.into()),
+};

@@ -1,0 +1,143 @@
+//! Finds the primary among the hosts of a PostgreSQL URL.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use sqlx::ConnectOptions as _;
+use tokio::task::JoinSet;
+
+use super::POSTGRES;
+use super::link::{Link, Statement};
+use super::url::Host;
+use crate::error::within;
+use crate::{Error, Result, lock};
+
+const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
+
+pub(super) struct Servers {
+    hosts: Vec<Host>,
+    pooled: bool,
+    /// The server in use, with its address. It is kept for as long as it works.
+    current: Mutex<Option<Host>>,
+}
+
+pub(super) struct Connected {
+    pub(super) link: Link,
+    pub(super) writable: bool,
+    host: Host,
+}
+
+impl Servers {
+    pub(super) fn new(hosts: Vec<Host>, pooled: bool) -> Self {
+        Self { hosts, pooled, current: Mutex::default() }
+    }
+
+    pub(super) fn name(&self) -> String {
+        let all = || self.hosts.iter().map(Host::name).collect::<Vec<_>>().join(",");
+        lock(&self.current).as_ref().map_or_else(all, Host::name)
+    }
+
+    /// Makes the next connection search all hosts. Returns whether a server was in use.
+    pub(super) fn forget(&self) -> bool {
+        lock(&self.current).take().is_some()
+    }
+
+    pub(super) async fn connect(&self) -> Result<Link> {
+        let current = lock(&self.current).clone();
+        if let Some(host) = current {
+            return Ok(connect(host, self.pooled).await?.link);
+        }
+        let found = self.search().await?;
+        let host = lock(&self.current).get_or_insert_with(|| found.host.clone()).clone();
+        // Concurrent searches can end differently, and all connections must reach one server.
+        if (host.name(), host.address) == (found.host.name(), found.host.address) {
+            Ok(found.link)
+        } else {
+            Ok(connect(host, self.pooled).await?.link)
+        }
+    }
+
+    /// Tries all hosts at once, so that a silent one delays nothing. A primary that was made
+    /// read-only, as providers do when its disk is full, is the last resort.
+    pub(super) async fn search(&self) -> Result<Connected> {
+        let mut attempts = JoinSet::new();
+        for host in &self.hosts {
+            let (host, pooled) = (host.clone(), self.pooled);
+            attempts.spawn(async move {
+                let name = host.name();
+                let connected = search_addresses(host, pooled).await;
+                connected.map_err(|error| match error {
+                    error if !error.is_transient() => error,
+                    error => {
+                        let cause = error.to_string();
+                        let cause = cause.trim_start_matches("database: ");
+                        Error::Unavailable(format!("{name}: {cause}"))
+                    }
+                })
+            });
+        }
+        best(attempts).await
+    }
+}
+
+async fn search_addresses(host: Host, pooled: bool) -> Result<Connected> {
+    if host.address.is_some() || host.socket().is_some() {
+        return connect(host, pooled).await;
+    }
+    let name = (host.options.get_host().to_owned(), host.options.get_port());
+    let resolve = async { Ok(tokio::net::lookup_host(name).await.map_err(sqlx::Error::Io)?) };
+    let mut attempts = JoinSet::new();
+    for address in within(CONNECT_DEADLINE, "resolving the name", resolve).await? {
+        attempts.spawn(connect(Host { address: Some(address.ip()), ..host.clone() }, pooled));
+    }
+    best(attempts).await
+}
+
+/// The first writable server, or else a read-only one, or else the most telling error.
+async fn best(mut attempts: JoinSet<Result<Connected>>) -> Result<Connected> {
+    let (mut read_only, mut errors) = (None, Vec::new());
+    while let Some(attempt) = attempts.join_next().await {
+        match attempt.unwrap_or_else(|error| Err(Error::Unavailable(error.to_string()))) {
+            Ok(connected) if connected.writable => return Ok(connected),
+            Ok(connected) => read_only = Some(connected),
+            Err(error) => errors.push(error),
+        }
+    }
+    read_only.ok_or_else(|| match errors.iter().position(|error| !error.is_transient()) {
+        Some(index) => errors.swap_remove(index),
+        None => {
+            let mut causes: Vec<_> = errors.iter().map(Error::to_string).collect();
+            causes.sort();
+            causes.dedup();
+            Error::Unavailable(causes.join("; ").replace("database: ", ""))
+        }
+    })
+}
+
+/// Refuses a standby, whose records can be arbitrarily old.
+async fn connect(host: Host, pooled: bool) -> Result<Connected> {
+    // Setting the mode discards the cached certificates, so that renewed files are read.
+    let mut options = host.options.clone().ssl_mode(host.options.get_ssl_mode());
+    if let Some(address) = host.address {
+        options = options.hostaddr(address);
+    }
+    // A pooler replays these startup parameters with SET, which changes their source.
+    let examine = Statement::script(format!(
+        "SELECT {}, COUNT(*) FROM pg_settings WHERE source <> 'client' \
+         AND name IN ('DateStyle', 'TimeZone', 'application_name', 'client_encoding')",
+        POSTGRES.role
+    ));
+    let attempt = async {
+        let mut link = Link::Postgres { connection: options.connect().await?, pooled };
+        let rows = link.fetch(&examine, false).await?;
+        let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
+        if let Link::Postgres { pooled, .. } = &mut link {
+            *pooled |= row.integer(1)? > 0;
+        }
+        match row.text(0)? {
+            "standby" => Err(Error::Unavailable("the server is a standby".into())),
+            role => Ok(Connected { link, writable: role == "primary", host }),
+        }
+    };
+    within(CONNECT_DEADLINE, "connecting", attempt).await
+}

@@ -1,0 +1,172 @@
+//! The journal names the records and blobs that writes have changed.
+//!
+//! A transaction adds its names to `unsealed`, which needs no lock. Within a poll interval, some
+//! front end *seals* what is committed there: it moves the names to `changes`, under the next
+//! revision numbers. Revisions therefore have no gaps and appear in order, although writers do not
+//! wait for each other. The journal holds no bodies: an export reads them from a snapshot.
+//!
+//! Release 0.3.0 can share the database. It locks the row of `revision` for every write, and both
+//! reads and writes `changes`. One trigger makes its lock exclude today's writers, and another
+//! journals blobs.
+
+pub(crate) mod feed;
+pub(crate) mod position;
+
+use std::collections::BTreeSet;
+
+use casemate_aws_wire::ids;
+use serde::{Deserialize, Serialize};
+
+use crate::engine::{Connection, Engine, Purpose, Statement};
+use crate::locks::Exclude;
+use crate::{Database, Migration, Result, Schema};
+
+/// A front end that falls further behind empties its caches, and a backup starts anew.
+const REVISIONS_KEPT: i64 = 10_000;
+const CHANGES_PER_REVISION: usize = 100;
+/// The `table` of a change to a blob.
+pub(crate) const BLOBS: &str = "blobs";
+pub(crate) const COMPONENT: &str = "journal";
+
+macro_rules! schema {
+    ($triggers:literal) => {
+        // A component of its own, because release 0.3.0 refuses a later version of one it knows.
+        // The tables may exist if a dump of that release was restored over this database.
+        Schema {
+            component: COMPONENT,
+            migrations: &[Migration::Sql(concat!(
+                "CREATE TABLE IF NOT EXISTS unsealed (records TEXT NOT NULL);
+                 CREATE TABLE IF NOT EXISTS properties (name {key} PRIMARY KEY, value TEXT NOT NULL);
+                 DELETE FROM properties;
+                 ALTER TABLE revision ADD COLUMN seals BIGINT NOT NULL DEFAULT 0;
+                 UPDATE revision SET latest = latest + 1;
+                 INSERT INTO changes SELECT latest, '[]' FROM revision;",
+                $triggers
+            ))],
+        }
+    };
+}
+
+const SQLITE: Schema = schema!(
+    "CREATE TRIGGER blob_inserted AFTER INSERT ON blobs WHEN NEW.part = 0 BEGIN
+       INSERT INTO unsealed VALUES (json_array(json_object('table', 'blobs', 'id', NEW.name, 'scope', '')));
+     END;
+     CREATE TRIGGER blob_deleted AFTER DELETE ON blobs WHEN OLD.part = 0 BEGIN
+       INSERT INTO unsealed VALUES (json_array(json_object('table', 'blobs', 'id', OLD.name, 'scope', '')));
+     END;"
+);
+
+const POSTGRES: Schema = schema!(
+    "CREATE OR REPLACE FUNCTION journal_blob() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+       INSERT INTO unsealed VALUES (CAST(json_build_array(json_build_object(
+         'table', 'blobs', 'id', COALESCE(NEW.name, OLD.name), 'scope', '')) AS TEXT));
+       RETURN NULL;
+     END $$;
+     CREATE TRIGGER blob_inserted AFTER INSERT ON blobs
+       FOR EACH ROW WHEN (NEW.part = 0) EXECUTE FUNCTION journal_blob();
+     CREATE TRIGGER blob_deleted AFTER DELETE ON blobs
+       FOR EACH ROW WHEN (OLD.part = 0) EXECUTE FUNCTION journal_blob();
+     CREATE OR REPLACE FUNCTION exclude_all_writers() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+       PERFORM pg_advisory_xact_lock(2223, 0);
+       RETURN NULL;
+     END $$;
+     CREATE TRIGGER first_release_writes AFTER UPDATE ON revision
+       FOR EACH ROW WHEN (NEW.seals = OLD.seals) EXECUTE FUNCTION exclude_all_writers();"
+);
+
+pub(crate) fn schema(engine: Engine) -> &'static Schema {
+    match engine {
+        Engine::Sqlite => &SQLITE,
+        Engine::Postgres => &POSTGRES,
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Change {
+    pub(crate) table: String,
+    pub(crate) id: String,
+    pub(crate) scope: String,
+}
+
+impl Change {
+    /// Leads a revision, and gives it a time and a content that no other history has. It has the
+    /// form of a change to no table, so that release 0.3.0 reads it.
+    fn stamp(time: i64) -> Self {
+        Self { table: String::new(), id: ids::uuid(), scope: time.to_string() }
+    }
+
+    fn stamped_time(&self) -> Option<i64> {
+        self.table.is_empty().then(|| self.scope.parse().ok()).flatten()
+    }
+}
+
+pub(crate) fn decode(records: &str) -> Result<Vec<Change>> {
+    Ok(serde_json::from_str(records)?)
+}
+
+pub(crate) async fn append(connection: &mut Connection, changes: &[Change]) -> Result<()> {
+    let records = serde_json::to_string(changes)?;
+    connection
+        .execute(Statement::new("INSERT INTO unsealed VALUES ($1)").text(&records))
+        .await
+}
+
+pub(crate) async fn latest(connection: &mut Connection) -> Result<i64> {
+    connection.one(Statement::new("SELECT latest FROM revision")).await?.integer(0)
+}
+
+/// Adds revisions for `own` and all unsealed changes, and returns the latest revision. The
+/// transaction must exclude other sealers.
+pub(crate) async fn seal(connection: &mut Connection, own: &[Change]) -> Result<i64> {
+    let mut changes: BTreeSet<_> = own.iter().cloned().collect();
+    for row in connection.fetch(Statement::new("DELETE FROM unsealed RETURNING records")).await? {
+        changes.extend(decode(row.text(0)?)?);
+    }
+    let changes: Vec<_> = changes.into_iter().collect();
+    let revisions: Vec<_> = changes.chunks(CHANGES_PER_REVISION).collect();
+    if revisions.is_empty() {
+        return latest(connection).await;
+    }
+    add_revisions(connection, &revisions).await
+}
+
+async fn add_revisions(connection: &mut Connection, revisions: &[&[Change]]) -> Result<i64> {
+    let advance = Statement::new(format!(
+        "UPDATE revision SET latest = latest + $1, seals = seals + 1 \
+         RETURNING latest - $1, latest, {}",
+        connection.dialect().now
+    ));
+    let row = connection.one(advance.integer(revisions.len())).await?;
+    let (previous, latest, time) = (row.integer(0)?, row.integer(1)?, row.integer(2)?);
+    for (revision, changes) in (previous + 1..).zip(revisions) {
+        let records = serde_json::to_string(&[&[Change::stamp(time)], *changes].concat())?;
+        let insert = Statement::new("INSERT INTO changes VALUES ($1, $2)");
+        connection.execute(insert.integer(revision).text(&records)).await?;
+    }
+    let prune = Statement::new("DELETE FROM changes WHERE revision <= $1");
+    connection.execute(prune.integer(latest - REVISIONS_KEPT)).await?;
+    Ok(latest)
+}
+
+/// Empties the journal, and continues it with a revision after `number`.
+pub(crate) async fn restart(connection: &mut Connection, number: u64) -> Result<()> {
+    connection.execute(Statement::script("DELETE FROM unsealed; DELETE FROM changes")).await?;
+    let skip = Statement::new("UPDATE revision SET latest = latest + $1, seals = seals + 1");
+    connection.execute(skip.integer(number)).await?;
+    add_revisions(connection, &[&[]]).await.map(drop)
+}
+
+impl Database {
+    /// The number of a revision that includes every write committed so far.
+    pub async fn journal_head(&self) -> Result<u64> {
+        let select = Statement::new("SELECT latest, (SELECT COUNT(*) FROM unsealed) FROM revision");
+        let row = self.shared.pool.acquire().await?.one(select).await?;
+        if row.integer(1)? == 0 {
+            return Ok(row.integer(0)?.unsigned_abs());
+        }
+        let mut writer = self.writer(Purpose::Write, Exclude::Sealers).await?;
+        let latest = seal(&mut writer.connection, &[]).await?;
+        self.commit(&mut writer).await?;
+        Ok(latest.unsigned_abs())
+    }
+}

@@ -1,0 +1,142 @@
+//! Positions in the journal, and how far a backup has shipped it.
+
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use casemate_aws_wire::ids;
+use casemate_crypto::digest::sha256;
+use serde::{Deserialize, Serialize};
+
+use super::{Change, decode, latest};
+use crate::engine::{Connection, Purpose, Statement};
+use crate::locks::Exclude;
+use crate::properties::{self, Property};
+use crate::{Database, Result};
+
+/// Identifies the snapshot from which an export was read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    /// Random, and chosen when the database is created or imported into.
+    pub incarnation: String,
+    /// The snapshot has all writes up to this revision, and perhaps some later ones.
+    pub number: u64,
+    /// The database's clock at the snapshot, in Unix milliseconds.
+    pub time: i64,
+    /// The snapshot has no write after this revision.
+    bound: u64,
+    /// Of both revisions. A history that has them has every write of the snapshot.
+    digest: String,
+}
+
+/// How far the journal has been shipped.
+#[derive(Clone, Debug)]
+pub struct Shipping {
+    /// The latest revision.
+    pub latest: u64,
+    /// What [`Database::mark_shipped`] last recorded.
+    pub shipped: Option<Position>,
+    /// The age of the oldest write that is not shipped, or zero.
+    pub lag: Duration,
+}
+
+/// Where a position stands in a database's journal.
+#[derive(PartialEq)]
+pub(crate) enum Standing {
+    Retained,
+    Pruned,
+    Foreign,
+}
+
+async fn records(connection: &mut Connection, revision: u64) -> Result<Option<String>> {
+    let select = Statement::new("SELECT records FROM changes WHERE revision = $1");
+    let row = connection.fetch(select.integer(revision)).await?.pop();
+    row.map(|row| row.text(0).map(String::from)).transpose()
+}
+
+fn digest(number: Option<String>, bound: Option<String>) -> Option<String> {
+    Some(BASE64_STANDARD.encode(sha256(&[number?.as_bytes(), bound?.as_bytes()])))
+}
+
+impl Position {
+    pub(crate) async fn standing(&self, connection: &mut Connection) -> Result<Standing> {
+        let incarnation = properties::get(connection, Property::Incarnation).await?;
+        if incarnation.as_ref() != Some(&self.incarnation)
+            || latest(connection).await?.unsigned_abs() < self.bound
+        {
+            return Ok(Standing::Foreign);
+        }
+        let first = records(connection, self.number).await?;
+        Ok(match digest(first, records(connection, self.bound).await?) {
+            None => Standing::Pruned,
+            Some(digest) if digest == self.digest => Standing::Retained,
+            Some(_) => Standing::Foreign,
+        })
+    }
+}
+
+impl Database {
+    pub(crate) async fn ensure_incarnation(&self) -> Result<()> {
+        let mut connection = self.shared.pool.acquire().await?;
+        if properties::get(&mut connection, Property::Incarnation).await?.is_some() {
+            return Ok(());
+        }
+        let mut writer = self.writer(Purpose::Write, Exclude::Sealers).await?;
+        if properties::get(&mut writer.connection, Property::Incarnation).await?.is_none() {
+            properties::set(&mut writer.connection, Property::Incarnation, &ids::hex("", 32))
+                .await?;
+        }
+        self.commit(&mut writer).await
+    }
+
+    /// The position of the snapshot that `snapshot` reads.
+    pub(crate) async fn position(&self, snapshot: &mut Connection) -> Result<Position> {
+        let missing = || sqlx::Error::RowNotFound;
+        let number = latest(snapshot).await?.unsigned_abs();
+        let time = snapshot.now().await?;
+        let incarnation =
+            properties::get(snapshot, Property::Incarnation).await?.ok_or_else(missing)?;
+        let bound = self.journal_head().await?;
+        let last = records(&mut self.shared.pool.acquire().await?, bound).await?;
+        // This comes last, so that it fails if a failover has replaced the connections meanwhile.
+        let digest = digest(records(snapshot, number).await?, last).ok_or_else(missing)?;
+        Ok(Position { incarnation, number, time, bound, digest })
+    }
+
+    /// Records that the export with this position is in the backup store. A position that is not
+    /// in this database's history is ignored.
+    pub async fn mark_shipped(&self, position: &Position) -> Result<()> {
+        let mut writer = self.writer(Purpose::Write, Exclude::Nobody).await?;
+        if position.standing(&mut writer.connection).await? == Standing::Foreign {
+            return writer.connection.rollback().await;
+        }
+        let value = serde_json::to_string(position)?;
+        properties::set(&mut writer.connection, Property::Shipped, &value).await?;
+        self.commit(&mut writer).await
+    }
+
+    /// Whether the writes up to a [`Self::journal_head`] are in the backup store.
+    pub async fn has_shipped(&self, number: u64) -> Result<bool> {
+        let shipped = shipped(&mut self.shared.pool.acquire().await?).await?;
+        Ok(shipped.is_some_and(|shipped| shipped.number >= number))
+    }
+
+    /// How far the journal has been shipped.
+    pub async fn shipping(&self) -> Result<Shipping> {
+        let connection = &mut self.shared.pool.acquire().await?;
+        let shipped = shipped(connection).await?;
+        let latest = latest(connection).await?.unsigned_abs();
+        let mut lag = 0;
+        if let Some(shipped) = shipped.as_ref().filter(|shipped| shipped.number < latest) {
+            let oldest = records(connection, shipped.number + 1).await?;
+            let oldest = decode(oldest.as_deref().unwrap_or("[]"))?;
+            let since = oldest.first().and_then(Change::stamped_time).unwrap_or(shipped.time);
+            lag = u64::try_from(connection.now().await? - since).unwrap_or(0);
+        }
+        Ok(Shipping { latest, shipped, lag: Duration::from_millis(lag) })
+    }
+}
+
+async fn shipped(connection: &mut Connection) -> Result<Option<Position>> {
+    let value = properties::get(connection, Property::Shipped).await?;
+    Ok(value.map(|value| serde_json::from_str(&value)).transpose()?)
+}

@@ -1,0 +1,165 @@
+//! The background tasks, and what they know of the database's state.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use casemate_aws_wire::ids;
+use tokio::sync::mpsc;
+
+use crate::database::Shared;
+use crate::engine::{Engine, Purpose};
+use crate::journal::feed::{Cursor, Polled};
+use crate::locks::Exclude;
+use crate::properties::{self, Property};
+use crate::{Database, Error, Result, lock};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// When a poll of PostgreSQL takes longer, all connections are replaced.
+const POLL_DEADLINE: Duration = Duration::from_secs(5);
+
+/// What this process knows of its database.
+#[derive(Clone, Debug, serde::Serialize)]
+pub struct State {
+    /// The database system.
+    pub engine: Engine,
+    /// The file or the server in use, or all hosts if none is. It holds no password.
+    pub server: String,
+    /// Why reads or writes fail.
+    pub failure: Option<String>,
+    /// See [`Database::staleness`].
+    pub staleness: Duration,
+    /// How often all connections were replaced, as after a failover.
+    pub reconnects: u64,
+    /// Statements that passed their deadline.
+    pub timeouts: u64,
+    /// Weaknesses of the URL, such as a remote server whose certificate is not verified.
+    pub warnings: Vec<String>,
+}
+
+#[derive(Default)]
+pub(crate) struct Health {
+    poll_failure: Mutex<Option<String>>,
+    commit_failure: Mutex<Option<CommitFailure>>,
+}
+
+struct CommitFailure {
+    cause: String,
+    hung: bool,
+}
+
+impl Health {
+    pub(crate) fn note_commit(&self, result: &Result<()>) {
+        *lock(&self.commit_failure) = result.as_ref().err().map(|error| {
+            let hung = matches!(error, Error::Timeout(..));
+            let hint = if hung { "; is a synchronous standby down?" } else { "" };
+            CommitFailure { cause: format!("commits fail ({error}){hint}"), hung }
+        });
+    }
+
+    /// Refuses writes while commits hang, because each would keep a server process and its locks.
+    pub(crate) fn check_commits(&self) -> Result<()> {
+        match &*lock(&self.commit_failure) {
+            Some(CommitFailure { cause, hung: true }) => Err(Error::Unavailable(cause.clone())),
+            _ => Ok(()),
+        }
+    }
+
+    fn note_poll(&self, failure: Option<String>) {
+        let mut last = lock(&self.poll_failure);
+        match (&*last, &failure) {
+            (None, Some(cause)) => tracing::warn!(%cause, "the database is not available"),
+            (Some(_), None) => tracing::info!("the database is available again"),
+            _ => {}
+        }
+        *last = failure;
+    }
+}
+
+/// Polls once, and then in the background until the database is dropped.
+pub(crate) async fn start(database: &Database) -> Result<()> {
+    database.ensure_incarnation().await?;
+    let Shared { pool, feed, .. } = &*database.shared;
+    let cursor = feed.poll(&mut pool.reserved(), None).await?.cursor;
+    let (sender, receiver) = mpsc::channel(1);
+    tokio::spawn(follow(Arc::downgrade(&database.shared), cursor, sender));
+    tokio::spawn(write_on_request(Arc::downgrade(&database.shared), receiver));
+    Ok(())
+}
+
+async fn follow(shared: Weak<Shared>, cursor: Cursor, write: mpsc::Sender<()>) {
+    let mut cursor = Some(cursor);
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let Some(shared) = shared.upgrade() else { return };
+        let Shared { pool, feed, health, .. } = &*shared;
+        let mut connection = pool.reserved();
+        if pool.dialect.engine == Engine::Postgres {
+            connection.set_deadline(POLL_DEADLINE);
+        }
+        // After an outage the server may have another history, so the cursor is given up.
+        let polled = feed.poll(&mut connection, cursor.take()).await;
+        drop(connection);
+        match polled {
+            Ok(Polled { cursor: next, unsealed, writable: true }) => {
+                cursor = Some(next);
+                health.note_poll(None);
+                if unsealed || lock(&health.commit_failure).is_some() {
+                    write.try_send(()).unwrap_or_default();
+                }
+            }
+            Ok(Polled { cursor: next, .. }) => {
+                health.note_poll(Some(format!("database: {} is read-only", pool.server())));
+                if pool.finds_writable_server().await {
+                    pool.reset();
+                } else {
+                    cursor = Some(next);
+                }
+            }
+            Err(error) => {
+                health.note_poll(Some(error.to_string()));
+                pool.reset();
+            }
+        }
+    }
+}
+
+/// Apart from the polls, so that caches stay current while writes hang.
+async fn write_on_request(shared: Weak<Shared>, mut requests: mpsc::Receiver<()>) {
+    while requests.recv().await.is_some() {
+        let Some(shared) = shared.upgrade() else { return };
+        let database = Database { shared };
+        let failing = lock(&database.shared.health.commit_failure).is_some();
+        let written =
+            if failing { probe(&database).await } else { database.journal_head().await.map(drop) };
+        if let Err(error) = written {
+            tracing::debug!(%error, "a background write to the database failed");
+        }
+    }
+}
+
+/// A write that locks only its own row, to find out whether commits work again.
+async fn probe(database: &Database) -> Result<()> {
+    let mut writer = database.unchecked_writer(Purpose::Write, Exclude::Nobody).await?;
+    properties::set(&mut writer.connection, Property::WriteProbe, &ids::uuid()).await?;
+    database.commit(&mut writer).await
+}
+
+impl Database {
+    /// The state as of the last poll and the last commit. It does not wait.
+    #[must_use]
+    pub fn state(&self) -> State {
+        let Shared { pool, health, .. } = &*self.shared;
+        let poll_failure = lock(&health.poll_failure).clone();
+        let commit_failure = lock(&health.commit_failure).as_ref().map(|it| it.cause.clone());
+        State {
+            engine: self.engine(),
+            server: pool.server(),
+            failure: poll_failure.or(commit_failure),
+            staleness: self.staleness(),
+            reconnects: pool.epoch(),
+            timeouts: pool.timeouts.load(Ordering::Relaxed),
+            warnings: pool.warnings.clone(),
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! Writing records.
+
+use crate::engine::{Purpose, Statement};
+use crate::journal::{self, Change};
+use crate::locks::{Exclude, Writer};
+use crate::records::{Selection, count, decode, select};
+use crate::{Database, Record, Result};
+
+impl Database {
+    /// Starts a transaction that excludes every other writer, so it must be rare and short. Its
+    /// owner must not write through the `Database` or wait for anything slow.
+    pub async fn begin(&self) -> Result<Transaction> {
+        self.transaction(Exclude::Everyone).await
+    }
+
+    /// Like [`Self::begin`], but excludes only the transactions of `account` and those that
+    /// exclude everyone. It is serializable if all writers of the records it reads do the same.
+    pub async fn begin_for(&self, account: &str) -> Result<Transaction> {
+        self.transaction(Exclude::Account(account)).await
+    }
+
+    async fn transaction(&self, exclude: Exclude<'_>) -> Result<Transaction> {
+        let writer = self.writer(Purpose::Write, exclude).await?;
+        let seals = matches!(exclude, Exclude::Everyone);
+        Ok(Transaction { writer, database: self.clone(), changes: Vec::new(), seals })
+    }
+
+    /// Inserts or replaces one record, excluding every other writer.
+    pub async fn put<R: Record>(&self, record: &R) -> Result<()> {
+        self.begin().await?.put_and_commit(record).await
+    }
+
+    /// Inserts or replaces one record of `account`.
+    pub async fn put_for<R: Record>(&self, account: &str, record: &R) -> Result<()> {
+        self.begin_for(account).await?.put_and_commit(record).await
+    }
+
+    /// Deletes one record if it exists, excluding every other writer.
+    pub async fn delete<R: Record>(&self, id: &str) -> Result<()> {
+        let mut transaction = self.begin().await?;
+        transaction.delete::<R>(id).await?;
+        transaction.commit().await
+    }
+
+    /// Changes a record atomically and returns it, or `None` if it does not exist. It excludes
+    /// every other writer.
+    pub async fn update<R: Record>(
+        &self,
+        id: &str,
+        change: impl FnOnce(&mut R),
+    ) -> Result<Option<R>> {
+        self.begin().await?.update_and_commit(id, change).await
+    }
+
+    /// Like [`Self::update`], for a record of `account`.
+    pub async fn update_for<R: Record>(
+        &self,
+        account: &str,
+        id: &str,
+        change: impl FnOnce(&mut R),
+    ) -> Result<Option<R>> {
+        self.begin_for(account).await?.update_and_commit(id, change).await
+    }
+}
+
+/// A write transaction. Dropping it rolls it back.
+pub struct Transaction {
+    writer: Writer,
+    database: Database,
+    changes: Vec<Change>,
+    /// Whether it adds a revision itself. Operator commands exit before the next poll, and front
+    /// ends of release 0.3.0 see only sealed changes.
+    seals: bool,
+}
+
+impl Transaction {
+    async fn select<R: Record>(&mut self, selection: Selection<'_>) -> Result<Vec<R>> {
+        decode(select(&mut self.writer.connection, R::TABLE, selection).await?)
+    }
+
+    /// The record with this id.
+    pub async fn get<R: Record>(&mut self, id: &str) -> Result<Option<R>> {
+        Ok(self.select(Selection::Id(id)).await?.pop())
+    }
+
+    /// The records of a scope, in id order.
+    pub async fn list<R: Record>(&mut self, scope: &str) -> Result<Vec<R>> {
+        self.select(Selection::Scope(scope)).await
+    }
+
+    /// Up to `limit` records of a scope whose ids sort after `after`.
+    pub async fn page<R: Record>(
+        &mut self,
+        scope: &str,
+        after: &str,
+        limit: usize,
+    ) -> Result<Vec<R>> {
+        self.select(Selection::Page { scope, after, limit }).await
+    }
+
+    /// The whole table, in id order.
+    pub async fn all<R: Record>(&mut self) -> Result<Vec<R>> {
+        self.select(Selection::All).await
+    }
+
+    /// The number of records in a scope.
+    pub async fn count<R: Record>(&mut self, scope: &str) -> Result<usize> {
+        count(&mut self.writer.connection, R::TABLE, scope).await
+    }
+
+    /// See [`Database::now`].
+    pub async fn now(&mut self) -> Result<i64> {
+        self.writer.connection.now().await
+    }
+
+    /// Inserts or replaces a record. Storing an unchanged record notifies nobody.
+    pub async fn put<R: Record>(&mut self, record: &R) -> Result<()> {
+        let change = Change { table: R::TABLE.into(), id: record.id(), scope: record.scope() };
+        self.upsert(change, serde_json::to_string(record)?).await
+    }
+
+    async fn upsert(&mut self, change: Change, body: String) -> Result<()> {
+        let Change { table, id, scope } = &change;
+        let upsert = Statement::new(format!(
+            "INSERT INTO {table} (id, scope, body) VALUES ($1, $2, $3) ON CONFLICT (id) DO UPDATE \
+             SET scope = excluded.scope, body = excluded.body WHERE {table}.body <> excluded.body \
+             RETURNING 1"
+        ));
+        if !self.writer.connection.fetch(upsert.text(id).text(scope).text(&body)).await?.is_empty()
+        {
+            self.changes.push(change);
+        }
+        Ok(())
+    }
+
+    /// Deletes a record if it exists.
+    pub async fn delete<R: Record>(&mut self, id: &str) -> Result<()> {
+        let delete =
+            Statement::new(format!("DELETE FROM {} WHERE id = $1 RETURNING scope", R::TABLE));
+        for row in self.writer.connection.fetch(delete.text(id)).await? {
+            self.changes.push(Change {
+                table: R::TABLE.into(),
+                id: id.into(),
+                scope: row.text(0)?.into(),
+            });
+        }
+        Ok(())
+    }
+
+    /// Makes the writes durable, and invalidates this process's caches before it returns.
+    pub async fn commit(mut self) -> Result<()> {
+        let connection = &mut self.writer.connection;
+        if self.changes.is_empty() {
+            return connection.rollback().await;
+        }
+        if self.seals {
+            Box::pin(journal::seal(connection, &self.changes)).await?;
+        } else {
+            journal::append(connection, &self.changes).await?;
+        }
+        let committed = self.database.commit(&mut self.writer).await;
+        // A commit whose answer was lost may have succeeded.
+        self.database.shared.feed.publish(Some(&self.changes));
+        committed
+    }
+
+    async fn put_and_commit<R: Record>(mut self, record: &R) -> Result<()> {
+        self.put(record).await?;
+        self.commit().await
+    }
+
+    async fn update_and_commit<R: Record>(
+        mut self,
+        id: &str,
+        change: impl FnOnce(&mut R),
+    ) -> Result<Option<R>> {
+        let Some(mut record) = self.get(id).await? else { return Ok(None) };
+        change(&mut record);
+        self.put_and_commit(&record).await?;
+        Ok(Some(record))
+    }
+}

@@ -1,0 +1,223 @@
+//! Reads everything, or what changed after a position, from one snapshot.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::{BATCH_ROWS, Entry, is_own, placeholders, record_tables};
+use crate::engine::{Connection, Purpose, Row, Statement};
+use crate::journal::position::{Position, Standing};
+use crate::journal::{self, BLOBS};
+use crate::{Database, Result};
+
+const REVISIONS_PER_STEP: u64 = 100;
+
+/// What happened after a position.
+pub enum Since {
+    /// Nothing.
+    Unchanged,
+    /// These entries bring a copy from that position to the export's.
+    Changed(Export),
+    /// The journal no longer reaches back that far.
+    Overflowed,
+    /// The position is not in this database's history: it was restored, it failed over to a
+    /// replica that lacked writes, or it is another database.
+    Rewound,
+}
+
+enum Step {
+    Schemas,
+    Table { table: String, after: Option<String> },
+    Records { table: String, ids: Vec<String> },
+    BlobNames { after: Option<String> },
+    Blob { name: String, part: u32 },
+    Revisions { after: u64 },
+    Unsealed,
+}
+
+/// A stream of entries. A copy is consistent only after the whole stream.
+///
+/// It holds a snapshot, which PostgreSQL ends after five minutes without a call of [`Self::next`].
+pub struct Export {
+    snapshot: Box<Connection>,
+    position: Position,
+    tables: Vec<String>,
+    steps: VecDeque<Step>,
+}
+
+impl Database {
+    /// All records and blobs.
+    pub async fn export(&self) -> Result<Export> {
+        self.journal_head().await?;
+        let mut export = self.snapshot().await?;
+        let tables = export.tables.iter().cloned();
+        export.steps.extend(tables.map(|table| Step::Table { table, after: None }));
+        export.steps.push_back(Step::BlobNames { after: None });
+        Ok(export)
+    }
+
+    /// The present content of the records and blobs that were written after `position`.
+    pub async fn export_since(&self, position: &Position) -> Result<Since> {
+        let unchanged = self.journal_head().await? == position.number;
+        if unchanged
+            && position.standing(&mut self.shared.pool.acquire().await?).await?
+                == Standing::Retained
+        {
+            return Ok(Since::Unchanged);
+        }
+        let mut export = self.snapshot().await?;
+        export.steps.extend([Step::Revisions { after: position.number }, Step::Unsealed]);
+        let standing = position.standing(&mut export.snapshot).await?;
+        Ok(match standing {
+            Standing::Foreign => Since::Rewound,
+            Standing::Pruned => Since::Overflowed,
+            Standing::Retained if export.position.number == position.number => Since::Unchanged,
+            Standing::Retained => Since::Changed(export),
+        })
+    }
+
+    async fn snapshot(&self) -> Result<Export> {
+        let mut snapshot = Box::new(self.shared.pool.acquire().await?);
+        snapshot.begin(Purpose::Snapshot, "").await?;
+        let position = self.position(&mut snapshot).await?;
+        let tables = record_tables(&mut snapshot).await?;
+        Ok(Export { snapshot, position, tables, steps: [Step::Schemas].into() })
+    }
+}
+
+fn record(table: &str, row: &Row) -> Result<Entry> {
+    let (id, scope, body) = (row.text(0)?.into(), row.text(1)?.into(), row.text(2)?.into());
+    Ok(Entry::Record { table: table.into(), id, scope, body })
+}
+
+impl Export {
+    /// The position that a copy has after the whole stream.
+    #[must_use]
+    pub fn position(&self) -> &Position {
+        &self.position
+    }
+
+    /// Up to 200 records or one part of a blob, or `None` at the end. After a call that failed or
+    /// was cancelled, all further calls fail.
+    pub async fn next(&mut self) -> Result<Option<Vec<Entry>>> {
+        while let Some(step) = self.steps.pop_front() {
+            let entries = Box::pin(self.take(step)).await.inspect_err(|_| self.snapshot.close())?;
+            if !entries.is_empty() {
+                return Ok(Some(entries));
+            }
+        }
+        // Fails if the last step did not complete.
+        self.snapshot.now().await.map(|_| None)
+    }
+
+    async fn take(&mut self, step: Step) -> Result<Vec<Entry>> {
+        match step {
+            Step::Schemas => return self.schemas().await,
+            Step::Table { table, after } => return self.table(table, after).await,
+            Step::Records { table, ids } => return self.records(&table, &ids).await,
+            Step::Blob { name, part } => return self.blob(name, part).await,
+            Step::BlobNames { after } => self.queue_blobs(after).await?,
+            Step::Revisions { after } => {
+                let until = after + REVISIONS_PER_STEP;
+                if until < self.position.number {
+                    self.steps.push_front(Step::Revisions { after: until });
+                }
+                let select = "SELECT records FROM changes WHERE revision > $1 AND revision <= $2";
+                self.queue_changes(Statement::new(select).integer(after).integer(until)).await?;
+            }
+            Step::Unsealed => {
+                self.queue_changes(Statement::new("SELECT records FROM unsealed")).await?;
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    async fn schemas(&mut self) -> Result<Vec<Entry>> {
+        let select = "SELECT component, COUNT(*) FROM migrations GROUP BY component ORDER BY 1";
+        let mut entries = Vec::new();
+        for row in self.snapshot.fetch(Statement::new(select)).await? {
+            let version = u32::try_from(row.integer(1)?).unwrap_or(u32::MAX);
+            if !is_own(row.text(0)?) {
+                entries.push(Entry::Schema { component: row.text(0)?.into(), version });
+            }
+        }
+        entries.extend(self.tables.iter().map(|name| Entry::Table { name: name.clone() }));
+        Ok(entries)
+    }
+
+    async fn table(&mut self, table: String, after: Option<String>) -> Result<Vec<Entry>> {
+        let comparison = if after.is_some() { ">" } else { ">=" };
+        let select = Statement::new(format!(
+            "SELECT id, scope, body FROM {table} WHERE id {comparison} $1 ORDER BY id LIMIT {BATCH_ROWS}"
+        ));
+        let rows = self.snapshot.fetch(select.text(after.as_deref().unwrap_or(""))).await?;
+        if let Some(last) = rows.get(BATCH_ROWS - 1) {
+            self.steps.push_front(Step::Table {
+                table: table.clone(),
+                after: Some(last.text(0)?.into()),
+            });
+        }
+        rows.iter().map(|row| record(&table, row)).collect()
+    }
+
+    async fn records(&mut self, table: &str, ids: &[String]) -> Result<Vec<Entry>> {
+        let list = placeholders(1, ids.len());
+        let select =
+            Statement::uncached(format!("SELECT id, scope, body FROM {table} WHERE id IN {list}"));
+        let mut absent: BTreeSet<_> = ids.iter().map(String::as_str).collect();
+        let mut entries = Vec::new();
+        for row in self.snapshot.fetch(select.texts(ids.iter().map(String::as_str))).await? {
+            absent.remove(row.text(0)?);
+            entries.push(record(table, &row)?);
+        }
+        entries.extend(
+            absent.into_iter().map(|id| Entry::Deleted { table: table.into(), id: id.into() }),
+        );
+        Ok(entries)
+    }
+
+    async fn blob(&mut self, name: String, part: u32) -> Result<Vec<Entry>> {
+        let select = Statement::new("SELECT bytes FROM blobs WHERE name = $1 AND part = $2");
+        Ok(match self.snapshot.fetch(select.text(&name).integer(part)).await?.pop() {
+            Some(row) => {
+                self.steps.push_front(Step::Blob { name: name.clone(), part: part + 1 });
+                vec![Entry::BlobPart { name, part, bytes: row.bytes(0)?.into() }]
+            }
+            None if part == 0 => vec![Entry::BlobDeleted { name }],
+            None => Vec::new(),
+        })
+    }
+
+    async fn queue_blobs(&mut self, after: Option<String>) -> Result<()> {
+        let comparison = if after.is_some() { ">" } else { ">=" };
+        let select = Statement::new(format!(
+            "SELECT name FROM blobs WHERE name {comparison} $1 AND part = 0 ORDER BY name LIMIT {BATCH_ROWS}"
+        ));
+        let rows = self.snapshot.fetch(select.text(after.as_deref().unwrap_or(""))).await?;
+        if let Some(last) = rows.get(BATCH_ROWS - 1) {
+            self.steps.push_front(Step::BlobNames { after: Some(last.text(0)?.into()) });
+        }
+        for row in rows.iter().rev() {
+            self.steps.push_front(Step::Blob { name: row.text(0)?.into(), part: 0 });
+        }
+        Ok(())
+    }
+
+    /// Queues the reads of what the selected rows of the journal name.
+    async fn queue_changes(&mut self, select: Statement<'_>) -> Result<()> {
+        let mut changed = BTreeMap::<_, BTreeSet<_>>::new();
+        for row in self.snapshot.fetch(select).await? {
+            for change in journal::decode(row.text(0)?)? {
+                changed.entry(change.table).or_default().insert(change.id);
+            }
+        }
+        for name in changed.remove(BLOBS).unwrap_or_default() {
+            self.steps.push_front(Step::Blob { name, part: 0 });
+        }
+        for table in &self.tables {
+            let ids: Vec<_> = changed.remove(table).into_iter().flatten().collect();
+            for ids in ids.chunks(BATCH_ROWS) {
+                self.steps.push_front(Step::Records { table: table.clone(), ids: ids.into() });
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,111 @@
+//! Who waits for whom, including a front end of release 0.3.0.
+
+use std::time::Duration;
+
+use casemate_database::{Cache, Database, Entry, Error, Evict, Since};
+use tokio::time::timeout;
+
+use crate::servers::{Servers, connect, run_sql};
+use crate::transfer::entries;
+use crate::{Item, item, open};
+
+/// Release 0.3.0 brackets every write with these statements.
+const OLD_BEGIN: &str = "BEGIN; UPDATE revision SET latest = latest + 1";
+const OLD_COMMIT: &str = r#"INSERT INTO items VALUES ('old', 'all', '{"id":"old","value":1}');
+    INSERT INTO changes SELECT latest, '[{"table":"items","id":"old","scope":"all"}]' FROM revision;
+    COMMIT"#;
+
+async fn is_blocked<T>(work: impl Future<Output = T>) -> bool {
+    timeout(Duration::from_millis(300), work).await.is_err()
+}
+
+#[tokio::test]
+async fn accounts_exclude_themselves_but_not_each_other() {
+    let servers = Servers::get();
+    let url = servers.postgres_alone().await;
+    let (first, second) = (open(&url).await, open(&url).await);
+    let mut held = first.begin_for("a").await.unwrap();
+    held.put(&item("a", 1)).await.unwrap();
+    for database in [&first, &second] {
+        database.put_for("b", &item("b", 1)).await.unwrap();
+        database.journal_head().await.unwrap();
+    }
+    assert!(is_blocked(first.begin_for("a")).await && is_blocked(second.begin_for("a")).await);
+    assert!(is_blocked(first.begin()).await && is_blocked(second.begin()).await);
+    held.commit().await.unwrap();
+    let held = first.begin().await.unwrap();
+    assert!(is_blocked(first.begin_for("b")).await && is_blocked(second.begin_for("b")).await);
+    drop(held);
+    second.put_for("b", &item("b", 2)).await.unwrap();
+}
+
+#[tokio::test]
+async fn no_update_is_lost_under_either_lock() {
+    let servers = Servers::get();
+    for url in servers.both().await {
+        let (first, second) = (open(&url).await, open(&url).await);
+        first.put(&item("a", 0)).await.unwrap();
+        let count = async |database: &Database| {
+            for _ in 0..10 {
+                database.update_for("a", "a", |it: &mut Item| it.value += 1).await.unwrap();
+                database.update("a", |it: &mut Item| it.value += 1).await.unwrap();
+            }
+        };
+        tokio::join!(count(&first), count(&second), count(&second));
+        assert_eq!(first.get("a").await.unwrap(), Some(item("a", 60)));
+    }
+}
+
+#[tokio::test]
+async fn a_write_that_commits_after_a_later_one_still_invalidates_caches() {
+    let servers = Servers::get();
+    let url = servers.postgres_alone().await;
+    let (first, second) = (open(&url).await, open(&url).await);
+    let cache = Cache::new(&second, 8, &[("items", Evict::Id)]);
+    let mut written = second.watch(&["items"]);
+    let mut slow = first.begin_for("a").await.unwrap();
+    slow.put(&item("a", 1)).await.unwrap();
+    first.put_for("b", &item("b", 1)).await.unwrap();
+    first.journal_head().await.unwrap();
+    written.changed().await.unwrap();
+    for id in ["a", "untouched"] {
+        cache.get_or_load(id, || async { Ok::<_, Error>(Some(0)) }).await.unwrap();
+    }
+    slow.commit().await.unwrap();
+    while cache.get("a").is_some() {
+        timeout(Duration::from_secs(60), written.changed()).await.unwrap().unwrap();
+    }
+    assert!(cache.get("untouched").is_some());
+}
+
+#[tokio::test]
+async fn the_first_release_excludes_accounts_and_shares_the_journal() {
+    let servers = Servers::get();
+    for url in [servers.sqlite(), servers.postgres_alone().await] {
+        let (database, mut old) = (open(&url).await, connect(&url).await);
+        let start = database.export().await.unwrap().position().clone();
+        run_sql(&mut old, OLD_BEGIN).await;
+        assert!(is_blocked(database.begin_for("a")).await);
+        run_sql(&mut old, OLD_COMMIT).await;
+        let insert = sqlx::query("INSERT INTO blobs VALUES ('blob', 0, $1)");
+        insert.bind(vec![7_u8]).execute(&mut old).await.unwrap();
+        let Since::Changed(export) = database.export_since(&start).await.unwrap() else { panic!() };
+        let shipped = entries(export).await;
+        assert!(shipped.iter().any(|it| matches!(it, Entry::Record { id, .. } if id == "old")));
+        assert!(shipped.contains(&Entry::BlobPart {
+            name: "blob".into(),
+            part: 0,
+            bytes: vec![7]
+        }));
+
+        database.put_for("a", &item("new", 1)).await.unwrap();
+        let sealed =
+            "SELECT 1 FROM changes, revision WHERE revision = latest AND records LIKE '%\"new\"%'";
+        let appears = async {
+            while sqlx::query(sealed).fetch_optional(&mut old).await.unwrap().is_none() {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        timeout(Duration::from_secs(60), appears).await.unwrap();
+    }
+}

@@ -1,0 +1,95 @@
+//! Empty databases of both engines.
+
+use std::os::unix::fs::{MetadataExt as _, chown};
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+
+use sqlx::{AnyConnection, AssertSqlSafe, Connection as _, Executor as _};
+use tempfile::TempDir;
+
+const NOBODY: u32 = 65534;
+
+/// A PostgreSQL server from Debian's package, on a Unix socket. Concurrent tests share one.
+pub(crate) struct Servers {
+    directory: TempDir,
+    databases: AtomicU32,
+}
+
+impl Servers {
+    pub(crate) fn get() -> Arc<Self> {
+        static SHARED: Mutex<Weak<Servers>> = Mutex::new(Weak::new());
+        let mut shared = SHARED.lock().unwrap();
+        shared.upgrade().unwrap_or_else(|| {
+            let servers = Arc::new(Self::start());
+            *shared = Arc::downgrade(&servers);
+            servers
+        })
+    }
+
+    fn start() -> Self {
+        let servers = Self { directory: tempfile::tempdir().unwrap(), databases: 0.into() };
+        let path = servers.directory.path();
+        // PostgreSQL refuses to run as root.
+        if path.metadata().unwrap().uid() == 0 {
+            chown(path, Some(NOBODY), None).unwrap();
+        }
+        servers
+            .run("initdb", &["--no-sync", "--auth=trust", "-Ucasemate", "-EUTF8", "--no-locale"]);
+        servers
+            .run("pg_ctl", &["start", "-llog", "-o", &format!("-F -h '' -k {}", path.display())]);
+        servers
+    }
+
+    fn run(&self, tool: &str, arguments: &[&str]) {
+        let versions = std::fs::read_dir("/usr/lib/postgresql").unwrap();
+        let program = versions.map(|it| it.unwrap().path()).max().unwrap().join("bin").join(tool);
+        let mut command = Command::new(program);
+        command.uid(self.directory.path().metadata().unwrap().uid()).current_dir(&self.directory);
+        let output = command.arg("-Ddata").args(arguments).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+
+    pub(crate) fn sqlite(&self) -> String {
+        let number = self.databases.fetch_add(1, Ordering::Relaxed);
+        format!("sqlite:{}/{number}.sqlite?mode=rwc", self.directory.path().display())
+    }
+
+    pub(crate) async fn postgres(&self) -> String {
+        let schema = format!("test{}", self.databases.fetch_add(1, Ordering::Relaxed));
+        let socket = self.directory.path().display();
+        let url = format!(
+            "postgres:///postgres?host={socket}&user=casemate&options[search_path]={schema}"
+        );
+        run_sql(&mut connect(&url).await, &format!("CREATE SCHEMA {schema}")).await;
+        url
+    }
+
+    /// Advisory locks span all schemas, so a test that holds one needs a database of its own.
+    pub(crate) async fn postgres_alone(&self) -> String {
+        let name = format!("test{}", self.databases.fetch_add(1, Ordering::Relaxed));
+        run_sql(&mut connect(&self.postgres().await).await, &format!("CREATE DATABASE {name}"))
+            .await;
+        format!("postgres:///{name}?host={}&user=casemate", self.directory.path().display())
+    }
+
+    pub(crate) async fn both(&self) -> [String; 2] {
+        [self.sqlite(), self.postgres().await]
+    }
+}
+
+impl Drop for Servers {
+    fn drop(&mut self) {
+        self.run("pg_ctl", &["stop", "--mode=immediate"]);
+    }
+}
+
+pub(crate) async fn connect(url: &str) -> AnyConnection {
+    sqlx::any::install_default_drivers();
+    AnyConnection::connect(url).await.unwrap()
+}
+
+pub(crate) async fn run_sql(connection: &mut AnyConnection, script: &str) {
+    connection.execute(AssertSqlSafe(script)).await.unwrap();
+}
