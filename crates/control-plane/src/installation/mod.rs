@@ -2,6 +2,7 @@
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
 mod kms_identity;
+mod secrets_key;
 pub(crate) mod service_access;
 mod tenant_access;
 
@@ -86,6 +87,7 @@ impl Installation {
         let credentials = Credentials::read(&config.credentials_file())?;
         let site = Site { config, credentials, database, driver, runtime };
         site.run(site.database.migrate(&SCHEMA))?;
+        site.run(site.database.migrate(&secrets_key::SCHEMA))?;
         Ok(Arc::new(Self { site, session: Mutex::default() }))
     }
 }

@@ -3,17 +3,16 @@
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
-use casemate_crypto::Secret;
-use casemate_database::{Record, SecretCipher};
+use casemate_database::Record;
 use casemate_sdk::provider::{Connection, Health};
-use casemate_sdk::{Client, Config, Credentials, Mechanism, MechanismType, SecretKey, Trust};
+use casemate_sdk::{Client, Config, Credentials, MechanismType, SecretKey, Trust};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::Installation;
 use crate::deployment::record::Deployment;
 use crate::driver::CLIENT_PORT;
-use crate::site::error::{HostingError, Result, invalid};
+use crate::site::error::{Result, invalid};
 
 pub(crate) const FIRST_SERVICE_CLUSTER: &str = "service-1";
 /// Separate users, so that KMS cannot reach the control plane's keys.
@@ -21,8 +20,6 @@ pub(crate) const CONTROL_PLANE_USER: &str = "control-plane";
 pub(crate) const KMS_USER: &str = "kms";
 pub(crate) const SECRETS_KEY: &str = "stored-secrets";
 pub(crate) const SEALING_KEY: &str = "hsm-passphrases";
-
-const IV_BYTES: usize = 12;
 
 /// A service cluster whose users and keys exist and are backed up.
 #[derive(Serialize, Deserialize)]
@@ -45,8 +42,8 @@ impl Record for ServiceCluster {
 }
 
 pub(super) struct Session {
-    client: Client,
-    secrets_key: SecretKey,
+    pub(super) client: Client,
+    pub(super) secrets_key: SecretKey,
     sealing_key: SecretKey,
 }
 
@@ -114,7 +111,7 @@ impl Installation {
         Ok(client)
     }
 
-    fn session(&self) -> Result<Arc<Session>> {
+    pub(super) fn session(&self) -> Result<Arc<Session>> {
         let mut cached = self.session.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(session) = cached.as_ref().filter(|session| session.client.is_logged_in()) {
             return Ok(Arc::clone(session));
@@ -142,29 +139,5 @@ impl Installation {
             }
         }
         Err(invalid("the service cluster has no majority"))
-    }
-}
-
-fn cipher_error(error: impl Into<HostingError>) -> casemate_database::Error {
-    casemate_database::Error::Cipher(error.into().to_string())
-}
-
-/// AES-256-GCM in the service cluster. The IV precedes the ciphertext.
-impl SecretCipher for Installation {
-    fn encrypt(&self, context: &str, plaintext: &[u8]) -> casemate_database::Result<Vec<u8>> {
-        let Session { client, secrets_key, .. } = &*self.session().map_err(cipher_error)?;
-        let mechanism = Mechanism::aes_gcm(context.as_bytes());
-        let encrypted = client.encrypt(secrets_key, mechanism, plaintext).map_err(cipher_error)?;
-        let iv = encrypted.iv.ok_or_else(|| cipher_error(casemate_sdk::Error::UnexpectedReply))?;
-        Ok([&*iv, &*encrypted.data].concat())
-    }
-
-    fn decrypt(&self, context: &str, ciphertext: &[u8]) -> casemate_database::Result<Secret> {
-        let Session { client, secrets_key, .. } = &*self.session().map_err(cipher_error)?;
-        let (iv, data) = ciphertext
-            .split_at_checked(IV_BYTES)
-            .ok_or_else(|| cipher_error(invalid("the ciphertext is truncated")))?;
-        let mechanism = Mechanism::aes_gcm_with_iv(iv, context.as_bytes());
-        Ok(Secret::from_slice(&client.decrypt(secrets_key, mechanism, data).map_err(cipher_error)?))
     }
 }
