@@ -75,7 +75,7 @@ async fn read(admin: &Application, history: &History) -> Result<Option<Backup>, 
         if last {
             return Ok(Some(Backup { records, begun }));
         }
-        request = BackUp { backup, piece: request.piece + 1, word: None };
+        request = BackUp { backup, piece: request.piece + 1, ..BackUp::default() };
     }
 }
 

@@ -19,7 +19,7 @@ use crate::raft::state_machine::StateMachine;
 use crate::raft::witness::Source;
 use crate::replica::Replica;
 use crate::requests::lease::Lease;
-use crate::requests::peer_handler::{APPENDING_MAX, PeerHandler};
+use crate::requests::peer_handler::{APPENDING_MAX, PeerHandler, commands};
 use crate::requests::propagation::{Propagator, Settled};
 use crate::requests::proposals::Proposal;
 use crate::requests::read_index::Confirmed;
@@ -336,6 +336,18 @@ impl Cluster {
             parted: self.shared.heads.parted(),
             syncs: self.shared.disk.syncs(),
         }
+    }
+
+    /// Returns the replica's index, and the commands that follow it in this member's log. The
+    /// leader may have acknowledged some of them before this member learned of their commit.
+    #[must_use]
+    pub fn unapplied(&self) -> (u64, Vec<Arc<[u8]>>) {
+        let applied = *self.shared.propagator.applied.borrow();
+        let next = applied.log_id.map_or(0, |id| id.index.saturating_add(1));
+        let contents = self.shared.log.contents();
+        let entries = contents.entries.held_from(next).zip(next..);
+        let entries = entries.take_while(|(entry, index)| entry.log_id.index == *index);
+        (applied.index, entries.flat_map(|(entry, _)| commands(entry)).map(Arc::from).collect())
     }
 
     /// Takes a snapshot now, in the background.

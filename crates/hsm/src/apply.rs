@@ -23,7 +23,8 @@ use crate::commands::{Change, Command, OpenedCommand, audit_export, certificate,
 use crate::commands::{mtls, provider, zeroize};
 use crate::limits;
 use crate::permissions::{Action, Asker, permits};
-use crate::runtime::shared::Shared;
+use crate::runtime::reader::Reader;
+use crate::runtime::shared::{Published, Shared};
 use crate::sealing::SealError;
 use crate::sealing::keyring::Keyring;
 use crate::state::State;
@@ -71,6 +72,7 @@ impl Applier {
     /// If the index is not larger than the last: the log never goes back, and a module that is told so is safer dead.
     pub fn apply(&mut self, index: u64, entry: &[u8]) -> Vec<u8> {
         assert!(index > self.state.index.0, "the log never goes back");
+        self.state.objects.journal.advance(self.state.index, &self.state.head, LogIndex(index));
         self.state.head = digest::sha256(&[&self.state.head, &index.to_be_bytes(), entry]);
         self.state.index = LogIndex(index);
         let opened = Command::open(&self.keyring(), entry)
@@ -388,6 +390,42 @@ impl Applier {
     pub fn examiner(&self) -> Validator {
         Validator::new(Arc::clone(&self.shared))
     }
+}
+
+impl Reader {
+    /// Says how to get the entries of this HSM's log that follow some applied index, with that index.
+    /// A backup without a majority includes them, because the leader may have acknowledged them.
+    pub fn ask_unapplied(&self, ask: impl Fn() -> (u64, Vec<Arc<[u8]>>) + Send + Sync + 'static) {
+        let log_end = move |shared: &Arc<Shared>| {
+            let (after, entries) = ask();
+            apply_to_copy(shared, after, &entries)
+        };
+        let _first = self.shared().log_end.set(Box::new(log_end)).is_ok();
+    }
+}
+
+/// Applies the entries that follow the index `after` to a copy of the published state.
+fn apply_to_copy(shared: &Arc<Shared>, after: u64, entries: &[Arc<[u8]>]) -> (Arc<Published>, u64) {
+    let mut copy = shared.state.load_full();
+    let applied = copy.state.index.0;
+    let known = applied.checked_sub(after).and_then(|known| usize::try_from(known).ok());
+    let (keyring, secrets) = (Arc::clone(&copy.keyring), Arc::clone(&copy.secrets));
+    let mut applier = Applier {
+        state: State::clone(&copy.state),
+        renewed: Some(Renewed { secrets, keyring }),
+        ..Applier::new(Arc::clone(shared))
+    };
+    for entry in entries.iter().skip(known.unwrap_or(usize::MAX)) {
+        applier.apply(applier.index().saturating_add(1), entry);
+        let Some(Renewed { secrets, keyring }) = applier.renewed.clone() else { break };
+        if applier.unreadable > 0 {
+            break;
+        }
+        let state = Arc::new(applier.state.clone());
+        copy = Arc::new(Published { state, token: Vec::new(), keyring, secrets });
+    }
+    let unapplied = copy.state.index.0.saturating_sub(applied);
+    (copy, unapplied)
 }
 
 enum Decided {

@@ -62,6 +62,11 @@ impl Clock {
         self.at(Self::machine(), self.elapsed())
     }
 
+    /// Returns the system clock that most HSMs agree on. Unlike [`Self::now`], it can run back.
+    pub(crate) fn agreed(&self) -> Time {
+        Time(self.corrected(Self::machine()))
+    }
+
     fn elapsed(&self) -> u64 {
         milliseconds(since_boot().saturating_sub(self.started))
     }

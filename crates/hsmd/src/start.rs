@@ -351,6 +351,8 @@ fn open_cluster(
     let isolation = Arc::new(Isolation::start(reader.clone(), lost_for, &directory));
     let asked = Arc::clone(&isolation);
     reader.ask_contact(move || asked.contact());
+    let log = Arc::downgrade(&cluster);
+    reader.ask_unapplied(move || log.upgrade().map(|log| log.unapplied()).unwrap_or_default());
     handler.open(Arc::clone(&cluster));
     if let Some(listener) = listener {
         cluster.spawn(async move {

@@ -364,6 +364,8 @@ pub enum Error {
     ClusterClosed,
     #[error("a provider hosts this cluster: use the provider's API for this operation")]
     ProviderOnly,
+    #[error("this HSM cannot continue the backup chain: take a full backup")]
+    BackupChainEnded,
     #[error("the backup is no longer in progress on this HSM: start it again")]
     BackupUnknown,
     #[error(
@@ -576,6 +578,7 @@ impl Error {
             Self::BackupNotEscrowed => row(353, Class::Never),
             Self::ClusterClosed => row(354, Class::Never),
             Self::ProviderOnly => row(355, Class::Never),
+            Self::BackupChainEnded => row(356, Class::Never),
             Self::Unknown { code, .. } => row(code, Class::Never),
         }
     }
@@ -807,6 +810,7 @@ impl Error {
             353 => Self::BackupNotEscrowed,
             354 => Self::ClusterClosed,
             355 => Self::ProviderOnly,
+            356 => Self::BackupChainEnded,
             _ => Self::Unknown { code, argument, retry },
         }
     }
@@ -830,7 +834,7 @@ mod tests {
             assert_eq!(Error::from_wire(code, argument, retry), error);
             assert!(!error.to_string().is_empty());
         }
-        assert_eq!(Error::every().count(), 149);
+        assert_eq!(Error::every().count(), 150);
     }
 
     #[test]

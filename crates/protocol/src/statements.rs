@@ -87,6 +87,32 @@ pub fn authority_rotation(cluster: ClusterId, incarnation: Incarnation, next: &[
         .finish()
 }
 
+/// What the installation CA signs to replace the provider's recipient of a cluster's backups.
+#[must_use]
+pub fn recipient_rotation(
+    cluster: ClusterId,
+    incarnation: Incarnation,
+    current: &[u8],
+    next: &[u8],
+) -> Vec<u8> {
+    Writer::new("casemate/recipient-rotation/v1")
+        .fixed(cluster.as_bytes())
+        .fixed(incarnation.as_bytes())
+        .bytes(current)
+        .bytes(next)
+        .finish()
+}
+
+/// What the installation CA signs to have a service cluster generate an escrow key.
+#[must_use]
+pub fn escrow_rotation(cluster: ClusterId, incarnation: Incarnation, generation: u32) -> Vec<u8> {
+    Writer::new("casemate/escrow-rotation/v1")
+        .fixed(cluster.as_bytes())
+        .fixed(incarnation.as_bytes())
+        .u32(generation)
+        .finish()
+}
+
 /// The context in which the cluster's secrets are sealed for a module that was let in: who gives, who takes, by which keys.
 #[must_use]
 pub fn handover(

@@ -30,6 +30,7 @@
 #![forbid(unsafe_code)]
 
 pub mod admin;
+pub mod backup_chain;
 mod client;
 mod discovery;
 mod error;

@@ -241,7 +241,7 @@ impl OneHsm {
                 return records;
             }
             let next = u64::try_from(records.len()).unwrap();
-            request = BackUp { backup: piece.backup, piece: next, word: None };
+            request = BackUp { backup: piece.backup, piece: next, ..BackUp::default() };
         }
     }
 

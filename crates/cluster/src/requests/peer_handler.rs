@@ -198,7 +198,7 @@ impl PeerHandler {
     }
 }
 
-fn commands(entry: &Entry) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn commands(entry: &Entry) -> impl Iterator<Item = &[u8]> {
     let commands = match &entry.payload {
         EntryPayload::Normal(batch) => batch.0.as_slice(),
         EntryPayload::Blank | EntryPayload::Membership(_) => &[],

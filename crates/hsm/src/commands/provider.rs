@@ -4,14 +4,18 @@ use std::sync::Arc;
 
 use casemate_crypto::{digest, ec, hybrid};
 use casemate_protocol::identity::{ClusterId, HsmId, Incarnation};
-use casemate_protocol::messages::provider::{Bind, Change as ProviderChange, Rewrap};
+use casemate_protocol::messages::provider::{
+    Bind, Change as ProviderChange, Rewrap, RotateEscrowKey,
+};
 use casemate_protocol::messages::{
     Answer, AuditOperation, BackupHeader, Empty, JoinPolicy, JoinRequest, Lifecycle,
 };
 use casemate_protocol::{Error, statements};
 use prost::Message as _;
+use zeroize::Zeroizing;
 
 use crate::commands::{Change, feature_level, members};
+use crate::limits;
 use crate::state::State;
 use crate::state::provider::{Binding, backup_recipients, check_signature, is_managed};
 
@@ -52,6 +56,18 @@ pub(crate) fn apply(
             state.provider = Some(Arc::new(Binding { closed: true, ..binding }));
         }
         (ProviderChange::Rewrap(request), _) => drop(authorize_rewrap(state, &request)?),
+        (ProviderChange::RotateRecipient(next), Some(binding)) => {
+            check_recipient(&next.key)?;
+            let statement =
+                statements::recipient_rotation(id, incarnation, &binding.escrow_key, &next.key);
+            check_signature(state, &statement, &next.signature)?;
+            state.provider = Some(Arc::new(Binding { escrow_key: next.key, ..binding }));
+        }
+        (ProviderChange::RotateEscrowKey(next), Some(binding)) => {
+            let statement = statements::escrow_rotation(id, incarnation, next.generation);
+            check_signature(state, &statement, &next.signature)?;
+            state.provider = Some(Arc::new(with_escrow_key(binding, next)?));
+        }
     }
     Ok(Answer::Done(Empty {}))
 }
@@ -59,12 +75,37 @@ pub(crate) fn apply(
 fn bind(state: &mut State, request: Bind) -> Result<(), Error> {
     let Bind { authority, escrow_key, managed, service } = request;
     check_authority(&authority)?;
-    hybrid::seal(&escrow_key, &[], &[]).map_err(|_error| Error::RecipientInvalid)?;
+    check_recipient(&escrow_key)?;
     if let Some(cluster) = state.cluster.as_mut().filter(|_| managed) {
         Arc::make_mut(cluster).settings.join_policy = JoinPolicy::Managed;
     }
-    state.provider = Some(Arc::new(Binding { authority, escrow_key, service, closed: false }));
+    let binding =
+        Binding { authority, escrow_key, escrow_seeds: Vec::new(), service, closed: false };
+    state.provider = Some(Arc::new(binding));
     Ok(())
+}
+
+/// Adds the next escrow key. A repeated request changes nothing.
+fn with_escrow_key(mut binding: Binding, next: RotateEscrowKey) -> Result<Binding, Error> {
+    let seed = Zeroizing::new(next.seed);
+    let full = binding.escrow_seeds.len() >= limits::ESCROW_ROTATIONS_MAX;
+    match next.generation.saturating_sub(binding.escrow_generation()) {
+        0 if binding.service => {}
+        1 if binding.service && !full => {
+            let seed = seed.as_slice().try_into().map_err(|_error| Error::Internal)?;
+            binding.escrow_seeds.push(Zeroizing::new(seed));
+        }
+        _ => return Err(Error::SettingInvalid),
+    }
+    Ok(binding)
+}
+
+pub(crate) const fn rotates_key(change: &ProviderChange) -> bool {
+    matches!(change, ProviderChange::RotateRecipient(_) | ProviderChange::RotateEscrowKey(_))
+}
+
+fn check_recipient(key: &[u8]) -> Result<(), Error> {
+    hybrid::seal(key, &[], &[]).map(drop).map_err(|_error| Error::RecipientInvalid)
 }
 
 /// Checks that the installation CA named this target for this backup; returns what it signed.
@@ -108,6 +149,13 @@ pub(crate) fn describe(change: &ProviderChange) -> (AuditOperation, String) {
         ProviderChange::RemoveHsm(request) => (AuditOperation::RemoveHsm, name(&request.hsm)),
         ProviderChange::RaiseFeatureLevel(level) => {
             (AuditOperation::RaiseFeatureLevel, level.to_string())
+        }
+        ProviderChange::RotateRecipient(next) => {
+            let digest = digest::sha256(&[&next.key]).map(|byte| format!("{byte:02x}"));
+            (AuditOperation::RotateProviderRecipient, format!("SHA-256 {}", digest.concat()))
+        }
+        ProviderChange::RotateEscrowKey(next) => {
+            (AuditOperation::RotateEscrowKey, format!("generation {}", next.generation))
         }
         ProviderChange::Close(_) => (AuditOperation::CloseCluster, String::new()),
         ProviderChange::Rewrap(request) => {

@@ -2,11 +2,11 @@
 
 use casemate_protocol::{AttributeType, Error, Role};
 
-use super::Change;
 use super::lifecycle::LifecycleChange;
 use super::members::MemberChange;
 use super::objects::{ObjectCommand, Sealed};
 use super::users::UserChange;
+use super::{Change, provider};
 use crate::state::State;
 use crate::state::features::{Feature, NEWEST};
 
@@ -32,6 +32,9 @@ fn needed_by(change: &Change) -> Option<Feature> {
             if settings.public_users.is_some() =>
         {
             Some(Feature::ClusterControls)
+        }
+        Change::Provider(change) if provider::rotates_key(change) => {
+            Some(Feature::ProviderKeyRotation)
         }
         Change::Provider(_) => Some(Feature::Provider),
         Change::Certificate(_) => Some(Feature::CertificateChains),

@@ -70,8 +70,8 @@ fn used(state: &State, ask: &Ask) -> [Option<Kind>; 2] {
             let is_secret = object.is_none_or(|object| object.is_sealed());
             [one(Operation::CopyKey, &None, &it.object).filter(|_| is_secret), None]
         }
-        // Its first piece; the others belong to it.
-        Ask::BackUp(it) if it.backup.is_empty() => {
+        // One entry covers a chain: an entry for each increment would itself need an increment.
+        Ask::BackUp(it) if it.backup.is_empty() && it.after.is_empty() => {
             let all = kind(Operation::BackUp, None, Some(&ObjectReference::default()));
             [all.map(|kind| Kind { key: Key::All, ..kind }), None]
         }

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
 
+use casemate_crypto::Secret;
 use casemate_protocol::Error;
 use casemate_protocol::messages::provider::{self, Health, Operation, Stage};
 use casemate_protocol::messages::{Answer, Ask, BackUp, Lifecycle, Reply};
@@ -15,7 +16,7 @@ use crate::handlers::{key_use, lifecycle, members, status};
 use crate::runtime::context::{Caller, Context};
 use crate::runtime::outcome::{Answered, Outcome};
 use crate::runtime::reader::Reader;
-use crate::state::provider::is_managed;
+use crate::state::provider::{Binding, is_managed};
 
 impl Reader {
     /// Handles a request of the provider, whom the daemon has authenticated.
@@ -67,7 +68,9 @@ fn dispatch(context: &Context<'_>, operation: Operation) -> Result<Outcome, Erro
         Operation::Csr(_) => lifecycle::csr(context).map(Outcome::answer),
         Operation::Initialize(request) => lifecycle::initialize(context, &request),
         Operation::BackUp(request) => back_up(context, request),
-        Operation::OfferBackup(_) | Operation::Restore(_) => Err(Error::ClusterPresent),
+        Operation::OfferBackup(_) | Operation::Restore(_) | Operation::ListDrilled(_) => {
+            Err(Error::ClusterPresent)
+        }
         // Files are the daemon's concern.
         Operation::Zeroize(_) => Err(Error::UnknownRequest),
     }
@@ -87,10 +90,18 @@ fn health(context: &Context<'_>) -> Health {
         has_majority: context.contact.is_held(),
         cluster_key: state.cluster.as_ref().map(|it| it.spki().to_vec()).unwrap_or_default(),
         escrow_key: escrow.map(|key| key.public_key().to_vec()).unwrap_or_default(),
+        escrow_generation: binding.map_or(0, Binding::escrow_generation),
+        recipient_key: binding.map(|binding| binding.escrow_key.clone()).unwrap_or_default(),
+        // The daemon knows the system clocks.
+        clock_ms: 0,
+        monotonic_ms: state.time.max(context.now).0,
     }
 }
 
-fn write(context: &Context<'_>, change: provider::Change) -> Result<Outcome, Error> {
+fn write(context: &Context<'_>, mut change: provider::Change) -> Result<Outcome, Error> {
+    if let provider::Change::RotateEscrowKey(request) = &mut change {
+        request.seed = Secret::random(32).expose().to_vec();
+    }
     if let provider::Change::RemoveHsm(request) = &change {
         members::expect_majority_without(context, hsm_id(&request.hsm)?)?;
     }
@@ -113,10 +124,15 @@ fn back_up(context: &Context<'_>, request: provider::BackUp) -> Result<Outcome, 
     if context.reader.lifecycle() != Some(Lifecycle::Active) {
         return Err(Error::NotActivated);
     }
-    let starts_locally = request.local && request.backup.is_empty();
-    let request = BackUp { backup: request.backup, piece: request.piece, ..BackUp::default() };
-    let outcome = if starts_locally {
-        Outcome::answer(Answer::BackupPiece(create::begin(context.reader, context.now)?))
+    let provider::BackUp { backup, piece, local, after } = request;
+    let request = BackUp { backup, piece, after, word: None };
+    let outcome = if local && request.backup.is_empty() {
+        Outcome::answer(create::begin(
+            context.reader,
+            &request.after,
+            create::Source::Log,
+            context.now,
+        )?)
     } else {
         create::back_up(context, &request)?
     };

@@ -6,20 +6,15 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use casemate_crypto::{Hash, Secret, aes, digest, ec, hybrid};
-use casemate_protocol::canonical::Writer;
-use casemate_protocol::messages::{BACKUP_FORMAT, BackupEnd, BackupHeader, BackupPiece, SealedKey};
+use casemate_crypto::{Hash, Secret, aes, digest, ec};
+use casemate_protocol::messages::{BackupEnd, BackupPiece};
 use casemate_protocol::{Error, statements};
 use prost::Message as _;
 
-use super::identity::ThisHsm;
+use super::backup_link::{NewLink, Pieces};
+use super::shared::Published;
 use crate::entropy::Time;
 use crate::limits;
-use crate::sealing::keyring::Keyring;
-use crate::sealing::secrets::Secrets;
-use crate::state::State;
-use crate::state::provider::backup_recipients;
-use crate::state::snapshot::Contents;
 
 type BackupId = [u8; 16];
 
@@ -69,9 +64,7 @@ pub(crate) struct BackupStream {
     chain: [u8; 32],
     /// PKCS#8 of the cluster's key, which signs the end.
     cluster_key: Secret,
-    /// The masking keys, until they were read.
-    masking: Option<Secret>,
-    contents: Contents,
+    pieces: Pieces,
     /// The number of the next piece.
     next: u64,
     /// The last one, for whoever did not get it.
@@ -82,44 +75,10 @@ impl BackupStream {
     /// Begins one; returns its first piece, too.
     pub(crate) fn new(
         id: BackupId,
-        (this, keyring): (&ThisHsm, &Keyring),
-        state: State,
-        secrets: &Secrets,
-        now: Time,
+        NewLink { header, key, pieces }: NewLink,
+        published: &Published,
     ) -> Result<(Self, BackupPiece), Error> {
-        let cluster = Arc::clone(state.cluster.as_ref().ok_or(Error::NotInitialized)?);
-        let count = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
-        let mut header = BackupHeader {
-            // Release 0.2 then reports a level 2 backup as too new instead of corrupt.
-            format: if state.level < 2 { 1 } else { BACKUP_FORMAT },
-            cluster: cluster.id.as_bytes().to_vec(),
-            incarnation: secrets.incarnation().as_bytes().to_vec(),
-            index: state.index.0,
-            head: state.head.to_vec(),
-            time_ms: state.time.max(now).0,
-            hsm: this.id.as_bytes().to_vec(),
-            version: this.version.clone(),
-            certificate: cluster.presented_certificates(),
-            objects: count(state.objects.len()),
-            users: count(state.users.len()),
-            keys: Vec::new(),
-            addresses: state.members.hsms().map(|hsm| hsm.said.address.clone()).collect(),
-        };
-        let key = Secret::random(32);
-        let context = statements::backup(&header);
-        let recipients = backup_recipients(&state);
-        if recipients.is_empty() {
-            return Err(Error::RecipientsMissing);
-        }
-        let sealed = recipients.iter().map(|recipient| {
-            let sealed = hybrid::seal(&recipient.key, &context, key.expose());
-            Ok(SealedKey {
-                recipient: recipient.name.clone(),
-                key_sha256: digest::sha256(&[&recipient.key]).to_vec(),
-                sealed: sealed.map_err(|_error: casemate_crypto::Error| Error::RecipientInvalid)?,
-            })
-        });
-        header.keys = sealed.collect::<Result<_, Error>>()?;
+        let cluster = published.state.cluster.as_ref().ok_or(Error::NotInitialized)?;
         let record = header.encode_to_vec();
         let header_sha256 = digest::sha256(&[&record]);
         let first = BackupPiece { backup: id.to_vec(), record, last: false };
@@ -128,9 +87,8 @@ impl BackupStream {
             key,
             header_sha256,
             chain: header_sha256,
-            cluster_key: cluster.open_key(keyring)?,
-            masking: Some(secrets.masking()),
-            contents: Contents::of(state),
+            cluster_key: cluster.open_key(&published.keyring)?,
+            pieces,
             next: 1,
             sent: first.clone(),
         };
@@ -144,13 +102,13 @@ impl BackupStream {
         if number != self.next || self.sent.last {
             return Err(Error::BackupUnknown);
         }
-        let plaintext = self.masking.take().or_else(|| {
-            let (fields, body) = self.contents.next()?;
-            Some(Secret::from_vec(Writer::default().bytes(&fields).bytes(&body).finish()))
-        });
-        let (record, last) = match plaintext {
+        let (record, last) = match self.pieces.next() {
             Some(plaintext) => (self.seal(number, &plaintext)?, false),
-            None => (self.end(number.saturating_sub(1))?, true),
+            None => {
+                // Releases the state.
+                self.pieces = Box::new(std::iter::empty());
+                (self.end(number.saturating_sub(1))?, true)
+            }
         };
         self.next = self.next.saturating_add(1);
         self.sent = BackupPiece { backup: self.id.to_vec(), record, last };

@@ -2,6 +2,7 @@
 
 pub(crate) mod activity;
 pub(crate) mod authority;
+pub(crate) mod backup_link;
 pub(crate) mod backups;
 pub(crate) mod contact;
 pub(crate) mod context;

@@ -47,7 +47,11 @@ pub(crate) struct Shared {
     pub(crate) backups: BackupStreams,
     pub(crate) self_tests: SelfTests,
     pub(crate) contact: OnceLock<Box<AskContact>>,
+    pub(crate) log_end: OnceLock<Box<StateAtLogEnd>>,
 }
+
+/// Returns the state after all entries in this HSM's log, and how many of them are not applied yet.
+pub(crate) type StateAtLogEnd = dyn Fn(&Arc<Shared>) -> (Arc<Published>, u64) + Send + Sync;
 
 /// A published state, with the token of its index and the keys that were known there: who has seen that index finds them, and who was
 /// still a member there is handed no later ones.
@@ -81,6 +85,7 @@ impl Shared {
             backups: BackupStreams::default(),
             self_tests: SelfTests::default(),
             contact: OnceLock::new(),
+            log_end: OnceLock::new(),
         })
     }
 

@@ -30,6 +30,7 @@ struct RootKeys {
     session: PurposeKey,
     ticket: PurposeKey,
     chain: PurposeKey,
+    backup: PurposeKey,
 }
 
 impl RootKeys {
@@ -40,6 +41,7 @@ impl RootKeys {
             session: PurposeKey(derive(root, "session")),
             ticket: PurposeKey(derive(root, "ticket")),
             chain: PurposeKey(derive(root, "chain")),
+            backup: PurposeKey(derive(root, "backup")),
         }
     }
 }
@@ -120,6 +122,7 @@ impl Keyring {
             let key = match purpose {
                 Purpose::Session => &keys.session,
                 Purpose::Ticket => &keys.ticket,
+                Purpose::Backup => &keys.backup,
                 Purpose::Chain | Purpose::Log | Purpose::Token | Purpose::Snapshot => &keys.chain,
             };
             return Some((key, &keys.hedge));
@@ -128,7 +131,11 @@ impl Keyring {
         let key = match purpose {
             Purpose::Log => &keys.log,
             Purpose::Snapshot => &keys.snapshot,
-            Purpose::Token | Purpose::Session | Purpose::Ticket | Purpose::Chain => &keys.token,
+            Purpose::Token
+            | Purpose::Session
+            | Purpose::Ticket
+            | Purpose::Chain
+            | Purpose::Backup => &keys.token,
         };
         Some((key, &keys.hedge))
     }

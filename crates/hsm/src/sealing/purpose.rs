@@ -16,17 +16,27 @@ pub(crate) enum Purpose {
     Ticket = 5,
     /// States between the parts of an operation, which the client holds.
     Chain = 6,
+    /// Cursors of backup chains, which backup headers carry.
+    Backup = 7,
 }
 
 impl Purpose {
     /// Whether its key hangs on the incarnation's root, which no backup holds, or on the masking key.
     pub(crate) const fn of_incarnation(self) -> bool {
-        matches!(self, Self::Session | Self::Ticket | Self::Chain)
+        matches!(self, Self::Session | Self::Ticket | Self::Chain | Self::Backup)
     }
 
     pub(crate) fn from_number(number: u8) -> Option<Self> {
-        [Self::Log, Self::Token, Self::Snapshot, Self::Session, Self::Ticket, Self::Chain]
-            .into_iter()
-            .find(|&purpose| purpose as u8 == number)
+        [
+            Self::Log,
+            Self::Token,
+            Self::Snapshot,
+            Self::Session,
+            Self::Ticket,
+            Self::Chain,
+            Self::Backup,
+        ]
+        .into_iter()
+        .find(|&purpose| purpose as u8 == number)
     }
 }

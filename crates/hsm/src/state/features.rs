@@ -71,6 +71,10 @@ pub(crate) enum Feature {
     TripleDes,
     /// The value of a data object can change.
     MutableData,
+    /// A backup can be continued by increments.
+    IncrementalBackups,
+    /// The provider can rotate its backup recipient and the escrow key.
+    ProviderKeyRotation,
 }
 
 impl Feature {
@@ -99,6 +103,7 @@ impl Feature {
             Self::Provider | Self::HostNames | Self::Quorum | Self::ClusterControls => 2,
             Self::CertificateChains | Self::AuditRetention => 2,
             Self::FreeFormZones | Self::TripleDes | Self::MutableData => 2,
+            Self::IncrementalBackups | Self::ProviderKeyRotation => 3,
         }
     }
 }

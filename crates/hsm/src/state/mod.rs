@@ -7,6 +7,7 @@ pub(crate) mod attestation;
 pub(crate) mod audit;
 pub(crate) mod cluster;
 pub(crate) mod features;
+pub(crate) mod increment;
 pub(crate) mod internal_commands;
 pub(crate) mod login;
 pub(crate) mod masking;

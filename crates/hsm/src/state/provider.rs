@@ -9,6 +9,7 @@ use casemate_protocol::Error;
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 use casemate_protocol::messages::provider::ESCROW_RECIPIENT;
 use casemate_protocol::messages::{JoinPolicy, Recipient};
+use zeroize::Zeroizing;
 
 use crate::state::State;
 
@@ -16,7 +17,10 @@ use crate::state::State;
 pub(crate) struct Binding {
     /// The installation CA's SubjectPublicKeyInfo.
     pub(crate) authority: Vec<u8>,
+    /// The provider's recipient of this cluster's backups.
     pub(crate) escrow_key: Vec<u8>,
+    /// In a service cluster: the seed of each rotated escrow key, oldest first.
+    pub(crate) escrow_seeds: Vec<Zeroizing<[u8; 32]>>,
     pub(crate) service: bool,
     /// Set before the final backup; users can no longer write.
     pub(crate) closed: bool,
@@ -26,12 +30,23 @@ impl Binding {
     pub(crate) fn encode(&self, writer: &mut Writer) {
         let flags = [self.service, self.closed].map(u8::from);
         writer.bytes(&self.authority).bytes(&self.escrow_key).fixed(&flags);
+        for seed in &self.escrow_seeds {
+            writer.fixed(seed);
+        }
     }
 
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         let (authority, escrow_key) = (reader.bytes()?.to_vec(), reader.bytes()?.to_vec());
         let [service, closed] = reader.fixed()?.map(|flag: u8| flag == 1);
-        Ok(Self { authority, escrow_key, service, closed })
+        let mut escrow_seeds = Vec::new();
+        while !reader.is_at_end() {
+            escrow_seeds.push(Zeroizing::new(reader.fixed()?));
+        }
+        Ok(Self { authority, escrow_key, escrow_seeds, service, closed })
+    }
+
+    pub(crate) fn escrow_generation(&self) -> u32 {
+        u32::try_from(self.escrow_seeds.len()).unwrap_or(u32::MAX)
     }
 
     /// A restored cluster accepts writes again.

@@ -115,7 +115,12 @@ fn back_up(hsm: &mut Hsm, asker: &mut Connection, word: Option<CustomersWord>) -
     let mut records = vec![last.record];
     while !last.last {
         let number = u64::try_from(records.len()).unwrap();
-        let next = BackUp { backup: backup.clone(), piece: number, word: word.clone() };
+        let next = BackUp {
+            backup: backup.clone(),
+            piece: number,
+            word: word.clone(),
+            ..BackUp::default()
+        };
         last = piece(hsm, asker, next);
         records.push(last.record.clone());
     }
@@ -133,7 +138,7 @@ fn ask(module: &EmptyModule, ask: Ask) -> (Answer, Option<Box<Restored>>) {
 }
 
 /// Seals the file's key for a module, as the customer's software does.
-fn key_for(
+pub(crate) fn key_for(
     module: &EmptyModule,
     header: &[u8],
     key: &hybrid::PrivateKey,
@@ -499,7 +504,7 @@ fn backups_under_way_are_bounded_and_forgotten() {
     expect_error(answer, Error::Busy(1_000));
     scene.hsm.now = scene.hsm.now.after_ms(limits::BACKUP_IDLE_MS + 1);
     piece(&mut scene.hsm, &mut scene.admin, first);
-    let next = BackUp { backup: begun.backup, piece: 1, word: None };
+    let next = BackUp { backup: begun.backup, piece: 1, ..BackUp::default() };
     expect_error(scene.admin.ask(&mut scene.hsm, Ask::BackUp(next)), Error::BackupUnknown);
 }
 

@@ -3,6 +3,7 @@
 
 mod attested;
 mod backup;
+mod backup_chain;
 mod contact;
 mod envelope;
 mod fips_mode;

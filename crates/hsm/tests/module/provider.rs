@@ -14,10 +14,10 @@ use prost::Message as _;
 
 use crate::one_hsm::{Hsm, PASSWORD, describe, expect_done, expect_error};
 
-struct Ca(ec::PrivateKey);
+pub(crate) struct Ca(ec::PrivateKey);
 
 impl Ca {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(ec::PrivateKey::generate(ec::Curve::P256).unwrap())
     }
 
@@ -25,11 +25,11 @@ impl Ca {
         self.0.public_key().unwrap().to_spki().unwrap()
     }
 
-    fn sign(&self, statement: &[u8]) -> Vec<u8> {
+    pub(crate) fn sign(&self, statement: &[u8]) -> Vec<u8> {
         self.0.sign_der(Hash::Sha256, statement).unwrap()
     }
 
-    fn binding(&self, managed: bool) -> Bind {
+    pub(crate) fn binding(&self, managed: bool) -> Bind {
         let escrow_key = hybrid::PrivateKey::generate().unwrap().public_key().to_vec();
         Bind { authority: self.spki(), escrow_key, managed, service: false }
     }
@@ -46,7 +46,7 @@ impl Ca {
         write(hsm, admission)
     }
 
-    fn rewrap(&self, header: &[u8], module: &EmptyModule) -> Change {
+    pub(crate) fn rewrap(&self, header: &[u8], module: &EmptyModule) -> Change {
         let answer = module.answer_provider(Operation::Health(Empty {})).reply.answer;
         let Some(Answer::Health(health)) = answer else { panic!() };
         let target = health.identity.unwrap();
@@ -55,7 +55,7 @@ impl Ca {
     }
 }
 
-fn ask(hsm: &mut Hsm, operation: Operation) -> Answer {
+pub(crate) fn ask(hsm: &mut Hsm, operation: Operation) -> Answer {
     let mut outcome = hsm.reader.handle_provider([127, 0, 0, 1].into(), operation, hsm.now);
     loop {
         outcome = match outcome {
@@ -67,16 +67,16 @@ fn ask(hsm: &mut Hsm, operation: Operation) -> Answer {
     }
 }
 
-fn write(hsm: &mut Hsm, change: Change) -> Answer {
+pub(crate) fn write(hsm: &mut Hsm, change: Change) -> Answer {
     ask(hsm, Operation::Write(Box::new(Write { change: Some(change) })))
 }
 
-fn health(hsm: &mut Hsm) -> Health {
+pub(crate) fn health(hsm: &mut Hsm) -> Health {
     let Answer::Health(health) = ask(hsm, Operation::Health(Empty {})) else { panic!() };
     *health
 }
 
-fn hosted(binding: Bind) -> Hsm {
+pub(crate) fn hosted(binding: Bind) -> Hsm {
     let mut hsm = Hsm::new();
     expect_done(write(&mut hsm, Change::Bind(binding)));
     let request = Initialize { certificate: hsm.certificate(), trust_anchor: hsm.ca.pem() };
@@ -96,11 +96,11 @@ fn back_up(hsm: &mut Hsm) -> Vec<Vec<u8>> {
         if piece.last {
             return records;
         }
-        request = BackUp { backup: piece.backup, piece: request.piece + 1, local: false };
+        request = BackUp { backup: piece.backup, piece: request.piece + 1, ..BackUp::default() };
     }
 }
 
-fn policy(policy: JoinPolicy) -> ChangeSettings {
+pub(crate) fn policy(policy: JoinPolicy) -> ChangeSettings {
     ChangeSettings { join_policy: Some(policy as u32), ..ChangeSettings::default() }
 }
 

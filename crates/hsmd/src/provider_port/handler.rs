@@ -54,7 +54,11 @@ impl Progress {
         match (phase.as_deref().unwrap_or(&Phase::Starting), operation) {
             (Phase::Hsm(reader, cluster, clock), operation) => {
                 let outcome = reader.handle_provider(source, operation, clock.now());
-                complete(outcome, cluster).unwrap_or_else(Reply::error)
+                let mut reply = complete(outcome, cluster).unwrap_or_else(Reply::error);
+                if let Some(Answer::Health(health)) = &mut reply.answer {
+                    health.clock_ms = clock.agreed().0;
+                }
+                reply
             }
             (Phase::Empty(module, done), operation) => {
                 let taken = module.answer_provider(operation);

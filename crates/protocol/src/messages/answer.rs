@@ -89,6 +89,9 @@ pub enum Answer {
     /// See [`provider::Change::Rewrap`].
     #[prost(bytes, tag = "101")]
     Rewrapped(Vec<u8>),
+    /// See [`provider::Operation::ListDrilled`].
+    #[prost(message, tag = "102")]
+    DrilledKeys(provider::DrilledKeys),
     /// See [`Ask::ReadAuditLog`] and [`Ask::ReadKeyUse`].
     #[prost(message, tag = "41")]
     AuditLog(AuditLog),

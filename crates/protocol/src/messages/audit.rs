@@ -97,6 +97,10 @@ pub enum AuditOperation {
     CloseCluster = 102,
     /// A service cluster released an escrowed backup's key to an HSM.
     RewrapBackup = 103,
+    /// The provider replaced its recipient of the cluster's backups.
+    RotateProviderRecipient = 104,
+    /// A service cluster generated a new escrow key.
+    RotateEscrowKey = 105,
     /// A CA for client certificates was registered.
     RegisterTrustAnchor = 140,
     /// It was removed.
@@ -113,7 +117,7 @@ pub enum AuditOperation {
 
 impl AuditOperation {
     /// All of them, with the names that people read.
-    pub const ALL: [(Self, &'static str); 52] = [
+    pub const ALL: [(Self, &'static str); 54] = [
         (Self::CreateCluster, "create-cluster"),
         (Self::InitializeCluster, "initialize-cluster"),
         (Self::ActivateCluster, "activate-cluster"),
@@ -136,6 +140,8 @@ impl AuditOperation {
         (Self::RotateProviderCa, "rotate-provider-ca"),
         (Self::CloseCluster, "close-cluster"),
         (Self::RewrapBackup, "rewrap-backup"),
+        (Self::RotateProviderRecipient, "rotate-provider-recipient"),
+        (Self::RotateEscrowKey, "rotate-escrow-key"),
         (Self::CreateUser, "create-user"),
         (Self::ChangePassword, "change-password"),
         (Self::DeleteUser, "delete-user"),

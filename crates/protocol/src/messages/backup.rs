@@ -50,6 +50,10 @@ pub struct BackUp {
     /// On [`crate::statements::rescue`]: for an HSM that lets nobody log in because no majority is left.
     #[prost(message, optional, tag = "3")]
     pub word: Option<CustomersWord>,
+    /// With the first piece: the header record of a chain's last link, to get an increment instead
+    /// of a full backup. If nothing has changed, the answer is the current log index.
+    #[prost(bytes = "vec", tag = "4")]
+    pub after: Vec<u8>,
 }
 
 /// One record of a backup's file.
@@ -67,7 +71,7 @@ pub struct BackupPiece {
 }
 
 /// The newest form of a backup's file that this build knows.
-pub const BACKUP_FORMAT: u32 = 2;
+pub const BACKUP_FORMAT: u32 = 3;
 
 /// The first record of a backup's file: what may be seen of it.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -111,6 +115,22 @@ pub struct BackupHeader {
     /// Where applications found the cluster: before it is restored elsewhere it must be stopped.
     #[prost(string, repeated, tag = "13")]
     pub addresses: Vec<String>,
+    /// The link's position in its chain: 0 for a full backup. An increment has no `certificate`
+    /// and no `keys`, because those of the full backup apply.
+    #[prost(uint64, tag = "14")]
+    pub sequence: u64,
+    /// In an increment: SHA-256 of the full backup's header record.
+    #[prost(bytes = "vec", tag = "15")]
+    pub chain: Vec<u8>,
+    /// In an increment: SHA-256 of the previous link's header record.
+    #[prost(bytes = "vec", tag = "16")]
+    pub previous: Vec<u8>,
+    /// What an HSM needs to produce the next link, sealed. Empty below feature level 3.
+    #[prost(bytes = "vec", tag = "17")]
+    pub cursor: Vec<u8>,
+    /// In a backup without a majority: how many entries up to `index` were not known to be committed.
+    #[prost(uint64, tag = "18")]
+    pub unconfirmed: u64,
 }
 
 /// The file's key for one recipient.
@@ -150,7 +170,7 @@ pub struct Restore {
     /// The record.
     #[prost(bytes = "vec", tag = "3")]
     pub record: Vec<u8>,
-    /// Whether it is the last.
+    /// Whether it is the last. The records of increments follow those of the full backup.
     #[prost(bool, tag = "4")]
     pub last: bool,
     /// With the first: the file's key, sealed for this module in the context of [`crate::statements::restore`].

@@ -297,7 +297,7 @@ pub struct Reply {
     /// The answer, or why there is none.
     #[prost(
         oneof = "Answer",
-        tags = "2, 3, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 38, 40, 41, 50, 51, 52, 60, 61, 62, 63, 100, 101"
+        tags = "2, 3, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 38, 40, 41, 50, 51, 52, 60, 61, 62, 63, 100, 101, 102"
     )]
     pub answer: Option<Answer>,
     /// The HSMs (10 bytes each) that may not know yet of what the request took away, for they are out of contact.

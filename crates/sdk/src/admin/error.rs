@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 
 use casemate_client::{ClientError, ConfigError};
 
+use crate::backup_chain::ChainError;
+
 /// Why an administrative operation failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -62,5 +64,11 @@ impl AdminError {
 impl From<ConfigError> for AdminError {
     fn from(error: ConfigError) -> Self {
         Self::Client(error.into())
+    }
+}
+
+impl From<ChainError> for AdminError {
+    fn from(error: ChainError) -> Self {
+        Self::Invalid(error.to_string())
     }
 }

@@ -52,6 +52,12 @@ impl PendingFile {
         self.file.write_all(bytes).map_err(AdminError::io(&self.temporary))
     }
 
+    /// Appends everything from `source`, whose errors may wrap an [`AdminError`].
+    pub(super) fn copy(&mut self, source: &mut impl io::Read) -> Result<u64, AdminError> {
+        let copied = io::copy(source, &mut self.file);
+        copied.map_err(|error| error.downcast().unwrap_or_else(AdminError::io(&self.temporary)))
+    }
+
     /// Makes the file durable under its final name.
     pub(super) fn commit(self) -> Result<(), AdminError> {
         self.rename().map_err(AdminError::io(&self.path))

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use casemate_protocol::messages::Status;
-use time::OffsetDateTime;
+use time::{Date, OffsetDateTime};
 
 /// Bounds how long an HSM can extend an authorization by reporting a future time.
 const AHEAD_MAX: Duration = Duration::from_secs(86_400);
@@ -28,9 +28,33 @@ pub(super) fn rfc3339(milliseconds: u64) -> String {
     format!("{}T{hour:02}:{minute:02}:{second:02}.{rest:03}Z", moment.date())
 }
 
+/// Parses `2027-01-15T08:00:00Z`, optionally with milliseconds, into milliseconds since 1970.
+pub(super) fn parse_rfc3339(text: &str) -> Option<u64> {
+    let (date, time) = text.strip_suffix('Z')?.split_once('T')?;
+    let (time, fraction) = time.split_once('.').unwrap_or((time, "000"));
+    let (year, date) = date.split_once('-')?;
+    let numbers = date.split('-').chain(time.split(':')).map(|number| number.parse().ok());
+    let [month, day, hour, minute, second] = numbers.collect::<Option<Vec<u8>>>()?[..] else {
+        return None;
+    };
+    let date = Date::from_calendar_date(year.parse().ok()?, month.try_into().ok()?, day).ok()?;
+    let seconds = date.with_hms(hour, minute, second).ok()?.assume_utc().unix_timestamp();
+    let milliseconds: u64 = fraction.parse().ok().filter(|_| fraction.len() == 3)?;
+    Some(u64::try_from(seconds).ok()? * 1_000 + milliseconds)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_formatted_time_parses_and_other_text_does_not() {
+        assert_eq!(parse_rfc3339(&rfc3339(1_800_000_000_042)), Some(1_800_000_000_042));
+        assert_eq!(parse_rfc3339("2027-01-15T08:00:00Z"), Some(1_800_000_000_000));
+        for text in ["", "2027-01-15", "2027-01-15T08:00:00", "2027-02-30T08:00:00Z"] {
+            assert_eq!(parse_rfc3339(text), None, "{text}");
+        }
+    }
 
     #[test]
     fn the_later_of_two_clocks_counts() {

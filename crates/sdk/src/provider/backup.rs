@@ -1,65 +1,93 @@
 //! Moves backups between HSMs and storage without being able to decrypt them.
 #![expect(clippy::missing_errors_doc, reason = "`ProviderError` covers them all")]
 
-use casemate_client::backup::{BackupError, MAGIC, Records, check_signed_by};
+use std::io::{self, Read as _};
+
 use casemate_crypto::digest;
 use casemate_protocol::identity::ClusterId;
 use casemate_protocol::messages::provider::{BackUp, Change, Operation, Rewrap};
-use casemate_protocol::messages::{Answer, BackupHeader, JoinRequest, Restore};
+use casemate_protocol::messages::{Answer, JoinRequest};
 use casemate_protocol::statements;
-use prost::Message as _;
 
 use super::{Authority, Connection, ProviderError, Result};
+use crate::Refusal;
+use crate::backup_chain::{Download, Link, Next, Verifier};
 
-/// The bytes of a backup file, as `casemate cluster backup` writes it.
+/// Which writes a backup must contain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// Every write that the cluster has acknowledged.
+    Majority,
+    /// Those that this HSM has. It needs no majority.
+    Replica,
+}
+
+/// The bytes of a backup file, as `casemate cluster backup` writes it: a full backup and any increments.
 pub struct EncryptedBackup(pub Vec<u8>);
 
 impl EncryptedBackup {
     /// Checks that the backup is complete and signed by this SubjectPublicKeyInfo.
     pub fn verify(&self, cluster_key: &[u8]) -> Result<()> {
-        check_signed_by(self.0.as_slice(), |_| Ok(cluster_key.to_vec()))?;
-        Ok(())
+        let verified = Verifier::new(cluster_key).verify(self.0.as_slice());
+        verified.map(drop).map_err(|error| ProviderError::from(error).of_whole_file())
     }
 
     /// The cluster that the header names.
     pub fn cluster(&self) -> Result<ClusterId> {
-        let header =
-            BackupHeader::decode(self.header()?.as_slice()).or(Err(BackupError::Damaged))?;
-        Ok(ClusterId::from_bytes(header.cluster.try_into().or(Err(BackupError::Damaged))?))
+        Ok(Link::read(self.0.as_slice())?.cluster())
     }
 
     /// Returns the header record, which holds the backup's key for each recipient.
     pub fn header(&self) -> Result<Vec<u8>> {
-        Ok(Records::open(self.0.as_slice())?.next().ok_or(BackupError::Damaged)??)
+        Ok(Link::read(self.0.as_slice())?.header().to_vec())
     }
 }
 
 impl Connection {
     /// Takes a backup with every write that the cluster has acknowledged.
     pub fn back_up(&mut self) -> Result<EncryptedBackup> {
-        self.read_backup(BackUp::default())
+        self.read_backup(Source::Majority)
     }
 
     /// Takes a backup of this HSM's replica. It needs no majority and may lack recent writes.
     pub fn back_up_replica(&mut self) -> Result<EncryptedBackup> {
-        self.read_backup(BackUp { local: true, ..BackUp::default() })
+        self.read_backup(Source::Replica)
     }
 
-    fn read_backup(&mut self, mut request: BackUp) -> Result<EncryptedBackup> {
-        let mut file = MAGIC.to_vec();
-        loop {
-            let Answer::BackupPiece(piece) = self.call(Operation::BackUp(request.clone()))? else {
-                return Err(ProviderError::UnexpectedReply);
-            };
-            let length = u32::try_from(piece.record.len()).map_err(|_long| BackupError::Damaged)?;
-            file.extend(length.to_be_bytes());
-            file.extend(piece.record);
-            if piece.last {
-                return Ok(EncryptedBackup(file));
-            }
-            request.backup = piece.backup;
-            request.piece += 1;
+    fn read_backup(&mut self, source: Source) -> Result<EncryptedBackup> {
+        let mut file = Vec::new();
+        let read = self.start_backup(source)?.read_to_end(&mut file);
+        read.map_err(|error| error.downcast().unwrap_or(ProviderError::UnexpectedReply))?;
+        Ok(EncryptedBackup(file))
+    }
+
+    /// Starts a full backup, which begins a chain. Errors while reading it wrap a [`ProviderError`].
+    pub fn start_backup(&mut self, source: Source) -> Result<Download<'_>> {
+        let request = BackUp { local: source == Source::Replica, ..BackUp::default() };
+        let first = self.call(Operation::BackUp(request))?;
+        self.download(first)
+    }
+
+    /// Asks for the difference since a chain's last link, which any HSM may have produced.
+    pub fn next_increment(&mut self, after: &Link, source: Source) -> Result<Next<'_>> {
+        if !after.can_continue() {
+            return Ok(Next::NewChain);
         }
+        let (local, header) = (source == Source::Replica, after.header().to_vec());
+        match self.call(Operation::BackUp(BackUp { local, after: header, ..BackUp::default() })) {
+            Ok(Answer::Number(index)) => Ok(Next::Unchanged { index }),
+            Ok(first) => Ok(self.download(first)?.following(after)),
+            Err(ProviderError::Refused(Refusal::BackupChainEnded)) => Ok(Next::NewChain),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn download(&mut self, first: Answer) -> Result<Download<'_>> {
+        let Answer::BackupPiece(first) = first else { return Err(ProviderError::UnexpectedReply) };
+        Ok(Download::new(first, |backup, piece| {
+            let request = BackUp { backup, piece, ..BackUp::default() };
+            self.call(Operation::BackUp(request)).map_err(io::Error::other)
+        })?)
     }
 
     /// Asks a service cluster for the key of an escrowed backup, encrypted for `target`.
@@ -76,31 +104,5 @@ impl Connection {
             Answer::Rewrapped(key) => Ok(key),
             _ => Err(ProviderError::UnexpectedReply),
         }
-    }
-
-    /// Restores a backup onto this empty HSM, with the backup's key encrypted for it.
-    ///
-    /// Without a key the backup is offered to the customer, and the call is refused with
-    /// `BackupUnknown` until they have unlocked it.
-    pub fn restore(&mut self, backup: &EncryptedBackup, mut key: Option<Vec<u8>>) -> Result<()> {
-        let restoration = digest::sha256(&[&backup.header()?]).to_vec();
-        let mut records = (0..).zip(Records::open(backup.0.as_slice())?).peekable();
-        while let Some((piece, record)) = records.next() {
-            let operation = match key.take() {
-                None if piece == 0 => Operation::OfferBackup(record?),
-                key => Operation::Restore(Restore {
-                    restoration: restoration.clone(),
-                    piece,
-                    record: record?,
-                    last: records.peek().is_none(),
-                    key: key.unwrap_or_default(),
-                    drill: false,
-                }),
-            };
-            if let Answer::Restored(_) = self.call(operation)? {
-                return Ok(());
-            }
-        }
-        Err(BackupError::Damaged.into())
     }
 }

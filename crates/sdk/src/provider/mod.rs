@@ -4,19 +4,23 @@
 mod authority;
 mod backup;
 mod connection;
+mod restore;
 
 pub use authority::Authority;
-pub use backup::EncryptedBackup;
+pub use backup::{EncryptedBackup, Source};
 use casemate_protocol::identity::Incarnation;
 use casemate_protocol::identity::{ClusterId, HsmId};
-pub use casemate_protocol::messages::provider::{Bind, Health, Stage};
-use casemate_protocol::messages::provider::{Change, Operation, RotateAuthority};
+pub use casemate_protocol::messages::provider::{Bind, DrilledKey, Health, Stage};
+use casemate_protocol::messages::provider::{
+    Change, Operation, RotateAuthority, RotateEscrowKey, RotateRecipient,
+};
 use casemate_protocol::messages::{AddHsm, Answer, Empty, Initialize, RemoveHsm};
 pub use casemate_protocol::messages::{HsmStatus, JoinRequest, Lifecycle, Status};
 use casemate_protocol::statements;
 pub use connection::Connection;
 
 use crate::Refusal;
+use crate::backup_chain::{ChainError, Fault};
 
 /// How long a signed admission is valid, in seconds. It is submitted at once.
 const ADMISSION_SECONDS: u64 = 600;
@@ -42,6 +46,9 @@ pub enum ProviderError {
     /// A backup does not verify.
     #[error(transparent)]
     Backup(#[from] casemate_client::backup::BackupError),
+    /// A link of a backup chain cannot be used.
+    #[error(transparent)]
+    Chain(#[from] ChainError),
     /// A certificate or key of the installation is unusable.
     #[error("unusable installation credentials: {0}")]
     Credentials(String),
@@ -53,6 +60,24 @@ impl ProviderError {
     pub fn is_permanent(&self) -> bool {
         matches!(self, Self::Refused(refusal) if refusal.retry() == casemate_protocol::Retry::Never && *refusal != Refusal::DeadlineExceeded)
     }
+
+    /// The fault of a full backup is that of the file, which may have no other link.
+    fn of_whole_file(self) -> Self {
+        match self {
+            Self::Chain(ChainError { sequence: 0, fault: Fault::Invalid(cause) }) => cause.into(),
+            other => other,
+        }
+    }
+}
+
+/// The time as an HSM sees it, in milliseconds since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClusterTime {
+    /// The system clock that most HSMs agree on.
+    pub clock_ms: u64,
+    /// The time of writes. It never runs back, so it can be ahead after a clock was wrong.
+    pub monotonic_ms: u64,
 }
 
 type Result<T> = std::result::Result<T, ProviderError>;
@@ -115,6 +140,38 @@ impl Connection {
         self.write(Change::RotateAuthority(RotateAuthority { authority, signature })).map(drop)
     }
 
+    /// Replaces the provider's recipient of this cluster's backups, unless it already is `key`: the
+    /// recovery key in a service cluster, the escrow key in any other. It needs feature level 3.
+    pub fn rotate_recipient(&mut self, key: &[u8], authority: &Authority) -> Result<()> {
+        let current = self.health()?.recipient_key;
+        if current == key {
+            return Ok(());
+        }
+        let (cluster, incarnation) = self.cluster_with_rotation()?;
+        let statement = statements::recipient_rotation(cluster, incarnation, &current, key);
+        let request = RotateRecipient { key: key.to_vec(), signature: authority.sign(&statement)? };
+        self.write(Change::RotateRecipient(request)).map(drop)
+    }
+
+    /// Has a service cluster generate its escrow key number `generation`, unless it already has.
+    /// Earlier keys still open earlier backups. It needs feature level 3.
+    pub fn rotate_escrow_key(&mut self, generation: u32, authority: &Authority) -> Result<()> {
+        let (cluster, incarnation) = self.cluster_with_rotation()?;
+        let statement = statements::escrow_rotation(cluster, incarnation, generation);
+        let signature = authority.sign(&statement)?;
+        let request = RotateEscrowKey { generation, signature, seed: Vec::new() };
+        self.write(Change::RotateEscrowKey(request)).map(drop)
+    }
+
+    /// Returns the cluster's own time. A witness, and a daemon older than 0.4, have none.
+    pub fn time(&mut self) -> Result<ClusterTime> {
+        match self.health()? {
+            Health { status: None, .. } => Err(Refusal::ClusterMissing.into()),
+            Health { clock_ms: 0, .. } => Err(Refusal::FeatureLevel.into()),
+            Health { clock_ms, monotonic_ms, .. } => Ok(ClusterTime { clock_ms, monotonic_ms }),
+        }
+    }
+
     /// Ends all writes by users, ahead of the final backup. This cannot be undone.
     pub fn close_cluster(&mut self) -> Result<()> {
         self.write(Change::Close(Empty {})).map(drop)
@@ -125,13 +182,22 @@ impl Connection {
         self.call(Operation::Zeroize(Empty {})).map(drop)
     }
 
+    /// Names the cause for a daemon that is too old to understand a rotation.
+    fn cluster_with_rotation(&mut self) -> Result<(ClusterId, Incarnation)> {
+        self.time()?;
+        self.cluster().map(|(cluster, incarnation, _)| (cluster, incarnation))
+    }
+
     /// The cluster's id, incarnation and time in seconds.
     fn cluster(&mut self) -> Result<(ClusterId, Incarnation, u64)> {
-        let status = self.health()?.status.ok_or(Refusal::ClusterMissing)?;
+        let Health { status, monotonic_ms, .. } = self.health()?;
+        let status = status.ok_or(Refusal::ClusterMissing)?;
         match (status.cluster.try_into(), status.incarnation.as_slice().try_into()) {
-            (Ok(cluster), Ok(incarnation)) => {
-                Ok((ClusterId::from_bytes(cluster), incarnation, status.time_ms / 1_000))
-            }
+            (Ok(cluster), Ok(incarnation)) => Ok((
+                ClusterId::from_bytes(cluster),
+                incarnation,
+                status.time_ms.max(monotonic_ms) / 1_000,
+            )),
             _ => Err(ProviderError::UnexpectedReply),
         }
     }

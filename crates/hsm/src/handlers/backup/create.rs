@@ -1,15 +1,25 @@
 //! Requests for the pieces of a backup.
 
-use casemate_protocol::messages::{Answer, BackUp, BackupPiece};
+use casemate_protocol::messages::{Answer, BackUp};
 use casemate_protocol::{Error, statements};
 
 use crate::commands::authorization::check_authorization;
 use crate::entropy::{Time, draw};
+use crate::runtime::backup_link::NewLink;
 use crate::runtime::backups::{BackupStream, lock};
 use crate::runtime::context::Context;
 use crate::runtime::outcome::Outcome;
 use crate::runtime::reader::Reader;
 use crate::state::provider::backup_recipients;
+
+/// What a backup is taken from.
+#[derive(Clone, Copy)]
+pub(crate) enum Source {
+    /// The published state.
+    Applied,
+    /// The state after every entry in this HSM's log, for an HSM that has no majority.
+    Log,
+}
 
 /// Answers a request for a piece.
 pub(crate) fn back_up(context: &Context<'_>, request: &BackUp) -> Result<Outcome, Error> {
@@ -25,8 +35,9 @@ pub(crate) fn back_up(context: &Context<'_>, request: &BackUp) -> Result<Outcome
     if backup_recipients(context.state).is_empty() {
         return Err(Error::RecipientsMissing);
     }
-    let start =
-        move || Outcome::offload(move || Outcome::of(begin(&reader, now).map(Answer::BackupPiece)));
+    let after = request.after.clone();
+    let source = if request.word.is_some() { Source::Log } else { Source::Applied };
+    let start = move || Outcome::offload(move || Outcome::of(begin(&reader, &after, source, now)));
     let Some(word) = &request.word else {
         // All that was acknowledged anywhere is to be in it.
         return Ok(Outcome::ConfirmThen(Box::new(start)));
@@ -37,14 +48,29 @@ pub(crate) fn back_up(context: &Context<'_>, request: &BackUp) -> Result<Outcome
     Ok(start())
 }
 
-/// Starts a backup of this HSM's replica and returns its header.
-pub(crate) fn begin(reader: &Reader, now: Time) -> Result<BackupPiece, Error> {
+/// Starts a backup of this HSM's replica and returns its header: an increment if `after` is the
+/// header record of a chain's last link. Returns the log index if the increment would be empty.
+pub(crate) fn begin(
+    reader: &Reader,
+    after: &[u8],
+    source: Source,
+    now: Time,
+) -> Result<Answer, Error> {
     // The state with the masking keys that open it.
-    let published = reader.shared().state.load_full();
-    let (state, secrets) = (published.state.for_backup(), &published.secrets);
+    let (published, unconfirmed) = match (source, reader.shared().log_end.get()) {
+        (Source::Log, Some(log_end)) => log_end(reader.shared()),
+        _ => (reader.shared().state.load_full(), 0),
+    };
+    let link = if after.is_empty() {
+        Some(NewLink::full(reader.this(), &published, now)?)
+    } else {
+        NewLink::increment(reader.this(), &published, after, now)?
+    };
+    let Some(link) = link else {
+        return Ok(Answer::Number(published.state.index.0.saturating_sub(unconfirmed)));
+    };
     let id = draw(reader.entropy());
-    let (stream, first) =
-        BackupStream::new(id, (reader.this(), &published.keyring), state, secrets, now)?;
+    let (stream, first) = BackupStream::new(id, link.with_unconfirmed(unconfirmed), &published)?;
     reader.shared().backups.keep(id, stream, now)?;
-    Ok(first)
+    Ok(Answer::BackupPiece(first))
 }

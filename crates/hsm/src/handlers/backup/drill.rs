@@ -3,17 +3,53 @@
 //! What applications know of the key counts: a private key signs, and the public key in its header verifies, or where no header has one, the
 //! one that it makes itself; a secret key gives back what it encrypted, and has the check value of its header.
 
+use std::collections::BTreeSet;
+
 use casemate_crypto::{
     Hash, Secret, constant_time_eq, digest, ec, ed25519, hmac, ml_dsa, ml_kem, rsa, x25519,
 };
+use casemate_protocol::identity::ObjectNumber;
+use casemate_protocol::messages::provider::{DrilledKey, DrilledKeys};
 use casemate_protocol::{AttributeType, Error};
+use prost::Message as _;
 
 use crate::handlers::objects::access::open_alone;
 use crate::sealing::keyring::Keyring;
 use crate::state::objects::key::{OpenKey, key_error, ml_dsa_set, ml_kem_set};
 use crate::state::objects::object::{Header, Object};
+use crate::state::objects::store::Objects;
 
 const MESSAGE: &[u8; 32] = b"casemate/drill: one use inside  ";
+
+/// Bytes of labels and ids in one page of a drill's keys.
+const PAGE_BYTES: usize = 512 << 10;
+
+/// The keys that a finished drill tested.
+#[derive(Default)]
+pub(super) struct Tested {
+    pub(super) objects: Objects,
+    pub(super) faulty: BTreeSet<ObjectNumber>,
+}
+
+impl Tested {
+    pub(super) fn page(&self, after: u64) -> DrilledKeys {
+        let keys = self.objects.iter_after(after).filter(|object| object.class().is_key());
+        let mut keys = keys.map(|object| {
+            let (number, header) = (object.number(), object.header());
+            let value = |attribute| header.value(attribute).unwrap_or_default().to_vec();
+            let (label, id) = (value(AttributeType::Label), value(AttributeType::Id));
+            DrilledKey { number: number.0, label, id, works: !self.faulty.contains(&number) }
+        });
+        let (mut page, mut bytes) = (DrilledKeys::default(), 0_usize);
+        while bytes < PAGE_BYTES
+            && let Some(key) = keys.next()
+        {
+            bytes = bytes.saturating_add(key.encoded_len());
+            page.keys.push(key);
+        }
+        page
+    }
+}
 
 /// Uses a key once.
 ///

@@ -16,19 +16,21 @@ use std::sync::{Mutex, PoisonError};
 use bytes::Bytes;
 use casemate_crypto::{Secret, digest};
 use casemate_protocol::identity::HsmId;
-use casemate_protocol::messages::provider::{Health, Operation, Stage};
+use casemate_protocol::messages::provider::{Health, ListDrilled, Operation, Stage};
 use casemate_protocol::messages::{
     Answer, Ask, BackupPiece, Empty, JoinRequest, JoinRequests, Reply, Restore, Restored as Report,
     decode_request,
 };
 use casemate_protocol::{Error, statements};
 
+use super::drill::Tested;
 use super::restoration::Restoration;
 use crate::entropy::Entropy;
 use crate::error::StartError;
 use crate::runtime::identity::{self, ThisHsm};
 use crate::sealing::secrets::{HsmKeys, Secrets};
 use crate::state::State;
+use crate::state::provider::is_managed;
 
 /// A module without a cluster.
 pub struct EmptyModule {
@@ -47,6 +49,8 @@ struct UnderWay {
     restoration: Option<Restoration>,
     /// What came of the last one, for whoever did not hear it.
     ended: Option<(Vec<u8>, Report)>,
+    /// Its keys, if it was the drill of a managed cluster, which the provider may list.
+    tested: Tested,
 }
 
 /// What becomes of a request to an empty module.
@@ -111,13 +115,22 @@ impl EmptyModule {
                 *offer.lock().unwrap_or_else(PoisonError::into_inner) = header;
                 Reply::done()
             }
-            (Operation::Restore(part), _) => match self.take(part) {
+            (Operation::Restore(part), _) => match self.take(part, false) {
                 Ok(taken) => return taken,
                 Err(error) => Reply::error(error),
             },
+            (Operation::ListDrilled(request), _) => self.list_drilled(&request),
             _ => Reply::error(Error::ClusterMissing),
         };
         Taken { reply, restored: None }
+    }
+
+    fn list_drilled(&self, request: &ListDrilled) -> Reply {
+        let under_way = self.under_way.lock().unwrap_or_else(PoisonError::into_inner);
+        if under_way.ended.as_ref().is_none_or(|(id, _)| *id != request.restoration) {
+            return Reply::error(Error::BackupUnknown);
+        }
+        Reply::new(Answer::DrilledKeys(under_way.tested.page(request.after)))
     }
 
     /// The offered header, under the restoration id that the provider will continue.
@@ -170,14 +183,19 @@ impl EmptyModule {
             Ask::Restore(part) if self.offer.is_some() => {
                 let unlocks_offer =
                     part.piece == 0 && !part.drill && part.record == self.offered()?.record;
-                if unlocks_offer { self.take(part) } else { Err(Error::ProviderOnly) }
+                if unlocks_offer { self.take(part, false) } else { Err(Error::ProviderOnly) }
             }
-            Ask::Restore(part) => self.take(part),
+            Ask::Restore(part) => {
+                let drill = part.drill;
+                self.take(part, drill)
+            }
             _ => Err(Error::ClusterMissing),
         }
     }
 
-    fn take(&self, part: Restore) -> Result<Taken, Error> {
+    /// `drill_key` says whether the backup's key was sealed for a drill only. A provider drills with
+    /// the key that it would restore with.
+    fn take(&self, part: Restore, drill_key: bool) -> Result<Taken, Error> {
         let done = || Ok(Taken { reply: Reply::done(), restored: None });
         // A restoration that a panic cut short is dropped below, or refused by its signature.
         let mut under_way = self.under_way.lock().unwrap_or_else(PoisonError::into_inner);
@@ -187,16 +205,18 @@ impl EmptyModule {
             let reply = Reply::new(Answer::Restored(report.clone()));
             return Ok(Taken { reply, restored: None });
         }
+        if part.piece == 0 && !part.last {
+            let restoration = Some(self.begin(part, drill_key)?);
+            *under_way = UnderWay { restoration, ..UnderWay::default() };
+            return done();
+        }
         // What is wrong in one place is refused whole: the restoration goes back only if the record was good.
         let begun = under_way.restoration.take_if(|it| it.id == part.restoration);
-        let mut restoration = match begun {
-            None if part.piece == 0 && !part.last => {
-                under_way.restoration = Some(self.begin(part)?);
-                return done();
-            }
-            None => return Err(Error::BackupUnknown),
-            Some(restoration) => restoration,
-        };
+        let mut restoration = begun.ok_or(Error::BackupUnknown)?;
+        if part.piece == 1 && self.offer.is_some() {
+            // An interrupted provider starts again, and the customer's unlock still counts.
+            restoration = restoration.restart();
+        }
         if part.piece.checked_add(1) == Some(restoration.next) {
             // The reply to the record before was lost.
             under_way.restoration = Some(restoration);
@@ -213,15 +233,18 @@ impl EmptyModule {
         let drill = restoration.drill;
         let whole = restoration.finish(self, &part.record)?;
         under_way.ended = Some((part.restoration, whole.report.clone()));
+        if drill && is_managed(&whole.state) {
+            under_way.tested =
+                Tested { objects: whole.state.objects.clone(), faulty: whole.faulty };
+        }
         drop(under_way);
         let reply = Reply::new(Answer::Restored(whole.report));
         let restored = (!drill).then(|| Box::new(self.become_member(whole.secrets, whole.state)));
         Ok(Taken { reply, restored })
     }
 
-    fn begin(&self, part: Restore) -> Result<Restoration, Error> {
-        let bound =
-            statements::restore(&digest::sha256(&[&part.record]), &self.request, part.drill);
+    fn begin(&self, part: Restore, drill_key: bool) -> Result<Restoration, Error> {
+        let bound = statements::restore(&digest::sha256(&[&part.record]), &self.request, drill_key);
         let key = self.own.receiving_key().and_then(|key| key.open(&bound, &part.key));
         let key = key.map_err(|_error: casemate_crypto::Error| Error::BackupDamaged)?;
         Restoration::new(part.restoration, part.drill, &part.record, key)

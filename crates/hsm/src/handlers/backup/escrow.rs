@@ -1,7 +1,8 @@
 //! The escrow key of a service cluster.
 //!
 //! It is derived from the cluster's private key, so it survives a restore and is not an object
-//! that a user could export, use or delete.
+//! that a user could export, use or delete. A rotation adds a random seed, which no earlier backup
+//! of the service cluster contains.
 
 use casemate_crypto::{Hash, digest, hybrid, kdf};
 use casemate_protocol::messages::BackupHeader;
@@ -15,13 +16,24 @@ use crate::state::State;
 
 const DOMAIN: &[u8] = b"casemate/escrow-key/v1";
 
+/// Returns every escrow key of the cluster, newest first.
+fn private_keys<'a>(
+    state: &'a State,
+    keyring: &Keyring,
+) -> Result<impl Iterator<Item = hybrid::PrivateKey> + use<'a>, Error> {
+    let binding = state.provider.as_ref().filter(|binding| binding.service);
+    let (binding, cluster) = binding.zip(state.cluster.as_ref()).ok_or(Error::BackupNotEscrowed)?;
+    let cluster_key = cluster.open_key(keyring)?;
+    let salts = binding.escrow_seeds.iter().rev().map(|seed| seed.as_slice()).chain([DOMAIN]);
+    Ok(salts.map_while(move |salt| {
+        let root = kdf::hkdf_extract(Hash::Sha512, salt, cluster_key.expose());
+        let key = kdf::hkdf_expand(Hash::Sha512, root.expose(), DOMAIN, hybrid::PRIVATE_KEY_BYTES);
+        hybrid::PrivateKey::from_bytes(key.ok()?.expose()).ok()
+    }))
+}
+
 pub(crate) fn private_key(state: &State, keyring: &Keyring) -> Result<hybrid::PrivateKey, Error> {
-    let service = state.provider.as_ref().is_some_and(|binding| binding.service);
-    let cluster = state.cluster.as_ref().filter(|_| service).ok_or(Error::BackupNotEscrowed)?;
-    let root = kdf::hkdf_extract(Hash::Sha512, DOMAIN, cluster.open_key(keyring)?.expose());
-    kdf::hkdf_expand(Hash::Sha512, root.expose(), DOMAIN, hybrid::PRIVATE_KEY_BYTES)
-        .and_then(|seed| hybrid::PrivateKey::from_bytes(seed.expose()))
-        .map_err(|_error| Error::Internal)
+    private_keys(state, keyring)?.next().ok_or(Error::Internal)
 }
 
 /// Returns the backup's key, encrypted for the target.
@@ -30,11 +42,13 @@ pub(crate) fn rewrap(state: &State, keyring: &Keyring, request: &Rewrap) -> Resu
     let target = request.target.as_ref().ok_or(Error::Malformed)?;
     let header =
         BackupHeader::decode(request.header.as_slice()).map_err(|_error| Error::BackupDamaged)?;
-    let escrow = private_key(state, keyring)?;
-    let fingerprint = digest::sha256(&[escrow.public_key()]);
-    let wrapped = header.keys.iter().find(|key| key.key_sha256 == fingerprint);
+    let found = private_keys(state, keyring)?.find_map(|escrow| {
+        let fingerprint = digest::sha256(&[escrow.public_key()]);
+        Some((escrow, header.keys.iter().find(|key| key.key_sha256 == fingerprint)?))
+    });
+    let (escrow, wrapped) = found.ok_or(Error::BackupNotEscrowed)?;
     let key = escrow
-        .open(&statements::backup(&header), &wrapped.ok_or(Error::BackupNotEscrowed)?.sealed)
+        .open(&statements::backup(&header), &wrapped.sealed)
         .map_err(|_error| Error::BackupDamaged)?;
     hybrid::seal(&target.receiving_key, &statement, key.expose())
         .map_err(|_error| Error::JoinInvalid)

@@ -8,6 +8,9 @@
 //! end    = how many pieces, and the signature of the cluster's key on all that stands before
 //! ```
 //!
+//! An increment is a file of the same form under the full backup's key. Its header names the digest of the previous header, and its pieces
+//! hold the difference in state ([`crate::state::increment`]).
+//!
 //! Whoever knows a recipient's public key can make a file that he opens, but not one that the cluster's key signed. The root of the
 //! incarnation is never in it, and neither is what hangs on it: log-ins, session keys, request ids.
 //!

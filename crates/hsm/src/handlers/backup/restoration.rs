@@ -1,10 +1,11 @@
 //! One restoration: records come in order, each is checked, and nothing counts before the end was.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use casemate_crypto::{Hash, Secret, aes, digest};
 use casemate_protocol::canonical::{CanonicalError, Reader as CanonicalReader};
-use casemate_protocol::identity::{ClusterId, Incarnation, LogIndex};
+use casemate_protocol::identity::{ClusterId, Incarnation, LogIndex, ObjectNumber};
 use casemate_protocol::messages::{BackupEnd, BackupHeader, Restored as Report};
 use casemate_protocol::{Error, statements};
 use prost::Message as _;
@@ -16,9 +17,9 @@ use crate::sealing::SealError;
 use crate::sealing::keyring::Keyring;
 use crate::sealing::purpose::Purpose;
 use crate::sealing::secrets::Secrets;
-use crate::state::State;
 use crate::state::objects::object::Object;
 use crate::state::snapshot::read_chunk;
+use crate::state::{State, increment};
 
 /// The numbers of keys that do not work that are told.
 const FAULTY_MAX: usize = 1_000;
@@ -57,24 +58,49 @@ impl Keys {
     }
 }
 
-/// A backup that is coming in.
+/// The full backup or increment whose records are coming in.
+#[derive(Clone)]
+struct Link {
+    header: BackupHeader,
+    header_sha256: [u8; 32],
+    /// The digest over its header and pieces.
+    chain: [u8; 32],
+    pieces: u64,
+    expects: Record,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Record {
+    Piece,
+    End,
+    NextHeader,
+}
+
+impl Link {
+    fn new(record: &[u8]) -> Result<Self, Error> {
+        let header = BackupHeader::decode(record).map_err(damaged)?;
+        let header_sha256 = digest::sha256(&[record]);
+        Ok(Self { header, header_sha256, chain: header_sha256, pieces: 0, expects: Record::Piece })
+    }
+}
+
+/// A backup that is coming in: a full backup, then any number of its increments.
 pub(super) struct Restoration {
     pub(super) id: Vec<u8>,
     pub(super) drill: bool,
-    header: BackupHeader,
-    header_sha256: [u8; 32],
     key: Secret,
-    chain: [u8; 32],
-    /// The number of the next record.
+    /// The full backup before its first piece.
+    first: Link,
+    link: Link,
+    /// The number of the next record, counted over all links.
     pub(super) next: u64,
     keys: Option<Keys>,
     state: Option<State>,
-    /// Whether the snapshot in it is whole.
-    whole: bool,
-    /// The last object that was sealed anew.
+    /// The cluster key in the full backup, which signs every link.
+    signer: Vec<u8>,
+    /// The last object of the full backup that was sealed anew.
     taken: u64,
-    tried: u64,
-    faulty: Vec<u64>,
+    faulty: BTreeSet<ObjectNumber>,
 }
 
 /// What a whole backup becomes.
@@ -82,118 +108,164 @@ pub(super) struct Whole {
     pub(super) secrets: Secrets,
     pub(super) state: State,
     pub(super) report: Report,
+    /// Every key that failed a drill.
+    pub(super) faulty: BTreeSet<ObjectNumber>,
+}
+
+fn count(number: usize) -> u64 {
+    u64::try_from(number).unwrap_or(u64::MAX)
 }
 
 impl Restoration {
-    /// Begins one, with the header of the file and its key.
+    /// Begins one, with the header of the full backup and its key.
     pub(super) fn new(id: Vec<u8>, drill: bool, record: &[u8], key: Secret) -> Result<Self, Error> {
-        let header = BackupHeader::decode(record).map_err(damaged)?;
-        let header_sha256 = digest::sha256(&[record]);
-        Ok(Self {
+        let first = Link::new(record)?;
+        if first.header.sequence != 0 {
+            return Err(Error::BackupDamaged);
+        }
+        Ok(Self::at_start(id, drill, first, key))
+    }
+
+    fn at_start(id: Vec<u8>, drill: bool, first: Link, key: Secret) -> Self {
+        Self {
             id,
             drill,
-            header,
-            header_sha256,
             key,
-            chain: header_sha256,
+            link: first.clone(),
+            first,
             next: 1,
             keys: None,
             state: None,
-            whole: false,
+            signer: Vec::new(),
             taken: 0,
-            tried: 0,
-            faulty: Vec::new(),
-        })
+            faulty: BTreeSet::new(),
+        }
     }
 
-    /// Takes one sealed piece.
+    /// Discards everything after the first header.
+    pub(super) fn restart(self) -> Self {
+        Self::at_start(self.id, self.drill, self.first, self.key)
+    }
+
+    /// Takes a record that is not the last.
     pub(super) fn take(&mut self, module: &EmptyModule, record: &[u8]) -> Result<(), Error> {
-        let bound = statements::backup_piece(&self.header_sha256, self.next);
-        let opened = aes::open_gcm_once(self.key.expose(), &bound, record).map_err(damaged)?;
-        self.chain = digest::sha256(&[&self.chain, record]);
-        if self.keys.is_none() {
-            self.keys = Some(Keys::new(&self.header, module, opened.expose())?);
-        } else {
-            self.take_chunk(opened.expose()).map_err(damaged)?;
+        match self.link.expects {
+            Record::Piece => self.take_piece(module, record)?,
+            Record::End => self.take_end(record)?,
+            Record::NextHeader => {
+                let next = Link::new(record)?;
+                if next.header.previous != self.link.header_sha256
+                    || Some(next.header.sequence) != self.link.header.sequence.checked_add(1)
+                {
+                    return Err(Error::BackupDamaged);
+                }
+                self.link = next;
+            }
         }
-        self.take_over()?;
         self.next = self.next.saturating_add(1);
         Ok(())
     }
 
-    fn take_chunk(&mut self, plaintext: &[u8]) -> Result<(), CanonicalError> {
-        if self.whole {
-            return Err(CanonicalError::Trailing);
+    fn take_piece(&mut self, module: &EmptyModule, record: &[u8]) -> Result<(), Error> {
+        let link = &mut self.link;
+        link.pieces = link.pieces.saturating_add(1);
+        link.chain = digest::sha256(&[&link.chain, record]);
+        let bound = statements::backup_piece(&link.header_sha256, link.pieces);
+        let opened = aes::open_gcm_once(self.key.expose(), &bound, record).map_err(damaged)?;
+        if self.keys.is_none() {
+            self.keys = Some(Keys::new(&link.header, module, opened.expose())?);
+            return Ok(());
         }
+        let (changed, last) = if link.header.sequence == 0 {
+            self.take_chunk(opened.expose()).map_err(damaged)?
+        } else {
+            let state = self.state.as_mut().ok_or(Error::BackupDamaged)?;
+            increment::apply_piece(state, opened.expose()).map_err(damaged)?
+        };
+        if last {
+            self.link.expects = Record::End;
+        }
+        changed.into_iter().try_for_each(|number| self.take_over(number))
+    }
+
+    /// Returns the objects in a chunk of the full backup, and whether it is the last.
+    fn take_chunk(
+        &mut self,
+        plaintext: &[u8],
+    ) -> Result<(Vec<ObjectNumber>, bool), CanonicalError> {
         let mut reader = CanonicalReader::behind(plaintext);
         let (fields, body) = (reader.bytes()?, reader.bytes()?);
         reader.finish()?;
-        // The first record was the header, the second the keys.
-        let number = self.next.saturating_sub(2);
+        // The first piece held the masking keys.
+        let number = self.link.pieces.saturating_sub(2);
         let (state, last) = read_chunk(fields, body, number, self.state.take())?;
+        let came: Vec<_> = state.objects.iter_after(self.taken).map(|it| it.number()).collect();
+        self.taken = came.last().map_or(self.taken, |number| number.0);
         self.state = Some(state);
-        self.whole = last;
-        Ok(())
+        Ok((came, last))
     }
 
-    /// Seals the keys that came last anew; in a drill each is tried before.
-    fn take_over(&mut self) -> Result<(), Error> {
-        let (Some(keys), Some(state)) = (&self.keys, &mut self.state) else { return Ok(()) };
-        let came: Vec<Arc<Object>> = state.objects.iter_after(self.taken).cloned().collect();
-        for object in came {
-            let number = object.number();
-            self.taken = number.0;
-            if self.drill && object.class().is_key() {
-                self.tried = self.tried.saturating_add(1);
-                if drill::try_key(&keys.old, &object).is_err() {
-                    if self.faulty.len() < FAULTY_MAX {
-                        self.faulty.push(number.0);
-                    }
-                    continue;
-                }
-            }
-            if object.is_sealed() {
-                let sealed = keys.reseal(object.bytes()).map_err(damaged)?;
-                let object = Object::new(number, true, sealed);
-                state.objects.insert(object.map_err(damaged)?);
-            }
+    /// Seals an object that has just arrived anew. A drill tests it first.
+    fn take_over(&mut self, number: ObjectNumber) -> Result<(), Error> {
+        let (Some(keys), Some(state)) = (&self.keys, &mut self.state) else {
+            return Err(Error::BackupDamaged);
+        };
+        self.faulty.remove(&number);
+        let Some(object) = state.objects.get(number) else { return Ok(()) };
+        if self.drill && object.class().is_key() && drill::try_key(&keys.old, object).is_err() {
+            self.faulty.insert(number);
+        } else if object.is_sealed() {
+            let sealed = keys.reseal(object.bytes()).map_err(damaged)?;
+            state.objects.insert(Object::new(number, true, sealed).map_err(damaged)?);
         }
         Ok(())
     }
 
-    /// Takes the last record: everything must be there, and signed by the key of the cluster that is in it.
-    pub(super) fn finish(self, module: &EmptyModule, record: &[u8]) -> Result<Whole, Error> {
+    /// Checks that the state is what the link's header says, and that the cluster key signed the link.
+    fn take_end(&mut self, record: &[u8]) -> Result<(), Error> {
         let end = BackupEnd::decode(record).map_err(damaged)?;
+        let state = self.state.as_ref().ok_or(Error::BackupDamaged)?;
+        let cluster = state.cluster.as_ref().ok_or(Error::BackupDamaged)?;
+        let (full, told) = (&self.first.header, &self.link.header);
+        if told.sequence == 0 {
+            self.signer = cluster.spki().to_vec();
+        }
+        let holds = self.link.expects == Record::End
+            && end.pieces == self.link.pieces
+            && cluster.id.as_bytes().as_slice() == full.cluster
+            && cluster.presented_certificates() == full.certificate
+            && state.index == LogIndex(told.index)
+            && state.head.as_slice() == told.head
+            && count(state.objects.len()) == told.objects;
+        if !holds {
+            return Err(Error::BackupDamaged);
+        }
+        let statement = statements::backup_end(end.pieces, &self.link.chain);
+        casemate_crypto::verify_spki(&self.signer, Hash::Sha256, &statement, &end.signature)
+            .map_err(damaged)?;
+        self.link.expects = Record::NextHeader;
+        Ok(())
+    }
+
+    /// Takes the last record, which must end a link.
+    pub(super) fn finish(mut self, module: &EmptyModule, record: &[u8]) -> Result<Whole, Error> {
+        self.take_end(record)?;
         let (Some(keys), Some(mut state)) = (self.keys, self.state) else {
             return Err(Error::BackupDamaged);
         };
         let cluster = state.cluster.take().ok_or(Error::BackupDamaged)?;
-        let told = &self.header;
-        let holds = self.whole
-            && end.pieces.checked_add(1) == Some(self.next)
-            && cluster.id == keys.secrets.cluster()
-            && cluster.presented_certificates() == told.certificate
-            && state.index == LogIndex(told.index)
-            && state.head.as_slice() == told.head;
-        if !holds {
-            return Err(Error::BackupDamaged);
-        }
-        let statement = statements::backup_end(end.pieces, &self.chain);
-        let signature = &end.signature;
-        casemate_crypto::verify_spki(cluster.spki(), Hash::Sha256, &statement, signature)
-            .map_err(damaged)?;
         let sealed = keys.reseal(cluster.sealed_key()).map_err(damaged)?;
         state.cluster = Some(Arc::new(cluster.with_sealed_key(sealed)));
         let luck = draw(module.entropy.as_ref());
         state.objects.leave_numbers_out(u16::from_be_bytes(luck));
-        let count = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
+        let tested = || state.objects.iter().filter(|object| object.class().is_key()).count();
         let report = Report {
             incarnation: keys.secrets.incarnation().as_bytes().to_vec(),
             objects: count(state.objects.len()),
             users: count(state.users.len()),
-            keys: self.tried,
-            faulty: self.faulty,
+            keys: if self.drill { count(tested()) } else { 0 },
+            faulty: self.faulty.iter().take(FAULTY_MAX).map(|number| number.0).collect(),
         };
-        Ok(Whole { secrets: keys.secrets, state, report })
+        Ok(Whole { secrets: keys.secrets, state, report, faulty: self.faulty })
     }
 }

@@ -4,6 +4,7 @@ pub(crate) mod dual_control;
 pub(crate) mod flags;
 pub(crate) mod form;
 pub(crate) mod gcm_usage;
+pub(crate) mod journal;
 pub(crate) mod key;
 pub(crate) mod legacy_form;
 pub(crate) mod material;

@@ -14,6 +14,7 @@ use immutable_chunkmap::map::MapM;
 use immutable_chunkmap::set::SetM;
 
 use super::gcm_usage::GcmUsage;
+use super::journal::Journal;
 use super::object::Object;
 use super::session_floors::SessionFloors;
 use super::sum::Sum;
@@ -40,6 +41,7 @@ pub(crate) struct Objects {
     pub(crate) session_floors: SessionFloors,
     /// How often keys encrypted by AES-GCM.
     pub(crate) gcm_usage: GcmUsage,
+    pub(crate) journal: Journal,
 }
 
 fn key(value: &[u8]) -> u64 {
@@ -93,6 +95,7 @@ impl Objects {
             self.public.insert_cow(number);
         }
         self.sum.add(&object);
+        self.journal.record(number);
         self.last_number = self.last_number.max(number);
         self.by_number.insert_cow(number, Arc::new(object));
     }
@@ -101,6 +104,7 @@ impl Objects {
     pub(crate) fn remove(&mut self, number: ObjectNumber) {
         let Some(object) = self.by_number.remove_cow(&number) else { return };
         self.sum.take(&object);
+        self.journal.record(number);
         let (label, id, class) = index_keys(&object);
         self.by_label.remove_cow(&(label, number));
         self.by_id.remove_cow(&(id, number));

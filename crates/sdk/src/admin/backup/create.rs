@@ -8,14 +8,16 @@ use casemate_protocol::identity::ClusterId;
 use casemate_protocol::messages::{Answer, Ask, BackUp, CustomersWord, NameRecipients};
 use casemate_protocol::{Error, statements};
 
-use super::file::{self, BackupWriter};
+use super::file;
 use super::key::Recipient;
 use crate::Credentials;
 use crate::admin::connection::Admin;
 use crate::admin::customer::{CustomerKey, VALIDITY};
 use crate::admin::error::AdminError;
+use crate::admin::pending_file::PendingFile;
 use crate::admin::status::cluster_id;
 use crate::admin::timestamp::now_of;
+use crate::backup_chain::Download;
 
 /// Who authorizes a backup.
 #[non_exhaustive]
@@ -47,7 +49,7 @@ pub enum Destination<'a> {
 pub struct Created {
     /// The file.
     pub path: PathBuf,
-    /// The size of its records.
+    /// Its size.
     pub bytes: usize,
     /// The names of the keys that can decrypt it.
     pub recipients: Vec<String>,
@@ -73,10 +75,10 @@ pub fn create(
         }
     };
     let download = |config| match authorization {
-        Authorization::User(user) => Admin::log_in(config, user.clone())?.download(None, &path),
+        Authorization::User(user) => Admin::log_in(config, user.clone())?.save(None, &path),
         Authorization::Customer(key) => {
             let signed = key.authorize(&found.cluster, VALIDITY, statements::rescue)?;
-            Admin::connect(config).download(Some(signed), &path)
+            Admin::connect(config).save(Some(signed), &path)
         }
     };
     // Spare the leader, except in a rescue, which needs the most recent state.
@@ -140,22 +142,25 @@ impl Admin {
         Ok(())
     }
 
-    fn download(&self, word: Option<CustomersWord>, path: &Path) -> Result<usize, AdminError> {
-        let mut writer = BackupWriter::create(path)?;
-        let mut request = BackUp { word, ..BackUp::default() };
-        let mut bytes = 0;
-        loop {
-            let Answer::BackupPiece(piece) = self.call(Ask::BackUp(request.clone()))? else {
-                return Err(AdminError::UNEXPECTED);
-            };
-            writer.add(&piece.record)?;
-            bytes += piece.record.len();
-            if piece.last {
-                return writer.finish().map(|()| bytes);
-            }
-            request.backup = piece.backup;
-            request.piece += 1;
-        }
+    fn save(&self, word: Option<CustomersWord>, path: &Path) -> Result<usize, AdminError> {
+        let mut file = PendingFile::create(path)?;
+        let first = self.call(Ask::BackUp(BackUp { word: word.clone(), ..BackUp::default() }))?;
+        let bytes = file.copy(&mut self.download(first, word)?)?;
+        file.commit().map(|()| usize::try_from(bytes).unwrap_or(usize::MAX))
+    }
+
+    /// Continues from the answer to a request for a backup's first piece.
+    pub(super) fn download(
+        &self,
+        first: Answer,
+        word: Option<CustomersWord>,
+    ) -> Result<Download<'_>, AdminError> {
+        let Answer::BackupPiece(first) = first else { return Err(AdminError::UNEXPECTED) };
+        let fetch = move |backup, piece| {
+            let request = BackUp { backup, piece, word: word.clone(), ..BackUp::default() };
+            self.call(Ask::BackUp(request)).map_err(std::io::Error::other)
+        };
+        Download::new(first, fetch).map_err(|cause| AdminError::Invalid(cause.to_string()))
     }
 }
 

@@ -1,50 +1,51 @@
-//! Backup files: written atomically, and verified completely before any part is used.
+//! Backup files, which are verified completely before any part is used.
 
+use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::BufReader;
 use std::path::{Path, PathBuf};
+use std::str::FromStr;
 use std::time::Duration;
 
 use casemate_client::Trust;
-use casemate_client::backup::{Checked, MAGIC, Records, check};
 use casemate_crypto::digest;
 use casemate_protocol::identity::ClusterId;
 
 use crate::admin::error::AdminError;
-use crate::admin::pending_file::PendingFile;
-use crate::admin::timestamp::now;
+use crate::admin::timestamp::{now, parse_rfc3339, rfc3339};
+use crate::backup_chain::{ChainError, Link, Verifier};
 
 const SUFFIX: &str = ".backup";
 
-/// A backup file that appears only once it is finished.
-pub(crate) struct BackupWriter(PendingFile);
+/// How much of a chain to use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Until {
+    /// Every link.
+    End,
+    /// The links up to this position; 0 is the full backup.
+    Link(u64),
+    /// The links taken up to this time, in milliseconds since 1970.
+    Time(u64),
+}
 
-impl BackupWriter {
-    pub(crate) fn create(path: &Path) -> Result<Self, AdminError> {
-        let mut file = PendingFile::create(path)?;
-        file.write(&MAGIC)?;
-        Ok(Self(file))
-    }
+impl FromStr for Until {
+    type Err = AdminError;
 
-    pub(crate) fn add(&mut self, record: &[u8]) -> Result<(), AdminError> {
-        let length = u32::try_from(record.len()).or(Err(AdminError::UNEXPECTED))?;
-        self.0.write(&length.to_be_bytes())?;
-        self.0.write(record)
-    }
-
-    pub(crate) fn finish(self) -> Result<(), AdminError> {
-        self.0.commit()
+    fn from_str(text: &str) -> Result<Self, AdminError> {
+        let until =
+            text.parse().ok().map(Self::Link).or_else(|| parse_rfc3339(text).map(Self::Time));
+        until.ok_or_else(|| {
+            let expected = "expected a link's number, or a time such as 2027-01-15T08:00:00Z";
+            AdminError::Invalid(expected.to_owned())
+        })
     }
 }
 
-/// A backup file whose signature has been verified.
+/// A full backup and its increments, whose signatures have been verified.
 pub struct Backup {
-    path: PathBuf,
-    pub(crate) checked: Checked,
-}
-
-fn open(path: &Path) -> Result<BufReader<File>, AdminError> {
-    File::open(path).map(BufReader::new).map_err(AdminError::io(path))
+    pub(super) path: PathBuf,
+    pub(super) first: Link,
+    pub(super) last: Link,
 }
 
 impl Backup {
@@ -53,36 +54,70 @@ impl Backup {
     /// # Errors
     /// If it is corrupt, truncated, or not signed by the cluster of `trust`.
     pub fn open(path: &Path, trust: &Trust) -> Result<Self, AdminError> {
-        let checked = check(open(path)?, trust, now())
-            .map_err(|cause| AdminError::invalid_file(path, cause))?;
-        Ok(Self { path: path.to_owned(), checked })
+        Self::open_until(path, trust, Until::End)
     }
 
-    /// The time since it was taken.
+    /// Reads and verifies the start of a backup.
+    ///
+    /// # Errors
+    /// As [`Self::open`], or if the backup has no such link or was taken later.
+    pub fn open_until(path: &Path, trust: &Trust, until: Until) -> Result<Self, AdminError> {
+        let mut verifier = Verifier::trusting(trust);
+        let file = File::open(path).map_err(AdminError::io(path))?;
+        let verified = verifier.verify_while(file, |link| match until {
+            Until::End => true,
+            Until::Link(sequence) => link.sequence() <= sequence,
+            Until::Time(time) => link.time_ms() <= time,
+        });
+        let Some((first, last)) = verifier.first().zip(verifier.last()) else {
+            return Err(match verified {
+                Ok(()) => AdminError::invalid_file(path, "the backup was taken after that time"),
+                Err(ChainError { fault, .. }) => AdminError::invalid_file(path, fault),
+            });
+        };
+        let point = format!("link {} of {}", last.sequence(), rfc3339(last.time_ms()));
+        let cause = match (verified, until) {
+            (_, Until::Link(wanted)) if wanted == last.sequence() => None,
+            (Err(error), _) => Some(format!("{error}; the last consistent point is {point}")),
+            (Ok(()), Until::Link(_)) => Some(format!("the backup ends with {point}")),
+            (Ok(()), _) => None,
+        };
+        match cause {
+            Some(cause) => Err(AdminError::invalid_file(path, cause)),
+            None => Ok(Self { path: path.to_owned(), first: first.clone(), last: last.clone() }),
+        }
+    }
+
+    /// The time since its last link was taken.
     #[must_use]
     pub fn age(&self) -> Duration {
-        now().saturating_sub(Duration::from_millis(self.checked.header.time_ms))
+        now().saturating_sub(Duration::from_millis(self.last.time_ms()))
+    }
+
+    /// When its last link was taken, in RFC 3339.
+    #[must_use]
+    pub fn time(&self) -> String {
+        rfc3339(self.last.time_ms())
     }
 
     /// The last Raft index that it contains.
     #[must_use]
     pub const fn index(&self) -> u64 {
-        self.checked.header.index
+        self.last.index()
+    }
+
+    /// How many increments follow the full backup.
+    #[must_use]
+    pub const fn increments(&self) -> u64 {
+        self.last.sequence()
     }
 
     /// Whether the cluster key with this digest signed it.
     #[must_use]
     pub fn is_signed_by(&self, key_sha256: &[u8]) -> bool {
-        x509_parser::parse_x509_certificate(&self.checked.header.certificate).is_ok_and(
+        x509_parser::parse_x509_certificate(self.first.certificate()).is_ok_and(
             |(_, certificate)| digest::sha256(&[certificate.public_key().raw]) == key_sha256,
         )
-    }
-
-    pub(crate) fn records(
-        &self,
-    ) -> Result<impl Iterator<Item = Result<Vec<u8>, AdminError>>, AdminError> {
-        let invalid = |cause| AdminError::invalid_file(&self.path, cause);
-        Ok(Records::open(open(&self.path)?).map_err(invalid)?.map(move |it| it.map_err(invalid)))
     }
 }
 
@@ -109,7 +144,26 @@ pub fn list(directory: &Path, cluster: ClusterId) -> Result<Vec<PathBuf>, AdminE
     let mut backups: Vec<PathBuf> =
         entries.filter_map(Result::ok).map(|entry| entry.path()).filter(ours).collect();
     backups.sort();
+    order_by_index(&mut backups);
     Ok(backups)
+}
+
+/// Reorders the backups of each incarnation among themselves, in case a wrong clock named them.
+fn order_by_index(backups: &mut [PathBuf]) {
+    let mut incarnations = BTreeMap::<_, (Vec<usize>, Vec<(u64, u64, PathBuf)>)>::new();
+    for (place, path) in backups.iter().enumerate() {
+        if let Some(link) = File::open(path).ok().and_then(|file| Link::read(file).ok()) {
+            let (places, files) = incarnations.entry(link.incarnation()).or_default();
+            places.push(place);
+            files.push((link.index(), link.unconfirmed(), path.clone()));
+        }
+    }
+    for (places, mut files) in incarnations.into_values() {
+        files.sort();
+        for (place, (.., path)) in places.into_iter().zip(files) {
+            backups[place] = path;
+        }
+    }
 }
 
 #[cfg(test)]

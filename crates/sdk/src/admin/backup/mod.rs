@@ -4,12 +4,14 @@
 
 mod create;
 pub(crate) mod file;
+mod follower;
 mod key;
 mod offered;
 mod restore;
 mod shares;
 
 pub use create::{Authorization, Created, Destination, create};
-pub use file::{Backup, list};
+pub use file::{Backup, Until, list};
+pub use follower::{BackupFollower, Step};
 pub use key::{KeyShare, Recipient, RecoveryKey};
 pub use restore::{RestoreReport, RestoreTarget, UnlockedBackup};

@@ -1,6 +1,7 @@
 //! Sends a backup to an empty HSM.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::io::ErrorKind;
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
@@ -8,7 +9,9 @@ use std::time::{Duration, Instant};
 use casemate_client::{Client, ClientError, Config, allow_expired_certificate};
 use casemate_crypto::{Secret, digest, hybrid};
 use casemate_protocol::identity::Incarnation;
-use casemate_protocol::messages::{Answer, Ask, BackupHeader, Empty, JoinRequest, Restore};
+use casemate_protocol::messages::{
+    Answer, Ask, BackupHeader, Empty, JoinRequest, Restore, Restored,
+};
 use casemate_protocol::statements;
 
 use super::file::Backup;
@@ -16,6 +19,7 @@ use super::key::RecoveryKey;
 use crate::admin::client_config::same_endpoint;
 use crate::admin::connection::Admin;
 use crate::admin::error::AdminError;
+use crate::backup_chain::for_each_record;
 
 /// A record holds up to a thousand keys, and a drill uses each of them.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(120);
@@ -54,13 +58,25 @@ pub struct RestoreReport {
     pub faulty_keys: Vec<u64>,
 }
 
+impl RestoreReport {
+    pub(crate) fn new(restored: Restored) -> Self {
+        Self {
+            incarnation: restored.incarnation.as_slice().try_into().ok(),
+            objects: restored.objects,
+            users: restored.users,
+            keys_tested: restored.keys,
+            faulty_keys: restored.faulty,
+        }
+    }
+}
+
 impl Backup {
     /// Decrypts the backup's key.
     ///
     /// # Errors
     /// If `recovery` is not one of its recipients.
     pub fn unlock(self, recovery: &RecoveryKey) -> Result<UnlockedBackup, AdminError> {
-        Ok(UnlockedBackup { key: recovery.backup_key(&self.checked.header)?, backup: self })
+        Ok(UnlockedBackup { key: recovery.backup_key(&self.first.fields)?, backup: self })
     }
 }
 
@@ -159,7 +175,7 @@ impl UnlockedBackup {
         config: &Config,
     ) -> Result<(), AdminError> {
         let known: BTreeSet<&String> =
-            config.addresses.iter().chain(&self.backup.checked.header.addresses).collect();
+            config.addresses.iter().chain(&self.backup.last.fields.addresses).collect();
         let others = known.into_iter().filter(|other| !same_endpoint(other, &target.address));
         let others = Config {
             addresses: others.cloned().collect(),
@@ -194,33 +210,21 @@ impl UnlockedBackup {
     fn send(&self, target: &RestoreTarget, drill: bool) -> Result<RestoreReport, AdminError> {
         let client = Client::new(Config::uninitialized(&target.address));
         let module = target.authenticate(&client)?;
-        let header_sha256 = digest::sha256(&[&self.backup.checked.header_record]);
-        let context = statements::restore(&header_sha256, &module, drill);
+        let Backup { path, first, last } = &self.backup;
+        let context = statements::restore(&first.digest(), &module, drill);
         let mut key = hybrid::seal(&module.receiving_key, &context, self.key.expose())?;
         let restoration = Secret::random(16).expose().to_vec();
-        for (piece, record) in (0..).zip(self.backup.records()?) {
-            let part = Restore {
-                restoration: restoration.clone(),
-                piece,
-                record: record?,
-                last: piece + 1 == self.backup.checked.records,
-                key: std::mem::take(&mut key),
-                drill,
-            };
+        let mut report = None;
+        for_each_record([File::open(path)], Some(last.sequence()), |_, part| {
+            let (restoration, key) = (restoration.clone(), std::mem::take(&mut key));
+            let part = Restore { restoration, key, drill, ..part };
             match client.call_within(Ask::Restore(part), RECORD_TIMEOUT)? {
                 Answer::Done(Empty {}) => {}
-                Answer::Restored(restored) => {
-                    return Ok(RestoreReport {
-                        incarnation: restored.incarnation.as_slice().try_into().ok(),
-                        objects: restored.objects,
-                        users: restored.users,
-                        keys_tested: restored.keys,
-                        faulty_keys: restored.faulty,
-                    });
-                }
-                _ => break,
+                Answer::Restored(restored) => report = Some(RestoreReport::new(restored)),
+                _ => return Err(AdminError::UNEXPECTED),
             }
-        }
-        Err(AdminError::UNEXPECTED)
+            Ok(())
+        })?;
+        report.ok_or(AdminError::UNEXPECTED)
     }
 }

@@ -1,0 +1,377 @@
+//! Incremental backups, and the rotation of the keys that open them.
+
+use std::collections::BTreeMap;
+
+use casemate_crypto::{Secret, hybrid};
+use casemate_hsm::{EmptyModule, SystemEntropy, Taken};
+use casemate_protocol::messages::provider::{
+    BackUp, Bind, Change, ListDrilled, Operation, RotateEscrowKey, RotateRecipient,
+};
+use casemate_protocol::messages::{
+    Answer, Ask, BackupHeader, ChangeSettings, Empty, GenerateKey, JoinPolicy, ObjectAndTemplate,
+    ObjectReference, Restore,
+};
+use casemate_protocol::{Attribute, AttributeType, Error, Mechanism, Role, Template, statements};
+use prost::Message as _;
+
+use crate::backup::{naming, recipient};
+use crate::keys::{flags, plain};
+use crate::one_hsm::{Connection, Hsm, describe, expect_done, expect_error};
+use crate::provider::{Ca, ask, health, hosted, policy, write};
+
+type Link = Vec<Vec<u8>>;
+
+/// Returns the link after this header, or a full backup; none if nothing changed.
+fn link_after(hsm: &mut Hsm, after: &[u8]) -> Result<Option<Link>, Error> {
+    download(hsm, BackUp { after: after.to_vec(), ..BackUp::default() })
+}
+
+fn download(hsm: &mut Hsm, mut request: BackUp) -> Result<Option<Link>, Error> {
+    let mut records = Vec::new();
+    loop {
+        let piece = match ask(hsm, Operation::BackUp(request.clone())) {
+            Answer::BackupPiece(piece) => piece,
+            Answer::Number(_) => return Ok(None),
+            Answer::Error(error) => return Err(error.into()),
+            answer => panic!("{}", describe(&answer)),
+        };
+        records.push(piece.record);
+        if piece.last {
+            return Ok(Some(records));
+        }
+        request = BackUp { backup: piece.backup, piece: request.piece + 1, ..BackUp::default() };
+    }
+}
+
+/// A managed cluster that is being followed, and the service cluster with its escrow key.
+struct Scene {
+    ca: Ca,
+    service: Hsm,
+    hsm: Hsm,
+    user: Connection,
+    chain: Vec<Link>,
+}
+
+impl Scene {
+    fn new() -> Self {
+        let ca = Ca::new();
+        let mut service = hosted(Bind { service: true, ..ca.binding(true) });
+        let escrow_key = health(&mut service).escrow_key;
+        let mut hsm = hosted(Bind { escrow_key, ..ca.binding(true) });
+        hsm.create_user("app", Role::CryptoUser);
+        let user = hsm.log_in("app", Role::CryptoUser);
+        let chain = vec![link_after(&mut hsm, &[]).unwrap().unwrap()];
+        Self { ca, service, hsm, user, chain }
+    }
+
+    /// Returns whether there was an increment.
+    fn follow(&mut self) -> Result<bool, Error> {
+        let link = link_after(&mut self.hsm, &self.chain.last().unwrap()[0])?;
+        Ok(link.map(|link| self.chain.push(link)).is_some())
+    }
+
+    fn start_chain(&mut self) {
+        self.chain = vec![link_after(&mut self.hsm, &[]).unwrap().unwrap()];
+    }
+
+    fn generate(&mut self, label: &[u8]) -> ObjectReference {
+        let template = flags(&[(AttributeType::Token, true)])
+            .with(Attribute::number(AttributeType::ValueLen, 32))
+            .with(Attribute::new(AttributeType::Label, label));
+        let request =
+            GenerateKey { mechanism: plain(Mechanism::AesKeyGen), template: Some(template) };
+        match self.user.ask(&mut self.hsm, Ask::GenerateKey(request)) {
+            Answer::Made(made) => made.object.unwrap(),
+            answer => panic!("{}", describe(&answer)),
+        }
+    }
+
+    fn empty(&self) -> EmptyModule {
+        EmptyModule::new(self.hsm.newcomer_at(9), Box::new(SystemEntropy)).unwrap().hosted()
+    }
+
+    fn unlock(&mut self, module: &EmptyModule) -> Vec<u8> {
+        match write(&mut self.service, self.ca.rewrap(&self.chain[0][0], module)) {
+            Answer::Rewrapped(key) => key,
+            answer => panic!("{}", describe(&answer)),
+        }
+    }
+
+    /// Drills the chain, and returns the labels of its keys.
+    fn drill(&mut self) -> BTreeMap<u64, Vec<u8>> {
+        let module = self.empty();
+        let (key, restoration) = (self.unlock(&module), Secret::random(16).expose().to_vec());
+        let start = Restore { restoration, key, drill: true, ..Restore::default() };
+        assert!(send(&module, &self.chain.concat(), &start).unwrap().restored.is_none());
+        listed(&module, &start.restoration)
+    }
+}
+
+fn listed(module: &EmptyModule, restoration: &[u8]) -> BTreeMap<u64, Vec<u8>> {
+    let mut labels = BTreeMap::new();
+    loop {
+        let after = labels.keys().last().copied().unwrap_or(0);
+        let request = ListDrilled { restoration: restoration.to_vec(), after };
+        let answer = module.answer_provider(Operation::ListDrilled(request)).reply.answer;
+        let Some(Answer::DrilledKeys(page)) = answer else { panic!() };
+        if page.keys.is_empty() {
+            return labels;
+        }
+        assert!(page.keys.iter().all(|key| key.works));
+        labels.extend(page.keys.into_iter().map(|key| (key.number, key.label)));
+    }
+}
+
+fn send(module: &EmptyModule, records: &[Vec<u8>], start: &Restore) -> Result<Taken, Error> {
+    for (piece, record) in (0..).zip(records) {
+        let last = piece + 1 == records.len() as u64;
+        let part = Restore { piece, record: record.clone(), last, ..start.clone() };
+        let taken = module.answer_provider(Operation::Restore(part));
+        match taken.reply.answer {
+            Some(Answer::Error(error)) => return Err(error.into()),
+            Some(Answer::Restored(_)) => return Ok(taken),
+            _ => {}
+        }
+    }
+    panic!("the last record was not answered with a report")
+}
+
+#[test]
+fn a_chain_restores_the_state_at_its_last_link() {
+    let mut scene = Scene::new();
+    let mut expected = BTreeMap::new();
+    let mut seed = 33_u64;
+    let mut random = move |bound: usize| {
+        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        usize::try_from(seed >> 40).unwrap() % bound
+    };
+    for step in 0..150 {
+        let label = format!("key {step}").into_bytes();
+        let number = expected.keys().nth(random(expected.len().max(1))).copied();
+        let object = number.map(|number| ObjectReference { number, ..ObjectReference::default() });
+        match (random(12), object) {
+            (0..2, Some(object)) => {
+                expected.remove(&object.number);
+                expect_done(scene.user.ask(&mut scene.hsm, Ask::DestroyObject(object)));
+            }
+            (2..4, Some(object)) => {
+                let template =
+                    Template::default().with(Attribute::new(AttributeType::Label, &*label));
+                expected.insert(object.number, label);
+                let request = ObjectAndTemplate { object: Some(object), template: Some(template) };
+                expect_done(scene.user.ask(&mut scene.hsm, Ask::SetAttributes(request)));
+            }
+            (4..7, _) => drop(scene.follow().unwrap()),
+            (7, _) if step % 3 == 0 => {
+                scene.follow().unwrap();
+                assert_eq!(scene.drill(), expected, "step {step}");
+                scene.start_chain();
+            }
+            _ => drop(expected.insert(scene.generate(&label).number, label)),
+        }
+    }
+    scene.hsm.create_user("late", Role::CryptoUser);
+    assert!(scene.follow().unwrap());
+    assert_eq!(scene.drill(), expected);
+
+    let module = scene.empty();
+    let start = Restore { key: scene.unlock(&module), ..Restore::default() };
+    let restored = send(&module, &scene.chain.concat(), &start).unwrap().restored.unwrap();
+    let mut restored = scene.hsm.restored(*restored);
+    restored.log_in("late", Role::CryptoUser);
+    // A drill of the restored cluster shows that its keys were sealed anew.
+    let old = std::mem::replace(&mut scene.hsm, restored);
+    assert_eq!(scene.follow(), Err(Error::BackupChainEnded));
+    assert_ne!(old.incarnation(), scene.hsm.incarnation());
+    scene.start_chain();
+    assert_eq!(scene.drill(), expected);
+}
+
+#[test]
+fn an_increment_holds_only_the_difference() {
+    let mut scene = Scene::new();
+    let audited = ChangeSettings { audit_key_use: Some(true), ..ChangeSettings::default() };
+    scene.hsm.log_in("admin", Role::Admin).ask(&mut scene.hsm, Ask::ChangeSettings(audited));
+    // More than one piece.
+    for _ in 0..2_500 {
+        scene.generate(b"old");
+    }
+    assert_eq!((scene.follow(), scene.follow()), (Ok(true), Ok(false)));
+    assert!(scene.chain[1].len() > 3);
+    assert!(scene.hsm.reader.has_reported_tallies(), "following must not cause writes");
+    scene.generate(b"new");
+    assert_eq!((scene.follow(), scene.follow()), (Ok(true), Ok(false)));
+    let bytes = scene.chain[2].concat().len();
+    assert!(bytes < 2_000, "{bytes} bytes");
+    assert_eq!(scene.drill().len(), 2_501);
+}
+
+#[test]
+fn a_chain_survives_a_restart_unless_a_snapshot_passed_it() {
+    let mut scene = Scene::new();
+    scene.generate(b"replayed");
+    scene.hsm = scene.hsm.restart(false);
+    assert_eq!(scene.follow(), Ok(true));
+    scene.hsm = scene.hsm.restart(true);
+    assert_eq!(scene.follow(), Ok(false));
+    scene.hsm.create_user("one", Role::CryptoUser);
+    assert_eq!(scene.follow(), Ok(true));
+    assert_eq!(scene.drill().len(), 1);
+    scene.hsm.create_user("two", Role::CryptoUser);
+    scene.hsm = scene.hsm.restart(true);
+    assert_eq!(scene.follow(), Err(Error::BackupChainEnded));
+}
+
+#[test]
+fn a_missing_changed_reordered_or_foreign_link_restores_nothing() {
+    let mut scene = Scene::new();
+    scene.generate(b"first");
+    let sibling = link_after(&mut scene.hsm, &scene.chain[0][0]).unwrap().unwrap();
+    for label in [b"second", b"third!"] {
+        scene.generate(label);
+        scene.follow().unwrap();
+    }
+    let [full, one, two] = &scene.chain.clone()[..] else { panic!() };
+    let chains =
+        [vec![full, two], vec![full, two, one], vec![full, one, one], vec![full, &sibling, two]];
+    let mut wrong: Vec<Link> =
+        chains.into_iter().map(|links| links.into_iter().flatten().cloned().collect()).collect();
+    let whole = scene.chain.concat();
+    for at in full.len() - 1..whole.len() {
+        let (mut changed, mut shorter) = (whole.clone(), whole.clone());
+        changed[at][whole[at].len() / 2] ^= 1;
+        shorter.remove(at);
+        wrong.extend([changed, shorter]);
+    }
+    let module = scene.empty();
+    let start = Restore { key: scene.unlock(&module), ..Restore::default() };
+    for (case, records) in wrong.iter().enumerate() {
+        assert_eq!(send(&module, records, &start).err(), Some(Error::BackupDamaged), "case {case}");
+    }
+    assert!(send(&module, &whole, &start).unwrap().restored.is_some());
+}
+
+#[test]
+fn a_header_that_was_altered_continues_no_chain() {
+    let mut scene = Scene::new();
+    let header = BackupHeader::decode(&*scene.chain[0][0]).unwrap();
+    let foreign = link_after(&mut scene.service, &[]).unwrap().unwrap().remove(0);
+    let moved = BackupHeader { index: header.index - 1, ..header.clone() }.encode_to_vec();
+    let bare = BackupHeader { cursor: Vec::new(), ..header }.encode_to_vec();
+    for after in [foreign, moved, bare, vec![0xff; 9]] {
+        assert_eq!(link_after(&mut scene.hsm, &after), Err(Error::BackupChainEnded));
+    }
+}
+
+#[test]
+fn new_recipients_and_a_new_masking_key_end_the_chain() {
+    let mut scene = Scene::new();
+    let mut admin = scene.hsm.log_in("admin", Role::Admin);
+    let request = naming(&scene.hsm, vec![recipient(&hybrid::PrivateKey::generate().unwrap())]);
+    expect_done(admin.ask(&mut scene.hsm, Ask::NameRecipients(request)));
+    assert_eq!(scene.follow(), Err(Error::BackupChainEnded));
+    scene.start_chain();
+    expect_done(admin.ask(&mut scene.hsm, Ask::RotateMaskingKey(Empty {})));
+    let renewal = scene.hsm.reader.new_masking_key(scene.hsm.now).unwrap().unwrap();
+    scene.hsm.commit_proposal(renewal);
+    assert_eq!(scene.follow(), Err(Error::BackupChainEnded));
+}
+
+#[test]
+fn a_customers_unlock_outlasts_an_interrupted_upload_and_shows_the_provider_no_key() {
+    let mut scene = Scene::new();
+    let customer = hybrid::PrivateKey::generate().unwrap();
+    let mut admin = scene.hsm.log_in("admin", Role::Admin);
+    let request = naming(&scene.hsm, vec![recipient(&customer)]);
+    expect_done(admin.ask(&mut scene.hsm, Ask::NameRecipients(request)));
+    let custody = scene.hsm.signed_policy(policy(JoinPolicy::Approved));
+    admin.ask(&mut scene.hsm, custody);
+    scene.start_chain();
+    scene.generate(b"private");
+    scene.follow().unwrap();
+
+    let (module, records) = (scene.empty(), scene.chain.concat());
+    let key = crate::backup::key_for(&module, &records[0], &customer, false).unwrap();
+    let drill =
+        Restore { restoration: vec![1], key: key.clone(), drill: true, ..Restore::default() };
+    send(&module, &records, &drill).unwrap();
+    assert_eq!(listed(&module, &[1]), BTreeMap::new());
+
+    let part = |piece: usize| {
+        let (record, last) = (records[piece].clone(), piece + 1 == records.len());
+        let key = if piece == 0 { key.clone() } else { Vec::new() };
+        let part = Restore { piece: piece as u64, record, last, key, ..Restore::default() };
+        module.answer_provider(Operation::Restore(part))
+    };
+    (0..5).for_each(|piece| expect_done(part(piece).reply.answer.unwrap()));
+    assert!((1..records.len()).find_map(|piece| part(piece).restored).is_some());
+}
+
+#[test]
+fn a_survivors_backup_includes_the_writes_in_its_log_that_it_has_not_applied() {
+    let mut scene = Scene::new();
+    scene.generate(b"applied");
+    let mut survivor = scene.hsm.restart(true);
+    let applied = survivor.applier.index();
+    scene.generate(b"acknowledged");
+    // The log may start before the replica's index, and end with an entry that does not open.
+    let log = scene.hsm.log[scene.hsm.log.len() - 2..].iter().map(Vec::as_slice);
+    let log: Vec<_> = log.chain([&b"unreadable"[..]]).map(Into::into).collect();
+    survivor.reader.ask_unapplied(move || (applied - 1, log.clone()));
+    let request = BackUp { local: true, ..BackUp::default() };
+    scene.chain = vec![download(&mut survivor, request).unwrap().unwrap()];
+    let header = BackupHeader::decode(&*scene.chain[0][0]).unwrap();
+    assert_eq!((header.index, header.unconfirmed), (applied + 1, 1));
+    assert_eq!(scene.drill().into_values().collect::<Vec<_>>(), [&b"applied"[..], b"acknowledged"]);
+    assert_eq!(survivor.reader.index().0, applied);
+    assert_eq!(scene.follow(), Ok(false), "the chain continues where the write was committed");
+}
+
+fn escrow_rotation(hsm: &Hsm, ca: &Ca, generation: u32) -> Change {
+    let statement = statements::escrow_rotation(hsm.cluster(), hsm.incarnation(), generation);
+    let signature = ca.sign(&statement);
+    Change::RotateEscrowKey(RotateEscrowKey { generation, signature, seed: vec![0; 32] })
+}
+
+fn recipient_rotation(hsm: &mut Hsm, ca: &Ca, key: &[u8]) -> Change {
+    let current = health(hsm).recipient_key;
+    let statement = statements::recipient_rotation(hsm.cluster(), hsm.incarnation(), &current, key);
+    Change::RotateRecipient(RotateRecipient { key: key.to_vec(), signature: ca.sign(&statement) })
+}
+
+#[test]
+fn an_old_copy_of_the_service_cluster_cannot_derive_a_rotated_escrow_key() {
+    let mut scene = Scene::new();
+    scene.generate(b"kept");
+    scene.follow().unwrap();
+    let (mut copy, first) = (scene.service.restart(true), health(&mut scene.service).escrow_key);
+    let Scene { ca, service, hsm, .. } = &mut scene;
+    let foreign = escrow_rotation(service, &Ca::new(), 1);
+    expect_error(write(service, foreign), Error::ProviderSignatureInvalid);
+    expect_error(write(service, escrow_rotation(service, ca, 2)), Error::SettingInvalid);
+    expect_error(write(hsm, escrow_rotation(hsm, ca, 1)), Error::SettingInvalid);
+    let rotation = escrow_rotation(service, ca, 1);
+    expect_done(write(service, rotation.clone()));
+    let second = health(service).escrow_key;
+    expect_done(write(service, rotation.clone()));
+    expect_done(write(&mut copy, rotation));
+    *service = service.restart(true);
+    assert_eq!((health(service).escrow_generation, &health(service).escrow_key), (1, &second));
+    assert!(second != first && second != health(&mut copy).escrow_key);
+
+    let foreign = recipient_rotation(hsm, &Ca::new(), &second);
+    expect_error(write(hsm, foreign), Error::ProviderSignatureInvalid);
+    let invalid = recipient_rotation(hsm, ca, &[1; 9]);
+    expect_error(write(hsm, invalid), Error::RecipientInvalid);
+    let (replay, rotation) =
+        (recipient_rotation(hsm, ca, &first), recipient_rotation(hsm, ca, &second));
+    expect_done(write(hsm, rotation));
+    expect_error(write(hsm, replay), Error::ProviderSignatureInvalid);
+
+    assert_eq!(scene.follow(), Err(Error::BackupChainEnded));
+    assert_eq!(scene.drill().len(), 1, "the earlier key still opens the earlier chain");
+    scene.start_chain();
+    assert_eq!(scene.drill().len(), 1);
+    let request = scene.ca.rewrap(&scene.chain[0][0], &scene.empty());
+    expect_error(write(&mut copy, request), Error::BackupNotEscrowed);
+}
