@@ -60,7 +60,8 @@ impl Backend {
         let (driver, fabric): (Arc<dyn Driver>, _) = match config.driver {
             DriverKind::Process => (Arc::new(process()?), None),
             DriverKind::Kubernetes => {
-                (Arc::new(KubernetesDriver::new(config.kubernetes()?, handle.clone())?), None)
+                let (config, database) = (config.kubernetes()?, database.clone());
+                (Arc::new(KubernetesDriver::new(config, database, handle.clone())?), None)
             }
             DriverKind::Netns => {
                 let fabric = Arc::new(Fabric::new(&config.hsms, database.clone(), handle.clone())?);

@@ -167,6 +167,7 @@ impl Config {
             regions: self.regions.clone(),
             provider_network: self.hsms.network,
             private_networks: self.driver == DriverKind::Netns,
+            network_policies: self.kubernetes.as_ref().is_some_and(|it| it.security_groups),
         }
     }
 }

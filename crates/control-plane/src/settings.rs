@@ -3,6 +3,9 @@
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
+use crate::driver::KubernetesDriver;
+use crate::network::Rule;
+
 /// Limits per account and region.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -33,9 +36,17 @@ pub struct ApiSettings {
     /// Whether the driver builds customers' networks. If not, network interfaces get addresses of
     /// the provider's network.
     pub private_networks: bool,
+    /// Whether security groups become Kubernetes NetworkPolicies.
+    pub network_policies: bool,
 }
 
 impl ApiSettings {
+    /// Why the driver could not enforce a security group's rule.
+    #[must_use]
+    pub fn objection(&self, rule: &Rule) -> Option<String> {
+        KubernetesDriver::objection(rule).filter(|_| self.network_policies)
+    }
+
     /// Whether the installation serves `region`.
     #[must_use]
     pub fn serves(&self, region: &str) -> bool {

@@ -3,6 +3,7 @@ kind: ServiceAccount
 metadata:
   name: {{ .Release.Name }}
   labels: {{- include "casemate.labels" . | nindent 4 }}
+  annotations: {{ (.Values.serviceAccount).annotations | default dict | toJson }}
 ---
 # Server-side apply needs both create and patch.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -20,6 +21,13 @@ rules:
   - apiGroups: [""]
     resources: [secrets, services]
     verbs: [create, patch, delete]
+  # To report why a pod cannot start.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [list]
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, create, patch, delete]

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Secret, Service};
+use k8s_openapi::api::core::v1::{ConfigMap, Event, PersistentVolumeClaim, Pod, Secret, Service};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::{ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams};
@@ -18,12 +18,14 @@ use super::KubernetesConfig;
 const TIMEOUT: Duration = Duration::from_secs(20);
 const FIELD_MANAGER: &str = "casemate-cloud";
 
-/// What the driver manages. The chart's Role must allow the same.
+/// What the driver manages or reads. The chart's Role must allow the same.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Kind {
     ConfigMap,
+    Event,
     NetworkPolicy,
     PersistentVolumeClaim,
+    Pod,
     PodDisruptionBudget,
     Secret,
     Service,
@@ -34,8 +36,10 @@ impl Kind {
     fn resource(self) -> ApiResource {
         match self {
             Self::ConfigMap => ApiResource::erase::<ConfigMap>(&()),
+            Self::Event => ApiResource::erase::<Event>(&()),
             Self::NetworkPolicy => ApiResource::erase::<NetworkPolicy>(&()),
             Self::PersistentVolumeClaim => ApiResource::erase::<PersistentVolumeClaim>(&()),
+            Self::Pod => ApiResource::erase::<Pod>(&()),
             Self::PodDisruptionBudget => ApiResource::erase::<PodDisruptionBudget>(&()),
             Self::Secret => ApiResource::erase::<Secret>(&()),
             Self::Service => ApiResource::erase::<Service>(&()),
@@ -91,6 +95,14 @@ impl Api {
         let selected = ListParams::default().labels(selector);
         let found = self.call(kind, selector, async |api| api.list(&selected).await)?;
         Ok(found.into_iter().filter(stays).filter_map(|object| object.metadata.name).collect())
+    }
+
+    /// The warnings about the objects that have a field such as `name=NAME`.
+    pub(super) fn warnings(&self, subject: &str) -> io::Result<Vec<Value>> {
+        let fields = format!("type=Warning,involvedObject.{subject}");
+        let selected = ListParams::default().fields(&fields);
+        let found = self.call(Kind::Event, subject, async |api| api.list(&selected).await)?;
+        Ok(found.into_iter().map(|event| event.data).collect())
     }
 
     /// Creates or updates an object, whose `apiVersion` and `kind` are filled in.

@@ -36,6 +36,15 @@ pub struct KubernetesConfig {
     /// The pod's `tolerations`.
     #[serde(default)]
     pub tolerations: Vec<Value>,
+    /// Leaves the pods' user and group ids to an admission controller, as OpenShift requires.
+    #[serde(default)]
+    pub assigned_ids: bool,
+    /// Admits an account's pods only as the cluster's security group allows.
+    #[serde(default)]
+    pub security_groups: bool,
+    /// The size of each front end's volume, by the name of its claim. Smaller ones are expanded.
+    #[serde(default)]
+    pub front_end_volumes: BTreeMap<String, String>,
 }
 
 fn default_volume_size() -> String {

@@ -1,4 +1,4 @@
-//! The Kubernetes objects of one daemon and of its cluster.
+//! The Kubernetes objects of one daemon.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -8,14 +8,9 @@ use casemate_local::DaemonConfig;
 use serde_json::{Value, json};
 
 use super::KubernetesConfig;
+use super::labels::{self, CLUSTER_LABEL, INSTANCE_LABEL, ROLE_LABEL};
 use crate::driver::{CLIENT_PORT, Launch, PEER_PORT, PROVIDER_PORT};
 
-pub(super) const INSTANCE_LABEL: &str = "casemate/instance";
-pub(super) const CLUSTER_LABEL: &str = "casemate/cluster";
-/// On a tenant's objects, and on the namespaces whose pods may reach that tenant's HSMs.
-const ACCOUNT_LABEL: &str = "casemate/account";
-/// `hsm`, `witness`, or the chart's `front-end`.
-const ROLE_LABEL: &str = "casemate/role";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
 pub(super) const CONFIG_FILE: &str = "hsmd.toml";
@@ -36,19 +31,8 @@ pub(super) struct Manifests<'a> {
 }
 
 impl Manifests<'_> {
-    fn cluster_labels(&self) -> Value {
-        let mut labels = json!({
-            "app.kubernetes.io/managed-by": "casemate-cloud",
-            CLUSTER_LABEL: self.launch.cluster,
-        });
-        if let Some(account) = &self.launch.account {
-            labels[ACCOUNT_LABEL] = json!(account);
-        }
-        labels
-    }
-
     fn labels(&self) -> Value {
-        let mut labels = self.cluster_labels();
+        let mut labels = labels::of_cluster(&self.launch.cluster, self.launch.account.as_deref());
         labels[INSTANCE_LABEL] = json!(self.launch.name);
         labels[ROLE_LABEL] = json!(if self.launch.witness { "witness" } else { "hsm" });
         labels
@@ -56,44 +40,6 @@ impl Manifests<'_> {
 
     fn metadata(&self) -> Value {
         json!({ "name": self.launch.name, "labels": self.labels() })
-    }
-
-    fn cluster_metadata(&self) -> Value {
-        json!({ "name": self.launch.cluster, "labels": self.cluster_labels() })
-    }
-
-    fn members(&self) -> Value {
-        json!({ "matchLabels": { CLUSTER_LABEL: self.launch.cluster } })
-    }
-
-    pub(super) fn disruption_budget(&self) -> Value {
-        let spec = json!({
-            "selector": self.members(),
-            "maxUnavailable": 1,
-            "unhealthyPodEvictionPolicy": "AlwaysAllow",
-        });
-        json!({ "metadata": self.cluster_metadata(), "spec": spec })
-    }
-
-    pub(super) fn network_policy(&self) -> Value {
-        let members = json!([{ "podSelector": self.members() }]);
-        let front_ends = json!([{ "podSelector": { "matchLabels": { ROLE_LABEL: "front-end" } } }]);
-        let mut ingress = vec![
-            json!({ "from": members, "ports": [{ "port": PEER_PORT }] }),
-            json!({ "from": front_ends, "ports": [{ "port": CLIENT_PORT }, { "port": PROVIDER_PORT }] }),
-        ];
-        ingress.extend(self.launch.account.iter().map(|account| {
-            let tenant =
-                json!({ "namespaceSelector": { "matchLabels": { ACCOUNT_LABEL: account } } });
-            json!({ "from": [tenant], "ports": [{ "port": CLIENT_PORT }] })
-        }));
-        let spec = json!({
-            "podSelector": self.members(),
-            "policyTypes": ["Ingress", "Egress"],
-            "ingress": ingress,
-            "egress": [{ "to": members, "ports": [{ "port": PEER_PORT }] }],
-        });
-        json!({ "metadata": self.cluster_metadata(), "spec": spec })
     }
 
     pub(super) fn volume_claim(&self) -> Value {
@@ -165,7 +111,8 @@ impl Manifests<'_> {
             ports.iter().map(|(name, port)| json!({ "name": name, "port": port })).collect();
         let spec = json!({
             "clusterIP": address,
-            "selector": { INSTANCE_LABEL: self.launch.name },
+            // EKS allows egress to a Service only if the policy selects the Service's selector.
+            "selector": { CLUSTER_LABEL: self.launch.cluster, INSTANCE_LABEL: self.launch.name },
             "ports": ports,
             // A daemon must be reachable to become ready, and may sign without a majority.
             "publishNotReadyAddresses": true,
@@ -191,8 +138,8 @@ impl Manifests<'_> {
         let (config, name) = (self.config, &self.launch.name);
         let mut nodes = config.node_selector.clone();
         nodes.extend(config.node_zone(&self.launch.zone).map(|it| (ZONE_LABEL.into(), it.clone())));
-        let apart =
-            json!({ "labelSelector": self.members(), "topologyKey": "kubernetes.io/hostname" });
+        let members = labels::members(&self.launch.cluster);
+        let apart = json!({ "labelSelector": members, "topologyKey": "kubernetes.io/hostname" });
         let pull_secrets = config.image_pull_secrets.iter().map(|name| json!({ "name": name }));
         json!({
             "automountServiceAccountToken": false,
@@ -203,14 +150,7 @@ impl Manifests<'_> {
             "affinity": { "podAntiAffinity": { "preferredDuringSchedulingIgnoredDuringExecution": [
                 { "weight": 100, "podAffinityTerm": apart },
             ] } },
-            "securityContext": {
-                "runAsNonRoot": true,
-                "runAsUser": USER,
-                "runAsGroup": USER,
-                "fsGroup": USER,
-                "fsGroupChangePolicy": "OnRootMismatch",
-                "seccompProfile": { "type": "RuntimeDefault" },
-            },
+            "securityContext": security_context(config),
             "containers": [container(config)],
             "volumes": [
                 { "name": "config", "configMap": { "name": name } },
@@ -220,6 +160,20 @@ impl Manifests<'_> {
             ],
         })
     }
+}
+
+pub(super) fn security_context(config: &KubernetesConfig) -> Value {
+    let mut context = json!({
+        "runAsNonRoot": true,
+        "fsGroupChangePolicy": "OnRootMismatch",
+        "seccompProfile": { "type": "RuntimeDefault" },
+    });
+    if !config.assigned_ids {
+        for field in ["runAsUser", "runAsGroup", "fsGroup"] {
+            context[field] = json!(USER);
+        }
+    }
+    context
 }
 
 pub(super) fn container(config: &KubernetesConfig) -> Value {

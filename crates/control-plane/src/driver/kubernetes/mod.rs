@@ -5,20 +5,32 @@
 
 mod api;
 mod config;
+mod diagnosis;
+mod labels;
 mod manifests;
+mod security_groups;
+mod shared;
+mod throttle;
 
 use std::io;
+use std::net::SocketAddrV4;
 use std::time::{Duration, Instant};
 
 use casemate_crypto::digest;
+use casemate_database::{Database, Record as _};
 use kube::api::DynamicObject;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
 use self::api::{Api, Kind};
 pub use self::config::KubernetesConfig;
-use self::manifests::{CLUSTER_LABEL, CONFIG_FILE, INSTANCE_LABEL, Manifests, client_service_name};
-use super::{Bootstrap, Driver, Launch, Presence};
+use self::labels::{ACCOUNT_LABEL, CLUSTER_LABEL, INSTANCE_LABEL};
+use self::manifests::{CONFIG_FILE, Manifests, client_service_name};
+use self::shared::Shared;
+use self::throttle::Throttle;
+use super::{Addresses, Bootstrap, Driver, Launch, Presence};
+use crate::model::Cluster;
+use crate::network::{Rule, SecurityGroup};
 
 /// Twice a pod's termination grace period.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,18 +40,60 @@ const STOP_POLL: Duration = Duration::from_millis(250);
 pub struct KubernetesDriver {
     api: Api,
     config: KubernetesConfig,
+    database: Database,
+    runtime: Handle,
+    updates: Throttle,
     /// A digest of the pod's settings, so that changing one restarts the HSMs in turn.
     release: String,
 }
 
 impl KubernetesDriver {
     /// Fails if the kubeconfig is unusable.
-    pub fn new(config: KubernetesConfig, runtime: Handle) -> io::Result<Self> {
+    pub fn new(config: KubernetesConfig, database: Database, runtime: Handle) -> io::Result<Self> {
         let container = manifests::container(&config);
         let placement = json!([config.zones, config.node_selector, config.tolerations]);
-        let settings = json!([container, config.image_pull_secrets, placement]);
+        let security = manifests::security_context(&config);
+        let settings = json!([container, config.image_pull_secrets, placement, security]);
         let release = hex::encode(&digest::sha256(&[settings.to_string().as_bytes()])[..8]);
-        Ok(Self { api: Api::new(&config, runtime)?, config, release })
+        let api = Api::new(&config, runtime.clone())?;
+        Ok(Self { api, config, database, runtime, updates: Throttle::default(), release })
+    }
+
+    /// Why a security group's rule cannot become part of a NetworkPolicy, for its author.
+    pub(crate) fn objection(rule: &Rule) -> Option<String> {
+        security_groups::objection(rule)
+    }
+
+    /// A cluster's NetworkPolicy, and the stored rules that are left out of it.
+    fn network_policy(&self, shared: &Shared<'_>) -> io::Result<(Value, Vec<String>)> {
+        if !self.config.security_groups || shared.account.is_none() {
+            return Ok((shared.network_policy(Some(json!({}))), Vec::new()));
+        }
+        let cluster = self.runtime.block_on(self.database.get::<Cluster>(shared.cluster));
+        let Some(cluster) = cluster.map_err(io::Error::other)? else {
+            return Ok((shared.network_policy(None), Vec::new()));
+        };
+        let groups = self.runtime.block_on(self.database.list::<SecurityGroup>(&cluster.scope()));
+        let mut groups = groups.map_err(io::Error::other)?;
+        groups.retain(|group| group.vpc_id == cluster.vpc_id);
+        let clients = security_groups::client_selector(&cluster.security_group, &groups);
+        let ignored = groups.iter().flat_map(|group| {
+            let name = |rule: &Rule| {
+                Some(format!("{} of {}: {}", rule.id, group.id, Self::objection(rule)?))
+            };
+            group.rules.iter().filter_map(name)
+        });
+        Ok((shared.network_policy(clients), ignored.collect()))
+    }
+
+    /// Kubernetes cannot change the size in a StatefulSet's claim template.
+    fn expand_front_end_volumes(&self) {
+        for (claim, size) in &self.config.front_end_volumes {
+            let fields = json!({ "spec": { "resources": { "requests": { "storage": size } } } });
+            if let Err(error) = self.api.merge(Kind::PersistentVolumeClaim, claim, fields) {
+                tracing::warn!(%error, %size, "cannot resize a front end's volume");
+            }
+        }
     }
 
     fn is_running(&self, name: &str) -> io::Result<bool> {
@@ -47,9 +101,7 @@ impl KubernetesDriver {
     }
 
     fn daemon_config(&self, name: &str) -> io::Result<Option<toml::Table>> {
-        let map = self.api.get(Kind::ConfigMap, name)?;
-        let text = map.as_ref().and_then(|map| map.data["data"][CONFIG_FILE].as_str());
-        text.map(str::parse).transpose().map_err(io::Error::other)
+        self.api.get(Kind::ConfigMap, name)?.as_ref().map_or(Ok(None), parse_config)
     }
 
     fn delete_services(&self, name: &str) -> io::Result<()> {
@@ -64,11 +116,20 @@ impl KubernetesDriver {
         let Some(cluster) = cluster else { return Ok(()) };
         let others = format!("{CLUSTER_LABEL}={cluster},{INSTANCE_LABEL}!={name}");
         if self.api.names(Kind::PersistentVolumeClaim, &others)?.is_empty() {
+            self.updates.forget(&cluster);
             self.api.delete(Kind::PodDisruptionBudget, &cluster)?;
             self.api.delete(Kind::NetworkPolicy, &cluster)?;
         }
         Ok(())
     }
+}
+
+fn parse_config(map: &DynamicObject) -> io::Result<Option<toml::Table>> {
+    map.data["data"][CONFIG_FILE]
+        .as_str()
+        .map(str::parse)
+        .transpose()
+        .map_err(io::Error::other)
 }
 
 /// The status counts a terminating pod, but only once the controller has seen the latest spec.
@@ -94,14 +155,47 @@ impl Driver for KubernetesDriver {
         if self.api.get(Kind::PersistentVolumeClaim, &launch.name)?.is_none() {
             self.api.apply(Kind::PersistentVolumeClaim, manifests.volume_claim())?;
         }
-        self.api.apply(Kind::NetworkPolicy, manifests.network_policy())?;
-        self.api.apply(Kind::PodDisruptionBudget, manifests.disruption_budget())?;
+        let shared = Shared { cluster: &launch.cluster, account: launch.account.as_deref() };
+        self.updates.forget(shared.cluster);
+        self.api.apply(Kind::NetworkPolicy, self.network_policy(&shared)?.0)?;
         self.api.apply(Kind::Secret, manifests.secret())?;
         self.api.apply(Kind::ConfigMap, manifests.config_map()?)?;
         for service in manifests.services() {
             self.api.apply(Kind::Service, service)?;
         }
         self.api.apply(Kind::StatefulSet, manifests.stateful_set())
+    }
+
+    fn protect(&self, cluster: &str, account: Option<&str>, members: usize) -> io::Result<()> {
+        let shared = Shared { cluster, account };
+        let budget = shared.disruption_budget(members);
+        let (policy, ignored) = self.network_policy(&shared)?;
+        self.updates.run(cluster, json!([budget, policy]), || {
+            for rule in ignored {
+                tracing::warn!(%cluster, rule, "a security group's rule admits nothing");
+            }
+            self.api.apply(Kind::NetworkPolicy, policy)?;
+            self.api.apply(Kind::PodDisruptionBudget, budget)
+        })?;
+        self.updates.run("front ends", Value::Null, || {
+            self.expand_front_end_volumes();
+            Ok(())
+        })
+    }
+
+    fn address(&self, name: &str) -> io::Result<Option<Addresses>> {
+        let Some(map) = self.api.get(Kind::ConfigMap, name)? else { return Ok(None) };
+        let Some(config) = parse_config(&map)? else { return Ok(None) };
+        let label = |key| map.metadata.labels.as_ref()?.get(key).cloned();
+        let text = |key: &str| config.get(key)?.as_str();
+        let ip = |key| Some(*text(key)?.parse::<SocketAddrV4>().ok()?.ip());
+        Ok(ip("peer_advertise").zip(text("zone")).map(|(provider_ip, zone)| Addresses {
+            provider_ip,
+            client_ip: ip("advertise"),
+            zone: zone.to_owned(),
+            cluster: label(CLUSTER_LABEL),
+            account: label(ACCOUNT_LABEL),
+        }))
     }
 
     fn end_bootstrap(&self, name: &str) -> io::Result<()> {
@@ -118,7 +212,11 @@ impl Driver for KubernetesDriver {
     fn find(&self, name: &str) -> io::Result<Presence> {
         let has_keys = self.api.get(Kind::PersistentVolumeClaim, name)?.is_some()
             && self.daemon_config(name)?.is_none_or(|config| !config.contains_key("restore"));
-        Ok(Presence { running: self.is_running(name)?, has_keys, last_error: None })
+        let running = self.is_running(name)?;
+        let last_error = running.then(|| diagnosis::diagnose(&self.api, name)).and_then(|cause| {
+            cause.unwrap_or_else(|error| Some(format!("cannot inspect the pod: {error}")))
+        });
+        Ok(Presence { running, has_keys, last_error })
     }
 
     fn stop(&self, name: &str) -> io::Result<()> {
