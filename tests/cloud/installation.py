@@ -63,9 +63,9 @@ class FrontEnd:
 class Cloud(contextlib.ExitStack):
     """A context manager. Keyword arguments are keys and tables of cloud.toml."""
 
-    def __init__(self, front_ends=1, hsms=None, **settings):
+    def __init__(self, front_ends=1, hsms=None, network=None, **settings):
         super().__init__()
-        self.network = self.enter_context(loopback_network())
+        self.network = self.enter_context(loopback_network(network))
         self.directory = Path(self.enter_context(tempfile.TemporaryDirectory(prefix="casemate-cloud-")))
         self.ca = self.directory / "api-ca.crt"
         self.recovery_key = self.directory / "recovery.key"

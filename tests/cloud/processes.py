@@ -37,14 +37,14 @@ def wait_for(condition, describe=lambda: "", timeout=120):
 
 
 @contextlib.contextmanager
-def loopback_network():
-    """Reserves 127.M.0.0/16 with the lock files that the other suites use, and yields M."""
+def loopback_network(fixed=None):
+    """Reserves 127.M.0.0/16 with the lock files that the other suites use, and yields M. Waits for a `fixed` one."""
     locks = Path(tempfile.gettempdir()) / f"casemate-networks-{os.getuid()}"
     locks.mkdir(mode=0o700, exist_ok=True)
-    for number in random.sample(range(10, 251), 241):
+    for number in [fixed] if fixed else random.sample(range(10, 251), 241):
         with open(locks / str(number), "w") as lock:
             try:
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                fcntl.flock(lock, fcntl.LOCK_EX | (0 if fixed else fcntl.LOCK_NB))
             except BlockingIOError:
                 continue
             if not run("ss", "-Hltn", f"src 127.{number}.0.0/16").stdout:
