@@ -123,9 +123,13 @@ def test_rsa_mechanisms_wrap_and_unwrap(alice):
         data = b64(wrap(mechanism, payload, "rsa-pub"))
         return alice(f"key unwrap {mechanism} --filter attr.label=rsa --data {data} --key-type-class {kind} --label back")["key"]["attributes"]
 
+    alice.pair("ec --curve secp256r1", "p256")
     for mechanism, padding in [(f"rsa-oaep {oaep}", OAEP), ("rsa-pkcs", "")]:
         assert openssl(f"pkeyutl -decrypt -inkey outside.key {padding}", wrap(mechanism, "secret", "outside")) == value
         assert unwrap(mechanism, "secret", "aes")["check-value"] == check_value
+        pkcs8 = openssl(f"pkeyutl -decrypt -inkey outside.key {padding}", wrap(mechanism, "p256", "outside"))
+        assert openssl("pkey -inform DER -pubout", pkcs8) == read(alice.public_key("p256"))
+        assert unwrap(mechanism, "p256", "ec-private")["class"] == "private-key"
     assert unwrap("rsa-pkcs", "secret", "generic-secret")["key-type"] == "generic-secret"
     alice("key generate-symmetric generic-secret --label short --key-length-bytes 24")
     assert unwrap("rsa-pkcs", "short", "des3")["key-type"] == "des3"

@@ -180,7 +180,11 @@ fn usable(
         return Err(Error::NotOwner);
     }
     let number = row.mechanism.number();
-    if !object.key_type().is_some_and(|key_type| row.key_types.contains(&key_type)) {
+    // CloudHSM computes an HMAC under an AES key. The PKCS#11 library follows the table instead.
+    let fits = |key_type| {
+        row.key_types.contains(&key_type) || (key_type == KeyType::Aes && row.mechanism.is_hmac())
+    };
+    if !object.key_type().is_some_and(fits) {
         let wrapping = matches!(need.flag, AttributeType::Wrap | AttributeType::Unwrap);
         return Err(if wrapping {
             Error::WrappingKeyTypeInconsistent(number)

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use casemate_crypto::aes::CmacState;
-use casemate_crypto::{constant_time_eq, ed25519, hmac};
+use casemate_crypto::{Secret, constant_time_eq, ed25519, hmac};
 use casemate_protocol::canonical::Writer;
 use casemate_protocol::mechanisms::MechanismRow;
 use casemate_protocol::messages::{
@@ -120,14 +120,9 @@ fn make(
             key.sign_mu(data).map_err(map)
         }
         OpenKey::MlDsa(key) => key.sign(ml_dsa_context(mechanism, row, true)?, data).map_err(map),
-        OpenKey::Secret(secret) => {
-            let digest = hash(row.hash.ok_or_else(|| invalid(row))?);
-            let length = mac_length(mechanism, row, digest.output_bytes())?;
-            let tag = hmac::sign(digest, secret.expose(), &[data]);
-            Ok(tag.as_ref().get(..length).unwrap_or_default().to_vec())
-        }
-        OpenKey::Aes(_)
-        | OpenKey::RsaPublic(_)
+        OpenKey::Secret(secret) => mac(secret, row, mechanism, data),
+        OpenKey::Aes(key) => mac(key.secret(), row, mechanism, data),
+        OpenKey::RsaPublic(_)
         | OpenKey::EcPublic(_)
         | OpenKey::Ed25519Public(_)
         | OpenKey::X25519(_)
@@ -137,6 +132,18 @@ fn make(
         | OpenKey::MlKemPublic(_)
         | OpenKey::None => Err(Error::KeyTypeInconsistent(row.mechanism.number())),
     }
+}
+
+fn mac(
+    secret: &Secret,
+    row: &'static MechanismRow,
+    mechanism: Option<&MechanismUse>,
+    data: &[u8],
+) -> Result<Vec<u8>, Error> {
+    let digest = hash(row.hash.ok_or_else(|| invalid(row))?);
+    let length = mac_length(mechanism, row, digest.output_bytes())?;
+    let tag = hmac::sign(digest, secret.expose(), &[data]);
+    Ok(tag.as_ref().get(..length).unwrap_or_default().to_vec())
 }
 
 fn check(
@@ -149,6 +156,11 @@ fn check(
     let map = |error| operation_error(error, row);
     let sized = |length: usize| {
         if signature.len() == length { Ok(()) } else { Err(Error::SignatureLength) }
+    };
+    let verify_mac = |secret: &Secret| {
+        let digest = hash(row.hash.ok_or_else(|| invalid(row))?);
+        sized(mac_length(mechanism, row, digest.output_bytes())?)?;
+        hmac::verify(digest, secret.expose(), &[data], signature).map_err(map)
     };
     match key {
         OpenKey::EcPublic(key) => {
@@ -183,13 +195,9 @@ fn check(
         OpenKey::MlDsaPublic(key) => {
             key.verify(ml_dsa_context(mechanism, row, false)?, data, signature).map_err(map)
         }
-        OpenKey::Secret(secret) => {
-            let digest = hash(row.hash.ok_or_else(|| invalid(row))?);
-            sized(mac_length(mechanism, row, digest.output_bytes())?)?;
-            hmac::verify(digest, secret.expose(), &[data], signature).map_err(map)
-        }
-        OpenKey::Aes(_)
-        | OpenKey::Rsa(_)
+        OpenKey::Secret(secret) => verify_mac(secret),
+        OpenKey::Aes(key) => verify_mac(key.secret()),
+        OpenKey::Rsa(_)
         | OpenKey::Ec(_)
         | OpenKey::Ed25519(_)
         | OpenKey::X25519(_)

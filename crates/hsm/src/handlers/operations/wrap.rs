@@ -39,11 +39,9 @@ pub(super) fn wrap(context: &Context<'_>, request: &WrapKey) -> Result<Outcome, 
     check_may_leave(context, &wrapping.object, &target)?;
     context.require(KeyAction::Export, &target)?;
     let payload = payload(&*access::open(context, &target)?)?;
-    let private = target.class() == ObjectClass::PrivateKey;
     count_gcm(context, &wrapping)?;
     Ok(Outcome::offload(move || {
-        let wrapped =
-            wrap_bytes(&wrapping.key, wrapping.row, mechanism.as_ref(), &payload, private);
+        let wrapped = wrap_bytes(&wrapping.key, wrapping.row, mechanism.as_ref(), &payload);
         wrapped.map(Outcome::answer).into()
     }))
 }
@@ -134,7 +132,6 @@ fn wrap_bytes(
     row: &'static MechanismRow,
     mechanism: Option<&MechanismUse>,
     payload: &Secret,
-    private: bool,
 ) -> Result<casemate_protocol::messages::Answer, Error> {
     use casemate_protocol::messages::{Answer, Data};
     let map = |error| match operation_error(error, row) {
@@ -167,7 +164,6 @@ fn wrap_bytes(
         (OpenKey::RsaPublic(key), Mechanism::RsaAesKeyWrap) => {
             rsa_aes_wrap(key, row, mechanism, payload).map(data)
         }
-        (OpenKey::RsaPublic(_), _) if private => Err(Error::KeySizeRange),
         (OpenKey::RsaPublic(key), Mechanism::RsaPkcs) => {
             none(mechanism, row)?;
             key.encrypt_pkcs1(payload.expose()).map(data).map_err(map)
