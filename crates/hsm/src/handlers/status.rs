@@ -238,7 +238,7 @@ pub(crate) fn status(reader: &Reader, now: Time) -> Status {
         key_use_entries: state.key_use_log.last(),
         key_use_head: state.key_use_log.head().to_vec(),
         audit_logs,
-        time_ms: state.time.0,
+        time_ms: state.time.max(now).0,
         voters_change: surroundings.voters_change || !surroundings.voters.iter().all(is_member),
         activated_ms: activation.map_or(0, |activation| activation.time.0),
         activated_by: signer.map_or_else(Vec::new, |by| by.to_vec()),

@@ -178,3 +178,12 @@ fn renewal_needs_feature_level_2_but_no_activation() {
     hsm.applier.publish();
     expect_error(renew(&mut hsm, &request, &ca), Error::FeatureLevel);
 }
+
+/// `casemate doctor` compares it with the client's clock before it blames a certificate.
+#[test]
+fn status_reports_the_current_time_of_an_idle_cluster() {
+    let mut hsm = Hsm::active();
+    hsm.now = hsm.now.after_ms(35_000);
+    let answer = hsm.connect().ask(&mut hsm, Ask::Status(Empty {}));
+    assert!(matches!(answer, Answer::Status(status) if status.time_ms == hsm.now.0));
+}
