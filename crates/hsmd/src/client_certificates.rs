@@ -13,8 +13,29 @@ use rustls::{
 };
 use rustls_pki_types::{CertificateDer, UnixTime};
 
-/// The verifier for `client_certificates.ca`, if that is set.
-pub(crate) type ConfiguredCa = Option<Arc<dyn ClientCertVerifier>>;
+/// The CA of `client_certificates.ca`, if that is set.
+pub(crate) type ConfiguredCa = Option<ClientCa>;
+
+/// The CA certificates from `hsmd.toml`.
+#[derive(Clone)]
+pub(crate) struct ClientCa {
+    pub(crate) webpki: Arc<dyn ClientCertVerifier>,
+    /// Validates the version 1 certificates of `openssl x509 -req`, which webpki cannot parse.
+    pub(crate) version_1: ClientTrust,
+}
+
+impl ClientCa {
+    fn verify(&self, chain: &[CertificateDer<'_>], now: Time) -> Result<(), rustls::Error> {
+        let (client, intermediates) =
+            chain.split_first().ok_or(rustls::Error::NoCertificatesPresented)?;
+        if ClientTrust::is_version_1(client) {
+            let trusted = self.version_1.trusts(chain, now);
+            return if trusted { Ok(()) } else { Err(CertificateError::UnknownIssuer.into()) };
+        }
+        let time = UnixTime::since_unix_epoch(Duration::from_millis(now.0));
+        self.webpki.verify_client_cert(client, intermediates, time).map(drop)
+    }
+}
 
 /// The rules for one connection.
 #[derive(Clone)]
@@ -25,18 +46,14 @@ pub(crate) struct ClientPolicy {
 
 impl ClientPolicy {
     pub(crate) fn trusts(&self, chain: &[CertificateDer<'_>], now: Time) -> bool {
-        let configured = self.configured.as_ref().zip(chain.split_first());
-        let time = UnixTime::since_unix_epoch(Duration::from_millis(now.0));
         self.registered.trusts(chain, now)
-            || configured.is_some_and(|(ca, (client, intermediates))| {
-                ca.verify_client_cert(client, intermediates, time).is_ok()
-            })
+            || self.configured.as_ref().is_some_and(|ca| ca.verify(chain, now).is_ok())
     }
 
     /// Returns the handshake's verifier; `None` if clients are not asked for a certificate.
     pub(crate) fn verifier(&self) -> Option<Arc<dyn ClientCertVerifier>> {
-        if !self.registered.has_anchors() {
-            return self.configured.clone();
+        if !self.registered.has_anchors() && self.configured.is_none() {
+            return None;
         }
         let provider = rustls::crypto::aws_lc_rs::default_provider();
         let algorithms = provider.signature_verification_algorithms;
@@ -63,7 +80,10 @@ impl ClientCertVerifier for Verifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &[]
+        // A hint would hide the registered anchors from a client that chooses by it.
+        let configured =
+            self.policy.configured.as_ref().filter(|_| !self.policy.registered.has_anchors());
+        configured.map_or(&[], |ca| ca.webpki.root_hint_subjects())
     }
 
     fn verify_client_cert(
@@ -72,11 +92,11 @@ impl ClientCertVerifier for Verifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        let chain: Vec<_> = std::iter::once(client).chain(intermediates).collect();
+        let chain: Vec<_> = std::iter::once(client).chain(intermediates).cloned().collect();
         let time = Time(now.as_secs().saturating_mul(1_000));
         match &self.policy.configured {
             Some(ca) if !self.policy.registered.trusts(&chain, time) => {
-                ca.verify_client_cert(client, intermediates, now)
+                ca.verify(&chain, time).map(|()| ClientCertVerified::assertion())
             }
             _ => Ok(ClientCertVerified::assertion()),
         }

@@ -6,13 +6,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use casemate_hsm::{Reader, Time};
+use casemate_hsm::{ClientTrust, Reader, Time};
 use rustls::server::WebPkiClientVerifier;
-use rustls::server::danger::ClientCertVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
-use crate::client_certificates::{ClientPolicy, ConfiguredCa};
+use crate::client_certificates::{ClientCa, ClientPolicy, ConfiguredCa};
 use crate::clock::Clock;
 
 /// Why there is no TLS configuration.
@@ -27,20 +26,22 @@ pub(crate) enum TlsError {
 }
 
 /// Reads the CA of client certificates: who shows none is let in by TLS, and told by the daemon if that is not enough.
-pub(crate) fn client_verifier(ca: &Path) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+pub(crate) fn client_verifier(ca: &Path) -> Result<ClientCa, TlsError> {
     let unusable = |cause: &dyn std::fmt::Display| TlsError::ClientCa {
         path: ca.to_owned(),
         cause: cause.to_string(),
     };
     let mut roots = RootCertStore::empty();
-    for certificate in
-        casemate_keyfile::read_certificates(ca).map_err(|error| unusable(&error.cause))?
-    {
+    let certificates =
+        casemate_keyfile::read_certificates(ca).map_err(|error| unusable(&error.cause))?;
+    let version_1 = ClientTrust::of_bundle(certificates.concat());
+    for certificate in certificates {
         roots.add(CertificateDer::from(certificate)).map_err(|error| unusable(&error))?;
     }
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
-    verifier.allow_unauthenticated().build().map_err(|error| unusable(&error))
+    let webpki = verifier.allow_unauthenticated().build().map_err(|error| unusable(&error))?;
+    Ok(ClientCa { webpki, version_1 })
 }
 
 struct Current {

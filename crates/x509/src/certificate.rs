@@ -98,6 +98,12 @@ impl<'a> Certificate<'a> {
         self.parsed.subject().iter_common_name().filter_map(|name| name.as_str().ok())
     }
 
+    /// Whether this is an X.509 version 1 certificate, as plain `openssl x509 -req` writes them.
+    #[must_use]
+    pub fn is_version_1(&self) -> bool {
+        self.parsed.version() == x509_parser::x509::X509Version::V1
+    }
+
     /// Whether the subject is this cluster.
     #[must_use]
     pub fn names(&self, cluster: ClusterId) -> bool {

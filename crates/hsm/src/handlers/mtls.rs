@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use casemate_protocol::Error;
-use casemate_protocol::messages::{Answer, ChangeMtls, MtlsChange, MtlsPolicy};
+use casemate_protocol::messages::{Answer, ChangeMtls, MtlsChange, MtlsPolicy, TrustAnchor};
 use casemate_x509::{Algorithms, Certificate, PathValidator, Validity, parse_all};
 
 use crate::commands::Change;
@@ -38,6 +38,19 @@ pub(crate) fn change(context: &Context<'_>, request: ChangeMtls) -> Result<Outco
 pub struct ClientTrust(Arc<MtlsPolicy>);
 
 impl ClientTrust {
+    /// Trusts the CA certificates of a bundle (concatenated DER) that is not the cluster's policy.
+    #[must_use]
+    pub fn of_bundle(certificates: Vec<u8>) -> Self {
+        let trust_anchors = vec![TrustAnchor { reference: 0, certificates }];
+        Self(Arc::new(MtlsPolicy { trust_anchors, ..MtlsPolicy::default() }))
+    }
+
+    /// Whether a certificate has X.509 version 1, and therefore no extensions.
+    #[must_use]
+    pub fn is_version_1(certificate: &[u8]) -> bool {
+        Certificate::parse(certificate).is_some_and(|certificate| certificate.is_version_1())
+    }
+
     /// Whether any trust anchor is registered.
     #[must_use]
     pub fn has_anchors(&self) -> bool {
