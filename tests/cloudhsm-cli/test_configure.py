@@ -4,7 +4,9 @@ import json
 import os
 import tomllib
 
-from hsm import ALICE, Cli, run
+import pkcs11
+import pytest
+from hsm import ADMIN, ALICE, BOB, HOSTS, Cli, openssl, run
 from terminal import Terminal
 
 
@@ -26,6 +28,7 @@ def test_settings_accumulate_in_any_order(hsm, tmp_path):
         ("add-cluster --cluster-id ../escape", "letters, digits"),
         ("remove-cluster --cluster-id cluster-unknown", "not configured"),
         (f"-a {hsm.host} remove-cluster --cluster-id cluster-unknown", "after the subcommand"),
+        (f"--token-label {'x' * 33}", "1 to 32 bytes"),
         ("", "pass either"),
     ]:
         refused = run(f"configure-cli {options}", env=cli.env, check=False)
@@ -67,3 +70,67 @@ def test_several_clusters(hsm, start_hsm, tmp_path):
     assert cli.labels() == cli.labels("--cluster-id cluster-second") == ["elsewhere"]
     run("configure-cli remove-cluster --cluster-id cluster-second", env=cli.env)
     assert not cli.config.exists() and "cluster-second" in (tmp_path / "casemate.toml.bak").read_text()
+
+
+def test_each_cluster_has_a_slot_with_its_own_login(hsm, start_hsm, tmp_path, monkeypatch):
+    other = start_hsm()
+    other.bob.aes("only-there")
+    cli = Cli(tmp_path / "casemate.toml")
+    run("configure-pkcs11 --token-label hsm1", env=cli.env)
+    run(f"configure-pkcs11 -a {hsm.host} --hsm-ca-cert {hsm.ca}", env=cli.env)
+    run(f"configure-pkcs11 add-cluster --cluster-id cluster-second -a {other.host} --hsm-ca-cert {other.ca}", env=cli.env)
+    (tmp_path / "casemate.d/broken.toml").write_text("[cluster")
+    monkeypatch.setenv("CASEMATE_CONFIG", str(cli.config))
+
+    first, second = pkcs11.lib(os.environ["MODULE"]).get_tokens()
+    assert [(token.slot.slot_id, token.label) for token in (first, second)] == [(0, "hsm1"), (2, "cluster-second")]
+    with second.open(user_pin=BOB[1]) as there:
+        with first.open() as here, pytest.raises(pkcs11.UserNotLoggedIn):
+            here.generate_key(pkcs11.KeyType.AES, 256)
+        with first.open(user_pin=ALICE[1]) as here:
+            here.generate_key(pkcs11.KeyType.AES, 256, label="session-key")
+            assert [key.label for key in here.get_objects()] == ["session-key"]
+            assert [key.label for key in there.get_objects()] == ["only-there"]
+        assert [key.label for key in there.get_objects()] == ["only-there"]
+
+
+def test_a_configuration_written_without_an_hsm_verifies_the_cluster_later(hsm, start_hsm, tmp_path):
+    unreachable, foreign = next(HOSTS), start_hsm()
+    cli = Cli(tmp_path / "casemate.toml", ALICE)
+
+    def move_to(host):
+        cli.config.write_text(written.replace(unreachable, host))
+
+    assert b"accept any cluster under the CA" in run(f"configure-pkcs11 -a {unreachable} --hsm-ca-cert {hsm.ca}", env=cli.env).stderr
+    written = cli.config.read_text()
+    move_to(foreign.host)
+    assert "not signed by the CA" in cli.error("key list")
+    move_to(hsm.host)
+    assert cli.labels() == []
+    run(f"pkcs11-tool --module {os.environ['MODULE']} --login --pin {ALICE[1]} --list-objects", env=cli.env)
+    for command in ("export", "verify"):
+        run(f"casemate audit {command} audit.jsonl", env=cli.env | {"CASEMATE_ROLE": ADMIN[0], "CASEMATE_PIN": ADMIN[1]})
+
+    run(f"configure-pkcs11 -a {hsm.host}", env=cli.env)
+    pinned = tomllib.loads(cli.config.read_text())["cluster"]
+    run(f"configure-pkcs11 -a {unreachable}", env=cli.env)
+    assert "cluster_key_sha256" in pinned
+    assert tomllib.loads(cli.config.read_text())["cluster"] == pinned | {"addresses": [f"{unreachable}:2223"]}
+
+
+def test_a_version_1_client_certificate_is_checked_against_the_daemons_ca(start_hsm, tmp_path):
+    new_key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+    request = openssl(f"req -new {new_key} -subj /CN=client -keyout client.key")
+    for name in ("ours", "foreign"):
+        openssl(f"req -x509 {new_key} -subj /CN=clients -keyout {name}.key -out {name}-ca.crt")
+        openssl(f"x509 -req -CA {name}-ca.crt -CAkey {name}.key -out {name}.crt", request)
+    create = "[create]\nactivation_open = true\npassword_rounds = 10\n"
+    hsm = start_hsm(f"{create}[client_certificates]\nca = '{tmp_path}/ours-ca.crt'\nrequired = false\n")
+    hsm.initialize()
+    hsm.activate()
+
+    run("configure-cli --client-cert-hsm-tls-file ours.crt --client-key-hsm-tls-file client.key", env=hsm.alice.env)
+    assert hsm.alice.labels() == []
+    run("configure-cli --client-cert-hsm-tls-file foreign.crt --client-key-hsm-tls-file client.key", env=hsm.alice.env)
+    hsm.config.write_text(hsm.config.read_text().replace("[client]\n", "[client]\ndeadline_ms = 3000\n"))
+    assert "`client.certificate`: no CA that the HSM trusts" in hsm.alice.error("key list")

@@ -3,22 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use casemate_sdk::ConfigFile;
+use casemate_sdk::admin::Trust;
 
 use crate::error::{Result, failed};
-
-/// The directory of further clusters that belongs to the configuration at `main`.
-pub(crate) fn directory(main: &Path) -> PathBuf {
-    main.with_extension("d")
-}
-
-/// The files of the further clusters, sorted.
-pub(crate) fn others(main: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(directory(main)).into_iter().flatten().flatten();
-    let mut paths: Vec<_> = entries.map(|entry| entry.path()).collect();
-    paths.retain(|path| path.extension().is_some_and(|extension| extension == "toml"));
-    paths.sort();
-    paths
-}
 
 pub(crate) fn named<'a>(others: &'a [PathBuf], id: &str) -> Option<&'a PathBuf> {
     others.iter().find(|path| path.file_stem().is_some_and(|stem| stem == id))
@@ -31,8 +18,8 @@ fn has_id(file: &ConfigFile, id: &str) -> bool {
 
 /// The values of `--cluster-id` that select each cluster, for messages.
 pub(crate) fn names(main: &ConfigFile) -> String {
-    let own = main.config.trust.as_ref().map(|trust| trust.cluster.to_string());
-    let others = others(&main.path);
+    let own = main.config.trust.as_ref().and_then(Trust::cluster_id).map(|id| id.to_string());
+    let others = ConfigFile::further_paths(&main.path);
     let stems = others.iter().filter_map(|path| Some(path.file_stem()?.to_str()?.to_owned()));
     Vec::from_iter(main.api_id.clone().or(own).into_iter().chain(stems)).join(", ")
 }
@@ -40,7 +27,7 @@ pub(crate) fn names(main: &ConfigFile) -> String {
 /// Finds a cluster by file name, API id or cluster id. Clones share only the last.
 pub(crate) fn choose(main: ConfigFile, id: &str) -> Result<ConfigFile> {
     let load = |path: &Path| ConfigFile::load(path).map_err(casemate_sdk::Error::from);
-    let others = others(&main.path);
+    let others = ConfigFile::further_paths(&main.path);
     if let Some(path) = named(&others, id) {
         return Ok(load(path)?);
     }

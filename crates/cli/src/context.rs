@@ -73,7 +73,9 @@ impl Context {
         }
         let file = match &self.cluster_id {
             Some(id) => clusters::choose(main, id)?,
-            None if self.output.is_cloudhsm() && !clusters::others(&main.path).is_empty() => {
+            None if self.output.is_cloudhsm()
+                && !ConfigFile::further_paths(&main.path).is_empty() =>
+            {
                 return Err(usage(format!(
                     "several clusters are configured: pass --cluster-id with one of {}",
                     clusters::names(&main)
@@ -136,7 +138,7 @@ impl Context {
         if let Some(user) = sessions.find(path).and_then(|session| session.client.user()) {
             return Err(failed(format!("{user} is already logged in: run `logout` first")));
         }
-        let several = Config::path().is_ok_and(|main| !clusters::others(&main).is_empty());
+        let several = Config::path().is_ok_and(|main| !ConfigFile::further_paths(&main).is_empty());
         sessions.insert(path, self.cluster_id().filter(|_| several), self.open(credentials, how)?);
         Ok(())
     }

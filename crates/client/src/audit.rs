@@ -7,7 +7,7 @@ use casemate_protocol::messages::{AuditEntry, AuditHead};
 use casemate_protocol::statements;
 
 use crate::config::Trust;
-use crate::trust::cluster_key;
+use crate::trust::signer;
 
 /// Why a log is refused.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -59,8 +59,9 @@ impl Chain {
     pub fn confirm(&self, head: &AuditHead, trust: &Trust) -> Result<(), AuditError> {
         // By the time at which it was signed: a log outlives certificates.
         let then = Duration::from_millis(head.time_ms);
-        let key = cluster_key(trust, &head.certificate, then).map_err(AuditError::OtherCluster)?;
-        let statement = statements::audit_head(trust.cluster, head);
+        let (cluster, key) =
+            signer(trust, &head.certificate, then).map_err(AuditError::OtherCluster)?;
+        let statement = statements::audit_head(cluster, head);
         verify_spki(&key, Hash::Sha256, &statement, &head.signature)
             .map_err(|_error| AuditError::OtherCluster("invalid signature".to_owned()))?;
         let same = head.number == self.number && head.sha256 == self.head;

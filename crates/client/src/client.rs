@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -52,6 +52,8 @@ pub struct Client {
     pub(crate) changes: Mutex<Changes>,
     pub(crate) seen: Seen,
     pub(crate) scopes: Scopes,
+    /// The cluster that this client reached first, if its configuration accepts any.
+    first_cluster: OnceLock<Vec<u8>>,
     unconfirmed: Unconfirmed,
     down: AtomicBool,
 }
@@ -95,6 +97,7 @@ impl Client {
             changes: Mutex::default(),
             seen: Seen::default(),
             scopes: Scopes::default(),
+            first_cluster: OnceLock::new(),
             unconfirmed: Unconfirmed::default(),
             down: AtomicBool::new(false),
         }
@@ -127,6 +130,18 @@ impl Client {
     /// [`ClientError`].
     pub fn call_within(&self, ask: Ask, deadline: Duration) -> Result<Answer, ClientError> {
         self.ask(ask, deadline).map(|answered| answered.answer)
+    }
+
+    /// Refuses an HSM of a second cluster under the same CA, which would split the keys over both.
+    pub(crate) fn require_same_cluster(&self, link: &Link) -> Result<(), AttemptError> {
+        let cluster = &link.hello().cluster;
+        let accepts_any =
+            self.config.trust.as_ref().is_some_and(|trust| trust.cluster_id().is_none());
+        if accepts_any && self.first_cluster.get_or_init(|| cluster.clone()) != cluster {
+            let cause = "`cluster.addresses` names HSMs of different clusters".to_owned();
+            return Err(AttemptError::Untrusted { address: link.address().to_owned(), cause });
+        }
+        Ok(())
     }
 
     pub(crate) fn next_sequence(&self) -> u64 {

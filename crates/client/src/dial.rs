@@ -13,10 +13,10 @@ use casemate_protocol::messages::{ClientHello, PROTOCOL_MAX, PROTOCOL_MIN, Serve
 use casemate_protocol::statements;
 use prost::Message as _;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, ClientConnection};
+use rustls::{AlertDescription, ClientConfig, ClientConnection};
 use rustls_pki_types::ServerName;
 
-use crate::config::Config;
+use crate::config::{Config, Trust};
 use crate::error::AttemptError;
 use crate::link::{Greeted, Link};
 use crate::platform::{READABLE, WRITABLE};
@@ -100,11 +100,11 @@ pub(crate) fn session(config: &Config) -> io::Result<(ClientConnection, Arc<Veri
 }
 
 fn hello(config: &Config) -> io::Result<Vec<u8>> {
-    let cluster = config.trust.as_ref().map(|trust| trust.cluster.as_bytes().to_vec());
+    let cluster = config.trust.as_ref().and_then(Trust::cluster_id);
     let hello = ClientHello {
         protocol_min: PROTOCOL_MIN,
         protocol_max: PROTOCOL_MAX,
-        cluster: cluster.unwrap_or_default(),
+        cluster: cluster.map_or_else(Vec::new, |id| id.as_bytes().to_vec()),
         software: concat!("casemate-client ", env!("CARGO_PKG_VERSION")).to_owned(),
     };
     let mut frames = Vec::new();
@@ -260,8 +260,26 @@ fn unreachable(address: &str, cause: &io::Error) -> AttemptError {
         io::ErrorKind::ConnectionRefused => AttemptError::Refuses { address },
         // A caller whose own deadline passes first reports the same silence in these words.
         io::ErrorKind::TimedOut => AttemptError::Late { address },
-        _ => AttemptError::Unreachable { address, cause: cause.to_string() },
+        _ => AttemptError::Unreachable { address, cause: explain(cause) },
     }
+}
+
+/// Words the TLS alerts by which an HSM rejects a client certificate.
+fn explain(cause: &io::Error) -> String {
+    let tls = cause.get_ref().and_then(|inner| inner.downcast_ref());
+    let Some(rustls::Error::AlertReceived(alert)) = tls else { return cause.to_string() };
+    let reasons = [
+        (AlertDescription::UnknownCA, "no CA that the HSM trusts has issued it"),
+        (AlertDescription::CertificateExpired, "it has expired or is not valid yet"),
+        (AlertDescription::UnsupportedCertificate, "it is not for client authentication"),
+        (AlertDescription::DecryptError, "its signature is invalid or uses another CA's key"),
+        (AlertDescription::BadCertificate, "it is malformed"),
+        (AlertDescription::CertificateUnknown, "it is not a valid end-entity certificate"),
+    ];
+    reasons.iter().find(|(known, _)| known == alert).map_or_else(
+        || cause.to_string(),
+        |(_, reason)| format!("it rejects the file in `client.certificate`: {reason}"),
+    )
 }
 
 #[cfg(test)]

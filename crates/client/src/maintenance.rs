@@ -198,6 +198,7 @@ impl Client {
                     return Ok(Progress::Healthy);
                 }
                 Dialed::Link(link) => {
+                    self.require_same_cluster(&link)?;
                     self.hsms.has_workers(hsm, link.hello().connections);
                     maintenance.name.led_to(link.peer());
                     if let Some(silent) = silent {

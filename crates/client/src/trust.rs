@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use casemate_crypto::digest;
+use casemate_protocol::identity::ClusterId;
 use casemate_x509::{
     Algorithms, Certificate, PathError, PathValidator, Validity, ValidityError, parse_all,
 };
@@ -65,7 +66,7 @@ fn check_cluster<'a>(
         }
         check_identity(trust, certificate).map(|()| certificate.clone())
     };
-    let previous = others.iter().find(|certificate| certificate.names(trust.cluster));
+    let previous = others.iter().find(|certificate| named_cluster(trust, certificate).is_some());
     check(current).or_else(|cause| previous.and_then(|it| check(it).ok()).ok_or(cause))
 }
 
@@ -83,13 +84,21 @@ fn explain(error: &PathError) -> String {
     }
 }
 
+/// Returns the cluster that a certificate names, if `trust` accepts that cluster.
+fn named_cluster(trust: &Trust, certificate: &Certificate<'_>) -> Option<ClusterId> {
+    match trust.cluster_id() {
+        Some(required) => certificate.names(required).then_some(required),
+        None => certificate.common_names().find_map(|name| name.parse().ok()),
+    }
+}
+
 fn check_identity(trust: &Trust, certificate: &Certificate<'_>) -> Result<(), String> {
-    if !certificate.names(trust.cluster) {
+    if named_cluster(trust, certificate).is_none() {
         let names: Vec<_> = certificate.common_names().collect();
         return Err(format!(
             "its certificate is for {}, not for {}",
             names.join(", "),
-            trust.cluster
+            trust.describe()
         ));
     }
     if trust.key_sha256.is_some_and(|pinned| pinned != digest::sha256(&[certificate.spki()])) {
@@ -112,7 +121,18 @@ pub(crate) fn check_issued<'a>(
 /// # Errors
 /// What differs, in words.
 pub fn cluster_key(trust: &Trust, certificate: &[u8], now: Duration) -> Result<Vec<u8>, String> {
-    check_cluster(trust, certificate, valid_at(now.as_secs())).map(|it| it.spki().to_vec())
+    signer(trust, certificate, now).map(|(_, key)| key)
+}
+
+/// Returns the id and the key of the cluster whose certificate was valid at a time since 1970.
+pub(crate) fn signer(
+    trust: &Trust,
+    bundle: &[u8],
+    then: Duration,
+) -> Result<(ClusterId, Vec<u8>), String> {
+    let certificate = check_cluster(trust, bundle, valid_at(then.as_secs()))?;
+    let cluster = named_cluster(trust, &certificate).unwrap_or(trust.cluster);
+    Ok((cluster, certificate.spki().to_vec()))
 }
 
 /// Checks the chain that the other side presents.
@@ -182,7 +202,6 @@ impl ServerCertVerifier for Verifier {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use casemate_protocol::identity::ClusterId;
     use rcgen::{CertificateParams, DnType, Issuer, KeyPair, PublicKeyData as _};
 
     /// 2030-01-01.

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use casemate_sdk::{Client, ClusterId, Config};
+use casemate_sdk::{Client, ClusterId, Config, ConfigFile};
 use toml::{Table, Value};
 
 use crate::encoding::Request;
@@ -14,18 +14,19 @@ use crate::failure::{Failure, Result};
 static CLIENTS: RwLock<BTreeMap<u64, Arc<Client>>> = RwLock::new(BTreeMap::new());
 static NEXT_HANDLE: AtomicU64 = AtomicU64::new(1);
 
-/// Opens a client for what `Configuration.java` wrote.
-pub(crate) fn open(request: &mut Request<'_>) -> Result<u64> {
-    let config = match request.number()? {
-        0 => Config::find()?,
-        1 => Config::load(Path::new(request.text()?))?,
-        2 => configured_in_code(request)?,
+/// Opens a client for what `Configuration.java` wrote. Also returns `client.clear_key_extraction`.
+pub(crate) fn open(request: &mut Request<'_>) -> Result<(u64, bool)> {
+    let from_file = |file: ConfigFile| (file.config, file.clear_key_extraction);
+    let (config, clear_key_extraction) = match request.number()? {
+        0 => from_file(ConfigFile::find()?),
+        1 => from_file(ConfigFile::load(Path::new(request.text()?))?),
+        2 => (configured_in_code(request)?, false),
         _ => return Err(Failure::malformed()),
     };
     let client = Arc::new(Client::new(config));
     let handle = NEXT_HANDLE.fetch_add(1, Ordering::Relaxed);
     CLIENTS.write().unwrap_or_else(PoisonError::into_inner).insert(handle, client);
-    Ok(handle)
+    Ok((handle, clear_key_extraction))
 }
 
 pub(crate) fn get(handle: u64) -> Result<Arc<Client>> {

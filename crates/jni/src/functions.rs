@@ -38,7 +38,10 @@ const DECAPSULATE: u64 = 22;
 pub(crate) fn execute(bytes: &[u8]) -> Result<Reply> {
     let request = &mut Request(bytes);
     match (request.number()?, request.number()?) {
-        (OPEN, _) => Ok(Reply::success().number(clients::open(request)?)),
+        (OPEN, _) => {
+            let (handle, clear_key_extraction) = clients::open(request)?;
+            Ok(Reply::success().number(handle).number(clear_key_extraction.into()))
+        }
         (CLOSE, handle) => {
             clients::close(handle);
             Ok(Reply::success())

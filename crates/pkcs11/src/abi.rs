@@ -8,18 +8,39 @@
 //! the input was copied.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 
 use cryptoki_sys as ck;
 
 use crate::code::{Code, Result};
+use crate::handles::slot_of;
 use crate::library::Library;
 use crate::process;
+use crate::sessions::Session;
+use crate::token::Token;
 use crate::ulong::narrow;
 
 /// Runs a function: the library must be initialised, and no panic leaves it.
-pub(crate) fn enter(call: impl FnOnce(&Arc<Library>) -> Result<()>) -> ck::CK_RV {
-    enter_bare(|| call(&process::library()?))
+pub(crate) fn enter(call: impl FnOnce(&Library) -> Result<()>) -> ck::CK_RV {
+    enter_bare(|| call(&*process::library()?))
+}
+
+/// Runs a function on the token in a slot.
+pub(crate) fn enter_slot(
+    slot: ck::CK_SLOT_ID,
+    call: impl FnOnce(&Token) -> Result<()>,
+) -> ck::CK_RV {
+    enter(|library| call(library.token(slot).ok_or(Code::SLOT_ID_INVALID)?))
+}
+
+/// Runs a function on a session and its token.
+pub(crate) fn enter_session(
+    handle: ck::CK_SESSION_HANDLE,
+    call: impl FnOnce(&Token, &Session) -> Result<()>,
+) -> ck::CK_RV {
+    enter(|library| {
+        let token = library.token(slot_of(handle)).ok_or(Code::SESSION_HANDLE_INVALID)?;
+        call(token, &*token.session(handle)?)
+    })
 }
 
 /// Runs a function that needs no library.

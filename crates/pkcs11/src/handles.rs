@@ -8,15 +8,32 @@ use cryptoki_sys as ck;
 
 use crate::ulong::{narrow, widen};
 
-/// Counts through the handles whose top bit is clear, and wraps around.
+/// A session's handle has its slot in the bits above these, which leave room for 32-bit handles.
+const COUNTER_BITS: u32 = ck::CK_ULONG::BITS - 7;
+
+/// The top bit of a handle stays clear, for programs that store it in a signed integer.
+pub(crate) const SLOTS_MAX: ck::CK_SLOT_ID = 64;
+
+pub(crate) const fn slot_of(session: ck::CK_SESSION_HANDLE) -> ck::CK_SLOT_ID {
+    session >> COUNTER_BITS
+}
+
+/// Counts through the handles of one slot, and wraps around.
 #[derive(Default)]
-pub(crate) struct Counter(AtomicU64);
+pub(crate) struct Counter {
+    slot: ck::CK_SLOT_ID,
+    count: AtomicU64,
+}
 
 impl Counter {
+    pub(crate) const fn in_slot(slot: ck::CK_SLOT_ID) -> Self {
+        Self { slot, count: AtomicU64::new(0) }
+    }
+
     pub(crate) fn next(&self, in_use: impl Fn(ck::CK_ULONG) -> bool) -> ck::CK_ULONG {
         loop {
-            let count = self.0.fetch_add(1, Ordering::Relaxed);
-            let handle = narrow(count & widen(ck::CK_ULONG::MAX >> 1));
+            let count = self.count.fetch_add(1, Ordering::Relaxed) & !(u64::MAX << COUNTER_BITS);
+            let handle = (self.slot << COUNTER_BITS) | narrow(count);
             if handle != ck::CK_INVALID_HANDLE && !in_use(handle) {
                 return handle;
             }
@@ -76,8 +93,14 @@ mod tests {
 
     #[test]
     fn a_counter_that_wraps_skips_zero_and_handles_in_use() {
-        let last = ck::CK_ULONG::MAX >> 1;
-        let counter = Counter(widen(last).into());
+        let last = (1 << COUNTER_BITS) - 1;
+        let counter = Counter { slot: 0, count: widen(last).into() };
         assert_eq!([(); 2].map(|()| counter.next(|handle| handle == 1)), [last, 2]);
+    }
+
+    #[test]
+    fn a_counter_that_wraps_stays_in_its_slot() {
+        let counter = Counter { slot: SLOTS_MAX - 1, count: u64::MAX.into() };
+        assert_eq!([(); 2].map(|()| slot_of(counter.next(|_| false))), [SLOTS_MAX - 1; 2]);
     }
 }

@@ -38,6 +38,7 @@ mod platform;
 mod process;
 mod profile;
 mod sessions;
+mod token;
 mod ulong;
 
 use cryptoki_sys::{

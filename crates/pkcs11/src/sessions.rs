@@ -35,14 +35,17 @@ impl Session {
     }
 }
 
-/// All sessions.
-#[derive(Default)]
+/// The sessions of one slot.
 pub(crate) struct Sessions {
     open: RwLock<BTreeMap<ck::CK_SESSION_HANDLE, Arc<Session>>>,
     counter: Counter,
 }
 
 impl Sessions {
+    pub(crate) fn new(slot: ck::CK_SLOT_ID) -> Self {
+        Self { open: RwLock::default(), counter: Counter::in_slot(slot) }
+    }
+
     /// Opens a session.
     ///
     /// # Errors

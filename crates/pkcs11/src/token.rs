@@ -1,4 +1,4 @@
-//! The library between `C_Initialize` and `C_Finalize`: one cluster's client, sessions and objects.
+//! The token in one slot: a cluster's client and login, with its sessions and objects.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,11 +11,10 @@ use crate::gcm_iv::IvPolicy;
 use crate::objects::Objects;
 use crate::sessions::{Session, Sessions};
 
-/// The one slot: a cluster, for ever the same number.
-pub(crate) const SLOT: ck::CK_SLOT_ID = 0;
-
-/// The library.
-pub(crate) struct Library {
+/// One configured cluster.
+pub(crate) struct Token {
+    pub(crate) slot: ck::CK_SLOT_ID,
+    pub(crate) label: String,
     pub(crate) client: Client,
     pub(crate) sessions: Sessions,
     pub(crate) objects: Objects,
@@ -24,29 +23,18 @@ pub(crate) struct Library {
     log_in_seen: AtomicU64,
 }
 
-impl Library {
-    /// Reads the configuration; connects to nobody.
-    ///
-    /// # Errors
-    /// `CKR_GENERAL_ERROR` without a usable configuration: the log says what is wrong with it.
-    pub(crate) fn new() -> Result<Self> {
-        let file = ConfigFile::find();
-        let first = crate::log::start(file.as_ref().ok().map(|file| &file.config));
-        let file = file.map_err(|cause| {
-            tracing::error!(%cause, "casemate cannot start");
-            Code::GENERAL_ERROR
-        })?;
-        // `find` logs this too, but the first time there is no log yet.
-        if first && let Some(warning) = &file.warning {
-            tracing::warn!("{warning}");
-        }
-        Ok(Self {
+impl Token {
+    /// Connects to no HSM yet.
+    pub(crate) fn new(slot: ck::CK_SLOT_ID, file: ConfigFile, default_label: &str) -> Self {
+        Self {
+            slot,
+            label: file.token_label.unwrap_or_else(|| default_label.to_owned()),
             client: Client::new(file.config).with_profile(crate::profile::select(file.profile)),
-            sessions: Sessions::default(),
+            sessions: Sessions::new(slot),
             objects: Objects::default(),
             ivs: IvPolicy::default(),
             log_in_seen: AtomicU64::new(0),
-        })
+        }
     }
 
     /// Resolves a key handle; asks the cluster only the first time.
@@ -124,7 +112,7 @@ impl Library {
     }
 }
 
-/// Ends a log-in, if there is one. Here that cannot fail; what could not be revoked is said (design §6).
+/// Ends a log-in, if there is one. A logout that does not reach the cluster is only logged.
 pub(crate) fn end_log_in(client: &Client) {
     if client.is_logged_in()
         && let Err(cause) = client.logout()

@@ -10,7 +10,10 @@ use casemate_protocol::limits;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use serde::Deserialize;
 
+mod file;
 mod search;
+
+pub use file::{ConfigFile, Profile};
 
 /// Why there is no usable configuration.
 #[derive(Debug, thiserror::Error)]
@@ -57,6 +60,7 @@ struct ClusterSection {
     addresses: Vec<String>,
     ca: Option<PathBuf>,
     cluster_key_sha256: Option<String>,
+    token_label: Option<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -70,6 +74,7 @@ struct ClientSection {
     key: Option<PathBuf>,
     passphrase_file: Option<PathBuf>,
     profile: Profile,
+    clear_key_extraction: bool,
 }
 
 /// What the client shows if the HSMs ask for a certificate.
@@ -96,12 +101,32 @@ impl From<Identity> for ClientIdentity {
 /// How a cluster is known to be the one that is meant.
 #[derive(Clone, Debug)]
 pub struct Trust {
-    /// Its id, which its certificate names.
+    /// The id that its certificate must name, or [`Self::ANY_CLUSTER`].
     pub cluster: ClusterId,
     /// The customer's CA certificates, as concatenated DER.
     pub ca: Vec<u8>,
     /// SHA-256 of the cluster key's SubjectPublicKeyInfo, if it is pinned.
     pub key_sha256: Option<[u8; 32]>,
+}
+
+impl Trust {
+    /// The value of `cluster.id` that stands for [`Self::ANY_CLUSTER`].
+    pub const ANY: &str = "any";
+
+    /// Accepts any cluster that the CA certified. A client stays with the first one it reaches.
+    pub const ANY_CLUSTER: ClusterId = ClusterId::from_bytes(*b"anycluster");
+
+    /// Returns the required cluster, or `None` if any is accepted.
+    #[must_use]
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        Some(self.cluster).filter(|id| *id != Self::ANY_CLUSTER)
+    }
+
+    /// Names the accepted clusters in a message.
+    #[must_use]
+    pub fn describe(&self) -> String {
+        self.cluster_id().map_or_else(|| "a cluster under the CA".to_owned(), |id| id.to_string())
+    }
 }
 
 /// What a client must know.
@@ -191,10 +216,10 @@ impl Config {
     /// # Errors
     /// [`ConfigError`].
     pub fn read(bytes: &[u8], path: &Path) -> Result<Self, ConfigError> {
-        Ok(Self::parse(bytes, path)?.0)
+        Ok(Self::parse(bytes, path)?.config)
     }
 
-    fn parse(bytes: &[u8], path: &Path) -> Result<(Self, Profile, Option<String>), ConfigError> {
+    fn parse(bytes: &[u8], path: &Path) -> Result<ConfigFile, ConfigError> {
         let name = path.display().to_string();
         let wrong = |cause: String| ConfigError::Wrong { path: name.clone(), cause };
         let text = decode_text(bytes);
@@ -213,8 +238,8 @@ impl Config {
         };
         let trust = match (file.cluster.id, file.cluster.ca) {
             (Some(id), Some(ca)) => {
-                let cluster =
-                    id.parse().map_err(|error| wrong(format!("`cluster.id`: {error}")))?;
+                let cluster = if id == Trust::ANY { Ok(Trust::ANY_CLUSTER) } else { id.parse() };
+                let cluster = cluster.map_err(|error| wrong(format!("`cluster.id`: {error}")))?;
                 let ca =
                     files.certificates(&ca_path(directory, &ca)).map_err(unusable_ca)?.concat();
                 let pin = file.cluster.cluster_key_sha256.as_deref().map(read_pin);
@@ -239,97 +264,40 @@ impl Config {
             (None, None) => None,
             _ => return Err(wrong("`client.certificate` and `client.key` go together".to_owned())),
         };
-        let deadline_ms = file.client.deadline_ms.unwrap_or(limits::DEADLINE_MS);
-        if deadline_ms > limits::DEADLINE_MS_MAX {
-            return Err(wrong(format!(
-                "`client.deadline_ms` is at most {}: a write that is retried later could be applied twice",
-                limits::DEADLINE_MS_MAX
-            )));
-        }
+        let deadline = deadline(file.client.deadline_ms).map_err(wrong)?;
         let config = Self {
             addresses: file.cluster.addresses,
             every_hsm: true,
             trust,
-            deadline: Duration::from_millis(deadline_ms),
+            deadline,
             start_patience: Duration::MAX,
             polling: Duration::from_micros(file.client.polling_us.unwrap_or(POLLING_US).min(1_000)),
             keep_password: file.client.keep_password.unwrap_or(true),
             log_file: file.client.log_file.map(|file| directory.join(file)),
             identity: identity.map(Arc::new),
         };
-        Ok((config, file.client.profile, file.cluster.api_id))
+        let token_label = file.cluster.token_label;
+        let checked = token_label.as_deref().map_or(Ok(()), ConfigFile::check_token_label);
+        checked.map_err(|rule| wrong(format!("`cluster.token_label`: {rule}")))?;
+        Ok(ConfigFile {
+            path: path.to_owned(),
+            config,
+            profile: file.client.profile,
+            api_id: file.cluster.api_id,
+            token_label,
+            clear_key_extraction: file.client.clear_key_extraction,
+            warning: None,
+        })
     }
 }
 
-/// Which behaviour applications expect where PKCS#11 and AWS CloudHSM differ.
-#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq)]
-#[serde(rename_all = "lowercase")]
-#[non_exhaustive]
-pub enum Profile {
-    /// As the PKCS#11 standard specifies.
-    #[default]
-    Standard,
-    /// As AWS CloudHSM behaves.
-    CloudHsm,
-}
-
-impl Profile {
-    /// Reads `CASEMATE_PROFILE`.
-    ///
-    /// # Errors
-    /// [`ConfigError::Wrong`] for an unknown profile.
-    pub fn from_environment() -> Result<Option<Self>, ConfigError> {
-        const NAME: &str = "CASEMATE_PROFILE";
-        let value = search::variable(NAME).unwrap_or_default();
-        match value.to_ascii_lowercase().to_str() {
-            Some("") => Ok(None),
-            Some("standard") => Ok(Some(Self::Standard)),
-            Some("cloudhsm") => Ok(Some(Self::CloudHsm)),
-            _ => Err(ConfigError::Wrong {
-                path: NAME.to_owned(),
-                cause: format!("expected `standard` or `cloudhsm`, found {value:?}"),
-            }),
-        }
-    }
-}
-
-/// A configuration file: the connection settings, and those of the interfaces above the client.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct ConfigFile {
-    /// Where it was found.
-    pub path: PathBuf,
-    /// The connection settings.
-    pub config: Config,
-    /// `CASEMATE_PROFILE`, or else `client.profile`.
-    pub profile: Profile,
-    /// `cluster.api_id`: the cluster's id in the `cloudhsmv2` API.
-    pub api_id: Option<String>,
-    /// Set if `./casemate.toml` competed with another file. [`Self::find`] also logs it.
-    pub warning: Option<String>,
-}
-
-impl ConfigFile {
-    /// Reads the file that [`Config::path`] returns.
-    ///
-    /// # Errors
-    /// [`ConfigError`].
-    pub fn find() -> Result<Self, ConfigError> {
-        let search::Choice { path, warning } = locate()?;
-        if let Some(warning) = &warning {
-            tracing::warn!("{warning}");
-        }
-        Ok(Self { warning, ..Self::load(&path)? })
-    }
-
-    /// Reads the given file.
-    ///
-    /// # Errors
-    /// [`ConfigError`].
-    pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        let (config, profile, api_id) = Config::parse(&read(path)?, path)?;
-        let profile = Profile::from_environment()?.unwrap_or(profile);
-        Ok(Self { path: path.to_owned(), config, profile, api_id, warning: None })
+fn deadline(configured_ms: Option<u64>) -> Result<Duration, String> {
+    match configured_ms.unwrap_or(limits::DEADLINE_MS) {
+        ms @ ..=limits::DEADLINE_MS_MAX => Ok(Duration::from_millis(ms)),
+        _ => Err(format!(
+            "`client.deadline_ms` is at most {}: a write that is retried later could be applied twice",
+            limits::DEADLINE_MS_MAX
+        )),
     }
 }
 

@@ -5,7 +5,7 @@ use cryptoki_sys as ck;
 
 use super::copied_and_output;
 use super::digest::cancelled;
-use crate::abi::{Output, enter};
+use crate::abi::{Output, enter_session};
 use crate::functions::cipher;
 use crate::mechanism;
 use crate::operations::Direction::{Decrypt, Encrypt};
@@ -15,14 +15,13 @@ pub(crate) unsafe extern "C" fn C_EncryptInit(
     mechanism: ck::CK_MECHANISM_PTR,
     key: ck::CK_OBJECT_HANDLE,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         if mechanism.is_null() {
             return cancelled(session.active().encrypt.take());
         }
         // SAFETY: the caller's promise.
-        let chosen = unsafe { mechanism::read(library, mechanism, Functions::ENCRYPT) }?;
-        cipher::begin(library, &session, Encrypt, chosen, key)
+        let chosen = unsafe { mechanism::read(token, mechanism, Functions::ENCRYPT) }?;
+        cipher::begin(token, session, Encrypt, chosen, key)
     })
 }
 
@@ -33,11 +32,10 @@ pub(crate) unsafe extern "C" fn C_Encrypt(
     output: ck::CK_BYTE_PTR,
     output_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
         let given = unsafe { copied_and_output((data, data_length), (output, output_length)) };
-        cipher::whole(library, &session, Encrypt, given)
+        cipher::whole(token, session, Encrypt, given)
     })
 }
 
@@ -48,11 +46,10 @@ pub(crate) unsafe extern "C" fn C_EncryptUpdate(
     output: ck::CK_BYTE_PTR,
     output_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
         let given = unsafe { copied_and_output((part, part_length), (output, output_length)) };
-        cipher::part(library, &session, Encrypt, given)
+        cipher::part(token, session, Encrypt, given)
     })
 }
 
@@ -61,10 +58,9 @@ pub(crate) unsafe extern "C" fn C_EncryptFinal(
     output: ck::CK_BYTE_PTR,
     output_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
-        cipher::last(library, &session, Encrypt, unsafe { Output::new(output, output_length) })
+        cipher::last(token, session, Encrypt, unsafe { Output::new(output, output_length) })
     })
 }
 
@@ -73,14 +69,13 @@ pub(crate) unsafe extern "C" fn C_DecryptInit(
     mechanism: ck::CK_MECHANISM_PTR,
     key: ck::CK_OBJECT_HANDLE,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         if mechanism.is_null() {
             return cancelled(session.active().decrypt.take());
         }
         // SAFETY: the caller's promise.
-        let chosen = unsafe { mechanism::read(library, mechanism, Functions::DECRYPT) }?;
-        cipher::begin(library, &session, Decrypt, chosen, key)
+        let chosen = unsafe { mechanism::read(token, mechanism, Functions::DECRYPT) }?;
+        cipher::begin(token, session, Decrypt, chosen, key)
     })
 }
 
@@ -91,11 +86,10 @@ pub(crate) unsafe extern "C" fn C_Decrypt(
     output: ck::CK_BYTE_PTR,
     output_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
         let given = unsafe { copied_and_output((data, data_length), (output, output_length)) };
-        cipher::whole(library, &session, Decrypt, given)
+        cipher::whole(token, session, Decrypt, given)
     })
 }
 
@@ -106,11 +100,10 @@ pub(crate) unsafe extern "C" fn C_DecryptUpdate(
     output: ck::CK_BYTE_PTR,
     output_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
         let given = unsafe { copied_and_output((part, part_length), (output, output_length)) };
-        cipher::part(library, &session, Decrypt, given)
+        cipher::part(token, session, Decrypt, given)
     })
 }
 
@@ -119,9 +112,8 @@ pub(crate) unsafe extern "C" fn C_DecryptFinal(
     output: ck::CK_BYTE_PTR,
     output_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
-        cipher::last(library, &session, Decrypt, unsafe { Output::new(output, output_length) })
+        cipher::last(token, session, Decrypt, unsafe { Output::new(output, output_length) })
     })
 }

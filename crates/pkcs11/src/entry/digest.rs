@@ -3,7 +3,7 @@
 use casemate_sdk::Functions;
 use cryptoki_sys as ck;
 
-use crate::abi::{self, Output, enter};
+use crate::abi::{self, Output, enter_session};
 use crate::functions::digest;
 use crate::mechanism;
 
@@ -11,14 +11,13 @@ pub(crate) unsafe extern "C" fn C_DigestInit(
     session: ck::CK_SESSION_HANDLE,
     mechanism: ck::CK_MECHANISM_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |_, session| {
         if mechanism.is_null() {
             return cancelled(session.active().digest.take());
         }
         // SAFETY: the caller's promise.
         let row = unsafe { mechanism::row(mechanism, Functions::DIGEST) }?;
-        digest::begin(&session, row)
+        digest::begin(session, row)
     })
 }
 
@@ -34,13 +33,12 @@ pub(crate) unsafe extern "C" fn C_Digest(
     digest: ck::CK_BYTE_PTR,
     digest_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |_, session| {
         // SAFETY: the caller's promise.
         let given = unsafe { abi::slice(data, data_length) };
         // SAFETY: the caller's promise.
         let output = unsafe { Output::new(digest, digest_length) };
-        digest::whole(&session, given.and_then(|data| Ok((data, output?))))
+        digest::whole(session, given.and_then(|data| Ok((data, output?))))
     })
 }
 
@@ -49,10 +47,9 @@ pub(crate) unsafe extern "C" fn C_DigestUpdate(
     data: ck::CK_BYTE_PTR,
     data_length: ck::CK_ULONG,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |_, session| {
         // SAFETY: the caller's promise.
-        digest::part(&session, unsafe { abi::slice(data, data_length) })
+        digest::part(session, unsafe { abi::slice(data, data_length) })
     })
 }
 
@@ -60,7 +57,7 @@ pub(crate) unsafe extern "C" fn C_DigestKey(
     session: ck::CK_SESSION_HANDLE,
     key: ck::CK_OBJECT_HANDLE,
 ) -> ck::CK_RV {
-    enter(|library| digest::key(library, &*library.session(session)?, key))
+    enter_session(session, |token, session| digest::key(token, session, key))
 }
 
 pub(crate) unsafe extern "C" fn C_DigestFinal(
@@ -68,9 +65,8 @@ pub(crate) unsafe extern "C" fn C_DigestFinal(
     digest: ck::CK_BYTE_PTR,
     digest_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |_, session| {
         // SAFETY: the caller's promise.
-        digest::last(&session, unsafe { Output::new(digest, digest_length) })
+        digest::last(session, unsafe { Output::new(digest, digest_length) })
     })
 }

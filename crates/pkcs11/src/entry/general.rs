@@ -2,11 +2,10 @@
 
 use cryptoki_sys as ck;
 
-use crate::abi::{self, Place, enter, enter_bare};
+use crate::abi::{self, Place, enter, enter_bare, enter_session, enter_slot};
 use crate::code::{Code, Result};
 use crate::functions::general;
-use crate::functions::session::check_slot;
-use crate::library::{Library, SLOT};
+use crate::library::Library;
 use crate::process;
 use crate::ulong::narrow;
 
@@ -75,15 +74,14 @@ pub(crate) unsafe extern "C" fn C_GetSlotList(
     count: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
     // SAFETY: the caller's promise.
-    enter(|_| unsafe { write_list(list, count, &[SLOT]) })
+    enter(|library| unsafe { write_list(list, count, &library.slots()) })
 }
 
 pub(crate) unsafe extern "C" fn C_GetSlotInfo(
     slot: ck::CK_SLOT_ID,
     info: ck::CK_SLOT_INFO_PTR,
 ) -> ck::CK_RV {
-    enter(|_| {
-        check_slot(slot)?;
+    enter_slot(slot, |_| {
         // SAFETY: the caller's promise.
         unsafe { Place::new(info) }?.set(general::slot_info());
         Ok(())
@@ -94,10 +92,9 @@ pub(crate) unsafe extern "C" fn C_GetTokenInfo(
     slot: ck::CK_SLOT_ID,
     info: ck::CK_TOKEN_INFO_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        check_slot(slot)?;
+    enter_slot(slot, |token| {
         // SAFETY: the caller's promise.
-        unsafe { Place::new(info) }?.set(general::token_info(library));
+        unsafe { Place::new(info) }?.set(general::token_info(token));
         Ok(())
     })
 }
@@ -107,8 +104,7 @@ pub(crate) unsafe extern "C" fn C_GetMechanismList(
     list: ck::CK_MECHANISM_TYPE_PTR,
     count: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
-    enter(|_| {
-        check_slot(slot)?;
+    enter_slot(slot, |_| {
         // SAFETY: the caller's promise.
         unsafe { write_list(list, count, &general::mechanisms()) }
     })
@@ -119,8 +115,7 @@ pub(crate) unsafe extern "C" fn C_GetMechanismInfo(
     mechanism: ck::CK_MECHANISM_TYPE,
     info: ck::CK_MECHANISM_INFO_PTR,
 ) -> ck::CK_RV {
-    enter(|_| {
-        check_slot(slot)?;
+    enter_slot(slot, |_| {
         // SAFETY: the caller's promise.
         let place = unsafe { Place::new(info) }?;
         place.set(general::mechanism_info(mechanism)?);
@@ -151,8 +146,7 @@ pub(crate) unsafe extern "C" fn C_SeedRandom(
     seed: ck::CK_BYTE_PTR,
     length: ck::CK_ULONG,
 ) -> ck::CK_RV {
-    enter(|library| {
-        library.session(session)?;
+    enter_session(session, |_, _| {
         // SAFETY: the caller's promise.
         unsafe { abi::slice(seed, length) }?;
         Err(Code(ck::CKR_RANDOM_SEED_NOT_SUPPORTED))
@@ -164,10 +158,9 @@ pub(crate) unsafe extern "C" fn C_GenerateRandom(
     random: ck::CK_BYTE_PTR,
     length: ck::CK_ULONG,
 ) -> ck::CK_RV {
-    enter(|library| {
-        library.session(session)?;
+    enter_session(session, |token, _| {
         // SAFETY: the caller's promise.
         let buffer = unsafe { abi::slice_mut(random, length) }?;
-        Ok(library.client.fill_random(buffer)?)
+        Ok(token.client.fill_random(buffer)?)
     })
 }

@@ -4,7 +4,7 @@ use casemate_sdk::Functions;
 use cryptoki_sys as ck;
 
 use super::copied;
-use crate::abi::{Output, Place, Settled, enter};
+use crate::abi::{Output, Place, Settled, enter_session};
 use crate::attributes;
 use crate::code::{Code, Result};
 use crate::functions::key::{self, Wrapped};
@@ -17,14 +17,13 @@ pub(crate) unsafe extern "C" fn C_GenerateKey(
     count: ck::CK_ULONG,
     handle: ck::CK_OBJECT_HANDLE_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
         let (chosen, template, place) = unsafe {
-            let chosen = mechanism::read(library, mechanism, Functions::GENERATE)?;
+            let chosen = mechanism::read(token, mechanism, Functions::GENERATE)?;
             (chosen, attributes::read(template, count)?, Place::new(handle)?)
         };
-        place.set(key::generate(library, &session, chosen, template)?);
+        place.set(key::generate(token, session, chosen, template)?);
         Ok(())
     })
 }
@@ -39,16 +38,15 @@ pub(crate) unsafe extern "C" fn C_GenerateKeyPair(
     public_handle: ck::CK_OBJECT_HANDLE_PTR,
     private_handle: ck::CK_OBJECT_HANDLE_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
         let (chosen, public, private, places) = unsafe {
-            let chosen = mechanism::read(library, mechanism, Functions::GENERATE_KEY_PAIR)?;
+            let chosen = mechanism::read(token, mechanism, Functions::GENERATE_KEY_PAIR)?;
             let places = (Place::new(public_handle)?, Place::new(private_handle)?);
             let public = attributes::read(public, public_count)?;
             (chosen, public, attributes::read(private, private_count)?, places)
         };
-        let made = key::generate_pair(library, &session, chosen, public, private)?;
+        let made = key::generate_pair(token, session, chosen, public, private)?;
         places.0.set(made.0);
         places.1.set(made.1);
         Ok(())
@@ -63,14 +61,13 @@ pub(crate) unsafe extern "C" fn C_WrapKey(
     wrapped: ck::CK_BYTE_PTR,
     wrapped_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        library.session(session)?;
+    enter_session(session, |token, _| {
         // SAFETY: the caller's promise.
         let (chosen, output) = unsafe {
-            let chosen = mechanism::read(library, mechanism, Functions::WRAP)?;
+            let chosen = mechanism::read(token, mechanism, Functions::WRAP)?;
             (chosen, Output::new(wrapped, wrapped_length)?)
         };
-        key::wrap(library, chosen, wrapping_key, key, &output)
+        key::wrap(token, chosen, wrapping_key, key, &output)
     })
 }
 
@@ -97,15 +94,14 @@ pub(crate) unsafe extern "C" fn C_UnwrapKey(
     count: ck::CK_ULONG,
     handle: ck::CK_OBJECT_HANDLE_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
         let (chosen, wrapped, template, place) = unsafe {
-            let chosen = mechanism::read(library, mechanism, Functions::UNWRAP)?;
+            let chosen = mechanism::read(token, mechanism, Functions::UNWRAP)?;
             let wrapped = wrapped(unwrapping_key, wrapped_key, wrapped_length)?;
             (chosen, wrapped, attributes::read(template, count)?, Place::new(handle)?)
         };
-        place.set(key::unwrap(library, &session, chosen, wrapped, template)?);
+        place.set(key::unwrap(token, session, chosen, wrapped, template)?);
         Ok(())
     })
 }
@@ -118,14 +114,13 @@ pub(crate) unsafe extern "C" fn C_DeriveKey(
     count: ck::CK_ULONG,
     handle: ck::CK_OBJECT_HANDLE_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
         let (chosen, template, place) = unsafe {
-            let chosen = mechanism::read(library, mechanism, Functions::DERIVE)?;
+            let chosen = mechanism::read(token, mechanism, Functions::DERIVE)?;
             (chosen, attributes::read(template, count)?, Place::new(handle)?)
         };
-        place.set(key::derive(library, &session, chosen, base_key, template)?);
+        place.set(key::derive(token, session, chosen, base_key, template)?);
         Ok(())
     })
 }
@@ -140,21 +135,20 @@ pub(crate) unsafe extern "C" fn C_EncapsulateKey(
     ciphertext_length: ck::CK_ULONG_PTR,
     handle: ck::CK_OBJECT_HANDLE_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
         let (chosen, template, output) = unsafe {
-            let chosen = mechanism::read(library, mechanism, Functions::ENCAPSULATE)?;
+            let chosen = mechanism::read(token, mechanism, Functions::ENCAPSULATE)?;
             let output = Output::new(ciphertext, ciphertext_length)?;
             (chosen, attributes::read(template, count)?, output)
         };
         // A key that is made is one too many if its ciphertext has no place: so this is asked first.
-        if output.settle(key::ciphertext_bytes(library, public_key)?)? == Settled::Asked {
+        if output.settle(key::ciphertext_bytes(token, public_key)?)? == Settled::Asked {
             return Ok(());
         }
         // SAFETY: the caller's promise.
         let place = unsafe { Place::new(handle) }?;
-        let (ciphertext, made) = key::encapsulate(library, &session, chosen, public_key, template)?;
+        let (ciphertext, made) = key::encapsulate(token, session, chosen, public_key, template)?;
         output.write(&ciphertext)?;
         place.set(made);
         Ok(())
@@ -171,15 +165,14 @@ pub(crate) unsafe extern "C" fn C_DecapsulateKey(
     ciphertext_length: ck::CK_ULONG,
     handle: ck::CK_OBJECT_HANDLE_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
         let (chosen, wrapped, template, place) = unsafe {
-            let chosen = mechanism::read(library, mechanism, Functions::DECAPSULATE)?;
+            let chosen = mechanism::read(token, mechanism, Functions::DECAPSULATE)?;
             let wrapped = wrapped(private_key, ciphertext, ciphertext_length)?;
             (chosen, wrapped, attributes::read(template, count)?, Place::new(handle)?)
         };
-        place.set(key::decapsulate(library, &session, chosen, wrapped, template)?);
+        place.set(key::decapsulate(token, session, chosen, wrapped, template)?);
         Ok(())
     })
 }

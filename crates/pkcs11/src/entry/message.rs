@@ -5,7 +5,7 @@ use cryptoki_sys as ck;
 
 use super::copied;
 use super::digest::cancelled;
-use crate::abi::{self, Output, enter};
+use crate::abi::{self, Output, enter_session};
 use crate::code::{Code, Result};
 use crate::functions::cipher;
 use crate::mechanism;
@@ -19,14 +19,13 @@ pub(crate) unsafe extern "C" fn C_MessageEncryptInit(
     mechanism: ck::CK_MECHANISM_PTR,
     key: ck::CK_OBJECT_HANDLE,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         if mechanism.is_null() {
             return cancelled(session.active().message_encrypt.take());
         }
         // SAFETY: the caller's promise.
         let row = unsafe { mechanism::row(mechanism, Functions::ENCRYPT) }?;
-        cipher::begin_messages(library, &session, Encrypt, row, key)
+        cipher::begin_messages(token, session, Encrypt, row, key)
     })
 }
 
@@ -35,14 +34,13 @@ pub(crate) unsafe extern "C" fn C_MessageDecryptInit(
     mechanism: ck::CK_MECHANISM_PTR,
     key: ck::CK_OBJECT_HANDLE,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         if mechanism.is_null() {
             return cancelled(session.active().message_decrypt.take());
         }
         // SAFETY: the caller's promise.
         let row = unsafe { mechanism::row(mechanism, Functions::DECRYPT) }?;
-        cipher::begin_messages(library, &session, Decrypt, row, key)
+        cipher::begin_messages(token, session, Decrypt, row, key)
     })
 }
 
@@ -76,8 +74,7 @@ pub(crate) unsafe extern "C" fn C_EncryptMessage(
     output: ck::CK_BYTE_PTR,
     output_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         if session.active().message_encrypt.is_none() {
             return Err(Code::OPERATION_NOT_INITIALIZED);
         }
@@ -107,7 +104,7 @@ pub(crate) unsafe extern "C" fn C_EncryptMessage(
         }
         let gcm = Parameters::Gcm { iv, aad: aad.to_vec(), tag_bits: widen(parameter.ulTagBits) };
         let length = plaintext.len();
-        let sealed = cipher::encrypt_message(library, &session, gcm, plaintext)?;
+        let sealed = cipher::encrypt_message(token, session, gcm, plaintext)?;
         let (ciphertext, tag) = sealed.data.split_at_checked(length).ok_or(Code::DEVICE_ERROR)?;
         // SAFETY: the caller's promise; not null by `parameter`.
         unsafe {
@@ -142,8 +139,7 @@ pub(crate) unsafe extern "C" fn C_DecryptMessage(
     output: ck::CK_BYTE_PTR,
     output_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         if session.active().message_decrypt.is_none() {
             return Err(Code::OPERATION_NOT_INITIALIZED);
         }
@@ -168,14 +164,14 @@ pub(crate) unsafe extern "C" fn C_DecryptMessage(
             aad: aad.to_vec(),
             tag_bits: widen(parameter.ulTagBits),
         };
-        output.write(&cipher::decrypt_message(library, &session, gcm, sealed.into())?)
+        output.write(&cipher::decrypt_message(token, session, gcm, sealed.into())?)
     })
 }
 
 pub(crate) unsafe extern "C" fn C_MessageEncryptFinal(session: ck::CK_SESSION_HANDLE) -> ck::CK_RV {
-    enter(|library| cipher::end_messages(&*library.session(session)?, Encrypt))
+    enter_session(session, |_, session| cipher::end_messages(session, Encrypt))
 }
 
 pub(crate) unsafe extern "C" fn C_MessageDecryptFinal(session: ck::CK_SESSION_HANDLE) -> ck::CK_RV {
-    enter(|library| cipher::end_messages(&*library.session(session)?, Decrypt))
+    enter_session(session, |_, session| cipher::end_messages(session, Decrypt))
 }

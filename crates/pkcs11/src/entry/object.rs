@@ -2,7 +2,7 @@
 
 use cryptoki_sys as ck;
 
-use crate::abi::{self, Place, enter};
+use crate::abi::{self, Place, enter_session};
 use crate::attributes::{self, Wanted};
 use crate::code::Code;
 use crate::functions::object;
@@ -14,12 +14,11 @@ pub(crate) unsafe extern "C" fn C_CreateObject(
     count: ck::CK_ULONG,
     handle: ck::CK_OBJECT_HANDLE_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
         let (template, place) =
             unsafe { (attributes::read(template, count)?, Place::new(handle)?) };
-        place.set(object::create(library, &session, template)?);
+        place.set(object::create(token, session, template)?);
         Ok(())
     })
 }
@@ -31,12 +30,11 @@ pub(crate) unsafe extern "C" fn C_CopyObject(
     count: ck::CK_ULONG,
     handle: ck::CK_OBJECT_HANDLE_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
         let (template, place) =
             unsafe { (attributes::read(template, count)?, Place::new(handle)?) };
-        place.set(object::copy(library, &session, object, template)?);
+        place.set(object::copy(token, session, object, template)?);
         Ok(())
     })
 }
@@ -45,7 +43,7 @@ pub(crate) unsafe extern "C" fn C_DestroyObject(
     session: ck::CK_SESSION_HANDLE,
     object: ck::CK_OBJECT_HANDLE,
 ) -> ck::CK_RV {
-    enter(|library| object::destroy(library, &*library.session(session)?, object))
+    enter_session(session, |token, session| object::destroy(token, session, object))
 }
 
 pub(crate) unsafe extern "C" fn C_GetObjectSize(
@@ -53,11 +51,10 @@ pub(crate) unsafe extern "C" fn C_GetObjectSize(
     object: ck::CK_OBJECT_HANDLE,
     size: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        library.session(session)?;
+    enter_session(session, |token, _| {
         // SAFETY: the caller's promise.
         let place = unsafe { Place::new(size) }?;
-        place.set(object::size(library, object)?);
+        place.set(object::size(token, object)?);
         Ok(())
     })
 }
@@ -68,11 +65,10 @@ pub(crate) unsafe extern "C" fn C_GetAttributeValue(
     template: ck::CK_ATTRIBUTE_PTR,
     count: ck::CK_ULONG,
 ) -> ck::CK_RV {
-    enter(|library| {
-        library.session(session)?;
+    enter_session(session, |token, _| {
         // SAFETY: the caller's promise.
         let wanted = unsafe { Wanted::new(template, count) }?;
-        object::attributes(library, object, wanted)
+        object::attributes(token, object, wanted)
     })
 }
 
@@ -82,11 +78,10 @@ pub(crate) unsafe extern "C" fn C_SetAttributeValue(
     template: ck::CK_ATTRIBUTE_PTR,
     count: ck::CK_ULONG,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
         let template = unsafe { attributes::read(template, count) }?;
-        object::set_attributes(library, &session, object, template)
+        object::set_attributes(token, session, object, template)
     })
 }
 
@@ -95,11 +90,10 @@ pub(crate) unsafe extern "C" fn C_FindObjectsInit(
     template: ck::CK_ATTRIBUTE_PTR,
     count: ck::CK_ULONG,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
         let template = unsafe { attributes::read(template, count) }?;
-        object::begin_find(library, &session, template)
+        object::begin_find(token, session, template)
     })
 }
 
@@ -109,14 +103,13 @@ pub(crate) unsafe extern "C" fn C_FindObjects(
     most: ck::CK_ULONG,
     count: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         if session.active().find.is_none() {
             return Err(Code::OPERATION_NOT_INITIALIZED);
         }
         // SAFETY: the caller's promise.
         let (room, place) = unsafe { (abi::slice_mut(handles, most)?, Place::new(count)?) };
-        let found = object::find(library, &session, room.len())?;
+        let found = object::find(token, session, room.len())?;
         for (place, handle) in room.iter_mut().zip(&found) {
             *place = *handle;
         }
@@ -126,5 +119,5 @@ pub(crate) unsafe extern "C" fn C_FindObjects(
 }
 
 pub(crate) unsafe extern "C" fn C_FindObjectsFinal(session: ck::CK_SESSION_HANDLE) -> ck::CK_RV {
-    enter(|library| object::end_find(&*library.session(session)?))
+    enter_session(session, |_, session| object::end_find(session))
 }

@@ -2,7 +2,7 @@
 
 use cryptoki_sys as ck;
 
-use crate::abi::{self, Place, enter};
+use crate::abi::{self, Place, enter_session, enter_slot};
 use crate::code::{Code, Result};
 use crate::functions::session;
 
@@ -13,30 +13,29 @@ pub(crate) unsafe extern "C" fn C_OpenSession(
     _notify: ck::CK_NOTIFY,
     handle: ck::CK_SESSION_HANDLE_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
+    enter_slot(slot, |token| {
         // SAFETY: the caller's promise.
         let place = unsafe { Place::new(handle) }?;
-        place.set(session::open(library, slot, flags)?);
+        place.set(session::open(token, flags)?);
         Ok(())
     })
 }
 
 pub(crate) unsafe extern "C" fn C_CloseSession(session: ck::CK_SESSION_HANDLE) -> ck::CK_RV {
-    enter(|library| session::close(library, session))
+    enter_session(session, |token, session| session::close(token, session.handle))
 }
 
 pub(crate) unsafe extern "C" fn C_CloseAllSessions(slot: ck::CK_SLOT_ID) -> ck::CK_RV {
-    enter(|library| session::close_all(library, slot))
+    enter_slot(slot, session::close_all)
 }
 
 pub(crate) unsafe extern "C" fn C_GetSessionInfo(
     session: ck::CK_SESSION_HANDLE,
     info: ck::CK_SESSION_INFO_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
-        unsafe { Place::new(info) }?.set(session::info(library, &session));
+        unsafe { Place::new(info) }?.set(session::info(token, session));
         Ok(())
     })
 }
@@ -56,11 +55,10 @@ pub(crate) unsafe extern "C" fn C_Login(
     pin_pointer: ck::CK_UTF8CHAR_PTR,
     pin_length: ck::CK_ULONG,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
         let pin = unsafe { pin(pin_pointer, pin_length) }?;
-        session::log_in(library, &session, user_type, None, pin)
+        session::log_in(token, session, user_type, None, pin)
     })
 }
 
@@ -72,19 +70,15 @@ pub(crate) unsafe extern "C" fn C_LoginUser(
     user: ck::CK_UTF8CHAR_PTR,
     user_length: ck::CK_ULONG,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
         let (pin, user) = unsafe { (pin(pin_pointer, pin_length)?, pin(user, user_length)?) };
-        session::log_in(library, &session, user_type, Some(user), pin)
+        session::log_in(token, session, user_type, Some(user), pin)
     })
 }
 
 pub(crate) unsafe extern "C" fn C_Logout(session: ck::CK_SESSION_HANDLE) -> ck::CK_RV {
-    enter(|library| {
-        library.session(session)?;
-        library.log_out()
-    })
+    enter_session(session, |token, _| token.log_out())
 }
 
 pub(crate) unsafe extern "C" fn C_SetPIN(
@@ -94,11 +88,10 @@ pub(crate) unsafe extern "C" fn C_SetPIN(
     new: ck::CK_UTF8CHAR_PTR,
     new_length: ck::CK_ULONG,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
         let (old, new) = unsafe { (pin(old, old_length)?, pin(new, new_length)?) };
-        session::set_pin(library, &session, old, new)
+        session::set_pin(token, session, old, new)
     })
 }
 
@@ -106,8 +99,8 @@ pub(crate) unsafe extern "C" fn C_SessionCancel(
     session: ck::CK_SESSION_HANDLE,
     flags: ck::CK_FLAGS,
 ) -> ck::CK_RV {
-    enter(|library| {
-        session::cancel(&*library.session(session)?, flags);
+    enter_session(session, |_, session| {
+        session::cancel(session, flags);
         Ok(())
     })
 }

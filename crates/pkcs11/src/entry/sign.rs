@@ -4,7 +4,7 @@ use casemate_sdk::Functions;
 use cryptoki_sys as ck;
 
 use super::digest::cancelled;
-use crate::abi::{self, Output, enter};
+use crate::abi::{self, Output, enter_session};
 use crate::entry::copied;
 use crate::functions::sign;
 use crate::mechanism;
@@ -14,14 +14,13 @@ pub(crate) unsafe extern "C" fn C_SignInit(
     mechanism: ck::CK_MECHANISM_PTR,
     key: ck::CK_OBJECT_HANDLE,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         if mechanism.is_null() {
             return cancelled(session.active().sign.take());
         }
         // SAFETY: the caller's promise.
-        let chosen = unsafe { mechanism::read(library, mechanism, Functions::SIGN) }?;
-        sign::begin_sign(library, &session, chosen, key)
+        let chosen = unsafe { mechanism::read(token, mechanism, Functions::SIGN) }?;
+        sign::begin_sign(token, session, chosen, key)
     })
 }
 
@@ -32,13 +31,12 @@ pub(crate) unsafe extern "C" fn C_Sign(
     signature: ck::CK_BYTE_PTR,
     signature_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise. A signature is written when the data was hashed or copied.
         let given = unsafe { abi::slice(data, data_length) };
         // SAFETY: the caller's promise.
         let output = unsafe { Output::new(signature, signature_length) };
-        sign::sign(library, &session, given.and_then(|data| Ok((data, output?))))
+        sign::sign(token, session, given.and_then(|data| Ok((data, output?))))
     })
 }
 
@@ -47,10 +45,9 @@ pub(crate) unsafe extern "C" fn C_SignUpdate(
     part: ck::CK_BYTE_PTR,
     part_length: ck::CK_ULONG,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
-        sign::sign_part(library, &session, unsafe { abi::slice(part, part_length) })
+        sign::sign_part(token, session, unsafe { abi::slice(part, part_length) })
     })
 }
 
@@ -59,10 +56,9 @@ pub(crate) unsafe extern "C" fn C_SignFinal(
     signature: ck::CK_BYTE_PTR,
     signature_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
-        sign::sign_last(library, &session, unsafe { Output::new(signature, signature_length) })
+        sign::sign_last(token, session, unsafe { Output::new(signature, signature_length) })
     })
 }
 
@@ -71,14 +67,13 @@ pub(crate) unsafe extern "C" fn C_VerifyInit(
     mechanism: ck::CK_MECHANISM_PTR,
     key: ck::CK_OBJECT_HANDLE,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         if mechanism.is_null() {
             return cancelled(session.active().verify.take());
         }
         // SAFETY: the caller's promise.
-        let chosen = unsafe { mechanism::read(library, mechanism, Functions::VERIFY) }?;
-        sign::begin_verify(library, &session, chosen, key, None)
+        let chosen = unsafe { mechanism::read(token, mechanism, Functions::VERIFY) }?;
+        sign::begin_verify(token, session, chosen, key, None)
     })
 }
 
@@ -89,13 +84,12 @@ pub(crate) unsafe extern "C" fn C_Verify(
     signature: ck::CK_BYTE_PTR,
     signature_length: ck::CK_ULONG,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
         let data = unsafe { abi::slice(data, data_length) };
         // SAFETY: the caller's promise.
         let signature = unsafe { abi::slice(signature, signature_length) };
-        sign::verify(library, &session, data.and_then(|data| Ok((data, signature?))))
+        sign::verify(token, session, data.and_then(|data| Ok((data, signature?))))
     })
 }
 
@@ -104,10 +98,9 @@ pub(crate) unsafe extern "C" fn C_VerifyUpdate(
     part: ck::CK_BYTE_PTR,
     part_length: ck::CK_ULONG,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
-        sign::verify_part(library, &session, unsafe { abi::slice(part, part_length) })
+        sign::verify_part(token, session, unsafe { abi::slice(part, part_length) })
     })
 }
 
@@ -116,10 +109,9 @@ pub(crate) unsafe extern "C" fn C_VerifyFinal(
     signature: ck::CK_BYTE_PTR,
     signature_length: ck::CK_ULONG,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
-        sign::verify_last(library, &session, unsafe { abi::slice(signature, signature_length) })
+        sign::verify_last(token, session, unsafe { abi::slice(signature, signature_length) })
     })
 }
 
@@ -130,16 +122,15 @@ pub(crate) unsafe extern "C" fn C_VerifySignatureInit(
     signature: ck::CK_BYTE_PTR,
     signature_length: ck::CK_ULONG,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         if mechanism.is_null() {
             return cancelled(session.active().verify.take());
         }
         // SAFETY: the caller's promise.
-        let chosen = unsafe { mechanism::read(library, mechanism, Functions::VERIFY) }?;
+        let chosen = unsafe { mechanism::read(token, mechanism, Functions::VERIFY) }?;
         // SAFETY: the caller's promise.
         let expected = unsafe { copied(signature, signature_length) }?;
-        sign::begin_verify(library, &session, chosen, key, Some(expected))
+        sign::begin_verify(token, session, chosen, key, Some(expected))
     })
 }
 
@@ -148,10 +139,9 @@ pub(crate) unsafe extern "C" fn C_VerifySignature(
     data: ck::CK_BYTE_PTR,
     data_length: ck::CK_ULONG,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
-        sign::verify_told(library, &session, unsafe { abi::slice(data, data_length) })
+        sign::verify_told(token, session, unsafe { abi::slice(data, data_length) })
     })
 }
 
@@ -160,15 +150,14 @@ pub(crate) unsafe extern "C" fn C_VerifySignatureUpdate(
     part: ck::CK_BYTE_PTR,
     part_length: ck::CK_ULONG,
 ) -> ck::CK_RV {
-    enter(|library| {
-        let session = library.session(session)?;
+    enter_session(session, |token, session| {
         // SAFETY: the caller's promise.
-        sign::verify_part(library, &session, unsafe { abi::slice(part, part_length) })
+        sign::verify_part(token, session, unsafe { abi::slice(part, part_length) })
     })
 }
 
 pub(crate) unsafe extern "C" fn C_VerifySignatureFinal(
     session: ck::CK_SESSION_HANDLE,
 ) -> ck::CK_RV {
-    enter(|library| sign::verify_told_last(library, &*library.session(session)?))
+    enter_session(session, sign::verify_told_last)
 }

@@ -8,10 +8,10 @@ use cryptoki_sys as ck;
 use super::{arguments, check_free, end_on_error, reject_single_part};
 use crate::abi::{Output, Settled};
 use crate::code::{Code, Result};
-use crate::library::Library;
 use crate::mechanism::Chosen;
 use crate::operations::{Active, Ciphering, Direction};
 use crate::sessions::Session;
+use crate::token::Token;
 
 const fn slot(active: &mut Active, direction: Direction) -> &mut Option<Ciphering> {
     match direction {
@@ -22,7 +22,7 @@ const fn slot(active: &mut Active, direction: Direction) -> &mut Option<Cipherin
 
 /// `C_EncryptInit`, `C_DecryptInit`
 pub(crate) fn begin(
-    library: &Library,
+    token: &Token,
     session: &Session,
     direction: Direction,
     mut chosen: Chosen,
@@ -35,12 +35,12 @@ pub(crate) fn begin(
         Direction::Encrypt => AttributeType::Encrypt,
         Direction::Decrypt => AttributeType::Decrypt,
     };
-    let (object, key) = library.key_for(key, chosen.row, permit)?;
+    let (object, key) = token.key_for(key, chosen.row, permit)?;
     let (iv, cipher) = match direction {
         Direction::Encrypt => {
-            let iv = chosen.request_iv(library)?;
+            let iv = chosen.request_iv(token)?;
             if let Some(supplied) = &chosen.iv {
-                library.ivs.note_supplied(supplied);
+                token.ivs.note_supplied(supplied);
             }
             (iv, Cipher::encrypt(&object, chosen))
         }
@@ -53,7 +53,7 @@ pub(crate) fn begin(
 
 /// `C_Encrypt`, `C_Decrypt`
 pub(crate) fn whole(
-    library: &Library,
+    token: &Token,
     session: &Session,
     direction: Direction,
     given: Result<(Buffer, Output)>,
@@ -64,13 +64,13 @@ pub(crate) fn whole(
     if operation.multi_part {
         return reject_single_part(slot);
     }
-    let outcome = give(library, operation, direction, data, &output);
+    let outcome = give(token, operation, direction, data, &output);
     finish(slot, outcome)
 }
 
 /// `C_EncryptUpdate`, `C_DecryptUpdate`
 pub(crate) fn part(
-    library: &Library,
+    token: &Token,
     session: &Session,
     direction: Direction,
     given: Result<(Buffer, Output)>,
@@ -85,13 +85,13 @@ pub(crate) fn part(
         return end_on_error(slot, Err(Code::USER_NOT_LOGGED_IN));
     }
     operation.multi_part = true;
-    let outcome = operation.cipher.update(&library.client, &data).map_err(Code::from);
+    let outcome = operation.cipher.update(&token.client, &data).map_err(Code::from);
     end_on_error(slot, outcome.and_then(|result| output.write(&result)))
 }
 
 /// `C_EncryptFinal`, `C_DecryptFinal`
 pub(crate) fn last(
-    library: &Library,
+    token: &Token,
     session: &Session,
     direction: Direction,
     given: Result<Output>,
@@ -99,7 +99,7 @@ pub(crate) fn last(
     let mut active = session.active();
     let slot = slot(&mut active, direction);
     let (operation, output) = arguments(slot, given)?;
-    let outcome = give(library, operation, direction, Buffer::default(), &output);
+    let outcome = give(token, operation, direction, Buffer::default(), &output);
     finish(slot, outcome)
 }
 
@@ -120,7 +120,7 @@ fn finish(slot: &mut Option<Ciphering>, outcome: Result<Then>) -> Result<()> {
 /// Gives a result to the caller. One whose length is known only afterwards is kept when the buffer is too small: the caller
 /// comes again with a larger one, and no HSM works twice.
 fn give(
-    library: &Library,
+    token: &Token,
     operation: &mut Ciphering,
     direction: Direction,
     last: Buffer,
@@ -138,10 +138,10 @@ fn give(
     let result = match operation.ready.take() {
         Some(ready) => ready,
         None if operation.needs_login => return Err(Code::USER_NOT_LOGGED_IN),
-        None => operation.cipher.finish(&library.client, last)?,
+        None => operation.cipher.finish(&token.client, last)?,
     };
     if let Some(buffer) = operation.iv.take() {
-        library.ivs.deliver(buffer, operation.cipher.generated_iv())?;
+        token.ivs.deliver(buffer, operation.cipher.generated_iv())?;
     }
     if let Err(code) = output.write(&result) {
         operation.ready = Some(result);
@@ -152,7 +152,7 @@ fn give(
 
 /// `C_MessageEncryptInit`, `C_MessageDecryptInit`: for AES-GCM.
 pub(crate) fn begin_messages(
-    library: &Library,
+    token: &Token,
     session: &Session,
     direction: Direction,
     row: &'static MechanismRow,
@@ -167,25 +167,25 @@ pub(crate) fn begin_messages(
         Direction::Decrypt => (&mut active.message_decrypt, AttributeType::Decrypt),
     };
     check_free(slot.as_ref())?;
-    *slot = Some(library.key_for(key, row, permit)?.0);
+    *slot = Some(token.key_for(key, row, permit)?.0);
     Ok(())
 }
 
 /// `C_EncryptMessage`
 pub(crate) fn encrypt_message(
-    library: &Library,
+    token: &Token,
     session: &Session,
     gcm: Parameters,
     plaintext: Buffer,
 ) -> Result<Ciphertext> {
     let active = session.active();
     let key = active.message_encrypt.as_ref().ok_or(Code::OPERATION_NOT_INITIALIZED)?;
-    Ok(library.client.encrypt(key, Mechanism::new(MechanismType::AesGcm, gcm), plaintext)?)
+    Ok(token.client.encrypt(key, Mechanism::new(MechanismType::AesGcm, gcm), plaintext)?)
 }
 
 /// `C_DecryptMessage`
 pub(crate) fn decrypt_message(
-    library: &Library,
+    token: &Token,
     session: &Session,
     gcm: Parameters,
     ciphertext: Buffer,
@@ -193,7 +193,7 @@ pub(crate) fn decrypt_message(
     let active = session.active();
     let key = active.message_decrypt.as_ref().ok_or(Code::OPERATION_NOT_INITIALIZED)?;
     let mechanism = Mechanism::new(MechanismType::AesGcm, gcm);
-    library.client.decrypt(key, mechanism, ciphertext).map_err(|error| {
+    token.client.decrypt(key, mechanism, ciphertext).map_err(|error| {
         Code::from(error)
             .instead_of(Code(ck::CKR_ENCRYPTED_DATA_INVALID), ck::CKR_AEAD_DECRYPT_FAILED)
     })

@@ -6,9 +6,9 @@ use cryptoki_sys as ck;
 use super::{arguments, check_free, end_on_error, reject_single_part};
 use crate::abi::{Output, Settled};
 use crate::code::{Code, Result};
-use crate::library::Library;
 use crate::operations::Digesting;
 use crate::sessions::Session;
+use crate::token::Token;
 
 /// `C_DigestInit`
 pub(crate) fn begin(session: &Session, row: &MechanismRow) -> Result<()> {
@@ -49,11 +49,11 @@ pub(crate) fn part(session: &Session, given: Result<&[u8]>) -> Result<()> {
 }
 
 /// `C_DigestKey`: of keys whose value may be seen; a digest of a short secret gives it away.
-pub(crate) fn key(library: &Library, session: &Session, key: ck::CK_OBJECT_HANDLE) -> Result<()> {
+pub(crate) fn key(token: &Token, session: &Session, key: ck::CK_OBJECT_HANDLE) -> Result<()> {
     let mut active = session.active();
     let (operation, ()) = arguments(&mut active.digest, Ok(()))?;
     operation.multi_part = true;
-    let outcome = value(library, key);
+    let outcome = value(token, key);
     let value = end_on_error(&mut active.digest, outcome)?;
     if let Some(operation) = active.digest.as_mut() {
         operation.digest.update(&value);
@@ -61,10 +61,10 @@ pub(crate) fn key(library: &Library, session: &Session, key: ck::CK_OBJECT_HANDL
     Ok(())
 }
 
-fn value(library: &Library, key: ck::CK_OBJECT_HANDLE) -> Result<Buffer> {
+fn value(token: &Token, key: ck::CK_OBJECT_HANDLE) -> Result<Buffer> {
     let invalid = Code::KEY_HANDLE_INVALID;
-    let key = library.objects.get(key, invalid)?;
-    let mut values = library
+    let key = token.objects.get(key, invalid)?;
+    let mut values = token
         .client
         .attribute_values(&key, &[AttributeType::Value.number()])
         .map_err(|error| Code::from(error).instead_of(Code::OBJECT_HANDLE_INVALID, invalid.0))?;

@@ -1,11 +1,12 @@
 //! What the library, its slot, its token and its mechanisms are (PKCS#11 3.2 §5.4 and §5.5).
 
+use casemate_sdk::admin::Trust;
 use casemate_sdk::{Credentials, Functions, KeyType, MECHANISMS, MechanismType};
 use cryptoki_sys as ck;
 
 use crate::code::{Code, Result};
-use crate::library::Library;
 use crate::sessions::SESSIONS_MAX;
+use crate::token::Token;
 use crate::ulong::{narrow, widen};
 
 /// The version of PKCS#11 that the library implements.
@@ -55,12 +56,13 @@ pub(crate) fn slot_info() -> ck::CK_SLOT_INFO {
 }
 
 /// `C_GetTokenInfo`: all of it is known without a word to an HSM.
-pub(crate) fn token_info(library: &Library) -> ck::CK_TOKEN_INFO {
-    let cluster = library.client.config().trust.as_ref().map(|trust| trust.cluster.to_string());
+pub(crate) fn token_info(token: &Token) -> ck::CK_TOKEN_INFO {
+    let cluster = token.client.config().trust.as_ref().and_then(Trust::cluster_id);
+    let cluster = cluster.map(|id| id.to_string());
     let serial = cluster.as_deref().and_then(|id| id.strip_prefix("cluster-")).unwrap_or_default();
-    let (sessions, writing) = library.sessions.count();
+    let (sessions, writing) = token.sessions.count();
     ck::CK_TOKEN_INFO {
-        label: padded("casemate"),
+        label: padded(&token.label),
         manufacturerID: padded(MANUFACTURER),
         model: padded("Casemate HSM"),
         serialNumber: padded(serial),

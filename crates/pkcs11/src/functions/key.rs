@@ -6,24 +6,24 @@ use cryptoki_sys as ck;
 use super::object::{adopt, check_writes};
 use crate::abi::{Output, Settled};
 use crate::code::{Code, Result};
-use crate::library::Library;
 use crate::mechanism::Chosen;
 use crate::sessions::Session;
+use crate::token::Token;
 
 /// `C_GenerateKey`
 pub(crate) fn generate(
-    library: &Library,
+    token: &Token,
     session: &Session,
     chosen: Chosen,
     template: Attributes,
 ) -> Result<ck::CK_OBJECT_HANDLE> {
     check_writes(session, &template)?;
-    adopt(library, session, library.client.generate_key_with(chosen, template)?)
+    adopt(token, session, token.client.generate_key_with(chosen, template)?)
 }
 
 /// `C_GenerateKeyPair`
 pub(crate) fn generate_pair(
-    library: &Library,
+    token: &Token,
     session: &Session,
     chosen: Chosen,
     public: Attributes,
@@ -31,31 +31,31 @@ pub(crate) fn generate_pair(
 ) -> Result<(ck::CK_OBJECT_HANDLE, ck::CK_OBJECT_HANDLE)> {
     check_writes(session, &public)?;
     check_writes(session, &private)?;
-    let pair = library.client.generate_key_pair_with(chosen, public, private)?;
-    Ok((adopt(library, session, pair.public)?, adopt(library, session, pair.private)?))
+    let pair = token.client.generate_key_pair_with(chosen, public, private)?;
+    Ok((adopt(token, session, pair.public)?, adopt(token, session, pair.private)?))
 }
 
 /// `C_WrapKey`. Only the HSM knows the length of the result, so a length query wraps too.
 pub(crate) fn wrap(
-    library: &Library,
+    token: &Token,
     mut chosen: Chosen,
     wrapping: ck::CK_OBJECT_HANDLE,
     key: ck::CK_OBJECT_HANDLE,
     output: &Output,
 ) -> Result<()> {
-    let (wrapping, _) = library.key(wrapping).map_err(|code| {
+    let (wrapping, _) = token.key(wrapping).map_err(|code| {
         code.instead_of(Code::KEY_HANDLE_INVALID, ck::CKR_WRAPPING_KEY_HANDLE_INVALID)
     })?;
-    let key = library.objects.get(key, Code::KEY_HANDLE_INVALID)?;
-    let (requested_iv, supplied_iv) = (chosen.request_iv(library)?, chosen.iv.take());
-    let wrapped = library.client.wrap_key(&wrapping, chosen, &key)?;
+    let key = token.objects.get(key, Code::KEY_HANDLE_INVALID)?;
+    let (requested_iv, supplied_iv) = (chosen.request_iv(token)?, chosen.iv.take());
+    let wrapped = token.client.wrap_key(&wrapping, chosen, &key)?;
     if output.settle(wrapped.data.len())? == Settled::Asked {
         return Ok(());
     }
     if let Some(buffer) = requested_iv {
-        library.ivs.deliver(buffer, wrapped.iv.as_deref())?;
+        token.ivs.deliver(buffer, wrapped.iv.as_deref())?;
     } else if let Some(buffer) = supplied_iv {
-        library.ivs.note_supplied(&buffer);
+        token.ivs.note_supplied(&buffer);
     }
     output.write(&wrapped.data)
 }
@@ -68,44 +68,44 @@ pub(crate) struct Wrapped {
 
 /// `C_UnwrapKey`
 pub(crate) fn unwrap(
-    library: &Library,
+    token: &Token,
     session: &Session,
     chosen: Chosen,
     wrapped: Wrapped,
     template: Attributes,
 ) -> Result<ck::CK_OBJECT_HANDLE> {
-    let unwrapped = parent_key(library, session, wrapped.key, &template)
-        .and_then(|key| Ok(library.client.unwrap_key(&key, chosen, wrapped.bytes, template)?));
+    let unwrapped = parent_key(token, session, wrapped.key, &template)
+        .and_then(|key| Ok(token.client.unwrap_key(&key, chosen, wrapped.bytes, template)?));
     let unwrapped = unwrapped.map_err(|code| match code.0 {
         ck::CKR_KEY_HANDLE_INVALID => Code(ck::CKR_UNWRAPPING_KEY_HANDLE_INVALID),
         ck::CKR_WRAPPING_KEY_TYPE_INCONSISTENT => Code(ck::CKR_UNWRAPPING_KEY_TYPE_INCONSISTENT),
         _ => code,
     })?;
-    adopt(library, session, unwrapped)
+    adopt(token, session, unwrapped)
 }
 
 /// `C_DeriveKey`
 pub(crate) fn derive(
-    library: &Library,
+    token: &Token,
     session: &Session,
     chosen: Chosen,
     base: ck::CK_OBJECT_HANDLE,
     template: Attributes,
 ) -> Result<ck::CK_OBJECT_HANDLE> {
-    let base = parent_key(library, session, base, &template)?;
-    adopt(library, session, library.client.derive_key(&base, chosen, template)?)
+    let base = parent_key(token, session, base, &template)?;
+    adopt(token, session, token.client.derive_key(&base, chosen, template)?)
 }
 
 /// Resolves the key from which a new one is created. It must not need a context-specific login,
 /// because these functions have no `Init` for the login to follow (PKCS#11 3.2 §5.6.8).
 fn parent_key(
-    library: &Library,
+    token: &Token,
     session: &Session,
     handle: ck::CK_OBJECT_HANDLE,
     template: &Attributes,
 ) -> Result<Object> {
     check_writes(session, template)?;
-    let (key, info) = library.key(handle)?;
+    let (key, info) = token.key(handle)?;
     if info.always_authenticate { Err(Code::USER_NOT_LOGGED_IN) } else { Ok(key) }
 }
 
@@ -113,31 +113,31 @@ fn parent_key(
 ///
 /// # Errors
 /// `CKR_KEY_HANDLE_INVALID`, or `CKR_KEY_TYPE_INCONSISTENT` for a key of another kind.
-pub(crate) fn ciphertext_bytes(library: &Library, key: ck::CK_OBJECT_HANDLE) -> Result<usize> {
-    library.key(key)?.1.encapsulation_len().ok_or(Code(ck::CKR_KEY_TYPE_INCONSISTENT))
+pub(crate) fn ciphertext_bytes(token: &Token, key: ck::CK_OBJECT_HANDLE) -> Result<usize> {
+    token.key(key)?.1.encapsulation_len().ok_or(Code(ck::CKR_KEY_TYPE_INCONSISTENT))
 }
 
 /// `C_EncapsulateKey`
 pub(crate) fn encapsulate(
-    library: &Library,
+    token: &Token,
     session: &Session,
     chosen: Chosen,
     public: ck::CK_OBJECT_HANDLE,
     template: Attributes,
 ) -> Result<(Buffer, ck::CK_OBJECT_HANDLE)> {
-    let public = parent_key(library, session, public, &template)?;
-    let (ciphertext, key) = library.client.encapsulate(&public, chosen, template)?;
-    Ok((ciphertext, adopt(library, session, key)?))
+    let public = parent_key(token, session, public, &template)?;
+    let (ciphertext, key) = token.client.encapsulate(&public, chosen, template)?;
+    Ok((ciphertext, adopt(token, session, key)?))
 }
 
 /// `C_DecapsulateKey`
 pub(crate) fn decapsulate(
-    library: &Library,
+    token: &Token,
     session: &Session,
     chosen: Chosen,
     wrapped: Wrapped,
     template: Attributes,
 ) -> Result<ck::CK_OBJECT_HANDLE> {
-    let private = parent_key(library, session, wrapped.key, &template)?;
-    adopt(library, session, library.client.decapsulate(&private, chosen, wrapped.bytes, template)?)
+    let private = parent_key(token, session, wrapped.key, &template)?;
+    adopt(token, session, token.client.decapsulate(&private, chosen, wrapped.bytes, template)?)
 }

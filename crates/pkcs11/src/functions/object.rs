@@ -5,10 +5,10 @@ use cryptoki_sys as ck;
 
 use crate::attributes::Wanted;
 use crate::code::{Code, Result};
-use crate::library::Library;
 use crate::objects::Objects;
 use crate::operations::Finding;
 use crate::sessions::Session;
+use crate::token::Token;
 use crate::ulong::narrow;
 
 /// Checks that a session may make what a template says: objects of the token need one that writes.
@@ -17,8 +17,8 @@ use crate::ulong::narrow;
 /// `CKR_SESSION_READ_ONLY`.
 pub(super) fn check_writes(session: &Session, template: &Attributes) -> Result<()> {
     // A flag that is none is refused by the HSM, by name.
-    let token = template.flag(AttributeType::Token);
-    if token == Some(true) { session.require_writes() } else { Ok(()) }
+    let is_token = template.flag(AttributeType::Token);
+    if is_token == Some(true) { session.require_writes() } else { Ok(()) }
 }
 
 /// Gives a new object its handle, unless its session was closed meanwhile: then it has gone with it.
@@ -26,15 +26,15 @@ pub(super) fn check_writes(session: &Session, template: &Attributes) -> Result<(
 /// # Errors
 /// `CKR_SESSION_CLOSED`.
 pub(super) fn adopt(
-    library: &Library,
+    token: &Token,
     session: &Session,
     object: impl Into<Object>,
 ) -> Result<ck::CK_OBJECT_HANDLE> {
     // Asked only now: the call that made it may have renewed the log-in.
-    let login = library.client.login_generation();
-    let handle = library.objects.insert(session.handle, login, object.into());
-    if Objects::is_session_object(handle) && library.sessions.get(session.handle).is_err() {
-        library.objects.forget(handle);
+    let login = token.client.login_generation();
+    let handle = token.objects.insert(session.handle, login, object.into());
+    if Objects::is_session_object(handle) && token.sessions.get(session.handle).is_err() {
+        token.objects.forget(handle);
         return Err(Code(ck::CKR_SESSION_CLOSED));
     }
     Ok(handle)
@@ -42,27 +42,27 @@ pub(super) fn adopt(
 
 /// `C_CreateObject`
 pub(crate) fn create(
-    library: &Library,
+    token: &Token,
     session: &Session,
     template: Attributes,
 ) -> Result<ck::CK_OBJECT_HANDLE> {
     check_writes(session, &template)?;
-    adopt(library, session, library.client.create_object(template)?)
+    adopt(token, session, token.client.create_object(template)?)
 }
 
 /// `C_CopyObject`
 pub(crate) fn copy(
-    library: &Library,
+    token: &Token,
     session: &Session,
     object: ck::CK_OBJECT_HANDLE,
     template: Attributes,
 ) -> Result<ck::CK_OBJECT_HANDLE> {
-    let token = template.flag(AttributeType::Token);
-    if token.unwrap_or_else(|| !Objects::is_session_object(object)) {
+    let is_token = template.flag(AttributeType::Token);
+    if is_token.unwrap_or_else(|| !Objects::is_session_object(object)) {
         session.require_writes()?;
     }
-    let object = library.objects.get(object, Code::OBJECT_HANDLE_INVALID)?;
-    adopt(library, session, library.client.copy_object(&object, template).map_err(object_code)?)
+    let object = token.objects.get(object, Code::OBJECT_HANDLE_INVALID)?;
+    adopt(token, session, token.client.copy_object(&object, template).map_err(object_code)?)
 }
 
 /// The object functions report an invalidated session key as an invalid object handle.
@@ -71,8 +71,8 @@ fn object_code(error: Error) -> Code {
 }
 
 /// Resolves an object that the session is about to change.
-fn writable(library: &Library, session: &Session, handle: ck::CK_OBJECT_HANDLE) -> Result<Object> {
-    let object = library.objects.get(handle, Code::OBJECT_HANDLE_INVALID)?;
+fn writable(token: &Token, session: &Session, handle: ck::CK_OBJECT_HANDLE) -> Result<Object> {
+    let object = token.objects.get(handle, Code::OBJECT_HANDLE_INVALID)?;
     if !Objects::is_session_object(handle) {
         session.require_writes()?;
     }
@@ -81,58 +81,57 @@ fn writable(library: &Library, session: &Session, handle: ck::CK_OBJECT_HANDLE) 
 
 /// `C_DestroyObject`
 pub(crate) fn destroy(
-    library: &Library,
+    token: &Token,
     session: &Session,
     handle: ck::CK_OBJECT_HANDLE,
 ) -> Result<()> {
-    library.client.destroy(&writable(library, session, handle)?).map_err(object_code)?;
-    library.objects.forget(handle);
+    token.client.destroy(&writable(token, session, handle)?).map_err(object_code)?;
+    token.objects.forget(handle);
     Ok(())
 }
 
 /// `C_GetObjectSize`
-pub(crate) fn size(library: &Library, handle: ck::CK_OBJECT_HANDLE) -> Result<ck::CK_ULONG> {
-    let object = library.objects.get(handle, Code::OBJECT_HANDLE_INVALID)?;
-    library.client.object_size(&object).map(narrow).map_err(object_code)
+pub(crate) fn size(token: &Token, handle: ck::CK_OBJECT_HANDLE) -> Result<ck::CK_ULONG> {
+    let object = token.objects.get(handle, Code::OBJECT_HANDLE_INVALID)?;
+    token.client.object_size(&object).map(narrow).map_err(object_code)
 }
 
 /// `C_GetAttributeValue`
 pub(crate) fn attributes(
-    library: &Library,
+    token: &Token,
     handle: ck::CK_OBJECT_HANDLE,
     wanted: Wanted<'_>,
 ) -> Result<()> {
-    let object = library.objects.get(handle, Code::OBJECT_HANDLE_INVALID)?;
-    let values =
-        library.client.attribute_values(&object, &wanted.numbers()).map_err(object_code)?;
+    let object = token.objects.get(handle, Code::OBJECT_HANDLE_INVALID)?;
+    let values = token.client.attribute_values(&object, &wanted.numbers()).map_err(object_code)?;
     wanted.write(&values)
 }
 
 /// `C_SetAttributeValue`
 pub(crate) fn set_attributes(
-    library: &Library,
+    token: &Token,
     session: &Session,
     handle: ck::CK_OBJECT_HANDLE,
     template: Attributes,
 ) -> Result<()> {
-    let mut object = writable(library, session, handle)?;
-    library.client.set_attributes(&mut object, template).map_err(object_code)?;
-    library.objects.update(handle, object)
+    let mut object = writable(token, session, handle)?;
+    token.client.set_attributes(&mut object, template).map_err(object_code)?;
+    token.objects.update(handle, object)
 }
 
 /// `C_FindObjectsInit`
-pub(crate) fn begin_find(library: &Library, session: &Session, filter: Attributes) -> Result<()> {
+pub(crate) fn begin_find(token: &Token, session: &Session, filter: Attributes) -> Result<()> {
     let mut active = session.active();
     super::check_free(active.find.as_ref())?;
     let token_only = filter.flag(AttributeType::Token) == Some(true);
-    let found = if token_only { Vec::new() } else { library.objects.matching(&filter) };
+    let found = if token_only { Vec::new() } else { token.objects.matching(&filter) };
     active.find = Some(Finding { search: Search::new(filter), found: found.into() });
     Ok(())
 }
 
 /// `C_FindObjects`
 pub(crate) fn find(
-    library: &Library,
+    token: &Token,
     session: &Session,
     most: usize,
 ) -> Result<Vec<ck::CK_OBJECT_HANDLE>> {
@@ -142,9 +141,9 @@ pub(crate) fn find(
     let Finding { search, found } = active.find.as_mut().ok_or(Code::OPERATION_NOT_INITIALIZED)?;
     while !search.is_done() && found.len() < most {
         let wanted = most.saturating_sub(found.len()).max(PAGE_MIN);
-        let page = search.next_page(&library.client, wanted)?;
+        let page = search.next_page(&token.client, wanted)?;
         let references = page.iter().filter_map(|it| it.object.reference());
-        found.extend(references.map(|reference| library.objects.token.handle(reference)));
+        found.extend(references.map(|reference| token.objects.token.handle(reference)));
     }
     Ok(found.drain(..most.min(found.len())).collect())
 }

@@ -4,60 +4,46 @@ use casemate_sdk::{Client, Credentials};
 use cryptoki_sys as ck;
 
 use crate::code::{Code, Result};
-use crate::library::{self, Library, SLOT};
 use crate::pin;
 use crate::sessions::Session;
-
-/// Checks that a slot is the one there is.
-///
-/// # Errors
-/// `CKR_SLOT_ID_INVALID`.
-pub(crate) const fn check_slot(slot: ck::CK_SLOT_ID) -> Result<()> {
-    if slot == SLOT { Ok(()) } else { Err(Code::SLOT_ID_INVALID) }
-}
+use crate::token::{Token, end_log_in};
 
 /// `C_OpenSession`
-pub(crate) fn open(
-    library: &Library,
-    slot: ck::CK_SLOT_ID,
-    flags: ck::CK_FLAGS,
-) -> Result<ck::CK_SESSION_HANDLE> {
-    check_slot(slot)?;
+pub(crate) fn open(token: &Token, flags: ck::CK_FLAGS) -> Result<ck::CK_SESSION_HANDLE> {
     if flags & ck::CKF_SERIAL_SESSION == 0 {
         return Err(Code(ck::CKR_SESSION_PARALLEL_NOT_SUPPORTED));
     }
     if flags & ck::CKF_ASYNC_SESSION != 0 {
         return Err(Code(ck::CKR_SESSION_ASYNC_NOT_SUPPORTED));
     }
-    library.sessions.open(flags & ck::CKF_RW_SESSION != 0)
+    token.sessions.open(flags & ck::CKF_RW_SESSION != 0)
 }
 
 /// `C_CloseSession`: with the last session the log-in ends.
-pub(crate) fn close(library: &Library, session: ck::CK_SESSION_HANDLE) -> Result<()> {
-    let last = library.sessions.close(session)?;
-    library.objects.forget_session(session);
-    if last { log_out_if_in(library) } else { Ok(()) }
+pub(crate) fn close(token: &Token, session: ck::CK_SESSION_HANDLE) -> Result<()> {
+    let last = token.sessions.close(session)?;
+    token.objects.forget_session(session);
+    if last { log_out_if_in(token) } else { Ok(()) }
 }
 
 /// `C_CloseAllSessions`
-pub(crate) fn close_all(library: &Library, slot: ck::CK_SLOT_ID) -> Result<()> {
-    check_slot(slot)?;
-    library.sessions.close_all();
-    library.objects.forget_all();
-    log_out_if_in(library)
+pub(crate) fn close_all(token: &Token) -> Result<()> {
+    token.sessions.close_all();
+    token.objects.forget_all();
+    log_out_if_in(token)
 }
 
 /// Ends the log-in, if there is one: another thread may have been faster.
-fn log_out_if_in(library: &Library) -> Result<()> {
-    match library.log_out() {
+fn log_out_if_in(token: &Token) -> Result<()> {
+    match token.log_out() {
         Err(Code::USER_NOT_LOGGED_IN) => Ok(()),
         outcome => outcome,
     }
 }
 
 /// `C_GetSessionInfo`
-pub(crate) fn info(library: &Library, session: &Session) -> ck::CK_SESSION_INFO {
-    let state = match (library.is_logged_in(), session.writes) {
+pub(crate) fn info(token: &Token, session: &Session) -> ck::CK_SESSION_INFO {
+    let state = match (token.is_logged_in(), session.writes) {
         (false, false) => ck::CKS_RO_PUBLIC_SESSION,
         (true, false) => ck::CKS_RO_USER_FUNCTIONS,
         (false, true) => ck::CKS_RW_PUBLIC_SESSION,
@@ -65,12 +51,12 @@ pub(crate) fn info(library: &Library, session: &Session) -> ck::CK_SESSION_INFO 
     };
     let writes = if session.writes { ck::CKF_RW_SESSION } else { 0 };
     let flags = ck::CKF_SERIAL_SESSION | writes;
-    ck::CK_SESSION_INFO { slotID: SLOT, state, flags, ulDeviceError: 0 }
+    ck::CK_SESSION_INFO { slotID: token.slot, state, flags, ulDeviceError: 0 }
 }
 
 /// `C_Login`, and `C_LoginUser`, which tells the name apart.
 pub(crate) fn log_in(
-    library: &Library,
+    token: &Token,
     session: &Session,
     user_type: ck::CK_USER_TYPE,
     user: Option<&[u8]>,
@@ -89,26 +75,26 @@ pub(crate) fn log_in(
         None => pin::parse(pin)?,
     };
     if user_type == ck::CKU_CONTEXT_SPECIFIC {
-        return confirm(library, session, &pin);
+        return confirm(token, session, &pin);
     }
-    if library.is_logged_in() {
+    if token.is_logged_in() {
         return Err(Code(ck::CKR_USER_ALREADY_LOGGED_IN));
     }
-    Ok(library.client.login(&pin)?)
+    Ok(token.client.login(&pin)?)
 }
 
 /// Confirms the next use of a key with `CKA_ALWAYS_AUTHENTICATE` (PKCS#11 3.2 §5.6.8). That the password is wrong is told here; the use
 /// itself carries the password, and the HSM checks it again.
-fn confirm(library: &Library, session: &Session, pin: &Credentials) -> Result<()> {
+fn confirm(token: &Token, session: &Session, pin: &Credentials) -> Result<()> {
     let mut active = session.active();
     if let Some(signing) = active.sign.as_mut().filter(|it| it.needs_login) {
-        check_own(library, pin)?;
+        check_own(token, pin)?;
         signing.signer.set_password(pin.password());
         signing.needs_login = false;
     } else {
         let decrypting = active.decrypt.as_mut().filter(|it| it.needs_login);
         let decrypting = decrypting.ok_or(Code::OPERATION_NOT_INITIALIZED)?;
-        check_own(library, pin)?;
+        check_own(token, pin)?;
         decrypting.cipher.set_password(pin.password());
         decrypting.needs_login = false;
     }
@@ -116,26 +102,26 @@ fn confirm(library: &Library, session: &Session, pin: &Credentials) -> Result<()
 }
 
 /// Checks the password of the user who is logged in.
-fn check_own(library: &Library, pin: &Credentials) -> Result<()> {
-    if library.client.user().ok_or(Code::USER_NOT_LOGGED_IN)? != pin.user() {
+fn check_own(token: &Token, pin: &Credentials) -> Result<()> {
+    if token.client.user().ok_or(Code::USER_NOT_LOGGED_IN)? != pin.user() {
         return Err(Code::PIN_INCORRECT);
     }
-    Ok(library.client.check_password(pin.password())?)
+    Ok(token.client.check_password(pin.password())?)
 }
 
 /// `C_SetPIN`: changes the user's own password and leaves the login state as it is.
-pub(crate) fn set_pin(library: &Library, session: &Session, old: &[u8], new: &[u8]) -> Result<()> {
+pub(crate) fn set_pin(token: &Token, session: &Session, old: &[u8], new: &[u8]) -> Result<()> {
     session.require_writes()?;
     let old = pin::parse(old)?;
-    match library.client.user() {
-        Some(user) if user == old.user() => change_password(&library.client, &old, new),
+    match token.client.user() {
+        Some(user) if user == old.user() => change_password(&token.client, &old, new),
         Some(_) => Err(Code::PIN_INCORRECT),
         None => {
             // A separate client, so that other threads are not logged in meanwhile.
-            let client = Client::new(library.client.config().clone());
+            let client = Client::new(token.client.config().clone());
             client.login(&old)?;
             let changed = change_password(&client, &old, new);
-            library::end_log_in(&client);
+            end_log_in(&client);
             changed
         }
     }

@@ -6,21 +6,21 @@ use cryptoki_sys as ck;
 use super::{arguments, check_free, end_on_error, reject_single_part};
 use crate::abi::{Output, Settled};
 use crate::code::{Code, Result};
-use crate::library::Library;
 use crate::mechanism::Chosen;
 use crate::operations::{Signing, Verifying};
 use crate::sessions::Session;
+use crate::token::Token;
 
 /// `C_SignInit`
 pub(crate) fn begin_sign(
-    library: &Library,
+    token: &Token,
     session: &Session,
     chosen: Chosen,
     key: ck::CK_OBJECT_HANDLE,
 ) -> Result<()> {
     let mut active = session.active();
     check_free(active.sign.as_ref())?;
-    let (key, info) = library.key_for(key, chosen.row, AttributeType::Sign)?;
+    let (key, info) = token.key_for(key, chosen.row, AttributeType::Sign)?;
     let mechanism = Mechanism::from(chosen);
     active.sign = Some(Signing {
         length: info.signature_len(&mechanism),
@@ -32,34 +32,30 @@ pub(crate) fn begin_sign(
 }
 
 /// `C_Sign`
-pub(crate) fn sign(
-    library: &Library,
-    session: &Session,
-    given: Result<(&[u8], Output)>,
-) -> Result<()> {
+pub(crate) fn sign(token: &Token, session: &Session, given: Result<(&[u8], Output)>) -> Result<()> {
     let slot = &mut session.active().sign;
     if given.is_ok() && slot.as_ref().is_some_and(|signing| signing.multi_part) {
         return reject_single_part(slot);
     }
-    finish_signing(library, slot, given)
+    finish_signing(token, slot, given)
 }
 
 /// `C_SignUpdate`
-pub(crate) fn sign_part(library: &Library, session: &Session, given: Result<&[u8]>) -> Result<()> {
+pub(crate) fn sign_part(token: &Token, session: &Session, given: Result<&[u8]>) -> Result<()> {
     let slot = &mut session.active().sign;
     let (signing, data) = arguments(slot, given)?;
     signing.multi_part = true;
-    let outcome = signing.signer.update(&library.client, data);
+    let outcome = signing.signer.update(&token.client, data);
     end_on_error(slot, outcome.map_err(Code::from))
 }
 
 /// `C_SignFinal`
-pub(crate) fn sign_last(library: &Library, session: &Session, given: Result<Output>) -> Result<()> {
-    finish_signing(library, &mut session.active().sign, given.map(|output| ([].as_slice(), output)))
+pub(crate) fn sign_last(token: &Token, session: &Session, given: Result<Output>) -> Result<()> {
+    finish_signing(token, &mut session.active().sign, given.map(|output| ([].as_slice(), output)))
 }
 
 fn finish_signing(
-    library: &Library,
+    token: &Token,
     slot: &mut Option<Signing>,
     given: Result<(&[u8], Output)>,
 ) -> Result<()> {
@@ -68,12 +64,12 @@ fn finish_signing(
         return Ok(());
     }
     let signing = slot.take().filter(|it| !it.needs_login).ok_or(Code::USER_NOT_LOGGED_IN)?;
-    output.write(&signing.signer.finish(&library.client, last)?)
+    output.write(&signing.signer.finish(&token.client, last)?)
 }
 
 /// `C_VerifyInit`, and `C_VerifySignatureInit`, which passes the signature first.
 pub(crate) fn begin_verify(
-    library: &Library,
+    token: &Token,
     session: &Session,
     chosen: Chosen,
     key: ck::CK_OBJECT_HANDLE,
@@ -81,14 +77,14 @@ pub(crate) fn begin_verify(
 ) -> Result<()> {
     let slot = &mut session.active().verify;
     check_free(slot.as_ref())?;
-    let (key, _) = library.key_for(key, chosen.row, AttributeType::Verify)?;
+    let (key, _) = token.key_for(key, chosen.row, AttributeType::Verify)?;
     *slot = Some(Verifying { verifier: Verifier::new(&key, chosen), multi_part: false, signature });
     Ok(())
 }
 
 /// `C_Verify`
 pub(crate) fn verify(
-    library: &Library,
+    token: &Token,
     session: &Session,
     given: Result<(&[u8], &[u8])>,
 ) -> Result<()> {
@@ -97,55 +93,43 @@ pub(crate) fn verify(
     if verifying.multi_part {
         return reject_single_part(slot);
     }
-    finish_verifying(library, slot, data, Some(signature))
+    finish_verifying(token, slot, data, Some(signature))
 }
 
 /// `C_VerifyUpdate`, `C_VerifySignatureUpdate`
-pub(crate) fn verify_part(
-    library: &Library,
-    session: &Session,
-    given: Result<&[u8]>,
-) -> Result<()> {
+pub(crate) fn verify_part(token: &Token, session: &Session, given: Result<&[u8]>) -> Result<()> {
     let slot = &mut session.active().verify;
     let (verifying, data) = arguments(slot, given)?;
     verifying.multi_part = true;
-    let outcome = verifying.verifier.update(&library.client, data);
+    let outcome = verifying.verifier.update(&token.client, data);
     end_on_error(slot, outcome.map_err(Code::from))
 }
 
 /// `C_VerifyFinal`
-pub(crate) fn verify_last(
-    library: &Library,
-    session: &Session,
-    given: Result<&[u8]>,
-) -> Result<()> {
+pub(crate) fn verify_last(token: &Token, session: &Session, given: Result<&[u8]>) -> Result<()> {
     let slot = &mut session.active().verify;
     let (_, signature) = arguments(slot, given)?;
-    finish_verifying(library, slot, &[], Some(signature))
+    finish_verifying(token, slot, &[], Some(signature))
 }
 
 /// `C_VerifySignature`
-pub(crate) fn verify_told(
-    library: &Library,
-    session: &Session,
-    given: Result<&[u8]>,
-) -> Result<()> {
+pub(crate) fn verify_told(token: &Token, session: &Session, given: Result<&[u8]>) -> Result<()> {
     let slot = &mut session.active().verify;
     let (verifying, data) = arguments(slot, given)?;
     if verifying.multi_part {
         return reject_single_part(slot);
     }
-    finish_verifying(library, slot, data, None)
+    finish_verifying(token, slot, data, None)
 }
 
 /// `C_VerifySignatureFinal`
-pub(crate) fn verify_told_last(library: &Library, session: &Session) -> Result<()> {
-    finish_verifying(library, &mut session.active().verify, &[], None)
+pub(crate) fn verify_told_last(token: &Token, session: &Session) -> Result<()> {
+    finish_verifying(token, &mut session.active().verify, &[], None)
 }
 
 /// The signature comes either from the `Init` function or from this call, never from both.
 fn finish_verifying(
-    library: &Library,
+    token: &Token,
     slot: &mut Option<Verifying>,
     last: &[u8],
     signature: Option<&[u8]>,
@@ -154,5 +138,5 @@ fn finish_verifying(
         .take_if(|it| it.signature.is_some() != signature.is_some())
         .ok_or(Code::OPERATION_NOT_INITIALIZED)?;
     let signature = verifying.signature.as_deref().or(signature).unwrap_or_default();
-    Ok(verifying.verifier.finish(&library.client, last, signature)?)
+    Ok(verifying.verifier.finish(&token.client, last, signature)?)
 }

@@ -11,7 +11,7 @@ use cryptoki_sys as ck;
 use crate::abi;
 use crate::code::{Code, Result};
 use crate::gcm_iv::IvBuffer;
-use crate::library::Library;
+use crate::token::Token;
 use crate::ulong::widen;
 
 mod cloudhsm_kdf;
@@ -27,9 +27,9 @@ pub(crate) struct Chosen {
 impl Chosen {
     /// For encryption and wrapping: leaves the IV to the HSM if the caller asks for that, and
     /// returns where it goes.
-    pub(crate) fn request_iv(&mut self, library: &Library) -> Result<Option<IvBuffer>> {
+    pub(crate) fn request_iv(&mut self, token: &Token) -> Result<Option<IvBuffer>> {
         if let (Some(buffer), Parameters::Gcm { iv, .. }) = (&self.iv, &mut self.parameters)
-            && library.ivs.generates(&library.client, buffer)?
+            && token.ivs.generates(&token.client, buffer)?
         {
             iv.clear();
             return Ok(self.iv.take());
@@ -78,7 +78,7 @@ pub(crate) unsafe fn row(
 /// # Safety
 /// The caller's promise, for the parameter and for what it points at.
 pub(crate) unsafe fn read(
-    library: &Library,
+    token: &Token,
     pointer: *const ck::CK_MECHANISM,
     function: Functions,
 ) -> Result<Chosen> {
@@ -88,7 +88,7 @@ pub(crate) unsafe fn read(
     let mechanism = unsafe { abi::reference(pointer) }?;
     let raw = Raw { pointer: mechanism.pParameter, length: mechanism.ulParameterLen };
     // SAFETY: the caller's promise.
-    let parameters = unsafe { parameter(library, row, &raw) }?;
+    let parameters = unsafe { parameter(token, row, &raw) }?;
     let mut chosen = Chosen { row, parameters, iv: None };
     if let (MechanismType::AesGcm, Parameters::Gcm { iv, .. }) = (row.mechanism, &chosen.parameters)
     {
@@ -136,7 +136,7 @@ unsafe fn field(pointer: *const u8, length: ck::CK_ULONG) -> Result<Vec<u8>> {
     bytes.map(<[u8]>::to_vec).map_err(|code| code.instead_of(Code::ARGUMENTS_BAD, INVALID.0))
 }
 
-unsafe fn parameter(library: &Library, row: &MechanismRow, raw: &Raw) -> Result<Parameters> {
+unsafe fn parameter(token: &Token, row: &MechanismRow, raw: &Raw) -> Result<Parameters> {
     let absent = raw.is_absent();
     #[expect(clippy::multiple_unsafe_ops_per_block, reason = "each arm passes the same promise on")]
     // SAFETY: for every arm, the caller's promise is passed on.
@@ -164,7 +164,7 @@ unsafe fn parameter(library: &Library, row: &MechanismRow, raw: &Raw) -> Result<
             ParameterForm::MacLength => {
                 Parameters::MacLength(widen(raw.as_structure::<ck::CK_MAC_GENERAL_PARAMS>()?))
             }
-            ParameterForm::Hkdf => hkdf(library, &raw.as_structure()?)?,
+            ParameterForm::Hkdf => hkdf(token, &raw.as_structure()?)?,
             ParameterForm::Pbkdf2 => pbkdf2(&raw.as_structure()?)?,
             ParameterForm::CounterKdf if row.mechanism == MechanismType::CloudHsmCounterKdf => {
                 cloudhsm_kdf::read(raw.as_structure()?)?
@@ -181,7 +181,7 @@ unsafe fn parameter(library: &Library, row: &MechanismRow, raw: &Raw) -> Result<
             ParameterForm::Envelope => Parameters::Envelope { aad: raw.bytes()? },
             ParameterForm::Key => {
                 let handle = raw.as_structure::<ck::CK_OBJECT_HANDLE>()?;
-                Parameters::Key(library.objects.get(handle, Code::KEY_HANDLE_INVALID)?)
+                Parameters::Key(token.objects.get(handle, Code::KEY_HANDLE_INVALID)?)
             }
         }
     };
@@ -320,7 +320,7 @@ unsafe fn ml_dsa(parameter: &ck::CK_SIGN_ADDITIONAL_CONTEXT) -> Result<Parameter
     Ok(Parameters::MlDsa { hedge, context })
 }
 
-unsafe fn hkdf(library: &Library, parameter: &ck::CK_HKDF_PARAMS) -> Result<Parameters> {
+unsafe fn hkdf(token: &Token, parameter: &ck::CK_HKDF_PARAMS) -> Result<Parameters> {
     let salt = match parameter.ulSaltType {
         ck::CKF_HKDF_SALT_NULL => Salt::None,
         ck::CKF_HKDF_SALT_DATA => {
@@ -328,7 +328,7 @@ unsafe fn hkdf(library: &Library, parameter: &ck::CK_HKDF_PARAMS) -> Result<Para
             Salt::Data(unsafe { field(parameter.pSalt, parameter.ulSaltLen) }?)
         }
         ck::CKF_HKDF_SALT_KEY => {
-            Salt::Key(library.objects.get(parameter.hSaltKey, Code::KEY_HANDLE_INVALID)?)
+            Salt::Key(token.objects.get(parameter.hSaltKey, Code::KEY_HANDLE_INVALID)?)
         }
         _ => return Err(INVALID),
     };

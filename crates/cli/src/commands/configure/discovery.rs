@@ -1,8 +1,9 @@
 //! Finds the identity and the addresses of a cluster: from the `cloudhsmv2` API, or from an HSM.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::process::Command;
 use std::sync::Arc;
+use std::time::Duration;
 
 use casemate_sdk::admin::{Admin, ClusterIdentity, Trust};
 use casemate_sdk::{ClientIdentity, Config};
@@ -12,6 +13,7 @@ use serde_json::{Value, json};
 use crate::error::{Result, failed};
 
 const CLIENT_PORT: u16 = 2223;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
 pub(super) struct Api {
@@ -76,6 +78,12 @@ impl Api {
         }
         Ok((identity, addresses))
     }
+}
+
+/// Whether any of the addresses accepts a TCP connection.
+pub(super) fn is_reachable(addresses: &[String]) -> bool {
+    let mut sockets = addresses.iter().flat_map(|address| address.to_socket_addrs()).flatten();
+    sockets.any(|socket| TcpStream::connect_timeout(&socket, CONNECT_TIMEOUT).is_ok())
 }
 
 /// Asks an HSM which cluster it belongs to, and then has it prove that under the customer's CA.

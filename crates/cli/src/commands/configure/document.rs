@@ -78,9 +78,11 @@ impl Document {
         Ok(())
     }
 
-    /// Drops everything that describes the cluster.
+    /// Drops everything that describes the cluster, except the label by which programs find it.
     pub(super) fn clear_cluster(&mut self) {
+        let label = self.text("cluster", "token_label").map(str::to_owned);
         self.table.retain(|key, _| key == "client" || key == SEARCH);
+        self.set("cluster", "token_label", label);
     }
 
     /// Takes the cluster and the client settings of a file in another directory.

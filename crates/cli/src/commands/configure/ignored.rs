@@ -5,7 +5,7 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 const ALWAYS: &str = "No effect: Casemate always behaves this way";
 
 /// The name, whether it takes a value, and why it has no effect.
-const OPTIONS: [(&str, bool, &str); 16] = [
+const OPTIONS: [(&str, bool, &str); 14] = [
     (
         "enable-key-availability-check",
         false,
@@ -16,12 +16,6 @@ const OPTIONS: [(&str, bool, &str); 16] = [
     ("disable-validate-key-at-init", false, "No effect: the HSM validates a key at each use"),
     ("enable-certificate-storage", false, ALWAYS),
     ("disable-certificate-storage", false, "No effect: certificates can always be stored"),
-    ("enable-clear-key-extraction-in-software", false, "No effect: a key's attributes decide this"),
-    (
-        "disable-clear-key-extraction-in-software",
-        false,
-        "No effect: a key's attributes decide this",
-    ),
     ("enable-ecdsa-with-weak-hash-function", false, "No effect: the cluster's mode decides this"),
     ("disable-ecdsa-with-weak-hash-function", false, "No effect: the cluster's mode decides this"),
     ("default-retry-mode", true, "No effect: calls are retried until client.deadline_ms"),

@@ -7,6 +7,8 @@ mod settings;
 
 use std::path::{Path, PathBuf};
 
+use casemate_sdk::ConfigFile;
+use casemate_sdk::admin::Trust;
 use clap::{Args, Parser, Subcommand};
 use serde_json::json;
 
@@ -104,7 +106,7 @@ impl Configure {
 
 /// The file of a configured cluster, in the order of [`clusters::choose`].
 fn find(main: &Path, id: &str) -> Result<Option<Document>> {
-    let others = clusters::others(main);
+    let others = ConfigFile::further_paths(main);
     if let Some(path) = clusters::named(&others, id) {
         return Document::open(path).map(Some);
     }
@@ -122,6 +124,7 @@ fn save(mut document: Document, settings: &Settings, id: Option<&str>, output: O
     document.save()?;
     let (cluster, path) = (document.text("cluster", "id"), document.path.display().to_string());
     let text = match document.text("cluster", "api_id").or(cluster) {
+        Some(Trust::ANY) => format!("wrote {path}"),
         Some(name) => format!("wrote the configuration for {name} to {path}"),
         None => format!("wrote {path}; it names no cluster yet: pass --cluster-id or -a"),
     };
@@ -141,8 +144,9 @@ fn add(main: Document, settings: &Settings, id: &str, output: Output) -> Result 
         Some(configured) => configured,
         None if !main.has_cluster() => main,
         None => {
-            let mut new =
-                Document::open(&clusters::directory(&main.path).join(format!("{id}.toml")))?;
+            let mut new = Document::open(
+                &ConfigFile::further_directory(&main.path).join(format!("{id}.toml")),
+            )?;
             // Clones share their CA, and the profile is the machine's.
             new.set_file("cluster", "ca", main.file("cluster", "ca").as_deref())?;
             new.set("client", "profile", main.text("client", "profile"));
@@ -155,7 +159,7 @@ fn add(main: Document, settings: &Settings, id: &str, output: Output) -> Result 
 /// If the default cluster goes, the first of the others takes its place.
 fn remove(mut main: Document, id: &str, output: Output) -> Result {
     let removed = find(&main.path, id)?.ok_or_else(|| failed(format!("{id} is not configured")))?;
-    match clusters::others(&main.path).first().filter(|_| removed.path == main.path) {
+    match ConfigFile::further_paths(&main.path).first().filter(|_| removed.path == main.path) {
         Some(successor) => {
             let successor = Document::open(successor)?;
             main.adopt(&successor)?;

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use casemate_keyfile::{certificates_to_pem, read_certificates};
-use casemate_sdk::admin::ClusterIdentity;
-use casemate_sdk::{ClientIdentity, ClusterId};
+use casemate_sdk::admin::Trust;
+use casemate_sdk::{ClientIdentity, ClusterId, ConfigFile};
 use clap::{Args, ValueEnum};
 
-use super::discovery::{Api, identify, with_port};
+use super::discovery::{Api, identify, is_reachable, with_port};
 use super::document::Document;
 use super::ignored::Ignored;
 use crate::error::{Result, failed, file_error, usage};
@@ -52,8 +52,21 @@ pub(super) struct Settings {
     /// The log file of the client libraries
     #[arg(long, value_name = "FILE")]
     log_file: Option<PathBuf>,
+    /// The label of the cluster's PKCS#11 token, up to 32 bytes [default: casemate]
+    #[arg(long, value_name = "LABEL", value_parser = token_label)]
+    token_label: Option<String>,
+    /// Let the CloudHSM JCE provider return extractable keys in plaintext
+    #[arg(long, conflicts_with = "disable_clear_key_extraction_in_software")]
+    enable_clear_key_extraction_in_software: bool,
+    /// Undo --enable-clear-key-extraction-in-software
+    #[arg(long)]
+    disable_clear_key_extraction_in_software: bool,
     #[command(flatten)]
     ignored: Ignored,
+}
+
+fn token_label(label: &str) -> std::result::Result<String, &'static str> {
+    ConfigFile::check_token_label(label).map(|()| label.to_owned())
 }
 
 fn client_identity(document: &Document) -> Result<Option<ClientIdentity>> {
@@ -73,7 +86,13 @@ impl Settings {
 
     fn has_client_options(&self) -> bool {
         let files = self.client_key_hsm_tls_file.is_some() || self.log_file.is_some();
-        files || self.log_type.is_some() || !self.ignored.0.is_empty()
+        let extraction = self.enable_clear_key_extraction_in_software
+            || self.disable_clear_key_extraction_in_software;
+        files
+            || extraction
+            || self.token_label.is_some()
+            || self.log_type.is_some()
+            || !self.ignored.0.is_empty()
     }
 
     /// Edits the document. `id` names the cluster to look up or, with addresses, to expect there.
@@ -100,6 +119,10 @@ impl Settings {
             _ => {}
         }
         let anchors = read_certificates(&self.ca(document)?)?;
+        if !given.is_empty() && !is_reachable(&given) {
+            set_unreachable_cluster(document, id, &given, &anchors, output)?;
+            return Ok(given);
+        }
         let (identity, addresses) = match id {
             Some(id) if given.is_empty() => self.api.look_up(id, &anchors)?,
             _ => {
@@ -121,7 +144,9 @@ impl Settings {
                 identity.cluster
             )));
         }
-        set_cluster(document, identity, id, &addresses, &anchors)?;
+        let cluster = identity.cluster.to_string();
+        set_cluster(document, &cluster, id, &addresses, &anchors)?;
+        document.set("cluster", "cluster_key_sha256", Some(hex::encode(identity.key_sha256)));
         Ok(addresses)
     }
 
@@ -138,6 +163,14 @@ impl Settings {
             document.set_file("client", "key", Some(key))?;
             document.set_file("client", "certificate", self.client_cert_hsm_tls_file.as_deref())?;
         }
+        if let Some(label) = &self.token_label {
+            document.set("cluster", "token_label", Some(label.as_str()));
+        }
+        // Off is the absence of the key, which older clients do not know.
+        let enable = self.enable_clear_key_extraction_in_software;
+        if enable || self.disable_clear_key_extraction_in_software {
+            document.set("client", "clear_key_extraction", enable.then_some(true));
+        }
         match (self.log_type, &self.log_file) {
             (Some(LogType::Term), _) => document.set_file("client", "log_file", None)?,
             (_, Some(file)) => document.set_file("client", "log_file", Some(file))?,
@@ -150,15 +183,49 @@ impl Settings {
     }
 }
 
+/// Configures a cluster that cannot be asked for its identity, as while an image is built.
+fn set_unreachable_cluster(
+    document: &mut Document,
+    id: Option<&str>,
+    addresses: &[String],
+    anchors: &[Vec<u8>],
+    output: Output,
+) -> Result {
+    let configured = document.file("cluster", "ca").and_then(|ca| read_certificates(&ca).ok());
+    let is_same =
+        id.is_none_or(|id| document.has_id(id)) && configured.is_some_and(|ca| ca == anchors);
+    // An outage must not remove the cluster id and the pinned key.
+    let cluster = match document.text("cluster", "id") {
+        Some(cluster) if is_same => {
+            let cluster = cluster.to_owned();
+            document.set("cluster", "addresses", Some(addresses.to_vec()));
+            cluster
+        }
+        _ => {
+            let cluster = id.filter(|id| id.parse::<ClusterId>().is_ok()).unwrap_or(Trust::ANY);
+            set_cluster(document, cluster, id, addresses, anchors)?;
+            cluster.to_owned()
+        }
+    };
+    output.warning(&format!(
+        "no HSM is reachable at {}; clients will accept {cluster}{} under the CA",
+        addresses.join(", "),
+        if cluster == Trust::ANY { " cluster" } else { "" }
+    ));
+    Ok(())
+}
+
 /// Replaces the `[cluster]` table, and copies the CA certificate next to the file.
 fn set_cluster(
     document: &mut Document,
-    identity: ClusterIdentity,
+    cluster: &str,
     id: Option<&str>,
     addresses: &[String],
     anchors: &[Vec<u8>],
 ) -> Result {
-    let (cluster, ca) = (identity.cluster.to_string(), format!("{}-ca.crt", identity.cluster));
+    // Files in one directory must not share a CA file, unless it is the same cluster's.
+    let stem = document.path.file_stem().unwrap_or_default().to_string_lossy();
+    let ca = format!("{}-ca.crt", if cluster == Trust::ANY { &stem } else { cluster });
     let directory = std::path::absolute(&document.path)?.with_file_name("");
     std::fs::create_dir_all(&directory).map_err(|error| file_error(&directory, error))?;
     write(&directory.join(&ca), certificates_to_pem(anchors))?;
@@ -167,6 +234,5 @@ fn set_cluster(
     document.set("cluster", "id", Some(cluster));
     document.set("cluster", "addresses", Some(addresses.to_vec()));
     document.set("cluster", "ca", Some(ca));
-    document.set("cluster", "cluster_key_sha256", Some(hex::encode(identity.key_sha256)));
     Ok(())
 }

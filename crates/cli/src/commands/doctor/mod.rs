@@ -62,14 +62,14 @@ fn unusable_configuration(error: &CliError) -> Finding {
 fn configuration(file: &ConfigFile) -> Vec<Finding> {
     let (check, path) = (Check::Configuration, file.path.display());
     let Some(trust) = &file.config.trust else { return Vec::new() };
-    let mut findings = vec![check.ok(format!("{path} is for {}", trust.cluster))];
+    let mut findings = vec![check.ok(format!("{path} is for {}", trust.describe()))];
     if let Some(warning) = &file.warning {
         findings.push(check.warning(warning, "set CASEMATE_CONFIG to the file that you mean"));
     }
     if trust.key_sha256.is_none() {
         findings.push(check.warning(
             "the cluster key is not pinned, so the CA could substitute another cluster",
-            "copy `cluster.cluster_key_sha256` from the admin's casemate.toml",
+            "copy `cluster.cluster_key_sha256` from the admin's casemate.toml, or run `casemate configure -a` again",
         ));
     }
     findings

@@ -89,7 +89,12 @@ fn trust_fix(config: &Config, claimed: Option<&ClusterStatus>) -> String {
     const OTHER_CA: &str = "get the current casemate.toml and CA certificate from the cluster's admin; if they are current, this server is an impostor";
     let Some(status) = claimed else { return OTHER_CA.to_owned() };
     let expiry = status.certificate_expiry.min(status.trust_anchor_expiry);
-    if config.trust.as_ref().is_some_and(|trust| trust.cluster != status.id) {
+    if config
+        .trust
+        .as_ref()
+        .and_then(|trust| trust.cluster_id())
+        .is_some_and(|id| id != status.id)
+    {
         format!("it claims to serve {}: correct `cluster.addresses`", status.id)
     } else if status.lifecycle == Some(Lifecycle::Uninitialized) {
         "finish the setup with `casemate setup cluster`".to_owned()
