@@ -49,6 +49,8 @@
           <configuration>
             <outputDirectory>${project.basedir}/../target</outputDirectory>
             <archive>
+              <!-- `mvn install:install-file` would follow an embedded POM to artifacts that it lacks. -->
+              <addMavenDescriptor>false</addMavenDescriptor>
               <manifest>
                 <addDefaultImplementationEntries>true</addDefaultImplementationEntries>
               </manifest>

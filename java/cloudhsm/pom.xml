@@ -16,17 +16,17 @@
     </dependency>
   </dependencies>
   <build>
-    <plugins>
-      <plugin>
-        <artifactId>maven-jar-plugin</artifactId>
-        <configuration>
-          <archive>
-            <manifestEntries>
-              <Class-Path>casemate-jce.jar</Class-Path>
-            </manifestEntries>
-          </archive>
-        </configuration>
-      </plugin>
-    </plugins>
+    <resources>
+      <resource>
+        <directory>src/main/resources</directory>
+      </resource>
+      <!-- Builds written for AWS install one jar, so this one contains the provider too. -->
+      <resource>
+        <directory>../provider/target/classes</directory>
+        <excludes>
+          <exclude>META-INF/services/**</exclude>
+        </excludes>
+      </resource>
+    </resources>
   </build>
 </project>

@@ -140,6 +140,11 @@ public final class Connection {
     return session.keys().find(query);
   }
 
+  /** Hides a session key from searches. It remains usable. */
+  public void unlist(HsmObject sessionKey) {
+    session.keys().remove(sessionKey);
+  }
+
   private List<HsmObject> search(Template query, boolean owned) {
     Reply reply = session.call(Function.FIND, out -> out.template(query).number(owned ? 1 : 0));
     List<HsmObject> found = new ArrayList<>();

@@ -18,6 +18,7 @@ public class HsmException extends ProviderException {
   public static final int ALREADY_LOGGED_IN = 66;
   public static final int TICKET_INVALID = 67;
   public static final int OBJECT_NOT_FOUND = 100;
+  public static final int KEY_FUNCTION_NOT_PERMITTED = 144;
   public static final int KEY_SIZE_RANGE = 145;
   public static final int DATA_LENGTH = 151;
   public static final int DATA_INVALID = 152;

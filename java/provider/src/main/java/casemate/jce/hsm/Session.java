@@ -21,6 +21,7 @@ public final class Session {
   private final SessionKeys keys = new SessionKeys();
   private volatile long handle;
   private volatile String user;
+  private volatile boolean clearKeyExtraction;
   private Cleaner.Cleanable cleanable;
   private boolean closed;
   private boolean implicit = true;
@@ -42,7 +43,9 @@ public final class Session {
       NativeLibrary.load();
       Request request = new Request(Function.OPEN, 0);
       configuration.writeTo(request);
-      long opened = send(request).number();
+      Reply reply = send(request);
+      long opened = reply.number();
+      clearKeyExtraction = reply.number() == 1;
       cleanable = CLEANER.register(this, () -> new Request(Function.CLOSE, opened).send());
       handle = opened;
     }
@@ -55,6 +58,11 @@ public final class Session {
     if (cleanable != null) {
       cleanable.clean();
     }
+  }
+
+  /** Whether the open configuration sets {@code client.clear_key_extraction}. */
+  public boolean clearKeyExtraction() {
+    return clearKeyExtraction;
   }
 
   public boolean isLoggedIn() {

@@ -19,7 +19,7 @@ public abstract class HsmKey implements Key, Destroyable {
   private static final long serialVersionUID = 1L;
 
   private final transient Token token;
-  private final transient HsmObject object;
+  private transient volatile HsmObject object;
   private final KeyAlgorithm algorithm;
   private volatile boolean destroyed;
 
@@ -88,6 +88,18 @@ public abstract class HsmKey implements Key, Destroyable {
     }
   }
 
+  /**
+   * Turns a labeled session key into a token key, which this object then stands for. Its hash
+   * code changes.
+   */
+  public final synchronized void makePermanent() {
+    if (!destroyed && !object.isToken()) {
+      HsmObject session = object;
+      object = token.connection().copy(session, Template.token(session.label()));
+      token.connection().unlist(session);
+    }
+  }
+
   @Override
   public boolean isDestroyed() {
     return destroyed;
@@ -130,6 +142,6 @@ public abstract class HsmKey implements Key, Destroyable {
     return !destroyed
         && attributes().flag(Attribute.EXTRACTABLE)
         && !attributes().flag(Attribute.WRAP_WITH_TRUSTED)
-        && (!attributes().flag(Attribute.SENSITIVE) || token.profile().extractsSensitiveKeys());
+        && (!attributes().flag(Attribute.SENSITIVE) || token.extractsSensitiveKeys());
   }
 }

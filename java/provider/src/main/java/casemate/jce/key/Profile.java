@@ -7,6 +7,7 @@ import casemate.jce.hsm.HsmObject;
 import casemate.jce.hsm.ObjectClass;
 import casemate.jce.hsm.Template;
 import java.security.InvalidAlgorithmParameterException;
+import java.security.InvalidKeyException;
 import java.security.spec.AlgorithmParameterSpec;
 import java.security.spec.InvalidKeySpecException;
 import java.security.spec.KeySpec;
@@ -51,6 +52,21 @@ public class Profile {
   /** Whether getEncoded returns keys that are extractable but sensitive. */
   public boolean extractsSensitiveKeys() {
     return false;
+  }
+
+  /** Whether {@code client.clear_key_extraction} has the effect of extractsSensitiveKeys. */
+  public boolean honorsClearKeyExtraction() {
+    return false;
+  }
+
+  /** Whether an AES key may compute an HMAC. */
+  public boolean hmacAcceptsAesKeys() {
+    return false;
+  }
+
+  /** Rejects a key that lacks the usage attribute for an operation. */
+  public void rejectUsage(String message) throws InvalidKeyException {
+    throw new InvalidKeyException(message);
   }
 
   /** Chooses the Java class of a key. */

@@ -68,7 +68,7 @@ public record Token(Connection connection, Profile profile) {
           "expected a key for " + algorithm.standardName + ", not " + usable);
     }
     if (!usable.attributes().flag(usage)) {
-      throw new InvalidKeyException(usable + " does not have the attribute " + usage);
+      profile.rejectUsage(usable + " does not have the attribute " + usage);
     }
     return usable;
   }
@@ -127,6 +127,11 @@ public record Token(Connection connection, Profile profile) {
         .get(object.number())
         .filter(current -> current.attributes().matches(stored))
         .orElseGet(() -> connection.copy(object, stored));
+  }
+
+  boolean extractsSensitiveKeys() {
+    return profile.extractsSensitiveKeys()
+        || (profile.honorsClearKeyExtraction() && connection.session().clearKeyExtraction());
   }
 
   /** Returns a secret's value or a private key's PKCS#8, which the HSM emits only by wrapping. */

@@ -36,7 +36,10 @@ class HsmMac extends MacSpi {
   protected void engineInit(Key key, AlgorithmParameterSpec spec)
       throws InvalidKeyException, InvalidAlgorithmParameterException {
     Parameters.requireNone(spec);
-    this.key = token.usable(key, algorithm, Attribute.SIGN);
+    boolean isAes = token.owns(key) && key.getAlgorithm().equals(KeyAlgorithm.AES.standardName);
+    KeyAlgorithm expected =
+        isAes && token.profile().hmacAcceptsAesKeys() ? KeyAlgorithm.AES : algorithm;
+    this.key = token.usable(key, expected, Attribute.SIGN);
     message.reset();
   }
 

@@ -28,7 +28,9 @@ import java.security.spec.KeySpec;
 import java.util.Collections;
 import java.util.Date;
 import java.util.Enumeration;
+import java.util.LinkedHashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.stream.Stream;
 import javax.crypto.SecretKey;
 
@@ -38,6 +40,10 @@ import javax.crypto.SecretKey;
  */
 public final class CloudHsmKeyStore extends KeyStoreSpi {
   private final Token token;
+
+  /** Session keys that were set under their own label, which {@code store} makes token keys. */
+  private final Map<String, HsmKey> unsaved = new LinkedHashMap<>();
+
   private CertificateFile file;
 
   CloudHsmKeyStore(Token token) {
@@ -45,16 +51,37 @@ public final class CloudHsmKeyStore extends KeyStoreSpi {
   }
 
   @Override
-  public void engineLoad(InputStream stream, char[] password)
+  public synchronized void engineLoad(InputStream stream, char[] password)
       throws IOException, NoSuchAlgorithmException, CertificateException {
     file = new CertificateFile(stream, password);
+    unsaved.clear();
   }
 
   @Override
-  public void engineStore(OutputStream stream, char[] password)
+  public synchronized void engineStore(OutputStream stream, char[] password)
       throws IOException, NoSuchAlgorithmException, CertificateException {
+    // The file first: keytool and servers have truncated it already.
     if (stream != null) {
       file.store(stream, password);
+    }
+    for (String alias : List.copyOf(unsaved.keySet())) {
+      save(alias, unsaved.get(alias));
+      unsaved.remove(alias);
+    }
+  }
+
+  private void save(String alias, HsmKey key) throws IOException {
+    if (key.isDestroyed() || key.object().isToken()) {
+      return;
+    }
+    try {
+      // A second token key with the label would make the first one unreachable through getKey.
+      if (keys(alias).stream().anyMatch(other -> other.object().isToken())) {
+        throw new IOException("cannot store \"" + alias + "\": a token key has this label");
+      }
+      key.makePermanent();
+    } catch (HsmException e) {
+      throw new IOException("cannot store \"" + alias + "\": " + e.getMessage(), e);
     }
   }
 
@@ -98,22 +125,26 @@ public final class CloudHsmKeyStore extends KeyStoreSpi {
     return date == null && engineIsKeyEntry(alias) ? new Date(0) : date;
   }
 
-  /** A key that does not have the alias as its label yet is stored as a token key. */
+  /**
+   * A session key that has the alias as its label becomes a token key at {@code store}, as at AWS.
+   * Any other key is copied or imported at once.
+   */
   @Override
   public synchronized void engineSetKeyEntry(
       String alias, Key key, char[] password, Certificate[] chain) throws KeyStoreException {
     List<HsmKey> existing = keys(alias);
     boolean isNew = !existing.contains(key);
-    if (alias.isEmpty() || (isNew && !existing.isEmpty())) {
-      throw new KeyStoreException(
-          "the alias \"" + alias + "\" is empty or the label of another key");
+    if (alias.isEmpty() || file.isTrusted(alias) || (isNew && !existing.isEmpty())) {
+      throw new KeyStoreException("the alias \"" + alias + "\" is empty or names another entry");
     }
     try {
-      if (key instanceof PrivateKey) {
-        file.putChain(alias, chain, password);
-      }
       if (isNew) {
         token.persist(key, alias);
+      } else if (key instanceof HsmKey held && !held.object().isToken()) {
+        unsaved.put(alias, held);
+      }
+      if (key instanceof PrivateKey) {
+        file.putChain(alias, chain, password);
       }
     } catch (GeneralSecurityException | HsmException e) {
       throw new KeyStoreException("cannot store \"" + alias + "\": " + e.getMessage(), e);
@@ -129,12 +160,16 @@ public final class CloudHsmKeyStore extends KeyStoreSpi {
   @Override
   public void engineSetCertificateEntry(String alias, Certificate certificate)
       throws KeyStoreException {
+    if (engineContainsAlias(alias)) {
+      throw new KeyStoreException("the alias \"" + alias + "\" names a key or certificate already");
+    }
     file.putTrusted(alias, certificate);
   }
 
   @Override
-  public void engineDeleteEntry(String alias) throws KeyStoreException {
+  public synchronized void engineDeleteEntry(String alias) throws KeyStoreException {
     file.remove(alias);
+    unsaved.remove(alias);
   }
 
   @Override
@@ -154,7 +189,7 @@ public final class CloudHsmKeyStore extends KeyStoreSpi {
 
   @Override
   public boolean engineIsKeyEntry(String alias) {
-    return !keys(alias).isEmpty();
+    return file.chain(alias) != null || !keys(alias).isEmpty();
   }
 
   @Override
@@ -212,8 +247,7 @@ public final class CloudHsmKeyStore extends KeyStoreSpi {
   /** Aliases in the file come first, because servers take the first key when none is configured. */
   private List<String> aliases() {
     return Stream.concat(
-            file.aliases().filter(this::engineContainsAlias),
-            token.findKeys(Template.EMPTY).stream().map(key -> key.object().label()))
+            file.aliases(), token.findKeys(Template.EMPTY).stream().map(key -> key.object().label()))
         .filter(alias -> !alias.isEmpty())
         .distinct()
         .toList();

@@ -18,6 +18,8 @@ import casemate.jce.spec.KeyPairSpec;
 import casemate.jce.spec.UnwrapSpec;
 import com.amazonaws.cloudhsm.jce.jni.exception.AuthenticationException;
 import com.amazonaws.cloudhsm.jce.jni.exception.InternalException;
+import com.amazonaws.cloudhsm.jce.jni.exception.KeyUsageException;
+import com.amazonaws.cloudhsm.jce.jni.exception.ProviderException;
 import com.amazonaws.cloudhsm.jce.provider.attributes.KeyAttributesMap;
 import com.amazonaws.cloudhsm.jce.provider.attributes.KeyPairAttributesMap;
 import com.amazonaws.cloudhsm.jce.provider.spec.EcdhWithX963KdfParamSpec;
@@ -93,11 +95,30 @@ final class CloudHsmProfile extends Profile {
 
   @Override
   public HsmException exception(HsmException failure) {
-    return failure.needsLogin()
-            || failure.isBadCredentials()
-            || failure.code() == HsmException.USER_LOCKED
-        ? new AuthenticationException(failure.code(), failure.getMessage())
-        : new InternalException(failure.code(), failure.getMessage());
+    int code = failure.code();
+    if (failure.needsLogin() || failure.isBadCredentials() || code == HsmException.USER_LOCKED) {
+      return new AuthenticationException(code, failure.getMessage());
+    }
+    return switch (code) {
+      case HsmException.CLIENT -> new ProviderException(failure.getMessage());
+      case HsmException.KEY_FUNCTION_NOT_PERMITTED -> new KeyUsageException(failure.getMessage());
+      default -> new InternalException(code, failure.getMessage());
+    };
+  }
+
+  @Override
+  public void rejectUsage(String message) {
+    throw new KeyUsageException(message);
+  }
+
+  @Override
+  public boolean hmacAcceptsAesKeys() {
+    return true;
+  }
+
+  @Override
+  public boolean honorsClearKeyExtraction() {
+    return true;
   }
 
   /** Programs written for AWS may pass a constant placeholder, which must never become the IV. */

@@ -1,5 +1,6 @@
 package com.amazonaws.cloudhsm.jce.provider.attributes;
 
+import com.amazonaws.cloudhsm.jce.jni.exception.AddAttributeException;
 import java.security.spec.AlgorithmParameterSpec;
 import java.util.Objects;
 
@@ -15,6 +16,16 @@ public class KeyPairAttributesMap implements AlgorithmParameterSpec {
   public KeyPairAttributesMap(KeyAttributesMap publicKey, KeyAttributesMap privateKey) {
     this.publicKey = Objects.requireNonNullElseGet(publicKey, KeyAttributesMap::new);
     this.privateKey = Objects.requireNonNullElseGet(privateKey, KeyAttributesMap::new);
+  }
+
+  /** Sets an attribute of the public key and returns its previous value, or null. */
+  public Object putPublic(KeyAttribute attribute, Object value) throws AddAttributeException {
+    return publicKey.put(attribute, value);
+  }
+
+  /** Sets an attribute of the private key and returns its previous value, or null. */
+  public Object putPrivate(KeyAttribute attribute, Object value) throws AddAttributeException {
+    return privateKey.put(attribute, value);
   }
 
   public KeyAttributesMap getPublic() {
