@@ -18,7 +18,7 @@ const HANDSHAKES: &str = include_str!("../../tests/clients/nginx/load");
 const PKCS11_CFG: &str = include_str!("../../tests/clients/java/pkcs11.cfg");
 const SIGNING_LOAD: &str = include_str!("../SigningLoad.java");
 
-/// The key and the certificate of nginx, as docs/use/nginx.md makes them.
+/// The key and the certificate of nginx, as docs/use/tls-offload.md makes them.
 const WEB_KEY: &str = r#"mkdir tmp
 pkcs11-tool --module "$MODULE" --login --pin "$PIN" --keypairgen --key-type EC:prime256v1 --id c0 --label www --usage-sign
 openssl req -new -x509 -sha256 -days 30 -subj /CN=localhost -addext "subjectAltName=DNS:localhost" -engine pkcs11 -keyform engine -key "pkcs11:object=www;type=private" -out www.crt"#;

@@ -1,12 +1,19 @@
 """OpenTofu with the AWS provider, both from conda-forge."""
 
 import platform
+import re
 from pathlib import Path
 
 from processes import ROOT, run
 
 VERSION = "6.46.0"
 SOURCE = "example.test/local/aws"
+
+
+def documented(section):
+    """The HCL of one section of the manual's page."""
+    text = (ROOT / "docs/cloud/opentofu.md").read_text().split(f"\n## {section}\n")[1].split("\n## ")[0]
+    return "\n".join(re.findall(r"```hcl\n(.*?)```", text, re.DOTALL))
 
 
 def workspace(directory, account, configuration):

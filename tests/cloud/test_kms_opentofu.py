@@ -1,13 +1,11 @@
-"""Applies the configuration of docs/cloud/kms-opentofu.md."""
+"""Applies the KMS configuration of docs/cloud/opentofu.md."""
 
 import json
-import re
 import shutil
 
 import pytest
 from kms_keys import assert_decrypts, connect, encrypt, state
-from opentofu import workspace
-from processes import ROOT
+from opentofu import documented, workspace
 from tenant import ADMIN
 
 
@@ -18,8 +16,7 @@ def test_apply_plan_and_destroy(sqlite_cloud, tmp_path):
     cluster.casemate("user", "create", "--username", "kmsuser", "--role", "crypto-user", "--password", "kmspassword", env=ADMIN)
     shutil.copy(cluster.ca, tmp_path / "customerCA.crt")
     (tmp_path / "terraform.tfvars.json").write_text(json.dumps({"cluster_id": cluster.id, "kmsuser_password": "kmspassword"}))
-    blocks = re.findall(r"```hcl\n(.*?)```", (ROOT / "docs/cloud/kms-opentofu.md").read_text(), re.DOTALL)
-    tofu = workspace(tmp_path, account, "\n".join(blocks))
+    tofu = workspace(tmp_path, account, documented("KMS"))
 
     tofu("apply", "-auto-approve")
     key = kms.describe_key(KeyId="alias/orders")["KeyMetadata"]["Arn"]

@@ -1,17 +1,13 @@
-"""Applies the configuration of docs/cloud/opentofu.md."""
-
-import re
+"""Applies the cluster configuration of docs/cloud/opentofu.md."""
 
 import pytest
-from opentofu import workspace
-from processes import ROOT
+from opentofu import documented, workspace
 
 
 @pytest.mark.slow
 def test_apply_plan_and_destroy(sqlite_cloud, tmp_path):
     account = sqlite_cloud.create_account()
-    blocks = re.findall(r"```hcl\n(.*?)```", (ROOT / "docs/cloud/opentofu.md").read_text(), re.DOTALL)
-    tofu = workspace(tmp_path, account, "\n".join(blocks))
+    tofu = workspace(tmp_path, account, documented("Clusters"))
     tofu("apply", "-auto-approve")
     (cluster,) = account.hsm.describe_clusters()["Clusters"]
     assert [hsm["State"] for hsm in cluster["Hsms"]] == ["ACTIVE"]
