@@ -15,6 +15,7 @@ use casemate_cluster::{
 mod changes;
 mod constrained_links;
 mod elections;
+mod full_disk;
 mod leases;
 #[path = "../names/mod.rs"]
 #[expect(dead_code, reason = "other tests use the rest")]

@@ -19,6 +19,8 @@ pub(crate) struct Wires {
     /// When each member's uplink has sent all packets that are queued.
     busy_until: BTreeMap<u64, Duration>,
     bytes_sent: usize,
+    /// The sender of each message that was refused.
+    refused: Vec<u64>,
 }
 
 /// The speed of every link.
@@ -74,6 +76,11 @@ impl Network {
         self.0.lock().unwrap().bytes_sent
     }
 
+    /// How many of a member's messages were refused.
+    pub(crate) fn refusals_of(&self, node: u64) -> usize {
+        self.0.lock().unwrap().refused.iter().filter(|from| **from == node).count()
+    }
+
     /// Takes as long as a message needs to arrive.
     async fn transmit(&self, from: u64, message: &[u8]) {
         let shape = self.0.lock().unwrap().shape;
@@ -125,6 +132,9 @@ impl Transport for Wire {
             let served = network.member(to).map(|member| member.serve_member(Some(from), request));
             let Some(served) = served else { return };
             let reply = served.await;
+            if String::from_utf8_lossy(&reply).contains("Unable") {
+                network.0.lock().unwrap().refused.push(from);
+            }
             network.transmit(to, &reply).await;
             if !network.passes(to, from) {
                 return simulation().sleep(within).await;

@@ -129,6 +129,9 @@ pub(crate) fn append(
 ) -> Result<(), InvalidMessage> {
     check_vote(&request.vote, from, true, here)?;
     let leader = request.vote.leader_id;
+    // A deposed leader may still send entries that were never committed. Raft rejects its vote
+    // without looking at them, and that answer makes it step down.
+    let deposed = here.vote.is_some_and(|own| own > request.vote);
     let mut before = None;
     let ids = request.entries.iter().map(|entry| &entry.log_id);
     for id in request.prev_log_id.iter().chain(ids) {
@@ -136,7 +139,9 @@ pub(crate) fn append(
             return Err(InvalidMessage::Order);
         }
         before = Some(id.leader_id);
-        check_committed(id, here)?;
+        if !deposed {
+            check_committed(id, here)?;
+        }
     }
     for entry in &request.entries {
         if let EntryPayload::Membership(membership) = &entry.payload {
