@@ -24,6 +24,7 @@ mod secrets;
 mod tests;
 mod transaction;
 mod transfer;
+mod views;
 
 pub use cache::{Cache, Evict};
 pub use database::Database;
@@ -36,6 +37,7 @@ pub use schema::{Migration, Schema};
 pub use secrets::{Encrypted, SecretCipher, Secrets};
 pub use transaction::Transaction;
 pub use transfer::{Entry, Export, Import, Since};
+pub use views::{View, Views};
 
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)

@@ -25,6 +25,11 @@ pub(crate) enum Exclude<'a> {
     Nobody,
 }
 
+pub(crate) fn advisory_lock(name: &str) -> String {
+    let [a, b, c, d, e, f, g, ..] = sha256(&[name.as_bytes()]);
+    format!("SELECT pg_advisory_xact_lock({})", i64::from_be_bytes([1, a, b, c, d, e, f, g]))
+}
+
 impl Exclude<'_> {
     fn advisory_locks(self) -> String {
         // The row comes first, as in release 0.3.0, for which a trigger takes the advisory lock.
@@ -32,11 +37,7 @@ impl Exclude<'_> {
         match self {
             Self::Everyone => format!("{REVISION}; SELECT pg_advisory_xact_lock(2223, 0)"),
             Self::Account(account) => {
-                let [a, b, c, d, e, f, g, ..] = sha256(&[account.as_bytes()]);
-                let key = i64::from_be_bytes([1, a, b, c, d, e, f, g]);
-                format!(
-                    "SELECT pg_advisory_xact_lock({key}); SELECT pg_advisory_xact_lock_shared(2223, 0)"
-                )
+                format!("{}; SELECT pg_advisory_xact_lock_shared(2223, 0)", advisory_lock(account))
             }
             Self::Sealers => REVISION.into(),
             Self::Nobody => String::new(),

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 
 use crate::database::Shared;
 use crate::engine::{Engine, Purpose};
-use crate::journal::feed::{Cursor, Polled};
+use crate::journal::feed::Polled;
 use crate::locks::Exclude;
 use crate::properties::{self, Property};
 use crate::{Database, Error, Result, lock};
@@ -80,15 +80,14 @@ impl Health {
 pub(crate) async fn start(database: &Database) -> Result<()> {
     database.ensure_incarnation().await?;
     let Shared { pool, feed, .. } = &*database.shared;
-    let cursor = feed.poll(&mut pool.reserved(), None).await?.cursor;
+    feed.poll(&mut pool.reserved()).await?;
     let (sender, receiver) = mpsc::channel(1);
-    tokio::spawn(follow(Arc::downgrade(&database.shared), cursor, sender));
+    tokio::spawn(follow(Arc::downgrade(&database.shared), sender));
     tokio::spawn(write_on_request(Arc::downgrade(&database.shared), receiver));
     Ok(())
 }
 
-async fn follow(shared: Weak<Shared>, cursor: Cursor, write: mpsc::Sender<()>) {
-    let mut cursor = Some(cursor);
+async fn follow(shared: Weak<Shared>, write: mpsc::Sender<()>) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let Some(shared) = shared.upgrade() else { return };
@@ -97,29 +96,28 @@ async fn follow(shared: Weak<Shared>, cursor: Cursor, write: mpsc::Sender<()>) {
         if pool.dialect.engine == Engine::Postgres {
             connection.set_deadline(POLL_DEADLINE);
         }
-        // After an outage the server may have another history, so the cursor is given up.
-        let polled = feed.poll(&mut connection, cursor.take()).await;
+        let polled = feed.poll(&mut connection).await;
         drop(connection);
-        match polled {
-            Ok(Polled { cursor: next, unsealed, writable: true }) => {
-                cursor = Some(next);
+        let reset = match polled {
+            Ok(Polled { unsealed, writable: true }) => {
                 health.note_poll(None);
                 if unsealed || lock(&health.commit_failure).is_some() {
                     write.try_send(()).unwrap_or_default();
                 }
+                false
             }
-            Ok(Polled { cursor: next, .. }) => {
+            Ok(_) => {
                 health.note_poll(Some(format!("database: {} is read-only", pool.server())));
-                if pool.finds_writable_server().await {
-                    pool.reset();
-                } else {
-                    cursor = Some(next);
-                }
+                pool.finds_writable_server().await
             }
             Err(error) => {
                 health.note_poll(Some(error.to_string()));
-                pool.reset();
+                true
             }
+        };
+        if reset {
+            feed.forget_cursor();
+            pool.reset();
         }
     }
 }

@@ -6,6 +6,9 @@ use serde::de::DeserializeOwned;
 use crate::engine::{Connection, Row, Statement};
 use crate::{Database, Result};
 
+/// Rows in one statement.
+pub(crate) const BATCH_ROWS: usize = 200;
+
 /// A type that is stored in a table of its own.
 pub trait Record: Serialize + DeserializeOwned + Send + Sync {
     /// The table, created by a `Migration::Tables`.
@@ -49,6 +52,29 @@ pub(crate) async fn select(
     connection.fetch(select).await
 }
 
+/// `($1, $2), ($3, $4)` for two rows of two columns.
+pub(crate) fn placeholders(rows: usize, columns: usize) -> String {
+    let row = |row: usize| {
+        let parameters: Vec<_> =
+            (1..=columns).map(|it| format!("${}", row * columns + it)).collect();
+        format!("({})", parameters.join(", "))
+    };
+    (0..rows).map(row).collect::<Vec<_>>().join(", ")
+}
+
+/// Those of up to [`BATCH_ROWS`] records that exist, in no order.
+pub(crate) async fn select_many(
+    connection: &mut Connection,
+    table: &'static str,
+    ids: &[String],
+) -> Result<Vec<Row>> {
+    let sql = format!("SELECT body FROM {table} WHERE id IN {}", placeholders(1, ids.len()));
+    let select = if ids.len() <= 2 { Statement::new(sql) } else { Statement::uncached(sql) };
+    connection
+        .fetch(select.texts(ids.iter().map(|id| if id.contains('\0') { "\u{fffd}" } else { id })))
+        .await
+}
+
 pub(crate) async fn count(
     connection: &mut Connection,
     table: &'static str,
@@ -77,6 +103,17 @@ impl Database {
         Ok(decode(self.select(R::TABLE, Selection::Id(id)).await?)?.pop())
     }
 
+    /// Those of the records with these distinct ids that exist, in no order.
+    pub async fn get_many<R: Record>(&self, ids: &[String]) -> Result<Vec<R>> {
+        let mut records = Vec::new();
+        for ids in ids.chunks(BATCH_ROWS) {
+            records.extend(decode(
+                select_many(&mut self.shared.pool.acquire().await?, R::TABLE, ids).await?,
+            )?);
+        }
+        Ok(records)
+    }
+
     /// The records of a scope, in id order.
     pub async fn list<R: Record>(&self, scope: &str) -> Result<Vec<R>> {
         decode(self.select(R::TABLE, Selection::Scope(scope)).await?)
@@ -88,8 +125,8 @@ impl Database {
     }
 
     /// Like [`Self::page`], but returns the ids of the records whose JSON contains all `words`.
-    /// It reads the scope until it has `limit` ids, so it suits the small records of a
-    /// `Migration::SearchTable` only.
+    /// It reads the scope until it has `limit` ids, so words suit the small records of a
+    /// `Migration::SearchTable` only. Without words it reads no record.
     pub async fn search<R: Record>(
         &self,
         scope: &str,
@@ -97,7 +134,7 @@ impl Database {
         words: &[String],
         limit: usize,
     ) -> Result<Vec<String>> {
-        if after.contains('\0') {
+        if after.contains('\0') || scope.contains('\0') {
             return Ok(Vec::new());
         }
         let (mut conditions, mut values) = (String::new(), Vec::new());
@@ -115,6 +152,15 @@ impl Database {
         let select = select.text(scope).text(after).integer(limit);
         let rows = self.read(select.texts(values.iter().map(String::as_str))).await?;
         rows.iter().map(|row| row.text(0).map(String::from)).collect()
+    }
+
+    /// Up to `limit` records of any scope whose ids sort after `after`.
+    pub async fn scan<R: Record>(&self, after: &str, limit: usize) -> Result<Vec<R>> {
+        let select = Statement::new(format!(
+            "SELECT body FROM {} WHERE id > $1 ORDER BY id LIMIT $2",
+            R::TABLE
+        ));
+        decode(self.read(select.text(after).integer(limit)).await?)
     }
 
     /// The whole table, in id order.

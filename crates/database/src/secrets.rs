@@ -45,6 +45,11 @@ impl Secrets {
         Ok(Encrypted(BASE64_STANDARD.encode(task.await.map_err(failed)??)))
     }
 
+    /// The same secret under the key that is now in use.
+    pub async fn reencrypt(&self, context: &str, encrypted: &Encrypted) -> Result<Encrypted> {
+        self.encrypt(context, &self.decrypt(context, encrypted).await?).await
+    }
+
     /// Decrypts a secret of the record that `context` names.
     pub async fn decrypt(&self, context: &str, encrypted: &Encrypted) -> Result<Secret> {
         let (cipher, context) = (Arc::clone(&self.0), context.to_owned());

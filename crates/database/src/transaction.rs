@@ -1,8 +1,8 @@
 //! Writing records.
 
-use crate::engine::{Purpose, Statement};
+use crate::engine::{Engine, Purpose, Statement};
 use crate::journal::{self, Change};
-use crate::locks::{Exclude, Writer};
+use crate::locks::{Exclude, Writer, advisory_lock};
 use crate::records::{Selection, count, decode, select};
 use crate::{Database, Record, Result};
 
@@ -108,6 +108,33 @@ impl Transaction {
         count(&mut self.writer.connection, R::TABLE, scope).await
     }
 
+    /// The number of records whose ids lie between the two, in one scope or in all.
+    pub async fn count_between<R: Record>(
+        &mut self,
+        scope: Option<&str>,
+        after: &str,
+        before: &str,
+    ) -> Result<usize> {
+        let clause = if scope.is_some() { "AND scope = $3" } else { "" };
+        let select = Statement::new(format!(
+            "SELECT COUNT(*) FROM {} WHERE id > $1 AND id < $2 {clause}",
+            R::TABLE
+        ));
+        let row = self.writer.connection.one(select.text(after).text(before).texts(scope)).await?;
+        Ok(usize::try_from(row.integer(0)?).unwrap_or(usize::MAX))
+    }
+
+    /// Also excludes the transactions that lock `name`, for records that accounts share. Locks
+    /// must always be taken in the same order.
+    pub async fn lock(&mut self, name: &str) -> Result<()> {
+        match self.database.engine() {
+            Engine::Sqlite => Ok(()),
+            Engine::Postgres => {
+                self.writer.connection.execute(Statement::script(advisory_lock(name))).await
+            }
+        }
+    }
+
     /// See [`Database::now`].
     pub async fn now(&mut self) -> Result<i64> {
         self.writer.connection.now().await
@@ -135,13 +162,33 @@ impl Transaction {
 
     /// Deletes a record if it exists.
     pub async fn delete<R: Record>(&mut self, id: &str) -> Result<()> {
+        self.delete_where(R::TABLE, "id = $1", id).await
+    }
+
+    /// Deletes the records of a scope.
+    pub async fn delete_scope<R: Record>(&mut self, scope: &str) -> Result<()> {
+        self.delete_where(R::TABLE, "scope = $1", scope).await
+    }
+
+    /// Deletes the records that have the id of an `Other` in `scope`.
+    pub async fn delete_matching<R: Record, Other: Record>(&mut self, scope: &str) -> Result<()> {
+        let condition = format!("id IN (SELECT id FROM {} WHERE scope = $1)", Other::TABLE);
+        self.delete_where(R::TABLE, &condition, scope).await
+    }
+
+    async fn delete_where(
+        &mut self,
+        table: &'static str,
+        condition: &str,
+        value: &str,
+    ) -> Result<()> {
         let delete =
-            Statement::new(format!("DELETE FROM {} WHERE id = $1 RETURNING scope", R::TABLE));
-        for row in self.writer.connection.fetch(delete.text(id)).await? {
+            Statement::new(format!("DELETE FROM {table} WHERE {condition} RETURNING id, scope"));
+        for row in self.writer.connection.fetch(delete.text(value)).await? {
             self.changes.push(Change {
-                table: R::TABLE.into(),
-                id: id.into(),
-                scope: row.text(0)?.into(),
+                table: table.into(),
+                id: row.text(0)?.into(),
+                scope: row.text(1)?.into(),
             });
         }
         Ok(())

@@ -44,6 +44,8 @@ pub(crate) struct Dialect {
     pub(crate) now: &'static str,
     /// `primary`, `read-only` or `standby`.
     pub(crate) role: &'static str,
+    /// Text that differs after a restart or a failover.
+    pub(crate) started: &'static str,
     /// Lists the tables of records, which have an index by scope.
     pub(crate) record_tables: &'static str,
     /// The index that a search reads.
@@ -66,6 +68,7 @@ const SQLITE: Dialect = Dialect {
     bytes_type: "BLOB",
     now: "CAST(unixepoch('subsec') * 1000 AS INTEGER)",
     role: "'primary'",
+    started: "''",
     record_tables: "SELECT tbl_name FROM sqlite_master \
                     WHERE type = 'index' AND name = tbl_name || '_by_scope' ORDER BY 1",
     // A covering index and GLOB take half the time of table lookups and instr.
@@ -98,6 +101,7 @@ const POSTGRES: Dialect = Dialect {
     role: "CASE WHEN pg_is_in_recovery() THEN 'standby' \
            WHEN current_setting('transaction_read_only') = 'on' THEN 'read-only' \
            ELSE 'primary' END",
+    started: "CAST(pg_postmaster_start_time() AS TEXT)",
     record_tables: "SELECT CAST(tablename AS TEXT) FROM pg_indexes \
                     WHERE schemaname = current_schema() AND indexname = tablename || '_by_scope' \
                     ORDER BY tablename",

@@ -1,7 +1,7 @@
 //! Follows the journal, through which a front end learns of the other front ends' writes.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
@@ -15,33 +15,41 @@ const REVISIONS_PER_POLL: i64 = 2_000;
 /// Stand in for a revision number in the rows of a poll.
 const UNSEALED: i64 = -1;
 const ROLE: i64 = -2;
+const STARTED: i64 = -3;
 
 /// Receives changes, or `None` if anything may have changed. Returns `false` to unsubscribe.
 type Subscriber = Box<dyn Fn(Option<&[Change]>) -> bool + Send>;
 
 pub(crate) struct Feed {
     subscribers: Mutex<Vec<Subscriber>>,
+    /// Absent after an outage, when the server may have another history.
+    cursor: Mutex<Option<Arc<Cursor>>>,
     opened: Instant,
     /// When the last successful poll began, in milliseconds since `opened`.
     confirmed: AtomicU64,
 }
 
 /// The last revision that was published. Its content tells whether history was rewound.
-#[derive(PartialEq)]
 pub(crate) struct Cursor {
     revision: i64,
     records: String,
+    /// A pooler can hide a failover that lost only unsealed writes.
+    server_started: String,
 }
 
 pub(crate) struct Polled {
-    pub(crate) cursor: Cursor,
     pub(crate) unsealed: bool,
     pub(crate) writable: bool,
 }
 
 impl Feed {
     pub(crate) fn new() -> Self {
-        Self { subscribers: Mutex::default(), opened: Instant::now(), confirmed: AtomicU64::new(0) }
+        Self {
+            subscribers: Mutex::default(),
+            cursor: Mutex::default(),
+            opened: Instant::now(),
+            confirmed: AtomicU64::new(0),
+        }
     }
 
     pub(crate) fn subscribe(&self, subscriber: Subscriber) {
@@ -52,51 +60,83 @@ impl Feed {
         lock(&self.subscribers).retain(|subscriber| subscriber(changes));
     }
 
-    /// Publishes what was committed after `seen`, sealed or not.
-    pub(crate) async fn poll(
-        &self,
-        connection: &mut Connection,
-        seen: Option<Cursor>,
-    ) -> Result<Polled> {
-        let began = u64::try_from(self.opened.elapsed().as_millis()).unwrap_or(u64::MAX);
-        // From the cursor on if it is near the end, and otherwise the latest revision alone.
-        let select = Statement::new(format!(
-            "SELECT revision, records FROM changes WHERE revision >= \
-               (SELECT CASE WHEN latest - $1 BETWEEN 0 AND {REVISIONS_PER_POLL} THEN $1 ELSE latest END FROM revision) \
-             UNION ALL SELECT {UNSEALED}, records FROM unsealed \
-             UNION ALL SELECT {ROLE}, {} ORDER BY 1",
-            connection.dialect().role
-        ));
-        let from = seen.as_ref().map_or(-REVISIONS_PER_POLL - 1, |seen| seen.revision);
-        let (mut changes, mut unsealed, mut writable) = (Vec::new(), false, false);
-        let (mut cursor, mut continuous) = (None, false);
-        for row in connection.fetch(select.integer(from)).await? {
-            match (row.integer(0)?, row.text(1)?) {
-                (ROLE, "standby") => {
-                    return Err(Error::Unavailable("the server has become a standby".into()));
-                }
-                (ROLE, role) => writable = role == "primary",
-                (UNSEALED, records) => {
-                    unsealed = true;
-                    changes.extend(decode(records)?);
-                }
-                (revision, records) => {
-                    let previous = cursor.replace(Cursor { revision, records: records.into() });
-                    match previous {
-                        None => continuous = cursor == seen,
-                        Some(_) => changes.extend(decode(records)?),
-                    }
-                }
-            }
-        }
-        if !continuous {
-            self.publish(None);
-        } else if !changes.is_empty() {
-            self.publish(Some(&changes));
-        }
-        self.confirmed.store(began, Ordering::Release);
-        Ok(Polled { cursor: cursor.ok_or(sqlx::Error::RowNotFound)?, unsealed, writable })
+    /// Every change up to here has been published.
+    pub(crate) fn cursor(&self) -> Option<Arc<Cursor>> {
+        lock(&self.cursor).clone()
     }
+
+    pub(crate) fn forget_cursor(&self) {
+        *lock(&self.cursor) = None;
+    }
+
+    /// Publishes what was committed after the cursor, sealed or not.
+    pub(crate) async fn poll(&self, connection: &mut Connection) -> Result<Polled> {
+        let began = u64::try_from(self.opened.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let tail = read_tail(connection, self.cursor().as_deref(), "").await?;
+        if tail.changes.as_ref().is_none_or(|changes| !changes.is_empty()) {
+            self.publish(tail.changes.as_deref());
+        }
+        *lock(&self.cursor) = Some(Arc::new(tail.cursor));
+        self.confirmed.store(began, Ordering::Release);
+        Ok(tail.polled)
+    }
+}
+
+struct Tail {
+    /// Absent if the journal does not continue from the given cursor.
+    changes: Option<Vec<Change>>,
+    cursor: Cursor,
+    polled: Polled,
+}
+
+/// Reads the journal after `seen`, and decodes the rows that contain `word`.
+async fn read_tail(connection: &mut Connection, seen: Option<&Cursor>, word: &str) -> Result<Tail> {
+    // From the cursor on if it is near the end, and otherwise the latest revision alone.
+    let select = Statement::new(format!(
+        "SELECT revision, records FROM changes WHERE revision >= \
+           (SELECT CASE WHEN latest - $1 BETWEEN 0 AND {REVISIONS_PER_POLL} THEN $1 ELSE latest END FROM revision) \
+         UNION ALL SELECT {UNSEALED}, records FROM unsealed \
+         UNION ALL SELECT {ROLE}, {} UNION ALL SELECT {STARTED}, {}",
+        connection.dialect().role,
+        connection.dialect().started
+    ));
+    let from = seen.map_or(-REVISIONS_PER_POLL - 1, |seen| seen.revision);
+    let rows = connection.fetch(select.integer(from)).await?;
+    let mut polled = Polled { unsealed: false, writable: false };
+    let (mut changes, mut last, mut started, mut continuous) = (Vec::new(), None, "", false);
+    for row in &rows {
+        let (revision, records) = (row.integer(0)?, row.text(1)?);
+        match revision {
+            ROLE if records == "standby" => {
+                return Err(Error::Unavailable("the server has become a standby".into()));
+            }
+            ROLE => polled.writable = records == "primary",
+            STARTED => started = records,
+            UNSEALED => polled.unsealed = true,
+            _ => last = last.max(Some((revision, records))),
+        }
+        if revision == from {
+            continuous = seen.is_some_and(|seen| seen.records == records);
+        } else if revision >= UNSEALED && records.contains(word) {
+            changes.extend(decode(records)?);
+        }
+    }
+    let (revision, records) = last.ok_or(sqlx::Error::RowNotFound)?;
+    let cursor = Cursor { revision, records: records.into(), server_started: started.into() };
+    continuous &= seen.is_some_and(|seen| seen.server_started == started);
+    Ok(Tail { changes: continuous.then_some(changes), cursor, polled })
+}
+
+/// The ids of a scope's records that were written after `seen`, or `None` if that is unknown.
+pub(crate) async fn unseen(
+    connection: &mut Connection,
+    seen: Option<&Cursor>,
+    table: &str,
+    scope: &str,
+) -> Result<Option<Vec<String>>> {
+    let changes = read_tail(connection, seen, &serde_json::to_string(scope)?).await?.changes;
+    let wanted = |change: &Change| change.table == table && change.scope == scope;
+    Ok(changes.map(|changes| changes.into_iter().filter(wanted).map(|change| change.id).collect()))
 }
 
 impl Database {

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::{BATCH_ROWS, Entry, is_own, placeholders, record_tables};
+use super::{Entry, is_own, record_tables};
 use crate::engine::{Connection, Purpose, Row, Statement};
 use crate::journal::position::{Position, Standing};
 use crate::journal::{self, BLOBS};
+use crate::records::{BATCH_ROWS, placeholders};
 use crate::{Database, Result};
 
 const REVISIONS_PER_STEP: u64 = 100;

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use casemate_aws_wire::ids;
 
-use super::{BATCH_ROWS, Entry, is_own, is_table_name, placeholders, record_tables};
+use super::{Entry, is_own, is_table_name, record_tables};
 use crate::engine::{Connection, Purpose, Statement};
 use crate::locks::Exclude;
 use crate::properties::{self, Property};
+use crate::records::{BATCH_ROWS, placeholders};
 use crate::{Database, Error, Position, Result, blobs, journal, schema};
 
 const MAX_VERSION: u32 = 1_000;

@@ -10,9 +10,6 @@ pub use self::import::Import;
 use crate::Result;
 use crate::engine::{Connection, Statement};
 
-/// Rows in one statement.
-const BATCH_ROWS: usize = 200;
-
 /// One step in rebuilding a database. Backups store the serialized form, so it must keep loading.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -110,14 +107,4 @@ async fn record_tables(connection: &mut Connection) -> Result<Vec<String>> {
 /// Whether this crate owns the component's tables, which are never copied.
 fn is_own(component: &str) -> bool {
     [crate::schema::OWN.component, crate::journal::COMPONENT, "history"].contains(&component)
-}
-
-/// `($1, $2), ($3, $4)` for two rows of two columns.
-fn placeholders(rows: usize, columns: usize) -> String {
-    let row = |row: usize| {
-        let parameters: Vec<_> =
-            (1..=columns).map(|it| format!("${}", row * columns + it)).collect();
-        format!("({})", parameters.join(", "))
-    };
-    (0..rows).map(row).collect::<Vec<_>>().join(", ")
 }

@@ -5,6 +5,7 @@
 mod locks;
 mod servers;
 mod transfer;
+mod views;
 
 use casemate_database::{Database, Migration, Record, Schema};
 

@@ -1,0 +1,203 @@
+//! In-memory copies of whole scopes, which a write updates one record at a time.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::Duration;
+
+use crate::engine::{Connection, Purpose};
+use crate::error::within;
+use crate::journal::Change;
+use crate::journal::feed::unseen;
+use crate::records::{BATCH_ROWS, Selection, decode, select, select_many};
+use crate::{Database, Record, Result, lock};
+
+/// A scope with more outstanding changes is loaded anew.
+const MAX_CHANGED: usize = 10_000;
+const UPDATE_DEADLINE: Duration = Duration::from_secs(30);
+
+/// What is derived from the records of one scope. Each update clones it, which must be cheap.
+pub trait View: Clone + Default + Send + Sync + 'static {
+    /// Such records must not change their scope.
+    type Record: Record;
+
+    /// Adds a record that the view does not have.
+    fn insert(&mut self, record: Self::Record);
+
+    /// Removes a record if the view has it.
+    fn remove(&mut self, id: &str);
+}
+
+struct Scope<V> {
+    state: Mutex<State<V>>,
+    /// Lets one update run at a time. It keeps a load that was cancelled, for the next caller.
+    load: tokio::sync::Mutex<Option<Load<V>>>,
+}
+
+struct State<V> {
+    view: Option<Arc<V>>,
+    /// Counts notifications.
+    clock: u64,
+    /// Records that were written, and when that was notified.
+    changed: BTreeMap<String, u64>,
+    /// When everything was last invalidated.
+    invalidated: u64,
+}
+
+struct Load<V> {
+    view: V,
+    after: String,
+    invalidated: u64,
+}
+
+impl<V> State<V> {
+    fn note(&mut self, id: Option<&str>) {
+        self.clock += 1;
+        if let Some(id) = id.filter(|_| self.changed.len() < MAX_CHANGED) {
+            self.changed.insert(id.into(), self.clock);
+        } else {
+            (self.view, self.invalidated) = (None, self.clock);
+            self.changed.clear();
+        }
+    }
+
+    fn current(&self) -> Option<Arc<V>> {
+        self.view.clone().filter(|_| self.changed.is_empty())
+    }
+}
+
+type Scopes<V> = RwLock<HashMap<String, Arc<Scope<V>>>>;
+
+/// A bounded cache of views. Only the first use of a scope reads all its records.
+pub struct Views<V> {
+    database: Database,
+    scopes: Arc<Scopes<V>>,
+    capacity: usize,
+}
+
+fn notify<V: View>(scopes: &Scopes<V>, changes: Option<&[Change]>) {
+    let scopes = scopes.read().unwrap_or_else(PoisonError::into_inner);
+    let Some(changes) = changes else {
+        return scopes.values().for_each(|scope| lock(&scope.state).note(None));
+    };
+    for change in changes.iter().filter(|change| change.table == V::Record::TABLE) {
+        if let Some(scope) = scopes.get(&change.scope) {
+            lock(&scope.state).note(Some(&change.id));
+        }
+    }
+}
+
+impl<V: View> Views<V> {
+    /// Keeps up to about `capacity` scopes.
+    #[must_use]
+    pub fn new(database: &Database, capacity: usize) -> Self {
+        let scopes = Arc::new(Scopes::<V>::default());
+        let weak = Arc::downgrade(&scopes);
+        database.shared.feed.subscribe(Box::new(move |changes| {
+            weak.upgrade().map(|scopes| notify(&scopes, changes)).is_some()
+        }));
+        Self { database: database.clone(), scopes, capacity }
+    }
+
+    /// The view, if [`Self::get`] would not have to read anything.
+    #[must_use]
+    pub fn cached(&self, scope: &str) -> Option<Arc<V>> {
+        lock(&self.scopes.read().unwrap_or_else(PoisonError::into_inner).get(scope)?.state)
+            .current()
+    }
+
+    /// The view with all writes of this process, and those of others up to a second ago.
+    pub async fn get(&self, scope: &str) -> Result<Arc<V>> {
+        match self.cached(scope) {
+            Some(view) => Ok(view),
+            None => Box::pin(self.update(scope, false)).await,
+        }
+    }
+
+    /// The view with every write that was committed before this call.
+    pub async fn latest(&self, scope: &str) -> Result<Arc<V>> {
+        Box::pin(self.update(scope, true)).await
+    }
+
+    fn scope(&self, name: &str) -> Arc<Scope<V>> {
+        let mut scopes = self.scopes.write().unwrap_or_else(PoisonError::into_inner);
+        if scopes.len() >= self.capacity && !scopes.contains_key(name) {
+            // Hash order is random. A scope in use stays, because it must receive notifications.
+            let mut position = (0..8).cycle();
+            scopes.retain(|_, scope| position.next() != Some(0) || Arc::strong_count(scope) > 1);
+        }
+        let state = State { view: None, clock: 0, changed: BTreeMap::new(), invalidated: 0 };
+        let new = || Arc::new(Scope { state: Mutex::new(state), load: None.into() });
+        Arc::clone(scopes.entry(name.into()).or_insert_with(new))
+    }
+
+    async fn update(&self, name: &str, latest: bool) -> Result<Arc<V>> {
+        let scope = self.scope(name);
+        let turn = async { Ok(scope.load.lock().await) };
+        let mut load = within(UPDATE_DEADLINE, "waiting for cached records", turn).await?;
+        let current = lock(&scope.state).current();
+        if let Some(view) = current.filter(|_| !latest) {
+            return Ok(view);
+        }
+        // The order matters: what the cursor has passed is in the state, what the state has is in
+        // the snapshot, and the rest of the snapshot's writes are in its journal.
+        let cursor = self.database.shared.feed.cursor();
+        let (view, invalidated, clock, mut changed) = {
+            let state = lock(&scope.state);
+            let changed: BTreeSet<_> = state.changed.keys().cloned().collect();
+            (state.view.clone(), state.invalidated, state.clock, changed)
+        };
+        let mut snapshot = self.database.shared.pool.acquire().await?;
+        snapshot.begin(Purpose::Snapshot, "").await?;
+        let mut unseen = unseen(&mut snapshot, cursor.as_deref(), V::Record::TABLE, name).await?;
+        load.take_if(|load| load.invalidated != invalidated || unseen.is_none());
+        let mut view = if let Some(view) = view.filter(|_| unseen.is_some()) {
+            view
+        } else {
+            if load.is_none() {
+                (changed, unseen) = (BTreeSet::new(), None);
+            }
+            lock(&scope.state).view = None;
+            let load = load.get_or_insert_with(|| Load {
+                view: V::default(),
+                after: String::new(),
+                invalidated,
+            });
+            load.finish(&mut snapshot, name).await?;
+            Arc::new(load.view.clone())
+        };
+        changed.extend(unseen.into_iter().flatten());
+        for ids in Vec::from_iter(changed).chunks(BATCH_ROWS) {
+            let records = decode(select_many(&mut snapshot, V::Record::TABLE, ids).await?)?;
+            let view = Arc::make_mut(&mut view);
+            ids.iter().for_each(|id| view.remove(id));
+            records
+                .into_iter()
+                .filter(|it: &V::Record| it.scope() == name)
+                .for_each(|it| view.insert(it));
+        }
+        *load = None;
+        let mut state = lock(&scope.state);
+        if state.invalidated == invalidated {
+            state.changed.retain(|_, notified| *notified > clock);
+            state.view = Some(Arc::clone(&view));
+        }
+        Ok(view)
+    }
+}
+
+impl<V: View> Load<V> {
+    async fn finish(&mut self, snapshot: &mut Connection, scope: &str) -> Result<()> {
+        loop {
+            let page = Selection::Page { scope, after: &self.after, limit: BATCH_ROWS };
+            let records: Vec<V::Record> = decode(select(snapshot, V::Record::TABLE, page).await?)?;
+            let complete = records.len() < BATCH_ROWS;
+            if let Some(last) = records.last() {
+                self.after = last.id();
+            }
+            records.into_iter().for_each(|record| self.view.insert(record));
+            if complete {
+                return Ok(());
+            }
+        }
+    }
+}
