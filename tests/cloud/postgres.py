@@ -1,22 +1,47 @@
-"""A private PostgreSQL server from Debian's package, on a Unix socket."""
+"""Private PostgreSQL and PgBouncer servers from Debian's packages, and a proxy that loses packets."""
 
+import contextlib
 import os
 import shutil
+import socket
+import subprocess
 import tempfile
+import threading
 from pathlib import Path
 
-from processes import run
+from processes import run, wait_for
+
+# PostgreSQL and PgBouncer refuse to run as root.
+USER = "nobody" if os.getuid() == 0 else None
+
+
+def private_directory(prefix):
+    directory = tempfile.mkdtemp(prefix=prefix)
+    if USER:
+        shutil.chown(directory, USER)
+    return directory
+
+
+def program(name):
+    return max(Path("/usr/lib/postgresql").glob(f"*/bin/{name}"))
 
 
 class Postgres:
+    """Listens on a Unix socket, and on port 5432 of `address` if given. With `primary`, it is that server's standby."""
+
+    user = USER
+
+    def __init__(self, address="", primary=None, **settings):
+        self.address, self.primary, self.settings = address, primary, {"fsync": "off"} | settings
+
     def __enter__(self):
-        self.directory = tempfile.mkdtemp(prefix="casemate-postgres-")
+        self.directory = private_directory("casemate-postgres-")
         self.url = f"postgres:///postgres?host={self.directory}&user=casemate"
-        # PostgreSQL refuses to run as root.
-        self.user = "nobody" if os.getuid() == 0 else None
-        if self.user:
-            shutil.chown(self.directory, self.user)
-        self.tool("initdb", "--no-sync", "--auth=trust", "--username=casemate", "--encoding=UTF8", "--no-locale")
+        if self.primary:
+            self.tool("pg_basebackup", "--no-sync", "--checkpoint=fast", "--write-recovery-conf", "-d", self.primary.url)
+        else:
+            self.tool("initdb", "--no-sync", "--auth=trust", "--username=casemate", "--encoding=UTF8", "--no-locale")
+            self.append("pg_hba.conf", "host all all 127.0.0.0/8 trust")
         self.start()
         return self
 
@@ -25,11 +50,101 @@ class Postgres:
         shutil.rmtree(self.directory)
 
     def tool(self, name, *arguments, **options):
-        program = max(Path("/usr/lib/postgresql").glob(f"*/bin/{name}"))
-        run(program, "-D", "data", *arguments, user=self.user, cwd=self.directory, **options)
+        run(program(name), "-D", "data", *arguments, user=USER, cwd=self.directory, **options)
+
+    def append(self, name, line):
+        with open(f"{self.directory}/data/{name}", "a") as file:
+            print(line, file=file)
+
+    def sql(self, statement):
+        return run("psql", "-XAtc", statement, self.url).stdout.strip()
 
     def start(self):
-        self.tool("pg_ctl", "start", "-l", "log", "-o", f"-F -h '' -k {self.directory}")
+        settings = "".join(f" -c {name}={value}" for name, value in self.settings.items())
+        self.tool("pg_ctl", "start", "-l", "log", "-o", f"-h '{self.address}' -k {self.directory}{settings}")
 
     def kill(self):
         self.tool("pg_ctl", "stop", "--mode=immediate", check=False)
+
+    def set(self, name, value):
+        run("psql", "-Xc", f"ALTER SYSTEM SET {name} = '{value}'", "-c", "SELECT pg_reload_conf()", self.url)
+
+    def promote(self):
+        self.tool("pg_ctl", "promote")
+
+    def demote(self, successor):
+        """Stops cleanly, so that `successor` has every write, and restarts as its standby."""
+        self.tool("pg_ctl", "stop", "--mode=fast")
+        self.append("standby.signal", "")
+        self.append("postgresql.auto.conf", f"primary_conninfo = '{successor.url}'")
+        self.start()
+
+
+class PgBouncer:
+    """With its default settings, apart from the pool."""
+
+    def __init__(self, server, address, mode, pool_size):
+        self.server, self.address, self.mode, self.pool_size = server, address, mode, pool_size
+        self.url = f"postgres://casemate@{address}:6432/postgres"
+
+    def __enter__(self):
+        self.directory = Path(private_directory("casemate-pgbouncer-"))
+        (self.directory / "users").write_text('"casemate" ""\n')
+        (self.directory / "pgbouncer.ini").write_text(
+            f"[databases]\n* = host={self.server.directory}\n[pgbouncer]\nlisten_addr = {self.address}\nunix_socket_dir =\n"
+            f"auth_type = trust\nauth_file = users\nlogfile = log\npool_mode = {self.mode}\ndefault_pool_size = {self.pool_size}\n"
+        )
+        self.process = subprocess.Popen(["/usr/sbin/pgbouncer", "--quiet", "pgbouncer.ini"], user=USER, cwd=self.directory)
+        wait_for(lambda: run("psql", "-Xc", "SELECT 1", self.url, check=False).returncode == 0)
+        return self
+
+    def __exit__(self, *_):
+        self.process.kill()
+        self.process.wait()
+        shutil.rmtree(self.directory)
+
+
+class LossyProxy(contextlib.ExitStack):
+    """Forwards port 5432 of `address` to a server. After `lose`, the connections of that moment stay open and silent."""
+
+    def __init__(self, server, address):
+        super().__init__()
+        self.server, self.url = server, f"postgres://casemate@{address}/postgres?sslmode=disable"
+        self.listener = self.open(socket.create_server((address, 5432)))
+        self.epoch, self.trigger, self.lost = 0, None, threading.Event()
+        threading.Thread(target=self.accept, daemon=True).start()
+
+    def open(self, connection):
+        self.callback(connection.close)
+        self.callback(self.shut_down, connection)
+        return connection
+
+    @staticmethod
+    def shut_down(connection):
+        with contextlib.suppress(OSError):
+            connection.shutdown(socket.SHUT_RDWR)
+
+    def lose(self, trigger):
+        """Takes effect with the next packet that contains `trigger`, which is lost too."""
+        self.lost.clear()
+        self.trigger = trigger
+
+    def accept(self):
+        with contextlib.suppress(OSError):
+            while True:
+                client, server = self.open(self.listener.accept()[0]), self.open(socket.socket(socket.AF_UNIX))
+                client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                server.connect(f"{self.server.directory}/.s.PGSQL.5432")
+                for ends in (client, server), (server, client):
+                    threading.Thread(target=self.forward, args=(*ends, self.epoch), daemon=True).start()
+
+    def forward(self, source, sink, epoch):
+        with contextlib.suppress(OSError):
+            while data := source.recv(65536):
+                if self.trigger and self.trigger in data:
+                    self.trigger, self.epoch = None, self.epoch + 1
+                    self.lost.set()
+                if epoch == self.epoch:
+                    sink.sendall(data)
+        if epoch == self.epoch:
+            self.shut_down(sink)

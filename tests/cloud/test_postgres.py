@@ -1,0 +1,255 @@
+"""docs/cloud/postgresql.md: TLS, PgBouncer, failover under load, and a front end of the previous release."""
+
+import contextlib
+import itertools
+import os
+import re
+import shutil
+import threading
+import time
+from pathlib import Path
+from unittest import mock
+
+import pytest
+from botocore.exceptions import BotoCoreError, ClientError
+from installation import Cloud
+from kms_keys import assert_decrypts, create, encrypt
+from postgres import USER, LossyProxy, PgBouncer, Postgres
+from processes import BIN, ROOT, loopback_network, run, wait_for
+
+PAGE = (ROOT / "docs/cloud/postgresql.md").read_text()
+RESUME_SECONDS = 15
+
+
+@pytest.fixture
+def address():
+    with loopback_network() as network:
+        yield lambda host: f"127.{network}.2.{host}"
+
+
+def error_code(call, **request):
+    try:
+        call(**request)
+    except ClientError as error:
+        return error.response["Error"]["Code"]
+    return None
+
+
+class Load(contextlib.ExitStack):
+    """Two accounts create and use keys through each front end. At the end, every acknowledged key must work."""
+
+    def __init__(self, cloud):
+        super().__init__()
+        accounts = [cloud.create_account() for _ in range(2)]
+        self.clients = [account.client("kms", front_end=it) for account in accounts for it in cloud.front_ends]
+        self.started = dict.fromkeys(self.clients, 0)
+        self.keys, self.errors, self.stopped = [], [], threading.Event()
+        for kms in self.clients:
+            thread = threading.Thread(target=self.write, args=[kms])
+            thread.start()
+            self.callback(thread.join)
+        self.callback(self.stopped.set)
+
+    def write(self, kms):
+        while not self.stopped.wait(0.1):
+            start = time.monotonic()
+            try:
+                key = create(kms)
+                self.keys.append((kms, key, None))
+                self.keys.append((kms, key, encrypt(kms, key)))
+                self.started[kms] = start
+            except (BotoCoreError, ClientError) as error:
+                self.errors.append(error)
+
+    def assert_writes(self, within=120):
+        """Every client completes a write that begins from now on."""
+        start = time.monotonic()
+        wait_for(lambda: min(self.started.values()) > start, lambda: self.errors[-3:], timeout=within)
+        print(f"writes resumed after {time.monotonic() - start:.1f} s")
+
+    def assert_nothing_is_lost(self):
+        self.close()
+        for kms, key, ciphertext in self.keys:
+            assert_decrypts(kms, ciphertext or encrypt(kms, key))
+
+
+def create_certificates(directory):
+    new = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
+    for name in ("ca", "wrong"):
+        run(*new, "-subj", f"/CN={name}", "-keyout", f"{name}.key", "-out", f"{name}.crt", cwd=directory)
+    extensions = ["-addext", "subjectAltName=DNS:db1.example", "-addext", "basicConstraints=CA:FALSE"]
+    run(*new, *extensions, "-subj", "/CN=db", "-CA", "ca.crt", "-CAkey", "ca.key", "-keyout", "server.key", "-out", "server.crt", cwd=directory)
+    if USER:
+        shutil.chown(directory / "server.key", USER)
+
+
+def test_the_documented_role_connects_and_a_given_ca_is_verified(address):
+    with Postgres(address(1)) as server, contextlib.closing(Cloud()) as cloud:
+        data = Path(server.directory, "data")
+        create_certificates(data)
+        # The page's role has the name of this server's superuser.
+        (statements,) = re.findall(r"```sql\n(.*?)```", PAGE, re.DOTALL)
+        run("psql", "-Xv", "ON_ERROR_STOP=1", server.url, input=statements.replace("casemate", "cloud"))
+        (data / "pg_hba.conf").write_text("local all all trust\nhostssl cloud cloud 127.0.0.0/8 scram-sha-256\n")
+        server.set("ssl", "on")
+        cloud.command("init", "--recovery-key", cloud.recovery_key)
+
+        def attempt(host, query):
+            # `hostaddr` keeps the name from being resolved.
+            cloud.settings["database"] = f"postgres://cloud:change-me@{host}/cloud?hostaddr={address(1)}&{query}"
+            cloud.front_end.configure()
+            done = cloud.command("account", "list", check=False)
+            assert "change-me" not in done.stderr
+            if done.returncode:
+                return "refused" if "certificate" in done.stderr else done.stderr
+            return "warned" if "is not verified" in done.stderr else "verified"
+
+        right, wrong = (f"sslrootcert={data / name}.crt" for name in ("ca", "wrong"))
+        for host, query, expected in [
+            ("db1.example", f"sslmode=verify-full&{right}", "verified"),
+            ("db2.example", f"sslmode=verify-full&{right}", "refused"),
+            ("db1.example", f"sslmode=verify-full&{wrong}", "refused"),
+            ("db1.example", "sslmode=verify-full", "refused"),
+            ("db1.example", f"sslmode=require&{wrong}", "refused"),
+            ("db1.example", wrong, "refused"),
+            ("db2.example", f"sslmode=require&{right}", "warned"),
+            ("db1.example", "sslmode=require", "warned"),
+            ("db1.example", "", "warned"),
+        ]:
+            assert attempt(host, query) == expected, (host, query)
+        cloud.settings.pop("database")
+        cloud.front_end.configure()
+
+
+@pytest.mark.parametrize(("mode", "pool_size"), [("transaction", 6), pytest.param("session", 25, marks=pytest.mark.slow)])
+def test_front_ends_work_through_pgbouncer(address, mode, pool_size):
+    with (
+        Postgres() as server,
+        PgBouncer(server, address(1), mode, pool_size) as pooler,
+        Cloud(database=f"{pooler.url}?pool_size=6", front_ends=2) as cloud,
+        Load(cloud) as load,
+    ):
+        for _ in range(3):
+            load.assert_writes()
+        load.assert_nothing_is_lost()
+        assert not load.errors
+        assert_changes_travel(cloud.create_account(), *cloud.front_ends)
+        assert "ERROR" not in Path(server.directory, "log").read_text()
+
+
+def assert_changes_travel(account, writer, reader):
+    here, there = (account.client("kms", front_end=it) for it in (writer, reader))
+    key = create(here)
+    encrypt(there, key)
+    here.disable_key(KeyId=key)
+    wait_for(lambda: error_code(there.encrypt, KeyId=key, Plaintext=b"text") == "DisabledException")
+
+
+@pytest.mark.slow
+def test_writes_follow_the_primary_and_none_is_lost(address):
+    # The first host refuses connections.
+    url = f"postgres://casemate@{address(9)},{address(1)},{address(2)}/postgres"
+    with Postgres(address(1)) as first, Postgres(address(2), primary=first) as second:
+        (setting,) = re.findall(r"synchronous_standby_names = '(.*)'", PAGE)
+        for server in first, second:
+            server.set("synchronous_standby_names", setting)
+        with Cloud(database=url, front_ends=2) as cloud, Load(cloud) as load:
+            load.assert_writes()
+            first.demote(successor=second)
+            second.promote()
+            load.assert_writes(within=RESUME_SECONDS)
+            assert (first.sql("SELECT pg_is_in_recovery()"), second.sql("SELECT sync_state FROM pg_stat_replication")) == ("t", "quorum")
+
+            second.kill()
+            first.set("synchronous_standby_names", "")
+            first.promote()
+            load.assert_writes(within=RESUME_SECONDS)
+            load.assert_nothing_is_lost()
+            assert_changes_travel(cloud.create_account(), *cloud.front_ends)
+
+
+@pytest.mark.slow
+def test_a_read_only_primary_serves_reads_until_another_accepts_writes(address):
+    url = f"postgres://casemate@{address(1)},{address(2)}/postgres?target_session_attrs=read-write"
+    with Postgres(address(1)) as first, Postgres(address(2), primary=first) as second, Cloud(database=url) as cloud, Load(cloud) as load:
+        load.assert_writes()
+        kms = cloud.create_account().kms
+        uncached = create(kms)
+        first.set("default_transaction_read_only", "on")
+        wait_for(lambda: "is read-only" in cloud.front_end.log.read_text())
+        assert_decrypts(kms, encrypt(kms, uncached))
+        written = first.sql("SELECT pg_current_wal_lsn()")
+        wait_for(lambda: second.sql(f"SELECT pg_last_wal_receive_lsn() >= '{written}'") == "t")
+        second.promote()
+        load.assert_writes(within=RESUME_SECONDS)
+        load.assert_nothing_is_lost()
+
+
+@pytest.mark.slow
+def test_keys_stay_usable_while_the_synchronous_standby_is_down(address):
+    with Postgres(address(1)) as first, Postgres(primary=first) as second, Cloud(database=first.url) as cloud, Load(cloud) as load:
+        first.set("synchronous_standby_names", "ANY 1 (*)")
+        load.assert_writes()
+        kms = cloud.create_account().kms
+        uncached = create(kms)
+        second.kill()
+        wait_for(lambda: "is a synchronous standby down?" in cloud.front_end.log.read_text())
+        assert_decrypts(kms, encrypt(kms, uncached))
+        second.start()
+        load.assert_writes(within=RESUME_SECONDS)
+        load.assert_nothing_is_lost()
+
+
+@pytest.mark.slow
+def test_writes_resume_after_the_packets_of_all_connections_are_lost(address):
+    with Postgres() as server, LossyProxy(server, address(1)) as proxy, Cloud(database=proxy.url, front_ends=2) as cloud, Load(cloud) as load:
+        # With a lock held, and with a commit sent.
+        for trigger in b"kms_search", b"COMMIT":
+            load.assert_writes()
+            proxy.lose(trigger)
+            assert proxy.lost.wait(60)
+            load.assert_writes(within=RESUME_SECONDS)
+        load.assert_nothing_is_lost()
+        proxy.lose(b"COMMIT")
+        assert proxy.lost.wait(60)
+        for front_end in cloud.front_ends:
+            front_end.process.terminate()
+        assert [front_end.process.wait(30) for front_end in cloud.front_ends] == [0, 0]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("engine", ["sqlite", "postgres"])
+def test_a_front_end_of_the_previous_release_shares_the_database(engine):
+    programs = Path(os.environ.get("CASEMATE_PREVIOUS_BIN", BIN / "previous"))
+    if not (programs / "casemate-cloud").exists():
+        run(ROOT / "tests/system/previous", timeout=3600)
+    with contextlib.ExitStack() as stack:
+        settings = {"database": stack.enter_context(Postgres()).url} if engine == "postgres" else {}
+        with mock.patch("installation.BIN", programs):
+            cloud = stack.enter_context(Cloud(front_ends=2, **settings))
+            load = stack.enter_context(Load(cloud))
+        old, new = cloud.front_ends
+        new.kill()
+        new.start()
+        load.assert_writes()
+        with mock.patch("installation.BIN", programs):
+            old.kill()
+            old.start()
+        load.assert_writes()
+        load.assert_nothing_is_lost()
+        account = cloud.create_account()
+        assert_changes_travel(account, old, new)
+        assert_changes_travel(account, new, old)
+
+        # Each call rewrites the key's record, so without a common lock some tags would be lost.
+        key, numbers = create(account.kms), itertools.count()
+
+        def tag(kms):
+            for _ in range(20):
+                kms.tag_resource(KeyId=key, Tags=[{"TagKey": str(next(numbers)), "TagValue": ""}])
+
+        threads = [threading.Thread(target=tag, args=[account.client("kms", front_end=it)]) for it in (old, new)]
+        for step in threading.Thread.start, threading.Thread.join:
+            for thread in threads:
+                step(thread)
+        wait_for(lambda: len(account.kms.list_resource_tags(KeyId=key)["Tags"]) == 40, timeout=20)
