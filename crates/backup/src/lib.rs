@@ -1,2 +1,29 @@
-//! Continuous backup of a cloud installation to an object store.
+//! Continuous backup of a cloud installation to an object store, and reading it back.
+//!
+//! The installation's files, its database and each cluster are *streams*. A stream is a series of
+//! *chains*: a full backup followed by increments, cut into signed and encrypted objects. The end
+//! of each backup is a *restore point*. All streams of one history of the installation form a
+//! *generation*; a restored or copied installation claims a new one, so it overwrites nothing.
 #![forbid(unsafe_code)]
+#![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
+
+mod catalog;
+mod error;
+mod files;
+mod layout;
+mod object;
+mod restore;
+mod ship;
+mod status;
+mod store;
+#[cfg(test)]
+mod tests;
+
+pub use error::{Error, Result};
+pub use files::Files;
+pub use layout::{FILES, METADATA};
+pub use object::{Identity, Signer};
+pub use restore::{Archive, Damage, Plan, RestoreError, Selection, import_metadata};
+pub use ship::{Host, HostedCluster, Settings, Shipper, claim_new_generation};
+pub use status::{Status, StreamStatus};
+pub use store::{Store, StoreConfig};

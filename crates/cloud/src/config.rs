@@ -4,10 +4,12 @@ use std::net::SocketAddr;
 use std::num::{NonZeroU16, NonZeroU32};
 use std::path::{Path, PathBuf};
 
+use casemate_backup::StoreConfig;
 use casemate_control_plane::driver::KubernetesConfig;
 use casemate_control_plane::{ApiSettings, HostingConfig, Quotas};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use crate::error::{Context as _, Exit, Result};
 use crate::files;
@@ -37,6 +39,7 @@ pub(crate) struct Config {
     pub(crate) kms: casemate_kms::Quotas,
     pub(crate) hsms: HostingConfig,
     kubernetes: Option<KubernetesConfig>,
+    pub(crate) backup: Option<StoreConfig>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
@@ -76,19 +79,23 @@ impl Default for Limits {
     }
 }
 
+pub(crate) fn parse<T: DeserializeOwned>(path: &Path) -> Result<T> {
+    let text = casemate_keyfile::read_text(path)?;
+    // The parser's own rendering quotes the line, which may hold the database's password.
+    let parsed = toml::from_str(&text).map_err(|error| {
+        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+        format!("line {}: {}", before.split('\n').count(), error.message())
+    });
+    parsed.context(path.display())
+}
+
 impl Config {
     pub(crate) fn load(path: &Path) -> Result<Self> {
         Self::read(path).exit(Exit::Configuration)
     }
 
     fn read(path: &Path) -> Result<Self> {
-        let text = casemate_keyfile::read_text(path)?;
-        // The parser's own rendering quotes the line, which may hold the database's password.
-        let parsed = toml::from_str::<Self>(&text).map_err(|error| {
-            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-            format!("line {}: {}", before.split('\n').count(), error.message())
-        });
-        let mut config = parsed.context(path.display())?;
+        let mut config: Self = parse(path)?;
         let base = std::path::absolute(path)?.with_file_name("");
         let Self { database_file, events, tls, hsms, kubernetes, .. } = &mut config;
         let kubeconfig = kubernetes.as_mut().map(|table| &mut table.kubeconfig);
@@ -102,6 +109,10 @@ impl Config {
         ];
         for path in optional.into_iter().flatten().chain([&mut hsms.directory]).chain(kubeconfig) {
             *path = base.join(&*path).components().collect();
+        }
+        if let Some(backup) = &mut config.backup {
+            backup.resolve_paths(&base);
+            backup.check().context(path.display())?;
         }
         config.check().context(path.display())?;
         Ok(config)

@@ -1,0 +1,82 @@
+//! The names of objects. They are counters, so no clock decides their order.
+//!
+//! ```text
+//! claims/GENERATION                            who writes this generation
+//! claims/GENERATION.contested-by-GENERATION    the writer of an older generation still ran
+//! backups/GENERATION/STREAM/CHAIN/SEQUENCE
+//! ```
+
+use serde::{Deserialize, Serialize};
+
+/// The stream of the installation's credentials and certificates.
+pub const FILES: &str = "files";
+/// The stream of the database. Every other stream is named after its cluster.
+pub const METADATA: &str = "metadata";
+
+pub(crate) const BACKUPS: &str = "backups";
+pub(crate) const CLAIMS: &str = "claims";
+const DIGITS: usize = 10;
+
+/// The place of an object in its stream. Later objects compare greater.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Place {
+    pub(crate) chain: u64,
+    pub(crate) sequence: u64,
+}
+
+/// One stream of one generation.
+#[derive(Clone, Debug)]
+pub(crate) struct Stream {
+    pub(crate) generation: u64,
+    pub(crate) name: String,
+}
+
+impl Stream {
+    pub(crate) fn new(generation: u64, name: &str) -> Self {
+        Self { generation, name: name.into() }
+    }
+
+    pub(crate) fn folder(&self) -> String {
+        format!("{}/{}", generation_folder(self.generation), self.name)
+    }
+
+    pub(crate) fn chain_folder(&self, chain: u64) -> String {
+        format!("{}/{chain:0DIGITS$}", self.folder())
+    }
+
+    pub(crate) fn object(&self, place: Place) -> String {
+        format!("{}/{:0DIGITS$}", self.chain_folder(place.chain), place.sequence)
+    }
+}
+
+pub(crate) fn generation_folder(generation: u64) -> String {
+    format!("{BACKUPS}/{generation:0DIGITS$}")
+}
+
+pub(crate) fn claim(generation: u64) -> String {
+    format!("{CLAIMS}/{generation:0DIGITS$}")
+}
+
+pub(crate) fn contest(generation: u64, by: u64) -> String {
+    format!("{}.contested-by-{by:0DIGITS$}", claim(generation))
+}
+
+/// The generation of a claim or contest, and the generation that contests it.
+pub(crate) fn parse_claim(name: &str) -> Option<(u64, Option<u64>)> {
+    let name = name.strip_prefix(CLAIMS)?.strip_prefix('/')?;
+    match name.split_once(".contested-by-") {
+        Some((generation, by)) => Some((number(generation)?, Some(number(by)?))),
+        None => Some((number(name)?, None)),
+    }
+}
+
+pub(crate) fn number(name: &str) -> Option<u64> {
+    (name.len() == DIGITS && name.bytes().all(|it| it.is_ascii_digit()))
+        .then(|| name.parse().ok())?
+}
+
+/// Whether a folder's name can be a stream's, and so a local file's.
+pub(crate) fn is_stream(name: &str) -> bool {
+    (1..=64).contains(&name.len())
+        && name.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-')
+}

@@ -1,0 +1,298 @@
+//! Reads a restore point from the store. It never writes to the store.
+
+mod import;
+mod plan;
+mod walk;
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use casemate_crypto::hybrid;
+use casemate_database::Position;
+use casemate_sdk::admin::backup::RecoveryKey;
+use futures_util::{StreamExt as _, stream};
+pub use import::import_metadata;
+pub use plan::Damage;
+use plan::{Choice, Planner};
+use tokio::runtime::Handle;
+use walk::Object;
+use zeroize::Zeroizing;
+
+use crate::catalog::{Catalog, PARALLEL_REQUESTS};
+use crate::layout::{FILES, METADATA};
+use crate::object::{Fault, OBJECT_BYTES_MAX, fingerprint};
+use crate::{Error, Files, Signer, Store};
+
+/// How often the search for a consistent point steps back before it gives up.
+const STEPS_BACK_MAX: usize = 16;
+
+/// Which restore point is wanted. The default is the newest.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Selection {
+    /// What the store held at this time, in Unix milliseconds.
+    pub at: Option<i64>,
+    /// Only this generation.
+    pub generation: Option<u64>,
+    /// Takes each stream as far as it is intact.
+    pub partial: bool,
+}
+
+/// Why no restore point was read.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// Nothing matches the selection.
+    #[error("the store holds no complete backup")]
+    Empty,
+    /// The objects have a valid signature, but by another key.
+    #[error("the backups were signed by another installation, {0}")]
+    Foreign(Signer),
+    /// Two installations wrote to the store at the same time.
+    #[error("the installation that wrote generation {older} still ran when {newer} began")]
+    Contested {
+        /// The generation that was claimed first.
+        older: u64,
+        /// The one that was claimed later.
+        newer: u64,
+    },
+    /// Objects are missing, changed or out of order.
+    #[error("the backup is damaged")]
+    Damaged {
+        /// The first unusable object of each chain concerned.
+        damage: Vec<Damage>,
+        /// The newest time for which no damage is known.
+        consistent: Option<i64>,
+    },
+    /// None of the recovery keys fits.
+    #[error("generation {0} is encrypted for another recovery key")]
+    OtherKey(u64),
+    /// Any other failure.
+    #[error(transparent)]
+    Other(#[from] Error),
+}
+
+type Result<T> = std::result::Result<T, RestoreError>;
+
+/// The content of the files' stream, which stays in memory, and a file for each other stream.
+type Fetched = (Zeroizing<Vec<u8>>, BTreeMap<String, PathBuf>);
+
+/// A downloaded and verified restore point.
+pub struct Plan {
+    /// Its generation.
+    pub generation: u64,
+    /// Newer generations without a restore point in time.
+    pub skipped: Vec<u64>,
+    /// When its newest object was written, in Unix milliseconds.
+    pub time: i64,
+    /// Identifies its metadata.
+    pub id: String,
+    /// The position of its metadata.
+    pub position: Position,
+    /// The credentials and certificates.
+    pub files: Files,
+    /// The input of [`import_metadata`].
+    pub metadata: PathBuf,
+    /// For each cluster, its full backup and increments in one file.
+    pub clusters: BTreeMap<String, PathBuf>,
+    /// What a partial restore leaves out.
+    pub damage: Vec<Damage>,
+}
+
+/// The backups of one installation. The methods block.
+pub struct Archive {
+    catalog: Catalog,
+    /// By fingerprint.
+    keys: BTreeMap<String, hybrid::PrivateKey>,
+    corrupt: BTreeMap<String, Fault>,
+}
+
+impl Archive {
+    /// Trusts only objects by `signer`.
+    pub fn new(
+        store: Store,
+        runtime: Handle,
+        signer: Signer,
+        keys: &[RecoveryKey],
+    ) -> crate::Result<Self> {
+        let convert = |key: &RecoveryKey| {
+            let key =
+                hybrid::PrivateKey::from_bytes(key.to_bytes().map_err(Error::other)?.expose());
+            key.map(|key| (fingerprint(key.public_key()), key)).map_err(Error::other)
+        };
+        let keys = keys.iter().map(convert).collect::<crate::Result<_>>()?;
+        Ok(Self { catalog: Catalog { store, runtime, signer }, keys, corrupt: BTreeMap::new() })
+    }
+
+    /// Downloads a restore point into `directory`, and keeps what an earlier call has finished.
+    /// `progress` is told the bytes done and the total.
+    pub fn download(
+        &mut self,
+        selection: Selection,
+        directory: &Path,
+        progress: &dyn Fn(u64, u64),
+    ) -> Result<Plan> {
+        loop {
+            let (generation, skipped, choice) = self.choose(selection)?;
+            let known = self.corrupt.len();
+            let fetched = self.fetch(generation, &choice, directory, progress)?;
+            if self.corrupt.len() > known {
+                continue;
+            }
+            let (files, mut clusters) = fetched;
+            let last = choice.streams.get(METADATA).and_then(|objects| objects.last());
+            let (Some(last), Some(metadata)) = (last, clusters.remove(METADATA)) else {
+                return Err(RestoreError::Empty);
+            };
+            let cursor = last.verified.header.cursor.as_deref().unwrap_or_default();
+            let times = choice.streams.values().filter_map(|it| it.last()).map(Object::time);
+            return Ok(Plan {
+                generation,
+                skipped,
+                time: times.max().unwrap_or_default(),
+                id: last.verified.digest.clone(),
+                position: serde_json::from_str(cursor).map_err(Error::from)?,
+                files: Files::decode(&files)?,
+                metadata,
+                clusters,
+                damage: choice.damage,
+            });
+        }
+    }
+
+    fn planner(&self, generation: u64, at: Option<i64>) -> Planner<'_> {
+        Planner { catalog: &self.catalog, generation, corrupt: &self.corrupt, at }
+    }
+
+    /// The newest generation with a restore point in time, and the generations after it.
+    fn choose(&self, selection: Selection) -> Result<(u64, Vec<u64>, Choice)> {
+        let claims = self.catalog.claims()?;
+        let mut generations = &claims.claimed | &self.catalog.generations()?;
+        generations.retain(|it| selection.generation.is_none_or(|wanted| wanted == *it));
+        let mut skipped = Vec::new();
+        for generation in generations.into_iter().rev() {
+            let choice = self.planner(generation, selection.at).choose()?;
+            let is_complete = [FILES, METADATA].iter().all(|it| choice.streams.contains_key(*it));
+            if !is_complete && choice.damage.is_empty() {
+                skipped.push(generation);
+                continue;
+            }
+            if let (None, Some(&older)) = (selection.generation, claims.contested.get(&generation))
+            {
+                return Err(RestoreError::Contested { older, newer: generation });
+            }
+            if choice.damage.is_empty() || (selection.partial && is_complete) {
+                return Ok((generation, skipped, choice));
+            }
+            if let Some(Fault::Foreign(signer)) = choice.damage.first().map(|it| &it.fault)
+                && choice.streams.is_empty()
+            {
+                return Err(RestoreError::Foreign(*signer));
+            }
+            let consistent = self.consistent_point(generation, selection.at, &choice.damage)?;
+            return Err(RestoreError::Damaged { damage: choice.damage, consistent });
+        }
+        Err(RestoreError::Empty)
+    }
+
+    fn consistent_point(
+        &self,
+        generation: u64,
+        mut at: Option<i64>,
+        damage: &[Damage],
+    ) -> Result<Option<i64>> {
+        let mut damage = damage.to_vec();
+        for _ in 0..STEPS_BACK_MAX {
+            let Some(time) = damage.iter().map(|it| it.harmless_until).min().flatten() else {
+                break;
+            };
+            at = Some(at.map_or(time, |at| time.min(at - 1)));
+            let choice = self.planner(generation, at).choose()?;
+            if choice.damage.is_empty() {
+                return Ok(at.filter(|_| choice.streams.contains_key(METADATA)));
+            }
+            damage = choice.damage;
+        }
+        Ok(None)
+    }
+
+    /// The result is incomplete if it has found a corrupt object.
+    fn fetch(
+        &mut self,
+        generation: u64,
+        choice: &Choice,
+        directory: &Path,
+        progress: &dyn Fn(u64, u64),
+    ) -> Result<Fetched> {
+        let all = || choice.streams.values().flatten();
+        if all().any(|it| !self.keys.contains_key(&it.verified.header.recipient)) {
+            return Err(RestoreError::OtherKey(generation));
+        }
+        let (total, mut done) = (all().map(|it| it.listed.size).sum(), 0);
+        let mut advance = |object: &Object| {
+            done += object.listed.size;
+            progress(done, total);
+        };
+        let (mut files, mut paths) = (Zeroizing::new(Vec::new()), BTreeMap::new());
+        for (name, objects) in &choice.streams {
+            let digest = objects.last().map_or("", |last| last.verified.digest.as_str());
+            let path = directory.join(format!("{name}.{digest}"));
+            if name == FILES {
+                self.copy(objects, &mut *files, &mut advance)?;
+                continue;
+            }
+            if path.exists() {
+                objects.iter().for_each(&mut advance);
+            } else {
+                self.save(objects, &path, &mut advance).map_err(|error| match error {
+                    Error::Other(cause) => Error::Other(format!("{}: {cause}", path.display())),
+                    error => error,
+                })?;
+            }
+            paths.insert(name.clone(), path);
+        }
+        Ok((files, paths))
+    }
+
+    fn save(
+        &mut self,
+        objects: &[Object],
+        path: &Path,
+        advance: &mut dyn FnMut(&Object),
+    ) -> crate::Result<()> {
+        let partial = path.with_added_extension("partial");
+        let mut file =
+            File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial)?;
+        if self.copy(objects, &mut file, advance)? {
+            file.sync_all()?;
+            fs::rename(&partial, path)?;
+        }
+        Ok(())
+    }
+
+    /// Stops at a corrupt object, notes it, and returns `false`.
+    fn copy(
+        &mut self,
+        objects: &[Object],
+        out: &mut dyn Write,
+        advance: &mut dyn FnMut(&Object),
+    ) -> crate::Result<bool> {
+        let Catalog { store, runtime, .. } = &self.catalog;
+        let reads = stream::iter(objects).map(|it| store.read(&it.listed, OBJECT_BYTES_MAX));
+        let mut reads = std::pin::pin!(reads.buffered(PARALLEL_REQUESTS));
+        for object in objects {
+            let bytes = runtime.block_on(reads.next()).transpose()?.unwrap_or_default();
+            let key = self.keys.get(&object.verified.header.recipient).ok_or(Fault::Changed);
+            match key.and_then(|key| object.verified.open(&bytes, key)) {
+                Ok(content) => out.write_all(content.expose())?,
+                Err(fault) => {
+                    self.corrupt.insert(object.listed.name.clone(), fault);
+                    return Ok(false);
+                }
+            }
+            advance(object);
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,136 @@
+//! Chooses the restore point of each stream of one generation.
+//!
+//! The metadata comes first. Its headers name the points that the other streams had reached, so an
+//! object that is missing from the end of a chain is noticed too.
+
+use std::collections::BTreeMap;
+
+use super::walk::{Object, Walk, walk};
+use crate::Result;
+use crate::catalog::Catalog;
+use crate::layout::{METADATA, Place, Stream};
+use crate::object::{End, Fault};
+
+/// An object that a restore needs and cannot use.
+#[derive(Clone, Debug)]
+pub struct Damage {
+    /// Its name in the store.
+    pub object: String,
+    pub(super) fault: Fault,
+    /// A restore as of this time does not need it.
+    pub(super) harmless_until: Option<i64>,
+}
+
+impl std::fmt::Display for Damage {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "{} {}", self.object, self.fault)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Choice {
+    /// For each stream that has a restore point, the objects up to it.
+    pub(super) streams: BTreeMap<String, Vec<Object>>,
+    pub(super) damage: Vec<Damage>,
+}
+
+pub(super) struct Planner<'a> {
+    pub(super) catalog: &'a Catalog,
+    pub(super) generation: u64,
+    /// Objects whose header is intact but whose body is not.
+    pub(super) corrupt: &'a BTreeMap<String, Fault>,
+    pub(super) at: Option<i64>,
+}
+
+fn needs<'a>(objects: &'a [Object], stream: &'a str) -> impl Iterator<Item = (i64, Option<Place>)> {
+    let points = objects.iter().filter(|object| object.is_point());
+    points.map(move |it| (it.time(), it.verified.header.needs.get(stream).copied()))
+}
+
+fn needed(objects: &[Object], stream: &str) -> Option<Place> {
+    needs(objects, stream).filter_map(|(_, place)| place).max()
+}
+
+impl Planner<'_> {
+    pub(super) fn choose(&self) -> Result<Choice> {
+        let mut choice = Choice::default();
+        let metadata = self.choose_point(METADATA, None, &[], &mut choice.damage)?;
+        let mut names = self.catalog.streams(self.generation)?;
+        names.extend(metadata.iter().flat_map(|it| it.verified.header.needs.keys().cloned()));
+        names.sort();
+        names.dedup();
+        let mut metadata_needed = None;
+        for name in names.into_iter().filter(|name| name != METADATA) {
+            let needed_here = needed(&metadata, &name);
+            let objects = self.choose_point(&name, needed_here, &metadata, &mut choice.damage)?;
+            let in_time = needs(&objects, METADATA).filter(|(time, _)| self.includes(*time));
+            metadata_needed = in_time.filter_map(|(_, place)| place).chain(metadata_needed).max();
+            if objects.last().is_some_and(|last| last.verified.header.end != End::Stream) {
+                choice.streams.insert(name, objects);
+            }
+        }
+        if metadata_needed > metadata.last().map(|last| last.place) && choice.damage.is_empty() {
+            self.choose_point(METADATA, metadata_needed, &[], &mut choice.damage)?;
+        }
+        if !metadata.is_empty() {
+            choice.streams.insert(METADATA.into(), metadata);
+        }
+        Ok(choice)
+    }
+
+    fn includes(&self, time: i64) -> bool {
+        self.at.is_none_or(|at| time <= at)
+    }
+
+    /// The newest intact restore point in time, with the objects before it.
+    fn choose_point(
+        &self,
+        name: &str,
+        needed: Option<Place>,
+        metadata: &[Object],
+        damage: &mut Vec<Damage>,
+    ) -> Result<Vec<Object>> {
+        let stream = Stream::new(self.generation, name);
+        let mut chains = self.catalog.chains(&stream)?;
+        chains.extend(needed.map(|place| place.chain));
+        let (mut chosen, mut faults) = (Vec::new(), Vec::new());
+        for &chain in chains.iter().rev() {
+            let mut walk = self.walk(&stream, chain, needed)?;
+            faults.extend(walk.fault.map(|(place, fault)| (place, fault, walk.intact_until)));
+            let wanted = |it: &Object| self.includes(it.time()) || Some(it.place) <= needed;
+            if let Some(last) = walk.objects.iter().rposition(|it| it.is_point() && wanted(it)) {
+                walk.objects.truncate(last + 1);
+                chosen = walk.objects;
+                break;
+            }
+        }
+        for (place, fault, intact_until) in faults {
+            let unaffected = needs(metadata, name).take_while(|(_, needs)| *needs < Some(place));
+            let harmless_until = (unaffected.map(|(time, _)| time))
+                .chain(intact_until)
+                .chain(chosen.last().map(Object::time))
+                .max();
+            if needed >= Some(place) || self.at.is_none() || self.at > harmless_until {
+                damage.push(Damage { object: stream.object(place), fault, harmless_until });
+            }
+        }
+        Ok(chosen)
+    }
+
+    fn walk(&self, stream: &Stream, chain: u64, needed: Option<Place>) -> Result<Walk> {
+        let listing = self.catalog.listing(stream, chain)?;
+        if let Some(head) = listing.get(&0).filter(|_| self.at.is_some())
+            && needed.is_none_or(|needed| needed.chain < chain)
+            && self.catalog.header(head)?.is_ok_and(|it| !self.includes(it.header.time))
+        {
+            return Ok(Walk::default());
+        }
+        let headers = self.catalog.headers(&listing)?;
+        let stored = listing.into_iter().zip(headers).map(|((sequence, listed), checked)| {
+            let checked = self.corrupt.get(&listed.name).cloned().map_or(checked, Err);
+            (sequence, listed, checked)
+        });
+        let length = needed.filter(|it| it.chain == chain).map_or(0, |it| it.sequence + 1);
+        Ok(walk(chain, stored.collect(), length))
+    }
+}

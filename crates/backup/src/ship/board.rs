@@ -1,0 +1,161 @@
+//! What the shipper's threads know of each other's progress.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::thread::Thread;
+use std::time::Instant;
+
+use crate::layout::{METADATA, Place};
+use crate::object::Needs;
+use crate::status::Published;
+
+#[derive(Default)]
+struct Progress {
+    thread: Option<Thread>,
+    /// The newest restore point in the store.
+    place: Option<Place>,
+    /// The store has every write before this moment.
+    confirmed: Option<Instant>,
+    error: Option<String>,
+    inactive: bool,
+}
+
+#[derive(Default)]
+struct State {
+    streams: BTreeMap<String, Progress>,
+    /// Whether `streams` names every stream.
+    is_complete: bool,
+    second_writer: Option<String>,
+    error: Option<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Board(Mutex<State>);
+
+impl Board {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn change<T>(&self, stream: &str, change: impl FnOnce(&mut Progress) -> T) -> T {
+        change(self.lock().streams.entry(stream.into()).or_default())
+    }
+
+    pub(super) fn register(&self, stream: &str, thread: Thread) {
+        self.change(stream, |progress| progress.thread = Some(thread));
+    }
+
+    pub(super) fn mark_complete(&self) {
+        self.lock().is_complete = true;
+    }
+
+    pub(super) fn remove(&self, stream: &str) {
+        self.lock().streams.remove(stream);
+    }
+
+    /// Ends the pause of a stream's thread.
+    pub(super) fn wake(&self, stream: &str) {
+        self.lock()
+            .streams
+            .get(stream)
+            .and_then(|it| it.thread.as_ref())
+            .inspect(|it| it.unpark());
+    }
+
+    pub(super) fn wake_all(&self) {
+        self.lock().streams.values().filter_map(|it| it.thread.as_ref()).for_each(Thread::unpark);
+    }
+
+    pub(super) fn resumed(&self, stream: &str, place: Option<Place>) {
+        self.change(stream, |progress| progress.place = place);
+    }
+
+    /// Without a place, the source is inactive.
+    pub(super) fn succeeded(&self, stream: &str, began: Instant, place: Option<Place>) {
+        let recovered = self.change(stream, |progress| {
+            (progress.confirmed, progress.inactive) = (Some(began), place.is_none());
+            progress.place = place.or(progress.place);
+            progress.error.take().is_some()
+        });
+        if recovered {
+            tracing::info!(stream, "the backup has caught up");
+        }
+    }
+
+    /// Logs only the first of a series of failures.
+    pub(super) fn failed(&self, stream: &str, error: &str) {
+        let is_first = self.change(stream, |progress| {
+            progress.inactive = false;
+            progress.error.replace(error.into()).is_none()
+        });
+        if is_first {
+            tracing::warn!(stream, error, "the backup falls behind");
+        }
+    }
+
+    pub(super) fn set_error(&self, error: Option<String>) {
+        let earlier = std::mem::replace(&mut self.lock().error, error.clone());
+        if let (None, Some(error)) = (earlier, error) {
+            tracing::warn!(error, "the backup falls behind");
+        }
+    }
+
+    pub(super) fn set_second_writer(&self, other: Option<String>) {
+        let earlier = std::mem::replace(&mut self.lock().second_writer, other.clone());
+        if let (None, Some(other)) = (earlier, other) {
+            tracing::error!(other, "two installations write to the backup store");
+        }
+    }
+
+    pub(super) fn has_second_writer(&self) -> bool {
+        self.lock().second_writer.is_some()
+    }
+
+    pub(super) fn is_confirmed(&self, stream: &str, since: Instant) -> bool {
+        self.lock().streams.get(stream).is_some_and(|it| it.confirmed >= Some(since))
+    }
+
+    /// Whether waiting for a stream is pointless: it has caught up, or it is failing.
+    pub(super) fn has_settled(&self, stream: &str, since: Option<Instant>) -> bool {
+        let settled = |it: &Progress| it.error.is_some() || it.confirmed >= since;
+        self.lock().streams.get(stream).is_some_and(|it| it.place.is_some() && settled(it))
+    }
+
+    pub(super) fn have_all_settled(&self, since: Instant) -> bool {
+        self.lock().streams.values().all(|it| it.error.is_some() || it.confirmed >= Some(since))
+    }
+
+    pub(super) fn place(&self, stream: &str) -> Option<Place> {
+        self.lock().streams.get(stream)?.place
+    }
+
+    pub(super) fn places(&self) -> Needs {
+        self.lock()
+            .streams
+            .iter()
+            .filter_map(|(name, it)| Some((name.clone(), it.place?)))
+            .collect()
+    }
+
+    /// Updates the status. A stream that has not been confirmed keeps its earlier time.
+    pub(super) fn publish(&self, status: &mut Published, now: i64) {
+        let state = self.lock();
+        if state.is_complete {
+            status.streams.retain(|name, _| state.streams.contains_key(name));
+            status.second_writer.clone_from(&state.second_writer);
+        }
+        status.error.clone_from(&state.error);
+        status.streams.entry(METADATA.into()).or_default();
+        for (name, progress) in &state.streams {
+            if progress.inactive {
+                status.streams.remove(name);
+            } else if progress.confirmed.is_some() || progress.error.is_some() {
+                let age =
+                    progress.confirmed.and_then(|it| it.elapsed().as_millis().try_into().ok());
+                let stream = status.streams.entry(name.clone()).or_default();
+                stream.confirmed = age.map(|age: i64| now - age).or(stream.confirmed);
+                stream.error.clone_from(&progress.error);
+            }
+        }
+    }
+}

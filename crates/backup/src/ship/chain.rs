@@ -1,0 +1,249 @@
+//! Appends to one chain. The store is the only state: any front end can resume from it.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use zeroize::Zeroizing;
+
+use crate::catalog::{Catalog, has_gap};
+use crate::layout::{METADATA, Place, Stream};
+use crate::object::{Base, CONTENT_BYTES_MAX, End, Header, Identity, Needs};
+use crate::{Error, Result};
+
+/// Below this size a new chain would save nothing worth the requests.
+const INCREMENT_BYTES_MIN: u64 = 4 << 20;
+/// Bounds the requests of a restore.
+const INCREMENTS_MAX: u64 = 5_000;
+
+/// The right to write to the store.
+pub(crate) struct Writer {
+    pub(crate) catalog: Catalog,
+    pub(crate) identity: Arc<Identity>,
+    /// Reads the database's clock.
+    pub(crate) clock: Box<dyn Fn() -> Result<i64> + Send + Sync>,
+    /// Set for good when the lease ends.
+    pub(crate) revoked: Arc<AtomicBool>,
+}
+
+impl Writer {
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.revoked.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
+        if self.is_revoked() {
+            return Err(Error::other("this front end no longer ships"));
+        }
+        self.catalog.runtime.block_on(self.catalog.store.put(name, bytes))
+    }
+}
+
+pub(crate) struct Chain {
+    writer: Arc<Writer>,
+    stream: Stream,
+    /// The place of the next object.
+    next: Place,
+    bytes: u64,
+    previous: Option<String>,
+    /// The newest restore point, and where the source continues after it.
+    point: Option<(Place, String)>,
+    base: Option<Base>,
+    /// The size of the objects up to the first restore point.
+    base_bytes: u64,
+    ended: bool,
+    /// What this process has recorded in the chain.
+    needs: Needs,
+    /// The last object, until the store has confirmed it. It is the whole backlog: nothing more is
+    /// read from the source meanwhile.
+    unconfirmed: Option<(String, Bytes)>,
+}
+
+impl Chain {
+    pub(crate) fn new(writer: &Arc<Writer>, stream: &Stream, number: u64) -> Self {
+        Self {
+            writer: Arc::clone(writer),
+            stream: stream.clone(),
+            next: Place { chain: number, sequence: 0 },
+            bytes: 0,
+            previous: None,
+            point: None,
+            base: None,
+            base_bytes: 0,
+            ended: false,
+            needs: Needs::new(),
+            unconfirmed: None,
+        }
+    }
+
+    /// The newest chain with a restore point, or a new one if that is damaged or there is none.
+    /// Also returns the highest chain number in use.
+    pub(crate) fn resume(writer: &Arc<Writer>, stream: &Stream) -> Result<(Self, u64)> {
+        let catalog = &writer.catalog;
+        let numbers = catalog.chains(stream)?;
+        let highest = numbers.last().copied().unwrap_or(0);
+        for &number in numbers.iter().rev() {
+            let listing = catalog.listing(stream, number)?;
+            let Some(object) = listing.values().next_back() else { continue };
+            let last = match catalog.header(object)? {
+                Ok(last) if last.header.base.is_none() => continue,
+                Ok(last) if !has_gap(&listing) => last,
+                _ => break,
+            };
+            // An unfinished backup may follow the newest restore point.
+            let mut point = None;
+            for (&sequence, object) in listing.iter().rev() {
+                match catalog.header(object)?.map(|it| it.header.end) {
+                    Ok(End::Nothing | End::Backup) => continue,
+                    Ok(End::Point | End::Stream) => point = Some(Place { chain: number, sequence }),
+                    Err(_) => {}
+                }
+                break;
+            }
+            let Some(point) = point.zip(last.header.cursor) else { break };
+            let full = listing.range(..=last.header.base.map_or(0, |base| base.sequence));
+            let chain = Self {
+                base_bytes: full.map(|(_, object)| object.size).sum(),
+                next: Place { chain: number, sequence: listing.len() as u64 },
+                bytes: listing.values().map(|object| object.size).sum(),
+                previous: Some(last.digest),
+                point: Some(point),
+                base: last.header.base,
+                ended: last.header.end == End::Stream,
+                ..Self::new(writer, stream, number)
+            };
+            return Ok((chain, highest));
+        }
+        Ok((Self::new(writer, stream, highest + 1), highest + 1))
+    }
+
+    pub(crate) fn place(&self) -> Option<Place> {
+        self.point.as_ref().map(|(place, _)| *place)
+    }
+
+    pub(crate) fn cursor(&self) -> Option<&str> {
+        self.point.as_ref().map(|(_, cursor)| cursor.as_str())
+    }
+
+    pub(crate) const fn has_ended(&self) -> bool {
+        self.ended
+    }
+
+    /// Whether a new chain should replace this one. A chain without increments never ages.
+    pub(crate) fn is_outgrown(&self, now: i64, age_max: i64) -> bool {
+        self.base.is_some_and(|base| {
+            let increments = self.bytes.saturating_sub(self.base_bytes);
+            increments > self.base_bytes.max(INCREMENT_BYTES_MIN)
+                || self.next.sequence > base.sequence + INCREMENTS_MAX
+                || (increments > 0 && now - base.time > age_max)
+        })
+    }
+
+    /// Fails if another writer has extended the chain.
+    pub(crate) fn check_end(&self) -> Result<()> {
+        let (catalog, name) = (&self.writer.catalog, self.stream.object(self.next));
+        match catalog.runtime.block_on(catalog.store.get(&name, 0))? {
+            Some(_) => Err(Error::Diverged(format!("another writer has created {name}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether the store still has all objects, judging by their number and size.
+    pub(crate) fn is_complete(&self) -> Result<bool> {
+        let listing = self.writer.catalog.listing(&self.stream, self.next.chain)?;
+        let sizes = listing.range(..self.next.sequence).map(|(_, object)| object.size);
+        Ok(sizes.sum::<u64>() == self.bytes)
+    }
+
+    /// Uploads the last object if that has failed before.
+    pub(crate) fn confirm(&mut self) -> Result<()> {
+        if let Some((name, bytes)) = &self.unconfirmed {
+            self.writer.put(name, bytes.clone())?;
+            self.unconfirmed = None;
+        }
+        Ok(())
+    }
+
+    /// Begins the next backup. It counts only once it is finished.
+    pub(crate) fn upload(&mut self) -> Upload<'_> {
+        Upload { chain: self, content: Zeroizing::default(), first: true }
+    }
+
+    /// `header` gives `first` and `end`, and for a restore point its `cursor` and `needs`.
+    fn append(&mut self, mut header: Header, content: &[u8]) -> Result<()> {
+        self.confirm()?;
+        let (name, time) = (self.stream.object(self.next), (self.writer.clock)()?);
+        let point = header.cursor.take().map(|cursor| (self.next, cursor));
+        let point = point.or_else(|| self.point.clone());
+        let sequence = self.next.sequence;
+        let base = self.base.or_else(|| point.as_ref().map(|_| Base { time, sequence }));
+        header.needs.retain(|stream, place| self.needs.get(stream) != Some(place));
+        let (needs, end) = (header.needs.clone(), header.end);
+        let cursor = point.as_ref().map(|(_, cursor)| cursor.clone());
+        let previous = self.previous.clone();
+        let header = Header { name: name.clone(), time, previous, cursor, base, ..header };
+        // The other streams are encrypted already, or small.
+        let sealed = self.writer.identity.seal(header, content, self.stream.name == METADATA)?;
+
+        self.bytes += sealed.bytes.len() as u64;
+        if self.base.is_none() {
+            self.base_bytes = self.bytes;
+        }
+        self.next.sequence += 1;
+        self.needs.extend(needs);
+        (self.previous, self.point, self.base) = (Some(sealed.digest), point, base);
+        self.ended = end == End::Stream;
+        self.unconfirmed = Some((name, sealed.bytes.into()));
+        self.confirm()
+    }
+}
+
+/// One backup on its way into a chain.
+pub(crate) struct Upload<'a> {
+    chain: &'a mut Chain,
+    content: Zeroizing<Vec<u8>>,
+    first: bool,
+}
+
+impl Upload<'_> {
+    pub(crate) const fn has_stored(&self) -> bool {
+        !self.first
+    }
+
+    /// Ends a backup that is a restore point.
+    pub(crate) fn finish(self, cursor: String, needs: Needs) -> Result<()> {
+        self.end(Header { end: End::Point, cursor: Some(cursor), needs, ..Header::default() })
+    }
+
+    /// Ends a full backup that needs an increment to become a restore point.
+    pub(crate) fn finish_behind(self) -> Result<()> {
+        self.end(Header { end: End::Backup, ..Header::default() })
+    }
+
+    pub(crate) fn finish_stream(self) -> Result<()> {
+        self.end(Header { end: End::Stream, cursor: Some(String::new()), ..Header::default() })
+    }
+
+    fn end(self, header: Header) -> Result<()> {
+        self.chain.append(Header { first: self.first, ..header }, &self.content)
+    }
+}
+
+impl io::Write for Upload<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.content.len() == CONTENT_BYTES_MAX {
+            let header = Header { first: self.first, ..Header::default() };
+            self.chain.append(header, &self.content).map_err(io::Error::other)?;
+            self.content.clear();
+            self.first = false;
+        }
+        let taken = bytes.len().min(CONTENT_BYTES_MAX - self.content.len());
+        self.content.extend_from_slice(&bytes[..taken]);
+        Ok(taken)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

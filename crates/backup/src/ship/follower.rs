@@ -1,0 +1,242 @@
+//! Keeps one stream in the store up to date with its source.
+
+use std::io::Write;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use super::chain::{Chain, Writer};
+use crate::layout::{Place, Stream};
+use crate::object::Needs;
+use crate::{Error, Result};
+
+/// A full backup that fails halfway leaves objects behind, so it is not repeated at once.
+const RENEWAL_RETRY: Duration = Duration::from_secs(300);
+/// The same for a backup that is needed now. The pause doubles from a second up to this.
+const RETRY_MAX: Duration = Duration::from_secs(64);
+
+/// What a stream backs up.
+pub(crate) trait Source: Send {
+    /// Writes what changed after `cursor`, or everything without one.
+    fn read(&mut self, cursor: Option<&str>, out: &mut dyn Write) -> Result<Outcome>;
+
+    /// Called when the store has everything up to `cursor`.
+    fn shipped(&mut self, _cursor: &str) -> Result<()> {
+        Ok(())
+    }
+
+    /// Another reader of the same source.
+    fn duplicate(&self) -> Box<dyn Source>;
+}
+
+pub(crate) enum Outcome {
+    Written {
+        cursor: String,
+        needs: Needs,
+    },
+    Unchanged,
+    /// Only a full backup can follow the cursor.
+    NewChain,
+    /// The source cannot be backed up yet, and that is no fault.
+    Inactive,
+}
+
+/// A full backup that is taken while the current chain goes on.
+struct Renewed {
+    chain: Chain,
+    cursor: String,
+    needs: Needs,
+}
+
+/// Staggers the renewals of all streams: one runs at a time.
+struct Turn(Arc<AtomicBool>);
+
+impl Turn {
+    fn take(busy: &Arc<AtomicBool>) -> Option<Self> {
+        (!busy.swap(true, Ordering::AcqRel)).then(|| Self(Arc::clone(busy)))
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        self.0.store(false, Ordering::Release);
+    }
+}
+
+pub(crate) struct Follower {
+    writer: Arc<Writer>,
+    stream: Stream,
+    source: Box<dyn Source>,
+    chain: Chain,
+    /// The highest chain number in use.
+    highest: u64,
+    renewal: Option<JoinHandle<Result<Renewed>>>,
+    renewal_failed: Option<Instant>,
+    /// When a source last failed in the middle of a backup, and the pause after that.
+    broken_off: Option<(Instant, Duration)>,
+    /// The restore point that the source has been told of.
+    reported: Option<Place>,
+}
+
+impl Follower {
+    pub(crate) fn resume(
+        writer: &Arc<Writer>,
+        stream: Stream,
+        source: Box<dyn Source>,
+    ) -> Result<Self> {
+        let (chain, highest) = Chain::resume(writer, &stream)?;
+        Ok(Self {
+            writer: Arc::clone(writer),
+            stream,
+            source,
+            chain,
+            highest,
+            renewal: None,
+            renewal_failed: None,
+            broken_off: None,
+            reported: None,
+        })
+    }
+
+    pub(crate) fn cursor(&self) -> Option<&str> {
+        self.chain.cursor()
+    }
+
+    pub(crate) fn place(&self) -> Option<Place> {
+        self.chain.place()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn is_taking_full_backup(&self) -> bool {
+        self.renewal.as_ref().is_some_and(|thread| !thread.is_finished())
+    }
+
+    /// Ships what is new. Returns the restore point that holds every write before this call, or
+    /// `None` if the source is inactive.
+    pub(crate) fn ship(&mut self) -> Result<Option<Place>> {
+        self.chain.confirm()?;
+        if let Some(renewal) = self.renewal.take_if(|thread| thread.is_finished()) {
+            let renewed = renewal.join().unwrap_or_else(|_| Err(Error::other("it panicked")));
+            match renewed.and_then(|renewed| self.switch_to(renewed)) {
+                Ok(()) => {}
+                Err(error @ Error::Diverged(_)) => return Err(error),
+                Err(error) => {
+                    tracing::warn!(stream = self.stream.name, %error, "cannot start a new chain");
+                    self.renewal_failed = Some(Instant::now());
+                }
+            }
+            self.chain.confirm()?;
+        }
+        if self.chain.has_ended() {
+            self.start_chain();
+        }
+        if self.broken_off.is_some_and(|(failed, pause)| failed.elapsed() < pause) {
+            return Err(Error::other("the last backup broke off; it will be repeated"));
+        }
+        loop {
+            let cursor = self.chain.cursor().map(String::from);
+            let mut upload = self.chain.upload();
+            let outcome = self.source.read(cursor.as_deref(), &mut upload);
+            if outcome.is_ok() {
+                self.broken_off = None;
+            } else if upload.has_stored() {
+                let pause = self.broken_off.map_or(Duration::from_secs(1), |(_, last)| last * 2);
+                self.broken_off = Some((Instant::now(), pause.min(RETRY_MAX)));
+            }
+            match outcome? {
+                Outcome::Written { cursor, needs } => upload.finish(cursor, needs)?,
+                Outcome::Inactive => return Ok(None),
+                Outcome::Unchanged if cursor.is_some() => {}
+                Outcome::NewChain if cursor.is_some() => {
+                    self.start_chain();
+                    continue;
+                }
+                _ => return Err(Error::other("the source gave no full backup")),
+            }
+            return self.report();
+        }
+    }
+
+    fn report(&mut self) -> Result<Option<Place>> {
+        if let Some(cursor) = self.chain.cursor().filter(|_| self.reported != self.chain.place()) {
+            self.source.shipped(cursor)?;
+            self.reported = self.chain.place();
+        }
+        Ok(self.chain.place())
+    }
+
+    fn next_chain(&mut self) -> Chain {
+        self.highest += 1;
+        Chain::new(&self.writer, &self.stream, self.highest)
+    }
+
+    /// A renewal under way has a lower number, and is abandoned.
+    fn start_chain(&mut self) {
+        (self.chain, self.renewal) = (self.next_chain(), None);
+    }
+
+    /// The new chain gets its first restore point only when it has caught up. A restore can
+    /// therefore always take the newest chain that has one.
+    fn switch_to(&mut self, renewed: Renewed) -> Result<()> {
+        let Renewed { mut chain, cursor, needs } = renewed;
+        let mut upload = chain.upload();
+        let finished = match self.source.read(Some(&cursor), &mut upload)? {
+            Outcome::Written { cursor, needs } => upload.finish(cursor, needs),
+            Outcome::Unchanged => upload.finish(cursor, needs),
+            _ => return Err(Error::other("the source changed too much during the full backup")),
+        };
+        // Even an upload that failed may have arrived, and then the old chain is superseded.
+        if chain.place().is_some() {
+            self.chain = chain;
+        }
+        finished
+    }
+
+    /// Starts a full backup in the background if the chain has outgrown its own.
+    pub(crate) fn renew_if_due(&mut self, busy: &Arc<AtomicBool>, now: i64, age_max: i64) {
+        let may_retry = self.renewal_failed.is_none_or(|failed| failed.elapsed() > RENEWAL_RETRY);
+        let due = self.renewal.is_none() && may_retry && self.chain.is_outgrown(now, age_max);
+        let Some(turn) = due.then(|| Turn::take(busy)).flatten() else { return };
+        let (mut chain, mut source) = (self.next_chain(), self.source.duplicate());
+        let renew = move || {
+            let _turn = turn;
+            let mut upload = chain.upload();
+            let Outcome::Written { cursor, needs } = source.read(None, &mut upload)? else {
+                return Err(Error::other("the source gave no full backup"));
+            };
+            upload.finish_behind()?;
+            Ok(Renewed { chain, cursor, needs })
+        };
+        self.renewal = std::thread::Builder::new().name("backup-full".into()).spawn(renew).ok();
+    }
+
+    /// Fails if another writer has added to the stream. Call it after a successful `ship`.
+    pub(crate) fn check_sole_writer(&self) -> Result<()> {
+        let chains = self.writer.catalog.chains(&self.stream)?;
+        if let Some(&chain) = chains.last().filter(|last| **last > self.highest) {
+            let folder = self.stream.chain_folder(chain);
+            return Err(Error::Diverged(format!("another writer has created {folder}")));
+        }
+        self.chain.check_end()
+    }
+
+    /// Starts a new chain if objects have left the store. Call it after a successful `ship`.
+    pub(crate) fn replace_if_incomplete(&mut self) -> Result<()> {
+        if !self.chain.is_complete()? {
+            tracing::error!(stream = self.stream.name, "objects have left the backup store");
+            self.start_chain();
+        }
+        Ok(())
+    }
+
+    /// Records that the source is gone, so that retention can delete the stream's chains.
+    pub(crate) fn end(&mut self) -> Result<()> {
+        self.chain.confirm()?;
+        if !self.chain.has_ended() {
+            self.start_chain();
+            self.chain.upload().finish_stream()?;
+        }
+        Ok(())
+    }
+}

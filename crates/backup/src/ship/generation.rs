@@ -1,0 +1,87 @@
+//! Which generation this installation writes, and whether another installation writes too.
+//!
+//! Neither writer stops, because either may be the one in use. Each keeps its own generation, both
+//! report the other, and a restore asks which one is meant.
+
+use bytes::Bytes;
+use casemate_crypto::Secret;
+use casemate_database::Database;
+
+use super::chain::Writer;
+use crate::layout;
+use crate::object::{Fault, Header};
+use crate::{Error, Result};
+
+/// Holds the generation and the digest of its claim. A restored database does not have it.
+const NOTE: &str = "backup/generation";
+
+/// Makes the shipper claim a new generation, with a full backup of every stream.
+pub async fn claim_new_generation(database: &Database) -> Result<()> {
+    Ok(database.set_note(NOTE, None).await?)
+}
+
+/// The generation that the database names, if this store has its claim and it is encrypted for the
+/// current recovery key.
+pub(super) fn current(writer: &Writer, database: &Database) -> Result<Option<u64>> {
+    let note = writer.catalog.runtime.block_on(database.note(NOTE))?.unwrap_or_default();
+    let (number, digest) = note.split_once(' ').unwrap_or_default();
+    let Ok(generation) = number.parse() else { return Ok(None) };
+    let claim = writer.catalog.find(&layout::claim(generation))?;
+    let recipient = writer.identity.recipient();
+    Ok(claim
+        .is_ok_and(|it| it.digest == digest && it.header.recipient == recipient)
+        .then_some(generation))
+}
+
+fn marker(writer: &Writer, name: &str) -> Result<(Bytes, String)> {
+    // Makes the claims of two copies of an installation differ.
+    let cursor = Some(hex::encode(Secret::random(16).expose()));
+    let header = Header { name: name.into(), time: (writer.clock)()?, cursor, ..Header::default() };
+    let sealed = writer.identity.seal(header, &[], false)?;
+    Ok((sealed.bytes.into(), sealed.digest))
+}
+
+pub(super) fn claim(writer: &Writer, database: &Database) -> Result<u64> {
+    let catalog = &writer.catalog;
+    let claimed = catalog.claims()?.claimed.last().copied();
+    let newest = claimed.map(|newest| catalog.find(&layout::claim(newest))).transpose()?;
+    if let Some(Err(Fault::Foreign(signer))) = newest {
+        return Err(Error::Store(format!(
+            "it holds the backups of another installation, {signer}: choose another `backup.url`"
+        )));
+    }
+    let generation = claimed.max(catalog.generations()?.last().copied()).unwrap_or(0) + 1;
+    let name = layout::claim(generation);
+    let (bytes, digest) = marker(writer, &name)?;
+    writer.put(&name, bytes.clone())?;
+    if matches!(catalog.runtime.block_on(catalog.store.create(&name, bytes)), Ok(true)) {
+        tracing::warn!(
+            "the backup store ignores If-None-Match, so a copy of this installation's database \
+             could overwrite its backups"
+        );
+    }
+    catalog
+        .runtime
+        .block_on(database.set_note(NOTE, Some(&format!("{generation} {digest}"))))?;
+    tracing::info!(generation, "claimed a generation of the backup store");
+    Ok(generation)
+}
+
+/// Describes the second writer, if there is one, and tells it of this one.
+pub(super) fn second_writer(writer: &Writer, generation: u64) -> Result<Option<String>> {
+    const REMEDY: &str =
+        "stop one of them, and run `casemate-cloud backup-store claim` on the other";
+    let claims = writer.catalog.claims()?;
+    let Some(&newer) = claims.claimed.last().filter(|newest| **newest > generation) else {
+        return Ok(claims.contested.get(&generation).map(|older| {
+            format!("this installation writes generation {generation}, and the one that writes generation {older} was still running: {REMEDY}")
+        }));
+    };
+    if !claims.contested.contains_key(&newer) {
+        let name = layout::contest(newer, generation);
+        writer.put(&name, marker(writer, &name)?.0)?;
+    }
+    Ok(Some(format!(
+        "this installation writes generation {generation}, and another has claimed generation {newer}: {REMEDY}"
+    )))
+}

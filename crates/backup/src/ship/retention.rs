@@ -1,0 +1,77 @@
+//! Deletes whole chains that no restore within the retention period needs.
+//!
+//! A chain expires when a complete later chain is older than the period, both by the time in its
+//! signed header and by the store's own. The newest chain of a stream therefore never expires.
+
+use crate::Result;
+use crate::catalog::{Catalog, has_gap};
+use crate::layout::{METADATA, Stream};
+
+pub(crate) struct Retention<'a> {
+    pub(crate) catalog: &'a Catalog,
+    /// The start of the period, in Unix milliseconds.
+    pub(crate) cutoff: i64,
+    /// Told of each deleted chain.
+    pub(crate) deleted: &'a dyn Fn(&str),
+}
+
+impl Retention<'_> {
+    /// Prunes `current`, and older generations if `with_older`.
+    pub(crate) fn prune(&self, current: u64, with_older: bool) -> Result<()> {
+        let oldest = if with_older { 0 } else { current };
+        let mut is_superseded = false;
+        let mut result = Ok(());
+        for &generation in self.catalog.generations()?.range(oldest..=current).rev() {
+            let mut covers_period = false;
+            for name in self.catalog.streams(generation)? {
+                let stream = Stream::new(generation, &name);
+                let kept =
+                    if is_superseded { Some(u64::MAX) } else { self.oldest_needed(&stream)? };
+                covers_period |= name == METADATA && kept.is_some();
+                // A write-once store refuses until its own period ends. Other streams may be older.
+                let deleted = self.delete_before(&stream, kept.unwrap_or(0));
+                result = result.and(deleted);
+            }
+            is_superseded |= covers_period;
+        }
+        result
+    }
+
+    /// The newest chain that was complete before the cutoff.
+    fn oldest_needed(&self, stream: &Stream) -> Result<Option<u64>> {
+        let mut needed = None;
+        for chain in self.catalog.chains(stream)? {
+            let listing = self.catalog.listing(stream, chain)?;
+            let Some(last) = listing.values().next_back().filter(|_| !has_gap(&listing)) else {
+                continue;
+            };
+            let Some(base) = self.catalog.header(last)?.ok().and_then(|it| it.header.base) else {
+                continue;
+            };
+            if listing.get(&base.sequence).is_none_or(|it| it.modified >= self.cutoff) {
+                break;
+            }
+            if base.time < self.cutoff {
+                needed = Some(chain);
+            }
+        }
+        Ok(needed)
+    }
+
+    fn delete_before(&self, stream: &Stream, kept: u64) -> Result<()> {
+        let Catalog { store, runtime, .. } = self.catalog;
+        for &chain in self.catalog.chains(stream)?.range(..kept) {
+            let listing = self.catalog.listing(stream, chain)?;
+            let names: Vec<_> = listing.into_values().map(|object| object.name).collect();
+            let folder = stream.chain_folder(chain);
+            // The head goes first, so that the rest is never mistaken for a shorter chain.
+            if let Some((head, rest)) = names.split_at_checked(1) {
+                runtime.block_on(store.delete(head))?;
+                runtime.block_on(store.delete(rest))?;
+                (self.deleted)(&folder);
+            }
+            store.remove_empty_folder(&folder);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,210 @@
+//! The three kinds of source: the installation's files, its database, and a cluster.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use casemate_database::{Export, Position, Since};
+use casemate_sdk::backup_chain::{Download, Link, Next};
+use casemate_sdk::provider::{Connection, Source as Replicas};
+
+use super::follower::{Outcome, Source};
+use super::term::Term;
+use crate::layout::{FILES, METADATA};
+use crate::object::{Needs, fingerprint};
+use crate::{Error, Result};
+
+/// How long metadata waits for the material that it refers to. A revocation must ship even while
+/// a service cluster is down.
+const MATERIAL_WAIT: Duration = Duration::from_secs(3);
+/// Below feature level 3 a cluster has no increments.
+const FULL_BACKUP_INTERVAL: Duration = Duration::from_secs(900);
+
+fn service_clusters(term: &Term) -> Result<Vec<String>> {
+    let services = term.settings.host.clusters()?.into_iter().filter(|it| it.is_service);
+    Ok(services.map(|cluster| cluster.id).collect())
+}
+
+/// Gives the files and these streams a short time to ship everything up to now.
+fn await_streams(term: &Term, streams: &[String]) {
+    let (board, asked) = (&term.board, Instant::now());
+    streams.iter().for_each(|stream| board.wake(stream));
+    while asked.elapsed() < MATERIAL_WAIT
+        && !(board.has_settled(FILES, None)
+            && streams.iter().all(|it| board.has_settled(it, Some(asked))))
+    {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+pub(super) struct FilesSource(pub(super) Arc<Term>);
+
+impl Source for FilesSource {
+    fn read(&mut self, cursor: Option<&str>, out: &mut dyn Write) -> Result<Outcome> {
+        let content = self.0.settings.host.files()?.encode();
+        let digest = fingerprint(&content);
+        Ok(match cursor {
+            Some(cursor) if cursor == digest => Outcome::Unchanged,
+            Some(_) => Outcome::NewChain,
+            None => {
+                out.write_all(&content)?;
+                Outcome::Written { cursor: digest, needs: Needs::new() }
+            }
+        })
+    }
+
+    fn duplicate(&self) -> Box<dyn Source> {
+        Box::new(Self(Arc::clone(&self.0)))
+    }
+}
+
+/// The database's entries, one JSON document per line.
+pub(super) struct MetadataSource(pub(super) Arc<Term>);
+
+impl MetadataSource {
+    /// Fails if the cursor is not in this database's history.
+    pub(super) fn since(&self, cursor: &str) -> Result<Since> {
+        let (settings, position) = (&self.0.settings, serde_json::from_str(cursor)?);
+        let since = settings.runtime.block_on(settings.database.export_since(&position))?;
+        match since {
+            Since::Rewound => Err(Error::Diverged(
+                "the store holds writes that the database lacks: it was restored or copied".into(),
+            )),
+            since => Ok(since),
+        }
+    }
+
+    /// Material is created before its record, so a service cluster that is read after the
+    /// database's snapshot has the material of every key in it. Customers' clusters are not awaited.
+    fn await_material(&self) -> Result<Needs> {
+        let services = service_clusters(&self.0)?;
+        await_streams(&self.0, &services);
+        let mut needs = self.0.board.places();
+        needs.remove(METADATA);
+        let mut required = services.iter().map(String::as_str).chain([FILES]);
+        match required.find(|stream| !needs.contains_key(*stream)) {
+            Some(stream) => Err(Error::Other(format!("waiting for the first backup of {stream}"))),
+            None => Ok(needs),
+        }
+    }
+
+    fn write(&self, mut export: Export, out: &mut dyn Write) -> Result<Outcome> {
+        let needs = self.await_material()?;
+        let mut lines = Vec::new();
+        while let Some(entries) = self.0.settings.runtime.block_on(export.next())? {
+            lines.clear();
+            for entry in entries {
+                serde_json::to_writer(&mut lines, &entry)?;
+                lines.push(b'\n');
+            }
+            out.write_all(&lines)?;
+        }
+        Ok(Outcome::Written { cursor: serde_json::to_string(export.position())?, needs })
+    }
+}
+
+impl Source for MetadataSource {
+    fn read(&mut self, cursor: Option<&str>, out: &mut dyn Write) -> Result<Outcome> {
+        let settings = &self.0.settings;
+        // An export returns its connection to the pool when it is dropped.
+        let _context = settings.runtime.enter();
+        let since = cursor.map(|cursor| self.since(cursor)).transpose()?;
+        match since {
+            None => self.write(settings.runtime.block_on(settings.database.export())?, out),
+            Some(Since::Changed(export)) => self.write(export, out),
+            Some(Since::Unchanged) => Ok(Outcome::Unchanged),
+            Some(Since::Overflowed | Since::Rewound) => Ok(Outcome::NewChain),
+        }
+    }
+
+    fn shipped(&mut self, cursor: &str) -> Result<()> {
+        let (settings, position) = (&self.0.settings, serde_json::from_str::<Position>(cursor)?);
+        Ok(settings.runtime.block_on(settings.database.mark_shipped(&position))?)
+    }
+
+    fn duplicate(&self) -> Box<dyn Source> {
+        Box::new(Self(Arc::clone(&self.0)))
+    }
+}
+
+/// A cluster's backup files, as its HSMs encrypt and sign them.
+pub(super) struct ClusterSource {
+    term: Arc<Term>,
+    id: String,
+    connection: Option<Connection>,
+    last_full: Option<Instant>,
+}
+
+impl ClusterSource {
+    pub(super) fn new(term: &Arc<Term>, id: &str) -> Self {
+        Self { term: Arc::clone(term), id: id.into(), connection: None, last_full: None }
+    }
+
+    fn write(&self, mut download: Download<'_>, out: &mut dyn Write) -> Result<Outcome> {
+        let cursor = hex::encode(download.link().header());
+        io::copy(&mut download, out)?;
+        let needs = self.term.board.place(METADATA).map(|place| (METADATA.to_owned(), place));
+        Ok(Outcome::Written { cursor, needs: needs.into_iter().collect() })
+    }
+
+    fn read_from(
+        &mut self,
+        hsm: &mut Connection,
+        cursor: Option<&str>,
+        out: &mut dyn Write,
+    ) -> Result<Outcome> {
+        let Some(cursor) = cursor else {
+            let services = service_clusters(&self.term)?;
+            let download = hsm.start_backup(Replicas::Majority).map_err(Error::other)?;
+            if !services.contains(&self.id) {
+                // It may be encrypted for an escrow key that a service cluster has just generated.
+                await_streams(&self.term, &services);
+            }
+            return self.write(download, out).inspect(|_| self.last_full = Some(Instant::now()));
+        };
+        let link = Link::from_header(hex::decode(cursor).map_err(Error::other)?);
+        let link = link.map_err(Error::other)?;
+        if !link.can_continue() {
+            return self.without_increments(hsm, &link);
+        }
+        match hsm.next_increment(&link, Replicas::Majority).map_err(Error::other)? {
+            Next::Unchanged { .. } => Ok(Outcome::Unchanged),
+            Next::Increment(download) => self.write(download, out),
+            Next::NewChain => Ok(Outcome::NewChain),
+        }
+    }
+
+    fn without_increments(&self, hsm: &mut Connection, link: &Link) -> Result<Outcome> {
+        let health = hsm.health().map_err(Error::other)?;
+        let status = health.status.filter(|_| health.has_majority);
+        let status = status.ok_or_else(|| Error::other("the cluster has no majority"))?;
+        if status.index == link.index() && status.incarnation == link.incarnation().as_bytes() {
+            return Ok(Outcome::Unchanged);
+        }
+        let due = self.last_full.is_none_or(|last| last.elapsed() > FULL_BACKUP_INTERVAL);
+        if due || status.feature_level >= 3 {
+            return Ok(Outcome::NewChain);
+        }
+        Err(Error::other("below feature level 3, a cluster is backed up every 15 minutes"))
+    }
+}
+
+impl Source for ClusterSource {
+    fn read(&mut self, cursor: Option<&str>, out: &mut dyn Write) -> Result<Outcome> {
+        let mut hsm = match self.connection.take() {
+            Some(hsm) => hsm,
+            None => match self.term.settings.host.connect(&self.id)? {
+                Some(hsm) => hsm,
+                None => return Ok(Outcome::Inactive),
+            },
+        };
+        // After a failure, the next attempt chooses an HSM again.
+        let outcome = self.read_from(&mut hsm, cursor, out)?;
+        self.connection = Some(hsm);
+        Ok(outcome)
+    }
+
+    fn duplicate(&self) -> Box<dyn Source> {
+        Box::new(Self::new(&self.term, &self.id))
+    }
+}

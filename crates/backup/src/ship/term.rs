@@ -1,0 +1,293 @@
+//! One uninterrupted term of shipping to one generation, with a thread per stream, so that a
+//! stalled cluster delays no other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use super::board::Board;
+use super::chain::Writer;
+use super::follower::{Follower, Source};
+use super::retention::Retention;
+use super::sources::{ClusterSource, FilesSource, MetadataSource};
+use super::{Settings, generation};
+use crate::catalog::Catalog;
+use crate::layout::{FILES, METADATA, Stream};
+use crate::{Error, Result, claim_new_generation};
+
+const TICK: Duration = Duration::from_millis(500);
+/// Between two reads of a source.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// Between two checks for a second writer.
+const WATCH_INTERVAL: Duration = Duration::from_secs(10);
+const HOUR: Duration = Duration::from_secs(3600);
+const DAY_MILLIS: i64 = 86_400_000;
+/// A chain with increments is replaced at this age, so that deleted keys leave the store.
+const CHAIN_DAYS_MAX: u16 = 7;
+/// Staggers the first full backups of a large installation.
+const THREADS_PER_TICK: usize = 32;
+
+pub(super) struct Term {
+    pub(super) settings: Arc<Settings>,
+    pub(super) board: Board,
+    writer: Arc<Writer>,
+    /// The clusters that have HSMs.
+    hosted: Mutex<BTreeSet<String>>,
+    renewing: Arc<AtomicBool>,
+}
+
+/// Is due at first, and then at an interval.
+struct Timer(Option<Instant>);
+
+impl Timer {
+    fn is_due(&mut self, interval: Duration) -> bool {
+        let due = self.0.is_none_or(|last| last.elapsed() >= interval);
+        self.0 = if due { Some(Instant::now()) } else { self.0 };
+        due
+    }
+}
+
+impl Term {
+    pub(super) fn start(settings: &Arc<Settings>) -> Result<Arc<Self>> {
+        let Settings { store, runtime, identity, .. } = &**settings;
+        let (catalog, source) = (
+            Catalog { store: store.clone(), runtime: runtime.clone(), signer: identity.signer() },
+            Arc::clone(settings),
+        );
+        let writer = Writer {
+            catalog,
+            identity: Arc::clone(identity),
+            clock: Box::new(move || Ok(source.runtime.block_on(source.database.now())?)),
+            revoked: Arc::default(),
+        };
+        let term = Arc::new(Self {
+            settings: Arc::clone(settings),
+            board: Board::default(),
+            writer: Arc::new(writer),
+            hosted: Mutex::default(),
+            renewing: Arc::default(),
+        });
+        term.spawn("backup-streams", Self::run)?;
+        Ok(term)
+    }
+
+    fn spawn(
+        self: &Arc<Self>,
+        name: &str,
+        work: impl FnOnce(&Arc<Self>) + Send + 'static,
+    ) -> Result<JoinHandle<()>> {
+        let term = Arc::clone(self);
+        Ok(std::thread::Builder::new().name(name.into()).spawn(move || work(&term))?)
+    }
+
+    pub(super) fn end(&self) {
+        self.writer.revoked.store(true, Ordering::Release);
+        self.board.wake_all();
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.writer.is_revoked()
+    }
+
+    /// Ends the term so that the next one claims a generation of its own.
+    fn diverge(&self, reason: &str) {
+        if self.has_ended() {
+            return;
+        }
+        tracing::warn!(reason, "the backup continues in a new generation");
+        let Settings { runtime, database, .. } = &*self.settings;
+        match runtime.block_on(claim_new_generation(database)) {
+            Ok(()) => self.end(),
+            Err(error) => self.board.set_error(Some(error.to_string())),
+        }
+    }
+
+    fn run(self: &Arc<Self>) {
+        while !self.has_ended() {
+            match self.open().and_then(|generation| self.supervise(generation)) {
+                Ok(()) => {}
+                Err(error) => self.board.set_error(Some(error.to_string())),
+            }
+            std::thread::sleep(INTERVAL);
+        }
+    }
+
+    /// Finds the generation. No stream may add to one whose history the database does not share.
+    fn open(self: &Arc<Self>) -> Result<u64> {
+        let database = &self.settings.database;
+        if let Some(generation) = generation::current(&self.writer, database)? {
+            let stream = Stream::new(generation, METADATA);
+            let follower = Follower::resume(&self.writer, stream, self.source(METADATA))?;
+            let _context = self.settings.runtime.enter();
+            match follower.cursor().map(|it| MetadataSource(Arc::clone(self)).since(it)) {
+                Some(Err(Error::Diverged(reason))) => {
+                    tracing::warn!(reason, "the backup continues in a new generation");
+                }
+                Some(Err(error)) => return Err(error),
+                _ => return Ok(generation),
+            }
+        }
+        generation::claim(&self.writer, database)
+    }
+
+    /// Runs a thread for each stream until the term ends. It does not wait for the store.
+    fn supervise(self: &Arc<Self>, generation: u64) -> Result<()> {
+        // A cluster may have gone while no front end shipped.
+        let mut stored = self.writer.catalog.streams(generation)?;
+        self.spawn("backup-watch", move |term| term.watch(generation))?;
+        let mut threads = BTreeMap::<String, JoinHandle<()>>::new();
+        while !self.has_ended() {
+            threads.retain(|_, thread| !thread.is_finished());
+            if let Err(error) = self.start_streams(generation, &mut stored, &mut threads) {
+                self.board.set_error(Some(error.to_string()));
+            }
+            std::thread::sleep(TICK);
+        }
+        Ok(())
+    }
+
+    fn start_streams(
+        self: &Arc<Self>,
+        generation: u64,
+        stored: &mut Vec<String>,
+        threads: &mut BTreeMap<String, JoinHandle<()>>,
+    ) -> Result<()> {
+        let mut clusters = self.settings.host.clusters()?;
+        clusters.sort_by_key(|cluster| !cluster.is_service);
+        let clusters = clusters.into_iter().map(|cluster| cluster.id);
+        let hosted: Vec<_> =
+            [FILES, METADATA].map(String::from).into_iter().chain(clusters).collect();
+        *self.hosted.lock().unwrap_or_else(PoisonError::into_inner) =
+            hosted.iter().cloned().collect();
+        let mut started = 0;
+        for name in hosted.iter().chain(&*stored) {
+            if !threads.contains_key(name) && started < THREADS_PER_TICK {
+                let stream = Stream::new(generation, name);
+                threads
+                    .insert(name.clone(), self.spawn("backup", move |term| term.follow(&stream))?);
+                started += 1;
+            }
+        }
+        stored.retain(|name| !threads.contains_key(name));
+        if started == 0 {
+            self.board.mark_complete();
+        }
+        Ok(())
+    }
+
+    fn source(self: &Arc<Self>, stream: &str) -> Box<dyn Source> {
+        match stream {
+            FILES => Box::new(FilesSource(Arc::clone(self))),
+            METADATA => Box::new(MetadataSource(Arc::clone(self))),
+            cluster => Box::new(ClusterSource::new(self, cluster)),
+        }
+    }
+
+    fn is_hosted(&self, stream: &str) -> bool {
+        self.hosted.lock().unwrap_or_else(PoisonError::into_inner).contains(stream)
+    }
+
+    fn follow(self: &Arc<Self>, stream: &Stream) {
+        let name = stream.name.as_str();
+        self.board.register(name, std::thread::current());
+        let (mut follower, mut gone) = (None, None);
+        let mut timers = [(); 2].map(|()| Timer(Some(Instant::now())));
+        while !self.has_ended() {
+            let began = Instant::now();
+            gone = gone.or(Some(began)).filter(|_| !self.is_hosted(name));
+            let result = self.resumed(&mut follower, stream).and_then(|follower| match gone {
+                // The database's record of the cluster's end, with its final backup, ships first.
+                Some(gone) if self.board.is_confirmed(METADATA, gone) => {
+                    follower.end().map(|()| true)
+                }
+                Some(_) => {
+                    self.board.succeeded(name, began, None);
+                    Ok(false)
+                }
+                None => self.ship(follower, name, &mut timers).map(|()| false),
+            });
+            match result {
+                Ok(true) => return self.board.remove(name),
+                Ok(false) => {}
+                Err(Error::Diverged(reason)) => self.diverge(&reason),
+                Err(_) if self.has_ended() => {}
+                Err(error) => self.board.failed(name, &error.to_string()),
+            }
+            std::thread::park_timeout(INTERVAL.saturating_sub(began.elapsed()));
+        }
+    }
+
+    fn resumed<'a>(
+        self: &Arc<Self>,
+        follower: &'a mut Option<Follower>,
+        stream: &Stream,
+    ) -> Result<&'a mut Follower> {
+        let resumed = match follower.take() {
+            Some(resumed) => resumed,
+            None => Follower::resume(&self.writer, stream.clone(), self.source(&stream.name))
+                .inspect(|resumed| self.board.resumed(&stream.name, resumed.place()))?,
+        };
+        Ok(follower.insert(resumed))
+    }
+
+    fn ship(&self, follower: &mut Follower, name: &str, timers: &mut [Timer; 2]) -> Result<()> {
+        let (began, [watch, audit]) = (Instant::now(), timers);
+        let place = follower.ship()?;
+        self.board.succeeded(name, began, place);
+        if place.is_none() || !watch.is_due(WATCH_INTERVAL) {
+            return Ok(());
+        }
+        // A copy of the installation soon writes metadata, so the other streams need fewer checks.
+        let is_audit = audit.is_due(HOUR);
+        if is_audit || name == METADATA {
+            follower.check_sole_writer()?;
+        }
+        if is_audit {
+            follower.replace_if_incomplete()?;
+        }
+        let days = self.settings.retention_days;
+        let days = if days == 0 { CHAIN_DAYS_MAX } else { days.min(CHAIN_DAYS_MAX) };
+        follower.renew_if_due(&self.renewing, (self.writer.clock)()?, i64::from(days) * DAY_MILLIS);
+        Ok(())
+    }
+
+    /// Watches for a second writer and for the operator's request of a new generation, and prunes.
+    fn watch(self: &Arc<Self>, generation: u64) {
+        let (mut check, mut prune) = (Timer(None), Timer(None));
+        while !self.has_ended() {
+            if check.is_due(WATCH_INTERVAL) {
+                let checked = self.check_generation(generation);
+                let may_prune = checked.is_ok() && self.settings.retention_days > 0;
+                self.board.set_error(checked.err().map(|error| error.to_string()));
+                let now = may_prune.then(|| self.settings.host.deletion_time()).flatten();
+                if let Some(now) = now.filter(|_| !self.has_ended() && prune.is_due(HOUR)) {
+                    drop(self.spawn("backup-prune", move |term| term.prune(generation, now)));
+                }
+            }
+            std::thread::sleep(TICK);
+        }
+    }
+
+    fn check_generation(&self, generation: u64) -> Result<()> {
+        if generation::current(&self.writer, &self.settings.database)? == Some(generation) {
+            self.board.set_second_writer(generation::second_writer(&self.writer, generation)?);
+        } else {
+            self.end();
+        }
+        Ok(())
+    }
+
+    fn prune(&self, generation: u64, now: i64) {
+        let Settings { host, retention_days, .. } = &*self.settings;
+        let retention = Retention {
+            catalog: &self.writer.catalog,
+            cutoff: now - i64::from(*retention_days) * DAY_MILLIS,
+            deleted: &|chain| host.chain_deleted(chain),
+        };
+        if let Err(error) = retention.prune(generation, !self.board.has_second_writer()) {
+            tracing::warn!(%error, "expired backups stay in the store for now");
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! How far the store is behind. The shipper publishes it in the database for every front end.
+
+use std::collections::BTreeMap;
+
+use casemate_database::Database;
+use serde::{Deserialize, Serialize};
+
+use crate::Result;
+
+const NOTE: &str = "backup/status";
+
+/// The state of continuous backup.
+#[derive(Clone, Debug)]
+pub struct Status {
+    /// `files`, `metadata`, and each cluster that can be backed up.
+    pub streams: Vec<StreamStatus>,
+    /// Describes another installation that writes to the same store.
+    pub second_writer: Option<String>,
+    /// A failure that concerns all streams.
+    pub error: Option<String>,
+}
+
+/// The state of one stream.
+#[derive(Clone, Debug)]
+pub struct StreamStatus {
+    /// `files`, `metadata` or a cluster's id.
+    pub name: String,
+    /// The store holds every write that is older than this. Infinite before the first backup.
+    pub lag_seconds: f64,
+    /// Why the last attempt failed.
+    pub error: Option<String>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Published {
+    pub(crate) streams: BTreeMap<String, PublishedStream>,
+    pub(crate) second_writer: Option<String>,
+    pub(crate) error: Option<String>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct PublishedStream {
+    /// By the database's clock, so that the lag grows while no front end ships.
+    pub(crate) confirmed: Option<i64>,
+    pub(crate) error: Option<String>,
+}
+
+impl Published {
+    pub(crate) async fn read(database: &Database) -> Result<Option<Self>> {
+        Ok(database.note(NOTE).await?.and_then(|text| serde_json::from_str(&text).ok()))
+    }
+
+    pub(crate) async fn write(&self, database: &Database) -> Result<()> {
+        Ok(database.set_note(NOTE, Some(&serde_json::to_string(self)?)).await?)
+    }
+}
+
+impl Status {
+    /// Returns `None` if no front end has shipped from this database.
+    pub async fn read(database: &Database) -> Result<Option<Self>> {
+        let Some(published) = Published::read(database).await? else { return Ok(None) };
+        let Published { streams, second_writer, error } = published;
+        let now = database.now().await?;
+        let streams = streams.into_iter().map(|(name, stream)| StreamStatus {
+            name,
+            lag_seconds: stream.confirmed.map_or(f64::INFINITY, |it| now.abs_diff(it) as f64 / 1e3),
+            error: stream.error,
+        });
+        Ok(Some(Self { streams: streams.collect(), second_writer, error }))
+    }
+}

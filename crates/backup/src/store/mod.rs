@@ -1,0 +1,176 @@
+//! The object store: an S3 bucket or a directory. An object is written once and never replaced.
+
+mod config;
+mod events;
+mod s3;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use config::Location;
+pub use config::StoreConfig;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::prefix::PrefixStore;
+use object_store::{ObjectStore, ObjectStoreExt as _, PutMode};
+
+use crate::{Error, Result};
+
+/// Also bounds a directory on a network file system that hangs.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The limit of S3's `DeleteObjects`.
+const DELETE_BATCH: usize = 1000;
+
+/// A connection to the store. Clones share it.
+#[derive(Clone)]
+pub struct Store {
+    objects: Arc<dyn ObjectStore>,
+    /// It must exist: creating it could put the backups under an absent mount.
+    directory: Option<PathBuf>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Listed {
+    pub(crate) name: String,
+    pub(crate) size: u64,
+    /// By the store's clock, in Unix milliseconds.
+    pub(crate) modified: i64,
+}
+
+/// The client's own message omits the innermost cause, such as "connection refused".
+fn failed(error: impl std::error::Error) -> Error {
+    let mut text = error.to_string();
+    let innermost = std::iter::successors(error.source(), |cause| cause.source()).last();
+    if let Some(cause) = innermost.map(ToString::to_string).filter(|it| !text.contains(it)) {
+        text = format!("{text}: {cause}");
+    }
+    Error::Store(text)
+}
+
+impl Store {
+    /// Checks the settings and credentials. It does not contact the store.
+    pub fn open(config: &StoreConfig) -> Result<Self> {
+        config.check()?;
+        Ok(match config.location()? {
+            Location::Bucket { name, prefix } => {
+                let prefix = Path::parse(prefix).map_err(failed)?;
+                let objects = PrefixStore::new(s3::client(config, &name)?, prefix);
+                Self { objects: Arc::new(objects), directory: None }
+            }
+            Location::Directory(directory) => {
+                let prefix = Path::from_absolute_path(&directory).map_err(failed)?;
+                let files = LocalFileSystem::new().with_fsync(true);
+                let objects = Arc::new(PrefixStore::new(files, prefix));
+                Self { objects, directory: Some(directory) }
+            }
+        })
+    }
+
+    async fn request<T>(&self, work: impl Future<Output = object_store::Result<T>>) -> Result<T> {
+        let checked = async {
+            if let Some(directory) = self.directory.clone() {
+                let shown = directory.display().to_string();
+                let found = tokio::task::spawn_blocking(move || directory.read_dir().map(drop));
+                found
+                    .await
+                    .map_err(failed)?
+                    .map_err(|it| Error::Store(format!("{shown}: {it}")))?;
+            }
+            Box::pin(work).await.map_err(failed)
+        };
+        let late = || Error::Store(format!("no answer within {} s", TIMEOUT.as_secs()));
+        tokio::time::timeout(TIMEOUT, checked).await.unwrap_or_else(|_| Err(late()))
+    }
+
+    /// Returns `false`, and writes nothing, if the name is taken.
+    pub(crate) async fn create(&self, name: &str, bytes: Bytes) -> Result<bool> {
+        self.request(async {
+            match self.objects.put_opts(&name.into(), bytes.into(), PutMode::Create.into()).await {
+                Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
+                result => result.map(|_| true),
+            }
+        })
+        .await
+    }
+
+    /// Like `create`, but it can be repeated after a failure with an unknown outcome.
+    pub(crate) async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
+        let refusal = match self.create(name, bytes.clone()).await {
+            Ok(true) => return Ok(()),
+            Ok(false) => Error::Store(format!("{name} is being written by another request")),
+            // A write-once bucket may deny a repeated upload instead of reporting the conflict.
+            Err(error) => error,
+        };
+        match self.get(name, bytes.len() as u64 + 1).await {
+            Ok(Some(stored)) if stored == bytes => Ok(()),
+            Ok(Some(_)) => Err(Error::Diverged(format!("another writer has created {name}"))),
+            _ => Err(refusal),
+        }
+    }
+
+    /// The first `limit` bytes of an object, if it exists.
+    pub(crate) async fn get(&self, name: &str, limit: u64) -> Result<Option<Bytes>> {
+        self.request(async {
+            let path = name.into();
+            let size = match self.objects.head(&path).await {
+                Err(object_store::Error::NotFound { .. }) => return Ok(None),
+                found => found?.size,
+            };
+            self.range(&path, size.min(limit)).await.map(Some)
+        })
+        .await
+    }
+
+    /// The first `limit` bytes of a listed object, in one request.
+    pub(crate) async fn read(&self, object: &Listed, limit: u64) -> Result<Bytes> {
+        self.request(self.range(&object.name.as_str().into(), object.size.min(limit))).await
+    }
+
+    async fn range(&self, path: &Path, length: u64) -> object_store::Result<Bytes> {
+        if length == 0 { Ok(Bytes::new()) } else { self.objects.get_range(path, 0..length).await }
+    }
+
+    /// All objects below a folder, sorted by name.
+    pub(crate) async fn list(&self, folder: &str) -> Result<Vec<Listed>> {
+        let objects = self.objects.list(Some(&folder.into())).map_ok(|object| Listed {
+            name: object.location.into(),
+            size: object.size,
+            modified: object.last_modified.timestamp_millis(),
+        });
+        let mut objects: Vec<_> = self.request(objects.try_collect()).await?;
+        objects.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(objects)
+    }
+
+    /// The sorted names of the folders in a folder.
+    pub(crate) async fn folders(&self, folder: &str) -> Result<Vec<String>> {
+        let found = self.request(self.objects.list_with_delimiter(Some(&folder.into()))).await?;
+        let names = found.common_prefixes.iter().filter_map(|path| path.filename());
+        let mut names: Vec<_> = names.map(String::from).collect();
+        names.sort();
+        Ok(names)
+    }
+
+    pub(crate) async fn delete(&self, names: &[String]) -> Result<()> {
+        for batch in names.chunks(DELETE_BATCH) {
+            let paths: Vec<_> = batch.iter().map(|name| Ok(Path::from(name.as_str()))).collect();
+            let results = self.objects.delete_stream(stream::iter(paths).boxed());
+            let results = results.map(|result| match result {
+                Err(object_store::Error::NotFound { .. }) => Ok(()),
+                result => result.map(drop),
+            });
+            self.request(results.try_collect::<()>()).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes what a directory store keeps of a folder whose objects were deleted.
+    pub(crate) fn remove_empty_folder(&self, folder: &str) {
+        if let Some(directory) = &self.directory {
+            drop(std::fs::remove_dir(directory.join(folder)));
+        }
+    }
+}

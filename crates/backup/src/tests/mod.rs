@@ -1,0 +1,181 @@
+//! Shipping and restoring through a directory store, with sources that append to a byte string.
+
+mod damage;
+mod retention;
+mod shipping;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::Write;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use casemate_sdk::admin::backup::RecoveryKey;
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+
+use crate::catalog::Catalog;
+use crate::layout::{Place, Stream};
+use crate::object::Needs;
+use crate::ship::chain::Writer;
+use crate::ship::follower::{Follower, Outcome, Source};
+use crate::{
+    Archive, Error, FILES, Identity, METADATA, RestoreError, Result, Selection, Store, StoreConfig,
+};
+
+const CLUSTER: &str = "cluster-a";
+
+#[derive(Default)]
+struct Log {
+    bytes: Vec<u8>,
+    needs: Needs,
+    /// The next read demands a new chain.
+    overflowed: bool,
+    /// The next read fails after it has written everything.
+    breaks_off: bool,
+}
+
+#[derive(Clone, Default)]
+struct LogSource(Arc<Mutex<Log>>);
+
+impl Source for LogSource {
+    fn read(&mut self, cursor: Option<&str>, out: &mut dyn Write) -> Result<Outcome> {
+        let mut log = self.0.lock().unwrap();
+        let from =
+            cursor.map(|it| serde_json::from_str::<casemate_database::Position>(it).unwrap());
+        let from = from.map(|position| usize::try_from(position.number).unwrap());
+        if std::mem::take(&mut log.overflowed) && from.is_some() {
+            return Ok(Outcome::NewChain);
+        }
+        if from == Some(log.bytes.len()) {
+            return Ok(Outcome::Unchanged);
+        }
+        out.write_all(&log.bytes[from.unwrap_or(0)..])?;
+        if std::mem::take(&mut log.breaks_off) {
+            return Err(Error::other("the source broke off"));
+        }
+        let cursor = serde_json::json!({
+            "incarnation": "", "number": log.bytes.len(), "time": 0, "bound": 0, "digest": ""
+        });
+        Ok(Outcome::Written { cursor: cursor.to_string(), needs: log.needs.clone() })
+    }
+
+    fn duplicate(&self) -> Box<dyn Source> {
+        Box::new(self.clone())
+    }
+}
+
+struct Site {
+    directory: TempDir,
+    runtime: Runtime,
+    key: RecoveryKey,
+    writer: Arc<Writer>,
+    /// Advances by one with every object.
+    clock: Arc<AtomicI64>,
+    generation: u64,
+    sources: BTreeMap<&'static str, LogSource>,
+    followers: BTreeMap<&'static str, Follower>,
+}
+
+impl Site {
+    /// Has shipped the files, an empty cluster and empty metadata.
+    fn new() -> Self {
+        let (directory, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
+        let root = directory.path().join("store");
+        fs::create_dir(&root).unwrap();
+        let store = Store::open(&StoreConfig::new(format!("file://{}", root.display()))).unwrap();
+        let key = RecoveryKey::generate().unwrap();
+        let identity = Arc::new(Identity::new(b"secret", key.recipient("").key));
+        let clock = Arc::new(AtomicI64::new(0));
+        let time = Arc::clone(&clock);
+        let writer = Arc::new(Writer {
+            catalog: Catalog {
+                store,
+                runtime: runtime.handle().clone(),
+                signer: identity.signer(),
+            },
+            identity,
+            clock: Box::new(move || Ok(time.fetch_add(1, Ordering::Relaxed) + 1)),
+            revoked: Arc::default(),
+        });
+        let (sources, followers) = Default::default();
+        let mut site =
+            Self { directory, runtime, key, writer, clock, generation: 0, sources, followers };
+        site.start_generation();
+        site
+    }
+
+    fn start_generation(&mut self) {
+        self.generation += 1;
+        for name in [FILES, CLUSTER, METADATA] {
+            self.sources.entry(name).or_default();
+            self.restart(name);
+        }
+        for name in [FILES, CLUSTER, METADATA] {
+            self.ship(name).unwrap();
+        }
+    }
+
+    fn follower(&self, name: &str, source: &LogSource) -> Follower {
+        Follower::resume(&self.writer, Stream::new(self.generation, name), source.duplicate())
+            .unwrap()
+    }
+
+    fn restart(&mut self, name: &'static str) {
+        self.followers.insert(name, self.follower(name, &self.sources[name]));
+    }
+
+    fn log(&self, name: &str) -> std::sync::MutexGuard<'_, Log> {
+        self.sources[name].0.lock().unwrap()
+    }
+
+    fn ship(&mut self, name: &str) -> Result<Option<Place>> {
+        let others =
+            self.followers.iter().filter(|(it, _)| (**it == METADATA) != (name == METADATA));
+        self.log(name).needs =
+            others.filter_map(|(other, it)| Some(((*other).to_owned(), it.place()?))).collect();
+        self.followers.get_mut(name).unwrap().ship()
+    }
+
+    /// Returns the time at which the store has the text.
+    fn write(&mut self, name: &str, text: &str) -> i64 {
+        self.log(name).bytes.extend(text.bytes());
+        self.ship(name).unwrap();
+        self.now()
+    }
+
+    fn now(&self) -> i64 {
+        self.clock.load(Ordering::Relaxed)
+    }
+
+    fn root(&self) -> PathBuf {
+        self.directory.path().join("store")
+    }
+
+    fn object(&self, name: &str, chain: u64, sequence: u64) -> String {
+        Stream::new(self.generation, name).object(Place { chain, sequence })
+    }
+
+    fn archive(&self) -> Archive {
+        let Catalog { store, signer, .. } = self.writer.catalog.clone();
+        let keys = std::slice::from_ref(&self.key);
+        Archive::new(store, self.runtime.handle().clone(), signer, keys).unwrap()
+    }
+
+    /// The content of the metadata and of the cluster.
+    fn restore(&self, selection: Selection) -> std::result::Result<[String; 2], RestoreError> {
+        let scratch = tempfile::tempdir().unwrap();
+        let plan = self.archive().download(selection, scratch.path(), &|_, _| {})?;
+        let read = |path| fs::read_to_string(path).unwrap();
+        Ok([read(&plan.metadata), plan.clusters.get(CLUSTER).map_or_else(|| "none".into(), read)])
+    }
+
+    fn latest(&self) -> [String; 2] {
+        self.restore(Selection::default()).unwrap()
+    }
+
+    fn at(&self, time: i64) -> std::result::Result<[String; 2], RestoreError> {
+        self.restore(Selection { at: Some(time), ..Selection::default() })
+    }
+}
