@@ -24,7 +24,7 @@ test-windows:
 release:
 	cargo build --release $(addprefix --package casemate-,cli hsmd pkcs11 exporter cloud)
 
-# Writes Debian packages, a tarball, the jars, an OCI image, an SBOM and checksums to target/dist.
+# Writes Debian packages, RPMs, tarballs, the jars, an OCI image, an SBOM and checksums to target/dist.
 dist:
 	packaging/dist
 
