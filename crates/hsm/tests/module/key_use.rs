@@ -93,12 +93,12 @@ fn each_use_is_entered_with_who_what_and_how_often() {
     assert!(matches!(user.ask(unwrap), Answer::Made(_)));
     let none = ObjectReference { number: 4_711, ..ObjectReference::default() };
     for key in [&key, &none, &ObjectReference { number: 4_712, ..none.clone() }] {
-        let refused = user.operate(Ask::Sign, key, plain(Mechanism::Sha256Hmac), b"message");
+        let refused = user.operate(Ask::Sign, key, plain(Mechanism::Ecdsa), b"message");
         assert!(matches!(refused, Answer::Error(_)));
     }
     report(&mut user.hsm, AFTER_A_SECOND);
     let number = |error: Error| error.to_wire().0;
-    let hmac = Mechanism::Sha256Hmac.number();
+    let ecdsa = Mechanism::Ecdsa.number();
     let kwp = Mechanism::AesKeyWrapKwp.number();
     let mut wanted = [
         (AuditOperation::WrapKey, named(&by, "by"), kwp, 2, 0),
@@ -107,14 +107,14 @@ fn each_use_is_entered_with_who_what_and_how_often() {
         (
             AuditOperation::Sign,
             named(&key, "payroll"),
-            hmac,
+            ecdsa,
             1,
-            number(Error::KeyTypeInconsistent(hmac)),
+            number(Error::KeyTypeInconsistent(ecdsa)),
         ),
         (
             AuditOperation::Sign,
             "no key that the user may see".to_owned(),
-            hmac,
+            ecdsa,
             2,
             number(Error::KeyHandleInvalid),
         ),
