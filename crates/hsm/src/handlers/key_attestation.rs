@@ -1,67 +1,151 @@
 //! Signs statements about the origin of keys.
+//!
+//! What identifies the key is computed from its material, because a stored check value may be the caller's choice.
 
 use casemate_crypto::{Hash, ec};
+use casemate_protocol::mechanisms::{MechanismRow, ParameterForm};
 use casemate_protocol::messages::{Answer, AttestKey, KeyAttestation};
-use casemate_protocol::{AttributeType, Error, KeyType, ObjectClass, limits};
+use casemate_protocol::{
+    AttributeType, Error, KeyType, Mechanism, ObjectClass, Role, limits, template,
+};
 
 use super::objects::access;
 use crate::runtime::context::Context;
 use crate::runtime::outcome::Outcome;
+use crate::state::State;
+use crate::state::objects::key::{OpenKey, ml_dsa_set, ml_kem_set};
+use crate::state::objects::material::{check_curve, check_value, read_number};
 use crate::state::objects::object::{Header, Object, Origin, flags_of};
+use crate::state::objects::public_key;
+
+/// A shorter key could be found by trying values against its check value.
+const CHECKED_KEY_BYTES_MIN: usize = 16;
+
+type Facts = Vec<(&'static str, String)>;
+type Show = fn(&[u8]) -> String;
 
 pub(crate) fn attest(context: &Context<'_>, request: &AttestKey) -> Result<Outcome, Error> {
     if request.nonce.len() > limits::ATTESTATION_NONCE_BYTES_MAX {
         return Err(Error::DataLength);
     }
     let key = access::find(context, request.key.as_ref(), Error::KeyHandleInvalid)?;
+    let log_in = context.log_in.ok_or(Error::LogInRequired)?;
     let header = key.header();
     let attestable = matches!(header.class, ObjectClass::PrivateKey | ObjectClass::SecretKey)
-        && header.origin == Origin::Generated
         && key.has(AttributeType::Token)
         && key.has(AttributeType::NeverExtractable);
-    if !attestable {
-        return Err(Error::KeyNotAttestable);
+    let generator = generator(&header).filter(|_| attestable).ok_or(Error::KeyNotAttestable)?;
+    if log_in.role != Role::Admin && !key.is_for(log_in.user) {
+        return Err(Error::KeyHandleInvalid);
     }
     let cluster = context.state.cluster.as_ref().ok_or(Error::NotInitialized)?;
-    let facts = [
+    let mut facts = vec![
         ("cluster", cluster.id.to_string()),
         ("time-ms", context.state.time.max(context.now).0.to_string()),
         ("nonce", hex(&request.nonce)),
         ("fips-mode", context.state.fips_mode().to_string()),
     ];
-    let facts = facts.into_iter().chain(describe(&key, &header));
-    let lines: String = facts.map(|(name, value)| format!("{name}: {value}\n")).collect();
-    let statement = [KeyAttestation::HEADING, &lines].concat();
-    let signature = ec::PrivateKey::from_pkcs8(cluster.open_key(context.keyring)?.expose())
-        .and_then(|key| key.sign_der(Hash::Sha256, statement.as_bytes()))
-        .map_err(|_error: casemate_crypto::Error| Error::Internal)?;
+    facts.extend(names(&key, &header));
+    let mut policy = vec![("key-gen-mechanism", generator.name.to_owned())];
+    policy.extend(users(context.state, &header));
+    policy.extend(restrictions(&header));
+    let (cluster_key, keyring) = (cluster.open_key(context.keyring)?, context.keyring.clone());
     let certificates = cluster.presented_certificates();
-    Ok(Outcome::answer(Answer::KeyAttestation(KeyAttestation {
-        statement,
-        signature,
-        certificates,
-    })))
+    let sign = move || {
+        facts.extend(material(&header, &access::open_alone(&keyring, &key)?)?);
+        let facts = facts.into_iter().chain(policy);
+        let lines: String = facts.map(|(name, value)| format!("{name}: {value}\n")).collect();
+        let statement = [KeyAttestation::HEADING, &lines].concat();
+        let signature = ec::PrivateKey::from_pkcs8(cluster_key.expose())
+            .and_then(|key| key.sign_der(Hash::Sha256, statement.as_bytes()))
+            .map_err(|_error: casemate_crypto::Error| Error::Internal)?;
+        Ok(Answer::KeyAttestation(KeyAttestation { statement, signature, certificates }))
+    };
+    Ok(Outcome::offload(move || Outcome::of(sign())))
 }
 
-fn describe(key: &Object, header: &Header) -> Vec<(&'static str, String)> {
-    let value = |attribute| header.visible(key.number(), attribute).unwrap_or_default();
+/// Returns the mechanism that generated a key at random. One with a parameter, such as PBKDF2, takes the key from its caller.
+fn generator(header: &Header) -> Option<&'static MechanismRow> {
+    let number = read_number(header, AttributeType::KeyGenMechanism).ok()?;
+    let row = Mechanism::from_number(number)?.row();
+    let random = header.origin == Origin::Generated && matches!(row.parameter, ParameterForm::None);
+    random.then_some(row)
+}
+
+fn names(key: &Object, header: &Header) -> Facts {
+    let value = |attribute| header.value(attribute).unwrap_or_default();
     let secret = header.class == ObjectClass::SecretKey;
-    let label = String::from_utf8_lossy(&value(AttributeType::Label)).into_owned();
-    let mut facts = vec![
+    vec![
         ("key-reference", format!("0x{:016x}", key.number().0)),
-        // Escaping keeps a label from adding lines.
-        ("label", label.escape_debug().to_string()),
-        ("id", hex(&value(AttributeType::Id))),
+        ("label", escaped(value(AttributeType::Label))),
+        ("id", hex(value(AttributeType::Id))),
         ("class", if secret { "secret-key" } else { "private-key" }.to_owned()),
         ("key-type", header.key_type.map_or("", KeyType::name).to_owned()),
-        if secret {
-            ("check-value", hex(&value(AttributeType::CheckValue)))
-        } else {
-            ("public-key", hex(&value(AttributeType::PublicKeyInfo)))
-        },
+    ]
+}
+
+/// The key's size, and its public key or check value.
+#[expect(clippy::wildcard_enum_match_arm, reason = "all other private keys are on a curve")]
+fn material(header: &Header, key: &OpenKey) -> Result<Facts, Error> {
+    let key_type = header.key_type.ok_or(Error::Internal)?;
+    let secret = |value: &[u8]| {
+        let mut facts = vec![("key-length-bytes", value.len().to_string())];
+        if value.len() >= CHECKED_KEY_BYTES_MIN {
+            facts.push(("check-value", hex(&check_value(key_type, value)?)));
+        }
+        Ok(facts)
+    };
+    let size = match key {
+        OpenKey::Aes(key) => return secret(key.secret().expose()),
+        OpenKey::Secret(value) => return secret(value.expose()),
+        OpenKey::Rsa(key) => ("modulus-size-bits", key.public_key().modulus_bits().to_string()),
+        OpenKey::MlDsa(_) => ("parameter-set", public_key::ml_dsa_name(ml_dsa_set(header)?).into()),
+        OpenKey::MlKem(_) => ("parameter-set", public_key::ml_kem_name(ml_kem_set(header)?).into()),
+        _ => ("curve", check_curve(header, key_type)?.name().to_owned()),
+    };
+    Ok(vec![size, ("public-key", hex(&public_key::of_private(key).ok_or(Error::Internal)?))])
+}
+
+/// Who can use the key, and how many of them must agree.
+fn users(state: &State, header: &Header) -> Facts {
+    let owner = state.users.get(header.owner).map(|user| user.name.to_string());
+    let quorum = header.quorum();
+    vec![
+        ("owner", owner.unwrap_or_default()),
+        ("shared-users", escaped(&header.shared_names(&state.users).unwrap_or_default())),
+        ("manage-key-quorum-value", quorum.manage.to_string()),
+        ("use-key-quorum-value", quorum.usage.to_string()),
+    ]
+}
+
+/// The boolean attributes, and the other restrictions that are set.
+fn restrictions(header: &Header) -> Facts {
+    let flag = |flag: AttributeType| (flag.row().name, header.flags.has(flag).to_string());
+    let mechanisms = |value: &[u8]| {
+        let names: Vec<_> = template::allowed_mechanisms(value).map(|it| it.row().name).collect();
+        if names.is_empty() { "none".to_owned() } else { names.join(",") }
+    };
+    let optional: [(_, Show); 6] = [
+        (AttributeType::AllowedMechanisms, mechanisms),
+        (AttributeType::StartDate, escaped),
+        (AttributeType::EndDate, escaped),
+        (AttributeType::WrapTemplate, hex),
+        (AttributeType::UnwrapTemplate, hex),
+        (AttributeType::DeriveTemplate, hex),
     ];
-    facts.extend(flags_of(header.class).map(|flag| (flag.row().name, key.has(flag).to_string())));
-    facts
+    let optional = optional.into_iter().filter_map(|(attribute, show)| {
+        let value = header.value(attribute).filter(|value| !value.is_empty())?;
+        Some((attribute.row().name, show(value)))
+    });
+    flags_of(header.class).map(flag).chain(optional).collect()
+}
+
+/// Keeps a text on one line, and different bytes different.
+fn escaped(bytes: &[u8]) -> String {
+    let escape = |chunk: std::str::Utf8Chunk<'_>| {
+        format!("{}{}", chunk.valid().escape_debug(), chunk.invalid().escape_ascii())
+    };
+    bytes.utf8_chunks().map(escape).collect()
 }
 
 fn hex(bytes: &[u8]) -> String {

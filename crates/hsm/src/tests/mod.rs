@@ -41,6 +41,7 @@ mod false_entry;
 mod forger;
 mod guesser;
 mod homes;
+mod key_attestation;
 mod lagging_module;
 mod late_attempt;
 mod lost_answer;

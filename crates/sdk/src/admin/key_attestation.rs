@@ -21,7 +21,7 @@ impl Client {
     /// Has the cluster attest a key. `nonce` is the verifier's challenge, and may be empty.
     ///
     /// # Errors
-    /// [`crate::Refusal::KeyNotAttestable`] for a key that was imported or has ever been extractable.
+    /// [`crate::Refusal::KeyNotAttestable`] for a key that was imported, derived from a key or a password, or has ever been extractable.
     pub fn attest(&self, key: &Object, nonce: &[u8]) -> crate::Result<KeyAttestation> {
         let request = AttestKey { key: Some(key.to_wire()), nonce: nonce.to_vec() };
         match self.call(Ask::AttestKey(request))? {
@@ -81,8 +81,34 @@ impl KeyAttestation {
             .map_err(|_error| invalid("invalid signature: the attestation was modified"))?;
         Ok(facts)
     }
+
+    /// Whether release 0.3 made it for a secret key. That release also attested keys that were derived
+    /// from a password, and repeated a check value that the key's creator chose.
+    #[must_use]
+    pub fn is_inconclusive(&self) -> bool {
+        let has = |start| self.0.statement.lines().any(|line| line.starts_with(start));
+        has("class: secret-key") && !has("key-gen-mechanism: ")
+    }
 }
 
 fn invalid(cause: &str) -> AdminError {
     AdminError::Invalid(cause.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_secret_key_without_its_mechanism_is_inconclusive() {
+        for (statement, inconclusive) in [
+            ("label: key-gen-mechanism: x\nclass: secret-key\n", true),
+            ("class: secret-key\nkey-gen-mechanism: CKM_AES_KEY_GEN\n", false),
+            ("label: class: secret-key\nclass: private-key\n", false),
+        ] {
+            let wire =
+                messages::KeyAttestation { statement: statement.into(), ..Default::default() };
+            assert_eq!(KeyAttestation(wire).is_inconclusive(), inconclusive, "{statement}");
+        }
+    }
 }

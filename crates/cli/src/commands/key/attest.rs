@@ -76,10 +76,15 @@ impl VerifyAttestation {
             facts.iter().map(|(name, value)| format!("\n{name}: {value}")).collect();
         let data: Map<_, _> =
             facts.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
-        let text = format!(
-            "verified: the key was generated in the cluster and was never extractable{lines}"
-        );
-        context.output.result(&text, data.into());
+        let claim = if attestation.is_inconclusive() {
+            context.output.warning(
+                "release 0.3 made this attestation: the key may come from a password, and its check value may be wrong; ask for a new attestation",
+            );
+            "the cluster signed this statement"
+        } else {
+            "the key was generated in the cluster and was never extractable"
+        };
+        context.output.result(&format!("verified: {claim}{lines}"), data.into());
         Ok(())
     }
 }

@@ -10,6 +10,7 @@ use casemate_protocol::{AttributeType, Curve, Error, KeyType, ObjectClass};
 
 use super::material::{octet_string, point_of, read_number};
 use super::object::{Header, Object};
+use super::public_key;
 use crate::limits;
 
 /// The DER that precedes an Ed25519 key in its SubjectPublicKeyInfo (RFC 8410 §4).
@@ -219,6 +220,12 @@ pub(crate) fn public_key_info(header: &Header) -> Option<Vec<u8>> {
         Ok(OpenKey::EcPublic(key)) => key.to_spki().ok(),
         Ok(OpenKey::MlDsaPublic(key)) => key.to_spki().ok(),
         Ok(OpenKey::Ed25519Public(key)) => Some([ED25519_SPKI_PREFIX, &key].concat()),
+        Ok(OpenKey::X25519Public) => {
+            Some(public_key::x25519(point_of(header.value(AttributeType::EcPoint)?)))
+        }
+        Ok(OpenKey::MlKemPublic(_)) => {
+            public_key::ml_kem(ml_kem_set(header).ok()?, header.value(AttributeType::Value)?)
+        }
         _ => None,
     }
 }

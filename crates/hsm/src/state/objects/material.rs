@@ -76,17 +76,14 @@ impl Draft {
         if !legal {
             return Err(Error::KeySizeRange);
         }
-        if header.key_type == Some(KeyType::Aes) {
-            let key = aes::Key::new(value.expose()).map_err(key_error)?;
-            set_check_value(&mut header, &key.encrypt_block(&[0; 16]))?;
+        let key_type = header.key_type.ok_or(Error::Internal)?;
+        if key_type == KeyType::Des3 && matches!(header.origin, Origin::Generated | Origin::Derived)
+        {
+            value = des3::with_odd_parity(value.expose());
         }
-        if header.key_type == Some(KeyType::Des3) {
-            if matches!(header.origin, Origin::Generated | Origin::Derived) {
-                value = des3::with_odd_parity(value.expose());
-            }
-            let key = des3::Key::new(value.expose()).map_err(key_error)?;
-            let block = key.encrypt(des3::Mode::Ecb, &[0; des3::BLOCK_BYTES]).map_err(key_error)?;
-            set_check_value(&mut header, &block)?;
+        let given = header.value(AttributeType::CheckValue).is_some_and(|given| !given.is_empty());
+        if given || matches!(key_type, KeyType::Aes | KeyType::Des3) {
+            set_check_value(&mut header, &check_value(key_type, value.expose())?)?;
         }
         header.size = length;
         header.set(AttributeType::ValueLen, length.to_be_bytes().to_vec());
@@ -154,6 +151,19 @@ impl Draft {
 
 fn required(template: &Template, attribute: AttributeType) -> Result<&[u8], Error> {
     template.bytes(attribute).ok_or_else(|| Error::TemplateIncomplete(attribute.number()))
+}
+
+/// Computes the `CKA_CHECK_VALUE` of a secret key: the start of an encrypted zero block, or else of the key's SHA-1.
+pub(crate) fn check_value(key_type: KeyType, value: &[u8]) -> Result<Vec<u8>, Error> {
+    let start = |bytes: &[u8]| bytes.iter().copied().take(3).collect();
+    Ok(match key_type {
+        KeyType::Aes => start(&aes::Key::new(value).map_err(key_error)?.encrypt_block(&[0; 16])),
+        KeyType::Des3 => {
+            let key = des3::Key::new(value).map_err(key_error)?;
+            start(&key.encrypt(des3::Mode::Ecb, &[0; des3::BLOCK_BYTES]).map_err(key_error)?)
+        }
+        _ => start(digest::hash(Hash::Sha1, value).as_ref()),
+    })
 }
 
 fn set_check_value(header: &mut Header, encrypted: &[u8]) -> Result<(), Error> {

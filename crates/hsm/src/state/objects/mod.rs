@@ -9,6 +9,7 @@ pub(crate) mod key;
 pub(crate) mod legacy_form;
 pub(crate) mod material;
 pub(crate) mod object;
+pub(crate) mod public_key;
 pub(crate) mod rules;
 pub(crate) mod session_floors;
 pub(crate) mod store;
