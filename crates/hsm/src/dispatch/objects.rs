@@ -1,10 +1,9 @@
 //! Routes requests that manage or use objects.
 
-use casemate_protocol::Error;
-use casemate_protocol::messages::{Answer, Ask};
+use casemate_protocol::messages::Ask;
 
 use crate::handlers::objects::{
-    access, copy, create, destroy, get_attributes, search, set_attributes, sharing,
+    copy, create, destroy, get_attributes, search, set_attributes, sharing, size,
 };
 use crate::handlers::operations;
 use crate::handlers::quorum::key_guard;
@@ -22,12 +21,7 @@ pub(crate) fn handle(context: &Context<'_>, ask: Ask) -> Outcome {
         Ask::ShareObject(request) => sharing::share(context, &request),
         Ask::GetAttributes(request) => get_attributes(context, &request).map(Outcome::answer),
         Ask::FindObjects(request) => search::find(context, request),
-        Ask::ObjectSize(reference) => {
-            access::find(context, Some(&reference), Error::ObjectNotFound).map(|object| {
-                let size = u64::try_from(object.bytes().len()).unwrap_or(u64::MAX);
-                Outcome::answer(Answer::Number(size))
-            })
-        }
+        Ask::ObjectSize(reference) => size(context, &reference).map(Outcome::answer),
         ask => operations::handle(context, ask),
     };
     key_guard::finish(context, result.into())

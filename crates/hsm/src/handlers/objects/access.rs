@@ -34,6 +34,22 @@ pub(crate) fn may_see(state: &State, log_in: Option<&LogIn>, object: &Object) ->
     }
 }
 
+/// The attributes of a data object that its application fills.
+const CONTENT: [AttributeType; 3] =
+    [AttributeType::Value, AttributeType::Application, AttributeType::ObjectIdentifier];
+
+/// Whether an object is another user's private data. An admin lists such objects, but learns nothing of their content.
+pub(crate) fn is_foreign_data(log_in: Option<&LogIn>, object: &Object) -> bool {
+    object.class() == ObjectClass::Data
+        && object.has(AttributeType::Private)
+        && !log_in.is_some_and(|log_in| object.is_for(log_in.user))
+}
+
+/// Whether the caller may neither read an attribute nor search by it.
+pub(crate) fn conceals(log_in: Option<&LogIn>, object: &Object, attribute: u64) -> bool {
+    is_foreign_data(log_in, object) && CONTENT.iter().any(|content| content.number() == attribute)
+}
+
 /// Finds the object of a reference, if the caller may know of it.
 ///
 /// # Errors

@@ -260,6 +260,10 @@ pub(crate) fn set_attributes(
     if who == Who::Owner {
         require_owner(context, &object)?;
     }
+    // Setting the current value would succeed, and so confirm a guess.
+    if access::is_foreign_data(context.log_in.map(Arc::as_ref), &object) {
+        return Err(Error::NotOwner);
+    }
     let template = request.template.clone().unwrap_or_default();
     let old = object.header();
     let mut header = rules::changed(&old, &template)?;
@@ -309,6 +313,8 @@ pub(crate) fn get_attributes(
         let shared = header.shared_names(&context.state.users);
         let shared = shared.map(|names| Attribute::new(AttributeType::SharedUsers, names));
         let all = header.all_visible(object.number()).attributes.into_iter().chain(shared);
+        let log_in = context.log_in.map(Arc::as_ref);
+        let all = all.filter(|entry| !access::conceals(log_in, &object, entry.number));
         attributes.extend(all.map(|entry| AttributeAnswer {
             number: entry.number,
             value: entry.value,
@@ -324,6 +330,14 @@ pub(crate) fn get_attributes(
         attributes.push(AttributeAnswer { number, value, error });
     }
     Ok(Answer::Attributes(Attributes { attributes }))
+}
+
+pub(crate) fn size(context: &Context<'_>, reference: &ObjectReference) -> Result<Answer, Error> {
+    let object = access::find(context, Some(reference), Error::ObjectNotFound)?;
+    if access::is_foreign_data(context.log_in.map(Arc::as_ref), &object) {
+        return Err(Error::NotOwner);
+    }
+    Ok(Answer::Number(u64::try_from(object.bytes().len()).unwrap_or(u64::MAX)))
 }
 
 fn get_attribute(
@@ -343,6 +357,9 @@ fn get_attribute(
     }
     if !attribute.row().classes.contains(header.class) {
         return Err(unknown);
+    }
+    if access::conceals(context.log_in.map(Arc::as_ref), object, number) {
+        return Err(Error::AttributeSensitive(number));
     }
     if !attribute.is_key_material(header.class) {
         return header.visible(object.number(), attribute).ok_or(unknown);

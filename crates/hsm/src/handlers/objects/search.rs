@@ -10,7 +10,7 @@ use casemate_protocol::{
     Attribute, AttributeType, Error, ObjectClass, Role, Template, limits as wire,
 };
 
-use super::access::may_see;
+use super::access::{conceals, may_see};
 use crate::limits;
 use crate::runtime::context::Context;
 use crate::runtime::outcome::Outcome;
@@ -94,8 +94,8 @@ impl Search {
                 return false;
             }
             self.after = object.number().0;
-            if !may_see(&state, self.log_in.as_deref(), object) || !matches(object, &self.template)
-            {
+            let log_in = self.log_in.as_deref();
+            if !may_see(&state, log_in, object) || !matches(log_in, object, &self.template) {
                 continue;
             }
             if self.room == 0 || self.bytes > wire::FRAME_BYTES_MAX / 2 {
@@ -138,9 +138,12 @@ impl Search {
 }
 
 /// Whether an object has every attribute of the template. Secret values never match: a search is no oracle.
-fn matches(object: &Object, template: &Template) -> bool {
+fn matches(log_in: Option<&LogIn>, object: &Object, template: &Template) -> bool {
     if template.attributes.is_empty() {
         return true;
+    }
+    if template.attributes.iter().any(|entry| conceals(log_in, object, entry.number)) {
+        return false;
     }
     let header = object.header();
     template.attributes.iter().all(|entry| {

@@ -14,9 +14,9 @@ use super::admins::delete;
 use super::{Scene, change_keys, keys_of, refusal, set_value};
 use crate::keys::{flags, plain};
 
-const TWO: [&str; 2] = ["app", "bob"];
+pub(super) const TWO: [&str; 2] = ["app", "bob"];
 
-fn reference(number: u64) -> Option<ObjectReference> {
+pub(super) fn reference(number: u64) -> Option<ObjectReference> {
     Some(ObjectReference { number, ..ObjectReference::default() })
 }
 
@@ -41,29 +41,29 @@ fn generate(template: Template) -> Ask {
     })
 }
 
-fn number(answer: Answer) -> u64 {
+pub(super) fn number(answer: Answer) -> u64 {
     let Answer::Made(made) = answer else { panic!("no object") };
     made.object.unwrap().number
 }
 
-fn operation(key: u64, mechanism: Mechanism, data: &[u8]) -> Operation {
+pub(super) fn operation(key: u64, mechanism: Mechanism, data: &[u8]) -> Operation {
     let data = data.to_vec().into();
     Operation { key: reference(key), mechanism: plain(mechanism), data, ..Operation::default() }
 }
 
-fn sign(key: u64) -> Ask {
+pub(super) fn sign(key: u64) -> Ask {
     Ask::Sign(operation(key, Mechanism::AesCmac, &[1; 16]))
 }
 
-fn share(object: u64, user: &str, shared: bool) -> Ask {
+pub(super) fn share(object: u64, user: &str, shared: bool) -> Ask {
     Ask::ShareObject(ShareObject { object, user: user.to_owned(), shared })
 }
 
-fn with_flag(key: u64, flag: AttributeType, value: bool) -> ObjectAndTemplate {
+pub(super) fn with_flag(key: u64, flag: AttributeType, value: bool) -> ObjectAndTemplate {
     ObjectAndTemplate { object: reference(key), template: Some(flags(&[(flag, value)])) }
 }
 
-fn wrap(wrapping: u64, key: u64) -> Ask {
+pub(super) fn wrap(wrapping: u64, key: u64) -> Ask {
     let (mechanism, key) = (plain(Mechanism::AesKeyWrap), reference(key));
     Ask::WrapKey(WrapKey { wrapping_key: reference(wrapping), mechanism, key })
 }
@@ -90,7 +90,7 @@ fn hkdf(key: u64, salt_key: Option<ObjectReference>) -> Ask {
 }
 
 impl Scene {
-    fn key(&mut self, shared: &str, manage: u64, usage: u64) -> u64 {
+    pub(super) fn key(&mut self, shared: &str, manage: u64, usage: u64) -> u64 {
         number(self.done("app", generate(template(shared, manage, usage)), &[]))
     }
 
@@ -109,7 +109,7 @@ impl Scene {
         read.error.map_or(Ok(read.value), |error| Err(error.into()))
     }
 
-    fn visible(&mut self, user: &str) -> Vec<u64> {
+    pub(super) fn visible(&mut self, user: &str) -> Vec<u64> {
         let Answer::Found(found) = self.done(user, Ask::FindObjects(FindObjects::default()), &[])
         else {
             panic!()

@@ -2,6 +2,7 @@
 
 mod admins;
 mod keys;
+mod private_data;
 mod second_factor;
 
 use std::collections::BTreeMap;
