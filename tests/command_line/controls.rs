@@ -231,7 +231,7 @@ fn zeroize_erases_every_reachable_hsm_and_names_the_others() {
 }
 
 /// Restores a backup of the shell's cluster beside it, as `casemate.d/clone.toml`.
-fn start_clone(shell: &Shell) -> Cluster {
+pub(crate) fn start_clone(shell: &Shell) -> Cluster {
     let clone = Cluster::empty(Build::Plain).unwrap();
     shell.run("cluster backup --output source.backup").done();
     shell.cluster.dev(&["down"]).unwrap();
@@ -249,7 +249,7 @@ fn start_clone(shell: &Shell) -> Cluster {
     clone
 }
 
-fn add_cluster(shell: &Shell, name: &str, cluster: &Cluster) {
+pub(crate) fn add_cluster(shell: &Shell, name: &str, cluster: &Cluster) {
     let directory = shell.cluster.path().join("casemate.d");
     std::fs::create_dir_all(&directory).unwrap();
     let text = std::fs::read_to_string(cluster.config_path()).unwrap();

@@ -9,6 +9,7 @@ mod controls;
 mod crypto;
 mod daemon;
 mod dev;
+mod dual_control;
 mod keys;
 mod passphrases;
 mod shell;

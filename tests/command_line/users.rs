@@ -216,7 +216,9 @@ fn tokens_signed_by_openssl_approve_commands_and_logins() {
     shell.run("quorum token-sign set-timeout --generated 5").refused("60 to 604,800 seconds");
     shell.run("quorum token-sign set-timeout --generated 3600").done();
     assert_eq!(shell.json("quorum token-sign list-timeouts")["generated"], 3600);
-    shell.run("quorum token-sign set-quorum-value --service user --value 3").done();
+    shell
+        .run("quorum token-sign set-quorum-value --service user --value 3")
+        .ended(0, "backups");
     let values = shell.json("quorum token-sign list-quorum-values");
     assert_eq!(values, json!({ "user": 3, "quorum": 1, "cluster": 1 }));
     let delete = "user delete --username app --role crypto-user";

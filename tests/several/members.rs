@@ -13,8 +13,19 @@ pub(crate) fn name(hsm: &HsmStatus) -> String {
     HsmId::from_bytes(hsm.hsm.as_slice().try_into().unwrap()).to_string()
 }
 
-fn of_zone(client: &Client, zone: u8) -> HsmStatus {
+pub(crate) fn of_zone(client: &Client, zone: u8) -> HsmStatus {
     status(client).hsms.into_iter().find(|hsm| hsm.zone == zone.to_string()).unwrap()
+}
+
+/// Waits until a daemon whose data was removed asks to join, and returns its new id.
+pub(crate) fn successor(cluster: &Cluster, number: u8, old: &str) -> String {
+    until("the new one says who it is", || {
+        let log =
+            std::fs::read_to_string(cluster.path().join(format!("hsm-{number}/log"))).unwrap();
+        let waits = |line: &&str| line.contains("waiting to join") && line.contains("cause=");
+        let line = log.lines().filter(waits).find(|line| !line.contains(old))?;
+        line.split_whitespace().find_map(|word| word.strip_prefix("hsm=")).map(str::to_owned)
+    })
 }
 
 /// Counts the voters once no membership change is in progress: a joint configuration has both the old and the new ones.
@@ -84,12 +95,7 @@ fn a_new_hsm_that_is_named_takes_the_place_of_a_dead_one() {
     std::fs::remove_dir_all(place("hsm-3/data")).unwrap();
     std::thread::scope(|scope| {
         let starting = scope.spawn(|| cluster.dev(&["start", "3"]));
-        let new = until("the new one says who it is", || {
-            let log = std::fs::read_to_string(place("hsm-3/log")).unwrap();
-            let waits = |line: &&str| line.contains("waiting to join") && line.contains("cause=");
-            let line = log.lines().filter(waits).find(|line| !line.contains(&old))?;
-            line.split_whitespace().find_map(|word| word.strip_prefix("hsm=")).map(str::to_owned)
-        });
+        let new = successor(&cluster, 3, &old);
         let (key, certificate) = (place("customerCA.key"), place("customerCA.crt"));
         let consent = ["--customer-key", &key, "--customer-cert", &certificate];
         let replace = ["cluster", "replace-hsm", "--hsm", &old, "--by", &new];

@@ -1,4 +1,4 @@
-//! Dual control with real daemons: one admin cannot reach a key, and tokens outlast the leader.
+//! Dual control with real daemons: one admin cannot reach a key, tokens outlast the leader, and one approval opens a key or replaces an HSM.
 
 use casemate_crypto::ec;
 use casemate_sdk::admin::{Admin, AdminError, KeyChange, UserKeysChange};
@@ -8,7 +8,8 @@ use casemate_sdk::{
 };
 use casemate_tests::{ADMIN_PASSWORD, Build, Cluster};
 
-use crate::{expect_equal, leader};
+use crate::members::{name, of_zone, successor};
+use crate::{expect_equal, leader, only};
 
 const PASSWORD: &str = "an approver's password";
 
@@ -39,6 +40,10 @@ impl Approver {
         approver
     }
 
+    fn sign(&self, token: &mut Token) {
+        token.sign(self.credentials.user(), self.key.to_pkcs8().unwrap().expose()).unwrap();
+    }
+
     fn admin(&self) -> Admin {
         self.client.admin(self.credentials.clone())
     }
@@ -46,11 +51,7 @@ impl Approver {
 
 fn signed(quorum: Quorum<'_>, request: &TokenRequest, approvers: &[&Approver]) -> Token {
     let mut token = quorum.generate_token(request).unwrap();
-    for approver in approvers {
-        token
-            .sign(approver.credentials.user(), approver.key.to_pkcs8().unwrap().expose())
-            .unwrap();
-    }
+    approvers.iter().for_each(|approver| approver.sign(&mut token));
     token
 }
 
@@ -93,7 +94,7 @@ fn try_alone(mallory: &Approver, key: &Object) {
 
 #[test]
 fn one_admin_cannot_reach_a_key_and_tokens_survive_the_leader() {
-    let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
+    let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let config = Config::load(&cluster.config_path()).unwrap();
     let first =
         Admin::log_in(config, Credentials::new("admin", ADMIN_PASSWORD).with_role(Role::Admin))
@@ -131,4 +132,61 @@ fn one_admin_cannot_reach_a_key_and_tokens_survive_the_leader() {
 
     cluster.dev(&["start", &lost.to_string()]).unwrap();
     expect_equal(&cluster, &[1, 2, 3]);
+
+    an_opening_is_counted_across_the_hsms(&cluster, &guarded, [&owner, &colleague]);
+    one_approval_replaces_an_hsm(&mut cluster, [&mallory, &trent]);
+}
+
+fn an_opening_is_counted_across_the_hsms(cluster: &Cluster, key: &Object, users: [&Approver; 2]) {
+    let [owner, colleague] = users;
+    let clients = [1, 2, 3].map(|number| {
+        let client = Client::new(only(cluster, number).config().clone());
+        client.login(&colleague.credentials).unwrap();
+        client
+    });
+    let quorum = owner.client.quorum();
+    let open = || quorum.open_key(key, "colleague", 20, 10);
+    let token = signed(quorum, &quorum.attempt(&[], open).1.unwrap(), &users);
+    owner.client.with_approval(&[token], open).unwrap();
+    let sign_until_refused = |client: &Client| {
+        let refusal = |_| client.sign(key, MechanismType::Sha256Hmac, b"data").err();
+        let (signatures, error) =
+            (0..=20).find_map(|count| Some((count, refusal(count)?))).unwrap();
+        assert_eq!(error.refusal(), Some(Refusal::QuorumRequired));
+        signatures
+    };
+    let signatures: u32 = std::thread::scope(|scope| {
+        let twice = clients.iter().chain(&clients);
+        let threads: Vec<_> = twice.map(|it| scope.spawn(|| sign_until_refused(it))).collect();
+        threads.into_iter().map(|thread| thread.join().unwrap()).sum()
+    });
+    assert_eq!((signatures, quorum.openings().unwrap()), (20, Vec::new()));
+}
+
+fn one_approval_replaces_an_hsm(cluster: &mut Cluster, approvers: [&Approver; 2]) {
+    cluster.become_admin();
+    let cluster = &*cluster;
+    let old = name(&of_zone(&only(cluster, 1), 3));
+    let place = |name: &str| cluster.path().join(name).display().to_string();
+    cluster.dev(&["kill", "3"]).unwrap();
+    std::fs::remove_dir_all(place("hsm-3/data")).unwrap();
+    std::thread::scope(|scope| {
+        let starting = scope.spawn(|| cluster.dev(&["start", "3"]));
+        let new = successor(cluster, 3, &old);
+        let (key, certificate) = (place("customerCA.key"), place("customerCA.crt"));
+        let file = place("token.json");
+        let replace = |option| {
+            let hsms = ["cluster", "replace-hsm", "--hsm", &old, "--by", &new, option, &file];
+            let consent = ["--customer-key", &key, "--customer-cert", &certificate];
+            cluster.casemate(&[&hsms[..], &consent[..]].concat())
+        };
+        replace("--request-approval").unwrap_err();
+        let mut token = Token::read(file.as_ref()).unwrap();
+        assert!(token.statement().command.starts_with(&format!("replace-hsm {old} by {new}")));
+        approvers.iter().for_each(|approver| approver.sign(&mut token));
+        token.write(file.as_ref()).unwrap();
+        assert!(replace("--approval").unwrap().contains(&format!("{new} replaced {old}")));
+        starting.join().unwrap().unwrap();
+    });
+    expect_equal(cluster, &[1, 2, 3]);
 }

@@ -197,7 +197,7 @@ pub enum Error {
     )]
     ZeroizeHosted,
     #[error(
-        "only a private or secret token key that was generated in the cluster and was never extractable can be attested"
+        "only a private or secret token key that the cluster generated at random and that was never extractable can be attested"
     )]
     KeyNotAttestable,
     #[error(
@@ -352,6 +352,14 @@ pub enum Error {
     MfaRefused,
     #[error("the lifetime of quorum tokens must be 60 to 604,800 seconds")]
     TokenLifetimeInvalid,
+    #[error("this operation needs a quorum token that is bound to it: pass --request-approval")]
+    QuorumTokenUnbound,
+    #[error(
+        "only a key with a use quorum can be opened: to its owner or a shared user, for 1 to 10,000 operations and 1 to 10,080 minutes"
+    )]
+    KeyOpeningInvalid,
+    #[error("64 keys are already open to the user: close one, or wait until it expires")]
+    KeyOpeningLimit,
     #[error("the cluster is not hosted by a provider")]
     ProviderMissing,
     #[error("the request needs a valid signature by the cluster's installation CA")]
@@ -572,6 +580,9 @@ impl Error {
             Self::MfaRequired => row(249, Class::Never),
             Self::MfaRefused => row(250, Class::Never),
             Self::TokenLifetimeInvalid => row(251, Class::Never),
+            Self::QuorumTokenUnbound => row(376, Class::Never),
+            Self::KeyOpeningInvalid => row(377, Class::Never),
+            Self::KeyOpeningLimit => row(378, Class::Never),
             Self::ProviderMissing => row(350, Class::Never),
             Self::ProviderSignatureInvalid => row(351, Class::Never),
             Self::CustomerCustody => row(352, Class::Never),
@@ -804,6 +815,9 @@ impl Error {
             249 => Self::MfaRequired,
             250 => Self::MfaRefused,
             251 => Self::TokenLifetimeInvalid,
+            376 => Self::QuorumTokenUnbound,
+            377 => Self::KeyOpeningInvalid,
+            378 => Self::KeyOpeningLimit,
             350 => Self::ProviderMissing,
             351 => Self::ProviderSignatureInvalid,
             352 => Self::CustomerCustody,
@@ -834,7 +848,7 @@ mod tests {
             assert_eq!(Error::from_wire(code, argument, retry), error);
             assert!(!error.to_string().is_empty());
         }
-        assert_eq!(Error::every().count(), 150);
+        assert_eq!(Error::every().count(), 153);
     }
 
     #[test]

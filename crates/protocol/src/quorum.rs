@@ -26,6 +26,16 @@ pub const LIFETIME_SECONDS: u64 = 600;
 pub const LIFETIME_SECONDS_MIN: u64 = 60;
 /// The longest lifetime that can be set, in seconds: one week.
 pub const LIFETIME_SECONDS_MAX: u64 = 7 * 86_400;
+/// Operations that one opening of a key allows.
+pub const OPENING_OPERATIONS_MAX: u64 = 10_000;
+/// How long a key can be open, in minutes: one week.
+pub const OPENING_MINUTES_MAX: u64 = 7 * 1_440;
+/// Keys that are open to one user.
+pub const OPENINGS_PER_USER_MAX: usize = 64;
+/// How long an approved replacement of an HSM can take, in seconds.
+pub const REPLACEMENT_SECONDS: u64 = 86_400;
+/// The `CKA_KEY_TYPE` that unwraps a `CKK_EC` or a `CKK_EC_EDWARDS` key, whichever it is, with one approval.
+pub const EC_OR_EDWARDS: u64 = 0x8043_5301;
 
 /// What a token is for. The numbers are on the wire and in statements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

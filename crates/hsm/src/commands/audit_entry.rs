@@ -176,7 +176,7 @@ fn made_object(state: &State, made: &MadeObject) -> String {
     object(state, ObjectNumber(number))
 }
 
-fn hsm(said: &JoinRequest) -> String {
+pub(super) fn hsm(said: &JoinRequest) -> String {
     let id = said.hsm.as_slice().try_into().map(HsmId::from_bytes);
     let id = id.map_or_else(|_| String::new(), |id| id.to_string());
     let kind = if said.witness { "witness " } else { "" };

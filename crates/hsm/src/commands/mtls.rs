@@ -29,8 +29,9 @@ pub(crate) fn apply(
             anchors.remove(position.ok_or(Error::TrustAnchorNotFound)?);
         }
         MtlsChange::Enforce(enforced) => {
-            // If that user was deleted, any admin may act.
+            // Any admin may act if that user was deleted, or would have a veto over a quorum.
             let first = state.users.named(&UserName::new(FIRST_ADMIN)?, Role::Admin);
+            let first = first.filter(|_| !state.forbids_veto());
             if first.is_some_and(|first| Some(first.id) != author.map(|author| author.user)) {
                 return Err(Error::FirstAdminOnly);
             }

@@ -41,7 +41,7 @@ fn needed_by(change: &Change) -> Option<Feature> {
         Change::AuditExported(_) => Some(Feature::AuditRetention),
         Change::Refused(_) => Some(Feature::WrittenRefusals),
         Change::UsageCounters(_) => Some(Feature::UsageCounters),
-        Change::Quorum(_) => Some(Feature::Quorum),
+        Change::Quorum(change) => Some(change.feature()),
         Change::User(UserChange::Guessed { .. } | UserChange::Known { .. }) => {
             Some(Feature::Guesses)
         }

@@ -145,7 +145,7 @@ impl UserChange {
             }
             Self::Lock { user, epoch } => {
                 let mut user = unchanged(state, user, epoch)?;
-                user.locked |= !state.knows(Feature::Guesses) || state.users.may_lock(&user);
+                user.locked |= !state.knows(Feature::Guesses) || may_lock(state, &user);
                 let answer = Answer::User(user.to_wire());
                 state.users.put(user);
                 Ok(answer)
@@ -183,13 +183,18 @@ fn accept_from(state: &mut State, user: UserId, prefix: Prefix) -> Result<(), Er
     Ok(())
 }
 
+/// Under a quorum no admin is locked: any admin could lock the others, who could then not request their own unlocking.
+fn may_lock(state: &State, user: &User) -> bool {
+    state.users.may_lock(user) && !(user.role == Role::Admin && state.forbids_veto())
+}
+
 /// Locks a user after so many wrong passwords from one registered client certificate. Strangers lock nobody.
 fn count_for_lock(state: &mut State, source: &Source, epoch: Epoch) {
     let Prefix::Certificate(certificate) = source.prefix else { return };
     let user = state.users.named(&source.user, source.role).filter(|user| user.epoch == epoch);
     let Some(mut user) = user.map(|user| User::clone(user)) else { return };
     let guessed = user.guesses.add(certificate);
-    if guessed >= limits::LOCK_AFTER_FAILURES && state.users.may_lock(&user) {
+    if guessed >= limits::LOCK_AFTER_FAILURES && may_lock(state, &user) {
         (user.locked, user.guesses) = (true, Guesses::default());
     }
     state.users.put(user);

@@ -2,7 +2,7 @@
 
 use casemate_protocol::Error;
 use casemate_protocol::identity::CommandId;
-use casemate_protocol::messages::{Reply, TokenRequest};
+use casemate_protocol::messages::{Answer, Reply, TokenRequest};
 use prost::Message as _;
 
 use super::outcome::{Answered, Outcome, Proposal};
@@ -42,11 +42,18 @@ impl Authority {
         }
         // Only a missing token is refused here. `apply` judges the others, so their misuse is audited.
         let signed = self.request.as_ref().map_or(&[][..], |request| &request.approvals.signed);
-        if let Some(guard) = Guard::of(&change, self.author.as_ref(), &state)
+        let guard = Guard::of(&change, self.author.as_ref(), &state);
+        if let Some(guard) = &guard
             && let Err(error) = guard.candidates(signed)
         {
-            return Outcome::Reply(Answered::new(guard.refusal(error)));
+            return Outcome::Reply(Answered::new(guard.clone().refusal(error)));
         }
+        // A command for two clusters may have only the other one's token so far.
+        let finish = move |reply: Reply| {
+            let unknown = Error::QuorumTokenUnknown;
+            let guard = guard.filter(|_| reply.answer == Some(Answer::Error(unknown.into())));
+            finish(guard.map_or(reply, |guard| guard.refusal(unknown)))
+        };
         let keyring = self.reader.keyring();
         Outcome::Propose(self.seal(change, &keyring, finish))
     }

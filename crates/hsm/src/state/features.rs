@@ -67,6 +67,10 @@ pub(crate) enum Feature {
     AuditRetention,
     /// Quorum authentication, second factors and key sharing.
     Quorum,
+    /// While a quorum is on, no single admin can gain a veto or lock the others out.
+    NoVeto,
+    /// One approval can open a key, or cover a command of several steps.
+    Permits,
     /// Objects can have the key type `CKK_DES3`.
     TripleDes,
     /// The value of a data object can change.
@@ -101,6 +105,7 @@ impl Feature {
             | Self::BeginningOfLogIns
             | Self::ShortObjects => 1,
             Self::Provider | Self::HostNames | Self::Quorum | Self::ClusterControls => 2,
+            Self::NoVeto | Self::Permits => 3,
             Self::CertificateChains | Self::AuditRetention => 2,
             Self::FreeFormZones | Self::TripleDes | Self::MutableData => 2,
             Self::IncrementalBackups | Self::ProviderKeyRotation => 3,

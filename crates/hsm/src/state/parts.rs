@@ -22,6 +22,7 @@ use super::masking::Masking;
 use super::objects::gcm_usage::GcmUsage;
 use super::provider::Binding;
 use super::quorum::Quorum;
+use super::quorum::permits::Permits;
 use super::{State, features, recipients};
 
 /// The numbers of the parts.
@@ -39,6 +40,8 @@ mod number {
     pub(crate) const AUDITS_KEY_USE: u32 = 11;
     pub(crate) const GCM_USAGE: u32 = 12;
     pub(crate) const QUORUM: u32 = 13;
+    /// Written after `QUORUM`, which it completes.
+    pub(crate) const PERMITS: u32 = 152;
     pub(crate) const PREVIOUS_CERTIFICATE: u32 = 80;
     pub(crate) const LOGIN_LOG: u32 = 81;
     /// Written after the logs to which it refers.
@@ -70,6 +73,7 @@ impl State {
         part(number::PROVIDER, &|writer| self.provider.iter().for_each(|it| it.encode(writer)));
         part(number::DELAYS, &|writer| self.delays.encode(writer));
         part(number::QUORUM, &|writer| self.quorum.encode(writer));
+        part(number::PERMITS, &|writer| self.quorum.permits.encode(writer));
         part(number::LOGIN_LOG, &|writer| self.login_log.encode_front(writer));
         part(number::MTLS, &|writer| {
             if *self.mtls != MtlsPolicy::default() {
@@ -161,6 +165,7 @@ impl State {
                 (number::KEPT_LOG_INS, _) => self.kept_log_ins = KeptLogIns::decode(&mut part)?,
                 (number::DELAYS, _) => self.delays = Delays::decode(&mut part)?,
                 (number::QUORUM, _) => self.quorum = Quorum::decode(&mut part)?,
+                (number::PERMITS, _) => self.quorum.permits = Permits::decode(&mut part)?,
                 _ => return Err(CanonicalError::Value),
             }
             part.finish()?;

@@ -48,6 +48,7 @@ mod lost_answer;
 mod misused_certificate;
 mod newcomer;
 mod older_version;
+mod quorum_levels;
 mod replayer;
 mod stale_author;
 mod stale_target;

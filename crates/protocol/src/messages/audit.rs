@@ -113,11 +113,17 @@ pub enum AuditOperation {
     ExportReplica = 144,
     /// A clone's key or user was imported.
     ImportReplica = 145,
+    /// A key with a use quorum was opened to a user.
+    OpenKey = 166,
+    /// Such a key was closed early.
+    CloseKey = 167,
+    /// The replacement of an HSM was approved.
+    ReplaceHsm = 168,
 }
 
 impl AuditOperation {
     /// All of them, with the names that people read.
-    pub const ALL: [(Self, &'static str); 54] = [
+    pub const ALL: [(Self, &'static str); 57] = [
         (Self::CreateCluster, "create-cluster"),
         (Self::InitializeCluster, "initialize-cluster"),
         (Self::ActivateCluster, "activate-cluster"),
@@ -159,6 +165,9 @@ impl AuditOperation {
         (Self::ShareObject, "share-object"),
         (Self::UnshareObject, "unshare-object"),
         (Self::UseApprovedKey, "use-approved-key"),
+        (Self::OpenKey, "open-key"),
+        (Self::CloseKey, "close-key"),
+        (Self::ReplaceHsm, "replace-hsm"),
         (Self::Sign, "sign"),
         (Self::Verify, "verify"),
         (Self::Encrypt, "encrypt"),

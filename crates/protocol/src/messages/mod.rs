@@ -60,8 +60,9 @@ pub use parameters::{
     MlDsa, Oaep, Parameter, Pbkdf2, Pss, RsaAes,
 };
 pub use quorum::{
-    Approval, ApproverSignature, ChangeUserKeys, LoginChallenge, QuorumAsk, QuorumRequest,
-    QuorumSettings, QuorumToken, QuorumTokens, QuorumValue, ShareObject, TokenRequest,
+    Approval, ApproverSignature, ChangeUserKeys, HsmReplacement, KeyOpening, LoginChallenge,
+    QuorumAsk, QuorumRequest, QuorumSettings, QuorumToken, QuorumTokens, QuorumValue, ShareObject,
+    TokenRequest,
 };
 pub use replica::{ExportReplica, ReplicaSubject};
 pub use users::{ChangePassword, CreateUser, LogIn, LoggedIn, NamedUser, UseTicket, User, Users};

@@ -2,7 +2,7 @@
 
 use prost::{Message, Oneof};
 
-use super::Empty;
+use super::{Empty, JoinRequest};
 use crate::quorum::{APPROVAL_BYTES_MAX, APPROVALS_MAX, SIGNATURES_MAX};
 
 /// A token with its signatures.
@@ -43,7 +43,7 @@ pub struct ApproverSignature {
 #[prost(skip_debug)]
 pub struct QuorumRequest {
     /// What is asked.
-    #[prost(oneof = "QuorumAsk", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "QuorumAsk", tags = "1, 2, 3, 4, 5, 6, 7, 8, 29, 30, 31")]
     pub ask: Option<QuorumAsk>,
 }
 
@@ -75,6 +75,43 @@ pub enum QuorumAsk {
     /// Answered by [`super::Answer::Statement`]; needs no login.
     #[prost(message, tag = "8")]
     LoginChallenge(LoginChallenge),
+    /// Lets a user use a key that has a use quorum, without further tokens.
+    #[prost(message, tag = "29")]
+    OpenKey(KeyOpening),
+    /// Ends every opening of the key with this reference.
+    #[prost(uint64, tag = "30")]
+    CloseKey(u64),
+    /// Approves adding one HSM and removing another, so that the caller needs no token for either.
+    #[prost(message, boxed, tag = "31")]
+    ApproveReplacement(Box<HsmReplacement>),
+}
+
+/// How far a key is open to one user.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct KeyOpening {
+    /// The key's reference.
+    #[prost(uint64, tag = "1")]
+    pub key: u64,
+    /// The key's owner, or a user it is shared with.
+    #[prost(string, tag = "2")]
+    pub user: String,
+    /// The operations that are left.
+    #[prost(uint64, tag = "3")]
+    pub operations: u64,
+    /// The minutes that are left, rounded up.
+    #[prost(uint64, tag = "4")]
+    pub minutes: u64,
+}
+
+/// An HSM, and the one that will replace it.
+#[derive(Clone, PartialEq, Message)]
+pub struct HsmReplacement {
+    /// The id of the HSM to remove (10 bytes).
+    #[prost(bytes = "vec", tag = "1")]
+    pub old: Vec<u8>,
+    /// The HSM to add.
+    #[prost(message, optional, tag = "2")]
+    pub new: Option<JoinRequest>,
 }
 
 /// The token to generate.
@@ -117,6 +154,9 @@ pub struct QuorumTokens {
     /// The tokens.
     #[prost(message, repeated, tag = "1")]
     pub tokens: Vec<QuorumToken>,
+    /// The keys that are open.
+    #[prost(message, repeated, tag = "22")]
+    pub openings: Vec<KeyOpening>,
 }
 
 /// The quorum value of a service.

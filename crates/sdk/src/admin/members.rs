@@ -32,7 +32,7 @@ pub struct PendingHsm {
     pub version: String,
     /// Whether it asks to be the witness.
     pub witness: bool,
-    request: JoinRequest,
+    pub(super) request: JoinRequest,
 }
 
 impl PendingHsm {

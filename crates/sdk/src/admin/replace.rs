@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use casemate_protocol::Error;
 use casemate_protocol::identity::HsmId;
+use casemate_protocol::messages::{HsmReplacement, QuorumAsk};
 
 use super::connection::Admin;
 use super::customer::CustomerKey;
@@ -39,6 +40,8 @@ impl Replacement {
 impl Admin {
     /// Admits `new` as the replacement of `old`. Use a connection to an HSM other than `old`.
     ///
+    /// From feature level 3, one quorum token for this call also covers [`Self::finish_replacement`].
+    ///
     /// # Errors
     /// As [`Self::add_hsm`] and [`Self::remove_hsm`].
     pub fn begin_replacement(
@@ -47,6 +50,7 @@ impl Admin {
         new: &PendingHsm,
         customer: &CustomerKey,
     ) -> Result<Replacement, AdminError> {
+        self.approve_replacement(old, new)?;
         match self.add_hsm(new, customer) {
             // The HSM checks the limit last, so nothing else stands in the way of `new`.
             Err(error) if error.refusal() == Some(Error::HsmLimit) => {}
@@ -55,6 +59,21 @@ impl Admin {
         let removal = Some(self.remove_hsm(old)?);
         self.add_hsm(new, customer).map_err(|error| AdminError::Incomplete(format!("{old} was removed first because the cluster was full, but adding the new HSM failed: {error}; fix that and run `casemate cluster add-hsm`")))?;
         Ok(Replacement { old, new: new.id, removal })
+    }
+
+    fn approve_replacement(&self, old: HsmId, new: &PendingHsm) -> Result<(), AdminError> {
+        let values = self.quorum().settings().map(|it| it.user.max(it.quorum).max(it.cluster));
+        let request =
+            HsmReplacement { old: old.as_bytes().to_vec(), new: Some(new.request.clone()) };
+        let approved = values.and_then(|highest| {
+            let ask = QuorumAsk::ApproveReplacement(Box::new(request));
+            if highest > 1 { self.quorum().call(ask).map(drop) } else { Ok(()) }
+        });
+        match approved.as_ref().err().and_then(AdminError::refusal) {
+            // An older cluster takes a token for each step, and the caller may have such tokens.
+            Some(Error::FeatureLevel | Error::UnknownRequest | Error::QuorumTokenBound) => Ok(()),
+            _ => approved,
+        }
     }
 
     /// Waits for the new HSM to catch up, then removes the old one.

@@ -16,13 +16,15 @@
 //! ```
 
 mod file;
+mod opening;
 pub(crate) mod second_factor;
 mod token;
 
 use casemate_protocol::messages::{
     self, Answer, Ask, Empty, QuorumAsk, QuorumRequest, QuorumValue,
 };
-pub use casemate_protocol::quorum::{Service, Statement};
+pub use casemate_protocol::quorum::{EC_OR_EDWARDS, Service, Statement};
+pub use opening::Opening;
 pub use token::Token;
 
 use crate::admin::AdminError;
@@ -134,7 +136,7 @@ impl Quorum<'_> {
     /// Deletes the tokens of all users.
     ///
     /// # Errors
-    /// If the caller is not an admin.
+    /// If the caller is not an admin. While a quorum is on, deleting those of others needs approval.
     pub fn delete_all_tokens(self) -> Result<(), AdminError> {
         self.call(QuorumAsk::DeleteTokens(true)).map(drop)
     }
@@ -152,6 +154,8 @@ impl Quorum<'_> {
     }
 
     /// Sets how many admins must approve the commands of a service; 1 turns its quorum off.
+    ///
+    /// Earlier backups keep the earlier value, and so does a cluster that is restored from one.
     ///
     /// # Errors
     /// [`Refusal::QuorumValueInvalid`] if fewer admins have registered a key.

@@ -41,7 +41,7 @@ pub(crate) enum Command {
     },
     /// List the trust anchors
     ListTrustAnchors,
-    /// Require client certificates, or make them optional (the user `admin`)
+    /// Require client certificates, or make them optional (the user `admin`; under a quorum, any admin)
     SetEnforcement {
         /// Whether certificates are required
         #[arg(long, value_enum)]

@@ -6,6 +6,7 @@ mod generate_file;
 mod import;
 mod list;
 mod modify;
+mod opening;
 mod sharing;
 mod wrap;
 
@@ -37,6 +38,12 @@ pub(crate) enum Command {
     Share(sharing::Share),
     /// Withdraw another crypto user's access to a key
     Unshare(sharing::Unshare),
+    /// Let one user's programs use a key that has a use quorum, for a limited number of operations and minutes
+    Open(opening::Open),
+    /// Close an opened key early; needs no approval
+    Close(opening::Close),
+    /// List the open keys, with the operations and minutes that are left
+    ListOpen,
     /// Export an extractable key, encrypted under another key
     Wrap(wrap::Wrap),
     /// Import a wrapped key
@@ -62,11 +69,14 @@ impl Command {
             Self::Delete(command) => context.with_keys(|keys| command.run(keys, context)),
             Self::Share(command) => context.with_keys(|keys| command.run(keys, context)),
             Self::Unshare(command) => context.with_keys(|keys| command.run(keys, context)),
+            Self::Open(command) => context.with_keys(|keys| command.run(keys, context)),
+            Self::Close(command) => context.with_keys(|keys| command.run(keys, context)),
+            Self::ListOpen => opening::list(context),
             Self::Replicate(command) => command.run(context),
             Self::Attest(command) => command.run(context),
             Self::VerifyAttestation(command) => command.run(context),
             Self::Wrap(command) => context.with_keys(|keys| command.run(keys, output)),
-            Self::Unwrap(command) => context.with_keys(|keys| command.run(keys, output)),
+            Self::Unwrap(command) => context.with_keys(|keys| command.run(keys, context)),
         }
     }
 }

@@ -4,14 +4,17 @@ use std::path::PathBuf;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use casemate_sdk::quorum::EC_OR_EDWARDS;
 use casemate_sdk::{
-    Attributes, KeyType, Mechanism, MechanismType, Oaep, ObjectClass, Parameters, Refusal,
+    AttributeType, Attributes, KeyType, Mechanism, MechanismType, Oaep, ObjectClass, Parameters,
+    Refusal,
 };
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
 use super::sharing::Access;
 use crate::commands::quorum::Approval;
+use crate::context::Context;
 use crate::error::{Result, usage};
 use crate::input::algorithms::{HashName, MgfName};
 use crate::input::files::{base64_or_file, write};
@@ -206,7 +209,7 @@ pub(crate) struct Unwrap {
 }
 
 impl Unwrap {
-    pub(super) fn run(self, keys: &Keys<'_>, output: &Output) -> Result {
+    pub(super) fn run(self, keys: &Keys<'_>, context: &Context) -> Result {
         if self.iv.is_some() && self.how.mechanism != Algorithm::AesGcm {
             return Err(usage("--iv is for aes-gcm"));
         }
@@ -222,22 +225,25 @@ impl Unwrap {
             KeyTypeClass::MlDsaPrivate => (ObjectClass::PrivateKey, KeyType::MlDsa),
         };
         let base = self.access.guarded(Attributes::new().token(!self.session).label(&self.label));
-        let template =
+        let mut template =
             keys.template(base.class(class).key_type(key_type), class, &self.attributes)?;
+        // At AWS, Ed25519 keys have the type of the other curves. A wrong first guess would use a token up.
+        let mut guesses = key_type == KeyType::Ec;
+        if guesses && self.approval.is_given() && context.anonymous()?.status()?.feature_level >= 3
+        {
+            template = template.with_number(AttributeType::KeyType, EC_OR_EDWARDS);
+            guesses = false;
+        }
         let by = keys.select_of(&self.filter, &[self.how.key_class(ObjectClass::PrivateKey)])?;
         let unwrap = |template| keys.client.unwrap_key(&*by, &mechanism, &wrapped, template);
         let key = self.approval.run(keys.client.quorum(), || match unwrap(template.clone()) {
-            // At AWS, Ed25519 keys have the type of the other curves.
-            Err(error)
-                if key_type == KeyType::Ec
-                    && error.refusal() == Some(Refusal::WrappedKeyInvalid) =>
-            {
+            Err(error) if guesses && error.refusal() == Some(Refusal::WrappedKeyInvalid) => {
                 Ok(unwrap(template.key_type(KeyType::EcEdwards)).map_err(|_second| error)?)
             }
             key => Ok(key?),
         })?;
         let key = keys.keep(key);
-        output.result(&format!("unwrapped key {key}"), json!({ "key": keys.json(&key)? }));
+        context.output.result(&format!("unwrapped key {key}"), json!({ "key": keys.json(&key)? }));
         Ok(())
     }
 }

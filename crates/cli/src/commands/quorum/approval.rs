@@ -18,6 +18,11 @@ pub(crate) struct Approval {
 }
 
 impl Approval {
+    /// Whether the user passes or requests a token.
+    pub(crate) const fn is_given(&self) -> bool {
+        !self.approval.is_empty() || self.request_approval.is_some()
+    }
+
     /// Runs `work` with the signed tokens. It fails unless the command took effect.
     pub(crate) fn run<T>(&self, quorum: Quorum<'_>, work: impl FnOnce() -> Result<T>) -> Result<T> {
         let tokens = self.approval.iter().map(|path| Token::read(path));

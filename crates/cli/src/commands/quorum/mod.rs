@@ -3,6 +3,7 @@
 mod approval;
 mod offline;
 pub(crate) mod user_keys;
+mod warnings;
 
 use std::path::PathBuf;
 
@@ -44,6 +45,8 @@ enum Command {
         /// Whose tokens
         #[arg(long, value_enum)]
         scope: Scope,
+        #[command(flatten)]
+        approval: Approval,
     },
     /// Show how many approvals each service needs
     ListQuorumValues,
@@ -115,11 +118,12 @@ impl Quorum {
             Command::Show(command) => return command.run(context),
             Command::Sign(command) => return command.run(context),
             Command::List => list(&context.admin()?.quorum().tokens()?),
-            Command::Delete { scope } => {
-                match scope {
-                    Scope::User => context.admin()?.quorum().delete_own_tokens()?,
-                    Scope::All => context.admin()?.quorum().delete_all_tokens()?,
-                }
+            Command::Delete { scope, approval } => {
+                let admin = context.admin()?;
+                approval.run(admin.quorum(), || match scope {
+                    Scope::User => Ok(admin.quorum().delete_own_tokens()?),
+                    Scope::All => Ok(admin.quorum().delete_all_tokens()?),
+                })?;
                 done("Deletion of quorum token(s) successful")
             }
             Command::ListQuorumValues => {
@@ -131,7 +135,9 @@ impl Quorum {
             }
             Command::SetQuorumValue { service, value, approval } => {
                 let admin = context.admin()?;
+                let warnings = warnings::of_value(value, &admin.users()?);
                 approval.run(admin.quorum(), || Ok(admin.quorum().set_value(service, value)?))?;
+                warnings.iter().for_each(|warning| context.output.warning(warning));
                 done("Set Quorum Value successful")
             }
             Command::ListTimeouts => {

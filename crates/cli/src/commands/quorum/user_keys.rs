@@ -6,7 +6,7 @@ use casemate_sdk::admin::{Admin, KeyChange, UserKeysChange};
 use casemate_sdk::quorum::{Service, Token, TokenRequest};
 use clap::{ArgGroup, Args, Subcommand};
 
-use super::Approval;
+use super::{Approval, warnings};
 use crate::commands::user::{Target, describe};
 use crate::context::Context;
 use crate::error::Result;
@@ -78,6 +78,12 @@ impl ChangeMfa {
         let Self::TokenSign(command) = self;
         let password = command.change_password.then(|| new_password(None)).transpose()?;
         let admin = context.admin()?;
+        let (name, role) = command.user.name_and_role();
+        if !command.deregister
+            && let Some(warning) = warnings::of_second_factor((name, role), &admin.users()?)
+        {
+            context.output.warning(&warning);
+        }
         let new_key = command.new_key(&admin)?;
         let mfa = new_key.as_ref().map_or(KeyChange::Remove, |(key, _)| KeyChange::Register(key));
         let change = UserKeysChange {
@@ -86,7 +92,6 @@ impl ChangeMfa {
             proof: new_key.as_ref().map(|(_, proof)| proof),
             password: password.as_deref().map(String::as_str),
         };
-        let (name, role) = command.user.name_and_role();
         let user = command
             .approval
             .run(admin.quorum(), || Ok(admin.change_user_keys(name, role, change)?))?;

@@ -9,11 +9,14 @@ use casemate_protocol::{Error, Role};
 use prost::Message as _;
 
 use super::table::{KeyAction, Rule, rule};
-use super::wording;
+use super::{opening, wording};
 use crate::commands::Change;
 use crate::commands::author::Author;
+use crate::commands::replica::ReplicaChange;
 use crate::entropy::Time;
 use crate::state::State;
+use crate::state::features::Feature;
+use crate::state::quorum::permits::OpeningId;
 use crate::state::quorum::tokens::TokenId;
 
 /// A quorum that one command must satisfy.
@@ -22,12 +25,18 @@ pub(crate) struct Guard {
     pub(crate) rule: Rule,
     /// The text that a bound token must have.
     pub(crate) command: String,
+    /// Whether a bound token allows the command again, until it expires.
+    pub(crate) repeatable: bool,
 }
 
-/// A token that satisfied a guard.
-pub(crate) struct Satisfied {
-    token: TokenId,
-    approvers: Vec<String>,
+/// What satisfied a guard.
+pub(crate) enum Satisfied {
+    Token {
+        /// `None` if it stays usable.
+        used: Option<TokenId>,
+        approvers: Vec<String>,
+    },
+    Opening(OpeningId),
 }
 
 /// What a command carries for its quorums.
@@ -42,7 +51,13 @@ impl Guard {
     /// Returns the guard of a change, if it needs approval in this state.
     pub(crate) fn of(change: &Change, author: Option<&Author>, state: &State) -> Option<Self> {
         let rule = rule(change, author, state).filter(|rule| rule.required(state) > 1)?;
-        Some(Self { rule, command: wording::of_change(change, state) })
+        // Asking the destination for its approval takes a first export. A second one reveals no more.
+        let exports = matches!(
+            change,
+            Change::Replica(ReplicaChange::ExportKey { .. } | ReplicaChange::ExportUser { .. })
+        );
+        let repeatable = exports && state.knows(Feature::Permits);
+        Some(Self { rule, command: wording::of_change(change, state), repeatable })
     }
 
     /// Returns a refusal that tells the client which token to generate.
@@ -71,8 +86,23 @@ impl Guard {
         }
     }
 
-    /// Finds a token that satisfies the guard, by the approvers, keys and values of `state`.
+    /// Finds a token that satisfies the guard or, failing that, an opening of its key.
     pub(crate) fn check(
+        &self,
+        state: &State,
+        author: &Author,
+        signed: &[Approval],
+        now: Time,
+    ) -> Result<Satisfied, Error> {
+        self.check_tokens(state, author, signed, now).or_else(|error| {
+            let Rule::Key(KeyAction::Use, key) = self.rule else { return Err(error) };
+            let id = (author.user, key);
+            opening::current(state, id, now).map(|_| Satisfied::Opening(id)).ok_or(error)
+        })
+    }
+
+    /// Judges by the approvers, keys and values of `state`.
+    fn check_tokens(
         &self,
         state: &State,
         author: &Author,
@@ -84,10 +114,16 @@ impl Guard {
         for (statement, approval) in self.candidates(signed)? {
             let checked =
                 usable_token(state, author, (&statement, approval), now).and_then(|token| {
-                    if !statement.command.is_empty() && statement.command != self.command {
+                    let bound = !statement.command.is_empty();
+                    if bound && statement.command != self.command {
                         return Err(Error::QuorumTokenBound);
                     }
-                    Ok(Satisfied { token, approvers: self.approvers(state, approval)? })
+                    // Its approvers agreed to one use.
+                    if !bound && matches!(self.rule, Rule::OpenKey(_)) {
+                        return Err(Error::QuorumTokenUnbound);
+                    }
+                    let used = (!(bound && self.repeatable)).then_some(token);
+                    Ok(Satisfied::Token { used, approvers: self.approvers(state, approval)? })
                 });
             match checked {
                 Ok(satisfied) => return Ok(satisfied),
@@ -203,15 +239,22 @@ impl Approvals {
             };
             let rule = Rule::Key(action, ObjectNumber(reader.u64()?));
             let command = String::from_utf8_lossy(reader.bytes()?).into_owned();
-            approvals.key_uses.push(Guard { rule, command });
+            approvals.key_uses.push(Guard { rule, command, repeatable: false });
         }
     }
 }
 
 impl Satisfied {
-    /// Uses the token up, and returns the approvers' names for the audit log.
+    /// Uses the token up or counts the operation, and says for the audit log who approved.
     pub(crate) fn spend(self, state: &mut State) -> String {
-        state.quorum.tokens.mark_used(&self.token);
-        self.approvers.join(", ")
+        match self {
+            Self::Token { used, approvers } => {
+                used.iter().for_each(|token| state.quorum.tokens.mark_used(token));
+                approvers.join(", ")
+            }
+            Self::Opening(id) => {
+                format!("open-key, {} operations left", state.quorum.permits.count(id))
+            }
+        }
     }
 }

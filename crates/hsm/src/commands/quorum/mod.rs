@@ -5,6 +5,8 @@
 
 pub(crate) mod approval;
 pub(crate) mod approvers;
+pub(crate) mod opening;
+pub(crate) mod replacement;
 pub(crate) mod share;
 pub(crate) mod table;
 pub(crate) mod user_keys;
@@ -19,6 +21,8 @@ use casemate_protocol::quorum::{
     LIFETIME_SECONDS_MAX, LIFETIME_SECONDS_MIN, Service, Statement, VALUE_MAX,
 };
 
+use self::opening::Open;
+use self::replacement::Replace;
 use self::share::Share;
 use self::user_keys::UserKeysChange;
 use super::audit_entry;
@@ -27,6 +31,7 @@ use super::objects::{decode_sealed, encode_sealed};
 use crate::entropy::Time;
 use crate::permissions::{Action, Asker, permits};
 use crate::state::State;
+use crate::state::features::Feature;
 use crate::state::quorum::tokens::Token;
 
 pub(crate) enum QuorumChange {
@@ -41,6 +46,9 @@ pub(crate) enum QuorumChange {
     SetLifetime(u64),
     UserKeys(UserKeysChange),
     Share(Share),
+    OpenKey(Open),
+    CloseKey(ObjectNumber),
+    ApproveReplacement(Box<Replace>),
     /// Only uses up the tokens of an operation whose result the proposer holds back until then.
     Use {
         command: String,
@@ -60,12 +68,23 @@ impl QuorumChange {
                 Action::ManageQuorum
             }
             Self::Share(_) => Action::ManageObjects,
-            Self::Use { .. } => Action::UseKeys,
+            Self::Use { .. } | Self::OpenKey(_) | Self::CloseKey(_) => Action::UseKeys,
+            Self::ApproveReplacement(_) => Action::ManageHsms,
         }
     }
 
+    pub(super) const fn feature(&self) -> Feature {
+        let permits =
+            matches!(self, Self::OpenKey(_) | Self::CloseKey(_) | Self::ApproveReplacement(_));
+        if permits { Feature::Permits } else { Feature::Quorum }
+    }
+
+    /// Opening a key also waits for all HSMs, because the program that uses it may ask any of them.
     pub(super) const fn revokes(&self) -> bool {
-        matches!(self, Self::UserKeys(_) | Self::Share(Share { shared: false, .. }))
+        matches!(
+            self,
+            Self::UserKeys(_) | Self::Share(Share { shared: false, .. }) | Self::OpenKey(_)
+        )
     }
 
     pub(crate) fn apply(self, state: &mut State, author: Option<&Author>) -> Result<Answer, Error> {
@@ -73,7 +92,7 @@ impl QuorumChange {
         permits(Asker::from(Some(author.role)), self.action())?;
         match self {
             Self::Issue(statement) => return issue(state, author, &statement),
-            Self::DeleteTokens { all } => state.quorum.tokens.delete((!all).then_some(author.user)),
+            Self::DeleteTokens { all } => state.quorum.cancel_tokens((!all).then_some(author.user)),
             Self::SetValue(service, value) => set_value(state, service, value)?,
             Self::SetLifetime(seconds @ LIFETIME_SECONDS_MIN..=LIFETIME_SECONDS_MAX) => {
                 state.quorum.settings.lifetime_seconds = seconds;
@@ -81,6 +100,9 @@ impl QuorumChange {
             Self::SetLifetime(_) => return Err(Error::TokenLifetimeInvalid),
             Self::UserKeys(change) => return change.apply(state, author),
             Self::Share(share) => return share.apply(state, author),
+            Self::OpenKey(open) => open.apply(state, author)?,
+            Self::CloseKey(key) => opening::close(state, author, key)?,
+            Self::ApproveReplacement(replace) => replace.apply(state, author)?,
             Self::Use { failure: Some(error), .. } => return Ok(Answer::Error(error.into())),
             Self::Use { failure: None, .. } => {}
         }
@@ -117,6 +139,12 @@ impl QuorumChange {
                     (AuditOperation::UnshareObject, target)
                 }
             }
+            Self::OpenKey(open) => {
+                let key = audit_entry::object(state, open.key);
+                (AuditOperation::OpenKey, format!("{key} {}", open.terms(state)))
+            }
+            Self::CloseKey(key) => (AuditOperation::CloseKey, audit_entry::object(state, *key)),
+            Self::ApproveReplacement(replace) => (AuditOperation::ReplaceHsm, replace.describe()),
             Self::Use { command, failure } => {
                 let failure =
                     failure.map(|error| format!(", failed with error {}", error.code().0));
@@ -151,6 +179,11 @@ impl QuorumChange {
                 let (code, argument, retry) = failure.map(Error::to_wire).unwrap_or_default();
                 writer.u8(7).bytes(command.as_bytes()).u32(code).u64(argument).u32(retry);
             }
+            Self::OpenKey(open) => open.encode(writer.u8(8)),
+            Self::CloseKey(key) => {
+                writer.u8(9).u64(key.0);
+            }
+            Self::ApproveReplacement(replace) => replace.encode(writer.u8(10)),
         }
     }
 
@@ -176,6 +209,9 @@ impl QuorumChange {
                 let failure = (code != 0).then(|| Error::from_wire(code, argument, retry));
                 Self::Use { command, failure }
             }
+            8 => Self::OpenKey(Open::decode(reader)?),
+            9 => Self::CloseKey(ObjectNumber(reader.u64()?)),
+            10 => Self::ApproveReplacement(Box::new(Replace::decode(reader)?)),
             _ => return Err(CanonicalError::Value),
         })
     }
@@ -198,6 +234,7 @@ fn set_value(state: &mut State, service: Service, value: u64) -> Result<(), Erro
     if !(1..=VALUE_MAX).contains(&value) || !approvers::admins_suffice(state, value, None) {
         return Err(Error::QuorumValueInvalid);
     }
+    let highest = state.quorum.highest_value();
     let settings = &mut state.quorum.settings;
     match service {
         Service::User => settings.user = value,
@@ -207,5 +244,7 @@ fn set_value(state: &mut State, service: Service, value: u64) -> Result<(), Erro
             return Err(Error::QuorumValueInvalid);
         }
     }
+    // They had fewer approvals than are needed now.
+    state.quorum.permits.cancel_replacements(|_| value > highest);
     Ok(())
 }

@@ -57,6 +57,9 @@ impl Share {
             return Err(Error::Busy(0));
         }
         state.objects.insert(new);
+        if !self.shared {
+            state.quorum.permits.close(|id, _| id == (self.user, self.number));
+        }
         Ok(Answer::Done(Empty {}))
     }
 }

@@ -11,7 +11,7 @@ use casemate_protocol::messages::{
     Ask, AuditOperation, ChangeSettings, MechanismUse, NameRecipients, ObjectReference,
 };
 use casemate_protocol::quorum::COMMAND_BYTES_MAX;
-use casemate_protocol::{AttributeType, Mechanism};
+use casemate_protocol::{AttributeType, Mechanism, statements};
 use prost::Message as _;
 
 use super::QuorumChange;
@@ -65,6 +65,12 @@ pub(super) fn of_change(change: &Change, state: &State) -> String {
             QuorumChange::Share(share) => {
                 let user = share.user_name(state);
                 format!("{operation} 0x{:016x} with {user}", share.number.0)
+            }
+            QuorumChange::OpenKey(open) => {
+                format!("{operation} 0x{:016x} {}", open.key.0, open.terms(state))
+            }
+            QuorumChange::ApproveReplacement(replace) => {
+                with_digest(&statements::join(&replace.new))
             }
             _ => format!("{operation} {target}"),
         },

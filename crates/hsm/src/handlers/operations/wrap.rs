@@ -8,9 +8,10 @@
     reason = "what this family does not have is passed on or refused alike, new ones too"
 )]
 
-use casemate_crypto::{Secret, aes, ec, ml_dsa, rsa};
+use casemate_crypto::{Secret, aes, ec, ed25519, ml_dsa, rsa};
 use casemate_protocol::mechanisms::{Functions, MechanismRow};
 use casemate_protocol::messages::{MechanismUse, Parameter, UnwrapKey, WrapKey};
+use casemate_protocol::quorum::EC_OR_EDWARDS;
 use casemate_protocol::{
     Attribute, AttributeType, Error, KeyType, Mechanism, ObjectClass, Template,
 };
@@ -207,8 +208,9 @@ pub(super) fn unwrap(context: &Context<'_>, request: &UnwrapKey) -> Result<Outco
     let unwrapping = usable(context, request.unwrapping_key.as_ref(), mechanism.as_ref(), UNWRAP)?;
     check_mode(&unwrapping, mechanism.as_ref(), Functions::UNWRAP)?;
     let mut template = request.template.clone().unwrap_or_default();
-    template.check()?;
     let by = unwrapping.object.header();
+    let or_edwards = choose_ec_type(&by, &mut template)?;
+    template.check()?;
     impose(&by, AttributeType::UnwrapTemplate, &mut template)?;
     // Else who may wrap by a trusted key could unwrap what he wrapped as a key that shows itself.
     if by.flags.are_trusted_ever() {
@@ -226,7 +228,7 @@ pub(super) fn unwrap(context: &Context<'_>, request: &UnwrapKey) -> Result<Outco
     if !fits {
         return Err(Error::TemplateInconsistent(AttributeType::Class.number()));
     }
-    let header = header(context, &template, Function::Unwrap, class, Some(key_type))?;
+    let mut header = header(context, &template, Function::Unwrap, class, Some(key_type))?;
     let making = ObjectFactory::new(context);
     let wrapped = request.wrapped.clone();
     // Success shows that a secret ends in zeros, which a trusted key must not reveal.
@@ -239,12 +241,29 @@ pub(super) fn unwrap(context: &Context<'_>, request: &UnwrapKey) -> Result<Outco
             } else {
                 stated.and_then(|length| usize::try_from(length).ok())
             };
-            let mut draft = draft(header, &template, super::zero_padding::strip(value, length))?;
+            let value = super::zero_padding::strip(value, length);
+            if or_edwards && ed25519::PrivateKey::from_pkcs8(value.expose()).is_ok() {
+                header.key_type = Some(KeyType::EcEdwards);
+            }
+            let mut draft = draft(header, &template, value)?;
             draft.seal_flags(None, unwrapping.row.mechanism);
             making.one(draft)
         });
         made.into()
     }))
+}
+
+/// Replaces the key type [`EC_OR_EDWARDS`] by one of the two, and returns whether the wrapped key may still decide.
+fn choose_ec_type(by: &Header, template: &mut Template) -> Result<bool, Error> {
+    if template.number(AttributeType::KeyType) != Ok(Some(EC_OR_EDWARDS)) {
+        return Ok(false);
+    }
+    let mut demanded = Template::default();
+    impose(by, AttributeType::UnwrapTemplate, &mut demanded)?;
+    let demanded = demanded.key_type()?;
+    let chosen = demanded.filter(|it| *it == KeyType::EcEdwards).unwrap_or(KeyType::Ec);
+    template.set(Attribute::number(AttributeType::KeyType, chosen.number()));
+    Ok(demanded.is_none())
 }
 
 /// Adds what a key demands of those that it makes (`CKA_UNWRAP_TEMPLATE`, `CKA_DERIVE_TEMPLATE`) to what the caller wants.
@@ -306,9 +325,7 @@ fn draft(mut header: Header, template: &Template, value: Secret) -> Result<Draft
         KeyType::EcEdwards => {
             let params = casemate_protocol::Curve::Ed25519.ec_params().to_vec();
             header.set(AttributeType::EcParams, params);
-            casemate_crypto::ed25519::PrivateKey::from_pkcs8(value.expose())
-                .map_err(damaged)?
-                .seed()
+            ed25519::PrivateKey::from_pkcs8(value.expose()).map_err(damaged)?.seed()
         }
         KeyType::EcMontgomery => {
             let params = casemate_protocol::Curve::X25519.ec_params().to_vec();

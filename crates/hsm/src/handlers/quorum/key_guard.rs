@@ -4,7 +4,7 @@
 //! check the approval ──▶ use the key ──▶ use the token up in the log ──▶ release the result
 //! ```
 //!
-//! An operation that creates a token object carries its approvals in that command instead.
+//! An operation with an opened key is counted in the same step. One that creates a token object carries its approvals in that command instead.
 
 use casemate_protocol::messages::{Answer, decode_request};
 use casemate_protocol::{Error, Retry};
@@ -29,7 +29,8 @@ impl Context<'_> {
         let (author, request) =
             authority.author.zip(authority.request).ok_or(Error::LogInRequired)?;
         let ask = decode_request(self.request.clone())?.ask.ok_or(Error::UnknownRequest)?;
-        let guard = Guard { rule, command: wording::of_key_use(&ask, &request.digest) };
+        let command = wording::of_key_use(&ask, &request.digest);
+        let guard = Guard { rule, command, repeatable: false };
         // An earlier attempt of this request may have used the token. The log then repeats its verdict.
         let decided = self.state.window.look_up(&request.id, &request.digest)?.is_some();
         if !decided

@@ -1,6 +1,7 @@
 //! Requests for quorum tokens and values, and for users' public keys.
 
 pub(crate) mod key_guard;
+mod permits;
 
 use casemate_protocol::identity::{ObjectNumber, UserName};
 use casemate_protocol::messages::{
@@ -33,6 +34,9 @@ pub(crate) fn handle(context: &Context<'_>, request: QuorumRequest) -> Result<Ou
         }
         QuorumAsk::SetLifetime(seconds) => QuorumChange::SetLifetime(seconds),
         QuorumAsk::ChangeUserKeys(request) => return change_user_keys(context, *request),
+        QuorumAsk::OpenKey(request) => permits::open(context, &request)?,
+        QuorumAsk::CloseKey(key) => QuorumChange::CloseKey(ObjectNumber(key)),
+        QuorumAsk::ApproveReplacement(request) => permits::replace(context, *request)?,
         QuorumAsk::ListTokens(_) => return Ok(list_tokens(context)),
         QuorumAsk::Settings(_) => {
             return Ok(Outcome::answer(Answer::QuorumSettings(context.state.quorum.settings)));
@@ -90,7 +94,8 @@ fn list_tokens(context: &Context<'_>) -> Outcome {
         },
         seconds_left: token.expires.ms_since(now) / 1_000,
     });
-    Outcome::answer(Answer::QuorumTokens(QuorumTokens { tokens: tokens.collect() }))
+    let openings = permits::openings(state, now);
+    Outcome::answer(Answer::QuorumTokens(QuorumTokens { tokens: tokens.collect(), openings }))
 }
 
 /// A user who changes their own keys confirms their password, because a login alone may be stolen.

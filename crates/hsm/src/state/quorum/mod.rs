@@ -1,5 +1,6 @@
-//! Replicated state for dual control: quorum values, users' public keys, and issued tokens.
+//! Replicated state for dual control: quorum values, users' public keys, issued tokens and permits.
 
+pub(crate) mod permits;
 pub(crate) mod public_key;
 pub(crate) mod tokens;
 
@@ -11,8 +12,11 @@ use casemate_protocol::messages::{QuorumSettings, User as WireUser};
 use casemate_protocol::quorum::{LIFETIME_SECONDS, Service};
 use immutable_chunkmap::map::MapM;
 
+use self::permits::Permits;
 use self::public_key::PublicKey;
 use self::tokens::Tokens;
+use super::State;
+use super::features::Feature;
 use super::users::User;
 
 const DEFAULTS: QuorumSettings =
@@ -44,12 +48,15 @@ impl UserKeys {
 pub(crate) struct Quorum {
     pub(crate) settings: QuorumSettings,
     pub(crate) tokens: Tokens,
+    /// A part of its own in snapshots.
+    pub(crate) permits: Permits,
     keys: MapM<UserId, UserKeys>,
 }
 
 impl Default for Quorum {
     fn default() -> Self {
-        Self { settings: DEFAULTS, tokens: Tokens::default(), keys: MapM::default() }
+        let (tokens, permits) = Default::default();
+        Self { settings: DEFAULTS, tokens, permits, keys: MapM::default() }
     }
 }
 
@@ -96,12 +103,19 @@ impl Quorum {
 
     pub(crate) fn remove_user(&mut self, user: UserId) {
         self.keys.remove_cow(&user);
-        self.tokens.delete(Some(user));
+        self.cancel_tokens(Some(user));
+        self.permits.close(|(opened_to, _), _| opened_to == user);
     }
 
-    /// Tokens do not survive a restore, which would make used ones valid again.
+    /// Deletes the tokens and approved replacements of one user, or of all.
+    pub(crate) fn cancel_tokens(&mut self, user: Option<UserId>) {
+        self.tokens.delete(user);
+        self.permits.cancel_replacements(|it| user.is_none_or(|user| user == it.requester));
+    }
+
+    /// Tokens and permits do not survive a restore, which would make used ones valid again.
     pub(crate) fn for_backup(&self) -> Self {
-        Self { tokens: Tokens::default(), ..self.clone() }
+        Self { tokens: Tokens::default(), permits: Permits::default(), ..self.clone() }
     }
 
     /// Writes nothing while the cluster uses none of this.
@@ -131,6 +145,13 @@ impl Quorum {
             let user = UserId::from_bytes(reader.fixed()?);
             keys.insert_cow(user, UserKeys::decode(reader)?);
         }
-        Ok(Self { settings, keys, tokens: Tokens::decode(reader)? })
+        Ok(Self { settings, keys, tokens: Tokens::decode(reader)?, permits: Permits::default() })
+    }
+}
+
+impl State {
+    /// Whether a quorum of admins is on, so that none of them may gain a veto or lock the others out.
+    pub(crate) fn forbids_veto(&self) -> bool {
+        self.knows(Feature::NoVeto) && self.quorum.highest_value() > 1
     }
 }

@@ -121,7 +121,8 @@ fn each_invalid_token_is_refused_with_its_cause() {
     scene.refused("admin", delete("carol"), &[&valid], Error::QuorumTokenUsed);
 
     let deleted = scene.approval("admin", Service::User, 0, &TWO);
-    scene.done("third", quorum(QuorumAsk::DeleteTokens(true)), &[]);
+    let deletion = scene.approval("third", Service::Quorum, 0, &TWO);
+    scene.done("third", quorum(QuorumAsk::DeleteTokens(true)), &[&deletion]);
     scene.refused("admin", delete("carol"), &[&deleted], Error::QuorumTokenUnknown);
     let expired = scene.approval("admin", Service::User, 0, &TWO);
     scene.hsm.now.0 += 600_000;
@@ -177,8 +178,9 @@ fn apply_decides_by_the_quorum_at_its_index() {
 
 #[test]
 fn a_low_value_is_no_way_around_a_higher_one() {
-    let mut scene = Scene::two_of_three();
+    let mut scene = Scene::new();
     scene.done("admin", set_value(Service::Cluster, 3), &[]);
+    scene.done("admin", set_value(Service::User, 2), &[]);
     let two = scene.approval("admin", Service::User, 0, &TWO);
     scene.refused("admin", create("fourth", Role::Admin), &[&two], Error::ApprovalsMissing(3));
     scene.done("admin", create("dave", Role::CryptoUser), &[&two]);

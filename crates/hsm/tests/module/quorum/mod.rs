@@ -2,8 +2,11 @@
 
 mod admins;
 mod keys;
+mod opening;
 mod private_data;
+mod replacement;
 mod second_factor;
+mod veto;
 
 use std::collections::BTreeMap;
 
