@@ -41,7 +41,9 @@ fn table(path: &str, page: &mut String) {
             reason = format!("{reason}{words}");
         } else if line.starts_with("pub const fn ") {
             reason.clear();
-        } else if let Some(rest) = line.strip_prefix("pub const ") {
+        } else if let Some(rest) =
+            line.strip_prefix("pub const ").or_else(|| line.strip_prefix("pub(crate) const "))
+        {
             let (name, rest) = rest.split_once(':').unwrap();
             let expression = rest.split_once('=').unwrap().1.trim_end_matches(';');
             let what = reason.trim().replace("([`crate::frame`])", "").replace(" .", ".");
@@ -62,6 +64,19 @@ fn page() -> String {
     table("crates/hsm/src/limits.rs", &mut page);
     page.push_str(
         "\nThe daemon's own limits are keys of [hsmd.toml](../operate/configuration.md).\n",
+    );
+    for (title, folder) in [
+        ("Cloud requests", "aws-wire"),
+        ("IAM, STS and events", "iam"),
+        ("KMS", "kms"),
+        ("CloudHSM and EC2 APIs", "control-plane"),
+    ] {
+        writeln!(page, "\n## {title}\n").unwrap();
+        table(&format!("crates/{folder}/src/limits.rs"), &mut page);
+    }
+    page.push_str(
+        "\nThe cloud's rates and quotas are keys of [cloud.toml](../cloud/installation.md#cloudtoml) \
+         and of its [`[kms]` table](../cloud/kms.md#quotas).\n",
     );
     page
 }

@@ -1,14 +1,16 @@
-//! Limits that apply to every request.
+//! Limits that apply to every request. `docs/reference/limits.md` is generated from this file.
 
-/// The largest request body.
+/// Bytes of a request's body. A larger one gets HTTP 413.
 pub const BODY_BYTES: usize = 256 * 1024;
-/// The largest request line and headers.
+/// Bytes of the request line and headers. Larger ones get HTTP 431.
 pub const HEADER_BYTES: usize = 32 * 1024;
-/// The deepest nesting of a JSON or CBOR body.
+/// Levels of nesting in a JSON or CBOR body.
 pub const NESTING: usize = 32;
-/// The most parameters of a Query request.
+/// Parameters of a Query request.
 pub const QUERY_PARAMETERS: usize = 1000;
-/// The most tags on one resource.
+/// Items of a list in a KMS request.
+pub const LIST_ITEMS: usize = 100;
+/// Tags per resource.
 pub const TAGS: usize = 50;
-/// How far a signature's time may be from the server's.
+/// Seconds by which a signature's time may differ from the server's.
 pub const CLOCK_SKEW_SECONDS: i64 = 15 * 60;

@@ -25,6 +25,11 @@ impl Params {
         Ok(Self(params))
     }
 
+    /// Every name with its value.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
     /// An optional string.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {

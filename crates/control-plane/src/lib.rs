@@ -9,6 +9,7 @@ pub mod driver;
 mod ec2;
 mod files;
 mod installation;
+mod limits;
 pub mod model;
 pub mod network;
 mod reconciler;

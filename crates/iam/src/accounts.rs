@@ -109,13 +109,19 @@ impl Iam {
     }
 
     /// Marks calls signed with this key as made through `service`, such as `s3`, or unmarks them.
-    pub async fn register_service(&self, access_key_id: &str, service: Option<&str>) -> Result<()> {
+    /// Returns the key's account.
+    pub async fn register_service(
+        &self,
+        access_key_id: &str,
+        service: Option<&str>,
+    ) -> Result<String> {
         if !service.is_none_or(validate::is_region) {
             return Err(Error::validation("A service name has lower-case letters, digits and -."));
         }
         let register = |key: &mut AccessKey| key.via_service = service.map(str::to_owned);
         let key = self.database.update(access_key_id, register).await?;
-        key.map(drop).ok_or_else(|| Error::new("NoSuchEntity", "The access key does not exist."))
+        key.map(|key| key.account)
+            .ok_or_else(|| Error::new("NoSuchEntity", "The access key does not exist."))
     }
 
     /// Deletes temporary credentials that expired more than an hour ago.

@@ -10,14 +10,13 @@ use casemate_database::{Cache, Database, Evict, Record as _, Secrets};
 use crate::call::Origin;
 use crate::caller::Caller;
 use crate::directory::Directory;
+use crate::limits::LOOKUPS_PER_SECOND;
 use crate::rate::RateLimiter;
 use crate::records::{AccessKey, Entity, SCHEMA};
 
 const CREDENTIALS_CACHED: usize = 50_000;
 const ACCOUNTS_CACHED: usize = 10_000;
 const SCOPES_CACHED: usize = 8;
-/// Per client address. Bounds the queries that unauthenticated requests can cause.
-const LOOKUPS_PER_SECOND: u32 = 200;
 
 struct Credential {
     key: AccessKey,

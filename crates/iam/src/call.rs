@@ -1,14 +1,16 @@
 //! One authenticated API call, as a service sees it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use casemate_aws_wire::{Error, Input, Output, Result, Timestamp, ids};
+use casemate_aws_wire::{Error, Input, Output, Params, Result, Timestamp, ids};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::caller::Caller;
-use crate::policy::{self, Access, Denial};
+use crate::limits::EVENT_RESOURCES;
+use crate::policy::{self, Access, Budget, Denial};
 
 /// Where and when a request arrived.
 pub struct Origin<'a> {
@@ -16,6 +18,8 @@ pub struct Origin<'a> {
     pub source_ip: IpAddr,
     /// The `User-Agent` header.
     pub user_agent: &'a str,
+    /// The `Referer` header.
+    pub referer: Option<&'a str>,
     /// Whether the connection uses TLS.
     pub secure: bool,
     /// The time of arrival.
@@ -31,7 +35,9 @@ impl<'a> Origin<'a> {
     #[must_use]
     pub fn new(source_ip: IpAddr, user_agent: &'a str, secure: bool) -> Self {
         let (time, request_id) = (Timestamp::now(), ids::uuid());
-        Self { source_ip, user_agent, secure, time, request_id, console: false }
+        // A dual-stack listener reports an IPv4 client as IPv6, which no IPv4 condition matches.
+        let source_ip = source_ip.to_canonical();
+        Self { source_ip, user_agent, referer: None, secure, time, request_id, console: false }
     }
 }
 
@@ -41,6 +47,17 @@ pub(crate) struct Details {
     pub(crate) parameters: Option<Box<RawValue>>,
     pub(crate) response: Option<Box<RawValue>>,
     pub(crate) resources: Vec<String>,
+    /// Other accounts whose resources the call was allowed to use.
+    pub(crate) owners: BTreeSet<String>,
+    /// For an owner that must not see all parameters, those that it may see.
+    pub(crate) visible_parameters: BTreeMap<String, Box<RawValue>>,
+    pub(crate) denial: Option<Denial>,
+}
+
+#[derive(Default)]
+struct Progress {
+    details: Mutex<Details>,
+    budget: Budget,
 }
 
 /// An operation with its caller and its input.
@@ -55,7 +72,7 @@ pub struct Call<'a> {
     pub origin: &'a Origin<'a>,
     /// The request body.
     pub input: Input<'a>,
-    details: Mutex<Details>,
+    progress: Arc<Progress>,
 }
 
 impl<'a> Call<'a> {
@@ -68,7 +85,13 @@ impl<'a> Call<'a> {
         origin: &'a Origin<'a>,
         input: Input<'a>,
     ) -> Self {
-        Self { operation, region, caller, origin, input, details: Mutex::default() }
+        Self { operation, region, caller, origin, input, progress: Arc::default() }
+    }
+
+    /// The same call, with the same event, as if it were made in `region`.
+    #[must_use]
+    pub fn in_region(&self, region: &'a str) -> Self {
+        Self { region, progress: Arc::clone(&self.progress), ..*self }
     }
 
     /// Encodes the result in the protocol of the request.
@@ -76,34 +99,93 @@ impl<'a> Call<'a> {
         self.input.protocol.encode(self.operation, &self.origin.request_id, result)
     }
 
+    /// What the call may still spend on policies.
+    #[must_use]
+    pub fn budget(&self) -> &Budget {
+        &self.progress.budget
+    }
+
     /// Evaluates the policies with the global condition keys added.
     pub fn decide(&self, access: &Access<'_>) -> std::result::Result<(), Denial> {
-        let context = |key: &str| match self.condition_value(key, access) {
-            Some(value) => vec![value],
-            None => (access.context)(key),
-        };
-        policy::decide(self.caller, &Access { context: &context, ..*access })
+        self.decide_within(access, self.budget())
+    }
+
+    /// Like [`Self::decide`], for a policy whose cost must not count against the call.
+    pub fn decide_within(
+        &self,
+        access: &Access<'_>,
+        budget: &Budget,
+    ) -> std::result::Result<(), Denial> {
+        let context = |key: &str| self.condition_values(key, access);
+        policy::decide(self.caller, &Access { context: &context, ..*access }, budget)
+    }
+
+    /// Fails if a Deny statement applies, and asks for no Allow.
+    pub fn check_denies(&self, access: &Access<'_>) -> std::result::Result<(), Denial> {
+        let context = |key: &str| self.condition_values(key, access);
+        policy::check_denies(self.caller, &Access { context: &context, ..*access }, self.budget())
     }
 
     /// Like [`Self::decide`], but names the resource in the event and turns a denial into an error.
     pub fn authorize(&self, access: &Access<'_>) -> Result<()> {
-        let Access { action, resource, .. } = *access;
-        let resources = &mut self.details().resources;
-        if resource != "*" && !resources.iter().any(|known| known == resource) {
-            resources.push(resource.into());
-        }
-        self.decide(access).map_err(|denial| {
-            Error::access_denied(format!(
-                "User: {} is not authorized to perform: {action} on resource: {resource} {}",
-                self.caller.arn,
-                denial.reason(action)
-            ))
-        })
+        self.authorize_as(access, access.resource)
     }
 
-    /// Sets the event's `requestParameters`. Never pass a secret.
+    /// Like [`Self::authorize`], but a denial calls the resource `name`.
+    pub fn authorize_as(&self, access: &Access<'_>, name: &str) -> Result<()> {
+        self.decide(access).map_err(|denial| self.deny(access.action, name, denial))?;
+        self.record_use(access);
+        Ok(())
+    }
+
+    /// Adds a denial to the event, and returns the error for it.
+    #[must_use]
+    pub fn deny(&self, action: &str, resource: &str, denial: Denial) -> Error {
+        let (caller, reason) = (&self.caller.arn, denial.reason(action));
+        self.record_resource(resource);
+        self.details().denial = Some(denial);
+        Error::access_denied(format!(
+            "User: {caller} is not authorized to perform: {action} on resource: {resource:.600} \
+             {reason}"
+        ))
+    }
+
+    /// Names a resource that the call may use in the event, which its owner then receives too.
+    pub fn record_use(&self, access: &Access<'_>) {
+        self.record_resource(access.resource);
+        if let Some(owner) = access.other_owner(self.caller) {
+            self.details().owners.insert(owner.into());
+        }
+    }
+
+    fn record_resource(&self, arn: &str) {
+        let resources = &mut self.details().resources;
+        let is_new = arn != "*" && !resources.iter().any(|known| known == arn);
+        if is_new && resources.len() < EVENT_RESOURCES {
+            resources.push(arn.into());
+        }
+    }
+
+    /// Sets the event's `requestParameters`. Never pass a secret, or a member that the operation
+    /// does not know, which may be one.
     pub fn record_parameters(&self, parameters: &impl Serialize) {
         self.details().parameters = to_raw_value(parameters).ok();
+    }
+
+    /// Records those Query parameters that are `known`, where `N` stands for an index. The others
+    /// include the signature of a presigned URL.
+    pub fn record_query(&self, params: &Params, known: &[&str]) {
+        let is_known = |name: &str| {
+            known.iter().chain(&["Action", "Version"]).any(|pattern| is_instance(name, pattern))
+        };
+        let recorded = params.iter().filter(|(name, _)| is_known(name));
+        self.record_parameters(&recorded.collect::<BTreeMap<_, _>>());
+    }
+
+    /// Limits the `requestParameters` that another account sees, if it receives the event.
+    pub fn record_parameters_for(&self, owner: &str, parameters: &impl Serialize) {
+        let visible = to_raw_value(parameters).unwrap_or_default();
+        self.details().visible_parameters.insert(owner.into(), visible);
     }
 
     /// Sets the event's `responseElements`. Never pass a secret.
@@ -112,13 +194,22 @@ impl<'a> Call<'a> {
     }
 
     pub(crate) fn details(&self) -> MutexGuard<'_, Details> {
-        self.details.lock().unwrap_or_else(PoisonError::into_inner)
+        self.progress.details.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn condition_values(&self, key: &str, access: &Access<'_>) -> Vec<String> {
+        if let Some(name) = key.strip_prefix("aws:principaltag/") {
+            return policy::tag_values(&self.caller.tags, name);
+        }
+        self.condition_value(key, access)
+            .map_or_else(|| (access.context)(key), |value| vec![value])
     }
 
     fn condition_value(&self, key: &str, access: &Access<'_>) -> Option<String> {
         Some(match key {
             "aws:sourceip" => self.origin.source_ip.to_string(),
-            "aws:useragent" => self.origin.user_agent.into(),
+            "aws:useragent" => Some(self.origin.user_agent).filter(|it| !it.is_empty())?.into(),
+            "aws:referer" => self.origin.referer?.into(),
             "aws:securetransport" => self.origin.secure.to_string(),
             "aws:currenttime" => self.origin.time.iso8601(),
             "aws:epochtime" => self.origin.time.seconds().to_string(),
@@ -127,4 +218,16 @@ impl<'a> Call<'a> {
             _ => self.caller.condition_value(key)?,
         })
     }
+}
+
+/// Whether the Query parameter `name` is `pattern` with an index for each `N`.
+fn is_instance(name: &str, pattern: &str) -> bool {
+    let mut parts = name.split('.');
+    let same = |expected| match (expected, parts.next()) {
+        ("N", Some(part)) => part.parse::<u32>().is_ok() && part.len() <= 10,
+        (_, part) => part == Some(expected),
+    };
+    name.as_bytes().first() == pattern.as_bytes().first()
+        && pattern.split('.').all(same)
+        && parts.next().is_none()
 }

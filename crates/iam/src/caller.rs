@@ -5,15 +5,14 @@ use std::sync::Arc;
 use casemate_aws_wire::{Tags, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::policy::{Policy, tag_values};
+use crate::policy::Policy;
 
-/// The type of a principal, serialized as in CloudTrail's `userIdentity.type`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+/// The type of a principal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallerKind {
     /// The account itself.
     Root,
     /// An IAM user.
-    #[serde(rename = "IAMUser")]
     User,
     /// A session of a role.
     AssumedRole,
@@ -111,7 +110,7 @@ impl Caller {
             "aws:multifactorauthpresent" => session.map(|_| false.to_string())?,
             "aws:tokenissuetime" => Timestamp(session?.issued).iso8601(),
             "aws:sourceidentity" => session?.source_identity.clone()?,
-            _ => tag_values(&self.tags, key.strip_prefix("aws:principaltag/")?).pop()?,
+            _ => return None,
         })
     }
 }

@@ -7,15 +7,15 @@ use casemate_aws_wire::{Error, Result};
 
 use crate::builtin;
 use crate::caller::{Caller, CallerKind, Session};
-use crate::policy::{Policy, PolicyKind};
+use crate::policy::{Policy, PolicyKind, same_key};
 use crate::records::{AccessKey, Entity, Kind};
 
 type Policies = Vec<Arc<Policy>>;
 
-fn parse(document: impl AsRef<str>) -> Result<Arc<Policy>> {
-    Policy::parse(document.as_ref(), PolicyKind::Identity)
-        .map(Arc::new)
-        .map_err(Error::internal)
+/// Denials call the policy `name`.
+fn parse((name, document): (String, &String)) -> Result<Arc<Policy>> {
+    let policy = Policy::parse(document, PolicyKind::Identity).map_err(Error::internal)?;
+    Ok(Arc::new(policy.named(name)))
 }
 
 struct Entry {
@@ -28,8 +28,11 @@ impl Entry {
     /// An identity's inline policies, or a managed policy's default version.
     fn policies(&self) -> Result<Policies> {
         let versions = &self.entity.versions;
-        let default = versions.by_id.get(&versions.default).map(|version| &version.document);
-        let documents = self.entity.inline.values().chain(default);
+        let default = versions.by_id.get(&versions.default).into_iter();
+        let default = default.map(|version| (self.entity.arn(), &version.document));
+        let inline = self.entity.inline.iter();
+        let inline = inline.map(|(name, text)| (format!("{name} of {}", self.entity.arn()), text));
+        let documents = inline.chain(default);
         self.parsed.get_or_init(|| documents.map(parse).collect()).clone()
     }
 }
@@ -95,12 +98,13 @@ impl Directory {
 
     fn apply_session(&self, caller: &mut Caller, session: &Session) -> Result<()> {
         for (key, value) in &session.tags {
-            caller.tags.retain(|other, _| other.to_lowercase() != key.to_lowercase());
+            caller.tags.retain(|other, _| !same_key(other, key));
             caller.tags.insert(key.clone(), value.clone());
         }
         if session.policy.is_some() || !session.policy_arns.is_empty() {
             let mut policies = self.managed(&session.policy_arns)?;
-            policies.extend(session.policy.as_ref().map(parse).transpose()?);
+            let inline = session.policy.as_ref().map(|document| ("inline".into(), document));
+            policies.extend(inline.map(parse).transpose()?);
             caller.session_policies = Some(policies);
         }
         Ok(())

@@ -11,6 +11,9 @@ use crate::call::Call;
 use crate::event_log::EventLog;
 use crate::rate::RateLimiter;
 
+/// The one region of IAM and STS, whichever a client signs for.
+const GLOBAL_REGION: &str = "us-east-1";
+
 /// How a service appears on the wire.
 pub struct ServiceInfo {
     /// The SigV4 signing name, which is also the prefix of its actions.
@@ -99,6 +102,8 @@ impl Gateway {
         self.check_health()
             .and_then(|()| limiter.admit(&call.caller.account))
             .map_err(translate)?;
+        let is_global = matches!(name, "iam" | "sts");
+        let call = if is_global { &call.in_region(GLOBAL_REGION) } else { call };
         let mut recorder = Recorder { events: &self.events, service: name, call, outcome: None };
         let result = service.call(call).await.map_err(translate);
         recorder.outcome = Some(result.as_ref().map(drop).map_err(Error::clone));

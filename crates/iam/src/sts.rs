@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 
 use crate::api::input::{check_document, check_name};
 use crate::authentication::token_sha256;
-use crate::policy::{Access, Policy, PolicyKind, ResourcePolicy, tag_context, tag_values};
+use crate::limits::SESSION_POLICY_SIZE;
+use crate::policy::{Access, Denial, Policy, PolicyKind, ResourcePolicy, same_key, tag_context};
 use crate::records::{Entity, Kind};
 use crate::{Call, CallerKind, Credentials, Iam, Reply, Service, ServiceInfo, Session};
 
@@ -50,8 +51,10 @@ impl Service for Sts {
 impl Sts {
     async fn assume_role(&self, call: &Call<'_>, params: &Params) -> Result<Value> {
         let arn = params.required("RoleArn")?;
+        call.record_parameters(&recorded_parameters(params));
+        validate::length("roleArn", arn.len(), 0..=2048)?;
+        validate::length("externalId", params.get("ExternalId").map_or(0, str::len), 0..=1224)?;
         let session = requested_session(call, params)?;
-        call.record_parameters(&json!({ "roleArn": arn, "roleSessionName": session.name }));
         let account = Arn::parse(arn).map(|arn| arn.account).filter(|id| validate::is_account(id));
         let account = account.ok_or_else(|| Error::validation("RoleArn is not a role's ARN."))?;
         let directory = self.0.directory(account).await?;
@@ -67,6 +70,10 @@ impl Sts {
         let (arn, id) = role.session_names(&session.name);
         let source_identity = session.source_identity.clone();
         let credentials = self.issue(call, account, &role.unique_id, session, seconds).await?;
+        call.record_response(&json!({
+            "assumedRoleUser": { "arn": arn, "assumedRoleId": id },
+            "credentials": recorded_credentials(&credentials),
+        }));
         Ok(json!({
             "AssumedRoleUser": { "Arn": arn, "AssumedRoleId": id },
             "Credentials": credentials,
@@ -86,6 +93,7 @@ impl Sts {
         let seconds = if caller.kind == CallerKind::Root { seconds.min(HOUR) } else { seconds };
         let credentials =
             self.issue(call, &caller.account, &caller.user_id, Session::default(), seconds).await?;
+        call.record_response(&json!({ "credentials": recorded_credentials(&credentials) }));
         Ok(json!({ "Credentials": credentials }))
     }
 
@@ -104,7 +112,6 @@ impl Sts {
         key.session =
             Some(Session { token_sha256: token_sha256(&token), issued, expires, ..session });
         self.0.database.put(&key).await?;
-        call.record_response(&json!({ "credentials": { "accessKeyId": key.id } }));
         Ok(json!({
             "AccessKeyId": key.id,
             "SecretAccessKey": credentials.expose_secret(),
@@ -112,6 +119,30 @@ impl Sts {
             "Expiration": Timestamp(expires).iso8601(),
         }))
     }
+}
+
+fn recorded_credentials(credentials: &Value) -> Value {
+    json!({ "accessKeyId": credentials["AccessKeyId"], "expiration": credentials["Expiration"] })
+}
+
+/// The parameters of `AssumeRole` for its event, without `ExternalId`, which may open the role.
+fn recorded_parameters(params: &Params) -> Value {
+    let arn = |descriptor: &Params| json!({ "arn": descriptor.get("arn") });
+    let tag = |tag: &Params| json!({ "key": tag.get("Key"), "value": tag.get("Value") });
+    let mut recorded = json!({
+        "roleArn": params.get("RoleArn"),
+        "roleSessionName": params.get("RoleSessionName"),
+        "durationSeconds": params.parsed::<i64>("DurationSeconds").unwrap_or_default(),
+        "sourceIdentity": params.get("SourceIdentity"),
+        "policy": params.get("Policy"),
+        "policyArns": Vec::from_iter(params.structures("PolicyArns.member").iter().map(arn)),
+        "tags": Vec::from_iter(params.structures("Tags.member").iter().map(tag)),
+        "transitiveTagKeys": params.strings("TransitiveTagKeys.member"),
+    });
+    if let Some(members) = recorded.as_object_mut() {
+        members.retain(|_, value| !value.is_null() && *value != json!([]));
+    }
+    recorded
 }
 
 /// The session that `AssumeRole` asks for, with what it inherits in a role chain.
@@ -130,17 +161,18 @@ fn requested_session(call: &Call<'_>, params: &Params) -> Result<Session> {
         validate::require("sourceIdentity", kept, "not change in a role chain")?;
     }
     if let Some(document) = params.get("Policy") {
-        session.policy = Some(check_document(document, PolicyKind::Identity, 2048)?);
+        session.policy = Some(check_document(document, PolicyKind::Identity, SESSION_POLICY_SIZE)?);
     }
     for descriptor in params.structures("PolicyArns.member") {
         session.policy_arns.push(descriptor.required("arn")?.into());
     }
     validate::length("policyArns", session.policy_arns.len(), 0..=10)?;
     let transitive = params.strings("TransitiveTagKeys.member");
+    validate::length("transitiveTagKeys", transitive.len(), 0..=casemate_aws_wire::limits::TAGS)?;
     for (key, value) in add_tags(Tags::new(), &params.tags("Tags.member")?)? {
-        let unique = tag_values(&session.tags, &key.to_lowercase()).is_empty();
+        let unique = !session.tags.keys().any(|other| same_key(other, &key));
         validate::require("tags", unique, "not repeat a key or replace a transitive tag")?;
-        if transitive.iter().any(|other| other.to_lowercase() == key.to_lowercase()) {
+        if transitive.iter().any(|other| same_key(other, &key)) {
             session.transitive_tags.insert(key.clone(), value.clone());
         }
         session.tags.insert(key, value);
@@ -158,8 +190,7 @@ fn authorize<'a>(
 ) -> Result<&'a Entity> {
     let arn = params.required("RoleArn")?;
     let Some(role @ Entity { trust_policy: Some(document), .. }) = role else {
-        call.authorize(&Access { owner: Some(""), ..Access::new("sts:AssumeRole", arn) })?;
-        return Err(Error::internal("a missing role was authorized"));
+        return Err(call.deny("sts:AssumeRole", arn, Denial::NOT_SHARED));
     };
     let trust = Policy::parse(document, PolicyKind::Trust).map_err(Error::internal)?;
     let context = |key: &str| match key {
@@ -167,7 +198,10 @@ fn authorize<'a>(
         "sts:rolesessionname" => vec![session.name.clone()],
         "sts:sourceidentity" => Vec::from_iter(session.source_identity.clone()),
         "sts:transitivetagkeys" => session.transitive_tags.keys().cloned().collect(),
-        _ => tag_context(key, &role.tags, &session.tags),
+        _ => {
+            let key = key.replacen("iam:resourcetag", "aws:resourcetag", 1);
+            tag_context(&key, &role.tags, &session.tags)
+        }
     };
     let actions = [
         Some("sts:AssumeRole"),

@@ -30,6 +30,12 @@ pub(crate) fn limit_exceeded(message: impl Into<String>) -> Error {
     Error::new("LimitExceededException", message)
 }
 
+pub(crate) fn incorrect_key() -> Error {
+    let message =
+        "The key ID in the request does not identify a CMK that can perform this operation.";
+    Error::new("IncorrectKeyException", message)
+}
+
 /// It has no message, so that it does not reveal which check failed.
 pub(crate) fn invalid_ciphertext() -> Error {
     Error::new("InvalidCiphertextException", "")

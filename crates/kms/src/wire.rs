@@ -4,12 +4,13 @@ use std::ops::Deref;
 
 use base64::display::Base64Display;
 use base64::prelude::BASE64_STANDARD;
-use casemate_aws_wire::{Blob, Error, Result, Tags, Timestamp, validate};
+use casemate_aws_wire::{Blob, Error, Result, Tags, Timestamp, limits, validate};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize, Serializer};
 use zeroize::Zeroizing;
 
 use crate::errors::unsupported;
+use crate::limits::CONTEXT_BYTES_MAX;
 
 /// A member of a request.
 pub(crate) trait Member {
@@ -92,6 +93,7 @@ impl<T: Member> Member for Option<T> {
 
 impl<T: Member> Member for Vec<T> {
     fn check(&self, name: &str) -> Result<()> {
+        validate::length(name, self.len(), 0..=limits::LIST_ITEMS)?;
         self.iter().try_for_each(|value| value.check(name))
     }
 }
@@ -194,7 +196,7 @@ impl From<Option<Tags>> for EncryptionContext {
 impl Member for EncryptionContext {
     fn check(&self, name: &str) -> Result<()> {
         let bytes = self.0.iter().map(|(key, value)| key.len() + value.len()).sum();
-        validate::length(name, bytes, 0..=8192)
+        validate::length(name, bytes, 0..=CONTEXT_BYTES_MAX)
     }
 
     fn is_hidden(&self) -> bool {

@@ -6,6 +6,8 @@ use std::process::{Command, ExitCode};
 
 use casemate_control_plane::network::{SecurityGroup, Subnet};
 use casemate_database::{Database, Record as _};
+use casemate_iam::Activity;
+use serde_json::json;
 
 use super::ConfigFile;
 use crate::backend::Backend;
@@ -31,6 +33,13 @@ impl Exec {
         let backend = Backend::open(&self.config.path)?;
         let (subnet, groups) = backend.runtime.block_on(self.placement(&backend.database))?;
         let (program, arguments) = self.command.split_first().ok_or("no command was given")?;
+        let (account, region) = (&subnet.account, &subnet.region);
+        Activity::operator("RunInSubnet")
+            .account(account)
+            .region(region)
+            .resource(&format!("arn:aws:ec2:{region}:{account}:subnet/{}", subnet.id))
+            .details(json!({ "securityGroups": groups, "program": program.to_string_lossy() }))
+            .record();
         let status = if let Some(fabric) = &backend.fabric {
             let endpoint = fabric.attach_endpoint(&subnet, groups, "casemate-cloud exec")?;
             endpoint.command(program).args(arguments).status()

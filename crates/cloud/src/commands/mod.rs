@@ -2,6 +2,7 @@
 #![expect(clippy::print_stdout, reason = "commands print their results")]
 
 mod account;
+mod audit;
 mod backup;
 mod credentials;
 mod dev;
@@ -11,6 +12,8 @@ mod serve;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+
+use nix::sys::signal::{SigSet, Signal};
 
 use crate::error::Result;
 
@@ -60,6 +63,14 @@ impl Command {
     }
 
     pub(crate) fn run(self) -> Result<ExitCode> {
+        if self.is_server() {
+            // The event log has a thread, which must inherit the mask.
+            SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM]).thread_block()?;
+        }
+        audit::record(|| self.dispatch())
+    }
+
+    fn dispatch(self) -> Result<ExitCode> {
         match self {
             Self::Dev(dev) => dev.run()?,
             Self::Init(init) => init.run()?,

@@ -132,6 +132,7 @@ impl Api {
         let (request, body) = request.into_parts();
         let (body, started) = (read_body(body).await, Instant::now());
         let origin = Origin::new(peer, header(&request, "user-agent").unwrap_or_default(), secure);
+        let origin = Origin { referer: header(&request, "referer"), ..origin };
         let signature = Signature::parse(&request);
         let route =
             Route::of(&request, signature.as_ref().ok().map(Signature::service), &self.gateway);

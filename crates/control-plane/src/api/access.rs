@@ -6,12 +6,18 @@ use casemate_iam::Call;
 use casemate_iam::policy::{Access, tag_context};
 
 use super::input::{check_id, not_found};
+use super::sharing;
 use crate::model::{Backup, Cluster, regional_scope};
 
 pub(super) trait Resource: Record {
     const KIND: &'static str;
 
     fn tags(&mut self) -> &mut Tags;
+
+    /// Fails if the resource's own policy denies the call.
+    fn check_policy(&self, _call: &Call<'_>, _request_tags: &Tags) -> Result<()> {
+        Ok(())
+    }
 
     fn arn(region: &str, account: &str, id: &str) -> String {
         format!("arn:aws:cloudhsm:{region}:{account}:{}/{id}", Self::KIND)
@@ -32,12 +38,24 @@ impl Resource for Backup {
     fn tags(&mut self) -> &mut Tags {
         &mut self.tags
     }
+
+    fn check_policy(&self, call: &Call<'_>, request_tags: &Tags) -> Result<()> {
+        sharing::refuse_if_denied(call, self, request_tags)
+    }
 }
 
 pub(super) const NO_TAGS: &Tags = &Tags::new();
 
 pub(super) fn scope(call: &Call<'_>) -> String {
     regional_scope(&call.caller.account, call.region)
+}
+
+/// The values of a condition key. A request that removes tags has their keys but no values.
+pub(super) fn context(call: &Call<'_>, key: &str, resource: &Tags, request: &Tags) -> Vec<String> {
+    if call.operation == "UntagResource" && key.starts_with("aws:requesttag/") {
+        return Vec::new();
+    }
+    tag_context(key, resource, request)
 }
 
 pub(super) fn authorize(
@@ -48,7 +66,7 @@ pub(super) fn authorize(
     request_tags: &Tags,
 ) -> Result<()> {
     let action = format!("cloudhsm:{operation}");
-    let context = |key: &str| tag_context(key, resource_tags, request_tags);
+    let context = |key: &str| context(call, key, resource_tags, request_tags);
     call.authorize(&Access { context: &context, ..Access::new(&action, arn) })
 }
 
@@ -65,7 +83,8 @@ pub(super) fn owned<R: Resource>(
     let tags = found.as_mut().map_or(NO_TAGS, |record| &*record.tags());
     let arn = R::arn(call.region, &call.caller.account, id);
     authorize(call, call.operation, &arn, tags, request_tags)?;
-    found.ok_or_else(|| not_found(id))
+    let record = found.ok_or_else(|| not_found(id))?;
+    record.check_policy(call, request_tags).map(|()| record)
 }
 
 /// Authorizes the call on a record and changes it atomically.

@@ -5,14 +5,14 @@ use casemate_iam::Call;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::CloudHsm;
 use super::access::{NO_TAGS, authorize, modify, owned, scope};
 use super::input::{self, Describe, Filter, Tag, invalid, require_state, wire_name};
 use super::output::{self, Shape};
+use super::{CloudHsm, sharing};
+use crate::limits::COPIES_PER_REGION;
 use crate::model::{Backup, BackupSource, BackupState, regional_scope};
 
 const PENDING_DELETION_MILLIS: i64 = 7 * 24 * 3600 * 1000;
-const COPIES_PER_REGION: usize = 2000;
 
 const FILTERS: &[Filter<Backup>] = &[
     ("backupIds", |backup| backup.id.clone()),
@@ -51,11 +51,23 @@ impl CloudHsm {
             Some(true) => self.shared_backups(call).await?,
             _ => self.database.list(&scope(call)).await?,
         };
-        let (backups, token) = page.select(request.filter(backups, FILTERS)?, |backup| {
+        let position = |backup: &Backup| {
             let ascending = request.sort_ascending == Some(true);
             let rank = if ascending { backup.created } else { i64::MAX - backup.created };
             format!("{rank:020}{}", backup.id)
-        });
+        };
+        let mut backups = request.filter(backups, FILTERS)?;
+        backups.sort_by_cached_key(position);
+        let mut listed = Vec::new();
+        for backup in backups.into_iter().skip_while(|backup| position(backup) <= page.after) {
+            if listed.len() > page.limit {
+                break;
+            }
+            if request.shared == Some(true) || sharing::is_listed(call, &backup)? {
+                listed.push(backup);
+            }
+        }
+        let (backups, token) = page.select(listed, position);
         call.reply(&Shape::page("Backups", backups.iter().map(output::backup).collect(), token))
     }
 

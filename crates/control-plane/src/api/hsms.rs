@@ -10,10 +10,9 @@ use super::access::{NO_TAGS, modify, owned, scope};
 use super::clusters::require_not_deleted;
 use super::input::{self, check_quota, invalid, not_found};
 use super::{CloudHsm, output};
+use crate::limits::HSMS_PER_CLUSTER;
 use crate::model::{Cluster, ClusterState, Hsm, HsmState};
 use crate::network::{self, InterfaceRequest, NetworkInterface, Subnet};
-
-const HSMS_PER_CLUSTER: usize = 28;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]

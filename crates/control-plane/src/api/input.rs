@@ -1,11 +1,12 @@
 //! Request members that several operations share, and the errors for rejecting them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use casemate_aws_wire::{Error, Result, Tags, add_tags, validate};
 use casemate_iam::Call;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 pub(super) fn invalid(message: impl Into<String>) -> Error {
     Error::new("CloudHsmInvalidRequestException", message)
@@ -40,14 +41,59 @@ pub(super) fn require_state<S: Serialize + PartialEq>(
     Err(invalid(format!("{id} is in the state {}, but must be {needed}.", wire_name(state))))
 }
 
-/// Decodes the request and adds it to the event. No request of this API holds a secret.
+/// The members of all requests and of their structures. Events omit any other.
+const MEMBERS: &[&str] = &[
+    "AvailabilityZone",
+    "BackupId",
+    "BackupRetentionPolicy",
+    "ClusterId",
+    "DestinationRegion",
+    "EniId",
+    "EniIp",
+    "Filters",
+    "HsmId",
+    "HsmType",
+    "IpAddress",
+    "Key",
+    "MaxResults",
+    "Mode",
+    "NetworkType",
+    "NeverExpires",
+    "NextToken",
+    "Policy",
+    "ResourceArn",
+    "ResourceId",
+    "Shared",
+    "SortAscending",
+    "SourceBackupId",
+    "SubnetIds",
+    "TagKeyList",
+    "TagList",
+    "Type",
+    "Value",
+];
+
+fn remove_unknown(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(remove_unknown),
+        Value::Object(members) => members.retain(|name, member| {
+            // The names of filters are keys of a map.
+            if name != "Filters" {
+                remove_unknown(member);
+            }
+            MEMBERS.contains(&name.as_str())
+        }),
+        _ => {}
+    }
+}
+
+/// Decodes the request and adds it to the event. No known member holds a secret.
 pub(super) fn parse<T: DeserializeOwned>(call: &Call<'_>) -> Result<T> {
-    let members: BTreeMap<String, serde_json::Value> = call.input.parse()?;
-    let camel_case = members.into_iter().map(|(mut name, value)| {
-        if let Some(initial) = name.get_mut(..1) {
-            initial.make_ascii_lowercase();
-        }
-        (name, value)
+    let mut request = Value::Object(call.input.parse()?);
+    remove_unknown(&mut request);
+    let camel_case = request.as_object().into_iter().flatten().map(|(name, value)| {
+        let (initial, rest) = name.split_at(1);
+        (initial.to_ascii_lowercase() + rest, value)
     });
     call.record_parameters(&camel_case.collect::<BTreeMap<_, _>>());
     call.input.parse()
@@ -118,10 +164,9 @@ impl Describe {
                 let names = known.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
                 return Err(invalid(format!("Unknown filter {name}. The filters are {names}.")));
             };
-            records.retain(|record| {
-                let value = field(record);
-                wanted.is_empty() || wanted.iter().any(|one| one.eq_ignore_ascii_case(&value))
-            });
+            let wanted: HashSet<_> = wanted.iter().map(|one| one.to_ascii_lowercase()).collect();
+            records
+                .retain(|it| wanted.is_empty() || wanted.contains(&field(it).to_ascii_lowercase()));
         }
         Ok(records)
     }

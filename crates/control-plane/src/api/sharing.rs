@@ -1,21 +1,24 @@
 //! Sharing backups with other accounts through resource policies.
 
+use std::collections::BTreeMap;
+
 use casemate_aws_wire::{Arn, Error, Output, Result, Tags, validate};
 use casemate_database::Transaction;
-use casemate_iam::policy::{
-    Access, Denial, Policy, PolicyKind, Principal, ResourcePolicy, tag_context,
-};
-use casemate_iam::{Call, principals};
+use casemate_iam::policy::{Access, Budget, Denial, Policy, PolicyKind, Principal, ResourcePolicy};
+use casemate_iam::{Call, CallerKind, principals};
 use serde_json::json;
 
 use super::CloudHsm;
-use super::access::{NO_TAGS, Resource as _, modify, owned};
+use super::access::{NO_TAGS, Resource as _, context, modify, owned};
 use super::input::{self, invalid, not_found, require_state};
 use super::output::Shape;
+use crate::limits::BACKUP_POLICY_SIZE;
 use crate::model::{Backup, BackupState};
 
 const DESCRIBE: &str = "cloudhsm:DescribeBackups";
 const RESTORE: &str = "cloudhsm:CreateCluster";
+/// Per byte of a policy, which is parsed for each use.
+const PARSING_STEPS: usize = 2;
 
 #[derive(serde::Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -37,19 +40,66 @@ fn backup_id(arn: &str) -> Result<&str> {
     id.ok_or_else(|| invalid(format!("{arn} is not the ARN of a backup.")))
 }
 
-/// The decision on a backup that has a resource policy, or `None` if it has none.
-fn decide(
+/// Parses the backup's policy at the expense of `budget`, and passes the access to `evaluate`.
+fn with_policy<T>(
     call: &Call<'_>,
     backup: &Backup,
-    action: &str,
-) -> Option<std::result::Result<(), Denial>> {
-    let policy = Policy::parse(backup.policy.as_ref()?, PolicyKind::Resource).ok()?;
-    Some(call.decide(&Access {
+    (action, request_tags): (&str, &Tags),
+    budget: &Budget,
+    evaluate: impl FnOnce(&Access<'_>) -> T,
+) -> Result<T> {
+    let document = backup.policy.as_ref().filter(|it| budget.spend(PARSING_STEPS * it.len()));
+    let policy = document.map(|document| Policy::parse(document, PolicyKind::Resource));
+    let policy = policy.transpose().map_err(Error::internal)?;
+    Ok(evaluate(&Access {
         owner: Some(&backup.account),
-        policy: ResourcePolicy::Optional(&policy, &backup.principal_ids),
-        context: &|key| tag_context(key, &backup.tags, NO_TAGS),
+        policy: policy.as_ref().map_or(ResourcePolicy::None, |policy| {
+            ResourcePolicy::Optional(policy, &backup.principal_ids)
+        }),
+        context: &|key| context(call, key, &backup.tags, request_tags),
         ..Access::new(action, &Backup::arn(&backup.region, &backup.account, &backup.id))
     }))
+}
+
+/// Fails if the backup's policy denies the call. The owner's root user can always repair the policy.
+pub(super) fn refuse_if_denied(
+    call: &Call<'_>,
+    backup: &Backup,
+    request_tags: &Tags,
+) -> Result<()> {
+    let is_owner = call.caller.kind == CallerKind::Root && call.caller.account == backup.account;
+    if is_owner && call.operation.ends_with("ResourcePolicy") {
+        return Ok(());
+    }
+    let action = format!("cloudhsm:{}", call.operation);
+    with_policy(call, backup, (&action, request_tags), call.budget(), |access| {
+        call.check_denies(access).map_err(|denial| call.deny(&action, access.resource, denial))?;
+        call.record_use(access);
+        Ok(())
+    })?
+}
+
+/// Whether a list of the caller's own backups includes this one.
+pub(super) fn is_listed(call: &Call<'_>, backup: &Backup) -> Result<bool> {
+    // JSON can spell the word with escapes.
+    if backup.policy.as_ref().is_none_or(|it| !it.contains("Deny") && !it.contains('\\')) {
+        return Ok(true);
+    }
+    let check = |access: &Access<'_>| call.check_denies(access);
+    match with_policy(call, backup, (DESCRIBE, NO_TAGS), call.budget(), check)? {
+        Err(Denial::TooComplex) => Err(call.deny(DESCRIBE, "*", Denial::TooComplex)),
+        checked => Ok(checked.is_ok()),
+    }
+}
+
+/// Whether another account's backup allows the caller `action`.
+fn is_shared(
+    call: &Call<'_>,
+    backup: &Backup,
+    request: (&str, &Tags),
+    budget: &Budget,
+) -> Result<bool> {
+    with_policy(call, backup, request, budget, |access| call.decide_within(access, budget).is_ok())
 }
 
 /// The backup that `source`, an id or ARN, names, if the caller may create a cluster from it. As
@@ -65,39 +115,57 @@ pub(super) async fn restorable(
         backup.region == call.region
             && (source == id || source == Backup::arn(call.region, &backup.account, id))
     });
-    let [describe, restore] =
-        [DESCRIBE, RESTORE].map(|action| decide(call, found.as_ref()?, action));
-    let shared = source != id && [describe, restore].contains(&Some(Ok(())));
-    let backup = match found {
-        Some(backup) if shared && backup.account != call.caller.account => backup,
-        other => owned(call, id, other, request_tags)?,
-    };
-    if let Some(Err(denial @ Denial::Explicit(_))) = restore {
-        let (caller, reason) = (&call.caller.arn, denial.reason(RESTORE));
-        let message = format!(
-            "User: {caller} is not authorized to perform: {RESTORE} on resource: {source} {reason}"
-        );
-        return Err(Error::new("CloudHsmAccessDeniedException", message));
+    let allows = |backup, action| is_shared(call, backup, (action, request_tags), call.budget());
+    if let Some(backup) = &found
+        && source != id
+        && backup.account != call.caller.account
+        && (allows(backup, DESCRIBE)? || allows(backup, RESTORE)?)
+    {
+        refuse_if_denied(call, backup, request_tags).map_err(as_modelled)?;
+        call.record_parameters_for(&backup.account, &json!({ "sourceBackupId": source }));
+        return Ok(backup.clone());
     }
-    Ok(backup)
+    owned(call, id, found, request_tags)
+}
+
+/// Gives a denial the code that the API's model has for a shared backup.
+fn as_modelled(error: Error) -> Error {
+    match error.code {
+        "AccessDeniedException" => Error { code: "CloudHsmAccessDeniedException", ..error },
+        _ => error,
+    }
 }
 
 impl CloudHsm {
     /// Other accounts' backups that the caller may see, without their owners' tags.
     pub(super) async fn shared_backups(&self, call: &Call<'_>) -> Result<Vec<Backup>> {
-        let shared = self.database.all::<Backup>().await?.into_iter().filter(|backup| {
-            backup.region == call.region
-                && backup.account != call.caller.account
-                && backup.state == BackupState::Ready
-                && decide(call, backup, DESCRIBE) == Some(Ok(()))
-        });
-        Ok(shared.map(|backup| Backup { tags: Tags::new(), ..backup }).collect())
+        let account = call.caller.account.as_str();
+        // One owner's expensive policies must not hide another owner's backups.
+        let (mut shared, mut budgets) = (Vec::new(), BTreeMap::<String, Budget>::new());
+        for backup in self.database.all::<Backup>().await? {
+            let may_name_caller =
+                |policy: &String| policy.contains(account) || policy.contains("\\u");
+            if backup.region != call.region
+                || backup.account == account
+                || backup.state != BackupState::Ready
+                || !backup.policy.as_ref().is_some_and(may_name_caller)
+            {
+                continue;
+            }
+            let budget = budgets.entry(backup.account.clone()).or_default();
+            if is_shared(call, &backup, (DESCRIBE, NO_TAGS), budget)? {
+                shared.push(Backup { tags: Tags::new(), ..backup });
+            }
+        }
+        Ok(shared)
     }
 
     pub(super) async fn put_resource_policy(&self, call: &Call<'_>) -> Result<Output> {
         let request: Request = input::parse(call)?;
+        let id = request.own_backup_id(call)?;
+        owned::<Backup>(call, id, self.database.get(id).await?, NO_TAGS)?;
         let document = request.policy.as_deref().unwrap_or_default();
-        validate::length("policy", document.chars().count(), 1..=20_000)?;
+        validate::length("policy", document.chars().count(), 1..=BACKUP_POLICY_SIZE)?;
         let policy = Policy::parse(document, PolicyKind::Resource);
         let policy = policy.map_err(|error| invalid(error.to_string()))?;
         if policy.principals().any(|principal| *principal == Principal::Everyone) {
@@ -108,7 +176,7 @@ impl CloudHsm {
             (backup.policy, backup.principal_ids) = (Some(document.into()), ids);
             require_state(&backup.id, backup.state, &[BackupState::Ready])
         };
-        modify(&self.database, call, request.own_backup_id(call)?, NO_TAGS, change).await?;
+        modify(&self.database, call, id, NO_TAGS, change).await?;
         call.reply(&json!({ "ResourceArn": request.resource_arn, "Policy": document }))
     }
 

@@ -1,10 +1,13 @@
 //! The `Describe` operations, with their selectors, filters and pages.
 
-use casemate_aws_wire::{Error, PageRequest, Result, Tags, validate};
-use casemate_iam::policy::wildcard_match;
+use std::collections::BTreeSet;
+
+use casemate_aws_wire::{Error, PageRequest, Result, validate};
+use casemate_iam::policy::{Budget, Wildcard};
 use serde_json::{Value, json};
 
-use super::request::{Request, Resource as _};
+use super::request::Request;
+use super::resources::Resource as _;
 use super::{Ec2, view, vpcs};
 use crate::network::{self, NetworkInterface, SecurityGroup, Subnet, Vpc};
 
@@ -139,25 +142,32 @@ impl Listing {
     }
 
     fn select(&self, request: &Request<'_>, views: impl Iterator<Item = Value>) -> Result<Value> {
-        request.authorize(request.call.operation, "*", &Tags::new())?;
         let (params, mut views) = (&request.params, views.collect::<Vec<_>>());
         for (parameter, member) in self.selectors {
-            let wanted = params.strings(parameter);
-            if let Some(id) = wanted.iter().find(|id| !views.iter().any(|it| it[member] == **id)) {
+            let wanted = BTreeSet::from_iter(params.strings(parameter));
+            let is_wanted =
+                |view: &Value| view[member].as_str().is_some_and(|id| wanted.contains(id));
+            views.retain(|view| wanted.is_empty() || is_wanted(view));
+            let found = BTreeSet::from_iter(views.iter().filter_map(|view| view[member].as_str()));
+            if let Some(id) = wanted.difference(&found).next() {
                 return Err(Error::new(
                     self.not_found,
                     format!("The {parameter} '{id}' does not exist"),
                 ));
             }
-            views.retain(|view| wanted.is_empty() || wanted.iter().any(|id| view[member] == *id));
         }
+        let budget = Budget::default();
         for filter in params.structures("Filter") {
             let (name, patterns) = (filter.required("Name")?, filter.strings("Value"));
             validate::length("filter.values", patterns.concat().len(), 0..=8192)?;
             self.filter_values(name, &Value::Null)
                 .ok_or_else(|| Error::validation(format!("The filter '{name}' is invalid")))?;
-            let matches = |value: &String| patterns.iter().any(|it| wildcard_match(it, value));
-            views.retain(|view| self.filter_values(name, view).iter().flatten().any(matches));
+            let patterns: Vec<_> = patterns.into_iter().map(Wildcard::new).collect();
+            let matches = |value: &String| patterns.iter().any(|it| it.matches(value, &budget));
+            views.retain(|view| {
+                budget.spend(16) && self.filter_values(name, view).iter().flatten().any(matches)
+            });
+            validate::require("filter", !budget.is_exhausted(), "be simpler or have fewer values")?;
         }
         let page = PageRequest::new(params.get("NextToken"), params.parsed("MaxResults")?, 1000)?;
         let (views, token) = page.select(views, |view| view[self.selectors[0].1].to_string());
@@ -168,8 +178,11 @@ impl Listing {
 impl Ec2 {
     pub(super) async fn describe(&self, request: &Request<'_>) -> Result<Value> {
         let (database, scope, region) = (&self.database, &request.scope, request.call.region);
+        if request.call.operation == "DescribeVpcAttribute" {
+            return vpcs::describe_attribute(request, database).await;
+        }
+        request.authorize_operation()?;
         match request.call.operation {
-            "DescribeVpcAttribute" => vpcs::describe_attribute(request, database).await,
             "DescribeVpcs" => {
                 VPCS.select(request, database.list(scope).await?.iter().map(view::vpc))
             }

@@ -4,12 +4,12 @@ use casemate_aws_wire::{Error, Result, validate};
 use casemate_database::Transaction;
 use serde_json::{Value, json};
 
-use super::request::{Request, Resource as _, require_unused};
+use super::request::{Request, require_unused};
+use super::resources::Resource as _;
 use super::view;
+use crate::limits::GROUPS_PER_REGION;
 use crate::model::Cluster;
 use crate::network::{NetworkInterface, SecurityGroup, Vpc};
-
-const GROUPS_PER_REGION: usize = 500;
 
 async fn default_vpc(request: &Request<'_>, store: &mut Transaction) -> Result<Vpc> {
     let vpcs = store.list::<Vpc>(&request.scope).await?;
@@ -26,11 +26,15 @@ pub(super) async fn target(
     else {
         return request.target(store).await;
     };
-    let vpc = default_vpc(request, store).await?;
+    let vpc = default_vpc(request, store).await;
+    let in_vpc = |group: &SecurityGroup| vpc.as_ref().is_ok_and(|vpc| vpc.id == group.vpc_id);
     let groups = store.list::<SecurityGroup>(&request.scope).await?;
-    let group = groups.into_iter().find(|group| group.vpc_id == vpc.id && group.name == name);
-    let id = group.as_ref().ok_or_else(|| SecurityGroup::not_found(name))?.id.clone();
-    request.owned(&id, group)
+    let group = groups.into_iter().find(|group| in_vpc(group) && group.name == name);
+    let id = group.as_ref().map_or(name, |group| &group.id).to_owned();
+    match request.owned(&id, group) {
+        Err(error) if error.code == SecurityGroup::NOT_FOUND => vpc.and(Err(error)),
+        authorized => authorized,
+    }
 }
 
 pub(super) async fn create(request: &Request<'_>, store: &mut Transaction) -> Result<Value> {

@@ -3,6 +3,7 @@
 mod describe;
 mod groups;
 mod request;
+mod resources;
 mod rules;
 mod subnets;
 mod tags;
@@ -41,8 +42,12 @@ impl Ec2 {
             "DeleteSubnet" => subnets::delete(request, store).await.map(done),
             "CreateSecurityGroup" => groups::create(request, store).await,
             "DeleteSecurityGroup" => groups::delete(request, store).await.map(done),
-            "AuthorizeSecurityGroupIngress" => rules::authorize(request, store, false).await,
-            "AuthorizeSecurityGroupEgress" => rules::authorize(request, store, true).await,
+            "AuthorizeSecurityGroupIngress" => {
+                rules::authorize(request, store, &self.settings, false).await
+            }
+            "AuthorizeSecurityGroupEgress" => {
+                rules::authorize(request, store, &self.settings, true).await
+            }
             "RevokeSecurityGroupIngress" => rules::revoke(request, store, false).await.map(done),
             "RevokeSecurityGroupEgress" => rules::revoke(request, store, true).await.map(done),
             "CreateTags" | "DeleteTags" => tags::change(request, store).await.map(done),

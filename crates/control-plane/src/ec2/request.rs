@@ -1,50 +1,71 @@
 //! An EC2 call's parameters, and ownership and authorization of the resources that it names.
 
 use casemate_aws_wire::{Error, Params, Result, Tags, add_tags};
-use casemate_database::{Record, Transaction};
+use casemate_database::Transaction;
 use casemate_iam::Call;
 use casemate_iam::policy::{Access, tag_context};
 
+use super::resources::{Conditions, Resource};
 use crate::model::regional_scope;
-use crate::network::{Cidr, NetworkInterface, SecurityGroup, Subnet, Vpc};
+use crate::network::Cidr;
 
-pub(super) trait Resource: Record {
-    /// As in ARNs.
-    const KIND: &'static str;
-    /// The parameter that names one.
-    const PARAMETER: &'static str;
-    const NOT_FOUND: &'static str;
-
-    fn tags(&mut self) -> &mut Tags;
-
-    fn not_found(id: &str) -> Error {
-        Error::new(Self::NOT_FOUND, format!("The {} ID '{id}' does not exist", Self::KIND))
-    }
-}
-
-macro_rules! resource {
-    ($record:ty, $kind:literal, $parameter:literal, $not_found:literal) => {
-        impl Resource for $record {
-            const KIND: &'static str = $kind;
-            const PARAMETER: &'static str = $parameter;
-            const NOT_FOUND: &'static str = $not_found;
-
-            fn tags(&mut self) -> &mut Tags {
-                &mut self.tags
-            }
-        }
-    };
-}
-
-resource!(Vpc, "vpc", "VpcId", "InvalidVpcID.NotFound");
-resource!(Subnet, "subnet", "SubnetId", "InvalidSubnetID.NotFound");
-resource!(SecurityGroup, "security-group", "GroupId", "InvalidGroup.NotFound");
-resource!(
-    NetworkInterface,
-    "network-interface",
-    "NetworkInterfaceId",
-    "InvalidNetworkInterfaceID.NotFound"
-);
+/// The parameters of all operations. Events omit any other.
+const PARAMETERS: &[&str] = &[
+    "AmazonProvidedIpv6CidrBlock",
+    "Attribute",
+    "AvailabilityZone",
+    "AvailabilityZoneId",
+    "CidrBlock",
+    "CidrIp",
+    "Description",
+    "DryRun",
+    "EnableDnsHostnames.Value",
+    "EnableDnsSupport.Value",
+    "EnableNetworkAddressUsageMetrics.Value",
+    "Filter.N.Name",
+    "Filter.N.Value.N",
+    "FromPort",
+    "GroupDescription",
+    "GroupId",
+    "GroupId.N",
+    "GroupName",
+    "GroupName.N",
+    "Groups.N.Description",
+    "Groups.N.GroupId",
+    "Groups.N.GroupName",
+    "IpPermissions.N.CidrIp",
+    "IpPermissions.N.Description",
+    "IpPermissions.N.FromPort",
+    "IpPermissions.N.Groups.N.Description",
+    "IpPermissions.N.Groups.N.GroupId",
+    "IpPermissions.N.Groups.N.GroupName",
+    "IpPermissions.N.IpProtocol",
+    "IpPermissions.N.IpRanges.N.CidrIp",
+    "IpPermissions.N.IpRanges.N.Description",
+    "IpPermissions.N.ToPort",
+    "IpProtocol",
+    "IpRanges.N.CidrIp",
+    "IpRanges.N.Description",
+    "Ipv6CidrBlock",
+    "MaxResults",
+    "NetworkInterfaceId.N",
+    "NextToken",
+    "RegionName.N",
+    "ResourceId.N",
+    "SecurityGroupRuleId.N",
+    "SubnetId",
+    "SubnetId.N",
+    "Tag.N.Key",
+    "Tag.N.Value",
+    "TagSpecification.N.ResourceType",
+    "TagSpecification.N.Tag.N.Key",
+    "TagSpecification.N.Tag.N.Value",
+    "ToPort",
+    "VpcId",
+    "VpcId.N",
+    "ZoneId.N",
+    "ZoneName.N",
+];
 
 pub(super) fn parse_cidr(text: &str) -> Result<Cidr> {
     let invalid = || Error::validation(format!("'{text}' is not a valid IPv4 CIDR block."));
@@ -69,7 +90,7 @@ pub(super) struct Request<'a> {
 impl<'a> Request<'a> {
     pub(super) fn new(call: &'a Call<'a>) -> Result<Self> {
         let params = call.input.params()?;
-        call.record_parameters(&params);
+        call.record_query(&params, PARAMETERS);
         let tags = match call.operation {
             "CreateTags" | "DeleteTags" => params.tags("Tag")?,
             "CreateVpc" | "CreateSubnet" | "CreateSecurityGroup" => {
@@ -81,32 +102,58 @@ impl<'a> Request<'a> {
         Ok(Self { call, params, scope, tags: add_tags(Tags::new(), &tags)? })
     }
 
-    pub(super) fn authorize(&self, operation: &str, arn: &str, tags: &Tags) -> Result<()> {
-        let context = |key: &str| {
-            tag_context(&key.replacen("ec2:resourcetag", "aws:resourcetag", 1), tags, &self.tags)
+    fn authorize(&self, operation: &str, arn: &str, tags: &Tags, keys: &Conditions) -> Result<()> {
+        // Without tags in the request, this operation deletes all of the resource's.
+        let deletes_all = operation == "DeleteTags" && self.tags.is_empty();
+        let requested = if deletes_all { tags } else { &self.tags };
+        let context = |key: &str| match keys.iter().find(|(known, _)| known == key) {
+            Some((_, value)) => vec![value.clone()],
+            None if key == "ec2:region" => vec![self.call.region.into()],
+            None => {
+                tag_context(&key.replacen("ec2:resourcetag", "aws:resourcetag", 1), tags, requested)
+            }
         };
         let action = format!("ec2:{operation}");
         self.call.authorize(&Access { context: &context, ..Access::new(&action, arn) })
     }
 
+    /// Authorizes an operation that has no resource.
+    pub(super) fn authorize_operation(&self) -> Result<()> {
+        self.authorize(self.call.operation, "*", &Tags::new(), &Vec::new())
+    }
+
     fn arn<R: Resource>(&self, id: &str) -> String {
-        format!("arn:aws:ec2:{}:{}:{}/{id}", self.call.region, self.call.caller.account, R::KIND)
+        R::arn(self.call.region, &self.call.caller.account, id)
     }
 
     /// Authorizes the creation of an `R` and returns its tags.
     pub(super) fn authorize_new<R: Resource>(&self) -> Result<Tags> {
-        self.authorize(self.call.operation, &self.arn::<R>("*"), &Tags::new())?;
+        let (arn, mut keys) = (self.arn::<R>("*"), vec![(R::ID_KEY.into(), "*".into())]);
+        self.authorize(self.call.operation, &arn, &Tags::new(), &keys)?;
         if !self.tags.is_empty() {
-            self.authorize("CreateTags", &self.arn::<R>("*"), &Tags::new())?;
+            keys.push(("ec2:createaction".into(), self.call.operation.into()));
+            self.authorize("CreateTags", &arn, &Tags::new(), &keys)?;
         }
         Ok(self.tags.clone())
     }
 
     /// Authorizes the call on the record that was `found` for `id`, which must be the caller's.
     pub(super) fn owned<R: Resource>(&self, id: &str, found: Option<R>) -> Result<R> {
+        self.owned_with(id, found, Vec::new())
+    }
+
+    /// Like [`Self::owned`], with further condition keys.
+    pub(super) fn owned_with<R: Resource>(
+        &self,
+        id: &str,
+        found: Option<R>,
+        mut keys: Conditions,
+    ) -> Result<R> {
         let mut found = found.filter(|record| record.scope() == self.scope);
         let tags = found.as_mut().map(|record| record.tags().clone()).unwrap_or_default();
-        self.authorize(self.call.operation, &self.arn::<R>(id), &tags)?;
+        keys.push((R::ID_KEY.into(), id.into()));
+        keys.extend(found.iter().flat_map(R::conditions));
+        self.authorize(self.call.operation, &self.arn::<R>(id), &tags, &keys)?;
         found.ok_or_else(|| R::not_found(id))
     }
 

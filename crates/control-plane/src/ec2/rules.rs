@@ -4,11 +4,12 @@ use casemate_aws_wire::{Error, Params, Result, validate};
 use casemate_database::Transaction;
 use serde_json::{Value, json};
 
-use super::request::{Request, Resource as _, parse_cidr};
+use super::request::{Request, parse_cidr};
+use super::resources::Resource as _;
 use super::{groups, view};
+use crate::limits::RULES_PER_DIRECTION;
 use crate::network::{Peer, Rule, SecurityGroup, Traffic};
-
-const RULES_PER_DIRECTION: usize = 60;
+use crate::settings::ApiSettings;
 
 fn parse_traffic(permission: &Params) -> Result<Traffic> {
     let name = permission.required("IpProtocol")?.to_ascii_lowercase().replace("all", "-1");
@@ -80,6 +81,7 @@ fn position(group: &SecurityGroup, wanted: &Rule) -> Option<usize> {
 pub(super) async fn authorize(
     request: &Request<'_>,
     store: &mut Transaction,
+    settings: &ApiSettings,
     egress: bool,
 ) -> Result<Value> {
     let (mut group, rules) = requested(request, store, egress).await?;
@@ -88,6 +90,9 @@ pub(super) async fn authorize(
     });
     if rules.is_empty() || unsupported {
         return Err(Error::validation("A rule's peer must be an IPv4 block or a security group."));
+    }
+    if let Some(reason) = rules.iter().find_map(|rule| settings.objection(rule)) {
+        return Err(Error::new("InvalidParameterValue", reason));
     }
     let added: Vec<_> = rules.iter().map(|rule| view::rule(&group, rule)).collect();
     for rule in rules {

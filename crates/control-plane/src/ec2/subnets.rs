@@ -6,10 +6,9 @@ use serde_json::{Value, json};
 
 use super::request::{Request, require_unused};
 use super::view;
+use crate::limits::SUBNETS_PER_VPC;
 use crate::model::{Cluster, ClusterState};
 use crate::network::{self, NetworkInterface, Subnet, Vpc};
-
-const SUBNETS_PER_VPC: usize = 200;
 
 fn requested_zone(request: &Request<'_>) -> Result<String> {
     let [name, id] = ["AvailabilityZone", "AvailabilityZoneId"].map(|it| request.params.get(it));

@@ -3,7 +3,8 @@
 use casemate_aws_wire::{Error, Params, Result, add_tags, validate};
 use casemate_database::Transaction;
 
-use super::request::{Request, Resource};
+use super::request::Request;
+use super::resources::Resource;
 use crate::network::{NetworkInterface, SecurityGroup, Subnet, Vpc};
 
 pub(super) async fn change(request: &Request<'_>, store: &mut Transaction) -> Result<()> {

@@ -87,13 +87,27 @@ pub(super) async fn describe_attribute(
 }
 
 pub(super) async fn modify_attribute(request: &Request<'_>, store: &mut Transaction) -> Result<()> {
-    let mut vpc: Vpc = request.target(store).await?;
+    let id = request.params.required("VpcId")?;
+    let (mut vpc, mut changes) = (store.get::<Vpc>(id).await?, Vec::new());
     for name in ATTRIBUTES {
         let parameter = format!("{}.Value", name.replace("enable", "Enable"));
         if let Some(enabled) = request.params.parsed::<bool>(&parameter)? {
-            vpc.attributes.retain(|other| other != name);
-            vpc.attributes.extend(enabled.then(|| name.into()));
+            let attribute = name.replace("enable", "Enable");
+            let keys = vec![
+                (format!("ec2:attribute/{}", name.to_ascii_lowercase()), enabled.to_string()),
+                ("ec2:attribute".into(), attribute),
+            ];
+            vpc = Some(request.owned_with(id, vpc, keys)?);
+            changes.push((name, enabled));
         }
+    }
+    let mut vpc = match vpc {
+        Some(vpc) if !changes.is_empty() => vpc,
+        unauthorized => request.owned(id, unauthorized)?,
+    };
+    for (name, enabled) in changes {
+        vpc.attributes.retain(|other| other != name);
+        vpc.attributes.extend(enabled.then(|| name.into()));
     }
     Ok(store.put(&vpc).await?)
 }

@@ -5,10 +5,9 @@ use serde_json::{Value, json};
 
 use super::input::check_quota;
 use super::request::{Request, missing};
+use crate::limits::KEYS_PER_USER;
 use crate::records::{AccessKey, Kind};
 use crate::{Call, Credentials, Iam};
-
-const KEYS_PER_USER: usize = 2;
 
 struct Owner {
     id: String,

@@ -1,18 +1,16 @@
 //! Creating, reading, tagging and deleting users, groups, roles and managed policies.
 
-use casemate_aws_wire::{Error, Params, Result, Tags, Timestamp, add_tags, validate};
+use casemate_aws_wire::{Error, Params, Result, Timestamp, add_tags, validate};
 use casemate_database::Record as _;
 use serde_json::json;
 
-use super::input::{check_document, check_name, check_quota};
+use super::input::{check_document, check_name, check_quota, removed_tag_keys, requested_tags};
 use super::request::{Outcome, Request, conflict};
 use super::{versions, view};
 use crate::builtin;
-use crate::policy::PolicyKind;
+use crate::limits::{ENTITIES_PER_KIND, TRUST_POLICY_SIZE};
+use crate::policy::{PolicyKind, same_key};
 use crate::records::{Entity, Kind};
-
-const ENTITIES_PER_KIND: usize = 1000;
-const TRUST_POLICY_SIZE: usize = 4096;
 
 pub(super) fn create(request: &Request<'_>) -> Result<Outcome> {
     let (kind, noun, params) = (request.kind, request.kind.noun(), &request.params);
@@ -29,7 +27,7 @@ pub(super) fn create(request: &Request<'_>) -> Result<Outcome> {
     )?;
     let mut entity = Entity::new(kind, &request.call.caller.account, path, name);
     request.authorize(request.call.operation, &entity.arn(), None)?;
-    entity.tags = add_tags(Tags::new(), &params.tags("Tags.member")?)?;
+    entity.tags = requested_tags(params)?;
     if !entity.tags.is_empty() {
         request.authorize(&format!("Tag{noun}"), &entity.arn(), None)?;
     }
@@ -122,19 +120,16 @@ pub(super) fn list(request: &Request<'_>) -> Result<Outcome> {
 }
 
 pub(super) fn tag(request: &Request<'_>) -> Result<Outcome> {
-    let (mut entity, added) = (request.target()?, request.params.tags("Tags.member")?);
-    entity
-        .tags
-        .retain(|key, _| !added.keys().any(|new| new.to_lowercase() == key.to_lowercase()));
+    let (mut entity, added) = (request.target()?, requested_tags(&request.params)?);
+    entity.tags.retain(|key, _| !added.keys().any(|new| same_key(new, key)));
     entity.tags = add_tags(entity.tags, &added)?;
     Ok(Outcome::store(entity))
 }
 
 pub(super) fn untag(request: &Request<'_>) -> Result<Outcome> {
     let mut entity = request.target()?;
-    for key in request.params.strings("TagKeys.member") {
-        entity.tags.remove(key);
-    }
+    let removed = removed_tag_keys(&request.params)?;
+    entity.tags.retain(|key, _| !removed.iter().any(|other| same_key(other, key)));
     Ok(Outcome::store(entity))
 }
 

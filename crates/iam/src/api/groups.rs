@@ -5,9 +5,8 @@ use casemate_aws_wire::Result;
 use super::input::check_quota;
 use super::request::{Outcome, Request};
 use super::view;
+use crate::limits::GROUPS_PER_USER;
 use crate::records::{Entity, Kind};
-
-const GROUPS_PER_USER: usize = 10;
 
 fn named_user(request: &Request<'_>) -> Result<Entity> {
     request.find(Kind::User, request.params.required("UserName")?).cloned()

@@ -1,10 +1,10 @@
-//! Validation of names and policy documents.
+//! Validation of names, tags and policy documents.
 
 use std::ops::RangeInclusive;
 
-use casemate_aws_wire::{Error, Result, validate};
+use casemate_aws_wire::{Error, Params, Result, Tags, add_tags, limits, validate};
 
-use crate::policy::{Policy, PolicyKind};
+use crate::policy::{Policy, PolicyKind, same_key};
 
 pub(crate) fn check_name<'a>(
     member: &str,
@@ -15,6 +15,25 @@ pub(crate) fn check_name<'a>(
     let valid = name.chars().all(|c| c.is_ascii_alphanumeric() || "_+=,.@-".contains(c));
     validate::require(member, valid, "contain only letters, digits and _+=,.@-")?;
     Ok(name)
+}
+
+/// The request's `Tags`, whose keys must differ in more than case.
+pub(super) fn requested_tags(params: &Params) -> Result<Tags> {
+    let tags = add_tags(Tags::new(), &params.tags("Tags.member")?)?;
+    let repeats = |(at, key): (usize, &String)| tags.keys().take(at).any(|it| same_key(it, key));
+    if tags.len() < params.structures("Tags.member").len() || tags.keys().enumerate().any(repeats) {
+        let message = "Duplicate tag keys found. Tag keys are case insensitive.";
+        return Err(Error::new("InvalidInput", message));
+    }
+    Ok(tags)
+}
+
+pub(super) fn removed_tag_keys(params: &Params) -> Result<Vec<&str>> {
+    let keys = params.strings("TagKeys.member");
+    validate::length("tagKeys", keys.len(), 0..=limits::TAGS)?;
+    keys.iter()
+        .try_for_each(|key| validate::length("tagKeys", key.chars().count(), 1..=128))?;
+    Ok(keys)
 }
 
 pub(super) fn check_quota(what: &str, wanted: usize, quota: usize) -> Result<()> {

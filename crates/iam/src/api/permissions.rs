@@ -6,12 +6,9 @@ use serde_json::json;
 use super::input::{check_document, check_name, check_quota, document_size};
 use super::request::{Outcome, Request, missing};
 use super::view;
+use crate::limits::{ATTACHED_PER_IDENTITY, INLINE_SIZE};
 use crate::policy::PolicyKind;
 use crate::records::{Entity, Kind};
-
-/// The total for one identity.
-const INLINE_SIZE: usize = 10_240;
-const ATTACHED_PER_IDENTITY: usize = 20;
 
 pub(super) fn put_inline(request: &Request<'_>) -> Result<Outcome> {
     let mut entity = request.target()?;

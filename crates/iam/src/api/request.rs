@@ -3,9 +3,37 @@
 use casemate_aws_wire::{Error, PageRequest, Params, Result, Tags};
 use serde_json::{Value, json};
 
+use super::input::{removed_tag_keys, requested_tags};
 use crate::policy::{Access, tag_context};
 use crate::records::{Entity, Kind};
 use crate::{Call, builtin};
+
+/// The parameters of all operations. Events omit any other.
+const PARAMETERS: &[&str] = &[
+    "AccessKeyId",
+    "AssumeRolePolicyDocument",
+    "Description",
+    "GroupName",
+    "Marker",
+    "MaxItems",
+    "MaxSessionDuration",
+    "OnlyAttached",
+    "Path",
+    "PathPrefix",
+    "PermissionsBoundary",
+    "PolicyArn",
+    "PolicyDocument",
+    "PolicyName",
+    "RoleName",
+    "Scope",
+    "SetAsDefault",
+    "Status",
+    "TagKeys.member.N",
+    "Tags.member.N.Key",
+    "Tags.member.N.Value",
+    "UserName",
+    "VersionId",
+];
 
 pub(super) enum Outcome {
     Read(Value),
@@ -39,7 +67,7 @@ pub(super) struct Request<'a> {
 impl<'a> Request<'a> {
     pub(super) fn new(call: &'a Call<'a>, kind: Kind, entities: Vec<Entity>) -> Result<Self> {
         let params = call.input.params()?;
-        call.record_parameters(&params);
+        call.record_query(&params, PARAMETERS);
         Ok(Self { call, params, kind, entities })
     }
 
@@ -93,24 +121,30 @@ impl<'a> Request<'a> {
     pub(super) fn authorize(&self, action: &str, arn: &str, entity: Option<&Entity>) -> Result<()> {
         let is = |verb: &str| self.call.operation.strip_suffix(self.kind.noun()) == Some(verb);
         let requested = if is("Create") || is("Tag") {
-            self.params.tags("Tags.member")?
+            requested_tags(&self.params)?
         } else if is("Untag") {
-            let keys = self.params.strings("TagKeys.member").into_iter();
+            let keys = removed_tag_keys(&self.params)?.into_iter();
             keys.map(|key| (key.into(), String::new())).collect()
         } else {
             Tags::new()
         };
         let attaches = action.starts_with("Attach") || action.starts_with("Detach");
-        let bounds = is("Create") || (action.starts_with("Put") && action.ends_with("Boundary"));
+        let creates_principal = is("Create") && matches!(self.kind, Kind::User | Kind::Role);
+        let bounds =
+            creates_principal || (action.starts_with("Put") && action.ends_with("Boundary"));
         let parameter = |name| Vec::from_iter(self.params.get(name).map(str::to_owned));
-        let tags = entity.map(|entity| entity.tags.clone()).unwrap_or_default();
+        // The permission to tag a new entity cannot rest on the tags that it is about to get.
+        let new_tags = (is("Create") && action == self.call.operation).then_some(&requested);
+        let none = Tags::new();
+        let tags = entity.map(|entity| &entity.tags).or(new_tags).unwrap_or(&none);
         let context = |key: &str| match key {
             "iam:policyarn" if attaches => parameter("PolicyArn"),
             "iam:permissionsboundary" if bounds => parameter("PermissionsBoundary"),
             "iam:permissionsboundary" => Vec::from_iter(entity.and_then(|e| e.boundary.clone())),
+            _ if is("Untag") && key.starts_with("aws:requesttag/") => Vec::new(),
             _ => tag_context(
                 &key.replacen("iam:resourcetag", "aws:resourcetag", 1),
-                &tags,
+                tags,
                 &requested,
             ),
         };

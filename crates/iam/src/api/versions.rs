@@ -6,11 +6,9 @@ use serde_json::{Value, json};
 use super::input::{check_document, check_quota};
 use super::request::{Outcome, Request, conflict, missing};
 use super::view;
+use crate::limits::{POLICY_SIZE, VERSIONS_PER_POLICY};
 use crate::policy::PolicyKind;
 use crate::records::Entity;
-
-const POLICY_SIZE: usize = 6144;
-const VERSIONS_PER_POLICY: usize = 5;
 
 /// Adds the request's `PolicyDocument` and returns its version id.
 pub(super) fn add(policy: &mut Entity, params: &Params) -> Result<String> {

@@ -1,5 +1,6 @@
 //! The `Condition` element.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::net::IpAddr;
 
@@ -7,13 +8,14 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use casemate_aws_wire::Timestamp;
 use ipnet::IpNet;
 
-use super::Context;
-use super::pattern::{self, Template, Token};
+use super::Budget;
+use super::evaluation::{Evaluation, is_callers_tag};
+use super::pattern::{self, Template, Token, Unresolved};
 
 /// One value of a condition, with the comparison that its operator makes.
 #[derive(Debug)]
 enum Test {
-    Text(fn(&[Token], &str) -> bool, Template),
+    Text(fn(&[Token], &str, &Budget) -> bool, Template),
     Number(fn(Ordering) -> bool, f64),
     Date(fn(Ordering) -> bool, i64),
     Bool(bool),
@@ -21,24 +23,33 @@ enum Test {
     Address(IpNet),
 }
 
-fn equals(expected: &[Token], actual: &str) -> bool {
-    expected.iter().map(|token| token.symbol()).eq(actual.chars())
+fn equals(expected: &[Token], actual: &str, budget: &Budget) -> bool {
+    let pairs = expected.iter().zip(actual.chars());
+    let common = pairs.take_while(|(token, symbol)| token.symbol() == *symbol).count();
+    budget.spend(4 + 2 * common);
+    common == expected.len() && actual.chars().nth(common).is_none()
 }
 
-fn equals_ignoring_case(expected: &[Token], actual: &str) -> bool {
-    let expected = expected.iter().flat_map(|token| token.symbol().to_lowercase());
-    expected.eq(actual.chars().flat_map(char::to_lowercase))
+fn equals_ignoring_case(expected: &[Token], actual: &str, budget: &Budget) -> bool {
+    let expected = expected.iter().flat_map(|token| pattern::fold(token.symbol()));
+    let actual = actual.chars().take_while(|symbol| budget.spend(fold_steps(*symbol)));
+    expected.eq(actual.flat_map(pattern::fold))
 }
 
-fn like(expected: &[Token], actual: &str) -> bool {
-    pattern::matches(expected, actual.chars())
+fn fold_steps(symbol: char) -> usize {
+    if symbol.is_ascii() { 8 } else { 32 }
+}
+
+fn like(expected: &[Token], actual: &str, budget: &Budget) -> bool {
+    pattern::matches(expected, actual.chars(), budget)
 }
 
 /// Compares the six parts of an ARN one by one.
-fn arn_like(expected: &[Token], actual: &str) -> bool {
+fn arn_like(expected: &[Token], actual: &str, budget: &Budget) -> bool {
+    budget.spend(64 + expected.len() + actual.len() / 8);
     let expected: Vec<_> = expected.splitn(6, |token| token.symbol() == ':').collect();
     let actual: Vec<_> = actual.splitn(expected.len(), ':').collect();
-    expected.len() == actual.len() && expected.iter().zip(actual).all(|(e, a)| like(e, a))
+    expected.len() == actual.len() && expected.iter().zip(actual).all(|(e, a)| like(e, a, budget))
 }
 
 fn number(text: &str) -> Option<f64> {
@@ -94,15 +105,42 @@ impl Test {
         test.ok_or_else(|| format!("'{value}' is not a valid value for {operator}"))
     }
 
-    fn accepts(&self, actual: &str, context: Context<'_>) -> bool {
-        match self {
-            Self::Text(compare, template) => {
-                template.resolve(context).is_some_and(|expected| compare(&expected, actual))
+    /// Sets the flags of the values that pass. With `fold`, they are in lower case.
+    fn mark(
+        &self,
+        values: &[String],
+        passed: &mut [bool],
+        fold: bool,
+        request: &Evaluation<'_>,
+    ) -> Result<(), Unresolved> {
+        let budget = request.budget;
+        let mut expected = match self {
+            Self::Text(_, template) => template.resolve(request)?,
+            _ => Cow::default(),
+        };
+        if fold && budget.spend(expected.iter().map(|token| fold_steps(token.symbol())).sum()) {
+            expected = pattern::fold_tokens(&expected).into();
+        }
+        for (actual, passed) in values.iter().zip(passed) {
+            if !budget.spend(2) {
+                break;
             }
+            *passed = *passed || self.accepts(&expected, actual, budget);
+        }
+        Ok(())
+    }
+
+    fn accepts(&self, expected: &[Token], actual: &str, budget: &Budget) -> bool {
+        match self {
+            Self::Text(compare, _) => compare(expected, actual, budget),
+            // The other tests parse the value.
+            _ if !budget.spend(64 + 2 * actual.len()) => false,
             Self::Number(order, bound) => {
                 number(actual).and_then(|actual| actual.partial_cmp(bound)).is_some_and(order)
             }
-            Self::Date(order, bound) => date(actual).is_some_and(|actual| order(actual.cmp(bound))),
+            Self::Date(order, bound) => {
+                budget.spend(512) && date(actual).is_some_and(|actual| order(actual.cmp(bound)))
+            }
             Self::Bool(expected) => boolean(actual) == Some(*expected),
             Self::Binary(expected) => BASE64_STANDARD.decode(actual).as_ref() == Ok(expected),
             Self::Address(range) => network(actual).is_some_and(|actual| range.contains(&actual)),
@@ -114,6 +152,8 @@ impl Test {
 enum Quantifier {
     AnyValue,
     AllValues,
+    /// A negated operator without a prefix.
+    NoValue,
     /// The `Null` operator, which tests whether the key is absent.
     Absence,
 }
@@ -142,7 +182,7 @@ impl Condition {
             _ if operator == "Null" => Quantifier::Absence,
             _ if base == "Null" => return Err("Null takes no prefix or suffix".into()),
             "ForAllValues" => Quantifier::AllValues,
-            "" if negated => Quantifier::AllValues,
+            "" if negated => Quantifier::NoValue,
             "" | "ForAnyValue" => Quantifier::AnyValue,
             _ => return Err(format!("{operator} is not a condition operator")),
         };
@@ -151,16 +191,47 @@ impl Condition {
         Ok(Self { key: key.to_lowercase(), quantifier, negated, if_exists: base != name, tests })
     }
 
-    pub(super) fn is_satisfied(&self, context: Context<'_>) -> bool {
-        let values = context(&self.key);
-        let passes = |value: &String| {
-            self.tests.iter().any(|test| test.accepts(value, context)) != self.negated
-        };
-        match self.quantifier {
-            _ if self.if_exists && values.is_empty() => true,
-            Quantifier::AnyValue => values.iter().any(passes),
-            Quantifier::AllValues => values.iter().all(passes),
-            Quantifier::Absence => passes(&values.is_empty().to_string()),
+    /// The key, if `ForAllValues` is applied to it.
+    pub(super) fn key_for_all_values(&self) -> Option<&str> {
+        matches!(self.quantifier, Quantifier::AllValues).then_some(&self.key)
+    }
+
+    /// Where the case of a tag key allows several readings, any of them satisfies the condition of
+    /// a Deny, and all must satisfy that of an Allow.
+    pub(super) fn is_satisfied(&self, request: &Evaluation<'_>, denies: bool) -> bool {
+        let values = request.values(&self.key);
+        let holds = |values: &[String], fold| self.holds(values, fold, request).unwrap_or(denies);
+        if values.len() > 1 && is_callers_tag(&self.key) {
+            let decisive = values.chunks(1).any(|value| holds(value, false) == denies);
+            return decisive == denies;
         }
+        let satisfied = holds(&values, false);
+        if satisfied == denies || !request.ignores_case_of(&self.key) {
+            return satisfied;
+        }
+        request.budget.spend(values.iter().flat_map(|value| value.chars()).map(fold_steps).sum());
+        let fold = |value: &String| value.chars().flat_map(pattern::fold).collect();
+        holds(&values.iter().map(fold).collect::<Vec<_>>(), true)
+    }
+
+    /// `None` if a variable is ambiguous.
+    fn holds(&self, values: &[String], fold: bool, request: &Evaluation<'_>) -> Option<bool> {
+        let values = match self.quantifier {
+            Quantifier::Absence => &[values.is_empty().to_string()],
+            Quantifier::AnyValue if values.is_empty() => return Some(self.if_exists),
+            _ if values.is_empty() => return Some(true),
+            _ => values,
+        };
+        let mut passed = vec![false; values.len()];
+        for test in self.tests.iter().take_while(|_| request.budget.spend(8)) {
+            if test.mark(values, &mut passed, fold, request) == Err(Unresolved::Ambiguous) {
+                return None;
+            }
+        }
+        request.budget.spend(32 + values.len());
+        Some(match self.quantifier {
+            Quantifier::AnyValue | Quantifier::Absence => passed.contains(&!self.negated),
+            Quantifier::AllValues | Quantifier::NoValue => !passed.contains(&self.negated),
+        })
     }
 }

@@ -2,13 +2,10 @@
 
 use std::sync::Arc;
 
-use super::{Context, Policy, PrincipalIds, PrincipalMatch};
+use super::document::Verdict;
+use super::evaluation::Evaluation;
+use super::{Budget, Context, Denial, Policy, PolicyType, PrincipalIds, PrincipalMatch};
 use crate::caller::{Caller, CallerKind};
-
-const IDENTITY: &str = "identity-based policy";
-const RESOURCE: &str = "resource-based policy";
-const SESSION: &str = "session policy";
-const BOUNDARY: &str = "permissions boundary";
 
 /// The policy attached to a resource.
 #[derive(Clone, Copy)]
@@ -45,65 +42,97 @@ impl<'a> Access<'a> {
         let (policy, grant) = (ResourcePolicy::None, PrincipalMatch::None);
         Self { action, resource, owner: None, policy, grant, context: &|_| Vec::new() }
     }
+
+    /// The resource's account, unless it is the caller's.
+    pub(crate) fn other_owner(&self, caller: &Caller) -> Option<&'a str> {
+        self.owner.filter(|owner| *owner != caller.account)
+    }
 }
 
-/// Why access is denied. Each variant names the type of policy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Denial {
-    /// A Deny statement applies.
-    Explicit(&'static str),
-    /// No Allow statement applies.
-    Implicit(&'static str),
+/// Which of the caller's own policies allow a request that no policy denies.
+struct Allowed {
+    identity: bool,
+    session: bool,
+    boundary: bool,
 }
 
-impl Denial {
-    /// The reason, as it ends an access-denied message.
-    #[must_use]
-    pub fn reason(self, action: &str) -> String {
-        match self {
-            Self::Explicit(IDENTITY) => format!("with an explicit deny in an {IDENTITY}"),
-            Self::Explicit(kind) => format!("with an explicit deny in a {kind}"),
-            Self::Implicit(kind) => format!("because no {kind} allows the {action} action"),
+fn resource_verdict(request: &Evaluation<'_>) -> Verdict {
+    match request.access.policy {
+        ResourcePolicy::None => Verdict::default(),
+        ResourcePolicy::Optional(policy, ids) | ResourcePolicy::Required(policy, ids) => {
+            policy.evaluate(request, ids)
         }
     }
 }
 
-/// Decides whether `caller` may perform `access`.
-pub fn decide(caller: &Caller, access: &Access<'_>) -> Result<(), Denial> {
-    let evaluate = |policy: &Policy, ids, kind| {
-        let allowed = policy.evaluate(caller, ids, access.action, access.resource, access.context);
-        allowed.ok_or(Denial::Explicit(kind))
-    };
-    let any_allows = |policies: &[Arc<Policy>], kind| {
-        policies.iter().try_fold(false, |allowed, policy| {
-            Ok::<_, Denial>(
-                evaluate(policy, PrincipalIds::NONE, kind)? != PrincipalMatch::None || allowed,
-            )
-        })
-    };
-    let within = |limit: &Option<Vec<Arc<Policy>>>, kind| {
-        limit.as_ref().map_or(Ok(true), |policies| any_allows(policies, kind))
-    };
-    let by_identity = any_allows(&caller.policies, IDENTITY)? || caller.kind == CallerKind::Root;
-    let by_session = within(&caller.session_policies, SESSION)?;
-    let by_boundary = within(&caller.boundary, BOUNDARY)?;
-    let (by_resource, required) = match access.policy {
-        ResourcePolicy::None => (PrincipalMatch::None, false),
-        ResourcePolicy::Optional(policy, ids) => (evaluate(policy, ids, RESOURCE)?, false),
-        ResourcePolicy::Required(policy, ids) => (evaluate(policy, ids, RESOURCE)?, true),
-    };
+fn any_allows(
+    request: &Evaluation<'_>,
+    policies: &[Arc<Policy>],
+    policy_type: PolicyType,
+) -> Result<bool, Denial> {
+    let mut any = false;
+    for policy in policies {
+        let Verdict { allowed, denied_by } = policy.evaluate(request, PrincipalIds::NONE);
+        if denied_by.is_some() {
+            let policy = policy.name().map(Into::into);
+            return Err(Denial::ExplicitDeny { policy_type, policy, statement: denied_by });
+        }
+        any |= allowed != PrincipalMatch::None;
+    }
+    Ok(any)
+}
 
-    let require = |allowed: bool, kind| allowed.then_some(()).ok_or(Denial::Implicit(kind));
-    let same_account = access.owner.is_none_or(|owner| owner == caller.account);
-    if same_account && by_resource == PrincipalMatch::Exact {
+fn unless_denied(request: &Evaluation<'_>, resource: &Verdict) -> Result<Allowed, Denial> {
+    let caller = request.caller;
+    let within = |limit: &Option<Vec<Arc<Policy>>>, policy_type| {
+        limit.as_ref().map_or(Ok(true), |policies| any_allows(request, policies, policy_type))
+    };
+    let allowed = Allowed {
+        identity: any_allows(request, &caller.policies, PolicyType::Identity)?
+            || caller.kind == CallerKind::Root,
+        session: within(&caller.session_policies, PolicyType::Session)?,
+        boundary: within(&caller.boundary, PolicyType::Boundary)?,
+    };
+    if let Some(statement) = &resource.denied_by {
+        let statement = request.access.other_owner(caller).is_none().then(|| statement.clone());
+        let policy_type = PolicyType::Resource;
+        return Err(Denial::ExplicitDeny { policy_type, policy: None, statement });
+    }
+    if request.budget.is_exhausted() {
+        return Err(Denial::TooComplex);
+    }
+    Ok(allowed)
+}
+
+/// Fails if a Deny statement applies, and asks for no Allow.
+pub fn check_denies(caller: &Caller, access: &Access<'_>, budget: &Budget) -> Result<(), Denial> {
+    let request = &Evaluation::new(caller, access, budget);
+    unless_denied(request, &resource_verdict(request)).map(drop)
+}
+
+/// Decides whether `caller` may perform `access`.
+pub fn decide(caller: &Caller, access: &Access<'_>, budget: &Budget) -> Result<(), Denial> {
+    let request = &Evaluation::new(caller, access, budget);
+    let resource = resource_verdict(request);
+    let same_account = access.other_owner(caller).is_none();
+    let shared = resource.allowed.max(access.grant) != PrincipalMatch::None;
+    // This comes first, or a stranger could read the resource's tags through the conditions of
+    // their own Deny statements.
+    if !same_account && !shared {
+        return Err(Denial::NOT_SHARED);
+    }
+    let allowed = unless_denied(request, &resource)?;
+    if same_account && resource.allowed == PrincipalMatch::Exact {
         return Ok(());
     }
-    if required || !same_account {
-        require(by_resource.max(access.grant) != PrincipalMatch::None, RESOURCE)?;
-    }
-    let direct = (same_account && by_resource == PrincipalMatch::Role)
+    let require = |allowed: bool, policy_type| {
+        allowed.then_some(()).ok_or(Denial::ImplicitDeny { policy_type })
+    };
+    let required = matches!(access.policy, ResourcePolicy::Required(..));
+    require(shared || !required, PolicyType::Resource)?;
+    let direct = (same_account && resource.allowed == PrincipalMatch::Role)
         || access.grant >= PrincipalMatch::Role;
-    require(direct || by_identity, IDENTITY)?;
-    require(by_boundary, BOUNDARY)?;
-    require(by_session, SESSION)
+    require(direct || allowed.identity, PolicyType::Identity)?;
+    require(allowed.boundary, PolicyType::Boundary)?;
+    require(allowed.session, PolicyType::Session)
 }

@@ -2,12 +2,12 @@
 
 use casemate_aws_wire::Arn;
 
+use super::PrincipalIds;
 use super::condition::Condition;
-use super::pattern::{self, Template, Token};
+use super::evaluation::Evaluation;
+use super::pattern::{self, Template, Token, Unresolved};
 use super::principal::{Principal, PrincipalMatch};
 use super::syntax::{Members, Node};
-use super::{Context, PrincipalIds};
-use crate::caller::Caller;
 
 /// Why a document is not a policy.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -52,6 +52,7 @@ impl<T> Element<T> {
 
 #[derive(Debug)]
 struct Statement {
+    sid: Option<String>,
     denies: bool,
     principals: Option<Element<Principal>>,
     actions: Element<Vec<Token>>,
@@ -109,9 +110,9 @@ fn reject_rest(members: &Members) -> Result<(), String> {
 impl Statement {
     fn parse(node: Node, kind: PolicyKind, with_variables: bool) -> Result<Self, String> {
         let members = &mut node.into_object("Statement")?;
-        take_text(members, "Sid")?;
         let resources = |node| parse_resources(node, with_variables);
         let statement = Self {
+            sid: take_text(members, "Sid")?.filter(|sid| !sid.is_empty()),
             denies: match take_text(members, "Effect")?.as_deref() {
                 Some("Allow") => false,
                 Some("Deny") => true,
@@ -133,12 +134,13 @@ impl Statement {
         Ok(statement)
     }
 
-    fn names(&self, caller: &Caller, ids: &PrincipalIds) -> PrincipalMatch {
+    fn names(&self, request: &Evaluation<'_>, ids: &PrincipalIds) -> PrincipalMatch {
         let Some(Element { negated, values }) = &self.principals else {
             return PrincipalMatch::Exact;
         };
+        request.budget.spend(32 * values.len());
         let closest =
-            values.iter().map(|named| named.matches(caller, ids)).max().unwrap_or_default();
+            values.iter().map(|named| named.matches(request.caller, ids)).max().unwrap_or_default();
         match negated {
             false => closest,
             true if closest >= PrincipalMatch::Role => PrincipalMatch::None,
@@ -146,24 +148,39 @@ impl Statement {
         }
     }
 
-    fn covers(&self, action: &str, resource: &str, context: Context<'_>) -> bool {
-        let action = action.chars().map(|symbol| symbol.to_ascii_lowercase());
+    fn covers(&self, request: &Evaluation<'_>) -> bool {
+        let Evaluation { access, budget, .. } = request;
+        let action = access.action.chars().map(|symbol| symbol.to_ascii_lowercase());
         let covers_resource = |resources: &Element<Template>| {
-            resources.selects(|template| match template.resolve(context) {
-                Some(tokens) => pattern::matches(&tokens, resource.chars()),
+            resources.selects(|template| match template.resolve(request) {
+                Ok(tokens) => pattern::matches(&tokens, access.resource.chars(), budget),
                 // An unresolved variable must not widen an Allow with NotResource.
-                None => resources.negated && !self.denies,
+                Err(Unresolved::Missing) => resources.negated && !self.denies,
+                Err(Unresolved::Ambiguous) => resources.negated != self.denies,
             })
         };
-        self.actions.selects(|tokens| pattern::matches(tokens, action.clone()))
+        let holds = |condition: &Condition| {
+            !budget.is_exhausted() && condition.is_satisfied(request, self.denies)
+        };
+        self.actions.selects(|tokens| pattern::matches(tokens, action.clone(), budget))
             && self.resources.as_ref().is_none_or(covers_resource)
-            && self.conditions.iter().all(|condition| condition.is_satisfied(context))
+            && self.conditions.iter().all(holds)
     }
+}
+
+/// What the statements of one policy say about a request.
+#[derive(Default)]
+pub(super) struct Verdict {
+    /// How closely the Allow statements that apply name the caller.
+    pub(super) allowed: PrincipalMatch,
+    /// The first Deny statement that applies: its `Sid`, or else `#` and its position.
+    pub(super) denied_by: Option<String>,
 }
 
 /// A parsed policy.
 #[derive(Debug)]
 pub struct Policy {
+    name: Option<String>,
     statements: Vec<Statement>,
 }
 
@@ -186,7 +203,7 @@ impl Policy {
         reject_rest(members)?;
         let statements = statements.into_list("Statement")?.into_iter();
         let statements = statements.map(|node| Statement::parse(node, kind, with_variables));
-        Ok(Self { statements: statements.collect::<Result<_, _>>()? })
+        Ok(Self { name: None, statements: statements.collect::<Result<_, _>>()? })
     }
 
     /// Every principal that the policy names.
@@ -194,25 +211,46 @@ impl Policy {
         self.statements.iter().flat_map(|s| &s.principals).flat_map(|element| &element.values)
     }
 
-    /// How closely the Allow statements that apply name the caller, or `None` if a Deny applies.
-    pub(super) fn evaluate(
-        &self,
-        caller: &Caller,
-        ids: &PrincipalIds,
-        action: &str,
-        resource: &str,
-        context: Context<'_>,
-    ) -> Option<PrincipalMatch> {
-        let mut allowed = PrincipalMatch::None;
-        for statement in &self.statements {
-            let named = statement.names(caller, ids);
-            if named != PrincipalMatch::None && statement.covers(action, resource, context) {
-                if statement.denies {
-                    return None;
-                }
-                allowed = allowed.max(named);
+    /// Sets the name by which denials refer to the policy.
+    #[must_use]
+    pub fn named(self, name: String) -> Self {
+        Self { name: Some(name), ..self }
+    }
+
+    pub(super) fn name(&self) -> Option<&str> {
+        self.name.as_deref()
+    }
+
+    /// The condition keys, in lower case, to which the policy applies `ForAllValues`.
+    pub fn keys_for_all_values(&self) -> impl Iterator<Item = &str> {
+        let conditions = self.statements.iter().flat_map(|statement| &statement.conditions);
+        conditions.filter_map(Condition::key_for_all_values)
+    }
+
+    /// The verdict is incomplete if the request's budget runs out.
+    pub(super) fn evaluate(&self, request: &Evaluation<'_>, ids: &PrincipalIds) -> Verdict {
+        let mut verdict = Verdict::default();
+        let statements = self.statements.iter().take_while(|_| request.budget.spend(8));
+        for (position, statement) in (1..).zip(statements) {
+            let named = statement.names(request, ids);
+            let decided = if statement.denies {
+                verdict.denied_by.is_some()
+            } else {
+                named <= verdict.allowed
+            };
+            if named == PrincipalMatch::None
+                || decided
+                || !statement.covers(request)
+                || request.budget.is_exhausted()
+            {
+                continue;
+            }
+            match (statement.denies, &statement.sid) {
+                (true, Some(sid)) => verdict.denied_by = Some(format!("{sid:.128}")),
+                (true, None) => verdict.denied_by = Some(format!("#{position}")),
+                (false, _) => verdict.allowed = named,
             }
         }
-        Some(allowed)
+        verdict
     }
 }

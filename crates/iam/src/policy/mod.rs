@@ -1,8 +1,11 @@
 //! The IAM policy language. Parsing and evaluation are pure functions.
 
+mod budget;
 mod condition;
 mod decision;
+mod denial;
 mod document;
+mod evaluation;
 mod ids;
 mod pattern;
 mod principal;
@@ -10,10 +13,12 @@ mod syntax;
 #[cfg(test)]
 mod tests;
 
-pub use decision::{Access, Denial, ResourcePolicy, decide};
+pub use budget::Budget;
+pub use decision::{Access, ResourcePolicy, check_denies, decide};
+pub use denial::{Denial, PolicyType};
 pub use document::{MalformedPolicy, Policy, PolicyKind};
 pub use ids::PrincipalIds;
-pub use pattern::wildcard_match;
+pub use pattern::Wildcard;
 pub use principal::{Principal, PrincipalMatch};
 
 /// Returns the values of a condition key, or none if the request lacks the key. The key is passed
@@ -35,9 +40,15 @@ pub fn tag_context(
     }
 }
 
-/// The values of the entries whose key, in lower case, is `name`.
+/// Whether two tag keys differ at most in case.
+#[must_use]
+pub fn same_key(one: &str, other: &str) -> bool {
+    one.chars().flat_map(pattern::fold).eq(other.chars().flat_map(pattern::fold))
+}
+
+/// The values of the entries whose key is `name`, in any case.
 #[must_use]
 pub fn tag_values(tags: &casemate_aws_wire::Tags, name: &str) -> Vec<String> {
-    let named = tags.iter().filter(|(key, _)| key.to_lowercase() == name);
+    let named = tags.iter().filter(|(key, _)| same_key(key, name));
     named.map(|(_, value)| value.clone()).collect()
 }

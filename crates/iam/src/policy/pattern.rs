@@ -2,7 +2,8 @@
 
 use std::borrow::Cow;
 
-use super::Context;
+use super::Budget;
+use super::evaluation::{Evaluation, is_callers_tag};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Token {
@@ -33,24 +34,59 @@ pub(super) fn tokens(text: &str) -> Vec<Token> {
     text.chars().map(Token::of).collect()
 }
 
-/// Whether `text` matches `pattern`, in which `*` is any run of characters and `?` is any one.
-#[must_use]
-pub fn wildcard_match(pattern: &str, text: &str) -> bool {
-    matches(&tokens(pattern), text.chars())
+/// Lower case, without the final form of sigma, which depends on the position in a word.
+pub(super) fn fold(symbol: char) -> impl Iterator<Item = char> + Clone {
+    if symbol == 'ς' { 'σ' } else { symbol }.to_lowercase()
+}
+
+pub(super) fn fold_tokens(pattern: &[Token]) -> Vec<Token> {
+    let mut folded = Vec::with_capacity(pattern.len());
+    for token in pattern {
+        match token {
+            Token::Literal(symbol) => folded.extend(fold(*symbol).map(Token::Literal)),
+            wildcard => folded.push(*wildcard),
+        }
+    }
+    folded
+}
+
+/// A pattern in which `*` is any run of characters and `?` is any one.
+pub struct Wildcard(Vec<Token>);
+
+impl Wildcard {
+    /// Every text is a valid pattern.
+    #[must_use]
+    pub fn new(pattern: &str) -> Self {
+        Self(tokens(pattern))
+    }
+
+    /// Whether all of `text` matches.
+    #[must_use]
+    pub fn matches(&self, text: &str, budget: &Budget) -> bool {
+        matches(&self.0, text.chars(), budget)
+    }
 }
 
 /// Backtracks only to the last `*`, so the time is at most the product of the lengths.
-pub(super) fn matches(mut pattern: &[Token], mut text: impl Iterator<Item = char> + Clone) -> bool {
-    let mut retry = None;
-    loop {
+pub(super) fn matches(
+    mut pattern: &[Token],
+    mut text: impl Iterator<Item = char> + Clone,
+    budget: &Budget,
+) -> bool {
+    let (mut retry, mut steps, limit) = (None, 2, budget.remaining());
+    let matched = loop {
+        steps += 1;
+        if steps >= limit {
+            break false;
+        }
         if let [Token::AnyRun, rest @ ..] = pattern {
             if rest.is_empty() {
-                return true;
+                break true;
             }
             (pattern, retry) = (rest, Some((rest, text.clone())));
             continue;
         }
-        let Some(symbol) = text.next() else { return pattern.is_empty() };
+        let Some(symbol) = text.next() else { break pattern.is_empty() };
         match (pattern, &mut retry) {
             ([first, rest @ ..], _) if [Token::AnyOne, Token::Literal(symbol)].contains(first) => {
                 pattern = rest;
@@ -59,9 +95,20 @@ pub(super) fn matches(mut pattern: &[Token], mut text: impl Iterator<Item = char
                 start.next();
                 (pattern, text) = (*after_run, start.clone());
             }
-            (_, None) => return false,
+            (_, None) => break false,
         }
-    }
+    };
+    budget.spend(steps);
+    matched
+}
+
+/// Why a template has no text.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unresolved {
+    /// A variable has no value.
+    Missing,
+    /// A variable names a tag that the caller has with different values.
+    Ambiguous,
 }
 
 #[derive(Debug)]
@@ -107,14 +154,28 @@ impl Template {
         Ok(template)
     }
 
-    /// Substitutes the variables, whose values never act as wildcards. `None` if one has no value.
-    pub(super) fn resolve(&self, context: Context<'_>) -> Option<Cow<'_, [Token]>> {
-        let mut resolved = Cow::Borrowed(self.tokens.as_slice());
-        for Variable { position, key, default } in self.variables.iter().rev() {
-            let values = context(key);
-            let value = if let [single] = values.as_slice() { single } else { default.as_ref()? };
-            resolved.to_mut().splice(*position..*position, value.chars().map(Token::Literal));
+    /// Substitutes the variables, whose values never act as wildcards.
+    pub(super) fn resolve(&self, request: &Evaluation<'_>) -> Result<Cow<'_, [Token]>, Unresolved> {
+        if self.variables.is_empty() {
+            return Ok(Cow::Borrowed(&self.tokens));
         }
-        Some(resolved)
+        let (mut resolved, mut copied) = (Vec::new(), 0);
+        for Variable { position, key, default } in &self.variables {
+            let values = request.values(key);
+            let value = match &*values {
+                [first, rest @ ..] if rest.iter().all(|other| other == first) => first,
+                [_, ..] if is_callers_tag(key) => return Err(Unresolved::Ambiguous),
+                _ => default.as_ref().ok_or(Unresolved::Missing)?,
+            };
+            if !request.budget.spend(2 * (position - copied + value.len())) {
+                return Err(Unresolved::Missing);
+            }
+            resolved.extend_from_slice(&self.tokens[copied..*position]);
+            resolved.extend(value.chars().map(Token::Literal));
+            copied = *position;
+        }
+        request.budget.spend(32 + self.tokens.len() - copied);
+        resolved.extend_from_slice(&self.tokens[copied..]);
+        Ok(Cow::Owned(resolved))
     }
 }

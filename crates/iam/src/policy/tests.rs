@@ -6,13 +6,17 @@ use proptest::prelude::{any, proptest};
 use serde_json::{Value, json};
 
 use super::{
-    Access, Denial, Policy, PolicyKind, PrincipalIds, ResourcePolicy, decide, wildcard_match,
+    Access, Budget, Denial, Policy, PolicyKind, PrincipalIds, ResourcePolicy, Wildcard, tag_context,
 };
 use crate::{Caller, CallerKind};
 
 const OWN: &str = "111111111111";
 const ROLE: &str = "arn:aws:iam::111111111111:role/app";
 const SESSION: &str = "arn:aws:sts::111111111111:assumed-role/app/one";
+
+fn decide(caller: &Caller, access: &Access<'_>) -> Result<(), Denial> {
+    super::decide(caller, access, &Budget::default())
+}
 
 fn document(members: Value) -> String {
     let mut statement = json!({ "Effect": "Allow", "Action": "KMS:De*", "Resource": "*" });
@@ -118,7 +122,8 @@ fn a_key_policy_combines_with_identity_and_session_policies() {
         let callers = [session(&[]), session(&[json!({})]), limited];
         assert_eq!(callers.map(|c| decide(&c, &access).is_ok()), expected, "{owner} {principal}");
         let denied = session(&[json!({}), json!({ "Effect": "Deny" })]);
-        assert!(matches!(decide(&denied, &access), Err(Denial::Explicit(_))));
+        let explicit = matches!(decide(&denied, &access), Err(Denial::ExplicitDeny { .. }));
+        assert_eq!(explicit, (owner, principal) != (other, other));
     }
 }
 
@@ -140,6 +145,80 @@ fn a_malformed_policy_names_its_fault() {
     }
 }
 
+#[test]
+fn a_stranger_learns_nothing_from_a_denial() {
+    let deny = json!({ "Sid": "Secret", "Effect": "Deny", "Principal": "*" });
+    let policy = Policy::parse(&document(deny), PolicyKind::Resource).unwrap();
+    let policy = ResourcePolicy::Required(&policy, PrincipalIds::NONE);
+    let own = Access { policy, ..Access::new("kms:Decrypt", "*") };
+    let foreign = Access { owner: Some("222222222222"), ..own };
+    let granted = Access { grant: super::PrincipalMatch::Role, ..foreign };
+    let reason = |access| decide(&session(&[]), access).unwrap_err().reason("kms:Decrypt");
+    assert_eq!(reason(&own), "with an explicit deny in a resource-based policy (statement Secret)");
+    assert_eq!(reason(&granted), "with an explicit deny in a resource-based policy");
+    assert_eq!(decide(&session(&[]), &foreign), Err(Denial::NOT_SHARED));
+}
+
+/// Whether an Allow with this condition applies to a request with these tags, and whether a Deny does.
+fn applies(action: &str, condition: &Value, tags: &[(&str, &str)]) -> (bool, bool) {
+    let tags = tags.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
+    let context = |key: &str| tag_context(&key.replace("principaltag", "requesttag"), &tags, &tags);
+    let access = Access { context: &context, ..Access::new(action, "*") };
+    let allow = json!({ "Action": "*", "Condition": condition });
+    let deny = json!({ "Action": "*", "Effect": "Deny", "Condition": condition });
+    let denied = decide(&session(&[json!({ "Action": "*" }), deny]), &access).is_err();
+    (decide(&session(&[allow]), &access).is_ok(), denied)
+}
+
+#[test]
+fn a_second_spelling_of_a_tag_key_gains_nothing() {
+    let both = [("Team", "web"), ("team", "payments"), ("wanted", "web")];
+    for condition in [
+        json!({ "StringEquals": { "aws:RequestTag/team": "web" } }),
+        json!({ "ForAnyValue:StringEquals": { "aws:RequestTag/team": "web" } }),
+        json!({ "StringNotEquals": { "aws:PrincipalTag/TEAM": "web" } }),
+        json!({ "StringEquals": { "aws:ResourceTag/wanted": "${aws:PrincipalTag/team, 'x'}" } }),
+        json!({ "StringNotEquals": { "aws:ResourceTag/wanted": "${aws:PrincipalTag/team}" } }),
+    ] {
+        assert_eq!(applies("kms:TagResource", &condition, &both), (false, true), "{condition}");
+    }
+    for (operator, key) in
+        [("ForAnyValue:StringEquals", "team"), ("ForAllValues:StringNotLike", "t*")]
+    {
+        let condition = json!({ operator: { "aws:TagKeys": key } });
+        assert_eq!(applies("iam:UntagUser", &condition, &[("TEAM", "")]), (false, true));
+        let (allowed, denied) = applies("kms:UntagResource", &condition, &[("TEAM", "")]);
+        assert_eq!(allowed, denied, "KMS's tag keys are case-sensitive");
+    }
+}
+
+#[test]
+fn a_request_that_exhausts_its_budget_is_denied() {
+    let context = |key: &str| match key {
+        "x:long" => vec!["a".repeat(30_000)],
+        _ => (0..4000).map(|number| number.to_string()).collect(),
+    };
+    let access = Access { context: &context, ..Access::new("kms:Decrypt", "*") };
+    for condition in [
+        json!({ "StringEquals": { "x:long": "${x:long}".repeat(500) } }),
+        json!({ "StringLike": { "x:long": format!("*{}b", "a".repeat(3000)) } }),
+        json!({ "ForAnyValue:DateLessThan": { "x:many": vec![0; 1000] } }),
+        json!({ "ForAnyValue:StringEqualsIgnoreCase": { "x:many": vec!["x"; 1000] } }),
+    ] {
+        let caller = session(&[json!({}), json!({ "Effect": "Deny", "Condition": condition })]);
+        assert_eq!(decide(&caller, &access), Err(Denial::TooComplex));
+    }
+}
+
+#[test]
+fn ordinary_policies_at_the_full_quotas_fit_the_budget() {
+    // 6,144 characters in each of 20 attached and two inline policies, of a user and ten groups.
+    let actions: Vec<_> = (0..250).map(|number| format!("kms:DescribeThing{number:04}")).collect();
+    let mut statements = vec![json!({ "Action": actions }); 11 * 22];
+    statements.push(json!({}));
+    assert_eq!(decide(&session(&statements), &Access::new("kms:Decrypt", "*")), Ok(()));
+}
+
 fn match_by_definition(pattern: &[u8], text: &[u8]) -> bool {
     match (pattern, text) {
         ([b'*', rest @ ..], _) => (0..=text.len()).any(|n| match_by_definition(rest, &text[n..])),
@@ -154,7 +233,7 @@ proptest! {
     #[test]
     fn wildcards_agree_with_their_definition(pattern in "[ab*?]{0,6}", text in "[ab]{0,7}") {
         let expected = match_by_definition(pattern.as_bytes(), text.as_bytes());
-        assert_eq!(wildcard_match(&pattern, &text), expected);
+        assert_eq!(Wildcard::new(&pattern).matches(&text, &Budget::default()), expected);
     }
 
     #[test]

@@ -108,7 +108,7 @@ pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
     request.authorize_operation()?;
     let mut aliases = Vec::<Alias>::new();
     if let Some(name) = &input.key_id {
-        let (key, _) = request.find(name).await?;
+        let key = request.find(name).await?.key;
         for name in &key.aliases {
             aliases.extend(database.get(&arn(&key.region, &key.account, name)).await?);
         }

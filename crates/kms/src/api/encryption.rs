@@ -5,9 +5,10 @@ use std::sync::Arc;
 use casemate_aws_wire::{Error, Output, Result, Tags};
 use casemate_database::Record;
 use casemate_sdk::{Buffer, Mechanism};
+use serde_json::json;
 
 use crate::ciphertext::{self, Ciphertext};
-use crate::errors::{ensure, invalid_ciphertext, stop_dry_run};
+use crate::errors::{ensure, incorrect_key, invalid_ciphertext, stop_dry_run};
 use crate::hsm::mechanisms;
 use crate::model::algorithms::{Algorithm, Spec, Usage};
 use crate::model::grant::GrantTokens;
@@ -18,6 +19,9 @@ use crate::request::{Found, KeyUse, Permission, Request};
 use crate::state::Kms;
 use crate::wire::Field::{Absent, Bytes, Str};
 use crate::wire::{Data, EncryptionContext, KeyId, Unsupported, enumeration, input};
+
+const FROM: &str = "kms:ReEncryptFrom";
+const TO: &str = "kms:ReEncryptTo";
 
 enumeration! {
     enum Modifier { IgnoreCiphertext = "IGNORE_CIPHERTEXT" }
@@ -126,24 +130,29 @@ impl<'a> Source<'a> {
         }
     }
 
-    async fn find_key(&self, request: &Request<'_>, name: Option<&'a str>) -> Result<Found<'a>> {
-        let (mut key, alias) = match (name, self) {
-            (Some(name), _) => request.find(name).await?,
+    async fn find_key(
+        &self,
+        request: &Request<'_>,
+        action: &str,
+        name: Option<&'a str>,
+    ) -> Result<Found<'a>> {
+        let mut found = match (name, self) {
+            (Some(name), _) => request.find_for(action, name).await?,
             (None, Self::Symmetric(blob)) => {
                 let key = request.kms.key(&path(request.call.region, &blob.key_id)).await?;
-                (key.ok_or_else(invalid_ciphertext)?, None)
+                Found::unnamed(key.ok_or_else(invalid_ciphertext)?)
             }
             (None, _) => return Err(Error::validation("A key id is required for this request.")),
         };
         // Another front end may have rotated the key a moment ago.
         if let Self::Symmetric(blob) = self
-            && blob.key_id == key.id
-            && key.materials.iter().all(|material| material.id != blob.material_id)
+            && blob.key_id == found.key.id
+            && found.key.materials.iter().all(|material| material.id != blob.material_id)
         {
-            let reloaded = Box::pin(request.kms.load_key(&key.id())).await?;
-            key = reloaded.map_or(key, Arc::new);
+            let reloaded = Box::pin(request.kms.load_key(&found.key.id())).await?;
+            found.key = reloaded.map_or(found.key, Arc::new);
         }
-        Ok((key, alias))
+        Ok(found)
     }
 
     async fn decrypt(&self, kms: &Kms, key: &Key, context: &Tags) -> Result<Buffer> {
@@ -172,12 +181,6 @@ impl<'a> Source<'a> {
     }
 }
 
-fn incorrect_key() -> Error {
-    let message =
-        "The key ID in the request does not identify a CMK that can perform this operation.";
-    Error::new("IncorrectKeyException", message)
-}
-
 pub(super) async fn encrypt(request: &Request<'_>, input: Encrypt) -> Result<Output> {
     let context = &input.encryption_context.0;
     let key_use = key_use(input.encryption_algorithm, context, &input.grant_tokens);
@@ -199,7 +202,7 @@ pub(super) async fn decrypt(request: &Request<'_>, input: Decrypt) -> Result<Out
     let key_use = key_use(input.encryption_algorithm, context, &input.grant_tokens);
     let (blob, modifiers) = (input.ciphertext_blob.as_deref(), input.dry_run_modifiers.as_deref());
     let source = Source::new(blob, key_use.algorithm, input.dry_run, modifiers)?;
-    let found = source.find_key(request, input.key_id.as_deref()).await?;
+    let found = source.find_key(request, request.action, input.key_id.as_deref()).await?;
     let key = request.admit_use(found, key_use).await?;
     let plaintext = source.decrypt(request.kms, &key, context).await?;
     stop_dry_run(input.dry_run)?;
@@ -219,14 +222,24 @@ pub(super) async fn re_encrypt(request: &Request<'_>, input: ReEncrypt) -> Resul
     let mut to = key_use(input.destination_encryption_algorithm, new_context, &input.grant_tokens);
     let (blob, modifiers) = (input.ciphertext_blob.as_deref(), input.dry_run_modifiers.as_deref());
     let source = Source::new(blob, from.algorithm, input.dry_run, modifiers)?;
-    let old = source.find_key(request, input.source_key_id.as_deref()).await?;
-    let new = request.find(&input.destination_key_id).await?;
+    let old = source.find_key(request, FROM, input.source_key_id.as_deref()).await?;
+    let new = request.find_for(TO, &input.destination_key_id).await?;
 
     let conditions =
-        &[("kms:reencryptonsamekey", if old.0.id == new.0.id { "true" } else { "false" })];
-    from.permission =
-        Permission { action: Some("kms:ReEncryptFrom"), conditions, ..from.permission };
-    to.permission = Permission { action: Some("kms:ReEncryptTo"), conditions, ..to.permission };
+        &[("kms:reencryptonsamekey", if old.key.id == new.key.id { "true" } else { "false" })];
+    from.permission = Permission { action: Some(FROM), conditions, ..from.permission };
+    to.permission = Permission { action: Some(TO), conditions, ..to.permission };
+    if old.key.account != new.key.account {
+        // Each owner sees only the half of the request that concerns its key.
+        let source =
+            json!({ "sourceKeyId": input.source_key_id, "sourceEncryptionContext": old_context });
+        let destination = json!({
+            "destinationKeyId": input.destination_key_id,
+            "destinationEncryptionContext": new_context,
+        });
+        request.call.record_parameters_for(&old.key.account, &source);
+        request.call.record_parameters_for(&new.key.account, &destination);
+    }
     let (old, new) = (request.admit_use(old, from).await?, request.admit_use(new, to).await?);
 
     let plaintext = source.decrypt(request.kms, &old, old_context).await?;

@@ -107,7 +107,10 @@ fn conditions(terms: &Terms) -> Vec<(&str, &str)> {
     let subset = constraints.and_then(|it| it.subset.as_ref()).and(Some("EncryptionContextSubset"));
     let optional = [
         ("kms:granteeprincipal", terms.grantee_principal.as_deref()),
+        ("kms:granteeserviceprincipal", terms.grantee_service_principal.as_deref()),
         ("kms:retiringprincipal", terms.retiring_principal.as_deref()),
+        ("kms:retiringserviceprincipal", terms.retiring_service_principal.as_deref()),
+        ("kms:grantconstraintsourcearn", constraints.and_then(|it| it.source_arn.as_deref())),
         ("kms:grantconstrainttype", equals.or(subset)),
     ];
     let operations = terms.operations.iter().map(|it| ("kms:grantoperations", it.as_str()));
@@ -240,7 +243,11 @@ pub(super) async fn list_retirable(request: &Request<'_>, input: ListRetirable) 
 async fn find(request: &Request<'_>, key_id: &str, id: &str) -> Result<Grant> {
     let grant = request.kms.database.get::<Grant>(id).await?;
     let grant = grant.filter(|grant| grant.scope() == path(request.call.region, key_id));
-    grant.ok_or_else(|| not_found(format!("Grant ID {id} not found")))
+    grant.ok_or_else(|| grant_not_found(id))
+}
+
+fn grant_not_found(id: &str) -> Error {
+    not_found(format!("Grant ID {id} not found"))
 }
 
 async fn remove(request: &Request<'_>, grant: &Grant, dry_run: Option<bool>) -> Result<Output> {
@@ -256,30 +263,45 @@ pub(super) async fn revoke(request: &Request<'_>, input: Revoke) -> Result<Outpu
     remove(request, &find(request, &key.id, &input.grant_id).await?, input.dry_run).await
 }
 
-pub(super) async fn retire(request: &Request<'_>, input: Retire) -> Result<Output> {
-    let grant = match (&input.grant_token, &input.key_id, &input.grant_id) {
+/// The grant that `RetireGrant` names. Of another account's key, the error does not tell whether
+/// the key or only the grant is missing.
+async fn find_retirable(request: &Request<'_>, input: &Retire) -> Result<Grant> {
+    match (&input.grant_token, &input.key_id, &input.grant_id) {
         (Some(token), ..) => {
             let (key_id, id) = token.ids()?;
-            find(request, key_id, id).await?
+            find(request, key_id, id).await
         }
-        (None, Some(key), Some(id)) => find(request, &request.find(key).await?.0.id, id).await?,
-        _ => return Err(Error::validation("Specify GrantToken, or both KeyId and GrantId.")),
+        (None, Some(key), Some(id)) => match request.find(key).await {
+            Ok(found) => find(request, &found.key.id, id).await,
+            Err(error) if error.code == "AccessDeniedException" => Err(grant_not_found(id)),
+            Err(error) => Err(error),
+        },
+        _ => Err(Error::validation("Specify GrantToken, or both KeyId and GrantId.")),
+    }
+}
+
+pub(super) async fn retire(request: &Request<'_>, input: Retire) -> Result<Output> {
+    let grant = find_retirable(request, &input).await?;
+    let (key, terms) = (request.find(&grant.key_arn).await?.key, &grant.terms);
+    let mut conditions = conditions(terms);
+    conditions.retain(|(name, _)| *name == "kms:grantconstrainttype");
+    let permission = Permission {
+        context: terms.constraints.as_ref().and_then(Constraints::context),
+        ..Permission::with(&conditions)
     };
-    let ((key, _), terms) = (request.find(&grant.key_arn).await?, &grant.terms);
     // The grant decides who may retire it; a key policy can only deny.
     let grantee_may = terms.operations.iter().any(|operation| operation == "RetireGrant");
     let grantee = terms.grantee_principal.as_ref().filter(|_| grantee_may);
     let allowed = [grantee, terms.retiring_principal.as_ref(), Some(&terms.issuing_account)];
     let best = allowed.into_iter().flatten().map(|name| request.matches_caller(name, &grant)).max();
-    match best.unwrap_or_default() {
-        PrincipalMatch::None => {
-            return Err(request.denied(&key.arn, "because the grant does not allow it"));
-        }
-        PrincipalMatch::Account => {
-            request.authorize_account(&key.arn, Some(&key), Permission::default())?;
-        }
-        PrincipalMatch::Role | PrincipalMatch::Exact => {}
+    let closeness = best.unwrap_or_default();
+    ensure(closeness != PrincipalMatch::None, || {
+        let name = input.key_id.as_deref().unwrap_or("*");
+        request.denied(name, "because the grant does not allow it")
+    })?;
+    if closeness == PrincipalMatch::Account && key.account == request.account() {
+        request.authorize_account(&key.arn, Some(&key), permission)?;
     }
-    request.authorize_granted(&key, Permission::default(), PrincipalMatch::Role)?;
+    request.authorize_granted(&key, permission, closeness)?;
     remove(request, &grant, input.dry_run).await
 }

@@ -7,6 +7,7 @@ use serde_json::json;
 
 use crate::errors::{ensure, invalid_state, not_found, unsupported};
 use crate::hsm::{keys, mechanisms};
+use crate::limits::TOKENS_MAX;
 use crate::model::DAY;
 use crate::model::algorithms::{Spec, WrappingAlgorithm};
 use crate::model::key::{ExpirationModel, ImportParameters, Key, KeyState, Material, Origin};
@@ -14,8 +15,6 @@ use crate::request::{Permission, Request};
 use crate::state::Kms;
 use crate::storage;
 use crate::wire::{Data, KeyId, Text, enumeration, input};
-
-const TOKENS_MAX: usize = 10;
 
 enumeration! {
     enum ImportType { New = "NEW_KEY_MATERIAL", Existing = "EXISTING_KEY_MATERIAL" }

@@ -13,7 +13,6 @@ use crate::group_commit::Write;
 use crate::model::algorithms::{Spec, Usage};
 use crate::model::grant::GrantTokens;
 use crate::model::key::{Key, Origin, Regions};
-use crate::model::records::LastUse;
 use crate::request::{Permission, Request, page};
 use crate::wire::{KeyId, Limit, Marker, Text, Unsupported, enumeration, input};
 
@@ -120,10 +119,10 @@ pub(super) async fn authorize_creation(
         request_tags: Some(&key.tags),
         ..Permission::with(conditions)
     };
-    // Requested tags are not yet resource tags.
-    let untagged = Key { tags: Tags::new(), ..key.clone() };
-    request.authorize_account("*", Some(&untagged), permission("kms:CreateKey"))?;
+    request.authorize_account("*", Some(key), permission("kms:CreateKey"))?;
     if !key.tags.is_empty() {
+        // The permission to tag a new key cannot rest on the tags that it is about to get.
+        let untagged = Key { tags: Tags::new(), ..key.clone() };
         request.authorize_account(&key.arn(), Some(&untagged), permission("kms:TagResource"))?;
     }
     if policy_given {
@@ -179,9 +178,8 @@ pub(super) async fn update_description(
 
 pub(super) async fn last_usage(request: &Request<'_>, input: LastUsage) -> Result<Output> {
     let key = request.key(&input.key_id).await?;
-    let unsaved = request.kms.unsaved_uses().get(&key.id()).cloned();
-    let saved = request.kms.database.get::<LastUse>(&key.id()).await?;
-    let used = unsaved.iter().chain(&saved).max_by_key(|used| used.time);
+    let used = request.last_use(&key).await?;
+    let used = used.as_ref();
     request.reply(json!({
         "KeyId": key.arn,
         "KeyCreationDate": Timestamp(key.created),

@@ -1,11 +1,15 @@
 //! Enabling, disabling and scheduled deletion.
 
+use std::sync::Arc;
+
 use casemate_aws_wire::{Output, Result, Timestamp};
 use serde_json::json;
 
 use crate::errors::{ensure, invalid_state};
+use crate::model::grant::GrantTokens;
 use crate::model::key::{Deletion, Key, KeyState};
 use crate::request::{Permission, Request};
+use crate::state::LoadedKey;
 use crate::wire::{KeyId, Number, input};
 
 input! {
@@ -14,29 +18,42 @@ input! {
 }
 
 pub(super) async fn enable(request: &Request<'_>, input: Named) -> Result<Output> {
-    set_enabled(request, &input.key_id, true).await
+    let key = request.key(&input.key_id).await?;
+    set_enabled(request, &key, true).await
 }
 
 pub(super) async fn disable(request: &Request<'_>, input: Named) -> Result<Output> {
-    set_enabled(request, &input.key_id, false).await
+    let key = key_to_withdraw(request, &input.key_id, &[]).await?;
+    set_enabled(request, &key, false).await
 }
 
-async fn set_enabled(request: &Request<'_>, name: &str, enabled: bool) -> Result<Output> {
-    let key = request.key(name).await?;
+/// Authorizes an operation that a policy can refuse while the key is in use.
+async fn key_to_withdraw(
+    request: &Request<'_>,
+    name: &str,
+    conditions: &[(&str, &str)],
+) -> Result<Arc<LoadedKey>> {
+    let found = request.find(name).await?;
+    let days = request.days_without_use(&found.key).await?.to_string();
+    let conditions = [conditions, &[("kms:trailingdayswithoutkeyusage", &days)]].concat();
+    request.admit(found, Permission::with(&conditions), &GrantTokens(Vec::new())).await
+}
+
+async fn set_enabled(request: &Request<'_>, key: &Key, enabled: bool) -> Result<Output> {
     let change = |key: &mut Key| {
         let state = key.state();
         ensure(matches!(state, KeyState::Enabled | KeyState::Disabled), || key.state_error(state))?;
         key.enabled = enabled;
         Ok(())
     };
-    request.kms.update(&key, change).await?;
+    request.kms.update(key, change).await?;
     request.reply_empty()
 }
 
 pub(super) async fn schedule_deletion(request: &Request<'_>, input: Schedule) -> Result<Output> {
     let window_days = input.pending_window_in_days.map_or(30, |days| days.0);
     let conditions = [("kms:schedulekeydeletionpendingwindowindays", &*window_days.to_string())];
-    let key = request.key_with(&input.key_id, Permission::with(&conditions)).await?;
+    let key = key_to_withdraw(request, &input.key_id, &conditions).await?;
     let change = |key: &mut Key| {
         key.require_not_deleting()?;
         key.enabled = false;

@@ -7,13 +7,11 @@ use serde_json::{Value, json};
 use super::tags::{self, Tag};
 use super::{keys, metadata, policies};
 use crate::errors::{ensure, limit_exceeded, unsupported};
+use crate::limits::REPLICAS_MAX;
 use crate::model::key::{Key, Regions};
 use crate::request::{Permission, Request};
 use crate::storage;
 use crate::wire::{KeyId, Text, input};
-
-/// Each change to a key rewrites all its replicas.
-const REPLICAS_MAX: usize = 50;
 
 input! {
     struct Replicate {
@@ -30,7 +28,7 @@ input! {
 /// The same call as if it were made in `region`, for the permissions that it needs there.
 fn call_in<'a>(call: &Call<'a>, member: &str, region: &'a str) -> Result<Call<'a>> {
     validate::require(member, validate::is_region(region), "be a region name")?;
-    Ok(Call::new(call.operation, region, call.caller, call.origin, call.input))
+    Ok(call.in_region(region))
 }
 
 fn regions_of_primary(key: &Key) -> Result<Regions> {

@@ -9,12 +9,11 @@ use casemate_iam::principals;
 
 use super::Request;
 use crate::errors::{ensure, limit_exceeded};
+use crate::limits::POLICY_BYTES_MAX;
 use crate::model::grant::{Grant, Terms};
 use crate::model::key::Key;
 use crate::model::root_arn;
 use crate::state::LoadedKey;
-
-const POLICY_BYTES_MAX: usize = 32_768;
 
 /// What the caller asks to do.
 #[derive(Clone, Copy, Default)]
@@ -24,6 +23,8 @@ pub(crate) struct Permission<'a> {
     /// Condition keys in lower case. A multivalued key is repeated.
     pub(crate) conditions: &'a [(&'a str, &'a str)],
     pub(crate) alias: Option<&'a str>,
+    /// What a denial calls the key, if the caller must not learn its ARN.
+    pub(crate) shown_as: Option<&'a str>,
     pub(crate) context: Option<&'a Tags>,
     pub(crate) request_tags: Option<&'a Tags>,
     pub(crate) new_grant: Option<&'a Terms>,
@@ -63,14 +64,31 @@ impl Request<'_> {
         permission: Permission<'_>,
         grant: PrincipalMatch,
     ) -> Result<()> {
-        self.call.authorize(&Access {
+        let access = Access {
             action: permission.action.unwrap_or(self.action),
             resource: &key.arn,
             owner: Some(&key.account),
             policy: ResourcePolicy::Required(&key.parsed_policy, &key.principal_ids),
             grant,
             context: &|name| self.condition(name, Some(key), &permission),
-        })
+        };
+        self.call.authorize_as(&access, permission.shown_as.unwrap_or(&key.arn))
+    }
+
+    /// Authorizes the use of a key that does not exist yet, so the event must not have its ARN.
+    pub(super) fn authorize_future_key(
+        &self,
+        key: &LoadedKey,
+        permission: Permission<'_>,
+        name: &str,
+    ) -> Result<()> {
+        let action = permission.action.unwrap_or(self.action);
+        let decision = self.call.decide(&Access {
+            policy: ResourcePolicy::Required(&key.parsed_policy, &key.principal_ids),
+            context: &|name| self.condition(name, Some(key), &permission),
+            ..Access::new(action, &key.arn)
+        });
+        decision.map_err(|denial| self.call.deny(action, name, denial))
     }
 
     /// Whether the caller may perform `action` on `key`, or without one on `*`. Records nothing.
@@ -133,6 +151,15 @@ impl Request<'_> {
         })?;
         let policy = Policy::parse(document, PolicyKind::Resource)
             .map_err(|error| malformed(&error.to_string()))?;
+        let is_single_valued = |key: &str| {
+            key.starts_with("kms:encryptioncontext:") || key.starts_with("aws:requesttag/")
+        };
+        ensure(!policy.keys_for_all_values().any(is_single_valued), || {
+            malformed(
+                "OverlyPermissiveCondition: ForAllValues on kms:EncryptionContext:KEY or \
+                 aws:RequestTag/KEY also matches every request without that key. Remove ForAllValues.",
+            )
+        })?;
         let named = Vec::from_iter(policy.principals());
         let ids = principals::bind(&self.kms.database, &named).await?;
         for principal in named {
@@ -164,6 +191,7 @@ impl Request<'_> {
         let (none, service) = (Tags::new(), self.call.caller.via_service.as_ref());
         let context = permission.context.unwrap_or(&none);
         if let Some(name) = name.strip_prefix("kms:encryptioncontext:") {
+            self.call.budget().spend(context.keys().map(|key| 8 + key.len()).sum());
             return tag_values(context, name);
         }
         let value = match (name, key) {

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use casemate_aws_wire::{Arn, Error, Result};
 use casemate_database::Record;
+use casemate_iam::policy::Denial;
 
 use super::{Permission, Request};
-use crate::errors::{ensure, key_not_found, not_found};
+use crate::errors::{ensure, incorrect_key, key_not_found, not_found};
 use crate::model::algorithms::{Algorithm, Spec, Usage};
 use crate::model::grant::GrantTokens;
 use crate::model::key::{KeyState, is_key_id};
@@ -37,11 +38,30 @@ impl<'a> KeyUse<'a> {
     }
 }
 
-/// A key that is not yet authorized, and the alias by which it was named.
-pub(crate) type Found<'a> = (Arc<LoadedKey>, Option<&'a str>);
+/// A key that is not yet authorized.
+pub(crate) struct Found<'a> {
+    pub(crate) key: Arc<LoadedKey>,
+    /// How the request names it. A denial repeats this, unless the key is the caller's.
+    name: &'a str,
+    alias: Option<&'a str>,
+    /// False for a managed key that is yet to be created.
+    stored: bool,
+}
+
+impl Found<'_> {
+    /// A key that only a ciphertext or a grant token names.
+    pub(crate) fn unnamed(key: Arc<LoadedKey>) -> Self {
+        Self { key, name: "*", alias: None, stored: true }
+    }
+}
 
 impl Request<'_> {
     pub(crate) async fn find<'a>(&self, name: &'a str) -> Result<Found<'a>> {
+        self.find_for(self.action, name).await
+    }
+
+    /// Finds a key that is going to be authorized for `action`. This changes nothing.
+    pub(crate) async fn find_for<'a>(&self, action: &str, name: &'a str) -> Result<Found<'a>> {
         let region = self.call.region;
         let (account, resource) = match Arn::parse(name) {
             Some(arn @ Arn { partition: "aws", service: "kms", .. }) => {
@@ -58,11 +78,8 @@ impl Request<'_> {
             self.denied(name, "because the operation cannot be called across accounts")
         })?;
         // Another account is not told whether the resource exists.
-        let hide = |error| {
-            let reason =
-                format!("because no resource-based policy allows the {} action", self.action);
-            if own { error } else { self.denied(name, &reason) }
-        };
+        let hide =
+            |error| if own { error } else { self.call.deny(action, name, Denial::NOT_SHARED) };
         let mut alias = None;
         if resource.starts_with("alias/") {
             ensure(self.reach == Reach::Any, || {
@@ -73,8 +90,11 @@ impl Request<'_> {
             })?;
             let arn = arn(region, account, resource);
             alias = self.kms.alias(&arn).await?;
-            if alias.is_none() && own && Box::pin(self.create_managed_key(resource)).await? {
-                alias = self.kms.alias(&arn).await?;
+            if alias.is_none()
+                && own
+                && let Some(key) = self.future_managed_key(resource)?
+            {
+                return Ok(Found { key: key.into(), name, alias: Some(resource), stored: false });
             }
             ensure(alias.is_some(), || hide(not_found(format!("Alias {arn} is not found."))))?;
         }
@@ -83,7 +103,7 @@ impl Request<'_> {
         let key = self.kms.key(&path(region, id)).await?.filter(|key| key.account == account);
         let key =
             key.ok_or_else(|| hide(key_not_found(&arn(region, account, &path("key", id)))))?;
-        Ok((key, alias.map(|_| resource)))
+        Ok(Found { key, name, alias: alias.map(|_| resource), stored: true })
     }
 
     /// Finds a key and authorizes the operation on it.
@@ -102,11 +122,23 @@ impl Request<'_> {
     /// Authorizes the operation. A grant token makes a grant count that is not yet cached.
     pub(crate) async fn admit(
         &self,
-        (key, alias): Found<'_>,
+        mut found: Found<'_>,
         permission: Permission<'_>,
         tokens: &GrantTokens,
     ) -> Result<Arc<LoadedKey>> {
-        let permission = Permission { alias, ..permission };
+        if !found.stored {
+            let action = permission.action.unwrap_or(self.action);
+            let planned = Permission { alias: found.alias, ..permission };
+            self.authorize_future_key(&found.key, planned, found.name)?;
+            // Nothing was encrypted under a key that does not exist.
+            ensure(!matches!(action, "kms:Decrypt" | "kms:ReEncryptFrom"), incorrect_key)?;
+            Box::pin(self.create_managed_key(&found.key)).await?;
+            found = Box::pin(self.find_for(action, found.name)).await?;
+            ensure(found.stored, || Error::unavailable("The key is being created. Try again."))?;
+        }
+        let Found { key, name, alias, .. } = found;
+        let shown_as = (key.account != self.account()).then_some(name);
+        let permission = Permission { alias, shown_as, ..permission };
         match self.authorize(&key, permission) {
             Err(denial) if !tokens.0.is_empty() => {
                 let key = Box::pin(self.kms.load_key(&key.id())).await?.ok_or(denial)?;

@@ -1,12 +1,17 @@
-//! AWS managed keys (`alias/aws/SERVICE`), which are created on first use.
+//! AWS managed keys (`alias/aws/SERVICE`), which are created on their first authorized use.
 
-use casemate_aws_wire::{Result, now_millis};
+use std::collections::HashMap;
+use std::sync::atomic::AtomicI64;
+
+use casemate_aws_wire::{Error, Result, now_millis};
+use casemate_iam::policy::{Policy, PolicyKind};
 use serde_json::json;
 
 use super::Request;
 use crate::model::key::{Key, Rotation};
 use crate::model::records::Alias;
 use crate::model::{arn, root_arn};
+use crate::state::LoadedKey;
 use crate::storage;
 
 /// Any principal can look these up. Another service's key is created when that service asks.
@@ -42,30 +47,46 @@ fn policy(account: &str, region: &str, service: &str) -> String {
 }
 
 impl Request<'_> {
-    /// Returns false if `alias` does not name a managed key.
-    pub(super) async fn create_managed_key(&self, alias: &str) -> Result<bool> {
+    /// The key that `alias` would get, if it names a managed key. It has no material.
+    pub(super) fn future_managed_key(&self, alias: &str) -> Result<Option<LoadedKey>> {
         let via = self.call.caller.via_service.as_deref();
         let known = |service: &&str| PREDEFINED.contains(service) || via == Some(*service);
         let Some(service) = alias.strip_prefix("alias/aws/").filter(known) else {
-            return Ok(false);
+            return Ok(None);
         };
         let (account, region) = (self.account(), self.call.region);
-        self.kms.write_rate.admit(account)?;
-        let mut key = Key {
+        let record = Key {
             aws_managed: true,
             description: format!("Default key of {service}"),
             rotation: Some(Rotation::starting_now(Rotation::DEFAULT_DAYS)),
+            aliases: [alias.into()].into(),
             ..Key::new(account, region, policy(account, region, service))
         };
+        let parsed =
+            Policy::parse(&record.policy, PolicyKind::Resource).map_err(Error::internal)?;
+        Ok(Some(LoadedKey {
+            arn: record.arn(),
+            parsed_policy: parsed.into(),
+            grants: HashMap::new(),
+            use_recorded_at: AtomicI64::new(0),
+            record,
+        }))
+    }
+
+    /// Stores a key from [`Self::future_managed_key`], unless another request was first.
+    pub(super) async fn create_managed_key(&self, future: &Key) -> Result<()> {
+        self.kms.write_rate.admit(&future.account)?;
+        let mut key = future.clone();
+        let alias = key.aliases.pop_first().unwrap_or_default();
         let material = self.kms.generate_material(&key).await?;
         let mut tx = self.kms.database.begin().await?;
-        if tx.get::<Alias>(&arn(region, account, alias)).await?.is_none() {
+        if tx.get::<Alias>(&arn(&key.region, &key.account, &alias)).await?.is_none() {
             storage::adopt(&mut tx, &material).await?;
             key.materials.push(material);
-            storage::attach_alias(&mut tx, &mut key, alias, now_millis()).await?;
+            storage::attach_alias(&mut tx, &mut key, &alias, now_millis()).await?;
             storage::insert(&mut tx, &mut key, usize::MAX).await?;
             tx.commit().await?;
         }
-        Ok(true)
+        Ok(())
     }
 }

@@ -15,8 +15,9 @@ use serde_json::{Value, json};
 
 pub(crate) use self::authorization::Permission;
 pub(crate) use self::lookup::{Found, KeyUse, Reach};
-use crate::model::path;
+use crate::model::key::Key;
 use crate::model::records::LastUse;
+use crate::model::{DAY, path};
 use crate::state::{Kms, LoadedKey};
 use crate::wire::{Field, Fields, Limit, Marker, Member};
 
@@ -38,9 +39,8 @@ pub(crate) fn page(marker: &Marker, limit: Limit, default: i64, max: i64) -> Res
 impl Request<'_> {
     pub(crate) fn input<T: DeserializeOwned + Serialize + Member>(&self) -> Result<T> {
         let input: T = self.call.input.parse()?;
-        input.check("")?;
         self.call.record_parameters(&input);
-        Ok(input)
+        input.check("").map(|()| input)
     }
 
     pub(crate) fn account(&self) -> &str {
@@ -82,6 +82,18 @@ impl Request<'_> {
     ) -> Result<Output> {
         self.record_use(key);
         self.call.reply(&Fields(fields))
+    }
+
+    pub(crate) async fn last_use(&self, key: &Key) -> Result<Option<LastUse>> {
+        let unsaved = self.kms.unsaved_uses().get(&key.id()).cloned();
+        let saved = self.kms.database.get::<LastUse>(&key.id()).await?;
+        Ok(unsaved.into_iter().chain(saved).max_by_key(|used| used.time))
+    }
+
+    /// The whole days for which `key` has certainly not been used, or else since its creation.
+    pub(crate) async fn days_without_use(&self, key: &Key) -> Result<i64> {
+        let latest_possible = self.last_use(key).await?.map(|used| used.time + LAST_USE_MILLIS);
+        Ok((self.call.origin.time.0 - latest_possible.unwrap_or(key.created)).max(0) / DAY)
     }
 
     pub(crate) fn record_use(&self, key: &LoadedKey) {

@@ -1,0 +1,151 @@
+//! Records every command in the installation's event log, before it runs and when it ends. It
+//! reads the command line, so a new command needs no code of its own.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use casemate_iam::{Activity, EventLog};
+use clap::parser::ValueSource;
+use clap::{ArgMatches, CommandFactory as _};
+use serde_json::{Map, Value, json};
+
+use super::Command;
+use crate::config::Config;
+use crate::error::Result;
+
+const SECRET_WORDS: [&str; 4] = ["secret", "password", "passphrase", "token"];
+const HIDDEN: &str = "HIDDEN_DUE_TO_SECURITY_REASONS";
+
+/// A command line, as its events describe it.
+#[derive(Default)]
+struct Invocation {
+    /// `account reset-root` is `AccountResetRoot`.
+    name: String,
+    arguments: Map<String, Value>,
+    config: Option<PathBuf>,
+}
+
+/// A URL's user information and query may hold a password.
+fn without_credentials(value: &str) -> String {
+    let Some((scheme, rest)) = value.split_once("://") else { return value.into() };
+    let location = rest.rsplit('@').next().unwrap_or_default();
+    format!("{scheme}://{}", location.split('?').next().unwrap_or_default())
+}
+
+impl Invocation {
+    fn read(mut definition: &clap::Command, mut matches: &ArgMatches) -> Self {
+        let mut invocation = Self::default();
+        while let Some((name, inner)) = matches.subcommand()
+            && let Some(subcommand) = definition.find_subcommand(name)
+        {
+            for word in name.split('-').filter(|word| !word.is_empty()) {
+                invocation.name += &(word[..1].to_uppercase() + &word[1..]);
+            }
+            (definition, matches) = (subcommand, inner);
+            definition.get_arguments().for_each(|argument| invocation.add(argument, matches));
+        }
+        invocation
+    }
+
+    fn add(&mut self, argument: &clap::Arg, matches: &ArgMatches) {
+        let id = argument.get_id().as_str();
+        let name = argument.get_long().unwrap_or(id);
+        let Ok(Some(values)) = matches.try_get_raw(id) else { return };
+        let mut values: Vec<_> = values.collect();
+        match (name, values.first().map(Path::new)) {
+            ("config", Some(file)) => self.config = Some(file.into()),
+            ("dir", Some(directory)) if self.name.starts_with("Dev") => {
+                self.config = Some(directory.join("cloud.toml"));
+            }
+            _ if matches.value_source(id) == Some(ValueSource::DefaultValue) => return,
+            _ => {}
+        }
+        // The arguments of another program are not known to be free of secrets.
+        if argument.is_last_set() {
+            values.truncate(1);
+        }
+        let is_secret = SECRET_WORDS.iter().any(|word| name.contains(word));
+        let shown = values.iter().map(|value| match is_secret {
+            true => HIDDEN.into(),
+            false => without_credentials(&value.to_string_lossy()),
+        });
+        let shown: Vec<String> = shown.collect();
+        let shown = if let [single] = &shown[..] { json!(single) } else { json!(shown) };
+        self.arguments.insert(name.into(), shown);
+    }
+
+    /// Returns false if there is no installation to record in. A command that needs one says so.
+    fn open_log(&self) -> bool {
+        let config = self.config.as_deref().and_then(|file| Config::load(file).ok());
+        let Some(config) = config.filter(|config| config.hsms.directory.is_dir()) else {
+            return false;
+        };
+        let directory = config.events_directory();
+        let opened = EventLog::open(&directory).map(Activity::record_to);
+        // Recovery must work even when the event log does not.
+        if let Err(error) = &opened {
+            tracing::warn!(%error, directory = %directory.display(), "this command leaves no event");
+        }
+        opened.is_ok()
+    }
+
+    fn details(&self, phase: &str) -> Value {
+        let uid = nix::unistd::getuid();
+        json!({
+            "phase": phase,
+            "arguments": self.arguments,
+            "host": nix::unistd::gethostname().unwrap_or_default().to_string_lossy(),
+            "uid": uid.as_raw(),
+            "sudoUser": std::env::var("SUDO_USER").ok(),
+        })
+    }
+}
+
+/// Calls `run` between the two events of this process's command line.
+pub(super) fn record(run: impl FnOnce() -> Result<ExitCode>) -> Result<ExitCode> {
+    let definition = Command::command();
+    let invocation = Invocation::read(&definition, &definition.clone().get_matches());
+    let activity = Activity::operator(&invocation.name);
+    if invocation.open_log() {
+        activity.clone().details(invocation.details("started")).record();
+    }
+    let result = run();
+    // The command may have created or deleted the installation.
+    if invocation.open_log() {
+        let activity = activity.details(invocation.details("ended"));
+        match &result {
+            Ok(code) if *code == ExitCode::SUCCESS => activity,
+            Ok(_) => activity.failed(&"the exit status is not zero"),
+            Err(error) => activity.failed(error),
+        }
+        .record();
+    }
+    result
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+    use serde_json::json;
+
+    use super::{Command, HIDDEN, Invocation, without_credentials};
+
+    fn read(line: &str) -> Invocation {
+        let definition = Command::command();
+        Invocation::read(&definition, &definition.clone().get_matches_from(line.split(' ')))
+    }
+
+    #[test]
+    fn secrets_on_the_command_line_are_not_recorded() {
+        let up = read("casemate-cloud dev up --dir d --access-key-id ID --secret-access-key KEY");
+        assert_eq!((&*up.name, up.config), ("DevUp", Some("d/cloud.toml".into())));
+        assert_eq!(up.arguments["access-key-id"], "ID");
+        assert_eq!(up.arguments["secret-access-key"], HIDDEN);
+        let exec = read("casemate-cloud exec --subnet s --config c -- login hunter2");
+        assert_eq!(
+            json!(exec.arguments),
+            json!({ "command": "login", "config": "c", "subnet": "s" })
+        );
+        assert_eq!(without_credentials("postgres://me:p@ss@db/x?password=p"), "postgres://db/x");
+    }
+}

@@ -1,0 +1,69 @@
+//! The kinds of EC2 resources, and the condition keys that describe each.
+
+use casemate_aws_wire::{Error, Tags};
+use casemate_database::Record;
+
+use super::view;
+use crate::network::{NetworkInterface, SecurityGroup, Subnet, Vpc};
+
+/// Condition keys in lower case, with their values.
+pub(super) type Conditions = Vec<(String, String)>;
+
+pub(super) trait Resource: Record {
+    /// As in ARNs.
+    const KIND: &'static str;
+    /// The parameter that names one.
+    const PARAMETER: &'static str;
+    /// The condition key for its id.
+    const ID_KEY: &'static str;
+    const NOT_FOUND: &'static str;
+
+    fn tags(&mut self) -> &mut Tags;
+
+    /// The condition keys besides its id and tags.
+    fn conditions(&self) -> Conditions;
+
+    fn arn(region: &str, account: &str, id: &str) -> String {
+        format!("arn:aws:ec2:{region}:{account}:{}/{id}", Self::KIND)
+    }
+
+    fn not_found(id: &str) -> Error {
+        Error::new(Self::NOT_FOUND, format!("The {} ID '{id}' does not exist", Self::KIND))
+    }
+}
+
+macro_rules! resource {
+    ($record:ty, $kind:literal, $parameter:literal, $id_key:literal, $not_found:literal,
+     |$it:pat_param| $($key:literal: $value:expr),*) => {
+        impl Resource for $record {
+            const KIND: &'static str = $kind;
+            const PARAMETER: &'static str = $parameter;
+            const ID_KEY: &'static str = $id_key;
+            const NOT_FOUND: &'static str = $not_found;
+
+            fn tags(&mut self) -> &mut Tags {
+                &mut self.tags
+            }
+
+            fn conditions(&self) -> Conditions {
+                let $it = self;
+                vec![$(($key.into(), $value)),*]
+            }
+        }
+    };
+}
+
+resource!(Vpc, "vpc", "VpcId", "ec2:vpcid", "InvalidVpcID.NotFound", |_|
+    "ec2:tenancy": "default".into());
+resource!(Subnet, "subnet", "SubnetId", "ec2:subnetid", "InvalidSubnetID.NotFound", |it|
+    "ec2:vpc": Vpc::arn(&it.region, &it.account, &it.vpc_id),
+    "ec2:availabilityzone": it.zone.clone(),
+    "ec2:availabilityzoneid": view::zone_id(&it.zone));
+resource!(SecurityGroup, "security-group", "GroupId", "ec2:securitygroupid",
+    "InvalidGroup.NotFound", |it|
+    "ec2:vpc": Vpc::arn(&it.region, &it.account, &it.vpc_id));
+resource!(NetworkInterface, "network-interface", "NetworkInterfaceId", "ec2:networkinterfaceid",
+    "InvalidNetworkInterfaceID.NotFound", |it|
+    "ec2:vpc": Vpc::arn(&it.region, &it.account, &it.vpc_id),
+    "ec2:subnet": Subnet::arn(&it.region, &it.account, &it.subnet_id),
+    "ec2:availabilityzone": it.zone.clone());

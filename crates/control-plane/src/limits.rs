@@ -1,0 +1,15 @@
+//! The fixed limits of the CloudHSM and EC2 APIs. `docs/reference/limits.md` is generated from
+//! this file.
+
+/// HSMs per cluster.
+pub(crate) const HSMS_PER_CLUSTER: usize = 28;
+/// Backup copies per account and region.
+pub(crate) const COPIES_PER_REGION: usize = 2000;
+/// Characters of a backup's policy.
+pub(crate) const BACKUP_POLICY_SIZE: usize = 20_000;
+/// Subnets per VPC.
+pub(crate) const SUBNETS_PER_VPC: usize = 200;
+/// Security groups per account and region.
+pub(crate) const GROUPS_PER_REGION: usize = 500;
+/// Rules per security group and direction.
+pub(crate) const RULES_PER_DIRECTION: usize = 60;

@@ -1,0 +1,103 @@
+//! Events that no API call causes: what the operator does, and what a service does by itself.
+
+use std::fmt::Display;
+use std::sync::{Arc, PoisonError, RwLock};
+
+use casemate_aws_wire::{Timestamp, ids};
+use serde_json::Value;
+use serde_json::value::to_raw_value;
+
+use super::record::{Event, Identity, Resource};
+use super::shorten;
+use crate::EventLog;
+use crate::limits::{EVENT_READ_BYTES, EVENT_RESOURCES, EVENT_TEXT_BYTES};
+
+/// A process serves one installation, so activities have one destination, as log lines do.
+static LOG: RwLock<Option<Arc<EventLog>>> = RwLock::new(None);
+
+/// Something that the operator or a service did.
+#[derive(Clone, Default)]
+#[must_use = "an activity leaves no event until it is recorded"]
+pub struct Activity {
+    by_operator: bool,
+    service: &'static str,
+    name: String,
+    request_id: String,
+    account: String,
+    region: String,
+    resources: Vec<String>,
+    details: Value,
+    error: Option<String>,
+}
+
+impl Activity {
+    /// Sets where this process records activities from now on.
+    pub fn record_to(log: Arc<EventLog>) {
+        *LOG.write().unwrap_or_else(PoisonError::into_inner) = Some(log);
+    }
+
+    /// A step that `service`, such as `kms`, takes by itself.
+    pub fn service(service: &'static str, name: &str) -> Self {
+        let (name, region) = (name.into(), "us-east-1".into());
+        Self { service, name, region, request_id: ids::uuid(), ..Self::default() }
+    }
+
+    /// An act of the operator. Clones share their request id.
+    pub fn operator(name: &str) -> Self {
+        Self { by_operator: true, ..Self::service("casemate", name) }
+    }
+
+    /// Shows the event to this tenant too.
+    pub fn account(self, account: &str) -> Self {
+        Self { account: account.into(), ..self }
+    }
+
+    /// The region of the resources.
+    pub fn region(self, region: &str) -> Self {
+        Self { region: region.into(), ..self }
+    }
+
+    /// Adds a resource.
+    pub fn resource(mut self, arn: &str) -> Self {
+        self.resources.push(arn.into());
+        self
+    }
+
+    /// Sets the event's `requestParameters`. Never pass a secret.
+    pub fn details(self, details: Value) -> Self {
+        Self { details, ..self }
+    }
+
+    /// Marks the activity as failed.
+    pub fn failed(self, error: &impl Display) -> Self {
+        Self { error: Some(error.to_string()), ..self }
+    }
+
+    /// Writes the event before it returns.
+    pub fn record(self) {
+        let log = LOG.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let Some(log) = log else {
+            return tracing::warn!(event = self.name, "there is no event log to record this in");
+        };
+        let details = to_raw_value(&self.details).ok();
+        let resources = self.resources.iter().take(EVENT_RESOURCES);
+        let event = Event {
+            user_identity: Identity {
+                kind: Some(if self.by_operator { "Operator" } else { "AWSService" }),
+                invoked_by: (!self.by_operator).then(|| format!("{}.amazonaws.com", self.service)),
+                ..Identity::default()
+            },
+            aws_region: &self.region,
+            error_code: self.error.as_ref().map(|_| "Failed"),
+            error_message: self.error.as_ref().map(|text| shorten::text(text, EVENT_TEXT_BYTES)),
+            request_parameters: details.as_ref().map(|it| shorten::json(it, EVENT_READ_BYTES)),
+            resources: resources.map(|arn| Resource::new(arn)).collect(),
+            event_id: ids::uuid().into(),
+            event_type: "AwsServiceEvent",
+            recipient_account_id: &self.account,
+            ..Event::new(self.service, &self.name, Timestamp::now(), &self.request_id)
+        };
+        event.append_to(&log);
+        log.flush();
+    }
+}

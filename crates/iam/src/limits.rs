@@ -1,0 +1,37 @@
+//! Limits of IAM, STS and events. `docs/reference/limits.md` is generated from this file.
+
+/// Users, groups, roles or managed policies per account.
+pub const ENTITIES_PER_KIND: usize = 1000;
+/// Access keys per user.
+pub const KEYS_PER_USER: usize = 2;
+/// Groups per user.
+pub const GROUPS_PER_USER: usize = 10;
+/// Managed policies attached to a user, group or role.
+pub const ATTACHED_PER_IDENTITY: usize = 20;
+/// Versions of a managed policy.
+pub const VERSIONS_PER_POLICY: usize = 5;
+/// Characters of a managed policy. White space does not count, up to eight times as many bytes.
+pub const POLICY_SIZE: usize = 6144;
+/// Characters of all inline policies of a user, group or role.
+pub const INLINE_SIZE: usize = 10_240;
+/// Characters of a trust policy.
+pub const TRUST_POLICY_SIZE: usize = 4096;
+/// Characters of a session policy.
+pub const SESSION_POLICY_SIZE: usize = 2048;
+/// Lookups of uncached access keys per second and client address, which bounds the queries that
+/// unauthenticated requests cause.
+pub const LOOKUPS_PER_SECOND: u32 = 200;
+/// Steps of policy evaluation per request, each about one character compared. A request that
+/// needs more is denied. The filters of an EC2 request have as many again.
+pub const POLICY_STEPS: usize = 2_000_000;
+/// Bytes of `requestParameters` in the event of a successful change. Longer values are shortened.
+pub const EVENT_CHANGE_BYTES: usize = 48 * 1024;
+/// Bytes of `requestParameters` for a successful read or cryptographic operation, and of
+/// `responseElements`.
+pub const EVENT_READ_BYTES: usize = 10 * 1024;
+/// Bytes of `requestParameters` for a failed call.
+pub const EVENT_FAILURE_BYTES: usize = 2 * 1024;
+/// Bytes of an event's error message, user agent or resource name.
+pub const EVENT_TEXT_BYTES: usize = 1024;
+/// Resources in one event.
+pub const EVENT_RESOURCES: usize = 100;

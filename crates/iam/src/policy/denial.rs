@@ -1,0 +1,79 @@
+//! Why a request is denied.
+
+use serde::Serialize;
+
+use crate::limits::POLICY_STEPS;
+
+/// The part that a policy plays in a decision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum PolicyType {
+    /// Attached to the user, its groups or the role.
+    Identity,
+    /// A key policy, trust policy or backup's policy.
+    Resource,
+    /// Passed to `AssumeRole`.
+    Session,
+    /// A permissions boundary.
+    Boundary,
+}
+
+impl PolicyType {
+    fn noun(self) -> &'static str {
+        match self {
+            Self::Identity => "identity-based policy",
+            Self::Resource => "resource-based policy",
+            Self::Session => "session policy",
+            Self::Boundary => "permissions boundary",
+        }
+    }
+}
+
+/// Why access is denied. Events record it in this form.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(tag = "reason", rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub enum Denial {
+    /// A Deny statement applies. Another account's policy and statement are not named.
+    ExplicitDeny {
+        /// The type of the policy.
+        policy_type: PolicyType,
+        /// A managed policy's ARN, or an inline policy's name and owner.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        policy: Option<String>,
+        /// The statement's `Sid`, or else `#` and its position.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        statement: Option<String>,
+    },
+    /// No Allow statement applies.
+    ImplicitDeny {
+        /// The type of policy that would have to allow the request.
+        policy_type: PolicyType,
+    },
+    /// The request's [`super::Budget`] ran out before every statement was evaluated.
+    TooComplex,
+}
+
+impl Denial {
+    /// All that a caller learns about a resource that is not shared with them, or does not exist.
+    pub const NOT_SHARED: Self = Self::ImplicitDeny { policy_type: PolicyType::Resource };
+
+    /// The reason, as it ends an access-denied message.
+    #[must_use]
+    pub fn reason(&self, action: &str) -> String {
+        match self {
+            Self::ExplicitDeny { policy_type, policy, statement } => {
+                let article = if *policy_type == PolicyType::Identity { "an" } else { "a" };
+                let policy = policy.as_ref().map(|name| format!(": {name}")).unwrap_or_default();
+                let statement = statement.as_ref().map(|sid| format!(" (statement {sid})"));
+                let (noun, statement) = (policy_type.noun(), statement.unwrap_or_default());
+                format!("with an explicit deny in {article} {noun}{policy}{statement}")
+            }
+            Self::ImplicitDeny { policy_type } => {
+                format!("because no {} allows the {action} action", policy_type.noun())
+            }
+            Self::TooComplex => {
+                format!("because evaluating the policies takes more than {POLICY_STEPS} steps")
+            }
+        }
+    }
+}

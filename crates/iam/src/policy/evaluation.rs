@@ -1,0 +1,54 @@
+//! The request that policies are evaluated against.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::{Access, Budget};
+use crate::caller::Caller;
+
+/// One decision in progress. It looks up each condition key once.
+pub(super) struct Evaluation<'a> {
+    pub(super) caller: &'a Caller,
+    pub(super) access: &'a Access<'a>,
+    pub(super) budget: &'a Budget,
+    known: RefCell<BTreeMap<String, Rc<[String]>>>,
+}
+
+/// A tag's name is compared with every tag, and folding the case of other scripts is slow.
+fn lookup_steps(key: &str) -> usize {
+    let tag = key.split_once('/').map_or("", |(_, name)| name);
+    256 + tag.len() * if tag.is_ascii() { 96 } else { 512 }
+}
+
+impl<'a> Evaluation<'a> {
+    pub(super) fn new(caller: &'a Caller, access: &'a Access<'a>, budget: &'a Budget) -> Self {
+        Self { caller, access, budget, known: RefCell::default() }
+    }
+
+    pub(super) fn values(&self, key: &str) -> Rc<[String]> {
+        self.budget.spend(32 + key.len());
+        if let Some(values) = self.known.borrow().get(key) {
+            return Rc::clone(values);
+        }
+        if !self.budget.spend(lookup_steps(key)) {
+            return Rc::default();
+        }
+        let values = Rc::<[String]>::from((self.access.context)(key));
+        self.budget.spend(values.iter().map(|value| 32 + value.len()).sum());
+        self.known.borrow_mut().insert(key.into(), Rc::clone(&values));
+        values
+    }
+
+    /// Whether `key` lists tag keys of a service that ignores their case.
+    pub(super) fn ignores_case_of(&self, key: &str) -> bool {
+        matches!(key, "aws:tagkeys" | "sts:transitivetagkeys")
+            && matches!(self.access.action.split_once(':'), Some(("iam" | "sts", _)))
+    }
+}
+
+/// Whether the caller supplies the tag that `key` names. It has several values if it is spelled in
+/// several ways, and the caller must not gain from that.
+pub(super) fn is_callers_tag(key: &str) -> bool {
+    key.starts_with("aws:principaltag/") || key.starts_with("aws:requesttag/")
+}
