@@ -14,6 +14,8 @@ use super::status::Survey;
 
 /// Under load, this many entries may be in flight to an HSM that has caught up.
 const LAG_MAX: u64 = 1_000;
+/// Below this feature level, each step takes a quorum token of its own.
+const ONE_APPROVAL_LEVEL: u32 = 3;
 
 /// A replacement whose new HSM has been admitted.
 #[derive(Clone, Copy, Debug)]
@@ -62,17 +64,19 @@ impl Admin {
     }
 
     fn approve_replacement(&self, old: HsmId, new: &PendingHsm) -> Result<(), AdminError> {
-        let values = self.quorum().settings().map(|it| it.user.max(it.quorum).max(it.cluster));
-        let request =
-            HsmReplacement { old: old.as_bytes().to_vec(), new: Some(new.request.clone()) };
-        let approved = values.and_then(|highest| {
-            let ask = QuorumAsk::ApproveReplacement(Box::new(request));
-            if highest > 1 { self.quorum().call(ask).map(drop) } else { Ok(()) }
-        });
-        match approved.as_ref().err().and_then(AdminError::refusal) {
-            // An older cluster takes a token for each step, and the caller may have such tokens.
-            Some(Error::FeatureLevel | Error::UnknownRequest | Error::QuorumTokenBound) => Ok(()),
-            _ => approved,
+        if self.status()?.feature_level < ONE_APPROVAL_LEVEL {
+            return Ok(());
+        }
+        let values = self.quorum().settings()?;
+        if values.user.max(values.quorum).max(values.cluster) < 2 {
+            return Ok(());
+        }
+        let (old, new) = (old.as_bytes().to_vec(), Some(new.request.clone()));
+        let request = Box::new(HsmReplacement { old, new });
+        match self.quorum().call(QuorumAsk::ApproveReplacement(request)) {
+            // The caller may have a token that is bound to each step.
+            Err(error) if error.refusal() == Some(Error::QuorumTokenBound) => Ok(()),
+            approved => approved.map(drop),
         }
     }
 
