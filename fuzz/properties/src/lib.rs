@@ -12,6 +12,7 @@
     reason = "a property fails by a panic"
 )]
 
+mod aws;
 mod backup;
 mod client;
 mod import;
@@ -20,6 +21,7 @@ mod one_hsm;
 mod store;
 mod wire;
 
+pub use aws::{cbor_body, json_body, policy, query_body, sigv4};
 pub use backup::backup;
 pub use casemate_fuzz_calls::abi_calls;
 pub use client::{chain, configuration, reply};
@@ -32,18 +34,23 @@ pub use wire::{frame, template};
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
-pub const TARGETS: [Target; 14] = [
+pub const TARGETS: [Target; 19] = [
     ("abi_calls", abi_calls),
     ("backup", backup),
+    ("cbor_body", cbor_body),
     ("certificate", certificate),
     ("chain", chain),
     ("configuration", configuration),
     ("frame", frame),
     ("import", import),
+    ("json_body", json_body),
     ("log_entry", log_entry),
+    ("policy", policy),
+    ("query_body", query_body),
     ("reply", reply),
     ("request", request),
     ("sealed", sealed),
+    ("sigv4", sigv4),
     ("snapshot", snapshot),
     ("store", store),
     ("template", template),

@@ -56,19 +56,59 @@ macro_rules! targets {
 targets!(
     abi_calls,
     backup,
+    cbor_body,
     certificate,
     chain,
     configuration,
     frame,
     import,
+    json_body,
     log_entry,
+    policy,
+    query_body,
     reply,
     request,
     sealed,
+    sigv4,
     snapshot,
     store,
     template
 );
+
+/// Replaces a few short ranges of `input` with random bytes, or with parts of other inputs.
+fn mutate(corpus: &[Vec<u8>], below: &mut impl FnMut(usize) -> usize) -> Vec<u8> {
+    let mut input = corpus[below(corpus.len())].clone();
+    for _ in 0..=below(3) {
+        let (at, other) = (below(input.len() + 1), &corpus[below(corpus.len())]);
+        let from = below(other.len() + 1);
+        let inserted = match below(3) {
+            0 => vec![u8::try_from(below(256)).unwrap()],
+            length => other[from..other.len().min(from + below(length * length * 4))].to_vec(),
+        };
+        input.splice(at..input.len().min(at + below(4)), inserted);
+    }
+    input
+}
+
+#[test]
+fn the_clouds_parsers_withstand_seeded_mutations() {
+    let rounds = std::env::var("MUTATIONS").map_or(2000, |count| count.parse().unwrap());
+    let names = ["cbor_body", "json_body", "policy", "query_body", "sigv4"];
+    for (name, property) in TARGETS.into_iter().filter(|(name, _)| names.contains(name)) {
+        let mut corpus: Vec<_> = inputs("corpus", name).into_iter().map(|(_, it)| it).collect();
+        corpus.sort();
+        let mut state = 1_u64;
+        let mut below = |bound: usize| {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            usize::try_from(state >> 33).unwrap() % bound
+        };
+        for _ in 0..rounds {
+            let input = mutate(&corpus, &mut below);
+            let held = std::panic::catch_unwind(|| property(&input));
+            assert!(held.is_ok(), "{name} fails for {}", input.escape_ascii());
+        }
+    }
+}
 
 #[test]
 fn the_corpora_are_small() {
