@@ -7,6 +7,7 @@ use casemate_tests::{Build, Cluster};
 mod client_certificates;
 mod containers;
 mod passwords;
+mod provider;
 mod sandbox;
 mod sdk;
 mod trust;

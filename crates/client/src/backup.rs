@@ -122,7 +122,10 @@ pub fn check_signed_by(
         count += 1;
     }
     let end = BackupEnd::decode(last.as_slice()).map_err(|_error| BackupError::Damaged)?;
-    let statement = statements::backup_end(count - 1, &chain);
+    if end.pieces != count - 1 {
+        return Err(BackupError::Damaged);
+    }
+    let statement = statements::backup_end(end.pieces, &chain);
     verify_spki(&key, Hash::Sha256, &statement, &end.signature)
         .map_err(|_error| BackupError::Damaged)?;
     Ok(Checked { header, header_record, records: count + 1 })
