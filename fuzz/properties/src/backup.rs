@@ -19,6 +19,7 @@ use crate::one_hsm::{NOW, OneHsm, change};
 struct Scene {
     trust: Trust,
     records: Vec<Vec<u8>>,
+    increment: Vec<Vec<u8>>,
     /// The key of the file.
     key: Secret,
     module: EmptyModule,
@@ -42,6 +43,7 @@ impl Scene {
         let module = hsm.empty_module();
         let mut scene = Self {
             trust: hsm.trust(),
+            increment: hsm.increment(&records[0]),
             records,
             key,
             module,
@@ -85,8 +87,8 @@ impl Scene {
     }
 
     /// Changes what is inside one record, and seals all of them again by the key of the file: who has that and not the cluster's.
-    fn forge(&self, which: u8, changes: &[u8]) -> Vec<Vec<u8>> {
-        let [header, sealed @ .., end] = self.records.as_slice() else { panic!("no backup") };
+    fn forge(&self, link: &[Vec<u8>], which: u8, changes: &[u8]) -> Vec<Vec<u8>> {
+        let [header, sealed @ .., end] = link else { panic!("no backup") };
         let which = usize::from(which) % (sealed.len() + 1);
         let edit = |number: usize, bytes: &mut Vec<u8>| match changes.split_first() {
             _ if number != which => {}
@@ -109,17 +111,33 @@ impl Scene {
         forged.push(end.clone());
         forged
     }
+
+    fn takes_only_the_original_increment(&mut self, which: u8, changes: &[u8], drill: bool) {
+        let forged = self.forge(&self.increment, which, changes);
+        // The pieces of a forgery have other IVs, even if nothing else differs.
+        assert!(
+            !self.restores(&[self.records.clone(), forged].concat(), drill),
+            "a forged increment was taken"
+        );
+        assert!(self.restores(&[self.records.clone(), self.increment.clone()].concat(), drill));
+    }
 }
 
 /// A backup's file with any bytes in it: whoever holds it and the module that gets its records take the original, and nothing else. The
 /// first byte says what is changed: the file, as for [`sealed`](crate::sealed); all of it; all behind its first bytes; or what is inside one
-/// of its records, which the second byte chooses. From 128 on it is a drill.
+/// of its records, which the second byte chooses (from 128 on, of an increment). A first byte from 128 on makes it a drill.
 pub fn backup(input: &[u8]) {
     thread_local! {
         static SCENE: RefCell<Option<Scene>> = const { RefCell::new(None) };
     }
     SCENE.with_borrow_mut(|slot| {
         let scene = slot.get_or_insert_with(Scene::new);
+        let drill = input.first().is_some_and(|how| *how >= 128);
+        if let [how, which @ 128..=255, changes @ ..] = input
+            && how % 4 == 3
+        {
+            return scene.takes_only_the_original_increment(*which, changes, drill);
+        }
         let original = file(&scene.records);
         let mut found = original.clone();
         match input {
@@ -128,7 +146,9 @@ pub fn backup(input: &[u8]) {
                 (0, _) => change(&mut found, rest),
                 (1, _) => found = rest.to_vec(),
                 (2, _) => found = [&MAGIC[..], rest].concat(),
-                (_, [which, changes @ ..]) => found = file(&scene.forge(*which, changes)),
+                (_, [which, changes @ ..]) => {
+                    found = file(&scene.forge(&scene.records, *which, changes))
+                }
                 (_, []) => {}
             },
         }
@@ -136,7 +156,6 @@ pub fn backup(input: &[u8]) {
             check(found.as_slice(), &scene.trust, Duration::from_millis(NOW.0)).is_ok();
         let records = Records::open(found.as_slice()).into_iter().flatten();
         let records: Vec<_> = records.map_while(Result::ok).collect();
-        let drill = input.first().is_some_and(|how| *how >= 128);
         let is_restored = scene.restores(&records, drill);
         if found == original {
             assert!(is_checked && is_restored, "the right one was not taken");

@@ -10,8 +10,8 @@ use casemate_hsm::{
 };
 use casemate_protocol::identity::{ClusterId, HsmId, Incarnation};
 use casemate_protocol::messages::{
-    Activate, Answer, Ask, BackUp, CreateUser, CustomersWord, Empty, GenerateKeyPair, Initialize,
-    LogIn, MechanismUse, NameRecipients, Recipient, Request,
+    Activate, Answer, Ask, BackUp, CreateUser, CustomersWord, Empty, GenerateKey, GenerateKeyPair,
+    Initialize, LogIn, MechanismUse, NameRecipients, Recipient, Request,
 };
 use casemate_protocol::{
     Attribute, AttributeType, Curve, Error, KeyType, Mechanism, Role, Template, statements,
@@ -231,7 +231,26 @@ impl OneHsm {
         let signature = self.ca_key.sign(&statement).unwrap();
         let word = Some(CustomersWord { ends, signature, certificate: self.ca.pem() });
         self.done(Ask::NameRecipients(NameRecipients { recipients, word }));
-        let (mut request, mut records) = (BackUp::default(), Vec::new());
+        self.download(BackUp::default())
+    }
+
+    /// Adds a user and a key, and returns the increment that follows this header.
+    pub(crate) fn increment(&mut self, after: &[u8]) -> Vec<Vec<u8>> {
+        let (user, password) = ("late".to_owned(), PASSWORD.to_owned());
+        self.ask(Ask::CreateUser(CreateUser { user, role: Role::CryptoUser.number(), password }));
+        self.log_in("late", Role::CryptoUser);
+        let template = Template::default()
+            .with(Attribute::flag(AttributeType::Token, true))
+            .with(Attribute::number(AttributeType::ValueLen, 32));
+        let mechanism = MechanismUse { mechanism: Mechanism::AesKeyGen.number(), parameter: None };
+        let request = GenerateKey { mechanism: Some(mechanism), template: Some(template) };
+        assert!(matches!(self.ask(Ask::GenerateKey(request)), Answer::Made(_)));
+        self.log_in("admin", Role::Admin);
+        self.download(BackUp { after: after.to_vec(), ..BackUp::default() })
+    }
+
+    fn download(&mut self, mut request: BackUp) -> Vec<Vec<u8>> {
+        let mut records = Vec::new();
         loop {
             let Answer::BackupPiece(piece) = self.ask(Ask::BackUp(request)) else {
                 panic!("no backup")
