@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use casemate_tests::{Build, Cluster, Shim, until};
+use casemate_sdk::backup_chain::Link;
+use casemate_tests::{Build, Cluster, Shim, USER_PASSWORD, until};
 
-use crate::leader;
 use crate::load::Load;
+use crate::{expect_equal, leader, make, only};
 
 const HOUR: i64 = 3_600;
 
@@ -91,4 +92,51 @@ fn a_new_masking_key_brings_no_wrong_time() {
     let log = std::fs::read_to_string(cluster.path().join("hsm-1/log")).unwrap();
     let digits = |text: &str| text.chars().take_while(char::is_ascii_digit).count();
     assert!(log.split("behind_ms=").skip(1).all(|text| digits(text) < 6), "{log}");
+}
+
+#[test]
+fn a_cluster_whose_clocks_were_all_three_days_fast_heals() {
+    let mut cluster = Cluster::empty(Build::Plain).unwrap();
+    let shim = Shim::build(cluster.work()).unwrap();
+    for (name, value) in shim.environment() {
+        cluster.set_environment(name, value);
+    }
+    cluster.up(&["--hsms", "3"]).unwrap();
+    cluster.become_admin();
+    let backups = cluster.work().display().to_string();
+    let back_up = || cluster.casemate(&["cluster", "backup", "--directory", &backups]).unwrap();
+    let ahead_ms = || {
+        let now = u64::try_from(std::time::UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
+        let said = cluster.casemate(&[
+            "--json",
+            "cluster",
+            "backup",
+            "--output",
+            &format!("{backups}/probe"),
+        ]);
+        said.unwrap();
+        let probe = std::fs::File::open(format!("{backups}/probe")).unwrap();
+        Link::read(probe).unwrap().time_ms().saturating_sub(now)
+    };
+    shim.move_clock(72 * HOUR).unwrap();
+    until("the HSMs go by their clocks", || (ahead_ms() > 71 * 3_600_000).then_some(()));
+    back_up();
+
+    shim.move_clock(0).unwrap();
+    cluster.dev(&["kill", "2"]).unwrap();
+    cluster.dev(&["start", "2"]).unwrap();
+    for number in 1..=3 {
+        let client = only(&cluster, number);
+        client.log_in("app", USER_PASSWORD, None).unwrap();
+        make(&client, &format!("through {number}"));
+    }
+    expect_equal(&cluster, &[1, 2, 3]);
+    let newest = back_up();
+    let key = cluster.path().join("recovery.key").display().to_string();
+    let drill = cluster.casemate(&["cluster", "drill", &backups, "--key", &key]).unwrap();
+    assert!(newest.starts_with(drill.lines().next().unwrap()), "{newest}{drill}");
+    let refused = cluster.dev(&["replace", "2"]).unwrap_err().to_string();
+    assert!(refused.contains("more than a day ahead of this machine's"), "{refused}");
+    let before = ahead_ms();
+    until("the cluster's time falls back", || (ahead_ms() + 1_500 < before).then_some(()));
 }

@@ -4,6 +4,9 @@
 //! change refused until its clock has caught up. Here its time goes on from where it was, at the pace of the clock
 //! that counts from the machine's start, its sleep included, and follows the machine's again when that is ahead.
 //!
+//! While that leaves the module [`CLOCK_OFF_MS`] or more ahead, its time passes at half speed. Otherwise it would stay ahead for ever,
+//! and reject what clients sign with a correct expiry.
+//!
 //! A time that is far ahead would leave its mark in the log for ever. So HSMs compare their clocks ([`crate::peers`]): one whose clock
 //! is off by [`CLOCK_OFF_MS`] or more from the median of all goes by that instead, and brings no time of its own into a change. Of two
 //! that differ nobody can tell which is right: both go by the later one, so that what one of them grants holds at the other.
@@ -12,14 +15,44 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use arc_swap::ArcSwap;
 use casemate_cluster::runtime::since_boot;
 use casemate_hsm::Time;
 use casemate_hsm::limits::CLOCK_OFF_MS;
+
+/// How the module's time passes, in milliseconds since the clock started.
+#[derive(Clone, Copy, Default)]
+struct Pace {
+    /// What earlier periods at half speed took away.
+    lost: u64,
+    slow_since: Option<u64>,
+}
+
+impl Pace {
+    fn elapsed(self, real: u64) -> u64 {
+        let losing = self.slow_since.map_or(0, |since| real.saturating_sub(since) / 2);
+        real.saturating_sub(self.lost + losing)
+    }
+
+    /// Returns the next pace, if it changes for a module that is `ahead` of the agreed time.
+    fn next(self, real: u64, ahead: u64) -> Option<Self> {
+        match self.slow_since {
+            None if ahead >= CLOCK_OFF_MS => Some(Self { slow_since: Some(real), ..self }),
+            Some(_) if ahead < CAUGHT_UP_MS => {
+                Some(Self { lost: real - self.elapsed(real), slow_since: None })
+            }
+            None | Some(_) => None,
+        }
+    }
+}
+
+const CAUGHT_UP_MS: u64 = 100;
 
 /// The clock.
 pub(crate) struct Clock {
     /// By [`since_boot`].
     started: Duration,
+    pace: ArcSwap<Pace>,
     /// The time at `started`, in milliseconds: it only grows, unless it came from a clock that turned out to be wrong.
     base: AtomicU64,
     /// How far the cluster's time is ahead of the machine's, in milliseconds; 0 if the machine's clock is right.
@@ -44,6 +77,7 @@ impl Clock {
     fn start_at(time: Time) -> Self {
         Self {
             started: since_boot(),
+            pace: ArcSwap::default(),
             base: AtomicU64::new(time.0),
             correction: AtomicI64::new(0),
             has_others: AtomicBool::new(false),
@@ -68,7 +102,30 @@ impl Clock {
     }
 
     fn elapsed(&self) -> u64 {
+        self.pace.load().elapsed(self.really_elapsed())
+    }
+
+    fn really_elapsed(&self) -> u64 {
         milliseconds(since_boot().saturating_sub(self.started))
+    }
+
+    /// Keeps up with the time of applied writes, and slows down while ahead of the system clocks.
+    /// One task calls it about once a second.
+    pub(crate) fn adjust(&self, applied: Time) {
+        if applied.ms_since(self.now()) >= CLOCK_OFF_MS {
+            self.not_before(applied);
+        }
+        let ahead = self.now().ms_since(self.agreed());
+        let Some(pace) = self.pace.load().next(self.really_elapsed(), ahead) else { return };
+        self.pace.store(pace.into());
+        if pace.slow_since.is_some() {
+            tracing::warn!(
+                ahead_ms = ahead,
+                "the cluster's time is ahead of the system clock: it runs at half speed until they agree"
+            );
+        } else {
+            tracing::info!("the cluster's time agrees with the system clock again");
+        }
     }
 
     fn at(&self, machine: Time, elapsed: u64) -> Time {
@@ -92,11 +149,11 @@ impl Clock {
     pub(crate) fn not_before(&self, applied: Time) {
         let behind = applied.ms_since(self.now());
         if behind > 0 {
+            self.base.fetch_max(applied.0.saturating_sub(self.elapsed()), Ordering::Relaxed);
             tracing::warn!(
                 behind_ms = behind,
                 "the system clock is behind the last write: continuing from that write's time"
             );
-            self.base.fetch_add(behind, Ordering::Relaxed);
         }
     }
 
@@ -206,6 +263,21 @@ mod tests {
         assert!(clock.now() >= ahead && clock.now().ms_since(ahead) < 60_000);
         clock.not_before(Time(0));
         assert!(clock.now() >= ahead);
+    }
+
+    #[test]
+    fn a_time_that_is_ahead_meets_the_machines_without_running_back() {
+        let (start, ahead) = (Time(10_000_000), 600_000);
+        let clock = Clock::start_at(start.after_ms(ahead));
+        let (mut pace, mut before) = (Pace::default(), Time(0));
+        for real in (0..3 * ahead).step_by(1_000) {
+            let machine = start.after_ms(real);
+            let now = clock.at(machine, pace.elapsed(real));
+            assert!(now >= before.after_ms(500), "at {real}");
+            assert_eq!(now == machine, real >= 2 * ahead, "at {real}");
+            (pace, before) = (pace.next(real, now.ms_since(machine)).unwrap_or(pace), now);
+        }
+        assert!(pace.slow_since.is_none());
     }
 
     #[test]

@@ -33,6 +33,7 @@ pub(crate) async fn compare_clocks(reader: Reader, links: Arc<Links<HsmHandler>>
             tokio::time::sleep(LOOK).await;
         }
         compare(&reader, &links).await;
+        links.greeting().clock().adjust(reader.applied_time());
         tokio::time::sleep(PAUSE).await;
     }
 }

@@ -8,7 +8,7 @@ use casemate_protocol::messages::{CustomersWord, Status};
 
 use super::error::AdminError;
 use super::status::cluster_id;
-use super::timestamp::now_of;
+use super::timestamp::{now_of, rfc3339};
 
 /// An authorization is submitted at once, and what it allows takes minutes.
 pub(super) const VALIDITY: Duration = Duration::from_secs(3_600);
@@ -48,6 +48,13 @@ impl CustomerKey {
         let incarnation =
             status.incarnation.as_slice().try_into().or(Err(AdminError::UNEXPECTED))?;
         let ends = now_of(status).saturating_add(validity).as_secs();
+        if ends <= status.time_ms / 1_000 {
+            return Err(AdminError::Conflict(format!(
+                "the cluster's time, {}, is more than a day ahead of this machine's, so it would reject the customer's signature as expired: \
+                 check this machine's clock; if the HSMs' clocks were fast, wait until the cluster's time has fallen back",
+                rfc3339(status.time_ms)
+            )));
+        }
         let signature = self.sign(&statement(cluster_id(&status.cluster)?, incarnation, ends))?;
         Ok(CustomersWord { ends, signature, certificate: self.chain.clone() })
     }
