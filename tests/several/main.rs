@@ -6,6 +6,7 @@ mod async_client;
 mod at_rest;
 mod attested;
 mod backup;
+mod backup_chain;
 mod certificates;
 mod clocks;
 mod failover;

@@ -1,15 +1,19 @@
-//! The options that select a recovery key.
+//! The options that select a backup and a recovery key.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use casemate_keyfile::Passphrase;
 use casemate_sdk::Config;
-use casemate_sdk::admin::backup::{Backup, KeyShare, Recipient, RecoveryKey, UnlockedBackup};
+use casemate_sdk::admin::backup::{
+    Backup, KeyShare, Recipient, RecoveryKey, UnlockedBackup, Until, list,
+};
 use casemate_sdk::admin::trust_of;
+use casemate_sdk::backup_chain::Link;
 use clap::Args;
 
 use super::prompt;
-use crate::error::Result;
+use crate::error::{Result, file_error};
 use crate::output::Output;
 
 #[derive(Debug, Args)]
@@ -22,15 +26,42 @@ pub(crate) struct RecoveryArgs {
     passphrase_file: Vec<PathBuf>,
 }
 
+/// A backup, and how much of it to use.
+#[derive(Debug, Args)]
+pub(crate) struct BackupArgs {
+    /// Backup file, or a directory to take the newest one from
+    backup: PathBuf,
+    /// Leave out the increments after this link (0 is the full backup) or time (2027-01-15T08:00:00Z)
+    #[arg(long, value_name = "LINK|TIME")]
+    until: Option<Until>,
+}
+
+impl BackupArgs {
+    /// Finds and verifies the backup.
+    pub(crate) fn open(&self, config: &Config) -> Result<(PathBuf, Backup)> {
+        let (trust, until) = (trust_of(config)?, self.until.unwrap_or(Until::End));
+        let path = if self.backup.is_dir() {
+            let mut files = list(&self.backup, trust.cluster)?;
+            let count = files.len();
+            if let Until::Time(time) = until {
+                let header = |path: &PathBuf| Link::read(File::open(path).ok()?).ok();
+                files.retain(|path| header(path).is_none_or(|full| full.time_ms() <= time));
+            }
+            let which = if count == 0 { "of this cluster" } else { "from before that time" };
+            files
+                .pop()
+                .ok_or_else(|| file_error(&self.backup, format!("contains no backup {which}")))?
+        } else {
+            self.backup.clone()
+        };
+        let backup = Backup::open_until(&path, trust, until)?;
+        Ok((path, backup))
+    }
+}
+
 impl RecoveryArgs {
-    /// Verifies a backup and decrypts its key.
-    pub(crate) fn unlock(
-        &self,
-        backup: &Path,
-        config: &Config,
-        output: &Output,
-    ) -> Result<UnlockedBackup> {
-        let backup = Backup::open(backup, trust_of(config)?)?;
+    /// Decrypts a backup's key.
+    pub(crate) fn unlock(&self, backup: Backup, output: &Output) -> Result<UnlockedBackup> {
         Ok(backup.unlock(&self.read(output)?)?)
     }
 

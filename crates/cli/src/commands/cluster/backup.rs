@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
-use casemate_sdk::admin::backup::{self, Authorization, Created, Destination};
+use casemate_sdk::admin::backup::{self, Authorization, BackupFollower, Destination};
 use clap::Args;
 use serde_json::json;
 
+use super::follow::{follow, report};
 use crate::commands::quorum::Approval;
 use crate::context::Context;
 use crate::error::{Result, usage};
@@ -55,6 +56,9 @@ pub(crate) struct Backup {
     /// Afterwards, delete all but this many of the cluster's backups in the directory
     #[arg(long, value_name = "COUNT", requires = "directory", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
+    /// Keep running: append each change to the newest backup within seconds, and start a new file daily
+    #[arg(long, requires = "directory", conflicts_with_all = ["output", "customer_key"])]
+    follow: bool,
     #[command(flatten)]
     customer: CustomerArgs,
 }
@@ -62,6 +66,11 @@ pub(crate) struct Backup {
 impl Backup {
     pub(super) fn run(self, context: &Context) -> Result {
         let config = context.config()?;
+        if let Some(directory) = self.directory.as_ref().filter(|_| self.follow) {
+            let follower =
+                BackupFollower::new(config, context.credentials()?, directory, self.keep)?;
+            return follow(follower, &context.output);
+        }
         let destination = match (&self.output, &self.directory) {
             (Some(path), _) => Destination::File(path),
             (None, Some(path)) => Destination::Directory { path, keep: self.keep },
@@ -71,14 +80,8 @@ impl Backup {
             Some(key) => Authorization::Customer(key),
             None => Authorization::User(context.credentials()?),
         };
-        let Created { path, bytes, recipients, removed, .. } =
-            context.waiting(|| backup::create(&config, &authorization, destination))?;
-        let path = path.display().to_string();
-        let removed: Vec<String> = removed.iter().map(|path| path.display().to_string()).collect();
-        let text = format!("{path}: {} KiB, encrypted for {}", bytes >> 10, recipients.join(", "));
-        let data =
-            json!({ "path": path, "bytes": bytes, "recipients": recipients, "removed": removed });
-        context.output.result(&text, data);
+        let created = context.waiting(|| backup::create(&config, &authorization, destination))?;
+        report(created, &context.output);
         Ok(())
     }
 }

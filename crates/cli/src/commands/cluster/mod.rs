@@ -4,6 +4,7 @@ mod activate;
 mod backup;
 mod backup_key;
 mod certificate;
+mod follow;
 mod hsm_info;
 mod initialize;
 mod join_policy;

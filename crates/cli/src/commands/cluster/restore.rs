@@ -1,32 +1,19 @@
 //! `casemate cluster restore` and `drill`.
 
-use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use casemate_sdk::Config;
-use casemate_sdk::admin::backup::{self, RestoreReport, RestoreTarget};
-use casemate_sdk::admin::trust_of;
+use casemate_sdk::admin::backup::{RestoreReport, RestoreTarget};
 use clap::Args;
 use serde_json::json;
 
 use crate::context::Context;
 use crate::error::{Result, failed, file_error};
-use crate::input::recovery::RecoveryArgs;
-
-/// The file itself, or the cluster's newest backup in a directory.
-fn newest(path: &Path, config: &Config) -> Result<PathBuf> {
-    if !path.is_dir() {
-        return Ok(path.to_owned());
-    }
-    backup::list(path, trust_of(config)?.cluster)?
-        .pop()
-        .ok_or_else(|| file_error(path, "contains no backup of this cluster"))
-}
+use crate::input::recovery::{BackupArgs, RecoveryArgs};
 
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
-    /// Backup file
-    backup: PathBuf,
+    #[command(flatten)]
+    backup: BackupArgs,
     #[command(flatten)]
     recovery: RecoveryArgs,
     /// Address of the empty HSM
@@ -44,7 +31,9 @@ impl Restore {
     pub(super) fn run(self, context: &Context) -> Result {
         let (config, output) = (&context.config_file()?.config, &context.output);
         output.progress("verifying the backup");
-        let backup = self.recovery.unlock(&self.backup, config, output)?;
+        let (_, backup) = self.backup.open(config)?;
+        let (time, increments) = (backup.time(), backup.increments());
+        let backup = self.recovery.unlock(backup, output)?;
         let target = RestoreTarget { address: self.address, fingerprint: self.module };
         if !self.force {
             backup
@@ -56,6 +45,7 @@ impl Restore {
         let address = target.address;
         let mut text = format!(
             "restored the cluster on {address}: {objects} keys and objects, {users} users\n\
+             Its state is that of {time} (link {increments})\n\
              Running applications must log in again\n\
              Other HSMs must join with empty data directories"
         );
@@ -65,6 +55,7 @@ impl Restore {
         let incarnation = incarnation.map(|id| id.to_string()).unwrap_or_default();
         let data = json!({
             "address": address, "incarnation": incarnation, "objects": objects, "users": users,
+            "backup-time": time, "increments": increments,
         });
         output.result(&text, data);
         Ok(())
@@ -73,8 +64,8 @@ impl Restore {
 
 #[derive(Debug, Args)]
 pub(crate) struct Drill {
-    /// Backup file, or a directory to take the newest one from
-    backup: PathBuf,
+    #[command(flatten)]
+    backup: BackupArgs,
     #[command(flatten)]
     recovery: RecoveryArgs,
     /// Address of an empty HSM; if omitted, a temporary one is started on this machine
@@ -90,10 +81,10 @@ impl Drill {
         #[cfg(unix)]
         let temporary = casemate_local::TemporaryHsm::with_signal_cleanup()?;
         let (cluster, output) = (context.anonymous()?, &context.output);
-        let path = newest(&self.backup, cluster.config())?;
         let live = context.waiting(|| cluster.status())?;
         let start = Instant::now();
-        let unlocked = self.recovery.unlock(&path, cluster.config(), output)?;
+        let (path, backup) = self.backup.open(cluster.config())?;
+        let unlocked = self.recovery.unlock(backup, output)?;
         let backup = unlocked.backup();
         if !backup.is_signed_by(&live.key_sha256) {
             return Err(file_error(&path, "not signed by the key of the running cluster"));
@@ -113,9 +104,10 @@ impl Drill {
 
         let (took, age, behind) =
             (start.elapsed(), backup.age().as_secs(), live.index.saturating_sub(backup.index()));
-        let path = path.display().to_string();
+        let (path, increments) = (path.display().to_string(), backup.increments());
         let text = format!(
             "{path}\n\
+             increments        {increments}\n\
              keys              {keys_tested} tested, {} failed\n\
              objects and users {objects} and {users} (now {} and {})\n\
              recovery point    {} ago, {behind} writes\n\
@@ -133,6 +125,7 @@ impl Drill {
         let data = json!({
             "backup": path, "keys": keys_tested, "faulty-keys": faulty_keys, "objects": objects,
             "users": users, "recovery-point-seconds": age, "changes-since": behind,
+            "increments": increments,
             "recovery-time-ms": u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
         });
         output.result(&text, data);

@@ -14,7 +14,7 @@ use super::directory::Directory;
 use crate::context::Context;
 use crate::error::Result;
 use crate::input::credentials::role_from_environment;
-use crate::input::recovery::RecoveryArgs;
+use crate::input::recovery::{BackupArgs, RecoveryArgs};
 use crate::output::Output;
 
 #[derive(Debug, Args)]
@@ -71,8 +71,8 @@ impl Upgrade {
 #[derive(Debug, Args)]
 #[command(mut_arg("keys", |key| key.required(false).help("Recovery key or its shares [default: the key from `dev up`]")))]
 pub(crate) struct Restore {
-    /// Backup file
-    backup: PathBuf,
+    #[command(flatten)]
+    backup: BackupArgs,
     #[command(flatten)]
     directory: Directory,
     #[command(flatten)]
@@ -87,7 +87,7 @@ impl Restore {
         if self.recovery.keys.is_empty() {
             self.recovery.keys.push(cluster.recovery_key_path());
         }
-        let backup = self.recovery.unlock(&self.backup, &config, output)?;
+        let backup = self.recovery.unlock(self.backup.open(&config)?.1, output)?;
         let RestoreReport { objects, users, .. } =
             cluster.restore(&backup, &|step| output.progress(step))?;
         let mut text = format!("restored: {objects} keys and objects, {users} users");

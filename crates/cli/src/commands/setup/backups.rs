@@ -16,6 +16,7 @@ use crate::input::files::read;
 use crate::output::Output;
 
 const BACKUPS: &str = "/var/lib/casemate-backup";
+const FOLLOWER: &str = "casemate-backup-follow.service";
 
 #[derive(Debug, Args)]
 pub(crate) struct Backups {
@@ -32,6 +33,7 @@ impl Backups {
         let cluster = cluster_of(&self.directory.join(CLIENT_CONFIG))?;
         let login = Zeroizing::new(read(&self.directory.join(BACKUP_LOGIN))?);
         let service = Service::find("casemate-backup.service", "casemate-client")?;
+        let follower = Service::find(FOLLOWER, "casemate-client")?;
         let system = Path::new("/etc/casemate");
         let config = system.join(CLIENT_CONFIG);
         if !config.exists() {
@@ -44,9 +46,12 @@ impl Backups {
         }
         files::write(&system.join(BACKUP_LOGIN), &*login, SECRET)?;
         output.waiting("taking the first backup", || service.start(false))?;
-        systemctl(&["enable", "--now", "casemate-backup.timer"])?;
+        // The follower takes the daily full backup itself.
+        systemctl(&["disable", "--now", "casemate-backup.timer"])?;
+        systemctl(&["enable", FOLLOWER])?;
+        follower.start(true)?;
         let text = format!(
-            "backed up {cluster} to {BACKUPS}; casemate-backup.timer repeats this daily and keeps the last 30"
+            "backed up {cluster} to {BACKUPS}; {FOLLOWER} appends each change, starts a new file daily and keeps the last 30"
         );
         output.result(&text, json!({ "cluster-id": cluster.to_string(), "directory": BACKUPS }));
         Ok(())

@@ -34,7 +34,7 @@ enum Command {
     Hsm(hsm::Hsm),
     /// Initialize and activate a new cluster, and admit its HSMs (on the customer's machine)
     Cluster(cluster::Cluster),
-    /// Take a backup now and schedule one daily on this host (root)
+    /// Take a backup now, and back up continuously on this host (root)
     Backups(backups::Backups),
 }
 

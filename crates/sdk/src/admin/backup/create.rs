@@ -107,7 +107,7 @@ pub fn create(
 }
 
 /// Never removes `written`, even if a wrong clock dated other backups later.
-fn remove_older(
+pub(super) fn remove_older(
     directory: &Path,
     cluster: ClusterId,
     keep: u32,

@@ -10,7 +10,7 @@ use casemate_client::survey::survey;
 use casemate_protocol::Error;
 use casemate_protocol::messages::{Answer, Ask, BackUp};
 
-use super::create::{Authorization, Created, Destination, create};
+use super::create::{Authorization, Created, Destination, create, remove_older};
 use super::file::{Backup, list};
 use crate::Credentials;
 use crate::admin::connection::{Admin, trust_of};
@@ -20,6 +20,8 @@ use crate::backup_chain::{Link, Next};
 
 /// How long a chain grows before the next full backup.
 const CHAIN_SPAN: Duration = Duration::from_secs(86_400);
+/// How long to wait for one HSM before asking another.
+const HSM_TIMEOUT: Duration = Duration::from_secs(4);
 /// The first feature level with increments.
 const INCREMENTS_LEVEL: u32 = 3;
 
@@ -162,9 +164,15 @@ impl BackupFollower {
             return Ok(step);
         }
         let authorization = Authorization::User(self.credentials.clone());
-        let destination = Destination::Directory { path: &self.directory, keep: self.keep };
-        let created = create(&self.config, &authorization, destination)?;
-        self.chain = Some(Chain::open(&created.path, &self.config)?);
+        let destination = Destination::Directory { path: &self.directory, keep: None };
+        let mut created = create(&self.config, &authorization, destination)?;
+        // A backup that does not verify must neither displace older ones nor pile up.
+        let chain = Chain::open(&created.path, &self.config);
+        let chain = chain.inspect_err(|_| drop(std::fs::remove_file(&created.path)))?;
+        let cluster = self.chain.insert(chain).last.cluster();
+        if let Some(keep) = self.keep {
+            created.removed = remove_older(&self.directory, cluster, keep, &created.path)?;
+        }
         self.listed = Some(self.directory_time()?);
         Ok(Step::Full(created))
     }
@@ -203,13 +211,13 @@ impl BackupFollower {
             self.hsm = Some(hsm);
             return Ok(Some(step));
         }
-        let mut hsms = survey(&self.config)?.hsms;
+        let config = Config { deadline: HSM_TIMEOUT, ..self.config.clone().for_command() };
+        let mut hsms = survey(&config)?.hsms;
         hsms.retain(|hsm| hsm.lag.is_some());
         hsms.sort_by_key(|hsm| (hsm.said.leader, hsm.lag));
         let mut result = Err(AdminError::Conflict("no HSM is reachable".to_owned()));
         for hsm in hsms {
-            let config = self.config.only(hsm.said.address);
-            let extended = Admin::log_in(config, self.credentials.clone())
+            let extended = Admin::log_in(config.only(hsm.said.address), self.credentials.clone())
                 .and_then(|hsm| Ok((chain.extend(&hsm)?, hsm)));
             match extended {
                 Ok((Some(step), hsm)) => {
