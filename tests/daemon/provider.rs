@@ -195,7 +195,7 @@ fn a_provider_follows_drills_and_restores_a_chain() {
     let mut drill = |files: &[&Vec<u8>]| {
         let mut labels = Vec::new();
         let each = |key: casemate_sdk::provider::DrilledKey| {
-            labels.push(String::from_utf8(key.label).unwrap())
+            labels.push(String::from_utf8(key.label).unwrap());
         };
         empty.port.drill_chain(opened(files), key.clone(), each).map(|_| labels)
     };

@@ -147,7 +147,7 @@ pub fn backup(input: &[u8]) {
                 (1, _) => found = rest.to_vec(),
                 (2, _) => found = [&MAGIC[..], rest].concat(),
                 (_, [which, changes @ ..]) => {
-                    found = file(&scene.forge(&scene.records, *which, changes))
+                    found = file(&scene.forge(&scene.records, *which, changes));
                 }
                 (_, []) => {}
             },
