@@ -21,14 +21,15 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("crates/exporter", &["sdk", "client", "protocol"]),
     ("crates/aws-wire", &["crypto"]),
     ("crates/database", &["aws-wire", "crypto"]),
-    ("crates/iam", &["database", "aws-wire", "crypto"]),
+    ("crates/oidc", &["aws-wire", "keyfile", "crypto"]),
+    ("crates/iam", &["oidc", "database", "aws-wire", "crypto"]),
     (
         "crates/control-plane",
         &["iam", "database", "aws-wire", "local", "sdk", "keyfile", "x509", "crypto"],
     ),
     ("crates/kms", &["iam", "database", "aws-wire", "sdk", "keyfile", "crypto"]),
     ("crates/backup", &["database", "aws-wire", "sdk", "keyfile", "crypto"]),
-    ("crates/console", &["iam", "database", "aws-wire", "crypto"]),
+    ("crates/console", &["iam", "oidc", "database", "aws-wire", "crypto"]),
     (
         "crates/cloud",
         &[
@@ -37,6 +38,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "kms",
             "control-plane",
             "iam",
+            "oidc",
             "database",
             "aws-wire",
             "local",

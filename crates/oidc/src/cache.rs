@@ -1,0 +1,107 @@
+//! A document of an issuer. Requests cannot make it load more often than every few seconds.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use casemate_aws_wire::{Error, Result};
+use tokio::sync::watch;
+
+use crate::limits::{FRESH_SECONDS, RETRY_SECONDS, USABLE_SECONDS};
+
+struct State<T> {
+    loaded: Option<(Arc<T>, Instant)>,
+    /// When the last attempt ended.
+    attempted: Option<Instant>,
+    failed: bool,
+    loading: bool,
+}
+
+fn within(seconds: u64, then: Instant, now: Instant) -> bool {
+    now.saturating_duration_since(then) < Duration::from_secs(seconds)
+}
+
+impl<T> State<T> {
+    fn younger_than(&self, seconds: u64, now: Instant) -> Option<Arc<T>> {
+        let (value, _) = self.loaded.as_ref().filter(|(_, at)| within(seconds, *at, now))?;
+        Some(Arc::clone(value))
+    }
+
+    fn begin_loading(&mut self, now: Instant) -> bool {
+        let due = !self.loading && self.attempted.is_none_or(|at| !within(RETRY_SECONDS, at, now));
+        self.loading |= due;
+        due
+    }
+}
+
+pub(crate) struct Cache<T> {
+    issuer: String,
+    state: watch::Sender<State<T>>,
+}
+
+impl<T: Send + Sync + 'static> Cache<T> {
+    pub(crate) fn new(issuer: &str) -> Self {
+        let state = State { loaded: None, attempted: None, failed: false, loading: false };
+        Self { issuer: issuer.into(), state: watch::Sender::new(state) }
+    }
+
+    /// The document, if it is `suitable`. One that is old or unsuitable is loaded again.
+    pub(crate) async fn get<F>(
+        &self,
+        now: Instant,
+        suitable: impl Fn(&T) -> bool,
+        load: impl FnOnce() -> F,
+    ) -> Result<Option<Arc<T>>>
+    where
+        F: Future<Output = std::result::Result<T, String>> + Send + 'static,
+    {
+        let held = |seconds| self.state.borrow().younger_than(seconds, now);
+        let fresh = held(FRESH_SECONDS);
+        if fresh.as_deref().is_some_and(&suitable) {
+            return Ok(fresh);
+        }
+        // While the issuer is down, callers whom the old document serves do not wait for it.
+        let failed = self.state.borrow().failed;
+        let fallback = held(USABLE_SECONDS).filter(|it| failed && suitable(it));
+        if self.state.send_if_modified(|state| state.begin_loading(now)) {
+            self.load(now, load());
+        }
+        if fallback.is_some() {
+            return Ok(fallback);
+        }
+        let mut states = self.state.subscribe();
+        let failed = states.wait_for(|state| !state.loading).await.map_err(Error::internal)?.failed;
+        match held(USABLE_SECONDS).filter(|it| suitable(it)) {
+            None if failed => Err(unreachable_issuer()),
+            found => Ok(found),
+        }
+    }
+
+    /// In a task of its own, so that a caller who hangs up does not cancel it for the others.
+    fn load(
+        &self,
+        now: Instant,
+        load: impl Future<Output = std::result::Result<T, String>> + Send + 'static,
+    ) {
+        let (issuer, state, began) = (self.issuer.clone(), self.state.clone(), Instant::now());
+        tokio::spawn(async move {
+            let result = tokio::spawn(load).await.unwrap_or_else(|panic| Err(panic.to_string()));
+            if let Err(error) = &result {
+                tracing::warn!(issuer, error, "cannot load what an OIDC issuer publishes");
+            }
+            state.send_modify(|state| {
+                (state.loading, state.failed) = (false, result.is_err());
+                state.attempted = Some(now + began.elapsed());
+                if let Ok(value) = result {
+                    state.loaded = Some((Arc::new(value), now));
+                }
+            });
+        });
+    }
+}
+
+/// The cause is for the operator alone, because it describes their network.
+pub(crate) fn unreachable_issuer() -> Error {
+    let message =
+        "No usable answer came from the identity provider. The operator's log has the cause.";
+    Error::new("IDPCommunicationError", message)
+}

@@ -1,0 +1,79 @@
+//! An `[[oidc_issuers]]` table of `cloud.toml`.
+
+use std::path::{Path, PathBuf};
+
+use reqwest::Url;
+use serde::Deserialize;
+
+/// Public services that give a token to anybody.
+const SHARED: [&str; 6] = [
+    "accounts.google.com",
+    "agent.buildkite.com",
+    "app.terraform.io",
+    "gitlab.com",
+    "token.actions.githubusercontent.com",
+    "vstoken.actions.githubusercontent.com",
+];
+
+/// An issuer that accounts may trust.
+#[derive(Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct IssuerConfig {
+    pub(crate) url: String,
+    pub(crate) keys_file: Option<PathBuf>,
+    pub(crate) keys_url: Option<String>,
+    pub(crate) ca_file: Option<PathBuf>,
+    pub(crate) bearer_token_file: Option<PathBuf>,
+    shared: Option<bool>,
+    pub(crate) console: Option<ConsoleConfig>,
+}
+
+/// The console's registration as a client of the issuer.
+#[derive(Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ConsoleConfig {
+    pub(crate) name: Option<String>,
+    pub(crate) client_id: String,
+    pub(crate) client_secret_file: Option<PathBuf>,
+    pub(crate) redirect_url: String,
+    pub(crate) token_url: Option<String>,
+}
+
+/// What identifies an issuer: its URL without `https://` and without a final slash.
+#[must_use]
+pub fn issuer_name(url: &str) -> Option<&str> {
+    let name = url.strip_prefix("https://")?;
+    Some(name.strip_suffix('/').unwrap_or(name))
+}
+
+/// `key` names the setting in the error, which does not quote the URL: it may hold a password.
+pub(crate) fn https_url(key: &str, text: &str) -> Result<Url, String> {
+    let plain = |url: &Url| url.username().is_empty() && url.password().is_none();
+    let url = Url::parse(text).ok().filter(|url| url.scheme() == "https" && plain(url));
+    url.ok_or_else(|| format!("`{key}` must be an https URL without a user or password"))
+}
+
+impl IssuerConfig {
+    /// Makes the paths of its files relative to `base`.
+    pub fn resolve_paths(&mut self, base: &Path) {
+        let secret = self.console.as_mut().map(|console| &mut console.client_secret_file);
+        let files = [&mut self.keys_file, &mut self.ca_file, &mut self.bearer_token_file];
+        for path in files.into_iter().chain(secret).flatten() {
+            *path = base.join(&*path);
+        }
+    }
+
+    pub(crate) fn name(&self) -> Result<&str, String> {
+        https_url("url", &self.url)?;
+        let plain =
+            |name: &&str| name.bytes().all(|it| it.is_ascii_graphic() && !b"?#*".contains(&it));
+        let name = issuer_name(&self.url).filter(plain).filter(|_| self.url.len() <= 255);
+        Ok(name
+            .ok_or("`url` must have at most 255 ASCII characters, and no space, `?`, `#` or `*`")?)
+    }
+
+    pub(crate) fn is_shared(&self) -> bool {
+        self.shared
+            .unwrap_or_else(|| issuer_name(&self.url).is_some_and(|it| SHARED.contains(&it)))
+    }
+}

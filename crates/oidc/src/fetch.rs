@@ -1,0 +1,111 @@
+//! Requests to one issuer: HTTPS only, without redirects, and bounded in time and size.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use reqwest::redirect::Policy;
+use reqwest::{Certificate, Client, RequestBuilder, StatusCode, Url};
+use serde_json::Value;
+use zeroize::Zeroizing;
+
+use crate::config::{IssuerConfig, https_url, issuer_name};
+use crate::limits::{FETCH_SECONDS, RESPONSE_BYTES};
+
+/// Failures are text for the operator's log.
+type Result<T> = std::result::Result<T, String>;
+
+#[derive(Clone)]
+pub(crate) struct Server {
+    pub(crate) client: Client,
+    issuer: String,
+    bearer_token_file: Option<PathBuf>,
+}
+
+fn with_causes(error: reqwest::Error) -> String {
+    let first: &dyn std::error::Error = &error;
+    let causes = std::iter::successors(Some(first), |error| error.source());
+    Vec::from_iter(causes.map(ToString::to_string)).join(": ")
+}
+
+pub(crate) fn read_secret(file: &Path) -> Result<Zeroizing<String>> {
+    let text = casemate_keyfile::read_text(file).map_err(|error| error.to_string())?;
+    Ok(Zeroizing::new(text).trim().to_owned().into())
+}
+
+pub(crate) async fn send(request: RequestBuilder) -> Result<(StatusCode, Zeroizing<Vec<u8>>)> {
+    let request = request.header("accept", "application/json, application/jwk-set+json");
+    let mut response = request.send().await.map_err(with_causes)?;
+    let mut body = Zeroizing::new(Vec::new());
+    while let Some(chunk) = response.chunk().await.map_err(with_causes)? {
+        if body.len() + chunk.len() > RESPONSE_BYTES {
+            return Err(format!("{} sent more than {RESPONSE_BYTES} bytes", response.url()));
+        }
+        body.extend_from_slice(&chunk);
+    }
+    Ok((response.status(), body))
+}
+
+impl Server {
+    pub(crate) fn new(config: &IssuerConfig) -> Result<Self> {
+        let mut builder = Client::builder()
+            .https_only(true)
+            .redirect(Policy::none())
+            .timeout(Duration::from_secs(FETCH_SECONDS))
+            .pool_max_idle_per_host(0)
+            .user_agent(concat!("casemate-cloud/", env!("CARGO_PKG_VERSION")));
+        if let Some(file) = &config.ca_file {
+            let roots = casemate_keyfile::read_certificates(file).map_err(|it| it.to_string())?;
+            let roots = roots.iter().map(|der| Certificate::from_der(der).map_err(with_causes));
+            builder = builder.tls_certs_only(roots.collect::<Result<Vec<_>>>()?);
+        }
+        config.bearer_token_file.as_deref().map(read_secret).transpose()?;
+        Ok(Self {
+            client: builder.build().map_err(with_causes)?,
+            issuer: config.url.clone(),
+            bearer_token_file: config.bearer_token_file.clone(),
+        })
+    }
+
+    pub(crate) async fn get(&self, url: Url) -> Result<Zeroizing<Vec<u8>>> {
+        let mut request = self.client.get(url.clone());
+        if let Some(file) = &self.bearer_token_file {
+            request = request.bearer_auth(read_secret(file)?.as_str());
+        }
+        match send(request).await? {
+            (StatusCode::OK, body) => Ok(body),
+            (status, _) if status.is_redirection() => {
+                Err(format!("{url} answered with a redirect, which is not followed"))
+            }
+            (status, _) => Err(format!("{url} answered {status}")),
+        }
+    }
+
+    /// The issuer's discovery document.
+    pub(crate) async fn discover(&self) -> Result<Value> {
+        let url = format!("{}/.well-known/openid-configuration", self.issuer.trim_end_matches('/'));
+        let document = self.get(https_url("url", &url)?).await?;
+        let document = serde_json::from_slice::<Value>(&document).unwrap_or_default();
+        if document["issuer"].as_str().and_then(issuer_name) != issuer_name(&self.issuer) {
+            return Err(format!("{url} is not the discovery document of this issuer"));
+        }
+        Ok(document)
+    }
+
+    /// An address from the discovery document. Whoever runs the issuer writes that document, so
+    /// an address on another server needs the operator's `setting`.
+    pub(crate) fn own_endpoint(
+        &self,
+        document: &Value,
+        member: &str,
+        setting: &str,
+    ) -> Result<Url> {
+        let url = https_url(member, document[member].as_str().unwrap_or_default())?;
+        if url.origin() != https_url("url", &self.issuer)?.origin() {
+            let url = url.as_str();
+            return Err(format!(
+                "`{member}` is on another server, {url:.255}: to use it, set `{setting}`"
+            ));
+        }
+        Ok(url)
+    }
+}

@@ -1,0 +1,132 @@
+//! The issuers that the operator permits.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use casemate_aws_wire::{Result, Timestamp};
+use reqwest::Url;
+
+use crate::cache::Cache;
+use crate::config::{IssuerConfig, https_url, issuer_name};
+use crate::fetch::Server;
+use crate::keys::KeySet;
+use crate::token::Token;
+use crate::{Claims, CodeFlow, invalid_token, no_provider};
+
+#[derive(Clone)]
+enum KeySource {
+    File(PathBuf),
+    Url(Server, Url),
+    Discovery(Server),
+}
+
+fn read_keys(file: &Path) -> std::result::Result<KeySet, String> {
+    let text = casemate_keyfile::read_text(file).map_err(|error| error.to_string())?;
+    KeySet::parse(text.as_bytes()).map_err(|error| format!("{}: {error}", file.display()))
+}
+
+impl KeySource {
+    fn new(config: &IssuerConfig) -> std::result::Result<Self, String> {
+        Ok(match (&config.keys_file, &config.keys_url) {
+            (Some(_), Some(_)) => {
+                return Err("`keys_file` and `keys_url` exclude each other".into());
+            }
+            (Some(file), None) if read_keys(file)?.is_empty() => {
+                return Err(format!(
+                    "{} has no signing key of RSA-2048 to RSA-4096, P-256, P-384 or P-521",
+                    file.display()
+                ));
+            }
+            (Some(file), None) => Self::File(file.clone()),
+            (None, Some(url)) => Self::Url(Server::new(config)?, https_url("keys_url", url)?),
+            (None, None) => Self::Discovery(Server::new(config)?),
+        })
+    }
+
+    async fn load(self) -> std::result::Result<KeySet, String> {
+        let (server, url) = match self {
+            Self::File(file) => return read_keys(&file),
+            Self::Url(server, url) => (server, url),
+            Self::Discovery(server) => {
+                let url = server.own_endpoint(&server.discover().await?, "jwks_uri", "keys_url")?;
+                (server, url)
+            }
+        };
+        KeySet::parse(&server.get(url.clone()).await?).map_err(|error| format!("{url}: {error}"))
+    }
+}
+
+/// A permitted issuer.
+pub struct Issuer {
+    /// See [`issuer_name`].
+    pub name: String,
+    /// Whether strangers can get its tokens, so that trusting all of them is a mistake.
+    pub shared: bool,
+    source: KeySource,
+    keys: Cache<KeySet>,
+}
+
+/// All permitted issuers.
+#[derive(Default)]
+pub struct Issuers {
+    by_name: BTreeMap<String, Issuer>,
+    console: Option<CodeFlow>,
+}
+
+impl Issuers {
+    /// Checks the configuration and its files. It contacts no issuer.
+    pub fn new(configs: &[IssuerConfig]) -> std::result::Result<Self, String> {
+        let mut issuers = Self::default();
+        for (position, config) in (1..).zip(configs) {
+            issuers
+                .add(config)
+                .map_err(|error| format!("`oidc_issuers` entry {position}: {error}"))?;
+        }
+        Ok(issuers)
+    }
+
+    fn add(&mut self, config: &IssuerConfig) -> std::result::Result<(), String> {
+        let (name, shared) = (config.name()?.to_owned(), config.is_shared());
+        if self.by_name.contains_key(&name) {
+            return Err(format!("{} is listed twice", config.url));
+        }
+        if let Some(console) = &config.console {
+            // With two, one issuer could obtain the codes of the other (RFC 9700, section 4.4).
+            if self.console.replace(CodeFlow::new(config, console)?).is_some() {
+                return Err("only one issuer can have a `console` table".into());
+            }
+        }
+        let (source, keys) = (KeySource::new(config)?, Cache::new(&config.url));
+        self.by_name.insert(name.clone(), Issuer { name, shared, source, keys });
+        Ok(())
+    }
+
+    /// The issuer with this URL.
+    #[must_use]
+    pub fn find(&self, url: &str) -> Option<&Issuer> {
+        self.by_name.get(issuer_name(url)?)
+    }
+
+    /// The issuer through which people sign in to the console.
+    #[must_use]
+    pub const fn console(&self) -> Option<&CodeFlow> {
+        self.console.as_ref()
+    }
+
+    /// Checks a token's issuer, signature, subject and times. The caller checks its audience.
+    pub async fn verify(&self, token: &str, now: Timestamp) -> Result<(&Issuer, Claims)> {
+        let token = Token::parse(token)?;
+        let url = token.issuer()?;
+        let issuer = self.find(url).ok_or_else(|| no_provider(url))?;
+        let load = || issuer.source.clone().load();
+        if issuer.keys.get(Instant::now(), |keys| token.is_signed_by(keys), load).await?.is_none() {
+            return Err(invalid_token(
+                "Token signature invalid: no key of its issuer verifies it.",
+            ));
+        }
+        let claims = token.into_claims();
+        claims.check(now)?;
+        Ok((issuer, claims))
+    }
+}
