@@ -18,7 +18,7 @@ groups:
           description: "`casemate-cloud status` names the cause."
       - alert: CasemateCloudErrors
         expr: >-
-          sum by (job) (rate(casemate_cloud_requests_total{code=~"InternalFailure|KMSInternalException|CloudHsmInternalFailureException|ServiceFailure|InternalError|KeyUnavailableException|ServiceUnavailable"}[5m]))
+          sum by (job) (rate(casemate_cloud_requests_total{code=~"InternalFailure|KMSInternalException|CloudHsmInternalFailureException|InternalError|DependencyTimeoutException|KeyUnavailableException|ServiceUnavailable"}[5m]))
           / sum by (job) (rate(casemate_cloud_requests_total[5m])) > 0.05
         for: 5m
         labels: {severity: page}

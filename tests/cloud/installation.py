@@ -1,8 +1,10 @@
 """An installation made by `casemate-cloud init`, and its front ends."""
 
 import contextlib
+import gzip
 import http.client
 import json
+import os
 import ssl
 import subprocess
 import tempfile
@@ -19,6 +21,22 @@ def toml(settings, prefix=""):
     )
 
 
+def read_events(directory):
+    """The events of all files under a directory, which a front end may be compressing or moving."""
+    while True:
+        files = sorted(directory.glob("**/*.jsonl*"), key=lambda file: file.name)
+        with contextlib.suppress(FileNotFoundError):
+            # A segment's compressed part replaces the segment.
+            texts = {
+                file.name.split(".")[0]: (gzip.decompress if file.suffix == ".gz" else bytes)(file.read_bytes())
+                for file in files
+                if file.suffix in (".gz", ".jsonl")
+            }
+            if files == sorted(directory.glob("**/*.jsonl*"), key=lambda file: file.name):
+                events = [json.loads(line) for text in texts.values() for line in text.split(b"\n")[:-1]]
+                return sorted(events, key=lambda event: event["eventTime"])
+
+
 class FrontEnd:
     def __init__(self, cloud, index):
         self.cloud = cloud
@@ -27,6 +45,8 @@ class FrontEnd:
         self.config = cloud.directory / f"cloud-{index}.toml"
         self.log = cloud.directory / f"log-{index}"
         self.process = None
+        # A command that ends by executing its arguments, and further environment variables.
+        self.wrapper, self.environment = [], {}
         self.configure()
 
     def configure(self):
@@ -36,7 +56,8 @@ class FrontEnd:
         """Starts with the current `cloud.settings`."""
         self.configure()
         with open(self.log, "a") as log:
-            self.process = subprocess.Popen([BIN / "casemate-cloud", "serve", "--config", self.config], stderr=log)
+            command = [*self.wrapper, BIN / "casemate-cloud", "serve", "--config", self.config]
+            self.process = subprocess.Popen(command, stderr=log, env=os.environ | self.environment)
         if wait:
             wait_for(self.is_healthy, self.log.read_text)
 
@@ -45,6 +66,19 @@ class FrontEnd:
         with contextlib.suppress(OSError):
             return self.request("GET", "/healthz")[0] == 200
         return False
+
+    def health(self, path="/healthz"):
+        """The HTTP status and the `status` member, or `None` if nothing listens."""
+        with contextlib.suppress(ConnectionError):
+            code, body = self.request("GET", path)
+            return code, json.loads(body)["status"]
+        return None
+
+    def metrics(self):
+        """The samples by name and labels, without the prefix."""
+        lines = self.request("GET", "/metrics")[1].splitlines()
+        samples = (line.removeprefix("casemate_cloud_").rsplit(" ", 1) for line in lines if not line.startswith("#"))
+        return {name: float(value) for name, value in samples}
 
     def kill(self):
         if self.process:
@@ -103,5 +137,4 @@ class Cloud(contextlib.ExitStack):
         return Account(self, created["Account"], created)
 
     def events(self):
-        files = sorted(self.directory.glob("events/*.jsonl"))
-        return [json.loads(line) for file in files for line in file.read_text().split("\n")[:-1]]
+        return read_events(self.directory / "events")

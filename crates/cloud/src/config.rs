@@ -26,6 +26,8 @@ pub(crate) struct Config {
     database_file: Option<PathBuf>,
     events: Option<PathBuf>,
     #[serde(default)]
+    pub(crate) event_log: casemate_iam::EventSettings,
+    #[serde(default)]
     regions: Vec<String>,
     #[serde(default)]
     pub(crate) driver: DriverKind,

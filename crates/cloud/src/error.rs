@@ -40,8 +40,12 @@ impl Exit {
             _ => error.downcast_ref(),
         };
         match database {
-            Some(DatabaseError::UnknownEngine) => Self::Configuration,
-            Some(DatabaseError::Record(_)) => Self::Corrupt,
+            Some(
+                DatabaseError::UnknownEngine
+                | DatabaseError::Url(_)
+                | DatabaseError::ImportUnfinished(_),
+            ) => Self::Configuration,
+            Some(error) if error.is_corrupt() => Self::Corrupt,
             Some(DatabaseError::NewerSchema(..)) => Self::NewerVersion,
             _ => error.downcast_ref().map_or(Self::Failed, |Classified(exit, _)| *exit),
         }

@@ -5,11 +5,15 @@ mod backend;
 mod commands;
 mod config;
 mod error;
+mod events;
 mod files;
+mod front_end;
+mod health;
 mod kms_clusters;
 mod log;
 mod server;
 mod services;
+mod signals;
 mod store_interface;
 
 use std::process::ExitCode;

@@ -5,19 +5,23 @@ use std::time::Duration;
 
 use casemate_control_plane::{CloudHsm, Ec2};
 use casemate_database::Secrets;
-use casemate_iam::{EventHistory, EventLog, Gateway, Iam, Sts};
+use casemate_iam::{EventHistory, Gateway, Iam, Sts};
 use casemate_kms::Kms;
 
 use crate::backend::Backend;
-use crate::error::{Context as _, Result};
+use crate::error::Result;
+use crate::events::Events;
 use crate::kms_clusters::KmsClusters;
 
-pub(crate) fn start(backend: &Backend) -> Result<Gateway> {
+pub(crate) struct Services {
+    pub(crate) gateway: Arc<Gateway>,
+    pub(crate) kms: Arc<Kms>,
+}
+
+pub(crate) fn start(backend: &Backend, events: &Events) -> Result<Services> {
     let Backend { config, database, iam, runtime, .. } = backend;
-    let directory = config.events_directory();
-    let events = EventLog::open(&directory).context(directory.display())?;
     let staleness = Duration::from_secs(config.limits.cache_staleness_seconds.get().into());
-    let mut gateway = Gateway::new(database.clone(), Arc::clone(&events), staleness);
+    let mut gateway = Gateway::new(database.clone(), Arc::clone(&events.log), staleness);
 
     let rate = config.limits.requests_per_second;
     gateway.register(iam.clone(), rate);
@@ -26,7 +30,8 @@ pub(crate) fn start(backend: &Backend) -> Result<Gateway> {
     let installation = Arc::clone(&backend.installation);
     let cloud_hsm = CloudHsm::new(database.clone(), config.api_settings(), installation);
     gateway.register(Arc::new(cloud_hsm), rate);
-    gateway.register(Arc::new(EventHistory(events)), EventHistory::SEARCHES_PER_SECOND);
+    let history = EventHistory(Arc::clone(&events.history));
+    gateway.register(Arc::new(history), EventHistory::SEARCHES_PER_SECOND);
 
     let secrets = Secrets::new(backend.installation.clone());
     let clusters = Arc::new(KmsClusters::new(backend));
@@ -34,12 +39,12 @@ pub(crate) fn start(backend: &Backend) -> Result<Gateway> {
     let kms = runtime.block_on(kms)?;
     gateway.register(kms.clone(), config.kms.requests_per_second);
 
-    runtime.spawn(kms.maintain(backend.lease_holder()?));
+    runtime.spawn(Arc::clone(&kms).maintain(backend.lease_holder()?));
     runtime.spawn(delete_expired_sessions(Arc::clone(iam)));
     if let Some(fabric) = &backend.fabric {
         runtime.spawn(Arc::clone(fabric).follow_security_groups());
     }
-    Ok(gateway)
+    Ok(Services { gateway: Arc::new(gateway), kms })
 }
 
 async fn delete_expired_sessions(iam: Arc<Iam>) {

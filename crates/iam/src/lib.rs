@@ -25,10 +25,13 @@ pub use accounts::Credentials;
 pub use authentication::Iam;
 pub use call::{Call, Origin};
 pub use caller::{Caller, CallerKind, Session};
-pub use event_log::EventLog;
+pub use event_log::{
+    Archive, ArchiveState, DiskSpace, EventLog, EventLogState, EventSettings, EventStore,
+    ExpiryClock, WhenFull,
+};
 pub use events::{Activity, hide_credentials};
 pub use gateway::{Gateway, Reply, Service, ServiceInfo};
-pub use history::EventHistory;
+pub use history::{EventHistory, History};
 pub use rate::RateLimiter;
 pub use records::Account;
 pub use sts::Sts;

@@ -18,6 +18,7 @@ use crate::backend::{Backend, START_TIMEOUT};
 use crate::config::Config;
 use crate::error::{Context as _, Result};
 use crate::files;
+use crate::health::{findings, socket};
 use crate::server::tls;
 
 const ACCOUNT: &str = "123456789012";
@@ -159,6 +160,8 @@ fn wait_until_serving(backend: &Backend, mut server: Option<Child>, log: &Path) 
         }
         if TcpStream::connect(backend.config.listen).is_ok()
             && backend.installation.wait_until_ready(Duration::from_secs(2)).is_ok()
+            // A running front end of version 0.3 has no status socket.
+            && socket::ask(&backend.config)?.is_none_or(|seen| findings::is_healthy(&findings::of(&seen)))
         {
             return Ok(());
         }

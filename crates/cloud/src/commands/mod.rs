@@ -9,11 +9,10 @@ mod dev;
 mod exec;
 mod installation;
 mod serve;
+mod status;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
-
-use nix::sys::signal::{SigSet, Signal};
 
 use crate::error::Result;
 
@@ -29,6 +28,8 @@ pub(crate) enum Command {
     CreateCredentials(credentials::CreateCredentials),
     /// Serve the APIs and maintain the clusters
     Serve(serve::Serve),
+    /// Show the health of the installation, and what to do about it
+    Status(status::Status),
     /// Manage tenants' accounts
     Account(account::Account),
     /// Run a command in a customer's subnet, as an instance would
@@ -65,7 +66,7 @@ impl Command {
     pub(crate) fn run(self) -> Result<ExitCode> {
         if self.is_server() {
             // The event log has a thread, which must inherit the mask.
-            SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM]).thread_block()?;
+            crate::signals::block()?;
         }
         audit::record(|| self.dispatch())
     }
@@ -76,6 +77,7 @@ impl Command {
             Self::Init(init) => init.run()?,
             Self::CreateCredentials(create) => create.run()?,
             Self::Serve(serve) => serve.run()?,
+            Self::Status(status) => return status.run(),
             Self::Account(account) => account.run()?,
             Self::Exec(exec) => return exec.run(),
             Self::RotateCa(config) => installation::rotate_ca(&config.path)?,

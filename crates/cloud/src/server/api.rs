@@ -15,9 +15,10 @@ use http::HeaderValue;
 use http::request::Parts;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::body::{Body as _, Incoming};
+use tracing::Instrument as _;
 
 use super::metrics::Metrics;
-use super::{Request, Response, response};
+use super::{Request, Response, request_span, response};
 use crate::backend::Backend;
 
 /// Per client address. Bounds what unauthenticated clients add to the event log.
@@ -121,6 +122,18 @@ pub(super) async fn read_body(body: Incoming) -> Result<Bytes> {
     }
 }
 
+/// Refuses a request that cannot be passed to a service.
+pub(super) fn unavailable(request: Request, message: &str) -> Response {
+    let request = &request.into_parts().0;
+    let protocol = match header(request, "x-amz-target") {
+        _ if request.uri.path().starts_with("/service/") => Protocol::Cbor,
+        Some(_) => Protocol::Json,
+        None => UNKNOWN_QUERY.protocol,
+    };
+    let route = Route { request, service: &UNKNOWN, protocol, target: None };
+    route.respond(Err(Error::unavailable(message)), &casemate_aws_wire::ids::uuid())
+}
+
 impl Api {
     pub(super) fn new(backend: &Backend, gateway: Arc<Gateway>, metrics: Arc<Metrics>) -> Self {
         let (iam, settings) = (Arc::clone(&backend.iam), backend.config.api_settings());
@@ -137,7 +150,11 @@ impl Api {
         let route =
             Route::of(&request, signature.as_ref().ok().map(Signature::service), &self.gateway);
         let result = match (body, signature) {
-            (Ok(body), Ok(signature)) => self.call(&route, &signature, &body, &origin).await,
+            (Ok(body), Ok(signature)) => {
+                self.call(&route, &signature, &body, &origin)
+                    .instrument(request_span(&origin))
+                    .await
+            }
             (Err(error), _) | (_, Err(error)) => Err(error),
         };
         let result = result.map_err(|error| route.service.translate(error));

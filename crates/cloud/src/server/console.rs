@@ -10,10 +10,11 @@ use casemate_control_plane::ApiSettings;
 use casemate_iam::{Call, EventLog, Gateway, Origin, Reply};
 use http::header::{ACCEPT, AUTHORIZATION, HeaderValue, LOCATION};
 use http_body_util::Full;
+use tracing::Instrument as _;
 
 use super::api::{header, read_body};
 use super::metrics::Metrics;
-use super::{Request, Response, response};
+use super::{Request, Response, request_span, response};
 use crate::backend::Backend;
 
 struct GatewayServices {
@@ -80,5 +81,6 @@ pub(super) async fn handle(
     let (request, body) = request.into_parts();
     let body = read_body(body).await;
     let origin = Origin::new(peer, header(&request, "user-agent").unwrap_or_default(), secure);
-    console.handle(&request, body.as_deref(), origin).await.map(Full::from)
+    let span = request_span(&origin);
+    console.handle(&request, body.as_deref(), origin).instrument(span).await.map(Full::from)
 }

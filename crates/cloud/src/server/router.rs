@@ -1,61 +1,68 @@
-//! Sends each request to health, metrics, the console or the AWS APIs.
+//! Sends each request to the probes, the console or the AWS APIs.
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use casemate_console::Console;
 use casemate_iam::Gateway;
 use http::Method;
-use serde_json::json;
+use tokio::sync::SetOnce;
 
-use super::api::Api;
-use super::metrics::{self, Metrics};
-use super::{Request, Response, console, response};
+use super::api::{self, Api};
+use super::metrics::Metrics;
+use super::{Request, Response, console, probes, response};
 use crate::backend::Backend;
 use crate::error::Result;
+use crate::health::monitor::Monitor;
+
+/// How long a call waits for a front end that is starting.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Router {
-    api: Api,
-    console: Console,
-    gateway: Arc<Gateway>,
+    monitor: Arc<Monitor>,
     metrics: Arc<Metrics>,
-    isolation: &'static str,
+    handlers: SetOnce<(Api, Console)>,
 }
 
 impl Router {
-    pub(crate) fn new(backend: &Backend, gateway: Arc<Gateway>) -> Result<Self> {
-        let metrics = Arc::new(Metrics::new(backend.database.clone()));
-        let api = Api::new(backend, Arc::clone(&gateway), Arc::clone(&metrics));
-        let console = console::start(backend, Arc::clone(&gateway), Arc::clone(&metrics))?;
-        Ok(Self { api, console, gateway, metrics, isolation: backend.driver.isolation() })
+    /// A router that answers only the probes.
+    pub(crate) fn new(monitor: &Arc<Monitor>) -> Self {
+        let metrics = Arc::new(Metrics::new(Arc::clone(monitor)));
+        Self { monitor: Arc::clone(monitor), metrics, handlers: SetOnce::new() }
+    }
+
+    pub(crate) fn admit_calls(&self, backend: &Backend, gateway: &Arc<Gateway>) -> Result<()> {
+        let api = Api::new(backend, Arc::clone(gateway), Arc::clone(&self.metrics));
+        let console = console::start(backend, Arc::clone(gateway), Arc::clone(&self.metrics))?;
+        self.handlers.set((api, console)).ok().ok_or_else(|| "calls are admitted already".into())
+    }
+
+    /// Serves a connection beyond the limit, so that a busy front end is not taken for dead.
+    pub(super) fn route_probe(&self, request: Request) -> Response {
+        probes::answer(&request, &self.monitor, &self.metrics)
+            .unwrap_or_else(|| api::unavailable(request, "The service has too many connections."))
     }
 
     pub(super) async fn route(&self, request: Request, peer: IpAddr, secure: bool) -> Response {
+        if let Some(response) = probes::answer(&request, &self.monitor, &self.metrics) {
+            return response;
+        }
+        let Ok((api, console)) = tokio::time::timeout(START_TIMEOUT, self.handlers.wait()).await
+        else {
+            return api::unavailable(request, "The service is starting.");
+        };
         match (request.method(), request.uri().path()) {
-            (&Method::GET | &Method::HEAD, "/healthz") => self.health(),
-            (&Method::GET, "/metrics") => match Box::pin(self.metrics.render()).await {
-                Ok(text) => response(200, metrics::CONTENT_TYPE, text),
-                Err(error) => response(500, "text/plain", error.to_string()),
-            },
             (&Method::GET, "/") if console::is_from_browser(&request) => console::redirect(),
             (&Method::GET | &Method::POST, path)
                 if path == "/" || path.starts_with("/service/") =>
             {
-                self.api.handle(request, peer, secure).await
+                api.handle(request, peer, secure).await
             }
             (_, path) if path == "/console" || path.starts_with("/console/") => {
-                Box::pin(console::handle(&self.console, request, peer, secure)).await
+                Box::pin(console::handle(console, request, peer, secure)).await
             }
             _ => response(404, "text/plain", "Not found\n"),
         }
-    }
-
-    fn health(&self) -> Response {
-        let (code, status) = match self.gateway.check_health() {
-            Ok(()) => (200, "ok".into()),
-            Err(error) => (error.status, error.message),
-        };
-        let body = json!({ "status": status, "isolation": self.isolation });
-        response(code, "application/json", format!("{body}\n"))
     }
 }

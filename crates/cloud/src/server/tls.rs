@@ -1,7 +1,7 @@
 //! The listener's certificate: the operator's, or one under a generated private CA.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -20,22 +20,77 @@ pub(crate) fn generated_ca(config: &Config) -> PathBuf {
     config.hsms.directory.join("api-ca.crt")
 }
 
-pub(crate) fn acceptor(config: &Config) -> Result<TlsAcceptor> {
-    let generated = config.hsms.directory.join("api.pem");
-    if config.tls.certificate.is_none() && !generated.exists() {
-        generate(config, &generated)?;
+/// The certificate that the listener presents, which can be replaced while it runs.
+pub(crate) struct Certificate {
+    key_file: PathBuf,
+    chain_file: PathBuf,
+    current: RwLock<Loaded>,
+}
+
+struct Loaded {
+    acceptor: TlsAcceptor,
+    chain: Vec<Vec<u8>>,
+    expiry: i64,
+}
+
+impl Certificate {
+    /// Generates the certificate first, if none is configured or generated.
+    pub(crate) fn load(config: &Config) -> Result<Self> {
+        let generated = config.hsms.directory.join("api.pem");
+        if config.tls.certificate.is_none() && !generated.exists() {
+            generate(config, &generated)?;
+        }
+        let [key_file, chain_file] = [&config.tls.key, &config.tls.certificate]
+            .map(|file| file.as_ref().unwrap_or(&generated).clone());
+        let current = RwLock::new(read(&key_file, &chain_file)?);
+        Ok(Self { key_file, chain_file, current })
     }
-    let [key, chain] =
-        [&config.tls.key, &config.tls.certificate].map(|it| it.as_ref().unwrap_or(&generated));
-    let identity = casemate_keyfile::Reader::default().identity(key, chain)?;
+
+    fn current(&self) -> RwLockReadGuard<'_, Loaded> {
+        self.current.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn acceptor(&self) -> TlsAcceptor {
+        self.current().acceptor.clone()
+    }
+
+    /// When the leaf certificate expires, in Unix seconds.
+    pub(crate) fn expiry(&self) -> i64 {
+        self.current().expiry
+    }
+
+    /// Reads the files again. Open connections are not affected.
+    pub(crate) fn reload(&self) {
+        match read(&self.key_file, &self.chain_file) {
+            Ok(loaded) if loaded.chain == self.current().chain => {}
+            Ok(loaded) => {
+                *self.current.write().unwrap_or_else(PoisonError::into_inner) = loaded;
+                tracing::info!("reloaded the TLS certificate");
+            }
+            Err(error) => {
+                tracing::error!(%error, "cannot reload the TLS certificate; keeping the old one");
+            }
+        }
+    }
+}
+
+fn read(key_file: &Path, chain_file: &Path) -> Result<Loaded> {
+    let identity = casemate_keyfile::Reader::default().identity(key_file, chain_file)?;
     let key = PrivatePkcs8KeyDer::from(identity.key.pkcs8().to_vec());
+    let leaf = identity.chain.first().map(Vec::as_slice).unwrap_or_default();
+    let expiry = x509_parser::parse_x509_certificate(leaf)?.1.validity().not_after.timestamp();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let mut server = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
-        .with_single_cert(identity.chain.into_iter().map(Into::into).collect(), key.into())?;
+        .with_single_cert(identity.chain.iter().cloned().map(Into::into).collect(), key.into())?;
     server.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(Arc::new(server).into())
+    Ok(Loaded { acceptor: Arc::new(server).into(), chain: identity.chain, expiry })
+}
+
+/// Generates the certificate if necessary, and checks it.
+pub(crate) fn acceptor(config: &Config) -> Result<TlsAcceptor> {
+    Ok(Certificate::load(config)?.acceptor())
 }
 
 fn parameters(common_name: &str, names: Vec<String>) -> Result<CertificateParams> {

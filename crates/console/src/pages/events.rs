@@ -16,7 +16,7 @@ const KINDS: [(&str, &str); 4] = [
     ("all", "All calls"),
 ];
 
-const SERVICES: [(&str, &str); 8] = [
+const SERVICES: [(&str, &str); 9] = [
     ("", "All services"),
     ("cloudhsm", "CloudHSM"),
     ("kms", "KMS"),
@@ -25,6 +25,7 @@ const SERVICES: [(&str, &str); 8] = [
     ("sts", "STS"),
     ("signin", "Sign-in"),
     ("cloudtrail", "Event history"),
+    ("casemate", "Operator"),
 ];
 
 /// Where an event may name its resource, best first.
@@ -62,7 +63,11 @@ impl Event {
     }
 
     fn principal(&self) -> &str {
-        format::principal(self.text("/userIdentity/arn"))
+        match ["arn", "invokedBy", "type"].map(|name| self.text(&format!("/userIdentity/{name}"))) {
+            ["", "", kind] => kind,
+            ["", service, _] => service,
+            [arn, ..] => format::principal(arn),
+        }
     }
 
     fn resource(&self) -> &str {

@@ -1,48 +1,112 @@
-//! How events are stored: one JSON line per call, in one file per day.
+//! How events are stored.
 //!
-//! Changes and failed calls are also copied to a directory per account, so that the event history
-//! finds them without reading every tenant's cryptographic calls.
+//! ```text
+//! call ─▶ memory ─▶ DIRECTORY/NAME.jsonl ─▶ archive/*.jsonl.gz ─▶ backup store, and shipped/
+//!            └────▶ the history, in the database
+//! ```
+//!
+//! Each process appends to a segment of its own. A front end's [`Archive`] compresses, ships and
+//! prunes the closed segments of all processes that share the directory.
 
-use std::collections::BTreeMap;
-use std::fs::{DirBuilder, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+mod archive;
+mod disk;
+pub(crate) mod gzip;
+mod retention;
+mod segment;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use casemate_aws_wire::Timestamp;
+use serde::{Deserialize, Serialize};
+
+pub use self::archive::{Archive, ArchiveState, EventStore};
+pub use self::disk::DiskSpace;
+use self::segment::Writer;
+pub use self::settings::{EventSettings, ExpiryClock, WhenFull};
+use crate::history::History;
 
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
+/// Events that cannot be written wait in memory up to this size. Further ones are dropped.
+const BACKLOG_BYTES_MAX: usize = 32 << 20;
 
-/// Lines by account. Those under the empty name go to the complete log.
-type Batch = BTreeMap<String, Vec<u8>>;
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
-/// Collects events in memory. A thread appends them to `DIRECTORY/YYYY-MM-DD.jsonl`.
+/// Whether events reach the disk.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct EventLogState {
+    /// Why the last write failed.
+    pub failure: Option<String>,
+    /// Events that this process could neither write nor ship.
+    pub dropped: u64,
+}
+
+/// Collects events in memory. A thread appends them to this process's segment.
 pub struct EventLog {
     directory: PathBuf,
-    pending: Mutex<Batch>,
-    /// The batch being written. What a failed write leaves here goes first the next time.
-    unwritten: Mutex<Batch>,
+    when_full: WhenFull,
+    history: Option<Arc<History>>,
+    pending: Mutex<Vec<u8>>,
+    output: Mutex<Output>,
+    /// Apart from `output`, so that reading it never waits for the disk.
+    failure: Mutex<Option<String>>,
     failing: AtomicBool,
+    dropped: AtomicU64,
+}
+
+struct Output {
+    writer: Writer,
+    /// What a failed write left. It goes first the next time.
+    backlog: Vec<u8>,
 }
 
 impl EventLog {
-    /// Creates the directory and starts the writer.
+    /// Opens the log for a command. A front end adds its events to the history later.
     pub fn open(directory: &Path) -> io::Result<Arc<Self>> {
-        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+        disk::create_directory(directory)?;
+        Self::start(directory, &EventSettings::default(), None)
+    }
+
+    /// Opens the log for a front end, which must start even if the disk is full.
+    pub fn open_with_history(
+        directory: &Path,
+        settings: &EventSettings,
+        history: Arc<History>,
+    ) -> io::Result<Arc<Self>> {
+        match disk::create_directory(directory) {
+            Err(error) if error.kind() != io::ErrorKind::StorageFull => Err(error),
+            _ => Self::start(directory, settings, Some(history)),
+        }
+    }
+
+    fn start(
+        directory: &Path,
+        settings: &EventSettings,
+        history: Option<Arc<History>>,
+    ) -> io::Result<Arc<Self>> {
+        let lifetime = Duration::from_secs(settings.segment_seconds.get().into());
+        let writer = Writer::new(directory, lifetime, history.is_some());
         let log = Arc::new(Self {
             directory: directory.into(),
+            when_full: settings.when_full,
+            history,
             pending: Mutex::default(),
-            unwritten: Mutex::default(),
+            output: Mutex::new(Output { writer, backlog: Vec::new() }),
+            failure: Mutex::default(),
             failing: AtomicBool::new(false),
+            dropped: AtomicU64::new(0),
         });
         let weak = Arc::downgrade(&log);
         std::thread::Builder::new().name("event-log".into()).spawn(move || {
-            while let Some(log) = weak.upgrade() {
+            while weak.upgrade().inspect(|log| log.flush()).is_some() {
                 std::thread::sleep(FLUSH_INTERVAL);
-                log.flush();
             }
         })?;
         Ok(log)
@@ -56,50 +120,68 @@ impl EventLog {
 
     /// Writes the pending events now.
     pub fn flush(&self) {
-        let written = self.write_pending();
-        if let (false, Err(error)) =
-            (self.failing.swap(written.is_err(), Ordering::Relaxed), written)
-        {
-            tracing::error!(%error, "cannot write the event log; refusing calls");
+        let Output { writer, backlog } = &mut *lock(&self.output);
+        let mut pending = std::mem::take(&mut *lock(&self.pending));
+        let waiting = backlog.len();
+        backlog.append(&mut pending);
+        let failure = writer.append(backlog).err().map(|error| error.to_string());
+        if failure.is_none() {
+            *backlog = Vec::new();
+        } else if waiting >= BACKLOG_BYTES_MAX {
+            let dropped = backlog.drain(waiting..).filter(|byte| *byte == b'\n').count();
+            self.dropped.fetch_add(dropped as u64, Ordering::Relaxed);
         }
+        match (self.failing.swap(failure.is_some(), Ordering::Relaxed), &failure) {
+            (false, Some(error)) => tracing::error!(error, "cannot write the event log"),
+            (true, None) => tracing::info!("the event log is written again"),
+            _ => {}
+        }
+        *lock(&self.failure) = failure;
     }
 
-    fn write_pending(&self) -> io::Result<()> {
-        let mut batch = self.unwritten.lock().unwrap_or_else(PoisonError::into_inner);
-        let pending =
-            std::mem::take(&mut *self.pending.lock().unwrap_or_else(PoisonError::into_inner));
-        for (account, mut lines) in pending {
-            batch.entry(account).or_default().append(&mut lines);
+    /// Offers the events that could not be written to `ship`, and forgets them if it succeeds.
+    fn ship_backlog(&self, ship: impl FnOnce(&[u8]) -> io::Result<()>) -> io::Result<()> {
+        let mut lines = std::mem::take(&mut lock(&self.output).backlog);
+        if lines.is_empty() {
+            return Ok(());
         }
-        while let Some(mut entry) = batch.first_entry() {
-            let directory = self.directory.join(entry.key());
-            if !entry.key().is_empty() && !directory.exists() {
-                // Another front end may have created it meanwhile.
-                let created = DirBuilder::new().mode(0o700).create(&directory);
-                created.or_else(|error| if directory.exists() { Ok(()) } else { Err(error) })?;
+        ship(&lines).inspect_err(|_| {
+            let backlog = &mut lock(&self.output).backlog;
+            if lines.len() < BACKLOG_BYTES_MAX {
+                lines.append(backlog);
             }
-            let path = directory.join(format!("{:.10}.jsonl", Timestamp::now().iso8601()));
-            let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(path)?;
-            let written = file.write(entry.get())?;
-            entry.get_mut().drain(..written);
-            if entry.get().is_empty() {
-                entry.remove();
-            }
-        }
-        Ok(())
+            let dropped = backlog.drain(..).filter(|byte| *byte == b'\n').count();
+            self.dropped.fetch_add(dropped as u64, Ordering::Relaxed);
+            *backlog = lines;
+        })
     }
 
+    /// Whether calls must be refused, because they could go unrecorded.
     pub(crate) fn is_failing(&self) -> bool {
-        self.failing.load(Ordering::Relaxed)
+        self.when_full == WhenFull::Refuse && self.failing.load(Ordering::Relaxed)
+    }
+
+    /// Whether events reach the disk. It never waits for I/O.
+    #[must_use]
+    pub fn state(&self) -> EventLogState {
+        let dropped = self.dropped.load(Ordering::Relaxed);
+        EventLogState { failure: lock(&self.failure).clone(), dropped }
     }
 
     /// Stores an event, which is one JSON object. A notable event is a change or a failed call.
     pub(crate) fn store(&self, account: &str, notable: bool, event: &[u8]) {
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
-        for name in [""].into_iter().chain((notable && !account.is_empty()).then_some(account)) {
-            let lines = pending.entry(name.into()).or_default();
-            lines.extend_from_slice(event);
-            lines.push(b'\n');
+        if let Some(history) = &self.history {
+            history.add(account, notable, event);
         }
+        let mut pending = lock(&self.pending);
+        // Only a write that hangs lets this many accumulate.
+        if pending.len() >= BACKLOG_BYTES_MAX {
+            self.dropped.fetch_add(1, Ordering::Relaxed);
+            *lock(&self.failure) = Some("the disk does not answer".into());
+            self.failing.store(true, Ordering::Relaxed);
+            return;
+        }
+        pending.extend_from_slice(event);
+        pending.push(b'\n');
     }
 }

@@ -1,159 +1,161 @@
-//! The console's event history: an account's events, newest first, read from the event log.
+//! The event history: each account's recent events, in the database that all front ends share.
+//!
+//! The history is a bounded index for searches. The event log is the complete record.
 
-mod reader;
+mod api;
+mod batches;
+mod cloudtrail;
+mod console;
+mod quota;
+mod search;
+#[cfg(test)]
+mod tests;
 
-use std::ops::ControlFlow;
-use std::sync::Arc;
+use std::io::Write as _;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
 
-use casemate_aws_wire::{Error, Output, Protocol, Result, Timestamp, validate};
-use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
+use casemate_aws_wire::{Error, Result, Timestamp, ids};
+use casemate_database::{Database, HistoryBatch};
 
-use self::reader::Position;
-use crate::call::Call;
-use crate::event_log::EventLog;
-use crate::gateway::{Reply, Service, ServiceInfo};
-use crate::policy::Access;
+pub use self::api::EventHistory;
+use crate::event_log::{EventSettings, ExpiryClock};
 
-const PAGE_EVENTS: usize = 50;
-/// A search that has read this much returns what it found, and a token to continue with.
-const BYTES_PER_SEARCH: u64 = 8 << 20;
-/// The events of these services are listed in every region.
-const GLOBAL_SERVICES: [&str; 3] = ["iam", "sts", "signin"];
+const PUBLISH_PAUSE: Duration = Duration::from_secs(1);
+const PRUNE_PAUSE: Duration = Duration::from_secs(300);
+const PRUNE_LEASE: &str = "event-history";
+/// Events wait for the database up to this size. Further ones are only in the event log.
+const PENDING_BYTES_MAX: usize = 64 << 20;
+const BATCHES_PER_TRANSACTION: usize = 100;
 
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Kind {
-    /// Changes and failed calls.
-    Notable,
-    Failed,
-    Denied,
-    All,
+#[derive(Default)]
+struct Pending {
+    /// Lines as [`batches::pack`] takes them.
+    lines: Vec<u8>,
+    /// Orders the events of one second: Unix nanoseconds, made strictly increasing.
+    last_order: u64,
 }
 
-/// An empty member matches every event.
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all(deserialize = "PascalCase", serialize = "camelCase"))]
-struct Search {
-    kind: Kind,
-    service: String,
-    text: String,
-    /// The last day to search, as `YYYY-MM-DD`.
-    until: String,
-    next_token: String,
+/// Collects this front end's events for the history, and searches those of all.
+pub struct History {
+    database: Database,
+    pending: Mutex<Pending>,
+    /// Compressed, but not yet known to be stored.
+    unpublished: tokio::sync::Mutex<Vec<HistoryBatch>>,
+    dropped: AtomicU64,
 }
 
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Page {
-    events: Vec<Box<RawValue>>,
-    next_token: Option<String>,
-}
+impl History {
+    /// Migrates the history's table.
+    pub async fn open(database: Database) -> casemate_database::Result<Arc<Self>> {
+        database.migrate_history().await?;
+        let (pending, unpublished, dropped) = Default::default();
+        Ok(Arc::new(Self { database, pending, unpublished, dropped }))
+    }
 
-/// Tests lines without parsing them. Quotes inside JSON strings are escaped, so a member's name
-/// with its quotes can be matched by structure only.
-struct Filter {
-    ending: String,
-    /// The members before `requestParameters` must contain one text of each group.
-    groups: Vec<Vec<String>>,
-    words: Vec<String>,
-}
+    /// The number of events that this process could not add, because the database was down.
+    #[must_use]
+    pub fn dropped(&self) -> u64 {
+        self.dropped.load(Ordering::Relaxed)
+    }
 
-impl Filter {
-    fn new(account: &str, region: &str, search: &Search) -> Self {
-        let source = |service: &str| format!(r#""eventSource":"{service}.amazonaws.com""#);
-        let code = |start: &str| format!(r#""errorCode":"{start}"#);
-        let mut groups = match search.kind {
-            Kind::Notable | Kind::All => vec![],
-            Kind::Failed => vec![vec![code("")]],
-            Kind::Denied => vec![vec![code("AccessDenied"), code("UnauthorizedOperation")]],
-        };
-        if !search.service.is_empty() {
-            groups.push(vec![source(&search.service)]);
+    pub(crate) fn add(&self, account: &str, notable: bool, event: &[u8]) {
+        if account.is_empty() {
+            return;
         }
-        let in_region = format!(r#""awsRegion":"{region}""#);
-        groups.push([in_region].into_iter().chain(GLOBAL_SERVICES.map(source)).collect());
-        let words = search.text.split_whitespace().map(str::to_lowercase).collect();
-        Self { ending: format!(r#","recipientAccountId":"{account}"}}"#), groups, words }
-    }
-
-    fn matches(&self, line: &str) -> bool {
-        if !line.ends_with(&self.ending) {
-            return false;
-        }
-        let head = line.split_once(r#""requestParameters":"#).map_or(line, |(head, _)| head);
-        let has_words = |text: String| self.words.iter().all(|word| text.contains(word));
-        self.groups.iter().all(|group| group.iter().any(|text| head.contains(text)))
-            && (self.words.is_empty() || has_words(line.to_lowercase()))
-    }
-}
-
-/// Serves `LookupEvents` to the console, under the IAM action `cloudtrail:LookupEvents`.
-pub struct EventHistory(pub Arc<EventLog>);
-
-impl EventHistory {
-    /// The rate limit per account, which bounds how much of the log a tenant can have read.
-    pub const SEARCHES_PER_SECOND: u32 = 10;
-
-    async fn lookup(&self, call: &Call<'_>) -> Result<Output> {
-        if !call.origin.console || call.operation != "LookupEvents" {
-            return Err(Error::unknown_operation(call.operation));
-        }
-        let search: Search = call.input.parse()?;
-        validate::length("text", search.text.chars().count(), 0..=256)?;
-        call.record_parameters(&search);
-        call.authorize(&Access::new("cloudtrail:LookupEvents", "*"))?;
-        let start = start(&search)?;
-        let account = &call.caller.account;
-        let filter = Filter::new(account, call.region, &search);
-        let directory =
-            self.0.directory().join(if search.kind == Kind::All { "" } else { account });
-        let log = Arc::clone(&self.0);
-        let read = tokio::task::spawn_blocking(move || {
-            log.flush();
-            let mut events = Vec::new();
-            let next =
-                reader::read_backward(&directory, start.as_ref(), BYTES_PER_SEARCH, |line| {
-                    if filter.matches(line) {
-                        if events.len() == PAGE_EVENTS {
-                            return ControlFlow::Break(());
-                        }
-                        // A crash can leave part of one event before the next, which is not JSON.
-                        events.extend(RawValue::from_string(line.into()));
-                    }
-                    ControlFlow::Continue(())
-                });
-            next.map(|next| Page { events, next_token: next.map(|it| it.to_string()) })
-        });
-        call.reply(&read.await.map_err(Error::internal)?.map_err(Error::internal)?)
-    }
-}
-
-fn start(search: &Search) -> Result<Option<Position>> {
-    if !search.next_token.is_empty() {
-        let invalid = || Error::new("InvalidMarkerException", "The pagination token is invalid.");
-        return Position::parse(&search.next_token).map(Some).ok_or_else(invalid);
-    }
-    if search.until.is_empty() {
-        return Ok(None);
-    }
-    let day = Timestamp::parse(&search.until);
-    let day = day.ok_or_else(|| Error::validation("Write the date as YYYY-MM-DD."))?;
-    Ok(Some(Position::end_of(day)))
-}
-
-impl Service for EventHistory {
-    fn info(&self) -> &'static ServiceInfo {
-        &ServiceInfo {
-            name: "cloudtrail",
-            protocol: Protocol::Json,
-            target: "CloudTrail_20131101",
-            message_member: "message",
-            error_codes: &[],
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
+        let Pending { lines, last_order } =
+            &mut *self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        *last_order = u64::try_from(now).unwrap_or_default().max(*last_order + 1);
+        let added = lines.len() < PENDING_BYTES_MAX
+            && write!(lines, "{account} {} {last_order:x} ", u8::from(notable)).is_ok();
+        if added {
+            lines.extend_from_slice(event);
+            lines.push(b'\n');
+        } else {
+            self.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    fn call<'a>(&'a self, call: &'a Call<'a>) -> Reply<'a> {
-        Box::pin(self.lookup(call))
+    /// Stores the collected events now.
+    pub async fn publish(&self) -> Result<()> {
+        let mut unpublished = self.unpublished.lock().await;
+        self.store(&mut unpublished).await?;
+        let take = |pending: &mut Pending| std::mem::take(&mut pending.lines);
+        let lines = take(&mut self.pending.lock().unwrap_or_else(PoisonError::into_inner));
+        if !lines.is_empty() {
+            let pack = tokio::task::spawn_blocking(move || batches::pack(&lines, &ids::uuid()));
+            *unpublished = pack.await.map_err(Error::internal)?.map_err(Error::internal)?;
+        }
+        self.store(&mut unpublished).await
+    }
+
+    /// Removes from `batches` what it has stored.
+    async fn store(&self, batches: &mut Vec<HistoryBatch>) -> Result<()> {
+        while !batches.is_empty() {
+            let rest = batches.len().saturating_sub(BATCHES_PER_TRANSACTION);
+            let stored = self.database.add_history(&batches[rest..]).await;
+            stored.map_err(|error| Error::unavailable(error.to_string()))?;
+            batches.truncate(rest);
+        }
+        Ok(())
+    }
+
+    /// Adds the events in a part of a log file. Importing the same `name` again changes nothing.
+    pub(crate) async fn import(&self, name: &str, part: u32, log: &[u8], all: bool) -> Result<()> {
+        let lines = batches::label(log, u64::from(part) << 32, all);
+        self.store(&mut batches::pack(&lines, name).map_err(Error::internal)?).await
+    }
+
+    /// Publishes for as long as the process runs.
+    pub async fn keep_publishing(self: Arc<Self>) {
+        let mut failing = false;
+        loop {
+            tokio::time::sleep(PUBLISH_PAUSE).await;
+            let published = self.publish().await;
+            if let (Err(error), false) = (&published, failing) {
+                tracing::warn!(error = error.message, "cannot store the event history; retrying");
+            }
+            failing = published.is_err();
+        }
+    }
+
+    /// Prunes for as long as the process runs, whenever this front end holds the lease.
+    pub async fn keep_pruning(
+        self: Arc<Self>,
+        settings: EventSettings,
+        clock: ExpiryClock,
+        holder: String,
+    ) {
+        loop {
+            let pruned = async {
+                if !self.database.acquire_lease(PRUNE_LEASE, &holder, PRUNE_PAUSE).await? {
+                    return Ok(());
+                }
+                let clock = Arc::clone(&clock);
+                let now = tokio::task::spawn_blocking(move || clock()).await;
+                self.prune(&settings, now.unwrap_or_default().unwrap_or(Timestamp(0))).await
+            };
+            if let Err(error) = pruned.await {
+                tracing::warn!(%error, "cannot prune the event history");
+            }
+            tokio::time::sleep(PRUNE_PAUSE).await;
+        }
+    }
+
+    async fn prune(
+        &self,
+        settings: &EventSettings,
+        now: Timestamp,
+    ) -> casemate_database::Result<()> {
+        let first = now.seconds() - i64::from(settings.history_days.get()) * 86_400;
+        let streams = self.database.history_streams().await?;
+        let sizes = streams.iter().map(|stream| stream.bytes).collect();
+        let share = quota::share(sizes, i64::from(settings.history_mib.get()) << 20);
+        for stream in streams.iter().filter(|it| it.bytes > share || it.first_second < first) {
+            self.database.trim_history(stream, share, first).await?;
+        }
+        Ok(())
     }
 }

@@ -10,6 +10,7 @@ mod keys;
 mod lifecycle;
 mod metadata;
 mod policies;
+mod probe;
 #[cfg(test)]
 mod reference;
 mod regions;

@@ -1,0 +1,179 @@
+//! The life of a front end. It listens first, so that it can say what it is waiting for.
+
+use std::mem::ManuallyDrop;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use casemate_database::Database;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::backend::Backend;
+use crate::config::Config;
+use crate::error::{Context as _, Exit, Result};
+use crate::events::Events;
+use crate::health::monitor::Monitor;
+use crate::health::observation::Phase;
+use crate::health::socket;
+use crate::server::listener::{DRAIN_TIMEOUT, Listener};
+use crate::server::router::Router;
+use crate::server::tls::Certificate;
+use crate::services::{self, Services};
+use crate::signals;
+
+const DATABASE_PAUSE: Duration = Duration::from_secs(1);
+const SET_UP_PAUSE: Duration = Duration::from_millis(25);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// Kubernetes replaces a certificate's files without a signal.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
+
+/// How clients reach `listen`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Transport {
+    Tls,
+}
+
+struct FrontEnd {
+    monitor: Arc<Monitor>,
+    router: Arc<Router>,
+    /// Each listener and connection holds a receiver.
+    open: watch::Sender<()>,
+    stopping: watch::Receiver<bool>,
+}
+
+/// Serves until SIGTERM or SIGINT. `prepare` runs before the first call is admitted.
+pub(crate) fn run(
+    config: Config,
+    transport: Transport,
+    prepare: impl FnOnce(&Backend, &Services) -> Result<()>,
+) -> Result<()> {
+    set_resource_limits()?;
+    let runtime = Runtime::new()?;
+    let mut front_end = FrontEnd::listen(&config, transport, &runtime)?;
+    let url = config.prepare_database_url().exit(Exit::Configuration)?;
+    signals::notify("READY=1\nSTATUS=Waiting for the database");
+    let Some(database) = runtime.block_on(front_end.wait_for_database(&url))? else {
+        return Ok(());
+    };
+    // The runtime lasts as long as the process: background threads use it, and shutting it down
+    // would wait for calls to unreachable HSMs.
+    let backend = ManuallyDrop::new(Backend::with_database(config, runtime, database)?);
+    let events = Events::start(&backend)?;
+    front_end.monitor.update(|seen| seen.phase = Phase::WaitingForSetUp);
+    front_end.monitor.follow(&backend, &events)?;
+    let reconciler = backend.start_reconciler()?;
+    let served = front_end.serve(&backend, &events, prepare);
+    reconciler.stop();
+    backend.runtime.block_on(events.finish());
+    tracing::info!("stopped");
+    served
+}
+
+impl FrontEnd {
+    fn listen(config: &Config, transport: Transport, runtime: &Runtime) -> Result<Self> {
+        let monitor = Monitor::new(config, Phase::WaitingForDatabase);
+        let certificate = Arc::new(Certificate::load(config).exit(Exit::Configuration)?);
+        let tls = (transport == Transport::Tls).then(|| Arc::clone(&certificate));
+        let listeners = Listener::bind(config, runtime, tls)?;
+        if let Err(error) = socket::serve(config.listen, Arc::clone(&monitor)) {
+            tracing::warn!(%error, "`casemate-cloud status` cannot reach this front end");
+        }
+
+        let watched = Arc::clone(&monitor);
+        let reload = move || {
+            certificate.reload();
+            watched.update(|seen| seen.certificates.extend([("api".into(), certificate.expiry())]));
+        };
+        reload();
+        let periodic = reload.clone();
+        std::thread::Builder::new().name("certificate".into()).spawn(move || {
+            loop {
+                std::thread::sleep(RELOAD_INTERVAL);
+                periodic();
+            }
+        })?;
+        let stopping = signals::follow(reload)?;
+
+        let (router, open) = (Arc::new(Router::new(&monitor)), watch::Sender::new(()));
+        for listener in listeners {
+            runtime.spawn(listener.run(Arc::clone(&router), open.subscribe()));
+        }
+        Ok(Self { monitor, router, open, stopping })
+    }
+
+    /// Returns `None` if the front end must stop first.
+    async fn wait_for_database(&mut self, url: &str) -> Result<Option<Database>> {
+        let open = async {
+            let mut logged = None;
+            loop {
+                let error = match Database::open(url).await {
+                    Err(error) if error.is_transient() => error.to_string(),
+                    opened => return opened,
+                };
+                if logged.is_none_or(|at: Instant| at.elapsed() > LOG_INTERVAL) {
+                    tracing::warn!(error, "waiting for the database");
+                    logged = Some(Instant::now());
+                }
+                self.monitor.update(|seen| seen.database.failure = Some(error));
+                sleep(DATABASE_PAUSE).await;
+            }
+        };
+        tokio::select! {
+            opened = Box::pin(open) => Ok(Some(opened?)),
+            _ = self.stopping.wait_for(|stopping| *stopping) => Ok(None),
+        }
+    }
+
+    /// The service clusters, once there are any. They need not answer: the health check says so.
+    fn wait_for_set_up(&self, backend: &Backend) -> Option<Vec<String>> {
+        let mut logged = Instant::now();
+        while !*self.stopping.borrow() {
+            match backend.installation.service_clusters() {
+                Ok(names) if !names.is_empty() => return Some(names),
+                _ if logged.elapsed() > LOG_INTERVAL => {
+                    tracing::warn!("waiting for the first service cluster");
+                    logged = Instant::now();
+                }
+                _ => std::thread::sleep(SET_UP_PAUSE),
+            }
+        }
+        None
+    }
+
+    fn serve(
+        &mut self,
+        backend: &Backend,
+        events: &Events,
+        prepare: impl FnOnce(&Backend, &Services) -> Result<()>,
+    ) -> Result<()> {
+        signals::notify("STATUS=Waiting for the first service cluster");
+        let Some(service_clusters) = self.wait_for_set_up(backend) else { return Ok(()) };
+        let services = services::start(backend, events)?;
+        self.monitor.follow_kms(backend, Arc::clone(&services.kms), service_clusters);
+        prepare(backend, &services)?;
+        self.router.admit_calls(backend, &services.gateway)?;
+        self.monitor.update(|seen| seen.phase = Phase::Serving);
+        signals::notify("STATUS=Running; `casemate-cloud status` shows its health");
+        let isolation = backend.driver.isolation();
+        tracing::info!(listen = %backend.config.listen, isolation, "serving");
+
+        backend.runtime.block_on(async {
+            drop(self.stopping.wait_for(|stopping| *stopping).await);
+            signals::notify("STOPPING=1");
+            self.open.send_replace(());
+            if timeout(DRAIN_TIMEOUT, self.open.closed()).await.is_err() {
+                tracing::warn!("some requests did not finish");
+            }
+        });
+        Ok(())
+    }
+}
+
+/// Memory holds credentials and plaintext, so there are no core dumps.
+fn set_resource_limits() -> nix::Result<()> {
+    let (_, most_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, most_files, most_files)?;
+    setrlimit(Resource::RLIMIT_CORE, 0, 0)
+}

@@ -1,0 +1,321 @@
+//! Judges an observation: what is wrong, how badly, and what the operator should do.
+//!
+//! The thresholds are those of `packaging/prometheus/casemate-cloud.rules.yml`.
+
+use serde::Serialize;
+
+use super::observation::{Observation, Phase, is_customers};
+use super::summary::{behind, duration, size};
+
+const BACKUP_LAG_SECONDS: f64 = 300.0;
+const CUSTOMER_BACKUP_LAG_SECONDS: f64 = 3600.0;
+const UNSHIPPED_SECONDS: i64 = 3600;
+const PASS_AGE_SECONDS: i64 = 900;
+const CERTIFICATE_SECONDS: i64 = 14 * 86_400;
+/// A leaf certificate of an HSM is short-lived, and is renewed well before this.
+const HSM_CERTIFICATE_SECONDS: i64 = 3 * 86_400;
+/// How long `/readyz` waits for a service cluster, so that a rolling restart loses no calls.
+const READY_GRACE_SECONDS: i64 = 30;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Severity {
+    /// This front end cannot serve KMS, or some of its keys.
+    Unavailable,
+    /// Keys are usable, but writes fail.
+    Degraded,
+    /// Calls succeed, but data or repairs are at risk.
+    Critical,
+    Warning,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Finding {
+    pub(crate) severity: Severity,
+    /// If the severity is `Unavailable` or `Degraded`, anyone can read this.
+    pub(crate) summary: String,
+    pub(crate) cause: Option<String>,
+    pub(crate) action: &'static str,
+}
+
+#[derive(Default)]
+struct Findings(Vec<Finding>);
+
+impl Findings {
+    fn add(
+        &mut self,
+        severity: Severity,
+        summary: impl Into<String>,
+        cause: Option<&String>,
+        action: &'static str,
+    ) {
+        self.0.push(Finding { severity, summary: summary.into(), cause: cause.cloned(), action });
+    }
+}
+
+/// The most severe come first.
+pub(crate) fn of(seen: &Observation) -> Vec<Finding> {
+    let mut found = Findings::default();
+    for judge in [front_end, database, service_clusters, reconciler, backup, events, resources] {
+        judge(seen, &mut found);
+    }
+    found.0.sort_by_key(|finding| finding.severity);
+    found.0
+}
+
+pub(crate) fn is_healthy(findings: &[Finding]) -> bool {
+    findings.iter().all(|finding| finding.severity != Severity::Unavailable)
+}
+
+/// Whether a load balancer should send calls here. A fault of a service cluster affects all front
+/// ends alike, and so is no reason to hide one.
+pub(crate) fn is_ready(seen: &Observation, findings: &[Finding]) -> bool {
+    let refusing = seen.events.iter().any(|it| it.refuses_when_full && it.log.failure.is_some());
+    let works = seen.database.open && !seen.database.too_stale && !refusing;
+    is_healthy(findings) || works && seen.age(seen.started) >= READY_GRACE_SECONDS
+}
+
+fn front_end(seen: &Observation, found: &mut Findings) {
+    let (summary, action) = match seen.phase {
+        Phase::NotRunning => (
+            "No front end runs with this configuration on this machine.",
+            "Start it with `systemctl start casemate-cloud`; `journalctl -u casemate-cloud` says \
+             why it stopped.",
+        ),
+        Phase::WaitingForDatabase if seen.database.failure.is_none() => {
+            ("The service is opening its database.", "Wait.")
+        }
+        Phase::WaitingForSetUp => (
+            "The service is waiting for its first service cluster.",
+            "Wait a minute. If it stays so, fix the cause shown for service-1 or for maintenance.",
+        ),
+        Phase::WaitingForDatabase | Phase::Serving => return,
+    };
+    found.add(Severity::Unavailable, summary, None, action);
+}
+
+fn database(seen: &Observation, found: &mut Findings) {
+    let database = &seen.database;
+    let (failure, action) = (
+        database.failure.as_ref(),
+        "Check the database server, its disk and the network to it. The front end reconnects by \
+         itself.",
+    );
+    if database.too_stale || failure.is_some() && !database.open {
+        found.add(Severity::Unavailable, "The service cannot reach its database.", failure, action);
+    } else if failure.is_some() {
+        found.add(Severity::Degraded, "The service cannot write to its database.", failure, action);
+    }
+    for warning in &database.warnings {
+        let action = "Add sslmode=verify-full and sslrootcert to the database URL.";
+        found.add(Severity::Warning, "The database connection is weak.", Some(warning), action);
+    }
+}
+
+fn service_clusters(seen: &Observation, found: &mut Findings) {
+    const REPAIR: &str = "Bring the HSMs back with their disks; the reconciler restarts them. If \
+        most disks are lost, stop the front ends and run `casemate-cloud restore` or `recover`.";
+    for (name, cluster) in &seen.service_clusters {
+        let members = cluster.members.as_ref();
+        let cause = members.and_then(|members| members.cause.as_ref());
+        if cluster.serving == Some(false) {
+            let summary = format!("The service cluster {name} does not answer.");
+            found.add(Severity::Unavailable, summary, cause, REPAIR);
+        } else if let Some(members) = members {
+            if !members.set_up {
+                let summary = format!("The service cluster {name} is not set up yet.");
+                found.add(Severity::Warning, summary, cause, "Wait, or fix the cause.");
+            } else if !members.has_majority {
+                let summary = format!("The service cluster {name} has no majority.");
+                found.add(Severity::Degraded, summary, cause, REPAIR);
+            } else if members.healthy < members.wanted {
+                let (healthy, wanted) = (members.healthy, members.wanted);
+                let summary = format!("{name} has {healthy} of {wanted} healthy HSMs.");
+                let action =
+                    "The reconciler restarts or replaces them. If this lasts, fix the cause.";
+                found.add(Severity::Warning, summary, cause, action);
+            }
+        }
+    }
+}
+
+fn reconciler(seen: &Observation, found: &mut Findings) {
+    let Some(reconciler) = &seen.reconciler else { return };
+    if reconciler.holder.is_none() && seen.database.failure.is_none() {
+        let action = "Start a front end. Until then, no HSM is restarted or replaced.";
+        found.add(Severity::Critical, "No front end runs the reconciler.", None, action);
+    }
+    for job in &reconciler.jobs {
+        if job.failure.is_some() {
+            let summary = format!("Maintenance of {} fails.", job.name);
+            let action = "Fix the cause; the step is retried.";
+            found.add(Severity::Warning, summary, job.failure.as_ref(), action);
+        } else if seen.age(job.last_pass) > PASS_AGE_SECONDS {
+            let summary = format!("Maintenance of {} is stuck.", job.name);
+            found.add(Severity::Critical, summary, None, "Restart this front end.");
+        }
+    }
+    if let Some(cause) = &reconciler.clock_alarm {
+        let action = "Correct the clock. See \"Maintenance\" in the manual.";
+        found.add(Severity::Critical, "The clock is not trusted.", Some(cause), action);
+    }
+    if let Some(cause) = &reconciler.deletions_suspended {
+        let action =
+            "Review `casemate-cloud deletions`, then run `casemate-cloud deletions resume`.";
+        found.add(Severity::Warning, "Deletions are suspended.", Some(cause), action);
+    }
+    if !reconciler.unknown_daemons.is_empty() {
+        let (summary, names) =
+            ("The database does not know some HSMs.", reconciler.unknown_daemons.join(", "));
+        let action = "Restore a newer database, or run `casemate-cloud adopt`.";
+        found.add(Severity::Warning, summary, Some(&names), action);
+    }
+}
+
+fn backup(seen: &Observation, found: &mut Findings) {
+    const CHECK: &str = "Check the backup store, its credentials and the network to it.";
+    let Some(backup) = &seen.backup else {
+        let summary = "There is no backup store, so losing this machine's disks loses all keys.";
+        return found.add(Severity::Warning, summary, None, "Set `url` in the [backup] table.");
+    };
+    if let Some(cause) = &backup.second_writer {
+        let summary = "Another installation writes to the backup store.";
+        let action = "Stop one of the two, or give it a store of its own.";
+        found.add(Severity::Critical, summary, Some(cause), action);
+    } else if backup.failure.is_some() {
+        found.add(Severity::Critical, "Backups fail.", backup.failure.as_ref(), CHECK);
+    }
+    for (name, stream) in &backup.streams {
+        let (lag, cause) = (stream.lag(), stream.failure.as_ref());
+        let summary = format!("The backup of {name} is {}.", behind(lag));
+        if is_customers(name) {
+            if lag > CUSTOMER_BACKUP_LAG_SECONDS {
+                found.add(Severity::Warning, summary, cause, "Check that cluster's HSMs.");
+            }
+        } else if lag > BACKUP_LAG_SECONDS {
+            found.add(Severity::Critical, summary, cause, CHECK);
+        } else if cause.is_some() {
+            found.add(Severity::Warning, summary, cause, CHECK);
+        }
+    }
+}
+
+fn events(seen: &Observation, found: &mut Findings) {
+    const FREE: &str = "Free or enlarge the disk of the events directory. To have old events \
+        pruned, ship them to a backup store, or set `event_log.prune_unshipped`.";
+    let Some(events) = &seen.events else { return };
+    if let Some(cause) = &events.log.failure {
+        let severity =
+            if events.refuses_when_full { Severity::Unavailable } else { Severity::Critical };
+        found.add(severity, "The service cannot write its event log.", Some(cause), FREE);
+    }
+    if events.log.dropped > 0 {
+        let summary = format!("{} events were dropped since the start.", events.log.dropped);
+        let action = "Tell those who rely on the event log. The history may still have them.";
+        found.add(Severity::Warning, summary, None, action);
+    }
+    let archive = &events.archive;
+    let unshipped = archive.unshipped_since.filter(|_| events.ships).map(|since| seen.age(since));
+    if archive.failure.is_some() || unshipped.is_some_and(|age| age > UNSHIPPED_SECONDS) {
+        let action = "Check the backup store and the disk of the events directory.";
+        found.add(Severity::Warning, "Events are not archived.", archive.failure.as_ref(), action);
+    }
+    if archive.bytes > events.max_bytes {
+        let summary = format!("Events take {}, more than their limit.", size(archive.bytes));
+        found.add(Severity::Warning, summary, None, FREE);
+    }
+}
+
+fn resources(seen: &Observation, found: &mut Findings) {
+    for (name, disk) in seen.disks.iter().filter(|(_, disk)| disk.free < disk.size / 10) {
+        let summary = format!("The {name} disk has only {} free.", size(disk.free));
+        let action = "Free or enlarge it. With a full disk, HSMs and SQLite reject writes.";
+        found.add(Severity::Warning, summary, None, action);
+    }
+    for (name, expires) in &seen.certificates {
+        let (limit, action) = if name == "api" {
+            (CERTIFICATE_SECONDS, "Replace `tls.certificate`; `systemctl reload casemate-cloud`.")
+        } else {
+            (HSM_CERTIFICATE_SECONDS, "Automatic renewal fails; see the log of its HSMs.")
+        };
+        let left = expires - seen.time;
+        if left <= 0 {
+            found.add(
+                Severity::Critical,
+                format!("The {name} certificate has expired."),
+                None,
+                action,
+            );
+        } else if left < limit {
+            let summary = format!("The {name} certificate expires in {}.", duration(left));
+            found.add(Severity::Warning, summary, None, action);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Severity::{self, Critical, Degraded, Unavailable, Warning};
+    use super::{Observation, is_ready, of};
+
+    fn observation(changes: &[(&str, serde_json::Value)]) -> Observation {
+        let mut json = serde_json::json!({
+            "time": 10_000, "started": 0, "phase": "serving",
+            "database": { "open": true, "too_stale": false, "failure": null },
+            "service_clusters": { "service-1": { "serving": true, "members":
+                { "set_up": true, "has_majority": true, "wanted": 3, "healthy": 3 } } },
+            "reconciler": { "holder": "a", "jobs": [{ "name": "service-1", "last_pass": 9_999 }] },
+            "backup": { "streams": {
+                "metadata": { "lag_seconds": 2 }, "cluster-a": { "lag_seconds": 1_000 } } },
+            "events": { "log": { "failure": null, "dropped": 0 }, "refuses_when_full": false },
+            "disks": { "state": { "free": 10, "size": 100 } },
+            "certificates": { "api": 9_000_000 },
+        });
+        for (pointer, value) in changes {
+            *json.pointer_mut(pointer).unwrap() = value.clone();
+        }
+        serde_json::from_value(json).unwrap()
+    }
+
+    #[test]
+    fn each_fault_has_its_severity() {
+        assert!(of(&observation(&[])).is_empty());
+        let faults: [(_, serde_json::Value, Severity); 14] = [
+            ("/phase", "waiting_for_set_up".into(), Unavailable),
+            ("/database/too_stale", true.into(), Unavailable),
+            ("/database/failure", "read-only".into(), Degraded),
+            ("/service_clusters/service-1/serving", false.into(), Unavailable),
+            ("/service_clusters/service-1/members/has_majority", false.into(), Degraded),
+            ("/service_clusters/service-1/members/healthy", 2.into(), Warning),
+            ("/reconciler/holder", ().into(), Critical),
+            ("/reconciler/jobs/0/last_pass", 0.into(), Critical),
+            ("/backup", ().into(), Warning),
+            ("/backup/streams/metadata/lag_seconds", ().into(), Critical),
+            ("/backup/streams/cluster-a/lag_seconds", 4_000.into(), Warning),
+            ("/events/log/failure", "full".into(), Critical),
+            ("/disks/state/free", 9.into(), Warning),
+            ("/certificates/api", 9_999.into(), Critical),
+        ];
+        for (pointer, value, severity) in faults {
+            let found = of(&observation(&[(pointer, value)]));
+            assert!(
+                matches!(&found[..], [one] if one.severity == severity),
+                "{pointer}: {found:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_a_front_ends_own_faults_hide_it_for_long() {
+        let ready = |changes: &[_]| {
+            let seen = observation(changes);
+            is_ready(&seen, &of(&seen))
+        };
+        let (down, new) =
+            (("/service_clusters/service-1/serving", false.into()), ("/started", 9_990.into()));
+        assert!(ready(std::slice::from_ref(&down)) && ready(std::slice::from_ref(&new)));
+        assert!(!ready(&[down, new]) && !ready(&[("/database/too_stale", true.into())]));
+        let full = ("/events/log/failure", "full".into());
+        assert!(!ready(&[full, ("/events/refuses_when_full", true.into())]));
+    }
+}

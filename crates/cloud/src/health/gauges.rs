@@ -1,0 +1,146 @@
+//! An observation as Prometheus metrics. No label names a tenant or one of its clusters.
+
+use std::collections::BTreeMap;
+use std::fmt::Result;
+use std::sync::Arc;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+
+use super::findings;
+use super::monitor::Monitor;
+use super::observation::{Members, Observation, is_customers};
+
+pub(crate) struct Gauges(pub(crate) Arc<Monitor>);
+
+impl std::fmt::Debug for Gauges {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> Result {
+        formatter.write_str("Gauges")
+    }
+}
+
+impl Collector for Gauges {
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result {
+        let (seen, out) = (&self.0.observe(), &mut Output(encoder));
+        [front_end, database, service_clusters, reconciler, backup, events]
+            .into_iter()
+            .try_for_each(|part| part(seen, out))
+    }
+}
+
+struct Output<'a>(DescriptorEncoder<'a>);
+
+impl Output<'_> {
+    fn gauge(&mut self, name: &str, help: &str, value: impl TryInto<i64>) -> Result {
+        let metric = self.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        ConstGauge::new(value.try_into().unwrap_or(i64::MAX)).encode(metric)
+    }
+
+    fn counter(&mut self, name: &str, help: &str, value: u64) -> Result {
+        let metric = self.0.encode_descriptor(name, help, None, MetricType::Counter)?;
+        ConstCounter::new(value).encode(metric)
+    }
+
+    fn family(
+        &mut self,
+        (name, label): (&str, &str),
+        help: &str,
+        values: impl IntoIterator<Item = (impl AsRef<str>, impl TryInto<i64>)>,
+    ) -> Result {
+        let mut family = self.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        values.into_iter().try_for_each(|(key, value)| {
+            let value = ConstGauge::new(value.try_into().unwrap_or(i64::MAX));
+            value.encode(family.encode_family(&[(label, key.as_ref())])?)
+        })
+    }
+}
+
+fn front_end(seen: &Observation, out: &mut Output<'_>) -> Result {
+    let healthy = findings::is_healthy(&findings::of(seen));
+    out.gauge("healthy", "Whether /healthz answers 200", healthy)?;
+    out.family(("version", "version"), "The front end's version", [(&seen.version, 1)])?;
+    out.family(("clusters", "state"), "Customers' clusters by state", seen.clusters.clone())?;
+    out.family(("hsms", "state"), "Customers' HSMs by state", seen.hsms.clone())?;
+    let disks = || seen.disks.iter();
+    out.family(
+        ("disk_free_bytes", "disk"),
+        "Free space",
+        disks().map(|(name, it)| (name, it.free)),
+    )?;
+    out.family(("disk_size_bytes", "disk"), "Capacity", disks().map(|(name, it)| (name, it.size)))?;
+    let expiry = ("certificate_expiry_timestamp_seconds", "certificate");
+    out.family(expiry, "When a certificate expires", seen.certificates.clone())
+}
+
+fn database(seen: &Observation, out: &mut Output<'_>) -> Result {
+    let database = &seen.database;
+    let up = database.open && database.failure.is_none() && !database.too_stale;
+    out.gauge("database_up", "Whether reads and writes work", up)?;
+    out.gauge("database_warnings", "Weaknesses of the connection", database.warnings.len())?;
+    out.counter("database_reconnects", "Replacements of all connections", database.reconnects)?;
+    out.counter("database_timeouts", "Statements past their deadline", database.timeouts)?;
+    let (name, help) = ("cache_staleness_seconds", "Age of the last poll");
+    let metric = out.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
+    ConstGauge::new(database.staleness_seconds).encode(metric)
+}
+
+fn service_clusters(seen: &Observation, out: &mut Output<'_>) -> Result {
+    let clusters = || seen.service_clusters.iter();
+    let serving = clusters().filter_map(|(name, it)| Some((name, it.serving?)));
+    out.family(("service_cluster_up", "cluster"), "Whether KMS can use its keys", serving)?;
+    let mut members = |name, help, value: fn(&Members) -> usize| {
+        let values = clusters().filter_map(|(name, it)| Some((name, value(it.members.as_ref()?))));
+        out.family((name, "cluster"), help, values)
+    };
+    members("service_cluster_majority", "Whether it has a majority", |it| it.has_majority.into())?;
+    members("service_cluster_hsms_healthy", "Its healthy HSMs", |it| it.healthy)?;
+    members("service_cluster_hsms_wanted", "Its configured HSMs", |it| it.wanted)
+}
+
+fn reconciler(seen: &Observation, out: &mut Output<'_>) -> Result {
+    let Some(state) = &seen.reconciler else { return Ok(()) };
+    out.gauge("reconciler_running", "Whether any front end has the lease", state.holder.is_some())?;
+    let failing = state.jobs.iter().filter(|job| job.failure.is_some());
+    let failing = [("provider", false), ("customers", true)].map(|(owner, customers)| {
+        (owner, failing.clone().filter(|job| is_customers(&job.name) == customers).count())
+    });
+    out.family(("reconciler_failing_jobs", "owner"), "Jobs whose last pass failed", failing)?;
+    let age = state.jobs.iter().map(|job| seen.age(job.last_pass)).max().unwrap_or_default();
+    out.gauge("reconciler_pass_age_seconds", "The longest time since a job's last pass", age)?;
+    out.gauge("clock_alarm", "Whether the clock is distrusted", state.clock_alarm.is_some())?;
+    let suspended = state.deletions_suspended.is_some();
+    out.gauge("deletions_suspended", "Whether scheduled deletions wait", suspended)?;
+    out.gauge("unknown_daemons", "HSMs that the database lacks", state.unknown_daemons.len())
+}
+
+fn backup(seen: &Observation, out: &mut Output<'_>) -> Result {
+    out.gauge("backup_configured", "Whether there is a backup store", seen.backup.is_some())?;
+    let Some(backup) = &seen.backup else { return Ok(()) };
+    let second = backup.second_writer.is_some();
+    out.gauge("backup_second_writer", "Whether another installation uses the store", second)?;
+    let mut lags = BTreeMap::new();
+    for (name, stream) in &backup.streams {
+        let lag = lags.entry(if is_customers(name) { "customers" } else { name }).or_insert(0.0);
+        *lag = stream.lag().max(*lag);
+    }
+    let (name, help) = ("backup_lag_seconds", "The store holds every older write");
+    let mut family = out.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
+    lags.into_iter().try_for_each(|(stream, lag)| {
+        ConstGauge::new(lag).encode(family.encode_family(&[("stream", stream)])?)
+    })
+}
+
+fn events(seen: &Observation, out: &mut Output<'_>) -> Result {
+    let Some(events) = &seen.events else { return Ok(()) };
+    let archive = &events.archive;
+    out.gauge("event_log_up", "Whether events reach the disk", events.log.failure.is_none())?;
+    out.gauge("event_log_bytes", "The size of the compressed events", archive.bytes)?;
+    let unshipped = archive.unshipped_since.filter(|_| events.ships);
+    let age = unshipped.map_or(0, |since| seen.age(since));
+    out.gauge("event_log_unshipped_seconds", "How long a file has waited to be shipped", age)?;
+    out.counter("events_dropped", "Events that the log lacks", events.log.dropped)?;
+    out.counter("history_events_dropped", "Events that the history lacks", events.history_dropped)
+}

@@ -1,0 +1,15 @@
+//! What the operator is told.
+//!
+//! ```text
+//! monitor ─▶ observation ─┬─▶ findings ─▶ /healthz, /readyz, `status`
+//!                         └─▶ gauges ───▶ /metrics
+//! ```
+//!
+//! Background threads do everything that can wait, so the endpoints answer from memory.
+
+pub(crate) mod findings;
+pub(crate) mod gauges;
+pub(crate) mod monitor;
+pub(crate) mod observation;
+pub(crate) mod socket;
+pub(crate) mod summary;

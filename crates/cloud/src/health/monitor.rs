@@ -1,0 +1,253 @@
+//! Keeps an observation current.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+use casemate_aws_wire::Timestamp;
+use casemate_control_plane::Installation;
+use casemate_control_plane::model::Cluster;
+use casemate_database::Database;
+use casemate_iam::DiskSpace;
+use casemate_kms::Kms;
+use serde_json::{Value, json};
+use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
+
+use super::observation::{self, Backup, Observation, Phase, Stream};
+use crate::backend::Backend;
+use crate::config::Config;
+use crate::error::Result;
+use crate::events::Events;
+
+const POLL_PAUSE: Duration = Duration::from_secs(3);
+const PROBE_PAUSE: Duration = Duration::from_secs(1);
+/// A service cluster counts as down when no probe has succeeded for this long.
+const PROBE_AGE_MAX: Duration = Duration::from_secs(6);
+const RECONCILER_LEASE: &str = "reconciler";
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// What the polls need of a [`Backend`].
+struct Sources {
+    database: Database,
+    runtime: Handle,
+}
+
+pub(crate) struct Monitor {
+    polled: Mutex<Observation>,
+    /// When each service cluster last answered KMS.
+    probes: Mutex<BTreeMap<String, Option<Instant>>>,
+    /// With the time when it was read, so that the lag grows while it cannot be read.
+    backup: Mutex<Option<(Instant, Backup)>>,
+    sources: OnceLock<Sources>,
+    events: OnceLock<Arc<Events>>,
+    directories: [(&'static str, PathBuf); 2],
+    max_staleness: Duration,
+}
+
+impl Monitor {
+    pub(crate) fn new(config: &Config, phase: Phase) -> Arc<Self> {
+        let streams = [("metadata".to_owned(), Stream::default())].into();
+        let backup = config
+            .backup
+            .as_ref()
+            .map(|_| (Instant::now(), Backup { streams, ..Backup::default() }));
+        let monitor = Self {
+            polled: Mutex::new(Observation {
+                version: env!("CARGO_PKG_VERSION").into(),
+                phase,
+                started: Timestamp::now().seconds(),
+                ..Observation::default()
+            }),
+            probes: Mutex::default(),
+            backup: Mutex::new(backup),
+            sources: OnceLock::new(),
+            events: OnceLock::new(),
+            directories: [
+                ("state", config.hsms.directory.clone()),
+                ("events", config.events_directory()),
+            ],
+            max_staleness: Duration::from_secs(config.limits.cache_staleness_seconds.get().into()),
+        };
+        monitor.measure_disks();
+        Arc::new(monitor)
+    }
+
+    /// It never waits for I/O.
+    pub(crate) fn observe(&self) -> Observation {
+        let mut seen = lock(&self.polled).clone();
+        seen.time = Timestamp::now().seconds();
+        if let Some(sources) = self.sources.get() {
+            let state = sources.database.state();
+            seen.database = observation::Database {
+                open: true,
+                server: state.server,
+                failure: state.failure,
+                staleness_seconds: state.staleness.as_secs_f64(),
+                too_stale: state.staleness > self.max_staleness,
+                reconnects: state.reconnects,
+                timeouts: state.timeouts,
+                warnings: state.warnings,
+            };
+        }
+        for (name, answered) in &*lock(&self.probes) {
+            let serving = answered.is_some_and(|at| at.elapsed() < PROBE_AGE_MAX);
+            seen.service_clusters.entry(name.clone()).or_default().serving = Some(serving);
+        }
+        seen.backup = lock(&self.backup).clone().map(|(read, mut backup)| {
+            let lags = backup.streams.values_mut().flat_map(|stream| &mut stream.lag_seconds);
+            lags.for_each(|lag| *lag += read.elapsed().as_secs_f64());
+            backup
+        });
+        seen.events = self.events.get().map(|events| events.observe());
+        seen
+    }
+
+    pub(crate) fn update(&self, change: impl FnOnce(&mut Observation)) {
+        change(&mut lock(&self.polled));
+    }
+
+    fn attach(&self, backend: &Backend) {
+        self.sources.get_or_init(|| Sources {
+            database: backend.database.clone(),
+            runtime: backend.runtime.handle().clone(),
+        });
+        self.update(|seen| seen.isolation = backend.driver.isolation().into());
+    }
+
+    /// A poll that fails leaves its last result, and the database's state shows the cause.
+    fn poll(&self, poll: Poll) {
+        if let Some(Err(error)) = self.sources.get().map(|sources| poll(self, sources)) {
+            tracing::debug!(%error, "a health poll failed");
+        }
+    }
+
+    /// For a command, which has no background threads.
+    pub(crate) fn poll_once(&self, backend: &Backend) {
+        self.attach(backend);
+        for (poll, _) in POLLS {
+            self.poll(poll);
+        }
+    }
+
+    /// Starts a thread for each poll, so that one that waits delays no other.
+    pub(crate) fn follow(self: &Arc<Self>, backend: &Backend, events: &Arc<Events>) -> Result<()> {
+        self.attach(backend);
+        self.events.get_or_init(|| Arc::clone(events));
+        for (poll, pause) in POLLS {
+            let monitor = Arc::clone(self);
+            std::thread::Builder::new().name("health".into()).spawn(move || {
+                loop {
+                    monitor.poll(poll);
+                    std::thread::sleep(pause);
+                }
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Probes the service clusters in `names`, and those that are set up later.
+    pub(crate) fn follow_kms(
+        self: &Arc<Self>,
+        backend: &Backend,
+        kms: Arc<Kms>,
+        names: Vec<String>,
+    ) {
+        let (monitor, installation) = (Arc::clone(self), Arc::clone(&backend.installation));
+        let (lister, runtime) = (Arc::clone(&installation), backend.runtime.handle().clone());
+        let start = move |names: Vec<String>| {
+            let mut probes = lock(&monitor.probes);
+            for name in names {
+                probes.entry(name.clone()).or_insert_with(|| {
+                    let (kms, installation) = (Arc::clone(&kms), Arc::clone(&installation));
+                    runtime.spawn(Arc::clone(&monitor).probe(kms, installation, name));
+                    None
+                });
+            }
+        };
+        start(names);
+        backend.runtime.spawn(async move {
+            loop {
+                tokio::time::sleep(POLL_PAUSE).await;
+                let lister = Arc::clone(&lister);
+                if let Ok(Ok(names)) = spawn_blocking(move || lister.service_clusters()).await {
+                    start(names);
+                }
+            }
+        });
+    }
+
+    async fn probe(self: Arc<Self>, kms: Arc<Kms>, installation: Arc<Installation>, name: String) {
+        loop {
+            // Callers' credentials are decrypted over a login of their own.
+            let installation = Arc::clone(&installation);
+            let secrets = async {
+                let ready = spawn_blocking(move || installation.wait_until_ready(Duration::ZERO));
+                matches!(ready.await, Ok(Ok(())))
+            };
+            let (keys, secrets) =
+                tokio::join!(kms.probe(&name), async { name != "service-1" || secrets.await });
+            lock(&self.probes).insert(name.clone(), (keys.is_ok() && secrets).then(Instant::now));
+            tokio::time::sleep(PROBE_PAUSE).await;
+        }
+    }
+
+    fn measure_disks(&self) {
+        for (name, directory) in &self.directories {
+            if let Ok(space) = DiskSpace::of(directory) {
+                lock(&self.polled).disks.insert((*name).into(), space);
+            }
+        }
+    }
+}
+
+type Poll = fn(&Monitor, &Sources) -> Result<()>;
+
+const POLLS: [(Poll, Duration); 3] =
+    [(poll_reconciler, POLL_PAUSE), (poll_records, POLL_PAUSE), (poll_backup, PROBE_PAUSE)];
+
+fn poll_reconciler(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let holder = sources.runtime.block_on(sources.database.lease_holder(RECONCILER_LEASE))?;
+    monitor.update(|seen| seen.reconciler.get_or_insert_default().holder = holder);
+    Ok(())
+}
+
+fn poll_records(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    monitor.measure_disks();
+    let Sources { database, runtime, .. } = sources;
+    let label = |state: Value| state.as_str().unwrap_or_default().to_owned();
+    let (mut clusters, mut hsms) = (BTreeMap::new(), BTreeMap::new());
+    for cluster in runtime.block_on(database.all::<Cluster>())? {
+        *clusters.entry(label(json!(cluster.state))).or_default() += 1;
+        for hsm in &cluster.hsms {
+            *hsms.entry(label(json!(hsm.state))).or_default() += 1;
+        }
+    }
+    monitor.update(|seen| (seen.clusters, seen.hsms) = (clusters, hsms));
+    Ok(())
+}
+
+fn poll_backup(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    if lock(&monitor.backup).is_none() {
+        return Ok(());
+    }
+    let read = Instant::now();
+    let Some(status) =
+        sources.runtime.block_on(casemate_backup::Status::read(&sources.database))?
+    else {
+        return Ok(());
+    };
+    let streams = status.streams.into_iter().map(|stream| {
+        let lag_seconds = Some(stream.lag_seconds).filter(|lag| lag.is_finite());
+        (stream.name, Stream { lag_seconds, failure: stream.error })
+    });
+    let mut streams: BTreeMap<_, _> = streams.collect();
+    streams.entry("metadata".into()).or_default();
+    let backup = Backup { streams, second_writer: status.second_writer, failure: status.error };
+    *lock(&monitor.backup) = Some((read, backup));
+    Ok(())
+}

@@ -1,0 +1,137 @@
+//! The state of an installation as one front end sees it. Times are Unix seconds.
+
+use std::collections::BTreeMap;
+
+use casemate_iam::{ArchiveState, DiskSpace, EventLogState};
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Observation {
+    pub(crate) time: i64,
+    pub(crate) version: String,
+    pub(crate) phase: Phase,
+    pub(crate) started: i64,
+    pub(crate) isolation: String,
+    pub(crate) database: Database,
+    pub(crate) service_clusters: BTreeMap<String, ServiceCluster>,
+    pub(crate) reconciler: Option<Reconciler>,
+    /// Absent without `[backup]`.
+    pub(crate) backup: Option<Backup>,
+    pub(crate) events: Option<Events>,
+    /// `state`, `events`, and the fullest HSM of each service cluster.
+    pub(crate) disks: BTreeMap<String, DiskSpace>,
+    /// When they expire: `api`, and the first of each service cluster's.
+    pub(crate) certificates: BTreeMap<String, i64>,
+    /// The number of customers' clusters and HSMs in each state.
+    pub(crate) clusters: BTreeMap<String, u32>,
+    pub(crate) hsms: BTreeMap<String, u32>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Phase {
+    /// A command made the observation, because no front end answered.
+    #[default]
+    NotRunning,
+    WaitingForDatabase,
+    WaitingForSetUp,
+    Serving,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Database {
+    pub(crate) open: bool,
+    pub(crate) server: String,
+    pub(crate) failure: Option<String>,
+    pub(crate) staleness_seconds: f64,
+    /// Whether calls are refused, because the caches may be outdated.
+    pub(crate) too_stale: bool,
+    pub(crate) reconnects: u64,
+    pub(crate) timeouts: u64,
+    pub(crate) warnings: Vec<String>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ServiceCluster {
+    /// Whether this front end's calls succeed. Absent until KMS uses the cluster.
+    pub(crate) serving: Option<bool>,
+    /// Absent until the HSMs have been asked.
+    pub(crate) members: Option<Members>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Members {
+    pub(crate) set_up: bool,
+    pub(crate) has_majority: bool,
+    pub(crate) wanted: usize,
+    pub(crate) healthy: usize,
+    pub(crate) cause: Option<String>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Reconciler {
+    /// The front end that holds the lease.
+    pub(crate) holder: Option<String>,
+    /// Only the holder knows its jobs.
+    pub(crate) jobs: Vec<Job>,
+    pub(crate) clock_alarm: Option<String>,
+    pub(crate) deletions_suspended: Option<String>,
+    pub(crate) unknown_daemons: Vec<String>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Job {
+    pub(crate) name: String,
+    pub(crate) last_pass: i64,
+    pub(crate) failure: Option<String>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Backup {
+    pub(crate) streams: BTreeMap<String, Stream>,
+    pub(crate) second_writer: Option<String>,
+    pub(crate) failure: Option<String>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Stream {
+    /// The store holds every older write. Absent until a shipment is confirmed.
+    pub(crate) lag_seconds: Option<f64>,
+    pub(crate) failure: Option<String>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Events {
+    pub(crate) log: EventLogState,
+    pub(crate) archive: ArchiveState,
+    pub(crate) ships: bool,
+    pub(crate) max_bytes: u64,
+    pub(crate) refuses_when_full: bool,
+    pub(crate) history_dropped: u64,
+}
+
+impl Stream {
+    pub(crate) fn lag(&self) -> f64 {
+        self.lag_seconds.unwrap_or(f64::INFINITY)
+    }
+}
+
+/// Whether a job or a backup stream belongs to a customer's cluster.
+pub(crate) fn is_customers(name: &str) -> bool {
+    name.starts_with("cluster-")
+}
+
+impl Observation {
+    pub(crate) fn age(&self, time: i64) -> i64 {
+        (self.time - time).max(0)
+    }
+}

@@ -1,0 +1,93 @@
+//! An observation and its findings as text for a person.
+
+use std::time::Duration;
+
+use super::findings::{Finding, Severity};
+use super::observation::{Backup, Observation, Phase, Stream};
+
+pub(super) fn duration(seconds: i64) -> String {
+    match seconds {
+        ..120 => format!("{seconds} s"),
+        120..7200 => format!("{} minutes", seconds / 60),
+        7200..172_800 => format!("{} hours", seconds / 3600),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}
+
+pub(super) fn behind(lag_seconds: f64) -> String {
+    let seconds = Duration::try_from_secs_f64(lag_seconds)
+        .ok()
+        .and_then(|lag| lag.as_secs().try_into().ok());
+    seconds
+        .map_or_else(|| "not confirmed".into(), |seconds| format!("{} behind", duration(seconds)))
+}
+
+pub(super) fn size(bytes: u64) -> String {
+    match bytes >> 20 {
+        0 => format!("{} KiB", bytes >> 10),
+        mebibytes @ 1..10_240 => format!("{mebibytes} MiB"),
+        _ => format!("{} GiB", bytes >> 30),
+    }
+}
+
+fn rows(seen: &Observation) -> Vec<(String, String)> {
+    let mut rows = Vec::new();
+    let mut row = |name: &str, text: String| rows.push((name.to_owned(), text));
+    let running = format!("version {}, up for {}", seen.version, duration(seen.age(seen.started)));
+    row(
+        "front end",
+        match seen.phase {
+            Phase::NotRunning => "not running".into(),
+            Phase::WaitingForDatabase | Phase::WaitingForSetUp => format!("starting; {running}"),
+            Phase::Serving => format!("serving; {running}"),
+        },
+    );
+    let database = &seen.database;
+    let works = database.open && database.failure.is_none() && !database.too_stale;
+    row("database", format!("{} {}", if works { "ok" } else { "failing" }, database.server));
+    for (name, cluster) in &seen.service_clusters {
+        if let Some(members) = &cluster.members {
+            row(name, format!("{} of {} HSMs healthy", members.healthy, members.wanted));
+        }
+    }
+    if let Some(reconciler) = &seen.reconciler {
+        let holder = reconciler.holder.as_ref();
+        row("reconciler", holder.map_or_else(|| "not running".into(), |it| format!("on {it}")));
+        let counts = seen.clusters.iter().map(|(state, count)| format!("{count} {state}"));
+        let counts = counts.reduce(|all, next| format!("{all}, {next}"));
+        row("customers' clusters", counts.unwrap_or_else(|| "none".into()));
+    }
+    let lag = |backup: &Backup| backup.streams.values().map(Stream::lag).fold(0.0, f64::max);
+    row("backup", seen.backup.as_ref().map(lag).map_or_else(|| "not configured".into(), behind));
+    if let Some(events) = &seen.events {
+        let shipped = match (events.ships, events.archive.unshipped_since) {
+            (false, _) => "not shipped".into(),
+            (true, None) => "all shipped".into(),
+            (true, Some(since)) => format!("unshipped for {}", duration(seen.age(since))),
+        };
+        row("events", format!("{} compressed, {shipped}", size(events.archive.bytes)));
+    }
+    for (name, disk) in &seen.disks {
+        row(&format!("{name} disk"), format!("{} free of {}", size(disk.free), size(disk.size)));
+    }
+    for (name, expires) in &seen.certificates {
+        let left = (expires - seen.time).max(0);
+        row(&format!("{name} certificate"), format!("valid for {}", duration(left)));
+    }
+    rows
+}
+
+pub(crate) fn text(seen: &Observation, findings: &[Finding]) -> String {
+    let rows = rows(seen).into_iter().map(|(name, text)| format!("{name:22} {}\n", text.trim()));
+    let findings = findings.iter().map(|Finding { severity, summary, cause, action }| {
+        let severity = match severity {
+            Severity::Unavailable => "UNAVAILABLE",
+            Severity::Degraded => "DEGRADED",
+            Severity::Critical => "CRITICAL",
+            Severity::Warning => "WARNING",
+        };
+        let cause = cause.as_ref().map(|cause| format!("  Cause: {cause}\n")).unwrap_or_default();
+        format!("\n{severity}: {summary}\n{cause}  Action: {action}\n")
+    });
+    rows.chain(findings).collect()
+}

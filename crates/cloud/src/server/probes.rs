@@ -1,0 +1,42 @@
+//! `/livez`, `/readyz`, `/healthz` and `/metrics`. They need no credentials, and wait for nothing.
+
+use http::Method;
+use serde_json::{Value, json};
+
+use super::metrics::{self, Metrics};
+use super::{Request, Response, response};
+use crate::health::findings::{self, Severity};
+use crate::health::monitor::Monitor;
+
+fn reply(passed: bool, body: &Value) -> Response {
+    response(if passed { 200 } else { 503 }, "application/json", format!("{body}\n"))
+}
+
+/// Returns `None` for any other request.
+pub(super) fn answer(request: &Request, monitor: &Monitor, metrics: &Metrics) -> Option<Response> {
+    if ![Method::GET, Method::HEAD].contains(request.method()) {
+        return None;
+    }
+    Some(match request.uri().path() {
+        "/livez" => reply(true, &json!({ "status": "ok" })),
+        path @ ("/healthz" | "/readyz") => {
+            let seen = monitor.observe();
+            let found = findings::of(&seen);
+            // Causes can name hosts and files, so only `status` shows them.
+            let public = found.iter().filter(|finding| finding.severity <= Severity::Degraded);
+            let status =
+                public.map(|it| it.summary.clone()).reduce(|all, it| format!("{all} {it}"));
+            let passed = match path {
+                "/healthz" => findings::is_healthy(&found),
+                _ => findings::is_ready(&seen, &found),
+            };
+            let status = status.as_deref().unwrap_or("ok");
+            reply(passed, &json!({ "status": status, "isolation": seen.isolation }))
+        }
+        "/metrics" => match metrics.render() {
+            Ok(text) => response(200, metrics::CONTENT_TYPE, text),
+            Err(error) => response(500, "text/plain", error.to_string()),
+        },
+        _ => return None,
+    })
+}

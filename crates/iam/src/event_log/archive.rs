@@ -1,0 +1,302 @@
+//! Compresses closed segments, ships them and prunes them. Each step can be repeated after a crash.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::num::NonZeroU16;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use casemate_aws_wire::Timestamp;
+use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
+
+use super::disk::{self, DiskSpace};
+use super::gzip;
+use super::retention::{self, Limits, Stored};
+use super::{EventLog, EventSettings, ExpiryClock, lock, segment};
+use crate::events::hide_credentials;
+
+const SUFFIX: &str = ".jsonl.gz";
+const SWEEP_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// Listing all files takes long, so an idle front end does it rarely.
+const LIST_INTERVAL: Duration = Duration::from_secs(60);
+const STORE_PRUNE_INTERVAL: Duration = Duration::from_secs(6 * 3600);
+/// So that a long backlog does not hold up compression and pruning.
+const SHIPPED_PER_SWEEP: usize = 50;
+/// A writer may be about to lock an empty segment, and version 0.3 wrote without locks.
+const QUIET: Duration = Duration::from_secs(60);
+/// Of a larger file, which only version 0.3 wrote, the history takes the notable events alone.
+const IMPORT_ALL_BYTES_MAX: u64 = 256 << 20;
+
+/// Holds compressed events on another machine. The methods block.
+pub trait EventStore: Send + Sync {
+    /// Stores a gzip file durably. Storing a name again changes nothing.
+    fn put(&self, name: &str, gzip: Vec<u8>) -> io::Result<()>;
+
+    /// The names of all files.
+    fn list(&self) -> io::Result<Vec<String>>;
+
+    /// Deletes a file.
+    fn delete(&self, name: &str) -> io::Result<()>;
+}
+
+/// The compressed files of the event directory.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ArchiveState {
+    /// Their size.
+    pub bytes: u64,
+    /// When the oldest file that has not been shipped was compressed, in Unix seconds.
+    pub unshipped_since: Option<i64>,
+    /// Why the last sweep failed.
+    pub failure: Option<String>,
+}
+
+/// The background work on an event directory.
+pub struct Archive {
+    log: Arc<EventLog>,
+    settings: EventSettings,
+    store: Option<Box<dyn EventStore>>,
+    clock: ExpiryClock,
+    runtime: Handle,
+    state: Mutex<ArchiveState>,
+}
+
+/// The store has a folder for each day.
+fn store_name(name: &str) -> String {
+    format!("{name:.10}/{name}")
+}
+
+/// Version 0.3 recorded the signatures of presigned requests, which must not leave this disk.
+fn without_credentials(lines: &[u8]) -> Vec<u8> {
+    String::from_utf8_lossy(lines)
+        .split_inclusive('\n')
+        .map(hide_credentials)
+        .collect::<String>()
+        .into()
+}
+
+fn is_due(last: Option<Instant>, interval: Duration) -> bool {
+    last.is_none_or(|last| last.elapsed() >= interval)
+}
+
+impl Archive {
+    /// `store` is ignored if the settings forbid shipping.
+    #[must_use]
+    pub fn new(
+        log: Arc<EventLog>,
+        settings: EventSettings,
+        store: Option<Box<dyn EventStore>>,
+        clock: ExpiryClock,
+        runtime: Handle,
+    ) -> Self {
+        let store = store.filter(|_| settings.ship);
+        Self { log, settings, store, clock, runtime, state: Mutex::default() }
+    }
+
+    /// The result of the last sweep. It never waits for I/O.
+    #[must_use]
+    pub fn state(&self) -> ArchiveState {
+        lock(&self.state).clone()
+    }
+
+    /// Sweeps for as long as the process runs.
+    pub fn run(&self) -> ! {
+        let (mut listed, mut store_pruned) = (None, None);
+        loop {
+            let last = self.state();
+            let behind = last.failure.is_some()
+                || self.log.state().failure.is_some()
+                || self.store.is_some() && last.unshipped_since.is_some();
+            let list = behind || is_due(listed, LIST_INTERVAL);
+            listed = if list { Some(Instant::now()) } else { listed };
+            let failure = self.sweep(list).err().map(|error| error.to_string());
+            if let (Some(error), None) = (&failure, &last.failure) {
+                tracing::warn!(error, "cannot archive events; retrying");
+            }
+            if failure.is_none() && is_due(store_pruned, STORE_PRUNE_INTERVAL) {
+                store_pruned = Some(Instant::now());
+                if let Err(error) = self.prune_store() {
+                    tracing::warn!(%error, "cannot delete old events from the backup store");
+                }
+            }
+            let pause = if failure.is_some() { RETRY_PAUSE } else { SWEEP_PAUSE };
+            lock(&self.state).failure = failure;
+            std::thread::sleep(pause);
+        }
+    }
+
+    /// Sends the events that the disk has no room for straight to the store.
+    pub fn ship_backlog(&self) -> io::Result<()> {
+        let Some(store) = &self.store else { return Ok(()) };
+        self.log.ship_backlog(|lines| {
+            store.put(&store_name(&segment::name(Timestamp::now(), true)), gzip::compress(lines)?)
+        })
+    }
+
+    /// A step that fails does not hold up the others, which may free the disk for it.
+    pub(super) fn sweep(&self, list: bool) -> io::Result<()> {
+        let mut results = vec![self.ship_backlog()];
+        let directory = File::open(self.log.directory())?;
+        let alone = directory.try_lock().is_ok();
+        let sealed = if alone { self.seal_closed_segments() } else { Ok(false) };
+        if list || !matches!(sealed, Ok(false)) {
+            if alone {
+                results.extend([self.ship(), self.prune()]);
+            }
+            results.push(self.measure());
+        }
+        results.into_iter().chain([sealed.map(drop)]).collect()
+    }
+
+    fn folder(&self, shipped: bool) -> PathBuf {
+        self.log.directory().join(if shipped { "shipped" } else { "archive" })
+    }
+
+    fn path(&self, name: &str, shipped: bool) -> PathBuf {
+        self.folder(shipped).join(format!("{name}{SUFFIX}"))
+    }
+
+    fn files(&self, shipped: bool) -> io::Result<Vec<(String, fs::Metadata)>> {
+        let mut files = disk::list(&self.folder(shipped), SUFFIX)?;
+        files.retain(|(name, _)| segment::day(name).is_some());
+        Ok(files)
+    }
+
+    /// Returns whether there were any.
+    fn seal_closed_segments(&self) -> io::Result<bool> {
+        let path = |name: &str| self.log.directory().join(format!("{name}{}", segment::SUFFIX));
+        let mut result = Ok(false);
+        for (name, metadata) in disk::list(self.log.directory(), segment::SUFFIX)? {
+            let Some(day) = segment::day(&name) else { continue };
+            let daily = name == day;
+            let quiet = metadata.modified()?.elapsed().is_ok_and(|age| age >= QUIET);
+            if (daily || metadata.len() == 0) && !quiet {
+                continue;
+            }
+            let sealed = if let Some(start) = Timestamp::parse(day).filter(|_| daily) {
+                // A front end of version 0.3 may create a file of this name again.
+                fs::rename(path(&name), path(&segment::name(start, false))).map(|()| true)
+            } else {
+                File::open(path(&name)).and_then(|file| {
+                    if file.try_lock().is_err() {
+                        return Ok(false);
+                    }
+                    self.seal(&name, &file)?;
+                    fs::remove_file(path(&name)).map(|()| true)
+                })
+            };
+            let sealed = sealed.map_err(|error| io::Error::other(format!("{name}: {error}")));
+            result = result.and_then(|any| Ok(sealed? || any));
+        }
+        result
+    }
+
+    /// Compresses a segment in parts of bounded size, which end at the end of a line.
+    fn seal(&self, segment: &str, file: &File) -> io::Result<()> {
+        let is_import = segment.ends_with(segment::IMPORT);
+        let import_all = file.metadata()?.len() <= IMPORT_ALL_BYTES_MAX;
+        let mut reader = BufReader::new(file);
+        for part in 0_u32.. {
+            let mut lines = Vec::new();
+            (&mut reader).take(segment::BYTES_MAX).read_to_end(&mut lines)?;
+            (&mut reader).take(segment::BYTES_MAX).read_until(b'\n', &mut lines)?;
+            if lines.is_empty() {
+                break;
+            }
+            let name = format!("{segment}.{part:04}");
+            if [true, false].into_iter().any(|shipped| self.path(&name, shipped).exists()) {
+                continue;
+            }
+            if let Some(history) = self.log.history.as_ref().filter(|_| is_import) {
+                lines = without_credentials(&lines);
+                let import = history.import(&name, part, &lines, import_all);
+                self.runtime.block_on(import).map_err(io::Error::other)?;
+            }
+            let compressed = gzip::compress(&lines)?;
+            match (self.write(&name, &compressed), &self.store) {
+                (Err(_), Some(store)) => store.put(&store_name(&name), compressed)?,
+                (written, _) => written?,
+            }
+        }
+        Ok(())
+    }
+
+    /// It may use half of the reserve, because deleting the segment then frees more.
+    fn write(&self, name: &str, compressed: &[u8]) -> io::Result<()> {
+        let space = DiskSpace::of(self.log.directory())?;
+        if space.size > 0 && space.free < space.reserve() / 2 + compressed.len() as u64 {
+            return Err(disk::full());
+        }
+        let temporary = self.folder(false).join("unfinished");
+        if temporary.exists() {
+            fs::remove_file(&temporary)?;
+        }
+        let mut file = disk::create_file(&temporary)?;
+        file.write_all(compressed)?;
+        file.sync_all()?;
+        fs::rename(&temporary, self.path(name, false))?;
+        File::open(self.folder(false))?.sync_all()
+    }
+
+    fn ship(&self) -> io::Result<()> {
+        let Some(store) = &self.store else { return Ok(()) };
+        for (name, _) in self.files(false)?.into_iter().take(SHIPPED_PER_SWEEP) {
+            let path = self.path(&name, false);
+            store.put(&store_name(&name), fs::read(&path)?)?;
+            // On a full disk even a new directory entry can fail.
+            disk::create_directory(&self.folder(true))
+                .and_then(|()| fs::rename(&path, self.path(&name, true)))
+                .or_else(|_| fs::remove_file(&path))?;
+        }
+        Ok(())
+    }
+
+    /// The first day whose files have not expired.
+    fn first_day(&self, days: NonZeroU16) -> String {
+        let first = (self.clock)().map_or(0, |now| now.0 - i64::from(days.get()) * 86_400_000);
+        format!("{:.10}", Timestamp(first).iso8601())
+    }
+
+    fn prune(&self) -> io::Result<()> {
+        let mut files = Vec::new();
+        for shipped in [true, false] {
+            let stored = |(name, it): (_, fs::Metadata)| Stored { name, bytes: it.len(), shipped };
+            files.extend(self.files(shipped)?.into_iter().map(stored));
+        }
+        let space = DiskSpace::of(self.log.directory())?;
+        let bytes: u64 = files.iter().map(|file| file.bytes).sum();
+        let over_limit = bytes.saturating_sub(u64::from(self.settings.max_mib.get()) << 20);
+        let limits = Limits {
+            first_day: self.first_day(self.settings.retention_days),
+            excess_bytes: over_limit.max((2 * space.reserve()).saturating_sub(space.free)),
+            prune_unshipped: self.settings.prune_unshipped,
+        };
+        for file in retention::select(&files, &limits) {
+            fs::remove_file(self.path(&file.name, file.shipped))?;
+            if !file.shipped {
+                tracing::info!(file = file.name, "pruned events that were not shipped");
+            }
+        }
+        Ok(())
+    }
+
+    fn measure(&self) -> io::Result<()> {
+        let (shipped, unshipped) = (self.files(true)?, self.files(false)?);
+        let mut state = lock(&self.state);
+        state.bytes = shipped.iter().chain(&unshipped).map(|(_, file)| file.len()).sum();
+        state.unshipped_since = unshipped.iter().map(|(_, file)| file.mtime()).min();
+        Ok(())
+    }
+
+    pub(super) fn prune_store(&self) -> io::Result<()> {
+        let (Some(store), Some(days)) = (&self.store, self.settings.store_days) else {
+            return Ok(());
+        };
+        let first_day = self.first_day(days);
+        let expired = |name: &&String| segment::day(name).is_some_and(|day| *day < *first_day);
+        store.list()?.iter().filter(expired).try_for_each(|name| store.delete(name))
+    }
+}

@@ -1,0 +1,85 @@
+//! Segments: files of JSON lines that one process writes, and locks until it has closed them.
+
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use casemate_aws_wire::{Timestamp, ids};
+
+use super::disk::{self, DiskSpace};
+
+pub(super) const SUFFIX: &str = ".jsonl";
+pub(super) const BYTES_MAX: u64 = 64 << 20;
+/// Ends the name of a segment whose events are not yet in the history.
+pub(super) const IMPORT: &str = "-import";
+
+/// A unique name that sorts by time.
+pub(super) fn name(time: Timestamp, in_history: bool) -> String {
+    let mark = if in_history { "" } else { IMPORT };
+    format!("{}{}{mark}", time.iso8601().replace(':', ""), ids::base32("-", 8))
+}
+
+/// The day in a name, as `YYYY-MM-DD`. Files without one are not ours.
+pub(super) fn day(name: &str) -> Option<&str> {
+    name.get(..10)
+        .filter(|day| day.matches('-').count() == 2 && Timestamp::parse(day).is_some())
+}
+
+struct Open {
+    file: File,
+    length: u64,
+    since: Instant,
+}
+
+pub(super) struct Writer {
+    directory: PathBuf,
+    lifetime: Duration,
+    in_history: bool,
+    open: Option<Open>,
+    failed: bool,
+}
+
+impl Writer {
+    pub(super) fn new(directory: &Path, lifetime: Duration, in_history: bool) -> Self {
+        Self { directory: directory.into(), lifetime, in_history, open: None, failed: false }
+    }
+
+    /// Writes all lines or none. After a failure it tests the disk even if there are no lines.
+    pub(super) fn append(&mut self, lines: &[u8]) -> io::Result<()> {
+        self.open
+            .take_if(|open| open.length >= BYTES_MAX || open.since.elapsed() >= self.lifetime);
+        if lines.is_empty() && !self.failed {
+            return Ok(());
+        }
+        let written = self.write(lines);
+        self.failed = written.is_err();
+        if self.failed {
+            // Compressing the segment may be what frees the disk.
+            self.open.take_if(|open| open.length > 0);
+        }
+        written
+    }
+
+    fn write(&mut self, lines: &[u8]) -> io::Result<()> {
+        disk::create_directory(&self.directory)?;
+        let space = DiskSpace::of(&self.directory)?;
+        if space.size > 0 && space.free < space.reserve() + lines.len() as u64 {
+            return Err(disk::full());
+        }
+        let open = match &mut self.open {
+            Some(open) => open,
+            closed => {
+                let name = name(Timestamp::now(), self.in_history) + SUFFIX;
+                let file = disk::create_file(&self.directory.join(name))?;
+                file.lock()?;
+                closed.insert(Open { file, length: 0, since: Instant::now() })
+            }
+        };
+        if let Err(error) = open.file.write_all(lines) {
+            return open.file.set_len(open.length).and(Err(error));
+        }
+        open.length += lines.len() as u64;
+        Ok(())
+    }
+}

@@ -1,0 +1,154 @@
+//! The way of events through a real directory. `tests/cloud` covers a full disk and real stores.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::num::NonZeroU16;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::SystemTime;
+
+use casemate_aws_wire::Timestamp;
+use casemate_database::Database;
+use tokio::runtime::Runtime;
+
+use super::gzip;
+use super::{Archive, BACKLOG_BYTES_MAX, EventLog, EventSettings, EventStore, disk};
+use crate::history::History;
+
+const EVENT: &str =
+    r#"{"eventTime":"2020-01-02T03:04:05Z","readOnly":false,"recipientAccountId":"1"}"#;
+
+#[derive(Clone, Default)]
+struct Memory {
+    files: Arc<Mutex<BTreeMap<String, Vec<u8>>>>,
+    down: Arc<AtomicBool>,
+}
+
+impl Memory {
+    fn text(&self) -> String {
+        let files = self.files.lock().unwrap();
+        String::from_utf8(files.values().flat_map(|it| gzip::decompress(it).unwrap()).collect())
+            .unwrap()
+    }
+}
+
+impl EventStore for Memory {
+    fn put(&self, name: &str, gzip: Vec<u8>) -> io::Result<()> {
+        if self.down.load(Ordering::Relaxed) {
+            return Err(io::Error::other("down"));
+        }
+        self.files.lock().unwrap().insert(name.into(), gzip);
+        Ok(())
+    }
+
+    fn list(&self) -> io::Result<Vec<String>> {
+        Ok(self.files.lock().unwrap().keys().cloned().collect())
+    }
+
+    fn delete(&self, name: &str) -> io::Result<()> {
+        self.files.lock().unwrap().remove(name);
+        Ok(())
+    }
+}
+
+struct FrontEnd {
+    log: Arc<EventLog>,
+    archive: Archive,
+    store: Memory,
+    database: Database,
+    runtime: Runtime,
+    _directory: tempfile::TempDir,
+}
+
+impl FrontEnd {
+    fn new() -> Self {
+        let (directory, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
+        let url = format!("sqlite:{}/db?mode=rwc", directory.path().display());
+        let database = runtime.block_on(Database::open(&url)).unwrap();
+        let history = runtime.block_on(History::open(database.clone())).unwrap();
+        let settings = EventSettings { store_days: NonZeroU16::new(400), ..Default::default() };
+        let log = EventLog::open_with_history(&directory.path().join("events"), &settings, history);
+        let (log, store, handle) = (log.unwrap(), Memory::default(), runtime.handle().clone());
+        let clock = Arc::new(|| Some(Timestamp::now()));
+        let archive =
+            Archive::new(Arc::clone(&log), settings, Some(Box::new(store.clone())), clock, handle);
+        Self { log, archive, store, database, runtime, _directory: directory }
+    }
+
+    fn count(&self, folder: &str, suffix: &str) -> usize {
+        disk::list(&self.log.directory().join(folder), suffix).unwrap().len()
+    }
+
+    fn history_batches(&self) -> usize {
+        let read = self.database.history("1", true, 0, (i64::MAX, 0), 10);
+        self.runtime.block_on(read).unwrap().len()
+    }
+}
+
+fn write_old(path: &Path, text: &str) {
+    fs::write(path, text).unwrap();
+    File::open(path).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+}
+
+#[test]
+fn a_commands_segment_is_shipped_and_imported_once_it_is_closed() {
+    let front_end = FrontEnd::new();
+    let command = EventLog::open(front_end.log.directory()).unwrap();
+    command.store("1", true, EVENT.as_bytes());
+    command.flush();
+    front_end.archive.sweep(true).unwrap();
+    assert_eq!((front_end.count("", ".jsonl"), front_end.store.text()), (1, String::new()));
+    drop(command);
+    while front_end.count("", ".jsonl") > 0 {
+        front_end.archive.sweep(false).unwrap();
+    }
+    assert_eq!(front_end.store.text(), format!("{EVENT}\n"));
+    assert_eq!((front_end.count("shipped", ".gz"), front_end.history_batches()), (1, 1));
+}
+
+#[test]
+fn an_expired_daily_file_of_version_0_3_is_kept_until_it_is_shipped_whole() {
+    let front_end = FrontEnd::new();
+    let signed = EVENT.replace('{', r#"{"requestParameters":{"X-Amz-Signature":"secret"},"#);
+    let text = format!("{{\"torn{EVENT}\n{signed}\n{{\"torn");
+    write_old(&front_end.log.directory().join("2020-01-02.jsonl"), &text);
+    write_old(&front_end.log.directory().join("notes.jsonl"), "the operator's");
+    front_end.store.down.store(true, Ordering::Relaxed);
+    front_end.archive.sweep(true).unwrap();
+    front_end.archive.sweep(true).unwrap_err();
+    assert_eq!((front_end.count("archive", ".gz"), front_end.history_batches()), (1, 1));
+    assert!(front_end.archive.state().unshipped_since.is_some());
+
+    front_end.store.down.store(false, Ordering::Relaxed);
+    front_end.archive.sweep(true).unwrap();
+    assert_eq!(front_end.store.text(), text.replace("secret", "HIDDEN_DUE_TO_SECURITY_REASONS"));
+    assert_eq!((front_end.archive.state().bytes, front_end.count("", ".jsonl")), (0, 1));
+
+    front_end.store.put("9999-01-01/kept", gzip::compress(b"kept").unwrap()).unwrap();
+    front_end.archive.prune_store().unwrap();
+    assert_eq!(front_end.store.text(), "kept");
+}
+
+#[test]
+fn what_cannot_be_written_is_shipped_from_a_bounded_backlog() {
+    let FrontEnd { log, archive, store, _directory, runtime: _runtime, .. } = &FrontEnd::new();
+    fs::remove_dir(log.directory()).unwrap();
+    fs::write(log.directory(), "").unwrap();
+    for event in [&vec![b'x'; BACKLOG_BYTES_MAX][..], b"dropped"] {
+        log.store("", false, event);
+        log.flush();
+    }
+    assert!(log.state().failure.is_some() && log.state().dropped == 1 && !log.is_failing());
+    store.down.store(true, Ordering::Relaxed);
+    archive.ship_backlog().unwrap_err();
+    store.down.store(false, Ordering::Relaxed);
+    archive.ship_backlog().unwrap();
+    let shipped = store.files.lock().unwrap().pop_first().unwrap().1;
+    assert_eq!(gzip::decompress(&shipped).unwrap().len(), BACKLOG_BYTES_MAX + 1);
+
+    fs::remove_file(log.directory()).unwrap();
+    log.flush();
+    assert!(log.state().failure.is_none());
+}
