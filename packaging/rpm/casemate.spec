@@ -33,7 +33,7 @@ Summary: Open cloud HSM - command line and PKCS#11 module
 
 %description client
 The casemate command, the PKCS#11 module with its p11-kit registration and
-headers, the backup timer and the manual.
+headers, the backup services and the manual.
 
 %preun client
 [ "$1" != 0 ] || %{if_systemd} systemctl disable --now casemate-backup.timer casemate-backup-follow.service || :
