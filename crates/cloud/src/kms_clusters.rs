@@ -120,4 +120,16 @@ impl Clusters for KmsClusters {
     fn detach(&self, store_id: &str) {
         self.interfaces().remove(store_id);
     }
+
+    fn deletion_time(&self) -> Result<Option<i64>> {
+        self.installation.deletion_time().map_err(Error::internal)
+    }
+
+    fn clock_lag(&self) -> Result<i64> {
+        self.installation.clock_lag().map_err(Error::internal)
+    }
+
+    fn requires_shipping(&self) -> bool {
+        self.installation.requires_shipping()
+    }
 }

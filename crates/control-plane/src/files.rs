@@ -1,7 +1,7 @@
 //! Durable file writes, and errors that name the file.
 
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io::{self, Read};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
@@ -14,7 +14,12 @@ pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
 
 /// Replaces a file atomically, creating its directory if needed.
 pub(crate) fn write(path: &Path, mode: u32, content: impl AsRef<[u8]>) -> io::Result<()> {
-    let write = || {
+    write_from(path, mode, content.as_ref())
+}
+
+/// Like [`write`], for content that need not fit in memory.
+pub(crate) fn write_from(path: &Path, mode: u32, mut content: impl Read) -> io::Result<()> {
+    let mut write = || {
         let path = std::path::absolute(path)?;
         let directory = path.parent().ok_or(io::ErrorKind::IsADirectory)?;
         fs::create_dir_all(directory)?;
@@ -24,12 +29,24 @@ pub(crate) fn write(path: &Path, mode: u32, content: impl AsRef<[u8]>) -> io::Re
             fs::remove_file(&unfinished)?;
         }
         let mut file = File::options().write(true).create_new(true).mode(mode).open(&unfinished)?;
-        file.write_all(content.as_ref())?;
+        io::copy(&mut content, &mut file)?;
         file.sync_all()?;
         fs::rename(unfinished, &path)?;
         File::open(directory)?.sync_all()
     };
     write().map_err(at(path))
+}
+
+/// A file without a name in `directory`, which is created if needed.
+pub(crate) fn temporary(directory: &Path) -> io::Result<File> {
+    let path = directory.join(casemate_aws_wire::ids::hex(".temporary-", 16));
+    let create = || {
+        fs::create_dir_all(directory)?;
+        let file =
+            File::options().read(true).write(true).create_new(true).mode(PRIVATE).open(&path)?;
+        fs::remove_file(&path).map(|()| file)
+    };
+    create().map_err(at(directory))
 }
 
 /// The sorted names in a directory, which need not exist.

@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod api;
+mod clock;
 mod config;
 mod deployment;
 pub mod driver;
@@ -18,8 +19,13 @@ mod site;
 
 pub use api::CloudHsm;
 pub use config::HostingConfig;
+pub use deployment::plan::ClusterKind;
 pub use ec2::Ec2;
 pub use installation::Installation;
-pub use reconciler::Reconciler;
+pub use installation::census::UnknownDaemon;
+pub use installation::deletions::DeletionState;
+pub use installation::health::{ClusterHealth, Failure, JobState, MaintenanceState};
+pub use installation::hosted::{BackupKeys, HostedCluster};
+pub use reconciler::{Adoption, Reconciler, Recovery, RestoreOutcome, WrittenBackup};
 pub use settings::{ApiSettings, Quotas};
 pub use site::error::HostingError;

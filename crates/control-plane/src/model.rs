@@ -22,6 +22,8 @@ pub const SCHEMA: Schema = Schema {
     ])],
 };
 
+pub(crate) const DEFAULT_RETENTION_DAYS: u16 = 90;
+
 /// The scope under which an account's records in one region are listed.
 #[must_use]
 pub fn regional_scope(account: &str, region: &str) -> String {

@@ -80,7 +80,7 @@ impl Kms {
             Origin::External => None,
             _ => Some(self.generate_material(key).await?),
         };
-        let mut tx = self.database.begin().await?;
+        let mut tx = self.database.begin_for(&key.account).await?;
         let mut key = storage::reload(&mut tx, key).await?;
         check_rotation(&key, kind)?;
         let material = if let Some(material) = generated {

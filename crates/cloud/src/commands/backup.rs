@@ -1,58 +1,45 @@
-//! `backup` and `check-keys`.
+//! `backup`.
 
-use std::path::{Path, PathBuf};
-
-use casemate_kms::Inventory;
+use std::path::PathBuf;
 
 use super::ConfigFile;
 use crate::backend::Backend;
-use crate::error::{Context as _, Result};
+use crate::error::Result;
 
 #[derive(clap::Args)]
 pub(crate) struct Backup {
     #[command(flatten)]
     config: ConfigFile,
-    /// Where to write one file per service cluster
+    /// Where to write one file per cluster
     #[arg(long, value_name = "DIRECTORY")]
     output: PathBuf,
 }
 
 impl Backup {
+    /// A cluster that fails does not keep the others from being backed up.
     pub(super) fn run(self) -> Result<()> {
         let backend = Backend::open(&self.config.path)?;
-        for cluster in service_clusters(&backend)? {
-            println!("{}", backend.installation.back_up(&cluster, &self.output)?.display());
+        if backend.installation.service_clusters()?.is_empty() {
+            return Err("the database knows no service cluster".into());
         }
-        Ok(())
-    }
-}
-
-pub(super) fn check_keys(config: &Path) -> Result<()> {
-    let backend = Backend::open(config)?;
-    let mut differences = 0;
-    for cluster in service_clusters(&backend)? {
-        let client = backend.installation.kms_client(&cluster).context(&cluster)?;
-        let inventory = Inventory::take(&backend.database, &cluster, client);
-        let Inventory { unknown, missing } =
-            backend.runtime.block_on(inventory).context(&cluster)?;
-        for (kind, entries) in [("unknown", unknown), ("missing", missing)] {
-            differences += entries.len();
-            for entry in entries {
-                println!("{kind} {cluster} {} {}", entry.id, entry.arn);
+        let mut failures = Vec::new();
+        for cluster in backend.installation.hosted_clusters()?.into_iter().map(|it| it.id) {
+            match backend.installation.back_up(&cluster, &self.output) {
+                Ok(Some(written)) => {
+                    println!("{}", written.path.display());
+                    if !written.has_majority {
+                        tracing::warn!(
+                            cluster,
+                            "no majority: a survivor's copy may lack recent writes"
+                        );
+                    }
+                }
+                Ok(None) => {
+                    tracing::warn!(cluster, "skipped: not active, or no recovery key is named");
+                }
+                Err(error) => failures.push(format!("{cluster} has no backup: {error}")),
             }
         }
+        if failures.is_empty() { Ok(()) } else { Err(failures.join("; ").into()) }
     }
-    if differences > 0 {
-        return Err("the database and the service clusters differ; no key was changed".into());
-    }
-    println!("The database and the service clusters hold the same keys.");
-    Ok(())
-}
-
-fn service_clusters(backend: &Backend) -> Result<Vec<String>> {
-    let clusters = backend.installation.service_clusters()?;
-    if clusters.is_empty() {
-        return Err("the database knows no service cluster".into());
-    }
-    Ok(clusters)
 }

@@ -1,4 +1,4 @@
-//! `init`, `rotate-ca`, `recover` and `stop-hsms`.
+//! `init`, `rotate-ca` and `stop-hsms`.
 
 use std::path::{Path, PathBuf};
 
@@ -41,26 +41,6 @@ impl Init {
         let ready = backend.installation.wait_until_ready(START_TIMEOUT);
         reconciler.stop();
         Ok(ready?)
-    }
-}
-
-#[derive(clap::Args)]
-pub(crate) struct Recover {
-    #[command(flatten)]
-    config: ConfigFile,
-    /// A backup of the service cluster
-    #[arg(long, value_name = "FILE")]
-    backup: PathBuf,
-    /// The key that `init` wrote
-    #[arg(long, value_name = "FILE")]
-    recovery_key: PathBuf,
-}
-
-impl Recover {
-    pub(super) fn run(self) -> Result<()> {
-        Backend::open(&self.config.path)?.installation.recover(&self.backup, &self.recovery_key)?;
-        println!("The service cluster is restored.");
-        Ok(())
     }
 }
 

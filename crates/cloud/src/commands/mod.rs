@@ -2,12 +2,16 @@
 #![expect(clippy::print_stdout, reason = "commands print their results")]
 
 mod account;
+mod adopt;
 mod audit;
 mod backup;
+pub(crate) mod check_keys;
 mod credentials;
+mod deletions;
 mod dev;
 mod exec;
 mod installation;
+mod recover;
 mod serve;
 mod status;
 
@@ -36,12 +40,16 @@ pub(crate) enum Command {
     Exec(exec::Exec),
     /// Replace the installation CA's key
     RotateCa(ConfigFile),
-    /// Back up the service clusters; dump the database first
+    /// Back up all clusters; dump the database first
     Backup(backup::Backup),
-    /// List KMS keys that only the database or only a service cluster holds
+    /// List KMS keys that only the database or only a cluster holds
     CheckKeys(ConfigFile),
-    /// Restore a lost service cluster with the recovery key; stop the front ends first
-    Recover(installation::Recover),
+    /// Rebuild a cluster that has lost its majority; stop the front ends first
+    Recover(recover::Recover),
+    /// List or adopt the daemons that the database does not know
+    Adopt(adopt::Adopt),
+    /// Show, suspend or resume scheduled deletions
+    Deletions(deletions::Deletions),
     /// Stop all HSMs and keep their data; stop the front ends first
     StopHsms(ConfigFile),
 }
@@ -82,8 +90,10 @@ impl Command {
             Self::Exec(exec) => return exec.run(),
             Self::RotateCa(config) => installation::rotate_ca(&config.path)?,
             Self::Backup(backup) => backup.run()?,
-            Self::CheckKeys(config) => backup::check_keys(&config.path)?,
+            Self::CheckKeys(config) => check_keys::run(&config.path)?,
             Self::Recover(recover) => recover.run()?,
+            Self::Adopt(adopt) => adopt.run()?,
+            Self::Deletions(deletions) => deletions.run()?,
             Self::StopHsms(config) => installation::stop_hsms(&config.path)?,
         }
         Ok(ExitCode::SUCCESS)

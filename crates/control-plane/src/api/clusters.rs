@@ -15,10 +15,11 @@ use super::input::{
 use super::output::{self, Shape};
 use super::tags::CUSTODY_TAG;
 use super::{CloudHsm, sharing};
-use crate::model::{Backup, BackupState, Certificates, Cluster, ClusterState, Custody, Mode};
-use crate::network::{Peer, Rule, SecurityGroup, Subnet, Traffic, Vpc};
+use crate::model::{
+    Backup, BackupState, Certificates, Cluster, ClusterState, Custody, DEFAULT_RETENTION_DAYS, Mode,
+};
+use crate::network::{SecurityGroup, Subnet, Vpc};
 
-const DEFAULT_RETENTION_DAYS: u16 = 90;
 /// How long `DescribeClusters` lists a deleted cluster.
 const DELETED_VISIBLE_MILLIS: i64 = 3600 * 1000;
 
@@ -86,16 +87,6 @@ async fn placement(
     Ok((transaction.get(&vpc_id).await?.ok_or_else(|| input::not_found(&vpc_id))?, by_zone))
 }
 
-/// The group has AWS's port range. An HSM's network interface offers only 2223 of it.
-fn security_group(vpc: &Vpc, cluster_id: &str) -> SecurityGroup {
-    let name = format!("cloudhsm-{cluster_id}-sg");
-    let group = SecurityGroup::new(vpc, &name, &format!("HSMs and clients of {cluster_id}"));
-    let traffic = Traffic { protocol: Some(Traffic::TCP), ports: Some((2223, 2225)) };
-    let rules =
-        [false, true].map(|egress| Rule::new(egress, traffic, Peer::Group(group.id.clone())));
-    SecurityGroup { rules: rules.into(), ..group }
-}
-
 fn inherit(cluster: Cluster, backup: Backup, mode: Option<Mode>) -> Result<Cluster> {
     require_state(&backup.id, backup.state, &[BackupState::Ready])?;
     if mode.is_some_and(|mode| mode != backup.mode) {
@@ -120,10 +111,10 @@ impl CloudHsm {
             return Err(invalid("NetworkType must be IPV4: subnets have no IPv6 addresses."));
         }
         let retention = request.backup_retention_policy.map(|policy| policy.days()).transpose()?;
-        let mut transaction = self.database.begin().await?;
+        let mut transaction = self.database.begin_for(&call.caller.account).await?;
         let (vpc, subnets) = placement(&mut transaction, call, &request.subnet_ids).await?;
         let id = ids::base32("cluster-", 11);
-        let group = security_group(&vpc, &id);
+        let group = SecurityGroup::of_cluster(&vpc, &id);
         let mut cluster = Cluster {
             id,
             account: vpc.account,

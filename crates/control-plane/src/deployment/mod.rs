@@ -1,70 +1,100 @@
 //! Moves one cluster's daemons toward a [`plan::Plan`], one idempotent step at a time.
 //!
+//! ```text
+//! monitor ──▶ observation ──▶ planner ──▶ step ──▶ executor
+//!   I/O          pure           pure      data       I/O
+//! ```
+//!
 //! A pass polls the daemons and takes the first step that is due. It derives everything from the
 //! stored record and the daemons' answers, so it can follow a crash at any point.
+//!
+//! The lease may expire during a step. The executor then stops before the next action, and the
+//! successor's first step raises the record's revision, so the old holder can store no intent.
+//! Data is destroyed only under an intent that was stored before.
 
-mod backups;
-mod daemons;
-mod membership;
+mod executor;
 pub(crate) mod monitor;
-mod pass;
+pub(crate) mod observation;
 pub(crate) mod plan;
+mod planner;
 pub(crate) mod record;
 pub(crate) mod report;
-mod upgrade;
+mod step;
 
+use std::time::Duration;
+
+use casemate_aws_wire::{ids, now_millis};
+pub(crate) use executor::{claim_addresses, most_advanced, take_backup};
 use monitor::Monitor;
-use pass::Pass;
+use observation::Observation;
 use plan::{Custodian, Plan};
-use report::Report;
+use planner::{RULES, Setting, Situation};
+use record::{Deployment, Phase};
+use report::{Problem, Report};
 
+use self::executor::Executor;
 use crate::site::Site;
 use crate::site::error::{HostingError, Result};
-
-/// In order of urgency. A step returns whether it acted.
-const STEPS: [fn(&mut Pass<'_>) -> Result<bool>; 13] = [
-    daemons::record_progress,
-    daemons::start,
-    daemons::destroy,
-    membership::dissolve,
-    membership::provision,
-    membership::bind,
-    backups::restore,
-    membership::admit,
-    membership::retire,
-    membership::remove,
-    backups::take_if_due,
-    membership::release,
-    upgrade::roll,
-];
 
 /// Runs one pass. A step that fails is reported and does not hold up the later ones.
 pub(crate) fn reconcile(
     site: &Site,
-    id: &str,
     plan: &Plan,
     custodian: &dyn Custodian,
     monitor: &mut Monitor,
 ) -> Result<Report> {
-    let mut pass = Pass::begin(site, id, plan, custodian, monitor)?;
-    let votes = |it: &&record::Instance| {
-        let listed = pass.view.as_ref().is_some_and(|view| view.member(it).is_some());
-        match it.phase {
-            record::Phase::Member | record::Phase::Leaving | record::Phase::Removed => true,
-            phase => phase == record::Phase::Joining && listed,
-        }
-    };
-    let mut problem = match pass.record.instances.iter().filter(votes).count() {
-        0 => None,
-        members => site.driver.protect(id, plan.account.as_deref(), members).err().map(Into::into),
-    };
-    for step in STEPS {
-        match step(&mut pass) {
+    let stored = site.run(site.database.get::<Deployment>(&plan.id))?;
+    let record = Deployment { id: plan.id.clone(), ..stored.unwrap_or_default() };
+    let seen = monitor.poll(site, &record)?;
+    monitor.log_failures(&record, &seen);
+    let setting = setting(site, custodian, &seen)?;
+    let mut problem = protect(site, plan, &record, &seen).err().map(Problem::in_step("protect"));
+    let mut executor = Executor { site, plan, custodian, monitor, seen: &seen, record };
+    let mut acted = false;
+    for (name, rule) in RULES {
+        let situation = Situation::new(plan, &executor.record, &seen, &setting);
+        let outcome = rule(&situation).and_then(|step| match step {
+            Some(step) => executor.perform(&step).map(|()| step.ends_pass),
+            None => Ok(false),
+        });
+        match outcome {
             Ok(false) => {}
-            Ok(true) => return Ok(Report::of(&pass, true, problem)),
+            Ok(true) => {
+                acted = true;
+                break;
+            }
             Err(HostingError::Superseded) => return Err(HostingError::Superseded),
-            Err(error) => problem = problem.or(Some(error)),
+            Err(error) => problem = problem.or(Some(Problem { step: name, error })),
         }
     }
-    Ok(Report::of(&pass, false, problem))
+    Ok(Report::of(&Situation::new(plan, &executor.record, &seen, &setting), acted, problem))
+}
+
+fn setting(site: &Site, custodian: &dyn Custodian, seen: &Observation) -> Result<Setting> {
+    let view = seen.view.as_ref();
+    let may_raise =
+        view.is_some_and(|it| it.status.possible_feature_level > it.status.feature_level);
+    Ok(Setting {
+        release: site.driver.release().to_owned(),
+        generation: site.credentials.generation(),
+        authority: site.credentials.newest_authority()?.public_key().to_vec(),
+        network: site.config.network,
+        grace: Duration::from_secs(site.config.grace_seconds),
+        now: now_millis(),
+        agreed_time: may_raise.then(|| custodian.agreed_time()).flatten(),
+        suffix: ids::base32("", 6),
+    })
+}
+
+/// Tells the driver how many votes may count.
+fn protect(site: &Site, plan: &Plan, record: &Deployment, seen: &Observation) -> Result<()> {
+    let members = record.instances.iter().filter(|it| match it.phase {
+        Phase::Member | Phase::Leaving | Phase::Removed => true,
+        Phase::Joining => seen.view.as_ref().is_some_and(|view| view.member(it).is_some()),
+        Phase::Creating | Phase::Restoring | Phase::Destroying => false,
+    });
+    match members.count() {
+        0 => Ok(()),
+        members => Ok(site.driver.protect(&plan.id, plan.account.as_deref(), members)?),
+    }
 }

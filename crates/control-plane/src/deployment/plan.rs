@@ -1,23 +1,64 @@
 //! What a cluster should look like, and what differs between customers' and service clusters.
 
+use std::fs::File;
 use std::time::Duration;
 
+use casemate_sdk::backup_chain::Link;
 use casemate_sdk::limits::voters_among;
-use casemate_sdk::provider::{EncryptedBackup, Health, JoinRequest};
+use casemate_sdk::provider::{Health, JoinRequest};
 use zeroize::Zeroizing;
 
+use super::observation::Unknown;
 use super::record::Slot;
+use crate::driver::Interface;
+use crate::model::Hsm;
 use crate::site::error::Result;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+/// Whose cluster it is, and who can open its backups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClusterKind {
+    /// The provider's own, whose backups the recovery key opens.
     Service,
+    /// A customer's, whose backups the escrow key opens.
     Managed,
+    /// A customer's, whose backups only the customer can open.
     CustomerCustody,
 }
 
+/// The provider's key among the recipients of backups.
+pub(crate) enum Recipient {
+    /// Not known at the moment.
+    Unchanged,
+    Escrow(Vec<u8>),
+    /// It replaces retired keys only, so a front end with old credentials undoes no rotation.
+    Recovery {
+        key: Vec<u8>,
+        retired: Vec<Vec<u8>>,
+    },
+}
+
+impl Recipient {
+    /// The feature level from which it can be replaced.
+    pub(crate) const ROTATION_LEVEL: u32 = 3;
+
+    /// The key that should replace `current`, if any.
+    pub(crate) fn successor_of(&self, current: &[u8]) -> Option<&[u8]> {
+        let key = match self {
+            Self::Escrow(key) => key,
+            Self::Recovery { key, retired } if retired.iter().any(|it| it == current) => key,
+            Self::Recovery { .. } | Self::Unchanged => return None,
+        };
+        (!current.is_empty() && key != current).then_some(key)
+    }
+}
+
 pub(crate) struct Plan {
-    pub(crate) kind: Kind,
+    /// The cluster's API id, or a service cluster's name.
+    pub(crate) id: String,
+    pub(crate) kind: ClusterKind,
+    pub(crate) recipient: Recipient,
+    /// Whether the cluster is being deleted.
+    pub(crate) ending: bool,
     pub(crate) account: Option<String>,
     pub(crate) fips: bool,
     /// The HSMs, oldest first, and then the witness.
@@ -42,22 +83,51 @@ pub(crate) fn with_witness(cluster: &str, mut slots: Vec<Slot>, zones: &[String]
     slots
 }
 
-/// Where a cluster's secrets and backups are kept.
+/// What a cluster needs from its installation, such as its secrets and a place for backups.
 pub(crate) trait Custodian {
     /// The passphrase that seals an instance at rest.
     fn passphrase(&self, instance: &str) -> Result<Zeroizing<String>>;
     /// The backup recipient under managed custody.
     fn escrow_key(&self) -> Result<Vec<u8>>;
-    /// Stores a backup of the cluster that `source` describes, and returns its name.
-    fn store_backup(&self, backup: &EncryptedBackup, source: &Health) -> Result<String>;
-    fn load_backup(&self, name: &str) -> Result<EncryptedBackup>;
+    /// Stores a verified backup of the cluster that `source` describes, and returns its name.
+    fn store_backup(&self, backup: File, link: &Link, source: &Health) -> Result<String>;
+    fn open_backup(&self, name: &str) -> Result<File>;
+    /// Called once `newest` is recorded as the cluster's last backup.
+    fn prune_backups(&self, _newest: &Link) -> Result<()> {
+        Ok(())
+    }
     /// The backup's key, encrypted for `target`; `None` if only the customer has it.
     fn unlock_backup(&self, header: &[u8], target: &JoinRequest) -> Result<Option<Vec<u8>>>;
+    /// The time, if the installation's clocks agree on it.
+    fn agreed_time(&self) -> Option<i64>;
+    /// Makes the plan want the slot of an unknown daemon.
+    fn enlist(&self, _daemon: &Unknown) -> Result<()> {
+        Ok(())
+    }
+}
+
+impl From<&Hsm> for Slot {
+    fn from(hsm: &Hsm) -> Self {
+        Self {
+            id: hsm.id.clone(),
+            zone: hsm.zone.clone(),
+            interface: Some(Interface { id: hsm.eni_id.clone(), ip: hsm.eni_ip }),
+            witness: false,
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn old_credentials_do_not_bring_a_retired_recovery_key_back() {
+        let old = Recipient::Recovery { key: vec![1], retired: Vec::new() };
+        let new = Recipient::Recovery { key: vec![2], retired: vec![vec![1]] };
+        assert_eq!(new.successor_of(&[1]), Some(&[2][..]));
+        assert_eq!((new.successor_of(&[2]), old.successor_of(&[2])), (None, None));
+    }
 
     #[test]
     fn even_clusters_get_a_witness_in_the_emptiest_zone() {

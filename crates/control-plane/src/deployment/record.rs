@@ -2,7 +2,6 @@
 
 use std::net::Ipv4Addr;
 
-use casemate_aws_wire::ids;
 use casemate_database::Record;
 use casemate_sdk::provider::Connection;
 use serde::{Deserialize, Serialize};
@@ -20,6 +19,45 @@ pub(crate) struct Deployment {
     pub(crate) instances: Vec<Instance>,
     /// The newest backup. The first HSM of a cluster without daemons restores it.
     pub(crate) backup: Option<LastBackup>,
+    /// The history that the members share, in hexadecimal. Each restore starts another, and clones
+    /// differ in nothing else.
+    #[serde(default)]
+    pub(crate) incarnation: Option<String>,
+    /// Stopped daemons whose data is kept, but which must not be adopted automatically.
+    #[serde(default)]
+    pub(crate) abandoned: Vec<String>,
+    /// Since when all daemons have known a higher feature level, by the clocks' agreed time.
+    #[serde(default)]
+    pub(crate) upgraded: Option<i64>,
+}
+
+const ABANDONED_MAX: usize = 256;
+
+impl Deployment {
+    /// With `instance` added, or in place of the one that has its name.
+    pub(crate) fn with(mut self, instance: Instance) -> Self {
+        match self.instances.iter_mut().find(|it| it.name == instance.name) {
+            Some(stored) => *stored = instance,
+            None => self.instances.push(instance),
+        }
+        self
+    }
+
+    pub(crate) fn with_phase(self, instance: &Instance, phase: Phase) -> Self {
+        self.with(Instance { phase, ..instance.clone() })
+    }
+
+    pub(crate) fn without(mut self, name: &str) -> Self {
+        self.instances.retain(|it| it.name != name);
+        self
+    }
+
+    pub(crate) fn abandoning(mut self, name: &str) -> Self {
+        self.abandoned.retain(|it| it != name);
+        self.abandoned.push(name.to_owned());
+        self.abandoned.drain(..self.abandoned.len().saturating_sub(ABANDONED_MAX));
+        self.without(name)
+    }
 }
 
 impl Record for Deployment {
@@ -39,6 +77,11 @@ pub(crate) struct LastBackup {
     /// Names the stored bytes.
     pub(crate) content: String,
     pub(crate) taken: i64,
+    /// The history that it belongs to, and its last log entry. Times order no backups.
+    #[serde(default)]
+    pub(crate) incarnation: Option<String>,
+    #[serde(default)]
+    pub(crate) index: u64,
     /// The HSMs and recipients at that time. A change of either calls for a new backup.
     pub(crate) covers: Vec<String>,
 }
@@ -60,7 +103,8 @@ pub(crate) struct Instance {
     pub(crate) slot: Slot,
     pub(crate) provider_ip: Ipv4Addr,
     pub(crate) phase: Phase,
-    /// The id by which the cluster knows it, once the daemon has reported one.
+    /// The id by which the cluster knows it, once the daemon has reported one. A member without
+    /// it was adopted and has yet to show that it belongs.
     pub(crate) member_id: Option<String>,
     /// The driver's release, the CA generation and the time of its last start.
     pub(crate) release: String,
@@ -89,9 +133,10 @@ pub(crate) enum Phase {
 }
 
 impl Instance {
-    pub(super) fn new(slot: Slot, provider_ip: Ipv4Addr, phase: Phase) -> Self {
+    /// `suffix` makes the name unique.
+    pub(crate) fn new(slot: Slot, suffix: &str, provider_ip: Ipv4Addr, phase: Phase) -> Self {
         Self {
-            name: ids::base32(&format!("{}-", slot.id), 6),
+            name: format!("{}-{suffix}", slot.id),
             slot,
             provider_ip,
             phase,
@@ -102,6 +147,14 @@ impl Instance {
             peers: Vec::new(),
             upgrading: false,
         }
+    }
+
+    pub(crate) fn client_ip(&self) -> Ipv4Addr {
+        self.slot.interface.as_ref().map_or(self.provider_ip, |interface| interface.ip)
+    }
+
+    pub(crate) fn uses(&self, address: Ipv4Addr) -> bool {
+        self.provider_ip == address || self.client_ip() == address
     }
 
     pub(crate) fn connect(&self, site: &Site) -> Result<Connection> {

@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::backups::NEEDS_RECIPIENT;
-use super::monitor::View;
-use super::pass::Pass;
-use super::record::{Instance, Phase};
-use super::upgrade::{has_all_voters, is_outdated, is_steady};
+use super::observation::View;
+use super::planner::{NEEDS_RECIPIENT, Situation};
+use super::record::{Instance, LastBackup, Phase};
 use crate::site::error::HostingError;
 
 /// Elections and restarts that are shorter than this do not show in the API.
@@ -32,56 +30,74 @@ pub(crate) enum Overall {
     NoMajority,
 }
 
+/// A step that failed.
+pub(crate) struct Problem {
+    pub(crate) step: &'static str,
+    pub(crate) error: HostingError,
+}
+
+impl Problem {
+    pub(crate) fn in_step(step: &'static str) -> impl Fn(HostingError) -> Self {
+        move |error| Self { step, error }
+    }
+}
+
 pub(crate) struct Report {
     pub(crate) view: Option<View>,
     pub(crate) overall: Overall,
     /// The slots that have a daemon, by id.
     pub(crate) slots: BTreeMap<String, Condition>,
-    pub(crate) has_backup: bool,
+    pub(crate) backup: Option<LastBackup>,
     /// What the customer should do or know.
     pub(crate) advice: Option<String>,
     /// A failure, for the operator only.
-    pub(crate) problem: Option<HostingError>,
+    pub(crate) problem: Option<Problem>,
     /// When the next pass is due.
     pub(crate) pause: Duration,
 }
 
 impl Report {
-    pub(super) fn of(pass: &Pass<'_>, acted: bool, problem: Option<HostingError>) -> Self {
-        let instances = &pass.record.instances;
-        let overall = overall(pass, acted);
+    pub(super) fn of(situation: &Situation<'_>, acted: bool, problem: Option<Problem>) -> Self {
+        let instances = &situation.record.instances;
+        let overall = overall(situation, acted);
         let stuck = problem.is_some() || overall == Overall::NoMajority;
         let (waiting, problem) = match problem {
-            Some(HostingError::Waiting(message)) => (Some(message), None),
+            Some(Problem { error: HostingError::Waiting(message), .. }) => (Some(message), None),
             problem => (None, problem),
         };
-        let unprotected = pass.working_view().filter(|it| it.status.backup_recipients.is_empty());
-        let slots = instances
-            .iter()
-            .map(|it| (it.slot.id.clone(), condition(pass, it, waiting.as_deref())))
+        let unprotected =
+            situation.working_view().filter(|it| it.status.backup_recipients.is_empty());
+        // While a daemon is being replaced, its slot shows the new one.
+        let (old, current): (Vec<_>, Vec<_>) =
+            instances.iter().partition(|it| it.phase == Phase::Destroying);
+        let slots = old
+            .into_iter()
+            .chain(current)
+            .map(|it| (it.slot.id.clone(), condition(situation, it, waiting.as_deref())))
             .collect();
         let advice = waiting
-            .or_else(|| instances.iter().find_map(|instance| approval(pass, instance)))
+            .or_else(|| instances.iter().find_map(|instance| approval(situation, instance)))
             .or_else(|| unprotected.map(|_| NEEDS_RECIPIENT.to_owned()));
-        let calm = instances.is_empty() || pass.view.as_ref().is_some_and(|it| is_steady(pass, it));
+        let calm = instances.is_empty() || situation.view.is_some_and(|it| situation.is_steady(it));
         let pause = match (acted, stuck || calm) {
             (true, _) => Duration::ZERO,
             (false, true) => IDLE_PAUSE,
             (false, false) => BUSY_PAUSE,
         };
-        let has_backup = pass.record.backup.is_some();
-        Self { view: pass.view.clone(), overall, slots, has_backup, advice, problem, pause }
+        let backup = situation.record.backup.clone();
+        Self { view: situation.view.cloned(), overall, slots, backup, advice, problem, pause }
     }
 }
 
-fn overall(pass: &Pass<'_>, acted: bool) -> Overall {
+fn overall(situation: &Situation<'_>, acted: bool) -> Overall {
     let outdated =
-        pass.find(|it| it.phase == Phase::Member && is_outdated(pass.site, it)).is_some();
-    let complete = pass.record.instances.len() == pass.plan.slots.len()
-        && pass.view.as_ref().is_some_and(|view| is_steady(pass, view));
-    if pass.monitor.without_majority.exceeds(TOLERANCE) {
+        situation.find(|it| it.phase == Phase::Member && situation.is_outdated(it)).is_some();
+    let complete = situation.record.instances.len() == situation.plan.slots.len()
+        && situation.view.is_some_and(|view| situation.is_steady(view));
+    if situation.seen.lacks_majority_for(TOLERANCE) {
         Overall::NoMajority
-    } else if outdated && pass.plan.may_upgrade || pass.find(|it| it.upgrading).is_some() {
+    } else if outdated && situation.plan.may_upgrade || situation.find(|it| it.upgrading).is_some()
+    {
         Overall::Upgrading
     } else if complete && !acted && !outdated {
         Overall::Converged
@@ -91,8 +107,8 @@ fn overall(pass: &Pass<'_>, acted: bool) -> Overall {
 }
 
 /// The command that admits a daemon under customer custody.
-fn approval(pass: &Pass<'_>, instance: &Instance) -> Option<String> {
-    let view = pass.view.as_ref().filter(|view| !view.health.managed)?;
+fn approval(situation: &Situation<'_>, instance: &Instance) -> Option<String> {
+    let view = situation.view.filter(|view| !view.health.managed)?;
     let waits = instance.phase == Phase::Joining && view.member(instance).is_none();
     let id = instance.member_id.as_ref().filter(|_| waits)?;
     let what = if instance.slot.witness { "The witness" } else { &instance.slot.id };
@@ -102,36 +118,37 @@ fn approval(pass: &Pass<'_>, instance: &Instance) -> Option<String> {
     ))
 }
 
-fn condition(pass: &Pass<'_>, instance: &Instance, waiting: Option<&str>) -> Condition {
+fn condition(situation: &Situation<'_>, instance: &Instance, waiting: Option<&str>) -> Condition {
     let out = |message: &str| Condition::OutOfService(message.to_owned());
-    let tolerance = if instance.upgrading { pass.grace().max(TOLERANCE) } else { TOLERANCE };
+    let tolerance =
+        if instance.upgrading { situation.setting.grace.max(TOLERANCE) } else { TOLERANCE };
     match instance.phase {
         Phase::Creating => out("Starting."),
         Phase::Restoring => out(waiting.unwrap_or("Restoring the backup.")),
         Phase::Joining => {
-            out(approval(pass, instance).as_deref().unwrap_or("Joining the cluster."))
+            out(approval(situation, instance).as_deref().unwrap_or("Joining the cluster."))
         }
         Phase::Leaving | Phase::Removed | Phase::Destroying => out("Being replaced."),
-        Phase::Member if pass.monitor.is_healthy(instance) => {
-            if is_redundant(pass) {
+        Phase::Member if situation.seen.is_healthy(instance) => {
+            if is_redundant(situation) {
                 Condition::Ready
             } else {
                 Condition::Settling
             }
         }
-        Phase::Member if !pass.monitor.unhealthy_for(instance, tolerance) => Condition::Settling,
-        Phase::Member if pass.monitor.health(instance).is_some() => out("Cannot accept writes."),
+        Phase::Member if !situation.seen.unhealthy_for(instance, tolerance) => Condition::Settling,
+        Phase::Member if situation.seen.health(instance).is_some() => out("Cannot accept writes."),
         Phase::Member => out("Unreachable."),
     }
 }
 
 /// A new HSM is reported only once the cluster has the fault tolerance that its size promises.
-fn is_redundant(pass: &Pass<'_>) -> bool {
-    pass.view.as_ref().is_some_and(|view| {
-        let wants_witness = pass.plan.slots.iter().any(|slot| slot.witness);
+fn is_redundant(situation: &Situation<'_>) -> bool {
+    situation.view.is_some_and(|view| {
+        let wants_witness = situation.plan.slots.iter().any(|slot| slot.witness);
         let has_witness = view.status.hsms.iter().any(|member| member.witness && member.votes);
         let is_pair = view.status.hsms.iter().filter(|member| !member.witness).count() == 2;
         let awaits_witness = view.health.managed && is_pair && wants_witness && !has_witness;
-        !view.health.authority.is_empty() && has_all_voters(view) && !awaits_witness
+        !view.health.authority.is_empty() && view.has_all_voters() && !awaits_witness
     })
 }

@@ -1,5 +1,6 @@
 //! Runs each daemon as a detached process of the front end's user.
 
+use std::ffi::OsStr;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -72,6 +73,16 @@ impl ProcessDriver {
     fn daemon(&self, name: &str) -> Daemon {
         Daemon::at(self.directory.join(name))
     }
+}
+
+/// The front end's environment may hold passwords, or libraries that change what time it is.
+fn is_inherited(variable: &OsStr) -> bool {
+    let is_ours =
+        |name: &str| name.starts_with("CASEMATE_") && !name.starts_with("CASEMATE_CLOUD_");
+    variable.to_str().is_some_and(|name| {
+        ["PATH", "LD_LIBRARY_PATH", "RUST_BACKTRACE"].contains(&name)
+            || is_ours(name) && name != "CASEMATE_PIN"
+    })
 }
 
 /// A hash chain over the file, which keeps it out of memory.
@@ -155,7 +166,11 @@ impl Driver for ProcessDriver {
     }
 
     fn start(&self, launch: &Launch) -> io::Result<()> {
-        self.start_with(launch, launch.client_ip(), |_, program| Ok(Command::new(program)))
+        self.start_with(launch, launch.client_ip(), |_, program| {
+            let mut command = Command::new(program);
+            command.env_clear().envs(std::env::vars_os().filter(|(name, _)| is_inherited(name)));
+            Ok(command)
+        })
     }
 
     fn find(&self, name: &str) -> io::Result<Presence> {
@@ -195,5 +210,23 @@ impl Driver for ProcessDriver {
     fn rotate_log(&self, name: &str) -> io::Result<()> {
         let log = self.directory.join(name).join("log");
         rotate(&log, LOG_BYTES_MAX).map_err(files::at(&log))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_daemon_goes_on_appending_to_its_rotated_log() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = directory.path().join("log");
+        let mut daemon = File::options().create(true).append(true).open(&log).unwrap();
+        for line in ["first\n", "second\n", "third\n"] {
+            daemon.write_all(line.as_bytes()).unwrap();
+            rotate(&log, 10).unwrap();
+        }
+        let read = |name| fs::read_to_string(directory.path().join(name)).unwrap();
+        assert_eq!([read("log.1"), read("log")], ["first\nsecond\n", "third\n"]);
     }
 }

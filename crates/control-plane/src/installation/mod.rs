@@ -1,12 +1,18 @@
 //! Creates and opens an installation: its credentials and its service clusters.
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
+pub(crate) mod census;
+pub(crate) mod deletions;
+pub(crate) mod health;
+pub(crate) mod hosted;
 mod kms_identity;
 mod secrets_key;
 pub(crate) mod service_access;
 mod tenant_access;
 
+use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use casemate_database::{Database, Migration, Schema};
@@ -14,6 +20,7 @@ use casemate_sdk::admin::backup::RecoveryKey;
 use tokio::runtime::Handle;
 
 use crate::config::HostingConfig;
+use crate::deployment::monitor::{Lease, Monitor};
 use crate::driver::Driver;
 use crate::files;
 use crate::site::Site;
@@ -29,6 +36,13 @@ const SCHEMA: Schema = Schema {
 pub struct Installation {
     pub(crate) site: Site,
     session: Mutex<Option<Arc<service_access::Session>>>,
+    /// The reconciler's lease.
+    pub(crate) lease: Arc<Lease>,
+    jobs: Mutex<BTreeMap<String, health::JobState>>,
+    /// By service cluster.
+    surveys: Mutex<BTreeMap<String, Monitor>>,
+    clock: Mutex<deletions::ClockWatch>,
+    requires_shipping: AtomicBool,
 }
 
 impl Installation {
@@ -88,6 +102,14 @@ impl Installation {
         let site = Site { config, credentials, database, driver, runtime };
         site.run(site.database.migrate(&SCHEMA))?;
         site.run(site.database.migrate(&secrets_key::SCHEMA))?;
-        Ok(Arc::new(Self { site, session: Mutex::default() }))
+        Ok(Arc::new(Self {
+            site,
+            session: Mutex::default(),
+            lease: Arc::default(),
+            jobs: Mutex::default(),
+            surveys: Mutex::default(),
+            clock: Mutex::default(),
+            requires_shipping: AtomicBool::default(),
+        }))
     }
 }

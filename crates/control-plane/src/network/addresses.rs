@@ -1,9 +1,9 @@
 //! Address pools: one per subnet, and one for the provider's network.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::net::Ipv4Addr;
 
-use casemate_database::{Record, Result, Transaction};
+use casemate_database::{Database, Record, Result, Transaction};
 use ipnet::Ipv4Net;
 
 /// The pool of the provider's network. A subnet's pool is named by the subnet's id.
@@ -57,6 +57,7 @@ pub async fn claim_address(
     owner: &str,
     wanted: Option<Ipv4Addr>,
 ) -> Result<Option<Ipv4Addr>> {
+    transaction.lock(pool).await?;
     let allocations = transaction.list::<Allocation>(pool).await?;
     if let Some(own) = allocations.iter().find(|allocation| allocation.owner == owner) {
         return Ok(Some(own.address));
@@ -68,6 +69,40 @@ pub async fn claim_address(
         transaction.put(&Allocation { pool: pool.into(), owner: owner.into(), address }).await?;
     }
     Ok(free)
+}
+
+/// Records an address that `owner` already uses, even if a stale record claims it too.
+pub(crate) async fn reserve_address(
+    transaction: &mut Transaction,
+    pool: &str,
+    owner: &str,
+    address: Ipv4Addr,
+) -> Result<()> {
+    transaction.put(&Allocation { pool: pool.into(), owner: owner.into(), address }).await
+}
+
+/// Reserves exactly these addresses of the provider's pool, by name, for unknown daemons.
+pub(crate) async fn reserve_for_unknown_daemons(
+    database: &Database,
+    wanted: &BTreeMap<String, Ipv4Addr>,
+) -> Result<()> {
+    const PREFIX: &str = "unknown/";
+    let allocations = database.list::<Allocation>(PROVIDER_POOL).await?.into_iter();
+    let reserved: BTreeMap<_, _> = allocations
+        .filter_map(|it| Some((it.owner.strip_prefix(PREFIX)?.to_owned(), it.address)))
+        .collect();
+    if reserved == *wanted {
+        return Ok(());
+    }
+    let mut transaction = database.begin().await?;
+    for name in reserved.keys().filter(|name| !wanted.contains_key(*name)) {
+        release_address(&mut transaction, PROVIDER_POOL, &format!("{PREFIX}{name}")).await?;
+    }
+    for (name, address) in wanted {
+        reserve_address(&mut transaction, PROVIDER_POOL, &format!("{PREFIX}{name}"), *address)
+            .await?;
+    }
+    transaction.commit().await
 }
 
 /// Frees the address of `owner`, if it has one.

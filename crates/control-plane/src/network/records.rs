@@ -148,6 +148,16 @@ impl SecurityGroup {
             tags: Tags::new(),
         }
     }
+
+    /// It has AWS's port range. An HSM's network interface offers only 2223 of it.
+    pub(crate) fn of_cluster(vpc: &Vpc, cluster_id: &str) -> Self {
+        let name = format!("cloudhsm-{cluster_id}-sg");
+        let group = Self::new(vpc, &name, &format!("HSMs and clients of {cluster_id}"));
+        let traffic = Traffic { protocol: Some(Traffic::TCP), ports: Some((2223, 2225)) };
+        let rules =
+            [false, true].map(|egress| Rule::new(egress, traffic, Peer::Group(group.id.clone())));
+        Self { rules: rules.into(), ..group }
+    }
 }
 
 /// Allows some traffic from or to one peer.

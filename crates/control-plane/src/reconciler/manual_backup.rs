@@ -1,26 +1,37 @@
-//! Backups of a service cluster on the operator's request.
+//! Backups on the operator's request.
 
 use std::path::{Path, PathBuf};
 
-use casemate_aws_wire::now_millis;
-
-use crate::deployment::monitor::Monitor;
+use super::MAJORITY_DELAY;
+use super::service_backups::Position;
+use crate::deployment::take_backup;
 use crate::files;
 use crate::installation::Installation;
-use crate::site::error::{Result, invalid};
+use crate::site::error::Result;
+
+/// What [`Installation::back_up`] wrote.
+pub struct WrittenBackup {
+    /// The file, under a name that [`Installation::recover`] accepts.
+    pub path: PathBuf,
+    /// If not, it is the most advanced survivor's copy, which may lack recent writes.
+    pub has_majority: bool,
+}
 
 impl Installation {
-    /// Writes a verified backup into `directory`, under a name that [`Self::recover`] accepts.
-    pub fn back_up(&self, service_cluster: &str, directory: &Path) -> Result<PathBuf> {
-        let mut monitor = Monitor::default();
-        let view = monitor
-            .poll(&self.site, &self.deployment(service_cluster)?.instances)?
-            .filter(|view| view.health.has_majority)
-            .ok_or_else(|| invalid(format!("{service_cluster} has no majority")))?;
-        let backup = monitor.connection(&self.site, &view.from)?.back_up()?;
-        backup.verify(&view.health.cluster_key)?;
-        let path = directory.join(format!("{service_cluster}.{}.backup", now_millis()));
-        files::write(&path, files::PRIVATE, &backup.0)?;
-        Ok(path)
+    /// Writes a verified backup of any cluster into `directory`. Returns `None` if the cluster is
+    /// not active, or if its customer has named no recipient.
+    pub fn back_up(&self, cluster: &str, directory: &Path) -> Result<Option<WrittenBackup>> {
+        self.back_up_once(cluster, directory).or_else(|_| {
+            std::thread::sleep(MAJORITY_DELAY);
+            self.back_up_once(cluster, directory)
+        })
+    }
+
+    fn back_up_once(&self, cluster: &str, directory: &Path) -> Result<Option<WrittenBackup>> {
+        let Some((mut hsm, health)) = self.backup_connection(cluster)? else { return Ok(None) };
+        let (file, link) = take_backup(directory, &mut hsm, &health)?;
+        let path = directory.join(Position::of(&link).file_name(cluster));
+        files::write_from(&path, files::PRIVATE, file)?;
+        Ok(Some(WrittenBackup { path, has_majority: health.has_majority }))
     }
 }

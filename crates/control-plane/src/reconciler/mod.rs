@@ -2,31 +2,40 @@
 //! slow cluster delays no other.
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
+mod adoption;
 mod manual_backup;
 mod recovery;
+mod restoration;
 mod retention;
+mod rotation;
 mod service;
+mod service_backups;
 mod tenant;
+mod tenant_backups;
 mod tenant_status;
 mod worker;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+pub use adoption::Adoption;
 use casemate_database::Record as _;
+pub use manual_backup::WrittenBackup;
+pub use recovery::Recovery;
+pub use restoration::RestoreOutcome;
 use worker::{Job, Shared, Worker};
 
-use crate::deployment::record::Deployment;
 use crate::installation::Installation;
 use crate::model::{Cluster, ClusterState};
-use crate::site::Site;
 use crate::site::error::Result;
 
 const LEASE: &str = "reconciler";
 const LEASE_TERM: Duration = Duration::from_secs(6);
 const TICK: Duration = Duration::from_secs(1);
+/// An HSM notices within this time that it has lost its majority.
+const MAJORITY_DELAY: Duration = Duration::from_secs(3);
 
 /// Maintains all clusters whenever this front end holds the lease.
 pub struct Reconciler {
@@ -37,6 +46,8 @@ pub struct Reconciler {
 impl Reconciler {
     /// `holder` must be unique among the front ends, and the same after a restart.
     pub fn start(installation: Arc<Installation>, holder: String) -> Result<Self> {
+        // Before the API can hand their addresses out. The census repeats it and reports failures.
+        drop(installation.reserve_unknown());
         let shared = Arc::new(Shared::new(installation));
         let supervisor = Supervisor {
             shared: Arc::clone(&shared),
@@ -85,6 +96,7 @@ impl Supervisor {
         }
         self.workers.values().for_each(Worker::wake);
         self.workers.into_values().for_each(Worker::join);
+        self.shared.installation.lease.extend(Instant::now());
         let site = &self.shared.installation.site;
         if let Err(error) = site.run(site.database.release_lease(LEASE, &self.holder)) {
             tracing::warn!(%error, "cannot release the reconciler's lease");
@@ -97,11 +109,12 @@ impl Supervisor {
         if left + TICK <= LEASE_TERM
             && site.run(site.database.acquire_lease(LEASE, &self.holder, LEASE_TERM))?
         {
-            self.shared.extend_lease(expires);
             if left.is_zero() {
                 tracing::info!(holder = self.holder, "this front end runs the reconciler");
-                report_unknown_daemons(site)?;
+                self.shared.findings().unknown = None;
+                self.workers.get(&Job::Census).inspect(|worker| worker.wake());
             }
+            self.shared.installation.lease.extend(expires);
         }
         Ok(())
     }
@@ -116,11 +129,9 @@ impl Supervisor {
         let site = &installation.site;
         let mut clusters = site.run(site.database.all::<Cluster>())?;
         clusters.retain(|cluster| cluster.state != ClusterState::Deleted);
-        let configured =
-            (1..=site.config.service_clusters).map(|number| format!("service-{number}"));
-        let services = configured.chain(installation.service_clusters()?).map(Job::Service);
+        let services = installation.wanted_service_clusters()?.into_iter().map(Job::Service);
         let tenants = clusters.iter().map(|cluster| Job::Tenant(cluster.id.clone()));
-        for job in services.chain(tenants).chain([Job::Retention]) {
+        for job in [Job::Census, Job::Retention].into_iter().chain(services).chain(tenants) {
             if !self.workers.contains_key(&job) {
                 self.workers.insert(job.clone(), Worker::spawn(Arc::clone(&self.shared), job)?);
             }
@@ -131,16 +142,4 @@ impl Supervisor {
         self.seen = clusters.into_iter().map(|cluster| (cluster.id.clone(), cluster)).collect();
         Ok(())
     }
-}
-
-/// Such daemons are kept, because the database may have been restored from an old backup.
-fn report_unknown_daemons(site: &Site) -> Result<()> {
-    let found = site.driver.list()?;
-    let deployments = site.run(site.database.all::<Deployment>())?;
-    let known: BTreeSet<_> =
-        deployments.iter().flat_map(|it| &it.instances).map(|it| &it.name).collect();
-    for instance in found.iter().filter(|name| !known.contains(name)) {
-        tracing::warn!(%instance, "keeping a daemon that the database does not know");
-    }
-    Ok(())
 }

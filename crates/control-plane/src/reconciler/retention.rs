@@ -2,22 +2,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use casemate_aws_wire::now_millis;
 use casemate_database::Database;
+use casemate_iam::Activity;
+use serde_json::json;
 
 use crate::deployment::record::Deployment;
+use crate::installation::Installation;
 use crate::model::{Backup, BackupState, Cluster, ClusterState};
-use crate::site::Site;
 use crate::site::error::Result;
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1_000;
 /// How long an expired backup can be restored, and a deleted cluster stays listed.
 const GRACE_MS: i64 = 7 * DAY_MS;
 
-pub(super) fn sweep(site: &Site) -> Result<()> {
-    let database = &site.database;
+/// Returns `false` while deletions are held back.
+pub(super) fn sweep(installation: &Installation) -> Result<bool> {
+    let Some(now) = installation.deletion_time()? else { return Ok(false) };
+    let (site, database) = (&installation.site, &installation.site.database);
     site.run(async {
-        let (clusters, now) = (database.all::<Cluster>().await?, now_millis());
+        let clusters = database.all::<Cluster>().await?;
         let by_id: BTreeMap<_, _> = clusters.iter().map(|cluster| (&cluster.id, cluster)).collect();
         let newest = newest_contents(database).await?;
         for backup in database.all::<Backup>().await? {
@@ -28,7 +31,11 @@ pub(super) fn sweep(site: &Site) -> Result<()> {
             let mut aged = backup.clone();
             age(&mut aged);
             if aged != backup {
-                database.update(&backup.id, age).await?;
+                let stored = database.update(&backup.id, age).await?;
+                let expired = stored.filter(|it| {
+                    it.state != backup.state && it.state == BackupState::PendingDeletion
+                });
+                expired.inspect(|backup| record_event("ExpireBackup", backup));
             }
         }
         for cluster in clusters.iter().filter(|cluster| cluster.state == ClusterState::Deleted) {
@@ -36,8 +43,13 @@ pub(super) fn sweep(site: &Site) -> Result<()> {
                 database.delete::<Cluster>(&cluster.id).await?;
             }
         }
-        purge(database).await
+        purge(database).await.map(|()| true)
     })
+}
+
+fn record_event(name: &str, backup: &Backup) {
+    let event = Activity::service("cloudhsm", name).account(&backup.account).region(&backup.region);
+    event.details(json!({ "backupId": backup.id, "clusterId": backup.cluster_id })).record();
 }
 
 /// By cluster, the content that its next first HSM would restore.
@@ -85,6 +97,7 @@ async fn purge(database: &Database) -> casemate_database::Result<()> {
             database.delete_blob(&backup.content).await?;
         }
         database.delete::<Backup>(&backup.id).await?;
+        record_event("DeleteBackup", backup);
     }
     Ok(())
 }

@@ -3,21 +3,22 @@
 //! Its backups are files, so that they survive the database, and only the operator's recovery key
 //! decrypts them.
 
-use std::fs;
-use std::path::PathBuf;
+use std::fs::File;
 use std::time::Duration;
 
-use casemate_aws_wire::now_millis;
 use casemate_sdk::admin::Admin;
 use casemate_sdk::admin::backup::RecoveryKey;
-use casemate_sdk::provider::{EncryptedBackup, Health, JoinRequest, Lifecycle};
+use casemate_sdk::backup_chain::Link;
+use casemate_sdk::provider::{Health, JoinRequest, Lifecycle};
 use casemate_sdk::{AttributeType, Attributes, ClusterId, Credentials, KeySpec, Role};
 use zeroize::Zeroizing;
 
-use crate::deployment::monitor::{Monitor, View};
-use crate::deployment::plan::{Custodian, Kind, Plan, with_witness};
+use super::service_backups::{BackupFiles, Position};
+use crate::deployment::monitor::Monitor;
+use crate::deployment::observation::View;
+use crate::deployment::plan::{ClusterKind, Custodian, Plan, with_witness};
 use crate::deployment::record::Slot;
-use crate::deployment::report::{Overall, Report};
+use crate::deployment::report::{IDLE_PAUSE, Overall, Report};
 use crate::installation::Installation;
 use crate::installation::service_access::{
     CONTROL_PLANE_USER, FIRST_SERVICE_CLUSTER, KMS_USER, SEALING_KEY, SECRETS_KEY, ServiceCluster,
@@ -27,13 +28,14 @@ use crate::{deployment, files};
 
 /// Every KMS key depends on these backups, so they are taken more often than customers'.
 const BACKUP_INTERVAL_MAX_SECONDS: u64 = 3_600;
-const BACKUPS_KEPT: usize = 48;
+/// Set-up waits for one step after another, and the front end waits for it.
+const SET_UP_PAUSE: Duration = Duration::from_millis(25);
 
 pub(super) struct Service<'a> {
     pub(super) installation: &'a Installation,
     pub(super) name: &'a str,
     /// Present only during disaster recovery.
-    pub(super) recovery_key: Option<&'a RecoveryKey>,
+    pub(super) recovery_keys: &'a [RecoveryKey],
 }
 
 impl Service<'_> {
@@ -42,26 +44,27 @@ impl Service<'_> {
         let set_up = site.run(site.database.get::<ServiceCluster>(self.name))?.is_some();
         if !set_up
             && self.installation.deployment(self.name)?.revision == 0
-            && !self.backups()?.is_empty()
+            && !self.files().list(None)?.is_empty()
         {
             return Err(invalid(format!(
                 "the database does not know {}, which has backups: restore the database, or run \
-                 `casemate-cloud recover`",
+                 `casemate-cloud adopt` or `recover`",
                 self.name
             )));
         }
-        let mut report =
-            deployment::reconcile(site, self.name, &self.plan(may_upgrade), self, monitor)?;
+        let mut report = deployment::reconcile(site, &self.plan(may_upgrade)?, self, monitor)?;
         if let Some(view) =
             report.view.as_ref().filter(|it| !set_up && !it.health.authority.is_empty())
             && self.set_up(view, report.overall, monitor)?
         {
             report.pause = Duration::ZERO;
+        } else if !set_up && report.pause < IDLE_PAUSE {
+            report.pause = report.pause.min(SET_UP_PAUSE);
         }
         Ok(report)
     }
 
-    fn plan(&self, may_upgrade: bool) -> Plan {
+    pub(super) fn plan(&self, may_upgrade: bool) -> Result<Plan> {
         let config = &self.installation.site.config;
         let zones = ["a", "b", "c"].map(String::from);
         let slots =
@@ -72,14 +75,17 @@ impl Service<'_> {
                 witness: false,
             });
         let seconds = config.backup_interval_seconds.min(BACKUP_INTERVAL_MAX_SECONDS);
-        Plan {
-            kind: Kind::Service,
+        Ok(Plan {
+            id: self.name.to_owned(),
+            kind: ClusterKind::Service,
+            recipient: self.installation.recovery_recipient()?,
+            ending: false,
             account: None,
             fips: false,
             slots: with_witness(self.name, slots.collect(), &zones),
             backup_interval: Duration::from_secs(seconds),
             may_upgrade,
-        }
+        })
     }
 
     /// Takes the next of the steps that a customer would take; returns whether one was due.
@@ -101,9 +107,9 @@ impl Service<'_> {
             }
             Some(Lifecycle::Active) if overall == Overall::Converged => {
                 self.create_users_and_keys(&cluster)?;
-                let backup = hsm.back_up()?;
-                backup.verify(&view.health.cluster_key)?;
-                self.store_backup(&backup, &view.health)?;
+                let (file, link) =
+                    deployment::take_backup(&site.config.directory, hsm, &view.health)?;
+                self.store_backup(file, &link, &view.health)?;
                 site.run(site.database.put(&cluster))?;
                 tracing::info!(cluster = %self.name, %id, "the service cluster is ready");
             }
@@ -150,22 +156,9 @@ impl Service<'_> {
         Ok(client.logout()?)
     }
 
-    fn backup_directory(&self) -> PathBuf {
-        self.installation.site.config.directory.join("backups")
+    fn files(&self) -> BackupFiles<'_> {
+        BackupFiles::of(&self.installation.site, self.name)
     }
-
-    /// This cluster's backup files, oldest first.
-    fn backups(&self) -> Result<Vec<String>> {
-        let mut names = files::list(&self.backup_directory())?;
-        names.retain(|file| cluster_of_backup(file) == Some(self.name));
-        Ok(names)
-    }
-}
-
-/// Backup files are named `CLUSTER.MILLISECONDS.backup`.
-pub(super) fn cluster_of_backup(file: &str) -> Option<&str> {
-    let (cluster, _) = file.strip_suffix(".backup")?.split_once('.')?;
-    cluster.strip_prefix("service-")?.parse::<u8>().is_ok().then_some(cluster)
 }
 
 impl Custodian for Service<'_> {
@@ -177,24 +170,28 @@ impl Custodian for Service<'_> {
         self.installation.site.credentials.recovery_key()
     }
 
-    fn store_backup(&self, backup: &EncryptedBackup, _source: &Health) -> Result<String> {
-        let (directory, older) = (self.backup_directory(), self.backups()?);
-        let name = format!("{}.{}.backup", self.name, now_millis());
-        files::write(&directory.join(&name), files::PRIVATE, &backup.0)?;
-        for expired in older.iter().rev().skip(BACKUPS_KEPT - 1).map(|name| directory.join(name)) {
-            fs::remove_file(&expired).map_err(files::at(&expired))?;
-        }
-        Ok(name)
+    fn store_backup(&self, backup: File, link: &Link, _source: &Health) -> Result<String> {
+        Ok(self.files().store(backup, &Position::of(link))?)
     }
 
-    /// `name` is an absolute path during recovery.
-    fn load_backup(&self, name: &str) -> Result<EncryptedBackup> {
-        let path = self.backup_directory().join(name);
-        Ok(EncryptedBackup(fs::read(&path).map_err(files::at(&path))?))
+    fn open_backup(&self, name: &str) -> Result<File> {
+        let path = self.files().path(name);
+        Ok(File::open(&path).map_err(files::at(&path))?)
+    }
+
+    fn prune_backups(&self, newest: &Link) -> Result<()> {
+        self.files().prune(&Position::of(newest))
     }
 
     fn unlock_backup(&self, header: &[u8], target: &JoinRequest) -> Result<Option<Vec<u8>>> {
-        let key = self.recovery_key.ok_or_else(|| invalid("run `casemate-cloud recover` again"))?;
-        Ok(Some(key.rewrap(header, target)?))
+        let mut result = Err(invalid("run `casemate-cloud restore` or `recover` again"));
+        for key in self.recovery_keys {
+            result = result.or_else(|_| Ok(key.rewrap(header, target)?));
+        }
+        result.map(Some)
+    }
+
+    fn agreed_time(&self) -> Option<i64> {
+        self.installation.agreed_time().ok().flatten()
     }
 }

@@ -1,20 +1,22 @@
 //! A customer's cluster: turns its API record into a plan, and writes the outcome back.
 
+use std::fs::File;
 use std::time::Duration;
 
-use casemate_database::Record as _;
 use casemate_sdk::Refusal;
-use casemate_sdk::provider::{EncryptedBackup, Health, JoinRequest, Lifecycle, ProviderError};
+use casemate_sdk::backup_chain::Link;
+use casemate_sdk::provider::{Health, JoinRequest, Lifecycle, ProviderError};
 use zeroize::Zeroizing;
 
 use super::tenant_status::{self, custody};
-use crate::deployment::monitor::{Monitor, View};
-use crate::deployment::plan::{Custodian, Kind, Plan, with_witness};
+use super::{adoption, tenant_backups};
+use crate::deployment::monitor::Monitor;
+use crate::deployment::observation::{Unknown, View};
+use crate::deployment::plan::{ClusterKind, Custodian, Plan, Recipient, with_witness};
 use crate::deployment::record::{Deployment, LastBackup, Slot};
 use crate::deployment::report::{Condition, Report};
-use crate::driver::Interface;
 use crate::installation::Installation;
-use crate::model::{Backup, BackupState, Cluster, ClusterState, Custody, HsmState, Mode};
+use crate::model::{Backup, Cluster, ClusterState, Custody, HsmState, Mode};
 use crate::site::error::{Result, invalid};
 use crate::site::{Site, pki};
 use crate::{deployment, network};
@@ -27,6 +29,7 @@ pub(super) fn reconcile(
     installation: &Installation,
     id: &str,
     may_upgrade: bool,
+    recipient: Recipient,
     monitor: &mut Monitor,
 ) -> Result<Option<Report>> {
     let site = &installation.site;
@@ -38,7 +41,8 @@ pub(super) fn reconcile(
         adopt_source_backup(site, &cluster)?;
     }
     let tenant = Tenant { installation, cluster };
-    let mut report = deployment::reconcile(site, id, &tenant.plan(may_upgrade), &tenant, monitor)?;
+    let mut report =
+        deployment::reconcile(site, &tenant.plan(may_upgrade, recipient), &tenant, monitor)?;
     let mut next = tenant.cluster.clone();
     // The CSR appears together with the HSM's `ACTIVE`, because scripts wait for either.
     let ready = |view: &&View| report.slots.get(&view.from.slot.id) == Some(&Condition::Ready);
@@ -48,6 +52,14 @@ pub(super) fn reconcile(
         } else if view.lifecycle() == Some(Lifecycle::Initialized) {
             report.pause = report.pause.min(ACTIVATION_POLL);
         }
+    }
+    // The record is older than the cluster's initialization.
+    if let Some(backup) =
+        report.backup.as_ref().filter(|_| next.certificates.cluster_certificate.is_none())
+    {
+        let link = Link::read(tenant.open_backup(&backup.content)?).map_err(ProviderError::from)?;
+        let certificate = casemate_keyfile::certificates_to_pem(&[link.certificate().to_vec()]);
+        next.certificates.cluster_certificate = Some(certificate);
     }
     tenant_status::apply(&mut next, &report);
     if next != tenant.cluster {
@@ -97,25 +109,22 @@ struct Tenant<'a> {
 }
 
 impl Tenant<'_> {
-    fn plan(&self, may_upgrade: bool) -> Plan {
+    fn plan(&self, may_upgrade: bool, recipient: Recipient) -> Plan {
         let cluster = &self.cluster;
         let wanted = cluster.hsms.iter().filter(|hsm| hsm.state != HsmState::DeleteInProgress);
-        let slots = wanted.map(|hsm| Slot {
-            id: hsm.id.clone(),
-            zone: hsm.zone.clone(),
-            interface: Some(Interface { id: hsm.eni_id.clone(), ip: hsm.eni_ip }),
-            witness: false,
-        });
         let zones = ["a", "b", "c"].map(|letter| format!("{}{letter}", cluster.region));
         Plan {
+            id: cluster.id.clone(),
+            recipient,
+            ending: cluster.state == ClusterState::DeleteInProgress,
             kind: if cluster.custody == Custody::Managed {
-                Kind::Managed
+                ClusterKind::Managed
             } else {
-                Kind::CustomerCustody
+                ClusterKind::CustomerCustody
             },
             account: Some(cluster.account.clone()),
             fips: cluster.mode == Mode::Fips,
-            slots: with_witness(&cluster.id, slots.collect(), &zones),
+            slots: with_witness(&cluster.id, wanted.map(Slot::from).collect(), &zones),
             backup_interval: Duration::from_secs(
                 self.installation.site.config.backup_interval_seconds,
             ),
@@ -165,32 +174,21 @@ impl Custodian for Tenant<'_> {
         Ok(self.installation.escrow_holder()?.1.escrow_key)
     }
 
-    fn store_backup(&self, backup: &EncryptedBackup, source: &Health) -> Result<String> {
-        let site = &self.installation.site;
-        let database = &site.database;
-        site.run(async {
-            let mut record = Backup { custody: custody(source), ..Backup::of(&self.cluster) };
-            // The record comes first, so that no content is left without one. A crash leaves it
-            // unfinished, and the next backup takes it over.
-            let mut earlier = database.list::<Backup>(&record.scope()).await?.into_iter();
-            if let Some(unfinished) = earlier.find(|it| {
-                it.cluster_id == record.cluster_id && it.state == BackupState::CreateInProgress
-            }) {
-                (record.id, record.content) = (unfinished.id, unfinished.content);
-            }
-            database.put(&record).await?;
-            database.put_blob(&record.content, &backup.0).await?;
-            database.update(&record.id, |it: &mut Backup| it.state = BackupState::Ready).await?;
-            Ok(record.content)
-        })
+    fn store_backup(&self, backup: File, _link: &Link, source: &Health) -> Result<String> {
+        let record = Backup { custody: custody(source), ..Backup::of(&self.cluster) };
+        tenant_backups::store_newest(self.installation, record, backup)
     }
 
-    fn load_backup(&self, name: &str) -> Result<EncryptedBackup> {
-        let site = &self.installation.site;
-        let bytes = site.run(site.database.get_blob(name))?;
-        bytes
-            .map(EncryptedBackup)
-            .ok_or_else(|| invalid(format!("the content of {name} is missing")))
+    fn open_backup(&self, name: &str) -> Result<File> {
+        tenant_backups::open(&self.installation.site, name)
+    }
+
+    fn agreed_time(&self) -> Option<i64> {
+        self.installation.agreed_time().ok().flatten()
+    }
+
+    fn enlist(&self, daemon: &Unknown) -> Result<()> {
+        adoption::enlist(&self.installation.site, &self.cluster.id, daemon)
     }
 
     fn unlock_backup(&self, header: &[u8], target: &JoinRequest) -> Result<Option<Vec<u8>>> {

@@ -2,9 +2,9 @@
 
 use casemate_sdk::provider::{Health, Lifecycle};
 
-use crate::deployment::monitor::View;
+use crate::deployment::observation::View;
 use crate::deployment::report::{Condition, Overall, Report};
-use crate::model::{Certificates, Cluster, ClusterState, Custody, Hsm, HsmState};
+use crate::model::{Certificates, Cluster, ClusterState, Custody, Hsm, HsmState, Mode};
 
 const NO_MAJORITY: &str = "No majority of the HSMs is reachable, so writes are rejected. \
     Nothing is replaced or rolled back automatically.";
@@ -27,6 +27,7 @@ pub(super) fn apply(cluster: &mut Cluster, report: &Report) {
     });
     if let Some(view) = report.view.as_ref().filter(|view| !view.health.authority.is_empty()) {
         cluster.custody = custody(&view.health);
+        cluster.mode = if view.status.fips_mode { Mode::Fips } else { Mode::NonFips };
     }
     let state = cluster_state(cluster.state, report);
     if state == ClusterState::Uninitialized && report.slots.is_empty() {
@@ -54,11 +55,7 @@ fn cluster_state(current: ClusterState, report: &Report) -> ClusterState {
         State::DeleteInProgress if report.slots.is_empty() => State::Deleted,
         State::DeleteInProgress => current,
         _ if report.slots.is_empty() || current == State::CreateInProgress => {
-            if report.has_backup {
-                State::Active
-            } else {
-                State::Uninitialized
-            }
+            if report.backup.is_some() { State::Active } else { State::Uninitialized }
         }
         _ if lifecycle == Some(Lifecycle::Initialized) => State::Initialized,
         _ if !was_active && lifecycle != Some(Lifecycle::Active) => current,

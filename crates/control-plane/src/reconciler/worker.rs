@@ -2,45 +2,54 @@
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::service::Service;
 use super::{retention, tenant};
 use crate::deployment::monitor::Monitor;
-use crate::deployment::report::{IDLE_PAUSE, Overall};
+use crate::deployment::observation::Unknown;
+use crate::deployment::plan::Recipient;
+use crate::deployment::report::{IDLE_PAUSE, Overall, Problem, Report};
 use crate::installation::Installation;
 use crate::installation::service_access::FIRST_SERVICE_CLUSTER;
-use crate::site::error::{HostingError, Result};
+use crate::site::error::{Result, invalid};
 
 const RETENTION_PAUSE: Duration = Duration::from_secs(600);
+const CENSUS_PAUSE: Duration = Duration::from_secs(5);
+/// While deletions are held back.
+const RETENTION_RETRY: Duration = Duration::from_secs(2);
+const CENSUS_WAIT: Duration = Duration::from_millis(10);
+
+/// What one job finds out for the others.
+#[derive(Default)]
+pub(super) struct Findings {
+    /// Set once the first service cluster runs this release. Only then do the others upgrade.
+    release_proven: bool,
+    /// Set while the first service cluster's last backup holds its newest escrow key.
+    escrow_key: Option<Vec<u8>>,
+    /// No cluster is touched before the first census of a lease.
+    pub(super) unknown: Option<Vec<Unknown>>,
+}
 
 pub(super) struct Shared {
     pub(super) installation: Arc<Installation>,
-    lease_expires: Mutex<Instant>,
     stopping: AtomicBool,
-    /// Set once the first service cluster runs this release. Only then do the others upgrade.
-    release_proven: AtomicBool,
+    findings: Mutex<Findings>,
 }
 
 impl Shared {
     pub(super) fn new(installation: Arc<Installation>) -> Self {
-        Self {
-            installation,
-            lease_expires: Mutex::new(Instant::now()),
-            stopping: false.into(),
-            release_proven: false.into(),
-        }
+        Self { installation, stopping: false.into(), findings: Mutex::default() }
+    }
+
+    pub(super) fn findings(&self) -> MutexGuard<'_, Findings> {
+        self.findings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn lease_left(&self) -> Duration {
-        let expires = *self.lease_expires.lock().unwrap_or_else(PoisonError::into_inner);
-        expires.saturating_duration_since(Instant::now())
-    }
-
-    pub(super) fn extend_lease(&self, expires: Instant) {
-        *self.lease_expires.lock().unwrap_or_else(PoisonError::into_inner) = expires;
+        self.installation.lease.left()
     }
 
     pub(super) fn stop(&self) {
@@ -57,39 +66,82 @@ pub(super) enum Job {
     Service(String),
     Tenant(String),
     Retention,
+    /// Looks after all daemons, known or not.
+    Census,
 }
 
+/// The pause before the next run, and any failed step.
+type Outcome = (Duration, Option<Problem>);
+
 impl Job {
-    /// Returns the pause before the next run and any failed step, or `None` when the job is over.
-    fn run(
-        &self,
-        shared: &Shared,
-        monitor: &mut Monitor,
-    ) -> Result<Option<(Duration, Option<HostingError>)>> {
+    fn name(&self) -> &str {
+        match self {
+            Self::Service(id) | Self::Tenant(id) => id,
+            Self::Retention => "retention",
+            Self::Census => "census",
+        }
+    }
+
+    /// Returns `None` when the job is over.
+    fn run(&self, shared: &Shared, monitor: &mut Monitor) -> Result<Option<Outcome>> {
         let installation = &*shared.installation;
-        let proven = shared.release_proven.load(Ordering::Relaxed);
-        let report = match self {
-            Self::Retention => {
-                return retention::sweep(&installation.site)
-                    .map(|()| Some((RETENTION_PAUSE, None)));
+        let (proven, escrow_key, unknown) = {
+            let findings = shared.findings();
+            (findings.release_proven, findings.escrow_key.clone(), findings.unknown.clone())
+        };
+        let report = match (self, unknown) {
+            (Self::Census, before) => return take_census(shared, before).map(Some),
+            (Self::Retention, _) => {
+                let swept = retention::sweep(installation)?;
+                return Ok(Some((if swept { RETENTION_PAUSE } else { RETENTION_RETRY }, None)));
             }
-            Self::Tenant(id) => tenant::reconcile(installation, id, proven, monitor)?,
-            Self::Service(name) => {
+            (_, None) => return Ok(Some((CENSUS_WAIT, None))),
+            (Self::Tenant(id), Some(unknown)) => {
+                monitor.unknown = unknown;
+                let recipient = escrow_key.map_or(Recipient::Unchanged, Recipient::Escrow);
+                tenant::reconcile(installation, id, proven, recipient, monitor)?
+            }
+            (Self::Service(name), Some(unknown)) => {
+                monitor.unknown = unknown;
                 let first = name == FIRST_SERVICE_CLUSTER;
-                let service = Service { installation, name, recovery_key: None };
+                let service = Service { installation, name, recovery_keys: &[] };
                 let report = service.reconcile(first || proven, monitor)?;
-                if first && report.overall == Overall::Converged {
-                    shared.release_proven.store(true, Ordering::Relaxed);
+                if first {
+                    let mut findings = shared.findings();
+                    findings.release_proven |= report.overall == Overall::Converged;
+                    findings.escrow_key = backed_up_escrow_key(&report);
                 }
                 Some(report)
             }
         };
         Ok(report.map(|report| {
-            let lost = (report.overall == Overall::NoMajority)
-                .then(|| HostingError::Invalid("the cluster has no majority".into()));
+            let lost = (report.overall == Overall::NoMajority).then(|| Problem {
+                step: "observe",
+                error: invalid("the cluster has no majority"),
+            });
             (report.pause, report.problem.or(lost))
         }))
     }
+}
+
+fn backed_up_escrow_key(report: &Report) -> Option<Vec<u8>> {
+    let (view, backup) = report.view.as_ref().zip(report.backup.as_ref())?;
+    let is_safe = view.health.has_majority && backup.covers == view.coverage();
+    Some(view.health.escrow_key.clone()).filter(|key| is_safe && !key.is_empty())
+}
+
+fn take_census(shared: &Shared, before: Option<Vec<Unknown>>) -> Result<Outcome> {
+    let (unknown, before) = (shared.installation.census()?, before.unwrap_or_default());
+    for daemon in unknown.iter().filter(|it| before.iter().all(|old| old.name != it.name)) {
+        tracing::warn!(instance = %daemon.name, "keeping a daemon that the database does not know");
+    }
+    shared.findings().unknown = Some(unknown);
+    let site = &shared.installation.site;
+    let records = shared.installation.deployments()?;
+    let rotations =
+        records.iter().flat_map(|it| &it.instances).map(|it| site.driver.rotate_log(&it.name));
+    let failure = rotations.fold(None, |first, result| first.or_else(|| result.err()));
+    Ok((CENSUS_PAUSE, failure.map(|error| Problem { step: "rotate-log", error: error.into() })))
 }
 
 pub(super) struct Worker(JoinHandle<()>);
@@ -118,16 +170,22 @@ impl Worker {
 }
 
 fn work(shared: &Shared, job: &Job) {
-    let (mut monitor, mut logged) = (Monitor::default(), None);
+    let (installation, mut monitor) = (&shared.installation, Monitor::default());
+    monitor.lease = Some(Arc::clone(&installation.lease));
     while !shared.is_stopping() && !shared.lease_left().is_zero() {
-        let outcome =
-            job.run(shared, &mut monitor).unwrap_or_else(|error| Some((IDLE_PAUSE, Some(error))));
-        let Some((pause, problem)) = outcome else { return };
-        let problem = problem.map(|problem| problem.to_string());
-        if let Some(error) = problem.as_ref().filter(|_| problem != logged) {
-            tracing::warn!(?job, error, "maintenance failed and will be retried");
+        let span = tracing::info_span!("pass", cluster = %job.name()).entered();
+        let failed = |error| Some((IDLE_PAUSE, Some(Problem { step: "pass", error })));
+        let Some((pause, problem)) = job.run(shared, &mut monitor).unwrap_or_else(failed) else {
+            break;
+        };
+        let failure = problem.map(|it| (it.step, it.error.to_string()));
+        if installation.note_pass(job.name(), failure.clone())
+            && let Some((step, error)) = failure
+        {
+            tracing::warn!(?job, step, error, "maintenance failed and will be retried");
         }
-        logged = problem;
+        drop(span);
         std::thread::park_timeout(pause);
     }
+    installation.forget_job(job.name());
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use casemate_crypto::{Hash, Secret, hmac};
+use casemate_crypto::{Hash, Secret, hmac, hybrid};
 use casemate_sdk::provider::Authority;
 use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize as _, Zeroizing};
@@ -27,6 +27,9 @@ pub(crate) struct Credentials {
     service_secret: String,
     /// The public half of the operator's recovery key, in hexadecimal.
     recovery_key: String,
+    /// Its predecessors.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    retired_recovery_keys: Vec<String>,
 }
 
 impl Drop for Credentials {
@@ -47,6 +50,7 @@ impl Credentials {
             service_admin_password: hex::encode(Secret::random(16).expose()),
             service_secret: hex::encode(Secret::random(32).expose()),
             recovery_key: hex::encode(recovery_key),
+            retired_recovery_keys: Vec::new(),
         };
         credentials.add_authority()?;
         Ok(credentials)
@@ -99,9 +103,31 @@ impl Credentials {
         hex::decode(&self.recovery_key).map_err(|error| invalid(format!("recovery_key: {error}")))
     }
 
-    pub(crate) fn derive(&self, label: &str) -> Zeroizing<String> {
+    pub(crate) fn retired_recovery_keys(&self) -> Result<Vec<Vec<u8>>> {
+        let keys = self.retired_recovery_keys.iter().map(hex::decode);
+        keys.map(|key| key.map_err(|error| invalid(format!("retired_recovery_keys: {error}"))))
+            .collect()
+    }
+
+    pub(crate) fn replace_recovery_key(&mut self, public_key: &[u8]) -> Result<()> {
+        let key = hex::encode(public_key);
+        if hybrid::seal(public_key, &[], &[]).is_err() || self.retired_recovery_keys.contains(&key)
+        {
+            return Err(invalid("this is not a new recovery key"));
+        }
+        if key != self.recovery_key {
+            self.retired_recovery_keys.push(std::mem::replace(&mut self.recovery_key, key));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn derive_key(&self, label: &str) -> Secret {
         let tag = hmac::sign(Hash::Sha256, self.service_secret.as_bytes(), &[label.as_bytes()]);
-        Zeroizing::new(hex::encode(tag))
+        Secret::from_slice(tag.as_ref())
+    }
+
+    pub(crate) fn derive(&self, label: &str) -> Zeroizing<String> {
+        Zeroizing::new(hex::encode(self.derive_key(label).expose()))
     }
 }
 

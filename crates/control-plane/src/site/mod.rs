@@ -3,6 +3,7 @@
 pub(crate) mod credentials;
 pub(crate) mod error;
 pub(crate) mod pki;
+mod suspension;
 
 use std::sync::Arc;
 

@@ -18,8 +18,6 @@ use crate::model::Certificates;
 const LONG_LIVED: Duration = Duration::days(30 * 365);
 /// A daemon gets a new certificate at each start, and is restarted after half of this.
 pub(crate) const DAEMON_VALIDITY: Duration = Duration::days(2 * 365);
-/// The front end issues itself a certificate for each connection.
-const CLIENT_VALIDITY: Duration = Duration::days(1);
 
 /// A self-signed CA. Both fields are PEM.
 #[derive(Serialize, Deserialize)]
@@ -38,8 +36,8 @@ fn params(name: &str, validity: Duration) -> CertificateParams {
     let (mut params, now) = (CertificateParams::default(), OffsetDateTime::now_utc());
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
-    // Backdated for peers whose clocks are behind.
-    (params.not_before, params.not_after) = (now - Duration::days(1), now + validity);
+    // A fixed start, so that what a fast clock issued stays valid when the clock is corrected.
+    (params.not_before, params.not_after) = (rcgen::date_time_ymd(2020, 1, 1), now + validity);
     params
 }
 
@@ -107,8 +105,10 @@ impl Ca {
         self.issue(instance, Purpose::ServerAuth, DAEMON_VALIDITY)
     }
 
+    /// The client's key exists only in this connection's memory. Its certificate is valid for long,
+    /// so that the front end can reach, and then report, a daemon whose clock is wrong.
     pub(crate) fn connect(&self, instance: &str, address: SocketAddr) -> Result<Connection> {
-        let own = self.issue("control-plane", Purpose::ClientAuth, CLIENT_VALIDITY)?;
+        let own = self.issue("control-plane", Purpose::ClientAuth, DAEMON_VALIDITY)?;
         Ok(Connection::new(address, &dns_name(instance), &own.ca, &own.certificate, &own.key)?)
     }
 }

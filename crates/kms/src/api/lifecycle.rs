@@ -54,11 +54,14 @@ pub(super) async fn schedule_deletion(request: &Request<'_>, input: Schedule) ->
     let window_days = input.pending_window_in_days.map_or(30, |days| days.0);
     let conditions = [("kms:schedulekeydeletionpendingwindowindays", &*window_days.to_string())];
     let key = key_to_withdraw(request, &input.key_id, &conditions).await?;
+    let lag = request.kms.hsms.control_plane(|it| it.clock_lag()).await?;
     let change = |key: &mut Key| {
         key.require_not_deleting()?;
         key.enabled = false;
         key.deletion = Some(Deletion { window_days, at: None });
         key.start_deletion_window();
+        // A slow clock must not shorten the waiting period.
+        key.deletion = key.deletion.map(|it| Deletion { at: it.at.map(|at| at + lag), ..it });
         Ok(())
     };
     let key = request.kms.update(&key, change).await?;

@@ -164,7 +164,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
         state: ConnectionState::Disconnected,
         error_code: None,
     };
-    save_unique(request, request.kms.database.begin().await?, &store).await?;
+    save_unique(request, request.kms.database.begin_for(request.account()).await?, &store).await?;
     request.call.record_response(&json!({ "customKeyStoreId": store.id }));
     request.reply(json!({ "CustomKeyStoreId": store.id }))
 }
@@ -178,7 +178,7 @@ pub(super) async fn update(request: &Request<'_>, input: Update) -> Result<Outpu
     if let Some(given) = &input.key_store_password {
         password = Some(encrypt(request, id, given).await?);
     }
-    let mut tx = request.kms.database.begin().await?;
+    let mut tx = request.kms.database.begin_for(request.account()).await?;
     let mut store = load(request, &mut tx, id).await?;
     if cluster.is_some() || password.is_some() {
         require_state(&store, &[ConnectionState::Disconnected])?;
@@ -202,7 +202,7 @@ pub(super) async fn connect(request: &Request<'_>, input: Named) -> Result<Outpu
     request.authorize_operation()?;
     let id = &input.custom_key_store_id;
     let next_password = encrypt(request, id, &ids::base32("", 32).into()).await?;
-    let mut tx = request.kms.database.begin().await?;
+    let mut tx = request.kms.database.begin_for(request.account()).await?;
     let mut store = load(request, &mut tx, id).await?;
     require_state(&store, &[Disconnected, Connecting, Connected])?;
     if store.state == Disconnected {
@@ -217,7 +217,7 @@ pub(super) async fn connect(request: &Request<'_>, input: Named) -> Result<Outpu
 pub(super) async fn disconnect(request: &Request<'_>, input: Named) -> Result<Output> {
     use ConnectionState::{Connected, Connecting, Disconnected, Failed};
     request.authorize_operation()?;
-    let mut tx = request.kms.database.begin().await?;
+    let mut tx = request.kms.database.begin_for(request.account()).await?;
     let store = load(request, &mut tx, &input.custom_key_store_id).await?;
     require_state(&store, &[Connecting, Connected, Failed])?;
     tx.put(&Store { state: Disconnected, error_code: None, ..store }).await?;
@@ -227,7 +227,7 @@ pub(super) async fn disconnect(request: &Request<'_>, input: Named) -> Result<Ou
 
 pub(super) async fn delete(request: &Request<'_>, input: Named) -> Result<Output> {
     request.authorize_operation()?;
-    let mut tx = request.kms.database.begin().await?;
+    let mut tx = request.kms.database.begin_for(request.account()).await?;
     let store = load(request, &mut tx, &input.custom_key_store_id).await?;
     ensure(tx.get::<KeyCount>(&store.id).await?.is_none_or(|count| count.keys == 0), || {
         Error::new("CustomKeyStoreHasCMKsException", "The custom key store contains KMS keys.")

@@ -22,6 +22,15 @@ pub trait Clusters: Send + Sync {
 
     /// Removes a store's path as soon as its clients are dropped.
     fn detach(&self, store_id: &str);
+
+    /// The time by which to delete, in Unix milliseconds. `None` while nothing may be deleted.
+    fn deletion_time(&self) -> Result<Option<i64>>;
+
+    /// By how many milliseconds this process's clock is known to be slow.
+    fn clock_lag(&self) -> Result<i64>;
+
+    /// Whether material may be destroyed only after its deletion has reached the backup store.
+    fn requires_shipping(&self) -> bool;
 }
 
 /// A customer's cluster, as a custom key store sees it.

@@ -68,6 +68,10 @@ impl Pool {
         spawn_blocking(move || call(&*clusters)).await.map_err(Error::internal)?
     }
 
+    pub(crate) fn requires_shipping(&self) -> bool {
+        self.clusters.requires_shipping()
+    }
+
     async fn service_names(&self) -> Result<Vec<String>> {
         let services = || self.services.lock().unwrap_or_else(PoisonError::into_inner);
         let cached = services().clone().filter(|(read, _)| read.elapsed() < SERVICE_LIST_AGE);
@@ -202,7 +206,23 @@ impl Pool {
         let client = client.map_err(|error| unavailable(location, &error.message))?;
         let credentials = kmsuser(&self.secrets, &store.id, &store.password).await?;
         let login = spawn_blocking(move || client.login(&credentials).map(|()| client));
-        login.await.map_err(Error::internal)?.map_err(|error| unavailable(location, &error))
+        let result = login.await.map_err(Error::internal)?;
+        if let Some(code) = result.as_ref().err().and_then(rejected_login) {
+            self.fail_store(store, code).await?;
+        }
+        result.map_err(|error| unavailable(location, &error))
+    }
+
+    /// Further attempts with the same password would only lock `kmsuser` out.
+    async fn fail_store(&self, used: &Store, code: &str) -> Result<()> {
+        let fail = |store: &mut Store| {
+            if store.state == ConnectionState::Connected && store.password == used.password {
+                (store.state, store.error_code) = (ConnectionState::Failed, Some(code.into()));
+                tracing::warn!(store = store.id, code, "a cluster rejects its custom key store");
+            }
+        };
+        self.database.update_for(&used.account, &used.id, fail).await?;
+        Ok(())
     }
 
     fn translate(
@@ -224,12 +244,28 @@ impl Pool {
             Some(Refusal::ObjectLimit) => limit_exceeded("The HSM cluster is full."),
             // The next call logs in again, at the cluster's current addresses.
             None
-            | Some(Refusal::LogInRequired | Refusal::TicketInvalid | Refusal::ClusterRestored) => {
+            | Some(
+                Refusal::LogInRequired
+                | Refusal::TicketInvalid
+                | Refusal::ClusterRestored
+                | Refusal::PasswordIncorrect
+                | Refusal::UserLocked
+                | Refusal::LogInDelayed(_),
+            ) => {
                 self.connections().retain(|_, open| !Arc::ptr_eq(open, used));
                 unavailable(location, error)
             }
             Some(_) => unavailable(location, error),
         }
+    }
+}
+
+/// The `ConnectionErrorCode` of a login that only the customer can repair.
+fn rejected_login(error: &casemate_sdk::Error) -> Option<&'static str> {
+    match error.refusal()? {
+        Refusal::PasswordIncorrect => Some("INVALID_CREDENTIALS"),
+        Refusal::UserLocked => Some("USER_LOCKED_OUT"),
+        _ => None,
     }
 }
 

@@ -1,0 +1,77 @@
+//! `adopt`.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use casemate_aws_wire::ids;
+use casemate_control_plane::{Adoption, UnknownDaemon};
+use casemate_keyfile::{certificates_to_pem, read_certificates};
+
+use super::ConfigFile;
+use crate::backend::Backend;
+use crate::error::Result;
+
+#[derive(clap::Args)]
+pub(crate) struct Adopt {
+    #[command(flatten)]
+    config: ConfigFile,
+    /// A cluster id, a service cluster's name, or `new`; without it, the daemons are only listed
+    cluster: Option<String>,
+    /// A daemon to adopt [default: those that were started for the cluster]
+    #[arg(long = "daemon", value_name = "NAME", requires = "cluster")]
+    daemons: Vec<String>,
+    /// The owner of a cluster that the database does not know [default: its former owner]
+    #[arg(long, value_name = "ID", requires = "cluster")]
+    account: Option<String>,
+    /// That cluster's VPC [default: the account's default VPC]
+    #[arg(long, value_name = "ID", requires = "cluster")]
+    vpc: Option<String>,
+    /// The customer's CA certificate, which a custom key store needs
+    #[arg(long, value_name = "FILE", requires = "cluster")]
+    trust_anchor: Option<PathBuf>,
+}
+
+impl Adopt {
+    pub(super) fn run(self) -> Result<()> {
+        let backend = Backend::open(&self.config.path)?;
+        let unknown = backend.installation.unrecorded_daemons()?;
+        let cluster = match self.cluster.as_deref() {
+            None => {
+                list(&unknown);
+                return Ok(());
+            }
+            Some("new") => ids::base32("cluster-", 11),
+            Some(id) => id.to_owned(),
+        };
+        let accounts = backend.runtime.block_on(backend.iam.accounts())?;
+        let accounts: BTreeSet<_> = accounts.into_iter().map(|account| account.id).collect();
+        if let Some(account) = self.account.as_ref().filter(|it| !accounts.contains(*it)) {
+            return Err(format!("there is no account {account}").into());
+        }
+        let former = unknown.iter().find(|it| it.addresses.cluster.as_ref() == Some(&cluster));
+        let former = former.and_then(|it| it.addresses.account.as_deref());
+        let anchor = self.trust_anchor.as_deref().map(read_certificates).transpose()?;
+        let adopted = backend.installation.adopt(&Adoption {
+            cluster: &cluster,
+            daemons: &self.daemons,
+            account: self.account.as_deref().or_else(|| former.filter(|it| accounts.contains(*it))),
+            vpc: self.vpc.as_deref(),
+            trust_anchor: anchor.as_deref().map(certificates_to_pem),
+        })?;
+        println!("{cluster} has adopted {}.", adopted.join(", "));
+        println!("Scheduled deletions are suspended until `casemate-cloud deletions resume`.");
+        Ok(())
+    }
+}
+
+fn list(daemons: &[UnknownDaemon]) {
+    if daemons.is_empty() {
+        println!("The database knows every daemon.");
+    }
+    for UnknownDaemon { name, addresses, set_aside } in daemons {
+        let state = if *set_aside { "set-aside" } else { "unknown" };
+        let [cluster, account] =
+            [&addresses.cluster, &addresses.account].map(|it| it.as_deref().unwrap_or("-"));
+        println!("{state} {name} {} {cluster} {account}", addresses.provider_ip);
+    }
+}

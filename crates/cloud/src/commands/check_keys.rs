@@ -1,0 +1,67 @@
+//! `check-keys`.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use casemate_database::Secrets;
+use casemate_kms::Inventory;
+
+use crate::backend::Backend;
+use crate::error::Result;
+use crate::kms_clusters::KmsClusters;
+
+/// Compares the database with the service clusters and custom key stores that `is_wanted` accepts.
+pub(crate) fn inventories(
+    backend: &Backend,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Result<Vec<Inventory>> {
+    let secrets = Secrets::new(backend.installation.clone());
+    let clusters = Arc::new(KmsClusters::new(backend));
+    Ok(backend.runtime.block_on(Inventory::take(
+        &backend.database,
+        secrets,
+        clusters,
+        is_wanted,
+    ))?)
+}
+
+/// One line per key material: `unknown`, `missing` or `unreachable`, the cluster or store, the
+/// `CKA_ID` and the ARN.
+pub(crate) fn differences(inventory: &Inventory) -> Vec<String> {
+    let Inventory { location, unknown, missing, unchecked, failure, .. } = inventory;
+    let unreachable = if failure.is_some() { &unchecked[..] } else { &[] };
+    let kinds = [("unknown", &unknown[..]), ("missing", missing), ("unreachable", unreachable)];
+    let lines = kinds.into_iter().flat_map(|(kind, entries)| {
+        entries.iter().map(move |entry| format!("{kind} {location} {} {}", entry.id, entry.arn))
+    });
+    lines.collect()
+}
+
+pub(super) fn run(config: &Path) -> Result<()> {
+    let backend = Backend::open(config)?;
+    if backend.installation.service_clusters()?.is_empty() {
+        return Err("the database knows no service cluster".into());
+    }
+    let (mut differ, mut failures) = (false, Vec::new());
+    for inventory in inventories(&backend, |_| true)? {
+        let (lines, Inventory { location, unchecked, .. }) = (differences(&inventory), &inventory);
+        differ |= !lines.is_empty();
+        lines.iter().for_each(|line| println!("{line}"));
+        match &inventory.failure {
+            Some(cause) => failures.push(format!("cannot examine {location}: {cause}")),
+            None if unchecked.is_empty() => {}
+            None => println!(
+                "Skipped {location}, which is disconnected and has {} keys.",
+                unchecked.len()
+            ),
+        }
+    }
+    if !failures.is_empty() {
+        return Err(failures.join("; ").into());
+    }
+    if differ {
+        return Err("the database and the clusters differ; no key was changed".into());
+    }
+    println!("The database and the clusters hold the same keys.");
+    Ok(())
+}

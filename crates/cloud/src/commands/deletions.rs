@@ -1,0 +1,48 @@
+//! `deletions`.
+
+use super::ConfigFile;
+use crate::backend::Backend;
+use crate::error::Result;
+
+#[derive(clap::Args)]
+pub(crate) struct Deletions {
+    #[command(flatten)]
+    config: ConfigFile,
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(clap::Subcommand)]
+enum Action {
+    /// Say whether scheduled deletions run, and why not
+    Status,
+    /// Hold back the deletion of keys, key material and backups
+    Suspend {
+        /// Shown by `status`
+        #[arg(long, default_value = "the operator suspended them")]
+        reason: String,
+    },
+    /// Let them run again, and accept a jump of the clocks; what is overdue is deleted at once
+    Resume,
+}
+
+impl Deletions {
+    pub(super) fn run(self) -> Result<()> {
+        let backend = Backend::open(&self.config.path)?;
+        let installation = &backend.installation;
+        match self.action {
+            Action::Status => {}
+            Action::Suspend { reason } => installation.suspend_deletions(&reason)?,
+            Action::Resume => installation.resume_deletions()?,
+        }
+        let state = installation.deletion_state()?;
+        state.suspended.iter().for_each(|reason| println!("Deletions are suspended: {reason}."));
+        state.clock_alarm.iter().for_each(|cause| println!("Deletions are paused: {cause}."));
+        match installation.deletion_time()? {
+            Some(_) => println!("Deletions run as scheduled."),
+            None if state.suspended.or(state.clock_alarm).is_some() => {}
+            None => println!("Deletions wait until a service HSM confirms the time."),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,181 @@
+//! Decides whether the time can be trusted with something irreversible. It does no I/O.
+//!
+//! One wrong clock is outvoted by the others. A jump of all clocks, as when they share a machine,
+//! shows against the monotonic clock while a front end runs, and against a stored mark across
+//! restarts. It pauses deletions for as long as the jump was.
+
+use serde::{Deserialize, Serialize};
+
+const MINUTE: i64 = 60_000;
+const HOUR: i64 = 60 * MINUTE;
+/// How far two clocks may differ. Signed requests allow as much.
+const TOLERANCE: i64 = 5 * MINUTE;
+/// A longer time without any front end cannot be told from a jump.
+const GAP_MAX: i64 = 12 * HOUR;
+const MARK_INTERVAL: i64 = HOUR;
+
+/// Unix milliseconds.
+pub(crate) struct Clocks {
+    pub(crate) own: i64,
+    /// Unset if the database runs in this process.
+    pub(crate) database: Option<i64>,
+    /// Those of the first service cluster's HSMs that answer.
+    pub(crate) hsms: Vec<i64>,
+}
+
+/// The last time on which the clocks agreed, give or take [`MARK_INTERVAL`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Mark {
+    time: i64,
+    jump: Option<Jump>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Jump {
+    from: i64,
+    to: i64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Trusted(i64),
+    /// No other clock could be read.
+    Unconfirmed,
+    Alarm(String),
+}
+
+fn span(millis: i64) -> String {
+    match millis.abs() {
+        short if short < 2 * HOUR => format!("{} minutes", (short + MINUTE / 2) / MINUTE),
+        hours if hours < 48 * HOUR => format!("{} hours", (hours + HOUR / 2) / HOUR),
+        days => format!("{} days", (days + 12 * HOUR) / (24 * HOUR)),
+    }
+}
+
+impl Clocks {
+    fn hsm_median(&self) -> Option<i64> {
+        let mut sorted = self.hsms.clone();
+        sorted.sort_unstable();
+        sorted.get(sorted.len().saturating_sub(1) / 2).copied()
+    }
+
+    /// The earliest of the clocks, if they agree. Otherwise the verdict.
+    pub(crate) fn agreed(&self) -> Result<i64, Verdict> {
+        let others = [("the database's", self.database), ("the HSMs'", self.hsm_median())];
+        let mut agreed = None;
+        for (whose, time) in others.into_iter().filter_map(|(whose, it)| Some((whose, it?))) {
+            let lead = self.own - time;
+            if lead.abs() > TOLERANCE {
+                let (amount, side) = (span(lead), if lead > 0 { "ahead of" } else { "behind" });
+                return Err(Verdict::Alarm(format!(
+                    "this front end's clock is {amount} {side} {whose}"
+                )));
+            }
+            agreed = Some(agreed.unwrap_or(self.own).min(time));
+        }
+        agreed.ok_or(Verdict::Unconfirmed)
+    }
+
+    /// How far this process is behind the others, or 0. A waiting period must be longer by as much.
+    pub(crate) fn lag(&self) -> i64 {
+        let lag = self.database.max(self.hsm_median()).map_or(0, |time| time - self.own);
+        if lag > TOLERANCE { lag } else { 0 }
+    }
+}
+
+impl Mark {
+    pub(crate) const fn at(time: i64) -> Self {
+        Self { time, jump: None }
+    }
+
+    /// Follows the agreed time `now`. `expected` is what the monotonic clock makes of this process's
+    /// previous agreed time.
+    pub(crate) fn advance(self, now: i64, expected: Option<i64>) -> Self {
+        let is_back = now < self.time - TOLERANCE;
+        // A correction is measured from where the clock had been before it jumped.
+        let origin = self.jump.map(|jump| jump.from + (self.time - jump.to));
+        let from = match expected {
+            _ if is_back => origin.filter(|origin| now - origin > GAP_MAX),
+            Some(expected) if now - expected > TOLERANCE => origin.or(Some(expected)),
+            _ if now - self.time > GAP_MAX => origin.or(Some(self.time)),
+            _ => {
+                let jump = self.jump.filter(|jump| now - jump.to < jump.to - jump.from);
+                let is_due = now - self.time >= MARK_INTERVAL || jump != self.jump;
+                return if is_due { Self { time: now, jump } } else { self };
+            }
+        };
+        Self { time: now, jump: from.map(|from| Jump { from, to: now }) }
+    }
+
+    pub(crate) fn verdict(self, now: i64) -> Verdict {
+        self.jump.map_or(Verdict::Trusted(now), |Jump { from, to }| {
+            Verdict::Alarm(format!(
+                "the clocks jumped {} ahead, or no front end ran for that long",
+                span(to - from)
+            ))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: i64 = 24 * HOUR;
+    const NOW: i64 = 20_000 * DAY;
+
+    fn clocks(own: i64, database: Option<i64>, hsms: &[i64]) -> Clocks {
+        let hsms = hsms.iter().map(|offset| NOW + offset).collect();
+        Clocks { own: NOW + own, database: database.map(|offset| NOW + offset), hsms }
+    }
+
+    fn is_paused(mark: Mark) -> bool {
+        matches!(mark.verdict(mark.time), Verdict::Alarm(_))
+    }
+
+    #[test]
+    fn one_clock_is_never_enough_and_one_wrong_hsm_is_outvoted() {
+        assert_eq!(clocks(0, None, &[]).agreed(), Err(Verdict::Unconfirmed));
+        assert_eq!(clocks(0, Some(-5), &[]).agreed(), Ok(NOW - 5));
+        assert_eq!(clocks(0, None, &[8 * DAY, 7, 9]).agreed(), Ok(NOW));
+        for wrong in [
+            clocks(8 * DAY, None, &[0]),
+            clocks(8 * DAY, Some(8 * DAY), &[0, 0, 0]),
+            clocks(8 * DAY, None, &[8 * DAY, 0]),
+            clocks(8 * DAY, Some(0), &[8 * DAY]),
+            clocks(-8 * DAY, None, &[0]),
+        ] {
+            assert!(matches!(wrong.agreed(), Err(Verdict::Alarm(text)) if text.contains("8 days")));
+        }
+    }
+
+    #[test]
+    fn only_a_slow_clock_lags() {
+        let lags = [-8 * DAY, -MINUTE, 8 * DAY].map(|own| clocks(own, None, &[0]).lag());
+        assert_eq!(lags, [8 * DAY, 0, 0]);
+    }
+
+    #[test]
+    fn a_jump_pauses_until_it_is_corrected_or_as_much_time_has_passed() {
+        for expected in [None, Some(NOW)] {
+            let jumped = Mark::at(NOW).advance(NOW + 8 * DAY, expected);
+            assert!(is_paused(jumped));
+            assert!(!is_paused(jumped.advance(NOW + HOUR, Some(NOW + 8 * DAY + HOUR))));
+            assert!(is_paused(jumped.advance(NOW + 4 * DAY, None)), "corrected by half");
+            let after = |hours| {
+                let times = (1..=hours).map(|hour| NOW + 8 * DAY + hour * HOUR);
+                times.fold(jumped, |mark, now| mark.advance(now, Some(now)))
+            };
+            assert!(is_paused(after(8 * 24 - 1)) && !is_paused(after(8 * 24)));
+            assert!(!is_paused(after(48).advance(NOW + 2 * DAY, None)), "corrected two days later");
+        }
+    }
+
+    #[test]
+    fn a_running_front_end_notices_a_small_jump_and_a_restart_is_none() {
+        assert!(is_paused(Mark::at(NOW).advance(NOW + HOUR, Some(NOW))));
+        assert!(!is_paused(Mark::at(NOW).advance(NOW + 11 * HOUR, None)));
+        assert_eq!(Mark::at(NOW).advance(NOW + MINUTE, None), Mark::at(NOW));
+        assert_eq!(Mark::at(NOW).advance(NOW - 3 * DAY, Some(NOW)), Mark::at(NOW - 3 * DAY));
+    }
+}

@@ -1,0 +1,341 @@
+//! Carries out the planner's steps. It decides nothing.
+
+use std::fs::File;
+use std::io::{self, BufReader, Seek as _};
+use std::path::Path;
+
+use casemate_aws_wire::now_millis;
+use casemate_database::Transaction;
+use casemate_iam::Activity;
+use casemate_sdk::Refusal;
+use casemate_sdk::admin::backup::RestoreTarget;
+use casemate_sdk::backup_chain::{Link, Verifier};
+use casemate_sdk::provider::{Bind, Connection, Health, JoinRequest, ProviderError, Source};
+use serde_json::json;
+
+use super::monitor::Monitor;
+use super::observation::{Observation, View};
+use super::plan::{ClusterKind, Custodian, Plan};
+use super::record::{Deployment, Instance, LastBackup, Phase};
+use super::step::{Action, Step};
+use crate::driver::{Bootstrap, CLIENT_PORT, Launch, PEER_PORT};
+use crate::files;
+use crate::network::{PROVIDER_POOL, allocate_address, release_address, reserve_address};
+use crate::site::Site;
+use crate::site::error::{HostingError, Result, invalid, waiting};
+
+pub(super) struct Executor<'a> {
+    pub(super) site: &'a Site,
+    pub(super) plan: &'a Plan,
+    pub(super) custodian: &'a dyn Custodian,
+    pub(super) monitor: &'a mut Monitor,
+    pub(super) seen: &'a Observation,
+    pub(super) record: Deployment,
+}
+
+impl<'a> Executor<'a> {
+    /// Logs the step after its effects, and before the save that records them.
+    pub(super) fn perform(&mut self, step: &Step) -> Result<()> {
+        let name = step.label.as_ref().map_or("record", |(name, _)| name);
+        let _span = tracing::info_span!("step", step = %name).entered();
+        let (effects, rest) = match step.actions.as_slice() {
+            [_, .., Action::Save(_)] => step.actions.split_at(step.actions.len() - 1),
+            all => (all, &[][..]),
+        };
+        effects.iter().try_for_each(|action| self.act(action))?;
+        if let Some((step, instance)) = &step.label {
+            tracing::info!(cluster = %self.plan.id, %instance, %step, "maintenance");
+        }
+        rest.iter().try_for_each(|action| self.act(action))
+    }
+
+    fn act(&mut self, action: &Action) -> Result<()> {
+        if self.monitor.lease.as_ref().is_some_and(|lease| lease.left().is_zero()) {
+            return Err(HostingError::Superseded);
+        }
+        let site = self.site;
+        let (driver, credentials) = (&site.driver, &site.credentials);
+        match action {
+            Action::Save(next) => {
+                self.save(Deployment { backup: self.record.backup.clone(), ..next.clone() })?;
+            }
+            Action::Start(instance) => self.start(instance)?,
+            Action::Stop(name) => driver.stop(name)?,
+            Action::EndBootstrap(name) => driver.end_bootstrap(name)?,
+            Action::Destroy(instance) => self.destroy(instance)?,
+            Action::PrepareAdoption(name) => self.prepare_adoption(name)?,
+            Action::Enlist(daemon) => self.custodian.enlist(daemon)?,
+            Action::Bind { via } => {
+                let binding = Bind {
+                    authority: credentials.newest_authority()?.public_key().to_vec(),
+                    escrow_key: self.custodian.escrow_key()?,
+                    managed: self.plan.kind != ClusterKind::CustomerCustody,
+                    service: self.plan.kind == ClusterKind::Service,
+                };
+                self.connection(via)?.bind(binding)?;
+            }
+            Action::RotateAuthority { via } => {
+                let (pinned, newest) = (self.pinned()?, credentials.newest_authority()?);
+                self.connection(via)?.rotate_authority(&pinned, &newest)?;
+            }
+            Action::RotateRecipient { via, key } => {
+                if self.custodian.escrow_key()? != *key {
+                    return Err(invalid("the escrow key has changed again"));
+                }
+                let pinned = self.pinned()?;
+                self.connection(via)?.rotate_recipient(key, &pinned)?;
+            }
+            Action::Admit { via, hsm } => {
+                let pinned = self.pinned()?;
+                self.connection(via)?.add_hsm(hsm, &pinned)?;
+            }
+            Action::Remove { via, member, leaving } => {
+                self.remove(via, member, leaving.as_deref())?;
+            }
+            Action::Close { via } => self.connection(via)?.close_cluster()?,
+            Action::BackUp => self.back_up()?,
+            Action::Restore { target, identity } => self.restore(target, identity)?,
+            Action::RaiseFeatureLevel { via, level } => {
+                self.connection(via)?.raise_feature_level(*level)?;
+                self.record_event("RaiseFeatureLevel", via, json!({ "featureLevel": level }));
+            }
+        }
+        Ok(())
+    }
+
+    fn connection(&mut self, to: &Instance) -> Result<&mut Connection> {
+        self.monitor.connection(self.site, to)
+    }
+
+    fn view(&self) -> Result<&'a View> {
+        self.seen.view.as_ref().ok_or_else(|| invalid("no HSM answers"))
+    }
+
+    fn pinned(&self) -> Result<casemate_sdk::provider::Authority> {
+        self.site.credentials.pinned_authority(&self.view()?.health.authority)
+    }
+
+    fn record_event(
+        &self,
+        name: &'static str,
+        instance: &Instance,
+        mut details: serde_json::Value,
+    ) {
+        details["clusterId"] = self.plan.id.as_str().into();
+        let mut event = Activity::service("cloudhsm", name).details(details);
+        // The API does not list witnesses.
+        if let Some(account) = self.plan.account.as_ref().filter(|_| !instance.slot.witness) {
+            let region = instance.slot.zone.trim_end_matches(|it: char| it.is_ascii_lowercase());
+            event = event.account(account).region(region);
+        }
+        event.record();
+    }
+
+    fn save(&mut self, mut next: Deployment) -> Result<()> {
+        let (site, before) = (self.site, &self.record);
+        next.revision = before.revision + 1;
+        site.runtime.block_on(async {
+            let mut transaction = site.database.begin().await?;
+            // A restored database can repeat a revision, so the whole record is compared.
+            let stored = transaction.get::<Deployment>(&next.id).await?;
+            if stored.map_or(before.revision != 0, |stored| stored != *before) {
+                return Err(HostingError::Superseded);
+            }
+            claim_addresses(site, &mut transaction, before, &mut next).await?;
+            transaction.put(&next).await?;
+            Ok(transaction.commit().await?)
+        })?;
+        self.monitor.history.note_save();
+        self.record = next;
+        Ok(())
+    }
+
+    fn start(&mut self, instance: &Instance) -> Result<()> {
+        self.monitor.note_start(&instance.name);
+        if let Some(cause) = self.seen.reading(instance).failure() {
+            tracing::info!(instance = %instance.name, cause, "a daemon is not running");
+        }
+        let ca = self.site.credentials.ca(instance.authority)?;
+        Ok(self.site.driver.start(&Launch {
+            name: instance.name.clone(),
+            cluster: self.plan.id.clone(),
+            account: self.plan.account.clone(),
+            zone: instance.slot.zone.clone(),
+            provider_ip: instance.provider_ip,
+            interface: instance.slot.interface.clone(),
+            witness: instance.slot.witness,
+            bootstrap: bootstrap(self.plan, instance),
+            tls: ca.daemon_identity(&instance.name)?,
+            passphrase: self.custodian.passphrase(&instance.name)?,
+        })?)
+    }
+
+    fn destroy(&mut self, instance: &Instance) -> Result<()> {
+        let (cluster, name) = (&self.plan.id, &instance.name);
+        let mut zeroized = false;
+        if self.seen.health(instance).is_some() {
+            let result = self.connection(instance)?.zeroize();
+            zeroized = result.is_ok();
+            match result {
+                Ok(()) => {
+                    tracing::info!(%cluster, instance = %name, step = %"zeroize", "maintenance");
+                }
+                Err(error) => tracing::warn!(instance = %name, %error, "cannot zeroize"),
+            }
+        }
+        self.site.driver.destroy(name)?;
+        let details = json!({ "hsmId": instance.slot.id, "zeroized": zeroized });
+        self.record_event("DestroyHsmData", instance, details);
+        Ok(())
+    }
+
+    fn prepare_adoption(&mut self, name: &str) -> Result<()> {
+        if self.site.driver.address(name)?.is_none() {
+            self.monitor.unknown.retain(|it| it.name != name);
+            return Err(invalid(format!("{name} no longer exists")));
+        }
+        self.site.suspend_deletions(&format!("the database is older than the daemon {name}"))
+    }
+
+    fn remove(&mut self, via: &Instance, member: &str, leaving: Option<&Instance>) -> Result<()> {
+        let id = member.parse().map_err(io::Error::other)?;
+        match (self.connection(via)?.remove_hsm(id), leaving) {
+            (Ok(()) | Err(ProviderError::Refused(Refusal::HsmNotFound)), _) => Ok(()),
+            (Err(error @ ProviderError::Refused(Refusal::HsmNeeded)), Some(instance)) => {
+                self.save(self.record.clone().with_phase(instance, Phase::Member))?;
+                Err(error.into())
+            }
+            (Err(error), _) => Err(error.into()),
+        }
+    }
+
+    /// Verifies the stored copy too.
+    fn back_up(&mut self) -> Result<()> {
+        let (site, taken) = (self.site, now_millis());
+        let view = most_advanced(site, &self.record, self.seen);
+        let view = view.ok_or_else(|| invalid("no HSM answers"))?;
+        let (file, link) =
+            take_backup(&site.config.directory, self.connection(&view.from)?, &view.health)?;
+        let content = self.custodian.store_backup(file, &link, &view.health)?;
+        verify(&self.custodian.open_backup(&content)?, &view.health)?;
+        let backup = LastBackup {
+            content,
+            taken,
+            incarnation: Some(view.incarnation()),
+            index: link.index(),
+            covers: view.coverage(),
+        };
+        self.save(Deployment { backup: Some(backup), ..self.record.clone() })?;
+        self.custodian.prune_backups(&link)
+    }
+
+    fn restore(&mut self, target: &Instance, identity: &JoinRequest) -> Result<()> {
+        let last = self.record.backup.as_ref().ok_or_else(|| invalid("there is no backup"))?;
+        let mut file = self.custodian.open_backup(&last.content)?;
+        let link = Link::read(&file).map_err(ProviderError::from)?;
+        file.rewind()?;
+        let key = self.custodian.unlock_backup(link.header(), identity)?;
+        let needs_customer = key.is_none();
+        match self.connection(target)?.restore_chain([Ok(BufReader::new(file))], key) {
+            Err(ProviderError::Refused(Refusal::BackupUnknown)) if needs_customer => {
+                Err(waiting(format!(
+                    "Waiting for your recovery key: casemate cluster unlock-backup \
+                     --address {}:{CLIENT_PORT} --module {} --key FILE",
+                    target.client_ip(),
+                    RestoreTarget::fingerprint_of(identity)
+                )))
+            }
+            result => Ok(result.map(drop)?),
+        }
+    }
+}
+
+fn bootstrap(plan: &Plan, instance: &Instance) -> Bootstrap {
+    match instance.phase {
+        Phase::Creating => {
+            let (fips, open) = (plan.fips, plan.kind != ClusterKind::CustomerCustody);
+            Bootstrap::Create(toml::toml! {
+                fips_mode = fips
+                activation_open = open
+            })
+        }
+        Phase::Restoring => Bootstrap::Restore,
+        Phase::Joining => {
+            Bootstrap::Join(instance.peers.iter().map(|ip| format!("{ip}:{PEER_PORT}")).collect())
+        }
+        // A member that lost its disk must not create another cluster or restore an old state.
+        _ => Bootstrap::Existing,
+    }
+}
+
+/// Makes the provider's address pool follow a change of a record, and fills in unspecified addresses.
+pub(crate) async fn claim_addresses(
+    site: &Site,
+    transaction: &mut Transaction,
+    before: &Deployment,
+    next: &mut Deployment,
+) -> Result<()> {
+    let network = site.config.network;
+    for old in &before.instances {
+        if next.instances.iter().all(|it| it.slot.id != old.slot.id) {
+            release_address(transaction, PROVIDER_POOL, &old.slot.id).await?;
+        }
+    }
+    let is_new = |it: &&mut Instance| before.instances.iter().all(|old| old.name != it.name);
+    for instance in next.instances.iter_mut().filter(is_new) {
+        let owner = &instance.slot.id;
+        if instance.provider_ip.is_unspecified() {
+            release_address(transaction, PROVIDER_POOL, owner).await?;
+            let address = allocate_address(transaction, PROVIDER_POOL, network, owner).await?;
+            instance.provider_ip =
+                address.ok_or_else(|| invalid(format!("{network} has no free address")))?;
+        } else {
+            reserve_address(transaction, PROVIDER_POOL, owner, instance.provider_ip).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The view to take a backup from. Survivors with the same index can differ in the writes that they
+/// hold without knowing that these were committed, and only the start of a backup tells.
+pub(crate) fn most_advanced(site: &Site, record: &Deployment, seen: &Observation) -> Option<View> {
+    let best = seen.view.clone()?;
+    let is_equal = |it: &&Instance| {
+        let status = seen.reading(it).status();
+        status.is_some_and(|it| {
+            (&it.incarnation, it.index) == (&best.status.incarnation, best.status.index)
+        })
+    };
+    let equals: Vec<_> = record.instances.iter().filter(is_equal).collect();
+    if best.health.has_majority || equals.len() < 2 {
+        return Some(best);
+    }
+    let position = |it: &&Instance| {
+        let mut hsm = it.connect(site).ok()?;
+        let download = hsm.start_backup(Source::Replica).ok()?;
+        Some((download.link().index(), download.link().unconfirmed()))
+    };
+    Some(View { from: equals.into_iter().max_by_key(position)?.clone(), ..best })
+}
+
+/// Downloads a backup into a temporary file in `directory` and verifies it. Without a majority, it holds what this
+/// HSM has.
+pub(crate) fn take_backup(
+    directory: &Path,
+    hsm: &mut Connection,
+    health: &Health,
+) -> Result<(File, Link)> {
+    let mut file = files::temporary(directory)?;
+    let source = if health.has_majority { Source::Majority } else { Source::Replica };
+    io::copy(&mut hsm.start_backup(source)?, &mut file)?;
+    let link = verify(&file, health)?;
+    Ok((file, link))
+}
+
+/// Leaves the file at its start.
+fn verify(mut file: &File, health: &Health) -> Result<Link> {
+    file.rewind()?;
+    let link = Verifier::new(&health.cluster_key).verify(BufReader::new(file));
+    file.rewind()?;
+    Ok(link.map_err(ProviderError::Chain)?)
+}

@@ -1,0 +1,343 @@
+//! What the daemons of one cluster last reported, and for how long things have been wrong.
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::time::Duration;
+
+use casemate_sdk::HsmId;
+use casemate_sdk::limits::voters_among;
+use casemate_sdk::provider::{Health, HsmStatus, Lifecycle, Stage, Status};
+
+use super::record::{Deployment, Instance, Phase};
+use crate::driver::{Addresses, Presence};
+
+const RESTART_DELAY_MIN: Duration = Duration::from_secs(1);
+const RESTART_DELAY_MAX: Duration = Duration::from_secs(30);
+
+pub(crate) fn member_id(bytes: &[u8]) -> String {
+    HsmId::from_bytes(bytes.try_into().unwrap_or_default()).to_string()
+}
+
+pub(crate) fn own_status(health: &Health) -> Option<&HsmStatus> {
+    health.status.as_ref()?.hsms.iter().find(|member| member.this)
+}
+
+pub(super) fn peer_ip(member: &HsmStatus) -> Option<Ipv4Addr> {
+    member.peer_address.parse().ok().map(|address: SocketAddrV4| *address.ip())
+}
+
+/// One look at a daemon.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Reading {
+    /// Unset if it did not answer.
+    pub(crate) health: Option<Health>,
+    /// Asked for if it is silent or starting. Unset also if the driver could not tell.
+    pub(crate) presence: Option<Presence>,
+    /// Whether its certificate has expired or is not valid yet, by this front end's clock.
+    pub(crate) is_untrusted: bool,
+}
+
+impl Reading {
+    pub(crate) fn status(&self) -> Option<&Status> {
+        self.health.as_ref()?.status.as_ref()
+    }
+
+    pub(crate) fn incarnation(&self) -> Option<String> {
+        self.status().map(|status| hex::encode(&status.incarnation))
+    }
+
+    pub(super) fn member_id(&self) -> Option<String> {
+        Some(member_id(&self.health.as_ref()?.identity.as_ref()?.hsm))
+    }
+
+    pub(super) fn stage(&self) -> Option<Stage> {
+        self.health.as_ref().map(Health::stage)
+    }
+
+    pub(crate) fn has_majority(&self) -> bool {
+        self.health.as_ref().is_some_and(|health| health.has_majority)
+    }
+
+    /// False only if it certainly has no copy of a cluster's state.
+    pub(crate) fn may_hold_keys(&self) -> bool {
+        match self.stage() {
+            Some(Stage::Member) => self.status().is_some(),
+            Some(Stage::Joining | Stage::Empty) => false,
+            Some(Stage::Starting) | None => self.presence.as_ref().is_none_or(|it| it.has_keys),
+        }
+    }
+
+    /// False only if it certainly has no process.
+    pub(crate) fn may_run(&self) -> bool {
+        self.health.is_some() || self.presence.as_ref().is_none_or(|it| it.running)
+    }
+
+    /// Why it exited or cannot start.
+    pub(crate) fn failure(&self) -> Option<&str> {
+        self.presence.as_ref()?.last_error.as_deref().filter(|_| self.health.is_none())
+    }
+}
+
+/// A daemon that no record names, typically because the database is an old backup.
+#[derive(Clone, Debug)]
+pub(crate) struct Unknown {
+    pub(crate) name: String,
+    pub(crate) addresses: Addresses,
+    pub(crate) reading: Reading,
+    /// The generation of the installation CA under which it answered.
+    pub(crate) authority: usize,
+}
+
+impl Unknown {
+    pub(crate) fn slot_id(&self) -> &str {
+        self.name.rsplit_once('-').map_or(&self.name, |(slot, _)| slot)
+    }
+
+    pub(crate) const fn is_witness(&self) -> bool {
+        self.addresses.client_ip.is_none()
+    }
+
+    /// Whether its name or its driver assigns it to `cluster`.
+    pub(crate) fn was_started_for(&self, cluster: &str) -> bool {
+        let by_name = self.name.strip_prefix(cluster).is_some_and(|rest| rest.starts_with('-'));
+        by_name || self.addresses.cluster.as_deref() == Some(cluster)
+    }
+
+    /// Whether it runs or has keys. Otherwise it is only a leftover directory.
+    pub(crate) fn matters(&self) -> bool {
+        self.reading.may_run() || self.reading.may_hold_keys()
+    }
+}
+
+/// The cluster as its best-informed HSM sees it.
+#[derive(Clone)]
+pub(crate) struct View {
+    pub(crate) from: Instance,
+    pub(crate) health: Health,
+    pub(crate) status: Status,
+}
+
+impl View {
+    pub(crate) fn lifecycle(&self) -> Option<Lifecycle> {
+        Lifecycle::from_number(self.status.lifecycle)
+    }
+
+    pub(crate) fn is_active(&self) -> bool {
+        self.lifecycle() == Some(Lifecycle::Active)
+    }
+
+    pub(crate) fn incarnation(&self) -> String {
+        hex::encode(&self.status.incarnation)
+    }
+
+    pub(super) fn member(&self, instance: &Instance) -> Option<&HsmStatus> {
+        let id = instance.member_id.as_ref()?;
+        self.status.hsms.iter().find(|member| member_id(&member.hsm) == *id)
+    }
+
+    /// The members that are none of the recorded daemons.
+    pub(super) fn unrecorded<'a>(
+        &'a self,
+        record: &'a Deployment,
+    ) -> impl Iterator<Item = &'a HsmStatus> {
+        self.status.hsms.iter().filter(|member| {
+            let id = Some(member_id(&member.hsm));
+            record.instances.iter().all(|it| it.member_id != id)
+        })
+    }
+
+    /// Whether the cluster has as many voters as its members allow.
+    pub(super) fn has_all_voters(&self) -> bool {
+        let members = || self.status.hsms.iter().filter(|it| it.votes || it.health == "ok");
+        let hsms = members().filter(|member| !member.witness).count();
+        let wanted = voters_among(hsms, members().any(|member| member.witness));
+        !self.status.voters_change && members().filter(|member| member.votes).count() >= wanted
+    }
+
+    /// What a backup depends on: the HSMs, the recipients, and the escrow key that it holds.
+    pub(crate) fn coverage(&self) -> Vec<String> {
+        let hsms = self.status.hsms.iter().filter(|member| !member.witness);
+        let keys = [&self.health.recipient_key, &self.health.escrow_key];
+        let keys = keys.into_iter().filter(|key| !key.is_empty());
+        hsms.map(|member| member_id(&member.hsm))
+            .chain(self.status.backup_recipients.clone())
+            .chain(keys.map(|key| hex::encode(casemate_crypto::digest::sha256(&[key]))))
+            .collect()
+    }
+}
+
+/// The state of one cluster at one moment.
+#[derive(Default)]
+pub(crate) struct Observation {
+    readings: BTreeMap<String, Reading>,
+    /// All of the installation's, not only this cluster's.
+    pub(super) unknown: Vec<Unknown>,
+    pub(crate) view: Option<View>,
+    history: History,
+    now: Duration,
+}
+
+static SILENT: Reading = Reading { health: None, presence: None, is_untrusted: false };
+
+impl Observation {
+    pub(crate) fn reading(&self, instance: &Instance) -> &Reading {
+        self.readings.get(&instance.name).unwrap_or(&SILENT)
+    }
+
+    pub(crate) fn health(&self, instance: &Instance) -> Option<&Health> {
+        self.reading(instance).health.as_ref()
+    }
+
+    pub(crate) fn is_healthy(&self, instance: &Instance) -> bool {
+        self.health(instance).is_some_and(|health| {
+            let serves =
+                health.has_majority && own_status(health).is_some_and(|it| it.health == "ok");
+            health.stage() == Stage::Member && (instance.slot.witness || serves)
+        })
+    }
+
+    /// The wall clocks of the HSMs that report one.
+    pub(crate) fn clocks(&self) -> Vec<i64> {
+        let answers = self.readings.values().filter_map(|it| it.health.as_ref());
+        answers.filter_map(|it| i64::try_from(it.clock_ms).ok()).filter(|it| *it > 0).collect()
+    }
+
+    /// Without a majority this is the most advanced copy, even if that HSM was on its way out.
+    fn best_view(&self, record: &Deployment) -> Option<View> {
+        let dissolved = record.instances.iter().all(|it| it.phase == Phase::Destroying);
+        let views = record.instances.iter().filter(|_| !dissolved).filter_map(|from| {
+            let mut health = self.health(from)?.clone();
+            health.has_majority &= !matches!(from.phase, Phase::Removed | Phase::Destroying);
+            Some(View { from: from.clone(), status: health.status.clone()?, health })
+        });
+        let ours =
+            |view: &View| record.incarnation.as_ref().is_none_or(|it| *it == view.incarnation());
+        views.filter(ours).max_by_key(|view| {
+            let majority = view.health.has_majority;
+            let stays = view.from.phase != Phase::Leaving && self.is_healthy(&view.from);
+            let leads = own_status(&view.health).is_some_and(|own| own.leader);
+            (majority, majority && stays, majority && leads, view.status.index)
+        })
+    }
+
+    /// Silence toward the control plane is not enough: the majority must have lost it too.
+    fn is_dead(&self, instance: &Instance, view: &View) -> bool {
+        let lost = view.member(instance).map_or(instance.phase == Phase::Member, is_lost);
+        match self.health(instance) {
+            None => lost,
+            // Loading a large state takes time.
+            Some(health) if health.stage() != Stage::Member => false,
+            Some(health) if own_status(health).is_some_and(|own| own.health == "failed") => true,
+            Some(health) => lost && !health.has_majority,
+        }
+    }
+
+    fn has_lasted(&self, condition: Condition, limit: Duration) -> bool {
+        let since = self.history.since.get(&condition);
+        since.is_some_and(|since| self.now.saturating_sub(*since) >= limit)
+    }
+
+    pub(super) fn lacks_majority_for(&self, limit: Duration) -> bool {
+        self.has_lasted(Condition::NoMajority, limit)
+    }
+
+    pub(super) fn dead_for(&self, instance: &Instance, limit: Duration) -> bool {
+        self.has_lasted(Condition::Dead(instance.name.clone()), limit)
+    }
+
+    pub(super) fn unhealthy_for(&self, instance: &Instance, limit: Duration) -> bool {
+        self.has_lasted(Condition::Unhealthy(instance.name.clone()), limit)
+    }
+
+    /// For a member that is none of the recorded daemons.
+    pub(super) fn lost_for(&self, member: &HsmStatus, limit: Duration) -> bool {
+        self.has_lasted(Condition::Lost(member_id(&member.hsm)), limit)
+    }
+
+    /// Whether its backoff has passed.
+    pub(super) fn may_start(&self, instance: &Instance) -> bool {
+        self.history.starts.get(&instance.name).is_none_or(|start| self.now >= start.next)
+    }
+
+    /// Whether this reconciler has written the record yet.
+    pub(super) const fn is_fenced(&self) -> bool {
+        self.history.fenced
+    }
+}
+
+fn is_lost(member: &HsmStatus) -> bool {
+    ["away", "refused"].contains(&member.health.as_str())
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Condition {
+    NoMajority,
+    Unhealthy(String),
+    Dead(String),
+    Lost(String),
+}
+
+#[derive(Clone, Copy, Default)]
+struct Backoff {
+    delay: Duration,
+    next: Duration,
+}
+
+/// Lives in memory only, so a new reconciler starts every grace period again. Its times are
+/// monotonic, so no wall clock can end one.
+#[derive(Clone, Default)]
+pub(super) struct History {
+    /// Since when each condition has held without a break.
+    since: BTreeMap<Condition, Duration>,
+    starts: BTreeMap<String, Backoff>,
+    fenced: bool,
+}
+
+impl History {
+    pub(super) fn observe(
+        &mut self,
+        record: &Deployment,
+        readings: BTreeMap<String, Reading>,
+        unknown: Vec<Unknown>,
+        now: Duration,
+    ) -> Observation {
+        let mut seen = Observation { readings, unknown, now, ..Observation::default() };
+        seen.view = seen.best_view(record);
+        let majority = seen.view.as_ref().filter(|view| view.health.has_majority);
+        let has_members =
+            record.instances.iter().any(|it| matches!(it.phase, Phase::Member | Phase::Leaving));
+        let mut holding =
+            Vec::from_iter((has_members && majority.is_none()).then_some(Condition::NoMajority));
+        self.starts.retain(|name, _| seen.readings.contains_key(name));
+        for instance in &record.instances {
+            if !seen.is_healthy(instance) {
+                holding.push(Condition::Unhealthy(instance.name.clone()));
+            } else if let Some(backoff) = self.starts.get_mut(&instance.name) {
+                backoff.delay = Duration::ZERO;
+            }
+            if majority.is_some_and(|view| seen.is_dead(instance, view)) {
+                holding.push(Condition::Dead(instance.name.clone()));
+            }
+        }
+        let unrecorded = majority.into_iter().flat_map(|view| view.unrecorded(record));
+        let lost = unrecorded.filter(|it| is_lost(it));
+        holding.extend(lost.map(|it| Condition::Lost(member_id(&it.hsm))));
+        let before = std::mem::take(&mut self.since);
+        for condition in holding {
+            let since = before.get(&condition).copied().unwrap_or(now);
+            self.since.insert(condition, since);
+        }
+        Observation { history: self.clone(), ..seen }
+    }
+
+    /// Doubles the backoff of a daemon that has not been healthy since its last start.
+    pub(super) fn note_start(&mut self, name: &str, now: Duration) {
+        let backoff = self.starts.entry(name.to_owned()).or_default();
+        backoff.delay = (backoff.delay * 2).clamp(RESTART_DELAY_MIN, RESTART_DELAY_MAX);
+        backoff.next = now + backoff.delay;
+    }
+
+    pub(super) const fn note_save(&mut self) {
+        self.fenced = true;
+    }
+}

@@ -1,0 +1,171 @@
+//! Heals a record that is older than the daemons. Nothing here loses data, and nothing rolls a
+//! cluster back: a daemon of another incarnation is left to the operator.
+
+use super::{Decision, Situation};
+use crate::deployment::observation::{Unknown, View, member_id, peer_ip};
+use crate::deployment::plan::ClusterKind;
+use crate::deployment::record::{Instance, Phase, Slot};
+use crate::deployment::step::{Action, Step};
+
+/// Whether the cluster has a member that no record accounts for, and that looks like `daemon`.
+fn is_listed(situation: &Situation<'_>, view: &View, daemon: &Unknown) -> bool {
+    let (addresses, id) = (&daemon.addresses, daemon.reading.member_id());
+    view.unrecorded(situation.record).any(|member| {
+        let client_ip = member.address.split(':').next().and_then(|ip| ip.parse().ok());
+        peer_ip(member) == Some(addresses.provider_ip)
+            && client_ip == addresses.client_ip
+            && id.as_ref().is_none_or(|id| *id == member_id(&member.hsm))
+    })
+}
+
+fn belongs(situation: &Situation<'_>, daemon: &Unknown) -> bool {
+    let (record, reading) = (situation.record, &daemon.reading);
+    let is_foreign = daemon.addresses.cluster.as_ref().is_some_and(|it| *it != record.id);
+    if is_foreign || !(daemon.is_witness() || reading.may_hold_keys()) {
+        return false;
+    }
+    if let (Some(ours), Some(theirs)) = (&record.incarnation, reading.incarnation()) {
+        return *ours == theirs
+            && situation.majority_view().is_none_or(|it| is_listed(situation, it, daemon));
+    }
+    if let Some(view) = situation.view {
+        return is_listed(situation, view, daemon);
+    }
+    // No HSM can vouch for it, so it has to be started and asked.
+    let is_candidate = |it: &Unknown| situation.is_related(it) && it.reading.may_hold_keys();
+    let is_ambiguous = situation.unknown().any(|other| {
+        other.name != daemon.name && other.slot_id() == daemon.slot_id() && is_candidate(other)
+    });
+    let hope = situation.find(|it| situation.seen.reading(it).may_hold_keys()).is_some()
+        && !situation.seen.lacks_majority_for(situation.setting.grace);
+    let can_be_checked = record.incarnation.is_some() || !is_ambiguous;
+    !daemon.is_witness() && is_candidate(daemon) && can_be_checked && !hope
+}
+
+/// Whether a recorded daemon may give up its slot for an unknown one.
+fn yields(situation: &Situation<'_>, incumbent: &Instance) -> bool {
+    let reading = situation.seen.reading(incumbent);
+    // An adopted daemon gets the time to prove itself.
+    let on_trial = incumbent.phase == Phase::Member
+        && incumbent.member_id.is_none()
+        && reading.may_hold_keys();
+    let is_listed = situation.view.map(|view| view.member(incumbent).is_some());
+    let is_counted = is_listed == Some(true) && situation.majority_view().is_some();
+    let is_superseded = is_listed == Some(false) && reading.status().is_none();
+    !on_trial && !is_counted && (is_superseded || !reading.may_hold_keys())
+}
+
+pub(super) fn adopt(situation: &Situation<'_>) -> Decision {
+    if situation.plan.ending {
+        return Ok(None);
+    }
+    let mut candidates = situation.unknown().filter(|it| belongs(situation, it));
+    Ok(candidates.find_map(|daemon| adoption(situation, daemon)))
+}
+
+fn adoption(situation: &Situation<'_>, daemon: &Unknown) -> Option<Step> {
+    let mut actions = vec![Action::PrepareAdoption(daemon.name.clone())];
+    let slot = match situation.slot_of(daemon) {
+        Some(slot) => slot.clone(),
+        None if daemon.is_witness() || situation.plan.kind == ClusterKind::Service => {
+            Slot::without_interface(daemon)
+        }
+        None => {
+            actions.push(Action::Enlist(Box::new(daemon.clone())));
+            return Some(Step::new("enlist", &daemon.name, actions));
+        }
+    };
+    let adopted =
+        Instance::adopted(daemon, slot, &situation.setting.release, situation.setting.now);
+    let mut next = situation.draft();
+    for old in situation.record.instances.iter().filter(|it| it.phase != Phase::Destroying) {
+        let is_empty = !situation.seen.reading(old).may_hold_keys();
+        let is_replaced = old.slot.id == adopted.slot.id;
+        let clashes = old.uses(adopted.provider_ip) || old.uses(adopted.client_ip());
+        let founds = matches!(old.phase, Phase::Creating | Phase::Restoring);
+        if is_replaced && !yields(situation, old) {
+            return None;
+        } else if is_replaced && !is_empty {
+            actions.push(Action::Stop(old.name.clone()));
+            next = next.abandoning(&old.name);
+        } else if is_empty && (is_replaced || clashes || founds) {
+            actions.push(Action::Stop(old.name.clone()));
+            next = next.with_phase(old, Phase::Destroying);
+        } else if founds {
+            // The cluster exists, so nothing may create or restore it again.
+            next = next.with(Instance { phase: Phase::Member, ..old.clone() });
+        }
+    }
+    actions.push(Action::Save(next.with(adopted)));
+    Some(Step::new("adopt", &daemon.name, actions))
+}
+
+/// Stops a daemon that is in the way but is no member, and keeps its data.
+pub(super) fn set_aside(situation: &Situation<'_>) -> Decision {
+    let (record, seen) = (situation.record, situation.seen);
+    let step = |name: &str, next| {
+        Step::new("set-aside", name, vec![Action::Stop(name.to_owned()), Action::Save(next)])
+    };
+    let misfit = situation.find(|it| {
+        let (reading, is_new) =
+            (seen.reading(it), matches!(it.phase, Phase::Creating | Phase::Restoring));
+        let incarnations = record.incarnation.as_ref().zip(reading.incarnation());
+        let unproven =
+            it.member_id.is_none() && reading.status().is_none() && reading.may_hold_keys();
+        !is_new && incarnations.is_some_and(|(ours, theirs)| *ours != theirs)
+            || unproven && seen.dead_for(it, situation.setting.grace)
+    });
+    if let Some(instance) = misfit {
+        let mut next = situation.draft().abandoning(&instance.name);
+        // An empty member keeps the slot, because a cluster without daemons restores its backup.
+        if situation.majority_view().is_none() {
+            next = next.with(situation.new_instance(
+                &instance.slot,
+                instance.provider_ip,
+                Phase::Member,
+            ));
+        }
+        return Ok(Some(step(&instance.name, next)));
+    }
+    let Some(view) = situation.majority_view() else { return Ok(None) };
+    let blocks = |daemon: &Unknown| {
+        let wanted = situation.plan.slots.iter().any(|slot| slot.id == daemon.slot_id());
+        let waits = |it: &Instance| {
+            !seen.reading(it).may_hold_keys()
+                && seen.health(it).is_none()
+                && situation.rival_of(it).is_some_and(|rival| rival.name == daemon.name)
+        };
+        wanted && situation.find(|it| it.slot.id == daemon.slot_id()).is_none()
+            || situation.find(waits).is_some()
+    };
+    let obstacle = situation.unknown().find(|it| {
+        let is_in_service = it.reading.has_majority() || is_listed(situation, view, it);
+        situation.is_related(it) && it.matters() && !is_in_service && blocks(it)
+    });
+    Ok(obstacle.map(|it| step(&it.name, situation.draft().abandoning(&it.name))))
+}
+
+impl Slot {
+    /// The slot of an unknown witness or service HSM.
+    pub(crate) fn without_interface(daemon: &Unknown) -> Self {
+        Self {
+            id: daemon.slot_id().to_owned(),
+            zone: daemon.addresses.zone.clone(),
+            interface: None,
+            witness: daemon.is_witness(),
+        }
+    }
+}
+
+impl Instance {
+    /// What a running daemon runs is not known, so it counts as outdated and is restarted in turn.
+    pub(crate) fn adopted(daemon: &Unknown, slot: Slot, release: &str, now: i64) -> Self {
+        Self {
+            name: daemon.name.clone(),
+            release: if daemon.reading.health.is_some() { "" } else { release }.to_owned(),
+            authority: daemon.authority,
+            started: now,
+            ..Self::new(slot, "", daemon.addresses.provider_ip, Phase::Member)
+        }
+    }
+}

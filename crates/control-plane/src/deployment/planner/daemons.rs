@@ -1,0 +1,163 @@
+//! Starts and destroys daemons.
+
+use std::net::Ipv4Addr;
+
+use casemate_sdk::provider::Stage;
+
+use super::{Decision, Situation};
+use crate::deployment::record::{Instance, Phase};
+use crate::deployment::step::{Action, Step};
+use crate::site::error::invalid;
+
+/// Raises the revision, so that the previous holder of the lease cannot finish its step.
+pub(super) fn fence(situation: &Situation<'_>) -> Decision {
+    let is_due = !situation.seen.is_fenced() && !situation.record.instances.is_empty();
+    Ok(is_due.then(|| Step::bookkeeping(vec![Action::Save(situation.draft())]).without_haste()))
+}
+
+/// Stores what the daemons have achieved since the last pass.
+pub(super) fn record_progress(situation: &Situation<'_>) -> Decision {
+    Ok(situation.record.instances.iter().find_map(|instance| progress(situation, instance)))
+}
+
+fn progress(situation: &Situation<'_>, instance: &Instance) -> Option<Step> {
+    let reading = situation.seen.reading(instance);
+    let (reported, is_member) =
+        (Some(reading.member_id()?), reading.stage() == Some(Stage::Member));
+    let (mut record, mut next) = (situation.draft(), instance.clone());
+    match instance.phase {
+        // It lost its disk while joining, and its former identity may have been admitted.
+        Phase::Joining if next.member_id.is_some() && next.member_id != reported => {
+            next.phase = Phase::Leaving;
+        }
+        Phase::Creating | Phase::Restoring | Phase::Joining => {
+            next.member_id = reported;
+            if is_member {
+                next.phase = Phase::Member;
+            }
+        }
+        Phase::Member if is_member => {
+            record.incarnation = record.incarnation.or_else(|| reading.incarnation());
+            if reading.incarnation().is_none_or(|it| Some(it) == record.incarnation) {
+                next.member_id = next.member_id.or(reported);
+            }
+        }
+        _ => {}
+    }
+    if situation.seen.is_healthy(instance) && !situation.is_outdated(instance) {
+        next.upgrading = false;
+    }
+    let joined = next.phase == Phase::Member && instance.phase != Phase::Member;
+    if joined {
+        record.incarnation = record.incarnation.or_else(|| reading.incarnation());
+    }
+    let record = record.with(next);
+    let end_bootstrap = joined.then(|| Action::EndBootstrap(instance.name.clone()));
+    (record != *situation.record).then(|| {
+        Step::bookkeeping(end_bootstrap.into_iter().chain([Action::Save(record)]).collect())
+    })
+}
+
+/// Whether a running daemon can get anywhere only through a restart.
+fn is_stuck(situation: &Situation<'_>, instance: &Instance, peers: &[Ipv4Addr]) -> bool {
+    let seen = situation.seen;
+    if seen.health(instance).is_some() {
+        // All the HSMs that it asks have left while it waited for approval.
+        let knows_a_peer = instance.peers.iter().any(|peer| peers.contains(peer));
+        return instance.phase == Phase::Joining && !knows_a_peer && !peers.is_empty();
+    }
+    // It never came up, and the operator has since corrected the release, such as an image's name.
+    let is_new = matches!(instance.phase, Phase::Creating | Phase::Restoring | Phase::Joining);
+    // A wrong clock issued its certificate. It may be serving clients, so one restarts at a time.
+    let is_untrusted = seen.reading(instance).is_untrusted;
+    let is_busy = |it: &Instance| {
+        seen.reading(it).stage() == Some(Stage::Starting)
+            || seen.health(it).is_none() && !seen.may_start(it)
+    };
+    is_new && instance.release != situation.setting.release
+        || is_untrusted && situation.find(is_busy).is_none()
+}
+
+/// Starts a daemon that is new, has crashed, is stuck, or was stopped for an upgrade.
+pub(super) fn start(situation: &Situation<'_>) -> Decision {
+    let (instances, setting) = (&situation.record.instances, situation.setting);
+    let members = instances.iter().filter(|it| it.phase == Phase::Member && !it.slot.witness);
+    let peers: Vec<_> = members.map(|it| it.provider_ip).collect();
+    let mut obstacle = Ok(None);
+    for instance in instances.iter().filter(|it| it.phase != Phase::Destroying) {
+        let (reading, name) = (situation.seen.reading(instance), &instance.name);
+        if reading.health.is_none() && reading.presence.is_none() {
+            obstacle = Err(invalid(format!("the driver cannot tell whether {name} is running")));
+            continue;
+        }
+        let restart = reading.may_run();
+        if restart && !is_stuck(situation, instance, &peers) || !situation.seen.may_start(instance)
+        {
+            continue;
+        }
+        let is_empty = !reading.may_hold_keys();
+        let founds = matches!(instance.phase, Phase::Creating | Phase::Restoring);
+        let heir = situation.unknown_copy().filter(|_| founds);
+        let was_adopted = instance.slot.witness && instance.phase == Phase::Member;
+        if let Some(daemon) = situation.rival_of(instance).filter(|_| !was_adopted).or(heir)
+            && is_empty
+        {
+            obstacle = Err(in_the_way(&daemon.name, name));
+            continue;
+        }
+        let is_upgrade = instance.phase == Phase::Member && instance.release != setting.release;
+        let next = Instance {
+            // A lost disk is not the release's fault.
+            upgrading: (instance.upgrading || is_upgrade) && (!is_empty || instance.slot.witness),
+            release: setting.release.clone(),
+            authority: setting.generation,
+            started: setting.now,
+            peers,
+            ..instance.clone()
+        };
+        let stop = restart.then(|| Action::Stop(name.clone()));
+        let save = Action::Save(situation.draft().with(next.clone()));
+        let actions = stop.into_iter().chain([save, Action::Start(next)]).collect();
+        return Ok(Some(Step::new("start", name, actions)));
+    }
+    obstacle
+}
+
+pub(super) fn in_the_way(unknown: &str, of: &str) -> crate::HostingError {
+    invalid(format!(
+        "{unknown}, which the database does not know, is in the way of {of}: \
+         run `casemate-cloud adopt`"
+    ))
+}
+
+/// Zeroizes a daemon. If its slot is still wanted, a successor inherits its addresses.
+pub(super) fn destroy(situation: &Situation<'_>) -> Decision {
+    let goes_on = situation.find(|it| it.phase != Phase::Destroying).is_some();
+    for instance in situation.record.instances.iter().filter(|it| it.phase == Phase::Destroying) {
+        let (name, slot) = (&instance.name, &instance.slot);
+        let has_copy = !slot.witness && situation.seen.reading(instance).may_hold_keys();
+        // The others have failed since its release, so its copy may matter again.
+        if has_copy && goes_on && situation.majority_view().is_none() {
+            if situation.seen.lacks_majority_for(situation.setting.grace) {
+                let keep = situation.set_phase(instance, Phase::Removed);
+                return Ok(Some(Step::new("keep", name, vec![keep])));
+            }
+            continue;
+        }
+        let mut next = situation.draft().without(name);
+        let is_vacant = next.instances.iter().all(|it| it.slot.id != slot.id);
+        let has_members = situation.find(|it| it.phase == Phase::Member).is_some();
+        if situation.plan.wants(slot) && is_vacant && has_members {
+            let is_taken = situation.rival_of(instance).is_some_and(|it| !situation.is_related(it))
+                || next.instances.iter().any(|it| it.uses(instance.provider_ip));
+            let address = if is_taken { Ipv4Addr::UNSPECIFIED } else { instance.provider_ip };
+            next = next.with(situation.new_instance(slot, address, Phase::Joining));
+        }
+        if next.instances.is_empty() {
+            next.incarnation = None;
+        }
+        let actions = vec![Action::Destroy(instance.clone()), Action::Save(next)];
+        return Ok(Some(Step::new("destroy", name, actions)));
+    }
+    Ok(None)
+}

@@ -1,0 +1,154 @@
+//! Adds, replaces and removes members.
+
+use std::net::Ipv4Addr;
+
+use casemate_sdk::provider::HsmStatus;
+
+use super::daemons::in_the_way;
+use super::{Decision, Situation};
+use crate::deployment::observation::{member_id, peer_ip};
+use crate::deployment::record::{Deployment, Instance, Phase};
+use crate::deployment::step::{Action, Step};
+
+/// Records a daemon for an empty slot. Only the first can start before activation.
+pub(super) fn provision(situation: &Situation<'_>) -> Decision {
+    let record = situation.record;
+    let (phase, incarnation) = match (record.instances.is_empty(), &record.backup) {
+        (true, None) => (Phase::Creating, None),
+        (true, Some(_)) => (Phase::Restoring, None),
+        (false, _) if situation.working_view().is_some() => {
+            (Phase::Joining, record.incarnation.clone())
+        }
+        (false, _) => return Ok(None),
+    };
+    let mut slots = situation.plan.slots.iter();
+    let Some(slot) = slots.find(|slot| situation.find(|it| it.slot.id == slot.id).is_none()) else {
+        return Ok(None);
+    };
+    if let Some(daemon) = situation.unknown_copy().filter(|_| phase != Phase::Joining) {
+        return Err(in_the_way(&daemon.name, &slot.id));
+    }
+    let instance = situation.new_instance(slot, Ipv4Addr::UNSPECIFIED, phase);
+    let next = Deployment { incarnation, ..situation.draft() }.with(instance.clone());
+    Ok(Some(Step::new("provision", &instance.name, vec![Action::Save(next)])))
+}
+
+/// Pins the installation CA in a new cluster, and replaces it after a rotation.
+pub(super) fn bind(situation: &Situation<'_>) -> Decision {
+    let view = situation.majority_view();
+    Ok(view.filter(|it| it.health.authority != situation.setting.authority).map(|view| {
+        let via = view.from.clone();
+        if view.health.authority.is_empty() {
+            Step::new("bind", &view.from.name, vec![Action::Bind { via }])
+        } else {
+            Step::new("rotate-ca", &view.from.name, vec![Action::RotateAuthority { via }])
+        }
+    }))
+}
+
+/// Signs for the keys that a joining daemon reported on its own authenticated port.
+pub(super) fn admit(situation: &Situation<'_>) -> Decision {
+    let Some(view) = situation.working_view().filter(|it| it.health.managed) else {
+        return Ok(None);
+    };
+    Ok(situation.record.instances.iter().find_map(|it| {
+        let waits =
+            it.phase == Phase::Joining && it.member_id.is_some() && view.member(it).is_none();
+        let health =
+            situation.seen.health(it).filter(|_| waits && situation.plan.wants(&it.slot))?;
+        let admit =
+            Action::Admit { via: view.from.clone(), hsm: Box::new(health.identity.clone()?) };
+        Some(Step::new("admit", &it.name, vec![admit]))
+    }))
+}
+
+/// Removes a lost member that a stale record never knew and whose daemon no longer exists.
+pub(super) fn expel(situation: &Situation<'_>) -> Decision {
+    let Some(view) = situation.working_view() else { return Ok(None) };
+    let is_gone = |member: &&HsmStatus| {
+        let Some(address) = peer_ip(member) else { return false };
+        let may_be_it = |it: &Instance| {
+            let is_unidentified = it.member_id.is_none() && it.phase != Phase::Destroying;
+            it.provider_ip == address
+                && is_unidentified
+                && situation.seen.reading(it).may_hold_keys()
+        };
+        situation.setting.network.contains(&address)
+            && situation.seen.lost_for(member, situation.setting.grace)
+            && situation.find(may_be_it).is_none()
+    };
+    Ok(view.unrecorded(situation.record).find(is_gone).map(|member| {
+        let member = member_id(&member.hsm);
+        let remove =
+            Action::Remove { via: view.from.clone(), member: member.clone(), leaving: None };
+        Step::new("expel", &member, vec![remove])
+    }))
+}
+
+/// Whether a healthy HSM that the plan keeps would remain without `instance`.
+fn has_survivor(situation: &Situation<'_>, instance: &Instance) -> bool {
+    situation.record.instances.iter().any(|other| {
+        let stays = other.phase == Phase::Member && situation.plan.wants(&other.slot);
+        stays
+            && other.name != instance.name
+            && !other.slot.witness
+            && situation.seen.is_healthy(other)
+    })
+}
+
+/// Chooses the next member to leave, dead ones first. Only one leaves at a time.
+pub(super) fn retire(situation: &Situation<'_>) -> Decision {
+    let (seen, plan) = (situation.seen, situation.plan);
+    if situation.working_view().is_none()
+        || situation.find(|it| matches!(it.phase, Phase::Leaving | Phase::Removed)).is_some()
+    {
+        return Ok(None);
+    }
+    let may_leave = |it: &Instance| {
+        // It may be a member under an id that the record lacks.
+        let is_unidentified =
+            it.phase == Phase::Member && it.member_id.is_none() && seen.reading(it).may_hold_keys();
+        matches!(it.phase, Phase::Joining | Phase::Member)
+            && !is_unidentified
+            && has_survivor(situation, it)
+    };
+    let dead = |it: &Instance| !it.upgrading && seen.dead_for(it, situation.setting.grace);
+    // A witness stays until the HSM that makes it redundant has joined.
+    let hsm_joins = situation.find(|it| it.phase == Phase::Joining && !it.slot.witness).is_some();
+    let unwanted = |it: &Instance| !(plan.wants(&it.slot) || it.slot.witness && hsm_joins);
+    // Removing a healthy member while another is down could cost the majority.
+    let one_is_down = situation.find(|it| it.phase == Phase::Member && !seen.is_healthy(it));
+    let safe = |it: &Instance| one_is_down.is_none() || !seen.is_healthy(it);
+    let chosen = situation
+        .find(|it| may_leave(it) && dead(it))
+        .or_else(|| situation.find(|it| may_leave(it) && unwanted(it) && safe(it)));
+    Ok(chosen
+        .map(|it| Step::new("retire", &it.name, vec![situation.set_phase(it, Phase::Leaving)])))
+}
+
+pub(super) fn remove(situation: &Situation<'_>) -> Decision {
+    let leaving = situation.find(|it| it.phase == Phase::Leaving);
+    let (Some(view), Some(instance)) = (situation.working_view(), leaving) else { return Ok(None) };
+    // Another member failed meanwhile, and must be dealt with first.
+    if !has_survivor(situation, instance) && view.member(instance).is_some() {
+        let stay = situation.set_phase(instance, Phase::Member);
+        return Ok(Some(Step::new("keep", &instance.name, vec![stay])));
+    }
+    let remove = instance.member_id.clone().map(|member| Action::Remove {
+        via: view.from.clone(),
+        member,
+        leaving: Some(Box::new(instance.clone())),
+    });
+    let actions = remove.into_iter().chain([situation.set_phase(instance, Phase::Removed)]);
+    Ok(Some(Step::new("remove", &instance.name, actions.collect())))
+}
+
+/// Gives up a removed member's data once the others have a majority without it.
+pub(super) fn release(situation: &Situation<'_>) -> Decision {
+    let removed = situation.find(|it| it.phase == Phase::Removed);
+    let (Some(view), Some(instance)) = (situation.working_view(), removed) else { return Ok(None) };
+    let settled = view.member(instance).is_none() && !view.status.voters_change;
+    let release = situation.set_phase(instance, Phase::Destroying);
+    Ok((settled && situation.seen.is_healthy(&view.from))
+        .then(|| Step::new("release", &instance.name, vec![release])))
+}

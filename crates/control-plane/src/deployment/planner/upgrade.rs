@@ -1,0 +1,67 @@
+//! Rolling restarts: for a new release, a new installation CA, or an ageing certificate.
+
+use super::{Decision, Situation};
+use crate::deployment::observation::View;
+use crate::deployment::record::{Deployment, Instance, Phase};
+use crate::deployment::step::{Action, Step};
+use crate::site::pki::DAEMON_VALIDITY;
+
+const ROLLBACK_WINDOW_MS: i64 = 24 * 60 * 60 * 1_000;
+
+impl Situation<'_> {
+    pub(in crate::deployment) fn is_outdated(&self, instance: &Instance) -> bool {
+        let age = time::Duration::milliseconds(self.setting.now - instance.started);
+        instance.release != self.setting.release
+            || instance.authority < self.setting.generation
+            || age > DAEMON_VALIDITY / 2
+    }
+
+    /// Whether every admitted member is healthy, by its own account and by the cluster's.
+    pub(in crate::deployment) fn is_steady(&self, view: &View) -> bool {
+        let steady = |it: &Instance| match view.member(it) {
+            Some(member) => {
+                it.phase == Phase::Member && member.health == "ok" && self.seen.is_healthy(it)
+            }
+            None => it.phase == Phase::Joining && !view.health.managed,
+        };
+        view.has_all_voters()
+            && view.unrecorded(self.record).all(|member| member.health == "ok")
+            && self.record.instances.iter().all(steady)
+    }
+}
+
+/// Stops one outdated daemon, the leader last; the next pass starts it. Then raises the feature level.
+pub(super) fn roll(situation: &Situation<'_>) -> Decision {
+    // After a rollback, the daemon that hangs on the withdrawn release must not wait for itself.
+    if let Some(stuck) = situation.find(|it| it.upgrading && situation.is_outdated(it)) {
+        return Ok(Some(Step::bookkeeping(vec![Action::Stop(stuck.name.clone())]).without_haste()));
+    }
+    let view = situation.view.filter(|it| situation.plan.may_upgrade && situation.is_steady(it));
+    let Some(view) = view else { return Ok(None) };
+    let outdated = situation.record.instances.iter().filter(|it| situation.is_outdated(it));
+    if let Some(next) = outdated.min_by_key(|it| view.member(it).is_some_and(|it| it.leader)) {
+        let marked = Instance { upgrading: next.phase == Phase::Member, ..next.clone() };
+        let save = Deployment { upgraded: None, ..situation.draft() }.with(marked);
+        let stop = Action::Stop(next.name.clone());
+        return Ok(Some(Step::new("upgrade", &next.name, vec![Action::Save(save), stop])));
+    }
+    Ok(raise_feature_level(situation, view))
+}
+
+/// Raising the level rules out a downgrade, so the release first has to prove itself.
+fn raise_feature_level(situation: &Situation<'_>, view: &View) -> Option<Step> {
+    let (level, recorded) = (view.status.possible_feature_level, situation.record.upgraded);
+    let save = |upgraded| {
+        Step::bookkeeping(vec![Action::Save(Deployment { upgraded, ..situation.draft() })])
+    };
+    if level <= view.status.feature_level {
+        return recorded.map(|_| save(None));
+    }
+    let now = situation.setting.agreed_time?;
+    let Some(upgraded) = recorded.filter(|it| *it - now < ROLLBACK_WINDOW_MS) else {
+        return Some(save(Some(now)));
+    };
+    let raise = Action::RaiseFeatureLevel { via: view.from.clone(), level };
+    (now - upgraded >= ROLLBACK_WINDOW_MS)
+        .then(|| Step::new("raise-feature-level", &view.from.name, vec![raise]))
+}

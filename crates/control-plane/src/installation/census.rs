@@ -1,0 +1,81 @@
+//! Finds the daemons that the database does not know. They are kept, with their addresses, because
+//! the database may have been restored from an old backup.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Installation;
+use crate::deployment::monitor::reading;
+use crate::deployment::observation::Unknown;
+use crate::deployment::record::Deployment;
+use crate::driver::{Addresses, PROVIDER_PORT};
+use crate::network::reserve_for_unknown_daemons;
+use crate::site::error::Result;
+
+/// A daemon that no cluster's record names.
+#[derive(Clone, Debug)]
+pub struct UnknownDaemon {
+    /// Its name.
+    pub name: String,
+    /// Where it was started, and for whom.
+    pub addresses: Addresses,
+    /// Whether maintenance or `recover` stopped it on purpose.
+    pub set_aside: bool,
+}
+
+impl Installation {
+    /// Names the daemons that wait for `casemate-cloud adopt`.
+    pub fn unknown_daemons(&self) -> Result<Vec<String>> {
+        let daemons = self.unrecorded_daemons()?.into_iter();
+        Ok(daemons.filter(|it| !it.set_aside).map(|it| it.name).collect())
+    }
+
+    /// Like [`Self::unknown_daemons`], with details and with those that were set aside.
+    pub fn unrecorded_daemons(&self) -> Result<Vec<UnknownDaemon>> {
+        // In this order, because a daemon is recorded before it exists.
+        let names = self.site.driver.list()?;
+        let records = self.site.run(self.site.database.all::<Deployment>())?;
+        let known: BTreeSet<_> =
+            records.iter().flat_map(|it| &it.instances).map(|it| &it.name).collect();
+        let mut daemons = Vec::new();
+        for name in names.into_iter().filter(|name| !known.contains(name)) {
+            if let Some(addresses) = self.site.driver.address(&name)? {
+                let set_aside = records.iter().any(|it| it.abandoned.contains(&name));
+                daemons.push(UnknownDaemon { name, addresses, set_aside });
+            }
+        }
+        Ok(daemons)
+    }
+
+    /// Keeps the addresses of the unknown daemons out of the provider's pool, and returns the daemons.
+    pub(crate) fn reserve_unknown(&self) -> Result<Vec<UnknownDaemon>> {
+        let mut daemons = self.unrecorded_daemons()?;
+        daemons.retain(|it| !it.set_aside);
+        let mut addresses = BTreeMap::new();
+        for UnknownDaemon { name, addresses: own, .. } in &daemons {
+            addresses.insert(name.clone(), own.provider_ip);
+            let client_ip = own.client_ip.filter(|ip| self.site.config.network.contains(ip));
+            addresses.extend(client_ip.map(|ip| (format!("{name}/client"), ip)));
+        }
+        self.site.run(reserve_for_unknown_daemons(&self.site.database, &addresses))?;
+        Ok(daemons)
+    }
+
+    /// Reserves the addresses of the unknown daemons, and asks each for its health.
+    pub(crate) fn census(&self) -> Result<Vec<Unknown>> {
+        Ok(self.reserve_unknown()?.into_iter().map(|it| self.examine(it)).collect())
+    }
+
+    pub(crate) fn examine(&self, UnknownDaemon { name, addresses, .. }: UnknownDaemon) -> Unknown {
+        let credentials = &self.site.credentials;
+        let address = (addresses.provider_ip, PROVIDER_PORT).into();
+        let silent = reading(&self.site, &name, None);
+        let mut generations = (0..=credentials.generation()).rev().filter(|_| silent.may_run());
+        let answer = generations.find_map(|generation| {
+            let mut connection = credentials.ca(generation).ok()?.connect(&name, address).ok()?;
+            Some((generation, reading(&self.site, &name, Some(Ok(connection.health().ok()?)))))
+        });
+        drop(generations);
+        let (authority, reading) = answer.unwrap_or_else(|| (credentials.generation(), silent));
+        Unknown { name, addresses, reading, authority }
+    }
+}

@@ -1,0 +1,161 @@
+//! The guards on everything irreversible that runs on a schedule.
+
+use std::sync::atomic::Ordering;
+use std::sync::{MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use casemate_aws_wire::now_millis;
+use casemate_database::Engine;
+use casemate_iam::Activity;
+use serde::Serialize;
+use serde_json::json;
+
+use super::Installation;
+use super::service_access::FIRST_SERVICE_CLUSTER;
+use crate::clock::{Clocks, Mark, Verdict};
+use crate::site::error::{Result, invalid};
+
+const MARK_NOTE: &str = "clock";
+/// The time that is handed out is up to this old, so it errs on the safe side.
+const READING_AGE: Duration = Duration::from_secs(1);
+
+/// What holds scheduled deletions back.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct DeletionState {
+    /// Why the time is not trusted.
+    pub clock_alarm: Option<String>,
+    /// Why the operator has to resume them.
+    pub suspended: Option<String>,
+}
+
+#[derive(Default)]
+pub(super) struct ClockWatch {
+    /// The last verdict and lag.
+    reading: Option<(Instant, Verdict, i64)>,
+    agreed: Option<(Instant, i64)>,
+    alarmed: bool,
+}
+
+impl ClockWatch {
+    fn announce(&mut self, verdict: &Verdict) {
+        match verdict {
+            Verdict::Alarm(cause) if !self.alarmed => {
+                tracing::error!(cause, "the time is not trusted, so deletions are paused");
+                let event = Activity::service("casemate", "RaiseClockAlarm");
+                event.details(json!({ "cause": cause })).record();
+                self.alarmed = true;
+            }
+            Verdict::Trusted(_) if self.alarmed => {
+                tracing::info!("the time is trusted again");
+                Activity::service("casemate", "ClearClockAlarm").record();
+                self.alarmed = false;
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Installation {
+    /// The time by which to delete or prune, in Unix milliseconds. `None` while deletions are
+    /// suspended, or the clocks disagree or have jumped.
+    pub fn deletion_time(&self) -> Result<Option<i64>> {
+        let time = self.agreed_time()?;
+        Ok(if self.site.suspension()?.is_none() { time } else { None })
+    }
+
+    /// Why [`Self::deletion_time`] gives no time, unless it is only that no HSM answers.
+    pub fn deletion_state(&self) -> Result<DeletionState> {
+        let clock_alarm = match self.judge_clocks()?.0 {
+            Verdict::Alarm(cause) => Some(cause),
+            Verdict::Trusted(_) | Verdict::Unconfirmed => None,
+        };
+        Ok(DeletionState { clock_alarm, suspended: self.site.suspension()? })
+    }
+
+    /// By how many milliseconds this process's clock is slow. Add it to the end of a waiting period.
+    pub fn clock_lag(&self) -> Result<i64> {
+        Ok(self.judge_clocks()?.1)
+    }
+
+    /// Holds back scheduled deletions, on all front ends and across restarts.
+    pub fn suspend_deletions(&self, reason: &str) -> Result<()> {
+        self.site.suspend_deletions(reason)
+    }
+
+    /// Ends a suspension, and accepts a jump of the clocks. It fails while they disagree.
+    pub fn resume_deletions(&self) -> Result<()> {
+        let mut watch = self.clock_watch();
+        match self.read_clocks()?.agreed() {
+            Ok(now) => self.store_mark(Mark::at(now))?,
+            Err(Verdict::Alarm(cause)) => {
+                return Err(invalid(format!("{cause}: correct it first")));
+            }
+            Err(_) => {}
+        }
+        *watch = ClockWatch::default();
+        self.site.resume_deletions()
+    }
+
+    /// From now on, KMS destroys material only after its deletion has reached the backup store.
+    pub fn require_shipping(&self) {
+        self.requires_shipping.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether [`Self::require_shipping`] was called.
+    pub fn requires_shipping(&self) -> bool {
+        self.requires_shipping.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn agreed_time(&self) -> Result<Option<i64>> {
+        Ok(match self.judge_clocks()?.0 {
+            Verdict::Trusted(time) => Some(time),
+            Verdict::Unconfirmed | Verdict::Alarm(_) => None,
+        })
+    }
+
+    fn clock_watch(&self) -> MutexGuard<'_, ClockWatch> {
+        self.clock.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn read_clocks(&self) -> Result<Clocks> {
+        let database = &self.site.database;
+        let hsms = self.survey(FIRST_SERVICE_CLUSTER)?.1.clocks();
+        let is_remote = database.engine() != Engine::Sqlite;
+        let database = is_remote.then(|| self.site.run(database.now())).transpose()?;
+        Ok(Clocks { own: now_millis(), database, hsms })
+    }
+
+    fn store_mark(&self, mark: Mark) -> Result<()> {
+        let text = serde_json::to_string(&mark).map_err(std::io::Error::other)?;
+        self.site.run(self.site.database.set_note(MARK_NOTE, Some(&text)))
+    }
+
+    fn judge_clocks(&self) -> Result<(Verdict, i64)> {
+        let mut watch = self.clock_watch();
+        if let Some((at, verdict, lag)) = &watch.reading
+            && at.elapsed() < READING_AGE
+        {
+            return Ok((verdict.clone(), *lag));
+        }
+        let clocks = self.read_clocks()?;
+        let verdict = match clocks.agreed() {
+            Ok(now) => {
+                let stored = self.site.run(self.site.database.note(MARK_NOTE))?;
+                let stored = stored.and_then(|text| serde_json::from_str::<Mark>(&text).ok());
+                let expected = watch.agreed.map(|(at, then)| {
+                    then.saturating_add(at.elapsed().as_millis().try_into().unwrap_or(i64::MAX))
+                });
+                let mark = stored.unwrap_or_else(|| Mark::at(now)).advance(now, expected);
+                if stored != Some(mark) {
+                    self.store_mark(mark)?;
+                }
+                watch.agreed = Some((Instant::now(), now));
+                mark.verdict(now)
+            }
+            Err(verdict) => verdict,
+        };
+        watch.announce(&verdict);
+        watch.reading = Some((Instant::now(), verdict.clone(), clocks.lag()));
+        Ok((verdict, clocks.lag()))
+    }
+}

@@ -1,0 +1,171 @@
+//! The state of the service clusters and of maintenance, for the operator.
+
+use std::collections::BTreeSet;
+use std::sync::PoisonError;
+
+use casemate_aws_wire::now_millis;
+use serde::Serialize;
+
+use super::Installation;
+use crate::deployment::observation::{Observation, own_status};
+use crate::deployment::record::{Deployment, Instance, Phase};
+use crate::site::error::Result;
+use crate::site::pki::DAEMON_VALIDITY;
+
+/// A service cluster as this front end sees it. Times are Unix milliseconds.
+#[derive(Clone, Debug, Serialize)]
+pub struct ClusterHealth {
+    /// Its name.
+    pub id: String,
+    /// Whether it has been set up.
+    pub ready: bool,
+    /// Whether it accepts writes.
+    pub has_majority: bool,
+    /// The configured number of HSMs.
+    pub hsms_wanted: usize,
+    /// The HSMs that serve and are in contact with the majority.
+    pub hsms_healthy: usize,
+    /// What is wrong, if anything.
+    pub cause: Option<String>,
+    /// 0 if no HSM answers.
+    pub feature_level: u32,
+    /// When the first of its certificates expires.
+    pub certificate_expires: Option<i64>,
+    /// When its last local backup was taken.
+    pub last_backup: Option<i64>,
+    /// The free bytes on the HSM that has the fewest.
+    pub disk_free: Option<u64>,
+    /// The size of that HSM's disk.
+    pub disk_size: Option<u64>,
+}
+
+/// What the reconciler of this front end is doing.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct MaintenanceState {
+    /// Whether it holds the lease.
+    pub leader: bool,
+    /// Empty unless it does.
+    pub jobs: Vec<JobState>,
+}
+
+/// The maintenance of one cluster, or one of the jobs `retention` and `census`.
+#[derive(Clone, Debug, Serialize)]
+pub struct JobState {
+    /// The cluster's id or the job's name.
+    pub job: String,
+    /// When its last pass ended, in Unix milliseconds.
+    pub last_pass: i64,
+    /// Set if that pass failed.
+    pub failure: Option<Failure>,
+}
+
+/// A step that keeps failing.
+#[derive(Clone, Debug, Serialize)]
+pub struct Failure {
+    /// The step's name.
+    pub step: &'static str,
+    /// Its latest error.
+    pub message: String,
+    /// When the job began to fail, in Unix milliseconds.
+    pub since: i64,
+}
+
+impl Installation {
+    /// Polls the service clusters. A silent HSM takes up to two seconds.
+    pub fn cluster_health(&self) -> Result<Vec<ClusterHealth>> {
+        let ready = self.service_clusters()?;
+        let health = |name: String| {
+            let (record, seen) = self.survey(&name)?;
+            let wanted = self.site.config.service_hsms.into();
+            Ok(summarize(ready.contains(&name), wanted, &Deployment { id: name, ..record }, &seen))
+        };
+        self.wanted_service_clusters()?.into_iter().map(health).collect()
+    }
+
+    /// The configured service clusters, and any further ones that exist.
+    pub(crate) fn wanted_service_clusters(&self) -> Result<BTreeSet<String>> {
+        let configured = (1..=self.site.config.service_clusters).map(|it| format!("service-{it}"));
+        Ok(configured.chain(self.service_clusters()?).collect())
+    }
+
+    /// Polls a service cluster over connections that are kept for the purpose.
+    pub(crate) fn survey(&self, name: &str) -> Result<(Deployment, Observation)> {
+        let record = self.deployment(name)?;
+        let mut monitors = self.surveys.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = monitors.entry(name.to_owned()).or_default().poll(&self.site, &record)?;
+        Ok((record, seen))
+    }
+
+    /// Answers from memory.
+    pub fn maintenance(&self) -> MaintenanceState {
+        let leader = !self.lease.left().is_zero();
+        let jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
+        MaintenanceState { leader, jobs: jobs.values().filter(|_| leader).cloned().collect() }
+    }
+
+    /// Records the end of a pass. Returns whether its failure is news.
+    pub(crate) fn note_pass(&self, job: &str, failure: Option<(&'static str, String)>) -> bool {
+        let mut jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
+        let (before, now) = (jobs.remove(job).and_then(|it| it.failure), now_millis());
+        let since = before.as_ref().map_or(now, |it| it.since);
+        let is_news = failure.as_ref().map(|it| &it.1) != before.as_ref().map(|it| &it.message);
+        let failure = failure.map(|(step, message)| Failure { step, message, since });
+        jobs.insert(job.to_owned(), JobState { job: job.to_owned(), last_pass: now, failure });
+        is_news
+    }
+
+    pub(crate) fn forget_job(&self, job: &str) {
+        self.jobs.lock().unwrap_or_else(PoisonError::into_inner).remove(job);
+    }
+}
+
+/// Why a daemon does not serve.
+fn complaint(seen: &Observation, instance: &Instance) -> Option<String> {
+    if seen.is_healthy(instance) || instance.phase == Phase::Destroying {
+        return None;
+    }
+    let (name, reading) = (&instance.name, seen.reading(instance));
+    Some(match (reading.failure(), reading.health.as_ref().map(own_status)) {
+        (Some(cause), _) => format!("{name} is not running: {cause}"),
+        (None, None) if reading.may_run() => format!("{name} does not answer"),
+        (None, None) => format!("{name} is not running"),
+        (None, Some(None)) => format!("{name} is starting"),
+        (None, Some(Some(own))) if own.reason.is_empty() => format!("{name} reaches no majority"),
+        (None, Some(Some(own))) => format!("{name}: {}", own.reason),
+    })
+}
+
+fn summarize(ready: bool, wanted: usize, record: &Deployment, seen: &Observation) -> ClusterHealth {
+    let hsms = || record.instances.iter().filter(|it| !it.slot.witness);
+    let own = || hsms().filter_map(|it| own_status(seen.health(it)?));
+    let has_majority = seen.view.as_ref().is_some_and(|view| view.health.has_majority);
+    let hsms_healthy = hsms().filter(|it| seen.is_healthy(it)).count();
+    let summary = match (ready, has_majority) {
+        (false, _) => Some("it is not set up yet".to_owned()),
+        (true, false) => Some("it has no majority".to_owned()),
+        _ => (hsms_healthy < wanted).then(|| format!("{hsms_healthy} of {wanted} HSMs serve")),
+    };
+    let complaints = record.instances.iter().filter_map(|it| complaint(seen, it));
+    let causes: Vec<_> = summary.into_iter().chain(complaints).collect();
+    let status = seen.view.as_ref().map(|view| &view.status);
+    let seconds = own()
+        .map(|it| it.certificate_end)
+        .chain(status.into_iter().flat_map(|it| [it.cluster_certificate_end, it.trust_anchor_end]));
+    let ends = seconds.filter_map(|it| i64::try_from(it).ok()?.checked_mul(1_000));
+    let validity = DAEMON_VALIDITY.whole_seconds() * 1_000;
+    let starts = record.instances.iter().map(|it| it.started).filter(|it| *it > 0);
+    let fullest = own().filter(|it| it.disk_size > 0).min_by_key(|it| it.disk_free);
+    ClusterHealth {
+        id: record.id.clone(),
+        ready,
+        has_majority,
+        hsms_wanted: wanted,
+        hsms_healthy,
+        cause: (!causes.is_empty()).then(|| causes.join("; ")),
+        feature_level: status.map_or(0, |it| it.feature_level),
+        certificate_expires: ends.filter(|it| *it > 0).chain(starts.map(|it| it + validity)).min(),
+        last_backup: record.backup.as_ref().map(|it| it.taken).filter(|it| *it > 0),
+        disk_free: fullest.map(|it| it.disk_free),
+        disk_size: fullest.map(|it| it.disk_size),
+    }
+}

@@ -1,0 +1,96 @@
+//! Access to all clusters for those who back them up.
+
+use std::collections::BTreeMap;
+
+use casemate_crypto::Secret;
+use casemate_sdk::provider::{Connection, Health};
+
+use super::Installation;
+use crate::config::HostingConfig;
+use crate::deployment::monitor::Monitor;
+use crate::deployment::observation::View;
+use crate::deployment::plan::ClusterKind;
+use crate::deployment::record::{Deployment, Phase};
+use crate::model::{Cluster, Custody};
+use crate::site::credentials::Credentials;
+use crate::site::error::{Result, invalid};
+
+/// A service cluster or a customer's cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HostedCluster {
+    /// A service cluster's name, or the API id.
+    pub id: String,
+    /// Who can open its backups.
+    pub kind: ClusterKind,
+}
+
+/// The installation's keys for a backup store.
+pub struct BackupKeys {
+    /// 32 bytes from which the key that signs backups derives.
+    pub signing_seed: Secret,
+    /// The public half of the current recovery key.
+    pub recovery_public_key: Vec<u8>,
+}
+
+/// Whether `id` has the form of a service cluster's name.
+pub(crate) fn is_service_cluster(id: &str) -> bool {
+    id.strip_prefix("service-").is_some_and(|number| number.parse::<u8>().is_ok())
+}
+
+impl Installation {
+    /// Reads them from the credentials.
+    pub fn backup_keys(config: &HostingConfig) -> Result<BackupKeys> {
+        let credentials = Credentials::read(&config.credentials_file())?;
+        Ok(BackupKeys {
+            signing_seed: credentials.derive_key("backup-signer"),
+            recovery_public_key: credentials.recovery_key()?,
+        })
+    }
+
+    /// The clusters that have a member, service clusters first. It reads only the database.
+    pub fn hosted_clusters(&self) -> Result<Vec<HostedCluster>> {
+        let clusters = self.site.run(self.site.database.all::<Cluster>())?;
+        let custody: BTreeMap<_, _> = clusters.into_iter().map(|it| (it.id, it.custody)).collect();
+        let is_running = |record: &Deployment| {
+            record.instances.iter().any(|it| matches!(it.phase, Phase::Member | Phase::Leaving))
+        };
+        let hosted =
+            self.deployments()?.into_iter().filter(is_running).map(|Deployment { id, .. }| {
+                let kind = match custody.get(&id) {
+                    _ if is_service_cluster(&id) => ClusterKind::Service,
+                    Some(Custody::Managed) => ClusterKind::Managed,
+                    _ => ClusterKind::CustomerCustody,
+                };
+                HostedCluster { id, kind }
+            });
+        Ok(hosted.collect())
+    }
+
+    /// Names the clusters that have any recorded daemon, service clusters first.
+    pub fn deployed_clusters(&self) -> Result<Vec<String>> {
+        let records = self.deployments()?.into_iter();
+        Ok(records.filter(|it| !it.instances.is_empty()).map(|it| it.id).collect())
+    }
+
+    pub(crate) fn deployments(&self) -> Result<Vec<Deployment>> {
+        let mut records = self.site.run(self.site.database.all::<Deployment>())?;
+        records.sort_by_key(|it| !is_service_cluster(&it.id));
+        Ok(records)
+    }
+
+    /// Connects to an HSM of the majority or, without one, to the most advanced survivor. Returns
+    /// `None` if the cluster cannot be backed up yet: it is not active, or has no recipient.
+    pub fn backup_connection(&self, id: &str) -> Result<Option<(Connection, Health)>> {
+        let view = self.view_of(id)?;
+        if !view.is_active() || view.status.backup_recipients.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some((view.from.connect(&self.site)?, view.health)))
+    }
+
+    pub(crate) fn view_of(&self, id: &str) -> Result<View> {
+        let record = self.deployment(id)?;
+        let view = Monitor::default().poll(&self.site, &record)?.view;
+        view.ok_or_else(|| invalid(format!("no HSM of {id} answers")))
+    }
+}

@@ -1,0 +1,271 @@
+//! Rebuilds clusters from backups while no front end runs.
+
+use std::fs::File;
+use std::io::{BufReader, Seek as _};
+use std::path::Path;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use casemate_sdk::admin::backup::{Backup, RecoveryKey};
+use casemate_sdk::admin::trust_of;
+use casemate_sdk::backup_chain::{Link, Verifier};
+
+use super::service::Service;
+use super::service_backups::{BackupFiles, Position};
+use super::{LEASE, LEASE_TERM, TICK, tenant, tenant_backups};
+use crate::deployment::claim_addresses;
+use crate::deployment::monitor::Monitor;
+use crate::deployment::plan::Recipient;
+use crate::deployment::record::{Deployment, LastBackup};
+use crate::deployment::report::{Overall, Report};
+use crate::files;
+use crate::installation::Installation;
+use crate::installation::hosted::is_service_cluster;
+use crate::installation::service_access::ServiceCluster;
+use crate::model::{self, Cluster, ClusterState};
+use crate::site::error::{Result, invalid};
+
+const HOLDER: &str = "recovery";
+const TIMEOUT: Duration = Duration::from_secs(600);
+/// How long a step may keep failing.
+const PATIENCE: Duration = Duration::from_secs(90);
+const PARALLEL_RESTORES: usize = 8;
+
+/// What became of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RestoreOutcome {
+    /// It serves.
+    Restored,
+    /// Only its customer can unlock the backup. `DescribeClusters` tells them how.
+    WaitsForCustomer,
+    /// Why it is not restored. Maintenance keeps trying.
+    Failed(String),
+}
+
+/// A note is never exported, so it marks only the restore into this database.
+fn note_of(cluster: &str) -> String {
+    format!("restore/{cluster}")
+}
+
+pub(super) fn read_link(path: &Path) -> Result<(File, Link)> {
+    let mut file = File::open(path).map_err(files::at(path))?;
+    let link =
+        Link::read(&file).map_err(|error| invalid(format!("{}: {error}", path.display())))?;
+    file.rewind()?;
+    Ok((file, link))
+}
+
+/// Where a file's last increment stands. It checks that the file is whole, but not who wrote it.
+pub(super) fn last_position(path: &Path) -> Result<Position> {
+    let (file, link) = read_link(path)?;
+    let certificates = casemate_x509::parse_all(link.certificate()).unwrap_or_default();
+    let key = certificates.first().map(|it| it.spki().to_vec()).unwrap_or_default();
+    let last = Verifier::new(&key).verify(BufReader::new(file));
+    Ok(Position::of(&last.map_err(|error| invalid(format!("{}: {error}", path.display())))?))
+}
+
+impl Installation {
+    /// Forgets a cluster's daemons, which no longer exist, and keeps a copy of `backup` for its next
+    /// first HSM. Without a file, that is the last backup in the database. It suspends deletions.
+    /// A repeated call keeps what [`Self::finish_restore`] has achieved.
+    pub fn prepare_restore(&self, cluster: &str, backup: Option<&Path>) -> Result<()> {
+        let (site, note) = (&self.site, note_of(cluster));
+        let source = match backup.map(read_link).transpose()? {
+            Some((file, link)) => {
+                format!("{}/{}", hex::encode(link.digest()), file.metadata()?.len())
+            }
+            None => "database".to_owned(),
+        };
+        if site.run(site.database.note(&note))?.as_ref() == Some(&source) {
+            return Ok(());
+        }
+        // A drill must not contact the recorded addresses, which are production's.
+        let (here, recorded) = (site.driver.list()?, self.deployment(cluster)?.instances);
+        if recorded.iter().any(|it| here.contains(&it.name))
+            && self.view_of(cluster).is_ok_and(|view| view.health.has_majority)
+        {
+            return Err(invalid(format!("{cluster} is running, and a restore would overwrite it")));
+        }
+        self.start_over(cluster, backup)?;
+        site.run(site.database.set_note(&note, Some(&source)))
+    }
+
+    /// Starts the prepared clusters, the service clusters first, and waits for them. It fails if a
+    /// service cluster does. Any of `keys` may open their backups.
+    pub fn finish_restore(
+        &self,
+        keys: &[RecoveryKey],
+        progress: &dyn Fn(&str),
+    ) -> Result<Vec<(String, RestoreOutcome)>> {
+        let mut prepared = Vec::new();
+        for Deployment { id, .. } in self.deployments()? {
+            if self.site.run(self.site.database.note(&note_of(&id)))?.is_some() {
+                prepared.push(id);
+            }
+        }
+        let (services, tenants): (Vec<_>, Vec<_>) =
+            prepared.into_iter().partition(|id| is_service_cluster(id));
+        self.while_holding_lease(|| {
+            let mut outcomes = Vec::new();
+            for id in services {
+                progress(&format!("Restoring {id}"));
+                self.converge_service(&id, keys)
+                    .map_err(|error| invalid(format!("{id}: {error}")))?;
+                outcomes.push((id, RestoreOutcome::Restored));
+            }
+            for batch in tenants.chunks(PARALLEL_RESTORES) {
+                batch.iter().for_each(|id| progress(&format!("Restoring {id}")));
+                std::thread::scope(|scope| {
+                    let spawn = |id| (id, scope.spawn(move || self.converge_tenant(id)));
+                    let mut threads = Vec::new();
+                    threads.extend(batch.iter().map(String::as_str).map(spawn));
+                    for (id, thread) in threads {
+                        let panicked = RestoreOutcome::Failed("the restore panicked".into());
+                        outcomes.push((id.to_owned(), thread.join().unwrap_or(panicked)));
+                    }
+                });
+            }
+            Ok(outcomes)
+        })
+    }
+
+    /// Waits out the lease of a front end that has crashed, and renews it while `work` runs.
+    pub(super) fn while_holding_lease<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        let (site, start) = (&self.site, Instant::now());
+        let acquire = || site.run(site.database.acquire_lease(LEASE, HOLDER, LEASE_TERM));
+        while !acquire()? {
+            if start.elapsed() > LEASE_TERM * 2 {
+                return Err(invalid("stop all front ends first"));
+            }
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        let (done, finished) = mpsc::channel::<()>();
+        let result = std::thread::scope(|scope| {
+            scope.spawn(move || {
+                while finished.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
+                    if !acquire().unwrap_or(false) {
+                        tracing::warn!("cannot renew the reconciler's lease");
+                    }
+                }
+            });
+            let _done = done;
+            work()
+        });
+        site.run(site.database.release_lease(LEASE, HOLDER))?;
+        result
+    }
+
+    /// Verifies that a service cluster's own key signed a backup.
+    pub(super) fn open_service_backup(&self, name: &str, path: &Path) -> Result<Backup> {
+        let cluster_id = read_link(path)?.1.cluster().to_string();
+        let cluster = self.site.run(self.site.database.get(name))?;
+        let cluster = cluster.unwrap_or_else(|| ServiceCluster { name: name.into(), cluster_id });
+        Ok(Backup::open(path, trust_of(&self.client_config(&cluster)?)?)?)
+    }
+
+    fn import_backup(&self, id: &str, path: &Path) -> Result<LastBackup> {
+        let (site, position) = (&self.site, last_position(path)?);
+        let (file, link) = read_link(path)?;
+        let content = if is_service_cluster(id) {
+            self.open_service_backup(id, path)?;
+            BackupFiles::of(site, id).store(file, &position)?
+        } else {
+            let cluster = site.run(site.database.get::<Cluster>(id))?;
+            let cluster = cluster.filter(|it| it.state != ClusterState::Deleted);
+            let cluster =
+                cluster.ok_or_else(|| invalid(format!("the database does not know {id}")))?;
+            if cluster.trust().is_some_and(|trust| trust.cluster != link.cluster()) {
+                return Err(invalid(format!("{} is no backup of {id}", path.display())));
+            }
+            tenant_backups::store(site, model::Backup::of(&cluster), file)?
+        };
+        let Position { incarnation, index, .. } = position;
+        Ok(LastBackup { content, incarnation: Some(incarnation), index, ..LastBackup::default() })
+    }
+
+    /// Stops a cluster's daemons and sets them aside with their data, so that its next first HSM
+    /// restores `backup`, or else the recorded one.
+    pub(super) fn start_over(&self, id: &str, backup: Option<&Path>) -> Result<()> {
+        let site = &self.site;
+        let imported = backup.map(|path| self.import_backup(id, path)).transpose()?;
+        site.suspend_deletions(&format!("{id} was restored from a backup"))?;
+        let old = self.deployment(id)?;
+        let mut next = Deployment {
+            id: id.to_owned(),
+            revision: old.revision + 1,
+            backup: imported.or_else(|| old.backup.clone()),
+            abandoned: old.abandoned.clone(),
+            ..Deployment::default()
+        };
+        if next.backup.is_none() && is_service_cluster(id) {
+            return Err(invalid(format!("{id} has no backup")));
+        }
+        for name in site.driver.list()? {
+            let slot = name.rsplit_once('-').map_or("", |(slot, _)| slot);
+            let is_ours = name.starts_with(&format!("{id}-"))
+                || old.instances.iter().any(|it| it.slot.id == slot)
+                || site.driver.address(&name)?.and_then(|it| it.cluster).as_deref() == Some(id);
+            if is_ours {
+                site.driver.stop(&name)?;
+                next = next.abandoning(&name);
+            }
+        }
+        site.runtime.block_on(async {
+            let mut transaction = site.database.begin().await?;
+            claim_addresses(site, &mut transaction, &old, &mut next).await?;
+            transaction.put(&next).await?;
+            Ok::<_, crate::HostingError>(transaction.commit().await?)
+        })?;
+        self.reserve_unknown().map(drop)
+    }
+
+    pub(super) fn converge_service(&self, name: &str, keys: &[RecoveryKey]) -> Result<()> {
+        let service = Service { installation: self, name, recovery_keys: keys };
+        let pass = |monitor: &mut Monitor| service.reconcile(true, monitor);
+        self.converge(pass, |report| (report.overall == Overall::Converged).then_some(()))
+    }
+
+    pub(super) fn converge_tenant(&self, id: &str) -> RestoreOutcome {
+        let pass = |monitor: &mut Monitor| {
+            let report = tenant::reconcile(self, id, true, Recipient::Unchanged, monitor)?;
+            report.ok_or_else(|| invalid("the cluster is deleted"))
+        };
+        let outcome = |report: &Report| match &report.advice {
+            _ if report.backup.is_none() => Some(RestoreOutcome::Failed(
+                "it has no backup, and starts again as an uninitialized cluster".into(),
+            )),
+            _ if report.overall == Overall::Converged => Some(RestoreOutcome::Restored),
+            _ if report.slots.is_empty() && !report.pause.is_zero() && report.problem.is_none() => {
+                Some(RestoreOutcome::Restored)
+            }
+            Some(_) => Some(RestoreOutcome::WaitsForCustomer),
+            None => None,
+        };
+        self.converge(pass, outcome)
+            .unwrap_or_else(|error| RestoreOutcome::Failed(error.to_string()))
+    }
+
+    /// Runs passes until `outcome` has one.
+    pub(super) fn converge<T>(
+        &self,
+        pass: impl Fn(&mut Monitor) -> Result<Report>,
+        mut outcome: impl FnMut(&Report) -> Option<T>,
+    ) -> Result<T> {
+        let (start, mut monitor, mut failing) = (Instant::now(), Monitor::default(), None);
+        monitor.unknown = self.census()?;
+        loop {
+            let (pause, problem) = match pass(&mut monitor) {
+                Ok(report) => match outcome(&report) {
+                    Some(outcome) => return Ok(outcome),
+                    None => (report.pause, report.problem.map(|it| it.error)),
+                },
+                Err(error) => (TICK, Some(error)),
+            };
+            failing = problem.as_ref().map(|_| failing.unwrap_or_else(Instant::now));
+            if start.elapsed() > TIMEOUT || failing.is_some_and(|it| it.elapsed() > PATIENCE) {
+                return Err(problem.unwrap_or_else(|| invalid("the HSMs did not become healthy")));
+            }
+            std::thread::sleep(pause);
+        }
+    }
+}

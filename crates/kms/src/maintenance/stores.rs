@@ -1,0 +1,107 @@
+//! Connects custom key stores, and keeps their states true.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use casemate_aws_wire::Result;
+use casemate_sdk::{Attributes, Client, Credentials, Refusal};
+use tokio::task::JoinSet;
+
+use super::report;
+use crate::hsm::{Clusters, kmsuser};
+use crate::model::records::{ConnectionState, Location, Store};
+use crate::state::Kms;
+
+const WATCH_INTERVAL: Duration = Duration::from_secs(60);
+
+impl Kms {
+    /// Uses each connected store, so that one whose password a restore has changed becomes `FAILED`
+    /// before a customer needs it.
+    pub(super) async fn watch_connected_stores(self: Arc<Self>) {
+        loop {
+            report(self.probe_connected_stores().await);
+            tokio::time::sleep(WATCH_INTERVAL).await;
+        }
+    }
+
+    async fn probe_connected_stores(self: &Arc<Self>) -> Result<()> {
+        let mut stores = self.database.all::<Store>().await?;
+        stores.retain(|store| store.state == ConnectionState::Connected);
+        let mut probes = JoinSet::new();
+        for Store { id, .. } in stores {
+            let kms = Arc::clone(self);
+            probes.spawn(async move {
+                let location = Location::Store(id);
+                let probe = |client: &Client| client.count(Attributes::new().id(b"kms-probe"));
+                // The first failure may only have ended a session from before the restore.
+                if kms.hsms.call(&location, probe).await.is_err()
+                    && let Err(error) = kms.hsms.call(&location, probe).await
+                {
+                    tracing::debug!(?location, %error, "a custom key store does not answer");
+                }
+            });
+        }
+        probes.join_all().await;
+        Ok(())
+    }
+
+    pub(super) async fn connect_store(self: Arc<Self>, store: Store) -> Result<()> {
+        let (id, password) = (store.id.clone(), store.password.clone());
+        let account = store.account.clone();
+        let next = store.next_password.clone().unwrap_or_else(|| password.clone());
+        let old = kmsuser(&self.secrets, &id, &password).await?;
+        let new = kmsuser(&self.secrets, &id, &next).await?;
+        let failure =
+            self.hsms.control_plane(move |it| rotate_password(it, &store, &old, &new)).await?;
+        let finish = |store: &mut Store| {
+            // The customer supplied another password meanwhile.
+            if store.password != password {
+                return;
+            }
+            if failure.is_none() {
+                (store.password, store.next_password) = (next, None);
+            }
+            if store.state == ConnectionState::Connecting {
+                store.state =
+                    failure.map_or(ConnectionState::Connected, |_| ConnectionState::Failed);
+                store.error_code = failure.map(Into::into);
+            }
+        };
+        self.database.update_for(&account, &id, finish).await?;
+        Ok(())
+    }
+}
+
+/// Changes the password of `kmsuser`. Returns the `ConnectionErrorCode` on failure.
+fn rotate_password(
+    clusters: &dyn Clusters,
+    store: &Store,
+    old: &Credentials,
+    new: &Credentials,
+) -> Result<Option<&'static str>> {
+    let attached = match clusters.describe(&store.account, &store.region, &store.cluster_id)? {
+        None => return Ok(Some("CLUSTER_NOT_FOUND")),
+        Some(cluster) if cluster.active_zones == 0 => {
+            return Ok(Some("INSUFFICIENT_CLOUDHSM_HSMS"));
+        }
+        Some(_) => clusters.attach(&store.id, &store.cluster_id),
+    };
+    let Ok(client) = attached else { return Ok(Some("NETWORK_ERRORS")) };
+    let changed = match client.login(old) {
+        Ok(()) => client.change_password(old.password(), new.password()),
+        // An interrupted attempt may have changed it already.
+        Err(error) if error.refusal() == Some(Refusal::PasswordIncorrect) => client.login(new),
+        Err(error) => Err(error),
+    };
+    Ok(changed.and_then(|()| client.logout()).err().map(|error| {
+        tracing::warn!(store = store.id, %error, "cannot connect a custom key store");
+        match error.refusal() {
+            Some(
+                Refusal::PasswordIncorrect | Refusal::PasswordLength | Refusal::LogInDelayed(_),
+            ) => "INVALID_CREDENTIALS",
+            Some(Refusal::UserLocked) => "USER_LOCKED_OUT",
+            None | Some(Refusal::ClientCertificateRequired) => "NETWORK_ERRORS",
+            Some(_) => "INTERNAL_ERROR",
+        }
+    }))
+}
