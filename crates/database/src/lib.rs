@@ -39,7 +39,7 @@ pub use schema::{Migration, Schema};
 pub use secrets::{Encrypted, SecretCipher, Secrets};
 pub use transaction::Transaction;
 pub use transfer::{Entry, Export, Import, Since};
-pub use views::{View, Views};
+pub use views::{Sorted, View, Views};
 
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)

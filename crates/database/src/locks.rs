@@ -122,6 +122,13 @@ impl Database {
         Box::pin(within(LOCK_DEADLINE, "waiting for the write lock", begin)).await
     }
 
+    /// A connection that is in no transaction, but whose owner may need another like a writer.
+    pub(crate) async fn mock_writer(&self) -> Result<Writer> {
+        let permit = async { Ok(Arc::clone(&self.shared.queues.writers).acquire_owned().await) };
+        let turn = Box::new(within(LOCK_DEADLINE, "waiting for a connection", permit).await?);
+        Ok(Writer { connection: self.shared.pool.acquire().await?, _turn: turn })
+    }
+
     /// Commits, and notes for [`Self::state`] whether the database accepts writes.
     pub(crate) async fn commit(&self, writer: &mut Writer) -> Result<()> {
         let result = writer.connection.commit().await;

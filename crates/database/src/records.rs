@@ -154,6 +154,17 @@ impl Database {
         rows.iter().map(|row| row.text(0).map(String::from)).collect()
     }
 
+    /// The records outside `scope` whose JSON contains `word`, in id order. The database reads the
+    /// whole table.
+    pub async fn mentioning<R: Record>(&self, word: &str, scope: &str) -> Result<Vec<R>> {
+        let quoted = serde_json::to_string(word)?;
+        let (condition, value) =
+            (self.shared.pool.dialect.contains)(2, &quoted[1..quoted.len() - 1]);
+        let select =
+            format!("SELECT body FROM {} WHERE scope <> $1 AND {condition} ORDER BY id", R::TABLE);
+        decode(self.read(Statement::new(select).text(scope).text(&value)).await?)
+    }
+
     /// Up to `limit` records of any scope whose ids sort after `after`.
     pub async fn scan<R: Record>(&self, after: &str, limit: usize) -> Result<Vec<R>> {
         let select = Statement::new(format!(

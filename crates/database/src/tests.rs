@@ -51,6 +51,17 @@ async fn a_dropped_transaction_changes_nothing() {
 }
 
 #[tokio::test]
+async fn a_rehearsal_neither_waits_nor_writes() {
+    let (_directory, database, _) = front_ends().await;
+    let _held = database.begin().await.unwrap();
+    let mut rehearsal = database.rehearse().await.unwrap();
+    rehearsal.put(&Counter(1)).await.unwrap();
+    rehearsal.delete::<Counter>("only").await.unwrap();
+    rehearsal.commit().await.unwrap();
+    assert_eq!(database.get("only").await.unwrap(), Some(Counter(0)));
+}
+
+#[tokio::test]
 async fn a_write_invalidates_the_caches_of_both_front_ends() {
     let (_directory, first, second) = front_ends().await;
     let caches =

@@ -21,8 +21,21 @@ impl Database {
 
     async fn transaction(&self, exclude: Exclude<'_>) -> Result<Transaction> {
         let writer = self.writer(Purpose::Write, exclude).await?;
-        let seals = matches!(exclude, Exclude::Everyone);
-        Ok(Transaction { writer, database: self.clone(), changes: Vec::new(), seals })
+        let mode =
+            if matches!(exclude, Exclude::Everyone) { Mode::Exclusive } else { Mode::Account };
+        Ok(Transaction { writer, database: self.clone(), changes: Vec::new(), mode })
+    }
+
+    /// A transaction that takes no lock and ignores writes. Running a request's code with it first
+    /// refuses a request that is unauthorized or invalid before it can delay any writer.
+    pub async fn rehearse(&self) -> Result<Transaction> {
+        let writer = Box::pin(self.mock_writer()).await?;
+        Ok(Transaction {
+            writer,
+            database: self.clone(),
+            changes: Vec::new(),
+            mode: Mode::Rehearsal,
+        })
     }
 
     /// Inserts or replaces one record, excluding every other writer.
@@ -68,9 +81,16 @@ pub struct Transaction {
     writer: Writer,
     database: Database,
     changes: Vec<Change>,
-    /// Whether it adds a revision itself. Operator commands exit before the next poll, and front
-    /// ends of release 0.3.0 see only sealed changes.
-    seals: bool,
+    mode: Mode,
+}
+
+#[derive(PartialEq)]
+enum Mode {
+    /// It also seals its changes. Operator commands exit before the next poll, and front ends of
+    /// release 0.3.0 see only sealed changes.
+    Exclusive,
+    Account,
+    Rehearsal,
 }
 
 impl Transaction {
@@ -127,6 +147,9 @@ impl Transaction {
     /// Also excludes the transactions that lock `name`, for records that accounts share. Locks
     /// must always be taken in the same order.
     pub async fn lock(&mut self, name: &str) -> Result<()> {
+        if self.mode == Mode::Rehearsal {
+            return Ok(());
+        }
         match self.database.engine() {
             Engine::Sqlite => Ok(()),
             Engine::Postgres => {
@@ -147,6 +170,9 @@ impl Transaction {
     }
 
     async fn upsert(&mut self, change: Change, body: String) -> Result<()> {
+        if self.mode == Mode::Rehearsal {
+            return Ok(());
+        }
         let Change { table, id, scope } = &change;
         let upsert = Statement::new(format!(
             "INSERT INTO {table} (id, scope, body) VALUES ($1, $2, $3) ON CONFLICT (id) DO UPDATE \
@@ -182,6 +208,9 @@ impl Transaction {
         condition: &str,
         value: &str,
     ) -> Result<()> {
+        if self.mode == Mode::Rehearsal {
+            return Ok(());
+        }
         let delete =
             Statement::new(format!("DELETE FROM {table} WHERE {condition} RETURNING id, scope"));
         for row in self.writer.connection.fetch(delete.text(value)).await? {
@@ -196,11 +225,14 @@ impl Transaction {
 
     /// Makes the writes durable, and invalidates this process's caches before it returns.
     pub async fn commit(mut self) -> Result<()> {
+        if self.mode == Mode::Rehearsal {
+            return Ok(());
+        }
         let connection = &mut self.writer.connection;
         if self.changes.is_empty() {
             return connection.rollback().await;
         }
-        if self.seals {
+        if self.mode == Mode::Exclusive {
             Box::pin(journal::seal(connection, &self.changes)).await?;
         } else {
             journal::append(connection, &self.changes).await?;

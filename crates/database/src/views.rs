@@ -27,6 +27,40 @@ pub trait View: Clone + Default + Send + Sync + 'static {
     fn remove(&mut self, id: &str);
 }
 
+/// The records themselves.
+pub struct Sorted<R>(BTreeMap<Arc<str>, Arc<R>>);
+
+impl<R> Sorted<R> {
+    /// In id order.
+    pub fn records(&self) -> impl ExactSizeIterator<Item = &R> + Clone {
+        self.0.values().map(Arc::as_ref)
+    }
+}
+
+impl<R> Default for Sorted<R> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<R> Clone for Sorted<R> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<R: Record + 'static> View for Sorted<R> {
+    type Record = R;
+
+    fn insert(&mut self, record: R) {
+        self.0.insert(record.id().into(), Arc::new(record));
+    }
+
+    fn remove(&mut self, id: &str) {
+        self.0.remove(id);
+    }
+}
+
 struct Scope<V> {
     state: Mutex<State<V>>,
     /// Lets one update run at a time. It keeps a load that was cancelled, for the next caller.
