@@ -42,7 +42,13 @@ impl PageRequest {
         let more = items.len() > self.limit;
         items.truncate(self.limit);
         let last = items.last().filter(|_| more).map(key);
-        (items, last.map(|key| BASE64_URL_SAFE_NO_PAD.encode(format!("{TOKEN_PREFIX}{key}"))))
+        (items, last.as_deref().map(Self::token))
+    }
+
+    /// The token of the page that follows the item with this key.
+    #[must_use]
+    pub fn token(key: &str) -> String {
+        BASE64_URL_SAFE_NO_PAD.encode(format!("{TOKEN_PREFIX}{key}"))
     }
 }
 

@@ -67,6 +67,8 @@ pub(crate) struct Tls {
 pub(crate) struct Limits {
     /// Per account and service. Zero means no limit.
     pub(crate) requests_per_second: u32,
+    /// An account's share of all processors, for expensive calls. Zero means no limit.
+    pub(crate) cpu_percent: u8,
     pub(crate) connections: NonZeroU16,
     pub(crate) cache_staleness_seconds: NonZeroU32,
 }
@@ -75,6 +77,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             requests_per_second: 100,
+            cpu_percent: 5,
             connections: const { NonZeroU16::new(4096).unwrap() },
             cache_staleness_seconds: const { NonZeroU32::new(30).unwrap() },
         }

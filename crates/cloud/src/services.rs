@@ -23,6 +23,7 @@ pub(crate) fn start(backend: &Backend, events: &Events) -> Result<Services> {
     let staleness = Duration::from_secs(config.limits.cache_staleness_seconds.get().into());
     let mut gateway = Gateway::new(database.clone(), Arc::clone(&events.log), staleness);
 
+    gateway.limit_cpu(config.limits.cpu_percent);
     let rate = config.limits.requests_per_second;
     gateway.register(iam.clone(), rate);
     gateway.register(Arc::new(Sts(Arc::clone(iam))), rate);

@@ -106,7 +106,7 @@ impl Sessions {
         let mut sessions = self.database.all::<Session>().await?;
         sessions.retain(|session| session.expires <= now_millis());
         for batch in sessions.chunks(200) {
-            let mut transaction = self.database.begin().await?;
+            let mut transaction = self.database.begin_for(Session::TABLE).await?;
             for session in batch {
                 transaction.delete::<Session>(&session.id).await?;
             }
@@ -123,7 +123,7 @@ impl Sessions {
             access_key_version: caller.access_key_version,
             expires: now_millis() + lifetime,
         };
-        let mut transaction = self.database.begin().await?;
+        let mut transaction = self.database.begin_for(&session.access_key_id).await?;
         let mut others = transaction.list::<Session>(&session.scope()).await?;
         others.sort_by_key(|other| std::cmp::Reverse(other.expires));
         for oldest in others.iter().skip(SESSIONS_PER_KEY - 1) {
@@ -139,7 +139,18 @@ impl Sessions {
     }
 
     pub(crate) async fn end(&self, token: &Token) -> Result<()> {
-        Ok(self.database.delete::<Session>(&token.derive("session")).await?)
+        self.take(&token.derive("session")).await.map(drop)
+    }
+
+    /// Deletes a session or link, and returns it to one caller only.
+    async fn take(&self, id: &str) -> Result<Option<Session>> {
+        // An unknown id must not take a write lock.
+        let Some(found) = self.database.get::<Session>(id).await? else { return Ok(None) };
+        let mut transaction = self.database.begin_for(&found.access_key_id).await?;
+        let session = transaction.get(id).await?;
+        transaction.delete::<Session>(id).await?;
+        transaction.commit().await?;
+        Ok(session)
     }
 
     /// The signed-in principal with its current policies.
@@ -160,15 +171,7 @@ impl Sessions {
         token: &Token,
         origin: &Origin<'_>,
     ) -> Result<Option<Arc<Caller>>> {
-        let id = token.derive("link");
-        // An unknown link must not take the write lock.
-        if self.database.get::<Session>(&id).await?.is_none() {
-            return Ok(None);
-        }
-        let mut transaction = self.database.begin().await?;
-        let Some(link) = transaction.get::<Session>(&id).await? else { return Ok(None) };
-        transaction.delete::<Session>(&id).await?;
-        transaction.commit().await?;
+        let Some(link) = self.take(&token.derive("link")).await? else { return Ok(None) };
         self.caller(&link, origin).await
     }
 

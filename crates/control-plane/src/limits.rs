@@ -13,3 +13,6 @@ pub(crate) const SUBNETS_PER_VPC: usize = 200;
 pub(crate) const GROUPS_PER_REGION: usize = 500;
 /// Rules per security group and direction.
 pub(crate) const RULES_PER_DIRECTION: usize = 60;
+/// Members that one EC2 `Describe` call examines, with long texts counting more. A page of large
+/// resources has fewer than `MaxResults`, or none, and a `NextToken`.
+pub(crate) const DESCRIBED_MEMBERS: usize = 30_000;

@@ -8,9 +8,9 @@ use casemate_crypto::Secret;
 
 use crate::authentication::Iam;
 use crate::records::{AccessKey, Account, SESSIONS};
+use crate::sessions;
 
-/// Expired sessions are kept this long, so that their users get the expired-token error.
-const EXPIRED_KEPT_MILLIS: i64 = 3600 * 1000;
+const PAGE: usize = 200;
 
 /// An access key with its secret.
 pub struct Credentials {
@@ -73,7 +73,7 @@ impl Iam {
         if !validate::is_account(id) {
             return Err(Error::validation("An account id has 12 digits."));
         }
-        let mut transaction = self.database.begin().await?;
+        let mut transaction = self.database.begin_for(id).await?;
         if transaction.get::<Account>(id).await?.is_some() {
             return Err(Error::new("EntityAlreadyExists", format!("Account {id} already exists.")));
         }
@@ -90,22 +90,27 @@ impl Iam {
         credentials: &Credentials,
     ) -> Result<()> {
         let key = self.access_key(account, account, credentials).await?;
-        let mut transaction = self.database.begin().await?;
+        let mut transaction = self.database.begin_for(account).await?;
         if transaction.get::<Account>(account).await?.is_none() {
             return Err(Error::new("NoSuchEntity", format!("Account {account} does not exist.")));
         }
-        for scope in [account, SESSIONS] {
-            for old in transaction.list::<AccessKey>(scope).await? {
-                if old.owner == account {
-                    transaction.delete::<AccessKey>(&old.id).await?;
-                }
+        transaction.delete_scope::<AccessKey>(account).await?;
+        let mut after = String::new();
+        loop {
+            let page = transaction.page::<AccessKey>(SESSIONS, &after, PAGE).await?;
+            let Some(last) = page.last() else { break };
+            after.clone_from(&last.id);
+            for session in page.iter().filter(|session| session.owner == account) {
+                sessions::delete(&mut transaction, session).await?;
             }
         }
         if transaction.get::<AccessKey>(&key.id).await?.is_some() {
             return Err(Error::new("EntityAlreadyExists", "The access key id is in use."));
         }
         transaction.put(&key).await?;
-        Ok(transaction.commit().await?)
+        transaction.commit().await?;
+        // The command exits now, and a front end of release 0.3.0 sees only sealed changes.
+        Ok(self.database.journal_head().await.map(drop)?)
     }
 
     /// Marks calls signed with this key as made through `service`, such as `s3`, or unmarks them.
@@ -124,20 +129,25 @@ impl Iam {
             .ok_or_else(|| Error::new("NoSuchEntity", "The access key does not exist."))
     }
 
-    /// Deletes temporary credentials that expired more than an hour ago.
-    pub async fn delete_expired_sessions(&self) -> casemate_database::Result<()> {
-        let (cutoff, mut after) = (now_millis() - EXPIRED_KEPT_MILLIS, String::new());
+    /// Encrypts the secret of every access key under the key that is now in use, and returns
+    /// their number.
+    pub async fn reencrypt_secrets(&self) -> casemate_database::Result<usize> {
+        let (mut after, mut count) = (String::new(), 0);
         loop {
-            let page = self.database.page::<AccessKey>(SESSIONS, &after, 200).await?;
-            let Some(last) = page.last() else { return Ok(()) };
+            let page = self.database.scan::<AccessKey>(&after, PAGE).await?;
+            let Some(last) = page.last() else { return Ok(count) };
             after.clone_from(&last.id);
-            let mut transaction = self.database.begin().await?;
-            for key in page {
-                if key.session.is_some_and(|session| session.expires < cutoff) {
-                    transaction.delete::<AccessKey>(&key.id).await?;
-                }
+            for old in &page {
+                let context = AccessKey::secret_context(&old.id, &old.account, &old.owner);
+                let secret = self.secrets.reencrypt(&context, &old.secret).await?;
+                let replace = |key: &mut AccessKey| {
+                    if key.secret == old.secret {
+                        key.secret = secret;
+                    }
+                };
+                self.database.update_for(&old.account, &old.id, replace).await?;
             }
-            transaction.commit().await?;
+            count += page.len();
         }
     }
 }

@@ -5,14 +5,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use casemate_aws_wire::sigv4::{Signature, SigningKey};
 use casemate_aws_wire::{Error, Result};
 use casemate_crypto::{Secret, constant_time_eq, digest};
-use casemate_database::{Cache, Database, Evict, Record as _, Secrets};
+use casemate_database::{Cache, Database, Evict, Record as _, Secrets, Views};
 
 use crate::call::Origin;
 use crate::caller::Caller;
 use crate::directory::Directory;
 use crate::limits::LOOKUPS_PER_SECOND;
 use crate::rate::RateLimiter;
-use crate::records::{AccessKey, Entity, SCHEMA};
+use crate::records::{AccessKey, Account, SCHEMA};
+use crate::sessions;
 
 const CREDENTIALS_CACHED: usize = 50_000;
 const ACCOUNTS_CACHED: usize = 10_000;
@@ -68,7 +69,7 @@ pub struct Iam {
     pub(crate) database: Database,
     pub(crate) secrets: Secrets,
     credentials: Cache<Credential>,
-    directories: Cache<Directory>,
+    pub(crate) directories: Views<Directory>,
     lookups: RateLimiter,
 }
 
@@ -79,13 +80,14 @@ impl Iam {
         secrets: Secrets,
     ) -> casemate_database::Result<Arc<Self>> {
         database.migrate(&SCHEMA).await?;
+        database.migrate(&sessions::SCHEMA).await?;
         Ok(Arc::new(Self {
             credentials: Cache::new(
                 &database,
                 CREDENTIALS_CACHED,
                 &[(AccessKey::TABLE, Evict::Id)],
             ),
-            directories: Cache::new(&database, ACCOUNTS_CACHED, &[(Entity::TABLE, Evict::Scope)]),
+            directories: Views::new(&database, ACCOUNTS_CACHED),
             lookups: RateLimiter::new(LOOKUPS_PER_SECOND),
             database,
             secrets,
@@ -140,9 +142,14 @@ impl Iam {
         self.credentials.get_or_load(id, load).await?.ok_or_else(unrecognized)
     }
 
+    /// The directory of an account that a request names. Invented ids do not fill the cache.
     pub(crate) async fn directory(&self, account: &str) -> Result<Arc<Directory>> {
-        let load = || async { self.database.list(account).await.map(Directory::new).map(Some) };
-        self.directories.get_or_load(account, load).await?.ok_or_else(unrecognized)
+        if self.directories.cached(account).is_none()
+            && self.database.get::<Account>(account).await?.is_none()
+        {
+            return Ok(Arc::default());
+        }
+        Ok(self.directories.get(account).await?)
     }
 
     async fn resolve(&self, credential: &Credential, origin: &Origin<'_>) -> Result<Arc<Caller>> {
@@ -150,7 +157,7 @@ impl Iam {
             let message = "The security token included in the request is expired.";
             return Err(Error::new("ExpiredTokenException", message));
         }
-        let directory = self.directory(&credential.key.account).await?;
+        let directory = self.directories.get(&credential.key.account).await?;
         let mut derived = credential.derived();
         if let Some((source, caller)) = &derived.caller
             && source.as_ptr() == Arc::as_ptr(&directory)

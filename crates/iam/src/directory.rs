@@ -1,9 +1,10 @@
-//! One account's entities, from which callers are assembled.
+//! One account's entities in memory, which IAM's operations read and callers are assembled from.
 
-use std::collections::HashMap;
-use std::sync::{Arc, OnceLock};
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use casemate_aws_wire::{Error, Result};
+use casemate_database::{Record as _, View};
 
 use crate::builtin;
 use crate::caller::{Caller, CallerKind, Session};
@@ -37,28 +38,80 @@ impl Entry {
     }
 }
 
+/// It includes the built-in policies.
+#[derive(Clone)]
 pub(crate) struct Directory {
-    by_arn: HashMap<String, Arc<Entry>>,
-    by_unique_id: HashMap<String, Arc<Entry>>,
+    by_id: BTreeMap<Arc<str>, Arc<Entry>>,
+    by_arn: HashMap<Arc<str>, Arc<Entry>>,
+    by_unique_id: HashMap<Arc<str>, Arc<Entry>>,
+    /// The number of identities to which a policy is attached, by its ARN.
+    attachments: HashMap<Arc<str>, usize>,
+}
+
+impl Default for Directory {
+    fn default() -> Self {
+        static BUILT_IN: LazyLock<Directory> = LazyLock::new(|| {
+            let (by_arn, by_unique_id, attachments) = Default::default();
+            let mut directory =
+                Directory { by_id: BTreeMap::new(), by_arn, by_unique_id, attachments };
+            builtin::POLICIES.iter().for_each(|policy| directory.insert(policy.clone()));
+            directory
+        });
+        BUILT_IN.clone()
+    }
+}
+
+impl View for Directory {
+    type Record = Entity;
+
+    fn insert(&mut self, entity: Entity) {
+        for arn in &entity.attached {
+            *self.attachments.entry(arn.as_str().into()).or_default() += 1;
+        }
+        let entry = Arc::new(Entry { entity, parsed: OnceLock::new() });
+        self.by_id.insert(entry.entity.id().into(), Arc::clone(&entry));
+        self.by_arn.insert(entry.entity.arn().into(), Arc::clone(&entry));
+        self.by_unique_id.insert(entry.entity.unique_id.as_str().into(), entry);
+    }
+
+    fn remove(&mut self, id: &str) {
+        let Some(entry) = self.by_id.remove(id) else { return };
+        self.by_arn.remove(entry.entity.arn().as_str());
+        self.by_unique_id.remove(entry.entity.unique_id.as_str());
+        for arn in &entry.entity.attached {
+            match self.attachments.get_mut(arn.as_str()) {
+                Some(count) if *count > 1 => *count -= 1,
+                _ => drop(self.attachments.remove(arn.as_str())),
+            }
+        }
+    }
 }
 
 impl Directory {
-    pub(crate) fn new(entities: Vec<Entity>) -> Self {
-        let mut directory = Self { by_arn: HashMap::new(), by_unique_id: HashMap::new() };
-        for entity in entities.into_iter().chain(builtin::POLICIES.iter().cloned()) {
-            let entry = Arc::new(Entry { entity, parsed: OnceLock::new() });
-            directory.by_arn.insert(entry.entity.arn(), Arc::clone(&entry));
-            directory.by_unique_id.insert(entry.entity.unique_id.clone(), entry);
-        }
-        directory
-    }
-
     pub(crate) fn find(&self, arn: &str) -> Option<&Entity> {
         self.by_arn.get(arn).map(|entry| &entry.entity)
     }
 
+    /// The entity with this record id.
+    pub(crate) fn get(&self, id: &str) -> Option<&Entity> {
+        self.by_id.get(id).map(|entry| &entry.entity)
+    }
+
+    pub(crate) fn has_unique_id(&self, unique_id: &str) -> bool {
+        self.by_unique_id.contains_key(unique_id)
+    }
+
+    /// In the order of their record ids.
+    pub(crate) fn entities(&self) -> impl Iterator<Item = &Entity> {
+        self.by_id.values().map(|entry| &entry.entity)
+    }
+
+    pub(crate) fn attachments(&self, policy: &Entity) -> usize {
+        self.attachments.get(policy.arn().as_str()).copied().unwrap_or_default()
+    }
+
     fn managed<'a>(&self, arns: impl IntoIterator<Item = &'a String>) -> Result<Policies> {
-        let found = arns.into_iter().filter_map(|arn| self.by_arn.get(arn));
+        let found = arns.into_iter().filter_map(|arn| self.by_arn.get(arn.as_str()));
         Ok(found.map(|entry| entry.policies()).collect::<Result<Vec<_>>>()?.concat())
     }
 
@@ -74,9 +127,9 @@ impl Directory {
         if key.owner == key.account {
             return Ok(Some(caller));
         }
-        let Some(entry) = self.by_unique_id.get(&key.owner) else { return Ok(None) };
+        let Some(entry) = self.by_unique_id.get(key.owner.as_str()) else { return Ok(None) };
         let owner = &entry.entity;
-        let groups = owner.groups.iter().filter_map(|id| self.by_unique_id.get(id));
+        let groups = owner.groups.iter().filter_map(|id| self.by_unique_id.get(id.as_str()));
         for identity in groups.chain([entry]) {
             caller.policies.extend(identity.policies()?);
             caller.policies.extend(self.managed(&identity.entity.attached)?);

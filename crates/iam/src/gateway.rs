@@ -9,7 +9,11 @@ use casemate_database::Database;
 
 use crate::call::Call;
 use crate::event_log::EventLog;
+use crate::pacing::Pacer;
 use crate::rate::RateLimiter;
+
+/// Slows down a client that repeats throttled calls at once.
+const THROTTLING_DELAY: Duration = Duration::from_millis(50);
 
 /// The one region of IAM and STS, whichever a client signs for.
 const GLOBAL_REGION: &str = "us-east-1";
@@ -57,13 +61,19 @@ pub struct Gateway {
     database: Database,
     events: Arc<EventLog>,
     max_staleness: Duration,
+    pacer: Pacer,
 }
 
 impl Gateway {
     /// A gateway that refuses calls when its caches are unconfirmed for `max_staleness`.
     #[must_use]
     pub fn new(database: Database, events: Arc<EventLog>, max_staleness: Duration) -> Self {
-        Self { services: Vec::new(), database, events, max_staleness }
+        Self { services: Vec::new(), database, events, max_staleness, pacer: Pacer::new(0) }
+    }
+
+    /// Limits each account's expensive calls to this share of all processors. Zero means no limit.
+    pub fn limit_cpu(&mut self, percent: u8) {
+        self.pacer = Pacer::new(percent);
     }
 
     /// Adds a service with its limit of calls per second and account.
@@ -98,15 +108,25 @@ impl Gateway {
     pub async fn call(&self, name: &str, call: &Call<'_>) -> Result<Output> {
         let found = self.services.iter().find(|(service, _)| service.info().name == name);
         let (service, limiter) = found.ok_or_else(|| Error::unknown_operation(call.operation))?;
-        let translate = |error| service.info().translate(error);
-        self.check_health()
-            .and_then(|()| limiter.admit(&call.caller.account))
-            .map_err(translate)?;
+        let account = &call.caller.account;
+        let result = match self.check_health().and_then(|()| limiter.admit(account)) {
+            Ok(()) => self.pacer.run(account, call.operation, self.perform(&**service, call)).await,
+            Err(error) => Err(error),
+        };
+        if result.as_ref().is_err_and(|error| error.code == Error::throttled().code) {
+            Box::pin(tokio::time::sleep(THROTTLING_DELAY)).await;
+        }
+        result.map_err(|error| service.info().translate(error))
+    }
+
+    async fn perform(&self, service: &dyn Service, call: &Call<'_>) -> Result<Output> {
+        let name = service.info().name;
         let is_global = matches!(name, "iam" | "sts");
         let call = if is_global { &call.in_region(GLOBAL_REGION) } else { call };
         let mut recorder = Recorder { events: &self.events, service: name, call, outcome: None };
-        let result = service.call(call).await.map_err(translate);
-        recorder.outcome = Some(result.as_ref().map(drop).map_err(Error::clone));
+        let result = service.call(call).await;
+        let translate = |error: &Error| service.info().translate(error.clone());
+        recorder.outcome = Some(result.as_ref().map(drop).map_err(translate));
         result
     }
 }

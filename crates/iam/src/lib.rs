@@ -15,10 +15,12 @@ mod events;
 mod gateway;
 mod history;
 pub mod limits;
+mod pacing;
 pub mod policy;
 pub mod principals;
 mod rate;
 mod records;
+mod sessions;
 mod sts;
 
 pub use accounts::Credentials;

@@ -18,6 +18,19 @@ pub const INLINE_SIZE: usize = 10_240;
 pub const TRUST_POLICY_SIZE: usize = 4096;
 /// Characters of a session policy.
 pub const SESSION_POLICY_SIZE: usize = 2048;
+/// Unexpired sessions of one role or user.
+pub const SESSIONS_PER_PRINCIPAL: usize = 25_000;
+/// Unexpired sessions per account.
+pub const SESSIONS_PER_ACCOUNT: usize = 100_000;
+/// Bytes of the users, groups, roles or policies on one page of a list, approximately. A page of
+/// large ones has fewer items than `MaxItems`.
+pub const PAGE_BYTES: usize = 1024 * 1024;
+/// Microseconds of a front end's CPU time that a call may use without being charged against its
+/// account's share, `limits.cpu_percent`.
+pub const CPU_ALLOWANCE_MICROS: u64 = 250;
+/// Milliseconds of CPU time by which an account may exceed that share. Then its expensive
+/// operations wait, and are throttled if they would wait more than 5 seconds.
+pub const CPU_BURST_MILLIS: u64 = 500;
 /// Lookups of uncached access keys per second and client address, which bounds the queries that
 /// unauthenticated requests cause.
 pub const LOOKUPS_PER_SECOND: u32 = 200;

@@ -1,60 +1,105 @@
 //! Looks up the users and roles that policies and grants name. These queries bypass the cache,
 //! which may still hold the predecessor of a recreated principal.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use casemate_aws_wire::{Arn, Result};
-use casemate_database::Database;
+use casemate_database::{Database, Record};
+use serde::{Deserialize, Serialize};
 
 use crate::policy::{Principal, PrincipalIds};
 use crate::records::{Account, Entity, Kind};
 
-/// The unique id of the user or role that an ARN names. A session's ARN names its role.
-async fn unique_id(database: &Database, text: &str) -> Result<Option<String>> {
-    let Some(arn) = Arn::parse(text) else { return Ok(None) };
-    let segments: Vec<_> = arn.resource.split('/').collect();
-    let (kind, name) = match segments[..] {
-        ["user", .., name] => (Kind::User, name),
-        ["role", .., name] | ["assumed-role", name, _] => (Kind::Role, name),
-        _ => return Ok(None),
+/// An [`Entity`] without its documents and tags, for reading only.
+#[derive(Serialize, Deserialize)]
+struct Identity {
+    kind: Kind,
+    account: String,
+    name: String,
+    path: String,
+    unique_id: String,
+}
+
+impl Record for Identity {
+    const TABLE: &'static str = Entity::TABLE;
+
+    fn id(&self) -> String {
+        self.kind.key(&self.account, &self.name)
+    }
+
+    fn scope(&self) -> String {
+        self.account.clone()
+    }
+}
+
+/// The id of the record that an ARN names. A session's ARN names its role.
+fn record_id(arn: &str) -> Option<String> {
+    let arn = Arn::parse(arn)?;
+    match Vec::from_iter(arn.resource.split('/'))[..] {
+        ["user", .., name] => Some(Kind::User.key(arn.account, name)),
+        ["role", .., name] | ["assumed-role", name, _] => Some(Kind::Role.key(arn.account, name)),
+        _ => None,
+    }
+}
+
+async fn current_ids(database: &Database, arns: BTreeSet<&String>) -> Result<PrincipalIds> {
+    let wanted = BTreeSet::from_iter(arns.iter().filter_map(|arn| record_id(arn)));
+    let found = database.get_many::<Identity>(&Vec::from_iter(wanted)).await?;
+    let found = BTreeMap::from_iter(found.into_iter().map(|it| (it.id(), it)));
+    let bind = |arn: &String| {
+        let it = found.get(&record_id(arn)?)?;
+        let named = Arn::parse(arn)?.service == "sts"
+            || *arn == it.kind.arn(&it.account, &it.path, &it.name);
+        named.then(|| (arn.clone(), it.unique_id.clone()))
     };
-    let entity = database.get::<Entity>(&kind.key(arn.account, name)).await?;
-    Ok(entity.filter(|it| arn.service == "sts" || it.arn() == text).map(|it| it.unique_id))
+    Ok(PrincipalIds(arns.into_iter().filter_map(bind).collect()))
 }
 
 /// The current ids of those principals that are existing users or roles.
 pub async fn bind(database: &Database, principals: &[&Principal]) -> Result<PrincipalIds> {
-    let arns = BTreeSet::from_iter(principals.iter().filter_map(|principal| match principal {
+    let arns = principals.iter().filter_map(|principal| match principal {
         Principal::Arn(arn) => Some(arn),
         _ => None,
-    }));
-    let mut ids = PrincipalIds::default();
-    for arn in arns {
-        ids.0.extend(unique_id(database, arn).await?.map(|id| (arn.clone(), id)));
-    }
-    Ok(ids)
+    });
+    current_ids(database, arns.collect()).await
 }
 
-/// Whether the account, user or role exists. `ids` comes from [`bind`] with this principal.
-pub async fn exists(
+/// The index of the first account, user or role that does not exist. `ids` comes from [`bind`]
+/// with these principals.
+pub async fn first_missing(
     database: &Database,
-    principal: &Principal,
+    principals: &[&Principal],
     ids: &PrincipalIds,
-) -> Result<bool> {
-    Ok(match principal {
-        Principal::Everyone | Principal::External(_) => true,
-        Principal::Account(id) => database.get::<Account>(id).await?.is_some(),
-        Principal::Arn(arn) => ids.0.contains_key(arn) || arn.starts_with("arn:aws:sts:"),
-    })
+) -> Result<Option<usize>> {
+    let named = BTreeSet::from_iter(principals.iter().filter_map(|principal| match principal {
+        Principal::Account(id) => Some(id.clone()),
+        _ => None,
+    }));
+    let accounts = database.get_many::<Account>(&Vec::from_iter(named)).await?;
+    let accounts = BTreeSet::from_iter(accounts.iter().map(|account| &account.id));
+    Ok(principals.iter().position(|principal| match principal {
+        Principal::Everyone | Principal::External(_) => false,
+        Principal::Account(id) => !accounts.contains(id),
+        Principal::Arn(arn) => !ids.0.contains_key(arn) && !arn.starts_with("arn:aws:sts:"),
+    }))
 }
 
 /// The entries of `ids` whose user or role has been deleted.
 pub async fn deleted(database: &Database, ids: &PrincipalIds) -> Result<PrincipalIds> {
-    let mut deleted = PrincipalIds::default();
-    for (arn, id) in &ids.0 {
-        if unique_id(database, arn).await?.as_ref() != Some(id) {
-            deleted.0.insert(arn.clone(), id.clone());
-        }
-    }
-    Ok(deleted)
+    Ok(deleted_of_each(database, &[ids]).await?.pop().unwrap_or_default())
+}
+
+/// Like [`deleted`], for several bindings at once.
+pub async fn deleted_of_each(
+    database: &Database,
+    bindings: &[&PrincipalIds],
+) -> Result<Vec<PrincipalIds>> {
+    let current =
+        current_ids(database, bindings.iter().flat_map(|ids| ids.0.keys()).collect()).await?;
+    let deleted = |ids: &&PrincipalIds| {
+        let mut deleted = PrincipalIds::clone(ids);
+        deleted.0.retain(|arn, id| current.0.get(arn) != Some(id));
+        deleted
+    };
+    Ok(bindings.iter().map(deleted).collect())
 }

@@ -59,6 +59,10 @@ impl Kind {
         }
     }
 
+    pub(crate) fn arn(self, account: &str, path: &str, name: &str) -> String {
+        format!("arn:aws:iam::{account}:{}{path}{name}", self.noun().to_ascii_lowercase())
+    }
+
     /// The record id. Names are unique regardless of case.
     pub(crate) fn key(self, account: &str, name: &str) -> String {
         format!("{account}/{}/{name}", self.noun()).to_ascii_lowercase()
@@ -144,8 +148,7 @@ impl Entity {
     }
 
     pub(crate) fn arn(&self) -> String {
-        let kind = self.kind.noun().to_ascii_lowercase();
-        format!("arn:aws:iam::{}:{kind}{}{}", self.account, self.path, self.name)
+        self.kind.arn(&self.account, &self.path, &self.name)
     }
 
     /// The ARN and the user id of a session of this role.

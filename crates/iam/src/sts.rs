@@ -111,7 +111,7 @@ impl Sts {
         let mut key = self.0.access_key(account, owner, &credentials).await?;
         key.session =
             Some(Session { token_sha256: token_sha256(&token), issued, expires, ..session });
-        self.0.database.put(&key).await?;
+        self.0.store_session(&key).await?;
         Ok(json!({
             "AccessKeyId": key.id,
             "SecretAccessKey": credentials.expose_secret(),

@@ -1,9 +1,10 @@
-//! Concurrent key creations share transactions, because the database has one writer at a time.
+//! Concurrent key creations of an account share transactions, because it has one writer at a time.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use casemate_aws_wire::{Error, Result};
-use casemate_database::{Database, Transaction};
+use casemate_database::{Database, Record as _, Transaction};
 use tokio::sync::oneshot;
 
 use crate::errors::invalid_store_state;
@@ -17,6 +18,14 @@ pub(crate) enum Write {
 }
 
 impl Write {
+    fn lock_name(&self) -> &str {
+        match self {
+            // It is new and depends on nothing, so all accounts can share its transaction.
+            Self::Disposal(_) => Disposal::TABLE,
+            Self::NewKey { key, .. } => &key.account,
+        }
+    }
+
     async fn apply(&self, tx: &mut Transaction) -> Result<()> {
         match self {
             Self::Disposal(disposal) => Ok(tx.put(disposal).await?),
@@ -39,21 +48,28 @@ type Queued = (Write, oneshot::Sender<Result<()>>);
 #[derive(Clone)]
 pub(crate) struct GroupCommit {
     database: Database,
-    queue: Arc<Mutex<Vec<Queued>>>,
+    /// By the name of their lock.
+    queues: Arc<Mutex<HashMap<String, Vec<Queued>>>>,
 }
 
 impl GroupCommit {
     pub(crate) fn new(database: Database) -> Self {
-        Self { database, queue: Arc::default() }
+        Self { database, queues: Arc::default() }
+    }
+
+    fn queues(&self) -> MutexGuard<'_, HashMap<String, Vec<Queued>>> {
+        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns once `write` is durable.
     pub(crate) async fn write(&self, write: Write) -> Result<()> {
         let (sender, outcome) = oneshot::channel();
+        let account = write.lock_name().to_owned();
         {
-            let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut queues = self.queues();
+            let queue = queues.entry(account.clone()).or_default();
             if queue.is_empty() {
-                tokio::spawn(self.clone().flush());
+                tokio::spawn(self.clone().flush(account));
             }
             queue.push((write, sender));
         }
@@ -61,13 +77,13 @@ impl GroupCommit {
     }
 
     /// Commits everything that is queued by the time it has the write lock.
-    async fn flush(self) {
-        let begun = self.database.begin().await;
-        let group = std::mem::take(&mut *self.queue.lock().unwrap_or_else(PoisonError::into_inner));
+    async fn flush(self, account: String) {
+        let begun = self.database.begin_for(&account).await;
+        let group = self.queues().remove(&account).unwrap_or_default();
         let outcome = match begun {
             Ok(tx) => match apply_all(tx, &group).await {
                 Ok(tx) => tx.commit().await,
-                Err(_) => return self.commit_singly(group).await,
+                Err(_) => return self.commit_singly(&account, group).await,
             },
             Err(error) => Err(error),
         };
@@ -78,10 +94,10 @@ impl GroupCommit {
     }
 
     /// One refused write must not fail the rest of its group.
-    async fn commit_singly(&self, group: Vec<Queued>) {
+    async fn commit_singly(&self, account: &str, group: Vec<Queued>) {
         for (write, sender) in group {
             let commit = async {
-                let mut tx = self.database.begin().await?;
+                let mut tx = self.database.begin_for(account).await?;
                 write.apply(&mut tx).await?;
                 Ok(tx.commit().await?)
             };

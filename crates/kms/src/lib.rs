@@ -27,8 +27,10 @@ mod public_key;
 mod request;
 mod state;
 mod storage;
+mod stored_secrets;
 mod wire;
 
 pub use hsm::{Clusters, CustomerCluster};
 pub use inventory::{Inventory, InventoryEntry};
 pub use state::{Kms, Quotas};
+pub use stored_secrets::reencrypt_secrets;

@@ -1,12 +1,12 @@
 //! What one front end holds in memory.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use casemate_aws_wire::{Error, Result};
-use casemate_database::{Cache, Database, Evict, Record, Secrets};
+use casemate_database::{Cache, Database, Evict, Record, Secrets, Views};
 use casemate_iam::RateLimiter;
 use casemate_iam::policy::{Policy, PolicyKind};
 use serde::{Deserialize, Serialize};
@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::group_commit::GroupCommit;
 use crate::hsm::{Clusters, Pool};
 use crate::model::grant::Grant;
+use crate::model::grant_index::Grants;
 use crate::model::key::{Key, KeyState};
 use crate::model::records::{Alias, LastUse, SCHEMA};
 use crate::storage;
@@ -71,6 +72,8 @@ pub struct Kms {
     pub(crate) rsa_generation_rate: RateLimiter,
     pub(crate) search_rate: RateLimiter,
     keys: Cache<LoadedKey>,
+    /// Of the keys that have any. They outlast the entries of `keys`.
+    pub(crate) grants: Views<Grants>,
     aliases: Cache<Alias>,
     /// By document, because most keys of an account have the same policy.
     policies: Cache<Policy>,
@@ -82,8 +85,7 @@ pub(crate) struct LoadedKey {
     pub(crate) record: Key,
     pub(crate) arn: String,
     pub(crate) parsed_policy: Arc<Policy>,
-    /// By grantee principal.
-    pub(crate) grants: HashMap<String, Vec<Grant>>,
+    pub(crate) grants: Grants,
     pub(crate) use_recorded_at: AtomicI64,
 }
 
@@ -110,6 +112,7 @@ impl Kms {
             group_commit: GroupCommit::new(database.clone()),
             hsms: Pool::new(clusters, database.clone(), secrets.clone()),
             keys: Cache::new(&database, CACHED_KEYS, &key_rules),
+            grants: Views::new(&database, CACHED_KEYS),
             aliases: Cache::new(&database, CACHED_KEYS, &[(Alias::TABLE, Evict::Id)]),
             policies: Cache::new(&database, 1_024, &[]),
             write_rate: RateLimiter::new(quotas.writes_per_second),
@@ -136,11 +139,9 @@ impl Kms {
         let parsed_policy = self.policies.get_or_load(&record.policy, parse).await?;
         let parsed_policy =
             parsed_policy.ok_or_else(|| Error::internal("a stored key policy is malformed"))?;
-        let mut grants = HashMap::<_, Vec<_>>::new();
-        for grant in self.database.list::<Grant>(record_id).await? {
-            if let Some(grantee) = grant.terms.grantee_principal.clone() {
-                grants.entry(grantee).or_default().push(grant);
-            }
+        let mut grants = Grants::default();
+        if !self.database.search::<Grant>(record_id, "", &[], 1).await?.is_empty() {
+            grants.clone_from(&*self.grants.latest(record_id).await?);
         }
         let (arn, use_recorded_at) = (record.arn(), AtomicI64::new(0));
         Ok(Some(LoadedKey { record, arn, parsed_policy, grants, use_recorded_at }))
@@ -165,7 +166,7 @@ impl Kms {
         key: &Key,
         change: impl FnOnce(&mut Key) -> Result<()>,
     ) -> Result<Key> {
-        let mut tx = self.database.begin().await?;
+        let mut tx = self.database.begin_for(&key.account).await?;
         let mut key = storage::reload(&mut tx, key).await?;
         change(&mut key)?;
         storage::save_shared(&mut tx, &mut key).await?;

@@ -131,9 +131,8 @@ pub(crate) async fn remove(tx: &mut Transaction, mut key: Key) -> Result<()> {
     for alias in &key.aliases {
         tx.delete::<Alias>(&arn(&key.region, &key.account, alias)).await?;
     }
-    for grant in tx.list::<Grant>(&key.id()).await? {
-        remove_grant(tx, &grant.id).await?;
-    }
+    tx.delete_matching::<Retirable, Grant>(&key.id()).await?;
+    tx.delete_scope::<Grant>(&key.id()).await?;
     count(tx, &key, -1).await?;
     set_timer(tx, &mut key, None).await?;
     tx.delete::<LastUse>(&key.id()).await?;

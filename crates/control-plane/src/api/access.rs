@@ -1,7 +1,7 @@
 //! Ownership and authorization of clusters and backups.
 
 use casemate_aws_wire::{Result, Tags};
-use casemate_database::{Database, Record};
+use casemate_database::{Database, Record, Transaction};
 use casemate_iam::Call;
 use casemate_iam::policy::{Access, tag_context};
 
@@ -87,6 +87,18 @@ pub(super) fn owned<R: Resource>(
     record.check_policy(call, request_tags).map(|()| record)
 }
 
+/// Locks the caller's account only if the call on the record is authorized. The record can change
+/// meanwhile, so it must be authorized again.
+pub(super) async fn begin_authorized<R: Resource>(
+    database: &Database,
+    call: &Call<'_>,
+    id: &str,
+    request_tags: &Tags,
+) -> Result<Transaction> {
+    owned::<R>(call, id, database.get(id).await?, request_tags)?;
+    Ok(database.begin_for(&call.caller.account).await?)
+}
+
 /// Authorizes the call on a record and changes it atomically.
 pub(super) async fn modify<R: Resource>(
     database: &Database,
@@ -95,7 +107,7 @@ pub(super) async fn modify<R: Resource>(
     request_tags: &Tags,
     change: impl FnOnce(&mut R) -> Result<()>,
 ) -> Result<R> {
-    let mut transaction = database.begin().await?;
+    let mut transaction = begin_authorized::<R>(database, call, id, request_tags).await?;
     let mut record = owned(call, id, transaction.get(id).await?, request_tags)?;
     change(&mut record)?;
     transaction.put(&record).await?;

@@ -5,7 +5,7 @@ use casemate_iam::Call;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::access::{NO_TAGS, authorize, modify, owned, scope};
+use super::access::{NO_TAGS, authorize, begin_authorized, modify, owned, scope};
 use super::input::{self, Describe, Filter, Tag, invalid, require_state, wire_name};
 use super::output::{self, Shape};
 use super::{CloudHsm, sharing};
@@ -47,34 +47,43 @@ impl CloudHsm {
         let request: Describe = input::parse(call)?;
         authorize(call, call.operation, "*", NO_TAGS, NO_TAGS)?;
         let page = PageRequest::new(request.next_token.as_deref(), request.max_results, 50)?;
-        let backups = match request.shared {
-            Some(true) => self.shared_backups(call).await?,
-            _ => self.database.list(&scope(call)).await?,
+        let (shared, own);
+        let backups = if request.shared == Some(true) {
+            shared = self.shared_backups(call).await?;
+            Vec::from_iter(&shared)
+        } else {
+            own = self.backups.latest(&scope(call)).await?;
+            Vec::from_iter(own.records())
         };
-        let position = |backup: &Backup| {
+        let position = |backup: &&Backup| {
             let ascending = request.sort_ascending == Some(true);
             let rank = if ascending { backup.created } else { i64::MAX - backup.created };
             format!("{rank:020}{}", backup.id)
         };
-        let mut backups = request.filter(backups, FILTERS)?;
+        let mut backups = request.filter_borrowed(backups, FILTERS)?;
         backups.sort_by_cached_key(position);
         let mut listed = Vec::new();
         for backup in backups.into_iter().skip_while(|backup| position(backup) <= page.after) {
             if listed.len() > page.limit {
                 break;
             }
-            if request.shared == Some(true) || sharing::is_listed(call, &backup)? {
+            if request.shared == Some(true) || sharing::is_listed(call, backup)? {
                 listed.push(backup);
             }
         }
         let (backups, token) = page.select(listed, position);
-        call.reply(&Shape::page("Backups", backups.iter().map(output::backup).collect(), token))
+        call.reply(&Shape::page(
+            "Backups",
+            backups.into_iter().map(output::backup).collect(),
+            token,
+        ))
     }
 
     pub(super) async fn copy_backup(&self, call: &Call<'_>) -> Result<Output> {
         let CopyToRegion { backup_id, destination_region: region, tag_list } = input::parse(call)?;
         let tags = input::tag_map(tag_list.as_deref())?;
-        let mut transaction = self.database.begin().await?;
+        let mut transaction =
+            begin_authorized::<Backup>(&self.database, call, &backup_id, &tags).await?;
         let source: Backup = owned(call, &backup_id, transaction.get(&backup_id).await?, &tags)?;
         if !tags.is_empty() {
             authorize(call, "TagResource", "*", NO_TAGS, &tags)?;
@@ -83,9 +92,9 @@ impl CloudHsm {
         if region == call.region || !self.settings.serves(&region) {
             return Err(invalid("DestinationRegion must be another region of this installation."));
         }
-        let there = transaction.list::<Backup>(&regional_scope(&source.account, &region)).await?;
+        let there = self.backups.latest(&regional_scope(&source.account, &region)).await?;
         let copies =
-            there.iter().filter(|it| it.source.is_some() && it.state != BackupState::Deleted);
+            there.records().filter(|it| it.source.is_some() && it.state != BackupState::Deleted);
         input::check_quota(
             "backup copies per account and region",
             copies.count(),

@@ -6,7 +6,7 @@ use casemate_iam::Call;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::access::{NO_TAGS, modify, owned, scope};
+use super::access::{NO_TAGS, begin_authorized, modify, owned, scope};
 use super::clusters::require_not_deleted;
 use super::input::{self, check_quota, invalid, not_found};
 use super::{CloudHsm, output};
@@ -35,7 +35,8 @@ impl CloudHsm {
     pub(super) async fn create_hsm(&self, call: &Call<'_>) -> Result<Output> {
         let request: Create = input::parse(call)?;
         let id = &request.cluster_id;
-        let mut transaction = self.database.begin().await?;
+        let mut transaction =
+            begin_authorized::<Cluster>(&self.database, call, id, NO_TAGS).await?;
         let mut cluster: Cluster = owned(call, id, transaction.get(id).await?, NO_TAGS)?;
         require_not_deleted(&cluster)?;
         check_quota("HSMs per cluster", cluster.hsms.len(), HSMS_PER_CLUSTER)?;
@@ -74,6 +75,9 @@ impl CloudHsm {
         let address = address.map_err(|error| Error::validation(format!("IpAddress: {error}")))?;
         let shared_network =
             (!self.settings.private_networks).then_some(self.settings.provider_network);
+        if shared_network.is_some() {
+            transaction.lock(network::PROVIDER_POOL).await?;
+        }
         let wanted = InterfaceRequest {
             subnet: &subnet,
             groups: vec![cluster.security_group.clone()],

@@ -1,5 +1,6 @@
 //! Request members that several operations share, and the errors for rejecting them.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, HashSet};
 
 use casemate_aws_wire::{Error, Result, Tags, add_tags, validate};
@@ -158,15 +159,24 @@ pub(super) struct Describe {
 pub(super) type Filter<T> = (&'static str, fn(&T) -> String);
 
 impl Describe {
-    pub(super) fn filter<T>(&self, mut records: Vec<T>, known: &[Filter<T>]) -> Result<Vec<T>> {
+    pub(super) fn filter<T>(&self, records: Vec<T>, known: &[Filter<T>]) -> Result<Vec<T>> {
+        self.filter_borrowed(records, known)
+    }
+
+    pub(super) fn filter_borrowed<T, R: Borrow<T>>(
+        &self,
+        mut records: Vec<R>,
+        known: &[Filter<T>],
+    ) -> Result<Vec<R>> {
         for (name, wanted) in self.filters.iter().flatten() {
             let Some((_, field)) = known.iter().find(|(known, _)| known == name) else {
                 let names = known.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
                 return Err(invalid(format!("Unknown filter {name}. The filters are {names}.")));
             };
             let wanted: HashSet<_> = wanted.iter().map(|one| one.to_ascii_lowercase()).collect();
-            records
-                .retain(|it| wanted.is_empty() || wanted.contains(&field(it).to_ascii_lowercase()));
+            records.retain(|it| {
+                wanted.is_empty() || wanted.contains(&field(it.borrow()).to_ascii_lowercase())
+            });
         }
         Ok(records)
     }

@@ -15,25 +15,34 @@ mod tags;
 use std::sync::Arc;
 
 use casemate_aws_wire::{Error, Protocol};
-use casemate_database::Database;
+use casemate_database::{Database, Sorted, Views};
 use casemate_iam::{Call, Reply, Service, ServiceInfo};
 
 use self::probes::Probes;
 use crate::installation::Installation;
+use crate::model::Backup;
 use crate::settings::ApiSettings;
+
+const SCOPES_CACHED: usize = 10_000;
 
 /// Serves the `cloudhsmv2` API.
 pub struct CloudHsm {
     database: Database,
     settings: ApiSettings,
     probes: Probes,
+    backups: Views<Sorted<Backup>>,
 }
 
 impl CloudHsm {
     /// The database must have [`crate::model::SCHEMA`].
     #[must_use]
     pub fn new(database: Database, settings: ApiSettings, installation: Arc<Installation>) -> Self {
-        Self { database, settings, probes: Probes::new(installation) }
+        Self {
+            backups: Views::new(&database, SCOPES_CACHED),
+            database,
+            settings,
+            probes: Probes::new(installation),
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use casemate_iam::{Call, CallerKind, principals};
 use serde_json::json;
 
 use super::CloudHsm;
-use super::access::{NO_TAGS, Resource as _, context, modify, owned};
+use super::access::{NO_TAGS, Resource as _, context, modify, owned, scope};
 use super::input::{self, invalid, not_found, require_state};
 use super::output::Shape;
 use crate::limits::BACKUP_POLICY_SIZE;
@@ -142,7 +142,8 @@ impl CloudHsm {
         let account = call.caller.account.as_str();
         // One owner's expensive policies must not hide another owner's backups.
         let (mut shared, mut budgets) = (Vec::new(), BTreeMap::<String, Budget>::new());
-        for backup in self.database.all::<Backup>().await? {
+        for backup in self.database.mentioning::<Backup>(&call.caller.account, &scope(call)).await?
+        {
             let may_name_caller =
                 |policy: &String| policy.contains(account) || policy.contains("\\u");
             if backup.region != call.region

@@ -28,8 +28,8 @@ pub(super) async fn target(
     };
     let vpc = default_vpc(request, store).await;
     let in_vpc = |group: &SecurityGroup| vpc.as_ref().is_ok_and(|vpc| vpc.id == group.vpc_id);
-    let groups = store.list::<SecurityGroup>(&request.scope).await?;
-    let group = groups.into_iter().find(|group| in_vpc(group) && group.name == name);
+    let groups = request.groups().await?;
+    let group = groups.records().find(|group| in_vpc(group) && group.name == name).cloned();
     let id = group.as_ref().map_or(name, |group| &group.id).to_owned();
     match request.owned(&id, group) {
         Err(error) if error.code == SecurityGroup::NOT_FOUND => vpc.and(Err(error)),
@@ -48,12 +48,15 @@ pub(super) async fn create(request: &Request<'_>, store: &mut Transaction) -> Re
         None => default_vpc(request, store).await?.id,
     };
     let vpc = request.owned(&vpc_id, store.get(&vpc_id).await?)?;
-    let others = store.list::<SecurityGroup>(&request.scope).await?;
-    if others.iter().any(|other| other.vpc_id == vpc_id && other.name.eq_ignore_ascii_case(name)) {
+    let others = request.groups().await?;
+    if others
+        .records()
+        .any(|other| other.vpc_id == vpc_id && other.name.eq_ignore_ascii_case(name))
+    {
         let message = format!("The security group '{name}' already exists in {vpc_id}.");
         return Err(Error::new("InvalidGroup.Duplicate", message));
     }
-    if others.len() >= GROUPS_PER_REGION {
+    if others.records().len() >= GROUPS_PER_REGION {
         let message = format!("The quota of {GROUPS_PER_REGION} security groups is reached.");
         return Err(Error::new("SecurityGroupLimitExceeded", message));
     }
@@ -71,7 +74,7 @@ pub(super) async fn delete(request: &Request<'_>, store: &mut Transaction) -> Re
     require_unused(&id, clusters.iter().find(|it| it.security_group == id).map(|it| &it.id))?;
     let interfaces = store.list::<NetworkInterface>(&request.scope).await?;
     require_unused(&id, interfaces.iter().find(|it| it.groups.contains(&id)).map(|it| &it.id))?;
-    for other in store.list::<SecurityGroup>(&request.scope).await? {
+    for other in request.groups().await?.records() {
         let refers =
             other.id != id && other.rules.iter().any(|rule| rule.peer.group() == Some(&id));
         require_unused(&id, refers.then_some(&other.id))?;

@@ -2,6 +2,7 @@
 
 mod describe;
 mod groups;
+mod listing;
 mod request;
 mod resources;
 mod rules;
@@ -11,24 +12,31 @@ mod view;
 mod vpcs;
 
 use casemate_aws_wire::{Error, Protocol, Result};
-use casemate_database::{Database, Transaction};
+use casemate_database::{Database, Transaction, Views};
 use casemate_iam::{Call, Reply, Service, ServiceInfo};
 use serde_json::{Value, json};
 
-use self::request::Request;
+use self::request::{Cached, Request};
 use crate::settings::ApiSettings;
+
+const SCOPES_CACHED: usize = 10_000;
 
 /// Serves the EC2 API.
 pub struct Ec2 {
     database: Database,
     settings: ApiSettings,
+    cached: Cached,
 }
 
 impl Ec2 {
     /// The database must have [`crate::model::SCHEMA`].
     #[must_use]
     pub fn new(database: Database, settings: ApiSettings) -> Self {
-        Self { database, settings }
+        let cached = Cached {
+            groups: Views::new(&database, SCOPES_CACHED),
+            subnets: Views::new(&database, SCOPES_CACHED),
+        };
+        Self { database, settings, cached }
     }
 
     async fn write(&self, request: &Request<'_>, store: &mut Transaction) -> Result<Value> {
@@ -69,13 +77,14 @@ impl Service for Ec2 {
 
     fn call<'a>(&'a self, call: &'a Call<'a>) -> Reply<'a> {
         Box::pin(async move {
-            let request = Request::new(call)?;
+            let request = Request::new(call, &self.cached)?;
             if call.operation.starts_with("Describe") {
                 let result = self.describe(&request).await?;
                 request.stop_if_dry_run()?;
                 return call.reply(&result);
             }
-            let mut transaction = self.database.begin().await?;
+            self.write(&request, &mut self.database.rehearse().await?).await?;
+            let mut transaction = self.database.begin_for(&call.caller.account).await?;
             let result = self.write(&request, &mut transaction).await?;
             request.stop_if_dry_run()?;
             transaction.commit().await?;

@@ -1,7 +1,11 @@
 //! An EC2 call's parameters, and ownership and authorization of the resources that it names.
 
+use std::sync::Arc;
+
+use crate::network::{SecurityGroup, Subnet};
 use casemate_aws_wire::{Error, Params, Result, Tags, add_tags};
 use casemate_database::Transaction;
+use casemate_database::{Sorted, Views};
 use casemate_iam::Call;
 use casemate_iam::policy::{Access, tag_context};
 
@@ -78,7 +82,14 @@ pub(super) fn require_unused(id: &str, user: Option<&String>) -> Result<()> {
     Err(Error::new("DependencyViolation", format!("{id} cannot be deleted while {user} uses it.")))
 }
 
+/// The kinds of which an account can have too many to read for each call.
+pub(super) struct Cached {
+    pub(super) groups: Views<Sorted<SecurityGroup>>,
+    pub(super) subnets: Views<Sorted<Subnet>>,
+}
+
 pub(super) struct Request<'a> {
+    cached: &'a Cached,
     pub(super) call: &'a Call<'a>,
     pub(super) params: Params,
     /// The caller's account and region.
@@ -88,7 +99,7 @@ pub(super) struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    pub(super) fn new(call: &'a Call<'a>) -> Result<Self> {
+    pub(super) fn new(call: &'a Call<'a>, cached: &'a Cached) -> Result<Self> {
         let params = call.input.params()?;
         call.record_query(&params, PARAMETERS);
         let tags = match call.operation {
@@ -99,7 +110,7 @@ impl<'a> Request<'a> {
             _ => Tags::new(),
         };
         let scope = regional_scope(&call.caller.account, call.region);
-        Ok(Self { call, params, scope, tags: add_tags(Tags::new(), &tags)? })
+        Ok(Self { cached, call, params, scope, tags: add_tags(Tags::new(), &tags)? })
     }
 
     fn authorize(&self, operation: &str, arn: &str, tags: &Tags, keys: &Conditions) -> Result<()> {
@@ -175,6 +186,16 @@ impl<'a> Request<'a> {
             return Err(Error::new(range_error, "The block size must be between /16 and /28."));
         }
         Ok(cidr)
+    }
+
+    /// The caller's security groups as last committed, so without this call's writes.
+    pub(super) async fn groups(&self) -> Result<Arc<Sorted<SecurityGroup>>> {
+        Ok(self.cached.groups.latest(&self.scope).await?)
+    }
+
+    /// Likewise its subnets.
+    pub(super) async fn subnets(&self) -> Result<Arc<Sorted<Subnet>>> {
+        Ok(self.cached.subnets.latest(&self.scope).await?)
     }
 
     pub(super) fn stop_if_dry_run(&self) -> Result<()> {

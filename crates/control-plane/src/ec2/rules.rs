@@ -33,7 +33,7 @@ fn parse_traffic(permission: &Params) -> Result<Traffic> {
 /// One rule for each peer of a permission. `groups` are those of the same VPC.
 fn parse_permission(
     permission: &Params,
-    groups: &[SecurityGroup],
+    groups: &[&SecurityGroup],
     egress: bool,
 ) -> Result<Vec<Rule>> {
     let traffic = parse_traffic(permission)?;
@@ -63,8 +63,8 @@ async fn requested(
     egress: bool,
 ) -> Result<(SecurityGroup, Vec<Rule>)> {
     let group = groups::target(request, store).await?;
-    let mut peers = store.list::<SecurityGroup>(&request.scope).await?;
-    peers.retain(|peer| peer.vpc_id == group.vpc_id);
+    let all = request.groups().await?;
+    let peers = Vec::from_iter(all.records().filter(|peer| peer.vpc_id == group.vpc_id));
     let flat = request.params.get("IpProtocol").map(|_| &request.params);
     let mut rules = Vec::new();
     for permission in request.params.structures("IpPermissions").iter().chain(flat) {

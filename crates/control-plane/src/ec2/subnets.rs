@@ -27,8 +27,8 @@ pub(super) async fn create(request: &Request<'_>, store: &mut Transaction) -> Re
         let message = format!("The block {} is not within the VPC's {}.", cidr.0, vpc.cidr.0);
         return Err(Error::new("InvalidSubnet.Range", message));
     }
-    let mut others = store.list::<Subnet>(&request.scope).await?;
-    others.retain(|other| other.vpc_id == vpc.id);
+    let all = request.subnets().await?;
+    let others = Vec::from_iter(all.records().filter(|other| other.vpc_id == vpc.id));
     if let Some(other) = others.iter().find(|other| other.cidr.overlaps(cidr.0)) {
         let message = format!("The block {} overlaps {}.", cidr.0, other.id);
         return Err(Error::new("InvalidSubnet.Conflict", message));

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use casemate_aws_wire::Tags;
+use casemate_database::Sorted;
 use serde_json::{Value, json};
 
 use crate::network::{NetworkInterface, Peer, Rule, SecurityGroup, Subnet, Traffic, Vpc};
@@ -144,8 +145,8 @@ pub(super) fn rule(group: &SecurityGroup, rule: &Rule) -> Value {
     })
 }
 
-pub(super) fn interface(interface: &NetworkInterface, groups: &[SecurityGroup]) -> Value {
-    let own = groups.iter().filter(|group| interface.groups.contains(&group.id));
+pub(super) fn interface(interface: &NetworkInterface, groups: &Sorted<SecurityGroup>) -> Value {
+    let own = groups.records().filter(|group| interface.groups.contains(&group.id));
     let own: Vec<_> =
         own.map(|group| json!({ "groupId": group.id, "groupName": group.name })).collect();
     json!({

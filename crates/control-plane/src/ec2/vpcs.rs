@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::request::{Request, require_unused};
 use super::view;
-use crate::network::{self, Cidr, SecurityGroup, Subnet, Vpc};
+use crate::network::{self, Cidr, SecurityGroup, Vpc};
 use crate::settings::ApiSettings;
 
 const ATTRIBUTES: [&str; 3] =
@@ -63,9 +63,9 @@ async fn check_created(
 
 pub(super) async fn delete(request: &Request<'_>, store: &mut Transaction) -> Result<()> {
     let Vpc { id, .. } = request.target(store).await?;
-    let subnets = store.list::<Subnet>(&request.scope).await?;
-    require_unused(&id, subnets.iter().find(|it| it.vpc_id == id).map(|it| &it.id))?;
-    for group in store.list::<SecurityGroup>(&request.scope).await? {
+    let subnets = request.subnets().await?;
+    require_unused(&id, subnets.records().find(|it| it.vpc_id == id).map(|it| &it.id))?;
+    for group in request.groups().await?.records() {
         if group.vpc_id == id {
             require_unused(&id, (group.name != SecurityGroup::DEFAULT).then_some(&group.id))?;
             store.delete::<SecurityGroup>(&group.id).await?;

@@ -26,7 +26,7 @@ fn view(key: &AccessKey, owner: &Owner) -> Value {
 impl Iam {
     async fn authorized_owner<'a>(&self, call: &'a Call<'a>) -> Result<(Request<'a>, Owner)> {
         let account = &call.caller.account;
-        let request = Request::new(call, Kind::User, self.database.list(account).await?)?;
+        let request = Request::new(call, Kind::User, self.directories.latest(account).await?)?;
         let owner = match request.user_or_caller()? {
             Some(user) => Owner { id: user.unique_id, user_name: Some(user.name) },
             None => Owner { id: account.clone(), user_name: None },
@@ -38,7 +38,7 @@ impl Iam {
         let (_, owner) = self.authorized_owner(call).await?;
         let credentials = Credentials::generate();
         let key = self.access_key(&call.caller.account, &owner.id, &credentials).await?;
-        let mut transaction = self.database.begin().await?;
+        let mut transaction = self.database.begin_for(&call.caller.account).await?;
         let existing = transaction.count::<AccessKey>(&owner.id).await?;
         check_quota("AccessKeysPerUser", existing + 1, KEYS_PER_USER)?;
         transaction.put(&key).await?;
@@ -59,7 +59,7 @@ impl Iam {
     pub(super) async fn change_access_key(&self, call: &Call<'_>) -> Result<Value> {
         let (request, owner) = self.authorized_owner(call).await?;
         let id = request.params.required("AccessKeyId")?;
-        let mut transaction = self.database.begin().await?;
+        let mut transaction = self.database.begin_for(&call.caller.account).await?;
         let key = transaction.get::<AccessKey>(id).await?.filter(|key| key.owner == owner.id);
         let key = key.ok_or_else(|| missing("access key", id))?;
         if call.operation == "DeleteAccessKey" {

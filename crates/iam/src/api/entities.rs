@@ -31,11 +31,11 @@ pub(super) fn create(request: &Request<'_>) -> Result<Outcome> {
     if !entity.tags.is_empty() {
         request.authorize(&format!("Tag{noun}"), &entity.arn(), None)?;
     }
-    if request.all(kind).any(|other| other.id() == entity.id()) {
+    if request.directory.get(&entity.id()).is_some() {
         let message = format!("{noun} with name {name} already exists.");
         return Err(Error::new("EntityAlreadyExists", message).with_status(409));
     }
-    let existing = request.entities.iter().filter(|other| other.kind == kind).count();
+    let existing = request.all(kind).filter(|other| other.account == entity.account).count();
     check_quota(&format!("{}PerAccount", plural(kind)), existing + 1, ENTITIES_PER_KIND)?;
     if let Some(arn) = params.get("PermissionsBoundary").filter(|_| is_principal) {
         entity.boundary = Some(request.find(Kind::Policy, arn)?.arn());
@@ -87,7 +87,7 @@ pub(super) fn get(request: &Request<'_>) -> Result<Outcome> {
 pub(super) fn delete(request: &Request<'_>) -> Result<Outcome> {
     let entity = request.target()?;
     let arn = entity.arn();
-    let any = |test: &dyn Fn(&Entity) -> bool| request.entities.iter().any(test);
+    let any = |test: &dyn Fn(&Entity) -> bool| request.directory.entities().any(test);
     if !entity.inline.is_empty() || !entity.attached.is_empty() {
         return Err(conflict("Delete or detach the entity's policies first."));
     }
@@ -113,10 +113,9 @@ pub(super) fn list(request: &Request<'_>) -> Result<Outcome> {
         let other_scope = if entity.account == builtin::ACCOUNT { "Local" } else { "AWS" };
         entity.path.starts_with(prefix)
             && params.get("Scope") != Some(other_scope)
-            && (!only_attached || view::attachments(request, entity) > 0)
+            && (!only_attached || request.directory.attachments(entity) > 0)
     });
-    let items = selected.map(|entity| view::listed(request, entity));
-    request.page(&plural(request.kind), items).map(Outcome::Read)
+    request.entity_page(&plural(request.kind), selected).map(Outcome::Read)
 }
 
 pub(super) fn tag(request: &Request<'_>) -> Result<Outcome> {

@@ -15,7 +15,7 @@ fn named_user(request: &Request<'_>) -> Result<Entity> {
 pub(super) fn get(request: &Request<'_>) -> Result<Outcome> {
     let group = request.target()?;
     let members = request.all(Kind::User).filter(|user| user.groups.contains(&group.unique_id));
-    let mut result = request.page("Users", members.map(|user| view::listed(request, user)))?;
+    let mut result = request.entity_page("Users", members)?;
     result["Group"] = view::entity(request, &group);
     Ok(Outcome::Read(result))
 }
@@ -36,7 +36,5 @@ pub(super) fn remove_user(request: &Request<'_>) -> Result<Outcome> {
 pub(super) fn list_for_user(request: &Request<'_>) -> Result<Outcome> {
     let user = request.target()?;
     let groups = request.all(Kind::Group).filter(|group| user.groups.contains(&group.unique_id));
-    request
-        .page("Groups", groups.map(|group| view::listed(request, group)))
-        .map(Outcome::Read)
+    request.entity_page("Groups", groups).map(Outcome::Read)
 }

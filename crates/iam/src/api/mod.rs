@@ -1,5 +1,5 @@
-//! The IAM API. An operation on entities is a function over the account's records, which this
-//! module loads and stores.
+//! The IAM API. An operation on entities is a function over the account's directory, whose
+//! outcome this module stores.
 
 mod access_keys;
 mod entities;
@@ -106,7 +106,7 @@ impl Iam {
         let (kind, handler) = operation.ok_or_else(|| Error::unknown_operation(call.operation))?;
         let account = &call.caller.account;
         // Reads and refused calls end here, without the write lock.
-        let request = Request::new(call, kind, self.database.list(account).await?)?;
+        let request = Request::new(call, kind, self.directories.latest(account).await?)?;
         let trusted_ids = match (handler(&request)?, call.operation) {
             (Outcome::Read(result), _) => return Ok(result),
             (Outcome::Store(role, _), "CreateRole" | "UpdateAssumeRolePolicy") => {
@@ -114,8 +114,9 @@ impl Iam {
             }
             _ => None,
         };
-        let mut transaction = self.database.begin().await?;
-        let result = match handler(&Request::new(call, kind, transaction.list(account).await?)?)? {
+        let mut transaction = self.database.begin_for(account).await?;
+        let directory = self.directories.latest(account).await?;
+        let result = match handler(&Request::new(call, kind, directory)?)? {
             Outcome::Read(result) => result,
             Outcome::Store(mut entity, result) => {
                 entity.trusted_ids = trusted_ids.unwrap_or(entity.trusted_ids);

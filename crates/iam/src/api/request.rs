@@ -1,9 +1,15 @@
 //! An IAM call together with the entities of the caller's account.
 
+use std::sync::Arc;
+
 use casemate_aws_wire::{Error, PageRequest, Params, Result, Tags};
+use casemate_database::Record as _;
 use serde_json::{Value, json};
 
 use super::input::{removed_tag_keys, requested_tags};
+use super::view;
+use crate::directory::Directory;
+use crate::limits::PAGE_BYTES;
 use crate::policy::{Access, tag_context};
 use crate::records::{Entity, Kind};
 use crate::{Call, builtin};
@@ -61,26 +67,26 @@ pub(super) struct Request<'a> {
     pub(super) params: Params,
     /// The kind of entity that the operation acts on.
     pub(super) kind: Kind,
-    pub(super) entities: Vec<Entity>,
+    pub(super) directory: Arc<Directory>,
 }
 
 impl<'a> Request<'a> {
-    pub(super) fn new(call: &'a Call<'a>, kind: Kind, entities: Vec<Entity>) -> Result<Self> {
+    pub(super) fn new(call: &'a Call<'a>, kind: Kind, directory: Arc<Directory>) -> Result<Self> {
         let params = call.input.params()?;
         call.record_query(&params, PARAMETERS);
-        Ok(Self { call, params, kind, entities })
+        Ok(Self { call, params, kind, directory })
     }
 
     pub(super) fn all(&self, kind: Kind) -> impl Iterator<Item = &Entity> {
-        self.entities.iter().chain(&*builtin::POLICIES).filter(move |entity| entity.kind == kind)
+        self.directory.entities().filter(move |entity| entity.kind == kind)
     }
 
     /// Finds a policy by its ARN, or an identity by its name.
     pub(super) fn find(&self, kind: Kind, name: &str) -> Result<&Entity> {
-        let found = self.all(kind).find(|entity| match kind {
-            Kind::Policy => entity.arn() == name,
-            _ => entity.name.eq_ignore_ascii_case(name),
-        });
+        let found = match kind {
+            Kind::Policy => self.directory.find(name).filter(|entity| entity.kind == kind),
+            _ => self.directory.get(&kind.key(&self.call.caller.account, name)),
+        };
         found.ok_or_else(|| missing(kind.noun(), name))
     }
 
@@ -152,15 +158,37 @@ impl<'a> Request<'a> {
         self.call.authorize(&Access { context: &context, ..Access::new(&action, arn) })
     }
 
+    fn page_request(&self) -> Result<PageRequest> {
+        let limit = self.params.parsed("MaxItems")?.or(Some(100));
+        PageRequest::new(self.params.get("Marker"), limit, 1000)
+    }
+
+    /// One page of entities, given in the order of their record ids, as the list `member`.
+    pub(super) fn entity_page<'e>(
+        &self,
+        member: &str,
+        entities: impl Iterator<Item = &'e Entity>,
+    ) -> Result<Value> {
+        let (mut page, mut bytes) = (self.page_request()?, 0);
+        let later = entities.skip_while(|entity| entity.id() <= page.after);
+        let entities = Vec::from_iter(later.take(page.limit + 1));
+        let fitting = entities.iter().take_while(|entity| {
+            bytes += view::size(entity);
+            bytes <= PAGE_BYTES
+        });
+        page.limit = fitting.count().clamp(1, page.limit);
+        let (entities, marker) = page.select(entities, |entity| entity.id());
+        let items = Vec::from_iter(entities.into_iter().map(|entity| view::entity(self, entity)));
+        Ok(json!({ member: items, "IsTruncated": marker.is_some(), "Marker": marker }))
+    }
+
     /// One page of `(sort key, item)` pairs as the list `member`.
     pub(super) fn page(
         &self,
         member: &str,
         items: impl Iterator<Item = (String, Value)>,
     ) -> Result<Value> {
-        let limit = self.params.parsed("MaxItems")?.or(Some(100));
-        let page = PageRequest::new(self.params.get("Marker"), limit, 1000)?;
-        let (items, marker) = page.select(items, |(key, _)| key.clone());
+        let (items, marker) = self.page_request()?.select(items, |(key, _)| key.clone());
         let items: Vec<_> = items.into_iter().map(|(_, item)| item).collect();
         Ok(json!({ member: items, "IsTruncated": marker.is_some(), "Marker": marker }))
     }

@@ -16,17 +16,12 @@ pub(super) fn tag((key, value): (&String, &String)) -> Value {
     json!({ "Key": key, "Value": value })
 }
 
-pub(super) fn attachments(request: &Request<'_>, policy: &Entity) -> usize {
-    let arn = policy.arn();
-    request.entities.iter().filter(|entity| entity.attached.contains(&arn)).count()
-}
-
 /// Shows the deleted principals of the role's own account by their ids.
 fn trust_policy(request: &Request<'_>, role: &Entity) -> Option<String> {
     let mut deleted = role.trusted_ids.clone();
     deleted.0.retain(|arn, id| {
         Arn::parse(arn).is_some_and(|arn| arn.account == role.account)
-            && request.entities.iter().all(|entity| entity.unique_id != *id)
+            && !request.directory.has_unique_id(id)
     });
     Some(document(&deleted.substitute_in(role.trust_policy.as_ref()?)))
 }
@@ -50,14 +45,16 @@ pub(super) fn entity(request: &Request<'_>, entity: &Entity) -> Value {
     if entity.kind == Kind::Policy {
         let updated = entity.versions.by_id.values().map(|version| version.created).max();
         view["DefaultVersionId"] = json!(entity.versions.default);
-        view["AttachmentCount"] = json!(attachments(request, entity));
+        view["AttachmentCount"] = json!(request.directory.attachments(entity));
         view["IsAttachable"] = json!(true);
         view["UpdateDate"] = json!(updated.map(|time| Timestamp(time).iso8601()));
     }
     view
 }
 
-/// The sort key and view of an entity in a list.
-pub(super) fn listed(request: &Request<'_>, item: &Entity) -> (String, Value) {
-    (casemate_database::Record::id(item), entity(request, item))
+/// The approximate bytes of an entity's view.
+pub(super) fn size(entity: &Entity) -> usize {
+    let tags = entity.tags.iter().map(|(key, value)| 100 + key.len() + value.len());
+    let texts = entity.description.iter().chain([&entity.path, &entity.path]).map(String::len);
+    400 + tags.chain(texts).sum::<usize>() + 3 * entity.trust_policy.as_ref().map_or(0, String::len)
 }

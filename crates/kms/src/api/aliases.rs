@@ -62,7 +62,7 @@ async fn detach(request: &Request<'_>, arn: &str) -> Result<(Transaction, Alias,
     let alias = request.kms.database.get::<Alias>(arn).await?;
     let alias = alias.ok_or_else(|| not_found(format!("Alias {arn} is not found.")))?;
     let key = request.key(&alias.key_id).await?;
-    let mut tx = request.kms.database.begin().await?;
+    let mut tx = request.kms.database.begin_for(request.account()).await?;
     let mut key = storage::reload(&mut tx, &key).await?;
     ensure(key.aliases.remove(&alias.name), || {
         invalid_state(format!("{arn} was changed by another request."))
@@ -75,7 +75,7 @@ async fn detach(request: &Request<'_>, arn: &str) -> Result<(Transaction, Alias,
 pub(super) async fn create(request: &Request<'_>, input: Point) -> Result<Output> {
     let arn = authorize(request, &input.alias_name)?;
     let key = request.key(&input.target_key_id).await?;
-    let mut tx = request.kms.database.begin().await?;
+    let mut tx = request.kms.database.begin_for(request.account()).await?;
     ensure(tx.get::<Alias>(&arn).await?.is_none(), || {
         Error::new("AlreadyExistsException", format!("An alias with the name {arn} already exists"))
     })?;

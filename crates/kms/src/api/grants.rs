@@ -11,10 +11,10 @@ use super::aliases::check_alphabet;
 use crate::errors::{ensure, limit_exceeded, not_found, stop_dry_run};
 use crate::model::algorithms::Spec;
 use crate::model::grant::{
-    Constraints, Grant, GrantToken, GrantTokens, Retirable, Terms, is_grantable,
+    Constraints, Grant, GrantToken, GrantTokens, Retirable, Terms, is_grantable, service_scope,
 };
 use crate::model::key::Key;
-use crate::model::{path, root_arn};
+use crate::model::{arn, path, root_arn};
 use crate::request::{Permission, Request, page};
 use crate::storage;
 use crate::wire::{KeyId, Limit, Marker, Text, input};
@@ -134,12 +134,12 @@ async fn check_terms(request: &Request<'_>, key: &Key, terms: &Terms) -> Result<
     let names = Vec::from_iter(terms.grantee_principal.iter().chain(&terms.retiring_principal));
     let parse = |name: &&String| Principal::parse(name).ok_or_else(|| invalid_principal(name));
     let named = names.iter().map(parse).collect::<Result<Vec<_>>>()?;
-    let database = &request.kms.database;
-    let ids = principals::bind(database, &Vec::from_iter(&named)).await?;
-    for (name, principal) in names.into_iter().zip(&named) {
-        ensure(principals::exists(database, principal, &ids).await?, || invalid_principal(name))?;
+    let (database, named) = (&request.kms.database, Vec::from_iter(&named));
+    let ids = principals::bind(database, &named).await?;
+    match principals::first_missing(database, &named, &ids).await? {
+        Some(index) => Err(invalid_principal(names[index])),
+        None => Ok(ids),
     }
-    Ok(ids)
 }
 
 pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Output> {
@@ -162,7 +162,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     };
     let (region, key_id, key_arn) = (key.region.clone(), key.id.clone(), key.arn.clone());
     let grant = Grant { id, region, key_id, key_arn, created: now_millis(), terms, principal_ids };
-    let mut tx = request.kms.database.begin().await?;
+    let mut tx = request.kms.database.begin_for(&key.account).await?;
     storage::reload(&mut tx, &key).await?;
     let existing = tx.get::<Grant>(&grant.id).await?;
     if existing.is_none() {
@@ -185,8 +185,10 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
 
 async fn entries(request: &Request<'_>, grants: Vec<Grant>) -> Result<Vec<(String, Value)>> {
     let mut entries = Vec::new();
-    for Grant { id, key_arn, created, mut terms, principal_ids, .. } in grants {
-        let deleted = principals::deleted(&request.kms.database, &principal_ids).await?;
+    let bindings = Vec::from_iter(grants.iter().map(|grant| &grant.principal_ids));
+    let deleted = principals::deleted_of_each(&request.kms.database, &bindings).await?;
+    for (Grant { id, key_arn, created, mut terms, .. }, deleted) in grants.into_iter().zip(deleted)
+    {
         for name in terms.grantee_principal.iter_mut().chain(&mut terms.retiring_principal) {
             deleted.substitute(name);
         }
@@ -205,8 +207,15 @@ pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
     let filters =
         [input.grant_id.as_deref(), grantee.as_deref(), input.grantee_service_principal.as_deref()];
     let key = request.key(&input.key_id).await?;
-    let limit = if filters == [None; 3] { page.limit + 1 } else { usize::MAX };
-    let mut grants = request.kms.database.page::<Grant>(&key.id(), &page.after, limit).await?;
+    let (kms, limit) = (request.kms, page.limit + 1);
+    let mut grants: Vec<Grant> = match filters {
+        [Some(id), ..] => Vec::from_iter(kms.database.get(id).await?),
+        [_, Some(name), _] | [_, _, Some(name)] => {
+            kms.grants.latest(&key.id()).await?.to(name, &page.after).take(limit).cloned().collect()
+        }
+        _ => kms.database.page(&key.id(), &page.after, limit).await?,
+    };
+    grants.retain(|grant| grant.scope() == key.id());
     grants.retain(|Grant { id, terms, .. }| {
         let values = [
             Some(id.as_str()),
@@ -215,28 +224,40 @@ pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
         ];
         filters.iter().zip(values).all(|(filter, value)| filter.is_none() || *filter == value)
     });
-    grants.truncate(page.limit + 1);
     request.reply_page("Grants", &page, entries(request, grants).await?)
 }
 
 pub(super) async fn list_retirable(request: &Request<'_>, input: ListRetirable) -> Result<Output> {
     let page = page(&input.marker, input.limit, 50, 100)?;
     let is_own = |arn: &str| Arn::parse(arn).is_some_and(|arn| arn.account == request.account());
-    let (principal, limit) =
-        match (principal_arn(&input.retiring_principal)?, input.retiring_service_principal) {
-            (Some(arn), None) if is_own(&arn) => (arn, page.limit + 1),
+    let principal =
+        match (principal_arn(&input.retiring_principal)?, &input.retiring_service_principal) {
+            (Some(arn), None) if is_own(&arn) => arn,
             (Some(arn), None) => {
                 return Err(request.denied(&arn, "because it is in another account"));
             }
-            (None, Some(service)) => (service.0, usize::MAX),
+            (None, Some(service)) => service.0.clone(),
             _ => return Err(Error::validation("Specify exactly one retiring principal.")),
         };
     request.authorize_account(&principal, None, Permission::default())?;
-    let scope = path(request.call.region, &principal);
-    let mut grants = request.kms.database.page::<Retirable>(&scope, &page.after, limit).await?;
-    // All accounts share a service principal.
-    grants.retain(|grant| is_own(&principal) || is_own(&grant.0.key_arn));
-    let grants = grants.into_iter().take(page.limit + 1).map(|grant| grant.0).collect();
+    let (database, region, limit) = (&request.kms.database, request.call.region, page.limit + 1);
+    let (scope, after) = (path(region, &principal), &page.after);
+    let grants: Vec<Retirable> = if is_own(&principal) {
+        database.page(&scope, after, limit).await?
+    } else {
+        let own_keys = [arn(region, request.account(), "key/")];
+        let mut older: Vec<Retirable> = database
+            .get_many(&database.search::<Retirable>(&scope, after, &own_keys, limit).await?)
+            .await?;
+        older.retain(|grant| is_own(&grant.0.key_arn));
+        older.extend(
+            database
+                .page(&service_scope(request.account(), region, &principal), after, limit)
+                .await?,
+        );
+        older
+    };
+    let grants = grants.into_iter().map(|grant| grant.0).collect();
     request.reply_page("Grants", &page, entries(request, grants).await?)
 }
 
@@ -252,7 +273,8 @@ fn grant_not_found(id: &str) -> Error {
 
 async fn remove(request: &Request<'_>, grant: &Grant, dry_run: Option<bool>) -> Result<Output> {
     stop_dry_run(dry_run)?;
-    let mut tx = request.kms.database.begin().await?;
+    let owner = Arn::parse(&grant.key_arn).ok_or_else(|| Error::internal("a grant has no key"))?;
+    let mut tx = request.kms.database.begin_for(owner.account).await?;
     storage::remove_grant(&mut tx, &grant.id).await?;
     tx.commit().await?;
     request.reply_empty()

@@ -56,7 +56,7 @@ pub(super) async fn parameters(request: &Request<'_>, input: Parameters) -> Resu
     let (wrapping_key, valid_to) = (pair.hsm_object()?.clone(), now_millis() + DAY);
     let token = Blob::from(wrapping_key.id.clone().into_bytes());
 
-    let mut tx = request.kms.database.begin().await?;
+    let mut tx = request.kms.database.begin_for(request.account()).await?;
     let mut key = storage::reload(&mut tx, &key).await?;
     storage::dispose(&mut tx, wrapping_key.clone(), valid_to).await?;
     key.imports.push(ImportParameters { wrapping_key, algorithm, valid_to });
@@ -84,7 +84,7 @@ pub(super) async fn import(request: &Request<'_>, input: Import) -> Result<Outpu
     let mut material = Material { valid_to, ..unwrap(request.kms, &key, &input).await? };
     material.description = input.key_material_description.as_deref().map(Into::into);
 
-    let mut tx = request.kms.database.begin().await?;
+    let mut tx = request.kms.database.begin_for(request.account()).await?;
     let mut key = storage::reload(&mut tx, &key).await?;
     let checked = check_import(&mut key, &material, &input);
     match checked {
@@ -182,7 +182,7 @@ async fn install(tx: &mut Transaction, key: &mut Key, material: Material) -> Res
 pub(super) async fn delete(request: &Request<'_>, input: Delete) -> Result<Output> {
     let key = request.key(&input.key_id).await?;
     key.require_origin(&[Origin::External])?;
-    let mut tx = request.kms.database.begin().await?;
+    let mut tx = request.kms.database.begin_for(request.account()).await?;
     let mut key = storage::reload(&mut tx, &key).await?;
     let current = key.materials.last().map(|material| material.id.clone());
     let id = input.key_material_id.map(|id| id.0).or(current);

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use casemate_aws_wire::{Error, Output, Result, Tags, Timestamp, ids};
-use casemate_database::Record;
 use serde_json::json;
 
 use super::tags::{self, Tag};
@@ -13,6 +12,7 @@ use crate::group_commit::Write;
 use crate::model::algorithms::{Spec, Usage};
 use crate::model::grant::GrantTokens;
 use crate::model::key::{Key, Origin, Regions};
+use crate::model::{arn, path};
 use crate::request::{Permission, Request, page};
 use crate::wire::{KeyId, Limit, Marker, Text, Unsupported, enumeration, input};
 
@@ -157,9 +157,14 @@ pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
     request.authorize_operation()?;
     let own = input.resource_owners.is_none_or(|owners| owners.contains(&Owner::Own));
     let limit = if own { page.limit + 1 } else { 0 };
-    let keys = request.kms.database.page::<Key>(&request.scope(), &page.after, limit).await?;
-    let entry = |key: &Key| (key.id(), json!({ "KeyId": key.id, "KeyArn": key.arn() }));
-    request.reply_page("Keys", &page, keys.iter().map(entry))
+    let ids = request.kms.database.search::<Key>(&request.scope(), &page.after, &[], limit).await?;
+    let entry = |record_id: String| {
+        let (region, id) = record_id.split_once('/').unwrap_or_default();
+        let entry =
+            json!({ "KeyId": id, "KeyArn": arn(region, request.account(), &path("key", id)) });
+        (record_id, entry)
+    };
+    request.reply_page("Keys", &page, ids.into_iter().map(entry))
 }
 
 pub(super) async fn update_description(

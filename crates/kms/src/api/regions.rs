@@ -55,7 +55,7 @@ pub(super) async fn replicate(request: &Request<'_>, input: Replicate) -> Result
     };
     keys::authorize_creation(&there, &mut replica, bypass, policy_given).await?;
 
-    let mut tx = request.kms.database.begin().await?;
+    let mut tx = request.kms.database.begin_for(request.account()).await?;
     let mut primary = storage::reload(&mut tx, &primary).await?;
     let mut regions = regions_of_primary(&primary)?;
     ensure(region != regions.primary && regions.replicas.insert(region.into()), || {
@@ -84,7 +84,7 @@ pub(super) async fn update_primary(request: &Request<'_>, input: UpdatePrimary) 
     regions_of_primary(&old)?;
     let new = there.key_with(&old.id, Permission::with(&conditions)).await?;
 
-    let mut tx = request.kms.database.begin().await?;
+    let mut tx = request.kms.database.begin_for(request.account()).await?;
     let mut old = storage::reload(&mut tx, &old).await?;
     let mut regions = regions_of_primary(&old)?;
     storage::reload(&mut tx, &new).await?.require_enabled()?;

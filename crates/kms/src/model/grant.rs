@@ -1,6 +1,6 @@
 //! Grants, their constraints and their tokens.
 
-use casemate_aws_wire::{Error, Result, Tags, ids, validate};
+use casemate_aws_wire::{Arn, Error, Result, Tags, ids, validate};
 use casemate_iam::policy::PrincipalIds;
 use serde::{Deserialize, Serialize};
 
@@ -22,14 +22,21 @@ pub(crate) struct Grant {
 }
 record!(Grant, "kms_grants", |it| id: it.id.clone(), scope: path(&it.region, &it.key_id));
 
-/// A copy of a grant, listed under its retiring principal.
+/// A copy of a grant, listed under its retiring principal. All accounts share a service principal,
+/// so the key's account follows it, except in the copies that release 0.3.0 wrote.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Retirable(pub(crate) Grant);
 record!(Retirable, "kms_retirable_grants", |it| id: it.0.id.clone(), scope: {
-    let terms = &it.0.terms;
-    let principal = terms.retiring_principal.as_ref().or(terms.retiring_service_principal.as_ref());
-    path(&it.0.region, principal.map_or("", String::as_str))
+    let Grant { region, key_arn, terms, .. } = &it.0;
+    match &terms.retiring_service_principal {
+        Some(service) => service_scope(Arn::parse(key_arn).map_or("", |arn| arn.account), region, service),
+        None => path(region, terms.retiring_principal.as_deref().unwrap_or_default()),
+    }
 });
+
+pub(crate) fn service_scope(account: &str, region: &str, service: &str) -> String {
+    format!("{account}:{}", path(region, service))
+}
 
 /// Two named grants with equal terms are the same grant.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -84,7 +91,7 @@ impl Constraints {
         self
     }
 
-    fn accept(&self, context: &Tags) -> bool {
+    pub(super) fn accept(&self, context: &Tags) -> bool {
         self.equals.iter().all(|exact| exact == context)
             && self.subset.iter().flatten().all(|(key, value)| context.get(key) == Some(value))
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod algorithms;
 pub(crate) mod grant;
+pub(crate) mod grant_index;
 pub(crate) mod key;
 pub(crate) mod records;
 pub(crate) mod search;

@@ -11,6 +11,7 @@ use super::Request;
 use crate::errors::{ensure, limit_exceeded};
 use crate::limits::POLICY_BYTES_MAX;
 use crate::model::grant::{Grant, Terms};
+use crate::model::grant_index::Wanted;
 use crate::model::key::Key;
 use crate::model::root_arn;
 use crate::state::LoadedKey;
@@ -123,16 +124,19 @@ impl Request<'_> {
             return PrincipalMatch::None;
         }
         let operation = permission.action.unwrap_or(self.action).trim_start_matches("kms:");
-        let applies = |terms: &Terms| {
-            terms.permit(operation, permission.context)
-                && permission.new_grant.is_none_or(|child| terms.cover(child))
-        };
         let caller = self.call.caller;
+        // A session's user id is its role's id, a colon and the session name.
+        let principal_id = caller.user_id.split(':').next().unwrap_or_default();
+        let wanted = Wanted {
+            operation,
+            context: permission.context,
+            child: permission.new_grant,
+            principal_id,
+        };
         // The most specific name comes first.
         [&caller.arn, &caller.principal_arn, &root_arn(&caller.account)]
             .into_iter()
-            .flat_map(|name| key.grants.get(name).into_iter().flatten().map(move |it| (name, it)))
-            .filter(|(_, grant)| applies(&grant.terms))
+            .flat_map(|name| key.grants.permitting(name, &wanted).map(move |grant| (name, grant)))
             .map(|(name, grant)| self.matches_caller(name, grant))
             .find(|closeness| *closeness != PrincipalMatch::None)
             .unwrap_or_default()
@@ -162,11 +166,10 @@ impl Request<'_> {
         })?;
         let named = Vec::from_iter(policy.principals());
         let ids = principals::bind(&self.kms.database, &named).await?;
-        for principal in named {
-            ensure(principals::exists(&self.kms.database, principal, &ids).await?, || {
-                malformed("Policy contains a statement with one or more invalid principals.")
-            })?;
-        }
+        ensure(
+            principals::first_missing(&self.kms.database, &named, &ids).await?.is_none(),
+            || malformed("Policy contains a statement with one or more invalid principals."),
+        )?;
         let update = Permission::with(&[("kms:policyname", "default")]);
         let decision = self.call.decide(&Access {
             owner: Some(&key.account),

@@ -1,5 +1,6 @@
 //! From a `KeyId` member to a key that the caller may use.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use casemate_aws_wire::{Arn, Error, Result};
@@ -9,7 +10,7 @@ use casemate_iam::policy::Denial;
 use super::{Permission, Request};
 use crate::errors::{ensure, incorrect_key, key_not_found, not_found};
 use crate::model::algorithms::{Algorithm, Spec, Usage};
-use crate::model::grant::GrantTokens;
+use crate::model::grant::{Grant, GrantToken, GrantTokens};
 use crate::model::key::{KeyState, is_key_id};
 use crate::model::{arn, path};
 use crate::state::LoadedKey;
@@ -141,11 +142,26 @@ impl Request<'_> {
         let permission = Permission { alias, shown_as, ..permission };
         match self.authorize(&key, permission) {
             Err(denial) if !tokens.0.is_empty() => {
+                if !Box::pin(self.names_new_grant(&key, tokens)).await? {
+                    return Err(denial);
+                }
                 let key = Box::pin(self.kms.load_key(&key.id())).await?.ok_or(denial)?;
                 self.authorize(&key, permission).map(|()| Arc::new(key))
             }
             decision => decision.map(|()| key),
         }
+    }
+
+    /// Whether a token names a grant of `key` that is stored but not cached.
+    async fn names_new_grant(&self, key: &LoadedKey, tokens: &GrantTokens) -> Result<bool> {
+        let named =
+            tokens.0.iter().flat_map(GrantToken::ids).filter(|(key_id, _)| *key_id == key.id);
+        let ids = BTreeSet::from_iter(named.map(|(_, id)| id.to_owned()));
+        let stored = self.kms.database.get_many::<Grant>(&Vec::from_iter(ids)).await?;
+        let is_cached = |grant: &Grant| {
+            key.grants.get(&grant.id).is_some_and(|it| it.principal_ids == grant.principal_ids)
+        };
+        Ok(stored.iter().any(|grant| grant.key_arn == key.arn && !is_cached(grant)))
     }
 
     pub(crate) async fn usable_key(

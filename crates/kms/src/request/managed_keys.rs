@@ -1,6 +1,5 @@
 //! AWS managed keys (`alias/aws/SERVICE`), which are created on their first authorized use.
 
-use std::collections::HashMap;
 use std::sync::atomic::AtomicI64;
 
 use casemate_aws_wire::{Error, Result, now_millis};
@@ -8,6 +7,7 @@ use casemate_iam::policy::{Policy, PolicyKind};
 use serde_json::json;
 
 use super::Request;
+use crate::model::grant_index::Grants;
 use crate::model::key::{Key, Rotation};
 use crate::model::records::Alias;
 use crate::model::{arn, root_arn};
@@ -67,7 +67,7 @@ impl Request<'_> {
         Ok(Some(LoadedKey {
             arn: record.arn(),
             parsed_policy: parsed.into(),
-            grants: HashMap::new(),
+            grants: Grants::default(),
             use_recorded_at: AtomicI64::new(0),
             record,
         }))
@@ -79,7 +79,7 @@ impl Request<'_> {
         let mut key = future.clone();
         let alias = key.aliases.pop_first().unwrap_or_default();
         let material = self.kms.generate_material(&key).await?;
-        let mut tx = self.kms.database.begin().await?;
+        let mut tx = self.kms.database.begin_for(&key.account).await?;
         if tx.get::<Alias>(&arn(&key.region, &key.account, &alias)).await?.is_none() {
             storage::adopt(&mut tx, &material).await?;
             key.materials.push(material);

@@ -1,0 +1,197 @@
+//! Selectors, filters and pages of the `Describe` operations.
+
+use std::collections::BTreeSet;
+
+use casemate_aws_wire::{Error, PageRequest, Params, Result, validate};
+use casemate_iam::policy::{Budget, Wildcard};
+use serde_json::{Value, json};
+
+use crate::limits::DESCRIBED_MEMBERS;
+
+/// Items that one page examines.
+const MAX_EXAMINED: usize = 4_000;
+
+/// How a list of views is selected from and returned.
+pub(super) struct Listing {
+    /// The response member.
+    pub(super) member: &'static str,
+    /// List parameters with the member that each compares. The first member is the unique id.
+    pub(super) selectors: &'static [(&'static str, &'static str)],
+    pub(super) not_found: &'static str,
+    /// Members that are also filters: `vpcId` is the filter `vpc-id`.
+    pub(super) members: &'static [&'static str],
+    /// Other filters, with the path of their member.
+    pub(super) filters: &'static [(&'static str, &'static str)],
+}
+
+/// A resource whose view is built only if the page needs it.
+pub(super) trait Item {
+    /// Orders the list.
+    fn key(&self) -> (&str, &str);
+
+    /// A member of the view that is known without building it. All selectors must be.
+    fn member(&self, name: &str) -> Option<&str>;
+
+    fn view(&self) -> Value;
+}
+
+/// A view, and the name of its unique member.
+struct Viewed(Value, &'static str);
+
+impl Item for Viewed {
+    fn key(&self) -> (&str, &str) {
+        (self.member(self.1).unwrap_or_default(), "")
+    }
+
+    fn member(&self, name: &str) -> Option<&str> {
+        self.0[name].as_str()
+    }
+
+    fn view(&self) -> Value {
+        self.0.clone()
+    }
+}
+
+/// The values at a dotted path, through lists.
+fn values_at(view: &Value, path: &str) -> Vec<String> {
+    let (first, rest) = path.split_once('.').unwrap_or((path, ""));
+    match view {
+        Value::Null => Vec::new(),
+        Value::Array(items) => items.iter().flat_map(|item| values_at(item, path)).collect(),
+        Value::Object(_) => values_at(&view[first], rest),
+        Value::String(text) => vec![text.clone()],
+        scalar => vec![scalar.to_string()],
+    }
+}
+
+/// Approximates the cost of building and encoding a view.
+fn weight(view: &Value) -> usize {
+    1 + match view {
+        Value::Array(items) => items.iter().map(weight).sum(),
+        Value::Object(members) => members.values().map(weight).sum(),
+        Value::String(text) => text.len() / 128,
+        _ => 0,
+    }
+}
+
+enum Subject<'a> {
+    Tag(&'a str),
+    Path(&'static str),
+}
+
+struct Filter<'a> {
+    subject: Subject<'a>,
+    patterns: Vec<Wildcard>,
+}
+
+impl Filter<'_> {
+    fn matches(&self, value: &str, budget: &Budget) -> bool {
+        self.patterns.iter().any(|pattern| pattern.matches(value, budget))
+    }
+
+    fn accepts(&self, view: &Value, budget: &Budget) -> bool {
+        let values = match self.subject {
+            Subject::Path(path) => values_at(view, path),
+            Subject::Tag(key) => {
+                let mut tags = view["tagSet"].as_array().into_iter().flatten();
+                values_at(tags.find(|tag| tag["key"] == key).unwrap_or_default(), "value")
+            }
+        };
+        budget.spend(16) && values.iter().any(|value| self.matches(value, budget))
+    }
+
+    /// Removes the items that it refuses by a member known without their view.
+    fn narrow<T: Item>(&self, items: &mut Vec<&T>, budget: &Budget) {
+        let Subject::Path(path) = self.subject else { return };
+        // Neighbours often have the same value, as the rules of one group do.
+        let mut last = (None, true);
+        items.retain(|&item| {
+            let value = item.member(path);
+            if value != last.0 {
+                last = (value, value.is_none_or(|it| budget.spend(16) && self.matches(it, budget)));
+            }
+            last.1
+        });
+    }
+}
+
+impl Listing {
+    fn filter<'a>(&self, filter: &'a Params) -> Result<Filter<'a>> {
+        let (name, patterns) = (filter.required("Name")?, filter.strings("Value"));
+        validate::length("filter.values", patterns.concat().len(), 0..=8192)?;
+        let mut named = self.filters.iter().chain(&[("tag-key", "tagSet.key")]);
+        let path = named.find(|(filter, _)| *filter == name).map(|(_, path)| path).or_else(|| {
+            self.members.iter().find(|member| member.eq_ignore_ascii_case(&name.replace('-', "")))
+        });
+        let subject = name
+            .strip_prefix("tag:")
+            .map(Subject::Tag)
+            .or_else(|| path.copied().map(Subject::Path));
+        let subject =
+            subject.ok_or_else(|| Error::validation(format!("The filter '{name}' is invalid")))?;
+        Ok(Filter { subject, patterns: patterns.into_iter().map(Wildcard::new).collect() })
+    }
+
+    fn apply_selectors<T: Item>(&self, params: &Params, items: &mut Vec<&T>) -> Result<()> {
+        for (parameter, member) in self.selectors {
+            let wanted = BTreeSet::from_iter(params.strings(parameter));
+            if wanted.is_empty() {
+                continue;
+            }
+            items.retain(|item| item.member(member).is_some_and(|id| wanted.contains(id)));
+            let found = BTreeSet::from_iter(items.iter().filter_map(|item| item.member(member)));
+            if let Some(id) = wanted.difference(&found).next() {
+                return Err(Error::new(
+                    self.not_found,
+                    format!("The {parameter} '{id}' does not exist"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn select_views(
+        &self,
+        params: &Params,
+        views: impl Iterator<Item = Value>,
+    ) -> Result<Value> {
+        self.select(params, &Vec::from_iter(views.map(|view| Viewed(view, self.selectors[0].1))))
+    }
+
+    pub(super) fn select<T: Item>(&self, params: &Params, items: &[T]) -> Result<Value> {
+        let (mut items, budget) = (Vec::from_iter(items), Budget::default());
+        self.apply_selectors(params, &mut items)?;
+        let structures = params.structures("Filter");
+        let filters = structures.iter().map(|it| self.filter(it)).collect::<Result<Vec<_>>>()?;
+        filters.iter().for_each(|filter| filter.narrow(&mut items, &budget));
+        let page = PageRequest::new(params.get("NextToken"), params.parsed("MaxResults")?, 1000)?;
+        let after = page.after.split_once('/').unwrap_or_default();
+        items.retain(|item| item.key() > after);
+        // A page reaches only so far, and the rest need no sorting.
+        if items.len() > MAX_EXAMINED {
+            items.select_nth_unstable_by_key(MAX_EXAMINED, |&item| item.key());
+        }
+        let reached = items.len().min(MAX_EXAMINED);
+        items[..reached].sort_unstable_by_key(|&item| item.key());
+        let (mut views, mut spent, mut examined) = (Vec::new(), 0, 0);
+        for item in &items[..reached] {
+            let view = item.view();
+            spent += weight(&view);
+            if filters.iter().all(|filter| filter.accepts(&view, &budget)) {
+                if views.len() == page.limit {
+                    break;
+                }
+                views.push(view);
+            }
+            examined += 1;
+            if spent >= DESCRIBED_MEMBERS {
+                break;
+            }
+        }
+        validate::require("filter", !budget.is_exhausted(), "be simpler or have fewer values")?;
+        let last =
+            items[..examined].last().filter(|_| examined < items.len()).map(|item| item.key());
+        let token = last.map(|(outer, inner)| PageRequest::token(&format!("{outer}/{inner}")));
+        Ok(json!({ self.member: views, "nextToken": token }))
+    }
+}
