@@ -4,6 +4,7 @@ use std::mem::ManuallyDrop;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use casemate_backup::Shipper;
 use casemate_database::Database;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::runtime::Runtime;
@@ -11,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::backend::Backend;
+use crate::backup::shipping;
 use crate::config::Config;
 use crate::error::{Context as _, Exit, Result};
 use crate::events::Events;
@@ -63,8 +65,10 @@ pub(crate) fn run(
     let events = Events::start(&backend)?;
     front_end.monitor.update(|seen| seen.phase = Phase::WaitingForSetUp);
     front_end.monitor.follow(&backend, &events)?;
+    let shipper = shipping::start(&backend)?;
     let reconciler = backend.start_reconciler()?;
     let served = front_end.serve(&backend, &events, prepare);
+    shipper.into_iter().for_each(Shipper::stop);
     reconciler.stop();
     backend.runtime.block_on(events.finish());
     tracing::info!("stopped");

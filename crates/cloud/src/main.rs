@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 mod backend;
+mod backup;
 mod commands;
 mod config;
 mod error;

@@ -2,11 +2,11 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use zeroize::Zeroizing;
 
+use super::permit::Permit;
 use crate::catalog::{Catalog, has_gap};
 use crate::layout::{METADATA, Place, Stream};
 use crate::object::{Base, CONTENT_BYTES_MAX, End, Header, Identity, Needs};
@@ -23,17 +23,12 @@ pub(crate) struct Writer {
     pub(crate) identity: Arc<Identity>,
     /// Reads the database's clock.
     pub(crate) clock: Box<dyn Fn() -> Result<i64> + Send + Sync>,
-    /// Set for good when the lease ends.
-    pub(crate) revoked: Arc<AtomicBool>,
+    pub(crate) permit: Permit,
 }
 
 impl Writer {
-    pub(crate) fn is_revoked(&self) -> bool {
-        self.revoked.load(Ordering::Acquire)
-    }
-
     pub(crate) fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
-        if self.is_revoked() {
+        if !self.permit.is_valid() {
             return Err(Error::other("this front end no longer ships"));
         }
         self.catalog.runtime.block_on(self.catalog.store.put(name, bytes))

@@ -7,6 +7,7 @@ mod board;
 pub(crate) mod chain;
 pub(crate) mod follower;
 mod generation;
+pub(crate) mod permit;
 pub(crate) mod retention;
 mod sources;
 mod term;
@@ -26,7 +27,7 @@ use crate::status::Published;
 use crate::{Files, Identity, Result, Store};
 
 const LEASE: &str = "backup";
-const LEASE_TERM: Duration = Duration::from_secs(6);
+const LEASE_TERM: Duration = Duration::from_secs(5);
 const TICK: Duration = Duration::from_millis(500);
 /// Between two renewals of the lease and the status.
 const RENEWAL: Duration = Duration::from_millis(1500);
@@ -143,15 +144,14 @@ impl LeaseHolder {
 
     fn tick(&mut self) -> Result<()> {
         let Settings { runtime, database, holder, .. } = &*self.settings;
-        let has_lapsed = |held: &mut Held| held.renewed.elapsed() >= LEASE_TERM;
-        self.held.take_if(|held| has_lapsed(held) || held.term.has_ended());
+        self.held.take_if(|held| held.term.has_ended());
         if self.held.as_ref().is_some_and(|held| held.renewed.elapsed() < RENEWAL) {
             return Ok(());
         }
         let asked = Instant::now();
         let is_holder = runtime.block_on(database.acquire_lease(LEASE, holder, LEASE_TERM))?;
         // Another front end may have shipped during a lapse, so a new term reads the store again.
-        self.held.take_if(|held| has_lapsed(held) || !is_holder);
+        self.held.take_if(|held| !(is_holder && held.term.extend(asked + LEASE_TERM)));
         if !is_holder {
             return Ok(());
         }
@@ -160,7 +160,11 @@ impl LeaseHolder {
             None => {
                 let status = runtime.block_on(Published::read(database))?.unwrap_or_default();
                 tracing::info!(holder, "this front end ships the backup");
-                Held { term: Term::start(&self.settings)?, renewed: asked, status }
+                Held {
+                    term: Term::start(&self.settings, asked + LEASE_TERM)?,
+                    renewed: asked,
+                    status,
+                }
             }
         };
         let held = self.held.insert(held);

@@ -2,7 +2,7 @@
 //! stalled cluster delays no other.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use super::board::Board;
 use super::chain::Writer;
 use super::follower::{Follower, Source};
+use super::permit::Permit;
 use super::retention::Retention;
 use super::sources::{ClusterSource, FilesSource, MetadataSource};
 use super::{Settings, generation};
@@ -17,7 +18,7 @@ use crate::catalog::Catalog;
 use crate::layout::{FILES, METADATA, Stream};
 use crate::{Error, Result, claim_new_generation};
 
-const TICK: Duration = Duration::from_millis(500);
+const TICK: Duration = Duration::from_secs(1);
 /// Between two reads of a source.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Between two checks for a second writer.
@@ -27,7 +28,7 @@ const DAY_MILLIS: i64 = 86_400_000;
 /// A chain with increments is replaced at this age, so that deleted keys leave the store.
 const CHAIN_DAYS_MAX: u16 = 7;
 /// Staggers the first full backups of a large installation.
-const THREADS_PER_TICK: usize = 32;
+const THREADS_PER_TICK: usize = 64;
 
 pub(super) struct Term {
     pub(super) settings: Arc<Settings>,
@@ -50,7 +51,7 @@ impl Timer {
 }
 
 impl Term {
-    pub(super) fn start(settings: &Arc<Settings>) -> Result<Arc<Self>> {
+    pub(super) fn start(settings: &Arc<Settings>, until: Instant) -> Result<Arc<Self>> {
         let Settings { store, runtime, identity, .. } = &**settings;
         let (catalog, source) = (
             Catalog { store: store.clone(), runtime: runtime.clone(), signer: identity.signer() },
@@ -60,7 +61,7 @@ impl Term {
             catalog,
             identity: Arc::clone(identity),
             clock: Box::new(move || Ok(source.runtime.block_on(source.database.now())?)),
-            revoked: Arc::default(),
+            permit: Permit::until(until),
         };
         let term = Arc::new(Self {
             settings: Arc::clone(settings),
@@ -82,13 +83,18 @@ impl Term {
         Ok(std::thread::Builder::new().name(name.into()).spawn(move || work(&term))?)
     }
 
+    /// Returns whether the term was still running.
+    pub(super) fn extend(&self, until: Instant) -> bool {
+        self.writer.permit.extend(until)
+    }
+
     pub(super) fn end(&self) {
-        self.writer.revoked.store(true, Ordering::Release);
+        self.writer.permit.revoke();
         self.board.wake_all();
     }
 
     pub(super) fn has_ended(&self) -> bool {
-        self.writer.is_revoked()
+        !self.writer.permit.is_valid()
     }
 
     /// Ends the term so that the next one claims a generation of its own.

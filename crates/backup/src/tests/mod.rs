@@ -10,6 +10,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use casemate_sdk::admin::backup::RecoveryKey;
 use tempfile::TempDir;
@@ -20,6 +21,7 @@ use crate::layout::{Place, Stream};
 use crate::object::Needs;
 use crate::ship::chain::Writer;
 use crate::ship::follower::{Follower, Outcome, Source};
+use crate::ship::permit::Permit;
 use crate::{
     Archive, Error, FILES, Identity, METADATA, RestoreError, Result, Selection, Store, StoreConfig,
 };
@@ -97,7 +99,7 @@ impl Site {
             },
             identity,
             clock: Box::new(move || Ok(time.fetch_add(1, Ordering::Relaxed) + 1)),
-            revoked: Arc::default(),
+            permit: Permit::until(Instant::now() + Duration::from_secs(3600)),
         });
         let (sources, followers) = Default::default();
         let mut site =

@@ -4,8 +4,7 @@ use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 
-use casemate_control_plane::Installation;
-
+use crate::backup::recovery_key;
 use crate::config::Config;
 use crate::error::{Context as _, Result};
 use crate::files;
@@ -52,7 +51,7 @@ impl CreateCredentials {
         files::write(&file, files::PUBLIC, &text)?;
         let config = Config::load(&file)?;
         tls::acceptor(&config).context("cannot create the API's certificate")?;
-        Installation::init(&config.hsms, &self.recovery_key)?;
+        recovery_key::init(&config.hsms, &self.recovery_key)?;
         Ok(config)
     }
 }

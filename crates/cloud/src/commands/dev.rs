@@ -15,6 +15,7 @@ use casemate_iam::{Credentials, Origin};
 use nix::sys::signal::{Signal, kill};
 
 use crate::backend::{Backend, START_TIMEOUT};
+use crate::backup::recovery_key;
 use crate::config::Config;
 use crate::error::{Context as _, Result};
 use crate::files;
@@ -104,7 +105,7 @@ impl Up {
         }
         let config = Config::load(&config_file)?;
         if !Installation::exists(&config.hsms) {
-            Installation::init(&config.hsms, &directory.join("recovery.key"))?;
+            recovery_key::init(&config.hsms, &directory.join("recovery.key"))?;
         }
         let backend = Backend::open(&config_file)?;
         let stopped = files::pid_file_holder(&directory.join(PID)).is_none();

@@ -6,6 +6,7 @@ use casemate_control_plane::{Installation, driver};
 
 use super::ConfigFile;
 use crate::backend::{Backend, START_TIMEOUT};
+use crate::backup::recovery_key;
 use crate::config::Config;
 use crate::error::{Context as _, Result};
 use crate::server::listener::Listener;
@@ -23,7 +24,7 @@ pub(crate) struct Init {
 impl Init {
     pub(super) fn run(self) -> Result<()> {
         let config = Config::load(&self.config.path)?;
-        Installation::init(&config.hsms, &self.recovery_key)?;
+        recovery_key::init(&config.hsms, &self.recovery_key)?;
         println!("Wrote the recovery key to {}. Move it offline.", self.recovery_key.display());
         self.create_service_cluster()
             .context("the service cluster is not ready; fix this and run `casemate-cloud serve`")?;

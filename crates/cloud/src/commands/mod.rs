@@ -5,6 +5,7 @@ mod account;
 mod adopt;
 mod audit;
 mod backup;
+mod backup_store;
 pub(crate) mod check_keys;
 mod credentials;
 mod deletions;
@@ -12,6 +13,8 @@ mod dev;
 mod exec;
 mod installation;
 mod recover;
+mod restore;
+mod rotate;
 mod serve;
 mod status;
 
@@ -40,6 +43,20 @@ pub(crate) enum Command {
     Exec(exec::Exec),
     /// Replace the installation CA's key
     RotateCa(ConfigFile),
+    /// Replace the key that opens the backup store and the service clusters' backups
+    RotateRecoveryKey(rotate::RotateRecoveryKey),
+    /// Replace the key that opens the backups of managed clusters
+    RotateEscrowKey(ConfigFile),
+    /// Replace the key that encrypts secrets in the database
+    RotateSecretsKey(ConfigFile),
+    /// Rebuild the installation from the backup store, on an empty machine
+    Restore(restore::Restore),
+    /// Prove that the backup store restores, without touching the installation
+    Drill(restore::drill::Drill),
+    /// Destroy the HSMs and files of a drill that was killed
+    RemoveDrill(restore::drill::RemoveDrill),
+    /// Show the backup store's signer, or claim the store
+    BackupStore(backup_store::BackupStore),
     /// Back up all clusters; dump the database first
     Backup(backup::Backup),
     /// List KMS keys that only the database or only a cluster holds
@@ -72,9 +89,11 @@ impl Command {
     }
 
     pub(crate) fn run(self) -> Result<ExitCode> {
+        // The event log has a thread, which must inherit the mask.
         if self.is_server() {
-            // The event log has a thread, which must inherit the mask.
             crate::signals::block()?;
+        } else if matches!(self, Self::Drill(_)) {
+            restore::drill::signals().thread_block()?;
         }
         audit::record(|| self.dispatch())
     }
@@ -89,6 +108,13 @@ impl Command {
             Self::Account(account) => account.run()?,
             Self::Exec(exec) => return exec.run(),
             Self::RotateCa(config) => installation::rotate_ca(&config.path)?,
+            Self::RotateRecoveryKey(rotate) => rotate.run()?,
+            Self::RotateEscrowKey(config) => rotate::escrow_key(&config.path)?,
+            Self::RotateSecretsKey(config) => rotate::secrets_key(&config.path)?,
+            Self::Restore(restore) => restore.run()?,
+            Self::Drill(drill) => drill.run()?,
+            Self::RemoveDrill(remove) => remove.run()?,
+            Self::BackupStore(store) => store.run()?,
             Self::Backup(backup) => backup.run()?,
             Self::CheckKeys(config) => check_keys::run(&config.path)?,
             Self::Recover(recover) => recover.run()?,

@@ -36,6 +36,14 @@ impl Activity {
         *LOG.write().unwrap_or_else(PoisonError::into_inner) = Some(log);
     }
 
+    /// Records nothing in this process while `work` runs, such as work on a scratch installation.
+    pub fn unrecorded<T>(work: impl FnOnce() -> T) -> T {
+        let log = LOG.write().unwrap_or_else(PoisonError::into_inner).take();
+        let result = work();
+        log.into_iter().for_each(Self::record_to);
+        result
+    }
+
     /// A step that `service`, such as `kms`, takes by itself.
     pub fn service(service: &'static str, name: &str) -> Self {
         let (name, region) = (name.into(), "us-east-1".into());

@@ -1,0 +1,93 @@
+//! The files that a restore needs besides `cloud.toml`, and where the configuration puts them.
+
+use std::fs::{self, File};
+use std::io::{ErrorKind, Write as _};
+use std::path::{Path, PathBuf};
+
+use casemate_backup::Files;
+
+use crate::config::Config;
+use crate::error::{Context as _, Result};
+use crate::files;
+
+const CREDENTIALS: &str = "credentials.json";
+/// The files in `hsms.directory`.
+const GENERATED: [&str; 6] = [
+    "api.pem",
+    "api-ca.crt",
+    "provider-root.crt",
+    "manufacturer-root.crt",
+    "service-root.crt",
+    "kms-client-root.crt",
+];
+const TLS_CERTIFICATE: &str = "tls.crt";
+const TLS_KEY: &str = "tls.key";
+
+/// Each file's name in the backup, and its path. The credentials come last, because they mark an
+/// installation as existing.
+#[derive(Clone)]
+pub(crate) struct Locations(Vec<(&'static str, PathBuf)>);
+
+impl Locations {
+    pub(crate) fn of(config: &Config) -> Self {
+        let generated = GENERATED.map(|name| (name, config.hsms.directory.join(name)));
+        let tls = [(TLS_KEY, &config.tls.key), (TLS_CERTIFICATE, &config.tls.certificate)];
+        let tls = tls.into_iter().filter_map(|(name, path)| Some((name, path.clone()?)));
+        let credentials = (CREDENTIALS, config.hsms.credentials_file());
+        Self(generated.into_iter().chain(tls).chain([credentials]).collect())
+    }
+
+    /// All files under their names in the backup.
+    pub(crate) fn inside(directory: &Path) -> Self {
+        let names = GENERATED.into_iter().chain([TLS_KEY, TLS_CERTIFICATE, CREDENTIALS]);
+        Self(names.map(|name| (name, directory.join(name))).collect())
+    }
+
+    pub(crate) fn read(&self) -> Result<Files> {
+        let mut found = Files::default();
+        for (name, path) in &self.0 {
+            match fs::read(path) {
+                Err(error) if error.kind() == ErrorKind::NotFound && *name != CREDENTIALS => {}
+                content => {
+                    found.0.insert((*name).into(), content.context(path.display())?.into());
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// Fails if other credentials than the backup's are in place.
+    pub(crate) fn check_free(&self, backup: &Files) -> Result<()> {
+        let paths = self.0.iter().filter(|(name, path)| *name == CREDENTIALS && path.exists());
+        for (name, path) in paths {
+            let present = zeroize::Zeroizing::new(fs::read(path).context(path.display())?);
+            if backup.0.get(*name) != Some(&present) {
+                return Err(format!(
+                    "{} differs from the backup's credentials, and a restore replaces nothing",
+                    path.display()
+                )
+                .into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the files that are absent.
+    pub(crate) fn write(&self, backup: &Files) -> Result<()> {
+        for (name, path) in self.0.iter().filter(|(_, path)| !path.exists()) {
+            let Some(content) = backup.0.get(*name) else { continue };
+            let mode = if name.ends_with(".crt") { files::PUBLIC } else { files::PRIVATE };
+            let temporary = path.with_added_extension("new");
+            let mut file = files::append(&temporary, mode)?;
+            file.set_len(0)
+                .and_then(|()| file.write_all(content))
+                .and_then(|()| file.sync_all())
+                .and_then(|()| fs::rename(&temporary, path))
+                .and_then(|()| {
+                    File::open(std::path::absolute(path)?.with_file_name(""))?.sync_all()
+                })
+                .context(path.display())?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,6 @@
+//! Connects continuous backup to this installation.
+
+pub(crate) mod installation_files;
+pub(crate) mod recovery_key;
+pub(crate) mod shipping;
+pub(crate) mod table;

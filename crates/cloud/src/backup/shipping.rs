@@ -1,0 +1,67 @@
+//! Starts the shipper of a front end.
+
+use std::sync::Arc;
+
+use casemate_backup::{Error, Files, Host, HostedCluster, Settings, Shipper, Store};
+use casemate_control_plane::Installation;
+use casemate_iam::Activity;
+use casemate_sdk::provider::Connection;
+
+use super::installation_files::Locations;
+use super::recovery_key;
+use crate::backend::Backend;
+use crate::error::{Context as _, Exit, Result};
+
+/// Does nothing without `[backup]`. Call it before the reconciler starts, with the listen address
+/// bound and the API's certificate in place.
+pub(crate) fn start(backend: &Backend) -> Result<Option<Shipper>> {
+    let Some(config) = &backend.config.backup else { return Ok(None) };
+    backend.installation.require_shipping();
+    let host = InstallationHost {
+        installation: Arc::clone(&backend.installation),
+        locations: Locations::of(&backend.config),
+    };
+    Ok(Some(Shipper::start(Settings {
+        store: Store::open(config).exit(Exit::Configuration)?,
+        retention_days: config.retention_days,
+        identity: Arc::new(recovery_key::identity(&backend.config.hsms)?),
+        host: Box::new(host),
+        database: backend.database.clone(),
+        holder: backend.lease_holder()?,
+        runtime: backend.runtime.handle().clone(),
+    })?))
+}
+
+struct InstallationHost {
+    installation: Arc<Installation>,
+    locations: Locations,
+}
+
+impl Host for InstallationHost {
+    fn files(&self) -> casemate_backup::Result<Files> {
+        self.locations.read().map_err(Error::other)
+    }
+
+    /// A service cluster counts as one once it is set up, because the metadata then waits for it.
+    fn clusters(&self) -> casemate_backup::Result<Vec<HostedCluster>> {
+        let services = self.installation.service_clusters().map_err(Error::other)?;
+        let hosted = self.installation.hosted_clusters().map_err(Error::other)?;
+        let others = hosted.into_iter().map(|it| it.id).filter(|id| !services.contains(id));
+        let others = others.map(|id| HostedCluster { id, is_service: false });
+        let services = services.iter().map(|id| HostedCluster { id: id.clone(), is_service: true });
+        Ok(services.chain(others).collect())
+    }
+
+    fn connect(&self, cluster: &str) -> casemate_backup::Result<Option<Connection>> {
+        let found = self.installation.backup_connection(cluster).map_err(Error::other)?;
+        Ok(found.map(|(connection, _)| connection))
+    }
+
+    fn deletion_time(&self) -> Option<i64> {
+        self.installation.deletion_time().ok().flatten()
+    }
+
+    fn chain_deleted(&self, folder: &str) {
+        Activity::service("casemate", "DeleteBackupChain").resource(folder).record();
+    }
+}

@@ -1,0 +1,25 @@
+//! Reads `[backup]` alone, for commands that run where there is no installation.
+
+use std::path::Path;
+
+use casemate_backup::StoreConfig;
+
+use crate::config;
+use crate::error::Result;
+
+#[derive(serde::Deserialize)]
+struct Document {
+    backup: Option<StoreConfig>,
+}
+
+/// The default file need not exist.
+pub(crate) fn load(path: &Path) -> Result<Option<StoreConfig>> {
+    if path == Path::new("cloud.toml") && !path.exists() {
+        return Ok(None);
+    }
+    let Document { mut backup } = config::parse(path)?;
+    if let Some(backup) = &mut backup {
+        backup.resolve_paths(&std::path::absolute(path)?.with_file_name(""));
+    }
+    Ok(backup)
+}

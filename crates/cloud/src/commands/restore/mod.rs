@@ -1,0 +1,229 @@
+//! `restore` and `drill`.
+//!
+//! The database's import stays unfinished until the clusters are back. No front end opens such a
+//! database, and the same command continues after an interruption.
+
+pub(super) mod drill;
+mod source;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use casemate_backup::{Plan, import_metadata};
+use casemate_control_plane::RestoreOutcome;
+use casemate_control_plane::driver::{Driver as _, KubernetesDriver, ProcessDriver};
+use casemate_control_plane::model::{Cluster, ClusterState};
+use casemate_database::{Database, Error as DatabaseError, Import};
+use casemate_kms::Inventory;
+use casemate_sdk::admin::backup::RecoveryKey;
+use source::{Source, progress};
+use tokio::runtime::Runtime;
+
+use super::{ConfigFile, check_keys};
+use crate::backend::Backend;
+use crate::backup::installation_files::Locations;
+use crate::backup::table;
+use crate::config::{Config, DriverKind};
+use crate::error::{Context as _, Error, Result};
+
+#[derive(clap::Args)]
+pub(crate) struct Restore {
+    #[command(flatten)]
+    config: ConfigFile,
+    #[command(flatten)]
+    source: Source,
+    /// Restore only the database and the files, because the HSMs have survived
+    #[arg(long, group = "part")]
+    keep_hsms: bool,
+    /// Only write the credentials and certificates into this new directory
+    #[arg(long, value_name = "DIRECTORY", group = "part")]
+    extract_credentials: Option<PathBuf>,
+    /// Only write a backup file for each cluster into this new directory
+    #[arg(long, value_name = "DIRECTORY", group = "part")]
+    extract_clusters: Option<PathBuf>,
+}
+
+impl Restore {
+    pub(super) fn run(self) -> Result<()> {
+        if let Some(directory) = &self.extract_credentials {
+            return self.extract(directory, |plan| Locations::inside(directory).write(&plan.files));
+        }
+        if let Some(directory) = &self.extract_clusters {
+            return self.extract(directory, |plan| {
+                for (cluster, file) in &plan.clusters {
+                    fs::rename(file, directory.join(format!("{cluster}.{}.backup", plan.time)))?;
+                }
+                Ok(())
+            });
+        }
+        let (config, runtime) = (Config::load(&self.config.path)?, Runtime::new()?);
+        // Only the downloads are private: daemons with other users pass through the parent.
+        fs::create_dir_all(&config.hsms.directory).context(config.hsms.directory.display())?;
+        self.check_no_hsms(&config, &runtime)?;
+        let downloads = config.hsms.directory.join("restore");
+        let plan = self.source.download(config.backup.as_ref(), &runtime, &downloads)?;
+        let import = begin(&config, &runtime, &plan).inspect_err(|_| remove(&downloads))?;
+        let (backend, import) = load(config, runtime, import, &plan)?;
+        backend.installation.suspend_deletions("the installation was restored")?;
+        let restore = || restore_clusters(&backend, &plan, &self.source.keys()?);
+        let shortfall = (!self.keep_hsms).then(restore).transpose()?;
+        backend.runtime.block_on(import.finish(&plan.position))?;
+        remove(&downloads);
+        println!("The installation is restored. Start the front ends.");
+        println!("Scheduled deletions are suspended until `casemate-cloud deletions resume`.");
+        let Some(mut shortfall) = shortfall else { return Ok(()) };
+        shortfall.check_keys(&backend).context("cannot check the keys")?;
+        if shortfall.lost > 0 {
+            return Err("the installation works, but not every key is back: see above".into());
+        }
+        Ok(())
+    }
+
+    fn extract(&self, directory: &Path, write: impl FnOnce(&Plan) -> Result<()>) -> Result<()> {
+        if directory.symlink_metadata().is_ok() {
+            return Err(format!("{} exists", directory.display()).into());
+        }
+        let configured = table::load(&self.config.path)?;
+        let downloads = directory.join("downloads");
+        let plan = self.source.download(configured.as_ref(), &Runtime::new()?, &downloads);
+        plan.and_then(|plan| write(&plan)).inspect_err(|_| remove(directory))?;
+        remove(&downloads);
+        println!("Wrote {}. Keep it secret.", directory.display());
+        Ok(())
+    }
+
+    /// The only daemons allowed are those that an interrupted restore has started.
+    fn check_no_hsms(&self, config: &Config, runtime: &Runtime) -> Result<()> {
+        let database = match runtime.block_on(Database::open(&config.prepare_database_url()?)) {
+            Err(DatabaseError::ImportUnfinished(_)) => return Ok(()),
+            opened => opened?,
+        };
+        let daemons = match config.driver {
+            DriverKind::Process | DriverKind::Netns => ProcessDriver::new(&config.hsms)?.list()?,
+            DriverKind::Kubernetes => {
+                let handle = runtime.handle().clone();
+                KubernetesDriver::new(config.kubernetes()?, database, handle)?.list()?
+            }
+        };
+        match (daemons.first(), self.keep_hsms) {
+            (None, true) => Err("there are no HSMs to keep".into()),
+            (Some(daemon), false) => Err(format!(
+                "HSMs such as {daemon} exist, and a restore replaces nothing; if only the database \
+                 is lost, pass --keep-hsms"
+            )
+            .into()),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn remove(directory: &Path) {
+    if let Err(error) = fs::remove_dir_all(directory)
+        && directory.exists()
+    {
+        tracing::warn!(directory = %directory.display(), %error, "cannot delete the downloads");
+    }
+}
+
+/// Fails, and has changed nothing, if the credentials or the database are another installation's.
+fn begin(config: &Config, runtime: &Runtime, plan: &Plan) -> Result<Import> {
+    Locations::of(config).check_free(&plan.files)?;
+    let url = config.prepare_database_url()?;
+    runtime.block_on(Import::open(&url, &plan.id)).map_err(|error| match error {
+        DatabaseError::NotEmpty => "the database is in use, and a restore replaces nothing".into(),
+        DatabaseError::OtherImport(_) => Error::from(
+            "an interrupted restore used another restore point: repeat its options, or run on an \
+             empty database and without its HSMs",
+        ),
+        error => error.into(),
+    })
+}
+
+fn load(
+    config: Config,
+    runtime: Runtime,
+    mut import: Import,
+    plan: &Plan,
+) -> Result<(Backend, Import)> {
+    Locations::of(&config).write(&plan.files)?;
+    println!("Loading the database.");
+    import_metadata(&mut import, &plan.metadata, runtime.handle(), &progress("Loading"))?;
+    Ok((Backend::with_database(config, runtime, import.database().clone())?, import))
+}
+
+/// What a restore has not brought back.
+#[derive(Default)]
+struct Shortfall {
+    /// Clusters and key materials.
+    lost: usize,
+    /// The clusters that only their customers can open.
+    waiting: Vec<String>,
+}
+
+/// Fails if a service cluster does.
+fn restore_clusters(backend: &Backend, plan: &Plan, keys: &[RecoveryKey]) -> Result<Shortfall> {
+    let installation = &backend.installation;
+    let clusters = backend.runtime.block_on(backend.database.all::<Cluster>())?;
+    // A cluster that was never activated has no keys to lose.
+    let was_active = |id: &String| {
+        use ClusterState::{Active, Degraded, UpdateInProgress};
+        let mut known = clusters.iter().filter(|it| it.id == *id);
+        plan.clusters.contains_key(id)
+            || known.any(|it| matches!(it.state, Active | Degraded | UpdateInProgress))
+    };
+    let mut wanted = BTreeSet::from_iter(installation.deployed_clusters()?);
+    wanted.extend(installation.service_clusters()?);
+    for cluster in wanted {
+        let file = plan.clusters.get(&cluster).map(PathBuf::as_path);
+        installation.prepare_restore(&cluster, file).context(&cluster)?;
+    }
+    let mut shortfall = Shortfall::default();
+    for (cluster, outcome) in installation.finish_restore(keys, &|step| println!("{step}."))? {
+        match outcome {
+            RestoreOutcome::Restored if plan.clusters.contains_key(&cluster) => {
+                println!("{cluster} is restored.");
+            }
+            RestoreOutcome::Restored => {
+                println!("{cluster} is restored from its last backup in the database.");
+            }
+            RestoreOutcome::WaitsForCustomer => {
+                println!("{cluster} waits for its customer's recovery key.");
+                shortfall.waiting.push(cluster);
+            }
+            RestoreOutcome::Failed(cause) => {
+                println!("{cluster} is not restored: {cause}.");
+                shortfall.lost += usize::from(was_active(&cluster));
+            }
+        }
+    }
+    Ok(shortfall)
+}
+
+impl Shortfall {
+    /// Prints every difference. Material without a record is harmless: its key's creation or
+    /// deletion was under way.
+    fn check_keys(&mut self, backend: &Backend) -> Result<()> {
+        println!("Checking that every KMS key has its material.");
+        for inventory in check_keys::inventories(backend, |_| true)? {
+            let Inventory { location, cluster_id, unchecked, failure, .. } = &inventory;
+            let waits = cluster_id.as_ref().is_some_and(|id| self.waiting.contains(id));
+            let count = unchecked.len();
+            match failure {
+                _ if waits => {
+                    println!("Not checked: {count} keys in {location}, whose cluster waits.");
+                }
+                Some(cause) => {
+                    println!("Cannot check {count} keys in {location}: {cause}.");
+                    self.lost += count;
+                }
+                None if count > 0 => {
+                    println!("Not checked: {count} keys in {location}, which is disconnected.");
+                }
+                None => check_keys::differences(&inventory).iter().for_each(|it| println!("{it}")),
+            }
+            self.lost += inventory.missing.len();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,147 @@
+//! The options that choose a restore point, and downloading it.
+
+use std::cell::Cell;
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use casemate_aws_wire::{Timestamp, now_millis};
+use casemate_backup::{Archive, Plan, RestoreError, Selection, Signer, Store, StoreConfig};
+use casemate_sdk::admin::backup::RecoveryKey;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+use tokio::runtime::Runtime;
+
+use crate::backup::recovery_key;
+use crate::error::{Context as _, Error, Result};
+
+#[derive(clap::Args)]
+pub(crate) struct Source {
+    /// The backup store: s3://BUCKET/PREFIX or file:///DIRECTORY [default: backup.url]
+    #[arg(long, value_name = "URL")]
+    from: Option<String>,
+    /// The recovery key; may be repeated after a rotation
+    #[arg(long = "recovery-key", value_name = "FILE", required = true)]
+    recovery_keys: Vec<PathBuf>,
+    /// The fingerprint of the installation that wrote the backup [default: from the recovery key]
+    #[arg(long, value_name = "FINGERPRINT")]
+    signer: Option<Signer>,
+    /// Use what the store held at this time, such as 2030-01-31T12:00:00Z
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    at: Option<i64>,
+    /// Use this generation of the store [default: the newest]
+    #[arg(long, value_name = "NUMBER")]
+    generation: Option<u64>,
+    /// If objects are damaged, take the database and each cluster as far as they are intact
+    #[arg(long)]
+    partial: bool,
+}
+
+fn parse_time(text: &str) -> Result<i64> {
+    let time = OffsetDateTime::parse(text, &Rfc3339)
+        .map_err(|_error| "write it as 2030-01-31T12:00:00Z, with Z or an offset")?;
+    Ok(i64::try_from(time.unix_timestamp_nanos() / 1_000_000)?)
+}
+
+fn format_time(millis: i64) -> String {
+    let seconds = Timestamp(millis).iso8601();
+    format!("{}.{:03}Z", seconds.trim_end_matches('Z'), millis % 1000)
+}
+
+/// Prints a percentage every two seconds.
+pub(super) fn progress(step: &str) -> impl Fn(u64, u64) {
+    let last = Cell::new(Instant::now());
+    move |done, total| {
+        if last.get().elapsed() > Duration::from_secs(2) {
+            last.set(Instant::now());
+            println!("{step}: {}% of {} MB", done * 100 / total.max(1), total / 1_000_000);
+        }
+    }
+}
+
+impl Source {
+    pub(super) fn keys(&self) -> Result<Vec<RecoveryKey>> {
+        self.recovery_keys.iter().map(|file| recovery_key::read(file)).collect()
+    }
+
+    fn signer(&self) -> Result<Signer> {
+        let mut named = self.recovery_keys.iter().map(|file| recovery_key::signer(file));
+        let signer = self.signer.map(Ok).or_else(|| named.find_map(Result::transpose));
+        signer.ok_or(
+            "the recovery key names no signer: pass --signer with the fingerprint that \
+             `casemate-cloud backup-store signer` printed",
+        )?
+    }
+
+    /// `configured` gives the endpoint and credentials, also for another URL.
+    fn store(&self, configured: Option<&StoreConfig>) -> Result<Store> {
+        let config = match (self.from.clone(), configured.cloned()) {
+            (Some(url), Some(configured)) => StoreConfig { url, ..configured },
+            (Some(url), None) => StoreConfig::new(url),
+            (None, configured) => configured.ok_or("name the backup store with --from")?,
+        };
+        Ok(Store::open(&config)?)
+    }
+
+    /// Downloads and verifies the restore point in `directory`, which it creates.
+    pub(super) fn download(
+        &self,
+        configured: Option<&StoreConfig>,
+        runtime: &Runtime,
+        directory: &Path,
+    ) -> Result<Plan> {
+        let (keys, signer, store) = (self.keys()?, self.signer()?, self.store(configured)?);
+        let mut archive = Archive::new(store, runtime.handle().clone(), signer, &keys)?;
+        let mut builder = DirBuilder::new();
+        builder.recursive(true).mode(0o700).create(directory).context(directory.display())?;
+        println!("Reading the backup store.");
+        let selection =
+            Selection { at: self.at, generation: self.generation, partial: self.partial };
+        let plan = archive.download(selection, directory, &progress("Downloading"));
+        let plan = plan.map_err(|error| self.explain(error))?;
+        for generation in plan.skipped.iter().filter(|_| self.at.is_none()) {
+            println!("Generation {generation} has no complete backup.");
+        }
+        for damage in &plan.damage {
+            println!("Left out: {damage}, and all that follows it in its chain.");
+        }
+        println!(
+            "Verified generation {} up to {}, {} s ago.",
+            plan.generation,
+            format_time(plan.time),
+            (now_millis() - plan.time) / 1000
+        );
+        Ok(plan)
+    }
+
+    fn explain(&self, error: RestoreError) -> Error {
+        let advice = match &error {
+            RestoreError::Empty if self.at.is_some() => " from that time".into(),
+            RestoreError::Contested { .. } => ": choose one with --generation".into(),
+            RestoreError::OtherKey(_) => ": pass that one with --recovery-key".into(),
+            RestoreError::Damaged { damage, consistent } => {
+                let objects: String = damage.iter().map(|it| format!("\n  {it}")).collect();
+                let offer = consistent.map_or_else(
+                    || "No earlier point is consistent.".into(),
+                    |time| format!("The last consistent point is --at {}", format_time(time)),
+                );
+                format!(":{objects}\n{offer}\n--partial takes everything that is intact instead.")
+            }
+            _ => String::new(),
+        };
+        format!("{error}{advice}").into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_offered_time_reads_back_and_a_time_needs_its_zone() {
+        assert_eq!(parse_time(&format_time(1_900_000_000_007)).unwrap(), 1_900_000_000_007);
+        assert_eq!(parse_time("1970-01-01T01:00:01+01:00").unwrap(), 1000);
+        assert!(parse_time("2030-01-31T12:00:00").is_err());
+    }
+}

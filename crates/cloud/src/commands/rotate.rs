@@ -1,0 +1,60 @@
+//! `rotate-recovery-key`, `rotate-escrow-key` and `rotate-secrets-key`.
+
+use std::path::{Path, PathBuf};
+
+use casemate_control_plane::Installation;
+use casemate_sdk::admin::backup::RecoveryKey;
+
+use super::ConfigFile;
+use crate::backend::Backend;
+use crate::backup::recovery_key;
+use crate::error::{Context as _, Result};
+
+#[derive(clap::Args)]
+pub(crate) struct RotateRecoveryKey {
+    #[command(flatten)]
+    config: ConfigFile,
+    /// Where to write the new recovery key
+    #[arg(long, value_name = "FILE")]
+    new_key: PathBuf,
+}
+
+impl RotateRecoveryKey {
+    pub(super) fn run(self) -> Result<()> {
+        let (hsms, file) = (Backend::load_config(&self.config.path)?.hsms, &self.new_key);
+        if file.extension().is_none_or(|extension| extension != "key") {
+            return Err("the recovery key's file name must end in .key".into());
+        }
+        let (signer, key) = (recovery_key::identity(&hsms)?.signer(), RecoveryKey::generate()?);
+        key.write(&file.with_extension(""), 1, 1, &[])?;
+        recovery_key::add_signer(file, signer)?;
+        Installation::set_recovery_key(&hsms, &key.recipient("operator").key)
+            .context(format!("{} is not in use", file.display()))?;
+        println!("Wrote the new recovery key to {}. Move it offline.", file.display());
+        println!("Give every front end the new credentials and restart it.");
+        println!("Keep the old key as long as backups from before that remain.");
+        Ok(())
+    }
+}
+
+pub(super) fn escrow_key(config: &Path) -> Result<()> {
+    let backend = Backend::open(config)?;
+    backend.installation.rotate_escrow_key()?;
+    println!("The escrow key is replaced.");
+    let behind = backend.installation.roll_out_recipients()?;
+    behind.iter().for_each(|line| println!("{line}"));
+    if !behind.is_empty() {
+        return Err("these clusters still use an old key; the front ends keep trying".into());
+    }
+    Ok(())
+}
+
+pub(super) fn secrets_key(config: &Path) -> Result<()> {
+    let Backend { config, installation, .. } = &Backend::open(config)?;
+    let generation = installation.create_secrets_key()?;
+    // No secret may depend on a key that has no backup.
+    installation.back_up("service-1", &config.hsms.directory.join("backups"))?;
+    installation.use_secrets_key(generation)?;
+    println!("New secrets are encrypted under secrets key {generation}.");
+    Ok(())
+}
