@@ -1,0 +1,131 @@
+"""Measures continuous backup to a directory, and a restore from it. Run it through bench/backup."""
+
+import argparse
+import contextlib
+import sys
+import time
+from pathlib import Path
+
+from backup_store import (
+    delete_state,
+    directory_store,
+    kill_everything,
+    logs,
+    restore,
+    store_directory,
+    wait_until_shipped,
+)
+from daemons import running
+from installation import Cloud
+from kms import PLAINTEXT, Load, signed
+from kms_keys import assert_decrypts, create, encrypt
+from processes import wait_for
+from tenant import Account
+
+# A signature is valid for a few minutes only.
+KEYS_PER_BATCH = 20_000
+
+
+def load(account: Account, operation: str, request: dict) -> Load:
+    front_end = account.cloud.front_end
+    file = account.cloud.directory / operation
+    file.write_text(next(signed(front_end.address, account.credentials, operation, [request])))
+    return Load(front_end.address, file, [front_end.process.pid, *running(account.cloud)])
+
+
+def restart(cloud: Cloud, backup: dict[str, str] | None) -> None:
+    cloud.front_end.process.terminate()
+    cloud.front_end.process.wait()
+    cloud.settings.pop("backup", None)
+    cloud.settings |= {"backup": backup} if backup else {}
+    cloud.front_end.start()
+    if backup:
+        wait_until_shipped(cloud, timeout=3600)
+
+
+def memory_mebibytes(cloud: Cloud, figure: str) -> float:
+    status = Path(f"/proc/{cloud.front_end.process.pid}/status").read_text()
+    return int(status.split(f"{figure}:")[1].split()[0]) / 1024
+
+
+def store_bytes(cloud: Cloud) -> int:
+    return sum(path.stat().st_size for path in store_directory(cloud).glob("backups/*/*/*/*"))
+
+
+def full_backup(cloud: Cloud) -> tuple[float, float]:
+    """The memory in MiB that a full backup of everything adds to the front end, and its seconds."""
+    claims = logs(cloud).count("claimed a generation")
+    # Resets the peak.
+    Path(f"/proc/{cloud.front_end.process.pid}/clear_refs").write_text("5")
+    before = memory_mebibytes(cloud, "VmRSS")
+    cloud.command("backup-store", "claim")
+    wait_for(lambda: logs(cloud).count("claimed a generation") > claims)
+    start = time.monotonic()
+    wait_until_shipped(cloud, timeout=3600)
+    return memory_mebibytes(cloud, "VmHWM") - before, time.monotonic() - start
+
+
+def encrypt_rate(account: Account, key: str, backup: dict[str, str], rounds: int) -> tuple[float, float]:
+    """The rate and the CPU time per request with backup on, relative to off. The rounds alternate."""
+    samples: dict[bool, list[dict[str, float]]] = {False: [], True: []}
+    for is_on in [False, True] * rounds:
+        restart(account.cloud, backup if is_on else None)
+        requests = load(account, "Encrypt", {"KeyId": key, "Plaintext": PLAINTEXT})
+        requests.samples = samples[is_on]
+        requests.wrk(1)
+        requests.measure(seconds=4)
+    off, on = (Load("", Path(), [], samples[is_on]) for is_on in (False, True))
+    return on["rate"] / off["rate"], on["cpu"] / off["cpu"]
+
+
+def measure(cloud: Cloud, key_count: int, rounds: int) -> list[tuple[str, str, bool]]:
+    account, backup = cloud.create_account(), cloud.settings["backup"]
+    restart(cloud, None)
+    for done in range(0, key_count, KEYS_PER_BATCH):
+        load(account, "CreateKey", {}).send(min(KEYS_PER_BATCH, key_count - done))
+    restart(cloud, backup)
+    mebibytes, backup_seconds = full_backup(cloud)
+    before = store_bytes(cloud)
+    key = create(account.kms)
+    blob = encrypt(account.kms, key)
+    wait_until_shipped(cloud)
+    added = store_bytes(cloud) - before
+    rate, cpu = encrypt_rate(account, key, backup, rounds)
+
+    kill_everything(cloud)
+    delete_state(cloud)
+    start = time.monotonic()
+    print(restore(cloud, timeout=3600).stdout)
+    seconds = time.monotonic() - start
+    cloud.front_end.start()
+    assert_decrypts(account.kms, blob)
+    return [
+        ("one new key adds under 1 MB to the store", f"{added / 1000:.1f} kB", added < 1_000_000),
+        ("Encrypt keeps 0.95 of its rate", f"{rate:.2f}, at {cpu:.2f} of the CPU time per request", rate >= 0.95),
+        ("restore takes under 60 s, up to 100,000 keys", f"{seconds:.0f} s", seconds < 60 or key_count > 100_000),
+        ("a full backup adds under 100 MiB", f"{mebibytes:.0f} MiB, for {backup_seconds:.0f} s", mebibytes < 100),
+    ]
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser("bench/backup", description=__doc__)
+    parser.add_argument("--keys", type=int, default=100_000, help="the number of keys to create")
+    parser.add_argument("--hsms", type=int, default=3, help="the size of the service cluster")
+    parser.add_argument("--quick", action="store_true", help="one round with 300 keys, which is not judged")
+    options = parser.parse_args()
+    keys, rounds = (300, 1) if options.quick else (options.keys, 5)
+    quotas = {"keys": keys * 2 + 1000, "requests_per_second": 10_000_000, "writes_per_second": 0}
+    with (
+        contextlib.redirect_stdout(sys.stderr),
+        directory_store() as backup,
+        Cloud(hsms={"service_hsms": options.hsms}, kms=quotas, backup=backup) as cloud,
+    ):
+        targets = measure(cloud, keys, rounds)
+    print(f"| target, with {keys:,} keys | measured | met |\n| --- | ---: | --- |")
+    for target, measured, met in targets:
+        print(f"| {target} | {measured} | {'yes' if met else 'no'} |")
+    return 0 if options.quick or all(met for _, _, met in targets) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
