@@ -1,9 +1,11 @@
-//! Applying the log: the only way in which state changes, the same on every HSM.
+//! The Raft state machine: applying a log entry is the only way to change replicated state.
 //!
-//! `apply` has no clock, no luck and no I/O: whatever is random or timed is in the command. It opens the
-//! sealed command and decides *again* on the state at that index, by the same table: the check before the
-//! log was a courtesy, perhaps of an HSM that was behind. What does not open, or is refused, changes
-//! nothing but the index and the head.
+//! Invariant: HSMs that have applied the same entries hold the same state, and no write takes effect on the strength of
+//! a stale check. `apply` decides without a clock, randomness or I/O, because times and random values travel in the
+//! command. It unseals the command and repeats authorization and validation against the state at that index, because
+//! the proposer may have been lagging. An entry that does not unseal changes only the index and the head. A rejected
+//! command has no effect on users, objects or settings, but may advance the time, be audited, and be remembered for
+//! retries.
 
 use std::io;
 use std::mem::take;
@@ -17,7 +19,7 @@ use prost::Message;
 
 use crate::commands::audit_entry::Draft;
 use crate::commands::author::{Author, Provenance};
-use crate::commands::objects::whole;
+use crate::commands::objects::complete_answer;
 use crate::commands::quorum::approval::Approvals;
 use crate::commands::{Change, Command, OpenedCommand, audit_export, certificate, recipients};
 use crate::commands::{mtls, provider, zeroize};
@@ -33,20 +35,20 @@ use crate::state::masking::Renewed;
 use crate::state::snapshot::{Chunks, InstallError, SnapshotChunks, read_snapshot};
 use crate::validator::Validator;
 
-/// The face of the module that the log drives.
+/// The write side of the module, driven by the replicated log.
 pub struct Applier {
     pub(crate) state: State,
     pub(crate) shared: Arc<Shared>,
-    /// Entries that did not open.
+    /// The number of entries that could not be unsealed or decoded.
     unreadable: u64,
-    /// Whether one of them was of a newer version.
+    /// Whether a newer version wrote one of those entries.
     met_newer: bool,
-    /// A new masking key, until it is shown to the readers together with the state that has it.
+    /// A rotated masking key, held back until the state that contains the rotation is published.
     renewed: Option<Renewed>,
-    /// The planted fault of the tests: authors are believed to be who they were.
+    /// Injected bug for tests: skips the checks of proposer and author.
     #[cfg(test)]
-    pub(crate) believes_authors: bool,
-    /// The planted bug of the simulation: a request that comes again is a new one.
+    pub(crate) skips_author_checks: bool,
+    /// Injected bug for the simulation: disables the deduplication of retries.
     #[cfg(feature = "testing")]
     pub forgets_requests: bool,
 }
@@ -60,16 +62,17 @@ impl Applier {
             met_newer: false,
             renewed: None,
             #[cfg(test)]
-            believes_authors: false,
+            skips_author_checks: false,
             #[cfg(feature = "testing")]
             forgets_requests: false,
         }
     }
 
-    /// Applies one entry, and returns the encoded reply for the one who proposed it.
+    /// Applies one entry, and returns the encoded reply for its proposer.
     ///
     /// # Panics
-    /// If the index is not larger than the last: the log never goes back, and a module that is told so is safer dead.
+    /// If `index` is not greater than the last applied index: stopping is safer than applying a log that went
+    /// backwards.
     pub fn apply(&mut self, index: u64, entry: &[u8]) -> Vec<u8> {
         assert!(index > self.state.index.0, "the log never goes back");
         self.state.objects.journal.advance(self.state.index, &self.state.head, LogIndex(index));
@@ -87,12 +90,12 @@ impl Applier {
         };
         match answer {
             Ok(Decided::Fresh(answer)) => Reply::new(answer).encode_to_vec(),
-            Ok(Decided::Before(reply)) => reply,
+            Ok(Decided::Duplicate(reply)) => reply,
             Err(error) => Reply::error(error).encode_to_vec(),
         }
     }
 
-    /// Opens the command that activates the cluster: it is sealed under the keys that it brings, which are in use from here on.
+    /// Unseals the activation command, which is sealed under the keys that it introduces, and switches to those keys.
     fn open_activation(&mut self, entry: &[u8]) -> Option<OpenedCommand> {
         let activation = self.shared.activation()?;
         let opened = Command::open(&activation.keyring, entry).ok()?;
@@ -108,11 +111,11 @@ impl Applier {
     fn decide(&mut self, opened: OpenedCommand) -> Result<Decided, Error> {
         let OpenedCommand { mut command, masking_version } = opened;
         let now = self.state.time;
-        if !self.state.masking.takes_command(masking_version) {
+        if !self.state.masking.accepts_command(masking_version) {
             return Err(Error::IndexAhead(0));
         }
         self.expect_member(command.proposer)?;
-        // The author is the one whose request it is.
+        // A command may answer only a request of its own author.
         let user = command.author.map(|author| author.user);
         if command.request.as_ref().is_some_and(|request| Some(request.id.user) != user) {
             return Err(Error::Internal);
@@ -123,46 +126,46 @@ impl Applier {
         if let Some(request) = &command.request
             && let Some(reply) = self.state.window.look_up(&request.id, &request.digest)?
         {
-            return Ok(Decided::Before(reply.to_vec()));
+            return Ok(Decided::Duplicate(reply.to_vec()));
         }
-        let (id, made) = (command.id, command.time);
+        let (id, created) = (command.id, command.time);
         if command.request.is_none()
-            && self.state.knows(Feature::InternalDeduplication)
-            && let Some(reply) = self.state.internal_commands.look_up(made, id)?
+            && self.state.supports(Feature::InternalDeduplication)
+            && let Some(reply) = self.state.internal_commands.look_up(created, id)?
         {
-            return Ok(Decided::Before(reply.to_vec()));
+            return Ok(Decided::Duplicate(reply.to_vec()));
         }
         self.state.time = now.max(command.time);
-        if self.state.knows(Feature::NewMaskingKey) {
-            self.state.masking.seals = masking_version;
+        if self.state.supports(Feature::NewMaskingKey) {
+            self.state.masking.min_command_version = masking_version;
         }
         let author = command.author;
-        self.authorise(author.as_ref())?;
+        self.authorize(author.as_ref())?;
         let time = self.state.time;
         let rest = command.request.as_mut().and_then(|request| request.rest.take());
         let draft = Draft::of(&command.change, author.as_ref(), &self.state);
         let approvals = command.request.as_mut().map(|request| take(&mut request.approvals));
         let from = Provenance { author: author.as_ref(), proposer: command.proposer };
         let (result, approvers) = self.approved_change(command.change, from, approvals);
-        self.note(draft, &result, command.proposer, &approvers);
-        let result = result.map(|made| whole(rest, made));
+        self.audit(draft, &result, command.proposer, &approvers);
+        let result = result.map(|created| complete_answer(rest, created));
         #[cfg(feature = "testing")]
         if self.forgets_requests {
             return result.map(Decided::Fresh);
         }
-        // A refusal is remembered too: the retry of a refused request is refused alike.
+        // Rejections are remembered too, so that a retry gets the same error.
         let reply = match &result {
             Ok(answer) => Reply::new(answer.clone()),
             Err(error) => Reply::error(*error),
         };
         let reply = reply.encode_to_vec();
-        let overtaken = matches!(result, Err(Error::Busy(_)));
+        let conflicted = matches!(result, Err(Error::Busy(_)));
         match command.request {
-            // Else the retry, which goes by the newer state, would be refused as well.
-            Some(_) if overtaken && self.state.knows(Feature::Overtaken) => {}
+            // A write conflict is not remembered: the retry starts from the newer state and may succeed.
+            Some(_) if conflicted && self.state.supports(Feature::RetryableConflicts) => {}
             Some(request) => self.state.window.remember(request.id, request.digest, reply, time),
-            None if self.state.knows(Feature::InternalDeduplication) => {
-                self.state.internal_commands.remember(made, id, reply, time);
+            None if self.state.supports(Feature::InternalDeduplication) => {
+                self.state.internal_commands.remember(created, id, reply, time);
             }
             None => {}
         }
@@ -171,7 +174,7 @@ impl Applier {
         result.map(Decided::Fresh)
     }
 
-    /// Makes a change if its quorums are met, and then uses their tokens up. Also returns who approved each.
+    /// Applies a change if its quorums are satisfied, then spends their tokens. Also returns each quorum's approvers.
     fn approved_change(
         &mut self,
         change: Change,
@@ -187,19 +190,20 @@ impl Applier {
         }
     }
 
-    /// Enters what was done, or refused, into the audit log. What another change overtook is asked for again, and entered then.
-    fn note(
+    /// Adds a change's result to the audit log. A write conflict is skipped, because the client retries it.
+    fn audit(
         &mut self,
         draft: Option<Draft>,
         result: &Result<Answer, Error>,
         proposer: HsmId,
         approvers: &[String],
     ) {
-        let overtaken = matches!(result, Err(Error::Busy(_)));
-        if let Some(draft) = draft.filter(|_| !overtaken && self.state.knows(Feature::AuditLog)) {
+        let conflicted = matches!(result, Err(Error::Busy(_)));
+        if let Some(draft) = draft.filter(|_| !conflicted && self.state.supports(Feature::AuditLog))
+        {
             let mut entry = draft.end(result, &self.state, proposer);
             entry.target.extend(approvers.iter().map(|names| format!("; approved by {names}")));
-            if entry.is_login() && self.state.knows(Feature::AuditRetention) {
+            if entry.is_login() && self.state.supports(Feature::AuditRetention) {
                 self.state.login_log.add(entry);
             } else {
                 self.state.audit.add(entry);
@@ -207,10 +211,10 @@ impl Applier {
         }
     }
 
-    /// Checks that a member proposed the command: one that was taken out still has the keys that seal one, until they are made anew.
+    /// Checks that the proposer is a member: a removed HSM can seal valid commands until the masking key is rotated.
     fn expect_member(&self, proposer: HsmId) -> Result<(), Error> {
         #[cfg(test)]
-        if self.believes_authors {
+        if self.skips_author_checks {
             return Ok(());
         }
         let first = self.state.cluster.is_none();
@@ -218,19 +222,19 @@ impl Applier {
         if member { Ok(()) } else { Err(Error::HsmRemoved) }
     }
 
-    /// Checks that the one who asked is still who he was when he asked.
-    fn authorise(&self, author: Option<&Author>) -> Result<(), Error> {
+    /// Checks that the author's login has not been revoked, by logout or a change to the user, since the proposal.
+    fn authorize(&self, author: Option<&Author>) -> Result<(), Error> {
         #[cfg(test)]
-        if self.believes_authors {
+        if self.skips_author_checks {
             return Ok(());
         }
         let Some(author) = author else { return Ok(()) };
         let user = self.state.users.get(author.user).ok_or(Error::TicketInvalid)?;
         let kept = &self.state.kept_log_ins;
-        let same =
-            user.epoch == author.epoch || kept.holds(author.user, author.log_in, self.state.time);
-        let holds = same && user.role == author.role && !self.state.is_revoked(author.log_in);
-        if holds { Ok(()) } else { Err(Error::TicketInvalid) }
+        let same = user.epoch == author.epoch
+            || kept.is_in_grace_period(author.user, author.log_in, self.state.time);
+        let valid = same && user.role == author.role && !self.state.is_revoked(author.log_in);
+        if valid { Ok(()) } else { Err(Error::TicketInvalid) }
     }
 
     fn change(
@@ -239,7 +243,7 @@ impl Applier {
         author: Option<&Author>,
         proposer: HsmId,
     ) -> Result<Answer, Error> {
-        self.state.expect_known(&change)?;
+        self.state.expect_supported(&change)?;
         provider::expect_open(&self.state, &change, author.is_some())?;
         match change {
             Change::Lifecycle(change) => {
@@ -253,7 +257,7 @@ impl Applier {
             }
             Change::Masking(change) => {
                 let answer = change.apply(&mut self.state, Provenance { author, proposer })?;
-                self.take_up_masking_key();
+                self.adopt_masking_key();
                 Ok(answer)
             }
             Change::Mtls(change) => mtls::apply(&mut self.state, author, change),
@@ -276,14 +280,14 @@ impl Applier {
             Change::AuditExported(export) => audit_export::apply(&mut self.state, author, export),
             Change::Quorum(change) => change.apply(&mut self.state, author),
             Change::Refused(error) => Err(error),
-            Change::UsageCounters(tallies) => tallies.apply(&mut self.state, author, proposer),
+            Change::UsageCounters(counters) => counters.apply(&mut self.state, author, proposer),
             Change::LogOut { log_in, until } => {
                 let author = author.ok_or(Error::LogInRequired)?;
                 permits(Asker::from(Some(author.role)), Action::LogOut)?;
                 if author.log_in != log_in {
                     return Err(Error::RoleRefused);
                 }
-                // Another connection may hold a ticket that was renewed later than the one that logs out.
+                // Another connection may hold a more recently renewed ticket of the same login.
                 let outlasts = self.state.time.after_ms(limits::REVOCATION_MS);
                 self.state.revoke(log_in, until.max(outlasts));
                 Ok(Answer::Done(Empty {}))
@@ -295,8 +299,8 @@ impl Applier {
         }
     }
 
-    /// Takes up the key of the last renewal. Without it nothing that follows opens.
-    fn take_up_masking_key(&mut self) {
+    /// Switches to the key of the last rotation. Without it no later entry can be unsealed.
+    fn adopt_masking_key(&mut self) {
         let Some((_, renewal)) = &self.state.masking.last else { return };
         if self.keyring().root_version == renewal.version {
             return;
@@ -309,71 +313,71 @@ impl Applier {
         }
     }
 
-    /// Returns how many entries did not open since the start. The one who drives the log must not go on behind one: the module
-    /// has other secrets than those under which its log was written, and would serve as if the change had never been.
+    /// Returns how many entries could not be read since startup. The caller must stop applying once this is not zero:
+    /// the module would otherwise serve as if a committed write had never happened.
     #[must_use]
     pub const fn unreadable(&self) -> u64 {
         self.unreadable
     }
 
-    /// Whether an entry could not be read because only a newer version knows its form.
+    /// Whether an entry could not be read because it has a newer version's format.
     #[must_use]
     pub const fn met_newer(&self) -> bool {
         self.met_newer
     }
 
-    /// Returns the feature level of the state: an older version that does not know it must not read what is written of it.
+    /// Returns the state's feature level. A version that does not support this level must not read the stored state.
     #[must_use]
     pub const fn feature_level(&self) -> u32 {
         self.state.level
     }
 
-    /// Whether the masking key is to be made anew.
+    /// Whether a rotation of the masking key is pending.
     #[must_use]
     pub const fn wants_masking_key(&self) -> bool {
         self.state.masking.wanted
     }
 
-    /// Whether a new masking key was opened, and is in use from [`Applier::publish`] on.
+    /// Whether a new masking key was received. Readers use it after the next [`Applier::publish`].
     #[must_use]
     pub const fn has_new_masking_key(&self) -> bool {
         self.renewed.is_some()
     }
 
-    /// Shows the state to the readers; called after each batch of entries.
+    /// Makes the applied state visible to readers. Call it after each batch of entries.
     pub fn publish(&mut self) {
         self.shared.publish(self.state.clone(), self.renewed.take());
     }
 
-    /// Returns the index of the last entry that was applied.
+    /// Returns the index of the last applied entry.
     #[must_use]
     pub const fn index(&self) -> u64 {
         self.state.index.0
     }
 
-    /// Returns the hash over all entries that were applied, in their order.
+    /// Returns the head of the hash chain over all applied entries.
     #[must_use]
     pub const fn head(&self) -> [u8; 32] {
         self.state.head
     }
 
-    /// Takes a snapshot: cheap to take, and written while changes go on. Each chunk is sealed and says its
-    /// number and whether it is the last, so none can be left out, added or moved. Each call of what is returned begins anew.
+    /// Takes a cheap snapshot, which can be written out while applying continues. Each call of the returned function
+    /// restarts at the first chunk.
     #[must_use]
     pub fn snapshot(&self) -> Box<SnapshotChunks> {
         let (state, keyring) = (self.state.clone(), self.keyring());
         Box::new(move || {
-            // Before all that is sealed comes the key that opens it.
+            // The first chunk carries the masking key that unseals the others.
             let renewal = state.masking.last.as_ref().map(|(_, renewal)| renewal.front());
             let chunks = Chunks::new(state.clone(), Arc::clone(&keyring));
             Box::new(renewal.into_iter().chain(chunks))
         })
     }
 
-    /// Installs a snapshot in place of the state.
+    /// Replaces the state with a snapshot.
     ///
     /// # Errors
-    /// [`InstallError`]; the state is then as before.
+    /// [`InstallError`]. The state is then unchanged.
     pub fn install(
         &mut self,
         chunks: &mut dyn Iterator<Item = io::Result<Vec<u8>>>,
@@ -385,7 +389,7 @@ impl Applier {
         Ok(())
     }
 
-    /// Returns what looks at things that other modules sent.
+    /// Returns a validator for entries and snapshots that come from peers.
     #[must_use]
     pub fn examiner(&self) -> Validator {
         Validator::new(Arc::clone(&self.shared))
@@ -393,8 +397,8 @@ impl Applier {
 }
 
 impl Reader {
-    /// Says how to get the entries of this HSM's log that follow some applied index, with that index.
-    /// A backup without a majority includes them, because the leader may have acknowledged them.
+    /// Registers a callback that returns an applied index and the entries after it in this HSM's log. A backup without
+    /// a majority includes those entries, because the leader may have acknowledged them.
     pub fn ask_unapplied(&self, ask: impl Fn() -> (u64, Vec<Arc<[u8]>>) + Send + Sync + 'static) {
         let log_end = move |shared: &Arc<Shared>| {
             let (after, entries) = ask();
@@ -430,5 +434,5 @@ fn apply_to_copy(shared: &Arc<Shared>, after: u64, entries: &[Arc<[u8]>]) -> (Ar
 
 enum Decided {
     Fresh(Answer),
-    Before(Vec<u8>),
+    Duplicate(Vec<u8>),
 }

@@ -1,7 +1,7 @@
-//! Time and luck, as the module gets them from outside.
+//! Time and randomness, which the caller supplies.
 //!
-//! Ids and nonces come from an injected [`Entropy`], so that a simulation replays a seed; key material,
-//! IVs and seals do not: they come from `casemate_crypto::random` alone, which no seed can reach.
+//! Ids and nonces come from an injected [`Entropy`], so that a simulation can replay a seed. Key material, IVs and
+//! seals use only `casemate_crypto::random`, which cannot be seeded.
 
 /// A source of random ids and nonces.
 pub trait Entropy: Send + Sync {
@@ -9,7 +9,7 @@ pub trait Entropy: Send + Sync {
     fn fill(&self, out: &mut [u8]);
 }
 
-/// The entropy of a real HSM: the random generator of the cryptographic library.
+/// The entropy of a real HSM: the cryptographic library's RNG.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemEntropy;
 
@@ -19,8 +19,7 @@ impl Entropy for SystemEntropy {
     }
 }
 
-/// Returns so many random bytes.
-pub(crate) fn draw<const N: usize>(entropy: &dyn Entropy) -> [u8; N] {
+pub(crate) fn random_bytes<const N: usize>(entropy: &dyn Entropy) -> [u8; N] {
     let mut bytes = [0; N];
     entropy.fill(&mut bytes);
     bytes
@@ -31,19 +30,19 @@ pub(crate) fn draw<const N: usize>(entropy: &dyn Entropy) -> [u8; N] {
 pub struct Time(pub u64);
 
 impl Time {
-    /// Returns the time so many milliseconds later.
+    /// Returns the time `ms` milliseconds later.
     #[must_use]
     pub const fn after_ms(self, ms: u64) -> Self {
         Self(self.0.saturating_add(ms))
     }
 
-    /// Returns the milliseconds from `earlier` to this; 0 if it is not earlier.
+    /// Returns the milliseconds elapsed since `earlier`, or 0 if that is in the future.
     #[must_use]
     pub const fn ms_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 
-    /// Whether so much time has passed since then. A clock that was set back keeps nothing waiting.
+    /// Whether `ms` have elapsed. Also true if the clock was set back, so that nothing waits for it to catch up.
     #[must_use]
     pub(crate) const fn has_passed(self, ms: u64, since: Self) -> bool {
         self.0 < since.0 || self.ms_since(since) >= ms

@@ -3,15 +3,15 @@
 /// Why the module cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A power-on self-test failed, or the library refused to make a key.
+    /// A power-on self-test or key generation failed.
     #[error(
         "the cryptographic library failed a self-test or cannot make a key: this machine must not be used"
     )]
     Cryptography(#[from] casemate_crypto::Error),
-    /// A certificate or request cannot be made.
+    /// A certificate or CSR cannot be generated.
     #[error("cannot generate a certificate")]
     Certificate(#[from] rcgen::Error),
-    /// The clock shows a time that no certificate can say.
+    /// The current time cannot be represented in a certificate.
     #[error("the clock is outside the range of X.509 times: correct it")]
     Clock,
 }

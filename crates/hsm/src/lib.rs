@@ -1,24 +1,25 @@
-//! The module: objects, users, log-ins and policy of an HSM, without I/O, clock or threads of its own.
+//! The cryptographic module of an HSM: objects, users, logins and policy, without I/O, a clock or threads.
 //!
 //! ```text
-//!            request, caller, now                            entry of the log
+//!            request, caller, now                           committed log entry
 //!                    │                                              │
 //!                    ▼                                              ▼
 //!  ┌────────── Reader (&self) ──────────┐   Propose      ┌── Applier (&mut) ───┐
-//!  │ permissions ─▶ users, log_in,      │ ─ ─ ─ ─ ─ ─ ─▶ │ open the command    │
-//!  │               lifecycle, objects,  │   the daemon   │ decide again        │
+//!  │ permissions ─▶ users, login,       │ ─ ─ ─ ─ ─ ─ ─▶ │ unseal the command  │
+//!  │               lifecycle, objects,  │   the daemon   │ validate it again   │
 //!  │               operations           │   replicates   │ change the state    │
 //!  │        on a published state        │ ◀───publish─── │                     │
 //!  └────────────────────────────────────┘                └─────────────────────┘
 //!      │ Reply │ Offload │ ConfirmThen │ Propose              │ reply │ snapshot
 //! ```
 //!
-//! [`create`] makes a new cluster's secrets and the first entry of its log; [`start`] makes the two faces of
-//! the module from its secrets. Then, in this order: [`Applier::install`] with the newest snapshot,
-//! [`Applier::apply`] with every entry behind it, [`Applier::publish`] after each batch. From then on
-//! [`Reader::handle`] serves requests from any number of threads.
+//! [`create`] generates a new cluster's secrets and its first log entry. [`start`] builds a [`Reader`] and an
+//! [`Applier`] from the secrets. Then call, in this order: [`Applier::install`] with the newest snapshot,
+//! [`Applier::apply`] with every later entry, and [`Applier::publish`] after each batch. [`Reader::handle`] then serves
+//! requests from any number of threads.
 //!
-//! A cluster out of a backup begins with an [`EmptyModule`] and [`start_restored`] instead.
+//! A cluster that is restored from a backup starts with an [`EmptyModule`] and [`start_restored`] instead. Creating or
+//! restoring a cluster starts a new *incarnation*, whose random id is bound into every seal.
 //!
 //! Randomness and time travel inside the command, so every HSM of a cluster holds the same state.
 //!

@@ -1,28 +1,29 @@
-//! Who may do what: the permission table, askers × actions.
+//! The permission table: which role may perform which action.
 //!
-//! A request names its [`Action`], a log-in has its role, and only this file joins the two: an auditor
-//! reads one table, and a new role or action does not compile until its cells are decided. Requests ask
-//! it before they are worked on, and `apply` asks it again on the state at its index. No clock, no
-//! state: every HSM answers alike. What an object's owner and attributes allow comes after this.
+//! Each request maps to an [`Action`] and each login has a role. Only this file relates the two, so an auditor reads
+//! one table, and a new role or action does not compile until its cells are filled in. The table is consulted before a
+//! request is handled, and again by `apply` with the author's role at that log index. It depends on neither time nor
+//! state. Object ownership and attributes are checked afterwards.
 //!
 //! Source: ISO/IEC 19790:2012 §7.4 (roles, services, and authentication), adopted by FIPS 140-3.
 
 use casemate_protocol::messages::{Ask, QuorumAsk, QuorumRequest, RenewCertificate};
 use casemate_protocol::{Error, Role};
 
-/// Who asks.
+/// The caller's role: a column of the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(test, derive(strum::VariantArray))]
 pub enum Asker {
-    /// A connection without a log-in: a column like any other, so nothing is decided elsewhere.
+    /// An unauthenticated connection. It has a column too, so that no access is granted outside the table.
     Nobody,
-    /// The one user of a new cluster, until its password is set at activation.
+    /// The only user of a new cluster, until activation sets its password.
     UnactivatedAdmin,
-    /// Manages users, quorum and policy; never uses a key, for duties are split. Also called CO.
+    /// Manages users, quorums and policy, and never uses a key (separation of duties). Also called CO.
     Admin,
-    /// Makes and uses keys. Also called CU.
+    /// Generates and uses keys. Also called CU.
     CryptoUser,
-    /// Copies and backs up sealed state, which it cannot open: the provider's, or a schedule's. Also called AU.
+    /// Copies and backs up sealed state without being able to decrypt it, for a provider or a scheduled job. Also
+    /// called AU.
     ApplianceUser,
     /// Only reads the audit logs.
     Auditor,
@@ -41,11 +42,11 @@ impl From<Option<Role>> for Asker {
     }
 }
 
-/// What is asked.
+/// What a request does: a row of the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(test, derive(strum::VariantArray))]
 pub enum Action {
-    /// Let HSMs into the cluster, and take them out.
+    /// Add and remove HSMs.
     ManageHsms,
     /// Change the cluster's settings.
     ManageSettings,
@@ -57,21 +58,21 @@ pub enum Action {
     AttestKeys,
     /// Copy keys to and from a clone.
     ReplicateKeys,
-    /// Read the status, the settings and the cluster's CSR; ask whether an HSM answers.
+    /// Read the status, the settings and the cluster's CSR; ping an HSM.
     ReadStatus,
-    /// Hand in the cluster's certificate.
+    /// Submit the cluster certificate.
     Initialize,
     /// Set the first admin's password.
     Activate,
     /// Log in, by password or ticket.
     LogIn,
-    /// End one's log-in.
+    /// Log out.
     LogOut,
-    /// See who the users are.
+    /// List the users.
     ListUsers,
     /// Create and delete users, and set the passwords of others.
     ManageUsers,
-    /// Show that one knows one's own password still.
+    /// Re-authenticate with one's own password.
     ConfirmPassword,
     /// Change one's own password.
     ChangeOwnPassword,
@@ -79,9 +80,9 @@ pub enum Action {
     ManageQuorum,
     /// Generate and list quorum tokens, and register one's own public keys.
     UseQuorum,
-    /// See objects: search, and read attributes that may be seen.
+    /// Search for objects, and read their non-sensitive attributes.
     ReadObjects,
-    /// Make, change and destroy objects.
+    /// Create, modify and destroy objects.
     ManageObjects,
     /// Mark a key as trusted for wrapping (`CKA_TRUSTED`).
     TrustKeys,
@@ -91,9 +92,10 @@ pub enum Action {
     Random,
     /// Copy sealed state to another module, or into a backup.
     CloneSealedState,
-    /// Back up what one HSM has, by the customer's signature: for one that lets nobody log in because no majority is left.
+    /// Back up one HSM's replica, authorized by the customer's signature, when nobody can log in because the majority
+    /// is lost.
     RescueSealedState,
-    /// Name who can open backups, with the customer's signature.
+    /// Set the backup recipients, with the customer's signature.
     NameRecipients,
     /// Renew the cluster certificate, with the customer's signature.
     RenewCertificate,
@@ -141,12 +143,12 @@ const fn row(action: Action) -> [bool; 6] {
     }
 }
 
-/// Proof that the table was asked: only [`permits`] makes one.
+/// Proof that the table was consulted: only [`permits`] constructs one.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Permit(Action);
 
 impl Permit {
-    /// Returns what it allows.
+    /// Returns the permitted action.
     #[must_use]
     pub const fn action(&self) -> Action {
         self.0
@@ -192,9 +194,9 @@ const fn quorum_action(request: &QuorumRequest) -> Action {
     }
 }
 
-/// Returns the action of a request. Changing a password starts as one's own; the handler asks for
-/// [`Action::ManageUsers`] where it is another's. Setting attributes starts as reading, for an admin may
-/// set one of them; the handler then asks for [`Action::ManageObjects`] or [`Action::TrustKeys`].
+/// Returns the action that a request needs before its handler runs. Two handlers check a further one: changing another
+/// user's password needs [`Action::ManageUsers`], and setting attributes needs [`Action::ManageObjects`] or, for an
+/// admin, [`Action::TrustKeys`].
 #[must_use]
 pub const fn action_of(ask: &Ask) -> Action {
     match ask {
@@ -261,7 +263,7 @@ mod tests {
     use super::*;
     use strum::VariantArray as _;
 
-    /// What operators read is the expected value, so code and manual cannot drift apart.
+    /// The manual supplies the expected values, so that it cannot drift from the code.
     const MANUAL: &str = include_str!("../../../docs/operate/roles.md");
 
     #[test]

@@ -10,7 +10,7 @@ use crate::apply::Applier;
 use crate::commands::lifecycle::LifecycleChange;
 use crate::commands::members::MemberChange;
 use crate::commands::{Change, Command};
-use crate::entropy::{Entropy, Time, draw};
+use crate::entropy::{Entropy, Time, random_bytes};
 use crate::error::StartError;
 use crate::handlers::backup::empty_module::Restored;
 use crate::handlers::tls_identity;
@@ -23,29 +23,29 @@ use crate::sealing::secrets::{HsmKeys, Secrets};
 use crate::state::features;
 use crate::state::settings::Settings;
 
-/// Starts the module on a restored state; returns the first entry of its log, too.
+/// Starts the module on a restored state. Also returns the first entry of the new log.
 #[must_use]
 pub fn start_restored(
     restored: Restored,
     entropy: Box<dyn Entropy>,
     now: Time,
 ) -> (Reader, Applier, Vec<u8>) {
-    let Restored { secrets, state, this, said } = restored;
+    let Restored { secrets, state, this, descriptor } = restored;
     let shared = Shared::new(secrets, this, entropy);
     let reader = Reader::new(Arc::clone(&shared));
     let mut applier = Applier::new(shared);
     applier.state = state;
     applier.publish();
-    // The module's own word of what it is: it opens the log of the new incarnation.
-    let change = Change::Member(MemberChange::Update(Box::new(said)));
+    // The new incarnation's log starts with this HSM's signed descriptor.
+    let change = Change::Member(MemberChange::Update(Box::new(descriptor)));
     let first = reader.internal_proposal(change, now).entry;
     (reader, applier, first)
 }
 
-/// Makes a new cluster of one: its secrets, to be stored before anything else, and the first entry of its log.
+/// Creates a cluster of one HSM. Returns its secrets, which must be stored first, and its first log entry.
 ///
 /// # Errors
-/// [`crate::error::StartError`].
+/// [`StartError`] if the keys or the CSR cannot be generated.
 pub fn create(
     settings: &Settings,
     this: &ThisHsm,
@@ -53,12 +53,12 @@ pub fn create(
     now: Time,
 ) -> Result<(Secrets, Vec<u8>), StartError> {
     let own = HsmKeys::generate()?;
-    let this = &identity::named(this.clone(), &own)?;
+    let this = &identity::with_derived_id(this.clone(), &own)?;
     let first = identity::request(this, &own)?;
-    let incarnation = Incarnation::from_bytes(draw(entropy));
+    let incarnation = Incarnation::from_bytes(random_bytes(entropy));
     let key = ec::PrivateKey::generate(ec::Curve::P256)?;
     let spki = key.public_key()?.to_spki()?;
-    // The customer compares it before he signs: nobody puts another key into the request under this name.
+    // The id is a digest of the key, so a customer who checks it before signing the CSR detects a substituted key.
     let cluster = ClusterId::of_digest(&digest::sha256(&[&spki]));
     let csr = tls_identity::request(cluster, this, &key, own.identity())?;
     let secrets = Secrets::generate(cluster, incarnation, this.id, own);
@@ -74,7 +74,7 @@ pub fn create(
         first: Box::new(first),
     };
     let command = Command {
-        id: casemate_protocol::identity::CommandId::from_bytes(draw(entropy)),
+        id: casemate_protocol::identity::CommandId::from_bytes(random_bytes(entropy)),
         proposer: this.id,
         time: now,
         author: None,
@@ -84,10 +84,11 @@ pub fn create(
     Ok((secrets, command.seal(&keyring)))
 }
 
-/// Starts the module on its secrets; the state comes by [`crate::apply::Applier::install`] and [`crate::apply::Applier::apply`].
+/// Starts the module from its secrets, with an empty state. Load the state with [`Applier::install`] and
+/// [`Applier::apply`].
 ///
 /// # Errors
-/// [`crate::error::StartError::Cryptography`] if a power-on self-test fails.
+/// [`StartError::Cryptography`] if a power-on self-test fails.
 pub fn start(
     secrets: Secrets,
     this: ThisHsm,

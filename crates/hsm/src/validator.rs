@@ -1,7 +1,11 @@
-//! Looks at what other modules sent, before it gets into the log or onto the disk, and while the state goes on changing.
+//! Validates entries and snapshots from peers before they reach the log or the disk, concurrently with `apply`.
 //!
-//! A witness may lie, and it can lead. What a module cannot open would stop it ([`crate::apply::Applier::unreadable`]), an older snapshot would undo
-//! what was acknowledged, and a member that nobody let in would vote: so none of them is taken.
+//! Invariant: a leader without the cluster's secrets, such as a compromised witness, cannot make this HSM store a
+//! forged command, install an older state, or accept a member that was never admitted. The first would halt the HSM
+//! ([`crate::apply::Applier::unreadable`]), the second would undo acknowledged writes, and the third would add a vote.
+//! It holds as long as the daemon stores only what passes here: commands and snapshots must unseal under the cluster's
+//! keys, a snapshot's index must be at least the published one, and each member must appear in the state or in a sealed
+//! admission.
 
 use std::io;
 use std::sync::Arc;
@@ -16,15 +20,15 @@ use crate::state::State;
 use crate::state::masking::Renewed;
 use crate::state::snapshot::{InstallError, read_snapshot};
 
-/// Looks, and changes nothing.
+/// Checks data from peers without changing the replicated state.
 pub struct Validator(Arc<Shared>);
 
-/// A member as Raft knows it: its number, and SHA-256 of its identity key.
+/// A member's Raft node id, and the SHA-256 of its identity key.
 pub type NumberedIdentity = (u64, [u8; 32]);
 
-/// Whether a member was ever let in. Without a state everybody was.
-fn ever_had(state: &State, (node, identity): &NumberedIdentity) -> bool {
-    state.cluster.is_none() || state.members.ever_had(*node, identity)
+/// Whether a member was ever admitted. True while the state is empty, because there is nothing to check against.
+fn was_ever_admitted(state: &State, (node, identity): &NumberedIdentity) -> bool {
+    state.cluster.is_none() || state.members.was_ever_admitted(*node, identity)
 }
 
 impl Validator {
@@ -32,36 +36,37 @@ impl Validator {
         Self(shared)
     }
 
-    /// Whether a command opens: one that does not would stop every module that comes to it.
+    /// Whether a command unseals and decodes. One that does not would halt every HSM that applies it.
     #[must_use]
     pub fn opens(&self, entry: &[u8]) -> bool {
         self.open(entry).is_some()
     }
 
-    /// Opens a command. One that brings a new masking key is followed by others that are sealed under it, and all of them may come at once:
-    /// what it brings is kept for them.
+    /// Unseals a command. A key rotation can arrive in the same batch as commands sealed under the new key, so that key
+    /// is kept for validating them.
     fn open(&self, entry: &[u8]) -> Option<Command> {
-        let foreseen = self.0.foreseen.load_full();
+        let unapplied_keys = self.0.unapplied_keys.load_full();
         let opened = Command::open(&self.0.keyring(), entry).ok();
         let opened = opened
-            .or_else(|| Command::open(&foreseen.as_ref()?.keyring, entry).ok())
+            .or_else(|| Command::open(&unapplied_keys.as_ref()?.keyring, entry).ok())
             .map(|opened| opened.command)?;
         if let Change::Masking(MaskingChange::Renew(renewal)) = &opened.change {
-            let known = foreseen.map_or_else(|| self.0.secrets(), |it| Arc::clone(&it.secrets));
+            let known =
+                unapplied_keys.map_or_else(|| self.0.secrets(), |it| Arc::clone(&it.secrets));
             if known.masking_version() < renewal.version {
-                self.0.foreseen.store(Renewed::by(renewal, &known).map(Arc::new));
+                self.0.unapplied_keys.store(Renewed::by(renewal, &known).map(Arc::new));
             }
         }
         Some(opened)
     }
 
-    /// Whether a member was ever let in, as far as the state has come.
+    /// Whether a member was ever admitted, according to the published state.
     #[must_use]
     pub fn knows(&self, member: &NumberedIdentity) -> bool {
-        ever_had(&self.0.state.load().state, member)
+        was_ever_admitted(&self.0.state.load().state, member)
     }
 
-    /// Returns SHA-256 of the identity key of the member that a command lets in, if it does.
+    /// If the entry admits a member, returns the SHA-256 of that member's identity key.
     #[must_use]
     pub fn lets_in(&self, entry: &[u8]) -> Option<[u8; 32]> {
         let change = self.open(entry)?.change;
@@ -69,10 +74,11 @@ impl Validator {
         Some(digest::sha256(&[&admission.request?.identity]))
     }
 
-    /// Checks that a snapshot is whole, of this cluster, no older than the state that this module shows, and knows these members.
+    /// Checks that a snapshot is complete, belongs to this cluster, is no older than the published state, and has
+    /// admitted all of `members`.
     ///
     /// # Errors
-    /// [`InstallError`].
+    /// [`InstallError`] names the check that failed.
     pub fn check(
         &self,
         chunks: &mut dyn Iterator<Item = io::Result<Vec<u8>>>,
@@ -83,7 +89,7 @@ impl Validator {
         if found < known {
             return Err(InstallError::Older { found: found.0, known: known.0 });
         }
-        if members.iter().all(|member| ever_had(&state, member)) {
+        if members.iter().all(|member| was_ever_admitted(&state, member)) {
             Ok(())
         } else {
             Err(InstallError::Strangers)

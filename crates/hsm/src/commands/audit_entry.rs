@@ -1,4 +1,4 @@
-//! What the audit log says of a command.
+//! Derives a command's audit entry.
 
 use casemate_crypto::digest;
 use casemate_protocol::identity::{HsmId, ObjectNumber, UserId};
@@ -21,7 +21,8 @@ use crate::state::login::source::Prefix;
 use crate::state::users::User;
 use crate::x509;
 
-/// An entry, as far as it is known before its command is applied: what is taken away has no name afterwards.
+/// The part of an entry that is captured before the command is applied, while a deleted user or object still has a
+/// name.
 pub(crate) struct Draft {
     operation: Operation,
     user: String,
@@ -31,7 +32,7 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    /// Begins the entry of a change; none for one that only keeps house.
+    /// Starts a change's entry; `None` for a change that is not audited.
     pub(crate) fn of(change: &Change, author: Option<&Author>, state: &State) -> Option<Self> {
         let (operation, target) = describe(change, state)?;
         let (mut user, mut role) = (String::new(), 0);
@@ -48,7 +49,7 @@ impl Draft {
         Some(Self { operation, user, role, target, source })
     }
 
-    /// Ends it with what came of the change.
+    /// Completes the entry with the change's result.
     pub(crate) fn end(
         self,
         result: &Result<Answer, Error>,
@@ -77,12 +78,12 @@ impl Draft {
     }
 }
 
-/// Returns from where a password came.
+/// Returns the origin of a login attempt.
 const fn source(change: &Change) -> Option<Prefix> {
     let Change::User(change) = change else { return None };
     match change {
-        UserChange::Known { source, .. } => Some(*source),
-        UserChange::Guessed { source, .. } => Some(source.prefix),
+        UserChange::LoginSucceeded { source, .. } => Some(*source),
+        UserChange::LoginFailed { source, .. } => Some(source.prefix),
         UserChange::Create { .. }
         | UserChange::Password { .. }
         | UserChange::Delete { .. }
@@ -90,7 +91,7 @@ const fn source(change: &Change) -> Option<Prefix> {
     }
 }
 
-/// Says what is done, and to what.
+/// Returns a change's operation and target; `None` if it is not audited.
 pub(super) fn describe(change: &Change, state: &State) -> Option<(Operation, String)> {
     let user = |id: &UserId| state.users.get(*id).map_or_else(String::new, |user| name(user));
     Some(match change {
@@ -108,9 +109,9 @@ pub(super) fn describe(change: &Change, state: &State) -> Option<(Operation, Str
             UserChange::Password { user: id, .. } => (Operation::ChangePassword, user(id)),
             UserChange::Delete { user: id } => (Operation::DeleteUser, user(id)),
             UserChange::Lock { user: id, .. } => (Operation::LockUser, user(id)),
-            UserChange::Known { user: id, .. } => (Operation::AcceptPassword, user(id)),
-            UserChange::Guessed { source, .. } => {
-                // Strangers, and who invents names, would push everything else out.
+            UserChange::LoginSucceeded { user: id, .. } => (Operation::AcceptPassword, user(id)),
+            UserChange::LoginFailed { source, .. } => {
+                // Failures without a certificate or for unknown users are omitted, or anyone could flood the log.
                 let Prefix::Certificate(_) = source.prefix else { return None };
                 let user = state.users.named(&source.user, source.role)?;
                 (Operation::RefusePassword, name(user))
@@ -132,7 +133,7 @@ pub(super) fn describe(change: &Change, state: &State) -> Option<(Operation, Str
         Change::Certificate(request) => (Operation::RenewCertificate, renewal(request)),
         // Otherwise every export would leave an unexported entry.
         Change::AuditExported(_) => return None,
-        // It was never tried.
+        // The rejected change was never applied.
         Change::Refused(_) => return None,
         // Key use has a log of its own.
         Change::UsageCounters(_) => return None,
@@ -141,7 +142,7 @@ pub(super) fn describe(change: &Change, state: &State) -> Option<(Operation, Str
                 (Operation::AddHsm, admission.request.as_ref().map_or_else(String::new, hsm))
             }
             MemberChange::Remove(id) => (Operation::RemoveHsm, id.to_string()),
-            MemberChange::Update(said) => (Operation::UpdateHsm, hsm(said)),
+            MemberChange::Update(descriptor) => (Operation::UpdateHsm, hsm(descriptor)),
         },
         Change::Mtls(change) => super::mtls::describe(change),
         Change::Replica(change) => change.describe(state),
@@ -176,14 +177,17 @@ fn made_object(state: &State, made: &MadeObject) -> String {
     object(state, ObjectNumber(number))
 }
 
-pub(super) fn hsm(said: &JoinRequest) -> String {
-    let id = said.hsm.as_slice().try_into().map(HsmId::from_bytes);
+pub(super) fn hsm(descriptor: &JoinRequest) -> String {
+    let id = descriptor.hsm.as_slice().try_into().map(HsmId::from_bytes);
     let id = id.map_or_else(|_| String::new(), |id| id.to_string());
-    let kind = if said.witness { "witness " } else { "" };
-    format!("{kind}{id}, {}, zone {}, version {}", said.peer_address, said.zone, said.version)
+    let kind = if descriptor.witness { "witness " } else { "" };
+    format!(
+        "{kind}{id}, {}, zone {}, version {}",
+        descriptor.peer_address, descriptor.zone, descriptor.version
+    )
 }
 
-/// The settings that are named in a change.
+/// Lists the settings that a change sets.
 fn settings(change: &ChangeSettings) -> String {
     let policy = change
         .join_policy

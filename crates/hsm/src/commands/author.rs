@@ -1,9 +1,9 @@
-//! Who a command comes from.
+//! The origin of a command.
 
 use casemate_protocol::Role;
 use casemate_protocol::identity::{Epoch, HsmId, LogInId, UserId};
 
-/// On whose behalf a command changes state.
+/// The login on whose behalf a command runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Author {
     pub(crate) user: UserId,
@@ -12,10 +12,10 @@ pub(crate) struct Author {
     pub(crate) log_in: LogInId,
 }
 
-/// Whose word a change of the members is.
+/// A command's author and proposer.
 #[derive(Clone, Copy)]
 pub(crate) struct Provenance<'a> {
-    /// On whose behalf it is made.
+    /// `None` for an internal command.
     pub(crate) author: Option<&'a Author>,
     /// The HSM that proposed it.
     pub(crate) proposer: HsmId,

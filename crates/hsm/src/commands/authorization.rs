@@ -12,7 +12,7 @@ use crate::x509::{Issuers, read_pem};
 
 /// The signature algorithms that every HSM of the cluster verifies.
 pub(crate) const fn algorithms(state: &State) -> Algorithms {
-    if state.knows(Feature::CertificateChains) { Algorithms::All } else { Algorithms::Basic }
+    if state.supports(Feature::CertificateChains) { Algorithms::All } else { Algorithms::Basic }
 }
 
 /// Checks an unexpired authorization of `statement`.

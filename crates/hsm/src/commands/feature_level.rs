@@ -10,28 +10,23 @@ use crate::permissions::{Action, Asker, permits};
 use crate::state::State;
 use crate::state::features::Feature;
 
-/// Raises the level, as it lies in a command: in the place of a change of settings that changes none. So an HSM that does not know levels
-/// reads it, and holds the same state as the others when they refuse to raise it.
+/// A raise is encoded as a settings change with only this extra field. An HSM that predates feature levels decodes it
+/// as a no-op, and so keeps the same state as the others, which reject the raise.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 struct Raise {
     #[prost(uint32, tag = "45")]
     level: u32,
 }
 
-/// Writes the level to raise to as a change of settings.
 pub(crate) fn encode_raise(level: u32) -> Vec<u8> {
     Raise { level }.encode_to_vec()
 }
 
-/// Reads the level to raise to, if a change of settings is none.
+/// Returns the target level, or `None` for a real settings change.
 pub(crate) fn decode_raise(change: &[u8]) -> Option<u32> {
     Raise::decode(change).ok().map(|raise| raise.level).filter(|level| *level > 0)
 }
 
-/// Decides again, and raises the level.
-///
-/// # Errors
-/// Why not; the state is then as before.
 pub(crate) fn apply(
     state: &mut State,
     author: Option<&Author>,
@@ -46,12 +41,12 @@ pub(crate) fn raise_to(state: &mut State, level: u32) -> Result<Answer, Error> {
     if state.possible_level() < level {
         return Err(Error::HsmTooOld);
     }
-    if !state.knows(Feature::SignedPolicy) && level >= Feature::SignedPolicy.level() {
+    if !state.supports(Feature::SignedPolicy) && level >= Feature::SignedPolicy.level() {
         settings::drop_unsigned_policy(state);
     }
     // Level 0 could not rotate the key after a removal. Release 0.2 also rotates on a repeated raise to level 1.
-    if !state.knows(Feature::NewMaskingKey) || level == Feature::NewMaskingKey.level() {
-        state.masking.wanted |= state.members.lost_any();
+    if !state.supports(Feature::NewMaskingKey) || level == Feature::NewMaskingKey.level() {
+        state.masking.wanted |= state.members.has_removed_any();
     }
     state.level = state.level.max(level);
     Ok(Answer::Done(Empty {}))

@@ -15,23 +15,20 @@ const TEXT_BYTES_MAX: usize = 64;
 /// Bytes of the longest DNS name with a final dot and a port.
 pub const ADDRESS_BYTES_MAX: usize = 260;
 
-/// Returns which HSM a request is of.
-///
-/// # Errors
-/// [`Error::JoinInvalid`].
+/// Returns the HSM id that a request claims.
 pub(crate) fn hsm_of(request: &JoinRequest) -> Result<HsmId, Error> {
     let id = request.hsm.as_slice().try_into();
     id.map(HsmId::from_bytes)
         .map_err(|_error: std::array::TryFromSliceError| Error::JoinInvalid)
 }
 
-/// Returns the id that belongs to the keys of a request. An admin lets an HSM in by its id, so nobody may have that of another with keys of
-/// his own.
+/// Derives an HSM id from a request's keys. An admin admits an HSM by its id, so an attacker must not be able to claim
+/// that id with other keys.
 pub(crate) fn id_of_keys(request: &JoinRequest) -> HsmId {
     HsmId::of_digest(&digest::sha256(&[&statements::module(request)]))
 }
 
-/// Checks what a module says of itself: it makes sense, and its identity key signed it.
+/// Checks that a request is well-formed and signed by its own identity key.
 ///
 /// # Errors
 /// [`Error::JoinInvalid`].
@@ -46,16 +43,16 @@ pub(crate) fn check_request(request: &JoinRequest) -> Result<(), Error> {
         request.address.is_empty() && request.receiving_key.is_empty()
     } else {
         is_valid_address(&request.address)
-            // What nothing can be sealed by is none.
+            // A trial encryption validates the receiving key.
             && hybrid::seal(&request.receiving_key, &[], &[]).is_ok()
     };
-    let sense = serves
+    let valid = serves
         && is_valid_zone(&request.zone)
         && printable(&request.version)
         && is_valid_address(&request.peer_address)
         && is_identity_key(&request.identity)
         && request.evidence.as_ref().is_none_or(attestation::is_bounded);
-    if !sense {
+    if !valid {
         return Err(Error::JoinInvalid);
     }
     let statement = statements::join(request);
@@ -87,7 +84,7 @@ pub fn is_valid_address(address: &str) -> bool {
 
 /// Whether every member accepts a valid address: release 0.2 takes no host names.
 pub(crate) fn accepts_address(state: &State, address: &str) -> bool {
-    state.knows(Feature::HostNames) || address.is_empty() || is_ip_address(address)
+    state.supports(Feature::HostNames) || address.is_empty() || is_ip_address(address)
 }
 
 /// Checks that every member accepts the zone and the addresses of a request.
@@ -115,11 +112,11 @@ pub fn is_valid_zone(zone: &str) -> bool {
 /// [`Error::JoinInvalid`], which that release also returns.
 pub(crate) fn check_zone_level(state: &State, zone: &str) -> Result<(), Error> {
     let accepted =
-        state.knows(Feature::FreeFormZones) || zone.bytes().all(|b| b.is_ascii_graphic());
+        state.supports(Feature::FreeFormZones) || zone.bytes().all(|b| b.is_ascii_graphic());
     if accepted { Ok(()) } else { Err(Error::JoinInvalid) }
 }
 
-/// Whether it is a P-256 key, in the one way to write it: two keys that are written in two ways would be one.
+/// Whether this is a P-256 key in canonical encoding. Otherwise one key could pass for two identities.
 fn is_identity_key(spki: &[u8]) -> bool {
     let key = ec::PublicKey::from_spki(spki);
     key.is_ok_and(|key| {
@@ -127,7 +124,7 @@ fn is_identity_key(spki: &[u8]) -> bool {
     })
 }
 
-/// What a module that asks to join must bring, under a policy.
+/// Returns the policy that applies to a request. A witness gets no secrets, so an admin approves it instead of a TPM.
 pub(crate) const fn policy_for(request: &JoinRequest, policy: JoinPolicy) -> JoinPolicy {
     if request.witness && matches!(policy, JoinPolicy::Attested) {
         JoinPolicy::Approved

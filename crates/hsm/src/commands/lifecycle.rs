@@ -1,4 +1,4 @@
-//! Changes in the life of a cluster, as commands: encoded, and decided again on the state at their index.
+//! The commands that create, initialize, activate and configure a cluster.
 
 use std::sync::Arc;
 
@@ -18,7 +18,6 @@ use crate::state::users::guesses::Guesses;
 use crate::state::users::verifier::{Verifier, decode_verifier, encode_verifier};
 use crate::state::{State, features};
 
-/// A change in the life of a cluster.
 pub(crate) enum LifecycleChange {
     /// The first entry of every log.
     Create {
@@ -34,7 +33,7 @@ pub(crate) enum LifecycleChange {
     },
     /// The customer's certificate (DER) and trust anchor (DER).
     Initialize { certificate: Vec<u8>, trust_anchor: Vec<u8> },
-    /// The first admin, and who set his password; version 0.1 does not say it.
+    /// Creates the first admin. `by` identifies who authorized it; release 0.1 does not record that.
     Activate { id: UserId, verifier: Verifier, by: Option<ActivatedBy> },
     /// Settings, by an admin.
     Settings(ChangeSettings),
@@ -43,7 +42,6 @@ pub(crate) enum LifecycleChange {
 }
 
 impl LifecycleChange {
-    /// Writes it into a command.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         match self {
             Self::Create { level, id, settings, sealed_key, spki, csr, first } => {
@@ -77,10 +75,6 @@ impl LifecycleChange {
         }
     }
 
-    /// Reads it from a command.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         match reader.u8()? {
             kind @ (1 | 5) => Ok(Self::Create {
@@ -116,10 +110,7 @@ impl LifecycleChange {
         }
     }
 
-    /// Decides again, and changes the state.
-    ///
-    /// # Errors
-    /// Why not; the state is then as before.
+    /// Validates the change against `state` and applies it. On error the state is unchanged.
     pub(crate) fn apply(
         self,
         state: &mut State,
@@ -161,7 +152,7 @@ impl LifecycleChange {
     }
 }
 
-/// An HSM that does not know the level must not go on as if it did.
+/// An HSM must halt at a level that it does not support.
 fn read_level(level: u32) -> Result<u32, CanonicalError> {
     if level <= features::NEWEST { Ok(level) } else { Err(CanonicalError::Value) }
 }
@@ -203,7 +194,6 @@ fn activate(
 /// The name of the first admin, as AWS CloudHSM has it.
 pub(crate) const FIRST_ADMIN: &str = "admin";
 
-/// Makes the first admin.
 fn first_admin(id: UserId, verifier: Verifier) -> Result<User, Error> {
     let name = UserName::new(FIRST_ADMIN)?;
     let (role, epoch, guesses) = (Role::Admin, Epoch(1), Guesses::default());

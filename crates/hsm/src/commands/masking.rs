@@ -13,16 +13,14 @@ use crate::state::State;
 use crate::state::features::Feature;
 use crate::state::masking::{Masking, Renewal};
 
-/// A change of the masking key.
 pub(crate) enum MaskingChange {
-    /// It is to be made anew.
+    /// Marks a rotation as pending.
     Want,
-    /// It is.
+    /// Carries out the pending rotation.
     Renew(Arc<Renewal>),
 }
 
 impl MaskingChange {
-    /// Writes it into a command.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         match self {
             Self::Want => {
@@ -35,10 +33,6 @@ impl MaskingChange {
         }
     }
 
-    /// Reads it from a command.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         match reader.u8()? {
             1 => Ok(Self::Want),
@@ -47,27 +41,36 @@ impl MaskingChange {
         }
     }
 
-    /// Decides again, and changes the state.
-    ///
-    /// # Errors
-    /// Why not; the state is then as before.
-    pub(crate) fn apply(self, state: &mut State, word: Provenance<'_>) -> Result<Answer, Error> {
+    /// Validates the change against `state` and applies it. On error the state is unchanged.
+    pub(crate) fn apply(
+        self,
+        state: &mut State,
+        provenance: Provenance<'_>,
+    ) -> Result<Answer, Error> {
         state.expect(Feature::NewMaskingKey)?;
         match self {
             Self::Want => {
-                permits(Asker::from(word.author.map(|author| author.role)), Action::ManageHsms)?;
+                permits(
+                    Asker::from(provenance.author.map(|author| author.role)),
+                    Action::ManageHsms,
+                )?;
                 state.masking.wanted = true;
             }
             Self::Renew(renewal) => {
-                // Another leader was faster, or the members are others by now: the next one tries again.
-                let right = state.masking.wanted
+                // Another leader rotated first, or the membership changed since the proposal. If still pending, it is
+                // proposed again.
+                let is_current = state.masking.wanted
                     && renewal.version > state.masking.version()
                     && renewal.is_for(&state.members);
-                if !right {
+                if !is_current {
                     return Err(Error::NotReady(limits::BUSY_MS));
                 }
-                let seals = renewal.version;
-                state.masking = Masking { wanted: false, last: Some((state.time, renewal)), seals };
+                let min_command_version = renewal.version;
+                state.masking = Masking {
+                    wanted: false,
+                    last: Some((state.time, renewal)),
+                    min_command_version,
+                };
             }
         }
         Ok(Answer::Done(Empty {}))

@@ -1,4 +1,4 @@
-//! Commands that let an HSM in, or take it out.
+//! The commands that admit, remove and update members.
 
 use std::sync::Arc;
 
@@ -19,18 +19,14 @@ use crate::state::members::read_request;
 use crate::state::provider;
 use crate::{limits, x509};
 
-/// What changes.
 pub(crate) enum MemberChange {
-    /// A module is let in.
     Admit(Box<AddHsm>),
-    /// An HSM is taken out.
     Remove(HsmId),
-    /// An HSM says anew what it says of itself: it has another address, zone or version.
+    /// An HSM reports a new address, zone or version.
     Update(Box<JoinRequest>),
 }
 
 impl MemberChange {
-    /// Writes it into a command.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         match self {
             Self::Admit(admission) => {
@@ -39,16 +35,12 @@ impl MemberChange {
             Self::Remove(hsm) => {
                 writer.u8(2).fixed(hsm.as_bytes());
             }
-            Self::Update(said) => {
-                writer.u8(3).bytes(&said.encode_to_vec());
+            Self::Update(descriptor) => {
+                writer.u8(3).bytes(&descriptor.encode_to_vec());
             }
         }
     }
 
-    /// Reads it from a command.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         match reader.u8()? {
             1 => AddHsm::decode(reader.bytes()?)
@@ -60,43 +52,40 @@ impl MemberChange {
         }
     }
 
-    /// Decides again, and changes the state.
-    ///
-    /// # Errors
-    /// Why not; the state is then as before.
+    /// Validates the change against `state` and applies it. On error the state is unchanged.
     pub(crate) fn apply(
         self,
         state: &mut State,
-        word: Provenance<'_>,
+        provenance: Provenance<'_>,
         incarnation: Incarnation,
     ) -> Result<Answer, Error> {
-        let asker = Asker::from(word.author.map(|author| author.role));
+        let asker = Asker::from(provenance.author.map(|author| author.role));
         match self {
             Self::Admit(admission) => {
-                // An HSM lets others in by itself where the policy says by what.
+                // An admission without an author is allowed only where the join policy does not require an admin.
                 let policy = state.settings().join_policy;
                 let request = admission.request.as_ref().ok_or(Error::Malformed)?;
                 let policy = policy_for(request, policy);
-                if policy == JoinPolicy::Approved || word.author.is_some() {
+                if policy == JoinPolicy::Approved || provenance.author.is_some() {
                     permits(asker, Action::ManageHsms)?;
                 }
                 admit(state, *admission, incarnation)?;
             }
             Self::Remove(id) => {
                 permits(asker, Action::ManageHsms)?;
-                expel(state, id)?;
+                remove_member(state, id)?;
             }
-            Self::Update(said) => {
-                check_request(&said)?;
-                check_level(state, &said)?;
-                let hsm = state.members.get(word.proposer).ok_or(Error::HsmNotFound)?;
-                // Only the module itself, of itself: its keys are for ever.
-                if word.author.is_some() || !hsm.is(&said) {
+            Self::Update(descriptor) => {
+                check_request(&descriptor)?;
+                check_level(state, &descriptor)?;
+                let hsm = state.members.get(provenance.proposer).ok_or(Error::HsmNotFound)?;
+                // Only an HSM itself may update its descriptor, and its keys cannot change.
+                if provenance.author.is_some() || !hsm.is(&descriptor) {
                     return Err(Error::JoinInvalid);
                 }
-                expect_version(state, &said)?;
+                expect_version(state, &descriptor)?;
                 let hsm = Arc::clone(hsm);
-                state.members.update(&hsm, *said);
+                state.members.update(&hsm, *descriptor);
             }
         }
         Ok(Answer::Done(Empty {}))
@@ -110,44 +99,42 @@ pub(crate) fn admit(
     incarnation: Incarnation,
 ) -> Result<(), Error> {
     let id = check_admission(state, &admission, incarnation, state.time)?;
-    let said = admission.request.ok_or(Error::Malformed)?;
-    state.members.put(id, said);
+    let descriptor = admission.request.ok_or(Error::Malformed)?;
+    state.members.put(id, descriptor);
     Ok(())
 }
 
 /// Removes a member, unless it is the last HSM.
-pub(crate) fn expel(state: &mut State, id: HsmId) -> Result<(), Error> {
+pub(crate) fn remove_member(state: &mut State, id: HsmId) -> Result<(), Error> {
     let hsm = Arc::clone(state.members.get(id).ok_or(Error::HsmNotFound)?);
-    // A witness alone would be a cluster without a key.
+    // A witness alone holds no keys.
     if state.members.hsms().all(|other| other.id == id) {
         return Err(Error::LastHsm);
     }
     state.members.remove(&hsm);
-    // A witness never had it.
-    state.masking.wanted |= state.knows(Feature::NewMaskingKey) && !hsm.said.witness;
+    // A witness never had the masking key, so removing it needs no rotation.
+    state.masking.wanted |= state.supports(Feature::NewMaskingKey) && !hsm.descriptor.witness;
     Ok(())
 }
 
-/// Checks that an HSM can read what the others say.
-fn expect_version(state: &State, said: &JoinRequest) -> Result<(), Error> {
-    let known = features::known_by(&said.version);
+/// Checks that an HSM's version supports the cluster's feature level.
+fn expect_version(state: &State, descriptor: &JoinRequest) -> Result<(), Error> {
+    let known = features::level_of_version(&descriptor.version);
     if known >= state.level { Ok(()) } else { Err(Error::HsmTooOld) }
 }
 
-/// Checks that a new HSM can read what the others say, and has the id of its keys. Those of the first version have random ids.
-///
-/// # Errors
-/// [`Error::HsmTooOld`], [`Error::JoinInvalid`].
-pub(crate) fn expect_fit(state: &State, request: &JoinRequest) -> Result<(), Error> {
+/// Checks that a new HSM supports the feature level, and that its id is the digest of its keys. HSMs of the first
+/// release have random ids.
+pub(crate) fn check_compatible(state: &State, request: &JoinRequest) -> Result<(), Error> {
     expect_version(state, request)?;
-    let fits = !state.knows(Feature::IdOfKeys) || hsm_of(request)? == id_of_keys(request);
+    let fits = !state.supports(Feature::KeyDerivedIds) || hsm_of(request)? == id_of_keys(request);
     if fits { Ok(()) } else { Err(Error::JoinInvalid) }
 }
 
-/// Checks that a module may be let in, by this admission, on this state and at that time; returns its id.
+/// Checks an admission against the state and the time, and returns the new member's id.
 ///
 /// # Errors
-/// Why not. [`Error::HsmLimit`] says that nothing else is in the way.
+/// [`Error::HsmLimit`] only if every other check passed.
 pub(crate) fn check_admission(
     state: &State,
     admission: &AddHsm,
@@ -177,11 +164,11 @@ fn check_authorization(
     }
     if request.witness {
         state.expect(Feature::Witness)?;
-        if state.members.have_witness() {
+        if state.members.has_witness() {
             return Err(Error::WitnessKnown);
         }
     }
-    expect_fit(state, request)?;
+    check_compatible(state, request)?;
     match (policy_for(request, cluster.settings.join_policy), &cluster.settings.good_machines) {
         (JoinPolicy::Installation, _) => return Ok(id),
         (JoinPolicy::Attested, Some(good)) => return good.check(request, now).map(|()| id),
@@ -196,7 +183,7 @@ fn check_authorization(
         return provider::check_signature(state, &statement, &admission.signature).map(|()| id);
     }
     let signed = (statement.as_slice(), admission.signature.as_slice());
-    let checked = if state.knows(Feature::CustomersKeys) {
+    let checked = if state.supports(Feature::SignerPurpose) {
         authorization::check_customers_signature(state, &admission.certificate, signed, now)
     } else {
         x509::Issuers::root(cluster.trust_anchor()).check_signature(

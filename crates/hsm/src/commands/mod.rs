@@ -1,9 +1,8 @@
-//! Commands: what changes state, sealed whole by the module that proposes it.
+//! Commands: the entries of the replicated log, each sealed as a whole by the HSM that proposes it.
 //!
-//! A command names cluster and incarnation (in its seal), itself, its proposer, the time, the one who
-//! asked with role and epoch, and the request it answers. Disk, log, snapshots and other machines hold
-//! only the sealed form, so nobody outside can read, forge or edit one; `apply` opens it and decides
-//! again ([`crate::apply`]).
+//! A command carries its id, its proposer, the time, the author with role and epoch, and the request that it answers.
+//! Its seal binds it to the cluster and incarnation. Disks and the network see only the sealed form, so nobody without
+//! the masking key can read, forge or modify one. `apply` unseals and validates it ([`crate::apply`]).
 
 pub(crate) mod audit_entry;
 pub(crate) mod audit_export;
@@ -56,15 +55,14 @@ const DOMAIN: &str = "casemate/command/v2";
 /// The request that a command answers.
 pub(crate) struct Request {
     pub(crate) id: RequestId,
-    /// SHA-256 over the bytes received.
+    /// The digest by which a retry is recognized.
     pub(crate) digest: [u8; 32],
-    /// What the answer has besides what `apply` makes, such as the half of a key pair that stays with the client: whoever is asked again
-    /// then gives the whole answer. It has nothing that the client may not see.
+    /// The part of the reply that the proposer computed, such as the session half of a key pair, so that any HSM can
+    /// answer a retry completely. It contains nothing that the client may not see.
     pub(crate) rest: Option<Answer>,
     pub(crate) approvals: Approvals,
 }
 
-/// One command.
 pub(crate) struct Command {
     pub(crate) id: CommandId,
     pub(crate) proposer: HsmId,
@@ -74,7 +72,7 @@ pub(crate) struct Command {
     pub(crate) change: Change,
 }
 
-/// A command that opened.
+/// An unsealed command.
 pub(crate) struct OpenedCommand {
     pub(crate) command: Command,
     /// The version of the masking key under which it was sealed.
@@ -83,22 +81,17 @@ pub(crate) struct OpenedCommand {
 
 /// What a command changes.
 pub(crate) enum Change {
-    /// The cluster's own life.
+    /// The cluster's lifecycle, settings or feature level.
     Lifecycle(LifecycleChange),
-    /// Users.
     User(UserChange),
-    /// A log-in ends for good.
+    /// Revokes a login permanently.
     LogOut {
-        /// Which.
         log_in: LogInId,
-        /// When its last ticket ends by itself: until then the revocation is kept.
+        /// When the login's ticket expires. The revocation is kept at least until then.
         until: Time,
     },
-    /// Objects.
     Objects(ObjectCommand),
-    /// The HSMs of the cluster.
     Member(MemberChange),
-    /// The masking key.
     Masking(MaskingChange),
     /// The policy for client certificates.
     Mtls(MtlsChange),
@@ -106,15 +99,16 @@ pub(crate) enum Change {
     Zeroize,
     /// A key or user is copied to or from a clone.
     Replica(replica::ReplicaChange),
-    /// Who can open backups.
+    /// The recipients that can decrypt backups.
     Recipients(Box<NameRecipients>),
     /// The cluster certificate, and perhaps the customer CA.
     Certificate(Box<RenewCertificate>),
     /// How far an audit log has been exported.
     AuditExported(AuditExported),
-    /// Nothing: a request was refused, and has that as its answer from now on ([`crate::state::retry_window`]).
+    /// Changes nothing, but records a rejection as the request's reply in the [retry
+    /// window](crate::state::retry_window).
     Refused(Error),
-    /// What the HSM that proposes it has counted.
+    /// The proposer's usage counters.
     UsageCounters(UsageCounters),
     /// Quorum tokens and values, users' public keys, and sharing.
     Quorum(Box<QuorumChange>),
@@ -157,14 +151,10 @@ impl Command {
         keyring.seal(Purpose::Log, self.id.as_bytes(), &plaintext)
     }
 
-    /// Opens a sealed command.
-    ///
-    /// # Errors
-    /// [`SealError`].
     pub(crate) fn open(keyring: &Keyring, entry: &[u8]) -> Result<OpenedCommand, SealError> {
         let opened = keyring.open(Purpose::Log, entry)?;
         let id = CommandId::try_from(opened.fields.as_slice()).map_err(|_error| SealError::Form)?;
-        // An HSM of this cluster sealed it, so it is whole.
+        // The seal is authentic, so a command that does not decode comes from a newer version.
         let command = Self::read(id, opened.plaintext.expose());
         let command = command.map_err(|_error: CanonicalError| SealError::Newer)?;
         Ok(OpenedCommand { command, masking_version: opened.version })
@@ -209,7 +199,8 @@ fn read_rest(bytes: &[u8]) -> Result<Answer, CanonicalError> {
 }
 
 impl Change {
-    /// Whether it takes something away. The answer then waits for the other HSMs, and names those that may not know of it.
+    /// Whether the change may revoke access. Its reply then waits until the other HSMs have applied it, and lists those
+    /// that may not have.
     pub(crate) const fn revokes(&self) -> bool {
         match self {
             Self::LogOut { .. } | Self::Certificate(_) => true,
@@ -226,9 +217,9 @@ impl Change {
             ),
             Self::Quorum(change) => change.revokes(),
             Self::Lifecycle(change) => matches!(change, LifecycleChange::Settings(_)),
-            // Who is taken out is asked nothing any more.
+            // A removed HSM serves no more requests, so there is nothing to wait for.
             Self::Member(_) | Self::Masking(_) | Self::Provider(_) => false,
-            // A backup begins only when the HSM that makes it knows all that the leader has.
+            // A backup starts with a ReadIndex, so it sees the current recipients anyway.
             Self::Recipients(_) | Self::Refused(_) | Self::UsageCounters(_) => false,
         }
     }
@@ -282,9 +273,9 @@ impl Change {
                 let (code, argument, retry) = error.to_wire();
                 writer.u8(52).u32(code).u64(argument).u32(retry);
             }
-            Self::UsageCounters(tallies) => {
+            Self::UsageCounters(counters) => {
                 writer.u8(53);
-                tallies.encode(writer);
+                counters.encode(writer);
             }
             Self::Quorum(change) => change.encode(writer.u8(54)),
         }

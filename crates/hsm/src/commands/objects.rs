@@ -1,7 +1,7 @@
-//! Changes of objects, as commands: encoded, and decided again on the state at their index.
+//! The commands that create, modify and destroy objects.
 //!
-//! Here "again" means: is the author a crypto user (or an admin who trusts a key), is the object his, is it still the
-//! generation that he saw, and does each difference follow its row. Key material stays sealed all the way.
+//! `apply` repeats the handler's checks at the command's index: the author's role, ownership, that the object still has
+//! the generation that the proposer saw, and the rule of each changed attribute. Key material stays sealed throughout.
 
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 use casemate_protocol::identity::{Generation, LogInId, ObjectId, ObjectNumber};
@@ -17,35 +17,34 @@ use crate::permissions::{Action, Asker, permits};
 use crate::state::State;
 use crate::state::features::Feature;
 use crate::state::objects::object::Object;
-use crate::state::objects::rules::{Who, check_transition, forgets_trust};
+use crate::state::objects::rules::{Modifier, check_transition, forgets_trust};
 
-/// The bytes of an object, sealed or (without secrets) plain.
+/// An encoded object: sealed, or plain if it has no secrets.
 pub(crate) struct Sealed {
     pub(crate) sealed: bool,
     pub(crate) bytes: Vec<u8>,
 }
 
 impl Sealed {
-    /// Whether a flag is true in the header, which is not sealed.
+    /// Reads a flag from the header, which is not encrypted.
     pub(crate) fn has(&self, flag: AttributeType) -> bool {
         let object = Object::new(ObjectNumber(0), self.sealed, self.bytes.clone());
         object.is_ok_and(|object| object.has(flag))
     }
 }
 
-/// A change of objects.
 pub(crate) enum ObjectCommand {
     /// One new token object.
     Create(Sealed),
     /// Two new token objects: public and private key.
     CreatePair(Sealed, Sealed),
-    /// A token object with other attributes, one generation later.
+    /// Replaces a token object with its next generation, which has other attributes.
     Replace { number: ObjectNumber, object: Sealed },
-    /// A token object goes.
+    /// Destroys a token object.
     Destroy { number: ObjectNumber },
-    /// A session object lost rights, or was destroyed: older generations are void.
+    /// Invalidates older generations of a session object that was restricted or destroyed.
     SessionFloor { log_in: LogInId, object: ObjectId, floor: Generation },
-    /// The author's log-in goes on by a new ticket: what is kept of its session objects stays.
+    /// Extends the retention of the author's session floors, because the ticket is being renewed.
     KeepSessionFloors,
 }
 
@@ -59,7 +58,6 @@ pub(super) fn decode_sealed(reader: &mut Reader<'_>) -> Result<Sealed, Canonical
 }
 
 impl ObjectCommand {
-    /// Writes it into a command.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         match self {
             Self::Create(object) => {
@@ -87,10 +85,6 @@ impl ObjectCommand {
         }
     }
 
-    /// Reads it from a command.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         match reader.u8()? {
             1 => Ok(Self::Create(decode_sealed(reader)?)),
@@ -113,19 +107,16 @@ impl ObjectCommand {
         }
     }
 
-    /// Decides again, and changes the state.
-    ///
-    /// # Errors
-    /// Why not; the state is then as before.
+    /// Validates the change against `state` and applies it. On error the state is unchanged.
     pub(crate) fn apply(self, state: &mut State, author: &Author) -> Result<Answer, Error> {
         match self {
             Self::Create(object) => {
-                check_room(state, 1)?;
+                check_capacity(state, 1)?;
                 let object = new_object(state, author, object)?;
                 Ok(Answer::Made(made(insert(state, object))))
             }
             Self::CreatePair(public, private) => {
-                check_room(state, 2)?;
+                check_capacity(state, 2)?;
                 let (public, private) =
                     (new_object(state, author, public)?, new_object(state, author, private)?);
                 let public = Some(made(insert(state, public)));
@@ -153,8 +144,9 @@ impl ObjectCommand {
     }
 }
 
-/// Puts what the log made into an answer that has more than that: the other half of a pair, a ciphertext, or the new form of a session object.
-pub(crate) fn whole(rest: Option<Answer>, made: Answer) -> Answer {
+/// Combines the result of `apply` with the part of the reply that the proposer computed: the session half of a key
+/// pair, a KEM ciphertext, or a session object's new blob.
+pub(crate) fn complete_answer(rest: Option<Answer>, made: Answer) -> Answer {
     match (rest, made) {
         (Some(Answer::PairMade(MadePair { public: None, private })), Answer::Made(public)) => {
             Answer::PairMade(MadePair { public: Some(public), private })
@@ -166,13 +158,14 @@ pub(crate) fn whole(rest: Option<Answer>, made: Answer) -> Answer {
             Answer::Encapsulated(Encapsulated { made: Some(made), ..rest })
         }
         (Some(Answer::Made(session)), Answer::Done(_)) => Answer::Made(session),
-        // It has no more, or is whole already.
+        // There is no other part, or the reply is already complete.
         (_, made) => made,
     }
 }
 
-/// Whether an answer that is remembered is all of it: the rest may have been lost with the HSM that made it ([`Feature::WholeAnswers`]).
-pub(crate) fn is_whole(ask: &Ask, answer: &Answer) -> bool {
+/// Whether a remembered reply is complete. If the command did not carry the proposer's part
+/// ([`Feature::CompleteReplies`]), only the proposer had it.
+pub(crate) fn is_complete(ask: &Ask, answer: &Answer) -> bool {
     match (ask, answer) {
         (Ask::GenerateKeyPair(_) | Ask::Encapsulate(_), Answer::Made(_)) => false,
         (Ask::SetAttributes(request), Answer::Done(_)) => {
@@ -182,12 +175,12 @@ pub(crate) fn is_whole(ask: &Ask, answer: &Answer) -> bool {
     }
 }
 
-pub(super) fn check_room(state: &State, more: usize) -> Result<(), Error> {
+pub(super) fn check_capacity(state: &State, more: usize) -> Result<(), Error> {
     let full = state.objects.len().saturating_add(more) > limits::OBJECTS_MAX;
     if full { Err(Error::ObjectLimit) } else { Ok(()) }
 }
 
-/// Reads an object that a command brings, as one that does not have a number yet.
+/// Decodes an object from a command, under the given number.
 fn read(object: Sealed, number: ObjectNumber) -> Result<Object, Error> {
     Object::new(number, object.sealed, object.bytes)
         .map_err(|_error: CanonicalError| Error::Internal)
@@ -228,10 +221,10 @@ fn replace(
     object: Sealed,
 ) -> Result<Answer, Error> {
     let old = state.objects.get(number).ok_or(Error::ObjectNotFound)?;
-    let who = match author.role {
+    let modifier = match author.role {
         Role::Admin => {
             permits(Asker::from(Some(author.role)), Action::TrustKeys)?;
-            Who::Admin
+            Modifier::Admin
         }
         Role::UnactivatedAdmin | Role::CryptoUser | Role::ApplianceUser | Role::Auditor => {
             permits(Asker::from(Some(author.role)), Action::ManageObjects)?;
@@ -242,7 +235,7 @@ fn replace(
                     Error::ObjectNotFound
                 });
             }
-            Who::Owner
+            Modifier::Owner
         }
     };
     let (before, new) = (old.header(), read(object, number)?);
@@ -253,11 +246,11 @@ fn replace(
         && after.generation.0 == before.generation.0.saturating_add(1)
         && new.is_sealed() == old.is_sealed();
     if !follows {
-        // Somebody else changed it in between: the caller sees the new one when he asks again.
+        // A concurrent write changed the object. The retry starts from the new generation.
         return Err(Error::Busy(0));
     }
-    check_transition(&before, &after, who)?;
-    if state.knows(Feature::FormerTrust) && forgets_trust(&before, &after) {
+    check_transition(&before, &after, modifier)?;
+    if state.supports(Feature::FormerTrust) && forgets_trust(&before, &after) {
         return Err(Error::AttributeReadOnly(AttributeType::WasTrusted.number()));
     }
     state.objects.insert(new);

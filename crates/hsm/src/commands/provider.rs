@@ -44,7 +44,9 @@ pub(crate) fn apply(
             }
             members::admit(state, admission, incarnation)?;
         }
-        (ProviderChange::RemoveHsm(request), _) => members::expel(state, hsm_id(&request.hsm)?)?,
+        (ProviderChange::RemoveHsm(request), _) => {
+            members::remove_member(state, hsm_id(&request.hsm)?)?;
+        }
         (ProviderChange::RaiseFeatureLevel(level), _) => {
             return feature_level::raise_to(state, level);
         }

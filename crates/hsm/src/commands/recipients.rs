@@ -1,4 +1,5 @@
-//! Who can open backups: named by an admin with the customer's signature, for whoever names one could read every key.
+//! The command that sets the backup recipients. It needs an admin and the customer's signature, because a recipient can
+//! read every key.
 
 use std::sync::Arc;
 
@@ -29,10 +30,10 @@ pub(crate) fn check(
         (1..=limits::RECIPIENT_NAME_BYTES_MAX).contains(&name.len())
             && name.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ')
     };
-    let sense = (1..=limits::RECIPIENTS_MAX).contains(&recipients.len())
-        // What nothing can be sealed by is none.
+    let valid = (1..=limits::RECIPIENTS_MAX).contains(&recipients.len())
+        // A trial encryption validates each key.
         && recipients.iter().all(|it| named(&it.name) && hybrid::seal(&it.key, &[], &[]).is_ok());
-    if !sense {
+    if !valid {
         return Err(Error::RecipientInvalid);
     }
     let ends = request.word.as_ref().map_or(0, |word| word.ends);
@@ -40,10 +41,6 @@ pub(crate) fn check(
     check_authorization(state, request.word.as_ref(), &statement, now)
 }
 
-/// Names recipients.
-///
-/// # Errors
-/// Why not; the state is then as before.
 pub(crate) fn apply(
     state: &mut State,
     author: Option<&Author>,

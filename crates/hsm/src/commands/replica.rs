@@ -166,7 +166,7 @@ fn import_key(
     if header.quorum().highest() > 1 {
         approvers::check_new_key(state, &header)?;
     }
-    objects::check_room(state, 1)?;
+    objects::check_capacity(state, 1)?;
     Ok(Answer::Made(objects::made(objects::insert(state, sealed))))
 }
 

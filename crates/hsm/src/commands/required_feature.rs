@@ -10,7 +10,8 @@ use super::{Change, provider};
 use crate::state::State;
 use crate::state::features::{Feature, NEWEST};
 
-/// Returns what a change needs that the first version does not know. A new kind of change does not compile until it is decided here.
+/// Returns the feature that a change needs; `None` if the first release supports it. A new kind of change does not
+/// compile until it is listed here.
 fn needed_by(change: &Change) -> Option<Feature> {
     let flags = [
         (AttributeType::NeedsMajority, Feature::Majority),
@@ -39,10 +40,10 @@ fn needed_by(change: &Change) -> Option<Feature> {
         Change::Provider(_) => Some(Feature::Provider),
         Change::Certificate(_) => Some(Feature::CertificateChains),
         Change::AuditExported(_) => Some(Feature::AuditRetention),
-        Change::Refused(_) => Some(Feature::WrittenRefusals),
+        Change::Refused(_) => Some(Feature::ReplicatedRejections),
         Change::UsageCounters(_) => Some(Feature::UsageCounters),
         Change::Quorum(change) => Some(change.feature()),
-        Change::User(UserChange::Guessed { .. } | UserChange::Known { .. }) => {
+        Change::User(UserChange::LoginFailed { .. } | UserChange::LoginSucceeded { .. }) => {
             Some(Feature::Guesses)
         }
         Change::User(UserChange::Password { from, .. }) => from.map(|_| Feature::Guesses),
@@ -79,11 +80,8 @@ fn needed_by(change: &Change) -> Option<Feature> {
 }
 
 impl State {
-    /// Checks that every HSM can read a change.
-    ///
-    /// # Errors
-    /// [`Error::FeatureLevel`] until the level is raised.
-    pub(crate) fn expect_known(&self, change: &Change) -> Result<(), Error> {
+    /// Checks that the cluster's feature level allows a change.
+    pub(crate) fn expect_supported(&self, change: &Change) -> Result<(), Error> {
         if self.level == NEWEST {
             return Ok(());
         }

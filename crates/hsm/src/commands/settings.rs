@@ -15,8 +15,8 @@ use crate::state::cluster::ClusterState;
 use crate::state::features::Feature;
 use crate::state::settings::Settings;
 
-/// Checks the customer's signature on who may join. An admin who could say that alone would let in a machine of his own, and read every key.
-/// A cluster for development stays on one machine, and has no customer to ask.
+/// Checks the customer's signature on a change to the join policy. Without it an admin could admit their own machine
+/// and read every key. A development cluster is exempt: it stays on one machine and has no customer.
 pub(crate) fn check_authorization(
     state: &State,
     change: &ChangeSettings,
@@ -27,23 +27,23 @@ pub(crate) fn check_authorization(
     if change.join_policy == Some(JoinPolicy::Managed as u32) && state.provider.is_none() {
         return Err(Error::ProviderMissing);
     }
-    let says_who_joins = change.join_policy.is_some() || change.measurements.is_some();
-    if !says_who_joins || cluster.settings.dev || !state.knows(Feature::SignedPolicy) {
+    let changes_join_policy = change.join_policy.is_some() || change.measurements.is_some();
+    if !changes_join_policy || cluster.settings.dev || !state.supports(Feature::SignedPolicy) {
         return Ok(());
     }
-    // All that will hold stands in what he signs: an admin may have named machines before.
+    // The signature must cover the whole resulting policy, because an admin may have set measurements earlier.
     let (policy, measurements) = (change.join_policy, change.measurements.as_ref());
     let policy = policy.ok_or(Error::SettingInvalid)?;
     if policy == JoinPolicy::Attested as u32 && measurements.is_none() {
         return Err(Error::SettingInvalid);
     }
     let ends = change.word.as_ref().map_or(0, |word| word.ends);
-    let said = (policy, measurements);
-    let statement = statements::join_policy(cluster.id, incarnation, said, ends);
+    let signed_policy = (policy, measurements);
+    let statement = statements::join_policy(cluster.id, incarnation, signed_policy, ends);
     authorization::check_authorization(state, change.word.as_ref(), &statement, now)
 }
 
-/// Takes back that machines come in by what they show, if no customer signed which: an admin lets them in again, with his signature.
+/// Reverts an `attested` join policy that the customer never signed. An admin can enable it again with a signature.
 pub(crate) fn drop_unsigned_policy(state: &mut State) {
     let unsigned =
         |settings: &Settings| !settings.dev && settings.join_policy == JoinPolicy::Attested;
@@ -54,7 +54,6 @@ pub(crate) fn drop_unsigned_policy(state: &mut State) {
     }
 }
 
-/// Changes settings.
 pub(crate) fn apply(
     state: &mut State,
     author: Option<&Author>,

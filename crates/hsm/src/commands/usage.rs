@@ -1,12 +1,13 @@
-//! What each HSM counts for itself and all must know: the uses of keys, for the log of them ([`crate::handlers::key_use`]), and encryptions by
-//! AES-GCM ([`crate::state::objects::gcm_usage::GcmUsage`]).
+//! The command that replicates an HSM's local counters: key uses for the audit log ([`crate::handlers::key_use`]), and
+//! AES-GCM invocations ([`crate::state::objects::gcm_usage::GcmUsage`]).
 //!
 //! ```text
-//! counted in memory ──▶ each second, if there is something: Change::UsageCounters ──▶ entered on every HSM
+//! counted in memory ──▶ once a second, unless empty: Change::UsageCounters ──▶ applied on every HSM
 //! ```
 //!
-//! A use takes microseconds, and a change many times that. So the way of a key touches memory alone, and what an HSM counted goes through the log in one
-//! command a second. That counts once, however often it must be proposed ([`crate::handlers::usage`]).
+//! A key operation takes microseconds and a write far longer, so operations only update memory, and the counts are
+//! batched into one command a second. A command that has to be proposed again is deduplicated
+//! ([`crate::handlers::usage`]).
 
 use casemate_protocol::Error;
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
@@ -18,17 +19,17 @@ use super::author::Author;
 use crate::limits;
 use crate::state::State;
 
-/// What an HSM counted since it said so last.
+/// What an HSM counted since its last report.
 #[derive(Clone, Default)]
 pub(crate) struct UsageCounters {
-    /// Entries for the log of key use, without numbers and without the HSM's name.
+    /// Entries for the key use log. `apply` adds their numbers and the HSM's id.
     pub(crate) uses: Vec<AuditEntry>,
-    /// Encryptions by AES-GCM.
+    /// AES-GCM invocations per key.
     pub(crate) encryptions: Vec<(ObjectNumber, u64)>,
 }
 
-/// Whether an HSM may enter it: no change, and not more than one makes.
-fn may_be_entered(entry: &AuditEntry) -> bool {
+/// An HSM may report only key uses of bounded size, never management entries.
+fn is_valid_entry(entry: &AuditEntry) -> bool {
     entry.is_key_use() && entry.encoded_len() <= limits::KEY_USE_ENTRY_BYTES_MAX
 }
 
@@ -37,7 +38,6 @@ fn count(length: usize) -> u32 {
 }
 
 impl UsageCounters {
-    /// Writes them into a command.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         writer.u32(count(self.uses.len()));
         for entry in &self.uses {
@@ -49,26 +49,22 @@ impl UsageCounters {
         }
     }
 
-    /// Reads them from a command.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
-        let mut tallies = Self::default();
+        let mut counters = Self::default();
         for _ in 0..reader.u32()? {
             let entry = AuditEntry::decode(reader.bytes()?);
-            tallies.uses.push(entry.map_err(|_error: prost::DecodeError| CanonicalError::Value)?);
+            counters.uses.push(entry.map_err(|_error: prost::DecodeError| CanonicalError::Value)?);
         }
         for _ in 0..reader.u32()? {
-            tallies.encryptions.push((ObjectNumber(reader.u64()?), reader.u64()?));
+            counters.encryptions.push((ObjectNumber(reader.u64()?), reader.u64()?));
         }
-        Ok(tallies)
+        Ok(counters)
     }
 
-    /// Enters them.
+    /// Adds the counts to the state.
     ///
     /// # Errors
-    /// [`Error::Internal`] if no HSM says that by itself.
+    /// [`Error::Internal`] for a report that no correct HSM would send.
     pub(crate) fn apply(
         self,
         state: &mut State,
@@ -77,8 +73,9 @@ impl UsageCounters {
     ) -> Result<Answer, Error> {
         let most = self.uses.len().max(self.encryptions.len());
         let too_many = most > limits::TALLIES_AT_ONCE;
-        let is_honest = |(_, more): &(_, u64)| *more <= limits::GCM_ALONE_MAX;
-        let fits = self.uses.iter().all(may_be_entered) && self.encryptions.iter().all(is_honest);
+        let is_plausible = |(_, more): &(_, u64)| *more <= limits::GCM_ALONE_MAX;
+        let fits =
+            self.uses.iter().all(is_valid_entry) && self.encryptions.iter().all(is_plausible);
         if author.is_some() || too_many || !fits {
             return Err(Error::Internal);
         }

@@ -1,4 +1,4 @@
-//! Changes of users, as commands: encoded, and decided again on the state at their index.
+//! The commands that manage users and record login attempts.
 
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 use casemate_protocol::identity::{Epoch, UserId, UserName};
@@ -17,27 +17,46 @@ use crate::state::users::guesses::Guesses;
 use crate::state::users::verifier::{Verifier, decode_verifier, encode_verifier};
 use crate::state::users::{User, is_managed, read_name, read_role};
 
-/// A change of a user.
 pub(crate) enum UserChange {
-    /// A new user.
-    Create { id: UserId, name: UserName, role: Role, verifier: Verifier },
-    /// A new password, which also unlocks. If it is the user's own, by the present one, that came from there, and counts as a log-in does; below the
-    /// level that is not said.
-    Password { user: UserId, verifier: Verifier, from: Option<Prefix> },
-    /// A user goes, who owns no keys.
-    Delete { user: UserId },
-    /// A user is locked after wrong passwords, unless it changed since (a copy of an old command would lock it again). Its live tickets go
-    /// on: who guesses must not end the work of others.
-    Lock { user: UserId, epoch: Epoch },
-    /// A wrong password came, perhaps for a user that does not exist: the next one from there may have to wait. After so many in a row
-    /// from a registered client certificate the user is locked.
-    Guessed { source: Source, epoch: Epoch, mark: Mark },
-    /// The right one came: the wrong ones before it from there count no more.
-    Known { user: UserId, epoch: Epoch, source: Prefix },
+    Create {
+        id: UserId,
+        name: UserName,
+        role: Role,
+        verifier: Verifier,
+    },
+    /// Sets a password, which also unlocks the user. `from` is the origin of a user who confirmed their own current
+    /// password, which counts as a successful login. It is `None` at feature level 0.
+    Password {
+        user: UserId,
+        verifier: Verifier,
+        from: Option<Prefix>,
+    },
+    /// Deletes a user who owns no objects.
+    Delete {
+        user: UserId,
+    },
+    /// Locks a user after failed logins, unless the epoch has changed, so that a replayed command cannot lock them
+    /// again. Existing tickets stay valid: an attacker's guesses must not stop running applications.
+    Lock {
+        user: UserId,
+        epoch: Epoch,
+    },
+    /// Records a failed login, possibly for an unknown user, which may delay the source's next attempt. Enough
+    /// consecutive failures with a registered client certificate lock the user.
+    LoginFailed {
+        source: Source,
+        epoch: Epoch,
+        mark: Mark,
+    },
+    /// Records a successful login, which clears that source's failures.
+    LoginSucceeded {
+        user: UserId,
+        epoch: Epoch,
+        source: Prefix,
+    },
 }
 
 impl UserChange {
-    /// Writes it into a command.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         match self {
             Self::Create { id, name, role, verifier } => {
@@ -59,27 +78,23 @@ impl UserChange {
             Self::Lock { user, epoch } => {
                 writer.u8(4).fixed(user.as_bytes()).u64(epoch.0);
             }
-            Self::Guessed { source, epoch, mark } => {
+            Self::LoginFailed { source, epoch, mark } => {
                 writer.u8(5);
                 source.encode(writer);
                 writer.u64(epoch.0).fixed(mark);
             }
-            Self::Known { user, epoch, source } => {
+            Self::LoginSucceeded { user, epoch, source } => {
                 writer.u8(6).fixed(user.as_bytes()).u64(epoch.0);
                 source.encode(writer);
             }
         }
     }
 
-    /// Reads it from a command.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         let kind = reader.u8()?;
         if kind == 5 {
             let (source, epoch) = (Source::decode(reader)?, Epoch(reader.u64()?));
-            return Ok(Self::Guessed { source, epoch, mark: reader.fixed()? });
+            return Ok(Self::LoginFailed { source, epoch, mark: reader.fixed()? });
         }
         let user = UserId::from_bytes(reader.fixed()?);
         match kind {
@@ -98,16 +113,13 @@ impl UserChange {
             4 => Ok(Self::Lock { user, epoch: Epoch(reader.u64()?) }),
             6 => {
                 let epoch = Epoch(reader.u64()?);
-                Ok(Self::Known { user, epoch, source: Prefix::decode(reader)? })
+                Ok(Self::LoginSucceeded { user, epoch, source: Prefix::decode(reader)? })
             }
             _ => Err(CanonicalError::Value),
         }
     }
 
-    /// Decides again, and changes the state.
-    ///
-    /// # Errors
-    /// Why not; the state is then as before.
+    /// Validates the change against `state` and applies it. On error the state is unchanged.
     pub(crate) fn apply(self, state: &mut State, author: Option<&Author>) -> Result<Answer, Error> {
         let asker = Asker::from(author.map(|author| author.role));
         match self {
@@ -131,7 +143,7 @@ impl UserChange {
                     user.locked = false;
                     user.guesses = Guesses::default();
                 })?;
-                let by = author.filter(|_| own && state.knows(Feature::KeptLogIns));
+                let by = author.filter(|_| own && state.supports(Feature::KeptLogIns));
                 state.kept_log_ins.change(user, by.map(|author| author.log_in), state.time);
                 Ok(answer)
             }
@@ -139,24 +151,26 @@ impl UserChange {
                 permits(asker, Action::ManageUsers)?;
                 delete(state, user)
             }
-            // The module locks and counts, nobody else: a command with an author does not.
-            Self::Lock { .. } | Self::Guessed { .. } | Self::Known { .. } if author.is_some() => {
+            // These are internal commands: no user may send them.
+            Self::Lock { .. } | Self::LoginFailed { .. } | Self::LoginSucceeded { .. }
+                if author.is_some() =>
+            {
                 Err(Error::RoleRefused)
             }
             Self::Lock { user, epoch } => {
                 let mut user = unchanged(state, user, epoch)?;
-                user.locked |= !state.knows(Feature::Guesses) || may_lock(state, &user);
+                user.locked |= !state.supports(Feature::Guesses) || may_lock(state, &user);
                 let answer = Answer::User(user.to_wire());
                 state.users.put(user);
                 Ok(answer)
             }
-            Self::Guessed { source, epoch, mark } => {
+            Self::LoginFailed { source, epoch, mark } => {
                 state.delays.of(&source).check(state.time)?;
                 state.delays.add(&source, mark, state.time);
                 count_for_lock(state, &source, epoch);
                 Ok(Answer::Done(Empty {}))
             }
-            Self::Known { user, epoch, source: prefix } => {
+            Self::LoginSucceeded { user, epoch, source: prefix } => {
                 let mut user = unchanged(state, user, epoch)?;
                 accept_from(state, user.id, prefix)?;
                 if let Prefix::Certificate(certificate) = prefix
@@ -171,10 +185,10 @@ impl UserChange {
     }
 }
 
-/// Forgets the wrong passwords from where the right one came.
+/// Clears the failures of a source that presented the correct password.
 ///
 /// # Errors
-/// [`Error::LogInDelayed`] if another HSM checked one at the same moment, behind which this one would have had to wait.
+/// [`Error::LogInDelayed`] if a concurrent failure on another HSM means that this attempt should have waited.
 fn accept_from(state: &mut State, user: UserId, prefix: Prefix) -> Result<(), Error> {
     let user = state.users.get(user).ok_or(Error::UserNotFound)?;
     let source = Source { user: user.name.clone(), role: user.role, prefix };
@@ -188,7 +202,7 @@ fn may_lock(state: &State, user: &User) -> bool {
     state.users.may_lock(user) && !(user.role == Role::Admin && state.forbids_veto())
 }
 
-/// Locks a user after so many wrong passwords from one registered client certificate. Strangers lock nobody.
+/// Counts a failure towards a lock. Only callers with a registered client certificate can lock a user.
 fn count_for_lock(state: &mut State, source: &Source, epoch: Epoch) {
     let Prefix::Certificate(certificate) = source.prefix else { return };
     let user = state.users.named(&source.user, source.role).filter(|user| user.epoch == epoch);
@@ -200,7 +214,7 @@ fn count_for_lock(state: &mut State, source: &Source, epoch: Epoch) {
     state.users.put(user);
 }
 
-/// Returns a user who is still as the module saw him when it made a command.
+/// Returns the user, unless their epoch has changed since the proposal.
 fn unchanged(state: &State, id: UserId, epoch: Epoch) -> Result<User, Error> {
     let user = state.users.get(id).ok_or(Error::UserNotFound)?;
     if user.epoch == epoch { Ok(User::clone(user)) } else { Err(Error::Busy(0)) }

@@ -6,18 +6,18 @@ use casemate_protocol::messages::{
     Ask, AuditOperation as Operation, MechanismUse, ObjectReference,
 };
 
-use crate::handlers::key_use::{Asked, kind};
+use crate::handlers::key_use::{PendingKeyUse, kind};
 use crate::handlers::operations::derive::second_key;
 use crate::permissions::{Action, action_of};
 use crate::runtime::context::Context;
 use crate::runtime::key_use_counts::{Key, Kind};
 use crate::state::State;
 
-impl Asked {
-    /// Looks which keys a request uses; none if it uses none, or nobody wants to know.
+impl PendingKeyUse {
+    /// Returns the keys that a request uses; `None` if it uses none or key use is not audited.
     ///
     /// # Errors
-    /// [`Error::Malformed`] for a use of keys without a key: none is used without an entry.
+    /// [`Error::Malformed`] if a key operation names no key, so that no use can escape the log.
     pub(crate) fn of(context: &Context<'_>, ask: &Ask) -> Result<Option<Self>, Error> {
         if !context.state.audits_key_use() {
             return Ok(None);
@@ -31,10 +31,9 @@ impl Asked {
     }
 }
 
-/// Returns the keys that a request uses.
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "`Asked::of` refuses a use of keys that is missing"
+    reason = "`PendingKeyUse::of` refuses a key operation that is missing here"
 )]
 fn used(state: &State, ask: &Ask) -> [Option<Kind>; 2] {
     let one = |operation, mechanism: &Option<MechanismUse>, key: &Option<ObjectReference>| {

@@ -13,9 +13,9 @@ use casemate_protocol::messages::{
 use casemate_protocol::{Error, Mechanism, Retry};
 
 use crate::handlers::backup::{self, create};
-use crate::handlers::key_use::Asked;
+use crate::handlers::key_use::PendingKeyUse;
 use crate::handlers::login::{log_out, password, ticket};
-use crate::handlers::operations::derive::shows_its_base;
+use crate::handlers::operations::derive::reveals_base_key;
 use crate::handlers::{
     audit, certificate, feature_level, key_attestation, lifecycle, masking, members, mtls, quorum,
     replica, settings, status, users,
@@ -30,23 +30,24 @@ use crate::runtime::reader::Reader;
 use crate::sealing::index_token;
 use crate::state::features::Feature;
 
-/// Whether a request makes something of a key that goes on when the key has ended: a copy, a key that shows it, or the key itself, wrapped.
-#[expect(clippy::wildcard_enum_match_arm, reason = "all else ends with its answer")]
+/// Whether a request's result would survive the key's destruction: a copy, a derived key that reveals it, or the
+/// wrapped key.
+#[expect(clippy::wildcard_enum_match_arm, reason = "no other result outlives the key")]
 pub(crate) fn outlives_its_key(ask: &Ask) -> bool {
     match ask {
         Ask::CopyObject(_) => true,
         Ask::DeriveKey(DeriveKey { mechanism: Some(mechanism), .. }) => {
-            Mechanism::from_number(mechanism.mechanism).is_some_and(shows_its_base)
+            Mechanism::from_number(mechanism.mechanism).is_some_and(reveals_base_key)
         }
-        // Session keys are wrapped wherever data is encrypted, and end with their log-in.
+        // Session keys are exempt: envelope encryption wraps them constantly, and they end with their login.
         Ask::WrapKey(request) => request.key.as_ref().is_some_and(|key| key.number != 0),
         _ => false,
     }
 }
 
-/// Has the refusal of a change that was sent before written into the log, as its answer. Else the first attempt, which may still hang at an
-/// HSM that is cut off, could take effect after its client was told that it does not.
-fn refuse_in_writing(author: Authority, outcome: Outcome) -> Outcome {
+/// Replicates the rejection of a retried write. Otherwise the first attempt, which may still be pending on a
+/// partitioned HSM, could take effect after the client was told that the write failed.
+fn replicate_rejection(author: Authority, outcome: Outcome) -> Outcome {
     outcome.and_then(|answered| {
         let refused = match &answered.reply.answer {
             Some(Answer::Error(error)) => Some(Error::from(*error)),
@@ -60,15 +61,15 @@ fn refuse_in_writing(author: Authority, outcome: Outcome) -> Outcome {
 }
 
 impl Reader {
-    /// Works on one request.
+    /// Handles one request.
     #[must_use]
     pub fn handle(&self, caller: &Caller, call: Call) -> Outcome {
         self.handle_once(caller, call, false)
     }
 
-    /// Works on a request. `confirmed` says that all is known here which was committed when it came.
+    /// `confirmed` means that a ReadIndex has completed since the request arrived.
     fn handle_once(&self, caller: &Caller, call: Call, confirmed: bool) -> Outcome {
-        // It is asked before the state is looked at.
+        // Sampled before the state is loaded, so that a held lease covers that state.
         let contact = if confirmed { Contact::Held } else { self.contact() };
         let published = self.shared().state.load();
         let request = match decode_request(call.request.clone()) {
@@ -92,16 +93,16 @@ impl Reader {
             key_guards: RefCell::default(),
         };
         if !request.seen.is_empty()
-            && let Some(index) = self.ahead(&context, &request.seen)
+            && let Some(index) = self.unreached_index(&context, &request.seen)
         {
             return self.wait_for(index, request.wait_ms, caller, call);
         }
         let Some(ask) = request.ask else { return Outcome::error(Error::UnknownRequest) };
-        self.authorised(&context, caller, ask).into()
+        self.authorize_and_dispatch(&context, caller, ask).into()
     }
 
-    /// Returns the index of a token, if it is ahead of this HSM.
-    fn ahead(&self, context: &Context<'_>, seen: &[u8]) -> Option<LogIndex> {
+    /// Returns the index in a client's token, if this HSM has not reached it.
+    fn unreached_index(&self, context: &Context<'_>, seen: &[u8]) -> Option<LogIndex> {
         index_token::read(context.keyring, context.keyring.incarnation, seen)
             .filter(|index| *index > context.state.index)
     }
@@ -112,13 +113,13 @@ impl Reader {
         let (reader, caller) = (self.clone(), caller.clone());
         let job = move || {
             let outcome = reader.handle(&caller, call);
-            // The one who drives it was wrong, or gave up waiting: not for ever round and round.
+            // The caller ran the job before the index was reached. Fail instead of waiting again indefinitely.
             if let Outcome::WaitFor(wait) = outcome { Outcome::Reply(wait.late()) } else { outcome }
         };
         Outcome::WaitFor(Wait { index: index.0, within_ms, job: Box::new(job) })
     }
 
-    fn authorised(
+    fn authorize_and_dispatch(
         &self,
         context: &Context<'_>,
         caller: &Caller,
@@ -131,42 +132,42 @@ impl Reader {
             log_in.check(context.state, context.moment())?;
             context.check_isolation()?;
         }
-        self.stage(action)?;
+        self.check_lifecycle(action)?;
         let changes_state = ask.changes_state();
         if changes_state && let Some(outcome) = context.repeated(&ask) {
             return Ok(if let Ask::ChangePassword(request) = &ask {
-                users::changed_before(context, request, outcome)
+                users::complete_retried_change(context, request, outcome)
             } else {
                 outcome
             });
         }
         let repeats = changes_state && context.sent_before && !context.confirmed;
-        // An earlier attempt may be in the log already, and not applied here.
+        // An earlier attempt may be committed but not yet applied here, or the key may have been destroyed.
         if repeats || !context.contact.is_held() && outlives_its_key(&ask) {
             let (reader, caller, call) = (self.clone(), caller.clone(), context.call());
             let job = move || reader.handle_once(&caller, call, true);
             return Ok(Outcome::ConfirmThen(Box::new(job)));
         }
-        let asked = Asked::of(context, &ask)?;
+        let asked = PendingKeyUse::of(context, &ask)?;
         let outcome = self.dispatch(context, caller, ask);
         let outcome = match asked {
-            Some(asked) => Ok(asked.answered_by(context, outcome.into())),
+            Some(asked) => Ok(asked.count_outcome(context, outcome.into())),
             None => outcome,
         };
         // Anonymous callers have no retry window, and must not be able to fill the log.
         let is_retry = changes_state && context.sent_before && context.log_in.is_some();
-        if is_retry && context.state.knows(Feature::WrittenRefusals) {
-            return Ok(refuse_in_writing(context.author(), outcome.into()));
+        if is_retry && context.state.supports(Feature::ReplicatedRejections) {
+            return Ok(replicate_rejection(context.author(), outcome.into()));
         }
         outcome
     }
 
-    /// Hands a request that may be asked to the one who answers it.
+    /// Routes an authorized request to its handler.
     fn dispatch(&self, context: &Context<'_>, caller: &Caller, ask: Ask) -> Result<Outcome, Error> {
         match ask {
             Ask::Ping(_) => Ok(Outcome::answer(Answer::Done(Empty {}))),
             Ask::Members(_) => Ok(status::members(context)),
-            // One that was away itself must first know what there is to settle.
+            // A lagging HSM must first catch up, to know which writes have to propagate.
             Ask::Settle(_) => Ok(Outcome::ConfirmThen(Box::new(|| {
                 Outcome::Reply(Answered::new(Reply::done()).settled())
             }))),
@@ -234,8 +235,8 @@ impl Reader {
         }
     }
 
-    /// Checks that the cluster's life has come to where the action makes sense.
-    fn stage(&self, action: Action) -> Result<(), Error> {
+    /// Checks that the cluster's lifecycle state and the self-tests allow an action.
+    fn check_lifecycle(&self, action: Action) -> Result<(), Error> {
         let lifecycle = self.lifecycle().ok_or(Error::NotReady(limits::BUSY_MS))?;
         if self.shared().self_tests.has_failed() && action != Action::ReadStatus {
             return Err(Error::SelfTestFailed);

@@ -82,7 +82,7 @@ fn health(context: &Context<'_>) -> Health {
     let escrow = escrow::private_key(state, context.keyring);
     Health {
         stage: Stage::Member.into(),
-        identity: state.members.get(reader.this().id).map(|hsm| hsm.said.clone()),
+        identity: state.members.get(reader.this().id).map(|hsm| hsm.descriptor.clone()),
         status: Some(status::status(reader, context.now)),
         authority: binding.map(|binding| binding.authority.clone()).unwrap_or_default(),
         managed: is_managed(state),
@@ -111,7 +111,7 @@ fn write(context: &Context<'_>, mut change: provider::Change) -> Result<Outcome,
         None
     };
     let change = Change::Provider(Box::new(change));
-    context.state.expect_known(&change)?;
+    context.state.expect_supported(&change)?;
     // A rewrapped key leaves only after its audit entry is committed.
     let finish = move |reply: Reply| match (rewrapped, &reply.answer) {
         (Some(key), Some(Answer::Done(_))) => Answered::new(Reply::new(Answer::Rewrapped(key))),
@@ -136,8 +136,8 @@ fn back_up(context: &Context<'_>, request: provider::BackUp) -> Result<Outcome, 
     } else {
         create::back_up(context, &request)?
     };
-    Ok(match key_use::Asked::of(context, &Ask::BackUp(request))? {
-        Some(asked) => asked.answered_by(context, outcome),
+    Ok(match key_use::PendingKeyUse::of(context, &Ask::BackUp(request))? {
+        Some(asked) => asked.count_outcome(context, outcome),
         None => outcome,
     })
 }

@@ -1,4 +1,4 @@
-//! Reading an audit log out, page by page, each with a head that the cluster's key signs.
+//! Exports an audit log in pages, each with a head signed by the cluster key.
 
 use casemate_crypto::{Hash, ec};
 use casemate_protocol::messages::{
@@ -18,7 +18,7 @@ use crate::state::State;
 use crate::state::audit::AuditLog;
 use crate::state::features::Feature;
 
-/// Answers with the entries of a log behind `number`: those of the leader's index at least, so that nothing that was answered is missing.
+/// Returns the entries after `number`. It performs a ReadIndex first, so that no acknowledged write is missing.
 pub(crate) fn read(context: &Context<'_>, log: fn(&State) -> &AuditLog, number: u64) -> Outcome {
     let (reader, now) = (context.reader.clone(), context.now);
     Outcome::ConfirmThen(Box::new(move || {
@@ -37,7 +37,7 @@ fn page(
     let (mut entries, mut bytes) = (Vec::new(), 0_usize);
     for (_, entry) in log.entries_after(number) {
         bytes = bytes.saturating_add(entry.len());
-        // One at least, however large it is: else nobody could read on.
+        // A page holds at least one entry of any size, or the export could not advance.
         if bytes > limits::AUDIT_PAGE_BYTES && !entries.is_empty() {
             break;
         }
@@ -78,7 +78,7 @@ pub(crate) fn status(state: &State) -> Vec<AuditLogStatus> {
             capacity: u64::try_from(limits::AUDIT_ENTRIES_KEPT).unwrap_or(u64::MAX),
         }
     };
-    if state.knows(Feature::AuditRetention) {
+    if state.supports(Feature::AuditRetention) {
         AuditLogKind::ALL.map(status).into()
     } else {
         Vec::new()

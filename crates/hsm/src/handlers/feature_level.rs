@@ -19,10 +19,10 @@ impl Reader {
     }
 }
 
-/// Proposes to raise the level to the newest that all HSMs know.
+/// Proposes to raise the level to the newest that all HSMs support.
 ///
 /// # Errors
-/// [`Error::HsmTooOld`] if there is nothing to raise, because one knows no more.
+/// [`Error::HsmTooOld`] if an HSM supports no higher level.
 pub(crate) fn raise(context: &Context<'_>) -> Result<Outcome, Error> {
     let (level, possible) = (context.state.level, context.state.possible_level());
     if level == NEWEST {
@@ -32,7 +32,8 @@ pub(crate) fn raise(context: &Context<'_>) -> Result<Outcome, Error> {
         return Err(Error::HsmTooOld);
     }
     let mut authority = context.author();
-    // Its reply is not remembered, for an HSM that does not know levels would remember another. A repetition does no harm.
+    // Kept out of the retry window, where an HSM that predates levels would record a different reply. Raising is
+    // idempotent.
     authority.request = None;
     let change = Change::Lifecycle(LifecycleChange::Raise { level: possible });
     Ok(authority.propose(Action::ManageSettings, change))

@@ -52,7 +52,7 @@ pub(crate) fn attest(context: &Context<'_>, request: &AttestKey) -> Result<Outco
     let (cluster_key, keyring) = (cluster.open_key(context.keyring)?, context.keyring.clone());
     let certificates = cluster.presented_certificates();
     let sign = move || {
-        facts.extend(material(&header, &access::open_alone(&keyring, &key)?)?);
+        facts.extend(material(&header, &access::open_uncached(&keyring, &key)?)?);
         let facts = facts.into_iter().chain(policy);
         let lines: String = facts.map(|(name, value)| format!("{name}: {value}\n")).collect();
         let statement = [KeyAttestation::HEADING, &lines].concat();

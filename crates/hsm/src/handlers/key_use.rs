@@ -1,13 +1,13 @@
-//! What keys are used for, and by whom: a log of its own, for clusters that want it.
+//! The optional audit log of key use: who used which key, and for what.
 //!
 //! ```text
-//! request ──▶ which keys it uses, and what came of it ([`crate::handlers::key_use`]) ──▶ counted with uses that are alike ([`crate::runtime::key_use_counts`])
-//!         ──▶ with all that an HSM counts into the replicated log ([`crate::commands::usage`]) ──▶ the same chain on every HSM
+//! request ──▶ its keys and result ──▶ counted with similar uses ([`crate::runtime::key_use_counts`])
+//!         ──▶ committed with the HSM's other counters ([`crate::commands::usage`]) ──▶ the same chain on every HSM
 //! ```
 //!
-//! Uses are alike by one user at one address, of one key, for the same and with the same outcome. What is new among them is entered within a second,
-//! and what goes on every ten seconds. The entries themselves are replicated, not only the head of a chain on the disk of each HSM: so none is
-//! lost or cut off with such a disk, and one export has all.
+//! Uses are similar if they have the same user, address, key, operation, mechanism and result. A new kind of use is
+//! reported within a second, and a continuing one every ten seconds. The entries themselves are replicated, rather than
+//! the heads of per-HSM chains, so losing a disk loses no committed entry and one export covers all HSMs.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::runtime::reader::Reader;
 use crate::state::State;
 use crate::state::objects::object::Object;
 
-/// Begins the kind of a use, whose end is not known yet.
+/// Describes a use whose result is not known yet.
 pub(crate) fn kind(
     operation: Operation,
     mechanism: Option<&MechanismUse>,
@@ -42,29 +42,29 @@ pub(crate) fn kind(
     Some(Kind { operation: operation.number(), key, mechanism, source: None, error: 0 })
 }
 
-/// A request that uses keys, until it is answered.
-pub(crate) struct Asked {
-    /// Nobody, where the customer's signature stands for a log-in.
+/// The key uses of a request that has not been answered yet.
+pub(crate) struct PendingKeyUse {
+    /// `None` where the customer's signature replaces a login.
     user: Option<UserId>,
     source: IpAddr,
     now: Time,
-    /// The second key is that which is wrapped, or goes into a derivation as well.
+    /// The second key is the wrapped key, or a derivation's second input.
     used: [Option<Kind>; 2],
 }
 
-impl Asked {
+impl PendingKeyUse {
     pub(crate) fn by(context: &Context<'_>, used: [Option<Kind>; 2]) -> Self {
         let user = context.log_in.map(|log_in| log_in.user);
         Self { user, source: context.caller.source, now: context.now, used }
     }
 
-    /// Enters what came of it, now or when it is answered.
-    pub(crate) fn answered_by(self, context: &Context<'_>, outcome: Outcome) -> Outcome {
+    /// Counts the uses once the request's result is known.
+    pub(crate) fn count_outcome(self, context: &Context<'_>, outcome: Outcome) -> Outcome {
         if let Outcome::Reply(answered) = &outcome {
             self.count((context.reader, context.state), &answered.reply, Origin::Reply);
             return outcome;
         }
-        // Names are those of the moment at which it was asked.
+        // Names are resolved in the state at the time of the request.
         let (reader, state) = (context.reader.clone(), Arc::clone(context.state));
         outcome.watched(move |reply, origin| self.count((&reader, &state), reply, origin))
     }
@@ -74,32 +74,33 @@ impl Asked {
             Some(Answer::Error(error)) => Some(Error::from(*error)),
             _ => None,
         };
-        // What did not take place is asked again, here or elsewhere. But a key was unwrapped before the change was proposed that keeps it, and
-        // that may take effect although nobody heard of it.
-        let again = error.is_some_and(|error| error.retry() != Retry::Never);
-        // Nor does a stranger fill the log with what he may not do.
-        let is_stranger = error.is_some() && self.user.is_none();
-        if again && origin == Origin::Reply || is_stranger {
+        // A retryable local failure is not counted, because its retry will be. A failed proposal is: the key was
+        // already used, as in an unwrap, and the write may still commit.
+        let retryable = error.is_some_and(|error| error.retry() != Retry::Never);
+        // Unauthenticated callers must not be able to fill the log with rejected requests.
+        let is_anonymous_failure = error.is_some() && self.user.is_none();
+        if retryable && origin == Origin::Reply || is_anonymous_failure {
             return;
         }
         let is_refused = error.is_some();
         let (source, error) = (Some(self.source), error.map_or(0, |error| error.to_wire().0));
         for used in self.used.iter().flatten() {
-            let key = if is_refused { self.as_seen(state, used.key) } else { used.key };
+            let key = if is_refused { self.visible_key(state, used.key) } else { used.key };
             let kind = Kind { key, source, error, ..*used };
             let counts = &reader.shared().key_use_counts;
             counts.count(self.user, kind, self.now, |kind| self.describe(state, kind));
         }
     }
 
-    /// Returns a key that was refused, as far as the user may know of it: whoever tries numbers fills no log.
-    fn as_seen(&self, state: &State, key: Key) -> Key {
+    /// Maps a key that the user cannot access to [`Key::Unseen`], so that probing object numbers cannot fill the log.
+    fn visible_key(&self, state: &State, key: Key) -> Key {
         let Key::Token(number) = key else { return key };
-        let is_his = |object: &Arc<Object>| self.user.is_some_and(|user| object.is_for(user));
-        if state.objects.get(number).is_some_and(is_his) { key } else { Key::Unseen }
+        let is_accessible =
+            |object: &Arc<Object>| self.user.is_some_and(|user| object.is_for(user));
+        if state.objects.get(number).is_some_and(is_accessible) { key } else { Key::Unseen }
     }
 
-    /// Makes the entry of the first use of a kind.
+    /// Builds the entry for the first use of a kind.
     fn describe(&self, state: &State, kind: &Kind) -> AuditEntry {
         let user = self.user.and_then(|user| state.users.get(user));
         let target = match kind.key {
@@ -123,12 +124,16 @@ impl Asked {
     }
 }
 
-/// Counts that the value of a key was read in the clear.
+/// Counts a read of a key's plaintext value.
 pub(crate) fn count_reading(context: &Context<'_>, object: &Object) {
     if context.state.audits_key_use() {
         let key = ObjectReference { number: object.number().0, ..ObjectReference::default() };
         let used = [kind(Operation::ReadKey, None, Some(&key)), None];
         let read = Reply::done();
-        Asked::by(context, used).count((context.reader, context.state), &read, Origin::Reply);
+        PendingKeyUse::by(context, used).count(
+            (context.reader, context.state),
+            &read,
+            Origin::Reply,
+        );
     }
 }

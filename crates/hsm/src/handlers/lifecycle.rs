@@ -1,15 +1,16 @@
-//! The life of a cluster: made, initialised with the customer's certificate, activated.
+//! The cluster lifecycle: creation, initialization with the customer's certificate, and activation.
 //!
 //! ```text
 //! create ──▶ Uninitialized ──initialize──▶ Initialized ──activate──▶ Active
 //!            cluster key and CSR           certificate and           first admin;
-//!            made inside                   trust anchor              masking key made anew
+//!            generated in the HSM          trust anchor              new masking key
 //! ```
 //!
-//! The cluster's private key is made inside and lies in the replicated state, sealed; the cluster's id is made of it. What the customer signs
-//! is the CSR; the module takes the certificate only if it is for that key, names the cluster, and is signed by
-//! the trust anchor. Activation is signed by a key under that anchor, over this cluster and this
-//! connection, so that nobody who merely reaches the port becomes admin.
+//! The cluster's private key is generated in the HSM and stored sealed in the replicated state. The cluster id is a
+//! digest of its public key. The customer signs the CSR, and the HSM accepts the certificate only if it is for that
+//! key, names the cluster, and chains to the trust anchor. Unless the cluster was created with open activation,
+//! activation is signed by a key under that anchor and bound to this cluster and connection, so that merely reaching
+//! the port does not make anyone an admin.
 
 use casemate_crypto::digest;
 use casemate_protocol::identity::UserId;
@@ -20,7 +21,7 @@ use super::login::password;
 use crate::commands::certificate::{self, Certified};
 use crate::commands::lifecycle::LifecycleChange;
 use crate::commands::{Change, authorization};
-use crate::entropy::draw;
+use crate::entropy::random_bytes;
 use crate::permissions::Action;
 use crate::runtime::authority::Authority;
 use crate::runtime::context::{Caller, Context};
@@ -32,13 +33,12 @@ use crate::state::masking::Renewed;
 use crate::state::users::verifier::Verifier;
 use crate::{limits, x509};
 
-/// Answers a request for the CSR.
 pub(crate) fn csr(context: &Context<'_>) -> Result<Answer, Error> {
     let cluster = context.state.cluster.as_ref().ok_or(Error::NotReady(limits::BUSY_MS))?;
     Ok(Answer::Csr(cluster.csr.clone()))
 }
 
-/// Answers a request to initialise: the early check is a courtesy, `apply` checks the same.
+/// Proposes the initialization. The check only fails early: `apply` repeats it.
 pub(crate) fn initialize(context: &Context<'_>, request: &Initialize) -> Result<Outcome, Error> {
     let limit = wire::CERTIFICATE_BYTES_MAX;
     if request.certificate.len() > limit || request.trust_anchor.len() > limit {
@@ -53,7 +53,7 @@ pub(crate) fn initialize(context: &Context<'_>, request: &Initialize) -> Result<
     Ok(context.propose(Action::Initialize, Change::Lifecycle(change)))
 }
 
-/// Answers a request to activate: makes the masking key anew, then proposes the first admin.
+/// Checks the customer's signature, and proposes the first admin under a new masking key.
 pub(crate) fn activate(
     context: &Context<'_>,
     caller: &Caller,
@@ -72,11 +72,11 @@ pub(crate) fn activate(
         )?;
         by = digest::sha256(&[&x509::read_pem(&request.certificate).unwrap_or_default()]);
     }
-    let by = context.state.knows(Feature::Activation).then_some(by);
+    let by = context.state.supports(Feature::Activation).then_some(by);
     let authority = context.author();
     let reader = context.reader.clone();
-    let id = UserId::from_bytes(draw(reader.entropy()));
-    let salt = draw(reader.entropy());
+    let id = UserId::from_bytes(random_bytes(reader.entropy()));
+    let salt = random_bytes(reader.entropy());
     let rounds = cluster.settings.password_rounds;
     Ok(Outcome::stretch(move || {
         Verifier::new(&secret, salt, rounds)
@@ -88,8 +88,8 @@ pub(crate) fn activate(
     }))
 }
 
-/// Proposes the activation together with new keys: it and what comes afterwards is sealed under these, and the old masking key opens what was
-/// before.
+/// Seals the activation under new secrets, which the daemon stores first. They seal all later entries; the old masking
+/// key still unseals the earlier ones.
 fn propose_activation(reader: &Reader, authority: Authority, change: LifecycleChange) -> Outcome {
     let Renewed { secrets, keyring } = reader.shared().begin_activation();
     let mut proposal = authority.seal(Change::Lifecycle(change), keyring, Answered::new);

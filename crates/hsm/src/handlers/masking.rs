@@ -16,7 +16,7 @@ use crate::runtime::reader::Reader;
 use crate::state::features::Feature;
 use crate::state::masking::Renewal;
 
-/// Proposes that the masking key be made anew: the leader does it then.
+/// Requests a rotation, which the leader then carries out.
 ///
 /// # Errors
 /// [`Error::FeatureLevel`], [`Error::MaskingKeyLimit`].
@@ -26,17 +26,18 @@ pub(crate) fn want(context: &Context<'_>) -> Result<Outcome, Error> {
         return Err(Error::MaskingKeyLimit);
     }
     let mut authority = context.author();
-    // To want it twice does no harm.
+    // Kept out of the retry window: a repeated request does no harm.
     authority.request = None;
     Ok(authority.propose(Action::ManageHsms, Change::Masking(MaskingChange::Want)))
 }
 
 impl Reader {
-    /// Proposes a new masking key, if one is wanted. To be asked for by the HSM that leads, when Raft has no other members than the state:
-    /// one that was taken out cannot go on behind the change, and Raft may need its word until it is out.
+    /// Returns a proposal with a new masking key, if a rotation is pending. The leader calls this once Raft's members
+    /// match the state's: a removed HSM cannot follow the log past the rotation, and Raft may need its vote until it
+    /// has left the configuration.
     ///
     /// # Errors
-    /// [`crate::error::StartError::Cryptography`].
+    /// [`StartError::Cryptography`].
     pub fn new_masking_key(&self, now: Time) -> Result<Option<Proposal>, StartError> {
         let published = self.shared().state.load_full();
         let (state, secrets) = (&published.state, &published.secrets);

@@ -1,4 +1,4 @@
-//! Notes that the daemon keeps beside the module: nothing secret, but nobody else may have written them.
+//! Authenticates small records that the daemon stores outside the module. They are not secret, but must be unforgeable.
 
 use casemate_crypto::{Hash, constant_time_eq, hmac};
 use casemate_protocol::canonical::Writer;
@@ -16,13 +16,13 @@ impl Reader {
         mac
     }
 
-    /// Returns a note as it may lie on a disk.
+    /// Returns `content` with a MAC appended, for storing on disk.
     #[must_use]
     pub fn note(&self, content: &[u8]) -> Vec<u8> {
         [content, &self.mac_of_note(content)].concat()
     }
 
-    /// Reads a note; none if a module of another cluster or incarnation wrote it, or somebody changed it.
+    /// Verifies a note. Returns `None` if it was modified, or written by another cluster or incarnation.
     #[must_use]
     pub fn read_note<'a>(&self, note: &'a [u8]) -> Option<&'a [u8]> {
         let (content, mac) = note.split_last_chunk::<MAC_BYTES>()?;

@@ -10,12 +10,11 @@ use crate::permissions::Action;
 use crate::runtime::context::Context;
 use crate::runtime::outcome::Outcome;
 
-/// Answers what a client must know of the cluster's settings.
 pub(crate) fn show(context: &Context<'_>) -> Outcome {
     Outcome::answer(Answer::Settings(context.state.wire_settings()))
 }
 
-/// Proposes to change settings: the early check is a courtesy, `apply` checks the same.
+/// Proposes a settings change. The checks only fail early: `apply` repeats them.
 pub(crate) fn change(context: &Context<'_>, request: ChangeSettings) -> Result<Outcome, Error> {
     let now = context.state.time.max(context.now);
     context.state.settings().changed(&request, now)?;

@@ -1,4 +1,4 @@
-//! What the module says of itself to whoever asks: status and settings. Nothing here is secret.
+//! Status, membership and self-test requests. They need no login, so nothing here is secret.
 
 use casemate_protocol::Error;
 use casemate_protocol::messages::{Answer, HsmStatus, Member, Members, Status};
@@ -13,10 +13,10 @@ use crate::state::members::Hsm;
 use crate::state::provider;
 use crate::{limits, x509};
 
-/// Answers how the HSM and its cluster are.
+/// Reports the status of this HSM and its cluster.
 pub(crate) fn handle(reader: &Reader, now: Time) -> Outcome {
     let reader = reader.clone();
-    // The state hash takes a while, above all below feature level 1.
+    // The state hash can be slow, especially at feature level 0.
     Outcome::Report(Box::new(move || {
         Outcome::answer(Answer::Status(Box::new(status(&reader, now))))
     }))
@@ -30,8 +30,7 @@ pub(crate) fn self_test(context: &Context<'_>) -> Outcome {
     }))
 }
 
-/// Answers which HSMs there are, and whether a change would go through here. By this a client learns whether the HSM is there at all, so
-/// it waits for nothing.
+/// Lists the HSMs, and says whether this one can accept writes. Clients use it as a health check, so it never waits.
 pub(crate) fn members(context: &Context<'_>) -> Outcome {
     let surroundings = context.reader.surroundings();
     let refuses = match surroundings.writes {
@@ -42,11 +41,10 @@ pub(crate) fn members(context: &Context<'_>) -> Outcome {
         }
         Writes::Possible => None,
     };
-    let hsms = context
-        .state
-        .members
-        .hsms()
-        .map(|hsm| Member { hsm: hsm.id.as_bytes().to_vec(), address: hsm.said.address.clone() });
+    let hsms = context.state.members.hsms().map(|hsm| Member {
+        hsm: hsm.id.as_bytes().to_vec(),
+        address: hsm.descriptor.address.clone(),
+    });
     Outcome::answer(Answer::Members(Members {
         index: context.state.index.0,
         hsms: hsms.collect(),
@@ -76,16 +74,17 @@ fn health(hsm: &Hsm, this: bool, surroundings: &Surroundings) -> (&'static str, 
     }
 }
 
-/// What it runs: an HSM says so at each start. A witness said it when it joined, and writes no changes: what it runs now is not known.
+/// Returns a member's version, which an HSM reports at each start. A witness proposes no commands, so its current
+/// version is unknown.
 fn version(hsm: &Hsm, reader: &Reader) -> String {
-    match hsm.said.witness {
+    match hsm.descriptor.witness {
         _ if hsm.id == reader.this().id => reader.this().version.clone(),
         true => String::new(),
-        false => hsm.said.version.clone(),
+        false => hsm.descriptor.version.clone(),
     }
 }
 
-fn one(hsm: &Hsm, reader: &Reader, surroundings: &Surroundings) -> HsmStatus {
+fn hsm_status(hsm: &Hsm, reader: &Reader, surroundings: &Surroundings) -> HsmStatus {
     let this = hsm.id == reader.this().id;
     let (health, reason) = if this && reader.shared().self_tests.has_failed() {
         ("failed", "a self-test failed: check its hardware, then restart it")
@@ -97,8 +96,8 @@ fn one(hsm: &Hsm, reader: &Reader, surroundings: &Surroundings) -> HsmStatus {
     let disk = surroundings.disk.filter(|_| this).unwrap_or_default();
     HsmStatus {
         hsm: hsm.id.as_bytes().to_vec(),
-        address: hsm.said.address.clone(),
-        zone: hsm.said.zone.clone(),
+        address: hsm.descriptor.address.clone(),
+        zone: hsm.descriptor.zone.clone(),
         version: version(hsm, reader),
         health: health.to_owned(),
         leader: surroundings.leader == Some(hsm.node),
@@ -106,7 +105,7 @@ fn one(hsm: &Hsm, reader: &Reader, surroundings: &Surroundings) -> HsmStatus {
         connections: if this { reader.shared().activity.connections() } else { 0 },
         requests: if this { reader.shared().activity.requests() } else { 0 },
         node: hsm.node,
-        peer_address: hsm.said.peer_address.clone(),
+        peer_address: hsm.descriptor.peer_address.clone(),
         this,
         index,
         term: if this { surroundings.term } else { 0 },
@@ -115,7 +114,7 @@ fn one(hsm: &Hsm, reader: &Reader, surroundings: &Surroundings) -> HsmStatus {
         disk_size: disk.1,
         votes: surroundings.voters.contains(&hsm.node),
         syncs: if this { surroundings.syncs } else { 0 },
-        witness: hsm.said.witness,
+        witness: hsm.descriptor.witness,
         memory_unlocked: this && surroundings.memory_unlocked,
         unsealed: this && reader.this().protection == "file",
     }
@@ -142,14 +141,14 @@ fn warnings(hsms: &[HsmStatus]) -> Vec<String> {
     warnings
 }
 
-/// A zone whose loss would take the majority, and with it changes. HSMs may share a zone if it does not: 28 in three zones must.
+/// Warns of a zone whose loss would cost the majority. Sharing a zone is otherwise fine: 28 HSMs in three zones must.
 fn zone_warning(hsms: &[HsmStatus]) -> Option<String> {
     let voters = hsms.iter().filter(|hsm| hsm.votes);
     let zones: Vec<&str> = voters.map(|hsm| hsm.zone.as_str()).collect();
     let votes_of = |zone: &str| zones.iter().filter(|one| **one == zone).count();
     let zone = zones.iter().max_by_key(|zone| votes_of(zone))?;
     let (here, all) = (votes_of(zone), zones.len());
-    // Where one HSM alone is so many, it is no matter of zones.
+    // If losing a single HSM costs the majority, zones are not the cause.
     (here > 1 && all.saturating_sub(here) <= all / 2).then(|| {
         format!(
             "without zone {zone} there is no majority: {here} of the {all} voters are in it; spread them over three zones"
@@ -157,7 +156,7 @@ fn zone_warning(hsms: &[HsmStatus]) -> Option<String> {
     })
 }
 
-/// Clocks that are wrong: the HSMs go on by the time of most of them.
+/// Warns of skewed clocks. The HSMs keep serving with the majority's time.
 fn clock_warnings(hsms: &[HsmStatus], clocks: &[(u64, i64)]) -> Vec<String> {
     let wrong = clocks.iter().filter(|(_, ahead)| ahead.unsigned_abs() >= limits::CLOCK_OFF_MS);
     let warning = |(node, ahead): &(u64, i64)| {
@@ -177,7 +176,7 @@ fn clock_warnings(hsms: &[HsmStatus], clocks: &[(u64, i64)]) -> Vec<String> {
     wrong.filter_map(warning).collect()
 }
 
-/// The versions of the masking key have an end, for each is handed to every HSM that joins.
+/// Warns when the masking key versions run out. They are limited because a joining HSM receives all of them.
 fn masking_warning(left: usize) -> Option<String> {
     match left {
         0 => Some(
@@ -198,7 +197,8 @@ pub(crate) fn status(reader: &Reader, now: Time) -> Status {
     let this = reader.this();
     let surroundings = reader.surroundings();
     let is_member = |node: &u64| state.members.iter().any(|hsm| hsm.node == *node);
-    let hsms: Vec<_> = state.members.iter().map(|hsm| one(hsm, reader, &surroundings)).collect();
+    let hsms: Vec<_> =
+        state.members.iter().map(|hsm| hsm_status(hsm, reader, &surroundings)).collect();
     let mut warnings = warnings(&hsms);
     warnings.extend(clock_warnings(&hsms, &surroundings.clocks));
     warnings.extend(masking_warning(secrets.masking_keys_left()));
@@ -254,7 +254,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_zone_that_holds_the_majority_is_warned_of() {
+    fn warns_only_of_a_zone_whose_loss_costs_the_majority() {
         let many = "abc".repeat(9) + "a";
         for (zones, voters, warned_of) in [
             ("a", 1, None),

@@ -10,21 +10,21 @@ use rcgen::{
 };
 use time::OffsetDateTime;
 
-use crate::entropy::{Time, draw};
+use crate::entropy::{Time, random_bytes};
 use crate::error::StartError;
 use crate::limits;
 use crate::runtime::identity::ThisHsm;
 use crate::runtime::reader::Reader;
 
-/// What TLS needs: a chain and a private key, for one HSM.
+/// One HSM's TLS certificate chain and private key.
 pub struct TlsIdentity {
-    /// DER: the leaf, then the cluster certificate once the cluster is initialised.
+    /// DER: the leaf, then the cluster certificate once the cluster is initialized.
     pub certificates: Vec<Vec<u8>>,
     /// PKCS#8 of the leaf's key.
     pub private_key: Secret,
-    /// When the leaf begins, by any clock.
+    /// The leaf's `notBefore`, which precedes both the system clock and cluster time.
     pub begins: Time,
-    /// When the leaf ends, by the module's.
+    /// When the leaf is due to expire, in cluster time.
     pub ends: Time,
 }
 
@@ -38,7 +38,7 @@ fn named(common_name: &str) -> DistinguishedName {
     name
 }
 
-/// Makes the cluster's certificate request, with the module's word that the key was made inside.
+/// Generates the cluster's CSR, with the HSM's signed statement that it generated the key.
 pub(crate) fn request(
     cluster: ClusterId,
     this: &ThisHsm,
@@ -59,17 +59,18 @@ pub(crate) fn request(
     })
 }
 
-/// Makes the certificate by which a module shows its identity key on the port between HSMs: self-signed, DER. It counts for its key alone.
+/// Generates the self-signed certificate (DER) with which an HSM presents its identity key to peers. Only the key in it
+/// is significant.
 ///
 /// # Errors
-/// [`crate::error::StartError::Certificate`].
+/// [`StartError::Certificate`].
 pub fn identity_certificate(hsm: HsmId, identity: &Secret) -> Result<Vec<u8>, StartError> {
     let mut params = CertificateParams::default();
     params.distinguished_name = named(&hsm.to_string());
     Ok(params.self_signed(&rcgen_key(identity)?)?.der().to_vec())
 }
 
-/// Makes a fresh TLS key and its leaf certificate.
+/// Generates a TLS key and its leaf certificate.
 pub(crate) fn tls_identity(
     reader: &Reader,
     machine: Time,
@@ -78,12 +79,12 @@ pub(crate) fn tls_identity(
     let state = reader.state();
     let cluster = state.cluster.as_ref().ok_or(Error::NotReady(limits::BUSY_MS))?;
     let cluster_key = cluster.open_key(&reader.keyring())?;
-    // An hour back: the client's clock may be behind.
+    // Backdated by an hour, because a client's clock may be behind.
     let begins = Time(machine.min(now).0.saturating_sub(3_600_000));
     let ends = machine.max(now).after_ms(limits::LEAF_MS);
     let made = make_leaf(reader, cluster.id, &cluster_key, (begins, ends));
     let (leaf, private_key) = made.map_err(|_error: StartError| Error::Internal)?;
-    reader.activity().made_leaf(ends.seconds());
+    reader.activity().set_leaf_end(ends.seconds());
     let mut certificates = vec![leaf];
     let presented = cluster.presented_certificates();
     let chain = casemate_x509::parse_all(&presented).ok_or(Error::Internal)?;
@@ -100,7 +101,7 @@ fn make_leaf(
     let leaf_key = ec::PrivateKey::generate(ec::Curve::P256)?.to_pkcs8()?;
     let mut params = CertificateParams::default();
     params.distinguished_name = named(&reader.this().id.to_string());
-    params.serial_number = Some(SerialNumber::from_slice(&draw::<16>(reader.entropy())));
+    params.serial_number = Some(SerialNumber::from_slice(&random_bytes::<16>(reader.entropy())));
     params.not_before = moment(begins)?;
     params.not_after = moment(ends)?;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -123,11 +124,11 @@ fn moment(time: Time) -> Result<OffsetDateTime, StartError> {
 }
 
 impl Reader {
-    /// Makes the TLS identity of this HSM: a fresh key, and a leaf certificate that the cluster key signs inside. It holds for
-    /// clients whose clocks go with the module's time or with the machine's, should these differ.
+    /// Generates this HSM's TLS identity: a new key, and a leaf certificate signed by the cluster key. The leaf is
+    /// valid both by the system clock (`machine`) and by cluster time (`now`), in case they differ.
     ///
     /// # Errors
-    /// [`Error::NotReady`] before the first entry was applied.
+    /// [`Error::NotReady`] before the first entry is applied.
     pub fn tls_identity(&self, machine: Time, now: Time) -> Result<TlsIdentity, Error> {
         tls_identity(self, machine, now)
     }

@@ -1,4 +1,5 @@
-//! Proposing what was counted, so that it counts once.
+//! Proposes this HSM's usage counters. A command with an unknown result is proposed again unchanged, so that
+//! deduplication counts it once.
 
 use casemate_protocol::Error;
 use casemate_protocol::messages::{Answer, Reply};
@@ -15,10 +16,10 @@ use crate::runtime::usage_reports::{Command, Sent};
 use crate::state::features::Feature;
 
 impl Reader {
-    /// Proposes to enter what this HSM counted, if it is time. To be asked several times a second.
+    /// Returns a proposal with this HSM's usage counters, if one is due. Call it several times a second.
     pub fn report_tallies(&self, now: Time, which: Which) -> Option<Proposal> {
-        // Before that nobody could read it.
-        if !self.state().knows(Feature::UsageCounters) {
+        // Older HSMs could not decode the command.
+        if !self.state().supports(Feature::UsageCounters) {
             return None;
         }
         let reporting = &self.shared().reporting;
@@ -28,14 +29,14 @@ impl Reader {
         if !is_time {
             return None;
         }
-        let sent = match std::mem::replace(&mut state.command, Command::UnderWay) {
-            Command::UnderWay => return None,
-            Command::Unheard(sent) => Some(sent),
+        let sent = match std::mem::replace(&mut state.command, Command::InFlight) {
+            Command::InFlight => return None,
+            Command::Indeterminate(sent) => Some(sent),
             Command::None => None,
         };
-        // Nobody waits while it is sealed.
+        // Seal without holding the lock.
         drop(state);
-        let sent = sent.or_else(|| self.seal_tallies(now, which));
+        let sent = sent.or_else(|| self.seal_counters(now, which));
         let mut state = reporting.state();
         let Some(sent) = sent else {
             (state.command, state.more) = (Command::None, false);
@@ -51,48 +52,49 @@ impl Reader {
         Some(Proposal { entry, persist: None, finish: Box::new(finish) })
     }
 
-    fn seal_tallies(&self, now: Time, which: Which) -> Option<Sent> {
+    fn seal_counters(&self, now: Time, which: Which) -> Option<Sent> {
         let (shared, state) = (self.shared(), self.state());
         let uses = shared.key_use_counts.take(now, which);
         let encryptions = shared.unreported_gcm_keys.take(&state.objects);
         if uses.is_empty() && encryptions.is_empty() {
             return None;
         }
-        let tallies = UsageCounters {
+        let counters = UsageCounters {
             uses: uses.iter().map(|counted| counted.entry.clone()).collect(),
             encryptions: encryptions.clone(),
         };
-        let entry = self.internal_proposal(Change::UsageCounters(tallies), now).entry;
+        let entry = self.internal_proposal(Change::UsageCounters(counters), now).entry;
         Some(Sent { entry, uses, encryptions })
     }
 
-    /// Takes what came of a command.
+    /// Handles the result of a proposal.
     fn end_report(&self, sent: Sent, applied: Result<&[u8], Error>) {
         let shared = self.shared();
         let Ok(reply) = applied else {
-            shared.reporting.state().command = Command::Unheard(sent);
+            shared.reporting.state().command = Command::Indeterminate(sent);
             return;
         };
-        let is_entered =
+        let is_committed =
             Reply::decode(reply).is_ok_and(|reply| matches!(reply.answer, Some(Answer::Done(_))));
-        if is_entered {
-            shared.unreported_gcm_keys.entered(&self.state().objects, &sent.encryptions);
+        if is_committed {
+            shared.unreported_gcm_keys.mark_committed(&self.state().objects, &sent.encryptions);
         } else {
-            // It was sealed under a masking key of before, or is too old to be known again: then it is rather counted twice than never.
+            // The command was sealed under an old masking key, or is too old to deduplicate. Counting twice is better
+            // than not at all.
             shared.key_use_counts.put_back(sent.uses);
             shared.unreported_gcm_keys.put_back(&sent.encryptions);
         }
         shared.reporting.state().command = Command::None;
     }
 
-    /// Whether all that this HSM counted is entered, or nobody takes it any more.
+    /// Whether all usage counters are committed, or can no longer be.
     #[must_use]
     pub fn has_reported_tallies(&self) -> bool {
         let (shared, state) = (self.shared(), self.state());
-        !state.knows(Feature::UsageCounters)
+        !state.supports(Feature::UsageCounters)
             || state.members.get(shared.secrets().hsm()).is_none()
             || matches!(shared.reporting.state().command, Command::None)
-                && shared.key_use_counts.is_entered()
+                && shared.key_use_counts.is_committed()
                 && shared.unreported_gcm_keys.is_empty()
     }
 }

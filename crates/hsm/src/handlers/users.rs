@@ -12,7 +12,7 @@ use casemate_protocol::{Error, Role};
 use super::login::{password, ticket};
 use crate::commands::Change;
 use crate::commands::users::UserChange;
-use crate::entropy::draw;
+use crate::entropy::random_bytes;
 use crate::permissions::{Action, Asker, permits};
 use crate::runtime::context::Context;
 use crate::runtime::outcome::{Answered, Outcome};
@@ -20,7 +20,7 @@ use crate::state::features::Feature;
 use crate::state::users::is_managed;
 use crate::state::users::verifier::Verifier;
 
-/// Answers a request to list users: by name.
+/// Lists the users, sorted by name.
 pub(crate) fn list(context: &Context<'_>) -> Outcome {
     if context.log_in.is_none() && !context.state.has_public_users() {
         return Outcome::error(Error::LogInRequired);
@@ -35,7 +35,6 @@ fn managed_role(number: u32) -> Result<Role, Error> {
     Role::from_number(number).filter(|role| is_managed(*role)).ok_or(Error::RoleRefused)
 }
 
-/// Answers a request to create a user.
 pub(crate) fn create(context: &Context<'_>, request: &CreateUser) -> Result<Outcome, Error> {
     let name = UserName::new(&request.user)?;
     let role = managed_role(request.role)?;
@@ -43,20 +42,20 @@ pub(crate) fn create(context: &Context<'_>, request: &CreateUser) -> Result<Outc
     if context.state.users.named(&name, role).is_some() {
         return Err(Error::UserExists);
     }
-    let id = UserId::from_bytes(draw(context.reader.entropy()));
+    let id = UserId::from_bytes(random_bytes(context.reader.entropy()));
     let change = move |verifier| UserChange::Create { id, name, role, verifier };
     Ok(with_verifier(context, secret, Action::ManageUsers, change, Answered::new))
 }
 
-/// Returns whose password a request changes.
+/// Returns the user whose password a request changes.
 fn named(context: &Context<'_>, request: &ChangePassword) -> Result<Option<UserId>, Error> {
     let name = UserName::new(&request.user)?;
     let role = Role::from_number(request.role).ok_or(Error::UserNotFound)?;
     Ok(context.state.users.named(&name, role).map(|user| user.id))
 }
 
-/// Answers a request to change a password: one's own, by the present one, or by an admin another's, which also unlocks it. Who changes his
-/// own stays logged in.
+/// Changes a password. Users confirm their own current password and stay logged in. An admin can set another user's,
+/// which also unlocks them.
 pub(crate) fn change_password(
     context: &Context<'_>,
     request: &ChangePassword,
@@ -73,16 +72,16 @@ pub(crate) fn change_password(
         let answered = Answered::new(reply);
         if own { ticket::keep(&reader, &log_in, now, answered) } else { answered }
     };
-    let counts = own && context.state.knows(Feature::Guesses);
+    let counts = own && context.state.supports(Feature::Guesses);
     let from = counts.then(|| context.caller.prefix());
     let change = move |verifier| UserChange::Password { user, verifier, from };
     let changed = with_verifier(context, secret, action, change, finish);
     if own { password::confirm(context, &request.present, move || changed) } else { Ok(changed) }
 }
 
-/// Goes on with the first answer to a changed password, which is asked for again: the log-in that goes with one's own is no part of what is
-/// kept for retries. Whoever repeats that knows both passwords, for they are part of the request.
-pub(crate) fn changed_before(
+/// Completes the first reply to a retried password change. The retry window does not hold the new ticket, so it is
+/// issued again. That is safe because the retry contains both passwords.
+pub(crate) fn complete_retried_change(
     context: &Context<'_>,
     request: &ChangePassword,
     outcome: Outcome,
@@ -94,7 +93,6 @@ pub(crate) fn changed_before(
     outcome.and_then(move |answered| Outcome::Reply(ticket::keep(&reader, &log_in, now, answered)))
 }
 
-/// Answers a request to delete a user.
 pub(crate) fn delete(context: &Context<'_>, request: &NamedUser) -> Result<Outcome, Error> {
     let name = UserName::new(&request.user)?;
     let role = managed_role(request.role)?;
@@ -111,7 +109,7 @@ fn with_verifier(
 ) -> Outcome {
     let author = context.author();
     let rounds = context.state.settings().password_rounds;
-    let salt = draw(context.reader.entropy());
+    let salt = random_bytes(context.reader.entropy());
     Outcome::stretch(move || {
         Verifier::new(&secret, salt, rounds)
             .map(|verifier| author.propose_with(action, Change::User(change(verifier)), finish))

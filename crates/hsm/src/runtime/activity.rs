@@ -1,8 +1,8 @@
-//! What an HSM has to do, in numbers: the status shows them, and metrics are made of them. They decide nothing.
+//! Load counters for the status and for metrics. No decision depends on them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Numbers that those who serve add to.
+/// Counters that the daemon's workers update.
 #[derive(Default)]
 pub struct Activity {
     connections: AtomicU64,
@@ -11,23 +11,23 @@ pub struct Activity {
 }
 
 impl Activity {
-    /// A connection was opened.
+    /// Records that a connection was opened.
     pub fn opened(&self) {
         self.connections.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A connection was closed.
+    /// Records that a connection was closed.
     pub fn closed(&self) {
         self.connections.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// So many requests were taken. To be called for several at once: the number is shared by all workers.
+    /// Records received requests. Call it for a batch at a time, because all workers share the counter.
     pub fn took(&self, requests: u64) {
         self.requests.fetch_add(requests, Ordering::Relaxed);
     }
 
-    /// A leaf certificate was made that ends then, in seconds since 1970.
-    pub(crate) fn made_leaf(&self, end: u64) {
+    /// Records the TLS leaf certificate's expiry, in seconds since 1970.
+    pub(crate) fn set_leaf_end(&self, end: u64) {
         self.leaf_end.store(end, Ordering::Relaxed);
     }
 

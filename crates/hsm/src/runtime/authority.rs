@@ -1,4 +1,4 @@
-//! What goes with a change from the request to its command: on whose behalf it is made, and for which request.
+//! Turns a change into a sealed command that names its author and the request that it answers.
 
 use casemate_protocol::Error;
 use casemate_protocol::identity::CommandId;
@@ -10,11 +10,11 @@ use super::reader::Reader;
 use crate::commands::author::Author;
 use crate::commands::quorum::approval::Guard;
 use crate::commands::{Change, Command, Request};
-use crate::entropy::{Time, draw};
+use crate::entropy::{Time, random_bytes};
 use crate::permissions::{Action, Asker, permits};
 use crate::sealing::keyring::Keyring;
 
-/// What seals a command on behalf of the one who asked: goes with a job to a pool.
+/// The means to propose a command on a caller's behalf. It owns its data, so it can move to the thread pool.
 pub(crate) struct Authority {
     pub(crate) reader: Reader,
     pub(crate) author: Option<Author>,
@@ -23,12 +23,12 @@ pub(crate) struct Authority {
 }
 
 impl Authority {
-    /// Checks the table once more and makes the proposal.
+    /// Checks permissions, feature level and quorum tokens, and builds the proposal.
     pub(crate) fn propose(self, action: Action, change: Change) -> Outcome {
         self.propose_with(action, change, Answered::new)
     }
 
-    /// The same, with a last word on the reply.
+    /// Like [`Authority::propose`], with `finish` to post-process the reply.
     pub(crate) fn propose_with(
         self,
         action: Action,
@@ -37,7 +37,7 @@ impl Authority {
     ) -> Outcome {
         let asker = Asker::from(self.author.map(|author| author.role));
         let state = self.reader.state();
-        if let Err(error) = permits(asker, action).and_then(|_| state.expect_known(&change)) {
+        if let Err(error) = permits(asker, action).and_then(|_| state.expect_supported(&change)) {
             return Outcome::error(error);
         }
         // Only a missing token is refused here. `apply` judges the others, so their misuse is audited.
@@ -58,7 +58,8 @@ impl Authority {
         Outcome::Propose(self.seal(change, &keyring, finish))
     }
 
-    /// Has a refusal written into the log, as the answer to the request. If an earlier attempt took effect after all, its answer comes.
+    /// Replicates a rejection as the request's reply. If an earlier attempt has taken effect, its reply is returned
+    /// instead.
     pub(crate) fn refuse(self, error: Error, needed_token: Option<Box<TokenRequest>>) -> Outcome {
         let keyring = self.reader.keyring();
         let finish = |reply| Answered::new(Reply { needed_token, ..reply }).settled();
@@ -73,7 +74,7 @@ impl Authority {
     ) -> Proposal {
         let revokes = change.revokes();
         let command = Command {
-            id: CommandId::from_bytes(draw(self.reader.entropy())),
+            id: CommandId::from_bytes(random_bytes(self.reader.entropy())),
             proposer: self.reader.this().id,
             time: self.now,
             author: self.author,
@@ -92,7 +93,7 @@ impl Authority {
 }
 
 impl Reader {
-    /// Proposes what the module does by itself, on nobody's behalf.
+    /// Proposes an internal command, which has no author.
     pub(crate) fn propose_internal(
         &self,
         change: Change,
@@ -102,7 +103,7 @@ impl Reader {
         Outcome::Propose(self.own_authority(now).seal(change, &self.keyring(), finish))
     }
 
-    /// Makes the proposal of what the module does by itself, whose reply nobody waits for.
+    /// Builds an internal command whose reply needs no post-processing.
     pub(crate) fn internal_proposal(&self, change: Change, now: Time) -> Proposal {
         self.own_authority(now).seal(change, &self.keyring(), Answered::new)
     }
@@ -112,7 +113,7 @@ impl Reader {
         Authority { reader: self.clone(), author: None, request: None, now }
     }
 
-    /// Returns what seals a command of an author whose log-in is no connection's yet.
+    /// Returns the authority of a login that is not attached to a connection yet.
     pub(crate) fn authority(&self, author: Author, now: Time) -> Authority {
         let now = now.max(self.state().time);
         Authority { reader: self.clone(), author: Some(author), request: None, now }

@@ -2,7 +2,7 @@
 //!
 //! An HSM keeps nothing about a chain. Each header carries a cursor with the chain's key and
 //! position, from which any member can produce the next link. The cursor is sealed under the
-//! incarnation's root, so no earlier backup opens it.
+//! incarnation's root, so no earlier backup can unseal it.
 
 use casemate_crypto::{Secret, digest, hybrid};
 use casemate_protocol::canonical::{Reader, Writer};
@@ -50,7 +50,7 @@ impl NewLink {
         if header.keys.is_empty() {
             return Err(Error::RecipientsMissing);
         }
-        if state.knows(Feature::IncrementalBackups) {
+        if state.supports(Feature::IncrementalBackups) {
             header.cursor = seal_cursor(published, &header, &key, &state);
         }
         let chunks = Contents::of(state).map(|(fields, body)| {
@@ -107,7 +107,7 @@ fn describe(this: &ThisHsm, published: &Published, now: Time) -> BackupHeader {
         version: this.version.clone(),
         objects: count(state.objects.len()),
         users: count(state.users.len()),
-        addresses: state.members.hsms().map(|hsm| hsm.said.address.clone()).collect(),
+        addresses: state.members.hsms().map(|hsm| hsm.descriptor.address.clone()).collect(),
         ..BackupHeader::default()
     }
 }

@@ -1,7 +1,7 @@
-//! Making a backup: a state is held as it is, and read piece by piece while the cluster goes on.
+//! Backup streams: a pinned state is read piece by piece while the cluster keeps serving.
 //!
-//! Pieces are made by the pool, one for each request, so that they hold up no key. What is under way lies in the memory of the HSM that
-//! was asked: a state shares all that did not change since with the newest one.
+//! The thread pool produces one piece per request, so that a backup does not delay key operations. A stream lives in
+//! the memory of the HSM that started it, where its state shares all unchanged data with the current one.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,20 +18,20 @@ use crate::limits;
 
 type BackupId = [u8; 16];
 
-/// A backup, and when it was read last.
-type Kept = (Time, Arc<Mutex<BackupStream>>);
+/// A stream, and when it was last read.
+type Slot = (Time, Arc<Mutex<BackupStream>>);
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // What a panic left behind gives a piece that does not fit, which is refused when the backup is read.
+    // After a panic the stream may yield an inconsistent piece, which verification of the backup rejects.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The backups that are being read from this HSM.
 #[derive(Default)]
-pub(crate) struct BackupStreams(Mutex<BTreeMap<BackupId, Kept>>);
+pub(crate) struct BackupStreams(Mutex<BTreeMap<BackupId, Slot>>);
 
 impl BackupStreams {
-    /// Keeps one, if there is room: who asks no more makes some.
+    /// Registers a stream, evicting idle and finished ones if necessary.
     pub(crate) fn keep(&self, id: BackupId, stream: BackupStream, now: Time) -> Result<(), Error> {
         let mut all = lock(&self.0);
         all.retain(|_, (used, _)| now.ms_since(*used) <= limits::BACKUP_IDLE_MS);
@@ -56,23 +56,22 @@ impl BackupStreams {
     }
 }
 
-/// One backup, as far as it was read.
 pub(crate) struct BackupStream {
     id: BackupId,
     key: Secret,
     header_sha256: [u8; 32],
     chain: [u8; 32],
-    /// PKCS#8 of the cluster's key, which signs the end.
+    /// The cluster's private key (PKCS#8), which signs the end record.
     cluster_key: Secret,
     pieces: Pieces,
     /// The number of the next piece.
     next: u64,
-    /// The last one, for whoever did not get it.
+    /// The most recent piece, in case its reply was lost.
     sent: BackupPiece,
 }
 
 impl BackupStream {
-    /// Begins one; returns its first piece, too.
+    /// Starts a stream. Also returns its first piece, the header.
     pub(crate) fn new(
         id: BackupId,
         NewLink { header, key, pieces }: NewLink,

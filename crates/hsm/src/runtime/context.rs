@@ -24,22 +24,22 @@ use crate::sealing::keyring::Keyring;
 use crate::state::State;
 use crate::state::features::Feature;
 use crate::state::login::source::Prefix;
-use crate::state::login::{LogIn, Moment};
+use crate::state::login::{LogIn, LoginTime};
 use crate::state::objects::object::Object;
 use crate::state::retry_window::RequestId;
 
-/// One request, as it came.
+/// One request as received.
 #[derive(Clone)]
 pub struct Call {
-    /// The number in its frame.
+    /// The sequence number in its frame.
     pub sequence: u64,
-    /// The bytes of the message.
+    /// The encoded message.
     pub request: Bytes,
     /// The time on this HSM.
     pub now: Time,
 }
 
-/// Who sends requests on a connection: known to the module's side, never told by a request.
+/// A connection's peer. The daemon establishes these facts; a request cannot claim them.
 #[derive(Clone)]
 pub struct Caller {
     /// The peer's address.
@@ -48,9 +48,9 @@ pub struct Caller {
     pub certificate: Option<[u8; 32]>,
     /// The connection's TLS exporter (RFC 9266).
     pub exporter: [u8; 32],
-    /// The nonce that the hello told the client.
+    /// The nonce from this connection's server hello.
     pub nonce: [u8; 32],
-    /// Who is logged in.
+    /// The connection's login, if any.
     pub log_in: Option<Arc<LogIn>>,
 }
 
@@ -62,15 +62,15 @@ pub(crate) struct Context<'a> {
     pub(crate) caller: &'a Caller,
     pub(crate) log_in: Option<&'a Arc<LogIn>>,
     pub(crate) now: Time,
-    /// How it was with the majority *before* the state was looked at.
+    /// Sampled *before* `state` was loaded, so that a held lease covers that state.
     pub(crate) contact: Contact,
-    /// Whether a key was opened that needs the majority.
+    /// Whether the request used a key that requires contact with the majority.
     pub(crate) needs_contact: Cell<bool>,
     pub(crate) sequence: u64,
     pub(crate) request: &'a Bytes,
     /// Whether the client has sent the request before, to this HSM or another one.
     pub(crate) sent_before: bool,
-    /// Whether all is known here that was committed when the request came.
+    /// Whether `state` includes everything that was committed when the request arrived (ReadIndex).
     pub(crate) confirmed: bool,
     /// The signed tokens that came with the request.
     pub(crate) approvals: &'a [Approval],
@@ -85,41 +85,35 @@ pub(crate) struct KeyGuards {
 }
 
 impl Context<'_> {
-    /// Whether this HSM is by itself, for longer than an election takes, and serves all the same.
-    pub(crate) fn serves_alone(&self) -> bool {
+    /// Whether this HSM has lacked a majority for longer than an election takes, and may keep serving.
+    pub(crate) fn serves_isolated(&self) -> bool {
         let lost = matches!(self.contact, Contact::Lost { ms } if ms >= limits::ISOLATED_MS);
         lost && !self.state.needs_majority() && self.check_isolation().is_ok()
     }
 
-    /// Returns by what time log-ins are judged.
-    pub(crate) const fn moment(&self) -> Moment {
-        Moment { now: self.now, of_log_ins: self.alone_since() }
+    /// Returns the times against which logins are checked.
+    pub(crate) const fn moment(&self) -> LoginTime {
+        LoginTime { now: self.now, expiry_clock: self.isolated_since() }
     }
 
-    /// Returns since when this HSM has been by itself; now if it is not.
-    pub(crate) const fn alone_since(&self) -> Time {
+    /// Returns when contact was lost, or the current time if it is held.
+    pub(crate) const fn isolated_since(&self) -> Time {
         match self.contact {
             Contact::Held => self.now,
             Contact::Lost { ms } => Time(self.now.0.saturating_sub(ms)),
         }
     }
 
-    /// Checks that this HSM was not without a majority for too long.
-    ///
-    /// # Errors
-    /// [`Error::IsolatedTooLong`].
+    /// Checks that this HSM has not lacked a majority for longer than the isolation limit.
     pub(crate) fn check_isolation(&self) -> Result<(), Error> {
         let Contact::Lost { ms } = self.contact else { return Ok(()) };
         let limit = self.state.isolation_limit_ms().max(limits::ISOLATED_MS);
         if ms > limit { Err(Error::IsolatedTooLong) } else { Ok(()) }
     }
 
-    /// Checks that a key may be opened. One that needs the majority needs it until the answer leaves.
-    ///
-    /// # Errors
-    /// [`Error::MajorityNeeded`].
+    /// Checks that a key may be used with the current contact. A strict key also needs contact when the reply is sent.
     pub(crate) fn check_contact_for(&self, object: &Object) -> Result<(), Error> {
-        // The owner of a key may want more than the cluster does, and an admin less.
+        // A key's owner can make it strict, and an admin can exempt it from the cluster's strictness.
         let excepted = object.has(AttributeType::WithoutMajority);
         let cluster = self.state.needs_majority() && !excepted;
         if !object.has(AttributeType::NeedsMajority) && !cluster {
@@ -131,15 +125,15 @@ impl Context<'_> {
 }
 
 impl Caller {
-    /// Returns from where passwords come on the connection.
+    /// Returns the origin under which this connection's login attempts are counted.
     pub(crate) const fn prefix(&self) -> Prefix {
         Prefix::new(self.source, self.certificate)
     }
 }
 
 impl Context<'_> {
-    /// Returns what seals a command on behalf of the one who asked. The digest of the request is taken
-    /// here, not for requests that change nothing.
+    /// Returns the means to propose a command on the caller's behalf. The request is hashed only here, so that reads do
+    /// not pay for it.
     pub(crate) fn author(&self) -> Authority {
         let author = self.log_in.map(|log_in| Author {
             user: log_in.user,
@@ -153,7 +147,7 @@ impl Context<'_> {
             rest: None,
             approvals: Approvals {
                 // An older HSM could not read a command that carries them.
-                signed: if self.state.knows(Feature::Quorum) {
+                signed: if self.state.supports(Feature::Quorum) {
                     self.approvals.to_vec()
                 } else {
                     Vec::new()
@@ -161,23 +155,23 @@ impl Context<'_> {
                 key_uses: self.key_guards.borrow().approved.clone(),
             },
         });
-        // The applied time never runs back: a clock that was set back proposes the time of the state.
+        // Applied time never decreases, so an HSM whose clock is behind proposes the state's time.
         let now = self.now.max(self.state.time);
         Authority { reader: self.reader.clone(), author, request, now }
     }
 
-    /// Proposes a change on behalf of the one who asked.
+    /// Proposes a change on the caller's behalf.
     pub(crate) fn propose(&self, action: Action, change: Change) -> Outcome {
         self.author().propose(action, change)
     }
 
-    /// Returns the request as it came, for another look at it.
+    /// Returns the original request, for handling it again.
     pub(crate) fn call(&self) -> Call {
         Call { sequence: self.sequence, request: self.request.clone(), now: self.now }
     }
 
-    /// Looks whether a write came before: then its first reply is the answer, if there is all of it. Whoever asks again may not have waited
-    /// until it was settled.
+    /// Answers a retried write with its first reply, if the retry window has all of it. The reply waits for propagation
+    /// again, because the first attempt may have ended before that.
     pub(crate) fn repeated(&self, ask: &Ask) -> Option<Outcome> {
         let log_in = self.log_in?;
         let id = RequestId { user: log_in.user, client: log_in.client, sequence: self.sequence };
@@ -186,7 +180,7 @@ impl Context<'_> {
             Ok(Some(reply)) => {
                 let reply = Reply::decode(reply);
                 let reply = reply.unwrap_or_else(|_error| Reply::error(Error::Internal));
-                if reply.answer.as_ref().is_some_and(|answer| !objects::is_whole(ask, answer)) {
+                if reply.answer.as_ref().is_some_and(|answer| !objects::is_complete(ask, answer)) {
                     return Some(Outcome::error(Error::RequestTooOld));
                 }
                 Some(Outcome::Reply(Answered::new(reply).settled()))
@@ -196,7 +190,7 @@ impl Context<'_> {
     }
 }
 
-/// The digest by which a repeated request is known: over what it asks, without what differs from attempt to attempt.
+/// The digest that identifies a retry. It covers the operation, but not the fields that vary between attempts.
 fn request_digest(request: &Bytes) -> [u8; 32] {
     let ask = decode_request(request.clone()).map(|request| {
         casemate_protocol::messages::Request { ask: request.ask, ..Default::default() }

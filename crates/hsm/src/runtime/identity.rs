@@ -9,10 +9,11 @@ use crate::commands::join_request::id_of_keys;
 use crate::error::StartError;
 use crate::sealing::secrets::HsmKeys;
 
-/// What the module knows of the machine it runs on.
+/// The daemon's description of this HSM.
 #[derive(Clone, Debug)]
 pub struct ThisHsm {
-    /// Its id. Whatever is given here, a new module gets the one that belongs to its keys, and another the one that it has.
+    /// The HSM's id. The value passed in is ignored: a new HSM's id is derived from its keys, and an existing HSM keeps
+    /// its own.
     pub id: HsmId,
     /// The address that clients use.
     pub address: String,
@@ -22,26 +23,23 @@ pub struct ThisHsm {
     pub zone: String,
     /// The version of its software.
     pub version: String,
-    /// How its secrets lie on disk.
+    /// How its secrets are protected at rest.
     pub protection: String,
 }
 
-/// Gives a new module the id that belongs to its keys.
-///
-/// # Errors
-/// [`crate::error::StartError::Cryptography`].
-pub(crate) fn named(this: ThisHsm, own: &HsmKeys) -> Result<ThisHsm, StartError> {
+/// Sets a new HSM's id to the digest of its public keys.
+pub(crate) fn with_derived_id(this: ThisHsm, own: &HsmKeys) -> Result<ThisHsm, StartError> {
     Ok(ThisHsm { id: id_of_keys(&keys(own)?), ..this })
 }
 
-/// The part of a request that holds the keys.
+/// Returns a join request with only the public keys filled in.
 fn keys(own: &HsmKeys) -> Result<JoinRequest, StartError> {
     let identity = ec::PrivateKey::from_pkcs8(own.identity().expose())?.public_key()?.to_spki()?;
     let receiving_key = own.receiving_key()?.public_key().to_vec();
     Ok(JoinRequest { identity, receiving_key, ..JoinRequest::default() })
 }
 
-/// What a module says of itself, signed.
+/// Returns this HSM's signed join request, which also serves as its descriptor in the membership.
 pub(crate) fn request(this: &ThisHsm, own: &HsmKeys) -> Result<JoinRequest, StartError> {
     let identity = ec::PrivateKey::from_pkcs8(own.identity().expose())?;
     let mut request = JoinRequest {

@@ -1,7 +1,7 @@
-//! Uses are counted, and wait to be entered.
+//! Local counts of key use, waiting to be committed to the audit log.
 //!
-//! Nobody is refused a key because too much is to be written down. Whoever uses very many keys has them counted together from some number on:
-//! else he could fill the log, and push out what others did.
+//! A backlog never causes an operation to be refused. Beyond a limit a user's uses are aggregated across keys, so that
+//! one user cannot flood the log and displace the entries of others.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,14 +13,14 @@ use casemate_protocol::messages::{AuditEntry, AuditOperation as Operation};
 use crate::entropy::Time;
 use crate::limits;
 
-/// What uses have in common that are alike.
+/// The properties by which uses are grouped into one entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Kind {
     pub(crate) operation: u32,
     pub(crate) key: Key,
     /// 0 for none.
     pub(crate) mechanism: u64,
-    /// From where; none for those of several places that are counted together.
+    /// The client's address; `None` in an aggregated entry.
     pub(crate) source: Option<IpAddr>,
     pub(crate) error: u32,
 }
@@ -29,86 +29,88 @@ pub(crate) struct Kind {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key {
     Token(ObjectNumber),
-    /// Session keys are nobody's but the client's, and end with its log-in: they are counted together.
+    /// All session keys count as one, because they are private to a client and end with its login.
     Session,
-    /// One that the user may not see, or none: whoever tries numbers fills no log.
+    /// A key that does not exist or that the user cannot access. These count as one, so that probing cannot fill the
+    /// log.
     Unseen,
-    /// Keys of a user of whom so many are counted one by one already.
+    /// Any key beyond the user's limit of individually counted ones.
     Others,
     All,
 }
 
 impl Kind {
-    /// Returns what it has in common with all others of the same purpose and outcome.
-    const fn in_general(self) -> Self {
+    /// Drops everything but the operation and the result.
+    const fn aggregated(self) -> Self {
         Self { source: None, mechanism: 0, key: Key::Others, ..self }
     }
 
     fn class(&self) -> Class {
-        let leaves = [Operation::ExportKey, Operation::ReadKey, Operation::CopyKey];
+        let exports = [Operation::ExportKey, Operation::ReadKey, Operation::CopyKey];
         match self.error {
-            0 if leaves.iter().any(|it| it.number() == self.operation) => Class::Left,
-            0 => Class::Stayed,
+            0 if exports.iter().any(|it| it.number() == self.operation) => Class::Exported,
+            0 => Class::Used,
             _ => Class::Refused,
         }
     }
 }
 
-/// Uses that have a limit of their own: so nobody hides that a key left behind others that he uses, or tries to.
+/// Each class has its own limit, so that a user cannot hide an export among many ordinary or rejected uses.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Class {
-    Stayed,
-    Left,
+    Used,
+    Exported,
     Refused,
 }
 
-/// Whose uses are counted against one limit; nobody's, where the customer's signature stands for a log-in.
-type Whose = (Option<UserId>, Class);
+/// The uses that share a limit. The user is `None` where the customer's signature replaces a login.
+type Bucket = (Option<UserId>, Class);
 
-/// Uses that were counted, on their way into the log.
+/// Counted uses that are being committed.
 pub(crate) struct Counted {
-    whose: Whose,
+    bucket: Bucket,
     kind: Kind,
     pub(crate) entry: AuditEntry,
 }
 
-/// What is known of a kind of use.
+/// The count of one kind of use.
 #[derive(Default)]
-struct Known {
-    /// What is not entered yet.
+struct Count {
+    /// The uncommitted uses.
     entry: Option<AuditEntry>,
-    /// When it was entered last.
-    entered: Option<Time>,
+    /// When this kind was last reported.
+    reported: Option<Time>,
 }
 
-impl Known {
-    /// Whether it was entered lately, and goes on.
-    fn waits(&self, now: Time) -> bool {
-        self.entered.is_some_and(|then| !now.has_passed(limits::KEY_USE_AGAIN_MS, then))
+impl Count {
+    /// Whether this kind was reported too recently to be reported again.
+    fn is_throttled(&self, now: Time) -> bool {
+        self.reported.is_some_and(|then| !now.has_passed(limits::KEY_USE_AGAIN_MS, then))
     }
 }
 
-type Kinds = BTreeMap<Whose, BTreeMap<Kind, Known>>;
+type Kinds = BTreeMap<Bucket, BTreeMap<Kind, Count>>;
 
-/// Whether a kind of use is counted by itself.
-fn has_room(kinds: &Kinds, whose: Whose, kind: &Kind) -> bool {
-    let known = kinds.get(&whose);
-    let most = match whose.1 {
-        Class::Stayed | Class::Left => limits::KEY_USE_KINDS_OF_USER_MAX,
+/// Whether a kind of use can get its own entry.
+fn has_capacity(kinds: &Kinds, bucket: Bucket, kind: &Kind) -> bool {
+    let counts = kinds.get(&bucket);
+    let limit = match bucket.1 {
+        Class::Used | Class::Exported => limits::KEY_USE_KINDS_OF_USER_MAX,
         Class::Refused => limits::KEY_USE_REFUSALS_MAX,
     };
-    known.is_some_and(|known| known.contains_key(kind))
-        || known.map_or(0, BTreeMap::len) < most
+    counts.is_some_and(|counts| counts.contains_key(kind))
+        || counts.map_or(0, BTreeMap::len) < limit
             && kinds.values().map(BTreeMap::len).sum::<usize>() < limits::KEY_USE_KINDS_MAX
 }
 
-/// What keys were used for at this HSM, until it is entered.
+/// This HSM's uncommitted key uses.
 ///
-/// Whoever counts takes the first table that nobody has. For a thread of the pool may lose its core while it has one, and no worker waits for that.
+/// There are several tables, and a thread takes the first unlocked one. A pool thread can be preempted while it holds a
+/// lock, and no worker should wait for that.
 #[derive(Default)]
 pub(crate) struct KeyUseCounts([Mutex<Kinds>; 4]);
 
-fn free(kinds: &Mutex<Kinds>) -> Option<MutexGuard<'_, Kinds>> {
+fn try_lock(kinds: &Mutex<Kinds>) -> Option<MutexGuard<'_, Kinds>> {
     match kinds.try_lock() {
         Ok(kinds) => Some(kinds),
         Err(TryLockError::Poisoned(poisoned)) => Some(poisoned.into_inner()),
@@ -119,14 +121,14 @@ fn free(kinds: &Mutex<Kinds>) -> Option<MutexGuard<'_, Kinds>> {
 impl KeyUseCounts {
     fn any(&self) -> MutexGuard<'_, Kinds> {
         loop {
-            if let Some(kinds) = self.0.iter().find_map(free) {
+            if let Some(kinds) = self.0.iter().find_map(try_lock) {
                 return kinds;
             }
             std::thread::yield_now();
         }
     }
 
-    /// Counts a use. `describe` makes the entry of the first of its kind.
+    /// Counts a use. `describe` builds the entry for the first use of its kind.
     pub(crate) fn count(
         &self,
         user: Option<UserId>,
@@ -134,62 +136,63 @@ impl KeyUseCounts {
         now: Time,
         describe: impl FnOnce(&Kind) -> AuditEntry,
     ) {
-        let (mut kinds, whose) = (self.any(), (user, kind.class()));
-        let kind = if has_room(&kinds, whose, &kind) { kind } else { kind.in_general() };
-        let known = kinds.entry(whose).or_default().entry(kind).or_default();
-        let entry = known.entry.get_or_insert_with(|| describe(&kind));
+        let (mut kinds, bucket) = (self.any(), (user, kind.class()));
+        let kind = if has_capacity(&kinds, bucket, &kind) { kind } else { kind.aggregated() };
+        let count = kinds.entry(bucket).or_default().entry(kind).or_default();
+        let entry = count.entry.get_or_insert_with(|| describe(&kind));
         entry.uses = entry.uses.saturating_add(1);
         entry.until_ms = entry.until_ms.max(now.0);
     }
 
-    /// Takes what is to be entered now, at most as much as fits into one command. A table that somebody has is looked at the next time.
+    /// Takes the entries to report now, as many as fit into one command. A locked table is left for the next call.
     pub(crate) fn take(&self, now: Time, which: Which) -> Vec<Counted> {
         let mut taken = Vec::new();
-        for mut kinds in self.0.iter().filter_map(free) {
-            for known in kinds.values_mut() {
-                known.retain(|_, known| known.entry.is_some() || known.waits(now));
+        for mut kinds in self.0.iter().filter_map(try_lock) {
+            for counts in kinds.values_mut() {
+                counts.retain(|_, count| count.entry.is_some() || count.is_throttled(now));
             }
-            kinds.retain(|_, known| !known.is_empty());
-            let all =
-                kinds.iter_mut().flat_map(|(whose, known)| known.iter_mut().map(|it| (*whose, it)));
-            let due = all.filter(|(_, (_, known))| which == Which::All || !known.waits(now));
-            let counted = due.filter_map(|(whose, (kind, known))| {
-                let entry = known.entry.take()?;
-                known.entered = Some(now);
-                Some(Counted { whose, kind: *kind, entry })
+            kinds.retain(|_, counts| !counts.is_empty());
+            let all = kinds
+                .iter_mut()
+                .flat_map(|(bucket, counts)| counts.iter_mut().map(|it| (*bucket, it)));
+            let due = all.filter(|(_, (_, count))| which == Which::All || !count.is_throttled(now));
+            let counted = due.filter_map(|(bucket, (kind, count))| {
+                let entry = count.entry.take()?;
+                count.reported = Some(now);
+                Some(Counted { bucket, kind: *kind, entry })
             });
             taken.extend(counted.take(limits::TALLIES_AT_ONCE.saturating_sub(taken.len())));
         }
         taken
     }
 
-    /// Takes back what was not entered.
+    /// Merges back entries that were not committed.
     pub(crate) fn put_back(&self, uses: Vec<Counted>) {
         let mut kinds = self.any();
-        for Counted { whose, kind, mut entry } in uses {
-            let known = kinds.entry(whose).or_default().entry(kind).or_default();
-            if let Some(newer) = known.entry.take() {
+        for Counted { bucket, kind, mut entry } in uses {
+            let count = kinds.entry(bucket).or_default().entry(kind).or_default();
+            if let Some(newer) = count.entry.take() {
                 entry.uses = entry.uses.saturating_add(newer.uses);
                 entry.until_ms = entry.until_ms.max(newer.until_ms);
             }
-            *known = Known { entry: Some(entry), entered: None };
+            *count = Count { entry: Some(entry), reported: None };
         }
     }
 
-    /// Whether nothing waits to be entered.
-    pub(crate) fn is_entered(&self) -> bool {
-        let is_entered = |kinds: MutexGuard<'_, Kinds>| {
-            kinds.values().flat_map(BTreeMap::values).all(|known| known.entry.is_none())
+    /// Whether no use is waiting to be reported.
+    pub(crate) fn is_committed(&self) -> bool {
+        let is_committed = |kinds: MutexGuard<'_, Kinds>| {
+            kinds.values().flat_map(BTreeMap::values).all(|count| count.entry.is_none())
         };
-        self.0.iter().all(|kinds| free(kinds).is_some_and(is_entered))
+        self.0.iter().all(|kinds| try_lock(kinds).is_some_and(is_committed))
     }
 }
 
-/// How much is to be said.
+/// Which usage counters to report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Which {
-    /// What is due.
+    /// Those whose reporting interval has elapsed.
     Due,
-    /// All: the HSM ends.
+    /// All of them, because the HSM is shutting down.
     All,
 }

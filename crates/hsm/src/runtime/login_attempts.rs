@@ -1,10 +1,12 @@
-//! Wrong passwords: delays and limits, counted before a password is checked.
+//! This HSM's limits on login attempts, enforced before a password is hashed.
 //!
-//! An attempt is reserved before it is checked: of one user from one source no more are checked at once than may still be wrong
-//! without a delay, so guesses in parallel do not outrun the counter, and programs that start together with the right
-//! password take turns. Delays count per user and source, so nobody can lock others out from
-//! afar. Unknown users are counted like known ones. All HSMs count together, in the log ([`super::delays`]). Here is what is not in it yet, or
-//! cannot be written, as on a full disk.
+//! Invariant: parallel guesses cannot outrun the backoff. An attempt is reserved before it is checked, and a user and
+//! source get no more concurrent checks than they have free attempts left (at least one). Applications that start
+//! together with the correct password take turns. Delays are per user and source, so a remote attacker cannot lock
+//! others out. Unknown users are counted like known ones.
+//!
+//! The cluster-wide count is replicated ([`crate::state::login::delays`]). This module adds the failures that are not
+//! committed yet, or cannot be, as on a full disk.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -14,13 +16,13 @@ use casemate_protocol::Error;
 use super::reader::Reader;
 use crate::entropy::Time;
 use crate::limits;
-use crate::state::login::delays::{Mark, Wrong};
+use crate::state::login::delays::{Failures, Mark};
 use crate::state::login::source::{Prefix, Source};
 
 #[derive(Clone, Copy, Default)]
 struct Count {
-    /// Those that the log does not have.
-    wrong: Wrong,
+    /// The failures that are not committed.
+    wrong: Failures,
     in_flight: u32,
     last: Time,
 }
@@ -28,9 +30,9 @@ struct Count {
 #[derive(Default)]
 struct Counts {
     sources: BTreeMap<Source, Count>,
-    /// Attempts that are being checked, by where they come from.
+    /// The attempts being checked, by origin.
     in_flight: BTreeMap<Prefix, usize>,
-    /// Where right passwords came from, and when: some places are theirs alone, which no flood from elsewhere takes.
+    /// Origins of successful logins, with the time. They get extra slots, which a flood from elsewhere cannot take.
     known: BTreeMap<Prefix, Time>,
     last_reserved: Time,
 }
@@ -38,10 +40,10 @@ struct Counts {
 /// How an attempt ended.
 #[derive(Clone, Copy)]
 enum Ended {
-    Right,
+    Correct,
     /// With the password's mark, if it was checked.
     Wrong(Option<Mark>),
-    /// As the one before.
+    /// The same wrong password as before.
     Repeated,
 }
 
@@ -62,7 +64,7 @@ impl Counts {
     }
 }
 
-/// An attempt that was reserved. Dropping it without a word, as a pool that is full does, ends it as wrong.
+/// A reserved attempt. Dropping it unfinished, as a full thread pool does, counts as a failure.
 pub(crate) struct Reservation {
     reader: Reader,
     source: Source,
@@ -70,37 +72,34 @@ pub(crate) struct Reservation {
 }
 
 impl Reservation {
-    /// Reserves an attempt: it counts as wrong until [`Reservation::right`] says otherwise.
-    ///
-    /// # Errors
-    /// As [`Attempts::reserve`].
+    /// Reserves an attempt, which counts as a failure unless it is finished otherwise.
     pub(crate) fn new(reader: Reader, source: Source, now: Time) -> Result<Self, Error> {
         let state = reader.state();
-        // Another HSM, whose clock is ahead, may have written the last one.
+        // An HSM whose clock is ahead may have recorded the last failure.
         let now = now.max(state.time);
         reader.attempts().reserve(&source, state.delays.of(&source), now)?;
         Ok(Self { reader, source, ended: false })
     }
 
-    /// Returns whose it is.
     pub(crate) const fn source(&self) -> &Source {
         &self.source
     }
 
-    /// Ends it as right; returns from where it came.
-    pub(crate) fn right(self) -> Prefix {
+    /// Finishes the attempt as a success, and returns its origin.
+    pub(crate) fn correct(self) -> Prefix {
         let prefix = self.source.prefix;
-        self.end(Ended::Right);
+        self.end(Ended::Correct);
         prefix
     }
 
-    /// Ends it as wrong, and as a new guess if it has no mark; returns whose it was, and how many wrong ones in a row the log does not have.
+    /// Finishes the attempt as a failure, which without a mark always counts as a new guess. Returns its source and
+    /// that source's uncommitted failures.
     pub(crate) fn wrong(self, mark: Option<Mark>) -> (Source, u32) {
         let source = self.source.clone();
         (source, self.end(Ended::Wrong(mark)))
     }
 
-    /// Ends it as one that was wrong before: it counts for nothing.
+    /// Finishes the attempt as a repetition of a wrong password, which is not counted.
     pub(crate) fn repeated(self) {
         self.end(Ended::Repeated);
     }
@@ -119,34 +118,33 @@ impl Drop for Reservation {
     }
 }
 
-/// The attempts on this HSM.
 #[derive(Default)]
 pub(crate) struct Attempts(Mutex<Counts>);
 
 impl Attempts {
     fn lock(&self) -> std::sync::MutexGuard<'_, Counts> {
-        // A panic elsewhere leaves plain counters behind: they are still good.
+        // The counters stay usable after a panic elsewhere.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reserves an attempt.
+    /// Reserves an attempt. `committed` is the source's replicated count.
     ///
     /// # Errors
     /// [`Error::LogInDelayed`] with the time to wait, or [`Error::Busy`].
-    fn reserve(&self, source: &Source, written: Wrong, now: Time) -> Result<(), Error> {
+    fn reserve(&self, source: &Source, committed: Failures, now: Time) -> Result<(), Error> {
         let mut counts = self.lock();
         let from_here = counts.in_flight.get(&source.prefix).copied().unwrap_or_default();
         let known = counts.known.contains_key(&source.prefix);
         let own = if known { limits::LOG_INS_IN_FLIGHT_PER_SOURCE_MAX } else { 0 };
-        let places = limits::LOG_INS_IN_FLIGHT_MAX.saturating_add(own);
+        let slots = limits::LOG_INS_IN_FLIGHT_MAX.saturating_add(own);
         if from_here >= limits::LOG_INS_IN_FLIGHT_PER_SOURCE_MAX
-            || counts.in_flight.values().sum::<usize>() >= places
+            || counts.in_flight.values().sum::<usize>() >= slots
         {
             return Err(counts.busy(now));
         }
         let mut count = counts.sources.get(source).copied().unwrap_or_default();
-        let (wrong, last) = (written.count.saturating_add(count.wrong.count), count.wrong.last);
-        Wrong { count: wrong, last: last.max(written.last), mark: None }.check(now)?;
+        let (wrong, last) = (committed.count.saturating_add(count.wrong.count), count.wrong.last);
+        Failures { count: wrong, last: last.max(committed.last), mark: None }.check(now)?;
         if count.in_flight >= limits::FREE_ATTEMPTS.saturating_sub(wrong).max(1) {
             return Err(counts.busy(now));
         }
@@ -163,7 +161,7 @@ impl Attempts {
         Ok(())
     }
 
-    /// Ends an attempt; returns how many wrong ones in a row the log does not have.
+    /// Finishes an attempt, and returns the source's uncommitted failures.
     fn end(&self, source: &Source, how: Ended) -> u32 {
         let mut counts = self.lock();
         match counts.in_flight.remove(&source.prefix) {
@@ -172,7 +170,7 @@ impl Attempts {
                 counts.in_flight.insert(source.prefix, more.saturating_sub(1));
             }
         }
-        if matches!(how, Ended::Right) {
+        if matches!(how, Ended::Correct) {
             let now = counts.sources.get(source).map_or(Time(0), |count| count.last);
             counts.known.insert(source.prefix, now);
             if counts.known.len() > limits::ATTEMPT_SOURCES_MAX {
@@ -182,7 +180,7 @@ impl Attempts {
         let Some(count) = counts.sources.get_mut(source) else { return 0 };
         count.in_flight = count.in_flight.saturating_sub(1);
         match how {
-            Ended::Right => count.wrong = Wrong::default(),
+            Ended::Correct => count.wrong = Failures::default(),
             Ended::Wrong(mark) => count.wrong.add(mark, count.last),
             Ended::Repeated => {}
         }
@@ -191,8 +189,8 @@ impl Attempts {
         wrong
     }
 
-    /// The log has decided on one of the wrong ones.
-    pub(crate) fn written(&self, source: &Source) {
+    /// Drops one local failure, because the log has now counted or rejected it.
+    pub(crate) fn mark_committed(&self, source: &Source) {
         let mut counts = self.lock();
         if let Some(count) = counts.sources.get_mut(source) {
             count.wrong.count = count.wrong.count.saturating_sub(1);
@@ -215,7 +213,7 @@ mod tests {
 
     use super::*;
 
-    const NONE: Wrong = Wrong { count: 0, last: Time(0), mark: None };
+    const NONE: Failures = Failures { count: 0, last: Time(0), mark: None };
     const WRONG: Ended = Ended::Wrong(None);
 
     fn source(last: u8) -> Source {
@@ -245,28 +243,28 @@ mod tests {
     }
 
     #[test]
-    fn those_in_the_log_count_with_those_that_are_not() {
+    fn committed_and_uncommitted_failures_add_up() {
         let attempts = Attempts::default();
-        let in_log = |count, last| Wrong { count, last: Time(last), mark: None };
+        let in_log = |count, last| Failures { count, last: Time(last), mark: None };
         attempts.reserve(&source(1), in_log(2, 5_000), Time(6_000)).unwrap();
-        // Two wrong ones, and one more may be: then the next one waits.
+        // After two failures only one attempt is free, so a concurrent one must wait.
         let at_once = attempts.reserve(&source(1), in_log(2, 5_000), Time(6_000));
         assert_eq!(at_once, Err(Error::Busy(limits::BUSY_MS)));
         assert_eq!(attempts.end(&source(1), WRONG), 1);
         let next = attempts.reserve(&source(1), in_log(2, 5_000), Time(6_000));
         assert_eq!(next, Err(Error::LogInDelayed(1_000)));
-        attempts.written(&source(1));
+        attempts.mark_committed(&source(1));
         assert!(attempts.lock().sources.is_empty());
         let next = attempts.reserve(&source(1), in_log(3, 6_000), Time(6_000));
         assert_eq!(next, Err(Error::LogInDelayed(1_000)));
     }
 
     #[test]
-    fn a_right_password_clears_the_count() {
+    fn correct_password_clears_the_count() {
         let attempts = Attempts::default();
         for _ in 0..10 {
             attempts.reserve(&source(1), NONE, Time(5)).unwrap();
-            attempts.end(&source(1), Ended::Right);
+            attempts.end(&source(1), Ended::Correct);
         }
     }
 

@@ -1,7 +1,7 @@
-//! What becomes of a request: the outcomes, and how a connection's log-in changes with them.
+//! The outcome of handling a request, and its effect on the connection's login.
 //!
-//! The daemon drives an [`Outcome`] to its end: it runs jobs in a pool, confirms the leader's index,
-//! replicates proposals, and sends the reply that comes last. The module itself does none of this.
+//! The daemon drives an [`Outcome`] to completion: it runs jobs in a pool, performs ReadIndex, replicates proposals,
+//! and sends the final reply. The module does none of this itself.
 
 use std::sync::Arc;
 
@@ -11,24 +11,26 @@ use casemate_protocol::messages::{Answer, Reply};
 
 use crate::state::login::LogIn;
 
-/// Work that goes on elsewhere and comes to an outcome itself.
+/// Deferred work that yields the next outcome.
 pub type Job = Box<dyn FnOnce() -> Outcome + Send>;
 
-/// What becomes of a request.
+/// The next step for a request.
 pub enum Outcome {
-    /// It is answered.
+    /// Send this reply.
     Reply(Answered),
-    /// It changes state: replicate the entry, then call `finish` with what `apply` returned.
+    /// A write: replicate the entry, then call `finish` with what `apply` returned.
     Propose(Proposal),
-    /// It takes longer than about 100 µs: run it in a pool, and go on with what it returns.
+    /// Work that takes longer than about 100 µs: run it in the thread pool.
     Offload(Job),
-    /// It stretches a password, which takes a tenth of a second on purpose: run it in a pool of its own, so that log-ins hold up no key.
+    /// Password hashing, which deliberately takes about 100 ms: run it in a separate pool, so that logins do not delay
+    /// key operations.
     Stretch(Job),
-    /// It says how the HSM is, which people ask most when its machine is busy: run it in a thread of its own, so that it queues behind no long operation.
+    /// A status report, which is needed most under load: run it on its own thread, so that it does not queue behind
+    /// long operations.
     Report(Job),
-    /// It must first know the leader's index: confirm it, then run this.
+    /// A linearizable step: get the leader's commit index (ReadIndex), wait until it is applied here, then run this.
     ConfirmThen(Job),
-    /// Its client has seen more elsewhere: wait until that is applied here, then go on in a pool.
+    /// The client has seen a later index on another HSM: wait until that is applied here, then continue in the pool.
     WaitFor(Wait),
 }
 
@@ -36,9 +38,9 @@ pub enum Outcome {
 pub struct Wait {
     /// The index that must be applied and published here.
     pub index: u64,
-    /// How long, in milliseconds; what is behind then is answered by [`Wait::late`].
+    /// The timeout in milliseconds, after which [`Wait::late`] is the reply.
     pub within_ms: u64,
-    /// Then this.
+    /// The job to run once the index is published.
     pub job: Job,
 }
 
@@ -50,65 +52,65 @@ impl Wait {
     }
 }
 
-/// Turns what `apply` returned, or why an entry was not committed, into the answer.
+/// Builds the reply from what `apply` returned, or from the reason why the entry was not committed.
 pub type Finish = Box<dyn FnOnce(Result<&[u8], Error>) -> Answered + Send>;
 
-/// An answer, and what it does to its connection.
+/// A reply, and its effect on the connection.
 pub struct Answered {
     /// The reply.
     pub reply: Reply,
-    /// What becomes of the connection's log-in.
+    /// The change to the connection's login.
     pub caller: CallerChange,
-    /// When it may leave.
+    /// When the reply may be sent.
     pub leaves: Leaves,
 }
 
-/// When an answer may leave.
+/// When a reply may be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leaves {
-    /// At once.
+    /// Immediately.
     AtOnce,
-    /// When every HSM in contact has applied what is applied here: something was taken away. The reply names the others.
+    /// After a revocation: once every HSM in contact has applied what is applied here. The reply lists the other HSMs.
     Settled,
-    /// Only if the HSM is in contact with the majority at that moment: a key was used that needs it. Else
-    /// [`Error::MajorityNeeded`] goes in its place.
+    /// After the use of a strict key: only if this HSM is still in contact with the majority. Otherwise send
+    /// [`Error::MajorityNeeded`].
     InContact,
 }
 
-/// What becomes of the log-in of a connection.
+/// A change to a connection's login.
 pub enum CallerChange {
-    /// It stays.
+    /// No change.
     Same,
-    /// This one holds from now on.
+    /// The connection has this login from now on.
     LoggedIn(Arc<LogIn>),
-    /// Nobody is logged in any more.
+    /// The connection is no longer logged in.
     LoggedOut,
 }
 
-/// A change of state that awaits its majority.
+/// A write to be replicated.
 pub struct Proposal {
     /// The sealed command.
     pub entry: Vec<u8>,
-    /// New secrets of this module: seal and store them durably *before* the entry is proposed.
+    /// New secrets of this HSM: seal and store them durably *before* the entry is proposed.
     pub persist: Option<Secret>,
-    /// Turns what `apply` returned, or why the entry was not committed, into the answer.
+    /// Builds the reply.
     pub finish: Finish,
 }
 
 impl Outcome {
-    /// Makes the outcome of an answer that leaves the log-in alone.
+    /// An immediate reply that does not change the login.
     #[must_use]
     pub const fn answer(answer: Answer) -> Self {
         Self::Reply(Answered::new(Reply::new(answer)))
     }
 
-    /// Makes the outcome of a failure.
+    /// An immediate error reply.
     #[must_use]
     pub fn error(error: Error) -> Self {
         Self::Reply(Answered::new(Reply::error(error)))
     }
 
-    /// Makes the outcome of a result.
+    /// An immediate reply with a result.
     #[must_use]
     pub fn of(result: Result<Answer, Error>) -> Self {
         match result {
@@ -117,49 +119,51 @@ impl Outcome {
         }
     }
 
-    /// Makes an outcome that a pool finishes.
+    /// An outcome that continues in the thread pool.
     #[must_use]
     pub fn offload(job: impl FnOnce() -> Self + Send + 'static) -> Self {
         Self::Offload(Box::new(job))
     }
 
-    /// Makes an outcome that the pool for passwords finishes.
+    /// An outcome that continues in the password hashing pool.
     #[must_use]
     pub fn stretch(job: impl FnOnce() -> Self + Send + 'static) -> Self {
         Self::Stretch(Box::new(job))
     }
 
-    /// Goes on with what stands at the end of all jobs.
-    fn at_the_end(self, go_on: impl FnOnce(End) -> Self + Send + 'static) -> Self {
+    /// Chains `next` after all deferred jobs, when a reply or a proposal results.
+    fn on_completion(self, next: impl FnOnce(End) -> Self + Send + 'static) -> Self {
         match self {
-            Self::Reply(answered) => go_on(End::Answered(answered)),
-            Self::Propose(proposal) => go_on(End::Proposed(proposal)),
-            Self::Offload(job) => Self::Offload(Box::new(move || job().at_the_end(go_on))),
-            Self::Stretch(job) => Self::Stretch(Box::new(move || job().at_the_end(go_on))),
-            Self::Report(job) => Self::Report(Box::new(move || job().at_the_end(go_on))),
-            Self::ConfirmThen(job) => Self::ConfirmThen(Box::new(move || job().at_the_end(go_on))),
+            Self::Reply(answered) => next(End::Answered(answered)),
+            Self::Propose(proposal) => next(End::Proposed(proposal)),
+            Self::Offload(job) => Self::Offload(Box::new(move || job().on_completion(next))),
+            Self::Stretch(job) => Self::Stretch(Box::new(move || job().on_completion(next))),
+            Self::Report(job) => Self::Report(Box::new(move || job().on_completion(next))),
+            Self::ConfirmThen(job) => {
+                Self::ConfirmThen(Box::new(move || job().on_completion(next)))
+            }
             Self::WaitFor(Wait { index, within_ms, job }) => {
-                let job = Box::new(move || job().at_the_end(go_on));
+                let job = Box::new(move || job().on_completion(next));
                 Self::WaitFor(Wait { index, within_ms, job })
             }
         }
     }
 
-    /// Goes on with the answer as soon as there is one. A proposal has its own last word.
-    pub(crate) fn and_then(self, go_on: impl FnOnce(Answered) -> Self + Send + 'static) -> Self {
-        self.at_the_end(|end| match end {
-            End::Answered(answered) => go_on(answered),
+    /// Chains `next` onto the eventual reply. A proposal passes through unchanged.
+    pub(crate) fn and_then(self, next: impl FnOnce(Answered) -> Self + Send + 'static) -> Self {
+        self.on_completion(|end| match end {
+            End::Answered(answered) => next(answered),
             End::Proposed(proposal) => Self::Propose(proposal),
         })
     }
 
-    /// Shows the answer to somebody before it leaves, and where it came from.
+    /// Calls `watch` with the eventual reply and its origin, before the reply is sent.
     pub(crate) fn watched(self, watch: impl FnOnce(&Reply, Origin) + Send + 'static) -> Self {
         let watched = |answered: Answered, origin| {
             watch(&answered.reply, origin);
             answered
         };
-        self.at_the_end(|end| match end {
+        self.on_completion(|end| match end {
             End::Answered(answered) => Self::Reply(watched(answered, Origin::Reply)),
             End::Proposed(proposal) => Self::Propose(
                 proposal.finished_by(|finish, applied| watched(finish(applied), Origin::Proposal)),
@@ -167,11 +171,11 @@ impl Outcome {
         })
     }
 
-    /// Returns the outcome as that of a use for which contact with the majority is needed until the answer leaves.
+    /// Makes the reply conditional on contact with the majority when it is sent.
     pub(crate) fn in_contact(self) -> Self {
-        self.at_the_end(|end| match end {
+        self.on_completion(|end| match end {
             End::Answered(answered) => Self::Reply(answered.in_contact()),
-            // Its commit is the majority's word.
+            // A commit already proves contact with the majority.
             End::Proposed(proposal) => Self::Propose(proposal.finished_by(|finish, applied| {
                 let answered = finish(applied);
                 if applied.is_ok() { answered } else { answered.in_contact() }
@@ -180,16 +184,16 @@ impl Outcome {
     }
 }
 
-/// Where an answer came from.
+/// How a reply was produced.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// The HSM that was asked.
+    /// Locally, without a proposal.
     Reply,
-    /// What became of a proposal, as far as anybody knows.
+    /// By a proposal, which may commit even if the reply is an error.
     Proposal,
 }
 
-/// What an outcome comes to.
+/// The result of an outcome after all its jobs have run.
 enum End {
     Answered(Answered),
     Proposed(Proposal),
@@ -213,7 +217,7 @@ impl From<Result<Self, Error>> for Outcome {
 }
 
 impl Answered {
-    /// Makes an answer that leaves the log-in alone.
+    /// A reply that is sent immediately and does not change the login.
     #[must_use]
     pub const fn new(reply: Reply) -> Self {
         Self { reply, caller: CallerChange::Same, leaves: Leaves::AtOnce }
@@ -226,7 +230,8 @@ impl Answered {
         }
     }
 
-    /// Returns the answer as one that waits for the other HSMs, unless it is a refusal: then nothing was taken away.
+    /// Delays the reply until the write has propagated to the other HSMs. An error is not delayed, because it revoked
+    /// nothing.
     #[must_use]
     pub(crate) fn settled(self) -> Self {
         match self.reply.answer {

@@ -17,7 +17,7 @@ use crate::sealing::keyring::Keyring;
 use crate::state::State;
 use crate::state::objects::key::OpenKeys;
 
-/// The reading face of the module. Cloning it costs a reference count.
+/// The read side of the module, which serves requests. Cloning increments a reference count.
 #[derive(Clone)]
 pub struct Reader(Arc<Shared>);
 
@@ -55,18 +55,18 @@ impl Reader {
         &self.shared().open_keys
     }
 
-    /// Returns which HSM this is.
+    /// Returns this HSM's identity and addresses.
     #[must_use]
     pub fn this(&self) -> &ThisHsm {
         &self.shared().this
     }
 
-    /// Says how the HSMs reach each other: the status shows it.
+    /// Updates the daemon's part of the status.
     pub fn observe(&self, surroundings: Surroundings) {
         self.shared().surroundings.store(Arc::new(surroundings));
     }
 
-    /// Returns the numbers that those who serve add to.
+    /// Returns the connection and request counters, which the daemon updates.
     #[must_use]
     pub fn activity(&self) -> &Activity {
         &self.shared().activity
@@ -76,13 +76,13 @@ impl Reader {
         self.shared().surroundings.load_full()
     }
 
-    /// Returns where the cluster stands in its life; `None` before the first entry was applied.
+    /// Returns the cluster's lifecycle state; `None` before the first entry is applied.
     #[must_use]
     pub fn lifecycle(&self) -> Option<Lifecycle> {
         self.state().cluster.as_ref().map(|cluster| cluster.lifecycle)
     }
 
-    /// Whether the cluster was made for development, on one machine.
+    /// Whether this is a development cluster on one machine.
     #[must_use]
     pub fn is_dev(&self) -> bool {
         self.state().settings().dev
@@ -94,13 +94,13 @@ impl Reader {
         self.shared().state.load().state.index
     }
 
-    /// Returns the index token of the published state: goes into a reply when the connection has not had it yet.
+    /// Returns the published state's index token. A reply carries it unless the connection already has it.
     #[must_use]
     pub fn index_token(&self) -> Vec<u8> {
         self.shared().state.load().token.clone()
     }
 
-    /// Fills the module's part of a hello: protocol 0 and no connections, which the daemon sets.
+    /// Returns the module's part of a server hello. The daemon fills in the protocol version and connection count.
     #[must_use]
     pub fn hello(&self, nonce: [u8; 32]) -> casemate_protocol::messages::ServerHello {
         let state = self.state();
@@ -117,7 +117,7 @@ impl Reader {
         }
     }
 
-    /// Returns the time of the last command that was applied.
+    /// Returns the latest time of any applied command.
     #[must_use]
     pub fn applied_time(&self) -> Time {
         self.shared().state.load().state.time
@@ -125,19 +125,20 @@ impl Reader {
 }
 
 impl Reader {
-    /// Says how to learn whether this HSM is in contact with the majority. Until then it is: an HSM that is alone is its own majority.
+    /// Registers the callback that reports contact with the majority. Without one the HSM is always in contact, as the
+    /// only member of a cluster is.
     pub fn ask_contact(&self, ask: impl Fn() -> Contact + Send + Sync + 'static) {
-        // It is said once, at the start.
+        // Only the first registration, at startup, takes effect.
         let _first = self.shared().contact.set(Box::new(ask)).is_ok();
     }
 
-    /// Returns how this HSM stands to the majority now.
+    /// Returns whether this HSM is in contact with the majority now.
     #[must_use]
     pub fn contact(&self) -> Contact {
         self.shared().contact.get().map_or(Contact::Held, |ask| ask())
     }
 
-    /// Returns the HSMs with these numbers, as a reply names them. One that was taken out is none any more.
+    /// Maps Raft node ids to HSM ids for a reply, skipping removed members.
     #[must_use]
     pub fn name_hsms(&self, nodes: &[u64]) -> Vec<Vec<u8>> {
         let state = self.state();

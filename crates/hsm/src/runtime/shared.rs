@@ -1,4 +1,4 @@
-//! What the two faces of the module share: the published state, the secrets in use, and what is kept in memory alone.
+//! What the reader and the applier share: the published state, the current secrets, and unreplicated memory.
 
 use std::sync::{Arc, OnceLock};
 
@@ -25,12 +25,12 @@ use crate::state::masking::Renewed;
 use crate::state::objects::gcm_usage::UnreportedGcmKeys;
 use crate::state::objects::key::OpenKeys;
 
-/// What the two faces of the module share.
 pub(crate) struct Shared {
     pub(crate) state: ArcSwap<Published>,
-    /// A masking key that came with entries which are not applied yet: it opens what came with them, and seals nothing.
-    pub(crate) foreseen: ArcSwapOption<Renewed>,
-    /// The secrets that an activation brings into use.
+    /// A masking key from entries that are validated but not applied. It unseals the entries after it, and seals
+    /// nothing.
+    pub(crate) unapplied_keys: ArcSwapOption<Renewed>,
+    /// The secrets that a proposed activation will introduce.
     activation: OnceLock<Renewed>,
     pub(crate) this: ThisHsm,
     pub(crate) entropy: Box<dyn Entropy>,
@@ -53,8 +53,8 @@ pub(crate) struct Shared {
 /// Returns the state after all entries in this HSM's log, and how many of them are not applied yet.
 pub(crate) type StateAtLogEnd = dyn Fn(&Arc<Shared>) -> (Arc<Published>, u64) + Send + Sync;
 
-/// A published state, with the token of its index and the keys that were known there: who has seen that index finds them, and who was
-/// still a member there is handed no later ones.
+/// A state with its index token and the keys as of that index. They are published together, so that a reader at that
+/// index has the keys it needs, and an HSM that was still a member there is never handed later keys.
 pub(crate) struct Published {
     pub(crate) state: Arc<State>,
     pub(crate) token: Vec<u8>,
@@ -68,7 +68,7 @@ impl Shared {
         let (state, token, secrets) = (Arc::default(), Vec::new(), Arc::new(secrets));
         Arc::new(Self {
             state: ArcSwap::from_pointee(Published { state, token, keyring, secrets }),
-            foreseen: ArcSwapOption::empty(),
+            unapplied_keys: ArcSwapOption::empty(),
             activation: OnceLock::new(),
             this,
             entropy,
@@ -97,7 +97,8 @@ impl Shared {
         Arc::clone(&self.state.load().secrets)
     }
 
-    /// Makes what an activation brings. Every attempt gets the same, so that what is stored opens what is sealed, whichever attempt wins.
+    /// Generates the secrets for activation. Every attempt gets the same ones, so that the stored secrets unseal
+    /// whichever attempt commits.
     pub(crate) fn begin_activation(&self) -> &Renewed {
         self.activation.get_or_init(|| {
             let secrets = Arc::new(self.secrets().for_activation());
@@ -105,12 +106,12 @@ impl Shared {
         })
     }
 
-    /// Returns what an activation brings, if one was proposed here.
+    /// Returns the secrets for activation, if this HSM proposed one.
     pub(crate) fn activation(&self) -> Option<&Renewed> {
         self.activation.get()
     }
 
-    /// Puts other secrets in the place of those in use.
+    /// Replaces the secrets in use.
     #[cfg(test)]
     pub(crate) fn use_secrets(&self, secrets: Secrets) {
         let (keyring, secrets) = (Arc::new(Keyring::new(&secrets)), Arc::new(secrets));
@@ -122,7 +123,7 @@ impl Shared {
         });
     }
 
-    /// Shows a state, and what a renewal of the masking key brought with it.
+    /// Publishes a state, together with the new keys if the masking key was rotated.
     pub(crate) fn publish(&self, state: State, renewed: Option<Renewed>) {
         let state = Arc::new(state);
         self.state.rcu(|published| {

@@ -6,14 +6,14 @@ use casemate_protocol::identity::LogIndex;
 
 use crate::sealing::keyring::Keyring;
 
-/// The state hash that was asked for last. Whoever asks for the status needs no log-in, and the hash takes a look at all users, and below feature
-/// level 1 at all objects: so it is computed once for each state, and who asks meanwhile waits for it.
+/// The most recently computed state hash. The status needs no login, and the hash reads all users (at feature level 0,
+/// all objects too). So it is computed once per state, and concurrent callers wait for it.
 #[derive(Default)]
-pub(crate) struct StateHashCache(Mutex<Option<Known>>);
+pub(crate) struct StateHashCache(Mutex<Option<Cached>>);
 
-struct Known {
+struct Cached {
     index: LogIndex,
-    /// The hash is under a key of the cluster, which activation changes.
+    /// The hash is keyed, and activation changes the key.
     keyring: Weak<Keyring>,
     hash: Vec<u8>,
 }
@@ -25,17 +25,17 @@ impl StateHashCache {
         keyring: &Arc<Keyring>,
         compute: impl FnOnce() -> Vec<u8>,
     ) -> Vec<u8> {
-        // A panic elsewhere leaves the last hash or none: both are good.
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        // After a panic elsewhere the cache holds a valid hash or none.
+        let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let under = Arc::downgrade(keyring);
-        if let Some(known) = known.as_ref()
-            && known.index == index
-            && known.keyring.ptr_eq(&under)
+        if let Some(cached) = cached.as_ref()
+            && cached.index == index
+            && cached.keyring.ptr_eq(&under)
         {
-            return known.hash.clone();
+            return cached.hash.clone();
         }
         let hash = compute();
-        *known = Some(Known { index, keyring: under, hash: hash.clone() });
+        *cached = Some(Cached { index, keyring: under, hash: hash.clone() });
         hash
     }
 }

@@ -1,41 +1,41 @@
 //! Raft, network and disk status, as reported by the daemon.
 
-/// What the module cannot know of itself: how the HSMs reach each other, and how its disk is. The one who runs it says so.
+/// The status of Raft, the network and the disk, which the module cannot observe itself. Members are Raft node ids.
 #[derive(Clone, Debug, Default)]
 pub struct Surroundings {
-    /// Who leads, if it is known.
+    /// The leader, if known.
     pub leader: Option<u64>,
-    /// Members that this HSM has lost sight of, as far as it can tell.
+    /// Members that this HSM considers unreachable.
     pub away: Vec<u64>,
-    /// Members that are kept out, and why.
+    /// Fenced members, each with the reason.
     pub kept_out: Vec<(u64, &'static str)>,
-    /// Members that vote on changes.
+    /// The voting members.
     pub voters: Vec<u64>,
-    /// Whether it is being changed who they are.
+    /// Whether a change of the voters is in progress.
     pub voters_change: bool,
-    /// How far the log of each member goes, as far as this HSM knows: the leader does.
+    /// Each member's replicated log index, as far as known. Only the leader knows all of them.
     pub reached: Vec<(u64, u64)>,
     /// Raft's term.
     pub term: u64,
-    /// Whether changes can be written here.
+    /// Whether this HSM's disk accepts writes.
     pub writes: Writes,
-    /// Free bytes and all bytes of the disk, if it can be told.
+    /// The disk's free and total bytes, if known.
     pub disk: Option<(u64, u64)>,
-    /// How many times bytes were made durable.
+    /// The number of disk syncs so far.
     pub syncs: u64,
     /// Whether the process failed to lock its memory.
     pub memory_unlocked: bool,
-    /// How far the clock of each HSM is ahead of the cluster's time, in milliseconds, as far as it was told.
+    /// How far each HSM's clock is ahead of cluster time, in milliseconds, where known.
     pub clocks: Vec<(u64, i64)>,
 }
 
-/// Whether changes can be written to an HSM's disk.
+/// Whether an HSM's disk accepts writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Writes {
-    /// They can.
+    /// The disk is healthy.
     #[default]
     Possible,
-    /// There is no room.
+    /// The disk is full.
     NoRoom,
     /// The disk failed.
     Failed,

@@ -7,15 +7,15 @@ use casemate_protocol::identity::ObjectNumber;
 use super::key_use_counts::Counted;
 use crate::entropy::Time;
 
-/// The command with what was counted last.
+/// The state of the most recent usage command.
 #[derive(Default)]
 pub(crate) enum Command {
     #[default]
     None,
-    /// Somebody proposes it, and will say what came of it.
-    UnderWay,
-    /// Nobody knows whether it takes effect: the same one goes again, and counts once.
-    Unheard(Sent),
+    /// It is being proposed, and its result will be reported.
+    InFlight,
+    /// Its result is unknown. The same sealed command is proposed again, and deduplication counts it once.
+    Indeterminate(Sent),
 }
 
 pub(crate) struct Sent {
@@ -27,13 +27,13 @@ pub(crate) struct Sent {
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) command: Command,
-    /// When something was proposed last.
+    /// The time of the last proposal.
     pub(crate) proposed: Time,
-    /// Whether there was more than fits into one command.
+    /// Whether the last command was full, so that more may be waiting.
     pub(crate) more: bool,
 }
 
-/// How far this HSM has said what it counted.
+/// This HSM's progress in committing its usage counters.
 #[derive(Default)]
 pub(crate) struct Reporting(Mutex<State>);
 

@@ -1,8 +1,8 @@
-//! Index tokens: what a client has seen, in a form that it can hand to any HSM and cannot forge.
+//! Index tokens: unforgeable proof of the log index that a client has seen, for read-your-writes across HSMs.
 //!
-//! Token = incarnation ‖ index ‖ first 8 bytes of the log's head ‖ 8 bytes of HMAC-SHA-256. A bad MAC or
-//! a foreign incarnation is ignored and renewed; an index ahead of this HSM makes the request wait.
-//! It is computed once per applied index, so it costs the hot path nothing.
+//! Token = incarnation ‖ index ‖ first 8 bytes of the log's head ‖ 8 bytes of HMAC-SHA-256. A token with a bad MAC or
+//! of another incarnation is ignored and replaced. One that is ahead of this HSM makes the request wait. The token is
+//! computed when a state is published, not per request.
 
 use casemate_crypto::{Hash, constant_time_eq, hmac};
 use casemate_protocol::canonical::Writer;
@@ -13,15 +13,14 @@ use super::keyring::Keyring;
 const TOKEN_BYTES: usize = 40;
 const MAC_BYTES: usize = 8;
 
-fn mac(keyring: &Keyring, front: &[u8]) -> [u8; MAC_BYTES] {
-    let message = Writer::new("casemate/index/v1").bytes(front).finish();
+fn mac(keyring: &Keyring, body: &[u8]) -> [u8; MAC_BYTES] {
+    let message = Writer::new("casemate/index/v1").bytes(body).finish();
     let tag = hmac::sign(Hash::Sha256, keyring.index_key().expose(), &[&message]);
-    let mut cut = [0; MAC_BYTES];
-    cut.iter_mut().zip(tag.as_ref()).for_each(|(to, from)| *to = *from);
-    cut
+    let mut truncated = [0; MAC_BYTES];
+    truncated.iter_mut().zip(tag.as_ref()).for_each(|(to, from)| *to = *from);
+    truncated
 }
 
-/// Makes the token of a state.
 pub(crate) fn make(
     keyring: &Keyring,
     incarnation: Incarnation,
@@ -38,11 +37,11 @@ pub(crate) fn make(
     token
 }
 
-/// Reads the index of a token that this cluster made in this incarnation; `None` for any other bytes.
+/// Returns a token's index, or `None` unless this incarnation of the cluster issued it.
 pub(crate) fn read(keyring: &Keyring, incarnation: Incarnation, token: &[u8]) -> Option<LogIndex> {
-    let (front, tag) = token.split_at_checked(TOKEN_BYTES.saturating_sub(MAC_BYTES))?;
-    let (found, rest) = front.split_first_chunk::<16>()?;
+    let (body, tag) = token.split_at_checked(TOKEN_BYTES.saturating_sub(MAC_BYTES))?;
+    let (found, rest) = body.split_first_chunk::<16>()?;
     let (index, _) = rest.split_first_chunk::<8>()?;
-    let ours = found == incarnation.as_bytes() && constant_time_eq(&mac(keyring, front), tag);
+    let ours = found == incarnation.as_bytes() && constant_time_eq(&mac(keyring, body), tag);
     ours.then(|| LogIndex(u64::from_be_bytes(*index)))
 }

@@ -1,7 +1,8 @@
-//! The keys that seal: derived from the module's secrets, one for each purpose and version.
+//! The sealing keys, derived from the module's secrets: one per purpose and masking key version.
 //!
-//! What the replicated state is sealed by hangs on the masking key. What a client holds hangs on the root of the incarnation, and once the
-//! masking key was renewed on both together: who lacks one of them, a backup or an HSM that was taken out, has none of these keys.
+//! Keys for replicated state derive from the masking key. Keys for blobs that clients hold derive from the incarnation
+//! root and, after the first rotation, from the root and the masking key together. A backup lacks the root and a
+//! removed HSM lacks the new masking key, so neither yields those keys.
 
 use casemate_crypto::{Hash, Secret, kdf};
 use casemate_protocol::canonical::Writer;
@@ -11,10 +12,9 @@ use zeroize::Zeroizing;
 use super::purpose::Purpose;
 use super::secrets::Secrets;
 
-/// The key of one purpose.
 pub(crate) struct PurposeKey(pub(crate) Secret);
 
-/// One version of the masking key, as keys per purpose.
+/// The keys derived from one version of the masking key.
 struct MaskingKeys {
     version: u32,
     hedge: Secret,
@@ -23,7 +23,7 @@ struct MaskingKeys {
     snapshot: PurposeKey,
 }
 
-/// The keys that hang on the incarnation's root, at one version of the masking key.
+/// The keys derived from the incarnation root, at one version of the masking key.
 struct RootKeys {
     version: u32,
     hedge: Secret,
@@ -46,12 +46,12 @@ impl RootKeys {
     }
 }
 
-/// All keys that seal, derived from the module's secrets.
+/// All sealing keys of an HSM.
 pub(crate) struct Keyring {
     pub(crate) cluster: ClusterId,
     pub(crate) incarnation: Incarnation,
     masking: Vec<MaskingKeys>,
-    /// First those of the root alone, version 0; then those of the root together with each masking key.
+    /// Version 0 derives from the root alone; each later one from the root and that version of the masking key.
     roots: Vec<RootKeys>,
     /// The version of the root keys that new seals use.
     pub(crate) root_version: u32,
@@ -59,7 +59,7 @@ pub(crate) struct Keyring {
     state: Secret,
 }
 
-/// Derives the key of one use from a root: SP 800-108 counter mode, HMAC-SHA-512.
+/// Derives the key for one label: SP 800-108 counter mode, HMAC-SHA-512.
 fn derive(root: &Secret, label: &str) -> Secret {
     let input = Writer::new("casemate/key/v1").bytes(label.as_bytes()).finish();
     let mut out = Zeroizing::new([0; 32]);
@@ -68,12 +68,11 @@ fn derive(root: &Secret, label: &str) -> Secret {
 }
 
 impl Keyring {
-    /// Derives every key, after a renewal of the masking key that made `version`.
+    /// Derives the keyring that is in force after the rotation to `version`.
     pub(crate) fn renewed(secrets: &Secrets, version: u32) -> Self {
         Self { root_version: version, ..Self::new(secrets) }
     }
 
-    /// Derives every key.
     pub(crate) fn new(secrets: &Secrets) -> Self {
         let root = secrets.incarnation_root();
         let with_root = secrets.masking_keys().map(|(version, key)| {
@@ -93,9 +92,10 @@ impl Keyring {
             masking: masking.collect(),
             roots: std::iter::once(RootKeys::new(0, root)).chain(with_root).collect(),
             root_version: 0,
-            // These two stay: an HSM that has not heard of a new masking key must read what a client has seen, and all must agree on the hash.
+            // These two never rotate: an HSM that has not applied a rotation must still verify index tokens, and all
+            // HSMs must compute the same state hash.
             index: derive(root, "index"),
-            // Restores keep the state and its hash; incarnations differ in all else.
+            // The root is new in each incarnation, so state hashes are comparable only within one.
             state: derive(root, "state hash"),
         }
     }
@@ -115,9 +115,9 @@ impl Keyring {
         self.masking.last().map_or(0, |keys| keys.version)
     }
 
-    /// Returns the key of a purpose at a version, and what hedges its seals.
+    /// Returns the key for a purpose and version, and the key that hedges its seals against a repeating RNG.
     pub(crate) fn keys(&self, purpose: Purpose, version: u32) -> Option<(&PurposeKey, &Secret)> {
-        if purpose.of_incarnation() {
+        if purpose.uses_incarnation_root() {
             let keys = self.roots.iter().find(|keys| keys.version == version)?;
             let key = match purpose {
                 Purpose::Session => &keys.session,

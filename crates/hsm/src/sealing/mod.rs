@@ -1,4 +1,9 @@
-//! Sealing: the one construction for everything that leaves a module's memory.
+//! Sealing: the authenticated encryption of state, commands and the blobs that clients hold.
+//!
+//! Invariant: a sealed blob unseals only unmodified, under the key that sealed it, and for the purpose, cluster and
+//! incarnation that it was sealed for. The header names the format, suite, purpose, cluster, incarnation and masking
+//! key version. It is both the GCM AAD and an input to the key derivation, and each purpose has its own key. The
+//! commitment `c` is compared before decrypting, so no blob is valid under two keys.
 //!
 //! ```text
 //! r = 32 random bytes
@@ -7,11 +12,8 @@
 //! sealed = length of header ‖ header ‖ s ‖ c ‖ IV ‖ AES-256-GCM(k, IV, plaintext, AAD = header)
 //! ```
 //!
-//! Every seal has its own key, so there is no limit on their number, and a random number that
-//! repeats (a cloned machine) repeats a key only for identical content. `c` commits to the key and is
-//! compared first, so a blob opens under one key only. The header names format, suite, purpose,
-//! cluster, incarnation and masking-key version; each purpose has a key of its own, so a blob of one
-//! purpose never opens in another. Source: SP 800-108r1 §4.1, SP 800-38D §8.2.1.
+//! Every seal has its own AES key, so GCM's invocation limit does not apply. If the RNG repeats, as on a cloned
+//! machine, a key repeats only for identical content. Source: SP 800-108r1 §4.1, SP 800-38D §8.2.1.
 
 pub(crate) mod index_token;
 pub(crate) mod keyring;
@@ -37,23 +39,22 @@ const TAG_BYTES: usize = 16;
 /// Bytes that a seal adds to its header and plaintext.
 pub(crate) const OVERHEAD_BYTES: usize = 4 + 32 + 32 + IV_BYTES + TAG_BYTES;
 
-/// Why a sealed thing does not open. It names no cause beyond this: whoever asks may be the one who
-/// damaged it.
+/// Why a blob does not unseal. It gives no more detail, because the caller may be the one who tampered with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SealError {
-    /// It is cut, or not a sealed thing.
+    /// The blob is truncated or has another format.
     #[error("the sealed data has an unknown format")]
     Form,
-    /// It belongs to another cluster, purpose, or to a masking key that is gone.
+    /// The blob belongs to another cluster or purpose, or to a masking key that this HSM lacks.
     #[error("the sealed data belongs to another cluster, purpose or masking key")]
     Foreign,
-    /// It belongs to another incarnation of this cluster: a backup was restored, or this is one of before.
+    /// The blob belongs to another incarnation of this cluster, before or after a restore.
     #[error("the sealed data belongs to another incarnation of the cluster")]
     Incarnation,
-    /// It was changed, or sealed under another key.
+    /// The blob was modified, or sealed under another key.
     #[error("the sealed data was modified, or sealed under another key")]
     Damaged,
-    /// It opens, and what is in it has a form that only a newer version knows.
+    /// The blob unseals, but its content has a newer version's format.
     #[error("the sealed data was written by a newer version")]
     Newer,
 }
@@ -64,13 +65,12 @@ impl From<CanonicalError> for SealError {
     }
 }
 
-/// A sealed thing that opened.
+/// An unsealed blob.
 pub(crate) struct Opened {
-    /// The fields that the one who sealed it put into the header: authentic.
+    /// The caller's fields in the header, now authenticated.
     pub(crate) fields: Vec<u8>,
-    /// What was sealed.
     pub(crate) plaintext: Secret,
-    /// The version of the masking key; 0 for what hangs on the incarnation's root and was sealed before that key was first renewed.
+    /// The masking key version; 0 for a blob sealed under the incarnation root before the first rotation.
     pub(crate) version: u32,
 }
 
@@ -80,7 +80,7 @@ impl Keyring {
         self.seal_bound(purpose, fields, plaintext, &[])
     }
 
-    /// Seals a session key: its key also takes the log-in's id and secret.
+    /// Seals a session key. `binding`, the login's id and secret, goes into the key derivation.
     pub(crate) fn seal_session(&self, binding: &[u8], fields: &[u8], plaintext: &[u8]) -> Vec<u8> {
         self.seal_bound(Purpose::Session, fields, plaintext, binding)
     }
@@ -92,8 +92,11 @@ impl Keyring {
         plaintext: &[u8],
         binding: &[u8],
     ) -> Vec<u8> {
-        let version =
-            if purpose.of_incarnation() { self.root_version } else { self.masking_version() };
+        let version = if purpose.uses_incarnation_root() {
+            self.root_version
+        } else {
+            self.masking_version()
+        };
         #[expect(clippy::expect_used, reason = "the newest version is in the list by construction")]
         let (key, hedge) = self.keys(purpose, version).expect("a keyring has a masking key");
         let header = Writer::new(DOMAIN)
@@ -117,29 +120,22 @@ impl Keyring {
         out.extend_from_slice(c.as_ref());
         #[expect(
             clippy::expect_used,
-            reason = "a key of 32 bytes is taken; only memory can be missing"
+            reason = "a 32-byte key is valid, so only allocation can fail"
         )]
         aes::seal_gcm_once(k.expose(), &header, plaintext, &mut out).expect("memory for a seal");
         out
     }
 
-    /// Opens a sealed thing of `purpose`.
-    ///
-    /// # Errors
-    /// [`SealError`].
     pub(crate) fn open(&self, purpose: Purpose, sealed: &[u8]) -> Result<Opened, SealError> {
         self.open_bound(purpose, sealed, &[])
     }
 
-    /// Opens a session key with the binding of its login.
-    ///
-    /// # Errors
-    /// [`SealError`]; also if it belongs to another log-in.
+    /// Unseals a session key. Fails if `binding` belongs to another login.
     pub(crate) fn open_session(&self, binding: &[u8], sealed: &[u8]) -> Result<Opened, SealError> {
         self.open_bound(Purpose::Session, sealed, binding)
     }
 
-    /// Whether a sealed thing names a newer masking key than all of these: this HSM may not have heard of it yet.
+    /// Whether a blob names a masking key newer than this keyring's, which may mean that this HSM is lagging.
     pub(crate) fn lacks_key_of(&self, sealed: &[u8]) -> bool {
         let version = sealed.get(..FIELDS_AT).and_then(|front| front.last_chunk::<8>());
         version.is_some_and(|[a, b, c, d, ..]| {
@@ -184,14 +180,11 @@ impl Keyring {
     }
 }
 
-/// Where the fields stand: behind the length of the header, the domain with its length, suite, purpose, cluster, incarnation, version, and
-/// their own length.
+/// The offset of the fields: after the header length, the length-prefixed domain, suite, purpose, cluster, incarnation,
+/// version, and the fields' own length.
 const FIELDS_AT: usize = 4 + 4 + DOMAIN.len() + 1 + 1 + 10 + 16 + 4 + 4;
 
-/// Returns where the fields stand in a sealed thing, without opening it: authentic only once it was opened.
-///
-/// # Errors
-/// [`CanonicalError`] if it is not a sealed thing.
+/// Locates the fields in a blob without unsealing it. They are not authenticated until it is unsealed.
 pub(crate) fn fields_of(sealed: &[u8]) -> Result<Range<usize>, CanonicalError> {
     let (length, rest) = sealed.split_first_chunk::<4>().ok_or(CanonicalError::Truncated)?;
     let length = usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);
@@ -208,7 +201,7 @@ fn first_32(bytes: &[u8]) -> [u8; 32] {
     first
 }
 
-/// Makes what a seal's key is derived from: other content gives another value even if the random bytes repeat.
+/// Computes `s`, which differs for different content even if the random bytes repeat.
 fn hedged(hedge: &Secret, header: &[u8], fresh: &[u8; 32], plaintext: &[u8]) -> [u8; 32] {
     first_32(hmac::sign(Hash::Sha512, hedge.expose(), &[header, fresh, plaintext]).as_ref())
 }
@@ -242,7 +235,7 @@ mod tests {
         Secrets::generate(cluster, incarnation, HsmId::from_bytes([3; 10]), own)
     }
 
-    /// The same keys under another name.
+    /// Returns the same keys under other cluster and incarnation ids.
     fn renamed(secrets: &Secrets, cluster: u8, incarnation: u8) -> Keyring {
         let cluster = ClusterId::from_bytes([cluster; 10]);
         let incarnation = Incarnation::from_bytes([incarnation; 16]);
@@ -265,13 +258,13 @@ mod tests {
         }
     }
 
-    /// The length of the header at the front of a seal, with the length field itself.
+    /// Returns the header's length, including its length prefix.
     fn header_end(sealed: &[u8]) -> usize {
         4 + usize::try_from(u32::from_be_bytes(sealed[..4].try_into().unwrap())).unwrap()
     }
 
     #[test]
-    fn what_is_sealed_opens_for_its_purpose_alone() {
+    fn blob_unseals_only_for_its_purpose() {
         let keyring = Keyring::new(&secrets(1, 2));
         for &purpose in Purpose::VARIANTS {
             let sealed = keyring.seal(purpose, b"fields", b"plaintext");
@@ -284,15 +277,16 @@ mod tests {
             assert_eq!(&sealed[fields_of(&sealed).unwrap()], b"fields");
             for &other in Purpose::VARIANTS.iter().filter(|other| **other != purpose) {
                 assert_eq!(keyring.open(other, &sealed).err(), Some(SealError::Foreign));
-                // The same with a header that lies about its home.
-                let mut lying = sealed.clone();
-                lying[4 + 4 + DOMAIN.len() + 1] = other as u8;
-                let version = lying.len() - OVERHEAD_BYTES - b"plaintext".len();
+                // Rewriting the purpose in the header does not help.
+                let mut forged = sealed.clone();
+                forged[4 + 4 + DOMAIN.len() + 1] = other as u8;
+                let version = forged.len() - OVERHEAD_BYTES - b"plaintext".len();
                 let version = version + 4 - b"fields".len() - 4 - 4;
-                let its = if other.of_incarnation() { 0 } else { keyring.masking_version() };
-                lying[version..version + 4].copy_from_slice(&its.to_be_bytes());
+                let other_version =
+                    if other.uses_incarnation_root() { 0 } else { keyring.masking_version() };
+                forged[version..version + 4].copy_from_slice(&other_version.to_be_bytes());
                 assert_eq!(
-                    keyring.open(other, &lying).err(),
+                    keyring.open(other, &forged).err(),
                     Some(SealError::Damaged),
                     "{purpose:?} as {other:?}"
                 );
@@ -329,12 +323,12 @@ mod tests {
             let next = secrets.with_new_masking_key();
             assert!(Keyring::new(&next).open(purpose, &sealed).is_ok());
             let without = Keyring::new(&next.without_masking_keys_before(2));
-            assert_eq!(without.open(purpose, &sealed).is_ok(), purpose.of_incarnation());
+            assert_eq!(without.open(purpose, &sealed).is_ok(), purpose.uses_incarnation_root());
         }
     }
 
     #[test]
-    fn a_session_key_opens_under_its_log_in_and_its_secret_alone() {
+    fn session_key_unseals_only_with_its_login_id_and_secret() {
         let keyring = Keyring::new(&secrets(1, 2));
         let sealed = keyring.seal_session(&log_in(1, 1).binding(), b"fields", b"plaintext");
         assert!(keyring.open_session(&log_in(1, 1).binding(), &sealed).is_ok());
@@ -347,9 +341,10 @@ mod tests {
         assert_eq!(keyring.open(Purpose::Session, &sealed).err(), Some(SealError::Damaged));
     }
 
-    /// A cloned machine draws the same random bytes twice. Seals of different content then still share neither s nor k nor c.
+    /// A cloned machine generates the same random bytes twice. Seals of different content must still differ in s, k and
+    /// c.
     #[test]
-    fn random_bytes_that_repeat_do_no_harm() {
+    fn repeating_rng_does_not_repeat_seal_keys() {
         let keyring = Keyring::new(&secrets(1, 2));
         let (key, hedge) = keyring.keys(Purpose::Token, 1).unwrap();
         let repeated = [5; 32];
@@ -369,7 +364,7 @@ mod tests {
         assert_eq!(first, seal(b"header", b"plaintext"), "identical content may repeat");
     }
 
-    /// The commitment is compared: a seal whose c is another's is refused although its key, IV and tag are right.
+    /// A seal with another seal's commitment is rejected, although its key, IV and tag are valid.
     #[test]
     fn a_seal_commits_to_its_key() {
         let keyring = Keyring::new(&secrets(1, 2));

@@ -1,12 +1,11 @@
 //! What a sealed value is for. Each purpose has its own key.
 
-/// What a sealed thing is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(test, derive(strum::VariantArray))]
 pub(crate) enum Purpose {
     /// Commands in the replicated log.
     Log = 1,
-    /// Token keys in the replicated state, and the cluster's own key.
+    /// Token keys in the replicated state, and the cluster's private key.
     Token = 2,
     /// Chunks of snapshots.
     Snapshot = 3,
@@ -14,15 +13,16 @@ pub(crate) enum Purpose {
     Session = 4,
     /// Tickets, which the client holds.
     Ticket = 5,
-    /// States between the parts of an operation, which the client holds.
+    /// Intermediate state of a multi-part operation, which the client holds.
     Chain = 6,
     /// Cursors of backup chains, which backup headers carry.
     Backup = 7,
 }
 
 impl Purpose {
-    /// Whether its key hangs on the incarnation's root, which no backup holds, or on the masking key.
-    pub(crate) const fn of_incarnation(self) -> bool {
+    /// Whether the key derives from the incarnation root, which no backup contains, rather than from the masking key
+    /// alone.
+    pub(crate) const fn uses_incarnation_root(self) -> bool {
         matches!(self, Self::Session | Self::Ticket | Self::Chain | Self::Backup)
     }
 

@@ -1,8 +1,8 @@
-//! The module's secrets: what it must have to be itself after a restart.
+//! The secrets that an HSM must persist across restarts.
 //!
-//! The masking key (versioned) opens the replicated state; a second root is new with each incarnation
-//! and never in a backup. Keys per purpose are derived from them ([`crate::sealing`]). The daemon
-//! keeps the exported form under a sealing provider (design §5, "At rest").
+//! The versioned masking key unseals the replicated state. The incarnation root is new in each incarnation and is never
+//! in a backup. The sealing keys derive from these two ([`crate::sealing::keyring`]). The daemon stores the exported
+//! form under its at-rest protection.
 
 use casemate_crypto::{Secret, constant_time_eq, ec, hybrid, random};
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
@@ -10,85 +10,70 @@ use casemate_protocol::identity::{ClusterId, HsmId, Incarnation};
 use zeroize::Zeroizing;
 
 const DOMAIN: &str = "casemate/secrets/v2";
-const GIVEN_DOMAIN: &str = "casemate/given/v1";
+const SHARED_DOMAIN: &str = "casemate/given/v1";
 const MASKING_DOMAIN: &str = "casemate/masking/v1";
 const KEY_BYTES: usize = 32;
 
-/// Versions of the masking key: what a module that joins is handed must fit into one message.
+/// Bounds the masking key versions, because all of them must fit into the one message that a joining HSM receives.
 const MASKING_VERSIONS_MAX: usize = 512;
 
-/// The keys of the module itself, which no other has.
+/// The private keys that are unique to one HSM.
 pub(crate) struct HsmKeys {
-    /// PKCS#8 of the identity key (P-256): it signs, and shows on the port between HSMs who this is.
+    /// The identity key (P-256, PKCS#8), which signs join requests and authenticates this HSM to its peers.
     identity: Secret,
-    /// The stored form of the key by which the cluster's secrets are sealed for this module.
+    /// The serialized key-encapsulation key, for which the cluster's secrets are encrypted.
     receiving: Secret,
 }
 
 impl HsmKeys {
-    /// Makes them.
-    ///
-    /// # Errors
-    /// If the library does not.
     pub(crate) fn generate() -> Result<Self, casemate_crypto::Error> {
         let identity = ec::PrivateKey::generate(ec::Curve::P256)?.to_pkcs8()?;
         Ok(Self { identity, receiving: hybrid::PrivateKey::generate()?.to_bytes()? })
     }
 
-    /// Returns the identity key, PKCS#8.
     pub(crate) const fn identity(&self) -> &Secret {
         &self.identity
     }
 
-    /// Opens the receiving key.
-    ///
-    /// # Errors
-    /// If it is damaged.
     pub(crate) fn receiving_key(&self) -> Result<hybrid::PrivateKey, casemate_crypto::Error> {
         hybrid::PrivateKey::from_bytes(self.receiving.expose())
     }
 
-    /// The identity key of one and the receiving key of another.
+    /// Combines one HSM's identity key with another's receiving key.
     #[cfg(test)]
     pub(crate) fn mixed(identity: &Self, receiving: &Self) -> Self {
         Self { receiving: receiving.duplicate().receiving, ..identity.duplicate() }
     }
 
-    /// Returns a copy.
     pub(crate) fn duplicate(&self) -> Self {
         let copy = |secret: &Secret| Secret::from_slice(secret.expose());
         Self { identity: copy(&self.identity), receiving: copy(&self.receiving) }
     }
 
-    /// Writes them.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         writer.bytes(self.identity.expose()).bytes(self.receiving.expose());
     }
 
-    /// Reads what [`HsmKeys::encode`] wrote.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         let identity = Secret::from_slice(reader.bytes()?);
         Ok(Self { identity, receiving: Secret::from_slice(reader.bytes()?) })
     }
 }
 
-/// The secrets of one module. They cannot be printed, and are wiped when dropped.
+/// The secrets of one HSM. They cannot be printed, and are wiped when dropped.
 pub struct Secrets {
     cluster: ClusterId,
     incarnation: Incarnation,
     hsm: HsmId,
-    /// Its number among the members.
+    /// The Raft node id.
     node: u64,
-    /// In order of versions; never empty.
+    /// Sorted by version; never empty.
     masking: Vec<(u32, Secret)>,
     root: Secret,
     own: HsmKeys,
 }
 
-/// The number of the first HSM of a cluster.
+/// The node id of a cluster's first HSM.
 pub(crate) const FIRST_NODE: u64 = 1;
 
 fn fresh_key() -> Secret {
@@ -98,7 +83,7 @@ fn fresh_key() -> Secret {
 }
 
 impl Secrets {
-    /// Makes the secrets of the first module of a new cluster.
+    /// Generates the secrets of a new incarnation's first HSM.
     pub(crate) fn generate(
         cluster: ClusterId,
         incarnation: Incarnation,
@@ -109,61 +94,55 @@ impl Secrets {
         Self { cluster, incarnation, hsm, node: FIRST_NODE, masking, root: fresh_key(), own }
     }
 
-    /// Makes the secrets of a module that was let in, of what it was given.
-    ///
-    /// # Errors
-    /// [`CanonicalError`] if that is damaged.
-    pub(crate) fn of_given(
+    /// Builds a newly admitted HSM's secrets from the output of [`Secrets::encode_shared`].
+    pub(crate) fn from_shared(
         (cluster, incarnation): (ClusterId, Incarnation),
         (hsm, node): (HsmId, u64),
         own: HsmKeys,
-        given: &[u8],
+        shared: &[u8],
     ) -> Result<Self, CanonicalError> {
-        let mut reader = Reader::new(given, GIVEN_DOMAIN)?;
+        let mut reader = Reader::new(shared, SHARED_DOMAIN)?;
         let root = read_key(&mut reader)?;
         let masking = read_masking(&mut reader)?;
         reader.finish()?;
         Ok(Self { cluster, incarnation, hsm, node, masking, root, own })
     }
 
-    /// Returns what all modules of the cluster share.
-    pub(crate) fn given(&self) -> Secret {
-        let mut writer = Writer::new(GIVEN_DOMAIN);
+    /// Encodes the secrets that all HSMs share: the incarnation root and the masking keys.
+    pub(crate) fn encode_shared(&self) -> Secret {
+        let mut writer = Writer::new(SHARED_DOMAIN);
         writer.bytes(self.root.expose());
         self.encode_masking(&mut writer);
         Secret::from_vec(writer.finish())
     }
 
-    /// Returns the masking keys alone.
+    /// Encodes only the masking keys.
     pub(crate) fn masking(&self) -> Secret {
         let mut writer = Writer::new(MASKING_DOMAIN);
         self.encode_masking(&mut writer);
         Secret::from_vec(writer.finish())
     }
 
-    /// Returns the same secrets with the masking keys that another module wrote.
+    /// Returns these secrets with the masking keys that another HSM encoded.
     ///
     /// # Errors
-    /// [`CanonicalError`] if these are damaged, or lack one that this module has: whoever wrote them is then no member.
+    /// [`CanonicalError`] if they are corrupt or lack a key that this HSM has, which means that no member wrote them.
     pub(crate) fn with_masking(&self, masking: &[u8]) -> Result<Self, CanonicalError> {
         let mut reader = Reader::new(masking, MASKING_DOMAIN)?;
         let masking = read_masking(&mut reader)?;
         reader.finish()?;
-        let is_there = |(version, key): &(u32, Secret)| {
+        let is_included = |(version, key): &(u32, Secret)| {
             let found = masking.iter().find(|(found, _)| found == version);
             found.is_some_and(|(_, found)| constant_time_eq(found.expose(), key.expose()))
         };
-        if !self.masking.iter().all(is_there) {
+        if !self.masking.iter().all(is_included) {
             return Err(CanonicalError::Value);
         }
         Ok(Self { masking, ..self.duplicate() })
     }
 
-    /// Makes secrets with the masking keys of a backup, which open what is in it: their root is that of no cluster.
-    ///
-    /// # Errors
-    /// [`CanonicalError`] if these are damaged.
-    pub(crate) fn of_masking(
+    /// Builds secrets that unseal a backup's contents from its masking keys. Their root is random and unused.
+    pub(crate) fn from_masking_keys(
         (cluster, incarnation): (ClusterId, Incarnation),
         hsm: HsmId,
         own: HsmKeys,
@@ -175,7 +154,6 @@ impl Secrets {
         Ok(Self { masking, ..Self::generate(cluster, incarnation, hsm, own) })
     }
 
-    /// Returns them with another number among the members.
     pub(crate) fn at_node(self, node: u64) -> Self {
         Self { node, ..self }
     }
@@ -187,18 +165,19 @@ impl Secrets {
         }
     }
 
-    /// Returns the secrets from the activation on: whoever made the module, or copied its disk before, has none of the keys.
+    /// Returns the secrets for use after activation, with a new root and masking key. Someone who copied the disk
+    /// earlier, such as the installer, has neither.
     pub(crate) fn for_activation(&self) -> Self {
         Self { root: fresh_key(), ..self.with_new_masking_key() }
     }
 
-    /// Returns the same secrets with a new version of the masking key.
+    /// Returns these secrets with a newly generated version of the masking key.
     pub(crate) fn with_new_masking_key(&self) -> Self {
         let version = self.masking_version().saturating_add(1);
         self.with_masking_key(version, &fresh_key())
     }
 
-    /// Returns the same secrets with a masking key behind those that they have.
+    /// Returns these secrets with a masking key appended.
     pub(crate) fn with_masking_key(&self, version: u32, key: &Secret) -> Self {
         let mut next = self.duplicate();
         next.masking.push((version, Secret::from_slice(key.expose())));
@@ -210,12 +189,11 @@ impl Secrets {
         self.masking.last().map_or(0, |(version, _)| *version)
     }
 
-    /// Returns how many more versions of the masking key there may be.
+    /// Returns how many more rotations are possible.
     pub(crate) const fn masking_keys_left(&self) -> usize {
         MASKING_VERSIONS_MAX.saturating_sub(self.masking.len())
     }
 
-    /// Returns the same secrets without the versions of the masking key before `version`.
     #[cfg(test)]
     pub(crate) fn without_masking_keys_before(&self, version: u32) -> Self {
         let mut next = self.duplicate();
@@ -223,7 +201,6 @@ impl Secrets {
         next
     }
 
-    /// Returns a copy.
     pub(crate) fn duplicate(&self) -> Self {
         let copy = |secret: &Secret| Secret::from_slice(secret.expose());
         Self {
@@ -237,12 +214,11 @@ impl Secrets {
         }
     }
 
-    /// Returns the keys of the module itself.
     pub(crate) const fn own(&self) -> &HsmKeys {
         &self.own
     }
 
-    /// Returns the cluster.
+    /// Returns the cluster's id.
     #[must_use]
     pub const fn cluster(&self) -> ClusterId {
         self.cluster
@@ -254,19 +230,19 @@ impl Secrets {
         self.incarnation
     }
 
-    /// Returns the HSM.
+    /// Returns this HSM's id.
     #[must_use]
     pub const fn hsm(&self) -> HsmId {
         self.hsm
     }
 
-    /// Returns its number among the members.
+    /// Returns this HSM's Raft node id.
     #[must_use]
     pub const fn node(&self) -> u64 {
         self.node
     }
 
-    /// Returns the module's identity key, PKCS#8: for the connections to other HSMs.
+    /// Returns the identity key (PKCS#8) for TLS connections to peers.
     #[must_use]
     pub const fn identity(&self) -> &Secret {
         self.own.identity()
@@ -295,10 +271,10 @@ impl Secrets {
         Secret::from_vec(writer.finish())
     }
 
-    /// Reads the exported form.
+    /// Reads the output of [`Secrets::export`].
     ///
     /// # Errors
-    /// [`CanonicalError`] if it is damaged or of another version.
+    /// [`CanonicalError`] if it is corrupt or has another format version.
     pub fn import(bytes: &[u8]) -> Result<Self, CanonicalError> {
         let mut reader = Reader::new(bytes, DOMAIN)?;
         let cluster = ClusterId::from_bytes(reader.fixed()?);

@@ -1,15 +1,16 @@
-//! The audit logs: every change of the cluster, who asked for it, and a hash chain over all of them; and, if the cluster wants it, the same of
-//! what its keys are used for ([`crate::handlers::key_use`]).
+//! A hash-chained audit log. The state has three: management, logins and, if enabled, key use
+//! ([`crate::handlers::key_use`]).
 //!
 //! ```text
-//! head = SHA-256(head before ‖ entry)     from 32 zeros on, in all incarnations of a cluster
+//! head = SHA-256(previous head ‖ entry)     starting from 32 zeros, across all incarnations of a cluster
 //! ```
 //!
-//! An entry is made out of a command as it is applied ([`crate::commands::audit_entry`]). So it is on the disks of a majority whenever its change is, every HSM
-//! has the same chain, and there is no moment at which a change is in force and its entry could still be cut off. The state keeps the
-//! newest entries; an admin reads them out with a signed head ([`crate::handlers::audit`]), and `casemate audit verify` checks what he has without an HSM.
+//! A management entry is derived from its command during `apply` ([`crate::commands::audit_entry`]). So it is as
+//! durable as the write itself, every HSM has the same chain, and no write is in force while its entry could still be
+//! truncated. The state retains the newest entries. An admin exports them with a signed head
+//! ([`crate::handlers::audit`]), and `casemate audit verify` checks the export without an HSM.
 //!
-//! What changes nothing is not in the first: the use of keys, reading, session objects, wrong passwords without a client certificate.
+//! The management log omits key use, reads, session objects, and failed logins without a client certificate.
 
 use std::sync::Arc;
 
@@ -22,42 +23,40 @@ use prost::Message as _;
 
 use crate::limits;
 
-/// An entry, encoded, and the head behind it.
-struct Kept {
+/// An encoded entry, and the chain's head after it.
+struct Retained {
     entry: Box<[u8]>,
     head: [u8; 32],
 }
 
-/// The chain, and its newest entries. Cloning costs nothing.
+/// The chain, and its newest entries. Cloning is cheap.
 #[derive(Clone, Default)]
 pub(crate) struct AuditLog {
     /// The number of the last entry.
     last: u64,
     head: [u8; 32],
-    kept: MapM<u64, Arc<Kept>>,
-    /// The head before the first entry that is kept.
+    kept: MapM<u64, Arc<Retained>>,
+    /// The head before the oldest retained entry.
     before: [u8; 32],
     /// The last entry that an admin reported as exported.
     pub(crate) exported: u64,
 }
 
 impl AuditLog {
-    /// Returns the number of the last entry.
     pub(crate) const fn last(&self) -> u64 {
         self.last
     }
 
-    /// Returns the head behind it.
     pub(crate) const fn head(&self) -> [u8; 32] {
         self.head
     }
 
-    /// Adds an entry, which gets the next number; the oldest goes if there is no room.
+    /// Appends an entry under the next number, and drops the oldest if the log is full.
     pub(crate) fn add(&mut self, mut entry: AuditEntry) {
         self.last = self.last.saturating_add(1);
         entry.number = self.last;
         self.head = digest::sha256(&[&statements::audit_entry(&self.head, &entry)]);
-        let kept = Kept { entry: entry.encode_to_vec().into(), head: self.head };
+        let kept = Retained { entry: entry.encode_to_vec().into(), head: self.head };
         self.kept.insert_cow(self.last, Arc::new(kept));
         if self.kept.len() > limits::AUDIT_ENTRIES_KEPT {
             let kept = u64::try_from(self.kept.len()).unwrap_or(u64::MAX);
@@ -66,13 +65,13 @@ impl AuditLog {
         }
     }
 
-    /// Returns the entries behind a number, as far as they are kept: each with its number, encoded.
+    /// Returns the retained entries after `number`, each encoded and with its number.
     pub(crate) fn entries_after(&self, number: u64) -> impl Iterator<Item = (u64, &[u8])> {
         let entries = self.kept.range(number.saturating_add(1)..);
         entries.map(|(number, kept)| (*number, &*kept.entry))
     }
 
-    /// Returns the head behind an entry: that of the newest, or of the one before the first that is kept, for what is not kept.
+    /// Returns the head after an entry. For one that is not retained, returns the nearest known head.
     pub(crate) fn head_after(&self, number: u64) -> [u8; 32] {
         match self.kept.get(&number) {
             Some(kept) => kept.head,
@@ -81,7 +80,7 @@ impl AuditLog {
         }
     }
 
-    /// Writes where the kept entries begin; nothing if there never was one.
+    /// Writes where the retained entries begin; nothing if the log is empty.
     pub(crate) fn encode_front(&self, writer: &mut Writer) {
         if self.last > 0 {
             let kept = u64::try_from(self.kept.len()).unwrap_or(u64::MAX);
@@ -89,19 +88,13 @@ impl AuditLog {
         }
     }
 
-    /// Reads what [`AuditLog::encode_front`] wrote. The entries follow, by [`AuditLog::load`].
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
+    /// The entries follow separately, through [`AuditLog::load`].
     pub(crate) fn decode_front(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         let (last, before) = (reader.u64()?, reader.fixed()?);
         Ok(Self { last, head: before, before, kept: MapM::default(), exported: 0 })
     }
 
-    /// Adds the next entry of a snapshot.
-    ///
-    /// # Errors
-    /// [`CanonicalError`] if it is not the next one.
+    /// Appends a snapshot's next entry. Fails if it is out of sequence.
     pub(crate) fn load(&mut self, entry: AuditEntry) -> Result<(), CanonicalError> {
         if self.last.checked_add(1) != Some(entry.number) {
             return Err(CanonicalError::Value);
@@ -120,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_go_and_the_chain_stays() {
+    fn dropping_old_entries_keeps_the_chain_verifiable() {
         let mut log = AuditLog::default();
         let more = 3_u64;
         for number in 1..=u64::try_from(limits::AUDIT_ENTRIES_KEPT).unwrap() + more {
@@ -138,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_gives_back_the_same_chain() {
+    fn chain_survives_a_snapshot_round_trip() {
         let mut log = AuditLog::default();
         for target in ["one", "two", "three"] {
             log.add(entry(target));

@@ -11,7 +11,6 @@ use crate::entropy::Time;
 use crate::sealing::keyring::Keyring;
 use crate::sealing::purpose::Purpose;
 
-/// The cluster itself, in the replicated state.
 #[derive(Clone)]
 pub(crate) struct ClusterState {
     pub(crate) id: ClusterId,
@@ -26,11 +25,11 @@ pub(crate) struct ClusterState {
     pub(crate) certificate: Vec<u8>,
     /// The same under the previous root, for clients that do not have the new one yet.
     pub(crate) previous_certificate: Vec<u8>,
-    /// DER; empty before initialisation.
+    /// DER; empty before initialization.
     pub(crate) trust_anchor: Vec<u8>,
-    /// Who can open backups.
+    /// The recipients that can decrypt backups.
     pub(crate) recipients: Vec<Recipient>,
-    /// Who was first: whoever comes second is told.
+    /// Shown in the status, so that a customer who finds the cluster already active learns who activated it.
     pub(crate) activation: Option<Activation>,
 }
 
@@ -41,7 +40,7 @@ pub(crate) struct Activation {
     pub(crate) by: ActivatedBy,
 }
 
-/// SHA-256 of the certificate (DER) under the trust anchor that stands for an activation; zeros if the cluster was open to anybody.
+/// The SHA-256 of the certificate (DER) that authorized the activation; zeros if no signature was required.
 pub(crate) type ActivatedBy = [u8; 32];
 
 pub(crate) fn encode_csr(csr: &Csr, writer: &mut Writer) {
@@ -66,7 +65,6 @@ pub(crate) fn decode_csr(reader: &mut Reader<'_>) -> Result<Csr, CanonicalError>
 }
 
 impl ClusterState {
-    /// Writes it for a snapshot.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         writer.fixed(self.id.as_bytes()).u32(self.lifecycle as u32);
         self.settings.encode(writer);
@@ -78,10 +76,6 @@ impl ClusterState {
         encode_csr(&self.csr, writer);
     }
 
-    /// Reads it from a snapshot.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         Ok(Self {
             id: ClusterId::from_bytes(reader.fixed()?),
@@ -103,45 +97,36 @@ impl ClusterState {
         [self.certificate.as_slice(), &self.previous_certificate].concat()
     }
 
-    /// Returns the customer's CA certificate, DER; empty before initialisation.
     pub(crate) fn trust_anchor(&self) -> &[u8] {
         &self.trust_anchor
     }
 
-    /// The cluster's certificate, DER; empty before it is initialised.
     pub(crate) fn certificate(&self) -> &[u8] {
         &self.certificate
     }
 
-    /// Returns SHA-256 of the cluster key's SubjectPublicKeyInfo: what clients pin.
+    /// Returns the SHA-256 of the cluster key's SubjectPublicKeyInfo, which clients pin.
     pub(crate) fn key_sha256(&self) -> [u8; 32] {
         digest::sha256(&[&self.spki])
     }
 
-    /// Returns the SubjectPublicKeyInfo of the cluster's key, DER.
     pub(crate) fn spki(&self) -> &[u8] {
         &self.spki
     }
 
-    /// Returns the cluster's private key as it lies in the state.
     pub(crate) fn sealed_key(&self) -> &[u8] {
         &self.sealed_key
     }
 
-    /// Returns the same cluster with its private key in another seal.
     pub(crate) fn with_sealed_key(&self, sealed_key: Vec<u8>) -> Self {
         Self { sealed_key, ..self.clone() }
     }
 
-    /// Returns the same cluster with others who can open its backups.
     pub(crate) fn with_recipients(&self, recipients: Vec<Recipient>) -> Self {
         Self { recipients, ..self.clone() }
     }
 
-    /// Opens the cluster's private key.
-    ///
-    /// # Errors
-    /// [`Error::Internal`] if the state is not ours.
+    /// Unseals the cluster's private key. Fails only if the keyring does not belong to this state.
     pub(crate) fn open_key(&self, keyring: &Keyring) -> Result<Secret, Error> {
         let opened = keyring.open(Purpose::Token, &self.sealed_key);
         opened.map(|opened| opened.plaintext).map_err(|_error| Error::Internal)
@@ -149,15 +134,10 @@ impl ClusterState {
 }
 
 impl Activation {
-    /// Writes it for a snapshot.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         writer.u64(self.time.0).fixed(&self.by);
     }
 
-    /// Reads it from a snapshot.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         Ok(Self { time: Time(reader.u64()?), by: reader.fixed()? })
     }

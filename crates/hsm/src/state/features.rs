@@ -1,57 +1,59 @@
-//! Feature levels: how HSMs of version N and N+1 work in one cluster.
+//! Feature levels: how HSMs of versions N and N+1 work in one cluster.
 //!
-//! An HSM stops at a change or a state that it cannot read. So whatever gives these a new form is a [`Feature`], and waits until every HSM
-//! has said that it runs a version which knows its level, and an admin raised the cluster's level by a command. A new cluster
-//! begins with the newest.
+//! Invariant: no HSM receives a command or snapshot that it cannot decode, which would halt it. Every new format is a
+//! [`Feature`], which is refused until the cluster reaches its level. The level is raised by a command, and only once
+//! every HSM has reported a version that supports it. A new cluster starts at the newest level.
 //!
-//! To add a feature: give it a line in [`Feature`] with its level, and say in [`crate::commands::required_feature::needed_by`] which change needs it. That is asked before a change is
-//! proposed, and again when it is applied. What is new in the state is a part in `parts.rs`. A new level (one for each release) is a
-//! row of [`LEVELS`]. In tests a cluster has the newest level, so nothing else is needed.
+//! To add a feature, give it a variant of [`Feature`] and a level, and name the changes that need it in
+//! [`crate::commands::required_feature::needed_by`]. That is checked before a proposal and again in `apply`. New state
+//! becomes a part in `parts.rs`. A new level (one per release) is a row of [`LEVELS`]. Test clusters have the newest
+//! level, so nothing else is needed.
 
 use casemate_protocol::Error;
 
 use super::State;
 
-/// What gives a change, or the state, a form that older versions cannot read.
+/// A format or behavior that older versions do not support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Feature {
-    /// The masking key is made anew.
+    /// Rotation of the masking key.
     NewMaskingKey,
-    /// A witness is let in.
+    /// Admission of a witness.
     Witness,
-    /// What the module does by itself is known again if it comes twice.
+    /// Deduplication of internal commands.
     InternalDeduplication,
-    /// Keys may need the majority of the HSMs, all of them or one by one.
+    /// The cluster, or a single key, can require contact with the majority.
     Majority,
-    /// A key says that it was trusted.
+    /// A key records that it was once trusted.
     FormerTrust,
     /// Backups have recipients.
     Backups,
-    /// Wrong passwords are counted by all HSMs together, and the last admin is not locked.
+    /// Failed logins are counted cluster-wide, and the last admin is never locked.
     Guesses,
-    /// The rest of an answer goes with the command that it answers, so that the window of retries has all of it ([`crate::commands::Request`]).
-    WholeAnswers,
-    /// A change that another one overtook is decided anew when it is asked for again.
-    Overtaken,
-    /// Whoever is let in has the id of its keys.
-    IdOfKeys,
-    /// No certificate that is for something else lets an HSM in.
-    CustomersKeys,
-    /// The customer signs who may join.
+    /// A command carries the part of its reply that the proposer computed, so that the retry window holds the complete
+    /// reply ([`crate::commands::Request`]).
+    CompleteReplies,
+    /// A write that lost to a concurrent one is not remembered, so its retry is evaluated afresh.
+    RetryableConflicts,
+    /// A new HSM's id must be the digest of its keys.
+    KeyDerivedIds,
+    /// A certificate issued for another purpose cannot authorize an admission.
+    SignerPurpose,
+    /// The join policy needs the customer's signature.
     SignedPolicy,
-    /// Changes are in the audit log.
+    /// Writes are recorded in the audit log.
     AuditLog,
-    /// Whoever changes its own password stays logged in.
+    /// A login survives a change of its own password.
     KeptLogIns,
-    /// A refusal is written into the log, if the change may still hang somewhere.
-    WrittenRefusals,
-    /// The cluster remembers who activated it.
+    /// The rejection of a retried write is replicated, because an earlier attempt may still be in flight.
+    ReplicatedRejections,
+    /// The cluster records who activated it.
     Activation,
-    /// What each HSM counts is known to all: uses of keys, for their log, and encryptions by AES-GCM.
+    /// Key uses and AES-GCM invocation counts are replicated.
     UsageCounters,
-    /// A ticket says when its log-in began.
-    BeginningOfLogIns,
-    /// Objects are written down in fewer bytes.
+    /// A ticket records when its login began.
+    LoginStartTime,
+    /// The compact encoding of objects.
     ShortObjects,
     /// Zone labels may contain spaces and non-ASCII characters.
     FreeFormZones,
@@ -82,7 +84,7 @@ pub(crate) enum Feature {
 }
 
 impl Feature {
-    /// The level from which on it may be used.
+    /// The lowest level that enables the feature.
     pub(crate) const fn level(self) -> u32 {
         match self {
             Self::NewMaskingKey
@@ -92,17 +94,17 @@ impl Feature {
             | Self::FormerTrust
             | Self::Backups
             | Self::Guesses
-            | Self::WholeAnswers
-            | Self::Overtaken
-            | Self::IdOfKeys
-            | Self::CustomersKeys
+            | Self::CompleteReplies
+            | Self::RetryableConflicts
+            | Self::KeyDerivedIds
+            | Self::SignerPurpose
             | Self::SignedPolicy
             | Self::AuditLog
             | Self::KeptLogIns
-            | Self::WrittenRefusals
+            | Self::ReplicatedRejections
             | Self::Activation
             | Self::UsageCounters
-            | Self::BeginningOfLogIns
+            | Self::LoginStartTime
             | Self::ShortObjects => 1,
             Self::Provider | Self::HostNames | Self::Quorum | Self::ClusterControls => 2,
             Self::NoVeto | Self::Permits => 3,
@@ -113,14 +115,14 @@ impl Feature {
     }
 }
 
-/// The newest level that this build knows.
+/// The newest feature level that this build supports.
 pub const NEWEST: u32 = 3;
 
-/// Each level, and the first version (major, minor) that knows it. What came before knows level 0.
+/// Each level, and the first version (major, minor) that supports it. Earlier versions support level 0.
 const LEVELS: [(u32, (u64, u64)); 3] = [(1, (0, 2)), (2, (0, 3)), (NEWEST, (0, 4))];
 
-/// Returns the newest level that a version of the software knows.
-pub(crate) fn known_by(version: &str) -> u32 {
+/// Returns the newest level that a software version supports.
+pub(crate) fn level_of_version(version: &str) -> u32 {
     let mut numbers = version.split('.').map(|part| part.parse().unwrap_or(0));
     let version = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
     let known = LEVELS.iter().rev().find(|(_, since)| version >= *since);
@@ -128,8 +130,8 @@ pub(crate) fn known_by(version: &str) -> u32 {
 }
 
 impl State {
-    /// Whether every HSM of the cluster can read what a feature makes.
-    pub(crate) const fn knows(&self, feature: Feature) -> bool {
+    /// Whether the cluster's level enables a feature.
+    pub(crate) const fn supports(&self, feature: Feature) -> bool {
         self.expect(feature).is_ok()
     }
 
@@ -141,10 +143,10 @@ impl State {
         if self.level >= feature.level() { Ok(()) } else { Err(Error::FeatureLevel) }
     }
 
-    /// Returns the newest level that every HSM knows, by what each said of itself.
+    /// Returns the newest level that all HSMs support, according to their reported versions.
     pub(crate) fn possible_level(&self) -> u32 {
         // A witness applies no commands, and cannot report that it was upgraded.
-        let known = self.members.hsms().map(|hsm| known_by(&hsm.said.version));
+        let known = self.members.hsms().map(|hsm| level_of_version(&hsm.descriptor.version));
         known.min().unwrap_or(0).min(NEWEST)
     }
 }
@@ -154,13 +156,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_version_knows_the_newest_level() {
-        assert_eq!(known_by(env!("CARGO_PKG_VERSION")), NEWEST);
+    fn this_version_supports_the_newest_level() {
+        assert_eq!(level_of_version(env!("CARGO_PKG_VERSION")), NEWEST);
         assert!(LEVELS.is_sorted_by(|one, next| one.0 < next.0 && one.1 < next.1));
     }
 
     #[test]
-    fn a_version_knows_the_levels_before_it() {
+    fn each_version_maps_to_its_feature_level() {
         for (version, level) in [
             ("0.1.0", 0),
             ("0.1.99", 0),
@@ -171,7 +173,7 @@ mod tests {
             ("1.0", 3),
             ("", 0),
         ] {
-            assert_eq!(known_by(version), level, "{version}");
+            assert_eq!(level_of_version(version), level, "{version}");
         }
     }
 }

@@ -1,8 +1,9 @@
-//! Commands that answer no request, known again by their ids.
+//! Deduplication of internal commands, such as locking a user or updating an HSM's address.
 //!
-//! A change that somebody asked for is known by its request ([`crate::state::retry_window`]). What the module does by itself, such as to lock a user or to
-//! say that an HSM moved, has none. A leader that lies can write one and the same sealed command into the log again, and one that died may
-//! have done so before it did: the second one has no effect, and gets the first reply.
+//! These have no request id for the [retry window](crate::state::retry_window), yet the same sealed command can reach
+//! the log twice: from a malicious leader, or by a retry after a leader failed. Invariant: such a command takes effect
+//! at most once. Its reply is kept under its sealed time and id, and a duplicate gets that reply. Evicting a reply
+//! advances `forgotten` to its time, and an unknown command from that time or earlier is rejected.
 
 use std::sync::Arc;
 
@@ -14,19 +15,19 @@ use immutable_chunkmap::map::MapM;
 use crate::entropy::Time;
 use crate::limits;
 
-/// The commands of the window of retries. Cloning costs nothing.
+/// The replies to recent internal commands. Cloning is cheap.
 #[derive(Clone, Default)]
 pub(crate) struct InternalCommands {
     replies: MapM<(Time, CommandId), Arc<Vec<u8>>>,
-    /// Up to then commands were forgotten: an unknown one may have been applied.
+    /// The latest time of an evicted command. An unknown command up to this time may have been applied.
     forgotten: Time,
 }
 
 impl InternalCommands {
-    /// Looks up a command before it is applied: its first reply if it came before, `None` if it is new.
+    /// Returns the first reply if the command is a duplicate, and `None` if it is new.
     ///
     /// # Errors
-    /// [`Error::RequestTooOld`] beyond the window.
+    /// [`Error::RequestTooOld`] if that can no longer be told.
     pub(crate) fn look_up(&self, time: Time, id: CommandId) -> Result<Option<&[u8]>, Error> {
         match self.replies.get(&(time, id)) {
             Some(reply) => Ok(Some(reply.as_slice())),
@@ -35,7 +36,7 @@ impl InternalCommands {
         }
     }
 
-    /// Remembers a reply, and forgets what is older than the window.
+    /// Records a reply, and evicts a few that are older than the window or beyond the limit.
     pub(crate) fn remember(&mut self, time: Time, id: CommandId, reply: Vec<u8>, now: Time) {
         self.replies.insert_cow((time, id), Arc::new(reply));
         for _ in 0..8 {
@@ -51,7 +52,7 @@ impl InternalCommands {
         }
     }
 
-    /// Writes them for a snapshot; nothing if there never was one.
+    /// Writes nothing if no internal command was ever applied.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         if self.replies.len() == 0 && self.forgotten == Time::default() {
             return;
@@ -63,10 +64,6 @@ impl InternalCommands {
         }
     }
 
-    /// Reads those of a snapshot.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         let mut internal_commands = Self { forgotten: Time(reader.u64()?), ..Self::default() };
         for _ in 0..reader.u64()? {

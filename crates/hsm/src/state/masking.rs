@@ -1,18 +1,21 @@
-//! The masking key, and how it is made anew while the cluster serves.
+//! Online rotation of the masking key. A rotation is called a [`Renewal`] in commands and snapshots.
 //!
 //! ```text
-//! an admin wants it, or an HSM was taken out ──▶ `wanted`
-//! the leader, when Raft has no other members than the state ──▶ Renewal: the new key, sealed for each member by its receiving key;
-//!                                                               the keys before it, sealed under the new one
-//! each HSM, as it applies that ──▶ opens its own, and seals whatever it writes from then on under the new key
+//! an admin requests it, or an HSM is removed ──▶ `wanted`
+//! the leader, once Raft's members match the state's ──▶ Renewal: the new key, encrypted for each HSM's receiving key;
+//!                                                                all earlier keys, sealed under the new one
+//! each HSM, on applying it ──▶ decrypts its copy, and seals everything from then on under the new key
 //! ```
 //!
-//! The state keeps the last renewal, and a snapshot begins with it: so nothing must be stored at the moment of the change, and an HSM that was
-//! away finds the key beside what it opens. Nobody is believed who does not know the keys that this module has already.
+//! Invariant: after a rotation is applied, an HSM that was removed before it can neither read what is sealed under the
+//! new key nor have a command accepted. `apply` accepts a rotation only if its recipients are exactly the current HSMs,
+//! and then rejects commands sealed under older versions, because a command's time and proposer are only as trustworthy
+//! as its seal. A lagging member's command is rejected too, and its client retries. Tickets under an older version stop
+//! working at once, except a crypto user's, which last until any real one would have expired.
 //!
-//! An HSM that was taken out still has the old key. What it could make of it is refused: a command and an admin's ticket at once,
-//! another's when it would have ended by itself. An HSM that had not heard of the new key when it sealed a command is refused likewise, for
-//! what a command says of its time and its proposer is worth as much as its seal; the client asks again.
+//! The state keeps the last rotation and every snapshot starts with it. So nothing has to be persisted at the moment of
+//! rotation, and an HSM that was down finds the key next to the data. An HSM adopts a new key only if it comes with all
+//! the keys that the HSM already has, which authenticates the sender.
 
 use std::sync::Arc;
 
@@ -32,25 +35,25 @@ const KEY_DOMAIN: &str = "casemate/masking-key/v1";
 const EARLIER_DOMAIN: &str = "casemate/masking-keys/v1";
 const FRONT_DOMAIN: &str = "casemate/snapshot-key/v1";
 
-/// What is agreed on of the masking key.
+/// The replicated state of key rotation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Masking {
-    /// Whether it is to be made anew.
+    /// Whether a rotation is pending.
     pub(crate) wanted: bool,
-    /// How it was made anew last, and when.
+    /// The last rotation and its time.
     pub(crate) last: Option<(Time, Arc<Renewal>)>,
-    /// The newest version under which a command was sealed, or that a renewal made: no older one seals a command any more. Activation makes
-    /// a version, too, and whoever made the module may know the one before.
-    pub(crate) seals: u32,
+    /// Commands under an older version are rejected. It is the newest version that a rotation introduced or a command
+    /// used. Activation also adds a version, because the installer may know the one before.
+    pub(crate) min_command_version: u32,
 }
 
-/// A new masking key, on its way to the members.
+/// A new masking key, encrypted for the members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Renewal {
     pub(crate) version: u32,
-    /// The key, for each member.
+    /// The new key, encrypted for each HSM.
     keys: Vec<(HsmId, Vec<u8>)>,
-    /// All versions, sealed under this one.
+    /// All versions, sealed under the new one.
     earlier: Vec<u8>,
 }
 
@@ -64,7 +67,7 @@ fn binding(secrets: &Secrets, hsm: HsmId, version: u32) -> Vec<u8> {
 }
 
 impl Renewal {
-    /// Makes a new key for the members of a state.
+    /// Generates the next masking key for `members`.
     pub(crate) fn new(
         members: &Members,
         secrets: &Secrets,
@@ -73,7 +76,7 @@ impl Renewal {
         let next = secrets.with_masking_key(version, &key);
         let keys = members.hsms().map(|hsm| {
             let context = binding(secrets, hsm.id, version);
-            Ok((hsm.id, hybrid::seal(&hsm.said.receiving_key, &context, key.expose())?))
+            Ok((hsm.id, hybrid::seal(&hsm.descriptor.receiving_key, &context, key.expose())?))
         });
         let keys = keys.collect::<Result<_, casemate_crypto::Error>>()?;
         let fields = Writer::new(EARLIER_DOMAIN).u32(version).finish();
@@ -85,13 +88,14 @@ impl Renewal {
         })
     }
 
-    /// Returns the module's secrets with the new key; none if it is not for this module, or of somebody who does not know the keys before.
+    /// Returns the secrets with the new key. `None` if this HSM is not a recipient, or the sender lacks its earlier
+    /// keys.
     pub(crate) fn open(&self, secrets: &Secrets) -> Option<Secrets> {
         let (_, sealed) = self.keys.iter().find(|(hsm, _)| *hsm == secrets.hsm())?;
         let receiving = secrets.own().receiving_key().ok()?;
         let key = receiving.open(&binding(secrets, secrets.hsm(), self.version), sealed).ok()?;
-        let alone = secrets.with_masking_key(self.version, &key);
-        let earlier = Keyring::new(&alone).open(Purpose::Token, &self.earlier).ok()?;
+        let with_new_key = secrets.with_masking_key(self.version, &key);
+        let earlier = Keyring::new(&with_new_key).open(Purpose::Token, &self.earlier).ok()?;
         let mut fields = Reader::new(&earlier.fields, EARLIER_DOMAIN).ok()?;
         let named = fields.u32().ok()?;
         fields.finish().ok()?;
@@ -99,14 +103,15 @@ impl Renewal {
         (named == self.version && all.masking_version() == named).then_some(all)
     }
 
-    /// Returns it as the first chunk of a snapshot: not sealed, for it holds what opens the others.
+    /// Encodes the rotation as a snapshot's first chunk. That chunk is not sealed, because it holds the key to the
+    /// others.
     pub(crate) fn front(&self) -> Vec<u8> {
         let mut writer = Writer::new(FRONT_DOMAIN);
         self.encode(&mut writer);
         writer.finish()
     }
 
-    /// Reads the first chunk of a snapshot; none if it is not such a one.
+    /// Returns `None` if the chunk is not a rotation.
     pub(crate) fn of_front(chunk: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(chunk, FRONT_DOMAIN).ok()?;
         let renewal = Self::decode(&mut reader).ok()?;
@@ -114,12 +119,11 @@ impl Renewal {
         Some(renewal)
     }
 
-    /// Whether it is for all members of a state, and for nobody else.
+    /// Whether the recipients are exactly the HSMs of `members`.
     pub(crate) fn is_for(&self, members: &Members) -> bool {
         self.keys.iter().map(|(hsm, _)| *hsm).eq(members.hsms().map(|hsm| hsm.id))
     }
 
-    /// Writes it.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         writer.u32(self.version).bytes(&self.earlier);
         writer.u32(u32::try_from(self.keys.len()).unwrap_or(u32::MAX));
@@ -128,10 +132,6 @@ impl Renewal {
         }
     }
 
-    /// Reads what [`Renewal::encode`] wrote.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         let (version, earlier) = (reader.u32()?, reader.bytes()?.to_vec());
         let keys = (0..reader.u32()?)
@@ -142,24 +142,24 @@ impl Renewal {
 }
 
 impl Masking {
-    /// Returns the version that the last renewal made; 0 if there was none.
+    /// Returns the version of the last rotation, or 0 if there was none.
     pub(crate) fn version(&self) -> u32 {
         self.last.as_ref().map_or(0, |(_, renewal)| renewal.version)
     }
 
-    /// Whether a command counts that was sealed under a version.
-    pub(crate) const fn takes_command(&self, version: u32) -> bool {
-        version >= self.seals
+    /// Whether a command sealed under `version` is accepted.
+    pub(crate) const fn accepts_command(&self, version: u32) -> bool {
+        version >= self.min_command_version
     }
 
-    /// Whether a ticket still holds that was sealed under a version.
-    pub(crate) fn takes_ticket(&self, version: u32, role: Role, now: Time) -> bool {
+    /// Whether a ticket sealed under `version` is still accepted.
+    pub(crate) fn accepts_ticket(&self, version: u32, role: Role, now: Time) -> bool {
         let Some((renewed, renewal)) = &self.last else { return true };
         let ends = renewed.after_ms(limits::REVOCATION_MS);
         version >= renewal.version || (role == Role::CryptoUser && now < ends)
     }
 
-    /// Writes it; nothing if it is as in a new cluster.
+    /// Writes nothing while all fields have their defaults.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         if *self == Self::default() {
             return;
@@ -169,13 +169,9 @@ impl Masking {
             writer.u64(time.0);
             renewal.encode(writer);
         }
-        writer.u32(self.seals);
+        writer.u32(self.min_command_version);
     }
 
-    /// Reads what [`Masking::encode`] wrote.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         let wanted = reader.u8()? == 1;
         let last = match reader.u8()? {
@@ -183,11 +179,11 @@ impl Masking {
             1 => Some((Time(reader.u64()?), Arc::new(Renewal::decode(reader)?))),
             _ => return Err(CanonicalError::Value),
         };
-        Ok(Self { wanted, last, seals: reader.u32()? })
+        Ok(Self { wanted, last, min_command_version: reader.u32()? })
     }
 }
 
-/// The newest secrets, and all keys that seal by them.
+/// Secrets with a new masking key, and the keyring derived from them.
 #[derive(Clone)]
 pub(crate) struct Renewed {
     pub(crate) secrets: Arc<Secrets>,
@@ -195,7 +191,7 @@ pub(crate) struct Renewed {
 }
 
 impl Renewed {
-    /// Takes up a renewal: opens it, unless the module was given its key when it joined.
+    /// Adopts a rotation. It is decrypted unless this HSM already received the key when it joined.
     pub(crate) fn by(renewal: &Renewal, secrets: &Arc<Secrets>) -> Option<Self> {
         let has = secrets.masking_version() >= renewal.version;
         let secrets = if has { Arc::clone(secrets) } else { Arc::new(renewal.open(secrets)?) };

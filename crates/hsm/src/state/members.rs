@@ -1,13 +1,14 @@
-//! The HSMs of the cluster, in the replicated state: who was let in, under which number, by which keys.
+//! The replicated membership: each admitted HSM with its Raft node id and public keys.
 //!
 //! ```text
-//! module asks (2224) ──▶ pending, in the memory of the HSM that it asked
+//! join request (port 2224) ──▶ pending, in the memory of the HSM that received it
 //! admin's `add-hsm`, signed by a key under the trust anchor ──▶ Admit, replicated
-//! module asks again ──▶ the cluster's secrets, sealed for it ──▶ Raft takes it in
+//! repeated join request ──▶ the cluster's secrets, encrypted for the new HSM ──▶ Raft adds it
 //! ```
 //!
-//! A number is given once, and so are id and keys: a module that was taken out comes back only as a new one. What Raft holds of its
-//! members follows this table, and `apply` takes commands of members alone ([`crate::apply`]).
+//! Invariant: a removed HSM cannot return under its old identity. Node ids only increase, and admission rejects the id
+//! and keys of every current member and of the last [`limits::REMOVED_HSMS_MAX`] removed ones. Raft's configuration
+//! follows this table, and `apply` accepts commands only from HSMs in it ([`crate::apply`]).
 
 use std::sync::Arc;
 
@@ -20,16 +21,16 @@ use prost::Message as _;
 
 use crate::limits;
 
-/// One HSM.
+/// A member: an HSM or the witness.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Hsm {
     pub(crate) node: u64,
     pub(crate) id: HsmId,
-    /// What it said of itself, when it was let in or since.
-    pub(crate) said: JoinRequest,
+    /// Its signed join request, or the latest update of it.
+    pub(crate) descriptor: JoinRequest,
 }
 
-/// What is kept of one that was taken out, so that neither its id nor its keys come back.
+/// The tombstone of a removed member, which prevents reuse of its id and keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Removed {
     id: HsmId,
@@ -37,12 +38,12 @@ struct Removed {
     receiving_key_sha256: [u8; 32],
 }
 
-/// A member, as the one who carries messages to it needs it.
+/// What the transport needs to reach and authenticate a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberAddress {
-    /// Its number.
+    /// The Raft node id.
     pub node: u64,
-    /// Where it listens for other HSMs.
+    /// The address at which it listens for peers.
     pub peer_address: String,
     /// SHA-256 of its identity key's SubjectPublicKeyInfo.
     pub identity: [u8; 32],
@@ -54,25 +55,25 @@ impl Hsm {
     pub(crate) fn address(&self) -> MemberAddress {
         MemberAddress {
             node: self.node,
-            peer_address: self.said.peer_address.clone(),
-            identity: digest::sha256(&[&self.said.identity]),
-            witness: self.said.witness,
+            peer_address: self.descriptor.peer_address.clone(),
+            identity: digest::sha256(&[&self.descriptor.identity]),
+            witness: self.descriptor.witness,
         }
     }
 
-    /// Whether a request is by this very module: its id and both its keys.
+    /// Whether a request has this member's id and both of its keys.
     pub(crate) fn is(&self, request: &JoinRequest) -> bool {
         self.id.as_bytes() == request.hsm.as_slice()
-            && self.said.identity == request.identity
-            && self.said.receiving_key == request.receiving_key
+            && self.descriptor.identity == request.identity
+            && self.descriptor.receiving_key == request.receiving_key
     }
 
-    /// Whether it has anything in common with a request that only one module can have.
+    /// Whether a request reuses this member's id or either of its keys.
     fn collides_with(&self, request: &JoinRequest) -> bool {
         self.id.as_bytes() == request.hsm.as_slice()
-            || self.said.identity == request.identity
-            // A witness has none.
-            || !request.witness && self.said.receiving_key == request.receiving_key
+            || self.descriptor.identity == request.identity
+            // A witness has no receiving key.
+            || !request.witness && self.descriptor.receiving_key == request.receiving_key
     }
 }
 
@@ -80,8 +81,8 @@ impl Removed {
     fn of(hsm: &Hsm) -> Self {
         Self {
             id: hsm.id,
-            identity_sha256: digest::sha256(&[&hsm.said.identity]),
-            receiving_key_sha256: digest::sha256(&[&hsm.said.receiving_key]),
+            identity_sha256: digest::sha256(&[&hsm.descriptor.identity]),
+            receiving_key_sha256: digest::sha256(&[&hsm.descriptor.receiving_key]),
         }
     }
 
@@ -93,89 +94,82 @@ impl Removed {
     }
 }
 
-/// All of them.
 #[derive(Clone, Default)]
 pub(crate) struct Members {
     by_node: MapM<u64, Arc<Hsm>>,
     last_node: u64,
-    /// Those that were taken out, by number.
+    /// By node id.
     removed: MapM<u64, Removed>,
 }
 
 impl Members {
-    /// Returns all, by number.
+    /// Returns all members, ordered by node id.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<Hsm>> {
         self.by_node.into_iter().map(|(_, hsm)| hsm)
     }
 
-    /// Returns those that hold keys and serve: all but the witness.
+    /// Returns the members that hold keys and serve clients: all but the witness.
     pub(crate) fn hsms(&self) -> impl Iterator<Item = &Arc<Hsm>> {
-        self.iter().filter(|hsm| !hsm.said.witness)
+        self.iter().filter(|hsm| !hsm.descriptor.witness)
     }
 
-    /// Whether there is a witness.
-    pub(crate) fn have_witness(&self) -> bool {
-        self.iter().any(|hsm| hsm.said.witness)
+    pub(crate) fn has_witness(&self) -> bool {
+        self.iter().any(|hsm| hsm.descriptor.witness)
     }
 
-    /// Whether a member of this number and identity was ever let in.
-    pub(crate) fn ever_had(&self, node: u64, identity: &[u8; 32]) -> bool {
+    /// Whether a current or removed member has this node id and identity.
+    pub(crate) fn was_ever_admitted(&self, node: u64, identity: &[u8; 32]) -> bool {
         let member = self.by_node.get(&node).map(|hsm| hsm.address().identity);
         let removed = self.removed.get(&node).map(|removed| removed.identity_sha256);
         member.or(removed).as_ref() == Some(identity)
     }
 
-    /// Returns how many there are.
     pub(crate) fn len(&self) -> usize {
         self.by_node.len()
     }
 
-    /// Finds one by its number.
-    pub(crate) fn numbered(&self, node: u64) -> Option<&Arc<Hsm>> {
+    pub(crate) fn by_node_id(&self, node: u64) -> Option<&Arc<Hsm>> {
         self.by_node.get(&node)
     }
 
-    /// Finds one by its id.
     pub(crate) fn get(&self, id: HsmId) -> Option<&Arc<Hsm>> {
         self.iter().find(|hsm| hsm.id == id)
     }
 
-    /// Whether a module may still become a member: nothing of it belongs to one, or to one that was taken out.
+    /// Whether a request's id and keys differ from those of every current and removed member.
     pub(crate) fn is_new(&self, request: &JoinRequest) -> bool {
         let mut removed = self.removed.into_iter();
         !self.iter().any(|hsm| hsm.collides_with(request))
             && !removed.any(|(_, removed)| removed.collides_with(request))
     }
 
-    /// Whether one was ever taken out.
-    pub(crate) fn lost_any(&self) -> bool {
+    pub(crate) fn has_removed_any(&self) -> bool {
         self.removed.len() > 0
     }
 
-    /// Returns the number that was given last.
+    /// Returns the highest node id assigned so far.
     pub(crate) const fn last_node(&self) -> u64 {
         self.last_node
     }
 
-    /// Whether the module with this identity was taken out.
     pub(crate) fn was_removed(&self, identity: &[u8; 32]) -> bool {
         self.removed.into_iter().any(|(_, removed)| removed.identity_sha256 == *identity)
     }
 
-    /// Puts one in under the next number.
-    pub(crate) fn put(&mut self, id: HsmId, said: JoinRequest) {
+    /// Adds a member under the next node id.
+    pub(crate) fn put(&mut self, id: HsmId, descriptor: JoinRequest) {
         self.last_node = self.last_node.saturating_add(1);
         let node = self.last_node;
-        self.by_node.insert_cow(node, Arc::new(Hsm { node, id, said }));
+        self.by_node.insert_cow(node, Arc::new(Hsm { node, id, descriptor }));
     }
 
-    /// Puts what a member says of itself now in the place of what it said before.
-    pub(crate) fn update(&mut self, hsm: &Hsm, said: JoinRequest) {
-        let next = Hsm { node: hsm.node, id: hsm.id, said };
+    /// Replaces a member's descriptor.
+    pub(crate) fn update(&mut self, hsm: &Hsm, descriptor: JoinRequest) {
+        let next = Hsm { node: hsm.node, id: hsm.id, descriptor };
         self.by_node.insert_cow(hsm.node, Arc::new(next));
     }
 
-    /// Takes one out, for ever.
+    /// Removes a member and records its tombstone.
     pub(crate) fn remove(&mut self, hsm: &Hsm) {
         self.by_node.remove_cow(&hsm.node);
         self.removed.insert_cow(hsm.node, Removed::of(hsm));
@@ -187,21 +181,20 @@ impl Members {
         }
     }
 
-    /// Takes all out, and begins anew with one; returns its number.
-    pub(crate) fn begin_anew(&mut self, id: HsmId, said: JoinRequest) -> u64 {
+    /// Replaces all members with a single new one, and returns its node id.
+    pub(crate) fn reset_to(&mut self, id: HsmId, descriptor: JoinRequest) -> u64 {
         let all: Vec<Arc<Hsm>> = self.iter().cloned().collect();
         all.iter().for_each(|hsm| self.remove(hsm));
-        self.put(id, said);
+        self.put(id, descriptor);
         self.last_node
     }
 
-    /// Writes them.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         use prost::Message as _;
         let count = |length: usize| u64::try_from(length).unwrap_or(u64::MAX);
         writer.u64(self.last_node).u64(count(self.by_node.len()));
         for hsm in self.iter() {
-            writer.u64(hsm.node).fixed(hsm.id.as_bytes()).bytes(&hsm.said.encode_to_vec());
+            writer.u64(hsm.node).fixed(hsm.id.as_bytes()).bytes(&hsm.descriptor.encode_to_vec());
         }
         writer.u64(count(self.removed.len()));
         for (node, removed) in &self.removed {
@@ -210,17 +203,13 @@ impl Members {
         }
     }
 
-    /// Reads what [`Members::encode`] wrote.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         let mut members = Self { last_node: reader.u64()?, ..Self::default() };
         for _ in 0..reader.u64()? {
             let node = reader.u64()?;
             let id = HsmId::from_bytes(reader.fixed()?);
-            let said = read_request(reader.bytes()?)?;
-            members.by_node.insert_cow(node, Arc::new(Hsm { node, id, said }));
+            let descriptor = read_request(reader.bytes()?)?;
+            members.by_node.insert_cow(node, Arc::new(Hsm { node, id, descriptor }));
         }
         for _ in 0..reader.u64()? {
             let node = reader.u64()?;
@@ -233,10 +222,7 @@ impl Members {
     }
 }
 
-/// Reads a request that lies in a command or a state.
-///
-/// # Errors
-/// [`CanonicalError::Value`].
+/// Decodes a join request that is stored in a command or snapshot.
 pub(crate) fn read_request(bytes: &[u8]) -> Result<JoinRequest, CanonicalError> {
     JoinRequest::decode(bytes).map_err(|_error: prost::DecodeError| CanonicalError::Value)
 }

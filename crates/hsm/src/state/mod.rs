@@ -1,7 +1,7 @@
-//! The replicated state, in memory: every HSM of a cluster holds the same.
+//! The replicated state in memory, which is identical on every HSM at the same log index.
 //!
-//! It changes only by [`crate::apply`]. Its maps are persistent (they share structure), so cloning it is cheap:
-//! readers get a published clone without a lock, and a snapshot is written from one while changes go on.
+//! Only [`crate::apply`] changes it. Its maps are persistent (they share structure), so cloning is cheap: readers get a
+//! published clone without a lock, and a snapshot is written from a clone while applying continues.
 
 pub(crate) mod attestation;
 pub(crate) mod audit;
@@ -54,13 +54,13 @@ const DOMAIN: &str = "casemate/state/v2";
 /// The state at one index of the log.
 #[derive(Clone, Default)]
 pub(crate) struct State {
-    /// The last entry that was applied.
+    /// The last applied entry.
     pub(crate) index: LogIndex,
-    /// SHA-256(previous head ‖ index ‖ entry): two modules with one index and two heads have diverged.
+    /// SHA-256(previous head ‖ index ‖ entry). Two HSMs with different heads at one index have diverged.
     pub(crate) head: [u8; 32],
-    /// The time of the last command; it never runs back.
+    /// The latest time of any applied command. It never decreases.
     pub(crate) time: Time,
-    /// The cluster itself; none before the first entry.
+    /// `None` before the first entry.
     pub(crate) cluster: Option<Arc<ClusterState>>,
     pub(crate) users: Users,
     pub(crate) members: Members,
@@ -75,15 +75,15 @@ pub(crate) struct State {
     pub(crate) audit: AuditLog,
     pub(crate) key_use_log: AuditLog,
     pub(crate) login_log: AuditLog,
-    /// What the HSMs may say to each other ([`features`]).
+    /// The feature level ([`features`]).
     pub(crate) level: u32,
     pub(crate) masking: Masking,
     pub(crate) kept_log_ins: KeptLogIns,
     pub(crate) delays: Delays,
     pub(crate) quorum: Quorum,
-    /// Log-ins that were ended, until their last ticket would have ended by itself.
+    /// Logged-out logins, each kept until its last ticket has expired.
     revoked: MapM<LogInId, Time>,
-    /// The same in order of their ends.
+    /// The same, ordered by expiry.
     revoked_until: SetM<(Time, LogInId)>,
 }
 
@@ -104,12 +104,12 @@ impl State {
         }
     }
 
-    /// Returns the cluster's settings; the strictest before the first entry.
+    /// Returns the cluster's settings, or the defaults before the first entry.
     pub(crate) fn settings(&self) -> Settings {
         self.cluster.as_ref().map_or_else(Settings::default, |cluster| cluster.settings.clone())
     }
 
-    /// Whether public objects are seen without a log-in.
+    /// Whether public objects are visible without a login.
     pub(crate) fn public_objects(&self) -> bool {
         self.cluster.as_ref().is_some_and(|cluster| cluster.settings.public_objects)
     }
@@ -125,34 +125,30 @@ impl State {
         WireSettings { public_users: self.has_public_users(), ..self.settings().to_wire() }
     }
 
-    /// Whether keys are used only in contact with the majority.
+    /// Whether the cluster is strict: keys are usable only in contact with the majority.
     pub(crate) fn needs_majority(&self) -> bool {
         let strict = |cluster: &Arc<ClusterState>| cluster.settings.majority == Majority::Strict;
         self.cluster.as_ref().is_some_and(strict)
     }
 
-    /// Whether it is written down what keys are used for.
     pub(crate) fn audits_key_use(&self) -> bool {
         self.cluster.as_ref().is_some_and(|cluster| cluster.settings.audit_key_use)
     }
 
-    /// Returns for how long an HSM serves without a majority, in milliseconds.
+    /// Returns how long an HSM may serve without a majority.
     pub(crate) fn isolation_limit_ms(&self) -> u64 {
         let seconds = |cluster: &Arc<ClusterState>| cluster.settings.isolation_limit_seconds;
         self.cluster.as_ref().map_or(0, seconds).saturating_mul(1_000)
     }
 
-    /// Whether the cluster is in FIPS mode.
     pub(crate) fn fips_mode(&self) -> bool {
         self.cluster.as_ref().is_none_or(|cluster| cluster.settings.fips_mode)
     }
 
-    /// Whether a log-in was ended.
     pub(crate) fn is_revoked(&self, log_in: LogInId) -> bool {
         self.revoked.get(&log_in).is_some()
     }
 
-    /// Ends a log-in.
     pub(crate) fn revoke(&mut self, log_in: LogInId, until: Time) {
         self.remember_revocation(log_in, until);
         self.objects.session_floors.log_in_ended(log_in);
@@ -165,7 +161,7 @@ impl State {
         self.revoked_until.insert_cow((until, log_in));
     }
 
-    /// Forgets what was kept of log-ins that would have ended by themselves; a few at a time, so that no command waits long.
+    /// Drops revocations and session floors of expired logins, a few per command so that `apply` does not stall.
     pub(crate) fn forget_log_ins(&mut self) {
         self.objects.session_floors.forget(self.time);
         for _ in 0..8 {
@@ -178,8 +174,8 @@ impl State {
         }
     }
 
-    /// Returns the state without what belongs to this incarnation alone: log-ins that ended, were kept or have to wait, replies to retries, what is kept of session
-    /// objects, and a masking key on its way to members.
+    /// Returns the state without what is valid only in this incarnation: revoked and kept logins, login delays, replies
+    /// for retries, session floors, quorum tokens, and the last key rotation.
     pub(crate) fn for_backup(&self) -> Self {
         let mut state = Self {
             window: RetryWindow::default(),
@@ -197,7 +193,7 @@ impl State {
         state
     }
 
-    /// Writes everything but the objects and the entries of the audit logs.
+    /// Writes the *front*: everything except the objects and the audit entries.
     pub(crate) fn encode_front(&self, writer: &mut Writer) {
         writer.u64(self.index.0).fixed(&self.head).u64(self.time.0);
         match &self.cluster {
@@ -222,10 +218,7 @@ impl State {
         }
     }
 
-    /// Reads what [`State::encode_front`] wrote; objects and entries follow.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
+    /// Reads the front. Objects and audit entries follow separately.
     pub(crate) fn decode_front(
         reader: &mut Reader<'_>,
         has_parts: bool,
@@ -253,8 +246,8 @@ impl State {
         Ok(state)
     }
 
-    /// Computes the state hash: equal on every HSM at one index, and meaningless to an outsider, for it is
-    /// under a key of the cluster. Objects go in by their sum, and entries of the audit logs by their heads.
+    /// Computes the state hash, which is equal on all HSMs at one index. It is an HMAC, so it tells outsiders nothing.
+    /// Objects enter through their checksum, and audit logs through their heads.
     pub(crate) fn hash(&self, keyring: &Keyring) -> Vec<u8> {
         let key = keyring.state_key();
         let mut front = Writer::new(DOMAIN);
@@ -269,7 +262,7 @@ impl State {
             mac.update(&front.finish());
             return mac.finish().as_ref().to_vec();
         }
-        // As the first version does it, which is still among the HSMs.
+        // At level 0 the hash must match that of the first release, which may still run on other HSMs.
         mac.update(&front.finish());
         for object in self.objects.iter() {
             let mut writer = Writer::default();

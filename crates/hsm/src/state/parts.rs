@@ -1,11 +1,11 @@
-//! Parts of the state that came with feature levels, behind all that the first version wrote.
+//! Snapshot parts: state added by feature levels, encoded after the fields of the first release.
 //!
 //! ```text
 //! parts = level (u32) ‖ count (u32) ‖ (number (u32) ‖ length (u32) ‖ bytes)*
 //! ```
 //!
-//! They are written from level 1 on ([`crate::state::features`]); below it all of them are empty, and a snapshot is what it was. A part has a number that
-//! is never used again. One that is empty is not written.
+//! Parts are written from level 1 on ([`crate::state::features`]). At level 0 all are empty, and a snapshot keeps its
+//! original format. A part number is never reused, and an empty part is omitted.
 
 use std::sync::Arc;
 
@@ -112,10 +112,7 @@ impl State {
         }
     }
 
-    /// Reads what [`State::encode_parts`] wrote.
-    ///
-    /// # Errors
-    /// [`CanonicalError`], also for a part that this version does not know.
+    /// Fails on a part or a level that this version does not know.
     pub(crate) fn decode_parts(&mut self, reader: &mut Reader<'_>) -> Result<(), CanonicalError> {
         self.level = reader.u32()?;
         if self.level > features::NEWEST {

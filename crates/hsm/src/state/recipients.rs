@@ -4,7 +4,7 @@ use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 use casemate_protocol::messages::Recipient;
 use prost::Message as _;
 
-/// Writes them into a snapshot; nothing if there are none.
+/// Writes nothing if there are none.
 pub(crate) fn encode(recipients: &[Recipient], writer: &mut Writer) {
     if recipients.is_empty() {
         return;
@@ -15,10 +15,6 @@ pub(crate) fn encode(recipients: &[Recipient], writer: &mut Writer) {
     }
 }
 
-/// Reads what [`encode`] wrote.
-///
-/// # Errors
-/// [`CanonicalError`].
 pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Vec<Recipient>, CanonicalError> {
     let read = |bytes: &[u8]| {
         Recipient::decode(bytes).map_err(|_error: prost::DecodeError| CanonicalError::Value)

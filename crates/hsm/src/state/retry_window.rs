@@ -1,9 +1,13 @@
-//! The window of retries: a write that comes again is applied once and gets its first reply.
+//! The retry window: a retried write gets its first reply instead of being applied again.
 //!
-//! A write is known by (user, client instance, sequence) and the digest of its body: another body under
-//! the same id is an error, and another user sees nothing. The window is bounded in time and per
-//! client, is part of the replicated state, and forgets deterministically; what is older than it
-//! remembers is refused, never applied again.
+//! Invariant: a request, identified by user, client instance and sequence number, takes effect at most once. The window
+//! is replicated state, which `apply` consults before a write and updates in the same step, so this holds across
+//! failover. Evicting a reply, by age or by the per-client limit, raises the client's `forgotten` watermark, and an
+//! unknown request at or below it is rejected. The watermark itself is dropped only [`limits::RETRY_CLIENT_MS`] after
+//! the client's last write. By then the request's deadline has long passed, and `apply` rejects its old commands by
+//! their time.
+//!
+//! Reusing an id with another body is an error, and no user can fetch another's reply.
 
 use std::sync::Arc;
 
@@ -17,7 +21,6 @@ use immutable_chunkmap::set::SetM;
 use crate::entropy::Time;
 use crate::limits;
 
-/// Whose request, and which.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RequestId {
     pub(crate) user: UserId,
@@ -31,7 +34,7 @@ struct Remembered {
     reply: Vec<u8>,
 }
 
-/// What is known of one client: how many replies are kept, and up to where they were forgotten.
+/// One client's number of retained replies, highest evicted sequence number, and time of last write.
 #[derive(Clone, Copy, Default)]
 struct Client {
     kept: usize,
@@ -39,21 +42,21 @@ struct Client {
     last: Time,
 }
 
-/// The replies that may be asked for again. Cloning costs nothing.
+/// The retained replies. Cloning is cheap.
 #[derive(Clone, Default)]
 pub(crate) struct RetryWindow {
     replies: MapM<RequestId, Arc<Remembered>>,
     by_time: MapM<(Time, RequestId), ()>,
     clients: MapM<(UserId, ClientInstance), Client>,
-    /// Clients of which no reply is kept, in order of their last write.
+    /// Clients without a retained reply, ordered by their last write.
     idle: SetM<(Time, (UserId, ClientInstance))>,
 }
 
 impl RetryWindow {
-    /// Looks up a request before it is applied: its first reply if it came before, `None` if it is new.
+    /// Returns the first reply if the request is a retry, and `None` if it is new.
     ///
     /// # Errors
-    /// [`Error::RequestIdReused`] for another body, [`Error::RequestTooOld`] beyond the window.
+    /// [`Error::RequestIdReused`] for another body, [`Error::RequestTooOld`] at or below the watermark.
     pub(crate) fn look_up(
         &self,
         id: &RequestId,
@@ -70,7 +73,7 @@ impl RetryWindow {
         if id.sequence <= client.forgotten { Err(Error::RequestTooOld) } else { Ok(None) }
     }
 
-    /// Remembers a reply.
+    /// Records a reply, and evicts the client's lowest sequence number if it has too many.
     pub(crate) fn remember(&mut self, id: RequestId, digest: [u8; 32], reply: Vec<u8>, time: Time) {
         let key = (id.user, id.client);
         let mut client = self.clients.get(&key).copied().unwrap_or_default();
@@ -89,7 +92,7 @@ impl RetryWindow {
         }
     }
 
-    /// Forgets what is older than the window; a few at a time, so that no command waits long.
+    /// Evicts expired replies and idle clients, a few per command so that `apply` does not stall.
     pub(crate) fn forget_before(&mut self, now: Time) {
         for _ in 0..8 {
             let oldest = self.by_time.into_iter().next().map(|((time, id), ())| (*time, *id));
@@ -123,7 +126,6 @@ impl RetryWindow {
         self.clients.insert_cow(key, client);
     }
 
-    /// Writes the window for a snapshot.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         writer.u64(u64::try_from(self.replies.len()).unwrap_or(u64::MAX));
         for (id, known) in &self.replies {
@@ -137,10 +139,6 @@ impl RetryWindow {
         }
     }
 
-    /// Reads the window of a snapshot.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         let mut window = Self::default();
         for _ in 0..reader.u64()? {
@@ -164,15 +162,10 @@ impl RetryWindow {
     }
 }
 
-/// Writes a request's id.
 pub(crate) fn encode_id(id: &RequestId, writer: &mut Writer) {
     writer.fixed(id.user.as_bytes()).fixed(id.client.as_bytes()).u64(id.sequence);
 }
 
-/// Reads a request's id.
-///
-/// # Errors
-/// [`CanonicalError::Truncated`].
 pub(crate) fn decode_id(reader: &mut Reader<'_>) -> Result<RequestId, CanonicalError> {
     let user = UserId::from_bytes(reader.fixed()?);
     let client = ClientInstance::from_bytes(reader.fixed()?);
@@ -189,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_comes_again_gets_its_first_reply() {
+    fn retried_request_gets_its_first_reply() {
         let mut window = RetryWindow::default();
         assert_eq!(window.look_up(&id(1), &[1; 32]), Ok(None));
         window.remember(id(1), [1; 32], vec![9], Time(0));
@@ -200,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_forgotten_is_refused_for_ever() {
+    fn request_with_an_evicted_reply_is_rejected() {
         let mut window = RetryWindow::default();
         for sequence in 1..=RETRY_WINDOW_REPLIES as u64 + 2 {
             window.remember(id(sequence), [0; 32], vec![], Time(sequence));
@@ -213,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_that_are_gone_leave_nothing_behind() {
+    fn idle_clients_are_eventually_dropped() {
         let mut window = RetryWindow::default();
         for client in 1..=5 {
             let id = RequestId { client: ClientInstance::from_bytes([client; 16]), ..id(1) };
@@ -228,7 +221,7 @@ mod tests {
         let mut read = RetryWindow::decode(&mut Reader::new(&bytes, "t").unwrap()).unwrap();
         for window in [&mut window, &mut read] {
             window.forget_before(Time(limits::RETRY_CLIENT_MS + 2));
-            // The one that wrote again is remembered, with what of it was forgotten.
+            // The client that wrote again keeps its watermark.
             assert_eq!((window.replies.len(), window.clients.len(), window.idle.len()), (0, 1, 1));
             assert_eq!(window.look_up(&id(1), &[0; 32]), Err(Error::RequestTooOld));
             window.forget_before(Time(limits::RETRY_CLIENT_MS * 3));
@@ -237,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_holds_it() {
+    fn window_survives_a_snapshot_round_trip() {
         let mut window = RetryWindow::default();
         window.remember(id(5), [1; 32], vec![1, 2], Time(7));
         window.remember(id(6), [1; 32], vec![3], Time(8));

@@ -1,4 +1,4 @@
-//! The cluster's settings: decided when it is made, replicated with it, and some of them changed by admins.
+//! The cluster's replicated settings. They are chosen at creation, and admins can change some of them.
 
 use casemate_protocol::Error;
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
@@ -15,25 +15,25 @@ use crate::limits;
     reason = "each is a setting of its own, named where it is set"
 )]
 pub struct Settings {
-    /// FIPS mode: what the approved list lacks is refused.
+    /// FIPS mode: algorithms that are not approved are refused.
     pub fips_mode: bool,
-    /// It was made by `casemate dev`, for ever.
+    /// Whether `casemate dev` created the cluster. This never changes.
     pub dev: bool,
-    /// Objects with `CKA_PRIVATE = false` are seen without a log-in.
+    /// Objects with `CKA_PRIVATE = false` are visible without a login.
     pub public_objects: bool,
     /// Activation needs no signature (for scripts made for AWS CloudHSM).
     pub activation_open: bool,
     /// PBKDF2 rounds of new passwords.
     pub password_rounds: u32,
-    /// What an HSM must bring to be let in.
+    /// What a new HSM needs in order to be admitted.
     pub join_policy: JoinPolicy,
-    /// Which machines are good, for [`JoinPolicy::Attested`].
+    /// The accepted measurements, for [`JoinPolicy::Attested`].
     pub good_machines: Option<GoodMachines>,
-    /// What becomes of keys at an HSM that has lost the majority.
+    /// Whether keys remain usable on an HSM that has lost the majority.
     pub majority: Majority,
-    /// For how long an HSM serves without a majority, in seconds.
+    /// How long an HSM serves without a majority, in seconds.
     pub isolation_limit_seconds: u64,
-    /// Whether it is written down what keys are used for.
+    /// Whether key use is audited.
     pub audit_key_use: bool,
 }
 
@@ -55,7 +55,6 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Writes them.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         let flags = [self.fips_mode, self.dev, self.public_objects, self.activation_open];
         writer.fixed(&flags.map(u8::from)).u32(self.password_rounds).u32(self.join_policy as u32);
@@ -65,10 +64,6 @@ impl Settings {
         }
     }
 
-    /// Reads what [`Settings::encode`] wrote.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         let [fips_mode, dev, public_objects, activation_open] =
             reader.fixed()?.map(|flag: u8| flag == 1);
@@ -91,20 +86,16 @@ impl Settings {
         })
     }
 
-    /// Writes what is decided for an HSM without a majority; nothing if nobody decided. It has a place of its own in a state.
+    /// Writes the snapshot part with the settings for a lost majority; nothing if they are the defaults.
     pub(crate) fn encode_majority(&self, writer: &mut Writer) {
         let default = Self::default();
-        let decided = (self.majority, self.isolation_limit_seconds)
+        let customized = (self.majority, self.isolation_limit_seconds)
             != (default.majority, default.isolation_limit_seconds);
-        if decided {
+        if customized {
             writer.u32(self.majority as u32).u64(self.isolation_limit_seconds);
         }
     }
 
-    /// Reads what [`Settings::encode_majority`] wrote.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode_majority(
         &mut self,
         reader: &mut Reader<'_>,
@@ -114,17 +105,13 @@ impl Settings {
         Ok(())
     }
 
-    /// Writes that the use of keys is written down; nothing if it is not.
+    /// Writes the snapshot part for auditing key use; nothing if it is off.
     pub(crate) fn encode_audit(&self, writer: &mut Writer) {
         if self.audit_key_use {
             writer.u8(1);
         }
     }
 
-    /// Reads what [`Settings::encode_audit`] wrote.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode_audit(&mut self, reader: &mut Reader<'_>) -> Result<(), CanonicalError> {
         self.audit_key_use = reader.u8()? == 1;
         Ok(())
@@ -142,7 +129,7 @@ impl Settings {
         }
     }
 
-    /// Returns the settings with a change.
+    /// Validates a change, and returns the resulting settings.
     pub(crate) fn changed(&self, change: &ChangeSettings, now: Time) -> Result<Self, Error> {
         let mut next = self.clone();
         if let Some(measurements) = &change.measurements {
@@ -150,7 +137,7 @@ impl Settings {
         }
         if let Some(policy) = change.join_policy {
             next.join_policy = JoinPolicy::from_number(policy).ok_or(Error::SettingInvalid)?;
-            // Whoever reaches the port would be let in, and get every key: for a cluster on one machine.
+            // This policy gives every key to anyone who reaches the port, so it is only for a cluster on one machine.
             if next.join_policy == JoinPolicy::Installation && !self.dev {
                 return Err(Error::SettingInvalid);
             }

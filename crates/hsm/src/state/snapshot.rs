@@ -1,7 +1,7 @@
-//! Snapshots: the whole state in sealed chunks, written while changes go on.
+//! Snapshots: the whole state in sealed chunks, written while applying continues.
 //!
-//! Each chunk says its number and whether it is the last, so none can be left out, added or moved. A backup carries the same contents,
-//! sealed otherwise ([`crate::handlers::backup`]).
+//! Each chunk's authenticated header holds the log index, the chunk number and whether it is the last, so chunks cannot
+//! be dropped, added or reordered. A backup has the same contents under other encryption ([`crate::handlers::backup`]).
 
 use std::io;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::sealing::secrets::Secrets;
 
 const SNAPSHOT_DOMAIN: &str = "casemate/snapshot/v2";
 
-/// The same of a state that has parts, which came with feature levels.
+/// The domain from feature level 1 on, when the state has [parts](super::parts).
 const SNAPSHOT_WITH_PARTS_DOMAIN: &str = "casemate/snapshot/v3";
 const CHUNK_DOMAIN: &str = "casemate/snapshot-chunk/v1";
 /// Precedes each entry of the login log. Logins from below feature level 2 look the same but stay in the management log.
@@ -31,35 +31,32 @@ const LOGIN_MARKER: &[u8] = &[];
 /// Why a snapshot cannot be installed.
 #[derive(Debug, thiserror::Error)]
 pub enum InstallError {
-    /// It cannot be read.
+    /// Reading a chunk failed.
     #[error("the snapshot cannot be read")]
     Io(#[from] io::Error),
-    /// A chunk is damaged, missing, in the wrong order, or of another snapshot or cluster.
+    /// A chunk is corrupt, missing, out of order, or from another snapshot or cluster.
     #[error("the snapshot's chunk {chunk} is corrupt, out of order, or from another cluster")]
     Damaged {
-        /// Its number, from 0.
+        /// The chunk's number, counted from 0.
         chunk: u64,
     },
-    /// It would undo changes.
+    /// Installing the snapshot would undo applied writes.
     #[error("the snapshot ends at index {found}, but this HSM has already applied index {known}")]
     Older {
-        /// Where it ends.
+        /// The snapshot's last index.
         found: u64,
-        /// Where this module is.
+        /// This HSM's applied index.
         known: u64,
     },
-    /// It would make somebody a member.
+    /// Raft's membership names a member that the snapshot's state never admitted.
     #[error("the snapshot contains members that were never admitted")]
     Strangers,
 }
 
-/// Begins the chunks of a snapshot, each time that it is called.
+/// Returns an iterator over a snapshot's chunks, starting from the first on each call.
 pub type SnapshotChunks = dyn Fn() -> Box<dyn Iterator<Item = Vec<u8>> + Send> + Send + Sync;
 
-/// Reads the state that a snapshot holds, and the masking key that it begins with.
-///
-/// # Errors
-/// [`InstallError`].
+/// Reads a snapshot's state and, if it starts with a key rotation, the resulting keys.
 pub(crate) fn read_snapshot(
     mut keyring: Arc<Keyring>,
     secrets: &Arc<Secrets>,
@@ -74,9 +71,9 @@ pub(crate) fn read_snapshot(
             && renewed.is_none()
             && let Some(renewal) = Renewal::of_front(&chunk)
         {
-            let brought = Renewed::by(&renewal, secrets).ok_or(damaged)?;
-            keyring = Arc::clone(&brought.keyring);
-            renewed = Some(brought);
+            let rotated = Renewed::by(&renewal, secrets).ok_or(damaged)?;
+            keyring = Arc::clone(&rotated.keyring);
+            renewed = Some(rotated);
             continue;
         }
         let opened = keyring.open(Purpose::Snapshot, &chunk);
@@ -91,10 +88,7 @@ pub(crate) fn read_snapshot(
     Ok((state, renewed))
 }
 
-/// Adds a chunk to the state that was read so far; returns whether it was the last.
-///
-/// # Errors
-/// [`CanonicalError`] if it is not the chunk with that number.
+/// Adds chunk `number` to the state read so far. Also returns whether it was the last chunk.
 pub(crate) fn read_chunk(
     fields: &[u8],
     plaintext: &[u8],
@@ -151,41 +145,41 @@ impl Iterator for Chunks {
     }
 }
 
-/// A state in chunks that are not sealed yet: what each says of itself, and what is in it.
+/// Yields a state's chunks before sealing, each as header fields and plaintext.
 pub(crate) struct Contents {
     state: State,
     number: u64,
-    place: Place,
+    cursor: Cursor,
 }
 
-/// How far the contents were written.
+/// Where the next chunk starts. The variants are in writing order.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
-    /// Behind the object with this number.
+enum Cursor {
+    /// After this object.
     Objects(u64),
-    /// Behind this entry of the audit log; all objects were written.
-    Changes(u64),
-    /// Behind this entry of the log of key use; all that comes before was written.
+    /// After this entry of the management log.
+    Management(u64),
+    /// After this entry of the key use log.
     KeyUse(u64),
-    /// After this entry of the login log, which comes last.
+    /// After this entry of the login log.
     Logins(u64),
     End,
 }
 
 impl Contents {
     pub(crate) const fn of(state: State) -> Self {
-        Self { state, number: 0, place: Place::Objects(0) }
+        Self { state, number: 0, cursor: Cursor::Objects(0) }
     }
 
     /// Writes objects until the chunk is full; returns how many.
     fn write_objects(&mut self, plaintext: &mut Vec<u8>) -> u64 {
-        let Place::Objects(after) = self.place else { return 0 };
+        let Cursor::Objects(after) = self.cursor else { return 0 };
         let mut objects = 0_u64;
-        self.place = Place::Changes(0);
+        self.cursor = Cursor::Management(0);
         for object in self.state.objects.iter_after(after) {
             if plaintext.len() >= limits::SNAPSHOT_CHUNK_BYTES {
-                // There is one more: the next chunk begins behind the last one that was written.
-                self.place = Place::Objects(object.number().0.saturating_sub(1));
+                // The next chunk starts with this object.
+                self.cursor = Cursor::Objects(object.number().0.saturating_sub(1));
                 break;
             }
             let mut writer = Writer::default();
@@ -198,29 +192,29 @@ impl Contents {
 
     /// Writes entries of the audit logs until the chunk is full, once all objects are written.
     fn write_entries(&mut self, plaintext: &mut Vec<u8>) {
-        if let Place::Changes(after) = self.place {
+        if let Cursor::Management(after) = self.cursor {
             let full = write_log(&self.state, AuditLogKind::Management, after, plaintext);
-            self.place = full.map_or(Place::KeyUse(0), Place::Changes);
+            self.cursor = full.map_or(Cursor::KeyUse(0), Cursor::Management);
         }
-        if let Place::KeyUse(after) = self.place {
+        if let Cursor::KeyUse(after) = self.cursor {
             let full = write_log(&self.state, AuditLogKind::KeyUse, after, plaintext);
-            self.place = full.map_or(Place::Logins(0), Place::KeyUse);
+            self.cursor = full.map_or(Cursor::Logins(0), Cursor::KeyUse);
         }
-        if let Place::Logins(after) = self.place {
+        if let Cursor::Logins(after) = self.cursor {
             let full = write_log(&self.state, AuditLogKind::Logins, after, plaintext);
-            self.place = full.map_or(Place::End, Place::Logins);
+            self.cursor = full.map_or(Cursor::End, Cursor::Logins);
         }
     }
 }
 
-/// Writes the entries of a log behind one of them; returns the last that was written if the chunk is full.
+/// Writes a log's entries after `after`. If the chunk fills up, returns the last one written.
 fn write_log(
     state: &State,
     kind: AuditLogKind,
     after: u64,
     plaintext: &mut Vec<u8>,
 ) -> Option<u64> {
-    // Below the first level nobody could read them.
+    // HSMs at level 0 could not decode them.
     let entries = (state.level > 0).then(|| state.log(kind).entries_after(after));
     for (number, entry) in entries.into_iter().flatten() {
         if plaintext.len() >= limits::SNAPSHOT_CHUNK_BYTES {
@@ -239,7 +233,7 @@ impl Iterator for Contents {
     type Item = (Vec<u8>, zeroize::Zeroizing<Vec<u8>>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.place == Place::End {
+        if self.cursor == Cursor::End {
             return None;
         }
         let has_parts = self.state.level > 0;
@@ -254,7 +248,7 @@ impl Iterator for Contents {
         let fields = Writer::new(CHUNK_DOMAIN)
             .u64(self.state.index.0)
             .u64(self.number)
-            .u8(u8::from(self.place == Place::End))
+            .u8(u8::from(self.cursor == Cursor::End))
             .u64(objects)
             .finish();
         self.number = self.number.saturating_add(1);
@@ -263,10 +257,7 @@ impl Iterator for Contents {
 }
 
 impl State {
-    /// Adds the next entry of a snapshot to its log.
-    ///
-    /// # Errors
-    /// [`CanonicalError`], also if it is not the next one there.
+    /// Appends a snapshot's next audit entry to its log. Fails if it is out of sequence.
     fn load_audit_entry(&mut self, reader: &mut CanonicalReader<'_>) -> Result<(), CanonicalError> {
         let decode = |bytes| AuditEntry::decode(bytes).map_err(|_error| CanonicalError::Value);
         let bytes = reader.bytes()?;
@@ -286,9 +277,9 @@ mod tests {
     use super::*;
     use crate::state::features;
 
-    /// A snapshot that is written and not read again would stop every HSM.
+    /// A snapshot that cannot be read back would halt every HSM.
     #[test]
-    fn entries_of_the_audit_logs_fill_chunk_after_chunk() {
+    fn audit_logs_that_span_chunks_survive_a_round_trip() {
         let mut state = State { level: features::NEWEST, ..State::default() };
         let operation = AuditOperation::Sign.number();
         for number in 0..10_000 {

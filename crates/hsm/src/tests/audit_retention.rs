@@ -11,7 +11,7 @@ fn exported(log: AuditLogKind, number: u64) -> Ask {
 }
 
 #[test]
-fn logins_leave_the_management_log_alone_from_level_2() {
+fn logins_go_to_their_own_log_from_level_2() {
     let mut hsm = Hsm::active();
     for (level, added) in [(1, (2, 0)), (2, (0, 2))] {
         hsm.applier.state.level = level;

@@ -1,5 +1,5 @@
-//! Who owns a disk, a backup or a voter writes into the log: bytes changed, commands of another cluster or incarnation, copies
-//! of old ones. None takes effect.
+//! An attacker who controls a disk, a backup or a voter injects log entries: modified commands, commands of another
+//! cluster or incarnation, and replays. None takes effect.
 
 use casemate_crypto::Secret;
 use casemate_protocol::Error;
@@ -36,26 +36,26 @@ fn delete(by: Author, sequence: u64) -> Command {
 }
 
 #[test]
-fn no_byte_of_a_command_can_be_changed_and_none_left_out() {
+fn modified_or_truncated_command_has_no_effect() {
     let mut bench = Bench::new();
     let entry = bench.seal(&delete(author(ADMIN), 1));
-    let before = bench.essence();
+    let before = bench.effective_hash();
     for at in 0..entry.len() {
         for bit in [0x01, 0x80] {
             let mut forged = entry.clone();
             forged[at] ^= bit;
             assert_eq!(bench.apply(&forged), Err(Error::Internal), "byte {at}");
         }
-        assert_eq!(bench.apply(&entry[..at]), Err(Error::Internal), "cut at {at}");
+        assert_eq!(bench.apply(&entry[..at]), Err(Error::Internal), "truncated at {at}");
     }
     assert_eq!(bench.apply(&[entry.clone(), vec![0]].concat()), Err(Error::Internal));
-    assert_eq!(bench.essence(), before);
-    // The control: as it was sealed, it takes effect.
+    assert_eq!(bench.effective_hash(), before);
+    // Control: the unmodified entry takes effect.
     assert_eq!(bench.apply(&entry), Ok(()));
-    assert_ne!(bench.essence(), before);
+    assert_ne!(bench.effective_hash(), before);
 }
 
-/// The same keys, with one id changed in the exported form.
+/// Returns the same keys, with one id flipped in the exported form.
 fn with_other(bytes: usize, place: usize) -> Secrets {
     let mut exported = secrets_of_bench().expose().to_vec();
     let domain = 4 + "casemate/secrets/v1".len();
@@ -81,7 +81,7 @@ fn bench_with_known_secrets() -> Bench {
 #[test]
 fn commands_of_another_cluster_incarnation_or_purpose_do_nothing() {
     let mut bench = bench_with_known_secrets();
-    let before = bench.essence();
+    let before = bench.effective_hash();
     let command = delete(author(ADMIN), 1);
     let other_keys = {
         let (cluster, incarnation) =
@@ -97,20 +97,20 @@ fn commands_of_another_cluster_incarnation_or_purpose_do_nothing() {
         let forged = command.seal(&Keyring::new(&secrets));
         assert_eq!(bench.apply(&forged), Err(Error::Internal), "{who}");
     }
-    // What this very module sealed for another purpose is no command.
+    // A blob that this HSM sealed for another purpose is not a command.
     let keyring = bench.applier.shared.keyring();
     let opened = keyring.open(Purpose::Log, &command.seal(&keyring)).unwrap();
     for purpose in [Purpose::Token, Purpose::Snapshot, Purpose::Session, Purpose::Ticket] {
         let forged = keyring.seal(purpose, &opened.fields, opened.plaintext.expose());
         assert_eq!(bench.apply(&forged), Err(Error::Internal), "{purpose:?}");
     }
-    assert_eq!(bench.essence(), before);
-    let right = keyring.seal(Purpose::Log, &opened.fields, opened.plaintext.expose());
-    assert_eq!(bench.apply(&right), Ok(()));
+    assert_eq!(bench.effective_hash(), before);
+    let genuine = keyring.seal(Purpose::Log, &opened.fields, opened.plaintext.expose());
+    assert_eq!(bench.apply(&genuine), Ok(()));
 }
 
 #[test]
-fn a_masking_key_that_is_gone_opens_nothing() {
+fn command_under_a_missing_masking_key_has_no_effect() {
     let mut bench = Bench::new();
     let old = bench.seal(&delete(author(ADMIN), 1));
     let secrets = bench.applier.shared.secrets();
@@ -122,7 +122,7 @@ fn a_masking_key_that_is_gone_opens_nothing() {
     assert_eq!(bench.apply(&new), Ok(()));
 }
 
-/// A voter proposes an entry again that it has in its log: byte for byte, and sealed anew by a module that was asked twice.
+/// A command is replayed byte for byte, and resealed as it would be after a client's retry.
 #[test]
 fn copies_of_a_command_take_effect_once() {
     let mut bench = Bench::new();
@@ -133,12 +133,12 @@ fn copies_of_a_command_take_effect_once() {
     let first = create(&bench, 1);
     let entry = bench.seal(&first);
     assert_eq!(bench.apply(&entry), Ok(()));
-    let before = bench.essence();
+    let before = bench.effective_hash();
     assert_eq!(bench.apply(&entry), Ok(()), "the first reply");
     let sealed_again = bench.seal(&Command { id: CommandId::from_bytes([0; 16]), ..first });
     assert_eq!(bench.apply(&sealed_again), Ok(()), "the first reply");
-    assert_eq!(bench.essence(), before);
-    // Still so when so many others came that its reply was forgotten.
+    assert_eq!(bench.effective_hash(), before);
+    // Also after later requests have evicted its reply.
     for sequence in 2..RETRY_WINDOW_REPLIES as u64 + 3 {
         let change = Change::Objects(ObjectCommand::Destroy { number: ObjectNumber(99) });
         let other = command(Some(author(ALICE)), change);
@@ -146,7 +146,7 @@ fn copies_of_a_command_take_effect_once() {
         assert_eq!(bench.apply(&other), Err(Error::ObjectNotFound));
     }
     assert_eq!(bench.apply(&entry), Err(Error::RequestTooOld));
-    // And when so much time went by that its client was forgotten.
+    // And after its client has been dropped from the window.
     let tick = |bench: &mut Bench, ms| {
         let change = Change::User(UserChange::Lock { user: BOB, epoch: Epoch(99) });
         let tick = Command { time: NOW.after_ms(ms), ..command(None, change) };
@@ -155,10 +155,10 @@ fn copies_of_a_command_take_effect_once() {
     };
     (0..200).for_each(|_| tick(&mut bench, limits::RETRY_CLIENT_MS * 2));
     assert_eq!(bench.apply(&entry), Err(Error::RequestTooOld));
-    assert_eq!(bench.essence(), before);
+    assert_eq!(bench.effective_hash(), before);
 }
 
-/// A command without a request is known by its id, and when that is forgotten, too old.
+/// An internal command is deduplicated by its id, and rejected as too old once that is evicted.
 #[test]
 fn a_copy_of_a_lock_does_not_lock_again() {
     let mut bench = Bench::new();
@@ -168,10 +168,10 @@ fn a_copy_of_a_lock_does_not_lock_again() {
     let change = Change::User(UserChange::Password { user: BOB, verifier: verifier(), from: None });
     let unlock = bench.seal(&command(Some(author(ADMIN)), change));
     assert_eq!(bench.apply(&unlock), Ok(()));
-    let before = bench.essence();
+    let before = bench.effective_hash();
     assert_eq!(bench.apply(&entry), Ok(()), "the first reply");
-    assert_eq!(bench.essence(), before);
-    // One that was made before the password, and comes now for the first time.
+    assert_eq!(bench.effective_hash(), before);
+    // A lock that was proposed before the password change, but is applied after it.
     let change = Change::User(UserChange::Lock { user: BOB, epoch: Epoch(1) });
     let late = bench.seal(&command(None, change));
     assert_eq!(bench.apply(&late), Err(Error::Busy(0)));
@@ -182,18 +182,18 @@ fn a_copy_of_a_lock_does_not_lock_again() {
         assert_eq!(bench.apply(&other), Err(Error::Busy(0)));
     }
     assert_eq!(bench.apply(&entry), Err(Error::RequestTooOld));
-    assert_eq!(bench.essence(), before);
+    assert_eq!(bench.effective_hash(), before);
 }
 
-/// Mallory cannot have the reply to somebody else's request, nor take its number away.
+/// Mallory can neither read the reply to another user's request nor use up its id.
 #[test]
-fn a_request_of_another_user_than_the_author_is_refused() {
+fn command_for_another_users_request_is_rejected() {
     let mut bench = Bench::new();
-    let before = bench.essence();
+    let before = bench.effective_hash();
     let forged = Command { request: request(ALICE, 1), ..delete(author(ADMIN), 1) };
     let forged = bench.seal(&forged);
     assert_eq!(bench.apply(&forged), Err(Error::Internal));
-    assert_eq!(bench.essence(), before);
+    assert_eq!(bench.effective_hash(), before);
     let other_body = {
         let mut other = delete(author(ADMIN), 7);
         other.request = other.request.map(|request| Request { digest: [9; 32], ..request });

@@ -1,4 +1,4 @@
-//! Who guesses passwords, floods the log-in, or asks it which users there are.
+//! An attacker who guesses passwords, floods the login, or tries to enumerate users.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::state::users::User;
 #[path = "../../../crypto/tests/timing/welch.rs"]
 #[expect(
     clippy::disallowed_methods,
-    reason = "another test has it too; a test of time reads the clock, which the module must not"
+    reason = "another test has it too; a timing test reads the clock, which the module must not"
 )]
 mod welch;
 
@@ -40,7 +40,7 @@ fn begin(hsm: &Hsm, connection: &Connection, ask: Ask) -> Outcome {
     let request = Request { ask: Some(ask), ..Request::default() }.encode_to_vec();
     let call = Call { sequence: 1, request: request.into(), now: hsm.now };
     let Outcome::ConfirmThen(job) = hsm.reader.handle(&connection.caller, call) else {
-        panic!("a log-in confirms the index first")
+        panic!("a login confirms the index first")
     };
     job()
 }
@@ -51,13 +51,13 @@ fn reserve(hsm: &Hsm, connection: &Connection, ask: Ask) -> Result<Job, Error> {
         Outcome::Stretch(job) => Ok(job),
         Outcome::Reply(answered) => match answered.reply.answer {
             Some(Answer::Error(error)) => Err(error.into()),
-            _ => panic!("no log-in without a check"),
+            _ => panic!("no login without a check"),
         },
-        _ => panic!("a log-in is not replicated"),
+        _ => panic!("a login is not replicated"),
     }
 }
 
-/// Guesses sent at once are reserved before any is checked: no more come through than one after the other.
+/// Concurrent guesses are reserved before any is checked, so no more get through than sequentially.
 #[test]
 fn guesses_in_parallel_do_not_outrun_the_counter() {
     let hsm = Hsm::active();
@@ -68,18 +68,18 @@ fn guesses_in_parallel_do_not_outrun_the_counter() {
     assert_eq!(checked, limits::FREE_ATTEMPTS as usize);
     assert!(begun.iter().all(|begun| match begun {
         Ok(_) => true,
-        // Told to come again, not that he must wait: so far nobody knows that they are wrong.
+        // The error is "busy", not a delay, because no guess is known to be wrong yet.
         Err(error) => *error == Error::Busy(limits::BUSY_MS),
     }));
     drop(begun);
-    // The right password, while he must wait, is not even looked at.
-    let right = reserve(&hsm, &thief, guess("app", PASSWORD));
-    assert_eq!(right.err(), Some(Error::LogInDelayed(1_000)));
+    // During the delay even the correct password is not checked.
+    let correct = reserve(&hsm, &thief, guess("app", PASSWORD));
+    assert_eq!(correct.err(), Some(Error::LogInDelayed(1_000)));
 }
 
-/// Programs of one machine that start together with the right password take turns, and all get in.
+/// Applications on one machine that start together with the correct password take turns.
 #[test]
-fn right_passwords_at_once_from_one_machine_all_get_in() {
+fn concurrent_correct_logins_from_one_machine_all_succeed() {
     let hsm = Hsm::active();
     let machine = from(&hsm, [10, 0, 0, 1]);
     let (hashing, busy): (Vec<_>, Vec<_>) =
@@ -91,8 +91,8 @@ fn right_passwords_at_once_from_one_machine_all_get_in() {
         begin(&hsm, &machine, guess("app", PASSWORD))
     });
     for outcome in hashing.into_iter().map(|job| job.unwrap()()).chain(retried) {
-        let Outcome::Propose(log_in) = outcome else { panic!("it is not logged") };
-        // Where nothing can be written, people log in all the same.
+        let Outcome::Propose(log_in) = outcome else { panic!("the login was not proposed") };
+        // The login succeeds even if its entry cannot be committed.
         let answered = (log_in.finish)(Err(Error::Internal));
         assert!(matches!(answered.reply.answer, Some(Answer::LoggedIn(_))));
     }
@@ -137,7 +137,7 @@ fn a_recent_login_survives_neither_a_lock_nor_a_new_password() {
     }
 }
 
-/// In an hour of guesses as fast as he is let: a few dozen.
+/// Guessing as fast as the delays allow.
 #[test]
 fn an_hour_of_guessing_gives_a_few_dozen_guesses() {
     let mut hsm = Hsm::active();
@@ -150,7 +150,7 @@ fn an_hour_of_guessing_gives_a_few_dozen_guesses() {
     assert!((60..80).contains(&guesses), "{guesses}");
 }
 
-/// A flood from elsewhere, on one name and on many: the owner logs in, and what is logged in goes on.
+/// During a flood from another address, on one name and on many, the user can log in and existing logins keep working.
 #[test]
 fn a_flood_locks_nobody_out() {
     let mut hsm = Hsm::active();
@@ -159,7 +159,7 @@ fn a_flood_locks_nobody_out() {
     let mut held = Vec::new();
     for attempt in 0..5_000 {
         let name = if attempt % 2 == 0 { "admin".to_owned() } else { format!("u{attempt}") };
-        // Held back: the check of each goes on for as long as it can.
+        // Holding the jobs keeps each attempt in flight.
         held.extend(reserve(&hsm, &flooder, guess(&name, "wrong password")));
         assert!(held.len() <= limits::LOG_INS_IN_FLIGHT_PER_SOURCE_MAX);
     }
@@ -171,9 +171,9 @@ fn a_flood_locks_nobody_out() {
     assert!(matches!(answer, Answer::Users(_)), "{}", describe(&answer));
 }
 
-/// A flood from many places leaves room to those who logged in before.
+/// A distributed flood leaves slots for addresses that have logged in before.
 #[test]
-fn a_flood_from_everywhere_locks_nobody_out_who_was_here() {
+fn distributed_flood_does_not_lock_out_known_addresses() {
     let mut hsm = Hsm::active();
     let mut owner = from(&hsm, [10, 0, 0, 2]);
     let answer = owner.ask(&mut hsm, guess("admin", PASSWORD));
@@ -187,7 +187,7 @@ fn a_flood_from_everywhere_locks_nobody_out_who_was_here() {
     assert!(matches!(answer, Answer::LoggedIn(_)), "{}", describe(&answer));
 }
 
-/// A pool that is full drops an attempt without running it: it counts, and leaves nothing behind.
+/// A full pool drops an attempt without running it. It counts as a failure, and releases its slot.
 #[test]
 fn attempts_that_are_dropped_do_not_stay_in_flight() {
     let mut hsm = Hsm::active();
@@ -199,44 +199,47 @@ fn attempts_that_are_dropped_do_not_stay_in_flight() {
     assert!(matches!(answer, Answer::LoggedIn(_)), "{}", describe(&answer));
 }
 
-/// What is said of a user that does not exist is what is said of one that does, delays too.
+/// Unknown and existing users get the same errors and delays.
 #[test]
 fn unknown_users_look_like_known_ones() {
     let mut hsm = Hsm::active();
-    let mut said = ["app", "nobody"].map(|user| {
+    let mut answers_by_user = ["app", "nobody"].map(|user| {
         let thief = from(&hsm, [10, 0, 0, 1]);
         let answers = (0..20).map(|attempt| {
             hsm.now = hsm.now.after_ms(attempt * 700);
             match reserve(&hsm, &thief, guess(user, &format!("wrong password {attempt}"))) {
                 Err(error) => error,
                 Ok(job) => {
-                    let Outcome::Propose(counted) = job() else { panic!("it is not counted") };
-                    // Also where nothing can be written.
+                    let Outcome::Propose(counted) = job() else {
+                        panic!("the failure was not proposed")
+                    };
+                    // Also when the entry cannot be committed.
                     match (counted.finish)(Err(Error::NoMajority(0))).reply.answer {
                         Some(Answer::Error(error)) => error.into(),
-                        _ => panic!("a wrong password was right"),
+                        _ => panic!("a wrong password was accepted"),
                     }
                 }
             }
         });
         answers.collect::<Vec<Error>>()
     });
-    assert_eq!(said[0], said[1]);
-    assert!(said[0].contains(&Error::PasswordIncorrect));
-    assert!(said[0].iter().any(|error| matches!(error, Error::LogInDelayed(_))));
-    said[0].clear();
-    // Before a log-in nobody is told who the users are.
+    assert_eq!(answers_by_user[0], answers_by_user[1]);
+    assert!(answers_by_user[0].contains(&Error::PasswordIncorrect));
+    assert!(answers_by_user[0].iter().any(|error| matches!(error, Error::LogInDelayed(_))));
+    answers_by_user[0].clear();
+    // Listing the users needs a login.
     let mut nobody = hsm.connect();
     expect_error(nobody.ask(&mut hsm, Ask::ListUsers(Empty {})), Error::LogInRequired);
 }
 
-/// A four-hundredth of what a real cluster has: what differs by more than a few microseconds shows beside them.
+/// A four-hundredth of the real cost, so that a difference of a few microseconds is measurable.
 const ROUNDS: u32 = 500;
 
-/// To find a user takes some hundred nanoseconds more than to find none, of the hundred milliseconds of a real log-in. No network shows that.
+/// Finding a user takes a few hundred nanoseconds longer than finding none, out of 100 ms for a real login. That cannot
+/// be measured over a network.
 const IGNORED: Duration = Duration::from_micros(2);
 
-/// Compares how long it takes to refuse a user that exists, whose verifier has so many rounds, and one that does not.
+/// Compares the time to reject an existing user, whose verifier has `rounds` rounds, and an unknown one.
 fn compare_times(rounds: u32) -> Verdict {
     let settings = Settings { password_rounds: ROUNDS, ..Settings::default() };
     let mut hsm = Hsm::active_with(settings);
@@ -247,7 +250,8 @@ fn compare_times(rounds: u32) -> Verdict {
     state.users.put(user);
     hsm.applier.publish();
     let prepare = |class: bool, round: usize| {
-        // Each from a source of its own, so that none waits; those of both classes lie mixed, for what is kept of sources is sorted.
+        // Each attempt has its own source, so that none is delayed. The classes are interleaved, because the table of
+        // sources is sorted.
         let number = u32::try_from(round).unwrap_or(0) << 1 | u32::from(class);
         let [_, a, b, c] = number.to_be_bytes();
         let source = from(&hsm, [10, a, b, c]);
@@ -267,9 +271,9 @@ fn unknown_users_take_the_same_time_as_known_ones() {
     assert!(matches!(verdict, Verdict::None(_)), "{verdict:?}");
 }
 
-/// The control: a fifth more rounds are noticed. A busy machine may hide them for a while.
+/// Control: 20% more rounds are detected. A busy machine may need several tries.
 #[test]
-fn a_user_whose_check_takes_a_little_longer_is_noticed() {
+fn timing_test_detects_a_slightly_slower_check() {
     let is_noticed = |_| matches!(compare_times(ROUNDS + ROUNDS / 5), Verdict::Leak(_));
     assert!((0..8).any(is_noticed));
 }

@@ -44,12 +44,12 @@ fn generate(mechanism: Mechanism, template: Template) -> Ask {
     Ask::GenerateKey(GenerateKey { mechanism: by(mechanism, None), template: Some(template) })
 }
 
-struct Scene {
+struct Fixture {
     hsm: Hsm,
     user: Connection,
 }
 
-impl Scene {
+impl Fixture {
     /// A cluster at a feature level, whose keys are stored as the release of that level did.
     fn at(level: u32) -> Self {
         let mut hsm = Hsm::active();
@@ -126,27 +126,29 @@ fn every_kind_of_pair_is_attested_with_its_public_key() {
         set(kem, 3, "ML-KEM-1024", "30820632300b06096086480165030404030382062100"),
     ];
     for level in [0, 3] {
-        let mut scene = Scene::at(level);
+        let mut fixture = Fixture::at(level);
         for (mechanism, domain, (name, size), start) in pairs.clone() {
             let (public, private) = (Some(token(&[]).with(domain)), Some(token(&[])));
             let request = GenerateKeyPair { mechanism: by(mechanism, None), public, private };
-            let Answer::PairMade(pair) = scene.ask(Ask::GenerateKeyPair(request)) else { panic!() };
+            let Answer::PairMade(pair) = fixture.ask(Ask::GenerateKeyPair(request)) else {
+                panic!()
+            };
             let [public, private] =
                 [pair.public, pair.private].map(|it| it.unwrap().object.unwrap());
-            let facts = scene.attest(&private).unwrap();
-            let header = scene.object(&public).header();
+            let facts = fixture.attest(&private).unwrap();
+            let header = fixture.object(&public).header();
             let spki = header.visible(ObjectNumber(0), AttributeType::PublicKeyInfo).unwrap();
             assert_eq!(facts["public-key"], hex(&spki), "{size}");
             assert!(facts["public-key"].starts_with(start), "{size}");
             assert_eq!((&*facts[name], &*facts["key-gen-mechanism"]), (size, mechanism.row().name));
-            assert_eq!(scene.attest(&public), Err(Error::KeyNotAttestable));
+            assert_eq!(fixture.attest(&public), Err(Error::KeyNotAttestable));
         }
     }
 }
 
 #[test]
 fn every_kind_of_secret_key_is_attested_with_the_check_value_of_its_material() {
-    let mut scene = Scene::at(3);
+    let mut fixture = Fixture::at(3);
     for key_type in KeyType::ALL.into_iter().filter(|it| it.is_secret()) {
         let mechanism = match key_type {
             KeyType::Aes => Mechanism::AesKeyGen,
@@ -155,11 +157,11 @@ fn every_kind_of_secret_key_is_attested_with_the_check_value_of_its_material() {
             _ => Mechanism::GenericSecretKeyGen,
         };
         let chosen = Attribute::new(AttributeType::CheckValue, [1, 2, 3, 4]);
-        let refused = scene.ask(generate(mechanism, secret(key_type, 24, &[]).with(chosen)));
+        let refused = fixture.ask(generate(mechanism, secret(key_type, 24, &[]).with(chosen)));
         expect_error(refused, Error::AttributeValueInvalid(AttributeType::CheckValue.number()));
 
-        let key = scene.make(generate(mechanism, secret(key_type, 24, &[])));
-        let material = scene.value(&key);
+        let key = fixture.make(generate(mechanism, secret(key_type, 24, &[])));
+        let material = fixture.value(&key);
         let value = material.expose();
         let expected = match key_type {
             KeyType::Aes => hex(&aes::Key::new(value).unwrap().encrypt_block(&[0; 16])),
@@ -169,35 +171,35 @@ fn every_kind_of_secret_key_is_attested_with_the_check_value_of_its_material() {
             _ => hex(digest::hash(Hash::Sha1, value).as_ref()),
         };
         // Earlier releases stored any check value that the caller gave a generic secret.
-        let mut header = scene.object(&key).header();
+        let mut header = fixture.object(&key).header();
         header.set(AttributeType::CheckValue, vec![1, 2, 3, 4]);
         let draft = Draft { header, material };
-        let stored = seal_token(&scene.hsm.applier.state, &scene.hsm.reader.keyring(), &draft);
+        let stored = seal_token(&fixture.hsm.applier.state, &fixture.hsm.reader.keyring(), &draft);
         let stored = Object::new(ObjectNumber(key.number), true, stored.unwrap().bytes).unwrap();
-        scene.hsm.applier.state.objects.insert(stored);
-        scene.hsm.applier.publish();
+        fixture.hsm.applier.state.objects.insert(stored);
+        fixture.hsm.applier.publish();
 
-        let facts = scene.attest(&key).unwrap();
+        let facts = fixture.attest(&key).unwrap();
         assert_eq!(facts["check-value"], expected.get(..6).unwrap(), "{key_type:?}");
         assert_eq!((&*facts["key-length-bytes"], &*facts["key-type"]), ("24", key_type.name()));
     }
     let short = generate(Mechanism::GenericSecretKeyGen, secret(KeyType::GenericSecret, 3, &[]));
-    let short = scene.make(short);
-    assert!(!scene.attest(&short).unwrap().contains_key("check-value"));
+    let short = fixture.make(short);
+    assert!(!fixture.attest(&short).unwrap().contains_key("check-value"));
 }
 
 #[test]
 fn only_keys_generated_at_random_and_their_copies_are_attested() {
     for level in [0, 2, 3] {
-        let mut scene = Scene::at(level);
+        let mut fixture = Fixture::at(level);
         let aes = |flags: &[AttributeType]| secret(KeyType::Aes, 32, flags);
         let usage = [AttributeType::Wrap, AttributeType::Unwrap, AttributeType::Derive];
-        let base = scene.make(generate(Mechanism::AesKeyGen, aes(&usage)));
+        let base = fixture.make(generate(Mechanism::AesKeyGen, aes(&usage)));
         let extractable = generate(Mechanism::AesKeyGen, aes(&[AttributeType::Extractable]));
-        let extractable = scene.make(extractable);
+        let extractable = fixture.make(extractable);
         let (wrap, key) = (by(Mechanism::AesKeyWrap, None), Some(extractable.clone()));
         let request = WrapKey { wrapping_key: Some(base.clone()), mechanism: wrap.clone(), key };
-        let Answer::Data(wrapped) = scene.ask(Ask::WrapKey(request)) else { panic!() };
+        let Answer::Data(wrapped) = fixture.ask(Ask::WrapKey(request)) else { panic!() };
         let (hash, template) = (casemate_protocol::Hash::Sha256.number(), Some(aes(&[])));
         let password = b"known".to_vec();
         let pbkdf2 = Parameter::Pbkdf2(Pbkdf2 { hash, salt: vec![1; 16], iterations: 1, password });
@@ -228,22 +230,22 @@ fn only_keys_generated_at_random_and_their_copies_are_attested() {
             }),
             copy(&extractable),
         ] {
-            let key = scene.make(ask);
-            for key in [scene.make(copy(&key)), key] {
-                assert_eq!(scene.attest(&key), Err(Error::KeyNotAttestable));
+            let key = fixture.make(ask);
+            for key in [fixture.make(copy(&key)), key] {
+                assert_eq!(fixture.attest(&key), Err(Error::KeyNotAttestable));
             }
         }
-        let copy = scene.make(copy(&base));
-        let [original, copy] = [base, copy].map(|key| scene.attest(&key).unwrap());
+        let copy = fixture.make(copy(&base));
+        let [original, copy] = [base, copy].map(|key| fixture.attest(&key).unwrap());
         assert_eq!(original["check-value"], copy["check-value"]);
     }
 }
 
 #[test]
 fn an_attestation_names_the_users_and_restrictions_of_its_key() {
-    let mut scene = Scene::at(3);
+    let mut fixture = Fixture::at(3);
     for user in ["bob", "carol"] {
-        scene.hsm.create_user(user, Role::CryptoUser);
+        fixture.hsm.create_user(user, Role::CryptoUser);
     }
     let mechanisms = Mechanism::AesCmac.number().to_be_bytes();
     let template = secret(KeyType::Aes, 16, &[])
@@ -253,8 +255,8 @@ fn an_attestation_names_the_users_and_restrictions_of_its_key() {
         .with(Attribute::number(AttributeType::UseQuorum, 2))
         .with(Attribute::new(AttributeType::EndDate, "20400101"))
         .with(Attribute::new(AttributeType::AllowedMechanisms, mechanisms));
-    let key = scene.make(generate(Mechanism::AesKeyGen, template));
-    let facts = scene.attest(&key).unwrap();
+    let key = fixture.make(generate(Mechanism::AesKeyGen, template));
+    let facts = fixture.attest(&key).unwrap();
     for (name, value) in [
         ("label", r"a\nsign: false\xff\\xff"),
         ("sign", "true"),
@@ -267,6 +269,6 @@ fn an_attestation_names_the_users_and_restrictions_of_its_key() {
     ] {
         assert_eq!(facts[name], value);
     }
-    scene.user = scene.hsm.log_in("carol", Role::CryptoUser);
-    assert_eq!(scene.attest(&key), Err(Error::KeyHandleInvalid));
+    fixture.user = fixture.hsm.log_in("carol", Role::CryptoUser);
+    assert_eq!(fixture.attest(&key), Err(Error::KeyHandleInvalid));
 }

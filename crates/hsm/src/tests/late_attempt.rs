@@ -1,5 +1,5 @@
-//! A change that hangs at an HSM which is cut off, while its client asks another one: it was refused there, so it must not take effect when it
-//! comes into the log after all.
+//! A write is stuck on a partitioned HSM while its client retries on another. If the retry is rejected, the first
+//! attempt must not take effect when it reaches the log later.
 
 use casemate_protocol::messages::{Answer, Ask, CreateUser, Empty, NamedUser};
 use casemate_protocol::{Error, Role};
@@ -14,15 +14,14 @@ fn create() -> Ask {
     Ask::CreateUser(CreateUser { user, role, password: PASSWORD.to_owned() })
 }
 
-/// Returns whether there is the user.
-fn is_there(hsm: &mut Hsm, admin: &mut Connection) -> bool {
+fn user_exists(hsm: &mut Hsm, admin: &mut Connection) -> bool {
     let answer = admin.ask(hsm, Ask::ListUsers(Empty {}));
     let Answer::Users(users) = answer else { panic!("{}", describe(&answer)) };
     users.users.iter().any(|user| user.user == "eve")
 }
 
-/// Returns the answer to the second attempt, and whether the first one makes the user when it comes after its end.
-fn refused_and_made(level: u32) -> (Answer, bool) {
+/// Returns the retry's answer, and whether the delayed first attempt then creates the user.
+fn retry_then_first_attempt(level: u32) -> (Answer, bool) {
     let mut hsm = Hsm::active();
     hsm.applier.state.level = level;
     hsm.applier.publish();
@@ -35,29 +34,29 @@ fn refused_and_made(level: u32) -> (Answer, bool) {
     };
     let (user, role) = ("eve".to_owned(), Role::CryptoUser.number());
     other.ask(&mut hsm, Ask::DeleteUser(NamedUser { user, role }));
-    assert!(!is_there(&mut hsm, &mut other));
+    assert!(!user_exists(&mut hsm, &mut other));
     hsm.commit(late.entry);
-    (refused.reply.answer.unwrap(), is_there(&mut hsm, &mut other))
+    (refused.reply.answer.unwrap(), user_exists(&mut hsm, &mut other))
 }
 
 #[test]
-fn what_was_refused_takes_no_effect_later() {
-    let (refused, made) = refused_and_made(NEWEST);
+fn rejected_write_does_not_take_effect_later() {
+    let (refused, created) = retry_then_first_attempt(NEWEST);
     expect_error(refused, Error::UserExists);
-    assert!(!made, "a user that was deleted came back");
-    // The control: the first version writes no refusal down.
-    let (refused, made) = refused_and_made(0);
+    assert!(!created, "a user that was deleted came back");
+    // Control: level 0 does not replicate the rejection.
+    let (refused, created) = retry_then_first_attempt(0);
     expect_error(refused, Error::UserExists);
-    assert!(made);
+    assert!(created);
 }
 
-/// The first attempt was the one that made the user.
+/// If the first attempt commits before the rejection, the retry reports its success.
 #[test]
-fn what_took_effect_after_all_is_not_refused() {
+fn retry_succeeds_if_the_first_attempt_committed() {
     let mut hsm = Hsm::active();
     let admin = hsm.log_in("admin", Role::Admin);
     let Begun::Proposed(first) = admin.begin_as(&hsm, SEQUENCE, create()) else { panic!() };
-    // This HSM refuses by something else that is gone when the refusal comes into the log.
+    // The retry is rejected for a reason that no longer holds when the rejection is committed.
     let mut other = hsm.log_in("admin", Role::Admin);
     other.ask(&mut hsm, create());
     let Begun::Proposed(refusal) = admin.begin_again(&hsm, SEQUENCE, create()) else { panic!() };
@@ -66,5 +65,5 @@ fn what_took_effect_after_all_is_not_refused() {
     hsm.commit(first.entry);
     let answer = hsm.commit_proposal(refusal).reply.answer.unwrap();
     assert!(matches!(answer, Answer::User(_)), "{}", describe(&answer));
-    assert!(is_there(&mut hsm, &mut other));
+    assert!(user_exists(&mut hsm, &mut other));
 }

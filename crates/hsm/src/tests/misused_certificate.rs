@@ -1,7 +1,7 @@
-//! Certificates that the customer's CA issued for something else: they do not speak for him.
+//! Certificates that the customer's CA issued for other purposes must not authorize anything.
 //!
-//! Attack: every HSM has the cluster's key, also one that was taken out, and the customer's CA certified it. Or somebody has a certificate
-//! of the same CA for a web server, or for his mail.
+//! Every HSM, including a removed one, has the cluster key, which that CA certified. Others may hold its certificates
+//! for a web server or for email.
 
 use casemate_crypto::{Hash, ec, hybrid};
 use casemate_protocol::messages::{
@@ -18,7 +18,7 @@ struct Signer {
 }
 
 impl Signer {
-    /// One with a certificate by the customer's CA.
+    /// A signer with a certificate from the customer's CA.
     fn issued(hsm: &Hsm, name: &str, purposes: &[ExtendedKeyUsagePurpose]) -> Self {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
@@ -29,7 +29,7 @@ impl Signer {
         Self { key: ec::PrivateKey::from_pkcs8(&key.serialize_der()).unwrap(), certificate }
     }
 
-    /// What an HSM has that was taken out.
+    /// The cluster's own key and certificate, which a removed HSM keeps.
     fn of_the_cluster(hsm: &Hsm) -> Self {
         let state = hsm.reader.state();
         let key = state.cluster.as_ref().unwrap().open_key(&hsm.reader.keyring()).unwrap();
@@ -41,9 +41,9 @@ impl Signer {
         self.key.sign_der(Hash::Sha256, statement).unwrap()
     }
 
-    /// Lets a new HSM in.
+    /// Tries to admit a new HSM.
     fn admit(&self, hsm: &mut Hsm) -> Answer {
-        let request = hsm.newcomer(9).request().unwrap();
+        let request = hsm.new_joiner(9).request().unwrap();
         let ends = hsm.now.seconds() + 60;
         let statement = statements::admission(hsm.cluster(), hsm.incarnation(), &request, ends);
         let (signature, certificate) = (self.sign(&statement), self.certificate.clone());
@@ -51,7 +51,7 @@ impl Signer {
         hsm.log_in("admin", Role::Admin).ask(hsm, Ask::AddHsm(admission))
     }
 
-    /// Names itself as the one who can open backups.
+    /// Tries to become the backup recipient.
     fn name_recipient(&self, hsm: &mut Hsm) -> Answer {
         let key = hybrid::PrivateKey::generate().unwrap().public_key().to_vec();
         let recipients = vec![Recipient { name: "me".to_owned(), key }];
@@ -73,7 +73,7 @@ impl Signer {
     }
 }
 
-/// Everybody with a certificate by the customer's CA who is not the customer.
+/// Holders of the CA's certificates who are not the customer.
 fn others(hsm: &Hsm) -> [Signer; 4] {
     [
         Signer::of_the_cluster(hsm),
@@ -84,19 +84,19 @@ fn others(hsm: &Hsm) -> [Signer; 4] {
 }
 
 #[test]
-fn whoever_else_has_a_certificate_of_the_same_ca_does_not_speak_for_the_customer() {
+fn certificate_for_another_purpose_cannot_authorize_for_the_customer() {
     let mut hsm = Hsm::active();
     for signer in others(&hsm) {
         expect_error(signer.admit(&mut hsm), Error::AdmissionRefused);
         expect_error(signer.name_recipient(&mut hsm), Error::WordRefused);
     }
-    // The controls.
+    // Controls.
     let any = [ExtendedKeyUsagePurpose::Any, ExtendedKeyUsagePurpose::ClientAuth];
     for signer in [Signer::issued(&hsm, "for HSMs", &[]), Signer::issued(&hsm, "for all", &any)] {
         expect_done(signer.admit(&mut hsm));
         expect_done(signer.name_recipient(&mut hsm));
     }
-    // HSMs of the version before let in by it, and all must decide alike.
+    // At level 0 the cluster certificate is accepted, because older HSMs accept it and all must decide alike.
     let cluster = Signer::of_the_cluster(&hsm);
     hsm.applier.state.level = 0;
     hsm.applier.publish();
@@ -104,7 +104,7 @@ fn whoever_else_has_a_certificate_of_the_same_ca_does_not_speak_for_the_customer
 }
 
 #[test]
-fn nor_does_he_become_the_first_admin() {
+fn certificate_for_another_purpose_cannot_activate_a_cluster() {
     let mut hsm = Hsm::new();
     hsm.initialize();
     for signer in others(&hsm) {

@@ -1,12 +1,12 @@
-//! Attackers as tests: whoever holds a stale state, the log, a sealed thing, a request or a guess.
+//! Adversarial tests: attackers who hold a stale state, the log, a sealed blob, a recorded request or a password guess.
 //!
-//! Each file is one attacker. They live inside the crate because they forge what only the module can make: a command that a
-//! stale module sealed, a blob of another home. Each has a control: the same thing done rightly works, or the check
-//! taken out is noticed.
+//! Each file covers one attacker or feature. The tests are inside the crate because they forge what only an HSM can
+//! produce, such as a sealed command. Attacks have a control: the legitimate version succeeds, or removing the check is
+//! detected.
 #![expect(
     clippy::arithmetic_side_effects,
     clippy::wildcard_enum_match_arm,
-    reason = "a test may panic, and refuses all that it does not expect"
+    reason = "a test may panic, and fails on any unexpected variant"
 )]
 
 use casemate_crypto::Secret;
@@ -22,7 +22,7 @@ use crate::apply::Applier;
 use crate::commands::author::Author;
 use crate::commands::objects::Sealed;
 use crate::commands::{Change, Command};
-use crate::entropy::{SystemEntropy, Time, draw};
+use crate::entropy::{SystemEntropy, Time, random_bytes};
 use crate::handlers::objects::access::seal_token;
 use crate::runtime::identity::ThisHsm;
 use crate::runtime::shared::Shared;
@@ -37,25 +37,25 @@ use crate::state::{State, features};
 
 mod audit_retention;
 mod certificate_renewal;
-mod false_entry;
+mod confused_deputy;
+mod forged_usage;
 mod forger;
+mod gcm_limit;
 mod guesser;
-mod homes;
 mod key_attestation;
-mod lagging_module;
+mod lagging_hsm;
 mod late_attempt;
-mod lost_answer;
+mod lost_reply;
+mod malicious_member;
 mod misused_certificate;
-mod newcomer;
 mod older_version;
 mod quorum_levels;
+mod removed_hsm;
 mod replayer;
 mod stale_author;
 mod stale_target;
 mod swapped_key;
-mod taken_out;
 mod witness;
-mod worn_key;
 
 #[path = "../../tests/module/one_hsm.rs"]
 #[expect(dead_code, reason = "other tests use the rest of it")]
@@ -70,7 +70,7 @@ const CAROL: UserId = UserId::from_bytes([5; 16]);
 const NOW: Time = Time(1_800_000_000_000);
 
 fn random<const N: usize>() -> [u8; N] {
-    draw(&SystemEntropy)
+    random_bytes(&SystemEntropy)
 }
 
 fn this_hsm() -> ThisHsm {
@@ -104,7 +104,7 @@ fn user(id: UserId, name: &str, role: Role) -> User {
     User { id, name, role, epoch, verifier, locked: false, guesses }
 }
 
-/// The one log-in of a user, as a module knew it at first.
+/// Returns a user's login at the first epoch.
 fn author(user: UserId) -> Author {
     let role = if [ADMIN, SECOND_ADMIN].contains(&user) { Role::Admin } else { Role::CryptoUser };
     Author { user, role, epoch: Epoch(1), log_in: LogInId::from_bytes(*user.as_bytes()) }
@@ -116,7 +116,7 @@ fn command(author: Option<Author>, change: Change) -> Command {
     Command { id, proposer, time: NOW, author, request: None, change }
 }
 
-/// The header of a secret key that its owner may still change in every way.
+/// Returns the header of a secret key without any restriction.
 fn key_of(owner: UserId) -> Header {
     let mut header = Header {
         id: ObjectId::from_bytes(random()),
@@ -144,7 +144,7 @@ fn key_of(owner: UserId) -> Header {
     header
 }
 
-/// A state with users and keys, and the module that applies commands to it.
+/// An applier whose state is set up directly, with five users.
 struct Bench {
     applier: Applier,
     index: u64,
@@ -172,7 +172,7 @@ impl Bench {
         seal_token(&self.applier.state, &self.applier.shared.keyring(), &draft).unwrap()
     }
 
-    /// Puts an object into the state, past every check.
+    /// Inserts an object, bypassing all checks.
     fn put(&mut self, header: Header) -> ObjectNumber {
         let number = self.applier.state.objects.next_number();
         self.put_at(number, header);
@@ -184,7 +184,7 @@ impl Bench {
         self.applier.state.objects.insert(Object::new(number, sealed, bytes).unwrap());
     }
 
-    /// Changes a user, past every check.
+    /// Modifies a user, bypassing all checks.
     fn change_user(&mut self, id: UserId, change: impl FnOnce(&mut User)) {
         let mut user = User::clone(self.applier.state.users.get(id).unwrap());
         self.applier.state.users.remove(&user);
@@ -210,19 +210,21 @@ impl Bench {
         }
     }
 
-    /// The hash of the state without what every entry moves: index, head, time, the key that sealed it, the replies that are remembered, and the audit logs.
-    fn essence(&self) -> Vec<u8> {
-        Self::essence_of(&self.applier)
+    /// The state hash without what even a rejected command changes: index, head, time, minimum key version, remembered
+    /// replies and audit logs.
+    fn effective_hash(&self) -> Vec<u8> {
+        Self::effective_hash_of(&self.applier)
     }
 
-    fn essence_of(applier: &Applier) -> Vec<u8> {
+    fn effective_hash_of(applier: &Applier) -> Vec<u8> {
         let mut state = applier.state.clone();
-        let still = State::default();
-        (state.index, state.head, state.time) = (still.index, still.head, still.time);
+        let empty = State::default();
+        (state.index, state.head, state.time) = (empty.index, empty.head, empty.time);
         (state.window, state.internal_commands, state.audit) =
-            (still.window, still.internal_commands, still.audit);
-        (state.masking.seals, state.key_use_log) = (still.masking.seals, still.key_use_log);
-        state.login_log = still.login_log;
+            (empty.window, empty.internal_commands, empty.audit);
+        (state.masking.min_command_version, state.key_use_log) =
+            (empty.masking.min_command_version, empty.key_use_log);
+        state.login_log = empty.login_log;
         state.hash(&applier.shared.keyring())
     }
 }

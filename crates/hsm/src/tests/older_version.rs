@@ -1,4 +1,5 @@
-//! An HSM of the version before this one: it must neither be lost to a change that it cannot read, nor hold back the others for ever.
+//! Mixed versions: an older HSM must never receive a format that it cannot read, and must not hold back the feature
+//! level after its upgrade.
 
 use casemate_protocol::canonical::Writer;
 use casemate_protocol::identity::ObjectNumber;
@@ -18,7 +19,7 @@ use crate::runtime::identity::ThisHsm;
 use crate::sealing::purpose::Purpose;
 use crate::state::features::NEWEST;
 
-/// A cluster that the first version made.
+/// A cluster at level 0, as the first release created it.
 fn old_cluster() -> Hsm {
     let mut hsm = Hsm::active();
     hsm.applier.state.level = 0;
@@ -27,7 +28,7 @@ fn old_cluster() -> Hsm {
 }
 
 fn joiner(hsm: &Hsm, number: u8, version: &str) -> Joiner {
-    let like = hsm.newcomer(number).request().unwrap();
+    let like = hsm.new_joiner(number).request().unwrap();
     let this = ThisHsm {
         address: like.address,
         peer_address: like.peer_address,
@@ -37,17 +38,17 @@ fn joiner(hsm: &Hsm, number: u8, version: &str) -> Joiner {
     Joiner::new(this).unwrap()
 }
 
-/// A module that the first version made: its id has nothing to do with its keys.
+/// A joining HSM of the first release, whose id is not derived from its keys.
 fn old_joiner(hsm: &Hsm, number: u8) -> Joiner {
     let new = joiner(hsm, number, "0.1.0");
     let mut stored = new.export().expose().to_vec();
     let place = stored.windows(10).position(|bytes| bytes == new.id().as_bytes()).unwrap();
     stored[place..place + 10].copy_from_slice(&[number; 10]);
-    let said = new.request().unwrap();
+    let descriptor = new.request().unwrap();
     let this = ThisHsm {
-        address: said.address,
-        peer_address: said.peer_address,
-        version: said.version,
+        address: descriptor.address,
+        peer_address: descriptor.peer_address,
+        version: descriptor.version,
         ..hsm.reader.this().clone()
     };
     Joiner::import(&stored, this).unwrap()
@@ -107,9 +108,9 @@ fn quorums_and_sharing_need_level_2() {
     }
 }
 
-/// An HSM of that version would not know that the log-in goes on.
+/// An HSM of the first release would not know that the login survives.
 #[test]
-fn below_the_level_a_changed_password_ends_the_log_in_that_changed_it() {
+fn at_level_0_a_password_change_ends_its_own_login() {
     let mut hsm = old_cluster();
     let mut own = hsm.log_in("app", Role::CryptoUser);
     let change = ChangePassword {
@@ -125,29 +126,29 @@ fn below_the_level_a_changed_password_ends_the_log_in_that_changed_it() {
 }
 
 #[test]
-fn the_level_waits_until_every_hsm_has_said_that_it_knows_it() {
+fn level_is_raised_only_when_every_hsm_reports_support() {
     let mut hsm = old_cluster();
     let old = old_joiner(&hsm, 2);
-    hsm.let_in(&old);
+    hsm.admit_and_start(&old);
     let found = status(&mut hsm);
     assert_eq!((found.feature_level, found.possible_feature_level), (0, 0));
     expect_error(raise(&mut hsm), Error::HsmTooOld);
-    // It runs the new version now, and says so by itself.
+    // It is upgraded, and reports its new version.
     let this = ThisHsm { id: old.id(), ..hsm.reader.this().clone() };
     let new = Joiner::import(old.export().expose(), this).unwrap();
     let mut upgraded = hsm.second(&new);
-    // Its log begins as those of this version do.
+    // The log starts with a current cluster's first entry, so copy the level 0 state instead.
     upgraded.applier.state = hsm.applier.state.clone();
     upgraded.applier.publish();
-    let said = upgraded.reader.update(upgraded.now).unwrap().unwrap();
-    hsm.commit(said.entry);
+    let descriptor = upgraded.reader.update(upgraded.now).unwrap().unwrap();
+    hsm.commit(descriptor.entry);
     assert_eq!(status(&mut hsm).possible_feature_level, NEWEST);
     let mut user = hsm.log_in("app", Role::CryptoUser);
     expect_error(user.ask(&mut hsm, Ask::RaiseFeatureLevel(Empty {})), Error::RoleRefused);
     expect_done(raise(&mut hsm));
     expect_done(raise(&mut hsm));
     assert_eq!(status(&mut hsm).feature_level, NEWEST);
-    // From now on an HSM must know it.
+    // From now on a joining HSM must support the level.
     let late = old_joiner(&hsm, 3);
     let upgraded = Joiner::import(late.export().expose(), hsm.reader.this().clone()).unwrap();
     for (late, error) in [(late, Error::HsmTooOld), (upgraded, Error::JoinInvalid)] {
@@ -159,9 +160,9 @@ fn the_level_waits_until_every_hsm_has_said_that_it_knows_it() {
     }
 }
 
-/// It stops there, and says why: to go on would be to lose the change.
+/// The HSM must halt and say why: continuing would lose the write.
 #[test]
-fn a_change_of_a_newer_version_is_known_as_such() {
+fn command_of_a_newer_version_is_reported_as_such() {
     let mut hsm = Hsm::active();
     let newer = Writer::new("casemate/command/v99").u64(7).finish();
     let entry = hsm.reader.keyring().seal(Purpose::Log, &[1; 16], &newer);
@@ -170,32 +171,36 @@ fn a_change_of_a_newer_version_is_known_as_such() {
     assert_eq!((hsm.applier.unreadable(), hsm.applier.met_newer()), (1, true));
 }
 
-/// Below the level a snapshot and the state's hash are what the first version makes of the same state.
+/// At level 0, snapshots and the state hash must match those of the first release.
 #[test]
-fn what_is_new_in_the_state_shows_from_the_level_on() {
+fn new_state_parts_appear_only_from_their_level() {
     let mut hsm = old_cluster();
     let two = joiner(&hsm, 2, env!("CARGO_PKG_VERSION"));
-    hsm.let_in(&two);
+    hsm.admit_and_start(&two);
     let remove = RemoveHsm { hsm: two.id().as_bytes().to_vec() };
     expect_done(ask(&mut hsm, Ask::RemoveHsm(remove)));
     assert!(!hsm.applier.state.masking.wanted);
     assert_eq!(hsm.restart(true).state_hash(), hsm.state_hash());
     expect_done(raise(&mut hsm));
-    // Nobody could ask for it before.
+    // The removal's rotation was not possible at level 0.
     assert!(hsm.applier.state.masking.wanted);
     let restarted = hsm.restart(true);
     assert_eq!(restarted.applier.state.level, NEWEST);
     assert!(restarted.applier.state.masking.wanted);
 }
 
-/// Returns the header as it lies in the state, and how long the whole is.
-fn lies(hsm: &Hsm, object: &ObjectReference) -> (Vec<u8>, usize) {
+/// Returns an object's stored header, and its total stored size.
+fn stored_form(hsm: &Hsm, object: &ObjectReference) -> (Vec<u8>, usize) {
     let object = hsm.applier.state.objects.get(ObjectNumber(object.number)).unwrap();
     (object.header_bytes().to_vec(), object.bytes().len())
 }
 
-/// Returns all attributes, and the secret ones of a private RSA key.
-fn everything(hsm: &mut Hsm, user: &mut Connection, object: &ObjectReference) -> Vec<Attributes> {
+/// Returns all non-secret attributes, and the secret ones of a private RSA key.
+fn all_attributes(
+    hsm: &mut Hsm,
+    user: &mut Connection,
+    object: &ObjectReference,
+) -> Vec<Attributes> {
     let secret = (0x123..=0x128).collect();
     let ask = |attributes| GetAttributes { object: Some(object.clone()), attributes };
     let answers = [vec![], secret].map(|some| user.ask(hsm, Ask::GetAttributes(ask(some))));
@@ -206,42 +211,43 @@ fn everything(hsm: &mut Hsm, user: &mut Connection, object: &ObjectReference) ->
     attributes.collect()
 }
 
-/// An HSM of that version reads longer headers, and whole keys. What is written down anew in fewer bytes is the same key.
+/// The first release reads only long headers and full PKCS#8 keys. Re-encoding a key in the short form does not change
+/// it.
 #[test]
-fn below_the_level_keys_lie_as_the_first_version_knows_them() {
+fn at_level_0_keys_are_stored_in_the_legacy_form() {
     let mut hsm = old_cluster();
     let mut user = hsm.log_in("app", Role::CryptoUser);
-    let shown = [(AttributeType::Sensitive, false), (AttributeType::Extractable, true)];
-    let shown = shown
+    let readable = [(AttributeType::Sensitive, false), (AttributeType::Extractable, true)];
+    let readable = readable
         .into_iter()
         .fold(token(), |template, (flag, value)| template.with(Attribute::flag(flag, value)));
     let ask = GenerateKeyPair {
         mechanism: by(Mechanism::RsaPkcsKeyPairGen),
         public: Some(token().with(Attribute::number(AttributeType::ModulusBits, 2_048))),
-        private: Some(shown),
+        private: Some(readable),
     };
     let made = user.ask(&mut hsm, Ask::GenerateKeyPair(ask));
     let Answer::PairMade(pair) = made else { panic!("{}", describe(&made)) };
     for half in [pair.public, pair.private].map(|half| half.unwrap().object.unwrap()) {
-        let (old_header, old_bytes) = lies(&hsm, &half);
+        let (old_header, old_bytes) = stored_form(&hsm, &half);
         assert!(old_header.starts_with(&[0, 0, 0, 18]));
-        let before = everything(&mut hsm, &mut user, &half);
+        let before = all_attributes(&mut hsm, &mut user, &half);
         hsm.applier.state.level = NEWEST;
         hsm.applier.publish();
         let template = Some(Template::default().with(Attribute::new(AttributeType::Label, [])));
         let change = ObjectAndTemplate { object: Some(half.clone()), template };
         expect_done(user.ask(&mut hsm, Ask::SetAttributes(change)));
-        let (header, bytes) = lies(&hsm, &half);
+        let (header, bytes) = stored_form(&hsm, &half);
         assert!(!header.starts_with(&[0]) && bytes < old_bytes);
-        assert!(everything(&mut hsm, &mut user, &half) == before);
+        assert!(all_attributes(&mut hsm, &mut user, &half) == before);
         hsm.applier.state.level = 0;
         hsm.applier.publish();
     }
 }
 
-/// A count that all share is none yet: each HSM locks by its own, and not the last admin.
+/// Without a replicated count, each HSM locks by its local one, and never the last admin.
 #[test]
-fn below_the_level_each_hsm_counts_wrong_passwords_for_itself() {
+fn at_level_0_each_hsm_counts_failed_logins_locally() {
     let mut hsm = old_cluster();
     let mut guess = |user: &str, role: Role| {
         let mut connection = hsm.connect();
@@ -263,27 +269,28 @@ fn below_the_level_each_hsm_counts_wrong_passwords_for_itself() {
     assert_eq!(hsm.restart(true).state_hash(), hsm.state_hash());
 }
 
-/// Below the level an admin alone says which machines come in. That ends with it, also for what an HSM proposed before and comes later.
+/// At level 0 an admin alone can set the join policy. Raising the level reverts it, and rejects such a change that is
+/// still in flight.
 #[test]
-fn a_policy_that_no_customer_signed_ends_when_the_level_is_raised() {
+fn unsigned_join_policy_is_reverted_when_the_level_is_raised() {
     let mut hsm = old_cluster();
     let register = Register { index: 0, value: vec![1; 32] };
     let good = vec![Registers { registers: vec![register] }];
     let measurements = Some(Measurements { authority: hsm.ca.der().to_vec(), good });
     let join_policy = Some(JoinPolicy::Attested as u32);
-    let alone = ChangeSettings { join_policy, measurements, ..ChangeSettings::default() };
+    let unsigned = ChangeSettings { join_policy, measurements, ..ChangeSettings::default() };
     let policy = |hsm: &Hsm| hsm.applier.state.settings().join_policy;
-    let set = ask(&mut hsm, Ask::ChangeSettings(alone.clone()));
+    let set = ask(&mut hsm, Ask::ChangeSettings(unsigned.clone()));
     assert!(matches!(set, Answer::Settings(_)), "{}", describe(&set));
     assert_eq!(policy(&hsm), JoinPolicy::Attested);
     let mut admin = hsm.log_in("admin", Role::Admin);
-    let Begun::Proposed(late) = admin.begin(&hsm, Ask::ChangeSettings(alone.clone())) else {
-        panic!("it was refused")
+    let Begun::Proposed(late) = admin.begin(&hsm, Ask::ChangeSettings(unsigned.clone())) else {
+        panic!("the change was not proposed")
     };
     expect_done(raise(&mut hsm));
     assert_eq!(policy(&hsm), JoinPolicy::Approved);
     expect_error(hsm.commit_proposal(late).reply.answer.unwrap(), Error::WordRefused);
-    let signed = hsm.signed_policy(alone);
+    let signed = hsm.signed_policy(unsigned);
     assert!(matches!(ask(&mut hsm, signed), Answer::Settings(_)));
     assert_eq!(policy(&hsm), JoinPolicy::Attested);
 }
@@ -292,12 +299,12 @@ fn a_policy_that_no_customer_signed_ends_when_the_level_is_raised() {
 fn levels_are_raised_step_by_step_and_a_witness_holds_none_back() {
     let mut hsm = old_cluster();
     let second = joiner(&hsm, 2, "0.2.0");
-    hsm.let_in(&second);
+    hsm.admit_and_start(&second);
     expect_done(raise(&mut hsm));
     assert_eq!(hsm.restart(true).applier.state.level, 1);
     expect_error(raise(&mut hsm), Error::HsmTooOld);
 
-    let this = ThisHsm { version: "0.2.0".to_owned(), ..hsm.newcomer_at(3) };
+    let this = ThisHsm { version: "0.2.0".to_owned(), ..hsm.hsm_numbered(3) };
     let witness = hsm.admission(&Witness::new().unwrap().request(&this).unwrap(), 60);
     expect_done(ask(&mut hsm, Ask::AddHsm(witness)));
     expect_done(ask(&mut hsm, Ask::RemoveHsm(RemoveHsm { hsm: second.id().as_bytes().to_vec() })));

@@ -1,4 +1,4 @@
-//! Whoever saw a request, a ticket or a token of an index sends it again, or another in its name.
+//! An eavesdropper replays or imitates a request, a ticket proof or an index token.
 
 use casemate_crypto::{Hash, hmac};
 use casemate_protocol::limits::RETRY_WINDOW_REPLIES;
@@ -26,18 +26,18 @@ fn create(user: &str) -> Ask {
     Ask::CreateUser(CreateUser { user, role: Role::CryptoUser.number(), password })
 }
 
-/// Mallory, who saw the number of Alice's request and her client's instance: he neither gets her reply nor takes it from her.
+/// Mallory knows Alice's client instance and sequence number, but can neither read her reply nor block her request.
 #[test]
-fn the_number_of_anothers_request_is_worth_nothing() {
+fn another_users_request_id_is_useless() {
     let mut hsm = Hsm::active();
     hsm.create_user("mallory", Role::Admin);
     let mut alice = log_in(&mut hsm, "admin", 7);
     let mut mallory = log_in(&mut hsm, "mallory", 7);
-    // He was there first.
+    // Mallory uses the number first.
     assert!(matches!(mallory.ask_as(&mut hsm, 500, create("his")), Answer::User(_)));
     let hers = alice.ask_as(&mut hsm, 500, create("fresh"));
     assert!(matches!(&hers, Answer::User(user) if user.user == "fresh"), "{}", describe(&hers));
-    // He comes second, with her very words.
+    // Mallory repeats Alice's exact request.
     expect_error(mallory.ask_as(&mut hsm, 501, create("fresh")), Error::UserExists);
     expect_error(mallory.ask_as(&mut hsm, 500, create("fresh")), Error::RequestIdReused);
     let again = alice.ask_as(&mut hsm, 500, create("fresh"));
@@ -45,7 +45,7 @@ fn the_number_of_anothers_request_is_worth_nothing() {
 }
 
 #[test]
-fn the_same_number_with_another_body_is_refused() {
+fn request_id_with_another_body_is_rejected() {
     let mut hsm = Hsm::active();
     let mut admin = log_in(&mut hsm, "admin", 7);
     assert!(matches!(admin.ask_as(&mut hsm, 9, create("one")), Answer::User(_)));
@@ -55,7 +55,7 @@ fn the_same_number_with_another_body_is_refused() {
 }
 
 #[test]
-fn what_the_window_forgot_is_never_applied_again() {
+fn request_evicted_from_the_retry_window_is_not_applied_again() {
     let mut hsm = Hsm::active();
     let mut admin = log_in(&mut hsm, "admin", 7);
     let first = 10;
@@ -70,12 +70,12 @@ fn what_the_window_forgot_is_never_applied_again() {
         let role = Role::CryptoUser.number();
         Ask::ChangePassword(ChangePassword { user, role, password, ..ChangePassword::default() })
     };
-    // Forgotten by count.
+    // Evicted by the per-client limit.
     for sequence in first + 2..first + 3 + RETRY_WINDOW_REPLIES as u64 {
         assert!(matches!(admin.ask_as(&mut hsm, sequence, change()), Answer::User(_)));
     }
     expect_error(admin.ask_as(&mut hsm, first, create("one")), Error::RequestTooOld);
-    // Forgotten by time, also by a module that only has a snapshot.
+    // Evicted by age, also on an HSM that restarts from a snapshot.
     let mut other = log_in(&mut hsm, "admin", 8);
     assert!(matches!(other.ask_as(&mut hsm, first, create("two")), Answer::User(_)));
     assert!(matches!(other.ask_as(&mut hsm, first + 1, delete("two")), Answer::User(_)));
@@ -89,9 +89,9 @@ fn what_the_window_forgot_is_never_applied_again() {
     }
 }
 
-/// The proof of a ticket is for one connection and one nonce: recorded, it is worth nothing on another.
+/// A ticket's proof is bound to one connection and nonce.
 #[test]
-fn a_recorded_proof_of_a_ticket_is_worth_nothing_elsewhere() {
+fn recorded_ticket_proof_fails_on_another_connection() {
     let mut hsm = Hsm::active();
     let mut owner = hsm.connect();
     let (user, password) = ("app".to_owned(), PASSWORD.to_owned());
@@ -108,16 +108,16 @@ fn a_recorded_proof_of_a_ticket_is_worth_nothing_elsewhere() {
     expect_error(answer, Error::TicketInvalid);
     let other_nonce = UseTicket { nonce: vec![6; 32], ..recorded };
     expect_error(second.ask(&mut hsm, Ask::UseTicket(other_nonce)), Error::TicketInvalid);
-    // With the secret, but from a machine with another client certificate than the log-in had.
+    // With the secret, but with a client certificate that the login did not use.
     thief.caller.certificate = Some([1; 32]);
     let answer = thief.use_ticket(&mut hsm, &granted.ticket, &granted.secret);
     expect_error(answer, Error::TicketInvalid);
-    // Over, and on a module whose clock is an hour behind it still ends with its user's epoch.
+    // With the secret, after the ticket has expired.
     thief.caller.certificate = None;
     hsm.now = hsm.now.after_ms(limits::TICKET_MS + limits::CLOCK_TOLERANCE_MS);
     let answer = thief.use_ticket(&mut hsm, &granted.ticket, &granted.secret);
     expect_error(answer, Error::TicketInvalid);
-    // Of another cluster.
+    // On another cluster.
     let mut elsewhere = Hsm::active();
     let answer = elsewhere.connect().use_ticket(&mut elsewhere, &granted.ticket, &granted.secret);
     expect_error(answer, Error::TicketInvalid);
@@ -132,28 +132,24 @@ fn ping(hsm: &Hsm, seen: &[u8]) -> Option<Error> {
             Some(Answer::Error(error)) => Some(error.into()),
             _ => None,
         },
-        // Nothing comes here in the meantime.
+        // No entry arrives during the wait.
         Outcome::WaitFor(wait) => match wait.late().reply.answer {
             Some(Answer::Error(error)) => Some(error.into()),
-            _ => panic!("it came too late"),
+            _ => panic!("a timed-out wait must be an error"),
         },
         _ => panic!("a ping is answered at once, or waits"),
     }
 }
 
-/// A token of an index that this cluster did not make parks nobody: it is ignored.
+/// A forged index token is ignored, so it cannot make a request wait.
 #[test]
-fn a_forged_index_makes_nobody_wait() {
+fn forged_index_token_is_ignored() {
     let mut hsm = Hsm::active();
     let mut behind = hsm.restart(true);
     hsm.create_user("later", Role::CryptoUser);
     let genuine = hsm.reader.index_token();
     assert_eq!(ping(&hsm, &genuine), None);
-    assert_eq!(
-        ping(&behind, &genuine),
-        Some(Error::IndexAhead(limits::INDEX_WAIT_MS)),
-        "the control"
-    );
+    assert_eq!(ping(&behind, &genuine), Some(Error::IndexAhead(limits::INDEX_WAIT_MS)), "control");
     for at in 0..genuine.len() {
         let mut forged = genuine.clone();
         forged[at] ^= 0x40;

@@ -1,6 +1,8 @@
-//! A module that is behind seals commands that were right when it looked: `apply` decides on the state at their index.
+//! A lagging HSM proposes commands that were authorized in its stale state. `apply` decides on the state at their
+//! index.
 //!
-//! Attack: `eve` is deleted, or logs out, or loses a right, on one HSM; another has not heard of it and goes on for her.
+//! A user is deleted, logs out or changes role through one HSM, while another has not applied that and keeps serving
+//! them.
 
 use casemate_protocol::identity::{Epoch, Generation, HsmId, ObjectId, UserId, UserName};
 use casemate_protocol::{AttributeType, Error, Role};
@@ -36,7 +38,7 @@ enum Kind {
     RemoveHsm,
 }
 
-/// A new kind of command does not compile here until it is decided which of [`Kind`] covers it.
+/// A new kind of command does not compile until it is mapped to the [`Kind`]s that test it.
 fn covered_by(change: &Change) -> &'static [Kind] {
     match change {
         Change::Lifecycle(
@@ -48,7 +50,9 @@ fn covered_by(change: &Change) -> &'static [Kind] {
         Change::User(UserChange::Password { .. }) => &[Kind::OwnPassword, Kind::OtherPassword],
         Change::User(UserChange::Delete { .. }) => &[Kind::DeleteUser],
         Change::User(
-            UserChange::Lock { .. } | UserChange::Guessed { .. } | UserChange::Known { .. },
+            UserChange::Lock { .. }
+            | UserChange::LoginFailed { .. }
+            | UserChange::LoginSucceeded { .. },
         ) => &[],
         Change::LogOut { .. } => &[Kind::LogOut],
         Change::Objects(ObjectCommand::Create(_)) => &[Kind::Create],
@@ -57,7 +61,7 @@ fn covered_by(change: &Change) -> &'static [Kind] {
         Change::Objects(ObjectCommand::Destroy { .. }) => &[Kind::Destroy],
         Change::Objects(ObjectCommand::SessionFloor { .. }) => &[Kind::SessionFloor],
         Change::Objects(ObjectCommand::KeepSessionFloors) => &[Kind::KeepSessionFloors],
-        // These need a cluster with a certificate: `newcomer.rs`, `lagging_module.rs` and the module's tests of backups.
+        // These need an initialized cluster. See `malicious_member.rs`, `lagging_hsm.rs` and the integration tests.
         Change::Member(MemberChange::Admit(_))
         | Change::Recipients(_)
         | Change::Certificate(_)
@@ -68,10 +72,10 @@ fn covered_by(change: &Change) -> &'static [Kind] {
         | Change::Zeroize
         | Change::Replica(_)
         | Change::Lifecycle(LifecycleChange::Settings(_) | LifecycleChange::Raise { .. }) => &[],
-        // On nobody's behalf.
+        // It has no author.
         Change::Member(MemberChange::Update(_)) => &[],
         Change::Member(MemberChange::Remove(_)) => &[Kind::RemoveHsm],
-        // `taken_out.rs`, `late_attempt.rs` and `false_entry.rs`.
+        // See `removed_hsm.rs`, `late_attempt.rs` and `forged_usage.rs`.
         Change::Masking(_) | Change::Refused(_) | Change::UsageCounters(_) => &[],
     }
 }
@@ -84,7 +88,7 @@ pub(super) fn next(header: &Header, change: impl FnOnce(&mut Header)) -> Header 
 }
 
 impl Bench {
-    /// What a module seals on behalf of a user of the right role, and the user.
+    /// Returns an author with the right role, and a valid change of this kind.
     fn proposed(&mut self, kind: Kind) -> (Author, Change) {
         let of_alice = key_of(ALICE);
         let number = self.put(of_alice.clone());
@@ -119,12 +123,12 @@ impl Bench {
                 objects(ObjectCommand::Replace { number, object })
             }
             Kind::Trust => {
-                let mut stays = of_alice;
-                stays.flags.set(AttributeType::Extractable, false);
-                stays.flags.set(AttributeType::Sensitive, true);
-                let number = self.put(stays.clone());
+                let mut protected = of_alice;
+                protected.flags.set(AttributeType::Extractable, false);
+                protected.flags.set(AttributeType::Sensitive, true);
+                let number = self.put(protected.clone());
                 let trusted = |key: &mut Header| key.flags.set(AttributeType::Trusted, true);
-                let object = self.sealed(next(&stays, trusted));
+                let object = self.sealed(next(&protected, trusted));
                 (author(ADMIN), Change::Objects(ObjectCommand::Replace { number, object }))
             }
             Kind::Destroy => objects(ObjectCommand::Destroy { number }),
@@ -149,14 +153,14 @@ impl Bench {
     }
 }
 
-/// What may have happened to the author before his command came to its index.
+/// What can happen to the author between proposal and `apply`.
 #[derive(Clone, Copy, Debug, strum::VariantArray)]
 enum Staleness {
     Deleted,
     PasswordChanged,
     OtherRole,
     LoggedOut,
-    DeletedAndMadeAgain,
+    Recreated,
 }
 
 impl Staleness {
@@ -169,7 +173,7 @@ impl Staleness {
                 user.role = if admin { Role::CryptoUser } else { Role::Admin };
             }),
             Self::LoggedOut => bench.applier.state.revoke(author.log_in, NOW.after_ms(1)),
-            Self::DeletedAndMadeAgain => {
+            Self::Recreated => {
                 let old = User::clone(bench.applier.state.users.get(author.user).unwrap());
                 bench.delete_user(author.user);
                 bench.applier.state.users.put(User { id: UserId::from_bytes(random()), ..old });
@@ -178,19 +182,19 @@ impl Staleness {
     }
 }
 
-/// Everything that a stale author could do, in words.
-fn what_stale_authors_can_do(believes_authors: bool) -> Vec<String> {
+/// Describes every command that a stale author gets applied.
+fn what_stale_authors_can_do(skips_author_checks: bool) -> Vec<String> {
     let mut done = Vec::new();
     for &kind in Kind::VARIANTS {
         for &staleness in Staleness::VARIANTS {
             let mut bench = Bench::new();
-            bench.applier.believes_authors = believes_authors;
+            bench.applier.skips_author_checks = skips_author_checks;
             let (author, change) = bench.proposed(kind);
             let entry = bench.seal(&command(Some(author), change));
             staleness.happen(&mut bench, &author);
-            let before = bench.essence();
+            let before = bench.effective_hash();
             let result = bench.apply(&entry);
-            if result != Err(Error::TicketInvalid) || bench.essence() != before {
+            if result != Err(Error::TicketInvalid) || bench.effective_hash() != before {
                 done.push(format!("{kind:?} by an author: {staleness:?}"));
             }
         }
@@ -199,14 +203,14 @@ fn what_stale_authors_can_do(believes_authors: bool) -> Vec<String> {
 }
 
 #[test]
-fn a_fresh_author_can_do_all_of_it() {
+fn current_author_can_run_every_command() {
     for &kind in Kind::VARIANTS {
         let mut bench = Bench::new();
         let (author, change) = bench.proposed(kind);
         let entry = bench.seal(&command(Some(author), change));
-        let before = bench.essence();
+        let before = bench.effective_hash();
         assert!(bench.apply(&entry).is_ok(), "{kind:?}");
-        assert_ne!(bench.essence(), before, "{kind:?}");
+        assert_ne!(bench.effective_hash(), before, "{kind:?}");
     }
 }
 
@@ -215,16 +219,16 @@ fn a_stale_author_can_do_nothing() {
     assert_eq!(what_stale_authors_can_do(false), Vec::<String>::new());
 }
 
-/// The control: with the check taken out of `apply`, the test above fails, for every kind of command.
+/// Control: without the check in `apply`, the test above fails for every kind of command.
 #[test]
-fn without_the_check_in_apply_stale_authors_can() {
+fn stale_authors_succeed_without_the_check_in_apply() {
     let done = what_stale_authors_can_do(true);
     for kind in Kind::VARIANTS {
         assert!(done.iter().any(|done| done.starts_with(&format!("{kind:?} "))), "{kind:?}");
     }
 }
 
-/// The author's role is looked up in the table again, whatever the module that sealed thought.
+/// `apply` consults the permission table again, whatever the proposer decided.
 #[test]
 fn an_author_of_the_wrong_role_can_do_nothing() {
     for &kind in Kind::VARIANTS {
@@ -234,13 +238,13 @@ fn an_author_of_the_wrong_role_can_do_nothing() {
         let by_bob = right.role == Role::Admin || kind == Kind::OwnPassword;
         let wrong = if by_bob { BOB } else { ADMIN };
         let entry = bench.seal(&command(Some(author(wrong)), change));
-        let before = bench.essence();
+        let before = bench.effective_hash();
         assert!(bench.apply(&entry).is_err(), "{kind:?}");
-        assert_eq!(bench.essence(), before, "{kind:?}");
+        assert_eq!(bench.effective_hash(), before, "{kind:?}");
         let (_, change) = bench.proposed(kind);
-        let before = bench.essence();
+        let before = bench.effective_hash();
         let entry = bench.seal(&command(None, change));
         assert!(bench.apply(&entry).is_err(), "{kind:?} by nobody");
-        assert_eq!(bench.essence(), before, "{kind:?} by nobody");
+        assert_eq!(bench.effective_hash(), before, "{kind:?} by nobody");
     }
 }

@@ -1,4 +1,5 @@
-//! A module that is behind seals commands about a key, a user or a cluster that is not what it was: `apply` looks again.
+//! A lagging HSM proposes commands about a key, user or cluster that has since changed. `apply` checks the target
+//! again.
 
 use casemate_protocol::identity::{
     CommandId, Epoch, Generation, LogInId, ObjectId, ObjectNumber, UserId, UserName,
@@ -26,7 +27,7 @@ use crate::state::login::source::{Prefix, Source};
 use crate::state::objects::object::Header;
 use crate::state::settings::Settings;
 
-/// One thing that a stale module believed of a target, and what `apply` says.
+/// A command based on a stale view of its target, and the error that `apply` must return.
 struct Case {
     name: &'static str,
     prepare: fn(&mut Bench) -> (Option<Author>, Change),
@@ -73,7 +74,7 @@ const OBJECT_CASES: &[Case] = &[
         error: Error::ObjectNotFound,
     },
     Case {
-        name: "the key is another's by now: destroy",
+        name: "the key has another owner: destroy",
         prepare: |bench| {
             let number = bench.put(key_of(BOB));
             (Some(author(ALICE)), Change::Objects(ObjectCommand::Destroy { number }))
@@ -81,7 +82,7 @@ const OBJECT_CASES: &[Case] = &[
         error: Error::ObjectNotFound,
     },
     Case {
-        name: "the key is only shared by now: destroy",
+        name: "the key is only shared with the author: destroy",
         prepare: |bench| {
             let number = bench.put(Header { shared_with: vec![ALICE], ..key_of(BOB) });
             (Some(author(ALICE)), Change::Objects(ObjectCommand::Destroy { number }))
@@ -89,7 +90,7 @@ const OBJECT_CASES: &[Case] = &[
         error: Error::NotOwner,
     },
     Case {
-        name: "the key must not be destroyed by now",
+        name: "the key is no longer destroyable",
         prepare: |bench| {
             let mut key = key_of(ALICE);
             key.flags.set(AttributeType::Destroyable, false);
@@ -99,7 +100,7 @@ const OBJECT_CASES: &[Case] = &[
         error: Error::ActionProhibited,
     },
     Case {
-        name: "the key is another's by now: change",
+        name: "the key has another owner: change",
         prepare: |bench| replace(bench, key_of(BOB), ALICE, |_| {}),
         error: Error::ObjectNotFound,
     },
@@ -130,7 +131,7 @@ const OBJECT_CASES: &[Case] = &[
         error: Error::AttributeReadOnly(AttributeType::Extractable as u64),
     },
     Case {
-        name: "the key must not be changed by now",
+        name: "the key is no longer modifiable",
         prepare: |bench| {
             let mut key = key_of(ALICE);
             key.flags.set(AttributeType::Modifiable, false);
@@ -149,21 +150,21 @@ const OBJECT_CASES: &[Case] = &[
         error: Error::Busy(0),
     },
     Case {
-        name: "the key would be another one",
+        name: "the key's id would change",
         prepare: |bench| {
             replace(bench, key_of(ALICE), ALICE, |key| key.id = ObjectId::from_bytes(random()))
         },
         error: Error::Busy(0),
     },
     Case {
-        name: "an owner would trust his key",
+        name: "an owner would trust their own key",
         prepare: |bench| {
             replace(bench, key_of(ALICE), ALICE, |key| key.flags.set(AttributeType::Trusted, true))
         },
         error: Error::AttributeReadOnly(AttributeType::Trusted as u64),
     },
     Case {
-        name: "an admin would trust a key that may leave",
+        name: "an admin would trust an extractable key",
         prepare: |bench| {
             replace(bench, key_of(ALICE), ADMIN, |key| key.flags.set(AttributeType::Trusted, true))
         },
@@ -187,7 +188,7 @@ const OBJECT_CASES: &[Case] = &[
         error: Error::RoleRefused,
     },
     Case {
-        name: "a new key that is no token object",
+        name: "a new key that is not a token object",
         prepare: |bench| create(bench, |key| key.flags.set(AttributeType::Token, false)),
         error: Error::RoleRefused,
     },
@@ -197,7 +198,7 @@ const OBJECT_CASES: &[Case] = &[
         error: Error::RoleRefused,
     },
     Case {
-        name: "a session key of another log-in",
+        name: "a session key of another login",
         prepare: |_| {
             let (log_in, object) = (author(BOB).log_in, ObjectId::from_bytes(random()));
             let change = ObjectCommand::SessionFloor { log_in, object, floor: Generation(9) };
@@ -209,7 +210,7 @@ const OBJECT_CASES: &[Case] = &[
 
 const USER_CASES: &[Case] = &[
     Case {
-        name: "the log-in of another",
+        name: "logout of another login",
         prepare: |_| {
             let log_in = LogInId::from_bytes([77; 16]);
             (Some(author(ALICE)), Change::LogOut { log_in, until: NOW })
@@ -235,7 +236,7 @@ const USER_CASES: &[Case] = &[
         error: Error::UserExists,
     },
     Case {
-        name: "a user of a role that nobody makes",
+        name: "a user of a role that cannot be created",
         prepare: |_| {
             let (id, name) = (UserId::from_bytes(random()), UserName::new("new").unwrap());
             let (role, verifier) = (Role::UnactivatedAdmin, verifier());
@@ -253,7 +254,7 @@ const USER_CASES: &[Case] = &[
         error: Error::UserNotFound,
     },
     Case {
-        name: "a crypto user's password of another",
+        name: "a crypto user sets another's password",
         prepare: |_| {
             let change = UserChange::Password { user: ADMIN, verifier: verifier(), from: None };
             (Some(author(ALICE)), Change::User(change))
@@ -269,7 +270,7 @@ const USER_CASES: &[Case] = &[
         error: Error::LastAdmin,
     },
     Case {
-        name: "the user owns a key by now",
+        name: "the user now owns a key",
         prepare: |bench| {
             bench.put(key_of(CAROL));
             (Some(author(ADMIN)), Change::User(UserChange::Delete { user: CAROL }))
@@ -285,7 +286,7 @@ const USER_CASES: &[Case] = &[
         error: Error::UserNotFound,
     },
     Case {
-        name: "somebody locks a user",
+        name: "a lock with an author",
         prepare: |_| {
             let change = UserChange::Lock { user: BOB, epoch: Epoch(1) };
             (Some(author(ADMIN)), Change::User(change))
@@ -293,11 +294,11 @@ const USER_CASES: &[Case] = &[
         error: Error::RoleRefused,
     },
     Case {
-        name: "somebody counts a wrong password",
+        name: "a failed login with an author",
         prepare: |_| {
             let (user, role) = (UserName::new("bob").unwrap(), Role::CryptoUser);
             let source = Source { user, role, prefix: Prefix::Certificate([1; 32]) };
-            let change = UserChange::Guessed { source, epoch: Epoch(1), mark: [1; 8] };
+            let change = UserChange::LoginFailed { source, epoch: Epoch(1), mark: [1; 8] };
             (Some(author(ADMIN)), Change::User(change))
         },
         error: Error::RoleRefused,
@@ -311,7 +312,7 @@ const USER_CASES: &[Case] = &[
         error: Error::Busy(0),
     },
     Case {
-        name: "the cluster is active by now: initialise",
+        name: "the cluster is already active: initialize",
         prepare: |bench| {
             cluster(bench, Lifecycle::Active);
             let (certificate, trust_anchor) = (vec![], vec![]);
@@ -321,7 +322,7 @@ const USER_CASES: &[Case] = &[
         error: Error::AlreadyInitialized,
     },
     Case {
-        name: "the cluster is active by now: activate",
+        name: "the cluster is already active: activate",
         prepare: |bench| {
             cluster(bench, Lifecycle::Active);
             let (id, verifier) = (UserId::from_bytes(random()), verifier());
@@ -330,7 +331,7 @@ const USER_CASES: &[Case] = &[
         error: Error::AlreadyActivated,
     },
     Case {
-        name: "the cluster is not initialised: activate",
+        name: "the cluster is not initialized: activate",
         prepare: |bench| {
             cluster(bench, Lifecycle::Uninitialized);
             let (id, verifier) = (UserId::from_bytes(random()), verifier());
@@ -347,23 +348,23 @@ fn a_stale_view_of_the_target_changes_nothing() {
         let (author, change) = (case.prepare)(&mut bench);
         let proposer = bench.applier.shared.this.id;
         let entry = bench.seal(&Command { proposer, ..command(author, change) });
-        let before = bench.essence();
+        let before = bench.effective_hash();
         assert_eq!(bench.apply(&entry), Err(case.error), "{}", case.name);
-        assert_eq!(bench.essence(), before, "{}", case.name);
+        assert_eq!(bench.effective_hash(), before, "{}", case.name);
     }
 }
 
 #[test]
-fn a_cluster_is_made_once() {
+fn cluster_is_created_only_once() {
     let mut bench = Bench::new();
     let genesis = cluster(&mut bench, Lifecycle::Active);
-    let before = bench.essence();
+    let before = bench.effective_hash();
     assert_eq!(bench.apply(&genesis), Ok(()), "the first reply");
-    assert_eq!(bench.essence(), before);
+    assert_eq!(bench.effective_hash(), before);
     let opened = Command::open(&bench.applier.shared.keyring(), &genesis).unwrap();
     let mut another = opened.command;
     another.id = CommandId::from_bytes(random());
     let another = bench.seal(&another);
     assert_eq!(bench.apply(&another), Err(Error::AlreadyInitialized));
-    assert_eq!(bench.essence(), before);
+    assert_eq!(bench.effective_hash(), before);
 }

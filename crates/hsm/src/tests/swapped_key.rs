@@ -1,4 +1,4 @@
-//! A key that does not work any more: under its header lies another one. A drill finds it before it is needed.
+//! A drill detects a key whose material does not match its header.
 
 use casemate_protocol::identity::ObjectNumber;
 use casemate_protocol::messages::{
@@ -44,7 +44,7 @@ fn private(hsm: &mut Hsm, user: &mut Connection, by_: Mechanism, of: Attribute) 
     }
 }
 
-/// The one key's header over the other one's material, sealed as the module seals.
+/// Returns a validly sealed object with the header of `one` and the material of `other`.
 fn swapped(hsm: &Hsm, one: ObjectNumber, other: ObjectNumber) -> Object {
     let (keyring, objects) = (hsm.reader.keyring(), &hsm.applier.state.objects);
     let header = objects.get(one).unwrap().header();
@@ -55,7 +55,7 @@ fn swapped(hsm: &Hsm, one: ObjectNumber, other: ObjectNumber) -> Object {
 }
 
 #[test]
-fn a_drill_finds_a_key_that_is_another() {
+fn drill_detects_material_that_does_not_match_its_header() {
     let mut hsm = Hsm::active();
     let mut user = hsm.log_in("app", Role::CryptoUser);
     let (hsm, user) = (&mut hsm, &mut user);

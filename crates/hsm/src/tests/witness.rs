@@ -1,7 +1,7 @@
-//! A witness that was taken over, and leads: it has the log, sealed, and decides what comes into it next.
+//! A compromised witness that is the leader: it holds the sealed log and chooses what is appended.
 //!
-//! It cannot open or make an entry. It writes one again, leaves one out, puts them in another order, or sends an old snapshot. What comes as
-//! far as the port of an HSM is in `crates/cluster/src/hostile.rs`.
+//! It can neither unseal nor forge an entry. It can repeat, drop or reorder entries, or send an old snapshot. The
+//! `cluster` crate tests what it can send to an HSM's peer port.
 
 use std::sync::Arc;
 
@@ -13,18 +13,18 @@ use super::one_hsm::{Begun, Hsm, PASSWORD};
 use crate::apply::Applier;
 use crate::validator::NumberedIdentity;
 
-/// The log of two HSMs; the second one says twice that it moved.
+/// A cluster of two, in which the second HSM has changed its address twice. Also returns those two entries.
 fn moved_twice() -> (Hsm, [Vec<u8>; 2]) {
     let mut hsm = Hsm::active();
-    let joiner = hsm.newcomer(2);
-    let second = hsm.let_in(&joiner);
-    let said = ["127.0.7.7:2224", "127.0.8.8:2224"].map(|address| {
+    let joiner = hsm.new_joiner(2);
+    let second = hsm.admit_and_start(&joiner);
+    let updates = ["127.0.7.7:2224", "127.0.8.8:2224"].map(|address| {
         let moved = second.moved(address);
         let entry = moved.reader.update(hsm.now).unwrap().unwrap().entry;
         hsm.commit(entry.clone());
         entry
     });
-    (hsm, said)
+    (hsm, updates)
 }
 
 fn address(hsm: &Hsm) -> String {
@@ -32,7 +32,7 @@ fn address(hsm: &Hsm) -> String {
 }
 
 #[test]
-fn an_entry_that_it_repeats_has_no_second_effect() {
+fn replayed_entry_has_no_second_effect() {
     let (mut hsm, [first, second]) = moved_twice();
     assert_eq!(address(&hsm), "127.0.8.8:2224");
     for entry in [&first, &second, &first] {
@@ -40,7 +40,7 @@ fn an_entry_that_it_repeats_has_no_second_effect() {
         assert!(matches!(reply.answer, Some(Answer::Done(_))), "the first reply");
         assert_eq!(address(&hsm), "127.0.8.8:2224");
     }
-    // An HSM that begins with a snapshot knows them, too.
+    // Deduplication survives a restart from a snapshot.
     let mut restarted = hsm.restart(true);
     restarted.commit(first.clone());
     hsm.commit(first);
@@ -49,15 +49,15 @@ fn an_entry_that_it_repeats_has_no_second_effect() {
 }
 
 #[test]
-fn an_entry_that_it_leaves_out_or_moves_shows_in_the_head() {
+fn dropped_or_reordered_entry_changes_the_log_head() {
     let (hsm, _) = moved_twice();
     let head = |log: &[Vec<u8>]| {
         let mut applier = Applier::new(Arc::clone(&hsm.applier.shared));
         (1..).zip(log).for_each(|(index, entry)| drop(applier.apply(index, entry)));
         (applier.state.index, applier.state.head)
     };
-    let right = head(&hsm.log);
-    assert_eq!(right, head(&hsm.log.clone()), "the control");
+    let genuine = head(&hsm.log);
+    assert_eq!(genuine, head(&hsm.log.clone()), "control");
     let last = hsm.log.len() - 1;
     let mut swapped = hsm.log.clone();
     swapped.swap(last - 1, last);
@@ -65,60 +65,60 @@ fn an_entry_that_it_leaves_out_or_moves_shows_in_the_head() {
     repeated[last - 1] = repeated[last].clone();
     for forged in [swapped, repeated] {
         let found = head(&forged);
-        assert_eq!(found.0, right.0);
-        assert_ne!(found.1, right.1);
+        assert_eq!(found.0, genuine.0);
+        assert_ne!(found.1, genuine.1);
     }
     let mut without = hsm.log.clone();
     without.remove(last - 1);
     let fewer = head(&without);
-    assert_ne!(fewer.1, head(&hsm.log[..last]).1, "one left out is seen at the next");
+    assert_ne!(fewer.1, head(&hsm.log[..last]).1, "a dropped entry changes the next head");
 }
 
-/// An old snapshot would bring back what was deleted since; a part of one would lose the rest.
+/// An old snapshot would resurrect deleted data, and a partial one would lose the rest.
 #[test]
-fn a_snapshot_that_is_old_cut_or_mixed_is_not_taken() {
+fn old_truncated_or_mixed_snapshot_is_rejected() {
     let mut hsm = Hsm::active();
-    let examiner = hsm.applier.examiner();
-    let takes =
-        |chunks: &[Vec<u8>]| examiner.check(&mut chunks.iter().cloned().map(Ok), &[]).is_ok();
+    let validator = hsm.applier.examiner();
+    let accepts =
+        |chunks: &[Vec<u8>]| validator.check(&mut chunks.iter().cloned().map(Ok), &[]).is_ok();
     let chunks = |hsm: &Hsm| (hsm.applier.snapshot())().collect::<Vec<_>>();
     let old = chunks(&hsm);
-    assert!(takes(&old), "the control");
+    assert!(accepts(&old), "control");
     hsm.create_user("later", Role::CryptoUser);
-    assert!(!takes(&old));
+    assert!(!accepts(&old));
     let new = chunks(&hsm);
-    assert!(takes(&new));
+    assert!(accepts(&new));
     let mixed = [new.clone(), old].concat();
     let mut damaged = new.clone();
     damaged[0][100] ^= 1;
     for forged in [Vec::new(), mixed, damaged, [new.clone(), new].concat()] {
-        assert!(!takes(&forged));
+        assert!(!accepts(&forged));
     }
     let foreign = chunks(&Hsm::active());
-    assert!(!takes(&foreign));
+    assert!(!accepts(&foreign));
 }
 
-/// Raft's members come with a snapshot, too, and those are no secret: the state in it says who was let in.
+/// Raft's membership accompanies a snapshot unsealed, so it is checked against the sealed state.
 #[test]
-fn nobody_becomes_a_member_by_a_snapshot() {
+fn snapshot_cannot_add_a_member() {
     let mut hsm = Hsm::active();
-    let joiner = hsm.newcomer(2);
-    hsm.let_in(&joiner);
-    let examiner = hsm.applier.examiner();
-    let takes = |members: &[NumberedIdentity]| {
-        examiner.check(&mut (hsm.applier.snapshot())().map(Ok), members).is_ok()
+    let joiner = hsm.new_joiner(2);
+    hsm.admit_and_start(&joiner);
+    let validator = hsm.applier.examiner();
+    let accepts = |members: &[NumberedIdentity]| {
+        validator.check(&mut (hsm.applier.snapshot())().map(Ok), members).is_ok()
     };
     let known: Vec<_> = hsm.reader.members().iter().map(|one| (one.node, one.identity)).collect();
-    assert!(takes(&known), "the control");
-    let (stranger, renumbered) = ((2, [7; 32]), (3, known[1].1));
-    for forged in [stranger, renumbered] {
-        assert!(!takes(&[known[0], forged]));
-        assert!(!examiner.knows(&forged));
+    assert!(accepts(&known), "control");
+    let (unknown, renumbered) = ((2, [7; 32]), (3, known[1].1));
+    for forged in [unknown, renumbered] {
+        assert!(!accepts(&[known[0], forged]));
+        assert!(!validator.knows(&forged));
     }
 }
 
 #[test]
-fn it_opens_no_entry_and_makes_none() {
+fn entries_are_unreadable_and_foreign_ones_are_rejected() {
     let mut hsm = Hsm::active();
     let mut admin = hsm.log_in("admin", Role::Admin);
     let user = CreateUser {
@@ -127,10 +127,10 @@ fn it_opens_no_entry_and_makes_none() {
         password: PASSWORD.to_owned(),
     };
     let Begun::Proposed(proposal) = admin.begin(&hsm, Ask::CreateUser(user)) else { panic!() };
-    let examiner = hsm.applier.examiner();
-    assert!(examiner.opens(&proposal.entry));
+    let validator = hsm.applier.examiner();
+    assert!(validator.opens(&proposal.entry));
     let foreign = Hsm::active();
     assert!(!foreign.applier.examiner().opens(&proposal.entry));
-    assert!(!examiner.opens(&foreign.log[0]));
+    assert!(!validator.opens(&foreign.log[0]));
     assert!(!proposal.entry.windows(3).any(|window| window == b"eve"));
 }

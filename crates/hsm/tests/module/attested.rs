@@ -1,4 +1,4 @@
-//! Modules that are let in by what their machine's TPM says: the TPM here is this file, so that it can lie in every way.
+//! Admission by remote attestation. This file simulates the TPM, so that it can forge every part of a quote.
 
 use casemate_crypto::{Hash, digest, ec};
 use casemate_hsm::{Joiner, Notice, limits};
@@ -13,7 +13,7 @@ use crate::one_hsm::{Connection, Hsm, describe, expect_done, expect_error};
 
 const REGISTERS: [u32; 3] = [0, 7, 14];
 
-/// An authority for attestation keys.
+/// A CA for attestation keys.
 struct Authority {
     params: CertificateParams,
     key: KeyPair,
@@ -31,14 +31,14 @@ impl Authority {
     }
 }
 
-/// A machine: its TPM's attestation key, and what its registers hold.
+/// A machine's TPM: its attestation key and PCR values.
 struct Machine {
     key: ec::PrivateKey,
     certificate: String,
     registers: Vec<[u8; 32]>,
 }
 
-/// What a quote says, each part of which can be made wrong.
+/// The fields of a quote, each of which a test can falsify.
 struct Quoted {
     magic: u32,
     kind: u16,
@@ -97,7 +97,7 @@ impl Machine {
     }
 }
 
-struct Scene {
+struct Fixture {
     hsm: Hsm,
     admin: Connection,
     authority: Authority,
@@ -119,8 +119,8 @@ fn change(authority: &Authority, good: Vec<Registers>) -> ChangeSettings {
     ChangeSettings { join_policy, measurements, ..Default::default() }
 }
 
-impl Scene {
-    /// A cluster that lets in machines as this one is.
+impl Fixture {
+    /// A cluster that accepts the measurements of `machine`.
     fn new() -> Self {
         let mut hsm = Hsm::active();
         let mut admin = hsm.log_in("admin", Role::Admin);
@@ -129,7 +129,7 @@ impl Scene {
         let policy = hsm.signed_policy(change(&authority, measured(&[&machine])));
         let set = admin.ask(&mut hsm, policy);
         assert!(matches!(set, Answer::Settings(_)), "{}", describe(&set));
-        let joiner = hsm.newcomer(2);
+        let joiner = hsm.new_joiner(2);
         Self { hsm, admin, authority, machine, joiner }
     }
 
@@ -144,16 +144,20 @@ impl Scene {
         self.joiner.request().unwrap()
     }
 
-    /// Shows what `machine` quotes, after somebody changed it.
-    fn show(&mut self, machine: &Machine, lie: impl FnOnce(&mut Quoted)) -> Option<Error> {
+    /// Submits a quote of `machine` after `tamper` has modified it.
+    fn submit_quote(
+        &mut self,
+        machine: &Machine,
+        tamper: impl FnOnce(&mut Quoted),
+    ) -> Option<Error> {
         let (request, nonce) = (self.request(), self.challenge().nonce);
         let mut quoted = machine.quoted(&request, &nonce);
-        lie(&mut quoted);
+        tamper(&mut quoted);
         let evidence = Some(machine.evidence(&quoted, &nonce));
         self.ask(JoinRequest { evidence, ..request })
     }
 
-    /// Asks, and commits what the cluster proposes.
+    /// Submits a join request, and commits any resulting proposal.
     fn ask(&mut self, request: JoinRequest) -> Option<Error> {
         let considered = self.hsm.consider(&request);
         if let Some(proposal) = considered.proposal {
@@ -168,25 +172,25 @@ impl Scene {
 }
 
 #[test]
-fn a_machine_that_shows_what_it_runs_is_let_in() {
-    let mut scene = Scene::new();
-    assert_eq!(scene.challenge().registers, REGISTERS);
-    let machine = std::mem::replace(&mut scene.machine, Machine::new(&scene.authority));
-    assert_eq!(scene.show(&machine, |_| ()), None);
-    let mut second = scene.hsm.second(&scene.joiner);
-    assert_eq!(second.state_hash(), scene.hsm.state_hash());
-    // The list survives a snapshot.
-    let mut again = scene.hsm.restart(true);
-    assert_eq!(again.state_hash(), scene.hsm.state_hash());
+fn machine_with_a_valid_quote_is_admitted() {
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.challenge().registers, REGISTERS);
+    let machine = std::mem::replace(&mut fixture.machine, Machine::new(&fixture.authority));
+    assert_eq!(fixture.submit_quote(&machine, |_| ()), None);
+    let mut second = fixture.hsm.second(&fixture.joiner);
+    assert_eq!(second.state_hash(), fixture.hsm.state_hash());
+    // The measurements survive a snapshot.
+    let mut again = fixture.hsm.restart(true);
+    assert_eq!(again.state_hash(), fixture.hsm.state_hash());
 }
 
-type Lie = fn(&mut Quoted);
+type Tamper = fn(&mut Quoted);
 
 #[test]
-fn every_lie_of_a_machine_is_refused() {
-    let mut scene = Scene::new();
-    let good = Machine::new(&scene.authority);
-    let lies: [(&str, Lie); 7] = [
+fn every_forged_quote_is_rejected() {
+    let mut fixture = Fixture::new();
+    let good = Machine::new(&fixture.authority);
+    let forgeries: [(&str, Tamper); 7] = [
         ("not made by a TPM", |quoted| quoted.magic ^= 1),
         ("no quote", |quoted| quoted.kind = 0x8017),
         ("of another module", |quoted| quoted.bound = vec![7; 32]),
@@ -195,81 +199,89 @@ fn every_lie_of_a_machine_is_refused() {
         ("fewer registers", |quoted| quoted.selected = [1, 0, 0]),
         ("other values", |quoted| quoted.registers_sha256[0] ^= 1),
     ];
-    for (name, lie) in lies {
-        assert_eq!(scene.show(&good, lie), Some(Error::EvidenceRefused), "{name}");
+    for (name, tamper) in forgeries {
+        assert_eq!(fixture.submit_quote(&good, tamper), Some(Error::EvidenceRefused), "{name}");
     }
     let other = Authority::new("attestation authority");
     let foreign = Machine::new(&other);
-    assert_eq!(scene.show(&foreign, |_| ()), Some(Error::EvidenceRefused), "another authority");
-    let mut changed = Machine::new(&scene.authority);
+    assert_eq!(
+        fixture.submit_quote(&foreign, |_| ()),
+        Some(Error::EvidenceRefused),
+        "another authority"
+    );
+    let mut changed = Machine::new(&fixture.authority);
     changed.registers[1] = [9; 32];
-    assert_eq!(scene.show(&changed, |_| ()), Some(Error::EvidenceRefused), "one wrong register");
+    assert_eq!(
+        fixture.submit_quote(&changed, |_| ()),
+        Some(Error::EvidenceRefused),
+        "one wrong register"
+    );
     let swapped = Machine { key: ec::PrivateKey::generate(ec::Curve::P256).unwrap(), ..good };
-    assert_eq!(scene.show(&swapped, |_| ()), Some(Error::EvidenceRefused), "another key");
-    assert_eq!(scene.hsm.reader.members().len(), 1);
+    assert_eq!(fixture.submit_quote(&swapped, |_| ()), Some(Error::EvidenceRefused), "another key");
+    assert_eq!(fixture.hsm.reader.members().len(), 1);
 }
 
-/// A quote of yesterday shows what the machine ran yesterday.
+/// An old quote proves only what the machine ran at that time.
 #[test]
-fn a_quote_over_another_nonce_or_an_old_one_is_asked_for_again() {
-    let mut scene = Scene::new();
-    let machine = Machine::new(&scene.authority);
-    let (request, nonce) = (scene.request(), scene.challenge().nonce);
+fn quote_with_a_wrong_or_expired_nonce_is_challenged_again() {
+    let mut fixture = Fixture::new();
+    let machine = Machine::new(&fixture.authority);
+    let (request, nonce) = (fixture.request(), fixture.challenge().nonce);
     let of = |nonce: &[u8]| {
         let evidence = Some(machine.evidence(&machine.quoted(&request, nonce), nonce));
         JoinRequest { evidence, ..request.clone() }
     };
-    let (own, right) = (of(&[5; 32]), of(&nonce));
-    assert_eq!(scene.ask(own), Some(Error::NotReady(0)));
-    scene.hsm.now = scene.hsm.now.after_ms(limits::NONCE_MS + 1);
-    assert_ne!(scene.challenge().nonce, nonce);
-    assert_eq!(scene.ask(right), Some(Error::NotReady(0)));
-    assert_eq!(scene.hsm.reader.members().len(), 1);
-    // The control.
-    assert_eq!(scene.show(&machine, |_| ()), None);
+    let (own, valid) = (of(&[5; 32]), of(&nonce));
+    assert_eq!(fixture.ask(own), Some(Error::NotReady(0)));
+    fixture.hsm.now = fixture.hsm.now.after_ms(limits::NONCE_MS + 1);
+    assert_ne!(fixture.challenge().nonce, nonce);
+    assert_eq!(fixture.ask(valid), Some(Error::NotReady(0)));
+    assert_eq!(fixture.hsm.reader.members().len(), 1);
+    // Control.
+    assert_eq!(fixture.submit_quote(&machine, |_| ()), None);
 }
 
-/// The evidence is bound to the keys: who copies a good machine's quote gets nothing for his own.
+/// A quote is bound to the HSM's keys, so a copy is useless with other keys.
 #[test]
-fn the_quote_of_another_module_lets_nobody_in() {
-    let mut scene = Scene::new();
-    let machine = Machine::new(&scene.authority);
-    let (good, nonce) = (scene.request(), scene.challenge().nonce);
+fn quote_of_another_hsm_is_rejected() {
+    let mut fixture = Fixture::new();
+    let machine = Machine::new(&fixture.authority);
+    let (good, nonce) = (fixture.request(), fixture.challenge().nonce);
     let evidence = Some(machine.evidence(&machine.quoted(&good, &nonce), &nonce));
-    scene.joiner = scene.hsm.newcomer(3);
-    let own = scene.challenge().nonce;
+    fixture.joiner = fixture.hsm.new_joiner(3);
+    let own = fixture.challenge().nonce;
     assert_ne!(own, nonce);
-    let thief = JoinRequest { evidence: evidence.clone(), ..scene.request() };
-    assert_eq!(scene.ask(thief), Some(Error::NotReady(0)));
+    let thief = JoinRequest { evidence: evidence.clone(), ..fixture.request() };
+    assert_eq!(fixture.ask(thief), Some(Error::NotReady(0)));
     let evidence = evidence.map(|evidence| Evidence { nonce: own, ..evidence });
-    let thief = JoinRequest { evidence, ..scene.request() };
-    assert_eq!(scene.ask(thief), Some(Error::EvidenceRefused));
+    let thief = JoinRequest { evidence, ..fixture.request() };
+    assert_eq!(fixture.ask(thief), Some(Error::EvidenceRefused));
 }
 
-/// Whoever reaches the port may try as often as he likes: the one who runs the HSM is told once.
+/// Anyone who reaches the port can retry indefinitely, so the operator is notified only once.
 #[test]
-fn a_machine_that_is_refused_again_and_again_is_told_of_once() {
-    let mut scene = Scene::new();
-    let mut changed = Machine::new(&scene.authority);
+fn repeatedly_rejected_machine_is_reported_once() {
+    let mut fixture = Fixture::new();
+    let mut changed = Machine::new(&fixture.authority);
     changed.registers[1] = [9; 32];
     let mut notices = Vec::new();
     for _ in 0..3 {
-        let (request, nonce) = (scene.request(), scene.challenge().nonce);
+        let (request, nonce) = (fixture.request(), fixture.challenge().nonce);
         let evidence = Some(changed.evidence(&changed.quoted(&request, &nonce), &nonce));
-        let considered = scene.hsm.consider(&JoinRequest { evidence, ..request });
+        let considered = fixture.hsm.consider(&JoinRequest { evidence, ..request });
         assert!(considered.proposal.is_none());
         notices.push(considered.notice);
-        scene.hsm.now = scene.hsm.now.after_ms(limits::JOINING_MS / 2);
+        fixture.hsm.now = fixture.hsm.now.after_ms(limits::JOINING_MS / 2);
     }
     assert_eq!(notices, [Some(Notice::EvidenceRefused), None, None]);
 }
 
-/// What is kept and replicated of strangers is bounded, whatever the policy.
+/// Data from unauthenticated peers is bounded under every policy, because it is stored and replicated.
 #[test]
-fn evidence_longer_than_any_tpms_is_refused_unread() {
+fn oversized_evidence_is_rejected_before_parsing() {
     let mut hsm = Hsm::active();
     let mut admin = hsm.log_in("admin", Role::Admin);
-    let request = hsm.newcomer(2).request().unwrap();
+    let request = hsm.new_joiner(2).request().unwrap();
     let evidence = Evidence { nonce: vec![1; 32], ..Evidence::default() };
     let huge = [
         Evidence { nonce: vec![1; 33], ..Evidence::default() },
@@ -284,7 +296,7 @@ fn evidence_longer_than_any_tpms_is_refused_unread() {
         let admission = hsm.admission(&request, 60);
         expect_error(admin.ask(&mut hsm, Ask::AddHsm(admission)), Error::JoinInvalid);
     }
-    // The control; and what is shown to an admin is without it.
+    // Control. The listing for admins omits the evidence.
     let request = JoinRequest { evidence: Some(evidence), ..request };
     assert_eq!(hsm.consider(&request).notice, Some(Notice::Waits));
     let Answer::JoinRequests(list) = admin.ask(&mut hsm, Ask::ListJoining(Empty {})) else {
@@ -293,29 +305,32 @@ fn evidence_longer_than_any_tpms_is_refused_unread() {
     assert_eq!(list.requests, [JoinRequest { evidence: None, ..request }]);
 }
 
-/// A full list of those who wait has no room for a nonce: the module waits, too.
+/// A full pending list cannot store a nonce, so the HSM has to wait.
 #[test]
-fn whoever_finds_no_room_is_not_challenged() {
-    let scene = Scene::new();
+fn no_challenge_is_issued_while_the_pending_list_is_full() {
+    let fixture = Fixture::new();
     for number in 0..limits::JOINING_MAX {
         let number = 3 + u8::try_from(number).unwrap();
-        let request = scene.hsm.newcomer(number).request().unwrap();
-        assert!(matches!(scene.hsm.consider(&request).answer.joining, Some(Joining::Challenge(_))));
+        let request = fixture.hsm.new_joiner(number).request().unwrap();
+        assert!(matches!(
+            fixture.hsm.consider(&request).answer.joining,
+            Some(Joining::Challenge(_))
+        ));
     }
-    let considered = scene.hsm.consider(&scene.request());
+    let considered = fixture.hsm.consider(&fixture.request());
     assert!(matches!(considered.answer.joining, Some(Joining::Pending(_))));
 }
 
-/// Attack: an admin names an authority of his own and a TPM in software: his machine would come in by itself, and get every key.
+/// An admin could otherwise configure their own CA and a software TPM, and their machine would receive every key.
 #[test]
-fn an_admin_alone_does_not_say_which_machines_are_good() {
+fn measurements_need_the_customers_signature() {
     let mut hsm = Hsm::active();
     let mut admin = hsm.log_in("admin", Role::Admin);
     let (customers, own) = (Authority::new("customer's"), Authority::new("admin's"));
-    let [right, wrong] = [&customers, &own].map(|it| change(it, measured(&[&Machine::new(it)])));
-    let signed = hsm.signed_policy(right.clone());
+    let [valid, wrong] = [&customers, &own].map(|it| change(it, measured(&[&Machine::new(it)])));
+    let signed = hsm.signed_policy(valid.clone());
     let Ask::ChangeSettings(ChangeSettings { word, .. }) = signed.clone() else { panic!() };
-    let foreign = Hsm::active().signed_policy(right.clone());
+    let foreign = Hsm::active().signed_policy(valid.clone());
     let approved =
         ChangeSettings { join_policy: Some(JoinPolicy::Approved as u32), ..Default::default() };
     for refused in [
@@ -327,34 +342,34 @@ fn an_admin_alone_does_not_say_which_machines_are_good() {
     ] {
         expect_error(admin.ask(&mut hsm, refused), Error::WordRefused);
     }
-    // What he signs is all that holds, and not half of it.
-    let without_policy = ChangeSettings { join_policy: None, ..right.clone() };
+    // The signature must cover the whole policy.
+    let without_policy = ChangeSettings { join_policy: None, ..valid.clone() };
     let without_policy = hsm.signed_policy(without_policy);
     expect_error(admin.ask(&mut hsm, without_policy), Error::SettingInvalid);
-    // The controls: with his word, and what has nothing to do with it.
+    // Controls: a signed policy, and an unrelated setting without a signature.
     assert!(matches!(admin.ask(&mut hsm, signed), Answer::Settings(_)));
-    let without_machines = hsm.signed_policy(ChangeSettings { measurements: None, ..right });
+    let without_machines = hsm.signed_policy(ChangeSettings { measurements: None, ..valid });
     expect_error(admin.ask(&mut hsm, without_machines), Error::SettingInvalid);
     let limit = ChangeSettings { isolation_limit_seconds: Some(60), ..Default::default() };
     assert!(matches!(admin.ask(&mut hsm, Ask::ChangeSettings(limit)), Answer::Settings(_)));
 }
 
-/// An admin's word alone is not enough where machines are to show what they run.
+/// Under the `attested` policy a signed admission does not replace attestation.
 #[test]
 fn an_admission_that_is_signed_and_not_attested_is_refused() {
-    let mut scene = Scene::new();
-    let admission = scene.hsm.admission(&scene.request(), 60);
-    let answer = scene.admin.ask(&mut scene.hsm, Ask::AddHsm(admission));
+    let mut fixture = Fixture::new();
+    let admission = fixture.hsm.admission(&fixture.request(), 60);
+    let answer = fixture.admin.ask(&mut fixture.hsm, Ask::AddHsm(admission));
     expect_error(answer, Error::EvidenceRefused);
 }
 
 #[test]
-fn lists_of_machines_that_make_no_sense_are_refused() {
-    let mut scene = Scene::new();
-    let machine = Machine::new(&scene.authority);
-    let right = measured(&[&machine]);
+fn invalid_measurements_are_rejected() {
+    let mut fixture = Fixture::new();
+    let machine = Machine::new(&fixture.authority);
+    let valid = measured(&[&machine]);
     let with = |change: fn(&mut Vec<Registers>)| {
-        let mut good = right.clone();
+        let mut good = valid.clone();
         change(&mut good);
         good
     };
@@ -373,14 +388,14 @@ fn lists_of_machines_that_make_no_sense_are_refused() {
         ("too many", measured(&[&machine; 17])),
     ];
     for (name, good) in wrong {
-        let policy = scene.hsm.signed_policy(change(&scene.authority, good));
-        let answer = scene.admin.ask(&mut scene.hsm, policy);
+        let policy = fixture.hsm.signed_policy(change(&fixture.authority, good));
+        let answer = fixture.admin.ask(&mut fixture.hsm, policy);
         assert!(matches!(&answer, Answer::Error(_)), "{name}: {}", describe(&answer));
         expect_error(answer, Error::SettingInvalid);
     }
     let no_authority = Authority { der: vec![1, 2, 3], ..Authority::new("x") };
-    let policy = scene.hsm.signed_policy(change(&no_authority, right));
-    let answer = scene.admin.ask(&mut scene.hsm, policy);
+    let policy = fixture.hsm.signed_policy(change(&no_authority, valid));
+    let answer = fixture.admin.ask(&mut fixture.hsm, policy);
     expect_error(answer, Error::SettingInvalid);
     // Without a list there is nothing to attest.
     let mut hsm = Hsm::active();

@@ -1,4 +1,4 @@
-//! Backups: who may make and open one, what of it must be whole, and what a restored cluster is.
+//! Backups: who may create and decrypt one, its integrity, and the state of a restored cluster.
 
 use casemate_crypto::{Hash, digest, ec, hybrid};
 use casemate_hsm::{EmptyModule, Restored, SystemEntropy, limits};
@@ -31,41 +31,41 @@ pub(crate) fn recipient(key: &hybrid::PrivateKey) -> Recipient {
 pub(crate) fn naming(hsm: &Hsm, recipients: Vec<Recipient>) -> NameRecipients {
     let ends = hsm.now.seconds() + 60;
     let statement = statements::recipients(hsm.cluster(), hsm.incarnation(), &recipients, ends);
-    NameRecipients { recipients, word: Some(hsm.word(ends, &statement)) }
+    NameRecipients { recipients, word: Some(hsm.authorization(ends, &statement)) }
 }
 
-struct Scene {
+struct Fixture {
     hsm: Hsm,
     admin: Connection,
     user: Connection,
     key: hybrid::PrivateKey,
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
         let mut hsm = Hsm::active();
         let admin = hsm.log_in("admin", Role::Admin);
         let user = hsm.log_in("app", Role::CryptoUser);
         let key = hybrid::PrivateKey::generate().unwrap();
-        let mut scene = Self { hsm, admin, user, key };
-        let naming = naming(&scene.hsm, vec![recipient(&scene.key)]);
-        expect_done(scene.admin.ask(&mut scene.hsm, Ask::NameRecipients(naming)));
-        scene
+        let mut fixture = Self { hsm, admin, user, key };
+        let naming = naming(&fixture.hsm, vec![recipient(&fixture.key)]);
+        expect_done(fixture.admin.ask(&mut fixture.hsm, Ask::NameRecipients(naming)));
+        fixture
     }
 
     /// With objects that fill more than one chunk.
     fn filled() -> Self {
-        let mut scene = Self::new();
+        let mut fixture = Self::new();
         for number in 0..20_u8 {
             let template = flags(&[(AttributeType::Token, true)])
                 .with(Attribute::number(AttributeType::Class, ObjectClass::Data.number()))
                 .with(Attribute::new(AttributeType::Label, vec![b'a' + number]))
                 .with(Attribute::new(AttributeType::Value, vec![number; 60_000]));
-            let answer = scene.user.ask(&mut scene.hsm, Ask::CreateObject(template));
+            let answer = fixture.user.ask(&mut fixture.hsm, Ask::CreateObject(template));
             assert!(matches!(answer, Answer::Made(_)), "{}", describe(&answer));
         }
-        scene.secret();
-        scene
+        fixture.secret();
+        fixture
     }
 
     fn secret(&mut self) -> ObjectReference {
@@ -128,7 +128,7 @@ fn back_up(hsm: &mut Hsm, asker: &mut Connection, word: Option<CustomersWord>) -
 }
 
 fn module(hsm: &Hsm) -> EmptyModule {
-    EmptyModule::new(hsm.newcomer_at(9), Box::new(SystemEntropy)).unwrap()
+    EmptyModule::new(hsm.hsm_numbered(9), Box::new(SystemEntropy)).unwrap()
 }
 
 fn ask(module: &EmptyModule, ask: Ask) -> (Answer, Option<Box<Restored>>) {
@@ -137,24 +137,26 @@ fn ask(module: &EmptyModule, ask: Ask) -> (Answer, Option<Box<Restored>>) {
     (taken.reply.answer.unwrap(), taken.restored)
 }
 
-/// Seals the file's key for a module, as the customer's software does.
+/// Re-encrypts the file key for an empty HSM, as the customer's software does.
 pub(crate) fn key_for(
     module: &EmptyModule,
     header: &[u8],
     key: &hybrid::PrivateKey,
     drill: bool,
 ) -> Option<Vec<u8>> {
-    let (Answer::JoinRequests(said), None) = ask(module, Ask::Module(Empty {})) else { panic!() };
-    let said = &said.requests[0];
+    let (Answer::JoinRequests(identities), None) = ask(module, Ask::Module(Empty {})) else {
+        panic!()
+    };
+    let identity = &identities.requests[0];
     let read = BackupHeader::decode(header).ok()?;
     let context = statements::backup(&read);
     let opened = read.keys.iter().find_map(|sealed| key.open(&context, &sealed.sealed).ok())?;
-    let bound = statements::restore(&digest::sha256(&[header]), said, drill);
-    Some(hybrid::seal(&said.receiving_key, &bound, opened.expose()).unwrap())
+    let bound = statements::restore(&digest::sha256(&[header]), identity, drill);
+    Some(hybrid::seal(&identity.receiving_key, &bound, opened.expose()).unwrap())
 }
 
-/// Hands all records over; returns how it ended.
-fn hand_over(
+/// Uploads all records, and returns the result.
+fn upload(
     module: &EmptyModule,
     records: &[Vec<u8>],
     key: Vec<u8>,
@@ -177,7 +179,7 @@ fn hand_over(
             (answer, _) => panic!("{}", describe(&answer)),
         }
     }
-    panic!("the last record was the last")
+    panic!("the last record was not answered with a report")
 }
 
 fn restore(
@@ -186,7 +188,7 @@ fn restore(
     key: &hybrid::PrivateKey,
 ) -> Result<(Report, Option<Box<Restored>>), Error> {
     let key = key_for(module, &records[0], key, false).ok_or(Error::BackupDamaged)?;
-    hand_over(module, records, key, false)
+    upload(module, records, key, false)
 }
 
 fn status(hsm: &mut Hsm) -> Status {
@@ -208,7 +210,7 @@ fn sign(hsm: &mut Hsm, user: &mut Connection, key: &ObjectReference, by: Mechani
 }
 
 #[test]
-fn only_the_customer_says_who_can_open_backups() {
+fn setting_backup_recipients_needs_the_customers_signature() {
     let mut hsm = Hsm::active();
     let mut admin = hsm.log_in("admin", Role::Admin);
     let first = Ask::BackUp(BackUp::default());
@@ -218,25 +220,25 @@ fn only_the_customer_says_who_can_open_backups() {
     let mut user = hsm.log_in("app", Role::CryptoUser);
     expect_error(user.ask(&mut hsm, Ask::NameRecipients(right.clone())), Error::RoleRefused);
     let other = Hsm::active();
-    let over = {
+    let expired = {
         let ends = hsm.now.seconds();
         let statement =
             statements::recipients(hsm.cluster(), hsm.incarnation(), &right.recipients, ends);
-        NameRecipients { word: Some(hsm.word(ends, &statement)), ..right.clone() }
+        NameRecipients { word: Some(hsm.authorization(ends, &statement)), ..right.clone() }
     };
     let mine = hybrid::PrivateKey::generate().unwrap();
     let another_key = NameRecipients { recipients: vec![recipient(&mine)], ..right.clone() };
-    let nobodys = NameRecipients { word: None, ..right.clone() };
+    let unsigned = NameRecipients { word: None, ..right.clone() };
     let foreign = naming(&other, vec![recipient(&key)]);
-    for wrong in [over, another_key, nobodys, foreign] {
+    for wrong in [expired, another_key, unsigned, foreign] {
         expect_error(admin.ask(&mut hsm, Ask::NameRecipients(wrong)), Error::WordRefused);
     }
     let named = |name: &str| Recipient { name: name.to_owned(), ..recipient(&key) };
     let keyless = Recipient { key: vec![1; 9], ..recipient(&key) };
     let crowd = vec![recipient(&key); limits::RECIPIENTS_MAX + 1];
-    for senseless in [vec![], vec![keyless], vec![named("")], vec![named("a\n")], crowd] {
-        let senseless = Ask::NameRecipients(naming(&hsm, senseless));
-        expect_error(admin.ask(&mut hsm, senseless), Error::RecipientInvalid);
+    for invalid in [vec![], vec![keyless], vec![named("")], vec![named("a\n")], crowd] {
+        let invalid = Ask::NameRecipients(naming(&hsm, invalid));
+        expect_error(admin.ask(&mut hsm, invalid), Error::RecipientInvalid);
     }
     expect_done(admin.ask(&mut hsm, Ask::NameRecipients(right)));
     assert_eq!(status(&mut hsm).backup_recipients, ["the safe"]);
@@ -246,29 +248,29 @@ fn only_the_customer_says_who_can_open_backups() {
 
 #[test]
 fn a_restored_cluster_has_the_same_users_passwords_keys_and_settings() {
-    let mut scene = Scene::filled();
-    let secret = scene.secret();
+    let mut fixture = Fixture::filled();
+    let secret = fixture.secret();
     let ec =
         Template::default().with(Attribute::new(AttributeType::EcParams, Curve::P256.ec_params()));
-    let private = scene.pair(Mechanism::EcKeyPairGen, ec);
-    let tag = sign(&mut scene.hsm, &mut scene.user, &secret, Mechanism::Sha256Hmac);
+    let private = fixture.pair(Mechanism::EcKeyPairGen, ec);
+    let tag = sign(&mut fixture.hsm, &mut fixture.user, &secret, Mechanism::Sha256Hmac);
     let strict = ChangeSettings {
         majority: Some(Majority::Strict as u32),
         isolation_limit_seconds: Some(77),
         ..ChangeSettings::default()
     };
-    let answer = scene.admin.ask(&mut scene.hsm, Ask::ChangeSettings(strict));
+    let answer = fixture.admin.ask(&mut fixture.hsm, Ask::ChangeSettings(strict));
     assert!(matches!(answer, Answer::Settings(_)), "{}", describe(&answer));
-    let settings = settings_of(&mut scene.hsm);
-    let before = status(&mut scene.hsm);
-    let records = scene.back_up();
+    let settings = settings_of(&mut fixture.hsm);
+    let before = status(&mut fixture.hsm);
+    let records = fixture.back_up();
     assert!(records.len() > 4, "{} records", records.len());
-    // What comes later is not in it.
-    scene.secret();
-    let module = module(&scene.hsm);
-    let (report, restored) = restore(&module, &records, &scene.key).unwrap();
+    // A later key is not in the backup.
+    fixture.secret();
+    let module = module(&fixture.hsm);
+    let (report, restored) = restore(&module, &records, &fixture.key).unwrap();
     assert_eq!((report.objects, report.users), (before.objects, before.users));
-    let mut again = scene.hsm.restored(*restored.unwrap());
+    let mut again = fixture.hsm.restored(*restored.unwrap());
     let after = status(&mut again);
     assert_eq!((after.objects, after.users), (before.objects, before.users));
     assert_eq!(
@@ -281,7 +283,7 @@ fn a_restored_cluster_has_the_same_users_passwords_keys_and_settings() {
     let mut user = again.log_in("app", Role::CryptoUser);
     assert_eq!(sign(&mut again, &mut user, &secret, Mechanism::Sha256Hmac), tag);
     sign(&mut again, &mut user, &private, Mechanism::Ecdsa);
-    // It goes on from there, and so do those that start on its snapshot or join it.
+    // The restored cluster accepts writes, and restarts from its snapshot.
     again.create_user("later", Role::CryptoUser);
     let mut restarted = again.restart(true);
     assert_eq!(restarted.state_hash(), again.state_hash());
@@ -290,51 +292,54 @@ fn a_restored_cluster_has_the_same_users_passwords_keys_and_settings() {
 }
 
 #[test]
-fn what_the_old_incarnation_gave_is_void_in_the_new_one() {
-    let mut scene = Scene::new();
-    let mut first = scene.hsm.connect();
+fn tickets_and_entries_of_the_old_incarnation_are_invalid_after_a_restore() {
+    let mut fixture = Fixture::new();
+    let mut first = fixture.hsm.connect();
     let log_in = casemate_protocol::messages::LogIn {
         user: "app".to_owned(),
         password: PASSWORD.to_owned(),
         role: Role::CryptoUser.number(),
         client: vec![7; 16],
     };
-    let Answer::LoggedIn(ticket) = first.ask(&mut scene.hsm, Ask::LogIn(log_in)) else { panic!() };
-    let records = scene.back_up();
-    let lost = scene.secret();
-    let module = module(&scene.hsm);
-    let (_, restored) = restore(&module, &records, &scene.key).unwrap();
-    let mut again = scene.hsm.restored(*restored.unwrap());
+    let Answer::LoggedIn(ticket) = first.ask(&mut fixture.hsm, Ask::LogIn(log_in)) else {
+        panic!()
+    };
+    let records = fixture.back_up();
+    let lost = fixture.secret();
+    let module = module(&fixture.hsm);
+    let (_, restored) = restore(&module, &records, &fixture.key).unwrap();
+    let mut again = fixture.hsm.restored(*restored.unwrap());
     let mut thief = again.connect();
     expect_error(
         thief.use_ticket(&mut again, &ticket.ticket, &ticket.secret),
         Error::ClusterRestored,
     );
-    // A program that still knows the number of a lost key is not given another key under it.
+    // The number of a key that was lost in the restore is not reassigned.
     let mut user = again.log_in("app", Role::CryptoUser);
     let first = make_secret(&mut again, &mut user);
     assert!(first.number > lost.number, "{} and {}", first.number, lost.number);
     let delete = |key: &ObjectReference| Ask::DestroyObject(key.clone());
     expect_error(user.ask(&mut again, delete(&lost)), Error::ObjectNotFound);
     expect_done(user.ask(&mut again, delete(&first)));
-    let nonsense = UseTicket::default();
-    expect_error(thief.ask(&mut again, Ask::UseTicket(nonsense)), Error::TicketInvalid);
-    // An HSM of the cluster that was does not come back, and its log does not open.
-    let old = scene.hsm.reader.members();
+    let malformed = UseTicket::default();
+    expect_error(thief.ask(&mut again, Ask::UseTicket(malformed)), Error::TicketInvalid);
+    // The old cluster's HSMs are not members, and its log does not unseal.
+    let old = fixture.hsm.reader.members();
     assert!(again.reader.members().iter().all(|member| !old.contains(member)));
-    let entry = scene.hsm.log.last().unwrap().clone();
+    let entry = fixture.hsm.log.last().unwrap().clone();
     again.commit(entry);
     assert_eq!(again.applier.unreadable(), 1);
 }
 
-/// Every record flipped at its front, middle and end; each left out; neighbours exchanged; each from another backup of the very same
-/// state; the end missing. Nothing stays behind: afterwards the right one is taken.
+/// Each record in turn is bit-flipped at its start, middle and end, dropped, duplicated, swapped with the next, and
+/// replaced from another backup of the same state; the file is also truncated. A failure leaves nothing behind, so the
+/// intact backup restores afterwards.
 #[test]
-fn a_backup_is_refused_whole_whatever_is_wrong_with_it() {
-    let mut scene = Scene::filled();
-    let (right, other) = (scene.back_up(), scene.back_up());
+fn any_corruption_rejects_the_whole_backup() {
+    let mut fixture = Fixture::filled();
+    let (right, other) = (fixture.back_up(), fixture.back_up());
     assert_eq!(right.len(), other.len());
-    let module = module(&scene.hsm);
+    let module = module(&fixture.hsm);
     let mut cases: Vec<(String, Records)> = Vec::new();
     for place in 0..right.len() {
         let length = right[place].len();
@@ -353,43 +358,43 @@ fn a_backup_is_refused_whole_whatever_is_wrong_with_it() {
             let mut moved = right.clone();
             moved.swap(place, place + 1);
             cases.push((format!("records {place} and {} exchanged", place + 1), moved));
-            cases.push((format!("cut behind record {place}"), right[..=place].to_vec()));
+            cases.push((format!("truncated after record {place}"), right[..=place].to_vec()));
         }
         let mut twice = right.clone();
         twice.insert(place, right[place].clone());
         cases.push((format!("record {place} twice"), twice));
     }
     for (what, records) in cases {
-        let ended = restore(&module, &records, &scene.key);
+        let ended = restore(&module, &records, &fixture.key);
         assert!(ended.is_err(), "{what}");
     }
-    assert!(restore(&module, &right, &scene.key).unwrap().1.is_some());
+    assert!(restore(&module, &right, &fixture.key).unwrap().1.is_some());
 }
 
 #[test]
-fn only_its_recipient_opens_it_and_only_for_one_module_and_one_purpose() {
-    let mut scene = Scene::new();
-    let records = scene.back_up();
-    let (right, other) = (module(&scene.hsm), module(&scene.hsm));
+fn file_key_is_bound_to_one_recipient_hsm_and_purpose() {
+    let mut fixture = Fixture::new();
+    let records = fixture.back_up();
+    let (right, other) = (module(&fixture.hsm), module(&fixture.hsm));
     assert_ne!(right.fingerprint(), other.fingerprint());
     let stranger = hybrid::PrivateKey::generate().unwrap();
     assert!(key_for(&right, &records[0], &stranger, false).is_none());
-    let key = key_for(&right, &records[0], &scene.key, false).unwrap();
-    let for_drill = key_for(&right, &records[0], &scene.key, true).unwrap();
+    let key = key_for(&right, &records[0], &fixture.key, false).unwrap();
+    let for_drill = key_for(&right, &records[0], &fixture.key, true).unwrap();
     let refused = |module, key: &Vec<u8>, drill| {
-        hand_over(module, &records, key.clone(), drill).err() == Some(Error::BackupDamaged)
+        upload(module, &records, key.clone(), drill).err() == Some(Error::BackupDamaged)
     };
     assert!(refused(&other, &key, false));
     assert!(refused(&right, &key, true));
     assert!(refused(&right, &for_drill, false));
-    assert!(hand_over(&right, &records, key, false).unwrap().1.is_some());
+    assert!(upload(&right, &records, key, false).unwrap().1.is_some());
 }
 
-/// Whoever knows the recipient's public key can seal what he likes for him. He does not have the cluster's key.
+/// Anyone with the recipient's public key can encrypt a file for them, but cannot sign it with the cluster key.
 #[test]
 fn a_file_that_the_clusters_key_did_not_sign_is_refused() {
-    let mut scene = Scene::new();
-    let mut records = scene.back_up();
+    let mut fixture = Fixture::new();
+    let mut records = fixture.back_up();
     let (header, rest) = records.split_first().unwrap();
     let (_, pieces) = rest.split_last().unwrap();
     let chain = pieces
@@ -400,14 +405,14 @@ fn a_file_that_the_clusters_key_did_not_sign_is_refused() {
     let signature = forger.sign_der(Hash::Sha256, &statements::backup_end(pieces, &chain)).unwrap();
     let forged = BackupEnd { pieces, signature }.encode_to_vec();
     *records.last_mut().unwrap() = forged;
-    let module = module(&scene.hsm);
-    let refused = restore(&module, &records, &scene.key).err();
+    let module = module(&fixture.hsm);
+    let refused = restore(&module, &records, &fixture.key).err();
     assert_eq!(refused, Some(Error::BackupDamaged));
 }
 
 #[test]
-fn a_drill_tries_each_key_inside_and_keeps_nothing() {
-    let mut scene = Scene::new();
+fn drill_tests_every_key_and_keeps_nothing() {
+    let mut fixture = Fixture::new();
     let curve = |curve: Curve| {
         Template::default().with(Attribute::new(AttributeType::EcParams, curve.ec_params()))
     };
@@ -423,46 +428,46 @@ fn a_drill_tries_each_key_inside_and_keeps_nothing() {
         (Mechanism::MlDsaKeyPairGen, set(1)),
         (Mechanism::MlKemKeyPairGen, set(2)),
     ] {
-        scene.pair(mechanism, public);
+        fixture.pair(mechanism, public);
     }
-    scene.secret();
+    fixture.secret();
     let aes =
         flags(&[(AttributeType::Token, true)]).with(Attribute::number(AttributeType::ValueLen, 32));
     let aes = GenerateKey { mechanism: plain(Mechanism::AesKeyGen), template: Some(aes) };
-    assert!(matches!(scene.user.ask(&mut scene.hsm, Ask::GenerateKey(aes)), Answer::Made(_)));
-    let records = scene.back_up();
-    let module = module(&scene.hsm);
-    let key = key_for(&module, &records[0], &scene.key, true).unwrap();
-    let (report, restored) = hand_over(&module, &records, key, true).unwrap();
+    assert!(matches!(fixture.user.ask(&mut fixture.hsm, Ask::GenerateKey(aes)), Answer::Made(_)));
+    let records = fixture.back_up();
+    let module = module(&fixture.hsm);
+    let key = key_for(&module, &records[0], &fixture.key, true).unwrap();
+    let (report, restored) = upload(&module, &records, key, true).unwrap();
     assert!(restored.is_none());
     assert_eq!((report.keys, report.faulty), (16, vec![]));
-    // Nobody logs in to a module that drills, and it does nothing for anybody.
+    // An HSM that has run a drill is still empty, and serves nothing.
     let (answer, _) = ask(&module, Ask::Random(8));
     expect_error(answer, Error::ClusterMissing);
-    assert!(restore(&module, &records, &scene.key).unwrap().1.is_some());
+    assert!(restore(&module, &records, &fixture.key).unwrap().1.is_some());
 }
 
 #[test]
-fn an_hsm_with_a_cluster_takes_no_backup() {
-    let mut scene = Scene::new();
+fn hsm_with_a_cluster_refuses_a_restore() {
+    let mut fixture = Fixture::new();
     let part = Restore { restoration: vec![1; 16], ..Restore::default() };
     for ask in [Ask::Restore(part), Ask::Module(Empty {})] {
-        expect_error(scene.admin.ask(&mut scene.hsm, ask.clone()), Error::ClusterPresent);
-        let mut nobody = scene.hsm.connect();
-        expect_error(nobody.ask(&mut scene.hsm, ask), Error::ClusterPresent);
+        expect_error(fixture.admin.ask(&mut fixture.hsm, ask.clone()), Error::ClusterPresent);
+        let mut nobody = fixture.hsm.connect();
+        expect_error(nobody.ask(&mut fixture.hsm, ask), Error::ClusterPresent);
     }
 }
 
-/// A reply may be lost on either way: the same piece is asked for, or handed over, again.
+/// A reply can be lost during both download and upload, so the same piece can be requested or sent again.
 #[test]
 fn a_piece_that_was_lost_is_sent_again() {
-    let mut scene = Scene::new();
+    let mut fixture = Fixture::new();
     let mut records = Vec::new();
     let mut request = BackUp::default();
     loop {
-        let first = piece(&mut scene.hsm, &mut scene.admin, request.clone());
+        let first = piece(&mut fixture.hsm, &mut fixture.admin, request.clone());
         request.backup.clone_from(&first.backup);
-        let again = piece(&mut scene.hsm, &mut scene.admin, request.clone());
+        let again = piece(&mut fixture.hsm, &mut fixture.admin, request.clone());
         assert_eq!(first, again);
         records.push(first.record);
         if first.last {
@@ -471,9 +476,9 @@ fn a_piece_that_was_lost_is_sent_again() {
         request.piece += 1;
     }
     let beyond = BackUp { piece: request.piece + 1, ..request.clone() };
-    expect_error(scene.admin.ask(&mut scene.hsm, Ask::BackUp(beyond)), Error::BackupUnknown);
-    let module = module(&scene.hsm);
-    let key = key_for(&module, &records[0], &scene.key, false).unwrap();
+    expect_error(fixture.admin.ask(&mut fixture.hsm, Ask::BackUp(beyond)), Error::BackupUnknown);
+    let module = module(&fixture.hsm);
+    let key = key_for(&module, &records[0], &fixture.key, false).unwrap();
     let mut whole = None;
     for (number, record) in records.iter().enumerate() {
         let part = Restore {
@@ -493,54 +498,54 @@ fn a_piece_that_was_lost_is_sent_again() {
 }
 
 #[test]
-fn backups_under_way_are_bounded_and_forgotten() {
-    let mut scene = Scene::new();
+fn concurrent_backups_are_bounded_and_expire() {
+    let mut fixture = Fixture::new();
     let first = BackUp::default();
-    let begun = piece(&mut scene.hsm, &mut scene.admin, first.clone());
+    let begun = piece(&mut fixture.hsm, &mut fixture.admin, first.clone());
     for _ in 1..limits::BACKUPS_MAX {
-        piece(&mut scene.hsm, &mut scene.admin, first.clone());
+        piece(&mut fixture.hsm, &mut fixture.admin, first.clone());
     }
-    let answer = scene.admin.ask(&mut scene.hsm, Ask::BackUp(first.clone()));
+    let answer = fixture.admin.ask(&mut fixture.hsm, Ask::BackUp(first.clone()));
     expect_error(answer, Error::Busy(1_000));
-    scene.hsm.now = scene.hsm.now.after_ms(limits::BACKUP_IDLE_MS + 1);
-    piece(&mut scene.hsm, &mut scene.admin, first);
+    fixture.hsm.now = fixture.hsm.now.after_ms(limits::BACKUP_IDLE_MS + 1);
+    piece(&mut fixture.hsm, &mut fixture.admin, first);
     let next = BackUp { backup: begun.backup, piece: 1, ..BackUp::default() };
-    expect_error(scene.admin.ask(&mut scene.hsm, Ask::BackUp(next)), Error::BackupUnknown);
+    expect_error(fixture.admin.ask(&mut fixture.hsm, Ask::BackUp(next)), Error::BackupUnknown);
 }
 
-/// Where no majority is left nobody can log in: then the customer's signature does it.
+/// Without a majority nobody can log in, so the customer's signature authorizes the backup.
 #[test]
-fn what_is_left_is_backed_up_by_the_customers_word() {
-    let mut scene = Scene::new();
-    let ends = scene.hsm.now.seconds() + 60;
+fn customers_signature_authorizes_a_backup_without_a_login() {
+    let mut fixture = Fixture::new();
+    let ends = fixture.hsm.now.seconds() + 60;
     let statement = |hsm: &Hsm| statements::rescue(hsm.cluster(), hsm.incarnation(), ends);
-    let mut nobody = scene.hsm.connect();
+    let mut nobody = fixture.hsm.connect();
     let other = Hsm::active();
     for wrong in [
-        other.word(ends, &statement(&scene.hsm)),
-        scene.hsm.word(ends, &statement(&other)),
-        scene.hsm.word(ends + 1, &statement(&scene.hsm)),
+        other.authorization(ends, &statement(&fixture.hsm)),
+        fixture.hsm.authorization(ends, &statement(&other)),
+        fixture.hsm.authorization(ends + 1, &statement(&fixture.hsm)),
     ] {
         let ask = Ask::BackUp(BackUp { word: Some(wrong), ..BackUp::default() });
-        expect_error(nobody.ask(&mut scene.hsm, ask), Error::WordRefused);
+        expect_error(nobody.ask(&mut fixture.hsm, ask), Error::WordRefused);
     }
-    let right = scene.hsm.word(ends, &statement(&scene.hsm));
-    let records = back_up(&mut scene.hsm, &mut nobody, Some(right));
-    let module = module(&scene.hsm);
-    assert!(restore(&module, &records, &scene.key).unwrap().1.is_some());
+    let right = fixture.hsm.authorization(ends, &statement(&fixture.hsm));
+    let records = back_up(&mut fixture.hsm, &mut nobody, Some(right));
+    let module = module(&fixture.hsm);
+    assert!(restore(&module, &records, &fixture.key).unwrap().1.is_some());
 }
 
-/// A log-in for a schedule: it backs up, and does nothing else.
+/// The role for scheduled backups.
 #[test]
 fn an_appliance_user_backs_up_and_does_nothing_else() {
-    let mut scene = Scene::new();
-    scene.hsm.create_user("nightly", Role::ApplianceUser);
-    let mut nightly = scene.hsm.log_in("nightly", Role::ApplianceUser);
-    assert!(back_up(&mut scene.hsm, &mut nightly, None).len() > 3);
-    let naming = naming(&scene.hsm, vec![recipient(&scene.key)]);
+    let mut fixture = Fixture::new();
+    fixture.hsm.create_user("nightly", Role::ApplianceUser);
+    let mut nightly = fixture.hsm.log_in("nightly", Role::ApplianceUser);
+    assert!(back_up(&mut fixture.hsm, &mut nightly, None).len() > 3);
+    let naming = naming(&fixture.hsm, vec![recipient(&fixture.key)]);
     let template = flags(&[(AttributeType::Token, true)]);
     let generate = GenerateKey { mechanism: plain(Mechanism::AesKeyGen), template: Some(template) };
     for ask in [Ask::NameRecipients(naming), Ask::GenerateKey(generate)] {
-        expect_error(nightly.ask(&mut scene.hsm, ask), Error::RoleRefused);
+        expect_error(nightly.ask(&mut fixture.hsm, ask), Error::RoleRefused);
     }
 }

@@ -1,4 +1,4 @@
-//! Incremental backups, and the rotation of the keys that open them.
+//! Incremental backups, and the rotation of the keys that decrypt them.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,7 @@ fn download(hsm: &mut Hsm, mut request: BackUp) -> Result<Option<Link>, Error> {
 }
 
 /// A managed cluster that is being followed, and the service cluster with its escrow key.
-struct Scene {
+struct Fixture {
     ca: Ca,
     service: Hsm,
     hsm: Hsm,
@@ -52,7 +52,7 @@ struct Scene {
     chain: Vec<Link>,
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
         let ca = Ca::new();
         let mut service = hosted(Bind { service: true, ..ca.binding(true) });
@@ -87,7 +87,7 @@ impl Scene {
     }
 
     fn empty(&self) -> EmptyModule {
-        EmptyModule::new(self.hsm.newcomer_at(9), Box::new(SystemEntropy)).unwrap().hosted()
+        EmptyModule::new(self.hsm.hsm_numbered(9), Box::new(SystemEntropy)).unwrap().hosted()
     }
 
     fn unlock(&mut self, module: &EmptyModule) -> Vec<u8> {
@@ -138,7 +138,7 @@ fn send(module: &EmptyModule, records: &[Vec<u8>], start: &Restore) -> Result<Ta
 
 #[test]
 fn a_chain_restores_the_state_at_its_last_link() {
-    let mut scene = Scene::new();
+    let mut fixture = Fixture::new();
     let mut expected = BTreeMap::new();
     let mut seed = 33_u64;
     let mut random = move |bound: usize| {
@@ -152,99 +152,102 @@ fn a_chain_restores_the_state_at_its_last_link() {
         match (random(12), object) {
             (0..2, Some(object)) => {
                 expected.remove(&object.number);
-                expect_done(scene.user.ask(&mut scene.hsm, Ask::DestroyObject(object)));
+                expect_done(fixture.user.ask(&mut fixture.hsm, Ask::DestroyObject(object)));
             }
             (2..4, Some(object)) => {
                 let template =
                     Template::default().with(Attribute::new(AttributeType::Label, &*label));
                 expected.insert(object.number, label);
                 let request = ObjectAndTemplate { object: Some(object), template: Some(template) };
-                expect_done(scene.user.ask(&mut scene.hsm, Ask::SetAttributes(request)));
+                expect_done(fixture.user.ask(&mut fixture.hsm, Ask::SetAttributes(request)));
             }
-            (4..7, _) => drop(scene.follow().unwrap()),
+            (4..7, _) => drop(fixture.follow().unwrap()),
             (7, _) if step % 3 == 0 => {
-                scene.follow().unwrap();
-                assert_eq!(scene.drill(), expected, "step {step}");
-                scene.start_chain();
+                fixture.follow().unwrap();
+                assert_eq!(fixture.drill(), expected, "step {step}");
+                fixture.start_chain();
             }
-            _ => drop(expected.insert(scene.generate(&label).number, label)),
+            _ => drop(expected.insert(fixture.generate(&label).number, label)),
         }
     }
-    scene.hsm.create_user("late", Role::CryptoUser);
-    assert!(scene.follow().unwrap());
-    assert_eq!(scene.drill(), expected);
+    fixture.hsm.create_user("late", Role::CryptoUser);
+    assert!(fixture.follow().unwrap());
+    assert_eq!(fixture.drill(), expected);
 
-    let module = scene.empty();
-    let start = Restore { key: scene.unlock(&module), ..Restore::default() };
-    let restored = send(&module, &scene.chain.concat(), &start).unwrap().restored.unwrap();
-    let mut restored = scene.hsm.restored(*restored);
+    let module = fixture.empty();
+    let start = Restore { key: fixture.unlock(&module), ..Restore::default() };
+    let restored = send(&module, &fixture.chain.concat(), &start).unwrap().restored.unwrap();
+    let mut restored = fixture.hsm.restored(*restored);
     restored.log_in("late", Role::CryptoUser);
-    // A drill of the restored cluster shows that its keys were sealed anew.
-    let old = std::mem::replace(&mut scene.hsm, restored);
-    assert_eq!(scene.follow(), Err(Error::BackupChainEnded));
-    assert_ne!(old.incarnation(), scene.hsm.incarnation());
-    scene.start_chain();
-    assert_eq!(scene.drill(), expected);
+    // A drill of the restored cluster shows that its keys were resealed.
+    let old = std::mem::replace(&mut fixture.hsm, restored);
+    assert_eq!(fixture.follow(), Err(Error::BackupChainEnded));
+    assert_ne!(old.incarnation(), fixture.hsm.incarnation());
+    fixture.start_chain();
+    assert_eq!(fixture.drill(), expected);
 }
 
 #[test]
 fn an_increment_holds_only_the_difference() {
-    let mut scene = Scene::new();
+    let mut fixture = Fixture::new();
     let audited = ChangeSettings { audit_key_use: Some(true), ..ChangeSettings::default() };
-    scene.hsm.log_in("admin", Role::Admin).ask(&mut scene.hsm, Ask::ChangeSettings(audited));
+    fixture
+        .hsm
+        .log_in("admin", Role::Admin)
+        .ask(&mut fixture.hsm, Ask::ChangeSettings(audited));
     // More than one piece.
     for _ in 0..2_500 {
-        scene.generate(b"old");
+        fixture.generate(b"old");
     }
-    assert_eq!((scene.follow(), scene.follow()), (Ok(true), Ok(false)));
-    assert!(scene.chain[1].len() > 3);
-    assert!(scene.hsm.reader.has_reported_tallies(), "following must not cause writes");
-    scene.generate(b"new");
-    assert_eq!((scene.follow(), scene.follow()), (Ok(true), Ok(false)));
-    let bytes = scene.chain[2].concat().len();
+    assert_eq!((fixture.follow(), fixture.follow()), (Ok(true), Ok(false)));
+    assert!(fixture.chain[1].len() > 3);
+    assert!(fixture.hsm.reader.has_reported_tallies(), "following must not cause writes");
+    fixture.generate(b"new");
+    assert_eq!((fixture.follow(), fixture.follow()), (Ok(true), Ok(false)));
+    let bytes = fixture.chain[2].concat().len();
     assert!(bytes < 2_000, "{bytes} bytes");
-    assert_eq!(scene.drill().len(), 2_501);
+    assert_eq!(fixture.drill().len(), 2_501);
 }
 
 #[test]
 fn a_chain_survives_a_restart_unless_a_snapshot_passed_it() {
-    let mut scene = Scene::new();
-    scene.generate(b"replayed");
-    scene.hsm = scene.hsm.restart(false);
-    assert_eq!(scene.follow(), Ok(true));
-    scene.hsm = scene.hsm.restart(true);
-    assert_eq!(scene.follow(), Ok(false));
-    scene.hsm.create_user("one", Role::CryptoUser);
-    assert_eq!(scene.follow(), Ok(true));
-    assert_eq!(scene.drill().len(), 1);
-    scene.hsm.create_user("two", Role::CryptoUser);
-    scene.hsm = scene.hsm.restart(true);
-    assert_eq!(scene.follow(), Err(Error::BackupChainEnded));
+    let mut fixture = Fixture::new();
+    fixture.generate(b"replayed");
+    fixture.hsm = fixture.hsm.restart(false);
+    assert_eq!(fixture.follow(), Ok(true));
+    fixture.hsm = fixture.hsm.restart(true);
+    assert_eq!(fixture.follow(), Ok(false));
+    fixture.hsm.create_user("one", Role::CryptoUser);
+    assert_eq!(fixture.follow(), Ok(true));
+    assert_eq!(fixture.drill().len(), 1);
+    fixture.hsm.create_user("two", Role::CryptoUser);
+    fixture.hsm = fixture.hsm.restart(true);
+    assert_eq!(fixture.follow(), Err(Error::BackupChainEnded));
 }
 
 #[test]
 fn a_missing_changed_reordered_or_foreign_link_restores_nothing() {
-    let mut scene = Scene::new();
-    scene.generate(b"first");
-    let sibling = link_after(&mut scene.hsm, &scene.chain[0][0]).unwrap().unwrap();
+    let mut fixture = Fixture::new();
+    fixture.generate(b"first");
+    let sibling = link_after(&mut fixture.hsm, &fixture.chain[0][0]).unwrap().unwrap();
     for label in [b"second", b"third!"] {
-        scene.generate(label);
-        scene.follow().unwrap();
+        fixture.generate(label);
+        fixture.follow().unwrap();
     }
-    let [full, one, two] = &scene.chain.clone()[..] else { panic!() };
+    let [full, one, two] = &fixture.chain.clone()[..] else { panic!() };
     let chains =
         [vec![full, two], vec![full, two, one], vec![full, one, one], vec![full, &sibling, two]];
     let mut wrong: Vec<Link> =
         chains.into_iter().map(|links| links.into_iter().flatten().cloned().collect()).collect();
-    let whole = scene.chain.concat();
+    let whole = fixture.chain.concat();
     for at in full.len() - 1..whole.len() {
         let (mut changed, mut shorter) = (whole.clone(), whole.clone());
         changed[at][whole[at].len() / 2] ^= 1;
         shorter.remove(at);
         wrong.extend([changed, shorter]);
     }
-    let module = scene.empty();
-    let start = Restore { key: scene.unlock(&module), ..Restore::default() };
+    let module = fixture.empty();
+    let start = Restore { key: fixture.unlock(&module), ..Restore::default() };
     for (case, records) in wrong.iter().enumerate() {
         assert_eq!(send(&module, records, &start).err(), Some(Error::BackupDamaged), "case {case}");
     }
@@ -253,44 +256,44 @@ fn a_missing_changed_reordered_or_foreign_link_restores_nothing() {
 
 #[test]
 fn a_header_that_was_altered_continues_no_chain() {
-    let mut scene = Scene::new();
-    let header = BackupHeader::decode(&*scene.chain[0][0]).unwrap();
-    let foreign = link_after(&mut scene.service, &[]).unwrap().unwrap().remove(0);
+    let mut fixture = Fixture::new();
+    let header = BackupHeader::decode(&*fixture.chain[0][0]).unwrap();
+    let foreign = link_after(&mut fixture.service, &[]).unwrap().unwrap().remove(0);
     let moved = BackupHeader { index: header.index - 1, ..header.clone() }.encode_to_vec();
     let bare = BackupHeader { cursor: Vec::new(), ..header }.encode_to_vec();
     for after in [foreign, moved, bare, vec![0xff; 9]] {
-        assert_eq!(link_after(&mut scene.hsm, &after), Err(Error::BackupChainEnded));
+        assert_eq!(link_after(&mut fixture.hsm, &after), Err(Error::BackupChainEnded));
     }
 }
 
 #[test]
 fn new_recipients_and_a_new_masking_key_end_the_chain() {
-    let mut scene = Scene::new();
-    let mut admin = scene.hsm.log_in("admin", Role::Admin);
-    let request = naming(&scene.hsm, vec![recipient(&hybrid::PrivateKey::generate().unwrap())]);
-    expect_done(admin.ask(&mut scene.hsm, Ask::NameRecipients(request)));
-    assert_eq!(scene.follow(), Err(Error::BackupChainEnded));
-    scene.start_chain();
-    expect_done(admin.ask(&mut scene.hsm, Ask::RotateMaskingKey(Empty {})));
-    let renewal = scene.hsm.reader.new_masking_key(scene.hsm.now).unwrap().unwrap();
-    scene.hsm.commit_proposal(renewal);
-    assert_eq!(scene.follow(), Err(Error::BackupChainEnded));
+    let mut fixture = Fixture::new();
+    let mut admin = fixture.hsm.log_in("admin", Role::Admin);
+    let request = naming(&fixture.hsm, vec![recipient(&hybrid::PrivateKey::generate().unwrap())]);
+    expect_done(admin.ask(&mut fixture.hsm, Ask::NameRecipients(request)));
+    assert_eq!(fixture.follow(), Err(Error::BackupChainEnded));
+    fixture.start_chain();
+    expect_done(admin.ask(&mut fixture.hsm, Ask::RotateMaskingKey(Empty {})));
+    let renewal = fixture.hsm.reader.new_masking_key(fixture.hsm.now).unwrap().unwrap();
+    fixture.hsm.commit_proposal(renewal);
+    assert_eq!(fixture.follow(), Err(Error::BackupChainEnded));
 }
 
 #[test]
 fn a_customers_unlock_outlasts_an_interrupted_upload_and_shows_the_provider_no_key() {
-    let mut scene = Scene::new();
+    let mut fixture = Fixture::new();
     let customer = hybrid::PrivateKey::generate().unwrap();
-    let mut admin = scene.hsm.log_in("admin", Role::Admin);
-    let request = naming(&scene.hsm, vec![recipient(&customer)]);
-    expect_done(admin.ask(&mut scene.hsm, Ask::NameRecipients(request)));
-    let custody = scene.hsm.signed_policy(policy(JoinPolicy::Approved));
-    admin.ask(&mut scene.hsm, custody);
-    scene.start_chain();
-    scene.generate(b"private");
-    scene.follow().unwrap();
+    let mut admin = fixture.hsm.log_in("admin", Role::Admin);
+    let request = naming(&fixture.hsm, vec![recipient(&customer)]);
+    expect_done(admin.ask(&mut fixture.hsm, Ask::NameRecipients(request)));
+    let custody = fixture.hsm.signed_policy(policy(JoinPolicy::Approved));
+    admin.ask(&mut fixture.hsm, custody);
+    fixture.start_chain();
+    fixture.generate(b"private");
+    fixture.follow().unwrap();
 
-    let (module, records) = (scene.empty(), scene.chain.concat());
+    let (module, records) = (fixture.empty(), fixture.chain.concat());
     let key = crate::backup::key_for(&module, &records[0], &customer, false).unwrap();
     let drill =
         Restore { restoration: vec![1], key: key.clone(), drill: true, ..Restore::default() };
@@ -309,22 +312,25 @@ fn a_customers_unlock_outlasts_an_interrupted_upload_and_shows_the_provider_no_k
 
 #[test]
 fn a_survivors_backup_includes_the_writes_in_its_log_that_it_has_not_applied() {
-    let mut scene = Scene::new();
-    scene.generate(b"applied");
-    let mut survivor = scene.hsm.restart(true);
+    let mut fixture = Fixture::new();
+    fixture.generate(b"applied");
+    let mut survivor = fixture.hsm.restart(true);
     let applied = survivor.applier.index();
-    scene.generate(b"acknowledged");
-    // The log may start before the replica's index, and end with an entry that does not open.
-    let log = scene.hsm.log[scene.hsm.log.len() - 2..].iter().map(Vec::as_slice);
+    fixture.generate(b"acknowledged");
+    // The log may start before the replica's index, and end with an entry that does not unseal.
+    let log = fixture.hsm.log[fixture.hsm.log.len() - 2..].iter().map(Vec::as_slice);
     let log: Vec<_> = log.chain([&b"unreadable"[..]]).map(Into::into).collect();
     survivor.reader.ask_unapplied(move || (applied - 1, log.clone()));
     let request = BackUp { local: true, ..BackUp::default() };
-    scene.chain = vec![download(&mut survivor, request).unwrap().unwrap()];
-    let header = BackupHeader::decode(&*scene.chain[0][0]).unwrap();
+    fixture.chain = vec![download(&mut survivor, request).unwrap().unwrap()];
+    let header = BackupHeader::decode(&*fixture.chain[0][0]).unwrap();
     assert_eq!((header.index, header.unconfirmed), (applied + 1, 1));
-    assert_eq!(scene.drill().into_values().collect::<Vec<_>>(), [&b"applied"[..], b"acknowledged"]);
+    assert_eq!(
+        fixture.drill().into_values().collect::<Vec<_>>(),
+        [&b"applied"[..], b"acknowledged"]
+    );
     assert_eq!(survivor.reader.index().0, applied);
-    assert_eq!(scene.follow(), Ok(false), "the chain continues where the write was committed");
+    assert_eq!(fixture.follow(), Ok(false), "the chain continues where the write was committed");
 }
 
 fn escrow_rotation(hsm: &Hsm, ca: &Ca, generation: u32) -> Change {
@@ -341,11 +347,12 @@ fn recipient_rotation(hsm: &mut Hsm, ca: &Ca, key: &[u8]) -> Change {
 
 #[test]
 fn an_old_copy_of_the_service_cluster_cannot_derive_a_rotated_escrow_key() {
-    let mut scene = Scene::new();
-    scene.generate(b"kept");
-    scene.follow().unwrap();
-    let (mut copy, first) = (scene.service.restart(true), health(&mut scene.service).escrow_key);
-    let Scene { ca, service, hsm, .. } = &mut scene;
+    let mut fixture = Fixture::new();
+    fixture.generate(b"kept");
+    fixture.follow().unwrap();
+    let (mut copy, first) =
+        (fixture.service.restart(true), health(&mut fixture.service).escrow_key);
+    let Fixture { ca, service, hsm, .. } = &mut fixture;
     let foreign = escrow_rotation(service, &Ca::new(), 1);
     expect_error(write(service, foreign), Error::ProviderSignatureInvalid);
     expect_error(write(service, escrow_rotation(service, ca, 2)), Error::SettingInvalid);
@@ -368,10 +375,10 @@ fn an_old_copy_of_the_service_cluster_cannot_derive_a_rotated_escrow_key() {
     expect_done(write(hsm, rotation));
     expect_error(write(hsm, replay), Error::ProviderSignatureInvalid);
 
-    assert_eq!(scene.follow(), Err(Error::BackupChainEnded));
-    assert_eq!(scene.drill().len(), 1, "the earlier key still opens the earlier chain");
-    scene.start_chain();
-    assert_eq!(scene.drill().len(), 1);
-    let request = scene.ca.rewrap(&scene.chain[0][0], &scene.empty());
+    assert_eq!(fixture.follow(), Err(Error::BackupChainEnded));
+    assert_eq!(fixture.drill().len(), 1, "the earlier key still opens the earlier chain");
+    fixture.start_chain();
+    assert_eq!(fixture.drill().len(), 1);
+    let request = fixture.ca.rewrap(&fixture.chain[0][0], &fixture.empty());
     expect_error(write(&mut copy, request), Error::BackupNotEscrowed);
 }

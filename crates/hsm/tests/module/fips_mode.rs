@@ -1,5 +1,5 @@
-//! FIPS mode, row by row of the table of mechanisms: what is approved works, what is not is refused by name; and the uses of
-//! approved mechanisms that are not approved.
+//! FIPS mode, for every row of the mechanism table: approved functions work and the others get a specific error. Also
+//! the unapproved uses of approved mechanisms.
 
 use bytes::Bytes;
 use casemate_hsm::Settings;
@@ -37,7 +37,7 @@ fn mechanism(mechanism: Mechanism, parameter: Option<Parameter>) -> Option<Mecha
     Some(MechanismUse { mechanism: mechanism.number(), parameter })
 }
 
-/// An answer as a result: bytes, where it gave some.
+/// Converts an answer to a result with its bytes or object.
 fn result(answer: Answer) -> Result<Data, Error> {
     match answer {
         Answer::Error(error) => Err(error.into()),
@@ -85,7 +85,7 @@ impl User {
         result(self.connection.ask(&mut self.hsm, ask))
     }
 
-    /// A value that was made elsewhere, as a key.
+    /// Imports a secret key.
     fn import(
         &mut self,
         key_type: KeyType,
@@ -117,7 +117,7 @@ impl User {
         }
     }
 
-    /// A key of a type, made once.
+    /// Returns the cached keys of a type, creating them on first use.
     fn keys(&mut self, key_type: KeyType) -> Keys {
         if let Some((_, keys)) = self.made.iter().find(|(made, _)| *made == key_type) {
             return keys.clone();
@@ -142,7 +142,7 @@ impl User {
     }
 }
 
-/// How a pair of a type is made.
+/// Returns the mechanism and public template that generate a key pair of this type.
 fn generation(key_type: KeyType) -> (Mechanism, Template) {
     let curve = |curve: Curve| {
         Template::default().with(Attribute::new(AttributeType::EcParams, curve.ec_params()))
@@ -163,7 +163,7 @@ fn generation(key_type: KeyType) -> (Mechanism, Template) {
     }
 }
 
-/// A parameter that is approved, as a program that knows the rules gives it.
+/// Returns an approved parameter for a mechanism.
 fn approved_parameter(user: &mut User, row: &MechanismRow) -> Option<Parameter> {
     let hash = row.hash.unwrap_or(Hash::Sha256).number();
     let oaep = Oaep { hash, mgf: hash, label: vec![] };
@@ -213,14 +213,14 @@ fn ecdh(user: &mut User, key_type: KeyType, kdf: u64) -> Ecdh {
     Ecdh { kdf, shared: vec![], public: found.attributes.remove(0).value }
 }
 
-/// What a mechanism is given to work on: a digest where the client hashes.
+/// Returns a mechanism's input: a digest, where the client hashes.
 fn input(row: &MechanismRow) -> Vec<u8> {
     let unhashed = if row.mechanism == Mechanism::MlDsaExternalMu { 64 } else { 32 };
     vec![7; row.mechanism.client_hash().map_or(unhashed, Hash::output_bytes)]
 }
 
 impl User {
-    /// Uses a mechanism for one function. `before` is what the function that it undoes gave.
+    /// Runs one function of a mechanism. `before` is the output of its inverse, such as the signature to verify.
     #[expect(clippy::too_many_lines, reason = "one arm for each function")]
     fn use_row(
         &mut self,
@@ -311,7 +311,7 @@ fn without_length(mut template: Template) -> Template {
     template
 }
 
-/// All but digests, which the client makes.
+/// All functions except digesting, which the client does.
 const ONE_BY_ONE: [Functions; 11] = [
     Functions::SIGN,
     Functions::VERIFY,
@@ -326,8 +326,8 @@ const ONE_BY_ONE: [Functions; 11] = [
     Functions::GENERATE_KEY_PAIR,
 ];
 
-/// The function whose result this one takes.
-const fn undoes(function: Functions) -> Option<Functions> {
+/// Returns the function whose output this one consumes.
+const fn inverse_of(function: Functions) -> Option<Functions> {
     match function {
         Functions::VERIFY => Some(Functions::SIGN),
         Functions::DECRYPT => Some(Functions::ENCRYPT),
@@ -338,7 +338,7 @@ const fn undoes(function: Functions) -> Option<Functions> {
 }
 
 #[test]
-fn every_row_works_as_far_as_it_is_approved_and_no_further() {
+fn every_mechanism_works_exactly_for_its_approved_functions() {
     let mut user = User::new(true);
     let (mut worked, mut refused) = (0, 0);
     for row in MECHANISMS {
@@ -346,8 +346,8 @@ fn every_row_works_as_far_as_it_is_approved_and_no_further() {
         for function in ONE_BY_ONE.into_iter().filter(|one| row.functions.contains(*one)) {
             let what = format!("{} {function:?}", row.name);
             let mut parameter = approved_parameter(&mut user, row);
-            // A row that may not do it, but may undo it, gets what another row that does the same gave, or something.
-            let before = undoes(function).and_then(|does| {
+            // Produces the input for an inverse function, by encrypting if the forward function is not approved.
+            let before = inverse_of(function).and_then(|does| {
                 if row.key_types == [KeyType::Des3] {
                     // Legacy ciphertext comes from a non-FIPS cluster with the same key.
                     return Some(
@@ -361,7 +361,7 @@ fn every_row_works_as_far_as_it_is_approved_and_no_further() {
             if let (Some(Parameter::Gcm(gcm)), Some(before)) = (&mut parameter, &before) {
                 gcm.iv.clone_from(&before.iv);
             }
-            let made = before.is_some() || undoes(function).is_none();
+            let made = before.is_some() || inverse_of(function).is_none();
             let done = user.use_row(row, function, parameter, before);
             if !row.approved.allows(function) {
                 assert_eq!(done.err(), Some(Error::MechanismNotApproved(number)), "{what}");
@@ -370,10 +370,10 @@ fn every_row_works_as_far_as_it_is_approved_and_no_further() {
                 assert_eq!(done.err(), None, "{what}");
                 worked += 1;
             } else {
-                // Nobody can make a signature to be verified; this one was looked at, and is wrong.
-                let looked =
+                // No valid signature can be generated, but this error shows that verification ran.
+                let verified =
                     matches!(done.err(), Some(Error::SignatureInvalid | Error::SignatureLength));
-                assert!(looked, "{what}");
+                assert!(verified, "{what}");
                 worked += 1;
             }
         }
@@ -459,7 +459,7 @@ fn parameters_that_are_not_approved_are_refused() {
 }
 
 #[test]
-fn a_shared_secret_is_no_key_without_a_kdf() {
+fn raw_shared_secret_cannot_be_used_as_a_key() {
     refused(Error::ParameterNotApproved, Mechanism::Ecdh1Derive, |user| {
         let ecdh = ecdh(user, KeyType::Ec, 1);
         user.derive(ecdh, KeyType::Ec, KeyType::Aes)
@@ -470,7 +470,7 @@ fn a_shared_secret_is_no_key_without_a_kdf() {
 }
 
 #[test]
-fn keys_that_are_not_approved_are_not_made_and_not_used() {
+fn unapproved_keys_are_neither_generated_nor_used() {
     let curve = |curve: Curve| {
         Template::default().with(Attribute::new(AttributeType::EcParams, curve.ec_params()))
     };

@@ -1,4 +1,4 @@
-//! What keys are used for is written down, if the cluster wants it: counted where it is alike, once, and with its outcome.
+//! The optional audit log of key use: similar uses are aggregated, and each is counted once with its result.
 
 use casemate_hsm::{Proposal, Time, Which, limits};
 use casemate_protocol::messages::{
@@ -20,14 +20,14 @@ fn set(hsm: &mut Hsm, on: bool) {
     assert!(matches!(answer, Answer::Settings(it) if it.audit_key_use == on));
 }
 
-/// A crypto user whose uses are written down.
-fn watched() -> User {
+/// A crypto user on a cluster that audits key use.
+fn audited_user() -> User {
     let mut user = User::new();
     set(&mut user.hsm, true);
     user
 }
 
-/// What is to be entered so many milliseconds later.
+/// Advances the clock, and returns the report that is then due.
 fn due(hsm: &mut Hsm, ms: u64) -> Option<Proposal> {
     hsm.now = hsm.now.after_ms(ms);
     hsm.reader.report_tallies(hsm.now, Which::Due)
@@ -70,8 +70,8 @@ fn named(key: &ObjectReference, label: &str) -> String {
 }
 
 #[test]
-fn each_use_is_entered_with_who_what_and_how_often() {
-    let mut user = watched();
+fn each_use_is_logged_with_user_operation_and_count() {
+    let mut user = audited_user();
     let (by, key) = (aes(&mut user, "by"), aes(&mut user, "payroll"));
     let wrap = || {
         let (wrapping_key, key) = (Some(by.clone()), Some(key.clone()));
@@ -89,7 +89,7 @@ fn each_use_is_entered_with_who_what_and_how_often() {
                 .with(Attribute::number(AttributeType::Class, ObjectClass::SecretKey.number())),
         ),
     });
-    // It goes through the log, and is a use all the same.
+    // An unwrap is a write, and also a key use.
     assert!(matches!(user.ask(unwrap), Answer::Made(_)));
     let none = ObjectReference { number: 4_711, ..ObjectReference::default() };
     for key in [&key, &none, &ObjectReference { number: 4_712, ..none.clone() }] {
@@ -130,8 +130,8 @@ fn each_use_is_entered_with_who_what_and_how_often() {
 }
 
 #[test]
-fn a_key_that_leaves_without_a_mechanism_is_entered() {
-    let mut user = watched();
+fn reading_or_copying_a_key_is_logged() {
+    let mut user = audited_user();
     let template = flags(&[
         (AttributeType::Token, true),
         (AttributeType::Sensitive, false),
@@ -159,14 +159,14 @@ fn counts(hsm: &mut Hsm) -> Vec<u64> {
 }
 
 #[test]
-fn what_goes_on_is_entered_every_ten_seconds_and_all_of_it_at_the_end() {
-    let mut user = watched();
+fn continuing_use_is_logged_every_ten_seconds_and_at_shutdown() {
+    let mut user = audited_user();
     let key = aes(&mut user, "busy");
     encrypt(&mut user, &key);
     report(&mut user.hsm, AFTER_A_SECOND);
     for _ in 0..9 {
         encrypt(&mut user, &key);
-        assert!(due(&mut user.hsm, AFTER_A_SECOND).is_none(), "it was entered a moment ago");
+        assert!(due(&mut user.hsm, AFTER_A_SECOND).is_none(), "the same use was just reported");
     }
     encrypt(&mut user, &key);
     report(&mut user.hsm, AFTER_A_SECOND);
@@ -179,21 +179,21 @@ fn what_goes_on_is_entered_every_ten_seconds_and_all_of_it_at_the_end() {
 }
 
 #[test]
-fn an_answer_that_is_lost_counts_nothing_twice_and_a_refusal_loses_nothing() {
-    let mut user = watched();
+fn lost_reply_counts_nothing_twice_and_rejection_loses_nothing() {
+    let mut user = audited_user();
     let key = aes(&mut user, "");
     encrypt(&mut user, &key);
     let first = due(&mut user.hsm, AFTER_A_SECOND).unwrap();
     encrypt(&mut user, &key);
-    assert!(due(&mut user.hsm, AFTER_A_SECOND).is_none(), "one is under way");
-    // It takes effect, and nobody hears of it.
+    assert!(due(&mut user.hsm, AFTER_A_SECOND).is_none(), "a report is in flight");
+    // The report commits, but its proposer does not learn that.
     user.hsm.commit(first.entry.clone());
     drop((first.finish)(Err(Error::NoMajority(0))));
     let again = due(&mut user.hsm, AFTER_A_SECOND).unwrap();
-    assert!(again.entry == first.entry, "the same command is known again");
+    assert!(again.entry == first.entry, "the same command is proposed again");
     user.hsm.commit_proposal(again);
     assert_eq!(counts(&mut user.hsm), [1]);
-    // It waited for a majority until it was too old to be known again.
+    // This report waits for a majority until it is too old to deduplicate.
     let late = due(&mut user.hsm, limits::KEY_USE_AGAIN_MS).unwrap();
     user.hsm.now = user.hsm.now.after_ms(limits::RETRY_WINDOW_MS + 1);
     user.hsm.create_user("later", Role::CryptoUser);
@@ -203,10 +203,10 @@ fn an_answer_that_is_lost_counts_nothing_twice_and_a_refusal_loses_nothing() {
     assert_eq!(counts(&mut user.hsm), [1, 1]);
 }
 
-/// Attack: who has a log-in uses so many keys, in so many ways, that the log forgets what others did.
+/// A user tries to displace others' entries by using very many keys.
 #[test]
-fn who_uses_very_many_keys_pushes_nobody_out_and_waits_for_nobody() {
-    let mut user = watched();
+fn uses_beyond_the_per_user_limit_are_aggregated() {
+    let mut user = audited_user();
     let quiet = aes(&mut user, "quiet");
     let keys = limits::KEY_USE_KINDS_OF_USER_MAX + 100;
     let keys: Vec<_> = (0..keys).map(|_| aes(&mut user, "busy")).collect();
@@ -226,8 +226,8 @@ fn who_uses_very_many_keys_pushes_nobody_out_and_waits_for_nobody() {
 }
 
 #[test]
-fn a_snapshot_has_the_log_and_a_clock_that_was_set_back_keeps_nothing_from_it() {
-    let mut user = watched();
+fn log_survives_a_snapshot_and_a_clock_that_is_set_back() {
+    let mut user = audited_user();
     let key = aes(&mut user, "");
     encrypt(&mut user, &key);
     report(&mut user.hsm, AFTER_A_SECOND);
@@ -240,7 +240,7 @@ fn a_snapshot_has_the_log_and_a_clock_that_was_set_back_keeps_nothing_from_it() 
 }
 
 #[test]
-fn nothing_is_written_down_unless_the_cluster_wants_it_and_only_admins_read_it() {
+fn key_use_is_logged_only_if_enabled_and_read_only_by_admins() {
     let mut user = User::new();
     let key = aes(&mut user, "");
     encrypt(&mut user, &key);
@@ -250,7 +250,7 @@ fn nothing_is_written_down_unless_the_cluster_wants_it_and_only_admins_read_it()
     encrypt(&mut user, &key);
     set(&mut user.hsm, false);
     encrypt(&mut user, &key);
-    // What was counted before is entered all the same.
+    // Uses counted before auditing was switched off are still logged.
     report(&mut user.hsm, AFTER_A_SECOND);
     assert_eq!(counts(&mut user.hsm), [1]);
 }

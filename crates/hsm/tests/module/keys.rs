@@ -1,4 +1,4 @@
-//! Keys from outside: made, used, found, wrapped and destroyed, and what is refused.
+//! Keys through the public API: generation, use, search, wrapping and destruction, and what is refused.
 
 use crate::one_hsm::{Connection, Hsm, PASSWORD, describe, expect_done, expect_error};
 use bytes::Bytes;
@@ -274,7 +274,7 @@ fn aes_encrypts_as_token_and_session_key() {
 }
 
 #[test]
-fn a_cmac_in_parts_is_that_of_the_whole() {
+fn multi_part_cmac_equals_single_part_cmac() {
     let mut user = User::new();
     let key = user.aes(token());
     let whole = user.data(Ask::Sign, &key, plain(Mechanism::AesCmac), b"a message of some length");
@@ -296,7 +296,7 @@ fn a_cmac_in_parts_is_that_of_the_whole() {
 }
 
 #[test]
-fn secrets_do_not_show_and_rights_are_not_raised() {
+fn sensitive_values_are_withheld_and_restrictions_cannot_be_lifted() {
     let mut user = User::new();
     let key = user.aes(token());
     expect(user.attribute(&key, AttributeType::Value), Error::AttributeSensitive(0x11));
@@ -361,7 +361,7 @@ fn keys_are_found_by_label_id_and_class_by_their_owner_alone() {
 }
 
 #[test]
-fn session_keys_are_void_elsewhere_and_after_their_end() {
+fn session_key_is_invalid_in_another_login_and_after_destruction() {
     let mut user = User::new();
     let key = user.aes(Template::default());
     let mac = |key: &ObjectReference| {
@@ -502,7 +502,7 @@ fn an_admin_uses_no_key() {
     expect_error(admin.ask(&mut user.hsm, Ask::GenerateKey(generate)), Error::RoleRefused);
 }
 
-/// A derivation that asks for a key that may be read.
+/// A derivation whose template asks for a readable key.
 fn readable(base: &ObjectReference, mechanism: Option<MechanismUse>, bytes: u64) -> Ask {
     let template = flags(&[(AttributeType::Sensitive, false), (AttributeType::Extractable, true)])
         .with(Attribute::number(AttributeType::ValueLen, bytes));
@@ -510,12 +510,12 @@ fn readable(base: &ObjectReference, mechanism: Option<MechanismUse>, bytes: u64)
 }
 
 #[test]
-fn a_parameter_of_another_mechanism_gives_no_key_away() {
+fn parameter_of_another_mechanism_cannot_reveal_the_base_key() {
     let mut user = User::new();
     let derive = || flags(&[(AttributeType::Derive, true)]);
     let base = user.aes(derive());
     let other = user.aes(derive());
-    // HKDF hides its base, so the template may say "readable"; the parameter of a concatenation would show the base.
+    // A KDF hides its base, so its result may be readable. A concatenation's parameter would then reveal the base.
     for mechanism in [Mechanism::HkdfDerive, Mechanism::Sp800108CounterKdf] {
         for parameter in [Parameter::Key(other.clone()), Parameter::Data(vec![1])] {
             expect_error(
@@ -527,7 +527,7 @@ fn a_parameter_of_another_mechanism_gives_no_key_away() {
 }
 
 #[test]
-fn a_key_is_not_cut_into_pieces_small_enough_to_guess() {
+fn derivation_cannot_truncate_a_key_into_guessable_pieces() {
     let mut user = User::new();
     let base = user.aes(flags(&[(AttributeType::Derive, true)]));
     let data = |length| Parameter::Data(vec![0; length]);
@@ -540,10 +540,10 @@ fn a_key_is_not_cut_into_pieces_small_enough_to_guess() {
         (Mechanism::XorBaseAndData, data(1), 1),
     ] {
         let answer = user.ask(readable(&base, with(mechanism, parameter), bytes));
-        let Answer::Error(error) = answer else { panic!("{mechanism:?}: it was cut") };
+        let Answer::Error(error) = answer else { panic!("{mechanism:?}: the key was truncated") };
         assert_eq!(Error::from(error), range, "{mechanism:?}");
     }
-    // Whole, the secrecy of the base goes with it.
+    // An untruncated result inherits the base key's sensitivity.
     let whole = user.made(readable(&base, with(Mechanism::XorBaseAndData, data(32)), 32));
     let sensitive = AttributeType::Value.number();
     assert_eq!(
@@ -553,7 +553,7 @@ fn a_key_is_not_cut_into_pieces_small_enough_to_guess() {
 }
 
 #[test]
-fn a_key_that_wants_the_password_for_each_use_works_with_it_and_only_then() {
+fn always_authenticate_key_needs_the_password_for_each_use() {
     let mut user = User::new();
     let private = [AttributeType::Token, AttributeType::AlwaysAuthenticate, AttributeType::Derive];
     let private = flags(&private.map(|flag| (flag, true)));
@@ -573,10 +573,10 @@ fn a_key_that_wants_the_password_for_each_use_works_with_it_and_only_then() {
     expect_error(sign("another password"), Error::PasswordIncorrect);
     expect_error(sign("short"), Error::PasswordIncorrect);
     let Answer::Data(signature) = sign(PASSWORD) else { panic!() };
-    // Once more: the use before is no permission.
+    // A previous successful use does not authorize the next.
     expect_error(sign(""), Error::PasswordRequired);
     expect_done(user.verify(&public, plain(Mechanism::Ecdsa), &digest, &signature.data));
-    // Decryption likewise, by a key that works in a pool.
+    // The same for decryption, with a key whose operations are offloaded.
     let bits = token().with(Attribute::number(AttributeType::ModulusBits, 2048));
     let private = flags(
         &[AttributeType::Token, AttributeType::AlwaysAuthenticate, AttributeType::Decrypt]
@@ -597,7 +597,7 @@ fn a_key_that_wants_the_password_for_each_use_works_with_it_and_only_then() {
     expect_error(decrypt("another password"), Error::PasswordIncorrect);
     let Answer::Data(plaintext) = decrypt(PASSWORD) else { panic!() };
     assert_eq!(&plaintext.data[..], b"text");
-    // No other function has a step in which a program could give a password.
+    // No other function has a step for a context-specific login.
     let (other, _) = user.ec_pair(Curve::P256);
     let point = user.attribute(&other, AttributeType::EcPoint).unwrap();
     let ecdh = Parameter::Ecdh(Ecdh { kdf: 1, shared: vec![], public: point });
@@ -607,7 +607,7 @@ fn a_key_that_wants_the_password_for_each_use_works_with_it_and_only_then() {
         template: Some(token()),
     };
     expect_error(user.ask(Ask::DeriveKey(derive)), Error::PasswordRequired);
-    // It stays so for ever, and a copy has it, too.
+    // The attribute cannot be cleared, not even in a copy.
     let off = flags(&[(AttributeType::AlwaysAuthenticate, false)]);
     let change = ObjectAndTemplate { object: Some(key.clone()), template: Some(off) };
     let number = AttributeType::AlwaysAuthenticate.number();
@@ -616,7 +616,7 @@ fn a_key_that_wants_the_password_for_each_use_works_with_it_and_only_then() {
 }
 
 #[test]
-fn guesses_at_the_password_of_a_use_are_counted_as_log_ins_are() {
+fn context_specific_logins_are_delayed_like_logins() {
     let mut user = User::new();
     let private = flags(&[(AttributeType::Token, true), (AttributeType::AlwaysAuthenticate, true)]);
     let curve = Attribute::new(AttributeType::EcParams, Curve::P256.ec_params());
@@ -637,9 +637,9 @@ fn guesses_at_the_password_of_a_use_are_counted_as_log_ins_are() {
     assert!(matches!(Error::from(error), Error::LogInDelayed(_)));
 }
 
-/// `CKA_DERIVE_TEMPLATE` binds what is derived, its length too: a key that may give 32 bytes gives no 16 of them.
+/// `CKA_DERIVE_TEMPLATE` also fixes the length: a key that may derive 32 bytes cannot derive 16.
 #[test]
-fn the_template_of_a_base_key_binds_what_is_derived_and_how_long_it_is() {
+fn derive_template_fixes_the_attributes_and_length_of_derived_keys() {
     use prost::Message as _;
     let mut user = User::new();
     let forced = Template::default()
@@ -672,18 +672,18 @@ fn the_template_of_a_base_key_binds_what_is_derived_and_how_long_it_is() {
             template: Some(template),
         }))
     };
-    let right = derive(Some(32), true);
-    assert!(matches!(right, Answer::Made(_)), "{}", describe(&right));
+    let valid = derive(Some(32), true);
+    assert!(matches!(valid, Answer::Made(_)), "{}", describe(&valid));
     let inconsistent = |attribute: AttributeType| Error::TemplateInconsistent(attribute.number());
     expect_error(derive(Some(16), true), inconsistent(AttributeType::ValueLen));
-    // Where the caller is silent, the base key says it.
+    // What the caller's template omits comes from the base key's.
     let silent = derive(None, true);
     let Answer::Made(MadeObject { object: Some(object), .. }) = silent else {
         panic!("{}", describe(&silent))
     };
     expect_error(derive(Some(32), false), inconsistent(AttributeType::Derive));
     assert_eq!(user.attribute(&object, AttributeType::ValueLen), Ok(32_u64.to_be_bytes().to_vec()));
-    // It is not taken away again.
+    // The template cannot be removed.
     let none = Attribute::new(AttributeType::DeriveTemplate, Template::default().encode_to_vec());
     let change =
         ObjectAndTemplate { object: Some(base), template: Some(Template::default().with(none)) };

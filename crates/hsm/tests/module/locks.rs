@@ -1,4 +1,4 @@
-//! Locks after wrong passwords: who can cause one, what it ends and what not, and how it is lifted.
+//! Lockout after failed logins: who can cause it, what it affects, and how it is lifted.
 
 use casemate_hsm::limits;
 use casemate_protocol::messages::{Answer, Ask, ChangePassword, Empty, LogIn};
@@ -32,7 +32,7 @@ fn request((user, role): (&str, Role), password: &str) -> Ask {
     Ask::LogIn(LogIn { user, password, role: role.number(), client: vec![7; 16] })
 }
 
-/// Wrong passwords, each after its delay.
+/// Sends wrong passwords, waiting out the delay before each.
 fn guess(hsm: &mut Hsm, certificate: Option<[u8; 32]>, times: u32) {
     for _ in 0..times {
         hsm.now = hsm.now.after_ms(limits::ATTEMPT_DELAY_MS_MAX);
@@ -43,7 +43,7 @@ fn guess(hsm: &mut Hsm, certificate: Option<[u8; 32]>, times: u32) {
 }
 
 #[test]
-fn a_registered_certificate_locks_its_user_and_no_live_log_in_ends() {
+fn failures_with_a_certificate_lock_the_user_but_end_no_login() {
     let mut hsm = Hsm::active();
     let mut live = hsm.log_in("app", Role::CryptoUser);
     guess(&mut hsm, REGISTERED, limits::LOCK_AFTER_FAILURES - 1);
@@ -52,15 +52,15 @@ fn a_registered_certificate_locks_its_user_and_no_live_log_in_ends() {
     guess(&mut hsm, REGISTERED, limits::LOCK_AFTER_FAILURES);
     let mut locked = connect(&hsm, None);
     expect_error(log_in(&mut hsm, &mut locked, PASSWORD), Error::UserLocked);
-    // Who does not know the password is not told either.
+    // A wrong password does not reveal the lock.
     expect_error(log_in(&mut hsm, &mut locked, "wrong password"), Error::PasswordIncorrect);
     let listed = live.ask(&mut hsm, Ask::ListUsers(Empty {}));
     assert!(matches!(listed, Answer::Users(_)), "{}", describe(&listed));
-    // It is replicated: a module that starts on the log knows it.
+    // The lock is replicated, so it survives a restart.
     let mut again = hsm.restart(false);
     let mut connection = again.connect();
     expect_error(log_in(&mut again, &mut connection, PASSWORD), Error::UserLocked);
-    // A new password by an admin lifts it.
+    // An admin lifts it by setting a new password.
     let mut admin = hsm.log_in("admin", Role::Admin);
     let request = ChangePassword {
         user: "app".to_owned(),
@@ -75,9 +75,9 @@ fn a_registered_certificate_locks_its_user_and_no_live_log_in_ends() {
     assert!(matches!(lifted, Answer::LoggedIn(_)), "{}", describe(&lifted));
 }
 
-/// A use that wants the password is no way around the lock (`CKA_ALWAYS_AUTHENTICATE`).
+/// Re-authentication, as for `CKA_ALWAYS_AUTHENTICATE`, is no way around the lock.
 #[test]
-fn guesses_on_a_live_log_in_lock_its_user_as_well() {
+fn failed_reauthentication_also_locks_the_user() {
     let mut hsm = Hsm::active();
     let mut live = hsm.log_in("app", Role::CryptoUser);
     let mut confirm = |hsm: &mut Hsm, certificate, password: &str| {
@@ -104,7 +104,7 @@ fn guesses_on_a_live_log_in_lock_its_user_as_well() {
 }
 
 #[test]
-fn who_shows_no_certificate_can_lock_nobody() {
+fn caller_without_a_certificate_cannot_lock_a_user() {
     let mut hsm = Hsm::active();
     guess(&mut hsm, None, limits::LOCK_AFTER_FAILURES * 3);
     let mut connection = hsm.connect();
@@ -112,7 +112,7 @@ fn who_shows_no_certificate_can_lock_nobody() {
     assert!(matches!(answer, Answer::LoggedIn(_)), "{}", describe(&answer));
 }
 
-/// Applies what another HSM has and this one has not; their clocks go alike.
+/// Applies the entries of `other` that `hsm` lacks, and synchronizes its clock.
 fn catch_up(hsm: &mut Hsm, other: &Hsm) {
     hsm.now = other.now;
     for entry in &other.log[hsm.log.len()..] {
@@ -121,16 +121,16 @@ fn catch_up(hsm: &mut Hsm, other: &Hsm) {
 }
 
 #[test]
-fn guesses_spread_over_hsms_and_restarts_lock_as_those_at_one() {
+fn lockout_counts_failures_across_hsms_and_restarts() {
     let mut first = Hsm::active();
-    let joiner = first.newcomer(2);
-    let mut second = first.let_in(&joiner);
-    // The right password in between, and it begins anew.
+    let joiner = first.new_joiner(2);
+    let mut second = first.admit_and_start(&joiner);
+    // A correct password in between resets the count.
     for times in [1, 1, 0].map(|less| limits::LOCK_AFTER_FAILURES - less) {
         for _ in 0..times {
             guess(&mut first, REGISTERED, 1);
             catch_up(&mut second, &first);
-            // What an HSM has in memory alone is gone.
+            // The restart discards all local counts.
             (first, second) = (second.restart(true), first);
         }
         for _ in 0..2 {
@@ -148,12 +148,12 @@ fn guesses_spread_over_hsms_and_restarts_lock_as_those_at_one() {
     }
 }
 
-/// Who shows no certificate locks nobody, and waits at all HSMs after wrong passwords at any of them. So does who names a user that there is not.
+/// Failures without a certificate lock nobody, but delay the source on all HSMs. So do failures for an unknown user.
 #[test]
-fn guesses_spread_over_hsms_and_restarts_wait_as_those_at_one() {
+fn delay_counts_failures_across_hsms_and_restarts() {
     let mut first = Hsm::active();
-    let joiner = first.newcomer(2);
-    let mut second = first.let_in(&joiner);
+    let joiner = first.new_joiner(2);
+    let mut second = first.admit_and_start(&joiner);
     let app = ("app", Role::CryptoUser);
     for user in [app, ("nobody", Role::CryptoUser)] {
         for wrong in 1..10_u32 {
@@ -173,7 +173,7 @@ fn guesses_spread_over_hsms_and_restarts_wait_as_those_at_one() {
             first.now = first.now.after_ms(delay_ms);
         }
     }
-    // The right one at one HSM ends it at all.
+    // A correct password on one HSM clears the delay on all.
     let mut connection = connect(&first, None);
     let answer = log_in(&mut first, &mut connection, PASSWORD);
     assert!(matches!(answer, Answer::LoggedIn(_)), "{}", describe(&answer));
@@ -185,12 +185,13 @@ fn guesses_spread_over_hsms_and_restarts_wait_as_those_at_one() {
     }
 }
 
-/// What several HSMs check at the same moment, the log decides as one HSM would: whoever came too late learns nothing, also by the right one.
+/// The log orders concurrent attempts on several HSMs. The later one is delayed and learns nothing, even with the
+/// correct password.
 #[test]
-fn guesses_at_several_hsms_at_once_gain_nothing() {
+fn concurrent_guesses_on_several_hsms_gain_nothing() {
     let mut first = Hsm::active();
-    let joiner = first.newcomer(2);
-    let mut second = first.let_in(&joiner);
+    let joiner = first.new_joiner(2);
+    let mut second = first.admit_and_start(&joiner);
     for wrong in 1..limits::FREE_ATTEMPTS {
         let mut connection = connect(&first, None);
         let answer = log_in(&mut first, &mut connection, &format!("wrong password {wrong}"));
@@ -198,10 +199,10 @@ fn guesses_at_several_hsms_at_once_gain_nothing() {
     }
     catch_up(&mut second, &first);
     for password in [PASSWORD, "another wrong one"] {
-        // It is checked, and not yet in the log.
+        // This attempt is checked, but not committed yet.
         let asked = request(("app", Role::CryptoUser), password);
         let Begun::Proposed(late) = connect(&second, None).begin(&second, asked) else {
-            panic!("it is not decided in the log")
+            panic!("the attempt was not proposed")
         };
         let mut connection = connect(&first, None);
         let answer = log_in(&mut first, &mut connection, &format!("not {password}"));
@@ -216,12 +217,12 @@ fn guesses_at_several_hsms_at_once_gain_nothing() {
     }
 }
 
-/// Whoever has a stolen log-in guesses at the present password by changing it.
+/// An attacker with a stolen login could guess the current password by trying to change it.
 #[test]
-fn a_changed_password_is_a_guess_like_a_log_in() {
+fn password_change_counts_as_a_login_attempt() {
     let mut first = Hsm::active();
-    let joiner = first.newcomer(2);
-    let mut second = first.let_in(&joiner);
+    let joiner = first.new_joiner(2);
+    let mut second = first.admit_and_start(&joiner);
     let [mut here, mut there] = [(); 2].map(|()| first.log_in("app", Role::CryptoUser));
     catch_up(&mut second, &first);
     let change = |present: &str| {
@@ -238,7 +239,7 @@ fn a_changed_password_is_a_guess_like_a_log_in() {
     }
     catch_up(&mut second, &first);
     let Begun::Proposed(late) = there.begin(&second, change(PASSWORD)) else {
-        panic!("it is not decided in the log")
+        panic!("the attempt was not proposed")
     };
     let answer = here.ask(&mut first, change("another wrong one"));
     expect_error(answer, Error::PasswordIncorrect);
@@ -250,13 +251,14 @@ fn a_changed_password_is_a_guess_like_a_log_in() {
     assert!(matches!(answer, Answer::User(_)), "{}", describe(&answer));
 }
 
-/// A program that was forgotten tries an old password again and again: whoever has the right one gets in from the same address.
+/// A misconfigured application keeps sending an old password. A user with the correct one can still log in from the
+/// same address.
 #[test]
-fn the_same_wrong_password_keeps_nobody_out_for_long() {
+fn repeated_wrong_password_does_not_block_its_address() {
     let mut hsm = Hsm::active();
     for _ in 0..100 {
-        let mut forgotten = connect(&hsm, None);
-        let answer = log_in(&mut hsm, &mut forgotten, "of yesterday");
+        let mut misconfigured = connect(&hsm, None);
+        let answer = log_in(&mut hsm, &mut misconfigured, "an old password");
         expect_error(answer, Error::PasswordIncorrect);
         hsm.now = hsm.now.after_ms(1_000);
         let mut connection = connect(&hsm, None);
@@ -267,9 +269,9 @@ fn the_same_wrong_password_keeps_nobody_out_for_long() {
     }
 }
 
-/// Nobody could unlock him: a machine that may log in would keep everybody from managing the cluster, for good.
+/// Nobody could unlock the last admin, so any registered machine could make the cluster permanently unmanageable.
 #[test]
-fn the_last_admin_waits_longer_and_is_never_locked() {
+fn last_admin_is_delayed_but_never_locked() {
     let mut hsm = Hsm::active();
     let guess = |hsm: &mut Hsm, user| {
         for number in 0..limits::LOCK_AFTER_FAILURES * 2 {
@@ -287,7 +289,7 @@ fn the_last_admin_waits_longer_and_is_never_locked() {
     };
     let answer = guess(&mut hsm, "admin");
     assert!(matches!(answer, Answer::LoggedIn(_)), "{}", describe(&answer));
-    // Where there is another who can unlock him, he is one like all.
+    // With another admin to unlock them, an admin can be locked like any user.
     hsm.create_user("second", Role::Admin);
     expect_error(guess(&mut hsm, "admin"), Error::UserLocked);
     let answer = guess(&mut hsm, "second");

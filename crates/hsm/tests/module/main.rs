@@ -1,4 +1,4 @@
-//! The module from outside, as a daemon drives it: one HSM in memory, without disk or network.
+//! Tests of the public API, driven as the daemon drives it, but in memory and without disk or network.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by a panic")]
 
 mod attested;
@@ -10,9 +10,9 @@ mod fips_mode;
 mod joining;
 mod key_use;
 mod keys;
-mod life_of_a_cluster;
+mod lifecycle;
 mod locks;
-mod long_work;
+mod offloading;
 mod one_hsm;
 mod provider;
 mod quorum;

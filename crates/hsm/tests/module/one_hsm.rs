@@ -1,4 +1,4 @@
-//! An HSM in memory for tests: proposals are applied at once, jobs run in place, the log is a list.
+//! An in-memory HSM for tests: proposals are applied immediately, jobs run inline, and the log is a list.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -38,14 +38,16 @@ pub(crate) struct Connection {
     sequence: u64,
 }
 
-/// How far a request came without the log.
+/// A request that was driven up to its reply or proposal.
 pub(crate) enum Begun {
     Answered(Answered),
     Proposed(Proposal),
 }
 
 pub(crate) fn expect_error(answer: Answer, error: Error) {
-    let Answer::Error(found) = answer else { panic!("expected {error:?}, but it was done") };
+    let Answer::Error(found) = answer else {
+        panic!("expected {error:?}, but the request succeeded")
+    };
     assert_eq!(Error::from(found), error);
 }
 
@@ -93,7 +95,7 @@ impl Hsm {
         hsm
     }
 
-    /// Made, initialised, activated, with the crypto user `app`.
+    /// An activated cluster with the crypto user `app`.
     pub(crate) fn active() -> Self {
         Self::active_with(Settings {
             password_rounds: 10,
@@ -129,13 +131,13 @@ impl Hsm {
         self.secrets = secrets.to_vec();
     }
 
-    /// Starts a second module on the same secrets: from the log, or from a snapshot.
+    /// Starts another instance with the same secrets, from the log or from a snapshot.
     pub(crate) fn restart(&self, snapshot: bool) -> Self {
         let secrets = Secrets::import(&self.secrets).unwrap();
         self.start_another(secrets, self.this.clone(), snapshot)
     }
 
-    /// The same module, started at another address for members.
+    /// Restarts this HSM with another peer address.
     pub(crate) fn moved(&self, peer_address: &str) -> Self {
         let this = ThisHsm { peer_address: peer_address.to_owned(), ..self.this.clone() };
         self.start_another(Secrets::import(&self.secrets).unwrap(), this, false)
@@ -181,14 +183,13 @@ impl Hsm {
         }
     }
 
-    /// Logs a user in.
     pub(crate) fn log_in(&mut self, user: &str, role: Role) -> Connection {
         let mut connection = self.connect();
         assert!(matches!(connection.log_in(self, user, role), Answer::LoggedIn(_)));
         connection
     }
 
-    /// Logs a crypto user in, and returns what the HSM answers: with the ticket.
+    /// Logs a crypto user in, and returns the answer with its ticket.
     pub(crate) fn log_in_for_ticket(&mut self, user: &str) -> Answer {
         self.connect().log_in(self, user, Role::CryptoUser)
     }
@@ -241,13 +242,13 @@ impl Hsm {
         assert!(matches!(connection.ask(self, Ask::CreateUser(request)), Answer::User(_)));
     }
 
-    /// Another module of this machine, which has no cluster yet.
-    pub(crate) fn newcomer(&self, number: u8) -> Joiner {
-        Joiner::new(self.newcomer_at(number)).unwrap()
+    /// Returns a new HSM that wants to join.
+    pub(crate) fn new_joiner(&self, number: u8) -> Joiner {
+        Joiner::new(self.hsm_numbered(number)).unwrap()
     }
 
-    /// What such a module is.
-    pub(crate) fn newcomer_at(&self, number: u8) -> ThisHsm {
+    /// Returns the addresses and zone of the HSM with this number.
+    pub(crate) fn hsm_numbered(&self, number: u8) -> ThisHsm {
         let id = HsmId::from_bytes([number; 10]);
         let address = format!("127.0.{number}.1:2223");
         let peer_address = format!("127.0.{number}.1:2224");
@@ -255,22 +256,25 @@ impl Hsm {
         ThisHsm { id, address, peer_address, zone, ..self.this.clone() }
     }
 
-    /// A signature by the customer's CA.
-    pub(crate) fn word(&self, ends: u64, statement: &[u8]) -> CustomersWord {
+    /// Returns an authorization signed by the customer's CA.
+    pub(crate) fn authorization(&self, ends: u64, statement: &[u8]) -> CustomersWord {
         let key = ec::PrivateKey::from_pkcs8(&self.ca_key.serialize_der()).unwrap();
         let signature = key.sign_der(Hash::Sha256, statement).unwrap();
         CustomersWord { ends, signature, certificate: self.ca.pem() }
     }
 
-    /// Says who may join, with the customer's word.
+    /// Returns a change of the join policy with the customer's signature.
     pub(crate) fn signed_policy(&self, change: ChangeSettings) -> Ask {
         let ends = self.now.seconds() + 60;
-        let said = (change.join_policy.unwrap_or(0), change.measurements.as_ref());
-        let statement = statements::join_policy(self.cluster(), self.incarnation(), said, ends);
-        Ask::ChangeSettings(ChangeSettings { word: Some(self.word(ends, &statement)), ..change })
+        let policy = (change.join_policy.unwrap_or(0), change.measurements.as_ref());
+        let statement = statements::join_policy(self.cluster(), self.incarnation(), policy, ends);
+        Ask::ChangeSettings(ChangeSettings {
+            word: Some(self.authorization(ends, &statement)),
+            ..change
+        })
     }
 
-    /// The cluster that a backup of this one became.
+    /// Starts the cluster that was restored from a backup of this one.
     pub(crate) fn restored(&self, restored: Restored) -> Self {
         let secrets = restored.secrets().export().expose().to_vec();
         let entropy = Box::new(SystemEntropy);
@@ -284,12 +288,12 @@ impl Hsm {
         hsm
     }
 
-    /// What a module that asks to join is answered.
+    /// Submits a join request.
     pub(crate) fn consider(&self, request: &JoinRequest) -> Considered {
         self.consider_from([192, 0, 2, 1], request)
     }
 
-    /// The same for one that asks from another address.
+    /// Submits a join request from `address`.
     pub(crate) fn consider_from(&self, address: [u8; 4], request: &JoinRequest) -> Considered {
         let identity = digest::sha256(&[&request.identity]);
         self.reader.consider(request.clone(), (&identity, address.into()), self.now)
@@ -300,7 +304,7 @@ impl Hsm {
         Incarnation::from_bytes(hello.incarnation.try_into().unwrap())
     }
 
-    /// The customer's word that a module may join, for so many seconds.
+    /// Returns the customer's signed admission of an HSM, valid for `seconds`.
     pub(crate) fn admission(&self, request: &JoinRequest, seconds: u64) -> AddHsm {
         let ends = self.now.seconds() + seconds;
         let statement = statements::admission(self.cluster(), self.incarnation(), request, ends);
@@ -318,8 +322,8 @@ impl Hsm {
         AddHsm { request: Some(request.clone()), ends, signature, certificate: self.ca.pem() }
     }
 
-    /// Lets a module in, and starts it on this one's log.
-    pub(crate) fn let_in(&mut self, joiner: &Joiner) -> Self {
+    /// Admits an HSM, and starts it on this one's log.
+    pub(crate) fn admit_and_start(&mut self, joiner: &Joiner) -> Self {
         let request = joiner.request().unwrap();
         let mut admin = self.log_in("admin", Role::Admin);
         let admission = self.admission(&request, 60);
@@ -327,11 +331,11 @@ impl Hsm {
         self.second(joiner)
     }
 
-    /// Starts a module that was let in, on this one's log.
+    /// Starts an admitted HSM on this one's log.
     pub(crate) fn second(&self, joiner: &Joiner) -> Self {
         let request = joiner.request().unwrap();
         let Some(Joining::Handover(handover)) = self.consider(&request).answer.joining else {
-            panic!("it was not let in")
+            panic!("the HSM was not admitted")
         };
         let (secrets, _) = joiner.take(&handover).unwrap();
         let (address, peer_address) = (request.address.clone(), request.peer_address.clone());
@@ -373,13 +377,13 @@ impl Connection {
         answered.reply.answer.unwrap()
     }
 
-    /// Works on a request up to what would go through the log, and no further.
+    /// Drives a request up to its reply or proposal, without committing.
     pub(crate) fn begin(&mut self, hsm: &Hsm, ask: Ask) -> Begun {
         self.sequence += 1;
         self.begin_as(hsm, self.sequence, ask)
     }
 
-    /// What a request comes to before anything is done for it.
+    /// Returns a request's first outcome, without running any job.
     pub(crate) fn outcome(&mut self, hsm: &Hsm, ask: Ask) -> Outcome {
         self.sequence += 1;
         self.outcome_as(hsm, self.sequence, Request { ask: Some(ask), ..Request::default() })
@@ -394,7 +398,7 @@ impl Connection {
         self.send(hsm, sequence, Request { ask: Some(ask), ..Request::default() })
     }
 
-    /// The same of a request that was sent before.
+    /// Like `begin_as`, for a request that is marked as a retry.
     pub(crate) fn begin_again(&self, hsm: &Hsm, sequence: u64, ask: Ask) -> Begun {
         self.send(hsm, sequence, Request { ask: Some(ask), repeated: true, ..Request::default() })
     }

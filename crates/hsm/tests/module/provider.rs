@@ -42,7 +42,7 @@ impl Ca {
     }
 
     fn admit(&self, hsm: &mut Hsm) -> Answer {
-        let admission = self.admission(hsm, &hsm.newcomer(2).request().unwrap());
+        let admission = self.admission(hsm, &hsm.new_joiner(2).request().unwrap());
         write(hsm, admission)
     }
 
@@ -118,7 +118,7 @@ fn a_self_hosted_cluster_cannot_be_claimed() {
 fn a_managed_cluster_admits_only_what_the_pinned_ca_signed_for_it() {
     let ca = Ca::new();
     let (mut hsm, other) = (hosted(ca.binding(true)).restart(true), hosted(ca.binding(true)));
-    let request = hsm.newcomer(2).request().unwrap();
+    let request = hsm.new_joiner(2).request().unwrap();
     let unsigned = hsm.consider(&request);
     assert!(unsigned.proposal.is_none());
     assert!(matches!(unsigned.answer.joining, Some(Joining::Pending(_))));
@@ -181,7 +181,7 @@ fn the_final_backup_restores_through_escrow_on_the_named_hsm_only() {
     expect_error(admin.ask(&mut hsm, late), Error::ClusterClosed);
 
     let records = back_up(&mut hsm);
-    let empty = || EmptyModule::new(hsm.newcomer_at(9), Box::new(SystemEntropy)).unwrap().hosted();
+    let empty = || EmptyModule::new(hsm.hsm_numbered(9), Box::new(SystemEntropy)).unwrap().hosted();
     let (target, other) = (empty(), empty());
     let foreign = Ca::new().rewrap(&records[0], &target);
     expect_error(write(&mut service, foreign), Error::ProviderSignatureInvalid);

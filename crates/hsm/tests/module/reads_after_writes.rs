@@ -1,4 +1,5 @@
-//! Reads after writes: what a client has seen at one HSM it finds at every other, or is told that the other is behind.
+//! Read-your-writes: what a client has seen on one HSM it sees on every other, or gets an error that the other is
+//! lagging.
 
 use casemate_hsm::{Call, Outcome, Wait, limits};
 use casemate_protocol::messages::{Answer, Ask, CreateUser, Empty, Request};
@@ -7,18 +8,18 @@ use prost::Message as _;
 
 use crate::one_hsm::{Connection, Hsm, PASSWORD};
 
-/// Two members, of which the second has not heard of the newest user, and an admin who is logged in at it.
-struct Scene {
+/// Two HSMs, of which the second has not applied the newest user, and an admin logged in to the second.
+struct Fixture {
     first: Hsm,
     second: Hsm,
     admin: Connection,
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
         let mut first = Hsm::active();
-        let joiner = first.newcomer(2);
-        let mut second = first.let_in(&joiner);
+        let joiner = first.new_joiner(2);
+        let mut second = first.admit_and_start(&joiner);
         let admin = second.log_in("admin", Role::Admin);
         let mut connection = first.log_in("admin", Role::Admin);
         let (user, password) = ("new".to_owned(), PASSWORD.to_owned());
@@ -40,7 +41,7 @@ impl Scene {
     }
 
     fn waiting(&self, wait_ms: u64) -> Wait {
-        let Outcome::WaitFor(wait) = self.ask(wait_ms) else { panic!("it does not wait") };
+        let Outcome::WaitFor(wait) = self.ask(wait_ms) else { panic!("the request did not wait") };
         wait
     }
 
@@ -64,28 +65,28 @@ fn error(outcome: Outcome) -> Error {
 }
 
 #[test]
-fn a_request_waits_until_its_hsm_has_what_its_client_has_seen() {
-    let mut scene = Scene::new();
-    let wait = scene.waiting(0);
-    assert_eq!(wait.index, scene.first.reader.index().0);
-    scene.catch_up();
+fn request_waits_for_the_index_that_its_client_has_seen() {
+    let mut fixture = Fixture::new();
+    let wait = fixture.waiting(0);
+    assert_eq!(wait.index, fixture.first.reader.index().0);
+    fixture.catch_up();
     assert_eq!(names((wait.job)()), ["admin", "app", "new"]);
-    // From then on nothing waits.
-    assert_eq!(names(scene.ask(0)), ["admin", "app", "new"]);
+    // Later requests do not wait.
+    assert_eq!(names(fixture.ask(0)), ["admin", "app", "new"]);
 }
 
 #[test]
-fn an_hsm_that_stays_behind_says_so_and_never_answers_from_the_past() {
-    let scene = Scene::new();
+fn lagging_hsm_returns_an_error_instead_of_stale_data() {
+    let fixture = Fixture::new();
     for (wait_ms, within_ms) in
         [(0, limits::INDEX_WAIT_MS), (7, 7), (u64::MAX, limits::INDEX_WAIT_MS)]
     {
-        let wait = scene.waiting(wait_ms);
+        let wait = fixture.waiting(wait_ms);
         assert_eq!(wait.within_ms, within_ms);
         let late = Error::IndexAhead(within_ms);
         assert_eq!(error(Outcome::Reply(wait.late())), late);
         assert_eq!(late.retry(), Retry::Elsewhere);
-        // Whoever runs it too early gets no answer from the past, nor another round.
+        // Running the job too early yields neither a stale answer nor another wait.
         assert_eq!(error((wait.job)()), late);
     }
 }

@@ -1,4 +1,4 @@
-//! How large objects become, and how large they may.
+//! The stored size of objects, and its limit.
 
 use casemate_protocol::messages::{Answer, Ask, ObjectAndTemplate, ObjectReference};
 use casemate_protocol::{Attribute, AttributeType, Curve, Error, ObjectClass, Template, limits};
@@ -10,7 +10,7 @@ fn bytes(attribute: AttributeType, length: usize) -> Template {
     Template::default().with(Attribute::new(attribute, vec![7; length]))
 }
 
-/// An object that is made small must not grow by one attribute after the other beyond what it could have been made with.
+/// Setting attributes one at a time must not grow an object beyond the limit for creating it.
 #[test]
 fn no_object_grows_beyond_its_limit() {
     let mut user = User::new();
@@ -37,7 +37,7 @@ fn no_object_grows_beyond_its_limit() {
     );
 }
 
-/// They lie in memory by the million.
+/// A million keys may be held in memory.
 #[test]
 fn a_private_key_takes_little_more_than_an_aes_key() {
     let mut user = User::new();

@@ -1,4 +1,4 @@
-//! Clocks, and what must hold whatever they show: log-outs stay, writes go on, nothing grows for ever.
+//! Whatever the clocks show, logouts stay in force, writes continue, and the state stays bounded.
 
 use bytes::Bytes;
 use casemate_hsm::{Time, limits};
@@ -16,10 +16,10 @@ fn log_in(user: &str, role: Role) -> Ask {
 
 const MINUTE_MS: u64 = 60_000;
 
-/// One connection logs in and renews its ticket, another of the same log-in logs out with an older one: the revocation must
-/// outlast every ticket of the log-in, not only that of the connection that ended it.
+/// One connection renews a login's ticket, and another logs out with an older one. The revocation must outlast every
+/// ticket of the login.
 #[test]
-fn a_log_out_outlasts_tickets_that_other_connections_renewed() {
+fn logout_outlasts_tickets_that_other_connections_renewed() {
     let mut hsm = Hsm::active();
     let start = hsm.now;
     let mut first = hsm.connect();
@@ -32,7 +32,8 @@ fn a_log_out_outlasts_tickets_that_other_connections_renewed() {
     let Answer::LoggedIn(renewed) = renewed else { panic!("{}", describe(&renewed)) };
     expect_done(first.ask(&mut hsm, Ask::LogOut(Empty {})));
     expect_error(second.ask(&mut hsm, Ask::ListUsers(Empty {})), Error::TicketInvalid);
-    // The first connection's ticket is over by now, the second's is not; other commands let revocations be forgotten.
+    // The first ticket has now expired, and the second has not. A write gives `apply` the chance to drop the
+    // revocation.
     hsm.now = start.after_ms(80 * MINUTE_MS);
     hsm.create_user("other", Role::CryptoUser);
     expect_error(second.ask(&mut hsm, Ask::ListUsers(Empty {})), Error::TicketInvalid);
@@ -41,9 +42,9 @@ fn a_log_out_outlasts_tickets_that_other_connections_renewed() {
     expect_error(answer, Error::TicketInvalid);
 }
 
-/// The applied time never runs back, so a proposer whose clock did must still be heard.
+/// Applied time never decreases, so a proposer whose clock went back must not be rejected as too old.
 #[test]
-fn writes_go_on_when_the_clock_was_set_back() {
+fn writes_continue_after_the_clock_is_set_back() {
     let mut hsm = Hsm::active();
     let back = hsm.now;
     hsm.now = back.after_ms(limits::RETRY_WINDOW_MS * 10);
@@ -79,10 +80,10 @@ fn renew(hsm: &mut Hsm, ticket: &LoggedIn) -> (Connection, LoggedIn) {
     }
 }
 
-/// A destroyed session key stays void as long as its log-in lives, however often its ticket is renewed; and nothing of it stays in the
-/// state when the log-in ended by itself.
+/// A destroyed session key stays invalid however often its login's ticket is renewed, and its floor is dropped once the
+/// login expires.
 #[test]
-fn a_destroyed_session_key_is_void_as_long_as_its_log_in_and_then_forgotten() {
+fn destroyed_session_key_stays_invalid_until_its_login_expires() {
     let mut hsm = Hsm::active();
     let start = hsm.now;
     let mut first = hsm.connect();
@@ -92,14 +93,14 @@ fn a_destroyed_session_key_is_void_as_long_as_its_log_in_and_then_forgotten() {
     let key = session_key(&mut hsm, &mut first);
     assert!(matches!(encrypt(&mut hsm, &mut first, &key), Answer::Data(_)));
     expect_done(first.ask(&mut hsm, Ask::DestroyObject(key.clone())));
-    // More, so that what is kept of them outweighs what else comes.
+    // Enough floors to outweigh the other growth of the snapshot.
     for _ in 0..20 {
         let more = session_key(&mut hsm, &mut first);
         expect_done(first.ask(&mut hsm, Ask::DestroyObject(more)));
     }
     for minutes in [50, 100, 150, 200] {
         hsm.now = start.after_ms(minutes * MINUTE_MS);
-        // Other commands let what has ended be forgotten.
+        // A write gives `apply` the chance to drop expired floors.
         hsm.create_user(&format!("other{minutes}"), Role::CryptoUser);
         let (mut connection, renewed) = renew(&mut hsm, &ticket);
         expect_error(encrypt(&mut hsm, &mut connection, &key), Error::SessionKeyVoid);
@@ -110,5 +111,5 @@ fn a_destroyed_session_key_is_void_as_long_as_its_log_in_and_then_forgotten() {
     hsm.create_user("other400", Role::CryptoUser);
     hsm.create_user("other401", Role::CryptoUser);
     let without = hsm.snapshot_bytes();
-    assert!(without < with, "{without} bytes of state, {with} before the log-in ended");
+    assert!(without < with, "{without} bytes of state, {with} before the login ended");
 }

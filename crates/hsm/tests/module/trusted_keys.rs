@@ -1,4 +1,5 @@
-//! Trusted keys (`CKA_TRUSTED`, `CKA_WRAP_WITH_TRUSTED`): what may become one, and that nothing it wrapped is seen by it.
+//! Trusted keys (`CKA_TRUSTED`, `CKA_WRAP_WITH_TRUSTED`): which keys can be trusted, and that they never reveal what
+//! they wrapped.
 
 use casemate_protocol::messages::{
     Answer, Ask, Gcm, MechanismUse, ObjectAndTemplate, ObjectReference, Parameter, UnwrapKey,
@@ -11,7 +12,7 @@ use casemate_protocol::{
 use crate::keys::{User, flags, plain};
 use crate::one_hsm::{describe, expect_done, expect_error};
 
-/// What a trusted key must not be.
+/// The attribute values that a trusted key must not have.
 const BARRED: [(AttributeType, bool); 5] = [
     (AttributeType::Decrypt, true),
     (AttributeType::Encrypt, true),
@@ -20,12 +21,12 @@ const BARRED: [(AttributeType, bool); 5] = [
     (AttributeType::Sensitive, false),
 ];
 
-/// A key that wraps and unwraps, and has one of [`BARRED`], or none.
+/// Generates a wrapping key with one of the [`BARRED`] values, or none.
 fn wrapping(user: &mut User, barred: Option<AttributeType>) -> ObjectReference {
-    let right = [AttributeType::Token, AttributeType::Wrap, AttributeType::Unwrap];
-    let right = right.map(|flag| (flag, true)).into_iter();
+    let allowed = [AttributeType::Token, AttributeType::Wrap, AttributeType::Unwrap];
+    let allowed = allowed.map(|flag| (flag, true)).into_iter();
     let rest = BARRED.map(|(flag, value)| (flag, value == (barred == Some(flag)))).into_iter();
-    user.aes(flags(&right.chain(rest).collect::<Vec<_>>()))
+    user.aes(flags(&allowed.chain(rest).collect::<Vec<_>>()))
 }
 
 fn changed(object: &ObjectReference, flag: AttributeType) -> ObjectAndTemplate {
@@ -44,7 +45,7 @@ fn trust(user: &mut User, key: &ObjectReference) -> Answer {
 }
 
 #[test]
-fn a_key_that_could_show_what_it_wraps_is_not_trusted() {
+fn key_that_could_reveal_what_it_wraps_cannot_be_trusted() {
     let mut user = User::new();
     for (flag, _) in BARRED {
         let key = wrapping(&mut user, Some(flag));
@@ -52,7 +53,7 @@ fn a_key_that_could_show_what_it_wraps_is_not_trusted() {
     }
     let key = wrapping(&mut user, None);
     expect_done(trust(&mut user, &key));
-    // Nor does it learn it later, or in a copy, which is trusted as well.
+    // It cannot gain them later either, or in a copy, which is also trusted.
     for flag in [AttributeType::Decrypt, AttributeType::Encrypt, AttributeType::Derive] {
         let inconsistent = Error::TemplateInconsistent(flag.number());
         expect_error(user.ask(Ask::SetAttributes(changed(&key, flag))), inconsistent);
@@ -61,12 +62,13 @@ fn a_key_that_could_show_what_it_wraps_is_not_trusted() {
 }
 
 #[test]
-fn what_a_trusted_key_unwraps_stays_and_leaves_under_trusted_keys_alone() {
+fn key_unwrapped_by_a_trusted_key_is_sensitive_and_wrap_with_trusted() {
     let mut user = User::new();
     let key = wrapping(&mut user, None);
     expect_done(trust(&mut user, &key));
-    let leaves = [AttributeType::Token, AttributeType::Extractable, AttributeType::WrapWithTrusted];
-    let guarded = user.aes(flags(&leaves.map(|flag| (flag, true))));
+    let exportable =
+        [AttributeType::Token, AttributeType::Extractable, AttributeType::WrapWithTrusted];
+    let guarded = user.aes(flags(&exportable.map(|flag| (flag, true))));
     let wrap = |by: &ObjectReference| {
         Ask::WrapKey(WrapKey {
             wrapping_key: Some(by.clone()),
@@ -77,7 +79,7 @@ fn what_a_trusted_key_unwraps_stays_and_leaves_under_trusted_keys_alone() {
     let untrusted = wrapping(&mut user, None);
     expect_error(user.ask(wrap(&untrusted)), Error::KeyNotWrappable);
     let Answer::Data(wrapped) = user.ask(wrap(&key)) else { panic!() };
-    // That it is no longer trusted opens nothing.
+    // Withdrawing the trust lifts no restriction.
     expect_done(set_trust(&mut user, &key, false));
     expect_error(user.ask(wrap(&key)), Error::KeyNotWrappable);
     for flag in [AttributeType::Decrypt, AttributeType::Encrypt, AttributeType::Derive] {
@@ -97,15 +99,15 @@ fn what_a_trusted_key_unwraps_stays_and_leaves_under_trusted_keys_alone() {
             template: Some(template),
         }))
     };
-    let stays = [AttributeType::Sensitive, AttributeType::WrapWithTrusted];
-    for flag in stays {
+    let forced = [AttributeType::Sensitive, AttributeType::WrapWithTrusted];
+    for flag in forced {
         let inconsistent = Error::TemplateInconsistent(flag.number());
         expect_error(unwrap(flags(&[(flag, false)])), inconsistent);
     }
     let extractable = flags(&[(AttributeType::Extractable, true)]);
     let Answer::Made(back) = unwrap(extractable) else { panic!() };
     let back = back.object.unwrap();
-    for flag in stays {
+    for flag in forced {
         assert_eq!(user.attribute(&back, flag), Ok(vec![1]), "{flag:?}");
     }
 }
@@ -114,14 +116,15 @@ fn with(mechanism: Mechanism, parameter: Parameter) -> Option<MechanismUse> {
     Some(MechanismUse { mechanism: mechanism.number(), parameter: Some(parameter) })
 }
 
-/// The other modes of AES show what they wrapped to whoever knows another key, or can ask often: two wrappings by GCM with one IV differ as
-/// their keys do, and CBC tells right padding from wrong.
+/// Other AES modes leak the wrapped key: two GCM wrappings with one IV differ exactly as their keys do, and CBC is a
+/// padding oracle.
 #[test]
 fn a_trusted_key_wraps_and_unwraps_by_aes_key_wrap_alone() {
     let mut user = User::new();
     let key = wrapping(&mut user, None);
-    let leaves = flags(&[AttributeType::Token, AttributeType::Extractable].map(|it| (it, true)));
-    let free = user.aes(leaves);
+    let exportable =
+        flags(&[AttributeType::Token, AttributeType::Extractable].map(|it| (it, true)));
+    let free = user.aes(exportable);
     let gcm = Gcm { iv: vec![1; 12], tag_bits: 128, ..Gcm::default() };
     let others = [
         with(Mechanism::AesGcm, Parameter::Gcm(gcm)),
@@ -130,7 +133,7 @@ fn a_trusted_key_wraps_and_unwraps_by_aes_key_wrap_alone() {
         plain(Mechanism::AesEcb),
         with(Mechanism::CloudHsmAesGcm, Parameter::Gcm(Gcm { tag_bits: 128, ..Gcm::default() })),
     ];
-    let right = [
+    let allowed = [
         Mechanism::AesKeyWrap,
         Mechanism::AesKeyWrapPad,
         Mechanism::AesKeyWrapKwp,
@@ -153,7 +156,7 @@ fn a_trusted_key_wraps_and_unwraps_by_aes_key_wrap_alone() {
             ),
         })
     };
-    // Before an admin trusts it, it is like any other.
+    // Before an admin trusts the key, all modes work.
     let wrapped = others.clone().map(|mechanism| match user.ask(wrap(&mechanism)) {
         Answer::Data(data) => data.data,
         answer => panic!("{}", describe(&answer)),
@@ -165,7 +168,7 @@ fn a_trusted_key_wraps_and_unwraps_by_aes_key_wrap_alone() {
             expect_error(user.ask(wrap(mechanism)), invalid);
             expect_error(user.ask(unwrap(mechanism, wrapped)), invalid);
         }
-        for mechanism in right.map(plain) {
+        for mechanism in allowed.map(plain) {
             let Answer::Data(wrapped) = user.ask(wrap(&mechanism)) else { panic!() };
             let back = user.ask(unwrap(&mechanism, &wrapped.data));
             assert!(matches!(back, Answer::Made(_)), "{}", describe(&back));

@@ -1,4 +1,4 @@
-//! A witness is let in like an HSM, and gets a place instead of secrets.
+//! A witness is admitted like an HSM, but receives the membership instead of secrets.
 
 use casemate_hsm::{Notice, Settings, ThisHsm, Witness};
 use casemate_protocol::messages::{
@@ -34,7 +34,7 @@ fn refused(hsm: &Hsm, request: &JoinRequest) -> Option<Error> {
 }
 
 fn seat(hsm: &Hsm, request: &JoinRequest) -> Seat {
-    let Joining::Seat(seat) = ask(hsm, request) else { panic!("no place") };
+    let Joining::Seat(seat) = ask(hsm, request) else { panic!("no membership record") };
     seat
 }
 
@@ -57,10 +57,10 @@ fn status(hsm: &mut Hsm) -> Status {
 }
 
 #[test]
-fn an_admin_lets_it_in_and_it_is_told_who_the_members_are() {
+fn admitted_witness_receives_the_membership() {
     let mut hsm = Hsm::active();
-    let second = hsm.newcomer(2);
-    hsm.let_in(&second);
+    let second = hsm.new_joiner(2);
+    hsm.admit_and_start(&second);
     assert!(status(&mut hsm).warnings.iter().any(|warning| warning.contains("no witness")));
     let (mut witness, request) = witness(3);
     assert_eq!(hsm.consider(&request).notice, Some(Notice::Waits));
@@ -78,7 +78,7 @@ fn an_admin_lets_it_in_and_it_is_told_who_the_members_are() {
 }
 
 #[test]
-fn a_cluster_has_one_witness_and_is_never_a_witness_alone() {
+fn cluster_has_at_most_one_witness_and_at_least_one_hsm() {
     let mut hsm = Hsm::active();
     let (_, first) = witness(2);
     let (_, second) = witness(3);
@@ -88,19 +88,19 @@ fn a_cluster_has_one_witness_and_is_never_a_witness_alone() {
     let own = hsm.reader.this().id;
     expect_error(remove(&mut hsm, own.as_bytes()), Error::LastHsm);
     assert!(status(&mut hsm).warnings.iter().any(|warning| warning.contains("remove it")));
-    // Another one after it, but never the same again.
+    // A new witness can replace it, but the removed one cannot return.
     expect_done(remove(&mut hsm, &first.hsm));
     assert_eq!(refused(&hsm, &first), Some(Error::HsmKnown));
     expect_done(add(&mut hsm, &second));
 }
 
-/// What an admin signed for a witness makes no HSM, and the other way round.
+/// A witness's request cannot be turned into an HSM's, or the reverse.
 #[test]
-fn nobody_is_let_in_as_the_other() {
+fn witness_and_hsm_requests_are_not_interchangeable() {
     let mut hsm = Hsm::active();
     let (_, request) = witness(2);
     let as_hsm = JoinRequest { witness: false, ..request.clone() };
-    let module = hsm.newcomer(3).request().unwrap();
+    let module = hsm.new_joiner(3).request().unwrap();
     let as_witness = JoinRequest { witness: true, ..module.clone() };
     let without_key =
         JoinRequest { receiving_key: Vec::new(), address: String::new(), ..as_witness.clone() };
@@ -112,9 +112,8 @@ fn nobody_is_let_in_as_the_other() {
     expect_done(add(&mut hsm, &module));
 }
 
-/// By itself, where HSMs come in by themselves.
 #[test]
-fn the_policy_of_development_lets_it_in() {
+fn installation_policy_admits_a_witness_automatically() {
     let settings = Settings {
         dev: true,
         join_policy: JoinPolicy::Installation,

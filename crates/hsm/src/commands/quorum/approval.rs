@@ -1,4 +1,4 @@
-//! Checks signed tokens against the state: as a courtesy before a proposal, and decisively in `apply`.
+//! Checks signed tokens against the state: before a proposal to fail early, and authoritatively in `apply`.
 
 use casemate_crypto::digest;
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
@@ -56,7 +56,7 @@ impl Guard {
             change,
             Change::Replica(ReplicaChange::ExportKey { .. } | ReplicaChange::ExportUser { .. })
         );
-        let repeatable = exports && state.knows(Feature::Permits);
+        let repeatable = exports && state.supports(Feature::Permits);
         Some(Self { rule, command: wording::of_change(change, state), repeatable })
     }
 

@@ -1,7 +1,10 @@
 //! Dual control: the commands for tokens, quorum values, users' keys and sharing.
 //!
-//! [`table`] says which commands need approval, and [`approval`] checks it. A token is used up in the
-//! same step of `apply` as its command, so it takes effect once, whichever HSM leads.
+//! Invariant: a command for which [`table`] requires M approvals takes effect only if M distinct approvers signed a
+//! token that the cluster issued to its author. [`approval`] verifies this in `apply`, against the approvers, keys and
+//! quorum values at that log index. The token is spent in the same step as its command, so it takes effect once,
+//! whichever HSM leads. Three approvals deliberately cover more than one command: [`opening`] a key, the
+//! [`replacement`] of an HSM, and a token bound to the export of a replica.
 
 pub(crate) mod approval;
 pub(crate) mod approvers;

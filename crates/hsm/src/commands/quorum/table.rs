@@ -64,7 +64,9 @@ pub(super) fn rule(change: &Change, author: Option<&Author>, state: &State) -> O
             UserChange::Password { user, .. } | UserChange::Delete { user } => {
                 for_user(state, *user)
             }
-            UserChange::Lock { .. } | UserChange::Guessed { .. } | UserChange::Known { .. } => None,
+            UserChange::Lock { .. }
+            | UserChange::LoginFailed { .. }
+            | UserChange::LoginSucceeded { .. } => None,
         },
         Change::Quorum(change) => quorum_rule(change, author, state),
         Change::Objects(command) => match command {

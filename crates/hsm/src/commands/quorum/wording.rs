@@ -78,9 +78,12 @@ pub(super) fn of_change(change: &Change, state: &State) -> String {
             format!("{operation} {target}")
         }
         Change::Member(MemberChange::Admit(admission)) => {
-            let said = admission.request.clone().unwrap_or_default();
+            let descriptor = admission.request.clone().unwrap_or_default();
             with_digest(
-                &Writer::default().bytes(&said.identity).bytes(&said.receiving_key).finish(),
+                &Writer::default()
+                    .bytes(&descriptor.identity)
+                    .bytes(&descriptor.receiving_key)
+                    .finish(),
             )
         }
         Change::Lifecycle(LifecycleChange::Settings(settings)) => {

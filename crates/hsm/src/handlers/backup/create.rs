@@ -4,7 +4,7 @@ use casemate_protocol::messages::{Answer, BackUp};
 use casemate_protocol::{Error, statements};
 
 use crate::commands::authorization::check_authorization;
-use crate::entropy::{Time, draw};
+use crate::entropy::{Time, random_bytes};
 use crate::runtime::backup_link::NewLink;
 use crate::runtime::backups::{BackupStream, lock};
 use crate::runtime::context::Context;
@@ -25,7 +25,7 @@ pub(crate) enum Source {
 pub(crate) fn back_up(context: &Context<'_>, request: &BackUp) -> Result<Outcome, Error> {
     let (reader, now, piece) = (context.reader.clone(), context.now, request.piece);
     if !request.backup.is_empty() {
-        // Its id is known to the one who began it, and to nobody else.
+        // The stream id is the authorization: only the caller who started the backup knows it.
         let stream = reader.shared().backups.find(&request.backup, now)?;
         return Ok(Outcome::offload(move || {
             Outcome::of(lock(&stream).piece(piece).map(Answer::BackupPiece))
@@ -39,7 +39,7 @@ pub(crate) fn back_up(context: &Context<'_>, request: &BackUp) -> Result<Outcome
     let source = if request.word.is_some() { Source::Log } else { Source::Applied };
     let start = move || Outcome::offload(move || Outcome::of(begin(&reader, &after, source, now)));
     let Some(word) = &request.word else {
-        // All that was acknowledged anywhere is to be in it.
+        // The backup must include every acknowledged write.
         return Ok(Outcome::ConfirmThen(Box::new(start)));
     };
     let incarnation = context.reader.shared().secrets().incarnation();
@@ -56,7 +56,7 @@ pub(crate) fn begin(
     source: Source,
     now: Time,
 ) -> Result<Answer, Error> {
-    // The state with the masking keys that open it.
+    // The state and the masking keys that unseal it come from one published version.
     let (published, unconfirmed) = match (source, reader.shared().log_end.get()) {
         (Source::Log, Some(log_end)) => log_end(reader.shared()),
         _ => (reader.shared().state.load_full(), 0),
@@ -69,7 +69,7 @@ pub(crate) fn begin(
     let Some(link) = link else {
         return Ok(Answer::Number(published.state.index.0.saturating_sub(unconfirmed)));
     };
-    let id = draw(reader.entropy());
+    let id = random_bytes(reader.entropy());
     let (stream, first) = BackupStream::new(id, link.with_unconfirmed(unconfirmed), &published)?;
     reader.shared().backups.keep(id, stream, now)?;
     Ok(Answer::BackupPiece(first))

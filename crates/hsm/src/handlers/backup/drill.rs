@@ -1,7 +1,8 @@
-//! A drill's look at one key: used once inside, and no word of it gets out but whether it works.
+//! A drill's test of one key. The key is used once inside the HSM, and only pass or fail is reported.
 //!
-//! What applications know of the key counts: a private key signs, and the public key in its header verifies, or where no header has one, the
-//! one that it makes itself; a secret key gives back what it encrypted, and has the check value of its header.
+//! The test uses what applications know of the key. A private key signs, and the public key in its header verifies (or
+//! the derived one, if the header has none). A secret key must decrypt what it encrypted and match the check value in
+//! its header.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,7 @@ use casemate_protocol::messages::provider::{DrilledKey, DrilledKeys};
 use casemate_protocol::{AttributeType, Error};
 use prost::Message as _;
 
-use crate::handlers::objects::access::open_alone;
+use crate::handlers::objects::access::open_uncached;
 use crate::sealing::keyring::Keyring;
 use crate::state::objects::key::{OpenKey, key_error, ml_dsa_set, ml_kem_set};
 use crate::state::objects::object::{Header, Object};
@@ -51,12 +52,9 @@ impl Tested {
     }
 }
 
-/// Uses a key once.
-///
-/// # Errors
-/// Why it does not work.
+/// Uses a key once, and fails if it does not work.
 pub(crate) fn try_key(keyring: &Keyring, object: &Object) -> Result<(), Error> {
-    let (key, header) = (open_alone(keyring, object)?, object.header());
+    let (key, header) = (open_uncached(keyring, object)?, object.header());
     match key {
         OpenKey::Aes(key) => {
             let back = key.decrypt_ecb(&key.encrypt_ecb(MESSAGE).map_err(key_error)?);
@@ -95,7 +93,7 @@ pub(crate) fn try_key(keyring: &Keyring, object: &Object) -> Result<(), Error> {
             let (ciphertext, secret) = public.encapsulate().map_err(key_error)?;
             same(&secret, &key.decapsulate(&ciphertext).map_err(key_error)?)
         }
-        // That a public key was read is all that there is to see.
+        // Parsing a public key is its only test.
         OpenKey::RsaPublic(_)
         | OpenKey::EcPublic(_)
         | OpenKey::Ed25519Public(_)

@@ -1,15 +1,14 @@
-//! A module without a cluster, which takes a backup: it has its own keys and nothing else, lets nobody log in and uses no key for
-//! anybody.
+//! An HSM without a cluster, which waits for a backup. It has only its own keys, and accepts no login or key operation.
 //!
 //! ```text
-//! customer                                             empty module
-//!   Module ────────────────────────────────────────────▶ its keys; their fingerprint is in the log of its machine
-//!   opens the file's key by his own, seals it for these
-//!   Restore, record after record ──────────────────────▶ checks each, then the signature on all
-//!                                                        new incarnation, new masking key; this module is the one member
+//! customer                                             empty HSM
+//!   Module ────────────────────────────────────────────▶ its public keys; the daemon logs their fingerprint
+//!   decrypts the file key, and encrypts it for those
+//!   Restore, record by record ─────────────────────────▶ checks each record, then the signature over all
+//!                                                        new incarnation and masking key, with itself as only member
 //! ```
 //!
-//! In a drill everything is the same, each key is used once inside, and at the end all of it is dropped.
+//! A drill does the same, but tests each key once and discards everything at the end.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -38,45 +37,45 @@ pub struct EmptyModule {
     pub(crate) own: HsmKeys,
     request: JoinRequest,
     pub(crate) entropy: Box<dyn Entropy>,
-    under_way: Mutex<UnderWay>,
+    progress: Mutex<Progress>,
     /// On a provider's HSM: the header of the only backup that the application port may unlock.
     offer: Option<Mutex<Vec<u8>>>,
 }
 
-/// One restoration at a time: who begins anew ends the one before.
+/// Only one restore runs at a time: starting another abandons it.
 #[derive(Default)]
-struct UnderWay {
+struct Progress {
     restoration: Option<Restoration>,
-    /// What came of the last one, for whoever did not hear it.
+    /// The id and report of the last finished restore, in case the reply was lost.
     ended: Option<(Vec<u8>, Report)>,
     /// Its keys, if it was the drill of a managed cluster, which the provider may list.
     tested: Tested,
 }
 
-/// What becomes of a request to an empty module.
+/// An empty HSM's response to a request.
 pub struct Taken {
     /// The reply.
     pub reply: Reply,
-    /// The cluster, when all of it has come.
+    /// The restored cluster, after the last record.
     pub restored: Option<Box<Restored>>,
 }
 
-/// A cluster out of a backup, which is on no disk yet.
+/// A restored cluster that has not been persisted yet.
 pub struct Restored {
     pub(crate) secrets: Secrets,
     pub(crate) state: State,
     pub(crate) this: ThisHsm,
-    pub(crate) said: JoinRequest,
+    pub(crate) descriptor: JoinRequest,
 }
 
 impl Restored {
-    /// Returns the module's new secrets: to be stored before anything else.
+    /// Returns the HSM's new secrets, which must be stored first.
     #[must_use]
     pub const fn secrets(&self) -> &Secrets {
         &self.secrets
     }
 
-    /// Whether the cluster was made for development, on one machine.
+    /// Whether this is a development cluster on one machine.
     #[must_use]
     pub fn is_dev(&self) -> bool {
         self.state.settings().dev
@@ -84,16 +83,16 @@ impl Restored {
 }
 
 impl EmptyModule {
-    /// Makes a module with keys of its own. `entropy` gives ids alone.
+    /// Generates an empty HSM's keys. `entropy` is used only for ids.
     ///
     /// # Errors
     /// [`StartError::Cryptography`], also if a power-on self-test fails.
     pub fn new(this: ThisHsm, entropy: Box<dyn Entropy>) -> Result<Self, StartError> {
         casemate_crypto::self_test::run()?;
         let own = HsmKeys::generate()?;
-        let this = identity::named(this, &own)?;
+        let this = identity::with_derived_id(this, &own)?;
         let request = identity::request(&this, &own)?;
-        Ok(Self { this, own, request, entropy, under_way: Mutex::default(), offer: None })
+        Ok(Self { this, own, request, entropy, progress: Mutex::default(), offer: None })
     }
 
     /// Leaves the choice of the backup to the provider.
@@ -126,11 +125,11 @@ impl EmptyModule {
     }
 
     fn list_drilled(&self, request: &ListDrilled) -> Reply {
-        let under_way = self.under_way.lock().unwrap_or_else(PoisonError::into_inner);
-        if under_way.ended.as_ref().is_none_or(|(id, _)| *id != request.restoration) {
+        let progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        if progress.ended.as_ref().is_none_or(|(id, _)| *id != request.restoration) {
             return Reply::error(Error::BackupUnknown);
         }
-        Reply::new(Answer::DrilledKeys(under_way.tested.page(request.after)))
+        Reply::new(Answer::DrilledKeys(progress.tested.page(request.after)))
     }
 
     /// The offered header, under the restoration id that the provider will continue.
@@ -143,7 +142,7 @@ impl EmptyModule {
         Ok(BackupPiece { backup: digest::sha256(&[&record]).to_vec(), record, last: false })
     }
 
-    /// Returns which HSM it is.
+    /// Returns the HSM's id.
     #[must_use]
     pub const fn id(&self) -> HsmId {
         self.this.id
@@ -155,8 +154,8 @@ impl EmptyModule {
         self.own.identity()
     }
 
-    /// Returns what tells it from every other module: the first half of a SHA-256 over its keys, in hexadecimal. The customer compares it
-    /// before he seals anything for this module.
+    /// Returns the first half of the SHA-256 of the HSM's public keys, in hexadecimal. The customer verifies it before
+    /// encrypting anything for this HSM.
     #[must_use]
     pub fn fingerprint(&self) -> String {
         let digest = digest::sha256(&[&statements::module(&self.request)]);
@@ -197,9 +196,9 @@ impl EmptyModule {
     /// the key that it would restore with.
     fn take(&self, part: Restore, drill_key: bool) -> Result<Taken, Error> {
         let done = || Ok(Taken { reply: Reply::done(), restored: None });
-        // A restoration that a panic cut short is dropped below, or refused by its signature.
-        let mut under_way = self.under_way.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((id, report)) = &under_way.ended
+        // A restore that a panic interrupted is dropped below, or fails its signature check.
+        let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((id, report)) = &progress.ended
             && *id == part.restoration
         {
             let reply = Reply::new(Answer::Restored(report.clone()));
@@ -207,11 +206,11 @@ impl EmptyModule {
         }
         if part.piece == 0 && !part.last {
             let restoration = Some(self.begin(part, drill_key)?);
-            *under_way = UnderWay { restoration, ..UnderWay::default() };
+            *progress = Progress { restoration, ..Progress::default() };
             return done();
         }
-        // What is wrong in one place is refused whole: the restoration goes back only if the record was good.
-        let begun = under_way.restoration.take_if(|it| it.id == part.restoration);
+        // One bad record aborts the restore: it is put back only if the record was valid.
+        let begun = progress.restoration.take_if(|it| it.id == part.restoration);
         let mut restoration = begun.ok_or(Error::BackupUnknown)?;
         if part.piece == 1 && self.offer.is_some() {
             // An interrupted provider starts again, and the customer's unlock still counts.
@@ -219,7 +218,7 @@ impl EmptyModule {
         }
         if part.piece.checked_add(1) == Some(restoration.next) {
             // The reply to the record before was lost.
-            under_way.restoration = Some(restoration);
+            progress.restoration = Some(restoration);
             return done();
         }
         if part.piece != restoration.next {
@@ -227,19 +226,20 @@ impl EmptyModule {
         }
         if !part.last {
             restoration.take(self, &part.record)?;
-            under_way.restoration = Some(restoration);
+            progress.restoration = Some(restoration);
             return done();
         }
         let drill = restoration.drill;
-        let whole = restoration.finish(self, &part.record)?;
-        under_way.ended = Some((part.restoration, whole.report.clone()));
-        if drill && is_managed(&whole.state) {
-            under_way.tested =
-                Tested { objects: whole.state.objects.clone(), faulty: whole.faulty };
+        let completed = restoration.finish(self, &part.record)?;
+        progress.ended = Some((part.restoration, completed.report.clone()));
+        if drill && is_managed(&completed.state) {
+            progress.tested =
+                Tested { objects: completed.state.objects.clone(), faulty: completed.faulty };
         }
-        drop(under_way);
-        let reply = Reply::new(Answer::Restored(whole.report));
-        let restored = (!drill).then(|| Box::new(self.become_member(whole.secrets, whole.state)));
+        drop(progress);
+        let reply = Reply::new(Answer::Restored(completed.report));
+        let restored =
+            (!drill).then(|| Box::new(self.become_member(completed.secrets, completed.state)));
         Ok(Taken { reply, restored })
     }
 
@@ -250,10 +250,10 @@ impl EmptyModule {
         Restoration::new(part.restoration, part.drill, &part.record, key)
     }
 
-    /// The members begin anew with this module; those that were come back as new ones.
+    /// Makes this HSM the only member. Former members can rejoin only as new HSMs.
     fn become_member(&self, secrets: Secrets, mut state: State) -> Restored {
-        let node = state.members.begin_anew(self.this.id, self.request.clone());
-        let (this, said) = (self.this.clone(), self.request.clone());
-        Restored { secrets: secrets.at_node(node), state, this, said }
+        let node = state.members.reset_to(self.this.id, self.request.clone());
+        let (this, descriptor) = (self.this.clone(), self.request.clone());
+        Restored { secrets: secrets.at_node(node), state, this, descriptor }
     }
 }

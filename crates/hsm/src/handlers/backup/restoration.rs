@@ -1,4 +1,4 @@
-//! One restoration: records come in order, each is checked, and nothing counts before the end was.
+//! One restore. Records are checked as they arrive, and nothing takes effect before the final signature is verified.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use prost::Message as _;
 
 use super::drill;
 use super::empty_module::EmptyModule;
-use crate::entropy::draw;
+use crate::entropy::random_bytes;
 use crate::sealing::SealError;
 use crate::sealing::keyring::Keyring;
 use crate::sealing::purpose::Purpose;
@@ -21,15 +21,15 @@ use crate::state::objects::object::Object;
 use crate::state::snapshot::read_chunk;
 use crate::state::{State, increment};
 
-/// The numbers of keys that do not work that are told.
+/// The most faulty keys that a report lists.
 const FAULTY_MAX: usize = 1_000;
 
-/// Whatever is wrong with a backup: whoever hands it in may be the one who changed it.
-fn damaged<E>(_cause: E) -> Error {
+/// Every defect yields the same error, because the caller may be the one who tampered with the backup.
+fn corrupt<E>(_cause: E) -> Error {
     Error::BackupDamaged
 }
 
-/// The keys of the cluster that was, and of the one that will be.
+/// The keys of the backed-up incarnation and of the new one.
 struct Keys {
     old: Keyring,
     secrets: Secrets,
@@ -43,11 +43,11 @@ impl Keys {
         masking: &[u8],
     ) -> Result<Self, Error> {
         let cluster = header.cluster.as_slice().try_into().map(ClusterId::from_bytes);
-        let cluster = cluster.map_err(damaged)?;
-        let before = Incarnation::try_from(header.incarnation.as_slice()).map_err(damaged)?;
-        let old = Secrets::of_masking((cluster, before), this.id, own.duplicate(), masking)
-            .map_err(damaged)?;
-        let incarnation = Incarnation::from_bytes(draw(entropy.as_ref()));
+        let cluster = cluster.map_err(corrupt)?;
+        let before = Incarnation::try_from(header.incarnation.as_slice()).map_err(corrupt)?;
+        let old = Secrets::from_masking_keys((cluster, before), this.id, own.duplicate(), masking)
+            .map_err(corrupt)?;
+        let incarnation = Incarnation::from_bytes(random_bytes(entropy.as_ref()));
         let secrets = Secrets::generate(cluster, incarnation, this.id, own.duplicate());
         Ok(Self { old: Keyring::new(&old), new: Keyring::new(&secrets), secrets })
     }
@@ -78,7 +78,7 @@ enum Record {
 
 impl Link {
     fn new(record: &[u8]) -> Result<Self, Error> {
-        let header = BackupHeader::decode(record).map_err(damaged)?;
+        let header = BackupHeader::decode(record).map_err(corrupt)?;
         let header_sha256 = digest::sha256(&[record]);
         Ok(Self { header, header_sha256, chain: header_sha256, pieces: 0, expects: Record::Piece })
     }
@@ -98,13 +98,13 @@ pub(super) struct Restoration {
     state: Option<State>,
     /// The cluster key in the full backup, which signs every link.
     signer: Vec<u8>,
-    /// The last object of the full backup that was sealed anew.
-    taken: u64,
+    /// The last object of the full backup that was resealed.
+    last_resealed: u64,
     faulty: BTreeSet<ObjectNumber>,
 }
 
-/// What a whole backup becomes.
-pub(super) struct Whole {
+/// The result of a complete restore.
+pub(super) struct Completed {
     pub(super) secrets: Secrets,
     pub(super) state: State,
     pub(super) report: Report,
@@ -117,7 +117,7 @@ fn count(number: usize) -> u64 {
 }
 
 impl Restoration {
-    /// Begins one, with the header of the full backup and its key.
+    /// Starts from the full backup's header record and key.
     pub(super) fn new(id: Vec<u8>, drill: bool, record: &[u8], key: Secret) -> Result<Self, Error> {
         let first = Link::new(record)?;
         if first.header.sequence != 0 {
@@ -137,7 +137,7 @@ impl Restoration {
             keys: None,
             state: None,
             signer: Vec::new(),
-            taken: 0,
+            last_resealed: 0,
             faulty: BTreeSet::new(),
         }
     }
@@ -147,7 +147,7 @@ impl Restoration {
         Self::at_start(self.id, self.drill, self.first, self.key)
     }
 
-    /// Takes a record that is not the last.
+    /// Processes any record but the last.
     pub(super) fn take(&mut self, module: &EmptyModule, record: &[u8]) -> Result<(), Error> {
         match self.link.expects {
             Record::Piece => self.take_piece(module, record)?,
@@ -171,21 +171,21 @@ impl Restoration {
         link.pieces = link.pieces.saturating_add(1);
         link.chain = digest::sha256(&[&link.chain, record]);
         let bound = statements::backup_piece(&link.header_sha256, link.pieces);
-        let opened = aes::open_gcm_once(self.key.expose(), &bound, record).map_err(damaged)?;
+        let opened = aes::open_gcm_once(self.key.expose(), &bound, record).map_err(corrupt)?;
         if self.keys.is_none() {
             self.keys = Some(Keys::new(&link.header, module, opened.expose())?);
             return Ok(());
         }
         let (changed, last) = if link.header.sequence == 0 {
-            self.take_chunk(opened.expose()).map_err(damaged)?
+            self.take_chunk(opened.expose()).map_err(corrupt)?
         } else {
             let state = self.state.as_mut().ok_or(Error::BackupDamaged)?;
-            increment::apply_piece(state, opened.expose()).map_err(damaged)?
+            increment::apply_piece(state, opened.expose()).map_err(corrupt)?
         };
         if last {
             self.link.expects = Record::End;
         }
-        changed.into_iter().try_for_each(|number| self.take_over(number))
+        changed.into_iter().try_for_each(|number| self.reseal_object(number))
     }
 
     /// Returns the objects in a chunk of the full backup, and whether it is the last.
@@ -199,14 +199,15 @@ impl Restoration {
         // The first piece held the masking keys.
         let number = self.link.pieces.saturating_sub(2);
         let (state, last) = read_chunk(fields, body, number, self.state.take())?;
-        let came: Vec<_> = state.objects.iter_after(self.taken).map(|it| it.number()).collect();
-        self.taken = came.last().map_or(self.taken, |number| number.0);
+        let added: Vec<_> =
+            state.objects.iter_after(self.last_resealed).map(|it| it.number()).collect();
+        self.last_resealed = added.last().map_or(self.last_resealed, |number| number.0);
         self.state = Some(state);
-        Ok((came, last))
+        Ok((added, last))
     }
 
-    /// Seals an object that has just arrived anew. A drill tests it first.
-    fn take_over(&mut self, number: ObjectNumber) -> Result<(), Error> {
+    /// Reseals an object that has just arrived under the new keys. A drill tests it first.
+    fn reseal_object(&mut self, number: ObjectNumber) -> Result<(), Error> {
         let (Some(keys), Some(state)) = (&self.keys, &mut self.state) else {
             return Err(Error::BackupDamaged);
         };
@@ -215,49 +216,53 @@ impl Restoration {
         if self.drill && object.class().is_key() && drill::try_key(&keys.old, object).is_err() {
             self.faulty.insert(number);
         } else if object.is_sealed() {
-            let sealed = keys.reseal(object.bytes()).map_err(damaged)?;
-            state.objects.insert(Object::new(number, true, sealed).map_err(damaged)?);
+            let sealed = keys.reseal(object.bytes()).map_err(corrupt)?;
+            state.objects.insert(Object::new(number, true, sealed).map_err(corrupt)?);
         }
         Ok(())
     }
 
     /// Checks that the state is what the link's header says, and that the cluster key signed the link.
     fn take_end(&mut self, record: &[u8]) -> Result<(), Error> {
-        let end = BackupEnd::decode(record).map_err(damaged)?;
+        let end = BackupEnd::decode(record).map_err(corrupt)?;
         let state = self.state.as_ref().ok_or(Error::BackupDamaged)?;
         let cluster = state.cluster.as_ref().ok_or(Error::BackupDamaged)?;
-        let (full, told) = (&self.first.header, &self.link.header);
-        if told.sequence == 0 {
+        let (full, header) = (&self.first.header, &self.link.header);
+        if header.sequence == 0 {
             self.signer = cluster.spki().to_vec();
         }
-        let holds = self.link.expects == Record::End
+        let consistent = self.link.expects == Record::End
             && end.pieces == self.link.pieces
             && cluster.id.as_bytes().as_slice() == full.cluster
             && cluster.presented_certificates() == full.certificate
-            && state.index == LogIndex(told.index)
-            && state.head.as_slice() == told.head
-            && count(state.objects.len()) == told.objects;
-        if !holds {
+            && state.index == LogIndex(header.index)
+            && state.head.as_slice() == header.head
+            && count(state.objects.len()) == header.objects;
+        if !consistent {
             return Err(Error::BackupDamaged);
         }
         let statement = statements::backup_end(end.pieces, &self.link.chain);
         casemate_crypto::verify_spki(&self.signer, Hash::Sha256, &statement, &end.signature)
-            .map_err(damaged)?;
+            .map_err(corrupt)?;
         self.link.expects = Record::NextHeader;
         Ok(())
     }
 
-    /// Takes the last record, which must end a link.
-    pub(super) fn finish(mut self, module: &EmptyModule, record: &[u8]) -> Result<Whole, Error> {
+    /// Processes the last record, which must end a link.
+    pub(super) fn finish(
+        mut self,
+        module: &EmptyModule,
+        record: &[u8],
+    ) -> Result<Completed, Error> {
         self.take_end(record)?;
         let (Some(keys), Some(mut state)) = (self.keys, self.state) else {
             return Err(Error::BackupDamaged);
         };
         let cluster = state.cluster.take().ok_or(Error::BackupDamaged)?;
-        let sealed = keys.reseal(cluster.sealed_key()).map_err(damaged)?;
+        let sealed = keys.reseal(cluster.sealed_key()).map_err(corrupt)?;
         state.cluster = Some(Arc::new(cluster.with_sealed_key(sealed)));
-        let luck = draw(module.entropy.as_ref());
-        state.objects.leave_numbers_out(u16::from_be_bytes(luck));
+        let random_gap = random_bytes(module.entropy.as_ref());
+        state.objects.skip_number_range(u16::from_be_bytes(random_gap));
         let tested = || state.objects.iter().filter(|object| object.class().is_key()).count();
         let report = Report {
             incarnation: keys.secrets.incarnation().as_bytes().to_vec(),
@@ -266,6 +271,6 @@ impl Restoration {
             keys: if self.drill { count(tested()) } else { 0 },
             faulty: self.faulty.iter().take(FAULTY_MAX).map(|number| number.0).collect(),
         };
-        Ok(Whole { secrets: keys.secrets, state, report, faulty: self.faulty })
+        Ok(Completed { secrets: keys.secrets, state, report, faulty: self.faulty })
     }
 }

@@ -1,8 +1,8 @@
-//! Log-in by password: PBKDF2-HMAC-SHA-512 (SP 800-132), the verifier in the replicated state.
+//! Login by password, against a PBKDF2-HMAC-SHA-512 verifier (SP 800-132) in the replicated state.
 //!
-//! Unknown users cost and look the same as wrong passwords: their salt is derived from their name
-//! under a key of the cluster, so that the same name always takes the same way. A log-in itself is not
-//! replicated, what it leaves behind is the ticket; but that somebody tried is counted and decided in the log.
+//! An unknown user costs and looks the same as a wrong password: a decoy salt is derived from the name under a cluster
+//! key, so the same name always behaves the same. A login itself is not replicated, because its ticket carries it. The
+//! attempt is, and the log decides whether it came too early.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use casemate_protocol::{Error, Role, limits as wire};
 use super::{second_factor, ticket};
 use crate::commands::Change;
 use crate::commands::users::UserChange;
-use crate::entropy::{Time, draw};
+use crate::entropy::{Time, random_bytes};
 use crate::limits;
 use crate::runtime::context::{Caller, Context};
 use crate::runtime::login_attempts::Reservation;
@@ -25,14 +25,11 @@ use crate::state::State;
 use crate::state::features::Feature;
 use crate::state::login::delays::Mark;
 use crate::state::login::source::{Prefix, Source};
-use crate::state::login::{LogIn, Moment};
+use crate::state::login::{LogIn, LoginTime};
 use crate::state::users::User;
 use crate::state::users::verifier::Verifier;
 
-/// Checks the form of a password.
-///
-/// # Errors
-/// [`Error::PasswordLength`].
+/// Checks a password's length and characters.
 pub(crate) fn check_form(password: &str) -> Result<Secret, Error> {
     let sized = (wire::PASSWORD_BYTES_MIN..=wire::PASSWORD_BYTES_MAX).contains(&password.len());
     // The colon separates name and password in a PKCS#11 PIN.
@@ -43,7 +40,6 @@ pub(crate) fn check_form(password: &str) -> Result<Secret, Error> {
     }
 }
 
-/// Answers [`Request`].
 pub(crate) fn handle(context: &Context<'_>, caller: &Caller, request: &Request) -> Outcome {
     if caller.log_in.is_some() {
         return Outcome::error(Error::AlreadyLoggedIn);
@@ -53,7 +49,7 @@ pub(crate) fn handle(context: &Context<'_>, caller: &Caller, request: &Request) 
         Err(error) => return Outcome::error(error),
     };
     // A failed attempt goes into the log with its role, which older HSMs could not read.
-    if attempt.source.role == Role::Auditor && !context.state.knows(Feature::ClusterControls) {
+    if attempt.source.role == Role::Auditor && !context.state.supports(Feature::ClusterControls) {
         return Outcome::error(Error::FeatureLevel);
     }
     let reader = context.reader.clone();
@@ -85,7 +81,8 @@ impl Reader {
     }
 }
 
-/// Goes on after the right password: it gets into the audit log, and wrong ones from there are forgotten, before the answer leaves.
+/// Continues after a correct password. The login is audited, and the source's failures are cleared, before the reply is
+/// sent.
 fn accept(
     reader: &Reader,
     reservation: Reservation,
@@ -93,27 +90,27 @@ fn accept(
     outcome: Outcome,
     now: Time,
 ) -> Outcome {
-    let source = reservation.right();
-    let user = user.filter(|_| reader.state().knows(Feature::AuditLog));
+    let source = reservation.correct();
+    let user = user.filter(|_| reader.state().supports(Feature::AuditLog));
     let Some(user) = user else { return outcome };
-    let known = UserChange::Known { user: user.id, epoch: user.epoch, source };
+    let known = UserChange::LoginSucceeded { user: user.id, epoch: user.epoch, source };
     let reader = reader.clone();
     outcome.and_then(move |answered| {
         reader.propose_internal(Change::User(known), now, move |decided| match delay(&decided) {
             Some(delay) => Answered::new(Reply::error(delay)),
-            // Where nothing can be written, as on a full disk, people log in all the same.
+            // The login succeeds even if the entry cannot be committed, as on a full disk.
             None => answered,
         })
     })
 }
 
-/// Why a password was refused, and how it is known again.
+/// Why a password was rejected, and its mark.
 struct Refusal {
     error: Error,
     mark: Mark,
 }
 
-/// Refuses an attempt, and has it counted by all HSMs. A name that no user has takes the same way.
+/// Rejects an attempt and replicates the failure. An unknown user takes the same path.
 fn refuse(
     reader: &Reader,
     reservation: Reservation,
@@ -122,22 +119,22 @@ fn refuse(
     now: Time,
 ) -> Outcome {
     let state = reader.state();
-    // Below the level each HSM counts for itself, and towards a lock.
-    let counted_by_all = state.knows(Feature::Guesses);
+    // At feature level 0 each HSM counts locally, and replicates only a lock.
+    let counted_by_all = state.supports(Feature::Guesses);
     let has_certificate = matches!(reservation.source().prefix, Prefix::Certificate(_));
     if !has_certificate && state.delays.of(reservation.source()).is_repeated(Some(mark)) {
         reservation.repeated();
         return Outcome::error(error);
     }
-    let (source, unwritten) = reservation.wrong(counted_by_all.then_some(mark));
+    let (source, uncommitted) = reservation.wrong(counted_by_all.then_some(mark));
     let epoch = user.map_or(Epoch(1), |user| user.epoch);
     let change = if counted_by_all {
-        UserChange::Guessed { source: source.clone(), epoch, mark }
+        UserChange::LoginFailed { source: source.clone(), epoch, mark }
     } else if has_certificate
         && user.is_none_or(|user| state.users.may_lock(user))
-        && unwritten >= limits::LOCK_AFTER_FAILURES
+        && uncommitted >= limits::LOCK_AFTER_FAILURES
     {
-        let nobody = || UserId::from_bytes(draw(reader.entropy()));
+        let nobody = || UserId::from_bytes(random_bytes(reader.entropy()));
         UserChange::Lock { user: user.map_or_else(nobody, |user| user.id), epoch }
     } else {
         return Outcome::error(error);
@@ -146,14 +143,14 @@ fn refuse(
     reader.propose_internal(Change::User(change), now, move |decided| {
         let delay = delay(&decided);
         if delay.is_some() || matches!(decided.answer, Some(Answer::Done(_))) {
-            counting.attempts().written(&source);
+            counting.attempts().mark_committed(&source);
         }
         Answered::new(Reply::error(delay.unwrap_or(error)))
     })
 }
 
-/// Returns for how long the log refuses an attempt: another HSM checked one at the same moment, and this one counts for nothing. So nobody is told
-/// whether it was right.
+/// Returns the delay, if `apply` rejected the attempt because of a concurrent failure on another HSM. The attempt is
+/// then not counted, so the client must not learn whether the password was correct.
 fn delay(decided: &Reply) -> Option<Error> {
     match &decided.answer {
         Some(Answer::Error(error)) => Some(Error::from(*error)),
@@ -162,10 +159,11 @@ fn delay(decided: &Reply) -> Option<Error> {
     .filter(|error| matches!(error, Error::LogInDelayed(_)))
 }
 
-/// Checks once more the password of the one who is logged in, then goes on: by the same pool, counted, delayed and locked as a log-in.
+/// Re-authenticates the logged-in user, then runs `then`. The attempt is counted and delayed like a login, and can lock
+/// the user.
 ///
 /// # Errors
-/// [`Error::PasswordIncorrect`] if it cannot be one.
+/// [`Error::PasswordIncorrect`] if the password is malformed.
 pub(crate) fn confirm(
     context: &Context<'_>,
     password: &str,
@@ -183,16 +181,16 @@ pub(crate) fn confirm(
             Ok(reservation) => Outcome::stretch(move || {
                 let state = reader.state();
                 let user = state.users.get(log_in.user);
-                let (right, mark) =
+                let (correct, mark) =
                     user.map_or_else(Default::default, |user| user.verifier.check(&password));
-                let refused = match user.filter(|_| right) {
+                let refused = match user.filter(|_| correct) {
                     None => Some(Error::PasswordIncorrect),
                     Some(user) => user.locked.then_some(Error::UserLocked),
                 };
                 if let Some(error) = refused {
                     return refuse(&reader, reservation, user, Refusal { error, mark }, now);
                 }
-                let outcome = log_in.check(&state, Moment::in_contact(now)).map(|()| then());
+                let outcome = log_in.check(&state, LoginTime::in_contact(now)).map(|()| then());
                 accept(&reader, reservation, user, outcome.into(), now)
             }),
         }
@@ -231,12 +229,12 @@ impl Attempt {
         user: Option<&Arc<User>>,
         now: Time,
     ) -> Result<Outcome, Refusal> {
-        // Made for users that exist too, so that it is no sign of one that does not.
+        // Computed for existing users too, so that timing does not reveal which exist.
         let decoy = decoy_verifier(state, reader, &self.source.user);
         let verifier = user.map_or(&decoy, |user| &user.verifier);
-        let (right, mark) = verifier.check(&self.password);
+        let (correct, mark) = verifier.check(&self.password);
         let refusal = |error| Refusal { error, mark };
-        let user = user.filter(|_| right).ok_or_else(|| refusal(Error::PasswordIncorrect))?;
+        let user = user.filter(|_| correct).ok_or_else(|| refusal(Error::PasswordIncorrect))?;
         if user.locked {
             return Err(refusal(Error::UserLocked));
         }
@@ -260,7 +258,7 @@ impl Attempt {
             return Outcome::error(error);
         }
         let log_in = LogIn {
-            id: LogInId::from_bytes(draw(reader.entropy())),
+            id: LogInId::from_bytes(random_bytes(reader.entropy())),
             user: user.id,
             role: user.role,
             epoch: user.epoch,
@@ -268,13 +266,13 @@ impl Attempt {
             certificate: self.certificate,
             secret: Secret::random(32),
             expires: now.after_ms(limits::TICKET_MS),
-            began: reader.state().knows(Feature::BeginningOfLogIns).then_some(now),
+            began: reader.state().supports(Feature::LoginStartTime).then_some(now),
         };
         Outcome::Reply(ticket::grant(&reader.keyring(), log_in, user.name.as_str(), now))
     }
 }
 
-/// The verifier of a user that does not exist: no password fits it, and it costs as much as a real one.
+/// The verifier for an unknown user. No password matches it, and it costs as much as a real one.
 fn decoy_verifier(state: &State, reader: &Reader, name: &UserName) -> Verifier {
     let message = Writer::new("casemate/decoy/v1").bytes(name.as_str().as_bytes()).finish();
     let tag = hmac::sign(Hash::Sha512, reader.keyring().state_key().expose(), &[&message]);

@@ -1,12 +1,14 @@
-//! Tickets: how a log-in survives a connection without a password.
+//! Tickets: resuming a login on a new connection without the password.
 //!
-//! A ticket is a sealed record; its holder also has a secret that is inside it, and proves that on each
-//! connection by HMAC over the TLS exporter (RFC 9266), so a ticket that was copied from a disk or a
-//! wire is worth nothing alone and nothing on another connection. It holds for an hour and is renewed
-//! while used. Context-specific log-ins and quorum are never satisfied by a ticket.
+//! Invariant: a ticket logs in only a holder of its secret, and only while its login is valid. A ticket is a sealed
+//! record that contains the secret. The holder proves the secret by an HMAC over the connection's TLS exporter (RFC
+//! 9266) and must present the same client certificate, so neither a copied ticket nor a replayed proof is of any use.
+//! The login is then checked against the state after a ReadIndex, so that a lagging HSM misses no revocation. A ticket
+//! lasts an hour and is renewed on use. It never satisfies a context-specific login or a quorum.
 //!
-//! An HSM without a majority hears of no log-out, and the others forget one after an hour. So it prolongs no ticket, for that could outlast the log-out;
-//! and none ends there, for time stands still for log-ins since it lost contact ([`crate::state::login::Moment`]).
+//! An isolated HSM skips the ReadIndex and may miss a logout, which the others forget after about an hour. So it
+//! extends no ticket, which could then outlast the record of the logout. In exchange no ticket expires there: the
+//! expiry clock stops when contact is lost ([`crate::state::login::LoginTime`]).
 
 use std::sync::Arc;
 
@@ -29,16 +31,15 @@ use crate::sealing::SealError;
 use crate::sealing::keyring::Keyring;
 use crate::sealing::purpose::Purpose;
 use crate::state::State;
-use crate::state::login::{LogIn, Moment};
+use crate::state::login::{LogIn, LoginTime};
 
 const DOMAIN: &str = "casemate/ticket-record/v1";
 
-/// The same of a ticket that says when its log-in began.
+/// The domain of a ticket that records when its login began.
 const WITH_BEGINNING_DOMAIN: &str = "casemate/ticket-record/v2";
 const CERTIFICATE_NONE: u8 = 0;
 const CERTIFICATE_SHA256: u8 = 1;
 
-/// Seals the ticket of a log-in.
 fn seal(keyring: &Keyring, log_in: &LogIn) -> Vec<u8> {
     let domain = if log_in.began.is_some() { WITH_BEGINNING_DOMAIN } else { DOMAIN };
     let mut record = Writer::new(domain);
@@ -83,26 +84,27 @@ fn read(record: &[u8]) -> Result<LogIn, CanonicalError> {
     Ok(LogIn { id, user, role, epoch, client, certificate, secret, expires, began })
 }
 
-/// Tells a log-in to its client, with a fresh ticket.
-fn tell(keyring: &Keyring, log_in: &LogIn, user: &str, now: Time) -> LoggedIn {
+/// Returns the client's view of a login, with a newly sealed ticket.
+fn describe(keyring: &Keyring, log_in: &LogIn, user: &str, now: Time) -> LoggedIn {
     LoggedIn {
         ticket: seal(keyring, log_in),
         secret: log_in.secret.expose().to_vec(),
         log_in: log_in.id.as_bytes().to_vec(),
         user: user.to_owned(),
         role: log_in.role.number(),
-        // Where it cannot be prolonged nobody needs to ask with every call.
+        // At least a minute, so that a client does not try on every call to renew a ticket that cannot be extended.
         seconds: (log_in.expires.ms_since(now) / 1_000).max(60),
     }
 }
 
-/// Makes the answer that logs a connection in, with a fresh ticket.
+/// Builds the reply that logs a connection in.
 pub(crate) fn grant(keyring: &Keyring, log_in: LogIn, user: &str, now: Time) -> Answered {
-    let reply = Reply::new(Answer::LoggedIn(tell(keyring, &log_in, user, now)));
+    let reply = Reply::new(Answer::LoggedIn(describe(keyring, &log_in, user, now)));
     Answered { caller: CallerChange::LoggedIn(Arc::new(log_in)), ..Answered::new(reply) }
 }
 
-/// Adds to the answer of a changed password the log-in that changed it, in the new epoch of its user, if it is kept ([`super::kept`]).
+/// Adds a ticket of the user's new epoch to the reply to a password change, if the login survives
+/// ([`crate::state::login::kept`]).
 pub(crate) fn keep(
     reader: &ModuleReader,
     log_in: &LogIn,
@@ -111,72 +113,71 @@ pub(crate) fn keep(
 ) -> Answered {
     let state = reader.state();
     let user = state.users.get(log_in.user).filter(|user| user.epoch != log_in.epoch);
-    let user = user.filter(|_| log_in.check(&state, Moment::in_contact(now)).is_ok());
+    let user = user.filter(|_| log_in.check(&state, LoginTime::in_contact(now)).is_ok());
     if let (Some(Answer::User(answer)), Some(user)) = (&mut answered.reply.answer, user) {
         let secret = Secret::from_slice(log_in.secret.expose());
         let kept = LogIn { epoch: user.epoch, secret, ..*log_in };
-        answer.log_in = Some(tell(&reader.keyring(), &kept, user.name.as_str(), now));
+        answer.log_in = Some(describe(&reader.keyring(), &kept, user.name.as_str(), now));
         answered.caller = CallerChange::LoggedIn(Arc::new(kept));
     }
     answered
 }
 
-/// Answers [`UseTicket`].
 pub(crate) fn handle(context: &Context<'_>, caller: &Caller, request: &UseTicket) -> Outcome {
     let (reader, now) = (context.reader.clone(), context.now);
     if context.keyring.lacks_key_of(&request.ticket) {
-        // Sealed by an HSM that has heard of a new masking key: once this one is as far, it can tell.
+        // The ticket was sealed under a newer masking key, so catch up before checking it.
         let (caller, request) = (caller.clone(), request.clone());
         return Outcome::ConfirmThen(Box::new(move || {
             let (state, keyring) = (reader.state(), reader.keyring());
-            let moment = Moment::in_contact(now);
+            let moment = LoginTime::in_contact(now);
             let log_in = check((&state, &keyring), &caller, &request, moment);
-            log_in.map(|log_in| take(&reader, log_in, (moment, false))).into()
+            log_in.map(|log_in| resume(&reader, log_in, (moment, false))).into()
         }));
     }
-    let alone = context.serves_alone();
-    let moment = if alone { context.moment() } else { Moment::in_contact(now) };
+    let isolated = context.serves_isolated();
+    let moment = if isolated { context.moment() } else { LoginTime::in_contact(now) };
     let log_in = match check((context.state, context.keyring), caller, request, moment) {
         Ok(log_in) => log_in,
-        // It may have lost contact, or started, just now, and would take it in a moment.
-        Err(Error::TicketInvalid) if !alone && !context.contact.is_held() => {
+        // This HSM may have only just lost contact or started, and would accept the ticket once it counts as isolated.
+        Err(Error::TicketInvalid) if !isolated && !context.contact.is_held() => {
             return Outcome::error(Error::MajorityNeeded);
         }
         Err(error) => return Outcome::error(error),
     };
-    // It may have ended elsewhere as well, and this HSM will hear of neither for long. By clocks that differ it refuses one of just before, too:
-    // the others serve it.
-    if alone && log_in.began > Some(context.alone_since()) {
+    // A login that began after contact was lost may also have been revoked since, unknown to this HSM. Clock skew can
+    // also reject a slightly older login, which the other HSMs then serve.
+    if isolated && log_in.began > Some(context.isolated_since()) {
         return Outcome::error(Error::MajorityNeeded);
     }
-    let take = move || take(&reader, log_in, (moment, alone));
-    // The leader's state decides whether the ticket still holds: a lagging HSM may not know of a revocation. One that has had no leader for
-    // long takes it by its own, for who is logged in works on.
-    if alone { take() } else { Outcome::ConfirmThen(Box::new(take)) }
+    let resume = move || resume(&reader, log_in, (moment, isolated));
+    // A lagging HSM may not know of a revocation, so it catches up first. An isolated HSM uses its local state, so that
+    // existing logins keep working.
+    if isolated { resume() } else { Outcome::ConfirmThen(Box::new(resume)) }
 }
 
-/// Logs in by a ticket, if it holds in the state as it is now.
-fn take(reader: &ModuleReader, log_in: LogIn, (moment, alone): (Moment, bool)) -> Outcome {
+/// Resumes a login if it is valid in the current state.
+fn resume(reader: &ModuleReader, log_in: LogIn, (moment, isolated): (LoginTime, bool)) -> Outcome {
     let state = reader.state();
     if let Err(error) = log_in.check(&state, moment) {
         return Outcome::error(error);
     }
     let name = state.users.get(log_in.user).map(|user| user.name.to_string());
     let Some(name) = name else { return Outcome::error(Error::TicketInvalid) };
-    renew(reader, log_in, name, (moment.now, alone))
+    renew(reader, log_in, name, (moment.now, isolated))
 }
 
-/// Grants the next ticket. What is kept of the log-in's session objects must last as long as that, so it is prolonged before; if that
-/// cannot be, or the HSM is by itself, the ticket ends when the one before would have.
+/// Issues the next ticket. The login's session floors must last as long, so their retention is extended first. If that
+/// fails, or the HSM is isolated, the new ticket keeps the old expiry.
 fn renew(
     reader: &ModuleReader,
     log_in: LogIn,
     name: String,
-    (now, alone): (Time, bool),
+    (now, isolated): (Time, bool),
 ) -> Outcome {
     let expires = now.after_ms(limits::TICKET_MS);
-    if alone || !reader.state().objects.session_floors.has(log_in.id) {
-        let expires = if alone { log_in.expires } else { expires };
+    if isolated || !reader.state().objects.session_floors.has(log_in.id) {
+        let expires = if isolated { log_in.expires } else { expires };
         let renewed = LogIn { expires, ..log_in };
         return Outcome::Reply(grant(&reader.keyring(), renewed, &name, now));
     }
@@ -195,7 +196,7 @@ fn check(
     (state, keyring): (&State, &Keyring),
     caller: &Caller,
     request: &UseTicket,
-    moment: Moment,
+    moment: LoginTime,
 ) -> Result<LogIn, Error> {
     let opened = keyring.open(Purpose::Ticket, &request.ticket);
     let opened = opened.map_err(|error| match error {
@@ -211,8 +212,8 @@ fn check(
     let message = statements::ticket_proof(&caller.exporter, nonce);
     let proof = hmac::sign(Hash::Sha256, log_in.secret.expose(), &[&message]);
     let proven = constant_time_eq(proof.as_ref(), &request.proof);
-    // An HSM that was taken out can still seal what looks like an old one.
-    let current = state.masking.takes_ticket(opened.version, log_in.role, moment.now);
+    // A removed HSM can still forge tickets under an old masking key.
+    let current = state.masking.accepts_ticket(opened.version, log_in.role, moment.now);
     if !proven || !current || log_in.certificate != caller.certificate {
         return Err(Error::TicketInvalid);
     }

@@ -1,4 +1,4 @@
-//! A module that joins: what it asks, what it is answered, and what it makes of the secrets that it gets.
+//! Both sides of joining: a member's answer to a join request, and the new HSM that receives the cluster's secrets.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,7 +19,7 @@ use crate::commands::join_request::{
 use crate::commands::members::{self, MemberChange};
 use crate::entropy::Time;
 use crate::error::StartError;
-use crate::runtime::identity::{ThisHsm, named, request};
+use crate::runtime::identity::{ThisHsm, request, with_derived_id};
 use crate::runtime::outcome::Proposal;
 use crate::runtime::reader::Reader;
 use crate::runtime::shared::Published;
@@ -30,47 +30,49 @@ use crate::state::members::MemberAddress;
 const DOMAIN: &str = "casemate/joiner/v1";
 const HANDOVER_DOMAIN: &str = "casemate/handed-over/v1";
 
-/// What became of a request to join.
+/// A member's decision on a join request.
 pub struct Considered {
-    /// What the module is told.
+    /// The answer for the joining HSM.
     pub answer: JoinAnswer,
-    /// What the one who runs this HSM is told, once for each module.
+    /// An event for the operator's log, reported once per joining HSM.
     pub notice: Option<Notice>,
-    /// What is to be proposed, where the join policy lets the module in: it asks again, and is answered then.
+    /// The admission to propose, if the join policy admits the HSM automatically. Its next request then gets the
+    /// secrets.
     pub proposal: Option<Proposal>,
 }
 
-/// What is told of a module that is no member yet.
+/// An event concerning an HSM that is not a member yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// It waits from now on.
+    /// It has started waiting for admission.
     Waits,
-    /// Its machine showed what is not allowed.
+    /// Its attestation evidence was rejected.
     EvidenceRefused,
 }
 
 impl Reader {
-    /// Returns the members, for whoever carries messages to them.
+    /// Returns the members' addresses and identities, for the transport.
     #[must_use]
     pub fn members(&self) -> Vec<MemberAddress> {
         self.state().members.iter().map(|hsm| hsm.address()).collect()
     }
 
-    /// Whether the member with this number is the module with this identity: asked for each message, so it looks at no other.
+    /// Whether the member with this node id has this identity. It is called for every message, so it looks up only that
+    /// member.
     #[must_use]
     pub fn is_member(&self, node: u64, identity: &[u8; 32]) -> bool {
         let state = self.state();
-        let found = state.members.numbered(node);
-        found.is_some_and(|hsm| digest::sha256(&[&hsm.said.identity]) == *identity)
+        let found = state.members.by_node_id(node);
+        found.is_some_and(|hsm| digest::sha256(&[&hsm.descriptor.identity]) == *identity)
     }
 
-    /// Returns the number that was given to a member last: of members with higher ones this state does not know yet.
+    /// Returns the highest node id assigned so far. This state knows nothing yet of higher ones.
     #[must_use]
     pub fn last_member(&self) -> u64 {
         self.state().members.last_node()
     }
 
-    /// Whether the module with this identity (SHA-256 of its key) was taken out of the cluster.
+    /// Whether the member with this identity (the SHA-256 of its key) was removed.
     #[must_use]
     pub fn was_removed(&self, identity: &[u8; 32]) -> bool {
         self.state().members.was_removed(identity)
@@ -80,11 +82,11 @@ impl Reader {
     #[must_use]
     pub fn zones(&self) -> BTreeMap<u64, String> {
         let state = self.state();
-        state.members.iter().map(|hsm| (hsm.node, hsm.said.zone.clone())).collect()
+        state.members.iter().map(|hsm| (hsm.node, hsm.descriptor.zone.clone())).collect()
     }
 
-    /// Answers a module that asks to join, or one that joined and asks for the secrets once more. `identity` is SHA-256 of the key that
-    /// it showed on the connection, and `address` where that comes from.
+    /// Answers a join request, from a new HSM or from a member that asks for the secrets again. `identity` is the
+    /// SHA-256 of the key that the peer authenticated with, and `address` is the connection's source.
     #[must_use]
     pub fn consider(
         &self,
@@ -95,16 +97,18 @@ impl Reader {
         let published = self.shared().state.load_full();
         let from = Prefix::new(address, None);
         self.decide(&published, request, (identity, from), now).unwrap_or_else(|error| {
-            let showed = error == Error::EvidenceRefused && self.shared().joining.refuse(identity);
+            let first_rejection =
+                error == Error::EvidenceRefused && self.shared().joining.refuse(identity);
             Considered {
                 answer: JoinAnswer { joining: Some(Joining::Refused(error.into())) },
-                notice: showed.then_some(Notice::EvidenceRefused),
+                notice: first_rejection.then_some(Notice::EvidenceRefused),
                 proposal: None,
             }
         })
     }
 
-    /// Decides by one state and its secrets: whoever is taken out meanwhile gets no new masking key.
+    /// Uses a single published state and its secrets, so that an HSM that is removed concurrently cannot get the new
+    /// masking key.
     pub(crate) fn decide(
         &self,
         Published { state, secrets, .. }: &Published,
@@ -126,7 +130,7 @@ impl Reader {
         if let Some(hsm) = state.members.iter().find(|hsm| hsm.is(&request)) {
             pending.forget(identity);
             let addresses: Vec<_> = state.members.iter().map(|hsm| hsm.address()).collect();
-            if hsm.said.witness {
+            if hsm.descriptor.witness {
                 let here = (secrets.cluster(), secrets.incarnation());
                 return Ok(considered(Joining::Seat(seat(here, hsm, &addresses)), false, None));
             }
@@ -136,19 +140,19 @@ impl Reader {
         if !state.members.is_new(&request) {
             return Err(Error::HsmKnown);
         }
-        members::expect_fit(state, &request)?;
+        members::check_compatible(state, &request)?;
         let wait = Joining::Pending(Empty {});
         if self.lifecycle() != Some(Lifecycle::Active) {
             return Ok(considered(wait, false, None));
         }
-        if request.witness && state.members.have_witness() {
+        if request.witness && state.members.has_witness() {
             return Err(Error::WitnessKnown);
         }
         let settings = state.settings();
         let policy = policy_for(&request, settings.join_policy);
         let attested = settings.good_machines.filter(|_| policy == JoinPolicy::Attested);
-        let shown = attested.is_some() && pending.expects(identity, &request, now);
-        if shown || policy == JoinPolicy::Installation {
+        let has_evidence = attested.is_some() && pending.expects(identity, &request, now);
+        if has_evidence || policy == JoinPolicy::Installation {
             let admission = AddHsm { request: Some(request), ..AddHsm::default() };
             let time = state.time.max(now);
             members::check_admission(state, &admission, secrets.incarnation(), time)?;
@@ -167,8 +171,8 @@ impl Reader {
         Ok(considered(joining, first, None))
     }
 
-    /// Proposes to say anew what the cluster has of this HSM, if its address, zone or version is another by now. To be asked for after
-    /// each start, when the state is up to date.
+    /// Returns a proposal that updates this HSM's descriptor, if its address, zone or version has changed. Call it
+    /// after each start, once the state has caught up.
     ///
     /// # Errors
     /// [`StartError::Cryptography`].
@@ -177,25 +181,25 @@ impl Reader {
         // A value that needs a higher feature level must not hold back the version, on which raising the level depends.
         if let Some(hsm) = state.members.get(this.id) {
             if check_zone_level(&state, &this.zone).is_err() {
-                this.zone.clone_from(&hsm.said.zone);
+                this.zone.clone_from(&hsm.descriptor.zone);
             }
             if !accepts_address(&state, &this.address) {
-                this.address.clone_from(&hsm.said.address);
+                this.address.clone_from(&hsm.descriptor.address);
             }
             if !accepts_address(&state, &this.peer_address) {
-                this.peer_address.clone_from(&hsm.said.peer_address);
+                this.peer_address.clone_from(&hsm.descriptor.peer_address);
             }
         }
-        let is_known = state.members.get(this.id).is_none_or(|hsm| {
-            let said = &hsm.said;
-            [&said.address, &said.peer_address, &said.zone, &said.version]
+        let is_current = state.members.get(this.id).is_none_or(|hsm| {
+            let descriptor = &hsm.descriptor;
+            [&descriptor.address, &descriptor.peer_address, &descriptor.zone, &descriptor.version]
                 == [&this.address, &this.peer_address, &this.zone, &this.version]
         });
-        if is_known {
+        if is_current {
             return Ok(None);
         }
-        let said = request(&this, self.shared().secrets().own())?;
-        let update = Change::Member(MemberChange::Update(Box::new(said)));
+        let descriptor = request(&this, self.shared().secrets().own())?;
+        let update = Change::Member(MemberChange::Update(Box::new(descriptor)));
         Ok(Some(self.internal_proposal(update, now)))
     }
 
@@ -209,7 +213,7 @@ impl Reader {
         let (cluster, incarnation) = (secrets.cluster(), secrets.incarnation());
         let giver = self.this().id;
         let mut writer = Writer::new(HANDOVER_DOMAIN);
-        writer.u64(node).bytes(secrets.given().expose());
+        writer.u64(node).bytes(secrets.encode_shared().expose());
         writer.u64(u64::try_from(members.len()).unwrap_or(u64::MAX));
         for member in members {
             let address = member.peer_address.as_bytes();
@@ -228,20 +232,20 @@ impl Reader {
     }
 }
 
-/// A module without a cluster: it has its own keys, and asks.
+/// An HSM that is joining a cluster, and so far has only its own keys.
 pub struct Joiner {
     this: ThisHsm,
     own: HsmKeys,
 }
 
 impl Joiner {
-    /// Makes the keys of a new module, and with them its id.
+    /// Generates a new HSM's keys, and derives its id from them.
     ///
     /// # Errors
     /// [`StartError::Cryptography`].
     pub fn new(this: ThisHsm) -> Result<Self, StartError> {
         let own = HsmKeys::generate()?;
-        Ok(Self { this: named(this, &own)?, own })
+        Ok(Self { this: with_derived_id(this, &own)?, own })
     }
 
     /// Returns the form that the daemon seals and stores until the module has joined.
@@ -253,10 +257,10 @@ impl Joiner {
         Secret::from_vec(writer.finish())
     }
 
-    /// Reads the stored form: the module that `this` says, but for its id.
+    /// Reads the stored form. The stored id replaces the one in `this`.
     ///
     /// # Errors
-    /// [`CanonicalError`] if it is damaged.
+    /// [`CanonicalError`] if it is corrupt.
     pub fn import(bytes: &[u8], this: ThisHsm) -> Result<Self, CanonicalError> {
         let mut reader = CanonicalReader::new(bytes, DOMAIN)?;
         let id = HsmId::from_bytes(reader.fixed()?);
@@ -265,19 +269,19 @@ impl Joiner {
         Ok(Self { this: ThisHsm { id, ..this }, own })
     }
 
-    /// Returns which HSM it is.
+    /// Returns the HSM's id.
     #[must_use]
     pub const fn id(&self) -> HsmId {
         self.this.id
     }
 
-    /// Returns its identity key, PKCS#8: for the connections to other HSMs.
+    /// Returns the identity key (PKCS#8) for TLS connections to peers.
     #[must_use]
     pub const fn identity(&self) -> &Secret {
         self.own.identity()
     }
 
-    /// Makes its request.
+    /// Builds the signed join request.
     ///
     /// # Errors
     /// [`StartError::Cryptography`].
@@ -285,7 +289,7 @@ impl Joiner {
         request(&self.this, &self.own)
     }
 
-    /// Makes its request, and what a quote must be bound to that answers a challenge.
+    /// Returns the join request, and the digest to which the TPM quote for `challenge` must be bound.
     ///
     /// # Errors
     /// [`StartError::Cryptography`].
@@ -295,10 +299,10 @@ impl Joiner {
         Ok((request, bound))
     }
 
-    /// Opens what a member handed over; returns the secrets, and who the members are.
+    /// Decrypts a member's handover, and returns the secrets and the members.
     ///
     /// # Errors
-    /// [`Error::Malformed`] if it is not for this module, or damaged.
+    /// [`Error::Malformed`] if it is corrupt or meant for another HSM.
     pub fn take(&self, handover: &Handover) -> Result<(Secrets, Vec<MemberAddress>), Error> {
         self.read(handover).ok_or(Error::Malformed)
     }
@@ -314,8 +318,9 @@ impl Joiner {
         let mut reader = CanonicalReader::new(opened.expose(), HANDOVER_DOMAIN).ok()?;
         let node = reader.u64().ok()?;
         let own = self.own.duplicate();
-        let given = reader.bytes().ok()?;
-        let secrets = Secrets::of_given((cluster, incarnation), (self.this.id, node), own, given);
+        let shared = reader.bytes().ok()?;
+        let secrets =
+            Secrets::from_shared((cluster, incarnation), (self.this.id, node), own, shared);
         let mut members = Vec::new();
         for _ in 0..reader.u64().ok()? {
             members.push(MemberAddress {

@@ -13,15 +13,15 @@ use crate::permissions::Action;
 use crate::runtime::context::Context;
 use crate::runtime::outcome::Outcome;
 
-/// Answers which modules asked this HSM to join.
+/// Lists the join requests that are pending at this HSM.
 pub(crate) fn list_joining(context: &Context<'_>) -> Outcome {
     let mut requests = context.reader.shared().joining.list(context.now);
-    // Who was let in may not have asked since.
+    // An HSM that was just admitted is still in the list until it repeats its request.
     requests.retain(|request| context.state.members.is_new(request));
     Outcome::answer(Answer::JoinRequests(JoinRequests { requests }))
 }
 
-/// Proposes to let a module in: the early check is a courtesy, `apply` checks the same.
+/// Proposes an admission. The check only fails early: `apply` repeats it.
 pub(crate) fn add(context: &Context<'_>, admission: AddHsm) -> Result<Outcome, Error> {
     let incarnation = context.reader.shared().secrets().incarnation();
     let now = context.state.time.max(context.now);
@@ -30,19 +30,24 @@ pub(crate) fn add(context: &Context<'_>, admission: AddHsm) -> Result<Outcome, E
     Ok(context.propose(Action::ManageHsms, change))
 }
 
-/// Checks that of those who vote and would be left more than half answer, as far as this HSM can tell.
+/// Checks that a majority of the remaining voters would be reachable, as far as this HSM knows.
 pub(crate) fn expect_majority_without(context: &Context<'_>, id: HsmId) -> Result<(), Error> {
     let surroundings = context.reader.surroundings();
     let (away, voters) = (&surroundings.away, &surroundings.voters);
-    let stay = || context.state.members.iter().filter(|hsm| hsm.id != id);
-    // Where no voter would be left, one of the others must become one.
-    let none_votes = !stay().any(|hsm| voters.contains(&hsm.node));
-    let left = || stay().filter(|hsm| none_votes || voters.contains(&hsm.node));
-    let (all, silent) = (left().count(), left().filter(|hsm| away.contains(&hsm.node)).count());
-    if silent > 0 && silent.saturating_mul(2) >= all { Err(Error::HsmNeeded) } else { Ok(()) }
+    let remaining = || context.state.members.iter().filter(|hsm| hsm.id != id);
+    // If no voter remains, one of the learners has to be promoted.
+    let none_votes = !remaining().any(|hsm| voters.contains(&hsm.node));
+    let left = || remaining().filter(|hsm| none_votes || voters.contains(&hsm.node));
+    let (all, unreachable) =
+        (left().count(), left().filter(|hsm| away.contains(&hsm.node)).count());
+    if unreachable > 0 && unreachable.saturating_mul(2) >= all {
+        Err(Error::HsmNeeded)
+    } else {
+        Ok(())
+    }
 }
 
-/// Proposes to take an HSM out.
+/// Proposes to remove an HSM.
 pub(crate) fn remove(context: &Context<'_>, request: &RemoveHsm) -> Result<Outcome, Error> {
     let id = request.hsm.as_slice().try_into().map(HsmId::from_bytes);
     let id = id.map_err(|_error: std::array::TryFromSliceError| Error::HsmNotFound)?;

@@ -1,7 +1,8 @@
-//! The witness of a cluster: a member that stores the log, votes, and has no key but that of its own identity.
+//! The witness: a member that stores the log and votes, but holds no key except its own identity key.
 //!
-//! Of the cluster it is told who the members are, and nothing else: nothing is ever sealed for it, and it proposes nothing. At most one
-//! is let in, by the same word as an HSM; where HSMs must show what their machines run, that is an admin's, for a witness gets no secrets.
+//! It learns the membership and nothing else. No secret is ever encrypted for it, and it proposes no commands. A
+//! cluster admits at most one, with the same authorization as an HSM. Under the `attested` policy an admin approves it
+//! instead, because it receives no secrets.
 
 use casemate_crypto::{Hash, Secret, ec};
 use casemate_protocol::canonical::{CanonicalError, Reader as CanonicalReader, Writer};
@@ -17,7 +18,7 @@ use crate::state::members::{Hsm, MemberAddress};
 
 const DOMAIN: &str = "casemate/witness/v1";
 
-/// Returns the place of a witness among the members.
+/// Returns a witness's membership record: its cluster, its node id and its peers.
 pub(crate) fn seat(
     (cluster, incarnation): (ClusterId, Incarnation),
     witness: &Hsm,
@@ -36,26 +37,27 @@ pub(crate) fn seat(
     }
 }
 
-/// A witness: who it is, and where it belongs.
+/// A witness's identity and membership.
 pub struct Witness {
     id: HsmId,
-    /// PKCS#8 (P-256): it shows on the port between HSMs who this is.
+    /// The identity key (P-256, PKCS#8), which authenticates it to peers.
     identity: Secret,
     seat: Option<Seat>,
 }
 
 impl Witness {
-    /// Makes a new one, which has no place yet.
+    /// Generates a witness that is not a member yet.
     ///
     /// # Errors
     /// [`StartError::Cryptography`].
     pub fn new() -> Result<Self, StartError> {
         let key = ec::PrivateKey::generate(ec::Curve::P256)?;
-        let said = JoinRequest { identity: key.public_key()?.to_spki()?, ..JoinRequest::default() };
-        Ok(Self { id: id_of_keys(&said), identity: key.to_pkcs8()?, seat: None })
+        let descriptor =
+            JoinRequest { identity: key.public_key()?.to_spki()?, ..JoinRequest::default() };
+        Ok(Self { id: id_of_keys(&descriptor), identity: key.to_pkcs8()?, seat: None })
     }
 
-    /// The same under another's name.
+    /// Returns the same witness claiming another id.
     #[cfg(test)]
     pub(crate) fn renamed(self, id: HsmId) -> Self {
         Self { id, ..self }
@@ -73,7 +75,7 @@ impl Witness {
     /// Reads the stored form.
     ///
     /// # Errors
-    /// [`CanonicalError`] if it is damaged.
+    /// [`CanonicalError`] if it is corrupt.
     pub fn import(bytes: &[u8]) -> Result<Self, CanonicalError> {
         let mut reader = CanonicalReader::new(bytes, DOMAIN)?;
         let id = HsmId::from_bytes(reader.fixed()?);
@@ -84,25 +86,25 @@ impl Witness {
         Ok(Self { id, identity, seat })
     }
 
-    /// Returns which one it is.
+    /// Returns the witness's id.
     #[must_use]
     pub const fn id(&self) -> HsmId {
         self.id
     }
 
-    /// Returns its identity key, PKCS#8: for the connections to HSMs.
+    /// Returns the identity key (PKCS#8) for TLS connections to HSMs.
     #[must_use]
     pub const fn identity(&self) -> &Secret {
         &self.identity
     }
 
-    /// Returns its place, once it was let in.
+    /// Returns the membership record, once the witness is admitted.
     #[must_use]
     pub const fn seat(&self) -> Option<&Seat> {
         self.seat.as_ref()
     }
 
-    /// Makes its request to join.
+    /// Builds the signed join request.
     ///
     /// # Errors
     /// [`StartError::Cryptography`].
@@ -121,17 +123,17 @@ impl Witness {
         Ok(request)
     }
 
-    /// Takes the place that a member gave it.
+    /// Stores the membership record that an HSM sent.
     ///
     /// # Errors
-    /// [`Error::Malformed`] if it makes no sense.
+    /// [`Error::Malformed`] if it is invalid.
     pub fn sit(&mut self, seat: Seat) -> Result<(), Error> {
-        let right = seat.cluster.len() == 10
+        let valid = seat.cluster.len() == 10
             && seat.incarnation.len() == 16
             && seat.node != 0
             && !seat.members.is_empty()
             && seat.members.iter().all(|member| member.identity.len() == 32);
-        if !right {
+        if !valid {
             return Err(Error::Malformed);
         }
         self.seat = Some(seat);

@@ -1,7 +1,6 @@
-//! From a reference to an object that the caller may see, and from that to an open key that he may use.
+//! Access control for objects: resolves a reference for the caller, and unseals the key.
 //!
-//! The rules are the same for a key that was just opened and for one that is in the cache: the cache saves the work of the
-//! cryptography, never a decision.
+//! The checks are the same for cached and freshly unsealed keys. The cache saves cryptography, never authorization.
 
 use std::sync::Arc;
 
@@ -25,7 +24,7 @@ use crate::state::objects::legacy_form;
 use crate::state::objects::material::Draft;
 use crate::state::objects::object::{Header, Object};
 
-/// Whether the caller may know of a token object.
+/// Whether a token object is visible to the caller.
 pub(crate) fn may_see(state: &State, log_in: Option<&LogIn>, object: &Object) -> bool {
     match log_in {
         Some(log_in) if log_in.role == Role::Admin => true,
@@ -50,11 +49,10 @@ pub(crate) fn conceals(log_in: Option<&LogIn>, object: &Object, attribute: u64) 
     is_foreign_data(log_in, object) && CONTENT.iter().any(|content| content.number() == attribute)
 }
 
-/// Finds the object of a reference, if the caller may know of it.
+/// Resolves a reference to an object that is visible to the caller.
 ///
 /// # Errors
-/// `missing` if there is none for him; [`Error::SessionKeyVoid`] for a session object of another log-in, or one that was
-/// changed or destroyed.
+/// `missing` if there is none; [`Error::SessionKeyVoid`] for a session object of another login, or a revoked one.
 pub(crate) fn find(
     context: &Context<'_>,
     reference: Option<&ObjectReference>,
@@ -94,8 +92,7 @@ fn session_header(bytes: &[u8]) -> Option<Header> {
     Header::decode(bytes.get(range)?).ok()
 }
 
-/// A cached session object was opened under one log-in: its header names the log-in, so that another of the same user
-/// does not profit from the cache.
+/// A cache hit skips the seal's binding to the login, so the login id in the header is checked too.
 fn session_is_of(object: &Object, log_in: &LogIn) -> bool {
     object.log_in() == Some(log_in.id)
 }
@@ -110,16 +107,16 @@ fn open_session(keyring: &Keyring, log_in: &LogIn, bytes: &[u8]) -> Result<Arc<O
     Ok(Arc::new(object))
 }
 
-/// Opens the key of an object: from its slot, or from its seal.
+/// Returns an object's unsealed key, from the cache if possible.
 ///
 /// # Errors
-/// [`Error::Internal`] if the state is damaged; [`Error::MajorityNeeded`] for a key that may not be used without it.
+/// [`Error::Internal`] if the state is corrupt; [`Error::MajorityNeeded`] for a strict key without contact.
 pub(crate) fn open(context: &Context<'_>, object: &Arc<Object>) -> Result<Arc<OpenKey>, Error> {
     context.check_contact_for(object)?;
     if let Some(key) = object.opened() {
         return Ok(key);
     }
-    let key = Arc::new(open_alone(context.keyring, object)?);
+    let key = Arc::new(open_uncached(context.keyring, object)?);
     object.keep_open(Arc::clone(&key));
     if object.number().0 != 0 {
         context.reader.open_keys().opened(object, &key);
@@ -127,15 +124,12 @@ pub(crate) fn open(context: &Context<'_>, object: &Arc<Object>) -> Result<Arc<Op
     Ok(key)
 }
 
-/// Opens the key of a token object from its seal, and keeps nothing of it.
-///
-/// # Errors
-/// [`Error::Internal`] if the state is damaged.
-pub(crate) fn open_alone(keyring: &Keyring, object: &Object) -> Result<OpenKey, Error> {
+/// Unseals a token object's key without caching it.
+pub(crate) fn open_uncached(keyring: &Keyring, object: &Object) -> Result<OpenKey, Error> {
     if !object.is_sealed() {
         return OpenKey::new(&object.header(), &[]);
     }
-    // A session object whose slot is empty was opened by `find_session` in this very request.
+    // Only token objects get here: `find_session` has already unsealed a session object's key.
     let opened = keyring.open(Purpose::Token, object.bytes());
     let opened = opened.map_err(|_error: SealError| Error::Internal)?;
     if opened.fields != object.header_bytes() {
@@ -144,10 +138,7 @@ pub(crate) fn open_alone(keyring: &Keyring, object: &Object) -> Result<OpenKey, 
     OpenKey::new(&object.header(), opened.plaintext.expose())
 }
 
-/// Returns the material of a key: for another seal of the same key.
-///
-/// # Errors
-/// [`Error::Internal`] if the state is damaged.
+/// Returns a key's plaintext material, for sealing it under a new header.
 pub(crate) fn material(context: &Context<'_>, object: &Object) -> Result<Secret, Error> {
     context.check_contact_for(object)?;
     if !object.is_sealed() {
@@ -162,12 +153,9 @@ pub(crate) fn material(context: &Context<'_>, object: &Object) -> Result<Secret,
     opened.map(|opened| opened.plaintext).map_err(|_error: SealError| Error::Internal)
 }
 
-/// Seals a new token object; one without secrets stays plain, for the log and the snapshots seal it anyway.
-///
-/// # Errors
-/// As [`first_form::write`].
+/// Seals a new token object. One without secrets stays plain, because the log and snapshots are sealed anyway.
 pub(crate) fn seal_token(state: &State, keyring: &Keyring, draft: &Draft) -> Result<Sealed, Error> {
-    let (header, material) = written(state, draft)?;
+    let (header, material) = encode(state, draft)?;
     let secret = matches!(draft.header.class, ObjectClass::SecretKey | ObjectClass::PrivateKey);
     Ok(if secret {
         let bytes = keyring.seal(Purpose::Token, &header, material.expose());
@@ -177,10 +165,7 @@ pub(crate) fn seal_token(state: &State, keyring: &Keyring, draft: &Draft) -> Res
     })
 }
 
-/// Seals a new session object for its log-in.
-///
-/// # Errors
-/// As [`first_form::write`].
+/// Seals a new session object for its login.
 pub(crate) fn seal_session(
     state: &State,
     keyring: &Keyring,
@@ -188,20 +173,19 @@ pub(crate) fn seal_session(
     draft: &mut Draft,
 ) -> Result<Vec<u8>, Error> {
     draft.header.log_in = Some(log_in.id);
-    let (header, material) = written(state, draft)?;
+    let (header, material) = encode(state, draft)?;
     Ok(keyring.seal_session(&log_in.binding(), &header, material.expose()))
 }
 
-/// Writes header and material in a form that every HSM of the cluster reads.
-fn written(state: &State, draft: &Draft) -> Result<(Vec<u8>, Secret), Error> {
-    if state.knows(Feature::ShortObjects) {
+/// Encodes header and material in a form that the cluster's feature level allows.
+fn encode(state: &State, draft: &Draft) -> Result<(Vec<u8>, Secret), Error> {
+    if state.supports(Feature::ShortObjects) {
         Ok((draft.header.encode(Form::Short), Secret::from_slice(draft.material.expose())))
     } else {
         legacy_form::write(draft)
     }
 }
 
-/// The next generation of a header.
 pub(crate) fn next_generation(header: &mut Header) {
     header.generation = Generation(header.generation.0.saturating_add(1));
 }

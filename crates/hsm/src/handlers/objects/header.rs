@@ -4,16 +4,12 @@ use casemate_protocol::identity::{Generation, ObjectId, UserId};
 use casemate_protocol::{AttributeType, Error, KeyType, ObjectClass, Template};
 
 use super::sharing;
-use crate::entropy::draw;
+use crate::entropy::random_bytes;
 use crate::runtime::context::Context;
 use crate::state::features::Feature;
 use crate::state::objects::object::{Header, Origin};
 use crate::state::objects::rules::{Function, new_attributes, new_flags};
 
-/// Makes the header of a new object from its template.
-///
-/// # Errors
-/// The fault, with its attribute.
 pub(crate) fn header(
     context: &Context<'_>,
     template: &Template,
@@ -40,7 +36,7 @@ pub(crate) fn header(
     };
     let owner = context.log_in.map_or(UserId::from_bytes([0; 16]), |log_in| log_in.user);
     let mut header = Header {
-        id: ObjectId::from_bytes(draw(context.reader.entropy())),
+        id: ObjectId::from_bytes(random_bytes(context.reader.entropy())),
         generation: Generation(1),
         class,
         key_type,

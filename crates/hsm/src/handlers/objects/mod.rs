@@ -1,11 +1,11 @@
-//! Objects: attributes, searches, and the requests that make, change and destroy them.
+//! Requests that create, copy, modify, read and destroy objects.
 //!
-//! [`crate::state::objects::flags`] and [`crate::state::objects::object`] are how one looks in memory, [`crate::state::objects::store`] holds all of them with their indexes,
-//! [`crate::state::objects::rules`] says what a template may say, [`crate::state::objects::material`] makes new ones, [`access`] decides who may see and open one, [`search`] finds
-//! them, [`crate::commands::objects`] is what goes through the log. Use of keys is in [`crate::handlers::operations`].
+//! [`access`] decides who may see and unseal an object, and [`search`] finds objects. Their representation and
+//! attribute rules are in [`crate::state::objects`], the replicated writes in [`crate::commands::objects`], and the use
+//! of keys in [`crate::handlers::operations`].
 #![expect(
     clippy::wildcard_enum_match_arm,
-    reason = "what this family does not have is passed on or refused alike, new ones too"
+    reason = "variants of other families, including future ones, are all handled alike"
 )]
 
 pub(crate) mod access;
@@ -28,7 +28,7 @@ use prost::Message as _;
 
 use super::key_use;
 use crate::commands::Change;
-use crate::commands::objects::{ObjectCommand, Sealed, whole};
+use crate::commands::objects::{ObjectCommand, Sealed, complete_answer};
 use crate::limits;
 use crate::permissions::{Action, Asker, permits};
 use crate::runtime::authority::Authority;
@@ -40,9 +40,9 @@ use crate::state::features::Feature;
 use crate::state::login::LogIn;
 use crate::state::objects::material::{self, Draft};
 use crate::state::objects::object::{Header, Object};
-use crate::state::objects::rules::{self, Function, Who, check_transition};
+use crate::state::objects::rules::{self, Function, Modifier, check_transition};
 
-/// What becomes of new objects: who made them, under which keys, in which log-in.
+/// Seals new objects for the caller, and returns or proposes them. It owns its data, so it can move to the thread pool.
 pub(crate) struct ObjectFactory {
     authority: Authority,
     keyring: Arc<Keyring>,
@@ -50,7 +50,6 @@ pub(crate) struct ObjectFactory {
 }
 
 impl ObjectFactory {
-    /// Starts for the one who asked; goes with a job to a pool.
     pub(crate) fn new(context: &Context<'_>) -> Self {
         let keyring = Arc::clone(context.keyring);
         Self { authority: context.author(), keyring, log_in: context.log_in.map(Arc::clone) }
@@ -72,7 +71,7 @@ impl ObjectFactory {
         access::seal_token(&self.authority.reader.state(), &self.keyring, draft)
     }
 
-    /// Makes one object: in the client if it is a session object, else through the log.
+    /// Creates one object. A session object goes straight to the client, and a token object through the log.
     pub(crate) fn one(self, draft: Draft) -> Result<Outcome, Error> {
         check_size(&draft)?;
         if !draft.header.flags.has(AttributeType::Token) {
@@ -82,17 +81,20 @@ impl ObjectFactory {
         Ok(self.authority.propose(Action::ManageObjects, Change::Objects(change)))
     }
 
-    /// The same for an answer that has more than the object.
+    /// Like [`ObjectFactory::one`], for a reply that also contains `rest`.
     pub(crate) fn one_with(self, draft: Draft, rest: Answer) -> Result<Outcome, Error> {
         check_size(&draft)?;
         if !draft.header.flags.has(AttributeType::Token) {
-            return Ok(Outcome::answer(whole(Some(rest), Answer::Made(self.session(draft)?))));
+            return Ok(Outcome::answer(complete_answer(
+                Some(rest),
+                Answer::Made(self.session(draft)?),
+            )));
         }
         let change = ObjectCommand::Create(self.token(&draft)?);
         Ok(self.propose_with(Action::ManageObjects, change, rest, draft.header.id))
     }
 
-    /// Proposes a change of the object `id` whose answer has more than what the log makes.
+    /// Proposes a change to the object `id`, whose reply combines `rest` with the result of `apply`.
     fn propose_with(
         mut self,
         action: Action,
@@ -102,7 +104,7 @@ impl ObjectFactory {
     ) -> Outcome {
         let reader = self.authority.reader.clone();
         let kept = Reply::new(rest.clone());
-        if reader.state().knows(Feature::WholeAnswers)
+        if reader.state().supports(Feature::CompleteReplies)
             && kept.encoded_len() <= limits::REST_BYTES_MAX
             && let Some(request) = &mut self.authority.request
         {
@@ -110,17 +112,17 @@ impl ObjectFactory {
         }
         self.authority.propose_with(action, Change::Objects(change), move |mut reply| {
             reply.answer = reply.answer.map(|made| match &made {
-                // Another HSM made it for the same request: what was made here does not belong to it.
+                // An earlier attempt created a different object, to which this attempt's `rest` does not belong.
                 Answer::Made(object) if is_another(&reader.state(), object, id) => {
                     Answer::Error(Error::RequestTooOld.into())
                 }
-                _ => whole(Some(rest), made),
+                _ => complete_answer(Some(rest), made),
             });
             Answered::new(reply)
         })
     }
 
-    /// Makes a pair; one half may be a session object and the other a token object.
+    /// Creates a key pair. One half may be a session object and the other a token object.
     pub(crate) fn pair(self, public: Draft, private: Draft) -> Result<Outcome, Error> {
         check_size(&public)?;
         check_size(&private)?;
@@ -148,7 +150,7 @@ impl ObjectFactory {
     }
 }
 
-/// Whether a token object that the log made is another one than that with this id.
+/// Whether the reply names a token object other than `id`.
 fn is_another(state: &State, made: &MadeObject, id: ObjectId) -> bool {
     let number = made.object.as_ref().map_or(0, |object| object.number);
     let object = state.objects.get(ObjectNumber(number));
@@ -176,13 +178,13 @@ pub(crate) fn create(context: &Context<'_>, template: &Template) -> Result<Outco
     }
     let header = header::header(context, template, Function::Create, class, key_type)?;
     let template = template.clone();
-    let making = ObjectFactory::new(context);
+    let factory = ObjectFactory::new(context);
     let finish = move || {
         let mut draft = Draft::created(header, &template)?;
-        draft.seal_flags(None, casemate_protocol::Mechanism::RsaPkcs);
-        making.one(draft)
+        draft.set_computed_attributes(None, casemate_protocol::Mechanism::RsaPkcs);
+        factory.one(draft)
     };
-    // Checking the numbers of a pair takes longer than serving a hundred others.
+    // Validating an asymmetric key takes as long as a hundred other requests.
     if matches!(class, ObjectClass::PrivateKey | ObjectClass::PublicKey) {
         return Ok(Outcome::offload(move || finish().into()));
     }
@@ -198,10 +200,10 @@ pub(crate) fn copy(context: &Context<'_>, request: &ObjectAndTemplate) -> Result
     let template = request.template.clone().unwrap_or_default();
     let old = object.header();
     let mut header = rules::changed(&old, &template)?;
-    check_transition(&old, &header, Who::Copier)?;
+    check_transition(&old, &header, Modifier::Copier)?;
     // Otherwise unsharing the original would not end a user's access.
     header.shared_with.clear();
-    // An admin excepted that key: when he takes it back, nothing must be left.
+    // A copy does not inherit an admin's exemption, so that withdrawing it leaves no exempt key behind.
     header.flags.set(AttributeType::WithoutMajority, false);
     let fresh =
         header::header(context, &Template::default(), Function::Create, old.class, old.key_type)?;
@@ -230,8 +232,8 @@ pub(crate) fn destroy(
         let change = Change::Objects(ObjectCommand::Destroy { number: object.number() });
         return Ok(context.propose(Action::ManageObjects, change));
     };
-    let cannot_tell = context.serves_alone() && !object.has(AttributeType::NeedsMajority);
-    if !outlives_the_client(&object) || cannot_tell {
+    let cannot_replicate = context.serves_isolated() && !object.has(AttributeType::NeedsMajority);
+    if !needs_revocation(&object) || cannot_replicate {
         return Ok(Outcome::answer(Answer::Done(Empty {})));
     }
     let floor = Generation(u64::MAX);
@@ -239,9 +241,10 @@ pub(crate) fn destroy(
     Ok(context.propose(Action::ManageObjects, Change::Objects(change)))
 }
 
-/// Whether an old form of a session object would be worth stealing: then its end is replicated; others do not pay for it. An HSM without a majority
-/// can tell nobody, and who works on there destroys session keys all the time: old forms then hold as long as the log-in.
-fn outlives_the_client(object: &Object) -> bool {
+/// Whether a session object's old blob is worth stealing, so that its revocation is replicated. Other objects avoid
+/// that write. An isolated HSM cannot replicate, yet applications destroy session keys constantly, so there an old blob
+/// stays valid as long as its login.
+fn needs_revocation(object: &Object) -> bool {
     object.has(AttributeType::Sensitive) || object.has(AttributeType::AlwaysAuthenticate)
 }
 
@@ -250,14 +253,14 @@ pub(crate) fn set_attributes(
     request: &ObjectAndTemplate,
 ) -> Result<Outcome, Error> {
     let role = context.log_in.map(|log_in| log_in.role);
-    let (who, action) = if role == Some(Role::Admin) {
-        (Who::Admin, Action::TrustKeys)
+    let (modifier, action) = if role == Some(Role::Admin) {
+        (Modifier::Admin, Action::TrustKeys)
     } else {
-        (Who::Owner, Action::ManageObjects)
+        (Modifier::Owner, Action::ManageObjects)
     };
     permits(Asker::from(role), action)?;
     let object = access::find(context, request.object.as_ref(), Error::ObjectNotFound)?;
-    if who == Who::Owner {
+    if modifier == Modifier::Owner {
         require_owner(context, &object)?;
     }
     // Setting the current value would succeed, and so confirm a guess.
@@ -267,21 +270,21 @@ pub(crate) fn set_attributes(
     let template = request.template.clone().unwrap_or_default();
     let old = object.header();
     let mut header = rules::changed(&old, &template)?;
-    if context.state.knows(Feature::FormerTrust) {
+    if context.state.supports(Feature::FormerTrust) {
         rules::note_former_trust(&old, &mut header);
     }
-    check_transition(&old, &header, who)?;
+    check_transition(&old, &header, modifier)?;
     // An older HSM would reject this change when applying it, and its replica would diverge.
     let value = AttributeType::Value;
-    if old.value(value) != header.value(value) && !context.state.knows(Feature::MutableData) {
+    if old.value(value) != header.value(value) && !context.state.supports(Feature::MutableData) {
         return Err(Error::AttributeReadOnly(value.number()));
     }
     access::next_generation(&mut header);
     let material = access::material(context, &object)?;
-    let lowered = old.flags.has(AttributeType::Extractable)
+    let revokes_old_blob = old.flags.has(AttributeType::Extractable)
         && !header.flags.has(AttributeType::Extractable)
         || !old.flags.has(AttributeType::Sensitive) && header.flags.has(AttributeType::Sensitive)
-        || outlives_the_client(&object);
+        || needs_revocation(&object);
     let draft = Draft { header, material };
     check_size(&draft)?;
     let Some(log_in) = object.log_in() else {
@@ -290,13 +293,13 @@ pub(crate) fn set_attributes(
         return Ok(context.author().propose(action, Change::Objects(change)));
     };
     let (id, floor) = (draft.header.id, draft.header.generation);
-    let making = ObjectFactory::new(context);
-    let made = making.session(draft)?;
-    if !lowered {
+    let factory = ObjectFactory::new(context);
+    let made = factory.session(draft)?;
+    if !revokes_old_blob {
         return Ok(Outcome::answer(Answer::Made(made)));
     }
     let change = ObjectCommand::SessionFloor { log_in, object: id, floor };
-    Ok(making.propose_with(action, change, Answer::Made(made), id))
+    Ok(factory.propose_with(action, change, Answer::Made(made), id))
 }
 
 pub(crate) fn get_attributes(
@@ -378,7 +381,7 @@ fn get_attribute(
     Ok(value.expose().to_vec())
 }
 
-/// Writes what a state that goes with a multi-part operation is bound to: the key and its generation.
+/// Writes the key's id and generation, to which the state of a multi-part operation is bound.
 pub(crate) fn binding(object: &Object, writer: &mut Writer) {
     let header = object.header();
     writer.fixed(header.id.as_bytes()).u64(header.generation.0);

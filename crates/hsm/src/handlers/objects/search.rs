@@ -1,6 +1,7 @@
-//! Searches: by an index if there is one, and what takes long goes on in the pool.
+//! Object searches. They use an index where possible, and long ones move to the thread pool.
 //!
-//! Whoever is not logged in finds public objects only, so these have an index of their own: a stranger makes nobody look at all others.
+//! An unauthenticated caller finds only public objects. Those have their own index, so such a caller cannot force a
+//! full scan.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,23 +19,22 @@ use crate::state::State;
 use crate::state::login::LogIn;
 use crate::state::objects::object::Object;
 
-/// A search that was begun.
+/// A search in progress.
 struct Search {
     state: Arc<State>,
     log_in: Option<Arc<LogIn>>,
     template: Template,
     class: Option<ObjectClass>,
-    /// What is wanted of each object, if it is more than the number.
+    /// The attributes to return, or `None` for object numbers only.
     wanted: Option<BTreeSet<AttributeType>>,
-    /// Objects that fit into the answer.
-    room: usize,
-    /// The last one that was looked at.
+    /// How many more objects fit into the page.
+    remaining: usize,
+    /// The last object examined.
     after: u64,
     found: Found,
     bytes: usize,
 }
 
-/// Answers a search.
 pub(crate) fn find(context: &Context<'_>, request: FindObjects) -> Result<Outcome, Error> {
     let nothing = || Ok(Outcome::answer(Answer::Found(Found::default())));
     let mut template = request.template.unwrap_or_default();
@@ -46,16 +46,16 @@ pub(crate) fn find(context: &Context<'_>, request: FindObjects) -> Result<Outcom
     }
     let class = match template.number(AttributeType::Class) {
         Ok(None) => None,
-        // A class that no object has, or a value that is none: nothing is found.
+        // An unknown or malformed class matches nothing.
         Ok(Some(number)) => match ObjectClass::from_number(number) {
             None => return nothing(),
             class => class,
         },
         Err(_) => return nothing(),
     };
-    // Whoever says a thing twice makes nobody look at each object twice.
-    let mut said = BTreeSet::new();
-    template.attributes.retain(|entry| said.insert((entry.number, entry.value.clone())));
+    // Duplicates are dropped, so that they cannot multiply the work per object.
+    let mut seen = BTreeSet::new();
+    template.attributes.retain(|entry| seen.insert((entry.number, entry.value.clone())));
     let numbers = request.attributes.is_empty();
     let known = request.attributes.into_iter().filter_map(AttributeType::from_number);
     let page = if numbers { wire::FIND_PAGE_MAX } else { wire::FIND_PAGE_MAX / 10 };
@@ -66,31 +66,31 @@ pub(crate) fn find(context: &Context<'_>, request: FindObjects) -> Result<Outcom
         template,
         class,
         wanted: (!numbers).then(|| known.collect()),
-        room: if limit == 0 { page } else { limit.min(page) },
+        remaining: if limit == 0 { page } else { limit.min(page) },
         after: request.after,
         found: Found::default(),
         bytes: 0,
     };
-    if search.look(limits::SEARCHED_IN_PLACE) {
+    if search.scan(limits::SEARCHED_IN_PLACE) {
         return Ok(Outcome::answer(Answer::Found(search.found)));
     }
     Ok(Outcome::offload(move || {
-        search.look(usize::MAX);
+        search.scan(usize::MAX);
         Outcome::answer(Answer::Found(search.found))
     }))
 }
 
 impl Search {
-    /// Looks at so many objects more; returns whether the search is over.
-    fn look(&mut self, most: usize) -> bool {
+    /// Examines up to `limit` more objects, and returns whether the page is finished.
+    fn scan(&mut self, limit: usize) -> bool {
         let state = Arc::clone(&self.state);
         let (template, class, after) = (&self.template, self.class, self.after);
         let candidates = match self.log_in {
             Some(_) => state.objects.candidates(template, class, after),
             None => state.objects.public_candidates(template, class, after),
         };
-        for (looked, object) in candidates.enumerate() {
-            if looked == most {
+        for (examined, object) in candidates.enumerate() {
+            if examined == limit {
                 return false;
             }
             self.after = object.number().0;
@@ -98,11 +98,11 @@ impl Search {
             if !may_see(&state, log_in, object) || !matches(log_in, object, &self.template) {
                 continue;
             }
-            if self.room == 0 || self.bytes > wire::FRAME_BYTES_MAX / 2 {
+            if self.remaining == 0 || self.bytes > wire::FRAME_BYTES_MAX / 2 {
                 self.found.more = true;
                 return true;
             }
-            self.room = self.room.saturating_sub(1);
+            self.remaining = self.remaining.saturating_sub(1);
             if let Some(wanted) = &self.wanted {
                 self.bytes = self.bytes.saturating_add(object.bytes().len());
                 self.found.objects.push(self.describe(object, wanted));
@@ -137,7 +137,7 @@ impl Search {
     }
 }
 
-/// Whether an object has every attribute of the template. Secret values never match: a search is no oracle.
+/// Whether an object has every attribute of the template. Secret values never match, so a search is not an oracle.
 fn matches(log_in: Option<&LogIn>, object: &Object, template: &Template) -> bool {
     if template.attributes.is_empty() {
         return true;

@@ -22,7 +22,7 @@ fn crypto_user(state: &State, name: &str) -> Result<UserId, Error> {
     user.map(|user| user.id).ok_or(Error::ShareInvalid)
 }
 
-/// Resolves and checks what a template said. Values that mean "off" are not stored.
+/// Resolves and checks the values from a template. Values that mean "off" are not stored.
 pub(super) fn complete(state: &State, header: &mut Header) -> Result<(), Error> {
     let names = header.value(AttributeType::SharedUsers).map(<[u8]>::to_vec).unwrap_or_default();
     let quorum = header.quorum();

@@ -1,8 +1,8 @@
-//! What FIPS mode refuses beyond the row of a mechanism: by its parameter, by the key, and by what is made of it.
+//! FIPS mode's restrictions on parameters, keys and derived keys.
 //!
-//! The row says which functions of an algorithm are approved; here is what depends on the single use. Each rule names its
-//! source, and `docs/operate/fips.md` lists them. What the module cannot see it cannot refuse: a digest that the client
-//! made comes without the name of its hash under `CKM_RSA_PKCS` and `CKM_ECDSA`.
+//! The mechanism table says which functions of an algorithm are approved; this module checks what depends on the
+//! individual request. Each rule cites its source, and `docs/operate/fips.md` lists them. One thing cannot be checked:
+//! with `CKM_RSA_PKCS` and `CKM_ECDSA` the client supplies a digest without naming its hash function.
 
 use casemate_crypto::ec::Curve;
 use casemate_protocol::mechanisms::{Functions, MechanismRow};
@@ -12,7 +12,7 @@ use casemate_protocol::{Error, Hash, KeyType};
 use super::parameters::hash;
 use crate::state::objects::key::OpenKey;
 
-/// Bytes that a secret must have to protect anything: 112 bits (SP 800-131A §1.2.2).
+/// Bytes of the shortest approved secret: 112 bits (SP 800-131A §1.2.2).
 const SECRET_BYTES_MIN: usize = 14;
 
 /// Bytes of the shortest salt of PBKDF2 (SP 800-132 §5.1).
@@ -33,11 +33,11 @@ pub(super) fn parameter(
     let signs = function == Functions::SIGN;
     let approved = match parameter {
         Some(Parameter::Pss(pss)) => !signs || pss_signs(pss),
-        // The module makes the IV (SP 800-38D §8.2), so that none comes twice.
+        // The HSM must generate the IV (SP 800-38D §8.2), so that none repeats.
         Some(Parameter::Gcm(gcm)) => {
             gcm.iv.is_empty() || !matches!(function, Functions::ENCRYPT | Functions::WRAP)
         }
-        // Ed25519ctx is none of the schemes of FIPS 186-5 §7.
+        // Ed25519ctx is not among the schemes of FIPS 186-5 §7.
         Some(Parameter::Eddsa(eddsa)) => eddsa.prehashed || eddsa.context.is_empty(),
         Some(Parameter::Pbkdf2(Pbkdf2 { salt, iterations, password, .. })) => {
             salt.len() >= SALT_BYTES_MIN
@@ -79,9 +79,9 @@ pub(super) fn key(row: &MechanismRow, function: Functions, key: &OpenKey) -> Res
     let approved = match key {
         OpenKey::Ec(key) => curve(key.curve()),
         OpenKey::EcPublic(key) => curve(key.curve()),
-        // No key agreement of SP 800-56A.
+        // X25519 is not a key agreement scheme of SP 800-56A.
         OpenKey::X25519(_) | OpenKey::X25519Public => false,
-        // What was made with a short secret may still be verified (SP 800-131A §10).
+        // A MAC under a short key may still be verified (SP 800-131A §10).
         OpenKey::Secret(secret) => {
             function == Functions::VERIFY || secret.len() >= SECRET_BYTES_MIN
         }
@@ -107,8 +107,8 @@ pub(super) const fn curve(curve: Curve) -> bool {
     }
 }
 
-/// Refuses to take a shared secret for a key as it is: that needs a KDF (SP 800-56A §5.8). A generic secret or an HKDF key
-/// may be the input of one.
+/// Refuses to use a raw shared secret as a key, which needs a KDF (SP 800-56A §5.8). A generic secret or HKDF key is
+/// allowed, as the input to one.
 pub(super) fn derived(
     row: &MechanismRow,
     parameter: Option<&Parameter>,

@@ -1,10 +1,11 @@
 //! Encryption and decryption.
 //!
-//! Parts of CBC and CTR are requests of their own, whose chaining value the client carries in the parameter; a part of CBC
-//! with padding that is not the last is plain CBC. GCM comes whole: what was not authenticated is not shown.
+//! Each part of a multi-part CBC or CTR operation is a separate request, and the client carries the chaining value in
+//! the parameter. With padded CBC, every part but the last is plain CBC. GCM is single-part, so that no unauthenticated
+//! plaintext is released.
 #![expect(
     clippy::wildcard_enum_match_arm,
-    reason = "what this family does not have is passed on or refused alike, new ones too"
+    reason = "variants of other families, including future ones, are all handled alike"
 )]
 
 use casemate_crypto::{aes, des3};
@@ -31,25 +32,23 @@ pub(super) const KWP_IV: [u8; 4] = [0xa6, 0x59, 0x59, 0xa6];
 /// [`LONG_DATA_BYTES`] for Triple DES, which is far slower than AES.
 const LONG_DES3_BYTES: usize = 1 << 10;
 
-/// Encrypts.
 pub(super) fn encrypt(context: &Context<'_>, operation: &Operation) -> Result<Outcome, Error> {
     let usable = usable(context, operation.key.as_ref(), operation.mechanism.as_ref(), ENCRYPT)?;
     count_gcm(context, &usable)?;
-    go(context, usable, operation, |usable, mechanism, data, last| {
+    run_cipher(context, usable, operation, |usable, mechanism, data, last| {
         seal(&usable.key, usable.row, mechanism, data, last)
     })
 }
 
-/// Decrypts.
 pub(super) fn decrypt(context: &Context<'_>, operation: &Operation) -> Result<Outcome, Error> {
     let usable = usable(context, operation.key.as_ref(), operation.mechanism.as_ref(), DECRYPT)?;
-    go(context, usable, operation, move |usable, mechanism, data, last| {
+    run_cipher(context, usable, operation, move |usable, mechanism, data, last| {
         let plaintext = open(&usable.key, usable.row, mechanism, data, last)?;
         Ok(Data { data: plaintext.into(), ..Data::default() })
     })
 }
 
-fn go(
+fn run_cipher(
     context: &Context<'_>,
     usable: Usable,
     operation: &Operation,
@@ -77,7 +76,7 @@ fn go(
     })
 }
 
-/// Counts an encryption by GCM, if it is one; in FIPS mode a key makes so many and no more.
+/// Counts a GCM encryption against the key's invocation limit, which applies only in FIPS mode.
 pub(super) fn count_gcm(context: &Context<'_>, usable: &Usable) -> Result<(), Error> {
     if usable.row.parameter != ParameterForm::Gcm || !context.state.fips_mode() {
         return Ok(());
@@ -218,7 +217,7 @@ fn open(
     }
 }
 
-/// Decrypts by any mode of AES.
+/// Decrypts with any AES mechanism.
 pub(super) fn aes_decrypt(
     key: &aes::Key,
     row: &'static MechanismRow,
@@ -230,7 +229,7 @@ pub(super) fn aes_decrypt(
         Error::DataLength => Error::EncryptedDataLength,
         error => error,
     };
-    let shown = |secret: casemate_crypto::Secret| secret.expose().to_vec();
+    let to_vec = |secret: casemate_crypto::Secret| secret.expose().to_vec();
     match row.mechanism {
         Mechanism::AesEcb => none(mechanism, row).and_then(|()| key.decrypt_ecb(data).map_err(map)),
         Mechanism::AesCbcPad if last => {
@@ -243,34 +242,34 @@ pub(super) fn aes_decrypt(
         Mechanism::AesGcm => {
             let (gcm, tag_bytes) = gcm(mechanism, row)?;
             let prepared = key.gcm().map_err(map)?;
-            prepared.open(&gcm.iv, &gcm.aad, data, tag_bytes).map(shown).map_err(map)
+            prepared.open(&gcm.iv, &gcm.aad, data, tag_bytes).map(to_vec).map_err(map)
         }
         Mechanism::AesKeyWrap => {
-            key.unwrap(wrap_iv(mechanism, row)?.as_ref(), data).map(shown).map_err(map)
+            key.unwrap(wrap_iv(mechanism, row)?.as_ref(), data).map(to_vec).map_err(map)
         }
         Mechanism::AesKeyWrapPad | Mechanism::AesKeyWrapKwp => {
             only_iv(&KWP_IV, mechanism, row)?;
-            key.unwrap_padded(data).map(shown).map_err(map)
+            key.unwrap_padded(data).map(to_vec).map_err(map)
         }
         Mechanism::CloudHsmAesKeyWrapNoPad => {
             only_iv(&KW_IV, mechanism, row)?;
-            key.unwrap(None, data).map(shown).map_err(map)
+            key.unwrap(None, data).map(to_vec).map_err(map)
         }
         Mechanism::CloudHsmAesKeyWrapPkcs5Pad => {
             only_iv(&KW_IV, mechanism, row)?;
-            key.unwrap_pkcs5(data).map(shown).map_err(map)
+            key.unwrap_pkcs5(data).map(to_vec).map_err(map)
         }
         Mechanism::CloudHsmAesKeyWrapZeroPad => {
             none(mechanism, row)?;
-            key.unwrap_padded(data).map(shown).map_err(map)
+            key.unwrap_padded(data).map(to_vec).map_err(map)
         }
         Mechanism::CloudHsmAesGcm => {
             let (aad, tag_bytes) = gcm_without_iv(mechanism, row)?;
             let (iv, sealed) =
                 data.split_at_checked(aes::GCM_IV_BYTES).ok_or(Error::EncryptedDataLength)?;
-            key.gcm().and_then(|key| key.open(iv, aad, sealed, tag_bytes)).map(shown).map_err(map)
+            key.gcm().and_then(|key| key.open(iv, aad, sealed, tag_bytes)).map(to_vec).map_err(map)
         }
-        Mechanism::AesEnvelope => envelope::decrypt(key, row, mechanism, data).map(shown),
+        Mechanism::AesEnvelope => envelope::decrypt(key, row, mechanism, data).map(to_vec),
         _ => Err(Error::MechanismInvalid(row.mechanism.number())),
     }
 }

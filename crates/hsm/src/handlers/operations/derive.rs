@@ -1,10 +1,11 @@
-//! Derivation, and keys from a KEM.
+//! Key derivation and key encapsulation.
 //!
-//! Keys that still show their base (concatenation, XOR) inherit its secrecy (PKCS#11 3.2 §6.43): what was sensitive, not
-//! extractable or for trusted keys alone to wrap stays so, and they are not cut: a piece of a few bytes could be guessed. One-way functions let the template say.
+//! A derived key that reveals its base (concatenation, XOR) inherits the base's protection (PKCS#11 3.2 §6.43): it
+//! stays sensitive, non-extractable or wrappable only by trusted keys. It cannot be truncated either, because a few
+//! bytes could be brute-forced. With a one-way function the template decides.
 #![expect(
     clippy::wildcard_enum_match_arm,
-    reason = "what this family does not have is passed on or refused alike, new ones too"
+    reason = "variants of other families, including future ones, are all handled alike"
 )]
 
 use casemate_crypto::{Hash, Secret, kdf};
@@ -29,12 +30,12 @@ use crate::state::objects::material::{Draft, ec_public_key, point_of};
 use crate::state::objects::object::Header;
 use crate::state::objects::rules::Function;
 
-/// A secret key that is about to be made.
+/// The secret key to be created.
 struct Target {
     header: Header,
     template: Template,
     key_type: KeyType,
-    making: ObjectFactory,
+    factory: ObjectFactory,
 }
 
 impl Target {
@@ -48,10 +49,10 @@ impl Target {
             return Err(Error::TemplateInconsistent(AttributeType::KeyType.number()));
         }
         let header = header(context, &template, function, ObjectClass::SecretKey, Some(key_type))?;
-        Ok(Self { header, template, key_type, making: ObjectFactory::new(context) })
+        Ok(Self { header, template, key_type, factory: ObjectFactory::new(context) })
     }
 
-    /// Makes it from bytes: as many of the first as it wants, or all of them. ECDH takes from the front (§6.3.19).
+    /// Builds the key from the requested number of leading bytes, or from all. ECDH also truncates this way (§6.3.19).
     fn draft(
         self,
         value: &Secret,
@@ -63,24 +64,26 @@ impl Target {
             Err(Error::TemplateIncomplete(_)) => value.len(),
             Err(error) => return Err(error),
         };
-        // A piece of a few bytes could be guessed, and the pieces put together again.
-        if shows_its_base(row.mechanism) && length != value.len() {
+        // Short fragments could be brute-forced one by one, and reassembled into the base key.
+        if reveals_base_key(row.mechanism) && length != value.len() {
             return Err(Error::KeySizeRange);
         }
         // Related keys would reduce the base key to the strength of single DES.
-        if shows_its_base(row.mechanism) && self.key_type == KeyType::Des3 {
+        if reveals_base_key(row.mechanism) && self.key_type == KeyType::Des3 {
             return Err(Error::TemplateInconsistent(AttributeType::KeyType.number()));
         }
         let value =
             value.expose().get(..length).map(Secret::from_slice).ok_or(Error::KeySizeRange)?;
         let mut draft = Draft::secret(self.header, &self.template, value)?;
         // `C_Encrypt` with the base key yields the same value, so such a key was not always sensitive.
-        draft.seal_flags((!encrypts_data(row.mechanism)).then_some(base), row.mechanism);
-        Ok((draft, self.making))
+        draft.set_computed_attributes(
+            (!encrypts_data(row.mechanism)).then_some(base),
+            row.mechanism,
+        );
+        Ok((draft, self.factory))
     }
 }
 
-/// Derives a key.
 pub(super) fn derive(context: &Context<'_>, request: &DeriveKey) -> Result<Outcome, Error> {
     let mechanism = request.mechanism.clone();
     let base = usable(context, request.base_key.as_ref(), mechanism.as_ref(), DERIVE)?;
@@ -93,7 +96,7 @@ pub(super) fn derive(context: &Context<'_>, request: &DeriveKey) -> Result<Outco
         let parameter = mechanism.as_ref().and_then(|mechanism| mechanism.parameter.as_ref());
         approved::derived(base.row, parameter, target.key_type)?;
     }
-    if shows_its_base(base.row.mechanism) {
+    if reveals_base_key(base.row.mechanism) {
         inherit(&mut target.header, &base.object.header());
         if let Some(other) = &other {
             inherit(&mut target.header, &other.object.header());
@@ -102,8 +105,8 @@ pub(super) fn derive(context: &Context<'_>, request: &DeriveKey) -> Result<Outco
     Ok(Outcome::offload(move || {
         let derived = value(&base, other.as_ref(), mechanism.as_ref(), &target);
         let made = derived.and_then(|value| {
-            let (draft, making) = target.draft(&value, &base.object.header(), base.row)?;
-            making.one(draft)
+            let (draft, factory) = target.draft(&value, &base.object.header(), base.row)?;
+            factory.one(draft)
         });
         made.into()
     }))
@@ -118,7 +121,7 @@ pub(crate) fn second_key(mechanism: Option<&MechanismUse>) -> Option<&ObjectRefe
     }
 }
 
-/// Opens the second key of a derivation, which must be one to derive from as well.
+/// Unseals a derivation's second key, which must also permit derivation.
 fn other_key(
     context: &Context<'_>,
     mechanism: Option<&MechanismUse>,
@@ -127,8 +130,8 @@ fn other_key(
     reference.map(|reference| usable(context, Some(reference), mechanism, DERIVE)).transpose()
 }
 
-/// Whether what is derived shows the key that it comes from, or that key's keystream.
-pub(crate) const fn shows_its_base(mechanism: Mechanism) -> bool {
+/// Whether the derived key reveals the base key, or its keystream.
+pub(crate) const fn reveals_base_key(mechanism: Mechanism) -> bool {
     encrypts_data(mechanism)
         || matches!(
             mechanism,
@@ -202,7 +205,7 @@ fn with_data(base: &[u8], data: &[u8], row: &MechanismRow) -> Result<Secret, Err
     match row.mechanism {
         Mechanism::ConcatenateBaseAndData => Ok(Secret::from_vec([base, data].concat())),
         Mechanism::ConcatenateDataAndBase => Ok(Secret::from_vec([data, base].concat())),
-        // As long as the shorter of the two (§6.43.6), which may not be the data: see `Target::draft`.
+        // The result has the shorter length (§6.43.6), so short data would truncate the key: see `Target::draft`.
         Mechanism::XorBaseAndData if data.len() < base.len() => Err(Error::KeySizeRange),
         Mechanism::XorBaseAndData => {
             Ok(Secret::from_vec(base.iter().zip(data).map(|(a, b)| a ^ b).collect()))
@@ -337,7 +340,6 @@ fn counter(base: &Usable, parameter: &CounterKdf, length: usize) -> Result<Secre
     kdf::counter(prf, secret(base)?, &fields, length).map_err(|error| operation_error(error, row))
 }
 
-/// Encapsulates: makes a key that the holder of the private key can make, too.
 pub(super) fn encapsulate(context: &Context<'_>, request: &DeriveKey) -> Result<Outcome, Error> {
     let public =
         usable(context, request.base_key.as_ref(), request.mechanism.as_ref(), ENCAPSULATE)?;
@@ -350,15 +352,14 @@ pub(super) fn encapsulate(context: &Context<'_>, request: &DeriveKey) -> Result<
         };
         let made = key.encapsulate().map_err(|error| operation_error(error, public.row));
         let made = made.and_then(|(ciphertext, shared)| {
-            let (draft, making) = target.draft(&shared, &public.object.header(), public.row)?;
+            let (draft, factory) = target.draft(&shared, &public.object.header(), public.row)?;
             let rest = Encapsulated { ciphertext: ciphertext.into(), made: None };
-            making.one_with(draft, Answer::Encapsulated(rest))
+            factory.one_with(draft, Answer::Encapsulated(rest))
         });
         made.into()
     }))
 }
 
-/// Decapsulates.
 pub(super) fn decapsulate(context: &Context<'_>, request: &UnwrapKey) -> Result<Outcome, Error> {
     let reference = request.unwrapping_key.as_ref();
     let private = usable(context, reference, request.mechanism.as_ref(), DECAPSULATE)?;
@@ -377,8 +378,8 @@ pub(super) fn decapsulate(context: &Context<'_>, request: &UnwrapKey) -> Result<
             }
         });
         let made = made.and_then(|shared| {
-            let (draft, making) = target.draft(&shared, &private.object.header(), private.row)?;
-            making.one(draft)
+            let (draft, factory) = target.draft(&shared, &private.object.header(), private.row)?;
+            factory.one(draft)
         });
         made.into()
     }))

@@ -1,4 +1,4 @@
-//! Making keys: secret ones, pairs, and keys from passwords.
+//! Generates secret keys, key pairs, and keys from passwords.
 
 use casemate_crypto::{Secret, kdf};
 use casemate_protocol::mechanisms::{Functions, MechanismRow};
@@ -8,7 +8,7 @@ use casemate_protocol::{
 };
 
 use super::parameters::{invalid, none, required, wire_hash};
-use super::{approved, operation_error, row_for, usual_length};
+use super::{approved, default_length, operation_error, row_for};
 use crate::handlers::objects::ObjectFactory;
 use crate::handlers::objects::header::header;
 use crate::runtime::context::Context;
@@ -17,10 +17,10 @@ use crate::state::objects::key::ec_curve;
 use crate::state::objects::material::{Draft, generate_pair};
 use crate::state::objects::rules::Function;
 
-/// PBKDF2 rounds that one request may ask for: seconds of one core.
+/// The most PBKDF2 rounds in one request, which take seconds of one core.
 const ROUNDS_MAX: u64 = 10_000_000;
 
-/// Returns the length that a template asks for, or the usual one of the key type.
+/// Returns the template's `CKA_VALUE_LEN`, or the key type's default length.
 pub(super) fn wanted_length(template: &Template, key_type: KeyType) -> Result<usize, Error> {
     let incomplete = Error::TemplateIncomplete(AttributeType::ValueLen.number());
     match template.number(AttributeType::ValueLen)? {
@@ -28,11 +28,10 @@ pub(super) fn wanted_length(template: &Template, key_type: KeyType) -> Result<us
             .ok()
             .filter(|length| (1..=wire::SECRET_BYTES_MAX).contains(length))
             .ok_or(Error::KeySizeRange),
-        None => usual_length(key_type).ok_or(incomplete),
+        None => default_length(key_type).ok_or(incomplete),
     }
 }
 
-/// Answers a request for a secret key.
 pub(super) fn key(context: &Context<'_>, request: &GenerateKey) -> Result<Outcome, Error> {
     let row = row_for(context, request.mechanism.as_ref(), Functions::GENERATE)?;
     let template = request.template.clone().unwrap_or_default();
@@ -47,11 +46,11 @@ pub(super) fn key(context: &Context<'_>, request: &GenerateKey) -> Result<Outcom
     let header =
         header(context, &template, Function::Generate, ObjectClass::SecretKey, Some(key_type))?;
     let length = wanted_length(&template, key_type)?;
-    let making = ObjectFactory::new(context);
+    let factory = ObjectFactory::new(context);
     let finish = move |value: Secret| {
         let mut draft = Draft::secret(header, &template, value)?;
-        draft.seal_flags(None, row.mechanism);
-        making.one(draft)
+        draft.set_computed_attributes(None, row.mechanism);
+        factory.one(draft)
     };
     if row.mechanism == Mechanism::Pkcs5Pbkd2 {
         let derive = pbkdf2(request.mechanism.as_ref(), row, length)?;
@@ -82,14 +81,13 @@ fn pbkdf2(
     })
 }
 
-/// Answers a request for a key pair.
 pub(super) fn pair(context: &Context<'_>, request: &GenerateKeyPair) -> Result<Outcome, Error> {
     let row = row_for(context, request.mechanism.as_ref(), Functions::GENERATE_KEY_PAIR)?;
     none(request.mechanism.as_ref(), row)?;
     let key_type = row.key_types.first().copied();
     let template = |template: &Option<Template>| template.clone().unwrap_or_default();
     let (public, mut private) = (template(&request.public), template(&request.private));
-    // Programs repeat the domain parameters for the private key; they are the public key's to say.
+    // Applications often repeat the domain parameters for the private key. The public template determines them.
     private.attributes.retain(|entry| {
         let repeated = [AttributeType::EcParams, AttributeType::ParameterSet];
         !(repeated.iter().any(|attribute| attribute.number() == entry.number)
@@ -105,12 +103,12 @@ pub(super) fn pair(context: &Context<'_>, request: &GenerateKeyPair) -> Result<O
     {
         return Err(Error::KeyNotApproved(row.mechanism.number()));
     }
-    let making = ObjectFactory::new(context);
+    let factory = ObjectFactory::new(context);
     Ok(Outcome::offload(move || {
         let made = generate_pair(public, private).and_then(|(mut public, mut private)| {
-            public.seal_flags(None, row.mechanism);
-            private.seal_flags(None, row.mechanism);
-            making.pair(public, private)
+            public.set_computed_attributes(None, row.mechanism);
+            private.set_computed_attributes(None, row.mechanism);
+            factory.pair(public, private)
         });
         made.into()
     }))

@@ -1,8 +1,8 @@
-//! Use of keys: one file per family, driven by the table of mechanisms.
+//! Cryptographic operations: one file per family, driven by the mechanism table.
 //!
-//! Every use goes through [`usable`]: the mechanism is one for this function, allowed in the cluster's mode, the key is
-//! the caller's, of a type that fits, and its attributes permit it. Short operations run in place; what takes
-//! longer than about 100 µs is handed to a pool.
+//! Every use of a key goes through [`usable`], which checks that the mechanism supports the function and is allowed in
+//! the cluster's mode, that the caller may use the key, and that its type and attributes permit the operation. Short
+//! operations run inline. Those that take longer than about 100 µs go to the thread pool.
 
 pub(crate) mod approved;
 pub(crate) mod cipher;
@@ -31,7 +31,7 @@ use crate::runtime::outcome::Outcome;
 use crate::state::objects::key::OpenKey;
 use crate::state::objects::object::{Header, Object};
 
-/// Answers a request to use or make keys.
+/// Handles a request that uses or generates keys.
 pub(crate) fn handle(context: &Context<'_>, ask: Ask) -> Result<Outcome, Error> {
     match ask {
         Ask::Sign(operation) => sign::sign(context, &operation),
@@ -106,12 +106,11 @@ fn random(length: u64) -> Result<Outcome, Error> {
     Ok(data_answer(data))
 }
 
-/// Makes the outcome of an operation that gave bytes.
 fn data_answer(data: Vec<u8>) -> Outcome {
     Outcome::answer(Answer::Data(Data { data: data.into(), ..Data::default() }))
 }
 
-/// Finds the row of a mechanism for a function.
+/// Looks up a mechanism, and checks it and its parameter for `function`.
 fn row_for(
     context: &Context<'_>,
     mechanism: Option<&MechanismUse>,
@@ -135,14 +134,14 @@ fn row_for(
     Ok(row)
 }
 
-/// A key that the caller may use by a mechanism.
+/// An unsealed key that the caller may use with a mechanism.
 struct Usable {
     object: Arc<Object>,
     key: Arc<OpenKey>,
     row: &'static MechanismRow,
 }
 
-/// What a use needs of a key: the flag that permits it, and the function.
+/// An operation's usage attribute and mechanism function.
 #[derive(Clone, Copy)]
 struct Need {
     flag: AttributeType,
@@ -161,7 +160,7 @@ const ENCAPSULATE: Need =
 const DECAPSULATE: Need =
     Need { flag: AttributeType::Decapsulate, function: Functions::DECAPSULATE };
 
-/// Finds a key and opens it, if the caller may use it so.
+/// Resolves and unseals a key, if the caller may use it for this operation.
 fn usable(
     context: &Context<'_>,
     reference: Option<&ObjectReference>,
@@ -195,9 +194,9 @@ fn usable(
     if !need.flag.row().classes.contains(object.class()) || !object.has(need.flag) {
         return Err(Error::KeyFunctionNotPermitted(need.flag.number()));
     }
-    // The functions whose requests carry a password ask for it themselves; the others have no step in which a program could give one.
-    let asks = matches!(need.flag, AttributeType::Sign | AttributeType::Decrypt);
-    if !asks && object.has(AttributeType::AlwaysAuthenticate) {
+    // Sign and decrypt check the password themselves. No other function has a step for a context-specific login.
+    let checks_password = matches!(need.flag, AttributeType::Sign | AttributeType::Decrypt);
+    if !checks_password && object.has(AttributeType::AlwaysAuthenticate) {
         return Err(Error::PasswordRequired);
     }
     if object.is_restricted() {
@@ -219,15 +218,15 @@ fn check_quorum(
     need: Need,
 ) -> Result<(), Error> {
     // One approval would yield an equivalent key without a quorum.
-    if derive::shows_its_base(mechanism) && key.has_quorum() {
+    if derive::reveals_base_key(mechanism) && key.has_quorum() {
         return Err(Error::QuorumKeyConfined);
     }
     let wraps = matches!(need.flag, AttributeType::Wrap | AttributeType::Unwrap);
     context.require(if wraps { KeyAction::Export } else { KeyAction::Use }, key)
 }
 
-/// Checks dates and `CKA_ALLOWED_MECHANISMS`. What was made while a key was valid may be verified, decrypted and unwrapped
-/// afterwards.
+/// Checks `CKA_ALLOWED_MECHANISMS` and the validity dates. Verifying, decrypting and unwrapping are allowed outside
+/// those dates.
 fn check_restrictions(
     header: &Header,
     mechanism: Mechanism,
@@ -239,7 +238,7 @@ fn check_restrictions(
     {
         return Err(Error::MechanismInvalid(mechanism.number()));
     }
-    let makes = matches!(
+    let protects_new_data = matches!(
         need.flag,
         AttributeType::Sign
             | AttributeType::Encrypt
@@ -251,10 +250,10 @@ fn check_restrictions(
     let date_of = |attribute| header.value(attribute).filter(|value| !value.is_empty());
     let early = date_of(AttributeType::StartDate).is_some_and(|start| today.as_bytes() < start);
     let late = date_of(AttributeType::EndDate).is_some_and(|end| today.as_bytes() > end);
-    if makes && (early || late) { Err(Error::KeyExpired) } else { Ok(()) }
+    if protects_new_data && (early || late) { Err(Error::KeyExpired) } else { Ok(()) }
 }
 
-/// The date in UTC as eight digits: days since 1970 by the proleptic Gregorian calendar.
+/// Returns the UTC date as `YYYYMMDD`, the format of `CK_DATE`.
 fn date(now: Time) -> String {
     let days = i64::try_from(now.seconds() / 86_400).unwrap_or(i64::MAX);
     let date = time::Date::from_ordinal_date(1970, 1)
@@ -265,7 +264,7 @@ fn date(now: Time) -> String {
     })
 }
 
-/// Maps what the library says of an operation.
+/// Maps a library error to a protocol error.
 fn operation_error(error: casemate_crypto::Error, row: &MechanismRow) -> Error {
     match error {
         casemate_crypto::Error::KeyLength => Error::KeySizeRange,
@@ -285,7 +284,7 @@ fn operation_error(error: casemate_crypto::Error, row: &MechanismRow) -> Error {
     }
 }
 
-/// Whether an operation with the private half takes so long that it would hold others up.
+/// Whether operations with this key are slow enough to delay other requests.
 fn is_slow(key: &OpenKey) -> bool {
     match key {
         OpenKey::Rsa(_)
@@ -309,16 +308,16 @@ fn is_slow(key: &OpenKey) -> bool {
     }
 }
 
-/// Data from which on symmetric operations take about 100 µs.
+/// The data size at which a symmetric operation takes about 100 µs.
 const LONG_DATA_BYTES: usize = 128 << 10;
 
-/// Runs an operation in place, or in a pool if it is slow.
+/// Runs an operation inline, or in the thread pool if it is slow.
 fn run(slow: bool, operation: impl FnOnce() -> Result<Answer, Error> + Send + 'static) -> Outcome {
     if slow { Outcome::offload(move || Outcome::of(operation())) } else { Outcome::of(operation()) }
 }
 
-/// Runs an operation with a key that may want the user's password for each use (`CKA_ALWAYS_AUTHENTICATE`, PKCS#11 3.2 §5.6.8). The
-/// password comes with the request itself: a token that stood for it could be used twice, or by another.
+/// Runs an operation with a key that may require the password for each use (`CKA_ALWAYS_AUTHENTICATE`, PKCS#11 3.2
+/// §5.6.8). The password comes in the request itself, because a token in its place could be replayed or stolen.
 fn run_confirmed(
     context: &Context<'_>,
     wants_password: bool,
@@ -334,7 +333,6 @@ fn run_confirmed(
     password::confirm(context, password, move || run(slow, operation))
 }
 
-/// The bytes of an open secret key.
 fn secret_bytes(key: &OpenKey) -> Option<&[u8]> {
     match key {
         OpenKey::Aes(key) => Some(key.secret().expose()),
@@ -355,8 +353,8 @@ fn secret_bytes(key: &OpenKey) -> Option<&[u8]> {
     }
 }
 
-/// Whether a key type may be made from so many secret bytes by derivation: its usual length, if it has one.
-const fn usual_length(key_type: KeyType) -> Option<usize> {
+/// Returns a key type's default length in bytes, if it has one.
+const fn default_length(key_type: KeyType) -> Option<usize> {
     match key_type {
         KeyType::Aes
         | KeyType::GenericSecret
@@ -381,7 +379,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_are_those_of_the_calendar() {
+    fn dates_follow_the_gregorian_calendar() {
         assert_eq!(date(Time(0)), "19700101");
         assert_eq!(date(Time(951_782_400_000)), "20000229");
         assert_eq!(date(Time(1_800_000_000_000)), "20270115");

@@ -1,7 +1,7 @@
-//! Parameters of mechanisms: read once, checked, and given a form in which they cannot be wrong.
+//! Validates mechanism parameters, and converts them to the cryptographic library's types.
 #![expect(
     clippy::wildcard_enum_match_arm,
-    reason = "what this family does not have is passed on or refused alike, new ones too"
+    reason = "variants of other families, including future ones, are all handled alike"
 )]
 
 use casemate_crypto::{Hash, rsa};
@@ -9,7 +9,6 @@ use casemate_protocol::mechanisms::{MechanismRow, ParameterForm};
 use casemate_protocol::messages::{Gcm, MechanismUse, Oaep, Parameter, Pss};
 use casemate_protocol::{Error, Hash as WireHash};
 
-/// The library's name of a hash.
 pub(super) const fn hash(hash: WireHash) -> Hash {
     match hash {
         WireHash::Sha1 => Hash::Sha1,
@@ -24,12 +23,10 @@ pub(super) const fn hash(hash: WireHash) -> Hash {
     }
 }
 
-/// The error of a wrong parameter.
 pub(super) const fn invalid(row: &MechanismRow) -> Error {
     Error::MechanismParameterInvalid(row.mechanism.number())
 }
 
-/// Returns the form of a parameter.
 const fn form(parameter: &Parameter) -> ParameterForm {
     match parameter {
         Parameter::Iv(_) => ParameterForm::Iv,
@@ -52,8 +49,8 @@ const fn form(parameter: &Parameter) -> ParameterForm {
     }
 }
 
-/// Checks that a parameter, where there is one, is one of its mechanism: what a mechanism promises of the key that it makes
-/// (that it hides its base, say) must not be had by the parameter of another.
+/// Checks that a parameter has its mechanism's type. Otherwise a caller could select one derivation by the parameter
+/// and get the attribute rules of another, such as a one-way function's.
 pub(super) fn fits(parameter: Option<&Parameter>, row: &MechanismRow) -> Result<(), Error> {
     match parameter {
         Some(parameter) if form(parameter) != row.parameter => Err(invalid(row)),
@@ -61,7 +58,6 @@ pub(super) fn fits(parameter: Option<&Parameter>, row: &MechanismRow) -> Result<
     }
 }
 
-/// Reads the number of a hash.
 pub(super) fn wire_hash(number: u32, row: &MechanismRow) -> Result<Hash, Error> {
     WireHash::from_number(number).map(hash).ok_or_else(|| invalid(row))
 }
@@ -82,7 +78,7 @@ pub(super) fn none(mechanism: Option<&MechanismUse>, row: &MechanismRow) -> Resu
     }
 }
 
-/// Reads the parameters of PSS: their hash must be the mechanism's where that has one.
+/// Reads PSS parameters. Their hash must match the mechanism's, if that names one.
 pub(super) fn pss(mechanism: Option<&MechanismUse>, row: &MechanismRow) -> Result<rsa::Pss, Error> {
     let Parameter::Pss(Pss { hash: number, mgf, salt_bytes }) = required(mechanism, row)? else {
         return Err(invalid(row));
@@ -95,13 +91,12 @@ pub(super) fn pss(mechanism: Option<&MechanismUse>, row: &MechanismRow) -> Resul
     Ok(rsa::Pss { hash: digest, mgf: wire_hash(*mgf, row)?, salt_bytes })
 }
 
-/// Reads the parameters of OAEP.
 pub(super) fn oaep<'a>(oaep: &'a Oaep, row: &MechanismRow) -> Result<rsa::Oaep<'a>, Error> {
     let (digest, mgf) = (wire_hash(oaep.hash, row)?, wire_hash(oaep.mgf, row)?);
     Ok(rsa::Oaep { hash: digest, mgf, label: &oaep.label })
 }
 
-/// Reads an IV of a block.
+/// Reads an IV of exactly one block.
 pub(super) fn iv<const BYTES: usize>(
     mechanism: Option<&MechanismUse>,
     row: &MechanismRow,
@@ -112,7 +107,7 @@ pub(super) fn iv<const BYTES: usize>(
     }
 }
 
-/// Reads the parameters of GCM, and the bytes of the tag.
+/// Returns the GCM parameters and the tag length in bytes.
 pub(super) fn gcm<'a>(
     mechanism: Option<&'a MechanismUse>,
     row: &MechanismRow,
@@ -123,7 +118,7 @@ pub(super) fn gcm<'a>(
     if whole && gcm.iv.len() <= 256 { Ok((gcm, bytes)) } else { Err(invalid(row)) }
 }
 
-/// Reads the length of a MAC: the whole, or what a "general" mechanism says.
+/// Returns the MAC length: the parameter of a `_GENERAL` mechanism, or else the full length.
 pub(super) fn mac_length(
     mechanism: Option<&MechanismUse>,
     row: &MechanismRow,

@@ -1,7 +1,8 @@
-//! Signatures and MACs: made and verified.
+//! Signatures and MACs.
 //!
-//! Data of a mechanism that hashes is the digest, whose length must be right: a message is hashed in the client. HMAC,
-//! EdDSA and ML-DSA get the message. CMAC goes in parts, whose state the client carries, sealed for this key and this log-in.
+//! For hash-and-sign mechanisms the client hashes the message, so the data is a digest of the right length. HMAC, EdDSA
+//! and ML-DSA receive the message. CMAC can be multi-part: the client carries the intermediate state, sealed and bound
+//! to the key and the login.
 
 use std::sync::Arc;
 
@@ -37,12 +38,12 @@ pub(super) fn sign(context: &Context<'_>, operation: &Operation) -> Result<Outco
     if is_cmac(usable.row) {
         return cmac(context, usable, operation, None);
     }
-    whole(operation)?;
+    expect_single_part(operation)?;
     let slow = is_slow(&usable.key) || operation.data.len() > LONG_DATA_BYTES;
     let (mechanism, data) = (operation.mechanism.clone(), operation.data.clone());
     let wants = usable.object.has(AttributeType::AlwaysAuthenticate);
     run_confirmed(context, wants, (&operation.password, slow), move || {
-        let signature = make(&usable.key, usable.row, mechanism.as_ref(), &data)?;
+        let signature = compute(&usable.key, usable.row, mechanism.as_ref(), &data)?;
         Ok(Answer::Data(Data { data: signature.into(), ..Data::default() }))
     })
 }
@@ -55,7 +56,7 @@ pub(super) fn verify(context: &Context<'_>, verify: &Verify) -> Result<Outcome, 
     if is_cmac(usable.row) {
         return cmac(context, usable, operation, Some(verify.signature.clone()));
     }
-    whole(operation)?;
+    expect_single_part(operation)?;
     let slow = is_slow(&usable.key) || operation.data.len() > LONG_DATA_BYTES;
     let (mechanism, data) = (operation.mechanism.clone(), operation.data.clone());
     let signature = verify.signature.clone();
@@ -65,7 +66,7 @@ pub(super) fn verify(context: &Context<'_>, verify: &Verify) -> Result<Outcome, 
     }))
 }
 
-fn whole(operation: &Operation) -> Result<(), Error> {
+fn expect_single_part(operation: &Operation) -> Result<(), Error> {
     if part(operation)? == Part::Whole && operation.state.is_empty() {
         Ok(())
     } else {
@@ -79,15 +80,15 @@ const fn is_cmac(row: &MechanismRow) -> bool {
 
 /// Checks that data is a digest of the mechanism's hash.
 fn check_digest(row: &MechanismRow, data: &[u8]) -> Result<(), Error> {
-    let right = row.mechanism.client_hash().is_none_or(|hash| hash.output_bytes() == data.len());
-    if right && !data.is_empty() { Ok(()) } else { Err(Error::DataLength) }
+    let correct = row.mechanism.client_hash().is_none_or(|hash| hash.output_bytes() == data.len());
+    if correct && !data.is_empty() { Ok(()) } else { Err(Error::DataLength) }
 }
 
 const fn is_pss(row: &MechanismRow) -> bool {
     matches!(row.parameter, casemate_protocol::mechanisms::ParameterForm::Pss)
 }
 
-fn make(
+fn compute(
     key: &OpenKey,
     row: &'static MechanismRow,
     mechanism: Option<&MechanismUse>,
@@ -230,7 +231,7 @@ fn eddsa<'a>(
     }
 }
 
-/// The library signs hedged; that a signature must be deterministic (`CKH_DETERMINISTIC_REQUIRED`) it cannot promise.
+/// The library only signs hedged, so `CKH_DETERMINISTIC_REQUIRED` is refused.
 fn ml_dsa_context<'a>(
     mechanism: Option<&'a MechanismUse>,
     row: &MechanismRow,
@@ -245,7 +246,7 @@ fn ml_dsa_context<'a>(
     }
 }
 
-/// One part of a CMAC, or all of it: `expected` is the tag to verify.
+/// Processes one part of a CMAC, or all of it. `expected` is the tag to verify.
 fn cmac(
     context: &Context<'_>,
     usable: Usable,

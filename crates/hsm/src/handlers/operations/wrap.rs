@@ -1,11 +1,11 @@
-//! Wrapping and unwrapping: how keys leave and come in, always under another key.
+//! Key wrapping and unwrapping.
 //!
-//! A key leaves only if it is extractable, belongs to the one who asks, and the wrapping key may wrap it
-//! (`CKA_WRAP_WITH_TRUSTED`, `CKA_WRAP_TEMPLATE`). What comes in is never "always sensitive" nor "never extractable", and whatever is
-//! wrong with a wrapped key is one error.
+//! A key is wrapped only if it is extractable, the caller owns it, and the wrapping key qualifies
+//! (`CKA_WRAP_WITH_TRUSTED`, `CKA_WRAP_TEMPLATE`). An unwrapped key is never `CKA_ALWAYS_SENSITIVE` or
+//! `CKA_NEVER_EXTRACTABLE`. Bad padding, a bad tag and a malformed key all yield the same error.
 #![expect(
     clippy::wildcard_enum_match_arm,
-    reason = "what this family does not have is passed on or refused alike, new ones too"
+    reason = "variants of other families, including future ones, are all handled alike"
 )]
 
 use casemate_crypto::{Secret, aes, ec, ed25519, ml_dsa, rsa};
@@ -31,13 +31,12 @@ use crate::state::objects::material::Draft;
 use crate::state::objects::object::{Header, Object};
 use crate::state::objects::rules::Function;
 
-/// Wraps a key.
 pub(super) fn wrap(context: &Context<'_>, request: &WrapKey) -> Result<Outcome, Error> {
     let mechanism = request.mechanism.clone();
     let wrapping = usable(context, request.wrapping_key.as_ref(), mechanism.as_ref(), WRAP)?;
     check_mode(&wrapping, mechanism.as_ref(), Functions::WRAP)?;
     let target = access::find(context, request.key.as_ref(), Error::KeyHandleInvalid)?;
-    check_may_leave(context, &wrapping.object, &target)?;
+    check_wrappable(context, &wrapping.object, &target)?;
     context.require(KeyAction::Export, &target)?;
     let payload = payload(&*access::open(context, &target)?)?;
     count_gcm(context, &wrapping)?;
@@ -47,11 +46,12 @@ pub(super) fn wrap(context: &Context<'_>, request: &WrapKey) -> Result<Outcome, 
     }))
 }
 
-/// A secret key that is trusted, or was, wraps and unwraps by AES key wrap alone (SP 800-38F). The other modes show what they wrapped to
-/// its owner: a key that he knows, wrapped by GCM under the same IV, gives the key stream, and CBC tells right padding from wrong.
+/// Restricts a secret key that is or was trusted to AES key wrap (SP 800-38F). Other modes would reveal the wrapped key
+/// to the wrapping key's owner: wrapping a known key with GCM under the same IV yields the keystream, and CBC is a
+/// padding oracle.
 ///
-/// Key wrap itself becomes a padding oracle when unpadded output is unwrapped as padded, because success reveals the key's last byte.
-/// That rules out unwrapping with PKCS#5 padding, and KW with the IV of KWP.
+/// Key wrap itself becomes a padding oracle when unpadded output is unwrapped as padded, because success reveals the
+/// key's last byte. That rules out unwrapping with PKCS#5 padding, and KW with the IV of KWP.
 fn check_mode(
     by: &Usable,
     mechanism: Option<&MechanismUse>,
@@ -77,7 +77,7 @@ fn check_mode(
     }
 }
 
-fn check_may_leave(context: &Context<'_>, wrapping: &Object, target: &Object) -> Result<(), Error> {
+fn check_wrappable(context: &Context<'_>, wrapping: &Object, target: &Object) -> Result<(), Error> {
     let user = context.log_in.ok_or(Error::LogInRequired)?.user;
     if !matches!(target.class(), ObjectClass::SecretKey | ObjectClass::PrivateKey) {
         return Err(Error::KeyNotWrappable);
@@ -106,7 +106,7 @@ fn fits(header: &Header, object: &Object, template: &Template) -> bool {
     })
 }
 
-/// What is wrapped of a key: the value of a secret, PKCS#8 of a private key.
+/// Returns the bytes to wrap: a secret key's value, or a private key's PKCS#8.
 fn payload(key: &OpenKey) -> Result<Secret, Error> {
     let pkcs8 = match key {
         OpenKey::Aes(key) => return Ok(Secret::from_slice(key.secret().expose())),
@@ -179,7 +179,7 @@ fn wrap_bytes(
     }
 }
 
-/// PKCS#11 3.2 §6.1.14: a fresh AES key wraps by KWP, and goes before it under OAEP.
+/// PKCS#11 3.2 §6.1.14: an ephemeral AES key encrypted with OAEP, followed by the payload wrapped under it with KWP.
 fn rsa_aes_wrap(
     key: &rsa::PublicKey,
     row: &'static MechanismRow,
@@ -202,7 +202,6 @@ fn rsa_aes_wrap(
     Ok(wrapped)
 }
 
-/// Unwraps a key.
 pub(super) fn unwrap(context: &Context<'_>, request: &UnwrapKey) -> Result<Outcome, Error> {
     let mechanism = request.mechanism.clone();
     let unwrapping = usable(context, request.unwrapping_key.as_ref(), mechanism.as_ref(), UNWRAP)?;
@@ -212,10 +211,10 @@ pub(super) fn unwrap(context: &Context<'_>, request: &UnwrapKey) -> Result<Outco
     let or_edwards = choose_ec_type(&by, &mut template)?;
     template.check()?;
     impose(&by, AttributeType::UnwrapTemplate, &mut template)?;
-    // Else who may wrap by a trusted key could unwrap what he wrapped as a key that shows itself.
-    if by.flags.are_trusted_ever() {
-        let stays = [AttributeType::Sensitive, AttributeType::WrapWithTrusted];
-        add(&mut template, stays.map(|flag| Attribute::flag(flag, true)))?;
+    // Otherwise a user could wrap a key under a trusted key, and unwrap it again as a readable one.
+    if by.flags.is_or_was_trusted() {
+        let forced = [AttributeType::Sensitive, AttributeType::WrapWithTrusted];
+        add(&mut template, forced.map(|flag| Attribute::flag(flag, true)))?;
     }
     let incomplete = |attribute: AttributeType| Error::TemplateIncomplete(attribute.number());
     let class = template.class()?.ok_or_else(|| incomplete(AttributeType::Class))?;
@@ -229,10 +228,11 @@ pub(super) fn unwrap(context: &Context<'_>, request: &UnwrapKey) -> Result<Outco
         return Err(Error::TemplateInconsistent(AttributeType::Class.number()));
     }
     let mut header = header(context, &template, Function::Unwrap, class, Some(key_type))?;
-    let making = ObjectFactory::new(context);
+    let factory = ObjectFactory::new(context);
     let wrapped = request.wrapped.clone();
     // Success shows that a secret ends in zeros, which a trusted key must not reveal.
-    let stated = template.number(AttributeType::ValueLen)?.filter(|_| !by.flags.are_trusted_ever());
+    let stated =
+        template.number(AttributeType::ValueLen)?.filter(|_| !by.flags.is_or_was_trusted());
     Ok(Outcome::offload(move || {
         let value = unwrap_bytes(&unwrapping.key, unwrapping.row, mechanism.as_ref(), &wrapped);
         let made = value.and_then(|value| {
@@ -246,8 +246,8 @@ pub(super) fn unwrap(context: &Context<'_>, request: &UnwrapKey) -> Result<Outco
                 header.key_type = Some(KeyType::EcEdwards);
             }
             let mut draft = draft(header, &template, value)?;
-            draft.seal_flags(None, unwrapping.row.mechanism);
-            making.one(draft)
+            draft.set_computed_attributes(None, unwrapping.row.mechanism);
+            factory.one(draft)
         });
         made.into()
     }))
@@ -266,10 +266,10 @@ fn choose_ec_type(by: &Header, template: &mut Template) -> Result<bool, Error> {
     Ok(demanded.is_none())
 }
 
-/// Adds what a key demands of those that it makes (`CKA_UNWRAP_TEMPLATE`, `CKA_DERIVE_TEMPLATE`) to what the caller wants.
+/// Merges a key's `CKA_UNWRAP_TEMPLATE` or `CKA_DERIVE_TEMPLATE` into the caller's template.
 ///
 /// # Errors
-/// [`Error::TemplateInconsistent`] if he wants something else.
+/// [`Error::TemplateInconsistent`] if the two conflict.
 pub(super) fn impose(
     by: &Header,
     attribute: AttributeType,
@@ -297,7 +297,7 @@ fn add(
     Ok(())
 }
 
-/// Makes the key from what was unwrapped. Whatever does not make one is one error.
+/// Builds the key from the unwrapped bytes. Bytes that do not parse all yield the same error.
 fn draft(mut header: Header, template: &Template, value: Secret) -> Result<Draft, Error> {
     let damaged = |_error: casemate_crypto::Error| Error::WrappedKeyInvalid;
     let key_type = header.key_type.ok_or(Error::Internal)?;

@@ -17,7 +17,7 @@ use crate::commands::quorum::QuorumChange;
 use crate::commands::quorum::table::{KeyAction, Rule};
 use crate::commands::quorum::user_keys::UserKeysChange;
 use crate::commands::quorum::wording::printable;
-use crate::entropy::draw;
+use crate::entropy::random_bytes;
 use crate::permissions::{Action, Asker, permits};
 use crate::runtime::authority::Authority;
 use crate::runtime::context::Context;
@@ -64,7 +64,8 @@ fn statement(context: &Context<'_>, request: TokenRequest) -> Result<Statement, 
     let cluster = state.cluster.as_ref().ok_or(Error::NotInitialized)?.id;
     let lifetime_ms = state.quorum.settings.lifetime_seconds.saturating_mul(1_000);
     let expires = context.now.max(state.time).after_ms(lifetime_ms);
-    let (nonce, requester) = (draw(context.reader.entropy()), (user.name.clone(), user.role));
+    let (nonce, requester) =
+        (random_bytes(context.reader.entropy()), (user.name.clone(), user.role));
     let mut statement = Statement::new(cluster, nonce, service, requester, expires.0);
     statement.command = request.command;
     if service.is_per_key() {
@@ -118,7 +119,8 @@ fn change_user_keys(context: &Context<'_>, mut request: ChangeUserKeys) -> Resul
     let user = user.ok_or(Error::UserNotFound)?;
     let new = (!new.is_empty()).then(|| password::check_form(&new)).transpose()?;
     let (authority, from) = (context.author(), own.then(|| context.caller.prefix()));
-    let (salt, rounds) = (draw(context.reader.entropy()), context.state.settings().password_rounds);
+    let (salt, rounds) =
+        (random_bytes(context.reader.entropy()), context.state.settings().password_rounds);
     let changed = Outcome::stretch(move || {
         let verifier = new.map(|password| Verifier::new(&password, salt, rounds)).transpose();
         let change = verifier.map(|verifier| UserKeysChange { user, request, verifier, from });

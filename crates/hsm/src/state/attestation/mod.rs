@@ -1,9 +1,9 @@
-//! What a machine must run for its HSM to be let in by itself, and whether a TPM says that it does.
+//! Remote attestation: admitting an HSM automatically when its TPM reports approved measurements.
 //!
-//! The admins name good machines by the registers (PCRs) of their TPMs, and the authority that certifies attestation keys. A module
-//! that asks to join is given a nonce and the numbers of the registers; it answers with its TPM's quote over them, bound to the module's
-//! keys and the nonce. Each HSM checks the quote again when the admission is applied, so a member that was taken over lets no other
-//! machine in. The nonce alone, which says that the quote is of now, is the word of the member that drew it.
+//! Admins configure the accepted PCR values and the CA that certifies attestation keys. A joining HSM receives a nonce
+//! and a PCR selection, and answers with a TPM quote that is bound to its keys and that nonce. Every HSM verifies the
+//! quote again when it applies the admission, so a compromised member cannot admit an unapproved machine. Only
+//! freshness rests on the member that generated the nonce.
 
 pub(crate) mod quote;
 
@@ -16,23 +16,22 @@ use self::quote::Quote;
 use crate::entropy::Time;
 use crate::x509;
 
-/// Registers of a TPM.
+/// The number of PCRs in a TPM.
 const REGISTERS: u32 = 24;
 
-/// Kinds of machines that may be good at one time.
+/// The most sets of PCR values that can be accepted at one time.
 const GOOD_MAX: usize = 16;
 
-/// Bytes of what a TPM signs: far more than any does.
+/// Bytes of a quote: far more than any TPM produces.
 const QUOTED_BYTES_MAX: usize = 2_048;
 
 /// Bytes of an ECDSA signature, DER, over a curve of at most 521 bits.
 const SIGNATURE_BYTES_MAX: usize = 144;
 const CERTIFICATE_BYTES_MAX: usize = 8_192;
 
-/// Bytes of a nonce.
 pub(crate) const NONCE_BYTES: usize = 32;
 
-/// Whether evidence is as long as any TPM's may be: it is kept, and replicated.
+/// Whether evidence has a plausible size. It is bounded because it is stored and replicated.
 pub(crate) fn is_bounded(evidence: &Evidence) -> bool {
     evidence.nonce.len() == NONCE_BYTES
         && evidence.quoted.len() <= QUOTED_BYTES_MAX
@@ -40,64 +39,61 @@ pub(crate) fn is_bounded(evidence: &Evidence) -> bool {
         && evidence.certificate.len() <= CERTIFICATE_BYTES_MAX
 }
 
-/// Which machines are good.
+/// The measurements that the `attested` join policy accepts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GoodMachines {
-    /// The certificate of the authority for attestation keys, DER.
+    /// The CA certificate for attestation keys, DER.
     authority: Vec<u8>,
-    /// The numbers of the registers that count, ascending.
+    /// The selected PCR indexes, ascending.
     registers: Vec<u8>,
-    /// What they hold, for each kind of machine.
+    /// The accepted values of those PCRs, one list per kind of machine.
     good: Vec<Vec<[u8; 32]>>,
 }
 
 impl GoodMachines {
-    /// Reads what an admin asks for.
+    /// Validates the measurements that an admin submitted.
     ///
     /// # Errors
-    /// [`Error::SettingInvalid`] if it makes no sense, or the authority is none.
-    pub(crate) fn new(asked: &Measurements, now: Time) -> Result<Self, Error> {
-        x509::check_authority(&asked.authority, now)?;
-        Self::read(asked).ok_or(Error::SettingInvalid)
+    /// [`Error::SettingInvalid`] if they are inconsistent, or the authority is not a valid root CA.
+    pub(crate) fn new(measurements: &Measurements, now: Time) -> Result<Self, Error> {
+        x509::check_authority(&measurements.authority, now)?;
+        Self::read(measurements).ok_or(Error::SettingInvalid)
     }
 
-    fn read(asked: &Measurements) -> Option<Self> {
+    fn read(measurements: &Measurements) -> Option<Self> {
         let numbers = |machine: &Registers| -> Option<Vec<u8>> {
             let known = |register: &Register| {
                 u8::try_from(register.index).ok().filter(|_| register.index < REGISTERS)
             };
             machine.registers.iter().map(known).collect()
         };
-        let registers = numbers(asked.good.first()?)?;
+        let registers = numbers(measurements.good.first()?)?;
         let ascending = registers.is_sorted_by(|one, next| one < next);
-        if registers.is_empty() || !ascending || asked.good.len() > GOOD_MAX {
+        if registers.is_empty() || !ascending || measurements.good.len() > GOOD_MAX {
             return None;
         }
         let values = |machine: &Registers| -> Option<Vec<[u8; 32]>> {
-            // A machine without one of the registers could hold anything there.
+            // Every machine must specify the same PCRs: an omitted one could hold anything.
             numbers(machine).filter(|found| *found == registers)?;
             let value = |register: &Register| register.value.as_slice().try_into().ok();
             machine.registers.iter().map(value).collect()
         };
-        let good = asked.good.iter().map(values).collect::<Option<_>>()?;
-        Some(Self { authority: asked.authority.clone(), registers, good })
+        let good = measurements.good.iter().map(values).collect::<Option<_>>()?;
+        Some(Self { authority: measurements.authority.clone(), registers, good })
     }
 
-    /// Returns the numbers of the registers that a quote is to cover.
+    /// Returns the PCR indexes that a quote must cover.
     pub(crate) fn registers(&self) -> Vec<u32> {
         self.registers.iter().copied().map(u32::from).collect()
     }
 
-    /// Checks that the evidence of a module is of a good machine, and of this module.
-    ///
-    /// # Errors
-    /// [`Error::EvidenceRefused`].
+    /// Checks that a request's quote shows accepted PCR values and is bound to the request's keys.
     pub(crate) fn check(&self, request: &JoinRequest, now: Time) -> Result<(), Error> {
         let evidence = request.evidence.as_ref().ok_or(Error::EvidenceRefused)?;
-        if self.is_shown_by(evidence, request, now) { Ok(()) } else { Err(Error::EvidenceRefused) }
+        if self.accepts(evidence, request, now) { Ok(()) } else { Err(Error::EvidenceRefused) }
     }
 
-    fn is_shown_by(&self, evidence: &Evidence, request: &JoinRequest, now: Time) -> bool {
+    fn accepts(&self, evidence: &Evidence, request: &JoinRequest, now: Time) -> bool {
         let signed = x509::Issuers::root(&self.authority).check_signature(
             &evidence.certificate,
             (&evidence.quoted, &evidence.signature),
@@ -116,7 +112,6 @@ impl GoodMachines {
             && self.good.iter().any(is_good)
     }
 
-    /// Writes them.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         let count = |length: usize| u32::try_from(length).unwrap_or(u32::MAX);
         writer.bytes(&self.authority).bytes(&self.registers).u32(count(self.good.len()));
@@ -125,10 +120,6 @@ impl GoodMachines {
         }
     }
 
-    /// Reads what [`GoodMachines::encode`] wrote.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         let (authority, registers) = (reader.bytes()?.to_vec(), reader.bytes()?.to_vec());
         let machine = |reader: &mut Reader<'_>| {

@@ -1,21 +1,20 @@
-//! What a TPM signs when it is asked for a quote: `TPMS_ATTEST` (TPM 2.0 Library, Part 2, 10.12).
+//! Parses a TPM quote: `TPMS_ATTEST` (TPM 2.0 Library, Part 2, 10.12).
 
 use casemate_protocol::tpm::{ATTEST_QUOTE, GENERATED, Reader, SHA256};
 
-/// Bytes of clock, counters and firmware version between `extraData` and what was quoted.
+/// Bytes of clock, counters and firmware version between `extraData` and the PCR selection.
 const CLOCK_AND_FIRMWARE_BYTES: usize = 17 + 8;
 
-/// What a quote says.
 pub(super) struct Quote {
-    /// `extraData`: what it is bound to.
+    /// `extraData`: the digest that the quote is bound to.
     pub(super) bound_to: [u8; 32],
-    /// The numbers of the registers that it covers, ascending, of the SHA-256 bank.
+    /// The selected PCR indexes in the SHA-256 bank, ascending.
     pub(super) registers: Vec<u8>,
-    /// SHA-256 over what they hold, in order.
+    /// The SHA-256 of their concatenated values.
     pub(super) registers_sha256: [u8; 32],
 }
 
-/// The numbers of the bits that are set: bit 0 of byte 0 is register 0.
+/// Returns the indexes of the set bits: bit 0 of byte 0 is PCR 0.
 fn bits(bytes: &[u8]) -> Vec<u8> {
     let is_set = |bit: &u8| {
         let byte = bytes.get(usize::from(bit / 8));
@@ -25,14 +24,14 @@ fn bits(bytes: &[u8]) -> Vec<u8> {
 }
 
 impl Quote {
-    /// Reads one; none if it is anything else, or of another bank of registers.
+    /// Returns `None` for anything but a quote over the SHA-256 bank.
     pub(super) fn read(quoted: &[u8]) -> Option<Self> {
         let rest = &mut Reader::new(quoted);
         (rest.u32()? == GENERATED && rest.u16()? == ATTEST_QUOTE).then_some(())?;
         let _signer = rest.sized()?;
         let bound_to = rest.sized()?.try_into().ok()?;
         rest.take(CLOCK_AND_FIRMWARE_BYTES)?;
-        // One bank, so that the digest is over nothing else.
+        // Exactly one bank, so that the digest covers nothing else.
         (rest.u32()? == 1 && rest.u16()? == SHA256).then_some(())?;
         let length = usize::from(rest.u8()?);
         let registers = bits(rest.take(length)?);
@@ -45,7 +44,7 @@ impl Quote {
 mod tests {
     use super::*;
 
-    /// A quote of registers 0, 7 and 16.
+    /// A quote of PCRs 0, 7 and 16.
     fn quoted() -> Vec<u8> {
         let mut out = GENERATED.to_be_bytes().to_vec();
         out.extend(ATTEST_QUOTE.to_be_bytes());
@@ -60,14 +59,14 @@ mod tests {
     }
 
     #[test]
-    fn a_quote_is_read() {
+    fn valid_quote_is_parsed() {
         let quote = Quote::read(&quoted()).unwrap();
         assert_eq!(quote.registers, [0, 7, 16]);
         assert_eq!((quote.bound_to, quote.registers_sha256), ([1; 32], [2; 32]));
     }
 
     #[test]
-    fn one_that_is_cut_or_extended_is_none() {
+    fn truncated_or_extended_quote_is_rejected() {
         let whole = quoted();
         for length in 0..whole.len() {
             assert!(Quote::read(&whole[..length]).is_none(), "{length}");
@@ -76,8 +75,8 @@ mod tests {
     }
 
     #[test]
-    fn what_no_tpm_made_or_is_no_quote_or_of_another_bank_is_none() {
-        // The magic number, the kind, the count of banks, the algorithm of the bank.
+    fn wrong_magic_type_or_bank_is_rejected() {
+        // Corrupts the magic number, the type, the number of banks and the bank's algorithm.
         let bank = 4 + 2 + 4 + 34 + CLOCK_AND_FIRMWARE_BYTES;
         for place in [0, 3, 4, 5, bank + 3, bank + 4, bank + 5] {
             let mut other = quoted();

@@ -1,10 +1,11 @@
-//! How long the next attempt waits after wrong passwords, as all HSMs count them: another HSM, or one that started again, gives no more guesses.
+//! Replicated backoff after failed logins, so that neither another HSM nor a restart gives more guesses.
 //!
-//! Each wrong password is a change in the log, also one of a stranger, and of a user that does not exist. What the log decides counts: guesses
-//! that several HSMs check at the same moment are refused there as one HSM would have refused them, and nobody learns whether they were right.
-//! A log-in costs an HSM a hundred times what the entry does, so nobody loads the log more than he loads the log-in.
+//! Every failed login is a log entry, even for an unknown user or an unauthenticated peer. The log decides: when
+//! several HSMs check guesses concurrently, `apply` rejects those that a single HSM would have delayed, and the client
+//! does not learn whether they were correct. Hashing a password costs about a hundred times as much as the entry, so
+//! this adds no way to overload the log.
 //!
-//! Only so many sources are kept; whoever has the own one forgotten by trying other names spends more guesses on it than he wins.
+//! The table is bounded. Evicting one's own record by trying other names costs more guesses than it gains.
 
 use casemate_protocol::Error;
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
@@ -14,25 +15,25 @@ use super::source::Source;
 use crate::entropy::Time;
 use crate::limits;
 
-/// The wrong passwords in a row from each source. Cloning costs nothing.
+/// The consecutive failures of each source. Cloning is cheap.
 #[derive(Clone, Default)]
-pub(crate) struct Delays(MapM<Source, Wrong>);
+pub(crate) struct Delays(MapM<Source, Failures>);
 
-/// The first bytes of what a password was stretched to: by these a wrong one is known again.
+/// The first bytes of a password's PBKDF2 output, which identify a repeated wrong password.
 pub(crate) type Mark = [u8; 8];
 
-/// Wrong passwords in a row.
+/// Consecutive failed logins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Wrong {
+pub(crate) struct Failures {
     pub(crate) count: u32,
     pub(crate) last: Time,
-    /// The last of them.
+    /// The mark of the last wrong password.
     pub(crate) mark: Option<Mark>,
 }
 
-impl Wrong {
-    /// Counts one more. The same as before is no new guess: a program that was forgotten tries it again and again, and would keep out all
-    /// others behind its address. It makes them wait a second at most.
+impl Failures {
+    /// Records a failure. Repeating the same password is not a new guess: a misconfigured application would otherwise
+    /// lock out everyone behind its address. It delays them by a second at most.
     pub(crate) fn add(&mut self, mark: Option<Mark>, now: Time) {
         if self.is_repeated(mark) {
             return;
@@ -42,12 +43,13 @@ impl Wrong {
         *self = Self { count: before.saturating_add(1), last: now, mark };
     }
 
-    /// Whether a wrong password changes nothing.
+    /// Whether this is the previous wrong password again, after the free attempts are used up.
     pub(crate) fn is_repeated(&self, mark: Option<Mark>) -> bool {
         mark.is_some() && mark == self.mark && self.count >= limits::FREE_ATTEMPTS
     }
 
-    /// Checks that somebody need not wait any more: the first few are free, then the delay doubles from a second to a minute.
+    /// Checks that the backoff has elapsed. The first few attempts are free; then the delay doubles from a second up to
+    /// a minute.
     ///
     /// # Errors
     /// [`Error::LogInDelayed`].
@@ -60,31 +62,31 @@ impl Wrong {
 }
 
 impl Delays {
-    /// Returns the wrong ones in a row from there.
-    pub(crate) fn of(&self, source: &Source) -> Wrong {
+    pub(crate) fn of(&self, source: &Source) -> Failures {
         self.0.get(source).copied().unwrap_or_default()
     }
 
-    /// Counts a wrong one. The oldest source makes room, or is forgotten when its time has come.
+    /// Records a failure, and evicts the oldest source if the table is full or that source has expired.
     pub(crate) fn add(&mut self, source: &Source, mark: Mark, now: Time) {
         let mut wrong = self.of(source);
         wrong.add(Some(mark), now);
         self.0.insert_cow(source.clone(), wrong);
         let oldest = self.0.into_iter().min_by_key(|(_, wrong)| wrong.last);
         let full = self.0.len() > limits::ATTEMPT_SOURCES_MAX;
-        let goes =
-            |(_, wrong): &(_, &Wrong)| full || now.ms_since(wrong.last) > limits::ATTEMPT_MEMORY_MS;
-        if let Some(source) = oldest.filter(goes).map(|(source, _)| source.clone()) {
+        let is_evicted = |(_, wrong): &(_, &Failures)| {
+            full || now.ms_since(wrong.last) > limits::ATTEMPT_MEMORY_MS
+        };
+        if let Some(source) = oldest.filter(is_evicted).map(|(source, _)| source.clone()) {
             self.0.remove_cow(&source);
         }
     }
 
-    /// The right one came from there.
+    /// Clears a source after a successful login.
     pub(crate) fn forget(&mut self, source: &Source) {
         self.0.remove_cow(source);
     }
 
-    /// Writes them for a snapshot; nothing if there are none.
+    /// Writes nothing if there are none.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         for (source, wrong) in &self.0 {
             source.encode(writer);
@@ -92,16 +94,12 @@ impl Delays {
         }
     }
 
-    /// Reads those of a snapshot.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         let mut delays = Self::default();
         while !reader.is_at_end() {
             let source = Source::decode(reader)?;
             let (count, last) = (reader.u32()?, Time(reader.u64()?));
-            delays.0.insert_cow(source, Wrong { count, last, mark: Some(reader.fixed()?) });
+            delays.0.insert_cow(source, Failures { count, last, mark: Some(reader.fixed()?) });
         }
         Ok(delays)
     }
@@ -125,15 +123,15 @@ mod tests {
     #[test]
     fn delays_double_to_a_minute() {
         for (count, delay_ms) in [(3, 1_000), (4, 2_000), (30, 60_000)] {
-            let wrong = Wrong { count, last: Time(5), mark: None };
+            let wrong = Failures { count, last: Time(5), mark: None };
             assert_eq!(wrong.check(Time(5)), Err(Error::LogInDelayed(delay_ms)));
             assert_eq!(wrong.check(Time(5 + delay_ms)), Ok(()));
         }
-        assert_eq!(Wrong { count: 2, last: Time(5), mark: None }.check(Time(5)), Ok(()));
+        assert_eq!(Failures { count: 2, last: Time(5), mark: None }.check(Time(5)), Ok(()));
     }
 
     #[test]
-    fn the_same_again_is_no_new_guess() {
+    fn repeated_wrong_password_does_not_increase_the_delay() {
         let mut delays = Delays::default();
         (0..100).for_each(|at| delays.add(&source(1), [1; 8], Time(at)));
         assert_eq!(delays.of(&source(1)).check(Time(99)), Err(Error::LogInDelayed(903)));
@@ -142,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn so_many_are_kept_and_the_oldest_are_forgotten() {
+    fn table_is_bounded_and_evicts_the_oldest_sources() {
         let mut delays = Delays::default();
         let kept = u32::try_from(limits::ATTEMPT_SOURCES_MAX).unwrap();
         for number in 0..kept + 10 {
@@ -150,7 +148,7 @@ mod tests {
         }
         assert_eq!(delays.0.len(), limits::ATTEMPT_SOURCES_MAX);
         assert_eq!((delays.of(&source(9)).count, delays.of(&source(10)).count), (0, 1));
-        // Whoever comes again long after begins anew, and takes the older ones along.
+        // A much later failure restarts the count, and each call evicts one expired source.
         let later = Time(limits::ATTEMPT_MEMORY_MS * 2);
         delays.add(&source(10), [2; 8], later);
         assert_eq!(delays.of(&source(10)).count, 1);

@@ -1,8 +1,9 @@
-//! Log-ins that changed their own password: they stay, and with them all session objects that are bound to them; all others of the user end.
+//! Logins that changed their own password. Such a login survives with its session objects; the user's other logins end.
 //!
-//! The epoch grows for them, too. Whoever asked gets a ticket of the new epoch with the answer, under the same log-in and secret. What he had
-//! before holds for a moment more: other connections take the new one up meanwhile, and an answer that was lost is asked for again. A
-//! ticket that was stolen from him ends with that moment, for by it there is none of the new epoch.
+//! The user's epoch still increases. The reply carries a ticket of the new epoch with the same login id and secret. The
+//! login's older tickets stay valid for [`limits::KEPT_LOG_IN_MS`], so that its other connections can switch and a lost
+//! reply can be retried. A stolen ticket expires with that grace period, because renewing it does not yield the new
+//! epoch.
 
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 use casemate_protocol::identity::{LogInId, UserId};
@@ -11,13 +12,13 @@ use immutable_chunkmap::map::MapM;
 use crate::entropy::Time;
 use crate::limits;
 
-/// The last log-in of each user that changed the password, until what it had before ends. Cloning costs nothing.
+/// For each user, the login that last changed the password, and the end of its grace period. Cloning is cheap.
 #[derive(Clone, Default)]
 pub(crate) struct KeptLogIns(MapM<UserId, (LogInId, Time)>);
 
 impl KeptLogIns {
-    /// A user has another password: only the log-in that changed it stays, if it was the user's own. Those that need it no more are forgotten
-    /// here and not by other commands: one that is refused changes nothing.
+    /// Records a password change. `by` is the surviving login, if the user changed their own. Expired records are
+    /// dropped here rather than with every command, so that a rejected command leaves them unchanged.
     pub(crate) fn change(&mut self, user: UserId, by: Option<LogInId>, now: Time) {
         let before = self.0.clone();
         for (id, _) in before.into_iter().filter(|(id, (_, until))| **id == user || *until <= now) {
@@ -28,12 +29,12 @@ impl KeptLogIns {
         }
     }
 
-    /// Whether a log-in holds although it is of an older epoch of its user.
-    pub(crate) fn holds(&self, user: UserId, log_in: LogInId, now: Time) -> bool {
+    /// Whether a login from an older epoch is within its grace period.
+    pub(crate) fn is_in_grace_period(&self, user: UserId, log_in: LogInId, now: Time) -> bool {
         self.0.get(&user).is_some_and(|(kept, until)| *kept == log_in && now < *until)
     }
 
-    /// Writes them for a snapshot; nothing if there are none.
+    /// Writes nothing if there are none.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         for (user, (log_in, until)) in &self.0 {
             writer.fixed(user.as_bytes()).fixed(log_in.as_bytes()).u64(until.0);

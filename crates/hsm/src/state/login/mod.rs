@@ -1,8 +1,11 @@
-//! Log-ins: who is logged in on a connection, by password or by ticket.
+//! Logins, and the check that one is still valid.
 //!
-//! A log-in lasts from a password to a log-out or the end of its last ticket, over any number of
-//! connections and restarts of the module. It is void as soon as the user's epoch grows (password,
-//! role, lock, deletion), but for the one that changed its own password ([`kept`]), or the log-in is revoked.
+//! A login lasts from a password check until logout or the expiry of its last ticket, across any number of connections
+//! and HSM restarts. Invariant: an HSM that has applied a logout, password change or deletion rejects the affected
+//! logins. Every request and every command compares the login with the state. A deleted user is not found. A password
+//! change increases the user's epoch, which only the login that made the change survives ([`kept`]). A logout is
+//! recorded for at least [`limits::REVOCATION_MS`], longer than any ticket issued before it is valid. Locking a user
+//! does not end their logins.
 
 pub(crate) mod delays;
 pub(crate) mod kept;
@@ -17,22 +20,23 @@ use super::State;
 use crate::entropy::Time;
 use crate::limits;
 
-/// By what time a log-in is judged.
+/// The times against which a login is checked.
 #[derive(Clone, Copy)]
-pub(crate) struct Moment {
+pub(crate) struct LoginTime {
     pub(crate) now: Time,
-    /// By this one it ends. At an HSM without a majority it has stood still since the last contact ([`crate::handlers::login::ticket`]).
-    pub(crate) of_log_ins: Time,
+    /// The time for expiry. On an HSM without a majority it is frozen at the last contact
+    /// ([`crate::handlers::login::ticket`]).
+    pub(crate) expiry_clock: Time,
 }
 
-impl Moment {
-    /// The moment at an HSM that is in contact.
+impl LoginTime {
+    /// The times on an HSM that is in contact with the majority.
     pub(crate) const fn in_contact(now: Time) -> Self {
-        Self { now, of_log_ins: now }
+        Self { now, expiry_clock: now }
     }
 }
 
-/// Somebody who is logged in.
+/// An authenticated session of one user.
 pub struct LogIn {
     pub(crate) id: LogInId,
     pub(crate) user: UserId,
@@ -41,16 +45,16 @@ pub struct LogIn {
     pub(crate) client: ClientInstance,
     /// SHA-256 of the client certificate that was used, if one was.
     pub(crate) certificate: Option<[u8; 32]>,
-    /// The secret that the ticket's holder proves.
+    /// The secret whose possession a ticket's holder must prove.
     pub(crate) secret: Secret,
-    /// When the newest ticket ends.
+    /// When the newest ticket expires.
     pub(crate) expires: Time,
-    /// When the password was given; none if it was before all HSMs knew to say so.
+    /// When the password was checked; `None` for a login from below the feature level that records it.
     pub(crate) began: Option<Time>,
 }
 
 impl LogIn {
-    /// Returns what binds session keys to this log-in: its id and its secret.
+    /// Returns the id and secret, which bind session keys to this login.
     pub(crate) fn binding(&self) -> Vec<u8> {
         Writer::new("casemate/log-in/v1")
             .fixed(self.id.as_bytes())
@@ -58,29 +62,30 @@ impl LogIn {
             .finish()
     }
 
-    /// Returns the process that is logged in, as it names itself.
+    /// Returns the id that the client process chose for itself.
     #[must_use]
     pub const fn client(&self) -> ClientInstance {
         self.client
     }
 
-    /// Returns the role.
+    /// Returns the user's role.
     #[must_use]
     pub const fn role(&self) -> Role {
         self.role
     }
 
-    /// Checks that the log-in still holds in `state`.
+    /// Checks that the login is still valid in `state`.
     ///
     /// # Errors
-    /// [`Error::TicketInvalid`] if it ended, was revoked, or its user changed.
-    pub(crate) fn check(&self, state: &State, moment: Moment) -> Result<(), Error> {
-        let Moment { now, of_log_ins } = moment;
+    /// [`Error::TicketInvalid`] if it has expired or was revoked, or its user changed.
+    pub(crate) fn check(&self, state: &State, moment: LoginTime) -> Result<(), Error> {
+        let LoginTime { now, expiry_clock } = moment;
         let user = state.users.get(self.user).ok_or(Error::TicketInvalid)?;
-        let holds = (user.epoch == self.epoch || state.kept_log_ins.holds(self.user, self.id, now))
+        let valid = (user.epoch == self.epoch
+            || state.kept_log_ins.is_in_grace_period(self.user, self.id, now))
             && user.role == self.role
-            && of_log_ins < self.expires.after_ms(limits::CLOCK_TOLERANCE_MS)
+            && expiry_clock < self.expires.after_ms(limits::CLOCK_TOLERANCE_MS)
             && !state.is_revoked(self.id);
-        if holds { Ok(()) } else { Err(Error::TicketInvalid) }
+        if valid { Ok(()) } else { Err(Error::TicketInvalid) }
     }
 }

@@ -1,4 +1,4 @@
-//! Where a password comes from.
+//! The origin of a login attempt.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -9,7 +9,7 @@ use casemate_protocol::identity::UserName;
 
 use crate::state::users::{read_name, read_role};
 
-/// Whose wrong passwords are counted together: those for one name, also if no user has it, from one place.
+/// The unit for which failed logins are counted: one user name, whether or not it exists, from one origin.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Source {
     pub(crate) user: UserName,
@@ -18,23 +18,18 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// Writes it into a command or a snapshot.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         writer.bytes(self.user.as_str().as_bytes()).u32(self.role.number());
         self.prefix.encode(writer);
     }
 
-    /// Reads what [`Source::encode`] wrote.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         let (user, role) = (read_name(reader)?, read_role(reader)?);
         Ok(Self { user, role, prefix: Prefix::decode(reader)? })
     }
 }
 
-/// A client certificate, or an address prefix: IPv4 whole, IPv6 its first 64 bits.
+/// A client certificate, an IPv4 address, or an IPv6 /64 prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Prefix {
     Certificate([u8; 32]),
@@ -54,7 +49,6 @@ impl Prefix {
         }
     }
 
-    /// Writes it into a command.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         match self {
             Self::Certificate(sha256) => writer.u8(1).fixed(sha256),
@@ -63,10 +57,6 @@ impl Prefix {
         };
     }
 
-    /// Reads what [`Prefix::encode`] wrote.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         match reader.u8()? {
             1 => reader.fixed().map(Self::Certificate),

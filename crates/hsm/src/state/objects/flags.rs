@@ -1,8 +1,8 @@
-//! The flags of an object, as one word.
+//! An object's boolean attributes, as a bit set.
 
 use casemate_protocol::AttributeType;
 
-/// The flag attributes, in the order of their bits. The order is for ever: it is in every sealed header.
+/// The flag attributes in bit order. Never reorder them: every sealed header depends on the order.
 const ORDER: [AttributeType; 27] = [
     AttributeType::Token,
     AttributeType::Private,
@@ -33,7 +33,6 @@ const ORDER: [AttributeType; 27] = [
     AttributeType::WithoutMajority,
 ];
 
-/// A set of flags that are true.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Flags(u32);
 
@@ -44,27 +43,23 @@ fn bit(attribute: AttributeType) -> u32 {
 }
 
 impl Flags {
-    /// Reads the word.
     pub(crate) const fn from_word(word: u32) -> Self {
         Self(word)
     }
 
-    /// Returns the word.
     pub(crate) const fn word(self) -> u32 {
         self.0
     }
 
-    /// Whether a flag is true.
     pub(crate) fn has(self, attribute: AttributeType) -> bool {
         self.0 & bit(attribute) != 0
     }
 
-    /// Whether an admin trusts the key, or did once: what others wrapped under it then is not for its owner to see.
-    pub(crate) fn are_trusted_ever(self) -> bool {
+    /// A key that was ever trusted may have wrapped other users' keys, which its owner must not be able to read.
+    pub(crate) fn is_or_was_trusted(self) -> bool {
         self.has(AttributeType::Trusted) || self.has(AttributeType::WasTrusted)
     }
 
-    /// Sets a flag.
     pub(crate) fn set(&mut self, attribute: AttributeType, value: bool) {
         if value {
             self.0 |= bit(attribute);
@@ -73,7 +68,6 @@ impl Flags {
         }
     }
 
-    /// All flag attributes.
     pub(crate) fn all() -> impl Iterator<Item = AttributeType> {
         ORDER.into_iter()
     }

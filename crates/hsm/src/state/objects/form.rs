@@ -1,16 +1,15 @@
-//! The two forms of a header: the fields are the same, the numbers and lengths among them are not.
+//! The two encodings of a header. They have the same fields, and differ in the width of integers and lengths.
 //!
-//! In the short one they take as few bytes as they need, for there may be a million headers. The long one is that of the first version
-//! ([`super::first_form`]).
+//! The short form uses variable-length integers, because there may be a million headers. The long form is that of the
+//! first release ([`super::legacy_form`]).
 
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 
 const LONG_DOMAIN: &str = "casemate/object/v1";
 
-/// What a short header begins with. A long one begins with the length of its domain, and so with a zero.
+/// The first byte of a short header. A long one starts with the length of its domain, and so with a zero.
 const SHORT: u8 = 2;
 
-/// How a header is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
     Long,
@@ -18,7 +17,6 @@ pub(crate) enum Form {
 }
 
 impl Form {
-    /// Begins to write a header.
     pub(crate) fn begin(self) -> Writer {
         match self {
             Self::Long => Writer::new(LONG_DOMAIN),
@@ -51,10 +49,7 @@ impl Form {
         };
     }
 
-    /// Begins to read a header.
-    ///
-    /// # Errors
-    /// [`CanonicalError`] if it is none.
+    /// Detects a header's form, and returns a reader for its fields.
     pub(crate) fn of(header: &[u8]) -> Result<(Self, Reader<'_>), CanonicalError> {
         match header {
             [SHORT, fields @ ..] => Ok((Self::Short, Reader::behind(fields))),

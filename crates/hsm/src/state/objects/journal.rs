@@ -10,7 +10,7 @@ use immutable_chunkmap::set::SetM;
 
 use crate::limits;
 
-/// Cloning costs nothing.
+/// Cloning is cheap.
 #[derive(Clone, Default)]
 pub(crate) struct Journal {
     /// The entry that is being applied; none while a snapshot or backup is loaded.

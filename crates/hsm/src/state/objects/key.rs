@@ -1,4 +1,4 @@
-//! Open keys: what the cryptographic library works with, made from material and header; and their bounded cache.
+//! Unsealed ("open") keys in the cryptographic library's types, and their bounded cache.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -16,7 +16,7 @@ use crate::limits;
 /// The DER that precedes an Ed25519 key in its SubjectPublicKeyInfo (RFC 8410 §4).
 pub(crate) const ED25519_SPKI_PREFIX: &[u8] = b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x70\x03\x21\x00";
 
-/// A key that can be used.
+/// An unsealed key, ready for use.
 pub(crate) enum OpenKey {
     Aes(Box<aes::Key>),
     Secret(Secret),
@@ -32,11 +32,11 @@ pub(crate) enum OpenKey {
     MlDsaPublic(ml_dsa::PublicKey),
     MlKem(ml_kem::PrivateKey),
     MlKemPublic(ml_kem::PublicKey),
-    /// An object without a key: data, a certificate.
+    /// A data object or certificate.
     None,
 }
 
-/// Returns the curve of the library for an EC key.
+/// Maps `CKA_EC_PARAMS` to the library's curve.
 pub(crate) fn ec_curve(header: &Header) -> Result<ec::Curve, Error> {
     let missing = Error::TemplateIncomplete(AttributeType::EcParams.number());
     let params = header.value(AttributeType::EcParams).ok_or(missing)?;
@@ -74,7 +74,7 @@ fn fixed_32(bytes: &[u8]) -> Result<&[u8; 32], Error> {
     bytes.try_into().map_err(|_error: std::array::TryFromSliceError| Error::KeySizeRange)
 }
 
-/// Maps what the library says of key material that somebody brought.
+/// Maps a library error about key material to a protocol error.
 pub(crate) fn key_error(error: casemate_crypto::Error) -> Error {
     match error {
         casemate_crypto::Error::KeyLength => Error::KeySizeRange,
@@ -93,11 +93,11 @@ pub(crate) fn key_error(error: casemate_crypto::Error) -> Error {
 }
 
 impl OpenKey {
-    /// Makes the key of an object from its material. The form of the material per key type: raw bytes of secrets, of
-    /// Ed25519 seeds and X25519 keys; one prime or PKCS#8 of RSA; PKCS#8 of EC; seed or expanded key of ML-DSA and ML-KEM.
+    /// Builds a key from its header and material. The material is the raw bytes of a secret key, Ed25519 seed or X25519
+    /// key; one prime or PKCS#8 for RSA; PKCS#8 for EC; and the seed or expanded key for ML-DSA and ML-KEM.
     ///
     /// # Errors
-    /// [`Error::KeyWeak`] and others if header and material do not make a key.
+    /// [`Error::KeyWeak`] and others if they do not form a valid key.
     pub(crate) fn new(header: &Header, material: &[u8]) -> Result<Self, Error> {
         let Some(key_type) = header.key_type else { return Ok(Self::None) };
         match header.class {
@@ -209,7 +209,7 @@ impl OpenKey {
     }
 }
 
-/// Computes the `CKA_PUBLIC_KEY_INFO` of keys whose header has all that is in it: RSA keys, and public ones.
+/// Computes `CKA_PUBLIC_KEY_INFO` where the header suffices: for public keys and RSA private keys.
 pub(crate) fn public_key_info(header: &Header) -> Option<Vec<u8>> {
     let key_type = header.key_type?;
     if header.class != ObjectClass::PublicKey && key_type != KeyType::Rsa {
@@ -230,8 +230,8 @@ pub(crate) fn public_key_info(header: &Header) -> Option<Vec<u8>> {
     }
 }
 
-/// The open keys of this HSM: token keys in the order in which they were opened, and session objects by their id.
-/// The locks are taken when a key is opened, and for session objects when one is used; never for a token key that is open.
+/// This HSM's cache of unsealed keys: token keys with second-chance eviction, and session objects by id. Using a cached
+/// token key takes no lock. Unsealing a key or using a session object does.
 #[derive(Default)]
 pub(crate) struct OpenKeys {
     token: Mutex<VecDeque<Weak<Object>>>,
@@ -246,7 +246,7 @@ struct Sessions {
 }
 
 impl OpenKeys {
-    /// Remembers that a token key was opened, and closes old ones that are not used.
+    /// Records that a token key was unsealed, and evicts the oldest unused keys beyond the capacity.
     pub(crate) fn opened(&self, object: &Arc<Object>, key: &OpenKey) {
         let (order, capacity) = if matches!(key, OpenKey::Aes(_)) {
             (&self.aes_token, limits::OPEN_AES_KEYS_MAX)
@@ -271,13 +271,13 @@ impl OpenKeys {
         &self.session[usize::from(first & 15)]
     }
 
-    /// Returns a session object that was opened before: only for the very same bytes, all of them.
+    /// Returns a cached session object, but only if the whole sealed blob is identical.
     pub(crate) fn session(&self, id: ObjectId, bytes: &[u8]) -> Option<Arc<Object>> {
         let sessions = self.shard(id).lock().unwrap_or_else(PoisonError::into_inner);
         sessions.objects.get(&id).filter(|object| object.bytes() == bytes).map(Arc::clone)
     }
 
-    /// Keeps a session object that was opened.
+    /// Caches an unsealed session object.
     pub(crate) fn keep_session(&self, id: ObjectId, object: Arc<Object>) {
         let mut sessions = self.shard(id).lock().unwrap_or_else(PoisonError::into_inner);
         if sessions.objects.insert(id, object).is_none() {

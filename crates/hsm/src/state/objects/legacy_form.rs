@@ -1,7 +1,7 @@
-//! How the first version wrote an object down: with longer numbers, and with what follows from the rest.
+//! The first release's object encoding, with fixed-width integers and redundant attributes.
 //!
-//! HSMs of that version must read what others make, until the cluster's feature level is raised ([`crate::state::features::Feature::ShortObjects`]). What lies in this form
-//! is read for ever; a change of its attributes writes the header anew.
+//! It is written until the feature level enables [`crate::state::features::Feature::ShortObjects`], because HSMs of
+//! that release must read every object. It stays readable permanently. Changing an attribute re-encodes the header.
 
 use casemate_crypto::{Secret, rsa};
 use casemate_protocol::identity::ObjectNumber;
@@ -11,10 +11,7 @@ use super::form::Form;
 use super::key::key_error;
 use super::material::Draft;
 
-/// Writes a draft: header and material.
-///
-/// # Errors
-/// [`Error::KeyWeak`] if header and material do not make a key.
+/// Returns a draft's encoded header and material.
 pub(crate) fn write(draft: &Draft) -> Result<(Vec<u8>, Secret), Error> {
     let mut header = draft.header.clone();
     if matches!(header.key_type, Some(KeyType::Rsa | KeyType::Ec))

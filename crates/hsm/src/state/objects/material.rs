@@ -1,7 +1,7 @@
-//! From a template to a new object: the header, the key material, and what follows from both.
+//! Builds a new object's key material, and the attributes derived from it.
 #![expect(
     clippy::wildcard_enum_match_arm,
-    reason = "what this family does not have is passed on or refused alike, new ones too"
+    reason = "variants of other families, including future ones, are all handled alike"
 )]
 
 use casemate_crypto::{Hash, Secret, aes, des3, digest, ec, ed25519, ml_dsa, ml_kem, rsa, x25519};
@@ -18,7 +18,7 @@ pub(crate) struct Draft {
     pub(crate) material: Secret,
 }
 
-/// Reads a number of a header.
+/// Reads a numeric attribute that must be present.
 pub(crate) fn read_number(header: &Header, attribute: AttributeType) -> Result<u64, Error> {
     let value =
         header.value(attribute).ok_or_else(|| Error::TemplateIncomplete(attribute.number()))?;
@@ -28,7 +28,7 @@ pub(crate) fn read_number(header: &Header, attribute: AttributeType) -> Result<u
         .map_err(|_error| Error::AttributeValueInvalid(attribute.number()))
 }
 
-/// Takes a point out of its DER OCTET STRING; a point without one is taken as it is (PKCS#11 2.40 left it open).
+/// Strips a point's DER OCTET STRING. A bare point is accepted too, because PKCS#11 2.40 was ambiguous.
 pub(crate) fn point_of(bytes: &[u8]) -> &[u8] {
     match bytes {
         [0x04, length, point @ ..] if usize::from(*length) == point.len() && *length < 0x80 => {
@@ -48,7 +48,7 @@ pub(crate) fn ec_public_key(
         .or_else(|_error| ec::PublicKey::from_point(curve, point_of(bytes)))
 }
 
-/// Puts a point into a DER OCTET STRING.
+/// Wraps a point in a DER OCTET STRING.
 pub(crate) fn octet_string(point: &[u8]) -> Vec<u8> {
     let length = u8::try_from(point.len()).unwrap_or(u8::MAX);
     let front: &[u8] = if length < 0x80 { &[0x04, length] } else { &[0x04, 0x81, length] };
@@ -56,10 +56,10 @@ pub(crate) fn octet_string(point: &[u8]) -> Vec<u8> {
 }
 
 impl Draft {
-    /// Makes a secret key.
+    /// Builds a secret key.
     ///
     /// # Errors
-    /// [`Error::KeySizeRange`], or [`Error::TemplateInconsistent`] if `CKA_VALUE_LEN` says otherwise.
+    /// [`Error::KeySizeRange`], or [`Error::TemplateInconsistent`] if `CKA_VALUE_LEN` does not match.
     pub(crate) fn secret(
         mut header: Header,
         template: &Template,
@@ -90,10 +90,7 @@ impl Draft {
         Ok(Self { header, material: value })
     }
 
-    /// Makes an object from the values that a caller brings.
-    ///
-    /// # Errors
-    /// The fault, with its attribute.
+    /// Builds an object from the values in a `C_CreateObject` template.
     pub(crate) fn created(mut header: Header, template: &Template) -> Result<Self, Error> {
         match header.class {
             ObjectClass::SecretKey => {
@@ -106,7 +103,7 @@ impl Draft {
                 Self::pair_half(header, material)
             }
             ObjectClass::PublicKey => {
-                normalise_public(&mut header)?;
+                normalize_public(&mut header)?;
                 Self::pair_half(header, Secret::from_slice(&[]))
             }
             ObjectClass::Certificate => certificate(header, template),
@@ -114,18 +111,16 @@ impl Draft {
         }
     }
 
-    /// Makes one half of a pair: checks it and completes its header.
-    ///
-    /// # Errors
-    /// As [`OpenKey::new`].
+    /// Builds a public or private key: validates it and completes its header.
     pub(crate) fn pair_half(mut header: Header, material: Secret) -> Result<Self, Error> {
         let key = OpenKey::new(&header, material.expose())?;
         complete(&mut header, &key)?;
         Ok(Self { header, material })
     }
 
-    /// Computes what follows from flags and origin, the last step before sealing.
-    pub(crate) fn seal_flags(&mut self, base: Option<&Header>, made_by: Mechanism) {
+    /// Sets `CKA_ALWAYS_SENSITIVE`, `CKA_NEVER_EXTRACTABLE`, `CKA_LOCAL` and `CKA_KEY_GEN_MECHANISM`: the last step
+    /// before sealing.
+    pub(crate) fn set_computed_attributes(&mut self, base: Option<&Header>, made_by: Mechanism) {
         let header = &mut self.header;
         let flags = &mut header.flags;
         let inherited = |flag| base.is_none_or(|base| base.flags.has(flag));
@@ -237,9 +232,9 @@ pub(crate) fn check_curve(header: &Header, key_type: KeyType) -> Result<Curve, E
     }
 }
 
-/// Writes a public key's values in one form: points as DER OCTET STRING, uncompressed where they are points of a
-/// Weierstrass curve; numbers without leading zeros.
-fn normalise_public(header: &mut Header) -> Result<(), Error> {
+/// Canonicalizes a public key: points in a DER OCTET STRING, uncompressed on Weierstrass curves, and integers without
+/// leading zeros.
+fn normalize_public(header: &mut Header) -> Result<(), Error> {
     let key_type = header
         .key_type
         .ok_or_else(|| Error::TemplateIncomplete(AttributeType::KeyType.number()))?;
@@ -273,7 +268,7 @@ fn drop_leading_zeros(header: &mut Header) {
 
 fn certificate(mut header: Header, template: &Template) -> Result<Draft, Error> {
     let kind = template.number(AttributeType::CertificateType)?;
-    // CKC_X_509 is the one kind there is.
+    // Only CKC_X_509 is supported.
     match kind {
         None => return Err(Error::TemplateIncomplete(AttributeType::CertificateType.number())),
         Some(0) => {}
@@ -290,12 +285,12 @@ fn certificate(mut header: Header, template: &Template) -> Result<Draft, Error> 
     Ok(Draft { header, material: Secret::from_slice(&[]) })
 }
 
-/// Completes the header of a pair's half by what its key says.
+/// Fills in the attributes that derive from a public or private key.
 fn complete(header: &mut Header, key: &OpenKey) -> Result<(), Error> {
     let bits =
         |bytes: usize| u64::try_from(bytes).map(|bytes| bytes.saturating_mul(8)).unwrap_or(0);
     if matches!(key, OpenKey::Rsa(_) | OpenKey::RsaPublic(_) | OpenKey::EcPublic(_)) {
-        // It follows from the rest (`public_key_info`).
+        // Not stored, because `public_key_info` computes it.
         header.attributes.retain(|(attribute, _)| *attribute != AttributeType::PublicKeyInfo);
     }
     match key {
@@ -342,7 +337,7 @@ fn complete(header: &mut Header, key: &OpenKey) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns a secret attribute's value from the open key: asked only for keys that may show it.
+/// Returns a secret attribute's value. The caller must have checked that the key may reveal it.
 pub(crate) fn secret_value(key: &OpenKey, attribute: AttributeType) -> Option<Secret> {
     #[expect(
         clippy::wildcard_enum_match_arm,
@@ -382,10 +377,7 @@ pub(crate) fn secret_value(key: &OpenKey, attribute: AttributeType) -> Option<Se
     }
 }
 
-/// Makes a key pair: the halves' material, with the public values put into both headers.
-///
-/// # Errors
-/// The fault, with its attribute.
+/// Generates a key pair, and puts the public values into both headers.
 pub(crate) fn generate_pair(
     mut public: Header,
     mut private: Header,

@@ -1,11 +1,11 @@
-//! One object in memory: its header, and for a key its sealed material.
+//! An object in memory: its header and, for a secret or private key, its sealed material.
 //!
-//! The header holds every attribute that may be seen and all that a rule reads; for a key it is the authentic part of
-//! the seal, so that neither can be changed without the other. An idle key stays sealed; what was opened is kept
-//! in a slot that can be emptied without a lock.
+//! The header holds every non-secret attribute and everything that access rules read. For a sealed key it is the seal's
+//! authenticated data, so header and material cannot be changed separately. An idle key stays sealed. An unsealed key
+//! is cached in a slot that can be cleared without a lock.
 #![expect(
     clippy::wildcard_enum_match_arm,
-    reason = "what this family does not have is passed on or refused alike, new ones too"
+    reason = "variants of other families, including future ones, are all handled alike"
 )]
 
 use std::ops::Range;
@@ -35,16 +35,14 @@ const RESTRICTIONS: [AttributeType; 5] = [
     AttributeType::UseQuorum,
 ];
 
-/// Where an object came from.
+/// How an object was created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// Made in a module.
+    /// Generated inside an HSM.
     Generated = 1,
-    /// Its value came from outside in the clear.
+    /// Imported in plaintext.
     Created = 2,
-    /// It came in wrapped.
     Unwrapped = 3,
-    /// Derived from another key.
     Derived = 4,
 }
 
@@ -56,7 +54,7 @@ impl Origin {
     }
 }
 
-/// What the header of an object says.
+/// An object's non-secret data.
 #[derive(Clone)]
 pub(crate) struct Header {
     pub(crate) id: ObjectId,
@@ -67,16 +65,15 @@ pub(crate) struct Header {
     pub(crate) size: u64,
     pub(crate) owner: UserId,
     pub(crate) shared_with: Vec<UserId>,
-    /// The log-in that a session object belongs to; none for a token object.
+    /// The login that a session object belongs to; `None` for a token object.
     pub(crate) log_in: Option<LogInId>,
     pub(crate) origin: Origin,
     pub(crate) flags: Flags,
-    /// All attributes that are no flags and no secrets, in order of numbers, in wire form.
+    /// All attributes except flags and secrets, sorted by type, in wire encoding.
     pub(crate) attributes: Vec<(AttributeType, Vec<u8>)>,
 }
 
 impl Header {
-    /// Writes the header.
     pub(crate) fn encode(&self, form: Form) -> Vec<u8> {
         let mut writer = form.begin();
         writer.fixed(self.id.as_bytes());
@@ -100,10 +97,6 @@ impl Header {
         writer.finish()
     }
 
-    /// Reads a header.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, CanonicalError> {
         let (form, mut reader) = Form::of(bytes)?;
         let id = ObjectId::from_bytes(reader.fixed()?);
@@ -146,13 +139,13 @@ impl Header {
         })
     }
 
-    /// Returns the value of an attribute that is no flag and no secret.
+    /// Returns the value of a stored attribute. Flags and secrets are not among those.
     pub(crate) fn value(&self, attribute: AttributeType) -> Option<&[u8]> {
         let found = self.attributes.iter().find(|(known, _)| *known == attribute);
         found.map(|(_, value)| value.as_slice())
     }
 
-    /// Puts an attribute in its place.
+    /// Inserts or replaces an attribute, keeping the list sorted.
     pub(crate) fn set(&mut self, attribute: AttributeType, value: Vec<u8>) {
         match self.attributes.binary_search_by_key(&attribute, |(known, _)| *known) {
             Ok(at) => {
@@ -164,7 +157,7 @@ impl Header {
         }
     }
 
-    /// Returns what may be seen of an attribute in wire form: flags, computed ones and stored ones.
+    /// Returns a non-secret attribute in wire encoding, whether it is a flag, computed or stored.
     pub(crate) fn visible(
         &self,
         number: ObjectNumber,
@@ -190,12 +183,12 @@ impl Header {
         }
     }
 
-    /// Returns what follows from other attributes, and so is not stored.
+    /// Returns an attribute that is derived from others rather than stored.
     fn computed(&self, attribute: AttributeType) -> Option<Vec<u8>> {
         (attribute == AttributeType::PublicKeyInfo).then(|| public_key_info(self)).flatten()
     }
 
-    /// Returns everything that may be seen.
+    /// Returns all non-secret attributes.
     pub(crate) fn all_visible(&self, number: ObjectNumber) -> Template {
         let rows = casemate_protocol::attributes::ATTRIBUTES.iter();
         let seen = rows.filter_map(|row| {
@@ -205,7 +198,7 @@ impl Header {
     }
 }
 
-/// Attributes that PKCS#11 gives an empty value when nobody set one.
+/// The default of the attributes that PKCS#11 defines even when they were never set.
 #[expect(clippy::wildcard_enum_match_arm, reason = "all others do not exist until they are set")]
 fn empty_default(attribute: AttributeType) -> Option<Vec<u8>> {
     match attribute {
@@ -223,26 +216,25 @@ fn empty_default(attribute: AttributeType) -> Option<Vec<u8>> {
     }
 }
 
-/// Token objects are known by their number, session objects by their random id.
+/// `CKA_UNIQUE_ID`: a token object's number, or a session object's random id.
 fn unique_id(number: ObjectNumber, id: ObjectId) -> String {
     if number.0 == 0 { id.to_string() } else { format!("0x{:016x}", number.0) }
 }
 
-/// One object.
 pub(crate) struct Object {
     number: ObjectNumber,
-    /// A sealed thing whose fields are the header, or the header alone for an object without secrets.
+    /// A sealed blob whose fields are the header, or the bare header for an object without secrets.
     bytes: Box<[u8]>,
-    /// Where the header stands: never at the beginning of a sealed thing.
+    /// The header's position in `bytes`. It starts at 0 only if the object is not sealed.
     header: Range<u32>,
-    // What each use reads, so that it need not read the header.
+    // This and the following fields are cached from the header, so that using a key does not decode it.
     class: ObjectClass,
     key_type: Option<KeyType>,
     flags: Flags,
     owner: UserId,
     log_in: Option<LogInId>,
     shared: bool,
-    /// Whether it has dates, a list of mechanisms or a quorum, which each use must read.
+    /// Whether the key has validity dates, allowed mechanisms or a quorum, which every use must check.
     restricted: bool,
     open: ArcSwapOption<OpenKey>,
     used: AtomicBool,
@@ -250,10 +242,8 @@ pub(crate) struct Object {
 }
 
 impl Object {
-    /// Reads an object from its bytes, without opening the seal: the bytes come from a command, a snapshot, or a seal that was opened.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
+    /// Decodes an object without unsealing it. The bytes must already be authenticated: they come from a command, a
+    /// snapshot, or a blob that was unsealed.
     pub(crate) fn new(
         number: ObjectNumber,
         sealed: bool,
@@ -286,67 +276,55 @@ impl Object {
         self.number
     }
 
-    /// Returns the class.
     pub(crate) const fn class(&self) -> ObjectClass {
         self.class
     }
 
-    /// Returns the key type.
     pub(crate) const fn key_type(&self) -> Option<KeyType> {
         self.key_type
     }
 
-    /// Returns the owner.
     pub(crate) const fn owner(&self) -> UserId {
         self.owner
     }
 
-    /// Returns the log-in that a session object belongs to.
     pub(crate) const fn log_in(&self) -> Option<LogInId> {
         self.log_in
     }
 
-    /// Whether a flag is true.
     pub(crate) fn has(&self, flag: AttributeType) -> bool {
         self.flags.has(flag)
     }
 
-    /// Whether each use must read dates, a list of mechanisms or a quorum.
     pub(crate) const fn is_restricted(&self) -> bool {
         self.restricted
     }
 
-    /// Returns the bytes: what a session object's holder keeps.
+    /// Returns the stored encoding, which for a session object is the blob that the client holds.
     pub(crate) const fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Whether the bytes are a sealed thing.
     pub(crate) const fn is_sealed(&self) -> bool {
         self.header.start != 0
     }
 
-    /// Reads the header.
-    #[expect(
-        clippy::expect_used,
-        reason = "it was read when the object was made, and the bytes do not change"
-    )]
+    #[expect(clippy::expect_used, reason = "the constructor decoded the same immutable bytes")]
     pub(crate) fn header(&self) -> Header {
         Header::decode(self.header_bytes()).expect("a header that was read before")
     }
 
-    /// Returns the bytes of the header.
     pub(crate) fn header_bytes(&self) -> &[u8] {
         let at = |place: u32| usize::try_from(place).unwrap_or(usize::MAX);
         self.bytes.get(at(self.header.start)..at(self.header.end)).unwrap_or_default()
     }
 
-    /// Whether `user` owns it or has been given a share in its use.
+    /// Whether `user` owns the object or it is shared with them.
     pub(crate) fn is_for(&self, user: UserId) -> bool {
         self.owner == user || (self.shared && self.header().shared_with.contains(&user))
     }
 
-    /// Returns the open key, if it is open.
+    /// Returns the cached unsealed key, and marks it as recently used.
     pub(crate) fn opened(&self) -> Option<Arc<OpenKey>> {
         let open = self.open.load();
         let key = open.as_ref()?;
@@ -356,17 +334,17 @@ impl Object {
         Some(Arc::clone(key))
     }
 
-    /// Returns the AES-GCM encryptions on this HSM that are not entered yet.
+    /// Returns this HSM's uncommitted AES-GCM invocations.
     pub(crate) const fn gcm_count(&self) -> &GcmCount {
         &self.gcm_count
     }
 
-    /// Keeps the open key.
+    /// Caches the unsealed key.
     pub(crate) fn keep_open(&self, key: Arc<OpenKey>) {
         self.open.store(Some(key));
     }
 
-    /// Forgets the open key, unless it was used since the last time: returns whether it did.
+    /// Evicts the unsealed key unless it was used since the last call. Returns whether it was evicted.
     pub(crate) fn close_unless_used(&self) -> bool {
         if self.used.swap(false, Ordering::Relaxed) {
             return false;
@@ -375,7 +353,6 @@ impl Object {
         true
     }
 
-    /// Writes the object for a snapshot.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         writer
             .u64(self.number.0)
@@ -383,10 +360,6 @@ impl Object {
             .bytes(&self.bytes);
     }
 
-    /// Reads an object of a snapshot.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         let number = ObjectNumber(reader.u64()?);
         let sealed = match reader.u8()? {
@@ -407,9 +380,9 @@ pub(crate) fn flags_of(class: ObjectClass) -> impl Iterator<Item = AttributeType
 mod tests {
     use super::*;
 
-    /// With the counts of its `Arc` it fills a piece of the allocator to the last byte: one more costs 16 for each key.
+    /// With its `Arc` counters an object exactly fills an allocator size class: one more byte would cost 16 per key.
     #[test]
-    fn an_idle_key_takes_as_little_as_it_can() {
+    fn idle_key_fits_its_allocator_size_class() {
         assert_eq!(size_of::<Object>() + 2 * size_of::<usize>(), 120);
     }
 }

@@ -1,12 +1,11 @@
-//! What may be said of an attribute, and when: at creation by function, and afterwards by change.
+//! Which attributes a template may set when an object is created, and which may change afterwards.
 //!
-//! The facts (form, classes, kind of change) are rows of `protocol::attributes`; here is what follows from
-//! them. [`check_transition`] compares two headers, so that it needs no memory of how one became the other: the
-//! handler asks it before a change is proposed, and `apply` asks it again.
+//! The rules derive from the rows of `protocol::attributes` (form, classes, permitted change). [`check_transition`]
+//! compares two headers and needs no history, so the handler calls it before a proposal and `apply` calls it again.
 //!
-//! Defaults where a template is silent: PKCS#11's, and where that leaves it to the token: keys are sensitive and not
-//! extractable; encrypt, decrypt, sign, verify, encapsulate and decapsulate are on, and derive for HKDF keys; wrap, unwrap and
-//! derive are off, for a key that both wraps and decrypts gives other keys away.
+//! Defaults follow PKCS#11. Where it leaves them to the token, keys are sensitive and not extractable. Encrypt,
+//! decrypt, sign, verify, encapsulate and decapsulate are on, as is derive for HKDF and X25519 keys. Wrap, unwrap and
+//! derive are otherwise off, because a key that both wraps and decrypts reveals other keys.
 
 use casemate_protocol::attributes::{Change, ValueForm};
 use casemate_protocol::{Attribute, AttributeType, Error, KeyType, ObjectClass, Template};
@@ -14,7 +13,7 @@ use casemate_protocol::{Attribute, AttributeType, Error, KeyType, ObjectClass, T
 use super::flags::Flags;
 use super::object::{Header, flags_of};
 
-/// How an object comes to be.
+/// The PKCS#11 function that creates an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(test, derive(strum::VariantArray))]
 pub(crate) enum Function {
@@ -30,22 +29,22 @@ pub(crate) enum Function {
     Derive,
 }
 
-/// What a template may say of an attribute.
+/// Who supplies an attribute of a new object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
-    /// It is the caller's to say.
+    /// The caller may set it.
     Given,
-    /// It is material, or follows from it: the caller gives it when he gives the key.
+    /// Key material or a value derived from it, which the caller supplies when importing a key.
     Material,
-    /// The module alone says it.
+    /// Only the HSM sets it.
     Computed,
 }
 
-/// Returns what a template may say of an attribute when an object of `class` comes to be by `function`.
-#[expect(clippy::wildcard_enum_match_arm, reason = "what is not named here is the caller's to say")]
+/// Returns who supplies an attribute when `function` creates an object of `class`.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the caller may set all other attributes")]
 pub(crate) fn rule(attribute: AttributeType, class: ObjectClass, function: Function) -> Rule {
-    let brings_key = function == Function::Create;
-    let material = if brings_key { Rule::Material } else { Rule::Computed };
+    let imports_key = function == Function::Create;
+    let material = if imports_key { Rule::Material } else { Rule::Computed };
     match attribute {
         AttributeType::UniqueId
         | AttributeType::Local
@@ -82,10 +81,11 @@ fn default_flag(flag: AttributeType, class: ObjectClass, key_type: Option<KeyTyp
     }
 }
 
-/// Reads the flags of a new object.
+/// Reads a new object's flags from its template.
 ///
 /// # Errors
-/// [`Error::AttributeReadOnly`] for a flag that the module alone sets, [`Error::TemplateInconsistent`] for one that the class does not have.
+/// [`Error::AttributeReadOnly`] for a flag that the caller may not set, [`Error::TemplateInconsistent`] for one that
+/// the class does not have.
 pub(crate) fn new_flags(
     template: &Template,
     class: ObjectClass,
@@ -106,7 +106,7 @@ pub(crate) fn new_flags(
             return Err(Error::AttributeReadOnly(entry.number));
         }
         if !attribute.row().classes.contains(class) {
-            // Programs say "no" of what a class cannot do anyway.
+            // Applications often set a flag to false that the class does not have.
             if value {
                 return Err(Error::TemplateInconsistent(entry.number));
             }
@@ -120,10 +120,11 @@ pub(crate) fn new_flags(
     Ok(flags)
 }
 
-/// Reads the attributes of a new object that are no flags: those of the caller into the header, material apart.
+/// Collects the attributes that a new object's header stores: all in the template except flags and key material.
 ///
 /// # Errors
-/// [`Error::AttributeReadOnly`] for what the module alone says, [`Error::TemplateInconsistent`] for what the class does not have.
+/// [`Error::AttributeReadOnly`] for an attribute that only the HSM sets, [`Error::TemplateInconsistent`] for one that
+/// the class does not have.
 pub(crate) fn new_attributes(
     template: &Template,
     class: ObjectClass,
@@ -133,11 +134,11 @@ pub(crate) fn new_attributes(
     for entry in &template.attributes {
         let attribute = entry.attribute()?;
         let row = attribute.row();
-        let apart = matches!(
+        let stored_elsewhere = matches!(
             attribute,
             AttributeType::Class | AttributeType::KeyType | AttributeType::ValueLen
         ) || row.form == ValueForm::Flag;
-        if apart {
+        if stored_elsewhere {
             continue;
         }
         if !row.classes.contains(class) {
@@ -155,24 +156,24 @@ pub(crate) fn new_attributes(
 
 /// Who changes an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Who {
-    /// Its owner, in place.
+pub(crate) enum Modifier {
+    /// The owner, by `C_SetAttributeValue`.
     Owner,
-    /// Its owner, in a copy.
+    /// The owner, by `C_CopyObject`.
     Copier,
-    /// An admin, who may set what is his alone to say, and nothing else.
+    /// An admin, who may change the admin-only attributes and nothing else.
     Admin,
 }
 
-fn may_change(attribute: AttributeType, from: bool, to: bool, who: Who) -> bool {
-    match (attribute.row().change, who) {
-        (Change::AdminOnly, who) => who == Who::Admin,
-        (_, Who::Admin) | (Change::Never | Change::Computed, _) => false,
+fn may_change(attribute: AttributeType, from: bool, to: bool, modifier: Modifier) -> bool {
+    match (attribute.row().change, modifier) {
+        (Change::AdminOnly, modifier) => modifier == Modifier::Admin,
+        (_, Modifier::Admin) | (Change::Never | Change::Computed, _) => false,
         (Change::Free, _) => true,
         (Change::ToTrue, _) => !from && to,
         (Change::ToFalse, _) => from && !to,
-        (Change::OnCopy | Change::ToTrueOnCopy, who) => who == Who::Copier,
-        (Change::ToFalseOnCopy, who) => who == Who::Copier && from && !to,
+        (Change::OnCopy | Change::ToTrueOnCopy, modifier) => modifier == Modifier::Copier,
+        (Change::ToFalseOnCopy, modifier) => modifier == Modifier::Copier && from && !to,
     }
 }
 
@@ -181,14 +182,19 @@ fn is_application_data(attribute: AttributeType, class: ObjectClass) -> bool {
     attribute == AttributeType::Value && class == ObjectClass::Data
 }
 
-/// Checks that `new` may follow `old`: same object (or a copy of it), and each difference allowed by its row.
+/// Checks that `new` is a valid modification or copy of `old`: each difference must be allowed by its attribute's row.
 ///
 /// # Errors
-/// [`Error::AttributeReadOnly`] names the attribute; [`Error::ActionProhibited`] if the object may not be changed or copied at all.
-pub(crate) fn check_transition(old: &Header, new: &Header, who: Who) -> Result<(), Error> {
-    let gate = match who {
-        Who::Owner | Who::Admin => AttributeType::Modifiable,
-        Who::Copier => AttributeType::Copyable,
+/// [`Error::AttributeReadOnly`] names the attribute; [`Error::ActionProhibited`] if the object is not modifiable or not
+/// copyable.
+pub(crate) fn check_transition(
+    old: &Header,
+    new: &Header,
+    modifier: Modifier,
+) -> Result<(), Error> {
+    let gate = match modifier {
+        Modifier::Owner | Modifier::Admin => AttributeType::Modifiable,
+        Modifier::Copier => AttributeType::Copyable,
     };
     if !old.flags.has(gate) {
         return Err(Error::ActionProhibited);
@@ -205,8 +211,8 @@ pub(crate) fn check_transition(old: &Header, new: &Header, who: Who) -> Result<(
         if flag == AttributeType::WasTrusted && to && ends_trust(old, new) {
             continue;
         }
-        // A copy that is no token object any more needs no "private" of its own kind; all else follows the row.
-        if from != to && !may_change(flag, from, to, who) {
+        // Apart from the HSM's own setting of `WasTrusted` above, every flag follows its row.
+        if from != to && !may_change(flag, from, to, modifier) {
             return Err(Error::AttributeReadOnly(flag.number()));
         }
     }
@@ -214,37 +220,37 @@ pub(crate) fn check_transition(old: &Header, new: &Header, who: Who) -> Result<(
     let attributes = old.attributes.iter().chain(&new.attributes).map(|(attribute, _)| *attribute);
     for attribute in attributes {
         let differs = old.value(attribute) != new.value(attribute);
-        let own_data = who != Who::Admin && is_application_data(attribute, old.class);
-        if differs && !own_data && !may_change(attribute, false, true, who) {
+        let own_data = modifier != Modifier::Admin && is_application_data(attribute, old.class);
+        if differs && !own_data && !may_change(attribute, false, true, modifier) {
             return Err(Error::AttributeReadOnly(attribute.number()));
         }
     }
     Ok(())
 }
 
-/// Whether an admin trusts a secret key no more.
+/// Whether the change clears `CKA_TRUSTED` on a secret key.
 fn ends_trust(old: &Header, new: &Header) -> bool {
     let trusts = |header: &Header| header.flags.has(AttributeType::Trusted);
     old.class == ObjectClass::SecretKey && trusts(old) && !trusts(new)
 }
 
-/// Notes in a key that it was trusted, when it is no longer.
+/// Sets `WasTrusted` if the change clears `CKA_TRUSTED`.
 pub(crate) fn note_former_trust(old: &Header, new: &mut Header) {
     if ends_trust(old, new) {
         new.flags.set(AttributeType::WasTrusted, true);
     }
 }
 
-/// Whether a change would make its key forget that it was trusted.
+/// Whether the change clears `CKA_TRUSTED` without setting `WasTrusted`.
 pub(crate) fn forgets_trust(old: &Header, new: &Header) -> bool {
     ends_trust(old, new) && !new.flags.has(AttributeType::WasTrusted)
 }
 
-/// A secret key that is trusted, or was, wraps and unwraps, but shows nothing of what it wrapped: it neither decrypts nor encrypts (by a counter
-/// that is the same), no key with its value and other rights is derived of it, and it does not leave. A public key shows nothing; who has
-/// its other half is the admin's to know.
+/// A secret key that is or was trusted must not reveal what it wrapped. So it cannot decrypt, encrypt (which in a
+/// counter mode is the same), be the base of a key with the same value and other usage attributes, or be extracted. A
+/// public key reveals nothing; the admin must know who holds its private key.
 fn check_trusted(new: &Header) -> Result<(), Error> {
-    if !new.flags.are_trusted_ever() || new.class != ObjectClass::SecretKey {
+    if !new.flags.is_or_was_trusted() || new.class != ObjectClass::SecretKey {
         return Ok(());
     }
     let barred = [
@@ -261,11 +267,10 @@ fn check_trusted(new: &Header) -> Result<(), Error> {
     }
 }
 
-/// Returns the header with the template's values in it.
+/// Returns the header with the template's values applied. The caller must then call [`check_transition`].
 ///
 /// # Errors
-/// [`Error::AttributeTypeInvalid`] for an attribute that the class does not have; what else is not allowed,
-/// [`check_transition`] says.
+/// [`Error::AttributeTypeInvalid`] for an attribute that the class does not have.
 pub(crate) fn changed(old: &Header, template: &Template) -> Result<Header, Error> {
     template.check()?;
     let mut new = old.clone();
@@ -303,9 +308,9 @@ mod tests {
     use casemate_protocol::attributes::ATTRIBUTES;
     use strum::VariantArray as _;
 
-    /// Walks the whole table: no cell lets a caller say what only the module may say, or bring material in by the back door.
+    /// No cell of the table lets a caller set a computed attribute, or supply key material except by `C_CreateObject`.
     #[test]
-    fn every_cell_of_class_attribute_and_function() {
+    fn templates_cannot_set_computed_attributes_or_inject_material() {
         let mut cells = 0;
         for row in ATTRIBUTES {
             for class in ObjectClass::ALL.into_iter().filter(|class| row.classes.contains(*class)) {
@@ -316,12 +321,12 @@ mod tests {
                         assert_eq!(rule, Rule::Computed, "{} {class:?} {function:?}", row.name);
                     }
                     if row.attribute.is_key_material(class) {
-                        let right = if function == Function::Create {
+                        let correct = if function == Function::Create {
                             Rule::Material
                         } else {
                             Rule::Computed
                         };
-                        assert_eq!(rule, right, "{} {class:?} {function:?}", row.name);
+                        assert_eq!(rule, correct, "{} {class:?} {function:?}", row.name);
                     }
                     cells += 1;
                 }
@@ -331,18 +336,18 @@ mod tests {
     }
 
     #[test]
-    fn rights_are_only_lowered() {
-        for who in [Who::Owner, Who::Copier] {
-            assert!(may_change(AttributeType::Sensitive, false, true, who));
-            assert!(!may_change(AttributeType::Sensitive, true, false, who));
-            assert!(may_change(AttributeType::Extractable, true, false, who));
-            assert!(!may_change(AttributeType::Extractable, false, true, who));
-            assert!(!may_change(AttributeType::WrapWithTrusted, true, false, who));
-            assert!(!may_change(AttributeType::Trusted, false, true, who));
-            assert!(!may_change(AttributeType::NeverExtractable, false, true, who));
+    fn restrictions_cannot_be_lifted() {
+        for modifier in [Modifier::Owner, Modifier::Copier] {
+            assert!(may_change(AttributeType::Sensitive, false, true, modifier));
+            assert!(!may_change(AttributeType::Sensitive, true, false, modifier));
+            assert!(may_change(AttributeType::Extractable, true, false, modifier));
+            assert!(!may_change(AttributeType::Extractable, false, true, modifier));
+            assert!(!may_change(AttributeType::WrapWithTrusted, true, false, modifier));
+            assert!(!may_change(AttributeType::Trusted, false, true, modifier));
+            assert!(!may_change(AttributeType::NeverExtractable, false, true, modifier));
         }
-        assert!(may_change(AttributeType::Trusted, false, true, Who::Admin));
-        assert!(!may_change(AttributeType::Label, false, true, Who::Admin));
-        assert!(!may_change(AttributeType::Token, false, true, Who::Owner));
+        assert!(may_change(AttributeType::Trusted, false, true, Modifier::Admin));
+        assert!(!may_change(AttributeType::Label, false, true, Modifier::Admin));
+        assert!(!may_change(AttributeType::Token, false, true, Modifier::Owner));
     }
 }

@@ -1,10 +1,13 @@
-//! The lowest valid generation of session objects that were changed or destroyed: their older forms are void.
+//! Revocation of session objects: a *floor* is the lowest generation of an object that is still valid.
 //!
-//! A session object lives in the client, sealed; somebody may have kept an older form with more rights, or one of an object that was
-//! destroyed. What is kept here against that ends with the log-in, and is bounded: a log-in has a last moment, that of its longest
-//! ticket ([`crate::limits::REVOCATION_MS`] behind its last change, moved on when a ticket is renewed), and of one log-in only
-//! the newest [`crate::limits::SESSION_FLOORS_MAX`] are kept. If there are too many of all
-//! ([`crate::limits::SESSION_FLOORS_TOTAL_MAX`]), the log-in that has most loses its oldest: who floods pays himself.
+//! A session object is a sealed blob in the client, so someone may have kept a copy from before it was restricted or
+//! destroyed. Invariant: once a floor is raised, older blobs are rejected for the rest of their login, within the
+//! bounds below. Every lookup compares the blob's generation with the floor, and a login's floors outlast its tickets:
+//! they are kept for [`crate::limits::REVOCATION_MS`] after the last raise or ticket renewal.
+//!
+//! Only the newest [`crate::limits::SESSION_FLOORS_MAX`] floors of a login are kept. Beyond
+//! [`crate::limits::SESSION_FLOORS_TOTAL_MAX`] in total, the login with the most loses its oldest, so a flood evicts
+//! its own floors first.
 
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 use casemate_protocol::identity::{Generation, LogInId, ObjectId};
@@ -17,7 +20,7 @@ use crate::limits;
 #[derive(Clone, Copy)]
 struct Floor {
     generation: Generation,
-    /// Its place among all that were raised.
+    /// A sequence number, for evicting the oldest.
     order: u64,
 }
 
@@ -27,7 +30,7 @@ struct LogInFloors {
     until: Time,
 }
 
-/// The floors of all log-ins.
+/// The floors of all logins.
 #[derive(Clone, Default)]
 pub(crate) struct SessionFloors {
     floors: MapM<(LogInId, ObjectId), Floor>,
@@ -38,7 +41,7 @@ pub(crate) struct SessionFloors {
     last_order: u64,
 }
 
-/// Floors that one command may forget: none waits long because a log-in ended that had many.
+/// The floors that one command may expire, so that the end of a login with many does not stall `apply`.
 const FORGOTTEN_AT_ONCE: usize = 64;
 
 impl SessionFloors {
@@ -49,7 +52,7 @@ impl SessionFloors {
             .map_or_else(Generation::default, |floor| floor.generation)
     }
 
-    /// Raises it. `until` is the last moment of any ticket of the log-in.
+    /// Raises an object's floor. No ticket of the login is valid after `until`.
     pub(crate) fn raise(
         &mut self,
         (log_in, object): (LogInId, ObjectId),
@@ -103,12 +106,11 @@ impl SessionFloors {
         }
     }
 
-    /// Whether there are any of a log-in.
     pub(crate) fn has(&self, log_in: LogInId) -> bool {
         self.log_ins.get(&log_in).is_some()
     }
 
-    /// Moves the end of a log-in on, if there are floors of it.
+    /// Extends the retention of a login's floors, if it has any.
     pub(crate) fn keep_until(&mut self, log_in: LogInId, until: Time) {
         let Some(kept) = self.log_ins.get(&log_in).copied() else { return };
         if until > kept.until {
@@ -116,7 +118,7 @@ impl SessionFloors {
         }
     }
 
-    /// A log-in ended: its floors go, a few with each command.
+    /// Schedules a login's floors for removal, a few with each command.
     pub(crate) fn log_in_ended(&mut self, log_in: LogInId) {
         if let Some(kept) = self.log_ins.get(&log_in).copied() {
             self.set_end(log_in, kept, Time(0));
@@ -129,7 +131,7 @@ impl SessionFloors {
         self.log_ins.insert_cow(log_in, LogInFloors { until, ..kept });
     }
 
-    /// Forgets floors of log-ins that ended before `now`; a few at a time.
+    /// Removes a bounded number of floors of logins that expired before `now`.
     pub(crate) fn forget(&mut self, now: Time) {
         for _ in 0..FORGOTTEN_AT_ONCE {
             let first = self.ends.into_iter().next().copied();
@@ -149,7 +151,6 @@ impl SessionFloors {
         self.count(log_in, kept, kept.count.saturating_sub(1));
     }
 
-    /// Writes them.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         let count = |length: usize| u64::try_from(length).unwrap_or(u64::MAX);
         writer.u64(self.last_order).u64(count(self.log_ins.len()));
@@ -163,10 +164,6 @@ impl SessionFloors {
         }
     }
 
-    /// Reads what [`SessionFloors::encode`] wrote.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         let mut floors = Self { last_order: reader.u64()?, ..Self::default() };
         let log_ins = (0..reader.u64()?)
@@ -205,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn floors_only_rise_and_end_with_their_log_in() {
+    fn floors_only_rise_and_expire_with_their_login() {
         let mut floors = SessionFloors::default();
         floors.raise((LOG_IN, object(1)), Generation(5), Time(100));
         floors.raise((LOG_IN, object(1)), Generation(3), Time(90));
@@ -215,7 +212,7 @@ mod tests {
         assert!(floors.has(LOG_IN));
         floors.forget(Time(101));
         assert!(!floors.has(LOG_IN) && floors.has(OTHER));
-        // A ticket that was renewed keeps them.
+        // Renewing a ticket extends their retention.
         floors.keep_until(OTHER, Time(300));
         floors.forget(Time(250));
         assert_eq!(floors.of(OTHER, object(1)), Generation(9));
@@ -228,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_in_with_many_is_forgotten_a_few_at_a_time() {
+    fn floors_of_an_ended_login_are_removed_in_batches() {
         let mut floors = SessionFloors::default();
         for number in 0..200 {
             floors.raise((LOG_IN, object(number)), Generation(1), Time(100));
@@ -243,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn of_one_log_in_only_the_newest_are_kept() {
+    fn only_the_newest_floors_of_a_login_are_kept() {
         let mut floors = SessionFloors::default();
         for number in 0..=limits::SESSION_FLOORS_MAX {
             floors.raise((LOG_IN, object(number)), Generation(1), Time(100));
@@ -254,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn of_all_log_ins_the_one_that_has_most_loses_its_oldest() {
+    fn total_limit_evicts_from_the_login_with_most_floors() {
         let mut floors = SessionFloors::default();
         for number in 0..10 {
             floors.raise((OTHER, object(number)), Generation(1), Time(100));
@@ -274,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_reads_back() {
+    fn floors_survive_an_encoding_round_trip() {
         let mut floors = SessionFloors::default();
         for number in 0..10 {
             floors.raise((LOG_IN, object(number % 4)), Generation(number), Time(100 + number));

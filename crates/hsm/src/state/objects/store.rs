@@ -1,8 +1,8 @@
-//! All objects: by number, and the indexes that make a search a look-up.
+//! All token objects by number, and the indexes for searching them.
 //!
-//! The maps are persistent: a clone costs nothing and shares all but what changes later. Indexes are keyed by the first
-//! 8 bytes of a SHA-256, then by number, so that pages come in order of numbers and equal hashes are only
-//! candidates: whoever searches compares the values.
+//! The maps are persistent, so a clone is cheap and shares whatever does not change later. An index is keyed by the
+//! first 8 bytes of a SHA-256 and then by object number, so pages come in numerical order. Equal hashes are only
+//! candidates: the caller compares the values.
 
 use std::sync::Arc;
 
@@ -19,27 +19,24 @@ use super::object::Object;
 use super::session_floors::SessionFloors;
 use super::sum::Sum;
 
-/// An incarnation gives fewer numbers than two to the power of this.
-const LIFE_BITS: u32 = 32;
+/// An incarnation is assumed to assign fewer than 2³² object numbers.
+const INCARNATION_BITS: u32 = 32;
 
 type Index = SetM<(u64, ObjectNumber)>;
 
-/// The objects of a cluster.
 #[derive(Clone, Default)]
 pub(crate) struct Objects {
     by_number: MapM<ObjectNumber, Arc<Object>>,
     by_label: Index,
     by_id: Index,
     by_class: Index,
-    /// How many each user owns; nobody who owns none.
+    /// The number of objects per owner, omitting users without any.
     owned: MapM<UserId, u64>,
-    /// What may be seen without a log-in.
+    /// The objects with `CKA_PRIVATE` false.
     public: SetM<ObjectNumber>,
     sum: Sum,
     last_number: ObjectNumber,
-    /// What is kept for session objects that were changed or destroyed.
     pub(crate) session_floors: SessionFloors,
-    /// How often keys encrypted by AES-GCM.
     pub(crate) gcm_usage: GcmUsage,
     pub(crate) journal: Journal,
 }
@@ -56,34 +53,33 @@ fn index_keys(object: &Object) -> (u64, u64, u64) {
 }
 
 impl Objects {
-    /// Returns an object.
     pub(crate) fn get(&self, number: ObjectNumber) -> Option<&Arc<Object>> {
         self.by_number.get(&number)
     }
 
-    /// Returns how many there are.
     pub(crate) fn len(&self) -> usize {
         self.by_number.len()
     }
 
-    /// Gives the next number, which is never given again.
+    /// Assigns the next object number. Numbers are never reused.
     pub(crate) fn next_number(&mut self) -> ObjectNumber {
         self.last_number = ObjectNumber(self.last_number.0.saturating_add(1));
         self.last_number
     }
 
-    /// Leaves numbers out, as many as a cluster gives in its life and more: what another incarnation gave after this state is not given
-    /// again, for programs may still know it. `luck` keeps two incarnations apart that begin with the same state.
-    pub(crate) fn leave_numbers_out(&mut self, luck: u16) {
-        let lives = (self.last_number.0 >> LIFE_BITS).saturating_add(1 + u64::from(luck));
-        self.last_number = ObjectNumber(lives.saturating_mul(1 << LIFE_BITS));
+    /// Skips to a new range of numbers after a restore, because clients may still hold numbers that the old incarnation
+    /// assigned after the backup. `random_gap` separates two restores of the same backup.
+    pub(crate) fn skip_number_range(&mut self, random_gap: u16) {
+        let range =
+            (self.last_number.0 >> INCARNATION_BITS).saturating_add(1 + u64::from(random_gap));
+        self.last_number = ObjectNumber(range.saturating_mul(1 << INCARNATION_BITS));
     }
 
-    /// Puts an object in, in place of the one with its number.
+    /// Inserts an object, replacing any with the same number.
     pub(crate) fn insert(&mut self, object: Object) {
         let number = object.number();
         if let Some(before) = self.by_number.get(&number) {
-            object.gcm_count().go_on_from(before.gcm_count());
+            object.gcm_count().inherit(before.gcm_count());
         }
         self.remove(number);
         let (label, id, class) = index_keys(&object);
@@ -100,10 +96,9 @@ impl Objects {
         self.by_number.insert_cow(number, Arc::new(object));
     }
 
-    /// Takes an object out.
     pub(crate) fn remove(&mut self, number: ObjectNumber) {
         let Some(object) = self.by_number.remove_cow(&number) else { return };
-        self.sum.take(&object);
+        self.sum.subtract(&object);
         self.journal.record(number);
         let (label, id, class) = index_keys(&object);
         self.by_label.remove_cow(&(label, number));
@@ -122,27 +117,25 @@ impl Objects {
         }
     }
 
-    /// Whether a user owns any.
     pub(crate) fn owned_by(&self, user: UserId) -> bool {
         self.owned.get(&user).is_some()
     }
 
-    /// Returns the sum over all objects.
     pub(crate) const fn sum(&self) -> Sum {
         self.sum
     }
 
-    /// Returns all objects in order of numbers.
+    /// Returns all objects in numerical order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<Object>> {
         self.iter_after(0)
     }
 
-    /// Returns all objects with larger numbers.
+    /// Returns the objects whose number is greater than `after`.
     pub(crate) fn iter_after(&self, after: u64) -> impl Iterator<Item = &Arc<Object>> {
         self.by_number.range(ObjectNumber(after.saturating_add(1))..).map(|(_, object)| object)
     }
 
-    /// Returns the objects that a search by `template` has to look at, in order of numbers: by the best index there is.
+    /// Returns the candidates for a search in numerical order, from the most selective index that applies.
     pub(crate) fn candidates<'a>(
         &'a self,
         template: &Template,
@@ -157,7 +150,8 @@ impl Objects {
         Box::new(range.filter_map(|(_, number)| self.get(*number)))
     }
 
-    /// The same for somebody who finds public objects only: of the others he makes nobody look at more than one before each of these.
+    /// Like [`Objects::candidates`], for an unauthenticated caller. It yields at most one private object per public
+    /// one, which bounds the cost of such a search.
     pub(crate) fn public_candidates<'a>(
         &'a self,
         template: &Template,
@@ -191,10 +185,6 @@ impl Objects {
         self.session_floors.encode(writer);
     }
 
-    /// Reads what [`Objects::encode_front`] wrote.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode_front(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         let last_number = ObjectNumber(reader.u64()?);
         let session_floors = SessionFloors::decode(reader)?;

@@ -1,25 +1,23 @@
-//! One number for all objects, kept while they come and go: so the state hash need not walk over a million of them each time that somebody asks.
+//! An incrementally maintained checksum of all objects, so that the state hash need not scan a million of them.
 //!
-//! It is the sum of their digests, in four numbers of 64 bits. It finds accidents; against an HSM that lies, the hashes of the log count, and
-//! outsiders see it only under a key of the cluster.
+//! It is the sum of their digests in four 64-bit lanes. It detects accidental divergence, not a malicious HSM: the
+//! log's hash chain does that. Outsiders see it only through an HMAC under a cluster key.
 
 use casemate_crypto::digest;
 use casemate_protocol::canonical::Writer;
 
 use super::object::Object;
 
-/// The sum over a set of objects, whatever the order in which they came.
+/// An order-independent checksum of a set of objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sum([u64; 4]);
 
 impl Sum {
-    /// Adds an object.
     pub(crate) fn add(&mut self, object: &Object) {
         self.change(object, u64::wrapping_add);
     }
 
-    /// Takes an object out that was added.
-    pub(crate) fn take(&mut self, object: &Object) {
+    pub(crate) fn subtract(&mut self, object: &Object) {
         self.change(object, u64::wrapping_sub);
     }
 
@@ -32,7 +30,6 @@ impl Sum {
         }
     }
 
-    /// Writes it.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         for part in self.0 {
             writer.u64(part);
@@ -69,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn it_tells_what_is_there_and_not_how_it_came_there() {
+    fn sum_depends_on_contents_and_not_on_history() {
         let sum = |objects: &[&Object]| {
             let mut sum = Sum::default();
             objects.iter().for_each(|object| sum.add(object));
@@ -80,8 +77,8 @@ mod tests {
         assert_ne!(sum(&[&one, &other]), sum(&[&changed, &other]));
         assert_ne!(sum(&[&one]), sum(&[&object(2, "one")]));
         let mut less = sum(&[&one, &other, &changed]);
-        less.take(&changed);
-        less.take(&other);
+        less.subtract(&changed);
+        less.subtract(&other);
         assert_eq!(less, sum(&[&one]));
     }
 }

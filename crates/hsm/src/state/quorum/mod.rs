@@ -152,6 +152,6 @@ impl Quorum {
 impl State {
     /// Whether a quorum of admins is on, so that none of them may gain a veto or lock the others out.
     pub(crate) fn forbids_veto(&self) -> bool {
-        self.knows(Feature::NoVeto) && self.quorum.highest_value() > 1
+        self.supports(Feature::NoVeto) && self.quorum.highest_value() > 1
     }
 }

@@ -1,7 +1,8 @@
-//! Wrong passwords that lead to a lock, counted by all HSMs together: three of them give no more guesses than one, nor does a restart.
+//! Failed logins that count towards locking a user. The count is replicated, so neither more HSMs nor a restart gives
+//! an attacker more guesses.
 //!
-//! Only those count that come from registered client certificates, each by itself: who guesses from one machine is not helped by an
-//! application that logs in from another, and shows how many he has left to nobody.
+//! Only failures with a registered client certificate count, separately for each certificate. An application's
+//! successful logins therefore do not reset the count of an attacker on another machine.
 
 use std::collections::BTreeMap;
 
@@ -9,17 +10,16 @@ use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 
 use crate::limits;
 
-/// The wrong passwords of one user in a row, by SHA-256 of the certificate from which they came.
+/// One user's consecutive failed logins, by the SHA-256 of the client certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Guesses(BTreeMap<[u8; 32], u32>);
 
 impl Guesses {
-    /// Returns how many came from there.
     pub(crate) fn count(&self, certificate: &[u8; 32]) -> u32 {
         self.0.get(certificate).copied().unwrap_or_default()
     }
 
-    /// Counts one more; returns how many there are from there.
+    /// Records a failure and returns the certificate's new count. When full, evicts the certificate with the fewest.
     pub(crate) fn add(&mut self, certificate: [u8; 32]) -> u32 {
         if self.0.len() >= limits::GUESS_SOURCES_MAX && !self.0.contains_key(&certificate) {
             let fewest = self.0.iter().min_by_key(|(_, count)| **count).map(|(source, _)| *source);
@@ -30,7 +30,6 @@ impl Guesses {
         *count
     }
 
-    /// Forgets those that came from there.
     pub(crate) fn forget(&mut self, certificate: &[u8; 32]) {
         self.0.remove(certificate);
     }
@@ -39,7 +38,6 @@ impl Guesses {
         self.0.is_empty()
     }
 
-    /// Writes them.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         writer.u32(u32::try_from(self.0.len()).unwrap_or(u32::MAX));
         for (certificate, count) in &self.0 {
@@ -47,10 +45,6 @@ impl Guesses {
         }
     }
 
-    /// Reads what [`Guesses::encode`] wrote.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         let counts = (0..reader.u32()?).map(|_| Ok((reader.fixed()?, reader.u32()?)));
         counts.collect::<Result<_, CanonicalError>>().map(Self)
@@ -62,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_source_counts_by_itself_and_few_are_kept() {
+    fn failures_are_counted_per_certificate_in_a_bounded_table() {
         let mut guesses = Guesses::default();
         assert_eq!((guesses.add([1; 32]), guesses.add([1; 32]), guesses.add([2; 32])), (1, 2, 1));
         guesses.forget(&[1; 32]);

@@ -14,7 +14,6 @@ use immutable_chunkmap::map::MapM;
 use self::guesses::Guesses;
 use self::verifier::{Verifier, decode_verifier, encode_verifier};
 
-/// One user.
 #[derive(Clone)]
 pub(crate) struct User {
     pub(crate) id: UserId,
@@ -23,11 +22,11 @@ pub(crate) struct User {
     pub(crate) epoch: Epoch,
     pub(crate) verifier: Verifier,
     pub(crate) locked: bool,
-    /// Wrong passwords that lead to a lock.
+    /// Failed logins that count towards a lock.
     pub(crate) guesses: Guesses,
 }
 
-/// All users. Cloning costs nothing.
+/// All users. Cloning is cheap.
 #[derive(Clone, Default)]
 pub(crate) struct Users {
     by_id: MapM<UserId, Arc<User>>,
@@ -73,7 +72,6 @@ pub(crate) fn read_role(reader: &mut Reader<'_>) -> Result<Role, CanonicalError>
 }
 
 impl Users {
-    /// Returns a user.
     pub(crate) fn get(&self, id: UserId) -> Option<&Arc<User>> {
         self.by_id.get(&id)
     }
@@ -83,7 +81,6 @@ impl Users {
         self.by_id.get(self.by_name.get(&(name.clone(), role))?)
     }
 
-    /// Returns how many there are.
     pub(crate) fn len(&self) -> usize {
         self.by_id.len()
     }
@@ -102,14 +99,13 @@ impl Users {
         self.by_id.into_iter().filter(|(_, user)| user.role == role).count()
     }
 
-    /// Whether a user may be locked: not the last admin who can log in, for nobody could unlock him.
+    /// Whether a user may be locked. The last unlocked admin may not, because nobody could unlock them.
     pub(crate) fn may_lock(&self, user: &User) -> bool {
         let unlocks = |other: &User| other.role == Role::Admin && !other.locked;
         user.role != Role::Admin
             || self.by_id.into_iter().any(|(id, other)| *id != user.id && unlocks(other))
     }
 
-    /// Writes all users for a snapshot.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         writer.u64(u64::try_from(self.len()).unwrap_or(u64::MAX));
         for (_, user) in &self.by_id {
@@ -117,10 +113,6 @@ impl Users {
         }
     }
 
-    /// Reads the users of a snapshot.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         let mut users = Self::default();
         for _ in 0..reader.u64()? {
@@ -129,7 +121,7 @@ impl Users {
         Ok(users)
     }
 
-    /// Writes the wrong passwords that are counted; nothing if there are none.
+    /// Writes the failed login counts; nothing if there are none.
     pub(crate) fn encode_guesses(&self, writer: &mut Writer) {
         for (id, user) in self.by_id.into_iter().filter(|(_, user)| !user.guesses.is_empty()) {
             writer.fixed(id.as_bytes());
@@ -137,10 +129,7 @@ impl Users {
         }
     }
 
-    /// Reads what [`Users::encode_guesses`] wrote, of users that are there.
-    ///
-    /// # Errors
-    /// [`CanonicalError`].
+    /// The users must have been decoded first.
     pub(crate) fn decode_guesses(&mut self, reader: &mut Reader<'_>) -> Result<(), CanonicalError> {
         while !reader.is_at_end() {
             let id = UserId::from_bytes(reader.fixed()?);
@@ -152,7 +141,7 @@ impl Users {
     }
 }
 
-/// Whether admins make and delete users of this role.
+/// Whether admins can create and delete users of this role.
 pub(crate) const fn is_managed(role: Role) -> bool {
     match role {
         Role::Admin | Role::CryptoUser | Role::ApplianceUser | Role::Auditor => true,

@@ -6,7 +6,7 @@ use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 
 use crate::state::login::delays::Mark;
 
-/// What a password is checked against.
+/// A salted password hash.
 #[derive(Clone)]
 pub(crate) struct Verifier {
     pub(crate) rounds: u32,
@@ -15,10 +15,7 @@ pub(crate) struct Verifier {
 }
 
 impl Verifier {
-    /// Makes the verifier of a password: takes tens of milliseconds.
-    ///
-    /// # Errors
-    /// [`Error::Internal`] if there are no rounds.
+    /// Hashes a password, which takes tens of milliseconds. Fails if `rounds` is 0.
     pub(crate) fn new(password: &Secret, salt: [u8; 32], rounds: u32) -> Result<Self, Error> {
         let mut hash = [0; 32];
         kdf::pbkdf2(Hash::Sha512, password.expose(), &salt, rounds, &mut hash)
@@ -26,14 +23,14 @@ impl Verifier {
         Ok(Self { rounds, salt, hash })
     }
 
-    /// Returns whether it is the right password, and how a wrong one is known again.
+    /// Returns whether the password is correct, and the mark that identifies a repeated wrong one.
     pub(crate) fn check(&self, password: &Secret) -> (bool, Mark) {
-        // That of no rounds is never right.
+        // A verifier with zero rounds matches no password.
         let attempt = Self::new(password, self.salt, self.rounds).map(|attempt| attempt.hash);
-        let right = attempt.is_ok_and(|attempt| constant_time_eq(&attempt, &self.hash));
+        let correct = attempt.is_ok_and(|attempt| constant_time_eq(&attempt, &self.hash));
         let mut mark = Mark::default();
         mark.iter_mut().zip(attempt.unwrap_or_default()).for_each(|(to, from)| *to = from);
-        (right, mark)
+        (correct, mark)
     }
 }
 

@@ -11,7 +11,7 @@ use casemate_protocol::{
 };
 
 use super::admins::delete;
-use super::{Scene, change_keys, keys_of, refusal, set_value};
+use super::{Fixture, change_keys, keys_of, refusal, set_value};
 use crate::keys::{flags, plain};
 
 pub(super) const TWO: [&str; 2] = ["app", "bob"];
@@ -89,7 +89,7 @@ fn hkdf(key: u64, salt_key: Option<ObjectReference>) -> Ask {
     derive(key, Mechanism::HkdfDerive, Parameter::Hkdf(parameter))
 }
 
-impl Scene {
+impl Fixture {
     pub(super) fn key(&mut self, shared: &str, manage: u64, usage: u64) -> u64 {
         number(self.done("app", generate(template(shared, manage, usage)), &[]))
     }
@@ -120,13 +120,13 @@ impl Scene {
 
 #[test]
 fn a_shared_user_uses_a_key_but_does_not_manage_it() {
-    let mut scene = Scene::new();
-    let key = scene.key("bob", 0, 0);
-    let own = number(scene.done("bob", generate(template("", 0, 0)), &[]));
-    assert_eq!((scene.visible("bob"), scene.visible("carol")), (vec![key, own], vec![]));
-    assert!(scene.done("bob", sign(key), &[]) == scene.done("app", sign(key), &[]));
-    scene.done("bob", wrap(key, own), &[]);
-    scene.refused("carol", sign(key), &[], Error::KeyHandleInvalid);
+    let mut fixture = Fixture::new();
+    let key = fixture.key("bob", 0, 0);
+    let own = number(fixture.done("bob", generate(template("", 0, 0)), &[]));
+    assert_eq!((fixture.visible("bob"), fixture.visible("carol")), (vec![key, own], vec![]));
+    assert!(fixture.done("bob", sign(key), &[]) == fixture.done("app", sign(key), &[]));
+    fixture.done("bob", wrap(key, own), &[]);
+    fixture.refused("carol", sign(key), &[], Error::KeyHandleInvalid);
     for ask in [
         Ask::SetAttributes(with_flag(key, AttributeType::Sign, false)),
         Ask::CopyObject(with_flag(key, AttributeType::Token, false)),
@@ -135,56 +135,59 @@ fn a_shared_user_uses_a_key_but_does_not_manage_it() {
         wrap(own, key),
         hkdf(key, None),
     ] {
-        scene.refused("bob", ask, &[], Error::NotOwner);
+        fixture.refused("bob", ask, &[], Error::NotOwner);
     }
     let value = AttributeType::Value;
-    assert_eq!(scene.attribute("bob", key, value), Err(Error::AttributeSensitive(value.number())));
+    assert_eq!(
+        fixture.attribute("bob", key, value),
+        Err(Error::AttributeSensitive(value.number()))
+    );
 }
 
 #[test]
 fn a_share_ends_with_unsharing_or_with_its_user() {
-    let mut scene = Scene::new();
-    let key = scene.key("", 0, 0);
+    let mut fixture = Fixture::new();
+    let key = fixture.key("", 0, 0);
     for user in ["admin", "app", "nobody"] {
-        scene.refused("app", share(key, user, true), &[], Error::ShareInvalid);
-        scene.refused("app", generate(template(user, 0, 0)), &[], Error::ShareInvalid);
+        fixture.refused("app", share(key, user, true), &[], Error::ShareInvalid);
+        fixture.refused("app", generate(template(user, 0, 0)), &[], Error::ShareInvalid);
     }
     let session = template("bob", 0, 0).with(Attribute::flag(AttributeType::Token, false));
-    scene.refused("app", generate(session), &[], Error::ShareInvalid);
-    let overtaken = scene.begin("app", share(key, "carol", true), &[]);
-    scene.done("app", share(key, "bob", true), &[]);
-    assert_eq!(refusal(&scene.finish(overtaken)), Some(Error::Busy(0)));
-    scene.done("app", share(key, "carol", true), &[]);
-    assert_eq!(scene.attribute("bob", key, AttributeType::SharedUsers).unwrap(), b"bob,carol");
+    fixture.refused("app", generate(session), &[], Error::ShareInvalid);
+    let conflicting = fixture.begin("app", share(key, "carol", true), &[]);
+    fixture.done("app", share(key, "bob", true), &[]);
+    assert_eq!(refusal(&fixture.finish(conflicting)), Some(Error::Busy(0)));
+    fixture.done("app", share(key, "carol", true), &[]);
+    assert_eq!(fixture.attribute("bob", key, AttributeType::SharedUsers).unwrap(), b"bob,carol");
 
-    scene.done("app", Ask::CopyObject(with_flag(key, AttributeType::Token, true)), &[]);
-    scene.done("app", share(key, "bob", false), &[]);
-    scene.refused("bob", sign(key), &[], Error::KeyHandleInvalid);
-    assert_eq!(scene.visible("bob"), [0; 0]);
+    fixture.done("app", Ask::CopyObject(with_flag(key, AttributeType::Token, true)), &[]);
+    fixture.done("app", share(key, "bob", false), &[]);
+    fixture.refused("bob", sign(key), &[], Error::KeyHandleInvalid);
+    assert_eq!(fixture.visible("bob"), [0; 0]);
 
-    scene.done("admin", delete("carol"), &[]);
-    scene.hsm.create_user("carol", Role::CryptoUser);
-    scene.connections.insert("carol", scene.hsm.log_in("carol", Role::CryptoUser));
-    scene.refused("carol", sign(key), &[], Error::KeyHandleInvalid);
-    assert!(scene.attribute("app", key, AttributeType::SharedUsers).is_err());
+    fixture.done("admin", delete("carol"), &[]);
+    fixture.hsm.create_user("carol", Role::CryptoUser);
+    fixture.connections.insert("carol", fixture.hsm.log_in("carol", Role::CryptoUser));
+    fixture.refused("carol", sign(key), &[], Error::KeyHandleInvalid);
+    assert!(fixture.attribute("app", key, AttributeType::SharedUsers).is_err());
 }
 
 #[test]
 fn values_that_mean_off_are_not_stored() {
-    let mut scene = Scene::new();
+    let mut fixture = Fixture::new();
     let mut silent = template("", 0, 0);
     silent.attributes.retain(|it| it.number < AttributeType::SharedUsers.number());
     let [silent, off] = [silent, template("", 1, 1)].map(|template| {
-        let key = number(scene.done("app", generate(template), &[]));
-        scene.done("app", Ask::ObjectSize(reference(key).unwrap()), &[])
+        let key = number(fixture.done("app", generate(template), &[]));
+        fixture.done("app", Ask::ObjectSize(reference(key).unwrap()), &[])
     });
     assert!(silent == off);
 }
 
 #[test]
 fn a_use_quorum_has_no_way_around_it() {
-    let mut scene = Scene::new();
-    let (key, other) = (scene.key("bob", 0, 2), scene.key("", 0, 0));
+    let mut fixture = Fixture::new();
+    let (key, other) = (fixture.key("bob", 0, 2), fixture.key("", 0, 0));
     let block = operation(key, Mechanism::AesEcb, &[0; 16]);
     let mac = operation(key, Mechanism::AesCmac, &[0; 16]);
     for ask in [
@@ -200,112 +203,120 @@ fn a_use_quorum_has_no_way_around_it() {
         hkdf(other, reference(key)),
         share(key, "carol", true),
     ] {
-        let alone = scene.bound("app", ask.clone(), &["app"]);
-        scene.refused("app", ask, &[&alone], Error::ApprovalsMissing(2));
+        let alone = fixture.bound("app", ask.clone(), &["app"]);
+        fixture.refused("app", ask, &[&alone], Error::ApprovalsMissing(2));
     }
-    let approval = scene.approval("app", Service::KeyUsage, key, &TWO);
+    let approval = fixture.approval("app", Service::KeyUsage, key, &TWO);
     for ask in [
         Ask::CopyObject(with_flag(key, AttributeType::Token, false)),
         Ask::CopyObject(with_flag(key, AttributeType::Token, true)),
         derive(key, Mechanism::XorBaseAndData, Parameter::Data(vec![0; 32])),
         derive(other, Mechanism::ConcatenateBaseAndKey, Parameter::Key(reference(key).unwrap())),
     ] {
-        scene.refused("app", ask, &[&approval], Error::QuorumKeyConfined);
+        fixture.refused("app", ask, &[&approval], Error::QuorumKeyConfined);
     }
     let (value, usage) = (AttributeType::Value, AttributeType::UseQuorum);
-    assert_eq!(scene.attribute("app", key, value), Err(Error::AttributeSensitive(value.number())));
+    assert_eq!(
+        fixture.attribute("app", key, value),
+        Err(Error::AttributeSensitive(value.number()))
+    );
     let template = Some(Template::default().with(Attribute::number(usage, 0)));
     let lower = Ask::SetAttributes(ObjectAndTemplate { object: reference(key), template });
-    scene.refused("app", lower, &[], Error::AttributeReadOnly(usage.number()));
+    fixture.refused("app", lower, &[], Error::AttributeReadOnly(usage.number()));
 }
 
 #[test]
-fn a_result_leaves_only_after_its_token_is_used_up() {
-    let mut scene = Scene::new();
-    let (key, other) = (scene.key("bob", 0, 2), scene.key("bob", 0, 2));
-    let approval = scene.bound("bob", sign(key), &TWO);
+fn result_is_released_only_after_its_token_is_spent() {
+    let mut fixture = Fixture::new();
+    let (key, other) = (fixture.key("bob", 0, 2), fixture.key("bob", 0, 2));
+    let approval = fixture.bound("bob", sign(key), &TWO);
     let command = Statement::decode(&approval.statement).unwrap().command;
     assert!(
         command.starts_with(&format!("sign 0x{} with 0x{key:016x} by ", "01".repeat(16))),
         "{command}"
     );
     let other_data = Ask::Sign(operation(key, Mechanism::AesCmac, &[2; 16]));
-    scene.refused("bob", other_data, &[&approval], Error::QuorumTokenBound);
-    scene.refused("bob", sign(other), &[&approval], Error::QuorumTokenMismatch);
-    let outsider = scene.signed(approval.statement.clone(), &["bob", "carol"]);
-    scene.refused("bob", sign(key), &[&outsider], Error::ApproverUnknown(2));
+    fixture.refused("bob", other_data, &[&approval], Error::QuorumTokenBound);
+    fixture.refused("bob", sign(other), &[&approval], Error::QuorumTokenMismatch);
+    let outsider = fixture.signed(approval.statement.clone(), &["bob", "carol"]);
+    fixture.refused("bob", sign(key), &[&outsider], Error::ApproverUnknown(2));
 
-    let racing = scene.begin("bob", sign(key), &[&approval]);
-    let signature = scene.done("bob", sign(key), &[&approval]);
+    let racing = fixture.begin("bob", sign(key), &[&approval]);
+    let signature = fixture.done("bob", sign(key), &[&approval]);
     assert!(matches!(signature, Answer::Data(_)));
-    assert!(scene.retry("bob", sign(key), &approval).answer == Some(signature));
-    assert_eq!(refusal(&scene.finish(racing)), Some(Error::QuorumTokenUsed));
-    scene.refused("bob", sign(key), &[&approval], Error::QuorumTokenUsed);
+    assert!(fixture.retry("bob", sign(key), &approval).answer == Some(signature));
+    assert_eq!(refusal(&fixture.finish(racing)), Some(Error::QuorumTokenUsed));
+    fixture.refused("bob", sign(key), &[&approval], Error::QuorumTokenUsed);
 
     // One token is one guess.
-    let approval = scene.approval("app", Service::KeyUsage, key, &TWO);
+    let approval = fixture.approval("app", Service::KeyUsage, key, &TWO);
     let operation = Some(operation(key, Mechanism::AesCmac, &[0; 16]));
     let guess = Ask::Verify(Verify { operation, signature: vec![0; 16].into() });
-    scene.refused("app", guess.clone(), &[&approval], Error::SignatureInvalid);
-    scene.refused("app", guess, &[&approval], Error::QuorumTokenUsed);
+    fixture.refused("app", guess.clone(), &[&approval], Error::SignatureInvalid);
+    fixture.refused("app", guess, &[&approval], Error::QuorumTokenUsed);
 }
 
 #[test]
 fn operations_that_store_a_key_use_their_tokens_up_too() {
-    let mut scene = Scene::new();
-    let [wrapping, payload, plain] = [2, 2, 0].map(|value| scene.key("bob", value, value));
+    let mut fixture = Fixture::new();
+    let [wrapping, payload, plain] = [2, 2, 0].map(|value| fixture.key("bob", value, value));
     let [one, two] =
-        [wrapping, payload].map(|key| scene.approval("app", Service::KeyManagement, key, &TWO));
-    scene.refused("app", wrap(wrapping, payload), &[&one], Error::QuorumTokenMismatch);
-    let Answer::Data(wrapped) = scene.done("app", wrap(wrapping, payload), &[&two, &one]) else {
+        [wrapping, payload].map(|key| fixture.approval("app", Service::KeyManagement, key, &TWO));
+    fixture.refused("app", wrap(wrapping, payload), &[&one], Error::QuorumTokenMismatch);
+    let Answer::Data(wrapped) = fixture.done("app", wrap(wrapping, payload), &[&two, &one]) else {
         panic!()
     };
-    scene.refused("app", wrap(plain, payload), &[&two], Error::QuorumTokenUsed);
+    fixture.refused("app", wrap(plain, payload), &[&two], Error::QuorumTokenUsed);
 
     for ask in
         [unwrap(wrapping, wrapped.data, template("carol", 0, 0)), hkdf(plain, reference(payload))]
     {
-        let approval = scene.bound("app", ask.clone(), &TWO);
-        let key = number(scene.done("app", ask.clone(), &[&approval]));
-        assert_eq!(number(scene.retry("app", ask.clone(), &approval).answer.unwrap()), key);
-        scene.refused("app", ask, &[&approval], Error::QuorumTokenUsed);
+        let approval = fixture.bound("app", ask.clone(), &TWO);
+        let key = number(fixture.done("app", ask.clone(), &[&approval]));
+        assert_eq!(number(fixture.retry("app", ask.clone(), &approval).answer.unwrap()), key);
+        fixture.refused("app", ask, &[&approval], Error::QuorumTokenUsed);
     }
-    assert_eq!(scene.visible("carol").len(), 1);
+    assert_eq!(fixture.visible("carol").len(), 1);
 }
 
 #[test]
 fn a_management_quorum_guards_attributes_and_keeps_its_approvers() {
-    let mut scene = Scene::new();
+    let mut fixture = Fixture::new();
     for (shared, value) in [("", 2), ("bob", 3), ("bob", u64::MAX)] {
-        scene.refused("app", generate(template(shared, value, 0)), &[], Error::QuorumValueInvalid);
+        fixture.refused(
+            "app",
+            generate(template(shared, value, 0)),
+            &[],
+            Error::QuorumValueInvalid,
+        );
     }
-    let key = scene.key("bob", 2, 0);
-    scene.done("app", sign(key), &[]);
+    let key = fixture.key("bob", 2, 0);
+    fixture.done("app", sign(key), &[]);
     let change = Ask::SetAttributes(with_flag(key, AttributeType::Encrypt, false));
-    let approval = scene.bound("app", change.clone(), &TWO);
+    let approval = fixture.bound("app", change.clone(), &TWO);
     let command = Statement::decode(&approval.statement).unwrap().command;
     assert_eq!(command, format!("change-object 0x{key:016x} encrypt=false"));
-    scene.done("app", change, &[&approval]);
+    fixture.done("app", change, &[&approval]);
 
     let deregister = change_keys(ChangeUserKeys { quorum: Some(Vec::new()), ..keys_of("bob") });
-    scene.refused("app", share(key, "bob", false), &[], Error::TooFewApprovers);
-    scene.refused("admin", delete("bob"), &[], Error::TooFewApprovers);
-    scene.refused("bob", deregister, &[], Error::TooFewApprovers);
-    let approval = scene.approval("app", Service::KeyManagement, key, &TWO);
-    scene.done("app", share(key, "carol", true), &[&approval]);
-    scene.done("admin", delete("bob"), &[]);
+    fixture.refused("app", share(key, "bob", false), &[], Error::TooFewApprovers);
+    fixture.refused("admin", delete("bob"), &[], Error::TooFewApprovers);
+    fixture.refused("bob", deregister, &[], Error::TooFewApprovers);
+    let approval = fixture.approval("app", Service::KeyManagement, key, &TWO);
+    fixture.done("app", share(key, "carol", true), &[&approval]);
+    fixture.done("admin", delete("bob"), &[]);
 }
 
 #[test]
 fn one_admin_cannot_trust_a_key() {
-    let mut scene = Scene::new();
+    let mut fixture = Fixture::new();
     let off = [AttributeType::Encrypt, AttributeType::Decrypt].map(|flag| (flag, false));
     let template = flags(&off)
         .with(Attribute::flag(AttributeType::Token, true))
         .with(Attribute::number(AttributeType::ValueLen, 32));
-    let key = number(scene.done("app", generate(template), &[]));
-    scene.done("admin", set_value(Service::User, 2), &[]);
+    let key = number(fixture.done("app", generate(template), &[]));
+    fixture.done("admin", set_value(Service::User, 2), &[]);
     let trust = Ask::SetAttributes(with_flag(key, AttributeType::Trusted, true));
-    let approval = scene.bound("admin", trust.clone(), &["admin", "second"]);
-    scene.done("admin", trust, &[&approval]);
+    let approval = fixture.bound("admin", trust.clone(), &["admin", "second"]);
+    fixture.done("admin", trust, &[&approval]);
 }

@@ -83,14 +83,14 @@ fn refusal(reply: &Reply) -> Option<Error> {
     if let Some(Answer::Error(error)) = reply.answer { Some(error.into()) } else { None }
 }
 
-struct Scene {
+struct Fixture {
     hsm: Hsm,
     connections: BTreeMap<&'static str, Connection>,
     keys: BTreeMap<&'static str, Key>,
     sequence: u64,
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
         let mut hsm = Hsm::active();
         for user in ["second", "third", "bob", "carol"] {
@@ -98,21 +98,21 @@ impl Scene {
         }
         let users = || ADMINS.into_iter().chain(CRYPTO_USERS);
         let connections = users().map(|user| (user, hsm.log_in(user, role_of(user)))).collect();
-        let mut scene = Self { hsm, connections, keys: BTreeMap::new(), sequence: 100 };
+        let mut fixture = Self { hsm, connections, keys: BTreeMap::new(), sequence: 100 };
         for user in users() {
             let key = if user == "second" { Key::ed25519() } else { Key::ec() };
-            let registration = scene.registration(user, user, &key);
-            scene.done(user, change_keys(registration), &[]);
-            scene.keys.insert(user, key);
+            let registration = fixture.registration(user, user, &key);
+            fixture.done(user, change_keys(registration), &[]);
+            fixture.keys.insert(user, key);
         }
-        scene
+        fixture
     }
 
     /// Only the service `user` needs two approvals.
     fn two_of_three() -> Self {
-        let mut scene = Self::new();
-        expect_done(scene.done("admin", set_value(Service::User, 2), &[]));
-        scene
+        let mut fixture = Self::new();
+        expect_done(fixture.done("admin", set_value(Service::User, 2), &[]));
+        fixture
     }
 
     /// The request by which `by` would register `key` for `user`.
@@ -180,7 +180,7 @@ impl Scene {
         self.signed(statement, approvers)
     }
 
-    /// Has a request refused, and gets the token that is bound to it signed.
+    /// Sends a request without approval, generates the bound token that the refusal asks for, and signs it.
     #[track_caller]
     fn bound(&mut self, user: &str, ask: Ask, approvers: &[&str]) -> Approval {
         let reply = self.ask(user, ask, &[]);

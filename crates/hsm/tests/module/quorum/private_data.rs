@@ -3,14 +3,14 @@
 use casemate_protocol::messages::{Answer, Ask, FindObjects, GetAttributes, ObjectAndTemplate};
 use casemate_protocol::{Attribute, AttributeType, Error, ObjectClass, Template};
 
-use super::Scene;
+use super::Fixture;
 use super::keys::{number, reference};
 use crate::keys::flags;
 
 const CONTENT: [AttributeType; 3] =
     [AttributeType::Value, AttributeType::Application, AttributeType::ObjectIdentifier];
 
-impl Scene {
+impl Fixture {
     fn data(&mut self, private: bool) -> u64 {
         let template = flags(&[(AttributeType::Token, true), (AttributeType::Private, private)])
             .with(Attribute::number(AttributeType::Class, ObjectClass::Data.number()))
@@ -40,27 +40,27 @@ impl Scene {
 
 #[test]
 fn only_the_owner_and_shared_users_read_or_find_private_data() {
-    let mut scene = Scene::new();
-    let (private, public) = (scene.data(true), scene.data(false));
+    let mut fixture = Fixture::new();
+    let (private, public) = (fixture.data(true), fixture.data(false));
     for attribute in CONTENT {
         for (user, may) in [("app", true), ("bob", true), ("carol", false), ("admin", false)] {
-            assert_eq!(scene.learns(user, private, attribute), [may; 3], "{user} {attribute:?}");
-            assert_eq!(scene.learns(user, public, attribute), [true; 3], "{user} {attribute:?}");
+            assert_eq!(fixture.learns(user, private, attribute), [may; 3], "{user} {attribute:?}");
+            assert_eq!(fixture.learns(user, public, attribute), [true; 3], "{user} {attribute:?}");
         }
     }
 }
 
 #[test]
 fn an_admin_lists_private_data_but_cannot_test_a_guess_or_its_length() {
-    let mut scene = Scene::new();
-    let object = scene.data(true);
-    assert_eq!(scene.visible("admin"), [object]);
+    let mut fixture = Fixture::new();
+    let object = fixture.data(true);
+    assert_eq!(fixture.visible("admin"), [object]);
     for guess in ["secret", "wrong"] {
         let template = Some(Template::default().with(Attribute::new(AttributeType::Value, guess)));
         let change = Ask::SetAttributes(ObjectAndTemplate { object: reference(object), template });
-        scene.refused("admin", change, &[], Error::NotOwner);
+        fixture.refused("admin", change, &[], Error::NotOwner);
     }
     let size = Ask::ObjectSize(reference(object).unwrap());
-    scene.refused("admin", size.clone(), &[], Error::NotOwner);
-    scene.done("bob", size, &[]);
+    fixture.refused("admin", size.clone(), &[], Error::NotOwner);
+    fixture.done("bob", size, &[]);
 }

@@ -5,7 +5,7 @@ use casemate_protocol::messages::{Ask, HsmReplacement, JoinRequest, QuorumAsk, R
 use casemate_protocol::quorum::{REPLACEMENT_SECONDS, Service};
 use casemate_protocol::{Error, Role};
 
-use super::{Scene, quorum, set_value};
+use super::{Fixture, quorum, set_value};
 
 const TWO: [&str; 2] = ["admin", "second"];
 
@@ -18,19 +18,19 @@ fn remove(hsm: &JoinRequest) -> Ask {
     Ask::RemoveHsm(RemoveHsm { hsm: hsm.hsm.clone() })
 }
 
-impl Scene {
+impl Fixture {
     fn add(&self, hsm: &JoinRequest) -> Ask {
         Ask::AddHsm(self.hsm.admission(hsm, 60))
     }
 
     /// Two further members, and two HSMs that ask to join.
     fn with_members() -> (Self, [JoinRequest; 4]) {
-        let mut scene = Self::new();
-        let hsms = [2, 3, 4, 5].map(|number| scene.hsm.newcomer(number).request().unwrap());
+        let mut fixture = Self::new();
+        let hsms = [2, 3, 4, 5].map(|number| fixture.hsm.new_joiner(number).request().unwrap());
         for member in &hsms[..2] {
-            scene.done("admin", scene.add(member), &[]);
+            fixture.done("admin", fixture.add(member), &[]);
         }
-        (scene, hsms)
+        (fixture, hsms)
     }
 
     fn approve(&mut self, old: &JoinRequest, new: &JoinRequest) {
@@ -42,60 +42,60 @@ impl Scene {
 
 #[test]
 fn one_approval_covers_both_steps_in_order_and_nothing_else() {
-    let (mut scene, [old, member, new, stranger]) = Scene::with_members();
-    scene.approve(&old, &new);
-    scene.hsm = scene.hsm.restart(true);
-    for ask in [remove(&old), scene.add(&stranger), replace(&member, &new)] {
-        scene.refused("admin", ask, &[], Error::QuorumRequired);
+    let (mut fixture, [old, member, new, stranger]) = Fixture::with_members();
+    fixture.approve(&old, &new);
+    fixture.hsm = fixture.hsm.restart(true);
+    for ask in [remove(&old), fixture.add(&stranger), replace(&member, &new)] {
+        fixture.refused("admin", ask, &[], Error::QuorumRequired);
     }
-    scene.refused("second", scene.add(&new), &[], Error::QuorumRequired);
+    fixture.refused("second", fixture.add(&new), &[], Error::QuorumRequired);
     // The command is repeated after its first step failed.
-    scene.done("admin", replace(&old, &new), &[]);
-    scene.done("admin", scene.add(&new), &[]);
+    fixture.done("admin", replace(&old, &new), &[]);
+    fixture.done("admin", fixture.add(&new), &[]);
     for ask in [remove(&member), remove(&new)] {
-        scene.refused("admin", ask, &[], Error::QuorumRequired);
+        fixture.refused("admin", ask, &[], Error::QuorumRequired);
     }
-    scene.done("admin", remove(&old), &[]);
+    fixture.done("admin", remove(&old), &[]);
 }
 
 #[test]
 fn in_a_full_cluster_the_old_hsm_goes_first() {
-    let (mut scene, [old, _, new, _]) = Scene::with_members();
+    let (mut fixture, [old, _, new, _]) = Fixture::with_members();
     for number in (10..).take(limits::HSMS_MAX - 3) {
-        let member = scene.hsm.newcomer(number).request().unwrap();
-        scene.done("admin", scene.add(&member), &[]);
+        let member = fixture.hsm.new_joiner(number).request().unwrap();
+        fixture.done("admin", fixture.add(&member), &[]);
     }
-    scene.approve(&old, &new);
-    scene.refused("admin", scene.add(&new), &[], Error::HsmLimit);
-    scene.done("admin", remove(&old), &[]);
-    scene.done("admin", scene.add(&new), &[]);
+    fixture.approve(&old, &new);
+    fixture.refused("admin", fixture.add(&new), &[], Error::HsmLimit);
+    fixture.done("admin", remove(&old), &[]);
+    fixture.done("admin", fixture.add(&new), &[]);
 }
 
 #[test]
 fn a_replacement_from_before_the_quorum_is_not_approved() {
-    let (mut scene, [old, _, new, _]) = Scene::with_members();
-    scene.done("admin", replace(&old, &new), &[]);
-    scene.done("admin", set_value(Service::User, 2), &[]);
-    scene.refused("admin", scene.add(&new), &[], Error::QuorumRequired);
+    let (mut fixture, [old, _, new, _]) = Fixture::with_members();
+    fixture.done("admin", replace(&old, &new), &[]);
+    fixture.done("admin", set_value(Service::User, 2), &[]);
+    fixture.refused("admin", fixture.add(&new), &[], Error::QuorumRequired);
 }
 
 #[test]
 fn time_deletion_and_a_higher_value_each_cancel_a_replacement() {
-    let cancellations: [fn(&mut Scene); 3] = [
-        |scene| {
-            scene.hsm.now.0 += REPLACEMENT_SECONDS * 1_000;
-            scene.connections.insert("admin", scene.hsm.log_in("admin", Role::Admin));
+    let cancellations: [fn(&mut Fixture); 3] = [
+        |fixture| {
+            fixture.hsm.now.0 += REPLACEMENT_SECONDS * 1_000;
+            fixture.connections.insert("admin", fixture.hsm.log_in("admin", Role::Admin));
         },
-        |scene| drop(scene.done("admin", quorum(QuorumAsk::DeleteTokens(false)), &[])),
-        |scene| {
-            let approval = scene.bound("admin", set_value(Service::Cluster, 3), &TWO);
-            scene.done("admin", set_value(Service::Cluster, 3), &[&approval]);
+        |fixture| drop(fixture.done("admin", quorum(QuorumAsk::DeleteTokens(false)), &[])),
+        |fixture| {
+            let approval = fixture.bound("admin", set_value(Service::Cluster, 3), &TWO);
+            fixture.done("admin", set_value(Service::Cluster, 3), &[&approval]);
         },
     ];
     for cancel in cancellations {
-        let (mut scene, [old, _, new, _]) = Scene::with_members();
-        scene.approve(&old, &new);
-        cancel(&mut scene);
-        scene.refused("admin", scene.add(&new), &[], Error::QuorumRequired);
+        let (mut fixture, [old, _, new, _]) = Fixture::with_members();
+        fixture.approve(&old, &new);
+        cancel(&mut fixture);
+        fixture.refused("admin", fixture.add(&new), &[], Error::QuorumRequired);
     }
 }

@@ -7,18 +7,18 @@ use casemate_protocol::messages::{
 use casemate_protocol::quorum::Service;
 use casemate_protocol::{Error, Role};
 
-use super::{Key, Scene, change_keys, keys_of, quorum, refusal};
+use super::{Fixture, Key, change_keys, keys_of, quorum, refusal};
 use crate::one_hsm::PASSWORD;
 
 const ROLE: u32 = Role::CryptoUser.number();
 
-impl Scene {
+impl Fixture {
     fn with_second_factor(key: &Key) -> Self {
-        let mut scene = Self::new();
-        let proof = Some(key.prove(scene.token("admin", Service::Registration, 0)));
+        let mut fixture = Self::new();
+        let proof = Some(key.prove(fixture.token("admin", Service::Registration, 0)));
         let change = ChangeUserKeys { mfa: Some(key.spki.clone()), proof, ..keys_of("app") };
-        scene.done("admin", change_keys(change), &[]);
-        scene
+        fixture.done("admin", change_keys(change), &[]);
+        fixture
     }
 
     fn challenge(&mut self, user: &str, client: u8) -> Vec<u8> {
@@ -44,35 +44,35 @@ impl Scene {
 #[test]
 fn a_login_needs_both_factors() {
     let key = Key::ed25519();
-    let mut scene = Scene::with_second_factor(&key);
-    scene.refused("app", Ask::ListUsers(Empty {}), &[], Error::TicketInvalid);
-    assert_eq!(scene.log_in(PASSWORD, None), Some(Error::MfaRequired));
-    let valid = key.prove(scene.challenge("app", 1));
+    let mut fixture = Fixture::with_second_factor(&key);
+    fixture.refused("app", Ask::ListUsers(Empty {}), &[], Error::TicketInvalid);
+    assert_eq!(fixture.log_in(PASSWORD, None), Some(Error::MfaRequired));
+    let valid = key.prove(fixture.challenge("app", 1));
     for proof in [
         Key::ec().prove(valid.statement.clone()),
-        key.prove(scene.challenge("app", 2)),
-        key.prove(scene.challenge("nobody", 1)),
+        key.prove(fixture.challenge("app", 2)),
+        key.prove(fixture.challenge("nobody", 1)),
     ] {
-        assert_eq!(scene.log_in(PASSWORD, Some(&proof)), Some(Error::MfaRefused));
+        assert_eq!(fixture.log_in(PASSWORD, Some(&proof)), Some(Error::MfaRefused));
     }
-    assert_eq!(scene.log_in(PASSWORD, Some(&valid)), None);
+    assert_eq!(fixture.log_in(PASSWORD, Some(&valid)), None);
     // A password that was just verified takes a shorter path.
-    assert_eq!(scene.log_in(PASSWORD, None), Some(Error::MfaRequired));
-    assert_eq!(scene.log_in("not the password", Some(&valid)), Some(Error::PasswordIncorrect));
-    scene.hsm.now.0 += 600_000;
-    assert_eq!(scene.log_in(PASSWORD, Some(&valid)), Some(Error::MfaRefused));
+    assert_eq!(fixture.log_in(PASSWORD, None), Some(Error::MfaRequired));
+    assert_eq!(fixture.log_in("not the password", Some(&valid)), Some(Error::PasswordIncorrect));
+    fixture.hsm.now.0 += 600_000;
+    assert_eq!(fixture.log_in(PASSWORD, Some(&valid)), Some(Error::MfaRefused));
 }
 
 #[test]
 fn a_password_reset_keeps_the_second_factor_unless_it_removes_it() {
-    let mut scene = Scene::with_second_factor(&Key::ec());
+    let mut fixture = Fixture::with_second_factor(&Key::ec());
     let password = "another password".to_owned();
     let reset =
         ChangePassword { user: "app".to_owned(), role: ROLE, password, present: String::new() };
-    scene.done("admin", Ask::ChangePassword(reset), &[]);
-    assert_eq!(scene.log_in("another password", None), Some(Error::MfaRequired));
+    fixture.done("admin", Ask::ChangePassword(reset), &[]);
+    assert_eq!(fixture.log_in("another password", None), Some(Error::MfaRequired));
     let password = "a third password".to_owned();
     let removal = ChangeUserKeys { mfa: Some(Vec::new()), password, ..keys_of("app") };
-    scene.done("admin", change_keys(removal), &[]);
-    assert_eq!(scene.log_in("a third password", None), None);
+    fixture.done("admin", change_keys(removal), &[]);
+    assert_eq!(fixture.log_in("a third password", None), None);
 }

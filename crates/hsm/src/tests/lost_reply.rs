@@ -1,5 +1,5 @@
-//! An HSM that dies when its change is in the log and its answer has not left: another one, asked again, gives the same answer, and never one
-//! that is put together of what both made.
+//! An HSM crashes after its write is committed but before it replies. A retry on another HSM gets the same reply, never
+//! a mix of both attempts' results.
 
 use casemate_protocol::messages::{
     Answer, Ask, DeriveKey, GenerateKey, GenerateKeyPair, GetAttributes, MadeObject, MechanismUse,
@@ -13,12 +13,12 @@ use crate::limits;
 use crate::runtime::outcome::Proposal;
 use crate::state::features::NEWEST;
 
-/// Whether the second HSM has heard of the change when it is asked.
-const HEARD: [bool; 2] = [false, true];
+/// Whether the surviving HSM has applied the write when the retry arrives.
+const APPLIED_BEFORE_RETRY: [bool; 2] = [false, true];
 
-struct Scene {
-    dies: Hsm,
-    lives: Hsm,
+struct Fixture {
+    crashing: Hsm,
+    survivor: Hsm,
     user: Connection,
     sequence: u64,
 }
@@ -43,19 +43,19 @@ fn made(answer: Answer) -> Option<ObjectReference> {
     }
 }
 
-impl Scene {
+impl Fixture {
     fn new(level: u32) -> Self {
-        let mut dies = Hsm::active();
-        dies.applier.state.level = level;
-        dies.applier.publish();
-        let lives = dies.restart(true);
-        let user = dies.log_in("app", Role::CryptoUser);
-        Self { dies, lives, user, sequence: 1_000 }
+        let mut crashing = Hsm::active();
+        crashing.applier.state.level = level;
+        crashing.applier.publish();
+        let survivor = crashing.restart(true);
+        let user = crashing.log_in("app", Role::CryptoUser);
+        Self { crashing, survivor, user, sequence: 1_000 }
     }
 
     fn commit(&mut self, entry: Vec<u8>) -> Vec<u8> {
-        self.dies.commit(entry.clone());
-        self.lives.commit(entry)
+        self.crashing.commit(entry.clone());
+        self.survivor.commit(entry)
     }
 
     fn finish(&mut self, proposal: Proposal) -> Answer {
@@ -63,9 +63,9 @@ impl Scene {
         (proposal.finish)(Ok(&applied)).reply.answer.unwrap()
     }
 
-    /// Asks the HSM that lives, under the number of the last request.
+    /// Sends a request to the surviving HSM, under the previous sequence number.
     fn ask_again(&mut self, ask: Ask) -> Answer {
-        match self.user.begin_as(&self.lives, self.sequence, ask) {
+        match self.user.begin_as(&self.survivor, self.sequence, ask) {
             Begun::Answered(answered) => answered.reply.answer.unwrap(),
             Begun::Proposed(proposal) => self.finish(proposal),
         }
@@ -76,17 +76,17 @@ impl Scene {
         self.ask_again(ask)
     }
 
-    /// Asks the one that dies, and then the other.
-    fn ask_both(&mut self, ask: Ask, heard: bool) -> Answer {
+    /// Sends a request to the crashing HSM, and retries it on the survivor.
+    fn ask_both(&mut self, ask: Ask, applied_before_retry: bool) -> Answer {
         self.sequence += 1;
-        let lost = self.user.begin_as(&self.dies, self.sequence, ask.clone());
-        let Begun::Proposed(lost) = lost else { panic!("it changes nothing") };
-        if heard {
+        let lost = self.user.begin_as(&self.crashing, self.sequence, ask.clone());
+        let Begun::Proposed(lost) = lost else { panic!("the request was not proposed") };
+        if applied_before_retry {
             self.commit(lost.entry);
             return self.ask_again(ask);
         }
-        let second = self.user.begin_as(&self.lives, self.sequence, ask);
-        let Begun::Proposed(second) = second else { panic!("it knows the change") };
+        let second = self.user.begin_as(&self.survivor, self.sequence, ask);
+        let Begun::Proposed(second) = second else { panic!("the retry was not proposed") };
         self.commit(lost.entry);
         self.finish(second)
     }
@@ -107,40 +107,42 @@ impl Scene {
 }
 
 #[test]
-fn both_halves_of_a_pair_are_of_one_pair() {
+fn retried_key_pair_has_matching_halves() {
     let token = |value| template(&[(AttributeType::Token, value)]);
-    for (level, heard) in [0, NEWEST].into_iter().flat_map(|level| HEARD.map(|it| (level, it))) {
-        for public_stays in [false, true] {
-            let mut scene = Scene::new(level);
+    for (level, applied_before_retry) in
+        [0, NEWEST].into_iter().flat_map(|level| APPLIED_BEFORE_RETRY.map(|it| (level, it)))
+    {
+        for public_is_token in [false, true] {
+            let mut fixture = Fixture::new(level);
             let curve = Attribute::new(AttributeType::EcParams, Curve::P256.ec_params());
             let ask = Ask::GenerateKeyPair(GenerateKeyPair {
                 mechanism: mechanism(Mechanism::EcKeyPairGen),
-                public: Some(token(public_stays).with(curve)),
-                private: Some(token(!public_stays)),
+                public: Some(token(public_is_token).with(curve)),
+                private: Some(token(!public_is_token)),
             });
-            let pair = match scene.ask_both(ask, heard) {
+            let pair = match fixture.ask_both(ask, applied_before_retry) {
                 Answer::PairMade(pair) => pair,
-                // The first version's log has one half only: better no answer than a wrong one.
+                // At level 0 the log holds only one half, and an error is better than a mismatched pair.
                 answer if level == 0 => {
                     expect_error(answer, Error::RequestTooOld);
                     continue;
                 }
                 answer => panic!("{}", describe(&answer)),
             };
-            let (operation, signed) = scene.sign(object(pair.private), Mechanism::Ecdsa);
+            let (operation, signed) = fixture.sign(object(pair.private), Mechanism::Ecdsa);
             let Answer::Data(signed) = signed else { panic!("{}", describe(&signed)) };
             let operation = Some(Operation { key: object(pair.public), ..operation });
             let verify = Verify { operation, signature: signed.data };
-            expect_done(scene.ask(Ask::Verify(verify)));
+            expect_done(fixture.ask(Ask::Verify(verify)));
         }
     }
 }
 
-/// What is too large to be kept for a retry is lost, and the answer says so.
+/// A half that is too large for the retry window is lost, and the retry fails.
 #[test]
-fn an_answer_of_which_half_was_lost_is_none() {
+fn retry_fails_if_half_of_the_reply_was_lost() {
     for (bytes, kept) in [(1_000, true), (limits::REST_BYTES_MAX, false)] {
-        let mut scene = Scene::new(NEWEST);
+        let mut fixture = Fixture::new(NEWEST);
         let public = Template::default()
             .with(Attribute::new(AttributeType::EcParams, Curve::P256.ec_params()))
             .with(Attribute::new(AttributeType::Subject, vec![0x30; bytes]));
@@ -149,8 +151,8 @@ fn an_answer_of_which_half_was_lost_is_none() {
             public: Some(public),
             private: Some(template(&[(AttributeType::Token, true)])),
         });
-        for heard in HEARD {
-            match scene.ask_both(ask.clone(), heard) {
+        for applied_before_retry in APPLIED_BEFORE_RETRY {
+            match fixture.ask_both(ask.clone(), applied_before_retry) {
                 Answer::PairMade(_) if kept => {}
                 answer => expect_error(answer, Error::RequestTooOld),
             }
@@ -159,16 +161,18 @@ fn an_answer_of_which_half_was_lost_is_none() {
 }
 
 #[test]
-fn a_ciphertext_holds_the_key_that_comes_with_it() {
+fn retried_encapsulation_has_a_matching_ciphertext_and_key() {
     let open = [
         (AttributeType::Token, true),
         (AttributeType::Sensitive, false),
         (AttributeType::Extractable, true),
     ];
-    for (level, heard) in [0, NEWEST].into_iter().flat_map(|level| HEARD.map(|it| (level, it))) {
-        let mut scene = Scene::new(level);
+    for (level, applied_before_retry) in
+        [0, NEWEST].into_iter().flat_map(|level| APPLIED_BEFORE_RETRY.map(|it| (level, it)))
+    {
+        let mut fixture = Fixture::new(level);
         let set = Attribute::number(AttributeType::ParameterSet, 2);
-        let pair = scene.ask(Ask::GenerateKeyPair(GenerateKeyPair {
+        let pair = fixture.ask(Ask::GenerateKeyPair(GenerateKeyPair {
             mechanism: mechanism(Mechanism::MlKemKeyPairGen),
             public: Some(template(&[]).with(set)),
             private: Some(template(&[])),
@@ -179,7 +183,7 @@ fn a_ciphertext_holds_the_key_that_comes_with_it() {
             mechanism: mechanism(Mechanism::MlKem),
             template: Some(template(&open)),
         });
-        let encapsulated = match scene.ask_both(ask, heard) {
+        let encapsulated = match fixture.ask_both(ask, applied_before_retry) {
             Answer::Encapsulated(encapsulated) => encapsulated,
             answer if level == 0 => {
                 expect_error(answer, Error::RequestTooOld);
@@ -187,31 +191,33 @@ fn a_ciphertext_holds_the_key_that_comes_with_it() {
             }
             answer => panic!("{}", describe(&answer)),
         };
-        let other_side = scene.ask(Ask::Decapsulate(UnwrapKey {
+        let other_side = fixture.ask(Ask::Decapsulate(UnwrapKey {
             unwrapping_key: object(pair.private),
             mechanism: mechanism(Mechanism::MlKem),
             wrapped: encapsulated.ciphertext,
             template: Some(template(&open)),
         }));
         let (here, there) = (object(encapsulated.made), made(other_side));
-        assert_eq!(scene.value(here), scene.value(there));
+        assert_eq!(fixture.value(here), fixture.value(there));
     }
 }
 
-/// The old form is void then: without the new one the key would be dead.
+/// The change revokes the old blob, so the retry must return the new one.
 #[test]
-fn a_session_key_that_was_changed_is_still_of_use() {
-    for (level, heard) in [0, NEWEST].into_iter().flat_map(|level| HEARD.map(|it| (level, it))) {
-        let mut scene = Scene::new(level);
+fn retried_session_key_change_returns_a_usable_key() {
+    for (level, applied_before_retry) in
+        [0, NEWEST].into_iter().flat_map(|level| APPLIED_BEFORE_RETRY.map(|it| (level, it)))
+    {
+        let mut fixture = Fixture::new(level);
         let flags = [(AttributeType::Sensitive, true), (AttributeType::Sign, true)];
         let length = Attribute::number(AttributeType::ValueLen, 32);
-        let key = made(scene.ask(Ask::GenerateKey(GenerateKey {
+        let key = made(fixture.ask(Ask::GenerateKey(GenerateKey {
             mechanism: mechanism(Mechanism::AesKeyGen),
             template: Some(template(&flags).with(length)),
         })));
         let label = Attribute::new(AttributeType::Label, b"new".to_vec());
         let change = ObjectAndTemplate { object: key, template: Some(template(&[]).with(label)) };
-        let key = match scene.ask_both(Ask::SetAttributes(change), heard) {
+        let key = match fixture.ask_both(Ask::SetAttributes(change), applied_before_retry) {
             Answer::Made(made) => made.object,
             answer if level == 0 => {
                 expect_error(answer, Error::RequestTooOld);
@@ -219,17 +225,17 @@ fn a_session_key_that_was_changed_is_still_of_use() {
             }
             answer => panic!("{}", describe(&answer)),
         };
-        let (_, signed) = scene.sign(key, Mechanism::AesCmac);
+        let (_, signed) = fixture.sign(key, Mechanism::AesCmac);
         assert!(matches!(signed, Answer::Data(_)), "{}", describe(&signed));
     }
 }
 
-/// Two threads change one key: the second change is refused for the first, and done when it is asked for again.
+/// Two threads modify one key. The second write conflicts with the first, and succeeds on retry.
 #[test]
-fn a_change_that_another_one_overtook_is_decided_anew() {
-    let mut scene = Scene::new(NEWEST);
+fn conflicting_write_succeeds_on_retry() {
+    let mut fixture = Fixture::new(NEWEST);
     let key = made(
-        scene.ask(Ask::GenerateKey(GenerateKey {
+        fixture.ask(Ask::GenerateKey(GenerateKey {
             mechanism: mechanism(Mechanism::AesKeyGen),
             template: Some(
                 template(&[(AttributeType::Token, true)])
@@ -241,17 +247,17 @@ fn a_change_that_another_one_overtook_is_decided_anew() {
         let template = Some(template(&[(flag, false)]));
         Ask::SetAttributes(ObjectAndTemplate { object: key.clone(), template })
     };
-    let first = scene.user.begin_as(&scene.dies, 2_000, change(AttributeType::Encrypt));
-    let Begun::Proposed(first) = first else { panic!("it changes nothing") };
-    scene.sequence = 2_001;
-    let second = scene.user.begin_as(&scene.lives, 2_001, change(AttributeType::Decrypt));
-    let Begun::Proposed(second) = second else { panic!("it changes nothing") };
-    expect_done(scene.finish(first));
-    let overtaken = second.entry.clone();
-    expect_error(scene.finish(second), Error::Busy(0));
-    expect_done(scene.ask_again(change(AttributeType::Decrypt)));
-    // What was refused has no effect later, whoever brings it again.
-    let before = Bench::essence_of(&scene.lives.applier);
-    scene.commit(overtaken);
-    assert_eq!(Bench::essence_of(&scene.lives.applier), before);
+    let first = fixture.user.begin_as(&fixture.crashing, 2_000, change(AttributeType::Encrypt));
+    let Begun::Proposed(first) = first else { panic!("the request was not proposed") };
+    fixture.sequence = 2_001;
+    let second = fixture.user.begin_as(&fixture.survivor, 2_001, change(AttributeType::Decrypt));
+    let Begun::Proposed(second) = second else { panic!("the request was not proposed") };
+    expect_done(fixture.finish(first));
+    let conflicting = second.entry.clone();
+    expect_error(fixture.finish(second), Error::Busy(0));
+    expect_done(fixture.ask_again(change(AttributeType::Decrypt)));
+    // Replaying the conflicting command has no effect.
+    let before = Bench::effective_hash_of(&fixture.survivor.applier);
+    fixture.commit(conflicting);
+    assert_eq!(Bench::effective_hash_of(&fixture.survivor.applier), before);
 }

@@ -1,6 +1,4 @@
-//! The life of a cluster from outside: made, initialised, activated, logged in to, restarted.
-//!
-//! A cluster of one without disk or network: proposals are applied at once, jobs run in place.
+//! The cluster lifecycle through the public API: creation, initialization, activation, logins and restarts.
 
 use crate::one_hsm::{Begun, Connection, Hsm, PASSWORD, describe, expect_done, expect_error};
 use casemate_hsm::limits;
@@ -20,7 +18,7 @@ fn log_in(user: &str, role: Role) -> Ask {
 }
 
 #[test]
-fn a_cluster_is_initialised_activated_and_used() {
+fn cluster_is_initialized_activated_and_used() {
     let mut hsm = Hsm::new();
     assert_eq!(hsm.reader.lifecycle(), Some(Lifecycle::Uninitialized));
     let mut connection = hsm.connect();
@@ -46,9 +44,9 @@ fn a_cluster_is_initialised_activated_and_used() {
     expect_error(connection.ask(&mut hsm, Ask::DeleteUser(admin)), Error::LastAdmin);
 }
 
-/// The customer compares the id before he signs: it stands for the key.
+/// The customer checks the id before signing the CSR, so it must identify the key.
 #[test]
-fn the_id_of_a_cluster_is_that_of_its_key() {
+fn cluster_id_is_the_digest_of_its_key() {
     let mut hsm = Hsm::new();
     let Answer::Status(status) = hsm.connect().ask(&mut hsm, Ask::Status(Empty {})) else {
         panic!()
@@ -57,7 +55,7 @@ fn the_id_of_a_cluster_is_that_of_its_key() {
 }
 
 #[test]
-fn initialisation_takes_only_a_certificate_for_this_key_by_this_anchor() {
+fn initialization_needs_a_certificate_for_this_key_from_this_anchor() {
     let mut hsm = Hsm::new();
     let other = Hsm::new();
     let mut connection = hsm.connect();
@@ -90,7 +88,7 @@ fn activation_needs_the_customers_signature_on_this_connection() {
     activate.certificate = hsm.ca.pem();
     assert!(matches!(connection.ask(&mut hsm, Ask::Activate(activate.clone())), Answer::Done(_)));
     expect_error(connection.ask(&mut hsm, Ask::Activate(activate)), Error::AlreadyActivated);
-    // Whoever comes second is told who was first, also behind a snapshot.
+    // The status shows who activated the cluster, also after a restart from a snapshot.
     let mut again = hsm.restart(true);
     let Answer::Status(status) = connection.ask(&mut again, Ask::Status(Empty {})) else {
         panic!()
@@ -99,8 +97,8 @@ fn activation_needs_the_customers_signature_on_this_connection() {
     assert_eq!(status.activated_by, casemate_crypto::digest::sha256(&[hsm.ca.der()]));
 }
 
-/// Two activations at once store their new masking keys one after the other, and one of them wins: whichever it is, what is
-/// stored must open what is sealed from then on.
+/// Two concurrent activations each store their secrets, and one commits. Whichever it is, the stored secrets must
+/// unseal all later entries.
 #[test]
 fn two_activations_at_once_leave_one_admin_and_one_masking_key() {
     for winner in 0..2 {
@@ -143,9 +141,9 @@ fn two_activations_at_once_leave_one_admin_and_one_masking_key() {
     }
 }
 
-/// Whoever drives the log must not go on behind it as if the change had never been.
+/// The daemon relies on this count to halt instead of skipping a committed write.
 #[test]
-fn an_entry_that_does_not_open_is_counted() {
+fn entry_that_does_not_unseal_is_counted() {
     let mut hsm = Hsm::active();
     let mut other = Hsm::new();
     other.initialize();
@@ -176,7 +174,7 @@ fn a_restart_from_log_or_snapshot_gives_the_same_state() {
 }
 
 #[test]
-fn a_ticket_works_on_another_connection_until_log_out() {
+fn ticket_works_on_another_connection_until_logout() {
     let mut hsm = Hsm::active();
     let mut first = hsm.connect();
     let Answer::LoggedIn(ticket) = first.ask(&mut hsm, log_in("app", Role::CryptoUser)) else {
@@ -205,13 +203,13 @@ fn another_password(present: &str) -> Ask {
 }
 
 #[test]
-fn a_changed_password_ends_every_log_in() {
+fn password_reset_ends_every_login() {
     let mut hsm = Hsm::active();
     let mut connection = hsm.connect();
     let Answer::LoggedIn(ticket) = connection.ask(&mut hsm, log_in("app", Role::CryptoUser)) else {
         panic!()
     };
-    // Whoever stole the log-in does not know it.
+    // Someone who stole the login does not know the current password.
     for guess in ["", "a wrong one"] {
         expect_error(connection.ask(&mut hsm, another_password(guess)), Error::PasswordIncorrect);
     }
@@ -223,9 +221,10 @@ fn a_changed_password_ends_every_log_in() {
     expect_error(second.ask(&mut hsm, log_in("app", Role::CryptoUser)), Error::PasswordIncorrect);
 }
 
-/// What an application has is bound to its log-in. Whoever else is logged in as that user is not the one who knew the password.
+/// An application's session keys are bound to its login, so that one survives. The user's other logins have not shown
+/// the password, and end.
 #[test]
-fn only_the_log_in_that_changed_its_own_password_goes_on() {
+fn only_the_login_that_changed_its_own_password_survives() {
     let mut hsm = Hsm::active();
     let (mut own, mut second, mut thief) = (hsm.connect(), hsm.connect(), hsm.connect());
     let Answer::LoggedIn(before) = own.ask(&mut hsm, log_in("app", Role::CryptoUser)) else {
@@ -244,12 +243,13 @@ fn only_the_log_in_that_changed_its_own_password_goes_on() {
     let kept = change(&mut hsm, &mut own);
     assert!(kept.log_in == before.log_in && kept.secret == before.secret);
     expect_error(other.ask(&mut hsm, Ask::ListUsers(Empty {})), Error::TicketInvalid);
-    // The answer was lost: it is asked for again on another connection, or by the ticket of before, also from an HSM that was restarted.
+    // After a lost reply, the change is retried on another connection and the old ticket still works, also after a
+    // restart.
     let mut hsm = hsm.restart(true);
     change(&mut hsm, &mut second);
     let again = thief.use_ticket(&mut hsm, &before.ticket, &before.secret);
     assert!(matches!(again, Answer::LoggedIn(_)), "{}", describe(&again));
-    // By which there is none that holds for longer.
+    // Renewing the old ticket does not extend the grace period.
     let Answer::LoggedIn(stolen) = again else { panic!() };
     hsm.now = hsm.now.after_ms(limits::KEPT_LOG_IN_MS);
     expect_error(thief.ask(&mut hsm, Ask::ListUsers(Empty {})), Error::TicketInvalid);
@@ -265,9 +265,10 @@ fn only_the_log_in_that_changed_its_own_password_goes_on() {
     assert!(matches!(used, Answer::LoggedIn(_)), "{}", describe(&used));
 }
 
-/// Attack: a stolen log-in holds for a moment when its owner has changed the password. By the password of another it gets no longer one.
+/// A stolen login stays valid briefly after its owner changes the password. Changing another user's password with it
+/// must not yield a new ticket.
 #[test]
-fn a_stolen_log_in_is_not_kept_by_the_password_of_another() {
+fn stolen_login_is_not_extended_by_changing_another_users_password() {
     let mut hsm = Hsm::active();
     let (mut owner, mut thief) = (hsm.connect(), hsm.connect());
     let Answer::LoggedIn(stolen) = owner.ask(&mut hsm, log_in("admin", Role::Admin)) else {
@@ -282,7 +283,7 @@ fn a_stolen_log_in_is_not_kept_by_the_password_of_another() {
     });
     let changed = owner.ask(&mut hsm, own);
     assert!(matches!(changed, Answer::User(user) if user.log_in.is_some()));
-    // The second time it is answered out of what is kept for retries.
+    // The second reply comes from the retry window.
     for _ in 0..2 {
         let changed = thief.ask_as(&mut hsm, 77, another_password(""));
         assert!(matches!(changed, Answer::User(user) if user.log_in.is_none()));

@@ -1,4 +1,5 @@
-//! An HSM in wrong hands that says what keys were used for: it can lie about itself, but it makes no change out of it, and fills no memory.
+//! A compromised HSM can lie about its own key use, but cannot forge management entries, impersonate another HSM, or
+//! exhaust memory.
 
 use casemate_protocol::Error;
 use casemate_protocol::messages::{AuditEntry, AuditOperation};
@@ -15,27 +16,27 @@ fn entry() -> AuditEntry {
 }
 
 #[test]
-fn only_uses_of_keys_are_entered_and_under_its_own_name() {
+fn usage_report_adds_only_key_uses_under_the_proposers_id() {
     let mut bench = Bench::new();
     let uses = |uses| Change::UsageCounters(UsageCounters { uses, ..UsageCounters::default() });
-    let says = |entries| command(None, uses(entries));
+    let report = |entries| command(None, uses(entries));
     let (change, long) = (AuditOperation::DeleteUser.number(), "a".repeat(4_096));
     for refused in [
-        says(vec![AuditEntry { uses: 0, ..entry() }]),
-        says(vec![entry(), AuditEntry { operation: change, ..entry() }]),
-        says(vec![AuditEntry { target: long, ..entry() }]),
-        says(vec![entry(); limits::TALLIES_AT_ONCE + 1]),
+        report(vec![AuditEntry { uses: 0, ..entry() }]),
+        report(vec![entry(), AuditEntry { operation: change, ..entry() }]),
+        report(vec![AuditEntry { target: long, ..entry() }]),
+        report(vec![entry(); limits::TALLIES_AT_ONCE + 1]),
         command(Some(author(ALICE)), uses(vec![entry()])),
     ] {
         let refused = bench.seal(&refused);
         assert_eq!(bench.apply(&refused), Err(Error::Internal));
     }
     assert_eq!(bench.applier.state.key_use_log.last(), 0);
-    let taken = bench.seal(&says(vec![entry(); limits::TALLIES_AT_ONCE]));
-    bench.apply(&taken).unwrap();
+    let accepted = bench.seal(&report(vec![entry(); limits::TALLIES_AT_ONCE]));
+    bench.apply(&accepted).unwrap();
     let log = &bench.applier.state.key_use_log;
     assert_eq!(log.last(), limits::TALLIES_AT_ONCE as u64);
     let (_, first) = log.entries_after(0).next().unwrap();
     let first = AuditEntry::decode(first).unwrap();
-    assert_eq!(first.hsm, [1; 10], "the HSM that proposed it");
+    assert_eq!(first.hsm, [1; 10], "the entry names its proposer");
 }

@@ -1,9 +1,9 @@
-//! Two modules of one cluster, one of which lags: whatever it proposes on an old state, the log decides like a module that is up
-//! to date.
+//! A property test with two HSMs, one of which lags: whatever it proposes from stale state, `apply` decides as an
+//! up-to-date HSM would.
 //!
-//! Each step asks the lagging module for something on behalf of somebody. If it proposes, the entry goes into the log.
-//! The oracle is a module that is up to date: what it would refuse must not take effect. Beside it stand facts that hold whatever the
-//! code says: there is an admin, each key has an owner, no key gains rights.
+//! Each step sends the lagging HSM a request and commits any proposal. The oracle is the up-to-date HSM: what it would
+//! reject must not take effect. Three invariants are checked as well: an admin exists, every key has an owner, and no
+//! key loses a restriction.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ use super::Bench;
 use super::one_hsm::{Begun, Connection, Hsm, PASSWORD};
 use crate::limits;
 
-/// Who may be asked for, by name and role.
+/// The users who send requests, and are their targets.
 const USERS: [(&str, Role); 5] = [
     ("admin", Role::Admin),
     ("second", Role::Admin),
@@ -32,19 +32,19 @@ const USERS: [(&str, Role); 5] = [
     ("carol", Role::CryptoUser),
 ];
 
-/// Numbers from which one request is made.
+/// The random numbers that determine one request.
 #[derive(Clone, Copy, Debug)]
 struct Step {
     kind: u8,
     who: usize,
     target: usize,
     flag: bool,
-    /// Entries that the lagging module applies before it is asked.
+    /// Entries that the lagging HSM applies before the request.
     catches_up: usize,
 }
 
 fn steps() -> impl proptest::strategy::Strategy<Value = Vec<Step>> {
-    // Mostly it stays behind, and now and then it catches up.
+    // It mostly stays behind, and occasionally catches up.
     let catches_up = prop_oneof![8 => Just(0_usize), 4 => Just(1), 1 => Just(100)];
     let numbers = (0..10_u8, 0..64_usize, 0..64_usize, proptest::bool::ANY, catches_up);
     let step = numbers.prop_map(|(kind, who, target, flag, catches_up)| Step {
@@ -58,7 +58,7 @@ fn steps() -> impl proptest::strategy::Strategy<Value = Vec<Step>> {
 }
 
 impl Step {
-    /// Who asks: mostly somebody who may.
+    /// The sender, who usually has the right role.
     const fn user(self) -> usize {
         match self.kind {
             _ if self.who < 8 => self.who % USERS.len(),
@@ -111,18 +111,18 @@ fn ask(step: Step) -> Ask {
 }
 
 struct Cluster {
-    /// Up to date: its log is the log.
+    /// The up-to-date HSM, which holds the authoritative log.
     fresh: Hsm,
     lagging: Hsm,
     connections: Vec<Connection>,
-    /// The rights that a key had at any time: they only fall.
-    rights: BTreeMap<u64, (bool, bool)>,
-    /// How often the lagging module proposed what the other would have refused.
+    /// Each key's last seen `CKA_SENSITIVE` and `CKA_EXTRACTABLE`, which may only become stricter.
+    protection: BTreeMap<u64, (bool, bool)>,
+    /// How often the lagging HSM proposed what the other would have rejected.
     stale: usize,
 }
 
 impl Hsm {
-    /// Applies so many entries that another module has and this one has not.
+    /// Applies up to `entries` entries of `other` that this HSM lacks.
     fn apply_from(&mut self, other: &Self, entries: usize) {
         for _ in 0..entries {
             let next = self.applier.index();
@@ -145,10 +145,10 @@ impl Cluster {
         }
         let lagging = fresh.restart(true);
         let connections = USERS.map(|(name, role)| fresh.log_in(name, role)).into();
-        Self { fresh, lagging, connections, rights: BTreeMap::new(), stale: 0 }
+        Self { fresh, lagging, connections, protection: BTreeMap::new(), stale: 0 }
     }
 
-    /// Logs a user in again, on the module that is up to date; nothing if he is gone.
+    /// Logs a user in again on the up-to-date HSM, unless they were deleted.
     fn log_in_again(&mut self, user: usize) {
         let (name, role) = USERS[user];
         let mut connection = self.fresh.connect();
@@ -160,11 +160,11 @@ impl Cluster {
         }
     }
 
-    fn essence(&self) -> Vec<u8> {
-        Bench::essence_of(&self.fresh.applier)
+    fn effective_hash(&self) -> Vec<u8> {
+        Bench::effective_hash_of(&self.fresh.applier)
     }
 
-    fn take(&mut self, step: Step) -> Result<(), TestCaseError> {
+    fn run_step(&mut self, step: Step) -> Result<(), TestCaseError> {
         let fail = |what: String| Err(TestCaseError::fail(what));
         self.lagging.apply_from(&self.fresh, step.catches_up);
         self.fresh.now = self.fresh.now.after_ms(limits::TICKET_MS / 1_000);
@@ -172,35 +172,35 @@ impl Cluster {
         let user = step.user();
         let connection = &mut self.connections[user];
         let begun = connection.begin(&self.lagging, ask(step));
-        // The same request, as a module that is up to date sees it: nothing of it is committed.
+        // The oracle handles the same request, without committing anything.
         let refused_by_fresh = match connection.begin(&self.fresh, ask(step)) {
             Begun::Answered(answered) => matches!(answered.reply.answer, Some(Answer::Error(_))),
             Begun::Proposed(_) => false,
         };
         let Begun::Proposed(proposal) = begun else {
-            // Even the lagging module knows that this log-in is over.
+            // The lagging HSM rejected it too, perhaps because the login has ended.
             if refused_by_fresh {
                 self.log_in_again(user);
             }
             return Ok(());
         };
         self.stale += usize::from(refused_by_fresh);
-        let before = self.essence();
+        let before = self.effective_hash();
         let reply = self.fresh.commit(proposal.entry);
         let reply = Reply::decode(reply.as_slice())
             .map_err(|error| TestCaseError::fail(error.to_string()))?;
         let refused = matches!(reply.answer, Some(Answer::Error(_)));
-        let changed = self.essence() != before;
+        let changed = self.effective_hash() != before;
         if refused_by_fresh && !refused {
-            return fail(format!("a module that is up to date refuses this: {step:?}"));
+            return fail(format!("an up-to-date HSM rejects this: {step:?}"));
         }
         if refused && changed {
             return fail(format!("refused, but it changed the state: {step:?}"));
         }
-        self.facts()
+        self.check_invariants()
     }
 
-    fn facts(&mut self) -> Result<(), TestCaseError> {
+    fn check_invariants(&mut self) -> Result<(), TestCaseError> {
         let state = &self.fresh.applier.state;
         if state.users.count(Role::Admin) == 0 {
             return Err(TestCaseError::fail("no admin is left"));
@@ -212,27 +212,27 @@ impl Cluster {
             }
             let now =
                 (object.has(AttributeType::Sensitive), object.has(AttributeType::Extractable));
-            let before = self.rights.insert(number, now).unwrap_or(now);
+            let before = self.protection.insert(number, now).unwrap_or(now);
             if before.0 && !now.0 || !before.1 && now.1 {
-                return Err(TestCaseError::fail(format!("key {number} gained a right")));
+                return Err(TestCaseError::fail(format!("key {number} lost a restriction")));
             }
         }
         Ok(())
     }
 }
 
-/// Returns how many stale proposals came to the log.
-fn run(cases: u32, believes_authors: bool) -> Result<usize, TestError<Vec<Step>>> {
+/// Returns how many stale proposals reached the log.
+fn run(cases: u32, skips_author_checks: bool) -> Result<usize, TestError<Vec<Step>>> {
     let stale = Cell::new(0);
     let persistence = Some(Box::new(FileFailurePersistence::Off) as _);
-    // A failure of the control need not be made small.
-    let max_shrink_iters = if believes_authors { 0 } else { 2_000 };
+    // The control's expected failure needs no shrinking.
+    let max_shrink_iters = if skips_author_checks { 0 } else { 2_000 };
     let config =
         Config { cases, failure_persistence: persistence, max_shrink_iters, ..Config::default() };
     TestRunner::new(config).run(&steps(), |steps| {
         let mut cluster = Cluster::new();
-        cluster.fresh.applier.believes_authors = believes_authors;
-        let result = steps.into_iter().try_for_each(|step| cluster.take(step));
+        cluster.fresh.applier.skips_author_checks = skips_author_checks;
+        let result = steps.into_iter().try_for_each(|step| cluster.run_step(step));
         stale.set(stale.get() + cluster.stale);
         result
     })?;
@@ -240,15 +240,15 @@ fn run(cases: u32, believes_authors: bool) -> Result<usize, TestError<Vec<Step>>
 }
 
 #[test]
-fn a_lagging_module_changes_nothing_that_an_up_to_date_one_would_refuse() {
+fn lagging_hsm_commits_nothing_that_a_current_one_would_reject() {
     match run(64, false) {
         Ok(stale) => assert!(stale > 80, "too few stale proposals to say anything: {stale}"),
         Err(error) => panic!("{error}"),
     }
 }
 
-/// The control: with the check taken out of `apply`, the property above fails.
+/// Control: without the check in `apply`, the property above fails.
 #[test]
-fn without_the_check_in_apply_the_lagging_module_is_believed() {
+fn lagging_hsm_succeeds_without_the_check_in_apply() {
     assert!(matches!(run(200, true), Err(TestError::Fail(..))));
 }

@@ -1,5 +1,5 @@
-//! The confused deputy: a sealed thing of one home is presented as one of another, or by another caller, to a module that has it
-//! in its cache or not. One cell of each row opens, and the cache changes none.
+//! The confused deputy: a sealed blob is presented for another purpose or by another caller, with the key cache cold
+//! and warm. Only the intended use succeeds, and the cache makes no difference.
 
 use bytes::Bytes;
 use casemate_protocol::messages::{
@@ -12,28 +12,28 @@ use super::one_hsm::{Connection, Hsm, expect_done};
 use crate::sealing::purpose::Purpose;
 use crate::{limits, tests};
 
-/// Everybody who may come with something that was sealed for one log-in of `app`.
+/// The callers who might present a blob that was sealed for one login of `app`.
 struct Callers {
     same_log_in: Connection,
     other_log_in: Connection,
     other_user: Connection,
     admin: Connection,
     nobody: Connection,
-    /// The same log-in after its log-out.
+    /// A login of the same user that has logged out.
     logged_out: Connection,
-    /// A user of the same name, on a cluster of his own.
+    /// A user of the same name on another cluster.
     other_cluster: Connection,
 }
 
 impl Callers {
     fn all(&mut self) -> [(&'static str, &mut Connection); 7] {
         [
-            ("the same log-in", &mut self.same_log_in),
-            ("another log-in of the owner", &mut self.other_log_in),
+            ("the same login", &mut self.same_log_in),
+            ("another login of the owner", &mut self.other_log_in),
             ("another user", &mut self.other_user),
             ("an admin", &mut self.admin),
             ("nobody", &mut self.nobody),
-            ("after log-out", &mut self.logged_out),
+            ("after logout", &mut self.logged_out),
             ("another cluster", &mut self.other_cluster),
         ]
     }
@@ -51,10 +51,10 @@ fn key(token: bool) -> Ask {
     })
 }
 
-fn make(hsm: &mut Hsm, connection: &mut Connection, token: bool) -> ObjectReference {
+fn generate(hsm: &mut Hsm, connection: &mut Connection, token: bool) -> ObjectReference {
     match connection.ask(hsm, key(token)) {
         Answer::Made(MadeObject { object: Some(object), .. }) => object,
-        _ => panic!("no key was made"),
+        _ => panic!("no key was generated"),
     }
 }
 
@@ -90,18 +90,18 @@ fn sign_part(
     }
 }
 
-struct Scene {
+struct Fixture {
     hsm: Hsm,
     owner: Connection,
     callers: Callers,
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
         let mut hsm = Hsm::active();
         hsm.create_user("other", Role::CryptoUser);
         let owner = hsm.log_in("app", Role::CryptoUser);
-        // Another connection that took the log-in up.
+        // A second connection of the same login.
         let mut same_log_in = hsm.connect();
         same_log_in.caller.log_in.clone_from(&owner.caller.log_in);
         let mut logged_out = hsm.connect();
@@ -120,14 +120,14 @@ impl Scene {
         Self { hsm, owner, callers }
     }
 
-    /// Who can sign with it, on a module that never saw it and on one where its owner just used it.
-    fn opens_for(&mut self, reference: &ObjectReference) -> Vec<(&'static str, bool)> {
+    /// Returns who can sign with a key, on an HSM that has never seen it and on one where its owner has just used it.
+    fn usable_by(&mut self, reference: &ObjectReference) -> Vec<(&'static str, bool)> {
         let mut opened = Vec::new();
         for warm in [false, true] {
             for (who, connection) in self.callers.all() {
                 let mut hsm = self.hsm.restart(true);
                 if warm {
-                    // What is no key of the owner's either warms nothing.
+                    // This fails, and caches nothing, if the blob is not one of the owner's keys.
                     sign(&mut hsm, &mut self.owner, reference);
                 }
                 if sign(&mut hsm, connection, reference).is_none() {
@@ -140,49 +140,49 @@ impl Scene {
 }
 
 #[test]
-fn a_session_key_opens_for_its_log_in_alone_cold_and_warm() {
-    let mut scene = Scene::new();
-    let mut owner = scene.hsm.connect();
-    owner.caller.log_in.clone_from(&scene.owner.caller.log_in);
-    let session = make(&mut scene.hsm, &mut owner, false);
-    let opened = scene.opens_for(&session);
-    assert_eq!(opened, [("the same log-in", false), ("the same log-in", true)]);
-    // The cache finds an entry by its id, and then demands every byte.
+fn session_key_works_only_for_its_login_cached_or_not() {
+    let mut fixture = Fixture::new();
+    let mut owner = fixture.hsm.connect();
+    owner.caller.log_in.clone_from(&fixture.owner.caller.log_in);
+    let session = generate(&mut fixture.hsm, &mut owner, false);
+    let opened = fixture.usable_by(&session);
+    assert_eq!(opened, [("the same login", false), ("the same login", true)]);
+    // The cache looks up by id, and then compares every byte.
     let mut forged = session.session.to_vec();
     *forged.last_mut().unwrap() ^= 1;
     let forged = ObjectReference { number: 0, session: forged.into() };
-    assert_eq!(sign(&mut scene.hsm, &mut owner, &session), None);
-    assert_eq!(sign(&mut scene.hsm, &mut owner, &forged), Some(Error::SessionKeyVoid));
+    assert_eq!(sign(&mut fixture.hsm, &mut owner, &session), None);
+    assert_eq!(sign(&mut fixture.hsm, &mut owner, &forged), Some(Error::SessionKeyVoid));
 }
 
 #[test]
-fn a_token_key_opens_for_its_owner_alone_cold_and_warm() {
-    let mut scene = Scene::new();
-    let mut owner = scene.hsm.connect();
-    owner.caller.log_in.clone_from(&scene.owner.caller.log_in);
-    let token = make(&mut scene.hsm, &mut owner, true);
-    let owners = ["the same log-in", "another log-in of the owner"];
+fn token_key_works_only_for_its_owner_cached_or_not() {
+    let mut fixture = Fixture::new();
+    let mut owner = fixture.hsm.connect();
+    owner.caller.log_in.clone_from(&fixture.owner.caller.log_in);
+    let token = generate(&mut fixture.hsm, &mut owner, true);
+    let owners = ["the same login", "another login of the owner"];
     let expected: Vec<_> =
         [false, true].into_iter().flat_map(|warm| owners.map(|who| (who, warm))).collect();
-    assert_eq!(scene.opens_for(&token), expected);
+    assert_eq!(fixture.usable_by(&token), expected);
 }
 
-/// What lies on disk, or with a client, for another purpose: presented as a session key it opens for nobody.
+/// Blobs sealed for other purposes do not work as session keys for any caller.
 #[test]
-fn nothing_of_another_home_is_a_session_key() {
-    let mut scene = Scene::new();
-    let mut owner = scene.hsm.connect();
-    owner.caller.log_in.clone_from(&scene.owner.caller.log_in);
-    let token = make(&mut scene.hsm, &mut owner, true);
-    let chain = sign_part(&mut scene.hsm, &mut owner, &token, 1, &[]).unwrap();
+fn blob_of_another_purpose_is_not_a_session_key() {
+    let mut fixture = Fixture::new();
+    let mut owner = fixture.hsm.connect();
+    owner.caller.log_in.clone_from(&fixture.owner.caller.log_in);
+    let token = generate(&mut fixture.hsm, &mut owner, true);
+    let chain = sign_part(&mut fixture.hsm, &mut owner, &token, 1, &[]).unwrap();
     assert!(!chain.is_empty());
-    let state = &scene.hsm.applier.state;
+    let state = &fixture.hsm.applier.state;
     let object = state.objects.iter().next().unwrap();
     let record = object.bytes().to_vec();
-    let keyring = scene.hsm.applier.shared.keyring();
+    let keyring = fixture.hsm.applier.shared.keyring();
     let ticket = keyring.seal(Purpose::Ticket, object.header_bytes(), &[1; 32]);
-    let command = scene.hsm.log.last().unwrap().clone();
-    let chunk = (scene.hsm.applier.snapshot())().next().unwrap();
+    let command = fixture.hsm.log.last().unwrap().clone();
+    let chunk = (fixture.hsm.applier.snapshot())().next().unwrap();
     for (what, bytes) in [
         ("a token key's record", record),
         ("a state of CMAC", chain),
@@ -190,35 +190,35 @@ fn nothing_of_another_home_is_a_session_key() {
         ("a command of the log", command),
         ("a chunk of a snapshot", chunk),
     ] {
-        assert_eq!(scene.opens_for(&session(&bytes)), [], "{what}");
+        assert_eq!(fixture.usable_by(&session(&bytes)), [], "{what}");
     }
 }
 
-/// The other way round: a session key is no ticket, and no state of an operation.
+/// Conversely, a session key works neither as a ticket nor as the state of an operation.
 #[test]
-fn a_session_key_is_nothing_else() {
-    let mut scene = Scene::new();
-    let mut owner = scene.hsm.connect();
-    owner.caller.log_in.clone_from(&scene.owner.caller.log_in);
-    let blob = make(&mut scene.hsm, &mut owner, false);
-    let token = make(&mut scene.hsm, &mut owner, true);
-    let mut thief = scene.hsm.connect();
-    let answer = thief.use_ticket(&mut scene.hsm, &blob.session, &[0; 32]);
+fn session_key_is_not_a_ticket_or_operation_state() {
+    let mut fixture = Fixture::new();
+    let mut owner = fixture.hsm.connect();
+    owner.caller.log_in.clone_from(&fixture.owner.caller.log_in);
+    let blob = generate(&mut fixture.hsm, &mut owner, false);
+    let token = generate(&mut fixture.hsm, &mut owner, true);
+    let mut thief = fixture.hsm.connect();
+    let answer = thief.use_ticket(&mut fixture.hsm, &blob.session, &[0; 32]);
     tests::one_hsm::expect_error(answer, Error::TicketInvalid);
-    assert!(sign_part(&mut scene.hsm, &mut owner, &token, 3, &blob.session).is_err());
-    // A state goes on with its own key alone.
-    let other = make(&mut scene.hsm, &mut owner, true);
-    let state = sign_part(&mut scene.hsm, &mut owner, &token, 1, &[]).unwrap();
-    assert!(sign_part(&mut scene.hsm, &mut owner, &token, 3, &state).is_ok());
-    assert!(sign_part(&mut scene.hsm, &mut owner, &other, 3, &state).is_err());
+    assert!(sign_part(&mut fixture.hsm, &mut owner, &token, 3, &blob.session).is_err());
+    // An operation's state works only with its own key.
+    let other = generate(&mut fixture.hsm, &mut owner, true);
+    let state = sign_part(&mut fixture.hsm, &mut owner, &token, 1, &[]).unwrap();
+    assert!(sign_part(&mut fixture.hsm, &mut owner, &token, 3, &state).is_ok());
+    assert!(sign_part(&mut fixture.hsm, &mut owner, &other, 3, &state).is_err());
 }
 
-/// A session key that lost rights, was destroyed, or whose log-in ended: the older form is void on every module.
+/// After a session key is modified or destroyed, or its login ends, its old blob is invalid on every HSM.
 #[test]
-fn an_older_form_of_a_session_key_is_void_on_every_module() {
-    let mut scene = Scene::new();
-    let Scene { hsm, owner, .. } = &mut scene;
-    let before = make(hsm, owner, false);
+fn old_blob_of_a_session_key_is_invalid_on_every_hsm() {
+    let mut fixture = Fixture::new();
+    let Fixture { hsm, owner, .. } = &mut fixture;
+    let before = generate(hsm, owner, false);
     let change = ObjectAndTemplate {
         object: Some(before.clone()),
         template: Some(Template {
@@ -232,13 +232,13 @@ fn an_older_form_of_a_session_key_is_void_on_every_module() {
         assert_eq!(sign(&mut other, owner, &before), Some(Error::SessionKeyVoid));
         assert_eq!(sign(&mut other, owner, &after), None);
     }
-    let destroyed = make(hsm, owner, false);
+    let destroyed = generate(hsm, owner, false);
     assert_eq!(sign(hsm, owner, &destroyed), None);
     expect_done(owner.ask(hsm, Ask::DestroyObject(destroyed.clone())));
     for mut module in [hsm.restart(false), hsm.restart(true)] {
         assert_eq!(sign(&mut module, owner, &destroyed), Some(Error::SessionKeyVoid));
     }
-    // The client crashed and never logged out: with the end of its ticket all of it is void.
+    // If the client crashes without logging out, its session keys expire with its ticket.
     let mut later = hsm.restart(true);
     later.now = later.now.after_ms(limits::TICKET_MS + limits::CLOCK_TOLERANCE_MS);
     assert_eq!(sign(&mut later, owner, &after), Some(Error::TicketInvalid));

@@ -1,4 +1,4 @@
-//! Whoever collects what one key encrypts by AES-GCM: after very many times under random IVs two may be alike, and show the hash key.
+//! The AES-GCM invocation limit. After too many encryptions two random IVs may collide, which reveals the hash key.
 
 use casemate_protocol::identity::ObjectNumber;
 use casemate_protocol::messages::{
@@ -15,14 +15,14 @@ fn mechanism(mechanism: Mechanism, parameter: Option<Parameter>) -> Option<Mecha
     Some(MechanismUse { mechanism: mechanism.number(), parameter })
 }
 
-/// A key of a user.
-struct Scene {
+/// A crypto user with one AES token key.
+struct Fixture {
     hsm: Hsm,
     user: Connection,
     key: ObjectReference,
 }
 
-impl Scene {
+impl Fixture {
     fn new(fips_mode: bool) -> Self {
         let settings = Settings { fips_mode, password_rounds: 10, ..Settings::default() };
         let mut hsm = Hsm::active_with(settings);
@@ -36,8 +36,8 @@ impl Scene {
         Self { hsm, user, key: made.object.unwrap() }
     }
 
-    /// As if so much had been encrypted on this HSM since it was entered last.
-    fn has_encrypted(&self, count: u64) {
+    /// Adds to this HSM's uncommitted count.
+    fn add_uncommitted(&self, count: u64) {
         let objects = &self.hsm.applier.state.objects;
         objects.get(ObjectNumber(self.key.number)).unwrap().gcm_count().add(count);
     }
@@ -59,15 +59,15 @@ impl Scene {
         assert!(matches!(done, Answer::Data(_)), "{}", describe(&done));
     }
 
-    /// Enters what is to be entered.
+    /// Commits the counts that are due.
     fn report(&mut self) {
         let now = self.hsm.now.after_ms(limits::TALLIES_MS);
         let proposal = self.hsm.reader.report_tallies(now, Which::Due).unwrap();
         self.hsm.commit_proposal(proposal);
     }
 
-    /// The encryptions that all HSMs know of.
-    fn entered(&mut self, count: u64) {
+    /// Adds to the replicated count.
+    fn add_committed(&mut self, count: u64) {
         let key = ObjectNumber(self.key.number);
         self.hsm.applier.state.objects.gcm_usage.add(key, count);
         self.hsm.applier.publish();
@@ -75,47 +75,48 @@ impl Scene {
 }
 
 #[test]
-fn in_fips_mode_a_key_encrypts_by_gcm_so_often_and_no_more() {
+fn fips_mode_limits_gcm_invocations_per_key() {
     for fips_mode in [true, false] {
-        let mut scene = Scene::new(fips_mode);
-        scene.entered(limits::GCM_INVOCATIONS_MAX - 1);
-        scene.encrypts();
-        scene.entered(1);
+        let mut fixture = Fixture::new(fips_mode);
+        fixture.add_committed(limits::GCM_INVOCATIONS_MAX - 1);
+        fixture.encrypts();
+        fixture.add_committed(1);
         if fips_mode {
-            expect_error(scene.encrypt(), Error::InvocationLimit);
+            expect_error(fixture.encrypt(), Error::InvocationLimit);
         } else {
-            scene.encrypts();
+            fixture.encrypts();
         }
     }
 }
 
-/// An HSM that is started again has forgotten what it did, and another one never knew.
+/// Local counts are lost on a restart and unknown to other HSMs, so they must be replicated.
 #[test]
-fn what_was_encrypted_is_known_to_all_hsms_and_after_a_restart() {
-    let mut scene = Scene::new(true);
-    scene.has_encrypted(limits::GCM_STEP - 1);
-    scene.encrypts();
-    scene.report();
-    assert!(scene.hsm.reader.has_reported_tallies());
-    scene.encrypts();
+fn gcm_count_is_replicated_and_survives_a_restart() {
+    let mut fixture = Fixture::new(true);
+    fixture.add_uncommitted(limits::GCM_STEP - 1);
+    fixture.encrypts();
+    fixture.report();
+    assert!(fixture.hsm.reader.has_reported_tallies());
+    fixture.encrypts();
     for snapshot in [true, false] {
-        let mut again = scene.hsm.restart(snapshot);
+        let mut again = fixture.hsm.restart(snapshot);
         let (key, rest) =
-            (ObjectNumber(scene.key.number), limits::GCM_INVOCATIONS_MAX - limits::GCM_STEP);
+            (ObjectNumber(fixture.key.number), limits::GCM_INVOCATIONS_MAX - limits::GCM_STEP);
         again.applier.state.objects.gcm_usage.add(key, rest);
-        let (state, worn) = (&again.applier.state, &again.reader.shared().unreported_gcm_keys);
-        let count = worn.count(state, state.objects.get(key).unwrap());
+        let (state, unreported) =
+            (&again.applier.state, &again.reader.shared().unreported_gcm_keys);
+        let count = unreported.count(state, state.objects.get(key).unwrap());
         assert_eq!(count, Err(Error::InvocationLimit));
     }
 }
 
 #[test]
-fn an_hsm_that_can_enter_nothing_stops_before_it_matters() {
-    let mut scene = Scene::new(true);
-    scene.has_encrypted(limits::GCM_NOT_ENTERED_MAX - 1);
-    scene.encrypts();
-    // Another one may still know it; and so does this one as soon as it can say what it did.
-    expect_error(scene.encrypt(), Error::MajorityNeeded);
-    scene.report();
-    scene.encrypts();
+fn hsm_that_cannot_commit_its_count_stops_encrypting() {
+    let mut fixture = Fixture::new(true);
+    fixture.add_uncommitted(limits::GCM_NOT_ENTERED_MAX - 1);
+    fixture.encrypts();
+    // Another HSM could still serve the key, and this one does again once it has committed its count.
+    expect_error(fixture.encrypt(), Error::MajorityNeeded);
+    fixture.report();
+    fixture.encrypts();
 }

@@ -1,6 +1,6 @@
-//! An HSM that was taken out, and its keys with it: it must not read, forge or use what comes after.
+//! A removed HSM must not be able to read, forge or use anything after the masking key is rotated.
 //!
-//! Attack: it keeps its memory and disk, gets at the log and the snapshots of the others, and asks them as whoever it likes.
+//! It keeps its memory and disk, obtains the others' log and snapshots, and sends them requests under any name.
 
 use casemate_crypto::{Secret, digest};
 use casemate_protocol::identity::{CommandId, UserId, UserName};
@@ -23,109 +23,112 @@ use crate::sealing::secrets::Secrets;
 use crate::state::login::source::Prefix;
 use crate::state::masking::Renewal;
 
-/// A cluster, a member that stays, and one that is taken out; the masking key is new.
-struct Scene {
+/// Two remaining HSMs and a removed one, after the rotation.
+struct Fixture {
     hsm: Hsm,
-    stays: Hsm,
-    gone: Hsm,
+    remaining: Hsm,
+    removed: Hsm,
 }
 
 fn masking_version(hsm: &Hsm) -> u32 {
     hsm.reader.state().masking.version()
 }
 
-/// What the leader does as soon as Raft has no other members than the state.
-fn renew(hsm: &mut Hsm) -> bool {
+/// Carries out a pending rotation as the leader would, and returns whether there was one.
+fn rotate(hsm: &mut Hsm) -> bool {
     let proposal = hsm.reader.new_masking_key(hsm.now).unwrap();
     let Some(proposal) = proposal else { return false };
     let reply = Reply::decode(hsm.commit(proposal.entry).as_slice()).unwrap();
     matches!(reply.answer, Some(Answer::Done(_)))
 }
 
-/// Applies what another has and this one has not.
+/// Applies the entries of `other` that `hsm` lacks.
 fn catch_up(hsm: &mut Hsm, other: &Hsm) {
     for entry in &other.log[hsm.log.len()..] {
         hsm.commit(entry.clone());
     }
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
         let mut hsm = Hsm::active();
-        let gone = hsm.newcomer(2);
-        let mut gone = hsm.let_in(&gone);
-        let stays = hsm.newcomer(3);
-        let mut stays = hsm.let_in(&stays);
-        catch_up(&mut gone, &hsm);
+        let removed = hsm.new_joiner(2);
+        let mut removed = hsm.admit_and_start(&removed);
+        let remaining = hsm.new_joiner(3);
+        let mut remaining = hsm.admit_and_start(&remaining);
+        catch_up(&mut removed, &hsm);
         let mut admin = hsm.log_in("admin", Role::Admin);
-        let remove = RemoveHsm { hsm: gone.reader.this().id.as_bytes().to_vec() };
+        let remove = RemoveHsm { hsm: removed.reader.this().id.as_bytes().to_vec() };
         expect_done(admin.ask(&mut hsm, Ask::RemoveHsm(remove)));
-        assert!(renew(&mut hsm) && !renew(&mut hsm), "once");
-        catch_up(&mut stays, &hsm);
-        Self { hsm, stays, gone }
+        assert!(rotate(&mut hsm) && !rotate(&mut hsm), "exactly one rotation is pending");
+        catch_up(&mut remaining, &hsm);
+        Self { hsm, remaining, removed }
     }
 }
 
 #[test]
-fn it_opens_neither_log_nor_snapshot_written_since() {
-    let mut scene = Scene::new();
-    let before = scene.hsm.log.len();
-    scene.hsm.create_user("carol", Role::CryptoUser);
-    let keyring = scene.gone.reader.keyring();
-    for entry in &scene.hsm.log[before..] {
+fn removed_hsm_cannot_unseal_later_entries_or_snapshots() {
+    let mut fixture = Fixture::new();
+    let before = fixture.hsm.log.len();
+    fixture.hsm.create_user("carol", Role::CryptoUser);
+    let keyring = fixture.removed.reader.keyring();
+    for entry in &fixture.hsm.log[before..] {
         assert!(keyring.open(Purpose::Log, entry).is_err());
     }
-    for chunk in (scene.hsm.applier.snapshot())() {
+    for chunk in (fixture.hsm.applier.snapshot())() {
         assert!(keyring.open(Purpose::Snapshot, &chunk).is_err());
     }
-    assert!(scene.gone.applier.install(&mut (scene.hsm.applier.snapshot())().map(Ok)).is_err());
-    // Should the log still reach it, it stops where it cannot read on.
-    catch_up(&mut scene.gone, &scene.hsm);
-    assert!(scene.gone.applier.unreadable() > 0);
-    // The control: the one that stays does, also after a start, from the log as from a snapshot.
-    catch_up(&mut scene.stays, &scene.hsm);
-    assert_eq!(scene.stays.applier.unreadable(), 0);
-    let hash = scene.hsm.state_hash();
-    assert_eq!(scene.stays.state_hash(), hash);
+    assert!(
+        fixture.removed.applier.install(&mut (fixture.hsm.applier.snapshot())().map(Ok)).is_err()
+    );
+    // If it still receives the log, it cannot read the new entries.
+    catch_up(&mut fixture.removed, &fixture.hsm);
+    assert!(fixture.removed.applier.unreadable() > 0);
+    // Control: a remaining HSM can, also after a restart from the log or from a snapshot.
+    catch_up(&mut fixture.remaining, &fixture.hsm);
+    assert_eq!(fixture.remaining.applier.unreadable(), 0);
+    let hash = fixture.hsm.state_hash();
+    assert_eq!(fixture.remaining.state_hash(), hash);
     for snapshot in [false, true] {
-        let mut started = scene.stays.restart(snapshot);
+        let mut started = fixture.remaining.restart(snapshot);
         assert_eq!((started.applier.unreadable(), started.state_hash()), (0, hash.clone()));
-        assert_eq!(masking_version(&started), masking_version(&scene.hsm));
+        assert_eq!(masking_version(&started), masking_version(&fixture.hsm));
         started.create_user("dave", Role::CryptoUser);
     }
 }
 
-/// It has a member's name and an admin's, and the key by which they sealed; a witness puts the command into the log for it, at once.
+/// The removed HSM forges a command in the name of a member and an admin under the old key, and a witness appends it
+/// immediately.
 #[test]
-fn its_commands_are_refused_whomever_they_name() {
-    let mut scene = Scene::new();
-    let admin = scene.hsm.log_in("admin", Role::Admin).caller.log_in.unwrap();
+fn commands_under_the_old_masking_key_are_rejected() {
+    let mut fixture = Fixture::new();
+    let admin = fixture.hsm.log_in("admin", Role::Admin).caller.log_in.unwrap();
     let author =
         Author { user: admin.user, role: admin.role, epoch: admin.epoch, log_in: admin.id };
-    let forge = |scene: &mut Scene, keyring: &Keyring| {
-        let change = Change::Member(MemberChange::Remove(scene.stays.reader.this().id));
+    let forge = |fixture: &mut Fixture, keyring: &Keyring| {
+        let change = Change::Member(MemberChange::Remove(fixture.remaining.reader.this().id));
         let command = Command {
             id: CommandId::from_bytes(random()),
-            proposer: scene.hsm.reader.this().id,
-            time: scene.hsm.now,
+            proposer: fixture.hsm.reader.this().id,
+            time: fixture.hsm.now,
             author: Some(author),
             request: None,
             change,
         };
-        let reply = Reply::decode(scene.hsm.commit(command.seal(keyring)).as_slice()).unwrap();
+        let reply = Reply::decode(fixture.hsm.commit(command.seal(keyring)).as_slice()).unwrap();
         reply.answer.unwrap()
     };
-    let old = scene.gone.reader.keyring();
-    expect_error(forge(&mut scene, &old), Error::IndexAhead(0));
-    assert_eq!(scene.hsm.reader.members().len(), 2);
-    // The control: under the new key it is done.
-    let new = scene.hsm.reader.keyring();
-    expect_done(forge(&mut scene, &new));
+    let old = fixture.removed.reader.keyring();
+    expect_error(forge(&mut fixture, &old), Error::IndexAhead(0));
+    assert_eq!(fixture.hsm.reader.members().len(), 2);
+    // Control: the same command succeeds under the new key.
+    let new = fixture.hsm.reader.keyring();
+    expect_done(forge(&mut fixture, &new));
 }
 
-/// What was on its way when the key changed is refused as by an HSM that is behind, and done when the client asks again.
+/// A write that is in flight during a rotation is rejected as if its HSM were lagging, and succeeds when retried.
 #[test]
-fn a_change_on_its_way_at_a_renewal_is_done_when_it_is_asked_again() {
+fn write_in_flight_during_a_rotation_succeeds_on_retry() {
     let mut hsm = Hsm::active();
     let (mut admin, mut other) =
         (hsm.log_in("admin", Role::Admin), hsm.log_in("admin", Role::Admin));
@@ -133,25 +136,25 @@ fn a_change_on_its_way_at_a_renewal_is_done_when_it_is_asked_again() {
     let create = Ask::CreateUser(CreateUser { user, role, password });
     let Begun::Proposed(proposal) = other.begin_as(&hsm, 9, create.clone()) else { panic!() };
     expect_done(admin.ask(&mut hsm, Ask::RotateMaskingKey(Empty {})));
-    assert!(renew(&mut hsm));
+    assert!(rotate(&mut hsm));
     let answer = hsm.commit_proposal(proposal).reply.answer.unwrap();
     expect_error(answer, Error::IndexAhead(0));
     assert_eq!(Error::IndexAhead(0).retry(), Retry::Elsewhere);
     assert!(matches!(other.ask_as(&mut hsm, 9, create), Answer::User(_)));
 }
 
-/// Who made the module, or copied its disk before the customer activated it, has the key of that day.
+/// The installer, or anyone who copied the disk before activation, has the first masking key.
 #[test]
-fn the_key_from_before_activation_makes_no_admin() {
+fn key_from_before_activation_cannot_create_an_admin() {
     let mut hsm = Hsm::new();
-    let maker = hsm.reader.keyring();
+    let installer = hsm.reader.keyring();
     hsm.initialize();
     hsm.activate();
-    // Who the admin is, and what his password is checked against.
-    assert!(maker.open(Purpose::Log, hsm.log.last().unwrap()).is_err());
+    // The activation entry holds the admin's id and password verifier.
+    assert!(installer.open(Purpose::Log, hsm.log.last().unwrap()).is_err());
     let ticket = logged_in(&mut hsm, "admin", Role::Admin).ticket;
-    assert!(maker.open(Purpose::Ticket, &ticket).is_err());
-    assert!(hsm.reader.keyring().open(Purpose::Ticket, &ticket).is_ok(), "the control");
+    assert!(installer.open(Purpose::Ticket, &ticket).is_err());
+    assert!(hsm.reader.keyring().open(Purpose::Ticket, &ticket).is_ok(), "control");
     assert_eq!(hsm.restart(false).applier.unreadable(), 0);
     let admin = hsm.log_in("admin", Role::Admin).caller.log_in.unwrap();
     let author =
@@ -168,7 +171,7 @@ fn the_key_from_before_activation_makes_no_admin() {
         request: None,
         change: Change::User(UserChange::Create { id, name, role, verifier }),
     };
-    let reply = Reply::decode(hsm.commit(command.seal(&maker)).as_slice()).unwrap();
+    let reply = Reply::decode(hsm.commit(command.seal(&installer)).as_slice()).unwrap();
     expect_error(reply.answer.unwrap(), Error::IndexAhead(0));
 }
 
@@ -182,104 +185,106 @@ fn logged_in(hsm: &mut Hsm, user: &str, role: Role) -> LoggedIn {
     }
 }
 
-/// It seals tickets as the cluster did. Those of applications hold as long as they would have; nobody becomes an admin by one.
+/// The removed HSM forges tickets under the old key. A crypto user's work until a real one would have expired; an
+/// admin's never do.
 #[test]
-fn its_tickets_make_nobody_an_admin_and_end() {
-    let mut scene = Scene::new();
-    let admin = logged_in(&mut scene.gone, "admin", Role::Admin);
-    let user = logged_in(&mut scene.gone, "app", Role::CryptoUser);
-    let hsm = &mut scene.hsm;
+fn old_key_tickets_fail_for_admins_and_expire_for_crypto_users() {
+    let mut fixture = Fixture::new();
+    let admin = logged_in(&mut fixture.removed, "admin", Role::Admin);
+    let user = logged_in(&mut fixture.removed, "app", Role::CryptoUser);
+    let hsm = &mut fixture.hsm;
     let refused = hsm.connect().use_ticket(hsm, &admin.ticket, &admin.secret);
     expect_error(refused, Error::TicketInvalid);
-    let taken = hsm.connect().use_ticket(hsm, &user.ticket, &user.secret);
-    let Answer::LoggedIn(renewed) = taken else { panic!("{}", describe(&taken)) };
-    // What is sealed since holds at every HSM, also for an admin.
+    let resumed = hsm.connect().use_ticket(hsm, &user.ticket, &user.secret);
+    let Answer::LoggedIn(renewed) = resumed else { panic!("{}", describe(&resumed)) };
+    // Tickets under the new key work on every HSM, including an admin's.
     for logged_in in [renewed, logged_in(hsm, "admin", Role::Admin)] {
-        catch_up(&mut scene.stays, hsm);
-        let stays = &mut scene.stays;
-        let taken = stays.connect().use_ticket(stays, &logged_in.ticket, &logged_in.secret);
-        assert!(matches!(taken, Answer::LoggedIn(_)), "{}", describe(&taken));
+        catch_up(&mut fixture.remaining, hsm);
+        let remaining = &mut fixture.remaining;
+        let resumed =
+            remaining.connect().use_ticket(remaining, &logged_in.ticket, &logged_in.secret);
+        assert!(matches!(resumed, Answer::LoggedIn(_)), "{}", describe(&resumed));
     }
-    // However long it says that it holds.
-    scene.gone.now = hsm.now.after_ms(limits::REVOCATION_MS);
-    let late = logged_in(&mut scene.gone, "app", Role::CryptoUser);
-    hsm.now = scene.gone.now;
+    // A later expiry in the forged ticket does not help.
+    fixture.removed.now = hsm.now.after_ms(limits::REVOCATION_MS);
+    let late = logged_in(&mut fixture.removed, "app", Role::CryptoUser);
+    hsm.now = fixture.removed.now;
     let refused = hsm.connect().use_ticket(hsm, &late.ticket, &late.secret);
     expect_error(refused, Error::TicketInvalid);
 }
 
-/// Whoever makes a key up and seals it for a member, whose receiving key anybody may know, does not know the keys before.
+/// Anyone can encrypt a key for a member's public receiving key, but an outsider lacks the earlier masking keys.
 #[test]
-fn a_member_takes_no_key_from_a_stranger() {
-    let mut scene = Scene::new();
-    let stranger = {
-        let secrets = scene.hsm.reader.shared().secrets();
+fn member_rejects_a_masking_key_from_an_outsider() {
+    let mut fixture = Fixture::new();
+    let outsider = {
+        let secrets = fixture.hsm.reader.shared().secrets();
         let own = secrets.own().duplicate();
         Secrets::generate(secrets.cluster(), secrets.incarnation(), secrets.hsm(), own)
     };
-    let state = scene.hsm.reader.state();
-    let mut made_up = stranger.with_new_masking_key();
-    while made_up.masking_version() <= masking_version(&scene.hsm) {
+    let state = fixture.hsm.reader.state();
+    let mut made_up = outsider.with_new_masking_key();
+    while made_up.masking_version() <= masking_version(&fixture.hsm) {
         made_up = made_up.with_new_masking_key();
     }
     let forged = Renewal::new(&state.members, &made_up).unwrap();
-    assert!(forged.open(&scene.stays.reader.shared().secrets()).is_none());
+    assert!(forged.open(&fixture.remaining.reader.shared().secrets()).is_none());
     let front = std::iter::once(Ok(forged.front()));
-    let mut chunks = front.chain((scene.hsm.applier.snapshot())().skip(1).map(Ok));
-    assert!(scene.stays.applier.install(&mut chunks).is_err());
-    // The control.
-    let right = Renewal::new(&state.members, &scene.hsm.reader.shared().secrets()).unwrap();
-    assert!(right.open(&scene.stays.reader.shared().secrets()).is_some());
+    let mut chunks = front.chain((fixture.hsm.applier.snapshot())().skip(1).map(Ok));
+    assert!(fixture.remaining.applier.install(&mut chunks).is_err());
+    // Control.
+    let genuine = Renewal::new(&state.members, &fixture.hsm.reader.shared().secrets()).unwrap();
+    assert!(genuine.open(&fixture.remaining.reader.shared().secrets()).is_some());
 }
 
 #[test]
-fn an_admin_wants_a_new_key_and_what_was_made_before_is_used_on() {
+fn requested_rotation_keeps_earlier_data_usable() {
     let mut hsm = Hsm::active();
-    assert!(!renew(&mut hsm));
+    assert!(!rotate(&mut hsm));
     let mut user = hsm.log_in("app", Role::CryptoUser);
     expect_error(user.ask(&mut hsm, Ask::RotateMaskingKey(Empty {})), Error::RoleRefused);
     let mut versions = vec![masking_version(&hsm)];
     for _ in 0..2 {
         let mut admin = hsm.log_in("admin", Role::Admin);
         expect_done(admin.ask(&mut hsm, Ask::RotateMaskingKey(Empty {})));
-        assert!(renew(&mut hsm));
+        assert!(rotate(&mut hsm));
         versions.push(masking_version(&hsm));
-        // The cluster's own key and the users are those from before.
+        // The cluster key and the users from before the rotation still work.
         hsm.log_in("app", Role::CryptoUser);
         assert!(hsm.reader.tls_identity(hsm.now, hsm.now).is_ok());
     }
     assert!(versions.is_sorted_by(|one, next| one < next), "{versions:?}");
-    // One that is let in now needs all of them.
-    let late = hsm.newcomer(2);
-    let mut late = hsm.let_in(&late);
+    // An HSM that joins now needs all versions.
+    let late = hsm.new_joiner(2);
+    let mut late = hsm.admit_and_start(&late);
     assert_eq!((late.applier.unreadable(), late.state_hash()), (0, hsm.state_hash()));
 }
 
-/// It asks for the secrets once more, as a member may, and is taken out before it is answered.
+/// A member asks for the secrets again, and is removed before its request is answered.
 #[test]
-fn who_is_taken_out_while_he_asks_is_handed_no_new_key() {
+fn hsm_removed_during_a_handover_gets_no_new_key() {
     let mut hsm = Hsm::active();
-    let gone = hsm.newcomer(2);
-    let id = hsm.let_in(&gone).reader.this().id;
-    let request = gone.request().unwrap();
+    let removed = hsm.new_joiner(2);
+    let id = hsm.admit_and_start(&removed).reader.this().id;
+    let request = removed.request().unwrap();
     let identity = digest::sha256(&[&request.identity]);
     let before = hsm.reader.shared().state.load_full();
     let mut admin = hsm.log_in("admin", Role::Admin);
     let remove = RemoveHsm { hsm: id.as_bytes().to_vec() };
     expect_done(admin.ask(&mut hsm, Ask::RemoveHsm(remove)));
-    assert!(renew(&mut hsm));
+    assert!(rotate(&mut hsm));
     let from = Prefix::V4([192, 0, 2, 1]);
     let considered = hsm.reader.decide(&before, request, (&identity, from), hsm.now);
     let Some(Joining::Handover(handover)) = considered.ok().unwrap().answer.joining else {
-        panic!("it was a member")
+        panic!("no handover, although it was a member in that state")
     };
-    let (secrets, _) = gone.take(&handover).unwrap();
+    let (secrets, _) = removed.take(&handover).unwrap();
     assert!(secrets.masking_version() < masking_version(&hsm));
 }
 
-/// Versions of the masking key have an end. An admin cannot use them up, and hears of it.
+/// Masking key versions are limited. An admin cannot use up the last ones, and is warned.
 #[test]
-fn there_is_always_a_new_key_left_for_an_hsm_that_is_taken_out() {
+fn rotations_are_reserved_for_removing_hsms() {
     let mut hsm = Hsm::active();
     let grow = |hsm: &Hsm, left: usize| {
         let mut secrets = hsm.reader.shared().secrets().duplicate();
@@ -298,11 +303,11 @@ fn there_is_always_a_new_key_left_for_an_hsm_that_is_taken_out() {
     let mut admin = hsm.log_in("admin", Role::Admin);
     assert!(!warned(&mut hsm));
     expect_done(admin.ask(&mut hsm, Ask::RotateMaskingKey(Empty {})));
-    assert!(renew(&mut hsm) && warned(&mut hsm));
+    assert!(rotate(&mut hsm) && warned(&mut hsm));
     expect_error(admin.ask(&mut hsm, Ask::RotateMaskingKey(Empty {})), Error::MaskingKeyLimit);
-    let gone = hsm.newcomer(2);
-    let id = hsm.let_in(&gone).reader.this().id;
+    let removed = hsm.new_joiner(2);
+    let id = hsm.admit_and_start(&removed).reader.this().id;
     let remove = RemoveHsm { hsm: id.as_bytes().to_vec() };
     expect_done(admin.ask(&mut hsm, Ask::RemoveHsm(remove)));
-    assert!(renew(&mut hsm));
+    assert!(rotate(&mut hsm));
 }

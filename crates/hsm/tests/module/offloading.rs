@@ -1,4 +1,4 @@
-//! What takes longer than serving a hundred others is left to the pool; and a stranger makes nobody look for what he may not see.
+//! Long requests move to the thread pool, and an unauthenticated caller cannot force a scan of private objects.
 
 use casemate_hsm::Outcome;
 use casemate_hsm::limits::SEARCHED_IN_PLACE;
@@ -25,51 +25,51 @@ fn search(template: Template, after: u64, limit: u64) -> Ask {
     Ask::FindObjects(FindObjects { template, after, limit, ..FindObjects::default() })
 }
 
-/// What is found, if that takes no time.
-fn at_once(connection: &mut Connection, hsm: &Hsm, template: Template) -> Option<Vec<u64>> {
+/// Returns a search's result if it ran inline, and `None` if it was offloaded.
+fn found_inline(connection: &mut Connection, hsm: &Hsm, template: Template) -> Option<Vec<u64>> {
     match connection.outcome(hsm, search(template, 0, 0)) {
         Outcome::Reply(answered) => match answered.reply.answer {
             Some(Answer::Found(found)) => Some(found.numbers),
             _ => panic!("another answer"),
         },
         Outcome::Offload(_) => None,
-        _ => panic!("a search needs nobody else"),
+        _ => panic!("a search is answered inline or offloaded"),
     }
 }
 
 fn page(connection: &mut Connection, hsm: &Hsm, after: u64, limit: u64) -> (Vec<u64>, bool) {
     let begun = connection.begin(hsm, search(Template::default(), after, limit));
-    let Begun::Answered(answered) = begun else { panic!("a search changes nothing") };
+    let Begun::Answered(answered) = begun else { panic!("a search must not propose") };
     let Some(Answer::Found(found)) = answered.reply.answer else { panic!("another answer") };
     (found.numbers, found.more)
 }
 
 #[test]
-fn a_long_search_holds_up_nobody_and_finds_all() {
+fn long_search_is_offloaded_and_finds_everything() {
     let mut hsm = Hsm::active();
     let mut user = hsm.log_in("app", Role::CryptoUser);
     let count = SEARCHED_IN_PLACE as u64 + 20;
     for number in 1..=count {
         put(&mut hsm, &mut user, &number.to_string(), true);
     }
-    assert_eq!(at_once(&mut user, &hsm, Template::default()), None);
-    assert_eq!(at_once(&mut user, &hsm, label("7")), Some(vec![7]));
-    // In the pool it goes on where it was.
+    assert_eq!(found_inline(&mut user, &hsm, Template::default()), None);
+    assert_eq!(found_inline(&mut user, &hsm, label("7")), Some(vec![7]));
+    // The offloaded search resumes where it stopped.
     assert_eq!(page(&mut user, &hsm, 0, 0), ((1..=count).collect(), false));
     assert_eq!(page(&mut user, &hsm, 3, count - 5), ((4..count - 1).collect(), true));
     assert_eq!(page(&mut user, &hsm, 0, count), ((1..=count).collect(), false));
 }
 
 #[test]
-fn a_stranger_searches_among_public_objects_only() {
+fn anonymous_search_examines_only_public_objects() {
     let mut hsm = Hsm::active();
     let mut user = hsm.log_in("app", Role::CryptoUser);
-    let mut stranger = hsm.connect();
+    let mut anonymous = hsm.connect();
     for _ in 0..=SEARCHED_IN_PLACE {
         put(&mut hsm, &mut user, "private", true);
     }
     for template in [Template::default(), label("private")] {
-        assert_eq!(at_once(&mut stranger, &hsm, template), Some(vec![]));
+        assert_eq!(found_inline(&mut anonymous, &hsm, template), Some(vec![]));
     }
     put(&mut hsm, &mut user, "public", false);
     put(&mut hsm, &mut user, "private", true);
@@ -81,12 +81,12 @@ fn a_stranger_searches_among_public_objects_only() {
         (label("private"), vec![first + 2]),
         (label("none"), vec![]),
     ] {
-        assert_eq!(at_once(&mut stranger, &hsm, template), Some(found));
+        assert_eq!(found_inline(&mut anonymous, &hsm, template), Some(found));
     }
 }
 
 #[test]
-fn a_long_cmac_holds_up_nobody() {
+fn long_cmac_is_offloaded() {
     let mut hsm = Hsm::active();
     let mut user = hsm.log_in("app", Role::CryptoUser);
     let template =
@@ -102,9 +102,9 @@ fn a_long_cmac_holds_up_nobody() {
     assert!(matches!(sign(1 << 20), Outcome::Offload(_)));
 }
 
-/// Whoever wants to know why an HSM is slow asks when its machine is busy: other long work waits for idle time then.
+/// The status is needed most under load, when offloaded work has to wait for idle time.
 #[test]
-fn how_the_hsm_is_waits_for_no_idle_time() {
+fn status_does_not_queue_behind_offloaded_work() {
     let hsm = Hsm::active();
     let outcome = hsm.connect().outcome(&hsm, Ask::Status(Empty {}));
     assert!(matches!(outcome, Outcome::Report(_)));
