@@ -47,11 +47,11 @@ def key_fingerprint(front_end):
 class Browser(contextlib.AbstractContextManager):
     """Downloads go to `directory`."""
 
-    def __init__(self, front_end, directory):
+    def __init__(self, front_end, directory, also_trusted=()):
         options = webdriver.ChromeOptions()
         options.binary_location = program("chromium")
         # Chromium caches nothing from a server whose certificate error was merely ignored.
-        trust = f"--ignore-certificate-errors-spki-list={key_fingerprint(front_end)}"
+        trust = f"--ignore-certificate-errors-spki-list={','.join([key_fingerprint(front_end), *also_trusted])}"
         for flag in [*FLAGS, trust, f"--user-data-dir={directory / 'profile'}", *(["--no-sandbox"] if os.geteuid() == 0 else [])]:
             options.add_argument(flag)
         preferences = {"download.default_directory": str(directory), "credentials_enable_service": False}

@@ -14,9 +14,15 @@ from processes import BIN, loopback_network, run, wait_for
 from tenant import Account
 
 
+def inline(value):
+    if isinstance(value, dict):
+        return "{" + ", ".join(f"{key} = {inline(it)}" for key, it in value.items()) + "}"
+    return f"[{', '.join(map(inline, value))}]" if isinstance(value, list) else json.dumps(value)
+
+
 def toml(settings, prefix=""):
     return "".join(
-        toml(value, f"{key}.") if isinstance(value, dict) else f"{prefix}{key} = {json.dumps(value)}\n"
+        toml(value, f"{key}.") if isinstance(value, dict) else f"{prefix}{key} = {inline(value)}\n"
         for key, value in settings.items()
     )
 

@@ -148,6 +148,9 @@ def test_iam_and_sts(owner, user):
     copied = {"ExternalId": "shared", "RoleSessionName": "session", "SourceIdentity": "alice"}
     members = copied | {"RoleArn": role, "Tags": TAGS, "TransitiveTagKeys": ["team"]}
     values = {f"sts:{name}": value for name, value in copied.items()} | {"sts:TransitiveTagKeys": "team"}
+    # Only the session of a token has its claims.
+    issuers = ["accounts.google.com", "cognito-identity.amazonaws.com"]
+    values |= {f"{issuer}:{claim}": None for issuer in issuers for claim in ["amr", "aud", "sub"]}
     check(owner, user.sts, "sts", members, values, dict.fromkeys(["TagSession", "SetSourceIdentity"], (("AssumeRole", {}, {}),)))
 
 

@@ -68,6 +68,7 @@ fn page() -> String {
     for (title, folder) in [
         ("Cloud requests", "aws-wire"),
         ("IAM, STS and events", "iam"),
+        ("Web identity tokens", "oidc"),
         ("KMS", "kms"),
         ("CloudHSM and EC2 APIs", "control-plane"),
     ] {

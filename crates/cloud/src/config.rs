@@ -42,6 +42,8 @@ pub(crate) struct Config {
     pub(crate) hsms: HostingConfig,
     kubernetes: Option<KubernetesConfig>,
     pub(crate) backup: Option<StoreConfig>,
+    #[serde(default)]
+    pub(crate) oidc_issuers: Vec<casemate_oidc::IssuerConfig>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
@@ -115,6 +117,7 @@ impl Config {
         for path in optional.into_iter().flatten().chain([&mut hsms.directory]).chain(kubeconfig) {
             *path = base.join(&*path).components().collect();
         }
+        config.oidc_issuers.iter_mut().for_each(|issuer| issuer.resolve_paths(&base));
         if let Some(backup) = &mut config.backup {
             backup.resolve_paths(&base);
             backup.check().context(path.display())?;

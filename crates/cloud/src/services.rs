@@ -7,9 +7,10 @@ use casemate_control_plane::{CloudHsm, Ec2};
 use casemate_database::Secrets;
 use casemate_iam::{EventHistory, Gateway, Iam, Sts};
 use casemate_kms::Kms;
+use casemate_oidc::Issuers;
 
 use crate::backend::Backend;
-use crate::error::Result;
+use crate::error::{Context as _, Exit, Result};
 use crate::events::Events;
 use crate::kms_clusters::KmsClusters;
 
@@ -24,6 +25,7 @@ pub(crate) fn start(backend: &Backend, events: &Events) -> Result<Services> {
     let mut gateway = Gateway::new(database.clone(), Arc::clone(&events.log), staleness);
 
     gateway.limit_cpu(config.limits.cpu_percent);
+    iam.permit_issuers(Issuers::new(&config.oidc_issuers).exit(Exit::Configuration)?);
     let rate = config.limits.requests_per_second;
     gateway.register(iam.clone(), rate);
     gateway.register(Arc::new(Sts(Arc::clone(iam))), rate);

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! server, sign_in      one request: assets, session, CSRF check
+//! single_sign_on       signing in through an OpenID Connect issuer
 //! pages                one module per page, with its actions; the markup is in templates/
 //! action, context      an API call that a form asks for; the principal and input of a request
 //! sessions             sign-ins, shared by all front ends through the database
@@ -21,6 +22,7 @@ mod server;
 mod services;
 mod sessions;
 mod sign_in;
+mod single_sign_on;
 
 pub use server::Console;
 pub use services::Services;

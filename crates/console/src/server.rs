@@ -118,6 +118,9 @@ impl Console {
         if path == "sign-in" {
             return self.sign_in(request).await;
         }
+        if path == "sign-in/callback" {
+            return self.complete_sign_in(request, self.return_from_issuer(request).await).await;
+        }
         let caller = match &request.token {
             Some(token) => self.sessions.resume(token, &request.origin).await?,
             None => None,

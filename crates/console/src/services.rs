@@ -1,7 +1,7 @@
 //! What the console needs from the front end that serves it.
 
 use casemate_aws_wire::Result;
-use casemate_iam::{Call, EventLog, Reply};
+use casemate_iam::{Call, EventLog, Federation, Reply};
 
 /// The console's only way to the services.
 pub trait Services: Send + Sync {
@@ -13,6 +13,9 @@ pub trait Services: Send + Sync {
 
     /// Where sign-ins are recorded.
     fn events(&self) -> &EventLog;
+
+    /// Signs people in through an issuer.
+    fn federation(&self) -> &Federation;
 
     /// The regions that are served. Empty means any.
     fn regions(&self) -> &[String];

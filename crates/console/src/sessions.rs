@@ -37,7 +37,7 @@ impl Token {
         &self.0
     }
 
-    fn derive(&self, purpose: &str) -> String {
+    pub(crate) fn derive(&self, purpose: &str) -> String {
         hex::encode(sha256(&[purpose.as_bytes(), self.0.as_bytes()]))
     }
 

@@ -1,4 +1,4 @@
-//! Signing in with IAM credentials or with a link.
+//! Signing in with IAM credentials, with a link or through an issuer.
 
 use std::sync::Arc;
 
@@ -7,6 +7,7 @@ use casemate_aws_wire::{Error, Input, Protocol, Result};
 use casemate_crypto::Secret;
 use casemate_iam::{Call, Caller};
 
+use crate::fields;
 use crate::response::{self, Response};
 use crate::server::{Console, Request};
 use crate::sessions::{Token, is_invalid_credential};
@@ -16,37 +17,65 @@ use crate::sessions::{Token, is_invalid_credential};
 struct Form<'a> {
     csrf: String,
     access_key_id: &'a str,
+    issuer: Option<&'a str>,
+    role: &'a str,
+    /// The callback shows the form too, at another address.
+    action: String,
     error: Option<&'a Error>,
 }
 
-fn rejected(message: &str) -> Error {
+pub(crate) fn rejected(message: &str) -> Error {
     Error::new("FailedAuthentication", message).with_status(403)
 }
 
 /// Only a page of the console, whatever the query asks for.
-fn destination(next: &str) -> &str {
+pub(crate) fn destination(next: &str) -> &str {
     let own = next.starts_with("/console/") && next.bytes().all(|byte| byte.is_ascii_graphic());
     if own { next } else { "/console/" }
 }
 
-fn form(request: &Request<'_>, error: Option<&Error>) -> Result<Response> {
-    // The cookie signs nobody in yet. It binds the form to this browser.
-    let fresh = Token::generate();
-    let token = request.token.as_ref().unwrap_or(&fresh);
-    let access_key_id = request.form.text("access_key_id");
-    let status = error.map_or(200, response::status_of);
-    let page = response::html(status, &Form { csrf: token.csrf(), access_key_id, error })?;
-    Ok(if request.token.is_some() { page } else { request.set_cookie(page, token) })
-}
-
 impl Console {
+    fn form(&self, request: &Request<'_>, error: Option<&Error>) -> Result<Response> {
+        // The cookie signs nobody in yet. It binds the form to this browser.
+        let fresh = Token::generate();
+        let token = request.token.as_ref().unwrap_or(&fresh);
+        let next = destination(request.query.text("next"));
+        let form = Form {
+            csrf: token.csrf(),
+            access_key_id: request.form.text("access_key_id"),
+            issuer: self.services.federation().console_issuer().map(|it| it.label.as_str()),
+            role: request.form.text("role"),
+            action: format!("/console/sign-in?{}", fields::encode([("next", next)])),
+            error,
+        };
+        let page = response::html(error.map_or(200, response::status_of), &form)?;
+        Ok(if request.token.is_some() { page } else { request.set_cookie(page, token) })
+    }
+
     pub(crate) async fn sign_in(&self, request: &Request<'_>) -> Result<Response> {
         if !request.is_post && request.query.optional("link").is_none() {
-            return form(request, None);
+            return self.form(request, None);
         }
-        let caller = match self.authenticate(request).await {
-            Ok(caller) => caller,
-            Err(error) => return form(request, Some(&error)),
+        if request.form.verbatim("role").is_some() {
+            return self
+                .go_to_issuer(request)
+                .await
+                .or_else(|error| self.form(request, Some(&error)));
+        }
+        let caller = self.authenticate(request).await;
+        self.complete_sign_in(request, caller.map(|it| (it, request.query.text("next").into())))
+            .await
+    }
+
+    /// Begins a session and leads to the wanted page, or shows the form with the error.
+    pub(crate) async fn complete_sign_in(
+        &self,
+        request: &Request<'_>,
+        outcome: Result<(Arc<Caller>, String)>,
+    ) -> Result<Response> {
+        let (caller, next) = match outcome {
+            Ok(accepted) => accepted,
+            Err(error) => return self.form(request, Some(&error)),
         };
         if let Some(previous) = &request.token {
             self.sessions.end(previous).await?;
@@ -55,7 +84,7 @@ impl Console {
         let input = Input { protocol: Protocol::Json, body: &[] };
         let call = Call::new("ConsoleLogin", "us-east-1", &caller, &request.origin, input);
         self.services.events().record("signin", &call, None);
-        Ok(request.set_cookie(response::redirect(destination(request.query.text("next"))), &token))
+        Ok(request.set_cookie(response::redirect(destination(&next)), &token))
     }
 
     async fn authenticate(&self, request: &Request<'_>) -> Result<Arc<Caller>> {

@@ -1,6 +1,6 @@
 //! From a signature to a caller. With warm caches this makes no query and derives no key.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use casemate_aws_wire::sigv4::{Signature, SigningKey};
 use casemate_aws_wire::{Error, Result};
@@ -70,6 +70,7 @@ pub struct Iam {
     pub(crate) secrets: Secrets,
     credentials: Cache<Credential>,
     pub(crate) directories: Views<Directory>,
+    pub(crate) issuers: OnceLock<casemate_oidc::Issuers>,
     lookups: RateLimiter,
 }
 
@@ -81,6 +82,7 @@ impl Iam {
     ) -> casemate_database::Result<Arc<Self>> {
         database.migrate(&SCHEMA).await?;
         database.migrate(&sessions::SCHEMA).await?;
+        database.migrate(&crate::federation::SCHEMA).await?;
         Ok(Arc::new(Self {
             credentials: Cache::new(
                 &database,
@@ -88,6 +90,7 @@ impl Iam {
                 &[(AccessKey::TABLE, Evict::Id)],
             ),
             directories: Views::new(&database, ACCOUNTS_CACHED),
+            issuers: OnceLock::new(),
             lookups: RateLimiter::new(LOOKUPS_PER_SECOND),
             database,
             secrets,

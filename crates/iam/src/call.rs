@@ -201,6 +201,11 @@ impl<'a> Call<'a> {
         if let Some(name) = key.strip_prefix("aws:principaltag/") {
             return policy::tag_values(&self.caller.tags, name);
         }
+        if let Some(values) =
+            self.caller.session.as_ref().and_then(|it| it.web_identity_keys.get(key))
+        {
+            return values.clone();
+        }
         self.condition_value(key, access)
             .map_or_else(|| (access.context)(key), |value| vec![value])
     }

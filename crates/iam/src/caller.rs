@@ -1,10 +1,12 @@
 //! An authenticated principal with its parsed policies.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use casemate_aws_wire::{Tags, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use crate::WebIdentity;
 use crate::policy::Policy;
 
 /// The type of a principal.
@@ -16,6 +18,8 @@ pub enum CallerKind {
     User,
     /// A session of a role.
     AssumedRole,
+    /// The holder of an OIDC token, who can only ask for a role.
+    WebIdentity,
 }
 
 /// What STS recorded when it issued temporary credentials.
@@ -31,6 +35,9 @@ pub struct Session {
     /// The tags that pass to the next session in a role chain.
     pub(crate) transitive_tags: Tags,
     pub(crate) source_identity: Option<String>,
+    /// The condition keys, in lower case, that describe the token for which it was issued.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) web_identity_keys: BTreeMap<String, Vec<String>>,
 }
 
 /// Who makes a call.
@@ -58,6 +65,8 @@ pub struct Caller {
     pub tags: Tags,
     /// Set for temporary credentials.
     pub session: Option<Session>,
+    /// Set for the holder of an OIDC token.
+    pub web_identity: Option<Arc<WebIdentity>>,
     /// The identity policies.
     pub policies: Vec<Arc<Policy>>,
     /// If set, one of these must allow the call too.
@@ -83,6 +92,7 @@ impl Caller {
             via_service: None,
             tags: Tags::new(),
             session: None,
+            web_identity: None,
             policies: Vec::new(),
             session_policies: None,
             boundary: None,
@@ -93,11 +103,12 @@ impl Caller {
     pub(crate) fn condition_value(&self, key: &str) -> Option<String> {
         let session = self.session.as_ref();
         Some(match key {
+            _ if self.kind == CallerKind::WebIdentity => return None,
             "aws:principalarn" => self.principal_arn.clone(),
             "aws:principalaccount" => self.account.clone(),
             "aws:principaltype" => String::from(match self.kind {
                 CallerKind::Root => "Account",
-                CallerKind::User => "User",
+                CallerKind::User | CallerKind::WebIdentity => "User",
                 CallerKind::AssumedRole => "AssumedRole",
             }),
             "aws:principalisawsservice" => false.to_string(),

@@ -12,6 +12,7 @@ mod caller;
 mod directory;
 mod event_log;
 mod events;
+mod federation;
 mod gateway;
 mod history;
 pub mod limits;
@@ -32,6 +33,7 @@ pub use event_log::{
     ExpiryClock, WhenFull,
 };
 pub use events::{Activity, hide_credentials};
+pub use federation::{Federation, WebIdentity};
 pub use gateway::{Gateway, Reply, Service, ServiceInfo};
 pub use history::{EventHistory, History};
 pub use rate::RateLimiter;

@@ -34,6 +34,15 @@ pub const CPU_BURST_MILLIS: u64 = 500;
 /// Lookups of uncached access keys per second and client address, which bounds the queries that
 /// unauthenticated requests cause.
 pub const LOOKUPS_PER_SECOND: u32 = 200;
+/// Client ids of an OIDC provider.
+pub const CLIENT_IDS_PER_PROVIDER: usize = 100;
+/// Thumbprints of an OIDC provider.
+pub const THUMBPRINTS_PER_PROVIDER: usize = 5;
+/// Web identity tokens verified per second and client address.
+pub const TOKENS_PER_SECOND: u32 = 200;
+/// Events per second for the rejected tokens of a client address, and for the tokens that an
+/// account's roles refuse.
+pub const TOKEN_REFUSALS_RECORDED_PER_SECOND: u32 = 10;
 /// Steps of policy evaluation per request, each about one character compared. A request that
 /// needs more is denied. The filters of an EC2 request have as many again.
 pub const POLICY_STEPS: usize = 2_000_000;

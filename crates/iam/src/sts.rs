@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::api::input::{check_document, check_name};
 use crate::authentication::token_sha256;
+use crate::directory::Directory;
 use crate::limits::SESSION_POLICY_SIZE;
 use crate::policy::{Access, Denial, Policy, PolicyKind, ResourcePolicy, same_key, tag_context};
 use crate::records::{Entity, Kind};
@@ -16,7 +17,7 @@ use crate::{Call, CallerKind, Credentials, Iam, Reply, Service, ServiceInfo, Ses
 
 const HOUR: i64 = 3600;
 
-/// Serves `GetCallerIdentity`, `AssumeRole` and `GetSessionToken`.
+/// Serves `GetCallerIdentity`, `AssumeRole`, `AssumeRoleWithWebIdentity` and `GetSessionToken`.
 pub struct Sts(pub Arc<Iam>);
 
 impl Service for Sts {
@@ -41,6 +42,7 @@ impl Service for Sts {
                     json!({ "Account": caller.account, "Arn": caller.arn, "UserId": caller.user_id })
                 }
                 "AssumeRole" => self.assume_role(call, &params).await?,
+                "AssumeRoleWithWebIdentity" => self.assume_role_with_web_identity(call, &params).await?,
                 "GetSessionToken" => self.get_session_token(call, &params).await?,
                 other => return Err(Error::unknown_operation(other)),
             })
@@ -59,6 +61,18 @@ impl Sts {
         let account = account.ok_or_else(|| Error::validation("RoleArn is not a role's ARN."))?;
         let directory = self.0.directory(account).await?;
         let role = authorize(call, params, directory.find(arn), &session)?;
+        self.start_role_session(call, params, &directory, role, session).await
+    }
+
+    /// Issues the credentials of a session that the trust policy has allowed.
+    pub(crate) async fn start_role_session(
+        &self,
+        call: &Call<'_>,
+        params: &Params,
+        directory: &Directory,
+        role: &Entity,
+        session: Session,
+    ) -> Result<Value> {
         for policy in &session.policy_arns {
             let exists = directory.find(policy).is_some_and(|found| found.kind == Kind::Policy);
             validate::require("policyArns", exists, "name policies of the role's account")?;
@@ -69,7 +83,8 @@ impl Sts {
         validate::range("durationSeconds", seconds, 900..=longest)?;
         let (arn, id) = role.session_names(&session.name);
         let source_identity = session.source_identity.clone();
-        let credentials = self.issue(call, account, &role.unique_id, session, seconds).await?;
+        let credentials =
+            self.issue(call, &role.account, &role.unique_id, session, seconds).await?;
         call.record_response(&json!({
             "assumedRoleUser": { "arn": arn, "assumedRoleId": id },
             "credentials": recorded_credentials(&credentials),
@@ -121,7 +136,7 @@ impl Sts {
     }
 }
 
-fn recorded_credentials(credentials: &Value) -> Value {
+pub(crate) fn recorded_credentials(credentials: &Value) -> Value {
     json!({ "accessKeyId": credentials["AccessKeyId"], "expiration": credentials["Expiration"] })
 }
 
@@ -160,13 +175,7 @@ fn requested_session(call: &Call<'_>, params: &Params) -> Result<Session> {
         let kept = session.source_identity.get_or_insert_with(|| identity.into()) == identity;
         validate::require("sourceIdentity", kept, "not change in a role chain")?;
     }
-    if let Some(document) = params.get("Policy") {
-        session.policy = Some(check_document(document, PolicyKind::Identity, SESSION_POLICY_SIZE)?);
-    }
-    for descriptor in params.structures("PolicyArns.member") {
-        session.policy_arns.push(descriptor.required("arn")?.into());
-    }
-    validate::length("policyArns", session.policy_arns.len(), 0..=10)?;
+    add_session_policies(&mut session, params)?;
     let transitive = params.strings("TransitiveTagKeys.member");
     validate::length("transitiveTagKeys", transitive.len(), 0..=casemate_aws_wire::limits::TAGS)?;
     for (key, value) in add_tags(Tags::new(), &params.tags("Tags.member")?)? {
@@ -179,6 +188,29 @@ fn requested_session(call: &Call<'_>, params: &Params) -> Result<Session> {
     }
     validate::length("tags", session.tags.len(), 0..=casemate_aws_wire::limits::TAGS)?;
     Ok(session)
+}
+
+pub(crate) fn add_session_policies(session: &mut Session, params: &Params) -> Result<()> {
+    if let Some(document) = params.get("Policy") {
+        session.policy = Some(check_document(document, PolicyKind::Identity, SESSION_POLICY_SIZE)?);
+    }
+    for descriptor in params.structures("PolicyArns.member") {
+        session.policy_arns.push(descriptor.required("arn")?.into());
+    }
+    validate::length("policyArns", session.policy_arns.len(), 0..=10)
+}
+
+/// The condition keys that describe a role and the session that is asked for.
+pub(crate) fn session_context(key: &str, role: &Entity, session: &Session) -> Vec<String> {
+    match key {
+        "sts:rolesessionname" => vec![session.name.clone()],
+        "sts:sourceidentity" => Vec::from_iter(session.source_identity.clone()),
+        "sts:transitivetagkeys" => session.transitive_tags.keys().cloned().collect(),
+        _ => {
+            let key = key.replacen("iam:resourcetag", "aws:resourcetag", 1);
+            tag_context(&key, &role.tags, &session.tags)
+        }
+    }
 }
 
 /// A role that does not exist is denied like one that does not trust the caller.
@@ -195,13 +227,7 @@ fn authorize<'a>(
     let trust = Policy::parse(document, PolicyKind::Trust).map_err(Error::internal)?;
     let context = |key: &str| match key {
         "sts:externalid" => Vec::from_iter(params.get("ExternalId").map(str::to_owned)),
-        "sts:rolesessionname" => vec![session.name.clone()],
-        "sts:sourceidentity" => Vec::from_iter(session.source_identity.clone()),
-        "sts:transitivetagkeys" => session.transitive_tags.keys().cloned().collect(),
-        _ => {
-            let key = key.replacen("iam:resourcetag", "aws:resourcetag", 1);
-            tag_context(&key, &role.tags, &session.tags)
-        }
+        _ => session_context(key, role, session),
     };
     let actions = [
         Some("sts:AssumeRole"),

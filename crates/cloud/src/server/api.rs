@@ -10,7 +10,7 @@ use casemate_aws_wire::limits::BODY_BYTES;
 use casemate_aws_wire::sigv4::Signature;
 use casemate_aws_wire::{Error, Input, Output, Protocol, Result};
 use casemate_control_plane::ApiSettings;
-use casemate_iam::{Call, Gateway, Iam, Origin, RateLimiter, ServiceInfo};
+use casemate_iam::{Call, Federation, Gateway, Iam, Origin, RateLimiter, ServiceInfo};
 use http::HeaderValue;
 use http::request::Parts;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
@@ -37,6 +37,7 @@ const UNKNOWN_QUERY: ServiceInfo = ServiceInfo { protocol: Protocol::Query(""), 
 pub(super) struct Api {
     gateway: Arc<Gateway>,
     iam: Arc<Iam>,
+    federation: Federation,
     metrics: Arc<Metrics>,
     settings: ApiSettings,
     rejections: RateLimiter,
@@ -79,9 +80,13 @@ impl<'a> Route<'a> {
             }
             return Ok((operation.into(), Input { protocol, body }));
         }
-        let query = self.request.uri.query().unwrap_or_default().as_bytes();
-        let input = Input { protocol, body: if body.is_empty() { query } else { body } };
+        let input = self.query_input(body);
         Ok((input.params()?.required("Action")?.to_owned().into(), input))
+    }
+
+    fn query_input(&self, body: &'a [u8]) -> Input<'a> {
+        let query = self.request.uri.query().unwrap_or_default().as_bytes();
+        Input { protocol: self.protocol, body: if body.is_empty() { query } else { body } }
     }
 
     fn respond(&self, result: Result<Output>, request_id: &str) -> Response {
@@ -138,7 +143,8 @@ impl Api {
     pub(super) fn new(backend: &Backend, gateway: Arc<Gateway>, metrics: Arc<Metrics>) -> Self {
         let (iam, settings) = (Arc::clone(&backend.iam), backend.config.api_settings());
         let rejections = RateLimiter::new(REJECTIONS_RECORDED_PER_SECOND);
-        Self { gateway, iam, metrics, settings, rejections }
+        let federation = Federation::new(Arc::clone(&iam), Arc::clone(&gateway));
+        Self { gateway, iam, federation, metrics, settings, rejections }
     }
 
     pub(super) async fn handle(&self, request: Request, peer: IpAddr, secure: bool) -> Response {
@@ -147,8 +153,18 @@ impl Api {
         let origin = Origin::new(peer, header(&request, "user-agent").unwrap_or_default(), secure);
         let origin = Origin { referer: header(&request, "referer"), ..origin };
         let signature = Signature::parse(&request);
-        let route =
-            Route::of(&request, signature.as_ref().ok().map(Signature::service), &self.gateway);
+        let signed_for = signature.as_ref().ok().map(Signature::service);
+        // Some clients sign `AssumeRoleWithWebIdentity`, but only its token counts.
+        if let (Ok(body), None | Some("sts")) = (&body, signed_for) {
+            let route = Route::of(&request, Some("sts"), &self.gateway);
+            let input = route.query_input(body);
+            if Federation::serves(input) {
+                let result = Box::pin(self.federation.assume_role(input, &origin));
+                let result = result.instrument(request_span(&origin)).await;
+                return self.finish(&route, result, &origin, started);
+            }
+        }
+        let route = Route::of(&request, signed_for, &self.gateway);
         let result = match (body, signature) {
             (Ok(body), Ok(signature)) => {
                 self.call(&route, &signature, &body, &origin)
@@ -157,7 +173,21 @@ impl Api {
             }
             (Err(error), _) | (_, Err(error)) => Err(error),
         };
-        let result = result.map_err(|error| route.service.translate(error));
+        self.finish(
+            &route,
+            result.map_err(|error| route.service.translate(error)),
+            &origin,
+            started,
+        )
+    }
+
+    fn finish(
+        &self,
+        route: &Route<'_>,
+        result: Result<Output>,
+        origin: &Origin<'_>,
+        started: Instant,
+    ) -> Response {
         let code = result.as_ref().map_or_else(|error| error.code, |_| "OK");
         self.metrics.observe(route.service.name, code, started.elapsed());
         route.respond(result, &origin.request_id)

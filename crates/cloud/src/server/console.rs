@@ -7,7 +7,7 @@ use std::time::Instant;
 use casemate_aws_wire::Result;
 use casemate_console::{Console, Services, Sessions};
 use casemate_control_plane::ApiSettings;
-use casemate_iam::{Call, EventLog, Gateway, Origin, Reply};
+use casemate_iam::{Call, EventLog, Federation, Gateway, Origin, Reply};
 use http::header::{ACCEPT, AUTHORIZATION, HeaderValue, LOCATION};
 use http_body_util::Full;
 use tracing::Instrument as _;
@@ -18,6 +18,7 @@ use super::{Request, Response, request_span, response};
 use crate::backend::Backend;
 
 struct GatewayServices {
+    federation: Federation,
     gateway: Arc<Gateway>,
     metrics: Arc<Metrics>,
     settings: ApiSettings,
@@ -42,6 +43,10 @@ impl Services for GatewayServices {
         self.gateway.events()
     }
 
+    fn federation(&self) -> &Federation {
+        &self.federation
+    }
+
     fn regions(&self) -> &[String] {
         &self.settings.regions
     }
@@ -55,7 +60,9 @@ pub(super) fn start(
     let sessions = Sessions::open(backend.database.clone(), Arc::clone(&backend.iam));
     let sessions = Arc::new(backend.runtime.block_on(sessions)?);
     backend.runtime.spawn(Arc::clone(&sessions).delete_expired());
-    let services = GatewayServices { gateway, metrics, settings: backend.config.api_settings() };
+    let federation = Federation::new(Arc::clone(&backend.iam), Arc::clone(&gateway));
+    let services =
+        GatewayServices { federation, gateway, metrics, settings: backend.config.api_settings() };
     Ok(Console::new(Box::new(services), sessions))
 }
 

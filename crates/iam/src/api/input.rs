@@ -18,7 +18,7 @@ pub(crate) fn check_name<'a>(
 }
 
 /// The request's `Tags`, whose keys must differ in more than case.
-pub(super) fn requested_tags(params: &Params) -> Result<Tags> {
+pub(crate) fn requested_tags(params: &Params) -> Result<Tags> {
     let tags = add_tags(Tags::new(), &params.tags("Tags.member")?)?;
     let repeats = |(at, key): (usize, &String)| tags.keys().take(at).any(|it| same_key(it, key));
     if tags.len() < params.structures("Tags.member").len() || tags.keys().enumerate().any(repeats) {
@@ -28,7 +28,7 @@ pub(super) fn requested_tags(params: &Params) -> Result<Tags> {
     Ok(tags)
 }
 
-pub(super) fn removed_tag_keys(params: &Params) -> Result<Vec<&str>> {
+pub(crate) fn removed_tag_keys(params: &Params) -> Result<Vec<&str>> {
     let keys = params.strings("TagKeys.member");
     validate::length("tagKeys", keys.len(), 0..=limits::TAGS)?;
     keys.iter()
@@ -36,7 +36,7 @@ pub(super) fn removed_tag_keys(params: &Params) -> Result<Vec<&str>> {
     Ok(keys)
 }
 
-pub(super) fn check_quota(what: &str, wanted: usize, quota: usize) -> Result<()> {
+pub(crate) fn check_quota(what: &str, wanted: usize, quota: usize) -> Result<()> {
     if wanted > quota {
         let message = format!("Cannot exceed quota for {what}: {quota}");
         return Err(Error::new("LimitExceededException", message));

@@ -88,6 +88,9 @@ impl Service for Iam {
                 "CreateAccessKey" => self.create_access_key(call).await?,
                 "ListAccessKeys" => self.list_access_keys(call).await?,
                 "UpdateAccessKey" | "DeleteAccessKey" => self.change_access_key(call).await?,
+                name if name.contains("OpenIDConnectProvider") => {
+                    self.call_on_providers(call).await?
+                }
                 _ => self.call_on_entities(call).await?,
             })
         })

@@ -24,6 +24,8 @@ pub(super) struct Identity<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) user_name: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) identity_provider: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) invoked_by: Option<String>,
     /// Who assumed the first role of a chain, if they were named.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -59,6 +61,7 @@ fn resource_type(arn: Arn<'_>) -> Option<&'static str> {
         ("iam", "group") => "AWS::IAM::Group",
         ("iam", "role") => "AWS::IAM::Role",
         ("iam", "policy") => "AWS::IAM::Policy",
+        ("iam", "oidc-provider") => "AWS::IAM::OIDCProvider",
         ("cloudhsm", "cluster") => "AWS::CloudHSM::Cluster",
         ("cloudhsm", "backup") => "AWS::CloudHSM::Backup",
         ("ec2", "vpc") => "AWS::EC2::VPC",

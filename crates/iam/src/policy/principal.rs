@@ -15,7 +15,7 @@ pub enum Principal {
     Account(String),
     /// A user, role or role session, by its ARN.
     Arn(String),
-    /// A service or an identity provider. No caller is one.
+    /// A service or an identity provider.
     External(String),
 }
 
@@ -83,6 +83,11 @@ impl Principal {
     pub fn matches(&self, caller: &Caller, ids: &PrincipalIds) -> PrincipalMatch {
         match self {
             Self::Everyone => PrincipalMatch::Role,
+            _ if caller.kind == CallerKind::WebIdentity => match self {
+                Self::External(provider) if *provider == caller.arn => PrincipalMatch::Exact,
+                Self::External(provider) if provider == "*" => PrincipalMatch::Role,
+                _ => PrincipalMatch::None,
+            },
             Self::Account(account) if *account != caller.account => PrincipalMatch::None,
             Self::Account(_) if caller.kind == CallerKind::Root => PrincipalMatch::Exact,
             Self::Account(_) => PrincipalMatch::Account,

@@ -1,0 +1,93 @@
+//! Signing in to a role through the operator's OpenID Connect issuer.
+//!
+//! Nothing is stored until it succeeds. The issuer hands back the visitor's request in `state`,
+//! which only this browser's cookie can authenticate. That cookie changes with every sign-in.
+
+use std::sync::Arc;
+
+use askama::Template;
+use casemate_aws_wire::{Arn, Error, Result, ids};
+use casemate_crypto::constant_time_eq;
+use casemate_iam::Caller;
+use casemate_oidc::Attempt;
+
+use crate::fields::{self, Fields};
+use crate::response::{self, Response};
+use crate::server::{Console, Request};
+use crate::sessions::Token;
+use crate::sign_in::{destination, rejected};
+
+const ATTEMPT_SECONDS: i64 = 15 * 60;
+
+#[derive(Template)]
+#[template(path = "to_issuer.html")]
+struct ToIssuer<'a> {
+    issuer: &'a str,
+    url: &'a str,
+}
+
+fn attempt(browser: &Token, wish: &str) -> Attempt {
+    let derive = |purpose: &str| browser.derive(&format!("{purpose}:{wish}"));
+    let state = format!("{}.{}", derive("state"), hex::encode(wish));
+    Attempt { state, nonce: derive("nonce"), verifier: derive("verifier").into() }
+}
+
+/// The attempt that this browser has begun, and what it asked for.
+fn resume(request: &Request<'_>) -> Option<(Attempt, Fields)> {
+    let state = request.query.text("state");
+    let wish = String::from_utf8(hex::decode(state.split_once('.')?.1).ok()?).ok()?;
+    let attempt = attempt(request.token.as_ref()?, &wish);
+    let wish = Fields::parse(wish.as_bytes()).ok()?;
+    let valid = constant_time_eq(attempt.state.as_bytes(), state.as_bytes())
+        && request.origin.time.seconds() < wish.text("until").parse().ok()?;
+    valid.then_some((attempt, wish))
+}
+
+impl Console {
+    /// Answers the sign-in form with a page that leads to the issuer.
+    pub(crate) async fn go_to_issuer(&self, request: &Request<'_>) -> Result<Response> {
+        self.sign_ins.admit(&request.origin.source_ip.to_string())?;
+        let issuer = self.services.federation().console_issuer();
+        let (issuer, browser) =
+            issuer.zip(request.token.as_ref()).ok_or_else(response::not_found)?;
+        let role = request.form.text("role");
+        if role.len() > 600
+            || !Arn::parse(role).is_some_and(|arn| arn.resource.starts_with("role/"))
+        {
+            return Err(Error::validation("Enter a role's ARN: arn:aws:iam::ACCOUNT:role/NAME."));
+        }
+        let until = (request.origin.time.seconds() + ATTEMPT_SECONDS).to_string();
+        let next = Some(destination(request.query.text("next"))).filter(|next| next.len() <= 300);
+        let wish = [
+            ("role", role),
+            ("next", next.unwrap_or_default()),
+            ("until", &until),
+            ("salt", &ids::base32("", 16)),
+        ];
+        let url = issuer.authorization_url(&attempt(browser, &fields::encode(wish))).await?;
+        // The content security policy forbids a form to redirect to another site.
+        let page = response::html(200, &ToIssuer { issuer: &issuer.label, url: &url })?;
+        Ok(response::with_header(page, "refresh", &format!("0; url={url}")))
+    }
+
+    /// The role session of a visitor whom the issuer has sent back, and the page that they wanted.
+    pub(crate) async fn return_from_issuer(
+        &self,
+        request: &Request<'_>,
+    ) -> Result<(Arc<Caller>, String)> {
+        self.sign_ins.admit(&request.origin.source_ip.to_string())?;
+        let outdated = || {
+            rejected("This sign-in has expired, or began in another browser or at another address.")
+        };
+        let (attempt, wish) = resume(request).ok_or_else(outdated)?;
+        let Some(code) = request.query.optional("code") else {
+            let reason = request.query.text("error");
+            return Err(rejected(&format!(
+                "The identity provider refused the sign-in ({reason:.64})."
+            )));
+        };
+        let caller =
+            self.services.federation().sign_in(wish.text("role"), &attempt, code, &request.origin);
+        Ok((caller.await?, wish.text("next").into()))
+    }
+}

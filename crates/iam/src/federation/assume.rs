@@ -1,0 +1,115 @@
+//! `AssumeRoleWithWebIdentity`, for a caller whose token has been verified.
+
+use casemate_aws_wire::{Error, Params, Result, ids};
+use serde_json::{Value, json};
+
+use super::WebIdentity;
+use crate::directory::Directory;
+use crate::policy::{Access, Denial, Policy, PolicyKind, ResourcePolicy};
+use crate::records::Entity;
+use crate::sts::{add_session_policies, recorded_credentials, session_context};
+use crate::{Call, Session, Sts};
+
+const ACTION: &str = "sts:AssumeRoleWithWebIdentity";
+
+fn identity<'a>(call: &Call<'a>) -> Result<&'a WebIdentity> {
+    call.caller.web_identity.as_deref().ok_or_else(|| not_authorized(ACTION))
+}
+
+/// The caller may be anybody, so only the role's account learns the reason, from the event.
+fn not_authorized(action: &str) -> Error {
+    Error::access_denied(format!("Not authorized to perform {action}"))
+}
+
+/// The role and the session that the request asks for, if the trust policy allows them.
+pub(super) fn authorize<'a>(
+    call: &Call<'_>,
+    params: &Params,
+    directory: &'a Directory,
+) -> Result<(&'a Entity, Session)> {
+    let (identity, arn) = (identity(call)?, params.required("RoleArn")?);
+    let mut recorded = json!({ "roleArn": arn });
+    call.record_parameters(&recorded);
+    let named_by_issuer = identity.names_role(arn)?;
+    let session = identity.session(params.get("RoleSessionName"))?;
+    recorded["roleSessionName"] = json!(session.name);
+    recorded["durationSeconds"] = json!(params.parsed::<i64>("DurationSeconds")?);
+    recorded["principalTags"] = json!(session.tags);
+    call.record_parameters(&recorded);
+
+    let Some(role @ Entity { trust_policy: Some(document), .. }) = directory.find(arn) else {
+        return Err(Error {
+            message: not_authorized(ACTION).message,
+            ..call.deny(ACTION, arn, Denial::NOT_SHARED)
+        });
+    };
+    let trust = Policy::parse(document, PolicyKind::Trust).map_err(Error::internal)?;
+    let context = |key: &str| match (identity.claim_of(key), key) {
+        (Some(claim), _) => identity.claim_values(claim),
+        (None, "aws:federatedprovider") => vec![identity.provider.arn()],
+        (None, "sts:roleauthorizedbyidp") => vec![named_by_issuer.to_string()],
+        (None, _) => session_context(key, role, &session),
+    };
+    let policy = ResourcePolicy::Required(&trust, &role.trusted_ids);
+    let access = Access { policy, context: &context, ..Access::new(ACTION, arn) };
+    let actions = [
+        Some(ACTION),
+        (!session.tags.is_empty()).then_some("sts:TagSession"),
+        session.source_identity.is_some().then_some("sts:SetSourceIdentity"),
+    ];
+    for action in actions.into_iter().flatten() {
+        if call.authorize(&Access { action, ..access }).is_err() {
+            return Err(not_authorized(action));
+        }
+    }
+    if identity.shared_issuer && admits_strangers(call, identity, &access) {
+        let name = &identity.provider.name;
+        return Err(Error::access_denied(format!(
+            "Not authorized to perform {ACTION}: anybody can get a token from {name}, so the \
+             trust policy needs a condition on {name}:sub or another identifying claim."
+        )));
+    }
+    Ok((role, session))
+}
+
+/// Whether the policy would allow the same request with a token that has only the same audience
+/// and an unknown subject.
+fn admits_strangers(call: &Call<'_>, identity: &WebIdentity, access: &Access<'_>) -> bool {
+    let context = |key: &str| match identity.claim_of(key) {
+        Some("sub") => vec![ids::uuid()],
+        Some("aud" | "oaud" | "azp" | "iss") | None => (access.context)(key),
+        Some(_) => Vec::new(),
+    };
+    matches!(
+        call.decide(&Access { context: &context, ..*access }),
+        Ok(()) | Err(Denial::TooComplex)
+    )
+}
+
+impl Sts {
+    pub(crate) async fn assume_role_with_web_identity(
+        &self,
+        call: &Call<'_>,
+        params: &Params,
+    ) -> Result<Value> {
+        let directory = self.0.directory(&call.caller.account).await?;
+        let (role, mut session) = authorize(call, params, &directory)?;
+        add_session_policies(&mut session, params)?;
+        let mut result = self.start_role_session(call, params, &directory, role, session).await?;
+        let identity = identity(call)?;
+        let (subject, provider) = (identity.claims.subject(), identity.provider.arn());
+        let user = &result["AssumedRoleUser"];
+        call.record_response(&json!({
+            "assumedRoleUser": { "arn": user["Arn"], "assumedRoleId": user["AssumedRoleId"] },
+            "credentials": recorded_credentials(&result["Credentials"]),
+            "sourceIdentity": result["SourceIdentity"],
+            "subjectFromWebIdentityToken": subject,
+            "provider": provider,
+            "audience": identity.audience(),
+        }));
+        result["SubjectFromWebIdentityToken"] = json!(subject);
+        result["Provider"] = json!(provider);
+        result["Audience"] = json!(identity.audience());
+        Ok(result)
+    }
+}

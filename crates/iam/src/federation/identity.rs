@@ -1,0 +1,188 @@
+//! What a verified token means to policies and sessions.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use casemate_aws_wire::{Error, Result, Tags, add_tags};
+use casemate_oidc::{Claims, invalid_token};
+use serde_json::Value;
+
+use super::providers::Provider;
+use crate::api::input::check_name;
+use crate::policy::same_key;
+use crate::{Caller, CallerKind, Session};
+
+const ROLES: &str = "https://aws.amazon.com/roles";
+const SESSION_NAME: &str = "https://aws.amazon.com/role_session_name";
+const SOURCE_IDENTITY: &str = "https://aws.amazon.com/source_identity";
+const TAGS: &str = "https://aws.amazon.com/tags";
+const FLAT_TAG: &str = "https://aws.amazon.com/tags/principal_tags/";
+const FLAT_TRANSITIVE_KEYS: &str = "https://aws.amazon.com/tags/transitive_tag_keys";
+
+/// The holder of a verified token, as one account knows them.
+pub struct WebIdentity {
+    pub(super) provider: Provider,
+    pub(super) claims: Claims,
+    /// Those of the token's audiences that the provider lists. There is at least one.
+    audiences: Vec<String>,
+    /// See [`casemate_oidc::Issuer::shared`].
+    pub(super) shared_issuer: bool,
+}
+
+impl WebIdentity {
+    pub(super) fn new(provider: Provider, claims: Claims, shared_issuer: bool) -> Result<Self> {
+        // As at AWS, the authorized party takes the place of the audience.
+        let mut audiences = claims.values(if claims.text("azp").is_some() { "azp" } else { "aud" });
+        audiences.retain(|audience| provider.client_ids.contains(audience));
+        if audiences.is_empty() {
+            return Err(invalid_token("Incorrect token audience"));
+        }
+        Ok(Self { provider, claims, audiences, shared_issuer })
+    }
+
+    pub(super) fn audience(&self) -> &str {
+        self.audiences.first().map_or("", String::as_str)
+    }
+
+    pub(super) fn into_caller(self) -> Caller {
+        let (arn, subject) = (self.provider.arn(), self.claims.subject());
+        let caller = Caller {
+            principal_arn: arn.clone(),
+            user_id: format!("{arn}:{}:{subject}", self.audience()),
+            user_name: Some(subject.into()),
+            arn,
+            ..stranger(&self.provider.account)
+        };
+        Caller { web_identity: Some(Arc::new(self)), ..caller }
+    }
+
+    /// Whether the issuer has named the role in the token. Fails if it has named only others.
+    pub(super) fn names_role(&self, arn: &str) -> Result<bool> {
+        let limited = self.claims.all().contains_key(ROLES);
+        if limited && !self.claims.values(ROLES).iter().any(|role| role == arn) {
+            let message =
+                "The target role ARN is not present in the roles claim of the identity token";
+            return Err(invalid_token(message));
+        }
+        Ok(limited)
+    }
+
+    /// The claim that a condition key names. The key is in lower case.
+    pub(super) fn claim_of<'k>(&self, key: &'k str) -> Option<&'k str> {
+        let (issuer, rest) = key.split_at_checked(self.provider.name.len())?;
+        let claim =
+            rest.strip_prefix(':').filter(|_| issuer.eq_ignore_ascii_case(&self.provider.name));
+        // `HOST:8443:sub` belongs to the issuer on that port.
+        claim.filter(|claim| !claim.starts_with(|symbol: char| symbol.is_ascii_digit()))
+    }
+
+    pub(super) fn claim_values(&self, name: &str) -> Vec<String> {
+        match name {
+            "aud" => self.audiences.clone(),
+            "oaud" => self.claims.values("aud"),
+            // No custom claim may stand in for a standard one.
+            "amr" | "email" | "sub" => self.claims.values(name),
+            _ if self.claims.all().contains_key(name) => self.claims.values(name),
+            _ => {
+                let found =
+                    self.claims.all().iter().find(|(other, _)| other.eq_ignore_ascii_case(name));
+                found.map(|(_, claim)| Claims::values_of(claim)).unwrap_or_default()
+            }
+        }
+    }
+
+    /// A claim that must be a valid session name if it is present.
+    fn name_claim(&self, claim: &str) -> Result<Option<&str>> {
+        let Some(value) = self.claims.all().get(claim) else { return Ok(None) };
+        let checked = check_name(claim, value.as_str().unwrap_or_default(), 2..=64);
+        checked.map(Some).map_err(|error| invalid_token(error.message))
+    }
+
+    /// A session name for a person, which is the same at every sign-in.
+    pub(super) fn personal_session_name(&self) -> Result<String> {
+        if let Some(name) = self.name_claim(SESSION_NAME)? {
+            return Ok(name.into());
+        }
+        let verified = self.claims.values("email_verified") == ["true"];
+        let name =
+            self.claims.text("email").filter(|_| verified).unwrap_or_else(|| self.claims.subject());
+        let allowed = |it: char| it.is_ascii_alphanumeric() || "_+=,.@-".contains(it);
+        Ok(format!("{:-<2.64}", name.replace(|it| !allowed(it), "-")))
+    }
+
+    /// The session that the token and the request's `RoleSessionName` describe.
+    pub(super) fn session(&self, requested_name: Option<&str>) -> Result<Session> {
+        let name = match (self.name_claim(SESSION_NAME)?, requested_name) {
+            (Some(claimed), requested) if requested.is_none_or(|it| it == claimed) => claimed,
+            (None, Some(requested)) => check_name("roleSessionName", requested, 2..=64)?,
+            _ => {
+                return Err(Error::validation(format!(
+                    "RoleSessionName or the claim {SESSION_NAME} must be set. If both are, they \
+                     must be equal."
+                )));
+            }
+        };
+        let (tags, transitive_tags) = self.tags().map_err(|error| invalid_token(error.message))?;
+        let prefix = self.provider.name.to_ascii_lowercase();
+        let keys =
+            ["amr", "aud", "sub"].map(|it| (format!("{prefix}:{it}"), self.claim_values(it)));
+        let mut web_identity_keys = BTreeMap::from(keys);
+        web_identity_keys.insert("aws:federatedprovider".into(), vec![self.provider.arn()]);
+        Ok(Session {
+            name: name.into(),
+            source_identity: self.name_claim(SOURCE_IDENTITY)?.map(Into::into),
+            tags,
+            transitive_tags,
+            web_identity_keys,
+            ..Session::default()
+        })
+    }
+
+    /// All session tags and the transitive ones, from the nested and the flattened claims.
+    fn tags(&self) -> Result<(Tags, Tags)> {
+        let (all, none) = (self.claims.all(), serde_json::Map::new());
+        let nested = all.get(TAGS).unwrap_or(&Value::Null);
+        let principal_tags = match &nested["principal_tags"] {
+            Value::Object(tags) => tags,
+            Value::Null if nested.is_null() || nested.is_object() => &none,
+            _ => return Err(Error::validation(format!("The claim {TAGS} is malformed."))),
+        };
+        let flat =
+            all.iter().filter_map(|(name, value)| Some((name.strip_prefix(FLAT_TAG)?, value)));
+        let mut tags = Tags::new();
+        for (key, value) in
+            principal_tags.iter().map(|(key, value)| (key.as_str(), value)).chain(flat)
+        {
+            let repeated = tags.keys().any(|other| same_key(other, key));
+            let (Ok([value]), false) =
+                (<[String; 1]>::try_from(Claims::values_of(value)), repeated)
+            else {
+                return Err(Error::validation(
+                    "Each session tag must occur once and have one value.",
+                ));
+            };
+            tags = add_tags(tags, &Tags::from([(key.into(), value)]))?;
+        }
+        let keys = [
+            Claims::values_of(&nested["transitive_tag_keys"]),
+            self.claims.values(FLAT_TRANSITIVE_KEYS),
+        ]
+        .concat();
+        let mut transitive = tags.clone();
+        transitive.retain(|key, _| keys.iter().any(|other| same_key(other, key)));
+        Ok((tags, transitive))
+    }
+}
+
+/// A caller without an AWS identity. Its empty session policies leave it only what a trust policy
+/// allows its provider by name, and nothing of what one allows `*`.
+pub(super) fn stranger(account: &str) -> Caller {
+    Caller {
+        kind: CallerKind::WebIdentity,
+        arn: String::new(),
+        principal_arn: String::new(),
+        user_id: String::new(),
+        session_policies: Some(Vec::new()),
+        ..Caller::root(account)
+    }
+}

@@ -1,0 +1,17 @@
+//! Roles for workloads and people who have a token of an OpenID Connect issuer.
+//!
+//! ```text
+//! entry       takes an unsigned request from its token to the gateway
+//! assume      `AssumeRoleWithWebIdentity`, and its trust policy check
+//! identity    what a verified token means to policies and sessions
+//! providers   an account's OIDC providers, and their IAM operations
+//! ```
+
+mod assume;
+mod entry;
+mod identity;
+mod providers;
+
+pub use entry::Federation;
+pub use identity::WebIdentity;
+pub(crate) use providers::SCHEMA;

@@ -1,0 +1,434 @@
+"""OIDC providers, AssumeRoleWithWebIdentity and the console's sign-in through an issuer."""
+
+import base64
+import hashlib
+import http.client
+import json
+import secrets
+import ssl
+import sys
+import time
+from contextlib import closing, suppress
+from urllib.parse import urlsplit
+
+import boto3
+import pytest
+from botocore import UNSIGNED
+from botocore.config import Config
+from botocore.exceptions import ClientError
+from browser import Browser
+from installation import Cloud, toml
+from issuer import AUDIENCE, CLIENT_ID, CLIENT_SECRET, DISCOVERY, SUBJECT, Key, Server, encode
+from opentofu import workspace
+from postgres import Postgres
+from processes import BIN, run, wait_for
+from shapes import check_response
+from tenant import REGION, policy, refused
+from visitor import BASE, Visitor, unthrottled
+
+ACTION, AWS, INVALID = "sts:AssumeRoleWithWebIdentity", "https://aws.amazon.com", "InvalidIdentityToken"
+BROKEN = {"redirect": "not followed", "foreign": "on another server", "huge": "more than 262144 bytes", "impostor": "not the discovery document"}
+
+
+@pytest.fixture(scope="module")
+def directory(tmp_path_factory):
+    return tmp_path_factory.mktemp("issuer")
+
+
+@pytest.fixture(scope="module")
+def server(directory):
+    with Server(directory) as server:
+        server.keys += [Key(algorithm) for algorithm in ["ES384", "ES512", "RS256", "RS384", "RS512"]]
+        yield server
+
+
+@pytest.fixture(scope="module")
+def cloud(server, directory):
+    (directory / "keys.json").write_text(json.dumps(server.key_set(), indent=1), encoding="utf-8-sig", newline="\r\n")
+    (directory / "bearer").write_text("reader\n")
+    (directory / "secret").write_text(f"{CLIENT_SECRET}\n")
+    cloud = Cloud()
+    console = {"name": "Example <ID>", "client_id": CLIENT_ID, "client_secret_file": str(directory / "secret")}
+    issuers = {name: {} for name in ["main", "rotating", *BROKEN]} | {
+        "people": {"console": console | {"redirect_url": f"{cloud.front_end.url}/console/sign-in/callback"}},
+        "shared": {"shared": True},
+        "slash/": {"keys_url": server.url("main/keys")},
+        "file": {"keys_file": str(directory / "keys.json")},
+        "private": {"keys_url": server.url("private/private-keys"), "bearer_token_file": str(directory / "bearer")},
+        "other-ca": {"ca_file": str(cloud.ca)},
+    }
+    cloud.settings["oidc_issuers"] = [{"url": server.url(name), "ca_file": str(server.ca)} | it for name, it in issuers.items()]
+    with cloud:
+        yield cloud
+
+
+@pytest.fixture(scope="module")
+def account(cloud):
+    return cloud.create_account()
+
+
+@pytest.fixture(scope="module")
+def sts(cloud):
+    config = Config(signature_version=UNSIGNED, retries={"total_max_attempts": 1}, parameter_validation=False)
+    client = boto3.client("sts", REGION, endpoint_url=cloud.front_end.url, verify=str(cloud.ca), config=config)
+    client.meta.events.register("after-call", check_response)
+    return client
+
+
+@pytest.fixture
+def trust(account, server):
+    """Makes a role that trusts an issuer. `ISSUER` and `PROVIDER` in statements stand for its name and ARN."""
+
+    def create(issuer="main", *statements):
+        name = server.url(issuer).removeprefix("https://")
+        with suppress(account.iam.exceptions.EntityAlreadyExistsException):
+            account.iam.create_open_id_connect_provider(Url=server.url(issuer), ClientIDList=[AUDIENCE, CLIENT_ID])
+        document = policy(*({"Principal": {"Federated": "PROVIDER"}, "Action": ACTION} | it for it in statements or [{}]))
+        document = document.replace("PROVIDER", f"arn:aws:iam::{account.id}:oidc-provider/ISSUER").replace("ISSUER", name)
+        return account.iam.create_role(RoleName=secrets.token_hex(6), AssumeRolePolicyDocument=document)["Role"]["Arn"]
+
+    return create
+
+
+def assume(sts, role, token, **request):
+    request = {"RoleSessionName": "job"} | request
+    return sts.assume_role_with_web_identity(RoleArn=role, WebIdentityToken=token, **{name: it for name, it in request.items() if it})
+
+
+def outcome(*arguments, **request):
+    try:
+        return assume(*arguments, **request) and "OK"
+    except ClientError as error:
+        return error.response["Error"]["Code"]
+
+
+def permit(account, role, *statements):
+    account.iam.put_role_policy(RoleName=role.split("/")[-1], PolicyName="inline", PolicyDocument=policy(*statements))
+
+
+def when(operator, key, value):
+    return {"Condition": {operator: {key: value}}}
+
+
+def test_boto3_reaches_kms_with_only_a_role_and_a_token_file(account, server, trust, tmp_path):
+    role, key = trust("main", when("StringEquals", "ISSUER:sub", SUBJECT)), account.kms.create_key()["KeyMetadata"]["Arn"]
+    permit(account, role, {"Action": "kms:Encrypt", "Resource": key})
+    (tmp_path / "token").write_text(server.token("main") + "\n")
+    env = {name: value for name, value in account.environment.items() if "ACCESS_KEY" not in name}
+    env |= {"AWS_ROLE_ARN": role, "AWS_WEB_IDENTITY_TOKEN_FILE": str(tmp_path / "token")}
+    script = f"import boto3; print(boto3.client('kms').encrypt(KeyId='{key}', Plaintext=b'data')['CiphertextBlob'].hex())"
+    ciphertext = bytes.fromhex(run(sys.executable, "-c", script, env=env).stdout)
+    assert account.kms.decrypt(CiphertextBlob=ciphertext)["Plaintext"] == b"data"
+
+
+def test_the_life_cycle_of_a_provider(cloud, account, server):
+    owner, url, tags = cloud.create_account(), server.url("main"), [{"Key": "team", "Value": "web"}]
+    iam, arn = owner.iam, f"arn:aws:iam::{owner.id}:oidc-provider/{server.address}/main"
+    target = {"OpenIDConnectProviderArn": arn}
+    created = iam.create_open_id_connect_provider(Url=url, ClientIDList=["a", "b"], ThumbprintList=["0" * 40], Tags=tags)
+    assert (created["OpenIDConnectProviderArn"], created["Tags"]) == (arn, tags)
+    for code, request in [
+        ("EntityAlreadyExists", {"Url": f"{url}/"}),
+        ("InvalidInput", {"Url": server.url("unlisted")}),
+        ("InvalidInput", {"Url": url.replace("https", "http")}),
+        ("InvalidInput", {"Url": url, "ThumbprintList": ["0" * 40] * 6}),
+        ("ValidationError", {"Url": url, "ThumbprintList": ["0"]}),
+        ("LimitExceeded", {"Url": url, "ClientIDList": list(map(str, range(101)))}),
+    ]:
+        with refused(code):
+            iam.create_open_id_connect_provider(**request)
+    iam.add_client_id_to_open_id_connect_provider(**target, ClientID="c")
+    for _ in range(2):
+        iam.remove_client_id_from_open_id_connect_provider(**target, ClientID="a")
+    iam.update_open_id_connect_provider_thumbprint(**target, ThumbprintList=["1" * 40])
+    iam.tag_open_id_connect_provider(**target, Tags=[{"Key": "old", "Value": ""}, {"Key": "zone", "Value": "a"}])
+    iam.untag_open_id_connect_provider(**target, TagKeys=["OLD"])
+    tags.append({"Key": "zone", "Value": "a"})
+    read = iam.get_open_id_connect_provider(**target)
+    assert [read[it] for it in ["Url", "ClientIDList", "ThumbprintList", "Tags"]] == [url[8:], ["b", "c"], ["1" * 40], tags]
+    pages = iam.get_paginator("list_open_id_connect_provider_tags").paginate(**target, PaginationConfig={"PageSize": 1})
+    assert [page["Tags"] for page in pages] == [[tag] for tag in tags]
+    assert iam.list_open_id_connect_providers()["OpenIDConnectProviderList"] == [{"Arn": arn}]
+
+    with refused("NoSuchEntity"):
+        account.iam.delete_open_id_connect_provider(**target)
+    reader = owner.create_user("reader", {"Action": "iam:Get*", "Resource": arn} | when("StringEquals", "aws:ResourceTag/team", "web"))
+    assert reader.iam.get_open_id_connect_provider(**target)["Tags"] == tags
+    for attempt in [
+        lambda: reader.iam.delete_open_id_connect_provider(**target),
+        lambda: reader.iam.add_client_id_to_open_id_connect_provider(**target, ClientID="d"),
+        lambda: reader.iam.create_open_id_connect_provider(Url=server.url("file")),
+        reader.iam.list_open_id_connect_providers,
+    ]:
+        with refused("AccessDenied"):
+            attempt()
+    iam.delete_open_id_connect_provider(**target)
+    tagged = when("StringEquals", "aws:RequestTag/team", "web")
+    creator = owner.create_user("creator", {"Action": ["iam:Create*", "iam:Tag*"], "Resource": "*"} | tagged)
+    with refused("AccessDenied"):
+        creator.iam.create_open_id_connect_provider(Url=server.url("file"))
+    creator.iam.create_open_id_connect_provider(Url=server.url("file"), Tags=tags)
+    with refused("NoSuchEntity"):
+        iam.get_open_id_connect_provider(**target)
+
+
+def test_every_algorithm_and_source_of_keys_works(account, server, sts, trust):
+    role = trust()
+    assert [outcome(sts, role, key.sign(server.claims("main"))) for key in server.keys] == ["OK"] * len(server.keys)
+    for issuer in ["slash/", "file", "private"]:
+        result = assume(sts, trust(issuer, when("StringEquals", "ISSUER:sub", SUBJECT)), server.token(issuer))
+        provider = f"arn:aws:iam::{account.id}:oidc-provider/{server.address}/{issuer}"
+        assert (result["SubjectFromWebIdentityToken"], result["Audience"], result["Provider"]) == (SUBJECT, AUDIENCE, provider)
+    assert not any(name == "file" for name, _ in server.requests)
+    assert outcome(account.sts, role, server.token("main")) == "OK", "a client may sign the request"
+
+
+def test_bad_tokens_get_the_errors_of_aws(cloud, server, sts, trust):
+    role, claims, now = trust(), server.claims("main"), int(time.time())
+    header, body, signature = server.token("main").split(".")
+    forger = Key()
+    for token, code, message in [
+        (server.token("main", {"exp": now - 400}), "ExpiredTokenException", "Token expired"),
+        (server.token("main", {"aud": "other"}), INVALID, "Incorrect token audience"),
+        (server.token("main", {"azp": "other"}), INVALID, "Incorrect token audience"),
+        (server.token("main", {"aud": None}), INVALID, "Incorrect token audience"),
+        (server.token("main", {"nbf": now + 4000}), INVALID, "not valid before"),
+        (server.token("main", {"exp": None}), INVALID, "Missing a required claim: exp"),
+        (server.token("main", {"sub": None}), INVALID, "Missing a required claim: sub"),
+        (forger.sign(claims, kid=server.keys[0].id, jwk=forger.jwk()), INVALID, "signature invalid"),
+        (f"{header}.{encode(json.dumps(claims | {'sub': 'admin'}).encode())}.{signature}", INVALID, "signature invalid"),
+        (f"{header}.{body}.", INVALID, "signature invalid"),
+        (server.keys[0].sign(claims, alg="none"), INVALID, "must be signed with"),
+        (server.token("unlisted"), INVALID, "No OpenIDConnect provider found"),
+        ("not a token", INVALID, "not a valid JWT"),
+        ("x" * 20_001, "ValidationError", "20000"),
+    ]:
+        with refused(code, message):
+            assume(sts, role, token)
+    for stranger in [cloud.create_account().id, "0" * 12]:
+        with refused(INVALID, "No OpenIDConnect provider found"):
+            assume(sts, f"arn:aws:iam::{stranger}:role/any", server.token("main"))
+    with refused("MissingAuthenticationToken"):
+        sts.assume_role(RoleArn=role, RoleSessionName="job")
+
+
+def test_a_trust_policy_must_name_the_provider_and_sees_the_claims(account, server, sts, trust):
+    claims = {"aud": ["other", AUDIENCE], "amr": ["pwd", "mfa"], "email": "a@example.com", "repository_id": 7, "teamName": "web", "SUB": "admin"}
+    token, deny = server.token("main", claims), {"Effect": "Deny"}
+    allowed = [
+        [when("StringLike", "ISSUER:sub", "system:serviceaccount:shop:*")],
+        [when("StringEquals", "ISSUER:aud", AUDIENCE)],
+        [when("ForAnyValue:StringEquals", "ISSUER:oaud", "other")],
+        [when("ForAnyValue:StringEquals", "ISSUER:amr", "mfa")],
+        [when("StringEquals", "ISSUER:email", "a@example.com")],
+        [when("StringEquals", "ISSUER:repository_id", "7")],
+        [when("StringEquals", "ISSUER:teamName", "web")],
+        [when("StringEquals", "sts:RoleSessionName", "job")],
+        [when("StringEquals", "aws:FederatedProvider", "PROVIDER")],
+        [when("IpAddress", "aws:SourceIp", "127.0.0.0/8")],
+    ]
+    denied = [
+        [when("StringEquals", "ISSUER:sub", "admin")],
+        [when("StringEquals", "ISSUER:aud", "other")],
+        [when("StringEquals", "aws:PrincipalAccount", account.id)],
+        [when("Bool", "sts:RoleAuthorizedByIdp", "true")],
+        [{"Action": "sts:AssumeRole"}],
+        *([{"Principal": it, "Action": "sts:*"}] for it in ["*", {"AWS": "*"}, {"AWS": account.id}, {"Federated": "*"}, {"Federated": "PROVIDER2"}]),
+        *([{}, deny | {"Principal": it}] for it in ["*", {"Federated": "*"}]),
+        [{}, deny | when("StringEquals", "ISSUER:sub", SUBJECT)],
+    ]
+    assert [it for it in allowed if outcome(sts, trust("main", *it), token) != "OK"] == []
+    assert [it for it in denied if outcome(sts, trust("main", *it), token) != "AccessDenied"] == []
+    with refused("AccessDenied", f"Not authorized to perform {ACTION}"):
+        assume(sts, f"arn:aws:iam::{account.id}:role/missing", token)
+    with refused("AccessDenied"):
+        account.sts.assume_role(RoleArn=trust("main", {"Action": "sts:*"}), RoleSessionName="job")
+
+
+def test_a_role_cannot_trust_every_token_of_a_shared_issuer(server, sts, trust):
+    token = server.token("shared", {"repository": "shop/api"})
+    for statement in [
+        {},
+        when("StringEquals", "ISSUER:aud", AUDIENCE),
+        when("StringLike", "ISSUER:sub", "*"),
+        when("ForAllValues:StringEquals", "ISSUER:typo", "x"),
+    ]:
+        with refused("AccessDenied", "needs a condition"):
+            assume(sts, trust("shared", statement), token)
+    for key, value in [("sub", SUBJECT), ("repository", "shop/api")]:
+        assert outcome(sts, trust("shared", when("StringEquals", f"ISSUER:{key}", value)), token) == "OK"
+
+
+def test_the_issuer_and_the_request_shape_the_session(account, server, sts, trust):
+    role, plain = trust("main", {"Action": "sts:*"}), trust()
+    nested = {f"{AWS}/tags": {"principal_tags": {"team": ["web"]}, "transitive_tag_keys": ["team"]}}
+    named = {f"{AWS}/source_identity": "alice", f"{AWS}/role_session_name": "job", f"{AWS}/roles": [role]}
+    keys = {
+        f"{server.address}/main:sub": SUBJECT,
+        f"{server.address}/main:aud": AUDIENCE,
+        "aws:PrincipalTag/team": "web",
+        "aws:SourceIdentity": "alice",
+    }
+    condition = {"StringEquals": keys, "StringLike": {"aws:FederatedProvider": "*:oidc-provider/*/main"}}
+    permit(account, role, {"Action": "kms:List*", "Resource": "*", "Condition": condition})
+    only_keys = policy({"Action": "kms:ListKeys", "Resource": "*"})
+    for tags in [nested, {f"{AWS}/tags/principal_tags/team": "web"}]:
+        result = assume(sts, role, server.token("main", tags | named), RoleSessionName=None, Policy=only_keys, DurationSeconds=900)
+        session = account.using(result["Credentials"])
+        assert session.identity[0].endswith("/job") and result["Credentials"]["Expiration"].timestamp() <= time.time() + 900
+        session.kms.list_keys()
+        with refused("AccessDeniedException", "session policy"):
+            session.kms.list_aliases()
+    with refused("AccessDeniedException"):
+        account.using(assume(sts, role, server.token("main", named))["Credentials"]).kms.list_keys()
+    for target, claims, request, expected in [
+        (plain, nested, {}, "AccessDenied"),
+        (plain, {f"{AWS}/source_identity": "alice"}, {}, "AccessDenied"),
+        (plain, {f"{AWS}/roles": role}, {}, INVALID),
+        (role, {f"{AWS}/tags": {"principal_tags": {"team": ["a", "b"]}}}, {}, INVALID),
+        (role, {f"{AWS}/role_session_name": "a b"}, {}, INVALID),
+        (role, named, {"RoleSessionName": "other"}, "ValidationError"),
+        (role, {}, {"RoleSessionName": None}, "ValidationError"),
+        (role, {}, {"DurationSeconds": 3601}, "ValidationError"),
+    ]:
+        assert outcome(sts, target, server.token("main", claims), **request) == expected, (claims, request)
+
+
+def test_new_keys_are_found_and_unknown_ones_cause_few_requests(server, sts, trust):
+    role, key, started = trust("rotating"), Key(), time.monotonic()
+    token = key.sign(server.claims("rotating"))
+    assert {outcome(sts, role, token) for _ in range(20)} == {INVALID}
+    server.keys.append(key)
+    wait_for(lambda: outcome(sts, role, token) == "OK")
+    assert server.requests["rotating", "keys"] <= 1 + (time.monotonic() - started) / 5
+
+
+def test_nobody_but_the_operator_chooses_an_address(cloud, account, server, directory, sts, trust):
+    with Server(directory) as other:
+        other.keys = server.keys
+        server.overrides |= {
+            ("redirect", "keys"): (302, other.url("main/keys")),
+            ("foreign", DISCOVERY): (200, server.document("foreign") | {"jwks_uri": other.url("main/keys")}),
+            ("huge", "keys"): (200, server.key_set() | {"padding": "x" * 300_000}),
+            ("impostor", DISCOVERY): (200, server.document("main")),
+        }
+        for issuer, cause in (BROKEN | {"other-ca": "invalid peer certificate"}).items():
+            with refused("IDPCommunicationError"):
+                assume(sts, trust(issuer), server.token(issuer))
+            assert cause in cloud.front_end.log.read_text()
+        with refused("InvalidInput", "not permitted"):
+            account.iam.create_open_id_connect_provider(Url=other.url("main"))
+        for token in [other.token("main"), Key().sign(server.claims("main"), jku=other.url("main/keys"), x5u=other.url("main/keys"))]:
+            assert outcome(sts, trust(), token) == INVALID
+        assert other.connections == 0
+
+
+def test_events_name_the_subject_and_hold_no_token(cloud, account, server, sts, trust):
+    role, token, expired = trust(), server.token("main"), server.token("main", {"exp": 1})
+    credentials = assume(sts, role, token)["Credentials"]
+
+    def recorded(role, token, code, **request):
+        """Refusals are recorded at a limited rate, so this repeats the call."""
+        outcome(sts, role, token, **request)
+        events = [it for it in cloud.events() if it["eventName"] == ACTION[4:] and it.get("errorCode") == code]
+        return next((it for it in events if (it["requestParameters"] or {"roleArn": role})["roleArn"] == role), None)
+
+    event = wait_for(lambda: recorded(role, token, None))
+    identity = event["userIdentity"]
+    assert (identity["type"], identity["userName"], event["recipientAccountId"]) == ("WebIdentityUser", SUBJECT, account.id)
+    assert event["responseElements"]["credentials"]["accessKeyId"] == credentials["AccessKeyId"]
+    closed = trust("main", {"Effect": "Deny"})
+    assert wait_for(lambda: recorded(closed, token, "AccessDenied"))["additionalEventData"]["denial"]["statement"] == "#1"
+    assert wait_for(lambda: recorded(role, expired, "ExpiredTokenException"))["recipientAccountId"] == ""
+    wait_for(lambda: recorded(role, token, "ValidationError", RoleSessionName=token))
+    written = json.dumps(cloud.events()) + cloud.front_end.log.read_text()
+    hidden = [*token.split(".")[1:], *expired.split(".")[1:], credentials["SecretAccessKey"], credentials["SessionToken"]]
+    assert [it for it in hidden if it in written] == []
+
+
+def visit_issuer(visitor, server, role):
+    """Returns the path to which the issuer sends the visitor back."""
+    visitor.get("/console/sign-in")
+    page = unthrottled(lambda: visitor.post(f"/console/sign-in?next={BASE}/keys", role=role))
+    url = urlsplit(page.find("a", id="issuer")[0]["href"])
+    with closing(http.client.HTTPSConnection(server.address, context=ssl.create_default_context(cafile=server.ca))) as connection:
+        connection.request("GET", f"{url.path}?{url.query}")
+        return connection.getresponse().headers["location"].removeprefix(visitor.front_end.url)
+
+
+def test_a_sign_in_works_once_and_only_in_the_browser_that_began_it(cloud, server, trust):
+    role = trust("people", when("StringEquals", "ISSUER:email", "alice@example.com"))
+    alice = {"sub": "auth0|1", "email": "alice@example.com", "email_verified": True}
+    visitor, other = Visitor(cloud.front_end), Visitor(cloud.front_end)
+
+    def fails(visitor, path, text):
+        page = unthrottled(lambda: visitor.get(path))
+        assert page.status in (400, 403) and text in page.text and not visitor.is_signed_in(), page.text
+
+    for changes, text in [
+        ({"email": "bob@example.com"}, "Not authorized"),
+        ({"nonce": "another"}, "not issued for this sign-in"),
+        ({"aud": AUDIENCE}, "not issued for this sign-in"),
+        ({"exp": 1}, "Token expired"),
+    ]:
+        server.person = alice | changes
+        fails(visitor, visit_issuer(visitor, server, role), text)
+    server.person = alice
+    back, others = visit_issuer(visitor, server, role), visit_issuer(other, server, role)
+    fails(other, back, "another browser")
+    fails(visitor, back.replace(b"role%2F".hex(), b"role%2Fx".hex()), "another browser")
+    fails(visitor, others.split("&")[0] + "&" + back.split("&")[1], "no longer accepts")
+    fails(visitor, back.replace("code=", "error=access_denied&x="), "access_denied")
+    assert unthrottled(lambda: visitor.get(back)).headers["location"] == f"{BASE}/keys"
+    assert visitor.get("keys").find("span", title=role.replace("iam", "sts").replace("role/", "assumed-role/") + "/alice@example.com")
+    assert unthrottled(lambda: visitor.get(back)).status == 403
+
+
+def test_a_browser_signs_in_through_the_issuer(cloud, account, server, directory, trust, tmp_path):
+    role, server.person = trust("people"), {"sub": "auth0|2", "email": "unverified@example.com"}
+    permit(account, role, {"Action": "*", "Resource": "*"})
+    pem = run("openssl", "x509", "-noout", "-pubkey", "-in", directory / "tls.crt").stdout
+    fingerprint = base64.b64encode(hashlib.sha256(base64.b64decode("".join(pem.splitlines()[1:-1]))).digest()).decode()
+    with Browser(cloud.front_end, tmp_path, also_trusted=[fingerprint]) as browser:
+        browser.driver.get(f"{browser.url}/console/")
+        browser.fill(role=role)
+        browser.picture("sign-in-with-issuer")
+        browser.activate("Sign in with Example <ID>")
+        browser.see("auth0-2", ".who")
+
+
+def test_a_wrong_issuer_table_stops_the_front_end_and_names_the_cause(cloud, directory):
+    url, console = {"url": "https://127.0.0.1:1"}, {"client_id": "a", "redirect_url": "https://127.0.0.1/console/sign-in/callback"}
+    url["ca_file"] = str(directory / "ca.crt")
+    config = cloud.directory / "wrong.toml"
+    for issuers, cause in [
+        ([{"url": "http://127.0.0.1:1"}], "`url` must be an https URL"),
+        ([url, url], "listed twice"),
+        ([url | {"keys_file": "absent.json"}], str(cloud.directory / "absent.json")),
+        ([url | {"keys_file": str(directory / "ca.crt")}], "not a JSON Web Key Set"),
+        ([url | {"keys": "a"}], "unknown field `keys`"),
+        ([url | {"console": console}, url | {"url": "https://127.0.0.1:2", "console": console}], "only one issuer"),
+    ]:
+        config.write_text(toml(cloud.settings | {"listen": f"127.{cloud.network}.1.1:8450", "oidc_issuers": issuers}))
+        done = run(BIN / "casemate-cloud", "serve", "--config", config, check=False, timeout=60)
+        assert done.returncode != 0 and cause in done.stderr, done.stderr
+
+
+@pytest.mark.slow
+def test_opentofu_creates_changes_and_destroys_a_provider(server, tmp_path):
+    def configuration(settings):
+        return f'resource "aws_iam_openid_connect_provider" "it" {{\nurl = "{server.url("main")}"\n{settings}\n}}\n'
+
+    issuers = [{"url": server.url("main"), "ca_file": str(server.ca)}]
+    with Postgres() as postgres, Cloud(database=postgres.url, oidc_issuers=issuers) as cloud:
+        account = cloud.create_account()
+        tofu = workspace(tmp_path, account, "")
+        for settings in [
+            'client_id_list = ["a"]\ntags = { a = "1" }',
+            f'client_id_list = ["b", "c"]\ntags = {{ b = "2" }}\nthumbprint_list = ["{"0" * 40}"]',
+        ]:
+            (tmp_path / "main.tf").write_text(configuration(settings))
+            assert "0 destroyed" in tofu("apply", "-auto-approve")
+            tofu("plan", "-detailed-exitcode")
+        tofu("destroy", "-auto-approve")
+        assert account.iam.list_open_id_connect_providers()["OpenIDConnectProviderList"] == []
