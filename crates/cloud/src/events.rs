@@ -63,7 +63,9 @@ impl Events {
         let handle = runtime.handle().clone();
         let store =
             store.map(|it| -> Box<dyn EventStore> { Box::new(BackupStore(it, handle.clone())) });
-        let clock: ExpiryClock = Arc::new(|| Some(Timestamp::now()));
+        let installation = Arc::clone(&backend.installation);
+        let clock: ExpiryClock =
+            Arc::new(move || installation.deletion_time().unwrap_or_default().map(Timestamp));
         let archive =
             Archive::new(Arc::clone(&log), settings.clone(), store, Arc::clone(&clock), handle);
         let archive = Arc::new(archive);

@@ -15,13 +15,15 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
-use super::observation::{self, Backup, Observation, Phase, Stream};
+use super::observation::{self, Backup, Job, Members, Observation, Phase, Reconciler, Stream};
 use crate::backend::Backend;
 use crate::config::Config;
 use crate::error::Result;
 use crate::events::Events;
 
 const POLL_PAUSE: Duration = Duration::from_secs(3);
+/// Listing the daemons is a call to the Kubernetes API.
+const DAEMONS_PAUSE: Duration = Duration::from_secs(60);
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
 /// A service cluster counts as down when no probe has succeeded for this long.
 const PROBE_AGE_MAX: Duration = Duration::from_secs(6);
@@ -34,6 +36,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// What the polls need of a [`Backend`].
 struct Sources {
     database: Database,
+    installation: Arc<Installation>,
     runtime: Handle,
 }
 
@@ -114,6 +117,7 @@ impl Monitor {
     fn attach(&self, backend: &Backend) {
         self.sources.get_or_init(|| Sources {
             database: backend.database.clone(),
+            installation: Arc::clone(&backend.installation),
             runtime: backend.runtime.handle().clone(),
         });
         self.update(|seen| seen.isolation = backend.driver.isolation().into());
@@ -207,12 +211,58 @@ impl Monitor {
 
 type Poll = fn(&Monitor, &Sources) -> Result<()>;
 
-const POLLS: [(Poll, Duration); 3] =
-    [(poll_reconciler, POLL_PAUSE), (poll_records, POLL_PAUSE), (poll_backup, PROBE_PAUSE)];
+const POLLS: [(Poll, Duration); 5] = [
+    (poll_service_clusters, POLL_PAUSE),
+    (poll_reconciler, POLL_PAUSE),
+    (poll_records, POLL_PAUSE),
+    (poll_backup, PROBE_PAUSE),
+    (poll_daemons, DAEMONS_PAUSE),
+];
+
+fn poll_service_clusters(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let clusters = sources.installation.cluster_health()?;
+    let seen = &mut *lock(&monitor.polled);
+    for cluster in clusters {
+        if let Some(expires) = cluster.certificate_expires {
+            seen.certificates.insert(cluster.id.clone(), expires / 1000);
+        }
+        if let (Some(free), Some(size)) = (cluster.disk_free, cluster.disk_size) {
+            seen.disks.insert(cluster.id.clone(), DiskSpace { free, size });
+        }
+        seen.service_clusters.entry(cluster.id).or_default().members = Some(Members {
+            set_up: cluster.ready,
+            has_majority: cluster.has_majority,
+            wanted: cluster.hsms_wanted,
+            healthy: cluster.hsms_healthy,
+            cause: cluster.cause,
+        });
+    }
+    Ok(())
+}
 
 fn poll_reconciler(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let holder = sources.runtime.block_on(sources.database.lease_holder(RECONCILER_LEASE))?;
-    monitor.update(|seen| seen.reconciler.get_or_insert_default().holder = holder);
+    let jobs = sources.installation.maintenance().jobs.into_iter().map(|job| Job {
+        name: job.job,
+        last_pass: job.last_pass / 1000,
+        failure: job.failure.map(|failure| format!("{}: {}", failure.step, failure.message)),
+    });
+    monitor.update(|seen| {
+        let reconciler = seen.reconciler.get_or_insert_default();
+        (reconciler.holder, reconciler.jobs) = (holder, jobs.collect());
+    });
+    let deletions = sources.installation.deletion_state()?;
+    monitor.update(|seen| {
+        let Reconciler { clock_alarm, deletions_suspended, .. } =
+            seen.reconciler.get_or_insert_default();
+        (*clock_alarm, *deletions_suspended) = (deletions.clock_alarm, deletions.suspended);
+    });
+    Ok(())
+}
+
+fn poll_daemons(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let unknown = sources.installation.unknown_daemons()?;
+    monitor.update(|seen| seen.reconciler.get_or_insert_default().unknown_daemons = unknown);
     Ok(())
 }
 
