@@ -35,6 +35,8 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Transport {
     Tls,
+    /// Only `dev run` offers this.
+    Plain,
 }
 
 struct FrontEnd {
@@ -45,11 +47,13 @@ struct FrontEnd {
     stopping: watch::Receiver<bool>,
 }
 
-/// Serves until SIGTERM or SIGINT. `prepare` runs before the first call is admitted.
+/// Serves until SIGTERM or SIGINT. `prepare` runs before the first call is admitted, and `finish`
+/// after the reconciler has stopped.
 pub(crate) fn run(
     config: Config,
     transport: Transport,
     prepare: impl FnOnce(&Backend, &Services) -> Result<()>,
+    finish: impl FnOnce(&Backend) -> Result<()>,
 ) -> Result<()> {
     set_resource_limits()?;
     let runtime = Runtime::new()?;
@@ -71,8 +75,9 @@ pub(crate) fn run(
     shipper.into_iter().for_each(Shipper::stop);
     reconciler.stop();
     backend.runtime.block_on(events.finish());
+    let finished = finish(&backend);
     tracing::info!("stopped");
-    served
+    served.and(finished)
 }
 
 impl FrontEnd {

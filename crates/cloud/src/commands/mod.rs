@@ -85,7 +85,7 @@ pub(crate) struct ConfigFile {
 
 impl Command {
     pub(crate) fn is_server(&self) -> bool {
-        matches!(self, Self::Serve(_))
+        matches!(self, Self::Serve(_)) || matches!(self, Self::Dev(dev) if dev.is_server())
     }
 
     pub(crate) fn run(self) -> Result<ExitCode> {

@@ -7,7 +7,9 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
 };
-use rustls::pki_types::PrivatePkcs8KeyDer;
+use rustls::client::verify_server_name;
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName};
+use rustls::server::ParsedCertificate;
 use time::{Duration, OffsetDateTime};
 use tokio_rustls::TlsAcceptor;
 
@@ -36,7 +38,7 @@ struct Loaded {
 impl Certificate {
     /// Generates the certificate first, if none is configured or generated.
     pub(crate) fn load(config: &Config) -> Result<Self> {
-        let generated = config.hsms.directory.join("api.pem");
+        let generated = generated_identity(config);
         if config.tls.certificate.is_none() && !generated.exists() {
             generate(config, &generated)?;
         }
@@ -93,6 +95,35 @@ pub(crate) fn acceptor(config: &Config) -> Result<TlsAcceptor> {
     Ok(Certificate::load(config)?.acceptor())
 }
 
+/// Replaces the generated certificate, and with it the CA, if it lacks a configured name.
+pub(crate) fn generate_if_names_are_missing(config: &Config) -> Result<()> {
+    let file = generated_identity(config);
+    if config.tls.certificate.is_some() || !file.exists() {
+        return Ok(());
+    }
+    let chain = read(&file, &file)?.chain;
+    let leaf = CertificateDer::from(chain.first().map(Vec::as_slice).unwrap_or_default());
+    let leaf = ParsedCertificate::try_from(&leaf)?;
+    let has = |name: String| {
+        ServerName::try_from(name).is_ok_and(|name| verify_server_name(&leaf, &name).is_ok())
+    };
+    // A wildcard is no name that a client asks for.
+    if names(config).into_iter().map(|name| name.replace('*', "any")).all(has) {
+        Ok(())
+    } else {
+        generate(config, &file)
+    }
+}
+
+fn generated_identity(config: &Config) -> PathBuf {
+    config.hsms.directory.join("api.pem")
+}
+
+fn names(config: &Config) -> Vec<String> {
+    let own = ["localhost".into(), "127.0.0.1".into(), config.listen.ip().to_string()];
+    config.tls.names.iter().cloned().chain(own).collect()
+}
+
 fn parameters(common_name: &str, names: Vec<String>) -> Result<CertificateParams> {
     let mut parameters = CertificateParams::new(names)?;
     parameters.distinguished_name.push(DnType::CommonName, common_name);
@@ -109,9 +140,7 @@ fn generate(config: &Config, identity: &Path) -> Result<()> {
     ca.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     files::write(&generated_ca(config), files::PUBLIC, &ca.self_signed(&ca_key)?.pem())?;
 
-    let mut names = config.tls.names.clone();
-    names.extend(["localhost".into(), "127.0.0.1".into(), config.listen.ip().to_string()]);
-    let mut server = parameters("Casemate cloud API", names)?;
+    let mut server = parameters("Casemate cloud API", names(config))?;
     server.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     server.use_authority_key_identifier_extension = true;
     let certificate = server.signed_by(&key, &Issuer::new(ca, ca_key))?;

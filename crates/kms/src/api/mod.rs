@@ -16,6 +16,7 @@ mod reference;
 mod regions;
 mod rotation;
 mod search;
+mod seed;
 mod signing;
 mod stores;
 mod tags;

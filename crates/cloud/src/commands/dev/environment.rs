@@ -1,0 +1,93 @@
+//! `DIR/env`, the shell script that points AWS clients at the local cloud.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+
+use casemate_iam::Credentials;
+
+use super::directory::Directory;
+use super::{REGION, trust_store};
+use crate::config::Config;
+use crate::error::Result;
+use crate::files;
+use crate::front_end::Transport;
+use crate::server::tls;
+
+const ID: &str = "export AWS_ACCESS_KEY_ID=";
+const SECRET: &str = "export AWS_SECRET_ACCESS_KEY=";
+
+/// The root user's access key.
+pub(super) struct AccessKey {
+    pub(super) id: String,
+    quoted_secret: String,
+}
+
+impl AccessKey {
+    pub(super) fn of(credentials: &Credentials) -> Self {
+        let quoted_secret = quoted(&credentials.expose_secret());
+        Self { id: credentials.access_key_id.clone(), quoted_secret }
+    }
+
+    /// The key in an earlier script, if there is one.
+    pub(super) fn read(env_file: &Path) -> Result<Option<Self>> {
+        if !env_file.exists() {
+            return Ok(None);
+        }
+        let text = casemate_keyfile::read_text(env_file)?;
+        // A quoted secret can have several lines.
+        let value = |name| {
+            let rest = text.split_once(name)?.1;
+            Some(rest.split_once("\nexport ")?.0.trim_end().to_owned())
+        };
+        Ok(value(ID).zip(value(SECRET)).map(|(id, quoted_secret)| Self { id, quoted_secret }))
+    }
+}
+
+/// Quotes text for a POSIX shell if it needs that.
+pub(super) fn quoted(text: &str) -> String {
+    if text.chars().all(|c| c.is_ascii_alphanumeric() || "+-./:_".contains(c)) {
+        return text.into();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// Where a client on this machine reaches the server.
+pub(super) fn url(config: &Config, transport: Transport) -> String {
+    let address = match config.listen {
+        any if any.ip().is_unspecified() => SocketAddr::from((Ipv4Addr::LOCALHOST, any.port())),
+        listen => listen,
+    };
+    format!("{}://{address}", if transport == Transport::Tls { "https" } else { "http" })
+}
+
+pub(super) fn write(
+    directory: &Directory,
+    config: &Config,
+    key: &AccessKey,
+    transport: Transport,
+) -> Result<()> {
+    let path = |path: &Path| quoted(&path.to_string_lossy());
+    let mut lines = vec![
+        format!("export AWS_ENDPOINT_URL={}", quoted(&url(config, transport))),
+        format!("{ID}{}", key.id),
+        format!("{SECRET}{}", key.quoted_secret),
+        format!("export AWS_DEFAULT_REGION={REGION}"),
+        format!("export AWS_REGION={REGION}"),
+        "export AWS_EC2_METADATA_DISABLED=true".into(),
+        format!("export CASEMATE_CLOUD_CONFIG={}", path(&directory.config_file)),
+        "unset AWS_SESSION_TOKEN".into(),
+    ];
+    if transport == Transport::Tls && config.tls.certificate.is_none() {
+        let (ca, java) = (tls::generated_ca(config), directory.path.join("truststore.jks"));
+        trust_store::write(&java, &ca)?;
+        let option = quoted(&format!("\"-Djavax.net.ssl.trustStore={}\"", java.display()));
+        lines.extend([
+            format!("export AWS_CA_BUNDLE={}", path(&ca)),
+            format!("export NODE_EXTRA_CA_CERTS={}", path(&ca)),
+            format!(
+                "export JAVA_TOOL_OPTIONS=\"${{JAVA_TOOL_OPTIONS:+$JAVA_TOOL_OPTIONS }}\"{option}"
+            ),
+        ]);
+    }
+    files::write(&directory.env_file, files::PRIVATE, &(lines.join("\n") + "\n"))
+}
