@@ -278,7 +278,7 @@ def test_after_all_rotations_only_the_new_recovery_key_opens_new_backups(cloud):
     cloud.front_end.kill()
     cloud.front_end.start()
     cloud.command("rotate-escrow-key")
-    cloud.command("rotate-secrets-key")
+    assert re.match(r"Encrypted [1-9]\d* secrets", cloud.command("rotate-secrets-key").stdout)
     blobs.append(ship_key(cloud, kms))
     wait_until_shipped(cloud, cluster)
     lose(cloud)

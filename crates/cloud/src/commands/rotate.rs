@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use casemate_control_plane::Installation;
+use casemate_database::Secrets;
 use casemate_sdk::admin::backup::RecoveryKey;
 
 use super::ConfigFile;
@@ -50,11 +51,17 @@ pub(super) fn escrow_key(config: &Path) -> Result<()> {
 }
 
 pub(super) fn secrets_key(config: &Path) -> Result<()> {
-    let Backend { config, installation, .. } = &Backend::open(config)?;
+    let Backend { config, database, installation, iam, runtime, .. } = &Backend::open(config)?;
     let generation = installation.create_secrets_key()?;
     // No secret may depend on a key that has no backup.
-    installation.back_up("service-1", &config.hsms.directory.join("backups"))?;
+    let backup = installation.back_up("service-1", &config.hsms.directory.join("backups"))?;
+    if !backup.is_some_and(|backup| backup.has_majority) {
+        return Err("service-1 has no backup with the new key, so the key is not in use".into());
+    }
     installation.use_secrets_key(generation)?;
-    println!("New secrets are encrypted under secrets key {generation}.");
+    let secrets = Secrets::new(installation.clone());
+    let count = runtime.block_on(iam.reencrypt_secrets())?
+        + runtime.block_on(casemate_kms::reencrypt_secrets(database, &secrets))?;
+    println!("Encrypted {count} secrets under secrets key {generation}.");
     Ok(())
 }
