@@ -416,10 +416,15 @@ def test_a_wrong_issuer_table_stops_the_front_end_and_names_the_cause(cloud, dir
 
 @pytest.mark.slow
 def test_opentofu_creates_changes_and_destroys_a_provider(server, tmp_path):
-    def configuration(settings):
-        return f'resource "aws_iam_openid_connect_provider" "it" {{\nurl = "{server.url("main")}"\n{settings}\n}}\n'
+    # The provider cannot compare a URL that has a port with the one that it reads back.
+    urls = {"plain": ("https://127.0.0.1/main", ""), "port": (server.url("main"), "lifecycle { ignore_changes = [url] }")}
 
-    issuers = [{"url": server.url("main"), "ca_file": str(server.ca)}]
+    def configuration(settings):
+        resource = 'resource "aws_iam_openid_connect_provider" "{}" {{\nurl = "{}"\n{}\n{}\n}}\n'
+        return "".join(resource.format(name, url, lifecycle, settings) for name, (url, lifecycle) in urls.items())
+
+    (tmp_path / "keys.json").write_text(json.dumps(server.key_set()))
+    issuers = [{"url": url, "keys_file": str(tmp_path / "keys.json")} for url, _ in urls.values()]
     with Postgres() as postgres, Cloud(database=postgres.url, oidc_issuers=issuers) as cloud:
         account = cloud.create_account()
         tofu = workspace(tmp_path, account, "")
