@@ -1,4 +1,4 @@
-//! Files that the commands read and write.
+//! Files that the commands write.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
@@ -6,7 +6,6 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use nix::unistd::Pid;
-use serde::de::DeserializeOwned;
 
 use crate::error::{Context as _, Exit, Result};
 
@@ -29,16 +28,6 @@ pub(crate) fn write(path: &Path, mode: u32, content: &str) -> Result<()> {
         .and_then(|()| file.sync_all())
         .and_then(|()| fs::rename(&temporary, path))
         .context(path.display())
-}
-
-/// The parser's own rendering of an error quotes the line, which may hold a secret.
-pub(crate) fn read_toml<T: DeserializeOwned>(path: &Path) -> Result<T> {
-    let text = casemate_keyfile::read_text(path)?;
-    let parsed = toml::from_str(&text).map_err(|error: toml::de::Error| {
-        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-        format!("line {}: {}", before.split('\n').count(), error.message())
-    });
-    parsed.context(path.display())
 }
 
 /// Writes this process's id. The file is locked while it is open, so a stale id is never trusted.

@@ -113,7 +113,7 @@ impl Entry {
 
 impl Seed {
     pub(super) fn read(file: &Path) -> Result<Self> {
-        let File { keys: entries } = crate::files::read_toml(file)?;
+        let File { keys: entries } = crate::config::parse(file)?;
         let (mut keys, mut names) = (Vec::new(), BTreeSet::new());
         for entry in entries {
             let subject = format!("{}: key {}", file.display(), entry.id);
