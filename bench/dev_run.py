@@ -31,7 +31,7 @@ KEY = "1234abcd-12ab-34cd-56ef-1234567890ab"
 
 def first_encrypt(directory: Path, network: int) -> float:
     (directory / "seed.toml").write_text(f'[[keys]]\nid = "{KEY}"\nmaterial = "{"A" * 43}="\n')
-    cloud = types.SimpleNamespace(ca="", front_end=types.SimpleNamespace(url=f"http://127.{network}.1.1:8443"))
+    cloud = types.SimpleNamespace(ca=directory / "unused.crt", front_end=types.SimpleNamespace(url=f"http://127.{network}.1.1:8443"))
     kms = Account(cloud, "", {"AccessKeyId": "test", "SecretAccessKey": "test"}).kms
     options = f"dev run --http --seed seed.toml --network {network} --access-key-id test --secret-access-key test"
     start = time.monotonic()
