@@ -9,7 +9,7 @@ use std::time::Duration;
 use casemate_cluster::voters::{self, Candidate, Presence};
 use casemate_cluster::{Cluster, Member, Status, Wanted, WriteHealth};
 use casemate_crypto::{digest, ec};
-use casemate_hsm::{Reader, Secrets, Surroundings, Writes};
+use casemate_hsm::{DaemonStatus, Reader, Secrets, Writes};
 use casemate_protocol::limits;
 
 use crate::server::Server;
@@ -94,9 +94,9 @@ fn wanted(world: &World, reader: &Reader, status: &Status) -> Wanted {
 }
 
 /// What the module cannot know of itself.
-fn surroundings(status: &Status) -> Surroundings {
+fn surroundings(status: &Status) -> DaemonStatus {
     let members = status.members.iter();
-    Surroundings {
+    DaemonStatus {
         leader: status.leader,
         voters: members.filter(|one| one.voter).map(|one| one.node).collect(),
         voters_change: !status.settled,
@@ -106,6 +106,6 @@ fn surroundings(status: &Status) -> Surroundings {
             WriteHealth::Full => Writes::NoRoom,
             WriteHealth::Failed => Writes::Failed,
         },
-        ..Surroundings::default()
+        ..DaemonStatus::default()
     }
 }

@@ -46,7 +46,7 @@ impl World {
             return Err("a witness is given more than its place".to_owned());
         };
         let node = seat.node;
-        witness.sit(seat).map_err(words)?;
+        witness.set_seat(seat).map_err(words)?;
         self.add(node, Kind::Witness(Arc::new(witness)));
         self.note(&format!("hsm {node} is admitted, as the witness"));
         self.start(node, Begin::Joining);

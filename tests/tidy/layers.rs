@@ -6,7 +6,7 @@ const ROOT: &str = "crates/hsm/src/";
 
 /// The top-level modules, lowest first. Each may use only those before it.
 const LAYERS: &str = "error entropy limits permissions x509 sealing state commands runtime handlers \
-                      dispatch validator apply start";
+                      dispatch validator apply start deprecated";
 
 fn check(tree: &Tree) -> Vec<Fault> {
     let layers: Vec<_> = LAYERS.split(' ').collect();

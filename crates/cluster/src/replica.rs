@@ -101,7 +101,7 @@ impl Validator for AcceptAll {
     }
 }
 
-impl Validator for casemate_hsm::Examiner {
+impl Validator for casemate_hsm::Validator {
     fn opens(&self, entry: &[u8]) -> bool {
         Self::opens(self, entry)
     }
@@ -111,7 +111,7 @@ impl Validator for casemate_hsm::Examiner {
     }
 
     fn lets_in(&self, entry: &[u8]) -> Option<[u8; 32]> {
-        Self::lets_in(self, entry)
+        Self::admitted_identity(self, entry)
     }
 
     fn check(
@@ -186,6 +186,6 @@ impl Replica for casemate_hsm::Applier {
         Self::install(self, chunks).map_err(|error| ReplicaError(error.to_string()))
     }
     fn examiner(&self) -> Arc<dyn Validator> {
-        Arc::new(Self::examiner(self))
+        Arc::new(Self::validator(self))
     }
 }

@@ -391,7 +391,7 @@ impl Applier {
 
     /// Returns a validator for entries and snapshots that come from peers.
     #[must_use]
-    pub fn examiner(&self) -> Validator {
+    pub fn validator(&self) -> Validator {
         Validator::new(Arc::clone(&self.shared))
     }
 }

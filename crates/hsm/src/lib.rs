@@ -29,6 +29,7 @@
 //!
 //! | layer | job |
 //! | --- | --- |
+//! | `deprecated` | the public names of earlier releases |
 //! | `start`, `apply`, `validator`, `dispatch` | entry points: startup, log entries, data from peers, requests |
 //! | `handlers` | one module per feature: answers a request or proposes a command |
 //! | `runtime` | memory local to this HSM; the context and outcome of a request |
@@ -50,6 +51,7 @@ extern crate self as casemate_hsm;
 
 mod apply;
 mod commands;
+mod deprecated;
 mod dispatch;
 mod entropy;
 mod error;
@@ -67,9 +69,10 @@ mod x509;
 
 pub use apply::Applier;
 pub use commands::join_request::{ADDRESS_BYTES_MAX, is_valid_address, is_valid_zone};
+pub use deprecated::*;
 pub use entropy::{Entropy, SystemEntropy, Time};
 pub use error::StartError;
-pub use handlers::backup::empty_module::{EmptyModule, Restored, Taken};
+pub use handlers::backup::empty_module::{EmptyModule, EmptyModuleReply, Restored};
 pub use handlers::members::join::{Considered, Joiner, Notice};
 pub use handlers::members::witness::Witness;
 pub use handlers::mtls::ClientTrust;
@@ -77,11 +80,11 @@ pub use handlers::tls_identity::{TlsIdentity, identity_certificate};
 pub use runtime::activity::Activity;
 pub use runtime::contact::Contact;
 pub use runtime::context::{Call, Caller};
+pub use runtime::daemon_status::{DaemonStatus, Writes};
 pub use runtime::identity::ThisHsm;
-pub use runtime::key_use_counts::Which;
+pub use runtime::key_use_counts::ReportScope;
 pub use runtime::outcome::{Answered, CallerChange, Finish, Job, Leaves, Outcome, Proposal, Wait};
 pub use runtime::reader::Reader;
-pub use runtime::surroundings::{Surroundings, Writes};
 pub use sealing::secrets::Secrets;
 pub use start::{create, start, start_restored};
 pub use state::attestation::GoodMachines;
@@ -91,6 +94,3 @@ pub use state::members::MemberAddress;
 pub use state::settings::Settings;
 pub use state::snapshot::{InstallError, SnapshotChunks};
 pub use validator::{NumberedIdentity, Validator};
-
-/// The former name of [`Validator`].
-pub type Examiner = Validator;

@@ -68,7 +68,7 @@ impl Validator {
 
     /// If the entry admits a member, returns the SHA-256 of that member's identity key.
     #[must_use]
-    pub fn lets_in(&self, entry: &[u8]) -> Option<[u8; 32]> {
+    pub fn admitted_identity(&self, entry: &[u8]) -> Option<[u8; 32]> {
         let change = self.open(entry)?.change;
         let Change::Member(MemberChange::Admit(admission)) = change else { return None };
         Some(digest::sha256(&[&admission.request?.identity]))

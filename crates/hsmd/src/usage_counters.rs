@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use casemate_cluster::{Cluster, Committed};
-use casemate_hsm::{Proposal, Reader, Time, Which};
+use casemate_hsm::{Proposal, Reader, ReportScope, Time};
 use casemate_protocol::Error;
 
 /// How long the end of the daemon waits for the last entries: an election takes less.
@@ -11,8 +11,8 @@ const LAST_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// Enters what is to be entered now.
-pub(crate) fn report(reader: &Reader, cluster: &Cluster, now: Time, which: Which) {
-    let Some(Proposal { entry, finish, .. }) = reader.report_tallies(now, which) else { return };
+pub(crate) fn report(reader: &Reader, cluster: &Cluster, now: Time, which: ReportScope) {
+    let Some(Proposal { entry, finish, .. }) = reader.report_usage(now, which) else { return };
     let done = move |committed: Result<Committed, _>| {
         // Whatever the cause is, the module proposes the same again.
         let applied = committed.as_ref().map_err(|_cause| Error::NoMajority(0));
@@ -24,12 +24,12 @@ pub(crate) fn report(reader: &Reader, cluster: &Cluster, now: Time, which: Which
 /// Enters all that there is, before the daemon ends.
 pub(crate) fn report_last(reader: &Reader, cluster: &Cluster, now: Time) {
     let start = Instant::now();
-    while !reader.has_reported_tallies() {
+    while !reader.has_reported_usage() {
         if start.elapsed() >= LAST_TIMEOUT {
             tracing::warn!("no majority: the latest key use was not logged");
             return;
         }
-        report(reader, cluster, now, Which::All);
+        report(reader, cluster, now, ReportScope::All);
         std::thread::sleep(PAUSE);
     }
 }

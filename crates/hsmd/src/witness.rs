@@ -143,7 +143,7 @@ fn take_seat(
     let Some(seat) = join_as_witness(asks, tls, &join.addresses, signals)? else {
         return Ok(None);
     };
-    witness.sit(seat.clone()).map_err(JoinError::Refused)?;
+    witness.set_seat(seat.clone()).map_err(JoinError::Refused)?;
     provider.write_witness(&witness.export())?;
     Ok(Some(seat))
 }

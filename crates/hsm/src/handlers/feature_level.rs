@@ -32,7 +32,7 @@ pub(crate) fn raise(context: &Context<'_>) -> Result<Outcome, Error> {
         return Err(Error::HsmTooOld);
     }
     let mut authority = context.author();
-    // Kept out of the retry window, where an HSM that predates levels would record a different reply. Raising is
+    // Not added to the retry window, where an HSM that predates levels would record a different reply. Raising is
     // idempotent.
     authority.request = None;
     let change = Change::Lifecycle(LifecycleChange::Raise { level: possible });

@@ -26,7 +26,7 @@ pub(crate) fn want(context: &Context<'_>) -> Result<Outcome, Error> {
         return Err(Error::MaskingKeyLimit);
     }
     let mut authority = context.author();
-    // Kept out of the retry window: a repeated request does no harm.
+    // Not added to the retry window: a repeated request does no harm.
     authority.request = None;
     Ok(authority.propose(Action::ManageHsms, Change::Masking(MaskingChange::Want)))
 }

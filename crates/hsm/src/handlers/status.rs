@@ -6,9 +6,9 @@ use casemate_protocol::messages::{Answer, HsmStatus, Member, Members, Status};
 use super::{audit, certificate};
 use crate::entropy::Time;
 use crate::runtime::context::Context;
+use crate::runtime::daemon_status::{DaemonStatus, Writes};
 use crate::runtime::outcome::Outcome;
 use crate::runtime::reader::Reader;
-use crate::runtime::surroundings::{Surroundings, Writes};
 use crate::state::members::Hsm;
 use crate::state::provider;
 use crate::{limits, x509};
@@ -32,11 +32,11 @@ pub(crate) fn self_test(context: &Context<'_>) -> Outcome {
 
 /// Lists the HSMs, and says whether this one can accept writes. Clients use it as a health check, so it never waits.
 pub(crate) fn members(context: &Context<'_>) -> Outcome {
-    let surroundings = context.reader.surroundings();
-    let refuses = match surroundings.writes {
+    let daemon_status = context.reader.daemon_status();
+    let refuses = match daemon_status.writes {
         Writes::Failed => Some(Error::WritesRefusedDiskFailed),
         Writes::NoRoom => Some(Error::WritesRefusedDiskFull(limits::BUSY_MS)),
-        Writes::Possible if surroundings.leader.is_none() => {
+        Writes::Possible if daemon_status.leader.is_none() => {
             Some(Error::NoMajority(limits::BUSY_MS))
         }
         Writes::Possible => None,
@@ -49,25 +49,25 @@ pub(crate) fn members(context: &Context<'_>) -> Outcome {
         index: context.state.index.0,
         hsms: hsms.collect(),
         refuses: refuses.map(Into::into),
-        leads: surroundings.leader == Some(context.reader.shared().secrets().node()),
+        leads: daemon_status.leader == Some(context.reader.shared().secrets().node()),
     }))
 }
 
 /// Health in one word, and its reason.
-fn health(hsm: &Hsm, this: bool, surroundings: &Surroundings) -> (&'static str, &'static str) {
-    if let Some((_, reason)) = surroundings.kept_out.iter().find(|(node, _)| *node == hsm.node) {
+fn health(hsm: &Hsm, this: bool, daemon_status: &DaemonStatus) -> (&'static str, &'static str) {
+    if let Some((_, reason)) = daemon_status.kept_out.iter().find(|(node, _)| *node == hsm.node) {
         return ("refused", reason);
     }
-    if surroundings.away.contains(&hsm.node) {
+    if daemon_status.away.contains(&hsm.node) {
         return ("away", "the responding HSM cannot reach it");
     }
     if !this {
         return ("ok", "");
     }
-    match surroundings.writes {
+    match daemon_status.writes {
         Writes::Failed => ("failed", "its disk failed: replace the disk, then the HSM"),
         Writes::NoRoom => ("read-only", "its disk is full: free some space"),
-        Writes::Possible if surroundings.leader.is_none() => {
+        Writes::Possible if daemon_status.leader.is_none() => {
             ("isolated", "it has no leader: it cannot reach a majority of the HSMs")
         }
         Writes::Possible => ("ok", ""),
@@ -84,23 +84,23 @@ fn version(hsm: &Hsm, reader: &Reader) -> String {
     }
 }
 
-fn hsm_status(hsm: &Hsm, reader: &Reader, surroundings: &Surroundings) -> HsmStatus {
+fn hsm_status(hsm: &Hsm, reader: &Reader, daemon_status: &DaemonStatus) -> HsmStatus {
     let this = hsm.id == reader.this().id;
     let (health, reason) = if this && reader.shared().self_tests.has_failed() {
         ("failed", "a self-test failed: check its hardware, then restart it")
     } else {
-        health(hsm, this, surroundings)
+        health(hsm, this, daemon_status)
     };
-    let reached = surroundings.reached.iter().find(|(node, _)| *node == hsm.node);
+    let reached = daemon_status.reached.iter().find(|(node, _)| *node == hsm.node);
     let index = if this { reader.index().0 } else { reached.map_or(0, |(_, index)| *index) };
-    let disk = surroundings.disk.filter(|_| this).unwrap_or_default();
+    let disk = daemon_status.disk.filter(|_| this).unwrap_or_default();
     HsmStatus {
         hsm: hsm.id.as_bytes().to_vec(),
         address: hsm.descriptor.address.clone(),
         zone: hsm.descriptor.zone.clone(),
         version: version(hsm, reader),
         health: health.to_owned(),
-        leader: surroundings.leader == Some(hsm.node),
+        leader: daemon_status.leader == Some(hsm.node),
         certificate_end: if this { reader.shared().activity.leaf_end() } else { 0 },
         connections: if this { reader.shared().activity.connections() } else { 0 },
         requests: if this { reader.shared().activity.requests() } else { 0 },
@@ -108,14 +108,14 @@ fn hsm_status(hsm: &Hsm, reader: &Reader, surroundings: &Surroundings) -> HsmSta
         peer_address: hsm.descriptor.peer_address.clone(),
         this,
         index,
-        term: if this { surroundings.term } else { 0 },
+        term: if this { daemon_status.term } else { 0 },
         reason: reason.to_owned(),
         disk_free: disk.0,
         disk_size: disk.1,
-        votes: surroundings.voters.contains(&hsm.node),
-        syncs: if this { surroundings.syncs } else { 0 },
+        votes: daemon_status.voters.contains(&hsm.node),
+        syncs: if this { daemon_status.syncs } else { 0 },
         witness: hsm.descriptor.witness,
-        memory_unlocked: this && surroundings.memory_unlocked,
+        memory_unlocked: this && daemon_status.memory_unlocked,
         unsealed: this && reader.this().protection == "file",
     }
 }
@@ -195,12 +195,12 @@ pub(crate) fn status(reader: &Reader, now: Time) -> Status {
     let settings = state.settings();
     let (secrets, keyring) = (reader.shared().secrets(), reader.keyring());
     let this = reader.this();
-    let surroundings = reader.surroundings();
+    let daemon_status = reader.daemon_status();
     let is_member = |node: &u64| state.members.iter().any(|hsm| hsm.node == *node);
     let hsms: Vec<_> =
-        state.members.iter().map(|hsm| hsm_status(hsm, reader, &surroundings)).collect();
+        state.members.iter().map(|hsm| hsm_status(hsm, reader, &daemon_status)).collect();
     let mut warnings = warnings(&hsms);
-    warnings.extend(clock_warnings(&hsms, &surroundings.clocks));
+    warnings.extend(clock_warnings(&hsms, &daemon_status.clocks));
     warnings.extend(masking_warning(secrets.masking_keys_left()));
     warnings.extend(state.cluster.iter().flat_map(|cluster| certificate::warnings(cluster, now)));
     let audit_logs = audit::status(&state);
@@ -239,7 +239,7 @@ pub(crate) fn status(reader: &Reader, now: Time) -> Status {
         key_use_head: state.key_use_log.head().to_vec(),
         audit_logs,
         time_ms: state.time.max(now).0,
-        voters_change: surroundings.voters_change || !surroundings.voters.iter().all(is_member),
+        voters_change: daemon_status.voters_change || !daemon_status.voters.iter().all(is_member),
         activated_ms: activation.map_or(0, |activation| activation.time.0),
         activated_by: signer.map_or_else(Vec::new, |by| by.to_vec()),
         backup_recipients: provider::backup_recipients(&state)

@@ -9,7 +9,7 @@ use crate::commands::Change;
 use crate::commands::usage::UsageCounters;
 use crate::entropy::Time;
 use crate::limits;
-use crate::runtime::key_use_counts::Which;
+use crate::runtime::key_use_counts::ReportScope;
 use crate::runtime::outcome::{Answered, Proposal};
 use crate::runtime::reader::Reader;
 use crate::runtime::usage_reports::{Command, Sent};
@@ -17,15 +17,16 @@ use crate::state::features::Feature;
 
 impl Reader {
     /// Returns a proposal with this HSM's usage counters, if one is due. Call it several times a second.
-    pub fn report_tallies(&self, now: Time, which: Which) -> Option<Proposal> {
+    pub fn report_usage(&self, now: Time, scope: ReportScope) -> Option<Proposal> {
         // Older HSMs could not decode the command.
         if !self.state().supports(Feature::UsageCounters) {
             return None;
         }
         let reporting = &self.shared().reporting;
         let mut state = reporting.state();
-        let is_time =
-            which == Which::All || state.more || now.has_passed(limits::TALLIES_MS, state.proposed);
+        let is_time = scope == ReportScope::All
+            || state.more
+            || now.has_passed(limits::TALLIES_MS, state.proposed);
         if !is_time {
             return None;
         }
@@ -36,7 +37,7 @@ impl Reader {
         };
         // Seal without holding the lock.
         drop(state);
-        let sent = sent.or_else(|| self.seal_counters(now, which));
+        let sent = sent.or_else(|| self.seal_counters(now, scope));
         let mut state = reporting.state();
         let Some(sent) = sent else {
             (state.command, state.more) = (Command::None, false);
@@ -52,9 +53,9 @@ impl Reader {
         Some(Proposal { entry, persist: None, finish: Box::new(finish) })
     }
 
-    fn seal_counters(&self, now: Time, which: Which) -> Option<Sent> {
+    fn seal_counters(&self, now: Time, scope: ReportScope) -> Option<Sent> {
         let (shared, state) = (self.shared(), self.state());
-        let uses = shared.key_use_counts.take(now, which);
+        let uses = shared.key_use_counts.take(now, scope);
         let encryptions = shared.unreported_gcm_keys.take(&state.objects);
         if uses.is_empty() && encryptions.is_empty() {
             return None;
@@ -89,7 +90,7 @@ impl Reader {
 
     /// Whether all usage counters are committed, or can no longer be.
     #[must_use]
-    pub fn has_reported_tallies(&self) -> bool {
+    pub fn has_reported_usage(&self) -> bool {
         let (shared, state) = (self.shared(), self.state());
         !state.supports(Feature::UsageCounters)
             || state.members.get(shared.secrets().hsm()).is_none()

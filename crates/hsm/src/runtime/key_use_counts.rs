@@ -145,7 +145,7 @@ impl KeyUseCounts {
     }
 
     /// Takes the entries to report now, as many as fit into one command. A locked table is left for the next call.
-    pub(crate) fn take(&self, now: Time, which: Which) -> Vec<Counted> {
+    pub(crate) fn take(&self, now: Time, scope: ReportScope) -> Vec<Counted> {
         let mut taken = Vec::new();
         for mut kinds in self.0.iter().filter_map(try_lock) {
             for counts in kinds.values_mut() {
@@ -155,7 +155,8 @@ impl KeyUseCounts {
             let all = kinds
                 .iter_mut()
                 .flat_map(|(bucket, counts)| counts.iter_mut().map(|it| (*bucket, it)));
-            let due = all.filter(|(_, (_, count))| which == Which::All || !count.is_throttled(now));
+            let due =
+                all.filter(|(_, (_, count))| scope == ReportScope::All || !count.is_throttled(now));
             let counted = due.filter_map(|(bucket, (kind, count))| {
                 let entry = count.entry.take()?;
                 count.reported = Some(now);
@@ -190,7 +191,7 @@ impl KeyUseCounts {
 
 /// Which usage counters to report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Which {
+pub enum ReportScope {
     /// Those whose reporting interval has elapsed.
     Due,
     /// All of them, because the HSM is shutting down.

@@ -7,11 +7,11 @@ use casemate_protocol::messages::Lifecycle;
 
 use super::activity::Activity;
 use super::contact::Contact;
+use super::daemon_status::DaemonStatus;
 use super::identity::ThisHsm;
 use super::login_attempts::Attempts;
 use super::shared::Shared;
 use super::state_hash::StateHashCache;
-use super::surroundings::Surroundings;
 use crate::entropy::{Entropy, Time};
 use crate::sealing::keyring::Keyring;
 use crate::state::State;
@@ -62,8 +62,8 @@ impl Reader {
     }
 
     /// Updates the daemon's part of the status.
-    pub fn observe(&self, surroundings: Surroundings) {
-        self.shared().surroundings.store(Arc::new(surroundings));
+    pub fn observe(&self, daemon_status: DaemonStatus) {
+        self.shared().daemon_status.store(Arc::new(daemon_status));
     }
 
     /// Returns the connection and request counters, which the daemon updates.
@@ -72,8 +72,8 @@ impl Reader {
         &self.shared().activity
     }
 
-    pub(crate) fn surroundings(&self) -> Arc<Surroundings> {
-        self.shared().surroundings.load_full()
+    pub(crate) fn daemon_status(&self) -> Arc<DaemonStatus> {
+        self.shared().daemon_status.load_full()
     }
 
     /// Returns the cluster's lifecycle state; `None` before the first entry is applied.

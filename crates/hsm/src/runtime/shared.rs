@@ -7,6 +7,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use super::activity::Activity;
 use super::backups::BackupStreams;
 use super::contact::AskContact;
+use super::daemon_status::DaemonStatus;
 use super::identity::ThisHsm;
 use super::key_use_counts::KeyUseCounts;
 use super::login_attempts::Attempts;
@@ -14,7 +15,6 @@ use super::pending_hsms::Pending;
 use super::recent_logins::RecentLogins;
 use super::self_tests::SelfTests;
 use super::state_hash::StateHashCache;
-use super::surroundings::Surroundings;
 use super::usage_reports::Reporting;
 use crate::entropy::Entropy;
 use crate::sealing::index_token;
@@ -39,7 +39,7 @@ pub(crate) struct Shared {
     pub(crate) joining: Pending,
     pub(crate) open_keys: OpenKeys,
     pub(crate) last_hash: StateHashCache,
-    pub(crate) surroundings: ArcSwap<Surroundings>,
+    pub(crate) daemon_status: ArcSwap<DaemonStatus>,
     pub(crate) activity: Activity,
     pub(crate) key_use_counts: KeyUseCounts,
     pub(crate) unreported_gcm_keys: UnreportedGcmKeys,
@@ -77,7 +77,7 @@ impl Shared {
             joining: Pending::default(),
             open_keys: OpenKeys::default(),
             last_hash: StateHashCache::default(),
-            surroundings: ArcSwap::from_pointee(Surroundings::default()),
+            daemon_status: ArcSwap::from_pointee(DaemonStatus::default()),
             activity: Activity::default(),
             key_use_counts: KeyUseCounts::default(),
             unreported_gcm_keys: UnreportedGcmKeys::default(),

@@ -8,7 +8,7 @@ use casemate_protocol::{Attribute, AttributeType, Error, Mechanism, Role, Templa
 
 use super::one_hsm::{Connection, Hsm, describe, expect_error};
 use crate::limits;
-use crate::runtime::key_use_counts::Which;
+use crate::runtime::key_use_counts::ReportScope;
 use crate::state::settings::Settings;
 
 fn mechanism(mechanism: Mechanism, parameter: Option<Parameter>) -> Option<MechanismUse> {
@@ -62,7 +62,7 @@ impl Fixture {
     /// Commits the counts that are due.
     fn report(&mut self) {
         let now = self.hsm.now.after_ms(limits::TALLIES_MS);
-        let proposal = self.hsm.reader.report_tallies(now, Which::Due).unwrap();
+        let proposal = self.hsm.reader.report_usage(now, ReportScope::Due).unwrap();
         self.hsm.commit_proposal(proposal);
     }
 
@@ -96,7 +96,7 @@ fn gcm_count_is_replicated_and_survives_a_restart() {
     fixture.add_uncommitted(limits::GCM_STEP - 1);
     fixture.encrypts();
     fixture.report();
-    assert!(fixture.hsm.reader.has_reported_tallies());
+    assert!(fixture.hsm.reader.has_reported_usage());
     fixture.encrypts();
     for snapshot in [true, false] {
         let mut again = fixture.hsm.restart(snapshot);

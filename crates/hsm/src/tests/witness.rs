@@ -78,7 +78,7 @@ fn dropped_or_reordered_entry_changes_the_log_head() {
 #[test]
 fn old_truncated_or_mixed_snapshot_is_rejected() {
     let mut hsm = Hsm::active();
-    let validator = hsm.applier.examiner();
+    let validator = hsm.applier.validator();
     let accepts =
         |chunks: &[Vec<u8>]| validator.check(&mut chunks.iter().cloned().map(Ok), &[]).is_ok();
     let chunks = |hsm: &Hsm| (hsm.applier.snapshot())().collect::<Vec<_>>();
@@ -104,7 +104,7 @@ fn snapshot_cannot_add_a_member() {
     let mut hsm = Hsm::active();
     let joiner = hsm.new_joiner(2);
     hsm.admit_and_start(&joiner);
-    let validator = hsm.applier.examiner();
+    let validator = hsm.applier.validator();
     let accepts = |members: &[NumberedIdentity]| {
         validator.check(&mut (hsm.applier.snapshot())().map(Ok), members).is_ok()
     };
@@ -127,10 +127,10 @@ fn entries_are_unreadable_and_foreign_ones_are_rejected() {
         password: PASSWORD.to_owned(),
     };
     let Begun::Proposed(proposal) = admin.begin(&hsm, Ask::CreateUser(user)) else { panic!() };
-    let validator = hsm.applier.examiner();
+    let validator = hsm.applier.validator();
     assert!(validator.opens(&proposal.entry));
     let foreign = Hsm::active();
-    assert!(!foreign.applier.examiner().opens(&proposal.entry));
+    assert!(!foreign.applier.validator().opens(&proposal.entry));
     assert!(!validator.opens(&foreign.log[0]));
     assert!(!proposal.entry.windows(3).any(|window| window == b"eve"));
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use casemate_crypto::{Secret, hybrid};
-use casemate_hsm::{EmptyModule, SystemEntropy, Taken};
+use casemate_hsm::{EmptyModule, EmptyModuleReply, SystemEntropy};
 use casemate_protocol::messages::provider::{
     BackUp, Bind, Change, ListDrilled, Operation, RotateEscrowKey, RotateRecipient,
 };
@@ -122,7 +122,11 @@ fn listed(module: &EmptyModule, restoration: &[u8]) -> BTreeMap<u64, Vec<u8>> {
     }
 }
 
-fn send(module: &EmptyModule, records: &[Vec<u8>], start: &Restore) -> Result<Taken, Error> {
+fn send(
+    module: &EmptyModule,
+    records: &[Vec<u8>],
+    start: &Restore,
+) -> Result<EmptyModuleReply, Error> {
     for (piece, record) in (0..).zip(records) {
         let last = piece + 1 == records.len() as u64;
         let part = Restore { piece, record: record.clone(), last, ..start.clone() };
@@ -201,7 +205,7 @@ fn an_increment_holds_only_the_difference() {
     }
     assert_eq!((fixture.follow(), fixture.follow()), (Ok(true), Ok(false)));
     assert!(fixture.chain[1].len() > 3);
-    assert!(fixture.hsm.reader.has_reported_tallies(), "following must not cause writes");
+    assert!(fixture.hsm.reader.has_reported_usage(), "following must not cause writes");
     fixture.generate(b"new");
     assert_eq!((fixture.follow(), fixture.follow()), (Ok(true), Ok(false)));
     let bytes = fixture.chain[2].concat().len();

@@ -1,6 +1,6 @@
 //! The optional audit log of key use: similar uses are aggregated, and each is counted once with its result.
 
-use casemate_hsm::{Proposal, Time, Which, limits};
+use casemate_hsm::{Proposal, ReportScope, Time, limits};
 use casemate_protocol::messages::{
     Answer, Ask, AuditEntry, AuditOperation, ChangeSettings, MechanismUse, ObjectAndTemplate,
     ObjectReference, UnwrapKey, WrapKey,
@@ -30,7 +30,7 @@ fn audited_user() -> User {
 /// Advances the clock, and returns the report that is then due.
 fn due(hsm: &mut Hsm, ms: u64) -> Option<Proposal> {
     hsm.now = hsm.now.after_ms(ms);
-    hsm.reader.report_tallies(hsm.now, Which::Due)
+    hsm.reader.report_usage(hsm.now, ReportScope::Due)
 }
 
 fn report(hsm: &mut Hsm, ms: u64) {
@@ -171,10 +171,10 @@ fn continuing_use_is_logged_every_ten_seconds_and_at_shutdown() {
     encrypt(&mut user, &key);
     report(&mut user.hsm, AFTER_A_SECOND);
     encrypt(&mut user, &key);
-    assert!(!user.hsm.reader.has_reported_tallies());
-    let last = user.hsm.reader.report_tallies(user.hsm.now, Which::All).unwrap();
+    assert!(!user.hsm.reader.has_reported_usage());
+    let last = user.hsm.reader.report_usage(user.hsm.now, ReportScope::All).unwrap();
     user.hsm.commit_proposal(last);
-    assert!(user.hsm.reader.has_reported_tallies());
+    assert!(user.hsm.reader.has_reported_usage());
     assert_eq!(counts(&mut user.hsm), [1, 10, 1]);
 }
 
@@ -214,7 +214,7 @@ fn uses_beyond_the_per_user_limit_are_aggregated() {
     let unknown = Some(MechanismUse { mechanism: 1 << 40, parameter: None });
     assert!(matches!(user.operate(Ask::Sign, &quiet, unknown, b""), Answer::Error(_)));
     let now = user.hsm.now.after_ms(AFTER_A_SECOND);
-    while let Some(proposal) = user.hsm.reader.report_tallies(now, Which::Due) {
+    while let Some(proposal) = user.hsm.reader.report_usage(now, ReportScope::Due) {
         user.hsm.commit_proposal(proposal);
     }
     let entries = log(&mut user.hsm);
@@ -236,7 +236,7 @@ fn log_survives_a_snapshot_and_a_clock_that_is_set_back() {
     assert_eq!(counts(&mut again), [1]);
     encrypt(&mut user, &key);
     let an_hour_ago = Time(user.hsm.now.0 - 3_600_000);
-    assert!(user.hsm.reader.report_tallies(an_hour_ago, Which::Due).is_some());
+    assert!(user.hsm.reader.report_usage(an_hour_ago, ReportScope::Due).is_some());
 }
 
 #[test]

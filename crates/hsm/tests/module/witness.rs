@@ -69,7 +69,7 @@ fn admitted_witness_receives_the_membership() {
     let seat = seat(&hsm, &request);
     assert_eq!((seat.node, seat.members.len()), (3, 3));
     assert_eq!(seat.cluster, hsm.cluster().as_bytes());
-    witness.sit(seat.clone()).unwrap();
+    witness.set_seat(seat.clone()).unwrap();
     let again = Witness::import(witness.export().expose()).unwrap();
     assert_eq!((again.id(), again.seat()), (witness.id(), Some(&seat)));
     let status = status(&mut hsm);

@@ -14,7 +14,7 @@ use casemate_cluster::voters::{self, Candidate, Presence};
 use casemate_cluster::{
     Changed, Cluster, Member, MembershipError, Status, Wanted, WriteHealth, testing,
 };
-use casemate_hsm::{Reader, Surroundings, Time, Which, Writes};
+use casemate_hsm::{DaemonStatus, Reader, ReportScope, Time, Writes};
 use casemate_protocol::limits;
 use casemate_protocol::messages::Lifecycle;
 
@@ -42,9 +42,9 @@ const SECOND: Duration = Duration::from_secs(1);
 const NOTE: Duration = Duration::from_secs(5);
 
 /// What the module cannot know of itself.
-fn surroundings(status: &Status) -> Surroundings {
+fn surroundings(status: &Status) -> DaemonStatus {
     let members = status.members.iter();
-    Surroundings {
+    DaemonStatus {
         leader: status.leader,
         voters: members.clone().filter(|one| one.voter).map(|one| one.node).collect(),
         voters_change: !status.settled,
@@ -57,7 +57,7 @@ fn surroundings(status: &Status) -> Surroundings {
             WriteHealth::Full => Writes::NoRoom,
             WriteHealth::Failed => Writes::Failed,
         },
-        ..Surroundings::default()
+        ..DaemonStatus::default()
     }
 }
 
@@ -171,7 +171,7 @@ pub(crate) fn follow(
             handler.note();
         }
         if let Some(now) = now {
-            usage_counters::report(reader, &cluster, now, Which::Due);
+            usage_counters::report(reader, &cluster, now, ReportScope::Due);
         }
         if let Some(fault) = handler.fenced() {
             // Whoever ends the daemon may do so already.
@@ -180,7 +180,7 @@ pub(crate) fn follow(
         }
         let (kept_out, clocks) = (handler.kept_out(), handler.clock().differences());
         let seen = surroundings(&status);
-        reader.observe(Surroundings { away: away.clone(), disk, kept_out, clocks, ..seen });
+        reader.observe(DaemonStatus { away: away.clone(), disk, kept_out, clocks, ..seen });
         if status.leads {
             let wanted = wanted(reader, &status, &away, &mut awaited);
             if let Some(now) = now

@@ -53,7 +53,7 @@ struct Progress {
 }
 
 /// An empty HSM's response to a request.
-pub struct Taken {
+pub struct EmptyModuleReply {
     /// The reply.
     pub reply: Reply,
     /// The restored cluster, after the last record.
@@ -103,7 +103,7 @@ impl EmptyModule {
 
     /// Answers a request from the provider port.
     #[must_use]
-    pub fn answer_provider(&self, operation: Operation) -> Taken {
+    pub fn answer_provider(&self, operation: Operation) -> EmptyModuleReply {
         let reply = match (operation, &self.offer) {
             (Operation::Health(_), _) => Reply::new(Answer::Health(Box::new(Health {
                 stage: Stage::Empty.into(),
@@ -121,7 +121,7 @@ impl EmptyModule {
             (Operation::ListDrilled(request), _) => self.list_drilled(&request),
             _ => Reply::error(Error::ClusterMissing),
         };
-        Taken { reply, restored: None }
+        EmptyModuleReply { reply, restored: None }
     }
 
     fn list_drilled(&self, request: &ListDrilled) -> Reply {
@@ -164,14 +164,14 @@ impl EmptyModule {
 
     /// Answers one request.
     #[must_use]
-    pub fn answer(&self, request: Bytes) -> Taken {
+    pub fn answer(&self, request: Bytes) -> EmptyModuleReply {
         self.decide(request)
-            .unwrap_or_else(|error| Taken { reply: Reply::error(error), restored: None })
+            .unwrap_or_else(|error| EmptyModuleReply { reply: Reply::error(error), restored: None })
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "without a cluster it does nothing else")]
-    fn decide(&self, request: Bytes) -> Result<Taken, Error> {
-        let answered = |answer| Ok(Taken { reply: Reply::new(answer), restored: None });
+    fn decide(&self, request: Bytes) -> Result<EmptyModuleReply, Error> {
+        let answered = |answer| Ok(EmptyModuleReply { reply: Reply::new(answer), restored: None });
         match decode_request(request)?.ask.ok_or(Error::UnknownRequest)? {
             Ask::Ping(_) => answered(Answer::Done(Empty {})),
             Ask::Module(_) => {
@@ -194,15 +194,15 @@ impl EmptyModule {
 
     /// `drill_key` says whether the backup's key was sealed for a drill only. A provider drills with
     /// the key that it would restore with.
-    fn take(&self, part: Restore, drill_key: bool) -> Result<Taken, Error> {
-        let done = || Ok(Taken { reply: Reply::done(), restored: None });
+    fn take(&self, part: Restore, drill_key: bool) -> Result<EmptyModuleReply, Error> {
+        let done = || Ok(EmptyModuleReply { reply: Reply::done(), restored: None });
         // A restore that a panic interrupted is dropped below, or fails its signature check.
         let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((id, report)) = &progress.ended
             && *id == part.restoration
         {
             let reply = Reply::new(Answer::Restored(report.clone()));
-            return Ok(Taken { reply, restored: None });
+            return Ok(EmptyModuleReply { reply, restored: None });
         }
         if part.piece == 0 && !part.last {
             let restoration = Some(self.begin(part, drill_key)?);
@@ -240,7 +240,7 @@ impl EmptyModule {
         let reply = Reply::new(Answer::Restored(completed.report));
         let restored =
             (!drill).then(|| Box::new(self.become_member(completed.secrets, completed.state)));
-        Ok(Taken { reply, restored })
+        Ok(EmptyModuleReply { reply, restored })
     }
 
     fn begin(&self, part: Restore, drill_key: bool) -> Result<Restoration, Error> {

@@ -32,8 +32,8 @@ pub(crate) fn add(context: &Context<'_>, admission: AddHsm) -> Result<Outcome, E
 
 /// Checks that a majority of the remaining voters would be reachable, as far as this HSM knows.
 pub(crate) fn expect_majority_without(context: &Context<'_>, id: HsmId) -> Result<(), Error> {
-    let surroundings = context.reader.surroundings();
-    let (away, voters) = (&surroundings.away, &surroundings.voters);
+    let daemon_status = context.reader.daemon_status();
+    let (away, voters) = (&daemon_status.away, &daemon_status.voters);
     let remaining = || context.state.members.iter().filter(|hsm| hsm.id != id);
     // If no voter remains, one of the learners has to be promoted.
     let none_votes = !remaining().any(|hsm| voters.contains(&hsm.node));

@@ -127,7 +127,7 @@ impl Witness {
     ///
     /// # Errors
     /// [`Error::Malformed`] if it is invalid.
-    pub fn sit(&mut self, seat: Seat) -> Result<(), Error> {
+    pub fn set_seat(&mut self, seat: Seat) -> Result<(), Error> {
         let valid = seat.cluster.len() == 10
             && seat.incarnation.len() == 16
             && seat.node != 0

@@ -13,7 +13,7 @@ pub(crate) type OpeningId = (UserId, ObjectNumber);
 
 #[derive(Clone, Copy)]
 pub(crate) struct Opening {
-    /// The user's epoch, so that whoever resets the password does not inherit the opening.
+    /// The user's epoch, so that an admin who resets the password does not inherit the opening.
     pub(crate) epoch: Epoch,
     /// At least 1.
     pub(crate) operations: u64,

@@ -2,7 +2,7 @@
 
 /// The status of Raft, the network and the disk, which the module cannot observe itself. Members are Raft node ids.
 #[derive(Clone, Debug, Default)]
-pub struct Surroundings {
+pub struct DaemonStatus {
     /// The leader, if known.
     pub leader: Option<u64>,
     /// Members that this HSM considers unreachable.
