@@ -106,7 +106,10 @@ def test_pages_of_large_resources_are_short_and_omit_nothing(sqlite_cloud):
     groups = sorted(account.ec2.create_security_group(VpcId=vpc, GroupName=f"g{it}", Description="-")["GroupId"] for it in range(40))
     for group in groups:
         account.ec2.authorize_security_group_ingress(GroupId=group, IpPermissions=rules)
-    account.ec2.create_tags(Resources=groups, Tags=TAGS)
+    for half in groups[:20], groups[20:]:
+        account.ec2.create_tags(Resources=half, Tags=TAGS)
+    with refused("InvalidParameterValue", "name fewer resources"):
+        account.ec2.delete_tags(Resources=groups * 2, Tags=TAGS[:1])
     account.ec2.create_tags(Resources=groups[-1:], Tags=[TAGS[0] | {"Value": "last"}])
     describe = account.ec2.get_paginator("describe_security_groups").paginate
     pages = list(describe(Filters=[{"Name": f"tag:{TAGS[0]['Key']}", "Values": ["last"]}]))

@@ -13,6 +13,9 @@ pub(crate) const SUBNETS_PER_VPC: usize = 200;
 pub(crate) const GROUPS_PER_REGION: usize = 500;
 /// Rules per security group and direction.
 pub(crate) const RULES_PER_DIRECTION: usize = 60;
+/// Bytes of the resources that one EC2 `CreateTags` or `DeleteTags` call changes, before and after
+/// added up.
+pub(crate) const TAGGED_BYTES: usize = 2 * 1024 * 1024;
 /// Members that one EC2 `Describe` call examines, with long texts counting more. A page of large
 /// resources has fewer than `MaxResults`, or none, and a `NextToken`.
 pub(crate) const DESCRIBED_MEMBERS: usize = 30_000;

@@ -68,7 +68,16 @@ pub(crate) async fn select_many(
     table: &'static str,
     ids: &[String],
 ) -> Result<Vec<Row>> {
-    let sql = format!("SELECT body FROM {table} WHERE id IN {}", placeholders(1, ids.len()));
+    select_column(connection, "body", table, ids).await
+}
+
+async fn select_column(
+    connection: &mut Connection,
+    column: &str,
+    table: &'static str,
+    ids: &[String],
+) -> Result<Vec<Row>> {
+    let sql = format!("SELECT {column} FROM {table} WHERE id IN {}", placeholders(1, ids.len()));
     let select = if ids.len() <= 2 { Statement::new(sql) } else { Statement::uncached(sql) };
     connection
         .fetch(select.texts(ids.iter().map(|id| if id.contains('\0') { "\u{fffd}" } else { id })))
@@ -110,6 +119,27 @@ impl Database {
             records.extend(decode(
                 select_many(&mut self.shared.pool.acquire().await?, R::TABLE, ids).await?,
             )?);
+        }
+        Ok(records)
+    }
+
+    /// Like [`Self::get_many`], for a type that has only the members before `member`. The rest of
+    /// a record is not read, unless those members take more than 1,024 characters. None of them
+    /// may contain an object.
+    pub async fn get_heads<R: Record>(&self, ids: &[String], member: &str) -> Result<Vec<R>> {
+        let (separator, mut records) = (format!(",\"{member}\":"), Vec::new());
+        let head = |row: &Row| {
+            let (head, _) = row.text(0).ok()?.split_once(&separator)?;
+            serde_json::from_str(&[head, "}"].concat()).ok()
+        };
+        for ids in ids.chunks(BATCH_ROWS) {
+            let mut connection = self.shared.pool.acquire().await?;
+            let rows =
+                select_column(&mut connection, "substr(body, 1, 1024)", R::TABLE, ids).await?;
+            match rows.iter().map(head).collect::<Option<Vec<R>>>() {
+                Some(heads) => records.extend(heads),
+                None => records.extend(decode(select_many(&mut connection, R::TABLE, ids).await?)?),
+            }
         }
         Ok(records)
     }

@@ -23,7 +23,7 @@ impl Database {
         let writer = self.writer(Purpose::Write, exclude).await?;
         let mode =
             if matches!(exclude, Exclude::Everyone) { Mode::Exclusive } else { Mode::Account };
-        Ok(Transaction { writer, database: self.clone(), changes: Vec::new(), mode })
+        Ok(Transaction { writer, database: self.clone(), changes: Vec::new(), bytes: 0, mode })
     }
 
     /// A transaction that takes no lock and ignores writes. Running a request's code with it first
@@ -34,6 +34,7 @@ impl Database {
             writer,
             database: self.clone(),
             changes: Vec::new(),
+            bytes: 0,
             mode: Mode::Rehearsal,
         })
     }
@@ -81,6 +82,7 @@ pub struct Transaction {
     writer: Writer,
     database: Database,
     changes: Vec<Change>,
+    bytes: usize,
     mode: Mode,
 }
 
@@ -95,7 +97,15 @@ enum Mode {
 
 impl Transaction {
     async fn select<R: Record>(&mut self, selection: Selection<'_>) -> Result<Vec<R>> {
-        decode(select(&mut self.writer.connection, R::TABLE, selection).await?)
+        let rows = select(&mut self.writer.connection, R::TABLE, selection).await?;
+        self.bytes += rows.iter().flat_map(|row| row.text(0)).map(str::len).sum::<usize>();
+        decode(rows)
+    }
+
+    /// The size of the records that were read and put so far.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// The record with this id.
@@ -170,6 +180,7 @@ impl Transaction {
     }
 
     async fn upsert(&mut self, change: Change, body: String) -> Result<()> {
+        self.bytes += body.len();
         if self.mode == Mode::Rehearsal {
             return Ok(());
         }

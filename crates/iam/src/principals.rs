@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::policy::{Principal, PrincipalIds};
 use crate::records::{Account, Entity, Kind};
 
-/// An [`Entity`] without its documents and tags, for reading only.
+/// The members of an [`Entity`] that precede `created`, for reading only.
 #[derive(Serialize, Deserialize)]
 struct Identity {
     kind: Kind,
@@ -44,7 +44,7 @@ fn record_id(arn: &str) -> Option<String> {
 
 async fn current_ids(database: &Database, arns: BTreeSet<&String>) -> Result<PrincipalIds> {
     let wanted = BTreeSet::from_iter(arns.iter().filter_map(|arn| record_id(arn)));
-    let found = database.get_many::<Identity>(&Vec::from_iter(wanted)).await?;
+    let found = database.get_heads::<Identity>(&Vec::from_iter(wanted), "created").await?;
     let found = BTreeMap::from_iter(found.into_iter().map(|it| (it.id(), it)));
     let bind = |arn: &String| {
         let it = found.get(&record_id(arn)?)?;

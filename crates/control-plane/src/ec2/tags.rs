@@ -5,6 +5,7 @@ use casemate_database::Transaction;
 
 use super::request::Request;
 use super::resources::Resource;
+use crate::limits::TAGGED_BYTES;
 use crate::network::{NetworkInterface, SecurityGroup, Subnet, Vpc};
 
 pub(super) async fn change(request: &Request<'_>, store: &mut Transaction) -> Result<()> {
@@ -18,6 +19,8 @@ pub(super) async fn change(request: &Request<'_>, store: &mut Transaction) -> Re
             Some("eni") => change_one::<NetworkInterface>(request, store, id).await?,
             _ => return Err(Error::new("InvalidID", format!("The ID '{id}' is not valid"))),
         }
+        let rule = "name fewer resources, because these have many tags or rules";
+        validate::require("resourceId", store.bytes() <= TAGGED_BYTES, rule)?;
     }
     Ok(())
 }

@@ -33,6 +33,36 @@ fn item(id: impl ToString, value: i64) -> Item {
 
 const SCHEMA: Schema = Schema { component: "test", migrations: &[Migration::SearchTable("items")] };
 
+#[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+struct Head {
+    id: String,
+}
+
+impl Record for Head {
+    const TABLE: &'static str = Item::TABLE;
+
+    fn id(&self) -> String {
+        self.id.clone()
+    }
+
+    fn scope(&self) -> String {
+        "all".into()
+    }
+}
+
+#[tokio::test]
+async fn heads_of_any_length_are_read() {
+    let servers = servers::Servers::get();
+    for url in servers.both().await {
+        let database = open(&url).await;
+        for id in ["é,\"value\":".into(), "x".repeat(1100)] {
+            database.put(&item(&id, 1)).await.unwrap();
+            let heads = database.get_heads::<Head>(&[id.clone(), "absent".into()], "value").await;
+            assert_eq!(heads.unwrap(), [Head { id }]);
+        }
+    }
+}
+
 async fn open(url: &str) -> Database {
     let database = Database::open(url).await.unwrap();
     database.migrate(&SCHEMA).await.unwrap();
