@@ -3,86 +3,118 @@
 import json
 import os
 import re
-import socket
-import tempfile
+import shutil
 from pathlib import Path
 from types import SimpleNamespace
 
-import api_server
+import kubernetes
+import network_policies
 import pytest
-from kubelet import ZONES, Kubelet
-from postgres import Postgres
-from processes import ROOT, run, wait_for
+from kubernetes import eventually, find_pods, ready_pods
+from processes import ROOT, run
+from servers import TlsPostgres, relay, s3_server
 from tenant import Account
 
-ADDRESS = "10.96.0.20"
+SERVICE_ADDRESS = "10.96.0.20"
+STORE = "s3://backups/casemate"
 CHART = ROOT / "packaging/helm/casemate-cloud"
 PAGE = (ROOT / "docs/cloud/kubernetes.md").read_text()
 
 
-class TcpPostgres(Postgres):
-    def start(self):
-        self.tool("pg_ctl", "start", "-l", "log", "-o", f"-F -h 127.0.0.1 -k {self.directory}")
-
-
 class Installation:
-    def __init__(self, directory, api, kubelet):
-        self.directory, self.api, self.kubelet = directory, api, kubelet
-        self.ca = directory / "credentials/api-ca.crt"
-        self.front_end = SimpleNamespace(url=f"https://{ADDRESS}:8443")
+    def __init__(self, postgres):
+        self.directory, self.postgres = Path.home(), postgres
+        self.ca = self.directory / "credentials/api-ca.crt"
+        self.front_end = SimpleNamespace(url="https://127.0.0.1:8443")
 
-    def run_page(self, section, **env):
-        """Runs the `bash` block under a heading."""
+    def run_page(self, section, only="", **env):
+        """Runs the `bash` block under a heading, or its lines that begin with `only`."""
         script = re.search(rf"## {section}\n.*?```bash\n(.*?)```", PAGE, re.DOTALL)[1]
-        env |= {"ADDRESS": ADDRESS, "CHART": str(CHART), "DATABASE": "postgres://casemate@127.0.0.1/postgres"}
-        run("bash", "-eux", "-c", script, cwd=self.directory, env=env, timeout=900)
+        script = "\n".join(line for line in script.splitlines() if line.startswith(only))
+        env |= {"ADDRESS": "127.0.0.1", "CHART": str(CHART), "STORE": STORE}
+        run("bash", "-eux", "-c", script, cwd=self.directory, env=env, timeout=1200)
 
     def kubectl(self, *arguments, **options):
-        return run("kubectl", "--kubeconfig", self.api.kubeconfig, "--namespace=casemate", *arguments, **options)
+        return run("kubectl", "--namespace=casemate", *arguments, cwd=self.directory, **options)
 
     def helm(self, verb, *arguments):
-        return run("helm", "--kubeconfig", self.api.kubeconfig, "--namespace=casemate", verb, "casemate", *arguments, cwd=self.directory, timeout=900)
+        return run("helm", "--namespace=casemate", verb, "casemate", *arguments, cwd=self.directory, timeout=900)
 
     def upgrade(self, *settings):
-        self.helm("upgrade", CHART, "--reuse-values", "--wait", *(f"--set={it}" for it in settings))
+        old = find_pods("casemate-")
+        self.helm("upgrade", CHART, "--reuse-values", *(f"--set={it}" for it in settings))
+        self.front_ends(replacing=old)
 
-    def install(self):
-        values = {"apiServer": api_server.URL, "service": {"clusterIP": ADDRESS}, "hsms": {"network": "10.96.0.128/25", "zones": ZONES}}
+    def front_ends(self, replacing=()):
+        return ready_pods(["casemate-0", "casemate-1"], replacing)
+
+    def command(self, *arguments, **options):
+        return self.kubectl("exec", "casemate-0", "--", "casemate-cloud", *arguments, **options)
+
+    def reports(self, text):
+        """Waits until the operator is told `text`."""
+
+        def status():
+            done = self.command("status", check=False)
+            return done.stdout + done.stderr
+
+        eventually(lambda: text in status(), status)
+
+    def health(self):
+        """The HTTP status of /healthz, through the Service."""
+        curl = ["curl", "--silent", "--max-time", 10, "--cacert", self.ca, "--output", os.devnull, "--write-out", "%{http_code}"]
+        return int(run(*curl, f"{self.front_end.url}/healthz", check=False).stdout)
+
+    def create_secrets(self, database, only=""):
+        self.run_page("Create the secrets", only, DATABASE=self.postgres.create_database(database))
+        self.kubectl("create", "secret", "generic", "s3-ca", "--from-file=ca.crt=s3-ca.crt")
+
+    def install(self, s3_endpoint):
+        values = {
+            "service": {"clusterIP": SERVICE_ADDRESS},
+            "databaseCaSecret": "casemate-database-ca",
+            "backup": {"url": STORE, "endpoint": s3_endpoint, "credentialsSecret": "casemate-backup", "caSecret": "s3-ca"},
+            "hsms": {"network": "10.96.0.128/25", "zones": ["nowhere"]},
+        }
         (self.directory / "values.yaml").write_text(json.dumps(values))
-        self.run_page("Create the secrets")
-        # A first attempt with a misspelled zone leaves a pod that cannot be scheduled.
-        self.helm("install", CHART, "--values=values.yaml", "--set=hsms.zones={nowhere},frontEnd.replicas=1")
-        wait_for(lambda: "nowhere" in self.api.request("GET", "/api/v1/namespaces/casemate/pods"), timeout=300)
-        self.helm("uninstall", "--wait")
+        shutil.copy(self.postgres.ca, self.directory / "database-ca.crt")
+        self.create_secrets("casemate")
         self.run_page("Install the chart")
+        # The misspelled zone leaves a pod that cannot be scheduled, which an upgrade must be able to correct.
+        self.reports("didn't match Pod's node affinity/selector")
+        values["hsms"]["zones"] = ["north"]
+        (self.directory / "values.yaml").write_text(json.dumps(values))
+        self.upgrade("hsms.zones={north}")
+        eventually(lambda: self.health() == 200, self.health)
 
     def create_account(self):
-        created = json.loads(self.kubelet.find("casemate-0")[0].execute("casemate-cloud", "account", "create").stdout)
+        created = json.loads(self.command("account", "create").stdout)
         return Account(self, created["Account"], created)
 
-    def print_logs(self):
-        """pytest shows this only after a failure."""
-        print(self.kubelet.failure, self.kubectl("get", "pods,statefulsets,pvc,jobs", check=False).stdout)
-        print(self.kubectl("get", "events", "--field-selector=type=Warning", check=False).stdout[-4000:])
-        for log in sorted(self.kubelet.directory.glob("*.log"), key=os.path.getmtime)[-12:]:
-            print(f"--- {log.name}", *log.read_text().splitlines()[-12:], sep="\n")
+
+def print_logs():
+    print(run("kubectl", "get", "pods,statefulsets,pdb,jobs", "--all-namespaces", check=False).stdout)
+    print(run("kubectl", "get", "events", "--all-namespaces", "--field-selector=type=Warning", check=False).stdout[-4000:])
+    for log in sorted(Path("/var/log/pods").glob("*/*/*.log"), key=os.path.getmtime)[-12:]:
+        print(f"--- {log}", *log.read_text().splitlines()[-15:], sep="\n")
+
+
+def pytest_exception_interact():
+    print_logs()
 
 
 @pytest.fixture(scope="session")
-def cloud():
-    assert os.getpid() == 1 and "eth0" not in dict(socket.if_nameindex()).values(), "start this with tests/kubernetes/run"
-    run("ip", "link", "set", "lo", "up")
-    run("mount", "-t", "tmpfs", "tmpfs", "/run")
-    with tempfile.TemporaryDirectory(prefix="casemate-kubernetes-") as name:
-        directory = Path(name)
-        api = api_server.ApiServer(directory / "api")
-        os.environ.update(HOME=name, KUBECONFIG=str(api.kubeconfig), PATH=f"{os.environ['PATH']}:{os.environ['KUBERNETES_BIN']}")
-        with api, TcpPostgres(), Kubelet(api, directory / "nodes", [api_server.PORT, 5432]) as kubelet:
-            api.start()
-            kubelet.start()
-            installation = Installation(directory, api, kubelet)
-            try:
-                installation.install()
-                yield installation
-            finally:
-                installation.print_logs()
+def postgres():
+    assert os.getppid() == 1 and kubernetes.DIRECTORY.exists(), "start this with tests/kubernetes/run"
+    kubernetes.create_volumes()
+    with TlsPostgres() as server, network_policies.enforced():
+        yield server
+
+
+@pytest.fixture(scope="session")
+def cloud(postgres):
+    relay(8443, SERVICE_ADDRESS)
+    installation = Installation(postgres)
+    with s3_server(installation.directory) as endpoint:
+        installation.install(endpoint)
+        yield installation

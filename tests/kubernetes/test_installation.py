@@ -2,15 +2,18 @@
 
 import base64
 import json
+import os
 import shutil
+import signal
+import time
 from pathlib import Path
 
 import pytest
-from kubelet import IDLE_IMAGE
+from kubernetes import eventually, find_pods, get, ready_pods, start_idle_pod
 from processes import run, wait_for
 from tenant import ADMIN, REGION, USER, Cluster, refused
 
-TIMEOUT = 300
+SERVICE_SLOTS = [f"service-1-hsm{number}" for number in (1, 2, 3)]
 
 
 def aws(account, *arguments):
@@ -56,24 +59,26 @@ def members(cluster):
         found = json.loads(done.stdout)["data"]["hsms"] if done.returncode == 0 else []
         return [it["health"] for it in found] == ["ok"] * 3 and {it["hsm-id"] for it in found}
 
-    return wait_for(healthy, timeout=TIMEOUT)
-
-
-def ready_pods(cloud, prefixes, replacing=()):
-    """Waits for one ready pod per prefix that is none of `replacing`."""
-
-    def ready():
-        found = [[it for it in cloud.kubelet.find(prefix) if it.ready and it not in replacing] for prefix in prefixes]
-        return all(len(it) == 1 for it in found) and [pod for (pod,) in found]
-
-    return wait_for(ready, timeout=TIMEOUT)
+    return eventually(healthy)
 
 
 def slots(cluster):
     return [hsm["HsmId"] for hsm in cluster.describe()["Hsms"]] + [f"{cluster.id}-witness"]
 
 
-SERVICE_SLOTS = [f"service-1-hsm{number}" for number in (1, 2, 3)]
+@pytest.fixture(scope="module")
+def applications(cloud, cluster):
+    """An idle pod of the cluster's account, and one of another."""
+    for namespace in ("payments", "other"):
+        cloud.kubectl("create", "namespace", namespace)
+    cloud.run_page("Connect applications", ACCOUNT=cluster.account.id)
+    cloud.kubectl("label", "namespace", "other", "casemate/account=000000000000")
+    return [start_idle_pod(namespace, "application") for namespace in ("payments", "other")]
+
+
+def permission(*, group=None, block=None):
+    peer = {"UserIdGroupPairs": [{"GroupId": group}]} if group else {"IpRanges": [{"CidrIp": block}]}
+    return {"IpPermissions": [{"IpProtocol": "tcp", "FromPort": 2223, "ToPort": 2225} | peer]}
 
 
 def test_the_role_allows_nothing_beyond_the_drivers_objects(cloud):
@@ -81,119 +86,177 @@ def test_the_role_allows_nothing_beyond_the_drivers_objects(cloud):
         return cloud.kubectl("auth", "can-i", "--as=system:serviceaccount:casemate:casemate", *request, check=False).stdout.strip()
 
     assert allowed("create", "statefulsets") == "yes"
-    for request in ["get secrets", "list secrets", "create pods", "create roles", "list nodes", "create statefulsets --namespace=default"]:
+    for request in ["get secrets", "list secrets", "create pods", "get pods --subresource=log", "create roles", "list nodes", "create statefulsets --namespace=default"]:
         assert allowed(*request.split()) == "no", request
 
 
-def test_a_cluster_made_with_the_aws_cli_signs_from_three_zones(cloud, cluster):
+def test_a_cluster_made_with_the_aws_cli_signs_without_privileges(cluster):
     signs(cluster)
-    for prefixes in (slots(cluster), SERVICE_SLOTS):
-        pods = ready_pods(cloud, prefixes)
-        assert [pod.spec["nodeName"] for pod in pods] == ["north", "east", "south"]
-        for pod in pods:
-            status = dict(line.split(":", 1) for line in Path(f"/proc/{pod.process.pid}/status").read_text().splitlines())
-            assert status["Uid"].split()[0] == "65532" and int(status["CapEff"], 16) == 0
-            assert int(status["VmLck"].split()[0]) > 0
+    for pod in ready_pods(slots(cluster) + SERVICE_SLOTS):
+        status = pod.process_status
+        assert pod.spec["nodeSelector"] == {"topology.kubernetes.io/zone": "north"}
+        assert status["Uid"][0] == "65532" and int(status["CapEff"][0], 16) == 0
+        assert int(status["VmLck"][0]) > 0
 
 
-def test_only_the_tenants_namespaces_reach_its_hsms(cloud, cluster):
-    for namespace in ("payments", "other"):
-        cloud.kubectl("create", "namespace", namespace)
-    cloud.run_page("Connect applications", ACCOUNT=cluster.account.id)
-    cloud.kubectl("label", "namespace", "other", "casemate/account=000000000000")
-    for name in ("payments", "other"):
-        # The namespace's service account appears a moment later.
-        wait_for(lambda name=name: cloud.kubectl("run", name, f"--namespace={name}", f"--image={IDLE_IMAGE}", check=False).returncode == 0)
-    own, other = (wait_for(lambda name=name: [it for it in cloud.kubelet.find(name) if it.status])[0] for name in ("payments", "other"))
-    (hsm, service) = ready_pods(cloud, [slots(cluster)[0], SERVICE_SLOTS[0]])
-
-    def reaches(source, target, port):
-        with source.sandbox.socket() as connection:
-            connection.settimeout(30)
-            return connection.connect_ex((target.sandbox.ip, port)) == 0
-
-    signs(cluster, own.sandbox.enter)
-    assert reaches(own, hsm, 2223)
+def test_only_the_tenants_namespaces_reach_its_hsms(cluster, applications):
+    (own, other), (hsm, service) = applications, ready_pods([slots(cluster)[0], SERVICE_SLOTS[0]])
+    eventually(lambda: own.reaches(hsm.ip, 2223))
+    signs(cluster, ["nsenter", "--net", "--target", own.pid])
     for source, target, port in [(other, hsm, 2223), (own, hsm, 2224), (own, hsm, 2225), (own, service, 2223), (hsm, service, 2224)]:
-        assert not reaches(source, target, port), (source.name, target.name, port)
+        assert not source.reaches(target.ip, port), (source, target, port)
 
 
-def test_an_evicted_pod_returns_with_its_keys_and_no_second_is_evicted_meanwhile(cloud, cluster):
-    def evict(pod, query=""):
-        eviction = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod.name}})
-        return cloud.kubectl("create", "--raw", f"{pod.base}/pods/{pod.name}/eviction{query}", "-f", "-", input=eviction, check=False)
+def test_no_second_member_is_evicted_while_one_has_no_pod(cloud, cluster):
+    def budget(name):
+        return get(f"/apis/policy/v1/namespaces/casemate/poddisruptionbudgets/{name}")
 
-    before, (first, second, _) = members(cluster), ready_pods(cloud, slots(cluster))
-    cloud.kubelet.held.add(first.name)
-    wait_for(lambda: evict(first).returncode == 0)
-    wait_for(lambda: [it for it in cloud.kubelet.find(first.name) if it is not first])
+    first, *rest = ready_pods(SERVICE_SLOTS)
+    before, (hsm, *others) = members(cluster), ready_pods(slots(cluster))
+    cloud.kubectl("create", "quota", "full", "--hard=pods=0")
+    eventually(lambda: get("/api/v1/namespaces/casemate/resourcequotas/full")["status"])
+    for pod, name in [(first, "service-1"), (hsm, cluster.id)]:
+        eventually(lambda name=name: budget(name)["spec"]["minAvailable"] == 2)
+        eventually(lambda pod=pod: pod.evict().returncode == 0)
+        eventually(lambda pod=pod: not find_pods(pod.name))
+    cloud.reports("exceeded quota")
+    ready_pods([pod.name for pod in rest + others])
+    for pod in rest + others:
+        assert "disruption budget" in pod.evict("?dryRun=All").stderr, pod
     signs(cluster)
-    wait_for(lambda: "disruption budget" in evict(second, "?dryRun=All").stderr)
-    cloud.kubelet.held.clear()
-    ready_pods(cloud, slots(cluster), replacing=[first])
+    cluster.account.kms.create_key()
+    cloud.kubectl("delete", "quota", "full")
+    # This ends the StatefulSet controller's backoff.
+    cloud.kubectl("annotate", "statefulsets", *(pod.name.removesuffix("-0") for pod in (first, hsm)), "retry=1")
+    ready_pods(SERVICE_SLOTS + slots(cluster))
     assert members(cluster) == before
 
 
 def test_deleted_pods_return_at_new_addresses_without_a_front_end(cloud, cluster):
     before, names = members(cluster), slots(cluster)
-    old = ready_pods(cloud, names)
+    old = ready_pods(names)
     cloud.kubectl("scale", "statefulset/casemate", "--replicas=0")
-    wait_for(lambda: not cloud.kubelet.find("casemate-"))
+    eventually(lambda: not find_pods("casemate-"))
     cloud.kubectl("delete", "pods", *(pod.name for pod in old), "--wait=false")
-    new = ready_pods(cloud, names, replacing=old)
-    assert {pod.sandbox.ip for pod in old}.isdisjoint(pod.sandbox.ip for pod in new)
+    new = ready_pods(names, replacing=old)
+    assert {pod.ip for pod in old}.isdisjoint(pod.ip for pod in new)
+    assert members(cluster) == before
     signs(cluster)
     cluster.casemate("key", "generate-symmetric", "aes", "--label", "later", "--key-length-bytes", 32, env=USER)
-    assert members(cluster) == before
     cloud.kubectl("scale", "statefulset/casemate", "--replicas=2")
-    ready_pods(cloud, ["casemate-0", "casemate-1"])
+    cloud.front_ends()
+    eventually(lambda: cloud.health() == 200)
 
 
-def test_a_new_image_replaces_every_pod_and_no_member(cloud, cluster):
+def test_an_upgrade_replaces_every_pod_and_no_member_and_expands_the_volumes(cloud, cluster):
+    def sizes():
+        claims = (get(f"/api/v1/namespaces/casemate/persistentvolumeclaims/state-casemate-{number}") for number in (0, 1))
+        return [claim["spec"]["resources"]["requests"]["storage"] for claim in claims]
+
     before, names = members(cluster), SERVICE_SLOTS + slots(cluster)
-    old = ready_pods(cloud, names)
+    old = ready_pods(names)
+    run("ctr", "--namespace=k8s.io", "images", "tag", old[0].container["image"], "localhost/casemate:next")
     identity = cloud.directory / "credentials/api.pem"
     cloud.kubectl("create", "secret", "tls", "api", "--cert", identity, "--key", identity)
-    cloud.upgrade("image=casemate:next", "tlsSecret=api", "extraConfig=quotas.clusters = 1")
-    assert {pod.container["image"] for pod in ready_pods(cloud, names, replacing=old)} == {"casemate:next"}
+    cloud.upgrade("image=localhost/casemate:next", "tlsSecret=api", "extraConfig=quotas.clusters = 1", "frontEnd.volumeSize=60Gi", "frontEnd.logFormat=json")
+    assert {pod.spec["containers"][0]["image"] for pod in ready_pods(names, replacing=old)} == {"localhost/casemate:next"}
     cluster.wait("ACTIVE", 2)
     assert members(cluster) == before
     signs(cluster)
     with refused("CloudHsmServiceException", "quota of 1 "):
         cluster.account.create_cluster()
+    eventually(lambda: sizes() == ["60Gi"] * 2, sizes)
+    assert json.loads(cloud.kubectl("logs", "casemate-0", "--tail=1").stdout)["level"]
 
 
-def lose_volume(cloud, pod):
-    """Empties the volume while no process uses it."""
-    cloud.kubelet.held.add(pod.name)
-    pod.process.kill()
-    wait_for(lambda: not pod.is_running())
-    shutil.rmtree(pod.root / "var/lib/casemate/data")
-    cloud.kubelet.held.remove(pod.name)
+def test_security_groups_decide_which_of_the_tenants_pods_connect(cloud, cluster, applications):
+    (own, other), described, ec2 = applications, cluster.describe(), cluster.account.ec2
+    hsms, address = described["SecurityGroup"], described["Hsms"][0]["EniIp"]
+    clients = ec2.create_security_group(GroupName="clients", Description="clients", VpcId=described["VpcId"])["GroupId"]
+
+    def expect(admitted):
+        eventually(lambda: own.reaches(address, 2223) == admitted)
+        assert not other.reaches(address, 2223)
+
+    def join(group):
+        for pod in applications:
+            run("kubectl", "label", "--overwrite", "--namespace", pod.namespace, "pod", pod.name, f"casemate/security-group={group}")
+
+    # A rule that was stored before must not admit anything.
+    ec2.authorize_security_group_ingress(GroupId=hsms, **permission(block="10.0.0.0/8"))
+    expect(True)
+    cloud.upgrade("hsms.securityGroups=true", "hsms.graceSeconds=30")
+    expect(False)
+    with refused("InvalidParameterValue", "ingress rule from 10.244.0.0/16 cannot be enforced"):
+        ec2.authorize_security_group_ingress(GroupId=hsms, **permission(block="10.244.0.0/16"))
+    ec2.revoke_security_group_ingress(GroupId=hsms, **permission(block="10.0.0.0/8"))
+    join(hsms)
+    expect(True)
+    join(clients)
+    expect(False)
+    for source in ({"group": clients}, {"block": "0.0.0.0/0"}):
+        ec2.authorize_security_group_ingress(GroupId=hsms, **permission(**source))
+        expect(True)
+        ec2.revoke_security_group_ingress(GroupId=hsms, **permission(**source))
+        expect(False)
+    ec2.authorize_security_group_ingress(GroupId=hsms, **permission(group=clients))
+    expect(True)
+    ec2.revoke_security_group_egress(GroupId=clients, IpPermissions=[{"IpProtocol": "-1", "IpRanges": [{"CidrIp": "0.0.0.0/0"}]}])
+    expect(False)
+
+
+def lose_volumes(pods):
+    for pod in pods:
+        os.kill(pod.pid, signal.SIGSTOP)
+    for pod in pods:
+        shutil.rmtree(pod.volume / "data")
+        os.kill(pod.pid, signal.SIGKILL)
 
 
 def test_the_hsm_that_created_the_cluster_refuses_an_empty_volume_and_is_replaced(cloud, cluster):
-    before, (first, *_) = members(cluster), ready_pods(cloud, slots(cluster))
-    lose_volume(cloud, first)
-    wait_for(lambda: "nothing to start" in first.log.read_text())
-    cloud.upgrade("hsms.graceSeconds=15")
-    (successor,) = ready_pods(cloud, slots(cluster)[:1], replacing=[first])
+    before, (first, *_) = members(cluster), ready_pods(slots(cluster))
+    lose_volumes([first])
+    eventually(lambda: "nothing to start" in cloud.kubectl("logs", first.name, check=False).stdout)
+    (successor,) = ready_pods(slots(cluster)[:1], replacing=[first])
     assert successor.name != first.name
     cluster.wait("ACTIVE", 2)
     assert members(cluster) != before
     signs(cluster)
 
 
-def test_the_recovery_job_restores_the_service_cluster(cloud, cluster):
+def test_front_ends_stay_reachable_without_a_service_cluster_and_the_job_recovers_it(cloud, cluster):
     account = cluster.account
     key = account.kms.create_key()["KeyMetadata"]["KeyId"]
     blob = account.kms.encrypt(KeyId=key, Plaintext=b"a secret")["CiphertextBlob"]
-    saved = cloud.kubelet.find("casemate-0")[0].execute("casemate-cloud", "backup", "--output", "/var/lib/casemate/backups")
-    for pod in ready_pods(cloud, SERVICE_SLOTS):
-        lose_volume(cloud, pod)
-    cloud.run_page("Back up and recover", BACKUP=Path(saved.stdout.strip()).name)
-    ready_pods(cloud, ["casemate-0", "casemate-1"])
+    saved = cloud.command("backup", "--output", "/var/lib/casemate/backups")
+    lose_volumes(ready_pods(SERVICE_SLOTS))
+    cloud.reports("nothing to start")
+    cloud.upgrade("hsms.graceSeconds=300")
+    eventually(lambda: cloud.health() == 503, cloud.health)
+    assert [pod.container["restartCount"] for pod in cloud.front_ends()] == [0, 0]
+    cloud.run_page("Recover a service cluster from a file", BACKUP=Path(saved.stdout.strip()).name)
+    eventually(lambda: cloud.health() == 200, cloud.health)
     assert account.client("kms").decrypt(CiphertextBlob=blob)["Plaintext"] == b"a secret"
+
+
+def test_the_store_restores_a_deleted_namespace_into_a_new_database(cloud, cluster):
+    def is_shipped():
+        age = time.monotonic() - written
+        streams = json.loads(cloud.command("status", "--json", check=False).stdout)["state"]["backup"]["streams"]
+        lags = [streams.get(name, {}).get("lag_seconds") for name in ("files", "metadata", "service-1", cluster.id)]
+        return None not in lags and max(lags) < age
+
+    account = cluster.account
+    blob = account.kms.encrypt(KeyId=account.kms.create_key()["KeyMetadata"]["KeyId"], Plaintext=b"a secret")["CiphertextBlob"]
+    written = time.monotonic()
+    eventually(is_shipped, lambda: cloud.command("status", check=False).stdout)
+    cloud.kubectl("delete", "namespace", "casemate")
+    cloud.create_secrets("restored", only="kubectl")
+    cloud.run_page("Restore from the backup store")
+    eventually(lambda: cloud.health() == 200, cloud.health)
+    assert account.client("kms").decrypt(CiphertextBlob=blob)["Plaintext"] == b"a secret"
+    cluster.wait("ACTIVE", 2)
+    signs(cluster)
 
 
 def test_a_deleted_cluster_leaves_no_object_behind(cloud, cluster):
@@ -203,5 +266,5 @@ def test_a_deleted_cluster_leaves_no_object_behind(cloud, cluster):
 
     assert "networkpolicy" in remaining()
     cluster.delete()
-    wait_for(lambda: not remaining(), remaining)
+    eventually(lambda: not remaining(), remaining)
     assert cluster.backups()

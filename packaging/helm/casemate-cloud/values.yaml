@@ -1,4 +1,4 @@
-# The image of the front ends and the HSMs. A new value upgrades the HSMs one at a time.
+# The image of the front ends and the HSMs, of the same release as this chart. A new value upgrades the HSMs one at a time.
 image: casemate:0.4.0
 # Names of Secrets.
 imagePullSecrets: []
@@ -7,6 +7,8 @@ imagePullSecrets: []
 credentialsSecret: casemate-credentials
 # A Secret whose key `url` is a postgres:// URL.
 databaseSecret: casemate-database
+# A Secret whose key `ca.crt` is the database's CA. It makes verify-full the default sslmode.
+databaseCaSecret: ""
 # A kubernetes.io/tls Secret for the API. By default, the certificate among the credentials is used.
 tlsSecret: ""
 
@@ -16,6 +18,36 @@ regions: []
 extraConfig: ""
 # Where the front ends reach the Kubernetes API.
 apiServer: https://kubernetes.default.svc
+# Whether the platform assigns the pods' user and group ids, instead of 65532: true, false, or auto for OpenShift only.
+assignedIds: auto
+
+# The [[oidc_issuers]] tables of cloud.toml. This one trusts the cluster's own service accounts:
+#   - url: https://kubernetes.default.svc.cluster.local  # `issuer` in: kubectl get --raw /.well-known/openid-configuration
+#     keys_url: https://kubernetes.default.svc/openid/v1/jwks
+#     ca_file: /var/run/secrets/kubernetes.io/serviceaccount/ca.crt
+#     bearer_token_file: /var/run/secrets/kubernetes.io/serviceaccount/token
+oidcIssuers: []
+# A Secret with the files that those tables name, mounted at /run/secrets/oidc.
+oidcSecret: ""
+
+# Continuous backup to S3 or a compatible store.
+backup:
+  # s3://BUCKET/PREFIX
+  url: ""
+  # The https:// address of a store other than AWS's.
+  endpoint: ""
+  region: ""
+  # 0 keeps everything.
+  retentionDays: 30
+  # A Secret whose key `credentials` is an AWS shared credentials file.
+  credentialsSecret: ""
+  # Uses the service account's IAM role or the node's instead.
+  instanceCredentials: false
+  # A Secret whose key `ca.crt` is the endpoint's CA.
+  caSecret: ""
+
+serviceAccount:
+  annotations: {}
 
 service:
   type: ClusterIP
@@ -26,7 +58,11 @@ frontEnd:
   replicas: 2
   # Each front end's volume holds its event log and the service clusters' backups: 25 kB per KMS key.
   storageClass: ""
+  # A larger size expands the existing volumes, if their class allows that.
   volumeSize: 50Gi
+  # text or json.
+  logFormat: ""
+  podAnnotations: {}
   resources:
     requests: {cpu: 250m, memory: 256Mi}
   nodeSelector: {}
@@ -38,6 +74,9 @@ hsms:
   # Values of topology.kubernetes.io/zone for the availability zones a, b, c and so on.
   # Without them, the HSMs of a cluster only prefer different nodes.
   zones: []
+  # Admits an account's pods to its HSMs only as the clusters' security groups allow.
+  # Before you enable it, label existing applications' pods with casemate/security-group.
+  securityGroups: false
   serviceClusters: 1
   serviceHsms: 3
   # How long an HSM may be down before it is replaced. Moving a pod and its volume takes minutes.
@@ -50,9 +89,11 @@ hsms:
   nodeSelector: {}
   tolerations: []
 
-# Setting `backup` stops the front ends and runs `casemate-cloud recover` as a Job.
+# Setting `from` or `backup` stops the front ends and runs a Job.
 recovery:
-  # A file in backups/ of the volume, such as service-1.1767225600000.backup.
+  # For `casemate-cloud restore`: the backup store's URL.
+  from: ""
+  # For `casemate-cloud recover`: a file in backups/ of the volume, such as service-1.1767225600000.backup.
   backup: ""
   # The volume's claim. By default, that of the first front end.
   claim: ""

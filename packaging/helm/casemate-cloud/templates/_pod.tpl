@@ -17,9 +17,11 @@ nodeSelector: {{ toJson .Values.frontEnd.nodeSelector }}
 tolerations: {{ toJson .Values.frontEnd.tolerations }}
 securityContext:
   runAsNonRoot: true
+  {{- if not (include "casemate.assignedIds" .) }}
   runAsUser: 65532
   runAsGroup: 65532
   fsGroup: 65532
+  {{- end }}
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
 volumes:
@@ -29,9 +31,25 @@ volumes:
     secret: {secretName: {{ quote .Values.credentialsSecret }}, defaultMode: 0440}
   - name: database
     secret: {secretName: {{ quote .Values.databaseSecret }}, defaultMode: 0440}
+  {{- with .Values.databaseCaSecret }}
+  - name: database-ca
+    secret: {secretName: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}
+  {{- end }}
+  {{- with .Values.oidcSecret }}
+  - name: oidc
+    secret: {secretName: {{ quote . }}, defaultMode: 0440}
+  {{- end }}
   {{- with .Values.tlsSecret }}
   - name: tls
     secret: {secretName: {{ quote . }}, defaultMode: 0440}
+  {{- end }}
+  {{- with (.Values.backup).credentialsSecret }}
+  - name: backup
+    secret: {secretName: {{ quote . }}, defaultMode: 0440}
+  {{- end }}
+  {{- with (.Values.backup).caSecret }}
+  - name: backup-ca
+    secret: {secretName: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}
   {{- end }}
 {{- end }}
 
@@ -40,6 +58,16 @@ name: casemate-cloud
 image: {{ quote .Values.image }}
 env:
   - {name: CASEMATE_CLOUD_CONFIG, value: /etc/casemate/cloud.toml}
+  {{- if .Values.databaseCaSecret }}
+  - {name: PGSSLMODE, value: verify-full}
+  - {name: PGSSLROOTCERT, value: /run/secrets/database-ca/ca.crt}
+  {{- end }}
+  {{- if (.Values.backup).credentialsSecret }}
+  - {name: AWS_EC2_METADATA_DISABLED, value: "true"}
+  {{- end }}
+  {{- with .Values.frontEnd.logFormat }}
+  - {name: CASEMATE_CLOUD_LOG_FORMAT, value: {{ quote . }}}
+  {{- end }}
 resources: {{ toJson .Values.frontEnd.resources }}
 terminationMessagePolicy: FallbackToLogsOnError
 securityContext:
@@ -51,7 +79,19 @@ volumeMounts:
   - {name: credentials, mountPath: /run/secrets/casemate, readOnly: true}
   - {name: database, mountPath: /run/secrets/database, readOnly: true}
   - {name: state, mountPath: /var/lib/casemate}
+  {{- if .Values.databaseCaSecret }}
+  - {name: database-ca, mountPath: /run/secrets/database-ca, readOnly: true}
+  {{- end }}
+  {{- if .Values.oidcSecret }}
+  - {name: oidc, mountPath: /run/secrets/oidc, readOnly: true}
+  {{- end }}
   {{- if .Values.tlsSecret }}
   - {name: tls, mountPath: /run/secrets/tls, readOnly: true}
+  {{- end }}
+  {{- if (.Values.backup).credentialsSecret }}
+  - {name: backup, mountPath: /run/secrets/backup, readOnly: true}
+  {{- end }}
+  {{- if (.Values.backup).caSecret }}
+  - {name: backup-ca, mountPath: /run/secrets/backup-ca, readOnly: true}
   {{- end }}
 {{- end }}

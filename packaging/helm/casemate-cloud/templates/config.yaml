@@ -7,6 +7,15 @@
 {{- $_ := set $driver "node_selector" $hsms.nodeSelector }}
 {{- $_ := set $driver "tolerations" $hsms.tolerations }}
 {{- with $hsms.storageClass }}{{ $_ := set $driver "storage_class" . }}{{ end }}
+{{- if include "casemate.assignedIds" . }}{{ $_ := set $driver "assigned_ids" true }}{{ end }}
+{{- with $hsms.securityGroups }}{{ $_ := set $driver "security_groups" . }}{{ end }}
+{{- if ne (include "casemate.templateSize" .) (toString .Values.frontEnd.volumeSize) }}
+{{- $volumes := dict }}
+{{- range until (int .Values.frontEnd.replicas) }}
+{{- $_ := set $volumes (printf "state-%s-%d" $.Release.Name .) (toString $.Values.frontEnd.volumeSize) }}
+{{- end }}
+{{- $_ := set $driver "front_end_volumes" $volumes }}
+{{- end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -29,6 +38,33 @@ data:
     key = "/run/secrets/casemate/api.pem"
     {{- end }}
 
+    {{- with .Values.backup }}
+    {{- if .url }}
+
+    [backup]
+    url = {{ toJson .url }}
+    {{- with .endpoint }}
+    endpoint = {{ toJson . }}
+    {{- end }}
+    {{- with .region }}
+    region = {{ toJson . }}
+    {{- end }}
+    {{- if hasKey . "retentionDays" }}
+    retention_days = {{ int .retentionDays }}
+    {{- end }}
+    {{- if .caSecret }}
+    ca_file = "/run/secrets/backup-ca/ca.crt"
+    {{- end }}
+    {{- if .credentialsSecret }}
+    credentials_file = "/run/secrets/backup/credentials"
+    {{- else if .instanceCredentials }}
+    instance_credentials = true
+    {{- else }}
+    {{- fail "set backup.credentialsSecret or backup.instanceCredentials" }}
+    {{- end }}
+    {{- end }}
+    {{- end }}
+
     [hsms]
     directory = "/var/lib/casemate"
     credentials = "/run/secrets/casemate/credentials.json"
@@ -37,6 +73,9 @@ data:
     service_hsms = {{ int $hsms.serviceHsms }}
     grace_seconds = {{ int $hsms.graceSeconds }}
     {{- dict "kubernetes" $driver | toToml | nindent 4 }}
+    {{- with .Values.oidcIssuers }}
+    {{- dict "oidc_issuers" . | toToml | nindent 4 }}
+    {{- end }}
   kubeconfig: |
     apiVersion: v1
     kind: Config

@@ -4,7 +4,7 @@ metadata:
   name: {{ .Release.Name }}
   labels: {{- include "casemate.labels" . | nindent 4 }}
 spec:
-  replicas: {{ if .Values.recovery.backup }}0{{ else }}{{ int .Values.frontEnd.replicas }}{{ end }}
+  replicas: {{ if include "casemate.recovering" . }}0{{ else }}{{ int .Values.frontEnd.replicas }}{{ end }}
   serviceName: {{ .Release.Name }}
   podManagementPolicy: Parallel
   selector:
@@ -17,6 +17,9 @@ spec:
         casemate/role: front-end
       annotations:
         casemate/config: {{ include (print .Template.BasePath "/config.yaml") . | sha256sum | quote }}
+        {{- with .Values.frontEnd.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
     spec:
       {{- include "casemate.pod" . | nindent 6 }}
       topologySpreadConstraints:
@@ -31,15 +34,16 @@ spec:
         - command: [/usr/bin/casemate-cloud, serve]
           ports:
             - {name: https, containerPort: 8443}
+          # Not /healthz. It fails on every front end while the service cluster is down, and only they can repair that.
           readinessProbe:
-            httpGet: {scheme: HTTPS, port: 8443, path: /healthz}
+            httpGet: {scheme: HTTPS, port: 8443, path: /readyz}
             periodSeconds: 3
             timeoutSeconds: 3
-          # /healthz also fails while the database is down, which a restart does not cure.
           livenessProbe:
-            tcpSocket: {port: 8443}
-            periodSeconds: 30
-            failureThreshold: 10
+            httpGet: {scheme: HTTPS, port: 8443, path: /livez}
+            periodSeconds: 10
+            timeoutSeconds: 10
+            failureThreshold: 6
           {{- include "casemate.container" . | nindent 10 }}
   volumeClaimTemplates:
     - metadata:
@@ -50,7 +54,7 @@ spec:
         storageClassName: {{ quote . }}
         {{- end }}
         resources:
-          requests: {storage: {{ quote .Values.frontEnd.volumeSize }}}
+          requests: {storage: {{ include "casemate.templateSize" . | quote }}}
 ---
 apiVersion: v1
 kind: Service

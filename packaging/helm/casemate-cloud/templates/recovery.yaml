@@ -1,9 +1,9 @@
-{{- with .Values.recovery.backup }}
+{{- if include "casemate.recovering" . }}
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $.Release.Name }}-recovery
-  labels: {{- include "casemate.labels" $ | nindent 4 }}
+  name: {{ .Release.Name }}-recovery
+  labels: {{- include "casemate.labels" . | nindent 4 }}
 spec:
   # The first attempt may find a front end that is still stopping.
   backoffLimit: 3
@@ -13,18 +13,27 @@ spec:
         casemate/role: front-end
     spec:
       restartPolicy: Never
-      {{- include "casemate.pod" $ | nindent 6 }}
+      {{- include "casemate.pod" . | nindent 6 }}
         - name: state
+          {{- if .Values.recovery.from }}
+          emptyDir: {}
+          {{- else }}
           persistentVolumeClaim:
-            claimName: {{ $.Values.recovery.claim | default (printf "state-%s-0" $.Release.Name) | quote }}
+            claimName: {{ .Values.recovery.claim | default (printf "state-%s-0" .Release.Name) | quote }}
+          {{- end }}
         - name: recovery-key
-          secret: {secretName: {{ quote $.Values.recovery.keySecret }}, defaultMode: 0440}
+          secret: {secretName: {{ quote .Values.recovery.keySecret }}, defaultMode: 0440}
       containers:
         - command:
             - /usr/bin/casemate-cloud
+            {{- if .Values.recovery.from }}
+            - restore
+            - {{ printf "--from=%s" .Values.recovery.from | quote }}
+            {{- else }}
             - recover
-            - {{ printf "--backup=/var/lib/casemate/backups/%s" . | quote }}
+            - {{ printf "--backup=/var/lib/casemate/backups/%s" .Values.recovery.backup | quote }}
+            {{- end }}
             - --recovery-key=/run/secrets/recovery/recovery.key
-          {{- include "casemate.container" $ | nindent 10 }}
+          {{- include "casemate.container" . | nindent 10 }}
             - {name: recovery-key, mountPath: /run/secrets/recovery, readOnly: true}
 {{- end }}

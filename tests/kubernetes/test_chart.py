@@ -1,0 +1,37 @@
+"""What the chart renders or refuses."""
+
+import tomllib
+
+import pytest
+import yaml
+from conftest import CHART
+from processes import run
+
+
+def render(settings, **options):
+    return run("helm", "template", "casemate", CHART, f"--set=hsms.network=10.96.0.128/25,{settings}", **options)
+
+
+def test_an_upgrade_that_reuses_the_values_of_the_first_chart_changes_no_behavior():
+    newer = ["assignedIds", "backup", "oidcIssuers", "oidcSecret", "databaseCaSecret", "serviceAccount", "recovery.from", "hsms.securityGroups", "frontEnd.logFormat", "frontEnd.podAnnotations"]
+    rendered = render(",".join(f"{key}=null" for key in newer)).stdout
+    assert rendered == render("frontEnd.replicas=2").stdout
+    assert "runAsUser: 65532" in rendered and "security_groups" not in rendered and "[backup]" not in rendered
+
+
+def test_issuers_become_tables_of_the_configuration():
+    documents = yaml.safe_load_all(render("oidcIssuers[0].url=https://a.test,oidcIssuers[0].console.name=A,oidcIssuers[1].url=https://b.test").stdout)
+    (config,) = (tomllib.loads(it["data"]["cloud.toml"]) for it in documents if it["kind"] == "ConfigMap")
+    assert config["oidc_issuers"] == [{"url": "https://a.test", "console": {"name": "A"}}, {"url": "https://b.test"}]
+
+
+@pytest.mark.parametrize(
+    ("settings", "message"),
+    [
+        ("assignedIds=yes", "auto, true or false"),
+        ("backup.url=s3://bucket/prefix", "backup.credentialsSecret or backup.instanceCredentials"),
+        ("recovery.from=s3://bucket/prefix,recovery.backup=file", "exclude each other"),
+    ],
+)
+def test_contradictory_values_are_refused(settings, message):
+    assert message in render(settings, check=False).stderr
