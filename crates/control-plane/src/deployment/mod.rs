@@ -19,6 +19,8 @@ pub(crate) mod plan;
 mod planner;
 pub(crate) mod record;
 pub(crate) mod report;
+#[cfg(test)]
+mod simulation;
 mod step;
 
 use std::time::Duration;

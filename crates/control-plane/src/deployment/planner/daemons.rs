@@ -71,8 +71,9 @@ fn is_stuck(situation: &Situation<'_>, instance: &Instance, peers: &[Ipv4Addr]) 
     // A wrong clock issued its certificate. It may be serving clients, so one restarts at a time.
     let is_untrusted = seen.reading(instance).is_untrusted;
     let is_busy = |it: &Instance| {
-        seen.reading(it).stage() == Some(Stage::Starting)
-            || seen.health(it).is_none() && !seen.may_start(it)
+        let reading = seen.reading(it);
+        let is_launching = reading.health.is_none() && reading.may_run() && !seen.may_start(it);
+        is_launching || reading.stage() == Some(Stage::Starting)
     };
     is_new && instance.release != situation.setting.release
         || is_untrusted && situation.find(is_busy).is_none()
