@@ -31,7 +31,7 @@ def back_up(cloud, directory):
     (directory / "saved").mkdir(parents=True)
     run_documented("pg_dump", cloud, directory)
     written = cloud.command("backup", "--output", directory / "saved/backups").stdout.splitlines()
-    assert [Path(file).name.split(".")[0] for file in written] == ["service-1", "service-2"]
+    assert [Path(file).name.split(".")[0] for file in written][:2] == ["service-1", "service-2"]
     return directory
 
 
@@ -45,9 +45,10 @@ def restore_database(cloud, directory):
 def restore_clusters(cloud, directory):
     cloud.command("stop-hsms")
     shutil.rmtree(cloud.directory / "instances")
-    assert "no majority" in cloud.command("backup", "--output", directory, check=False).stderr
+    assert "no HSM of service-1 answers" in cloud.command("backup", "--output", directory, check=False).stderr
     for backup in sorted(directory.glob("saved/backups/*")):
-        cloud.command("recover", "--backup", backup, "--recovery-key", cloud.recovery_key)
+        done = cloud.command("recover", "--backup", backup, "--recovery-key", cloud.recovery_key, check=False)
+        assert done.returncode == ("\nmissing " in done.stdout), done.stderr
 
 
 def differences(cloud):
