@@ -142,8 +142,10 @@ def test_iam_and_sts(owner, user):
     role = owner.iam.create_role(RoleName="target", AssumeRolePolicyDocument=trust, PermissionsBoundary=arn, Tags=TAGS)["Role"]["Arn"]
     owner.iam.create_user(UserName="target", PermissionsBoundary=arn, Tags=TAGS)
     members = dict.fromkeys(["UserName", "RoleName", "GroupName", "PolicyName"], "target") | {"Tags": TAGS, "TagKeys": ["team"]}
-    members |= {"PolicyArn": arn, "PermissionsBoundary": arn, "VersionId": "v1"}
-    check(owner, user.iam, "iam", members, {"iam:PolicyARN": arn, "iam:PermissionsBoundary": arn}, {})
+    members |= {"PolicyArn": arn, "PermissionsBoundary": arn, "VersionId": "v1", "Description": "x", "ActionNames": ["kms:Sign"]}
+    sources = {kind: {"PolicySourceArn": f"arn:aws:iam::{owner.id}:{kind}/target"} for kind in ("user", "role")}
+    variants = {("SimulatePrincipalPolicy", kind): [("SimulatePrincipalPolicy", source, {})] for kind, source in sources.items()}
+    check(owner, user.iam, "iam", members, {"iam:PolicyARN": arn, "iam:PermissionsBoundary": arn}, variants)
 
     copied = {"ExternalId": "shared", "RoleSessionName": "session", "SourceIdentity": "alice"}
     members = copied | {"RoleArn": role, "Tags": TAGS, "TransitiveTagKeys": ["team"]}

@@ -59,7 +59,7 @@ def test_every_operation_is_denied_to_another_tenant_and_to_a_user_without_polic
         tenant.kms.decrypt(CiphertextBlob=values["CiphertextBlob"])
     with refused("NotFoundException"):
         encrypt(tenant.kms, key.split("/")[1])
-    assert tenant.kms.list_keys()["Keys"] == tenant.kms.list_aliases()["Aliases"] == []
+    assert tenant.kms.list_keys()["Keys"] == [it for it in tenant.kms.list_aliases()["Aliases"] if "TargetKeyId" in it] == []
     assert owner.kms.describe_key(KeyId="alias/owned")["KeyMetadata"] == before
 
 

@@ -52,7 +52,7 @@ def test_aliases_tags_and_pages(account):
     assert_decrypts(kms, encrypt(kms, "alias/app"), KeyId=keys[0])
     kms.update_alias(AliasName="alias/app", TargetKeyId=keys[1])
     assert kms.list_aliases(KeyId=keys[0])["Aliases"] == []
-    [alias] = kms.list_aliases()["Aliases"]
+    [alias] = [it for it in kms.list_aliases()["Aliases"] if "TargetKeyId" in it]
     assert_decrypts(kms, encrypt(kms, alias["AliasArn"]), KeyId=keys[1])
     kms.delete_alias(AliasName="alias/app")
     with refused("NotFoundException"):
@@ -141,7 +141,7 @@ def test_multi_region_rotation_and_deletion(sqlite_cloud):
     east.schedule_key_deletion(KeyId=key)
     make_due(sqlite_cloud, key, "$.deletion.at")
     wait_for(lambda: state(west, replica) == "PendingDeletion")
-    assert east.list_keys()["Keys"] == east.list_aliases()["Aliases"] == []
+    assert east.list_keys()["Keys"] == [it for it in east.list_aliases()["Aliases"] if "TargetKeyId" in it] == []
     west.cancel_key_deletion(KeyId=replica)
     west.enable_key(KeyId=replica)
     assert_decrypts(west, blob)

@@ -3,10 +3,14 @@
 #![forbid(unsafe_code)]
 #![expect(clippy::missing_errors_doc, reason = "every failure is the `Error` sent to the client")]
 
+#[cfg(test)]
+extern crate self as casemate_aws_wire;
+
 mod arn;
 mod blob;
 mod error;
 pub mod ids;
+mod input;
 pub mod limits;
 mod page;
 mod params;
@@ -20,6 +24,7 @@ mod xml;
 pub use arn::Arn;
 pub use blob::Blob;
 pub use error::{Error, Result};
+pub use input::{Data, Hidden, Member, Node, Number, Path, Text};
 pub use page::PageRequest;
 pub use params::Params;
 pub use protocol::{Input, Output, Protocol};

@@ -8,8 +8,8 @@ pub const HEADER_BYTES: usize = 32 * 1024;
 pub const NESTING: usize = 32;
 /// Parameters of a Query request.
 pub const QUERY_PARAMETERS: usize = 1000;
-/// Items of a list in a KMS request.
-pub const LIST_ITEMS: usize = 100;
+/// Items of a list in a request.
+pub const LIST_ITEMS: usize = 1000;
 /// Tags per resource.
 pub const TAGS: usize = 50;
 /// Seconds by which a signature's time may differ from the server's.

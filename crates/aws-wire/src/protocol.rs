@@ -5,7 +5,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use zeroize::Zeroizing;
 
-use crate::{Error, Params, Result, limits, xml};
+use crate::{Error, Member, Node, Params, Path, Result, limits, validate, xml};
 
 /// How a request and its response are encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,12 +126,21 @@ pub struct Input<'a> {
 }
 
 impl Input<'_> {
+    /// Decodes a typed request, which is yet to be checked.
+    pub fn read<T: Member>(&self) -> Result<T> {
+        let node = match self.protocol {
+            Protocol::Json | Protocol::Cbor => self.parse()?,
+            Protocol::Query(_) | Protocol::Ec2(_) => Node::from_params(&self.params()?),
+        };
+        T::read(node, &Path::Root)
+    }
+
     /// Decodes a JSON or CBOR body. An empty body is an empty structure.
     pub fn parse<T: DeserializeOwned>(&self) -> Result<T> {
         if self.protocol == Protocol::Cbor && !self.body.is_empty() {
             return ciborium::de::from_reader_with_recursion_limit(self.body, limits::NESTING)
                 .map_err(|error| match error {
-                    ciborium::de::Error::Semantic(_, reason) => decoding_error(reason),
+                    ciborium::de::Error::Semantic(_, reason) => decoding_error(&reason),
                     ciborium::de::Error::RecursionLimitExceeded => too_deep(),
                     _ => Error::serialization("The body is not valid CBOR."),
                 });
@@ -142,7 +151,10 @@ impl Input<'_> {
             return Err(Error::serialization("The body is not a JSON object."));
         }
         check_nesting(body)?;
-        serde_json::from_slice(body).map_err(|error| decoding_error(error.to_string()))
+        serde_json::from_slice(body).map_err(|error| match error.classify() {
+            serde_json::error::Category::Data => decoding_error(&error.to_string()),
+            _ => Error::serialization("The body is not valid JSON."),
+        })
     }
 
     /// Decodes Query parameters. An in-process caller may pass a JSON object of strings instead.
@@ -154,15 +166,14 @@ impl Input<'_> {
     }
 }
 
-/// AWS reports a missing member and an unknown enumeration value as validation errors.
-fn decoding_error(reason: String) -> Error {
-    if reason.starts_with("missing field") || reason.starts_with("unknown variant") {
-        return Error::validation(format!("1 validation error detected: {reason:.600}"));
-    }
-    // serde quotes a value of the wrong type, which may be plaintext.
-    match reason.rsplit_once(", expected ") {
-        Some((_, expected)) => Error::serialization(format!("wrong type: expected {expected}")),
-        None => Error::serialization(reason),
+/// Restates serde's text, which may quote a plaintext.
+fn decoding_error(reason: &str) -> Error {
+    match (reason.strip_prefix("missing field `"), reason.starts_with("unknown variant")) {
+        (Some(rest), _) => {
+            validate::violation(rest.split('`').next().unwrap_or(rest), " null", "not be null")
+        }
+        (None, true) => Error::validation("A member has a value that its enumeration lacks."),
+        (None, false) => Error::serialization("A member has the wrong type."),
     }
 }
 

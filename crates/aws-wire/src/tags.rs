@@ -18,12 +18,12 @@ pub fn add_tags(mut existing: Tags, added: &Tags) -> Result<Tags> {
         let valid = key.chars().chain(value.chars()).all(allowed);
         validate::require("tag", valid, "contain only letters, digits, spaces and _.:/=+-@")?;
         if key.to_ascii_lowercase().starts_with("aws:") {
-            return Err(Error::new("TagException", "Tag keys that begin with aws: are reserved."));
+            return Err(Error::new("TagException", "Tags beginning with aws: are reserved"));
         }
         existing.insert(key.clone(), value.clone());
     }
     if existing.len() > limits::TAGS {
-        let message = format!("A resource has at most {} tags.", limits::TAGS);
+        let message = format!("Too many tags: a resource has at most {}.", limits::TAGS);
         return Err(Error::new("LimitExceededException", message));
     }
     Ok(existing)

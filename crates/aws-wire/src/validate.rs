@@ -1,33 +1,52 @@
 //! Constraints on members, reported in the form of AWS's `ValidationException`.
 
+use std::fmt::Display;
 use std::ops::RangeInclusive;
 
 use crate::{Error, Result};
 
-/// Fails with "Member must `constraint`" unless `satisfied`.
-pub fn require(member: &str, satisfied: bool, constraint: impl std::fmt::Display) -> Result<()> {
-    if satisfied {
-        return Ok(());
-    }
-    Err(Error::validation(format!(
-        "1 validation error detected: Value at '{member}' failed to satisfy constraint: \
+/// `value` is empty, or a space and the value.
+pub(crate) fn violation(
+    member: impl Display,
+    value: impl Display,
+    constraint: impl Display,
+) -> Error {
+    Error::validation(format!(
+        "1 validation error detected: Value{value} at '{member}' failed to satisfy constraint: \
          Member must {constraint}"
-    )))
+    ))
+}
+
+/// Fails with "Member must `constraint`" unless `satisfied`.
+pub fn require(member: impl Display, satisfied: bool, constraint: impl Display) -> Result<()> {
+    if satisfied { Ok(()) } else { Err(violation(member, "", constraint)) }
 }
 
 /// Checks the length of a string, blob or list.
-pub fn length(member: &str, length: usize, allowed: RangeInclusive<usize>) -> Result<()> {
-    let (min, max) = allowed.into_inner();
-    require(member, length >= min, format_args!("have length greater than or equal to {min}"))?;
-    require(member, length <= max, format_args!("have length less than or equal to {max}"))
+pub fn length(member: impl Display, length: usize, allowed: RangeInclusive<usize>) -> Result<()> {
+    length_of(member, "", length, allowed)
+}
+
+pub(crate) fn length_of(
+    member: impl Display,
+    value: impl Display,
+    length: usize,
+    allowed: RangeInclusive<usize>,
+) -> Result<()> {
+    let Some((side, bound)) = exceeded(length, allowed) else { return Ok(()) };
+    Err(violation(member, value, format_args!("have length {side} than or equal to {bound}")))
 }
 
 /// Checks a number and returns it.
-pub fn range(member: &str, value: i64, allowed: RangeInclusive<i64>) -> Result<i64> {
+pub fn range(member: impl Display, value: i64, allowed: RangeInclusive<i64>) -> Result<i64> {
+    let Some((side, bound)) = exceeded(value, allowed) else { return Ok(value) };
+    let constraint = format!("have value {side} than or equal to {bound}");
+    Err(violation(member, format_args!(" '{value}'"), constraint))
+}
+
+fn exceeded<T: Ord>(value: T, allowed: RangeInclusive<T>) -> Option<(&'static str, T)> {
     let (min, max) = allowed.into_inner();
-    require(member, value >= min, format_args!("have value greater than or equal to {min}"))?;
-    require(member, value <= max, format_args!("have value less than or equal to {max}"))?;
-    Ok(value)
+    if value < min { Some(("greater", min)) } else { (value > max).then_some(("less", max)) }
 }
 
 /// Whether `text` can name a region.

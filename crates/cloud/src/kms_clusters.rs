@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use casemate_aws_wire::{Error, Result};
-use casemate_control_plane::Installation;
 use casemate_control_plane::driver::Fabric;
 use casemate_control_plane::model::{Cluster, ClusterState, HsmState};
 use casemate_control_plane::network::Subnet;
+use casemate_control_plane::{ApiSettings, Installation};
 use casemate_database::Database;
 use casemate_kms::{Clusters, CustomerCluster};
 use casemate_sdk::{Client, Config};
@@ -18,6 +18,7 @@ use crate::store_interface::StoreInterface;
 
 pub(crate) struct KmsClusters {
     installation: Arc<Installation>,
+    settings: ApiSettings,
     database: Database,
     runtime: Handle,
     fabric: Option<Arc<Fabric>>,
@@ -29,6 +30,7 @@ impl KmsClusters {
     pub(crate) fn new(backend: &Backend) -> Self {
         Self {
             installation: Arc::clone(&backend.installation),
+            settings: backend.config.api_settings(),
             database: backend.database.clone(),
             runtime: backend.runtime.handle().clone(),
             fabric: backend.fabric.clone(),
@@ -78,6 +80,10 @@ impl KmsClusters {
 }
 
 impl Clusters for KmsClusters {
+    fn serves(&self, region: &str) -> bool {
+        self.settings.serves(region)
+    }
+
     fn service_clusters(&self) -> Result<Vec<String>> {
         self.installation.service_clusters().map_err(Error::internal)
     }

@@ -16,6 +16,7 @@ mod server;
 mod services;
 mod signals;
 mod store_interface;
+mod tagging;
 
 use std::process::ExitCode;
 

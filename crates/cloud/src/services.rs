@@ -13,6 +13,7 @@ use crate::backend::Backend;
 use crate::error::{Context as _, Exit, Result};
 use crate::events::Events;
 use crate::kms_clusters::KmsClusters;
+use crate::tagging::Tagging;
 
 pub(crate) struct Services {
     pub(crate) gateway: Arc<Gateway>,
@@ -33,6 +34,7 @@ pub(crate) fn start(backend: &Backend, events: &Events) -> Result<Services> {
     let installation = Arc::clone(&backend.installation);
     let cloud_hsm = CloudHsm::new(database.clone(), config.api_settings(), installation);
     gateway.register(Arc::new(cloud_hsm), rate);
+    gateway.register(Arc::new(Tagging(database.clone())), rate);
     let history = EventHistory(Arc::clone(&events.history));
     gateway.register(Arc::new(history), EventHistory::SEARCHES_PER_SECOND);
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use casemate_aws_wire::{Error, Input, Output, Params, Result, Timestamp, ids};
+use casemate_aws_wire::{Error, Input, Member, Output, Params, Path, Result, Timestamp, ids};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -20,6 +20,8 @@ pub struct Origin<'a> {
     pub user_agent: &'a str,
     /// The `Referer` header.
     pub referer: Option<&'a str>,
+    /// The `X-Amz-Source-Arn` header.
+    pub source_arn: Option<&'a str>,
     /// Whether the connection uses TLS.
     pub secure: bool,
     /// The time of arrival.
@@ -37,7 +39,16 @@ impl<'a> Origin<'a> {
         let (time, request_id) = (Timestamp::now(), ids::uuid());
         // A dual-stack listener reports an IPv4 client as IPv6, which no IPv4 condition matches.
         let source_ip = source_ip.to_canonical();
-        Self { source_ip, user_agent, referer: None, secure, time, request_id, console: false }
+        Self {
+            source_ip,
+            user_agent,
+            referer: None,
+            source_arn: None,
+            secure,
+            time,
+            request_id,
+            console: false,
+        }
     }
 }
 
@@ -92,6 +103,19 @@ impl<'a> Call<'a> {
     #[must_use]
     pub fn in_region(&self, region: &'a str) -> Self {
         Self { region, progress: Arc::clone(&self.progress), ..*self }
+    }
+
+    /// Decodes and checks the request, and makes it the event's `requestParameters`.
+    pub fn read<T: Member + Serialize>(&self) -> Result<T> {
+        let input: T = self.input.read()?;
+        self.record_parameters(&input);
+        input.check(&Path::Root).map(|()| input)
+    }
+
+    /// The resource on whose behalf a registered service says that it calls.
+    #[must_use]
+    pub fn source_arn(&self) -> Option<&'a str> {
+        self.origin.source_arn.filter(|_| self.caller.via_service.is_some())
     }
 
     /// Encodes the result in the protocol of the request.

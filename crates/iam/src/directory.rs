@@ -129,24 +129,34 @@ impl Directory {
         }
         let Some(entry) = self.by_unique_id.get(key.owner.as_str()) else { return Ok(None) };
         let owner = &entry.entity;
-        let groups = owner.groups.iter().filter_map(|id| self.by_unique_id.get(id.as_str()));
-        for identity in groups.chain([entry]) {
+        self.apply_identity(&mut caller, owner)?;
+        if let (Kind::Role, Some(session)) = (owner.kind, &key.session) {
+            (caller.arn, caller.user_id) = owner.session_names(&session.name);
+            self.apply_session(&mut caller, session)?;
+        }
+        Ok(Some(caller))
+    }
+
+    /// A user, group or role as a caller without credentials.
+    pub(crate) fn simulated(&self, identity: &Entity) -> Result<Caller> {
+        let mut caller = Caller::root(&identity.account);
+        self.apply_identity(&mut caller, identity).map(|()| caller)
+    }
+
+    fn apply_identity(&self, caller: &mut Caller, owner: &Entity) -> Result<()> {
+        let ids = owner.groups.iter().chain([&owner.unique_id]);
+        for identity in ids.filter_map(|id| self.by_unique_id.get(id.as_str())) {
             caller.policies.extend(identity.policies()?);
             caller.policies.extend(self.managed(&identity.entity.attached)?);
         }
         caller.boundary = owner.boundary.as_ref().map(|arn| self.managed([arn])).transpose()?;
-        caller.principal_arn = owner.arn();
+        caller.kind =
+            if owner.kind == Kind::Role { CallerKind::AssumedRole } else { CallerKind::User };
+        (caller.arn, caller.principal_arn) = (owner.arn(), owner.arn());
+        caller.user_id.clone_from(&owner.unique_id);
+        caller.user_name = (owner.kind == Kind::User).then(|| owner.name.clone());
         caller.tags = owner.tags.clone();
-        if let (Kind::Role, Some(session)) = (owner.kind, &key.session) {
-            caller.kind = CallerKind::AssumedRole;
-            (caller.arn, caller.user_id) = owner.session_names(&session.name);
-            self.apply_session(&mut caller, session)?;
-        } else {
-            caller.kind = CallerKind::User;
-            (caller.arn, caller.user_id) = (owner.arn(), owner.unique_id.clone());
-            caller.user_name = Some(owner.name.clone());
-        }
-        Ok(Some(caller))
+        Ok(())
     }
 
     fn apply_session(&self, caller: &mut Caller, session: &Session) -> Result<()> {

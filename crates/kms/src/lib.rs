@@ -28,9 +28,11 @@ mod request;
 mod state;
 mod storage;
 mod stored_secrets;
+mod tagged;
 mod wire;
 
 pub use hsm::{Clusters, CustomerCluster};
 pub use inventory::{Inventory, InventoryEntry};
 pub use state::{Kms, Quotas};
 pub use stored_secrets::reencrypt_secrets;
+pub use tagged::key_tags;

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use casemate_aws_wire::sigv4::{Signature, Signer, SigningKey};
-use casemate_aws_wire::{Blob, Error, Input, PageRequest, Params, Protocol, Timestamp, limits};
+use casemate_aws_wire::{
+    Blob, Data, Error, Input, Member as _, Number, PageRequest, Params, Path, Protocol, Timestamp,
+    limits,
+};
 use casemate_crypto::Secret;
 use casemate_iam::policy::{
     Access, Budget, Denial, Policy, PolicyKind, Principal, PrincipalIds, ResourcePolicy, decide,
@@ -85,6 +88,23 @@ struct Members {
     limit: Option<i64>,
 }
 
+casemate_aws_wire::input! {
+    struct Entry { key: String, value: Option<String> }
+    struct Typed {
+        plaintext: Option<Data<16>>,
+        valid_to: Option<Timestamp>,
+        limit: Option<Number<1, 100>>,
+        tags: Option<Vec<Entry>>,
+    }
+}
+
+/// A typed request is valid or a client's error, and its event has no plaintext.
+fn read_typed(input: Input<'_>) -> Result<(), Error> {
+    let typed: Typed = input.read()?;
+    assert!(serde_json::to_value(&typed).unwrap().get("plaintext").is_none());
+    typed.check(&Path::Root)
+}
+
 fn depth(value: &Value) -> usize {
     match value {
         Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or_default(),
@@ -106,6 +126,7 @@ fn check_body(protocol: Protocol, body: &[u8]) {
         Ok(value) => assert!(depth(&value) <= limits::NESTING),
         Err(error) => check_error(error),
     }
+    read_typed(input).unwrap_or_else(check_error);
     let members = match input.parse::<Members>() {
         Ok(members) => members,
         Err(error) => return check_error(error),
@@ -134,6 +155,8 @@ pub fn cbor_body(input: &[u8]) {
 /// Query parameters round-trip, lists hold only what was sent, and a value stays text in XML.
 pub fn query_body(input: &[u8]) {
     let Ok(params) = Params::parse(input) else { return };
+    let typed = read_typed(Input { protocol: Protocol::Query(""), body: input });
+    assert!(typed.err().is_none_or(|error| error.status == 400));
     let pairs: Vec<_> = params.iter().collect();
     assert!(pairs.len() <= limits::QUERY_PARAMETERS);
     let escaped = |text: &str| text.bytes().map(|byte| format!("%{byte:02x}")).collect::<String>();

@@ -151,7 +151,9 @@ impl Api {
         let (request, body) = request.into_parts();
         let (body, started) = (read_body(body).await, Instant::now());
         let origin = Origin::new(peer, header(&request, "user-agent").unwrap_or_default(), secure);
-        let origin = Origin { referer: header(&request, "referer"), ..origin };
+        let (referer, source_arn) =
+            (header(&request, "referer"), header(&request, "x-amz-source-arn"));
+        let origin = Origin { referer, source_arn, ..origin };
         let signature = Signature::parse(&request);
         let signed_for = signature.as_ref().ok().map(Signature::service);
         // Some clients sign `AssumeRoleWithWebIdentity`, but only its token counts.

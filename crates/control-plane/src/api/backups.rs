@@ -2,7 +2,6 @@
 
 use casemate_aws_wire::{Output, PageRequest, Result, ids};
 use casemate_iam::Call;
-use serde::Deserialize;
 use serde_json::json;
 
 use super::access::{NO_TAGS, authorize, begin_authorized, modify, owned, scope};
@@ -22,29 +21,24 @@ const FILTERS: &[Filter<Backup>] = &[
     ("neverExpires", |backup| backup.never_expires.to_string()),
 ];
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Target {
-    backup_id: String,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Attributes {
-    never_expires: bool,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct CopyToRegion {
-    backup_id: String,
-    destination_region: String,
-    tag_list: Option<Vec<Tag>>,
+casemate_aws_wire::input! {
+    struct Target {
+        backup_id: String,
+    }
+    struct Attributes {
+        backup_id: String,
+        never_expires: bool,
+    }
+    struct CopyToRegion {
+        backup_id: String,
+        destination_region: String,
+        tag_list: Option<Vec<Tag>>,
+    }
 }
 
 impl CloudHsm {
     pub(super) async fn describe_backups(&self, call: &Call<'_>) -> Result<Output> {
-        let request: Describe = input::parse(call)?;
+        let request: Describe = call.read()?;
         authorize(call, call.operation, "*", NO_TAGS, NO_TAGS)?;
         let page = PageRequest::new(request.next_token.as_deref(), request.max_results, 50)?;
         let (shared, own);
@@ -80,7 +74,7 @@ impl CloudHsm {
     }
 
     pub(super) async fn copy_backup(&self, call: &Call<'_>) -> Result<Output> {
-        let CopyToRegion { backup_id, destination_region: region, tag_list } = input::parse(call)?;
+        let CopyToRegion { backup_id, destination_region: region, tag_list } = call.read()?;
         let tags = input::tag_map(tag_list.as_deref())?;
         let mut transaction =
             begin_authorized::<Backup>(&self.database, call, &backup_id, &tags).await?;
@@ -125,36 +119,38 @@ impl CloudHsm {
     }
 
     pub(super) async fn modify_backup(&self, call: &Call<'_>) -> Result<Output> {
-        let Attributes { never_expires } = call.input.parse()?;
+        let Attributes { backup_id, never_expires } = call.read()?;
         let change = |backup: &mut Backup| backup.never_expires = never_expires;
-        self.change_backup(call, BackupState::Ready, change).await
+        self.change_backup(call, &backup_id, BackupState::Ready, change).await
     }
 
     pub(super) async fn delete_backup(&self, call: &Call<'_>) -> Result<Output> {
+        let Target { backup_id } = call.read()?;
         let change = |backup: &mut Backup| {
             backup.state = BackupState::PendingDeletion;
             backup.delete_at = Some(call.origin.time.0 + PENDING_DELETION_MILLIS);
         };
-        self.change_backup(call, BackupState::Ready, change).await
+        self.change_backup(call, &backup_id, BackupState::Ready, change).await
     }
 
     pub(super) async fn restore_backup(&self, call: &Call<'_>) -> Result<Output> {
+        let Target { backup_id } = call.read()?;
         let change =
             |backup: &mut Backup| (backup.state, backup.delete_at) = (BackupState::Ready, None);
-        self.change_backup(call, BackupState::PendingDeletion, change).await
+        self.change_backup(call, &backup_id, BackupState::PendingDeletion, change).await
     }
 
     async fn change_backup(
         &self,
         call: &Call<'_>,
+        backup_id: &str,
         required: BackupState,
         change: impl FnOnce(&mut Backup),
     ) -> Result<Output> {
-        let Target { backup_id } = input::parse(call)?;
         let checked = |backup: &mut Backup| {
-            require_state(&backup_id, backup.state, &[required]).map(|()| change(backup))
+            require_state(backup_id, backup.state, &[required]).map(|()| change(backup))
         };
-        let backup = modify(&self.database, call, &backup_id, NO_TAGS, checked).await?;
+        let backup = modify(&self.database, call, backup_id, NO_TAGS, checked).await?;
         call.reply(&output::backup(&backup).named("Backup"))
     }
 }

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use casemate_aws_wire::{Output, PageRequest, Result, Tags, ids, validate};
 use casemate_database::{Record as _, Transaction};
 use casemate_iam::Call;
-use serde::Deserialize;
 use serde_json::json;
 
 use super::access::{NO_TAGS, authorize, modify, scope};
@@ -29,24 +28,21 @@ const FILTERS: &[Filter<Cluster>] = &[
     ("states", |cluster| wire_name(cluster.state)),
 ];
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Create {
-    hsm_type: String,
-    subnet_ids: Vec<String>,
-    mode: Option<Mode>,
-    network_type: Option<String>,
-    source_backup_id: Option<String>,
-    backup_retention_policy: Option<RetentionPolicy>,
-    tag_list: Option<Vec<Tag>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Change {
-    cluster_id: String,
-    hsm_type: Option<String>,
-    backup_retention_policy: Option<RetentionPolicy>,
+casemate_aws_wire::input! {
+    struct Create {
+        hsm_type: String,
+        subnet_ids: Vec<String>,
+        mode: Option<Mode>,
+        network_type: Option<String>,
+        source_backup_id: Option<String>,
+        backup_retention_policy: Option<RetentionPolicy>,
+        tag_list: Option<Vec<Tag>>,
+    }
+    struct Change {
+        cluster_id: String,
+        hsm_type: Option<String>,
+        backup_retention_policy: Option<RetentionPolicy>,
+    }
 }
 
 fn check_hsm_type(hsm_type: &str, mode: Mode) -> Result<()> {
@@ -101,7 +97,7 @@ fn inherit(cluster: Cluster, backup: Backup, mode: Option<Mode>) -> Result<Clust
 
 impl CloudHsm {
     pub(super) async fn create_cluster(&self, call: &Call<'_>) -> Result<Output> {
-        let request: Create = input::parse(call)?;
+        let request: Create = call.read()?;
         let tags = input::tag_map(request.tag_list.as_deref())?;
         authorize(call, call.operation, "*", NO_TAGS, &tags)?;
         if !tags.is_empty() {
@@ -152,7 +148,7 @@ impl CloudHsm {
     }
 
     pub(super) async fn describe_clusters(&self, call: &Call<'_>) -> Result<Output> {
-        let request: Describe = input::parse(call)?;
+        let request: Describe = call.read()?;
         authorize(call, call.operation, "*", NO_TAGS, NO_TAGS)?;
         let page = PageRequest::new(request.next_token.as_deref(), request.max_results, 25)?;
         let mut clusters = request.filter(self.database.list(&scope(call)).await?, FILTERS)?;
@@ -163,7 +159,7 @@ impl CloudHsm {
     }
 
     pub(super) async fn modify_cluster(&self, call: &Call<'_>) -> Result<Output> {
-        let Change { cluster_id, hsm_type, backup_retention_policy } = input::parse(call)?;
+        let Change { cluster_id, hsm_type, backup_retention_policy } = call.read()?;
         let change = |cluster: &mut Cluster| {
             require_not_deleted(cluster)?;
             if hsm_type.is_none() && backup_retention_policy.is_none() {
@@ -184,7 +180,7 @@ impl CloudHsm {
     }
 
     pub(super) async fn delete_cluster(&self, call: &Call<'_>) -> Result<Output> {
-        let Change { cluster_id, .. } = input::parse(call)?;
+        let Change { cluster_id, .. } = call.read()?;
         let delete = |cluster: &mut Cluster| {
             require_not_deleted(cluster)?;
             if !cluster.hsms.is_empty() {

@@ -9,17 +9,17 @@ use casemate_x509::{from_pem, parse_all};
 use serde_json::{Value, json};
 
 use super::access::{NO_TAGS, authorize, scope};
-use super::input::{self, not_found};
+use super::input::not_found;
 use super::output::{self, Shape};
 use super::{CloudHsm, probes::Observation};
 use crate::deployment::monitor::own_status;
 use crate::deployment::record::{Deployment, Instance, Phase};
 use crate::model::Cluster;
 
-#[derive(serde::Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Target {
-    cluster_id: String,
+casemate_aws_wire::input! {
+    struct Target {
+        cluster_id: String,
+    }
 }
 
 /// When the first of the certificates in `pem` expires.
@@ -72,7 +72,7 @@ fn member(instance: &Instance, observation: &Observation) -> Value {
 
 impl CloudHsm {
     pub(super) async fn describe_health(&self, call: &Call<'_>) -> Result<Output> {
-        let Target { cluster_id } = input::parse(call)?;
+        let Target { cluster_id } = call.read()?;
         authorize(call, "DescribeClusters", "*", NO_TAGS, NO_TAGS)?;
         let cluster = self.database.get::<Cluster>(&cluster_id).await?;
         let cluster = cluster.filter(|it| it.scope() == scope(call));

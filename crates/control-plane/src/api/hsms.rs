@@ -3,37 +3,33 @@
 use casemate_aws_wire::{Error, Output, Result, ids};
 use casemate_database::Transaction;
 use casemate_iam::Call;
-use serde::Deserialize;
 use serde_json::json;
 
 use super::access::{NO_TAGS, begin_authorized, modify, owned, scope};
 use super::clusters::require_not_deleted;
-use super::input::{self, check_quota, invalid, not_found};
+use super::input::{check_quota, invalid, not_found};
 use super::{CloudHsm, output};
 use crate::limits::HSMS_PER_CLUSTER;
 use crate::model::{Cluster, ClusterState, Hsm, HsmState};
 use crate::network::{self, InterfaceRequest, NetworkInterface, Subnet};
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Create {
-    cluster_id: String,
-    availability_zone: String,
-    ip_address: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Delete {
-    cluster_id: String,
-    hsm_id: Option<String>,
-    eni_id: Option<String>,
-    eni_ip: Option<String>,
+casemate_aws_wire::input! {
+    struct Create {
+        cluster_id: String,
+        availability_zone: String,
+        ip_address: Option<String>,
+    }
+    struct Delete {
+        cluster_id: String,
+        hsm_id: Option<String>,
+        eni_id: Option<String>,
+        eni_ip: Option<String>,
+    }
 }
 
 impl CloudHsm {
     pub(super) async fn create_hsm(&self, call: &Call<'_>) -> Result<Output> {
-        let request: Create = input::parse(call)?;
+        let request: Create = call.read()?;
         let id = &request.cluster_id;
         let mut transaction =
             begin_authorized::<Cluster>(&self.database, call, id, NO_TAGS).await?;
@@ -93,7 +89,7 @@ impl CloudHsm {
     }
 
     pub(super) async fn delete_hsm(&self, call: &Call<'_>) -> Result<Output> {
-        let Delete { cluster_id, hsm_id, eni_id, eni_ip } = input::parse(call)?;
+        let Delete { cluster_id, hsm_id, eni_id, eni_ip } = call.read()?;
         let (wanted, field): (_, fn(&Hsm) -> String) = match (hsm_id, eni_id, eni_ip) {
             (Some(id), None, None) => (id, |hsm| hsm.id.clone()),
             (None, Some(id), None) => (id, |hsm| hsm.eni_id.clone()),

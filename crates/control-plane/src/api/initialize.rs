@@ -1,6 +1,6 @@
 //! `InitializeCluster`. The HSM checks the certificates again; checking here lets the call fail.
 
-use casemate_aws_wire::{Error, Output, Result, validate};
+use casemate_aws_wire::{Error, Hidden, Output, Result, validate};
 use casemate_iam::Call;
 use casemate_x509::{Algorithms, CERTIFICATES_MAX, PathValidator, Validity, from_pem, parse_all};
 use serde_json::json;
@@ -11,12 +11,13 @@ use super::access::{NO_TAGS, modify, owned};
 use super::input::{invalid, require_state};
 use crate::model::{Cluster, ClusterState, HsmState};
 
-#[derive(serde::Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Initialize {
-    cluster_id: String,
-    signed_cert: String,
-    trust_anchor: String,
+// The PEM members stay out of the event: a customer may paste a file with the CA's key.
+casemate_aws_wire::input! {
+    struct Initialize {
+        cluster_id: String,
+        signed_cert: Hidden<String>,
+        trust_anchor: Hidden<String>,
+    }
 }
 
 fn pending_csr(cluster: &Cluster) -> Result<&str> {
@@ -43,8 +44,8 @@ fn verify(request: &Initialize, csr: &str, now: Validity) -> Result<(String, Str
     let name =
         csr.subject.iter_common_name().find_map(|name| name.as_str().ok()).unwrap_or_default();
 
-    let signed = bundle("SignedCert", &request.signed_cert)?;
-    let trusted = bundle("TrustAnchor", &request.trust_anchor)?;
+    let signed = bundle("SignedCert", &request.signed_cert.0)?;
+    let trusted = bundle("TrustAnchor", &request.trust_anchor.0)?;
     let algorithms = Algorithms::All;
     let (anchors, mut others): (Vec<_>, Vec<_>) =
         parse_all(&trusted).into_iter().flatten().partition(|ca| ca.is_root(algorithms));
@@ -70,10 +71,8 @@ fn verify(request: &Initialize, csr: &str, now: Validity) -> Result<(String, Str
 
 impl CloudHsm {
     pub(super) async fn initialize_cluster(&self, call: &Call<'_>) -> Result<Output> {
-        let request: Initialize = call.input.parse()?;
+        let request: Initialize = call.read()?;
         let id = &request.cluster_id;
-        // The PEM members stay out of the event: a customer may paste a file with the CA's key.
-        call.record_parameters(&json!({ "clusterId": id }));
         let checked: Cluster = owned(call, id, self.database.get(id).await?, NO_TAGS)?;
         let now = Validity::at(call.origin.time.seconds().unsigned_abs());
         let (chain, anchor) = verify(&request, pending_csr(&checked)?, now)?;

@@ -3,11 +3,10 @@
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, HashSet};
 
-use casemate_aws_wire::{Error, Result, Tags, add_tags, validate};
-use casemate_iam::Call;
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use casemate_aws_wire::{Error, Member, Node, Path, Result, Tags, add_tags, members, validate};
+use serde::Serialize;
+
+use crate::model::Mode;
 
 pub(super) fn invalid(message: impl Into<String>) -> Error {
     Error::new("CloudHsmInvalidRequestException", message)
@@ -42,62 +41,11 @@ pub(super) fn require_state<S: Serialize + PartialEq>(
     Err(invalid(format!("{id} is in the state {}, but must be {needed}.", wire_name(state))))
 }
 
-/// The members of all requests and of their structures. Events omit any other.
-const MEMBERS: &[&str] = &[
-    "AvailabilityZone",
-    "BackupId",
-    "BackupRetentionPolicy",
-    "ClusterId",
-    "DestinationRegion",
-    "EniId",
-    "EniIp",
-    "Filters",
-    "HsmId",
-    "HsmType",
-    "IpAddress",
-    "Key",
-    "MaxResults",
-    "Mode",
-    "NetworkType",
-    "NeverExpires",
-    "NextToken",
-    "Policy",
-    "ResourceArn",
-    "ResourceId",
-    "Shared",
-    "SortAscending",
-    "SourceBackupId",
-    "SubnetIds",
-    "TagKeyList",
-    "TagList",
-    "Type",
-    "Value",
-];
-
-fn remove_unknown(value: &mut Value) {
-    match value {
-        Value::Array(items) => items.iter_mut().for_each(remove_unknown),
-        Value::Object(members) => members.retain(|name, member| {
-            // The names of filters are keys of a map.
-            if name != "Filters" {
-                remove_unknown(member);
-            }
-            MEMBERS.contains(&name.as_str())
-        }),
-        _ => {}
+impl Member for Mode {
+    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+        let name = |mode| if mode == Self::Fips { "FIPS" } else { "NON_FIPS" };
+        node.into_one_of(path, &[Self::Fips, Self::NonFips], name)
     }
-}
-
-/// Decodes the request and adds it to the event. No known member holds a secret.
-pub(super) fn parse<T: DeserializeOwned>(call: &Call<'_>) -> Result<T> {
-    let mut request = Value::Object(call.input.parse()?);
-    remove_unknown(&mut request);
-    let camel_case = request.as_object().into_iter().flatten().map(|(name, value)| {
-        let (initial, rest) = name.split_at(1);
-        (initial.to_ascii_lowercase() + rest, value)
-    });
-    call.record_parameters(&camel_case.collect::<BTreeMap<_, _>>());
-    call.input.parse()
 }
 
 /// `kind` is `cluster`, `hsm` or `backup`.
@@ -106,15 +54,16 @@ pub(super) fn check_id(kind: &str, id: &str) -> Result<()> {
     let valid = (11..=16).contains(&random.len())
         && random.chars().all(|c| matches!(c, '2'..='7' | 'a'..='z' | 'A'..='Z'));
     let pattern = format!("satisfy regular expression pattern: {kind}-[2-7a-zA-Z]{{11,16}}");
-    validate::require(&format!("{kind}Id"), valid, pattern)
+    validate::require(format!("{kind}Id"), valid, pattern)
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Tag {
     pub(super) key: String,
     pub(super) value: String,
 }
+members!(Tag { key, value });
 
 pub(super) fn tag_map(list: Option<&[Tag]>) -> Result<Tags> {
     let list = list.unwrap_or_default();
@@ -125,12 +74,13 @@ pub(super) fn tag_map(list: Option<&[Tag]>) -> Result<Tags> {
     add_tags(Tags::new(), &tags)
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct RetentionPolicy {
     r#type: String,
     value: String,
 }
+members!(RetentionPolicy { r#type, value });
 
 impl RetentionPolicy {
     pub(super) fn new(days: u16) -> Self {
@@ -144,15 +94,15 @@ impl RetentionPolicy {
     }
 }
 
-/// The request of `DescribeClusters` and `DescribeBackups`.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct Describe {
-    filters: Option<BTreeMap<String, Vec<String>>>,
-    pub(super) next_token: Option<String>,
-    pub(super) max_results: Option<i64>,
-    pub(super) shared: Option<bool>,
-    pub(super) sort_ascending: Option<bool>,
+// The request of `DescribeClusters` and `DescribeBackups`.
+casemate_aws_wire::input! {
+    struct Describe {
+        filters: Option<BTreeMap<String, Vec<String>>>,
+        pub(super) next_token: Option<String>,
+        pub(super) max_results: Option<i64>,
+        pub(super) shared: Option<bool>,
+        pub(super) sort_ascending: Option<bool>,
+    }
 }
 
 /// A filter's name, and the value of a record that it compares.

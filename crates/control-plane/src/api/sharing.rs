@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::CloudHsm;
 use super::access::{NO_TAGS, Resource as _, context, modify, owned, scope};
-use super::input::{self, invalid, not_found, require_state};
+use super::input::{invalid, not_found, require_state};
 use super::output::Shape;
 use crate::limits::BACKUP_POLICY_SIZE;
 use crate::model::{Backup, BackupState};
@@ -20,11 +20,11 @@ const RESTORE: &str = "cloudhsm:CreateCluster";
 /// Per byte of a policy, which is parsed for each use.
 const PARSING_STEPS: usize = 2;
 
-#[derive(serde::Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Request {
-    resource_arn: String,
-    policy: Option<String>,
+casemate_aws_wire::input! {
+    struct Request {
+        resource_arn: String,
+        policy: Option<String>,
+    }
 }
 
 impl Request {
@@ -162,7 +162,7 @@ impl CloudHsm {
     }
 
     pub(super) async fn put_resource_policy(&self, call: &Call<'_>) -> Result<Output> {
-        let request: Request = input::parse(call)?;
+        let request: Request = call.read()?;
         let id = request.own_backup_id(call)?;
         owned::<Backup>(call, id, self.database.get(id).await?, NO_TAGS)?;
         let document = request.policy.as_deref().unwrap_or_default();
@@ -182,7 +182,7 @@ impl CloudHsm {
     }
 
     pub(super) async fn get_resource_policy(&self, call: &Call<'_>) -> Result<Output> {
-        let request: Request = input::parse(call)?;
+        let request: Request = call.read()?;
         let id = request.own_backup_id(call)?;
         let backup: Backup = owned(call, id, self.database.get(id).await?, NO_TAGS)?;
         let deleted = principals::deleted(&self.database, &backup.principal_ids).await?;
@@ -191,7 +191,7 @@ impl CloudHsm {
     }
 
     pub(super) async fn delete_resource_policy(&self, call: &Call<'_>) -> Result<Output> {
-        let request: Request = input::parse(call)?;
+        let request: Request = call.read()?;
         let mut removed = None;
         let change = |backup: &mut Backup| {
             removed = backup.policy.take();

@@ -13,19 +13,19 @@ use crate::model::{Backup, Cluster};
 /// Chooses a cluster's custody at creation.
 pub(super) const CUSTODY_TAG: &str = "casemate:custody";
 
-#[derive(serde::Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Request {
-    resource_id: String,
-    tag_list: Option<Vec<Tag>>,
-    tag_key_list: Option<Vec<String>>,
-    next_token: Option<String>,
-    max_results: Option<i64>,
+casemate_aws_wire::input! {
+    struct Request {
+        resource_id: String,
+        tag_list: Option<Vec<Tag>>,
+        tag_key_list: Option<Vec<String>>,
+        next_token: Option<String>,
+        max_results: Option<i64>,
+    }
 }
 
 impl CloudHsm {
     pub(super) async fn tag_resource(&self, call: &Call<'_>) -> Result<Output> {
-        let request: Request = input::parse(call)?;
+        let request: Request = call.read()?;
         let added = input::tag_map(request.tag_list.as_deref())?;
         validate::length("tagList", added.len(), 1..=50)?;
         let change = |tags: &mut Tags| {
@@ -41,7 +41,7 @@ impl CloudHsm {
     }
 
     pub(super) async fn untag_resource(&self, call: &Call<'_>) -> Result<Output> {
-        let request: Request = input::parse(call)?;
+        let request: Request = call.read()?;
         let keys = request.tag_key_list.into_iter().flatten();
         let removed: Tags = keys.map(|key| (key, String::new())).collect();
         validate::length("tagKeyList", removed.len(), 1..=50)?;
@@ -68,7 +68,7 @@ impl CloudHsm {
     }
 
     pub(super) async fn list_tags(&self, call: &Call<'_>) -> Result<Output> {
-        let request: Request = input::parse(call)?;
+        let request: Request = call.read()?;
         let id = &request.resource_id;
         let tags = if id.starts_with(Backup::KIND) {
             owned::<Backup>(call, id, self.database.get(id).await?, NO_TAGS)?.tags

@@ -1,6 +1,6 @@
 //! Long-term access keys of users and of the root user.
 
-use casemate_aws_wire::{Result, Timestamp, validate};
+use casemate_aws_wire::{Result, Timestamp, enumeration, input};
 use serde_json::{Value, json};
 
 use super::input::check_quota;
@@ -8,6 +8,14 @@ use super::request::{Request, missing};
 use crate::limits::KEYS_PER_USER;
 use crate::records::{AccessKey, Kind};
 use crate::{Call, Credentials, Iam};
+
+input! {
+    struct Update { status: Status }
+}
+
+enumeration! {
+    enum Status { Active = "Active", Inactive = "Inactive" }
+}
 
 struct Owner {
     id: String,
@@ -65,10 +73,7 @@ impl Iam {
         if call.operation == "DeleteAccessKey" {
             transaction.delete::<AccessKey>(id).await?;
         } else {
-            let status = request.params.required("Status")?;
-            let known = ["Active", "Inactive"].contains(&status);
-            validate::require("status", known, "be Active or Inactive")?;
-            let active = status == "Active";
+            let active = request.input::<Update>()?.status == Status::Active;
             let deactivations = key.deactivations.wrapping_add(u32::from(!active));
             transaction.put(&AccessKey { active, deactivations, ..key }).await?;
         }

@@ -1,12 +1,14 @@
 //! The IAM API. An operation on entities is a function over the account's directory, whose
 //! outcome this module stores.
 
+mod absent;
 mod access_keys;
 mod entities;
 mod groups;
 pub(crate) mod input;
 mod permissions;
 mod request;
+mod simulation;
 mod versions;
 mod view;
 
@@ -21,49 +23,93 @@ use crate::{Call, CallerKind, Iam, Reply, Service, ServiceInfo, principals};
 
 type Handler = fn(&Request<'_>) -> Result<Outcome>;
 
-const ALL: &[Kind] = &[Kind::User, Kind::Group, Kind::Role, Kind::Policy];
-const IDENTITIES: &[Kind] = &[Kind::User, Kind::Group, Kind::Role];
-const PRINCIPALS: &[Kind] = &[Kind::User, Kind::Role];
-const TAGGED: &[Kind] = &[Kind::User, Kind::Role, Kind::Policy];
+/// Each operation, the kind of entity that it acts on, and its handler.
+macro_rules! operations {
+    ($($name:ident $kind:ident $handler:path;)*) => {
+        fn find_operation(operation: &str) -> Option<(Kind, Handler)> {
+            match operation {
+                $(stringify!($name) => Some((Kind::$kind, $handler)),)*
+                _ => None,
+            }
+        }
+    };
+}
 
-/// Operation names, in which `_` stands for each listed kind of entity.
-const OPERATIONS: &[(&str, &[Kind], Handler)] = &[
-    ("Create_", ALL, entities::create),
-    ("Get_", TAGGED, entities::get),
-    ("Delete_", ALL, entities::delete),
-    ("List_s", IDENTITIES, entities::list),
-    ("ListPolicies", &[Kind::Policy], entities::list),
-    ("Tag_", TAGGED, entities::tag),
-    ("Untag_", TAGGED, entities::untag),
-    ("List_Tags", TAGGED, entities::list_tags),
-    ("UpdateRole", &[Kind::Role], entities::update_role),
-    ("UpdateAssumeRolePolicy", &[Kind::Role], entities::update_trust_policy),
-    ("ListInstanceProfilesForRole", &[Kind::Role], entities::list_instance_profiles),
-    ("GetGroup", &[Kind::Group], groups::get),
-    ("AddUserToGroup", &[Kind::Group], groups::add_user),
-    ("RemoveUserFromGroup", &[Kind::Group], groups::remove_user),
-    ("ListGroupsForUser", &[Kind::User], groups::list_for_user),
-    ("Put_Policy", IDENTITIES, permissions::put_inline),
-    ("Get_Policy", IDENTITIES, permissions::get_inline),
-    ("Delete_Policy", IDENTITIES, permissions::delete_inline),
-    ("List_Policies", IDENTITIES, permissions::list_inline),
-    ("Attach_Policy", IDENTITIES, permissions::attach),
-    ("Detach_Policy", IDENTITIES, permissions::detach),
-    ("ListAttached_Policies", IDENTITIES, permissions::list_attached),
-    ("Put_PermissionsBoundary", PRINCIPALS, permissions::put_boundary),
-    ("Delete_PermissionsBoundary", PRINCIPALS, permissions::delete_boundary),
-    ("CreatePolicyVersion", &[Kind::Policy], versions::create),
-    ("GetPolicyVersion", &[Kind::Policy], versions::get),
-    ("DeletePolicyVersion", &[Kind::Policy], versions::delete),
-    ("ListPolicyVersions", &[Kind::Policy], versions::list),
-    ("SetDefaultPolicyVersion", &[Kind::Policy], versions::set_default),
-];
-
-fn find_operation(operation: &str) -> Option<(Kind, Handler)> {
-    OPERATIONS.iter().find_map(|(name, kinds, handler)| {
-        let kind = kinds.iter().find(|kind| name.replace('_', kind.noun()) == operation)?;
-        Some((*kind, *handler))
-    })
+operations! {
+    AddUserToGroup                 Group  groups::add_user;
+    AttachGroupPolicy              Group  permissions::attach;
+    AttachRolePolicy               Role   permissions::attach;
+    AttachUserPolicy               User   permissions::attach;
+    CreateGroup                    Group  entities::create;
+    CreatePolicy                   Policy entities::create;
+    CreatePolicyVersion            Policy versions::create;
+    CreateRole                     Role   entities::create;
+    CreateUser                     User   entities::create;
+    DeleteGroup                    Group  entities::delete;
+    DeleteGroupPolicy              Group  permissions::delete_inline;
+    DeleteLoginProfile             User   absent::login_profile;
+    DeletePolicy                   Policy entities::delete;
+    DeletePolicyVersion            Policy versions::delete;
+    DeleteRole                     Role   entities::delete;
+    DeleteRolePermissionsBoundary  Role   permissions::delete_boundary;
+    DeleteRolePolicy               Role   permissions::delete_inline;
+    DeleteUser                     User   entities::delete;
+    DeleteUserPermissionsBoundary  User   permissions::delete_boundary;
+    DeleteUserPolicy               User   permissions::delete_inline;
+    DetachGroupPolicy              Group  permissions::detach;
+    DetachRolePolicy               Role   permissions::detach;
+    DetachUserPolicy               User   permissions::detach;
+    GetGroup                       Group  groups::get;
+    GetGroupPolicy                 Group  permissions::get_inline;
+    GetLoginProfile                User   absent::login_profile;
+    GetPolicy                      Policy entities::get;
+    GetPolicyVersion               Policy versions::get;
+    GetRole                        Role   entities::get;
+    GetRolePolicy                  Role   permissions::get_inline;
+    GetUser                        User   entities::get;
+    GetUserPolicy                  User   permissions::get_inline;
+    ListAccountAliases             User   absent::account_aliases;
+    ListAttachedGroupPolicies      Group  permissions::list_attached;
+    ListAttachedRolePolicies       Role   permissions::list_attached;
+    ListAttachedUserPolicies       User   permissions::list_attached;
+    ListEntitiesForPolicy          Policy permissions::list_holders;
+    ListGroupPolicies              Group  permissions::list_inline;
+    ListGroups                     Group  entities::list;
+    ListGroupsForUser              User   groups::list_for_user;
+    ListInstanceProfilesForRole    Role   absent::instance_profiles;
+    ListMFADevices                 User   absent::mfa_devices;
+    ListPolicies                   Policy entities::list;
+    ListPolicyTags                 Policy entities::list_tags;
+    ListPolicyVersions             Policy versions::list;
+    ListRolePolicies               Role   permissions::list_inline;
+    ListRoleTags                   Role   entities::list_tags;
+    ListRoles                      Role   entities::list;
+    ListSSHPublicKeys              User   absent::ssh_keys;
+    ListServiceSpecificCredentials User   absent::service_credentials;
+    ListSigningCertificates        User   absent::certificates;
+    ListUserPolicies               User   permissions::list_inline;
+    ListUserTags                   User   entities::list_tags;
+    ListUsers                      User   entities::list;
+    ListVirtualMFADevices          User   absent::virtual_mfa_devices;
+    PutGroupPolicy                 Group  permissions::put_inline;
+    PutRolePermissionsBoundary     Role   permissions::put_boundary;
+    PutRolePolicy                  Role   permissions::put_inline;
+    PutUserPermissionsBoundary     User   permissions::put_boundary;
+    PutUserPolicy                  User   permissions::put_inline;
+    RemoveUserFromGroup            Group  groups::remove_user;
+    SetDefaultPolicyVersion        Policy versions::set_default;
+    SimulatePrincipalPolicy        User   simulation::simulate;
+    TagPolicy                      Policy entities::tag;
+    TagRole                        Role   entities::tag;
+    TagUser                        User   entities::tag;
+    UntagPolicy                    Policy entities::untag;
+    UntagRole                      Role   entities::untag;
+    UntagUser                      User   entities::untag;
+    UpdateAssumeRolePolicy         Role   entities::update_trust_policy;
+    UpdateGroup                    Group  entities::rename;
+    UpdateRole                     Role   entities::update_role;
+    UpdateRoleDescription          Role   entities::update_role_description;
+    UpdateUser                     User   entities::rename;
 }
 
 impl Service for Iam {
@@ -125,6 +171,11 @@ impl Iam {
                 entity.trusted_ids = trusted_ids.unwrap_or(entity.trusted_ids);
                 transaction.put(&entity).await?;
                 result
+            }
+            Outcome::Move(old_id, entity) => {
+                transaction.delete::<Entity>(&old_id).await?;
+                transaction.put(&entity).await?;
+                json!({})
             }
             Outcome::Delete(entity) => {
                 if transaction.count::<AccessKey>(&entity.unique_id).await? > 0 {

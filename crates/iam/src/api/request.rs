@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use casemate_aws_wire::{Error, PageRequest, Params, Result, Tags};
+use casemate_aws_wire::{Error, Member, PageRequest, Params, Path, Result, Tags};
 use casemate_database::Record as _;
 use serde_json::{Value, json};
 
@@ -17,12 +17,17 @@ use crate::{Call, builtin};
 /// The parameters of all operations. Events omit any other.
 const PARAMETERS: &[&str] = &[
     "AccessKeyId",
+    "ActionNames.member.N",
     "AssumeRolePolicyDocument",
     "Description",
+    "EntityFilter",
     "GroupName",
     "Marker",
     "MaxItems",
     "MaxSessionDuration",
+    "NewGroupName",
+    "NewPath",
+    "NewUserName",
     "OnlyAttached",
     "Path",
     "PathPrefix",
@@ -30,6 +35,9 @@ const PARAMETERS: &[&str] = &[
     "PolicyArn",
     "PolicyDocument",
     "PolicyName",
+    "PolicySourceArn",
+    "PolicyUsageFilter",
+    "ResourceArns.member.N",
     "RoleName",
     "Scope",
     "SetAsDefault",
@@ -44,6 +52,8 @@ const PARAMETERS: &[&str] = &[
 pub(super) enum Outcome {
     Read(Value),
     Store(Entity, Value),
+    /// Stores an entity in place of the record with this id.
+    Move(String, Entity),
     Delete(Entity),
 }
 
@@ -75,6 +85,13 @@ impl<'a> Request<'a> {
         let params = call.input.params()?;
         call.record_query(&params, PARAMETERS);
         Ok(Self { call, params, kind, directory })
+    }
+
+    /// The operation's own members. Those that name its target or supply condition keys are read
+    /// here, for all operations alike.
+    pub(super) fn input<T: Member>(&self) -> Result<T> {
+        let input: T = self.call.input.read()?;
+        input.check(&Path::Root).map(|()| input)
     }
 
     pub(super) fn all(&self, kind: Kind) -> impl Iterator<Item = &Entity> {
@@ -158,7 +175,7 @@ impl<'a> Request<'a> {
         self.call.authorize(&Access { context: &context, ..Access::new(&action, arn) })
     }
 
-    fn page_request(&self) -> Result<PageRequest> {
+    pub(super) fn page_request(&self) -> Result<PageRequest> {
         let limit = self.params.parsed("MaxItems")?.or(Some(100));
         PageRequest::new(self.params.get("Marker"), limit, 1000)
     }

@@ -1,6 +1,6 @@
 //! The versions of a managed policy.
 
-use casemate_aws_wire::{Params, Result, Timestamp, now_millis};
+use casemate_aws_wire::{Result, Text, Timestamp, input, now_millis};
 use serde_json::{Value, json};
 
 use super::input::{check_document, check_quota};
@@ -10,11 +10,17 @@ use crate::limits::{POLICY_SIZE, VERSIONS_PER_POLICY};
 use crate::policy::PolicyKind;
 use crate::records::Entity;
 
+input! {
+    struct Document { policy_document: String }
+    struct Create { set_as_default: Option<bool> }
+    struct Named { version_id: Text<1, 128> }
+}
+
 /// Adds the request's `PolicyDocument` and returns its version id.
-pub(super) fn add(policy: &mut Entity, params: &Params) -> Result<String> {
+pub(super) fn add(policy: &mut Entity, request: &Request<'_>) -> Result<String> {
     check_quota("VersionsPerPolicy", policy.versions.by_id.len() + 1, VERSIONS_PER_POLICY)?;
-    let document = params.required("PolicyDocument")?;
-    let document = check_document(document, PolicyKind::Identity, POLICY_SIZE)?;
+    let Document { policy_document } = request.input()?;
+    let document = check_document(&policy_document, PolicyKind::Identity, POLICY_SIZE)?;
     Ok(policy.versions.add(document, now_millis()))
 }
 
@@ -27,16 +33,16 @@ fn summary(policy: &Entity, id: &str) -> Value {
 }
 
 /// The policy and the id of one of its versions.
-fn target<'a>(request: &'a Request<'_>) -> Result<(Entity, &'a str)> {
-    let (policy, id) = (request.target()?, request.params.required("VersionId")?);
-    policy.versions.by_id.get(id).ok_or_else(|| missing("policy version", id))?;
+fn target(request: &Request<'_>) -> Result<(Entity, String)> {
+    let (policy, id) = (request.target()?, request.input::<Named>()?.version_id.0);
+    policy.versions.by_id.get(&id).ok_or_else(|| missing("policy version", &id))?;
     Ok((policy, id))
 }
 
 pub(super) fn create(request: &Request<'_>) -> Result<Outcome> {
     let mut policy = request.target()?;
-    let id = add(&mut policy, &request.params)?;
-    if request.params.parsed("SetAsDefault")? == Some(true) {
+    let id = add(&mut policy, request)?;
+    if request.input::<Create>()?.set_as_default == Some(true) {
         policy.versions.default.clone_from(&id);
     }
     let result = json!({ "PolicyVersion": summary(&policy, &id) });
@@ -45,8 +51,8 @@ pub(super) fn create(request: &Request<'_>) -> Result<Outcome> {
 
 pub(super) fn get(request: &Request<'_>) -> Result<Outcome> {
     let (policy, id) = target(request)?;
-    let mut version = summary(&policy, id);
-    version["Document"] = view::document(&policy.versions.by_id[id].document).into();
+    let mut version = summary(&policy, &id);
+    version["Document"] = view::document(&policy.versions.by_id[&id].document).into();
     Ok(Outcome::Read(json!({ "PolicyVersion": version })))
 }
 
@@ -55,7 +61,7 @@ pub(super) fn delete(request: &Request<'_>) -> Result<Outcome> {
     if policy.versions.default == id {
         return Err(conflict("The default version of a policy cannot be deleted."));
     }
-    policy.versions.by_id.remove(id);
+    policy.versions.by_id.remove(&id);
     Ok(Outcome::store(policy))
 }
 
@@ -67,6 +73,6 @@ pub(super) fn list(request: &Request<'_>) -> Result<Outcome> {
 
 pub(super) fn set_default(request: &Request<'_>) -> Result<Outcome> {
     let (mut policy, id) = target(request)?;
-    policy.versions.default = id.into();
+    policy.versions.default = id;
     Ok(Outcome::store(policy))
 }

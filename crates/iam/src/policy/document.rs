@@ -191,7 +191,16 @@ impl Policy {
     }
 
     fn parse_json(document: &str, kind: PolicyKind) -> Result<Self, String> {
-        let root: Node = serde_json::from_str(document).map_err(|error| error.to_string())?;
+        let root: Node =
+            serde_json::from_str(document).map_err(|error| match error.classify() {
+                // The messages of this category are `Node`'s.
+                serde_json::error::Category::Data => error.to_string(),
+                _ => format!(
+                    "the JSON is invalid at line {} column {}",
+                    error.line(),
+                    error.column()
+                ),
+            })?;
         let members = &mut root.into_object("the document")?;
         take_text(members, "Id")?;
         let with_variables = match take_text(members, "Version")?.as_deref() {
@@ -217,7 +226,7 @@ impl Policy {
         Self { name: Some(name), ..self }
     }
 
-    pub(super) fn name(&self) -> Option<&str> {
+    pub(crate) fn name(&self) -> Option<&str> {
         self.name.as_deref()
     }
 

@@ -22,6 +22,11 @@ impl PrincipalIds {
         self.0.get(arn).is_none_or(|id| caller.user_id.split(':').next() == Some(id))
     }
 
+    /// Whether `caller` is the user that `arn` was bound to, perhaps under a new name.
+    pub(super) fn is_bound_to_user(&self, arn: &str, caller: &Caller) -> bool {
+        caller.user_name.is_some() && self.0.get(arn) == Some(&caller.user_id)
+    }
+
     /// Replaces an ARN that has an entry with its unique id, as AWS shows a deleted principal.
     pub fn substitute(&self, name: &mut String) {
         if let Some(id) = self.0.get(name) {

@@ -91,6 +91,7 @@ impl Principal {
             Self::Account(account) if *account != caller.account => PrincipalMatch::None,
             Self::Account(_) if caller.kind == CallerKind::Root => PrincipalMatch::Exact,
             Self::Account(_) => PrincipalMatch::Account,
+            Self::Arn(arn) if ids.is_bound_to_user(arn, caller) => PrincipalMatch::Exact,
             Self::Arn(arn) if !ids.admit(arn, caller) => PrincipalMatch::None,
             Self::Arn(arn) if *arn == caller.arn => PrincipalMatch::Exact,
             Self::Arn(arn) if *arn == caller.principal_arn => PrincipalMatch::Role,

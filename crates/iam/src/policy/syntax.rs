@@ -68,6 +68,10 @@ impl<'de> Visitor<'de> for NodeVisitor {
 
     visit_as_text!(visit_str: &str, visit_bool: bool, visit_i64: i64, visit_u64: u64, visit_f64: f64);
 
+    fn visit_unit<E: de::Error>(self) -> Result<Node, E> {
+        Err(de::Error::custom("null is not allowed"))
+    }
+
     fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<Node, A::Error> {
         Vec::deserialize(de::value::SeqAccessDeserializer::new(items)).map(Node::List)
     }

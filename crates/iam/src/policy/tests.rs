@@ -138,7 +138,7 @@ fn a_malformed_policy_names_its_fault() {
         (document(json!({ "Condition": { "StringEqual": { "a": "b" } } })), "StringEqual"),
         (document(json!({ "Condition": { "IpAddress": { "a": "10/8" } } })), "10/8"),
         (r#"{"Statement": {"Effect": "Deny", "Effect": "Allow"}}"#.into(), "repeated"),
-        ("[".repeat(10_000), "recursion"),
+        ("[".repeat(10_000), "JSON is invalid at line 1"),
     ] {
         let error = Policy::parse(&text, PolicyKind::Identity).unwrap_err().to_string();
         assert!(error.contains(fault), "{error}");

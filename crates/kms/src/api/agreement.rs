@@ -5,7 +5,7 @@ use casemate_sdk::{AttributeType, EcdhKdf, Mechanism, MechanismType, Parameters}
 
 use crate::errors::stop_dry_run;
 use crate::hsm::keys::shared_secret_template;
-use crate::model::algorithms::{Algorithm, Usage};
+use crate::model::algorithms::{AgreementAlgorithm, EncapsulationAlgorithm, Usage};
 use crate::model::grant::GrantTokens;
 use crate::public_key;
 use crate::request::{KeyUse, Request};
@@ -17,7 +17,7 @@ const ML_KEM_SECRET_BYTES: usize = 32;
 input! {
     struct Derive {
         key_id: KeyId,
-        key_agreement_algorithm: Algorithm,
+        key_agreement_algorithm: AgreementAlgorithm,
         public_key: Data<8192>,
         recipient: Option<Unsupported>,
         grant_tokens: GrantTokens,
@@ -25,13 +25,13 @@ input! {
     }
     struct Encapsulate {
         key_id: KeyId,
-        encapsulation_algorithm: Algorithm,
+        encapsulation_algorithm: EncapsulationAlgorithm,
         grant_tokens: GrantTokens,
         dry_run: Option<bool>,
     }
     struct Decapsulate {
         key_id: KeyId,
-        encapsulation_algorithm: Algorithm,
+        encapsulation_algorithm: EncapsulationAlgorithm,
         shared_secret_ciphertext_blob: Data<6144>,
         grant_tokens: GrantTokens,
         dry_run: Option<bool>,
@@ -39,7 +39,7 @@ input! {
 }
 
 pub(super) async fn derive(request: &Request<'_>, input: Derive) -> Result<Output> {
-    let key_use = KeyUse::new(Usage::Agree, input.key_agreement_algorithm, &input.grant_tokens);
+    let key_use = KeyUse::new(Usage::Agree, input.key_agreement_algorithm.0, &input.grant_tokens);
     let key = request.usable_key(&input.key_id, key_use).await?;
     let material = key.current_material()?;
     let public_key =
@@ -66,7 +66,7 @@ pub(super) async fn derive(request: &Request<'_>, input: Derive) -> Result<Outpu
 
 pub(super) async fn encapsulate(request: &Request<'_>, input: Encapsulate) -> Result<Output> {
     let key_use =
-        KeyUse::new(Usage::Encapsulate, input.encapsulation_algorithm, &input.grant_tokens);
+        KeyUse::new(Usage::Encapsulate, input.encapsulation_algorithm.0, &input.grant_tokens);
     let key = request.usable_key(&input.key_id, key_use).await?;
     stop_dry_run(input.dry_run)?;
     let (ciphertext, secret) =
@@ -82,7 +82,7 @@ pub(super) async fn encapsulate(request: &Request<'_>, input: Encapsulate) -> Re
 
 pub(super) async fn decapsulate(request: &Request<'_>, input: Decapsulate) -> Result<Output> {
     let key_use =
-        KeyUse::new(Usage::Encapsulate, input.encapsulation_algorithm, &input.grant_tokens);
+        KeyUse::new(Usage::Encapsulate, input.encapsulation_algorithm.0, &input.grant_tokens);
     let key = request.usable_key(&input.key_id, key_use).await?;
     stop_dry_run(input.dry_run)?;
     let ciphertext = input.shared_secret_ciphertext_blob.to_vec();

@@ -1,5 +1,7 @@
 //! Aliases. Changing one needs permission on the alias and on each key involved.
 
+use std::collections::BTreeMap;
+
 use casemate_aws_wire::{Error, Output, Result, Timestamp, now_millis, validate};
 use casemate_database::{Record, Transaction};
 use serde_json::json;
@@ -8,7 +10,7 @@ use crate::errors::{ensure, invalid_state, limit_exceeded, not_found};
 use crate::model::arn;
 use crate::model::key::Key;
 use crate::model::records::Alias;
-use crate::request::{Permission, Request, page};
+use crate::request::{PREDEFINED, Permission, Request, page};
 use crate::storage;
 use crate::wire::{KeyId, Limit, Marker, Text, input};
 
@@ -124,5 +126,15 @@ pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
             "LastUpdatedDate": Timestamp(alias.updated),
         })
     };
-    request.reply_page("Aliases", &page, aliases.iter().map(|alias| (alias.id(), entry(alias))))
+    let mut entries = BTreeMap::new();
+    // The console lists only aliases that have a key.
+    for service in
+        PREDEFINED.iter().filter(|_| input.key_id.is_none() && !request.call.origin.console)
+    {
+        let name = format!("alias/aws/{service}");
+        let arn = arn(request.call.region, request.account(), &name);
+        entries.insert(arn.clone(), json!({ "AliasName": name, "AliasArn": arn }));
+    }
+    entries.extend(aliases.iter().map(|alias| (alias.id(), entry(alias))));
+    request.reply_page("Aliases", &page, entries)
 }

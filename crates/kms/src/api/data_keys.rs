@@ -1,7 +1,7 @@
 //! Data keys, data key pairs and random bytes, all generated in an HSM.
 
 use casemate_aws_wire::{Error, Output, Result};
-use casemate_sdk::{Client, KeyPairSpec, SecretKey};
+use casemate_sdk::{Client, SecretKey};
 use zeroize::Zeroizing;
 
 use super::{encryption, stores};
@@ -91,9 +91,9 @@ pub(super) async fn pair<const PLAINTEXT: bool>(
 ) -> Result<Output> {
     let (kms, spec, context) = (request.kms, input.key_pair_spec, &input.encryption_context.0);
     ensure(spec != Spec::Sm2, || unsupported("KeyPairSpec SM2 is not supported."))?;
-    let pair = spec.pair().filter(|pair| !matches!(pair, KeyPairSpec::MlDsa(_)));
-    let pair =
-        pair.ok_or_else(|| Error::validation(format!("{spec} is not a valid KeyPairSpec.")))?;
+    let pair = spec
+        .pair()
+        .ok_or_else(|| Error::validation(format!("{spec} is not a valid KeyPairSpec.")))?;
     let conditions = [("kms:datakeypairspec", spec.name())];
     let mut key_use = encryption::key_use(None, context, &input.grant_tokens);
     key_use.permission.conditions = &conditions;

@@ -8,9 +8,9 @@ use casemate_sdk::{Buffer, Mechanism};
 use serde_json::json;
 
 use crate::ciphertext::{self, Ciphertext};
-use crate::errors::{ensure, incorrect_key, invalid_ciphertext, stop_dry_run};
+use crate::errors::{ensure, invalid_ciphertext, stop_dry_run};
 use crate::hsm::mechanisms;
-use crate::model::algorithms::{Algorithm, Spec, Usage};
+use crate::model::algorithms::{Algorithm, EncryptionAlgorithm, Spec, Usage};
 use crate::model::grant::GrantTokens;
 use crate::model::key::Key;
 use crate::model::path;
@@ -32,7 +32,7 @@ input! {
         key_id: KeyId,
         plaintext: Data<4096>,
         encryption_context: EncryptionContext,
-        encryption_algorithm: Option<Algorithm>,
+        encryption_algorithm: Option<EncryptionAlgorithm>,
         grant_tokens: GrantTokens,
         dry_run: Option<bool>,
     }
@@ -40,7 +40,7 @@ input! {
         key_id: Option<KeyId>,
         ciphertext_blob: Option<Data<6144>>,
         encryption_context: EncryptionContext,
-        encryption_algorithm: Option<Algorithm>,
+        encryption_algorithm: Option<EncryptionAlgorithm>,
         recipient: Option<Unsupported>,
         grant_tokens: GrantTokens,
         dry_run: Option<bool>,
@@ -50,10 +50,10 @@ input! {
         ciphertext_blob: Option<Data<6144>>,
         source_key_id: Option<KeyId>,
         source_encryption_context: EncryptionContext,
-        source_encryption_algorithm: Option<Algorithm>,
+        source_encryption_algorithm: Option<EncryptionAlgorithm>,
         destination_key_id: KeyId,
         destination_encryption_context: EncryptionContext,
-        destination_encryption_algorithm: Option<Algorithm>,
+        destination_encryption_algorithm: Option<EncryptionAlgorithm>,
         grant_tokens: GrantTokens,
         dry_run: Option<bool>,
         dry_run_modifiers: Option<Vec<Modifier>>,
@@ -61,13 +61,13 @@ input! {
 }
 
 pub(super) fn key_use<'a>(
-    algorithm: Option<Algorithm>,
+    algorithm: Option<EncryptionAlgorithm>,
     context: &'a Tags,
     tokens: &'a GrantTokens,
 ) -> KeyUse<'a> {
     KeyUse {
         permission: Permission { context: Some(context), ..Permission::default() },
-        ..KeyUse::new(Usage::Encrypt, algorithm.unwrap_or(Algorithm::Symmetric), tokens)
+        ..KeyUse::new(Usage::Encrypt, algorithm.map_or(Algorithm::Symmetric, |it| it.0), tokens)
     }
 }
 
@@ -155,6 +155,12 @@ impl<'a> Source<'a> {
         Ok(found)
     }
 
+    /// Says which key the ciphertext needs, which AWS checks before the key's state and usage.
+    fn key_use<'b>(&'b self, key_use: KeyUse<'b>) -> KeyUse<'b> {
+        let key_id = if let Self::Symmetric(blob) = self { Some(&*blob.key_id) } else { None };
+        KeyUse { key_id, ..key_use }
+    }
+
     async fn decrypt(&self, kms: &Kms, key: &Key, context: &Tags) -> Result<Buffer> {
         let (material, mechanism, data) = match self {
             Self::Ignored => return Ok(Buffer::default()),
@@ -162,7 +168,6 @@ impl<'a> Source<'a> {
                 (key.current_material()?, mechanisms::of(*algorithm)?, *data)
             }
             Self::Symmetric(blob) => {
-                ensure(blob.key_id == key.id, incorrect_key)?;
                 let material = key.materials.iter().find(|it| it.id == blob.material_id);
                 let mechanism = Mechanism::envelope(&ciphertext::aad(blob.header, context));
                 (material.ok_or_else(invalid_ciphertext)?, mechanism, blob.envelope)
@@ -203,7 +208,7 @@ pub(super) async fn decrypt(request: &Request<'_>, input: Decrypt) -> Result<Out
     let (blob, modifiers) = (input.ciphertext_blob.as_deref(), input.dry_run_modifiers.as_deref());
     let source = Source::new(blob, key_use.algorithm, input.dry_run, modifiers)?;
     let found = source.find_key(request, request.action, input.key_id.as_deref()).await?;
-    let key = request.admit_use(found, key_use).await?;
+    let key = request.admit_use(found, source.key_use(key_use)).await?;
     let plaintext = source.decrypt(request.kms, &key, context).await?;
     stop_dry_run(input.dry_run)?;
     let fields = [
@@ -240,7 +245,8 @@ pub(super) async fn re_encrypt(request: &Request<'_>, input: ReEncrypt) -> Resul
         request.call.record_parameters_for(&old.key.account, &source);
         request.call.record_parameters_for(&new.key.account, &destination);
     }
-    let (old, new) = (request.admit_use(old, from).await?, request.admit_use(new, to).await?);
+    let (old, new) =
+        (request.admit_use(old, source.key_use(from)).await?, request.admit_use(new, to).await?);
 
     let plaintext = source.decrypt(request.kms, &old, old_context).await?;
     check_length(new.spec, to.algorithm, plaintext.len())?;

@@ -11,7 +11,8 @@ use super::aliases::check_alphabet;
 use crate::errors::{ensure, limit_exceeded, not_found, stop_dry_run};
 use crate::model::algorithms::Spec;
 use crate::model::grant::{
-    Constraints, Grant, GrantToken, GrantTokens, Retirable, Terms, is_grantable, service_scope,
+    Constraints, Grant, GrantToken, GrantTokens, Retirable, Terms, is_grantable, is_service,
+    service_scope,
 };
 use crate::model::key::Key;
 use crate::model::{arn, path, root_arn};
@@ -69,6 +70,7 @@ fn principal_arn(name: &PrincipalName) -> Result<Option<String>> {
     match Principal::parse(name) {
         Some(Principal::Account(account)) => Ok(Some(root_arn(&account))),
         Some(Principal::Arn(arn)) => Ok(Some(arn)),
+        _ if is_service(name) => Ok(Some(name.0.clone())),
         _ => Err(invalid_principal(name)),
     }
 }
@@ -131,7 +133,8 @@ async fn check_terms(request: &Request<'_>, key: &Key, terms: &Terms) -> Result<
     ensure(!has_context || key.spec == Spec::Symmetric, || {
         Error::validation("Encryption context constraints require a symmetric encryption key.")
     })?;
-    let names = Vec::from_iter(terms.grantee_principal.iter().chain(&terms.retiring_principal));
+    let names = terms.grantee_principal.iter().chain(&terms.retiring_principal);
+    let names = Vec::from_iter(names.filter(|name| !is_service(name)));
     let parse = |name: &&String| Principal::parse(name).ok_or_else(|| invalid_principal(name));
     let named = names.iter().map(parse).collect::<Result<Vec<_>>>()?;
     let (database, named) = (&request.kms.database, Vec::from_iter(&named));
@@ -232,7 +235,7 @@ pub(super) async fn list_retirable(request: &Request<'_>, input: ListRetirable) 
     let is_own = |arn: &str| Arn::parse(arn).is_some_and(|arn| arn.account == request.account());
     let principal =
         match (principal_arn(&input.retiring_principal)?, &input.retiring_service_principal) {
-            (Some(arn), None) if is_own(&arn) => arn,
+            (Some(name), None) if is_own(&name) || is_service(&name) => name,
             (Some(arn), None) => {
                 return Err(request.denied(&arn, "because it is in another account"));
             }
@@ -313,8 +316,12 @@ pub(super) async fn retire(request: &Request<'_>, input: Retire) -> Result<Outpu
     };
     // The grant decides who may retire it; a key policy can only deny.
     let grantee_may = terms.operations.iter().any(|operation| operation == "RetireGrant");
-    let grantee = terms.grantee_principal.as_ref().filter(|_| grantee_may);
-    let allowed = [grantee, terms.retiring_principal.as_ref(), Some(&terms.issuing_account)];
+    let [grantee, retiring] = [
+        (&terms.grantee_principal, &terms.grantee_service_principal),
+        (&terms.retiring_principal, &terms.retiring_service_principal),
+    ]
+    .map(|(name, service)| name.as_ref().or_else(|| service.as_ref().filter(|it| is_service(it))));
+    let allowed = [grantee.filter(|_| grantee_may), retiring, Some(&terms.issuing_account)];
     let best = allowed.into_iter().flatten().map(|name| request.matches_caller(name, &grant)).max();
     let closeness = best.unwrap_or_default();
     ensure(closeness != PrincipalMatch::None, || {

@@ -49,7 +49,7 @@ macro_rules! operations {
             action: concat!("kms:", stringify!($name)),
             reach: Reach::$reach,
             effect: Effect::$effect,
-            handler: |request| Box::pin(async move { $handler(request, request.input()?).await }),
+            handler: |request| Box::pin(async move { $handler(request, request.call.read()?).await }),
         }),*];
     };
 }
@@ -120,7 +120,9 @@ const CONSOLE_OPERATIONS: &[Operation] = &[
         action: "kms:ListKeys",
         reach: Reach::Own,
         effect: Effect::Read,
-        handler: |request| Box::pin(async move { search::keys(request, request.input()?).await }),
+        handler: |request| {
+            Box::pin(async move { search::keys(request, request.call.read()?).await })
+        },
     },
     Operation {
         name: "ValidateKeyPolicy",
@@ -128,7 +130,7 @@ const CONSOLE_OPERATIONS: &[Operation] = &[
         reach: Reach::Own,
         effect: Effect::Read,
         handler: |request| {
-            Box::pin(async move { policies::validate(request, request.input()?).await })
+            Box::pin(async move { policies::validate(request, request.call.read()?).await })
         },
     },
 ];

@@ -12,7 +12,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("CreateCustomKeyStore UpdateCustomKeyStore CreateKey", "No external (XKS) key stores."),
     (
         "CreateGrant",
-        "A grant to a service principal or with a `SourceArn` is stored but authorizes nobody.",
+        "A service principal is an access key that is [registered](../cloud/kms.md#services) in the key's account. `SourceArn` has no wildcards.",
     ),
     (
         "CreateKey GenerateDataKeyPair GenerateDataKeyPairWithoutPlaintext GetParametersForImport",
@@ -35,7 +35,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     ("GetKeyLastUsage", "Updated at most once an hour per key and front end."),
     ("GetParametersForImport", "A key's 10 newest import tokens are valid."),
-    ("ListAliases", "Lists an `alias/aws/` name only after its first use."),
+    ("GetParametersForImport", "No `RSAES_PKCS1_V1_5`, which AWS refuses too."),
+    ("ListAliases", "Lists eight predefined `alias/aws/` names, and others after their first use."),
+    ("Decrypt Encrypt ReEncrypt Sign Verify", "No SM2."),
+    ("ReplicateKey", "The installation must serve the region."),
     ("ListKeys ListKeyPolicies", "No sharing through AWS RAM."),
 ];
 

@@ -40,6 +40,12 @@ fn regions_of_primary(key: &Key) -> Result<Regions> {
 pub(super) async fn replicate(request: &Request<'_>, input: Replicate) -> Result<Output> {
     let region = &*input.replica_region;
     let there = Request { call: &call_in(request.call, "replicaRegion", region)?, ..*request };
+    // No call could reach a replica there, and it would keep the primary key from being deleted.
+    validate::require(
+        "replicaRegion",
+        request.kms.hsms.serves(region),
+        "be a region that this installation serves",
+    )?;
     let conditions = [("kms:replicaregion", region)];
     let primary = request.key_with(&input.key_id, Permission::with(&conditions)).await?;
     let (bypass, policy_given) = (input.bypass_policy_lockout_safety_check, input.policy.is_some());

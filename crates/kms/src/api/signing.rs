@@ -8,7 +8,7 @@ use casemate_sdk::{MechanismType, ecdsa_signature_to_der};
 
 use crate::errors::{ensure, stop_dry_run};
 use crate::hsm::mechanisms;
-use crate::model::algorithms::{Algorithm, MessageType, Usage};
+use crate::model::algorithms::{Algorithm, MacAlgorithm, MessageType, SigningAlgorithm, Usage};
 use crate::model::grant::GrantTokens;
 use crate::public_key;
 use crate::request::{KeyUse, Permission, Request};
@@ -23,7 +23,7 @@ input! {
         key_id: KeyId,
         message: Data<4096>,
         message_type: Option<MessageType>,
-        signing_algorithm: Algorithm,
+        signing_algorithm: SigningAlgorithm,
         signature: Option<Data<6144>>,
         grant_tokens: GrantTokens,
         dry_run: Option<bool>,
@@ -31,7 +31,7 @@ input! {
     struct Mac {
         key_id: KeyId,
         message: Data<4096>,
-        mac_algorithm: Algorithm,
+        mac_algorithm: MacAlgorithm,
         mac: Option<Data<6144>>,
         grant_tokens: GrantTokens,
         dry_run: Option<bool>,
@@ -49,11 +49,14 @@ fn signed_bytes(algorithm: Algorithm, kind: MessageType, message: &[u8]) -> Resu
     let prehashed = algorithm == Algorithm::Ed25519ph;
     match (kind, algorithm.hash()) {
         (MessageType::Raw, None) => Ok(message.to_vec()),
-        (MessageType::Raw, Some(hash)) if !prehashed => Ok(hashed(hash)),
+        (MessageType::Raw, Some(hash)) => Ok(hashed(hash)),
         (MessageType::Digest, Some(hash)) => {
             require_length(hash.output_bytes())?;
             // As in AWS, Ed25519ph hashes the given digest again.
             Ok(if prehashed { hashed(hash) } else { message.to_vec() })
+        }
+        (MessageType::PreHash, Some(hash)) if prehashed => {
+            require_length(hash.output_bytes()).map(|()| message.to_vec())
         }
         (MessageType::ExternalMu, _) if algorithm == Algorithm::MlDsa => {
             require_length(MU_BYTES).map(|()| message.to_vec())
@@ -70,15 +73,16 @@ async fn prepare(
     let conditions = [("kms:messagetype", kind.name())];
     let key_use = KeyUse {
         permission: Permission::with(&conditions),
-        ..KeyUse::new(Usage::Sign, input.signing_algorithm, &input.grant_tokens)
+        ..KeyUse::new(Usage::Sign, input.signing_algorithm.0, &input.grant_tokens)
     };
     let key = request.usable_key(&input.key_id, key_use).await?;
-    let data = signed_bytes(input.signing_algorithm, kind, &input.message)?;
+    let data = signed_bytes(input.signing_algorithm.0, kind, &input.message)?;
     stop_dry_run(input.dry_run).map(|()| (key, kind, data))
 }
 
 pub(super) async fn sign(request: &Request<'_>, input: Signing) -> Result<Output> {
-    let ((key, kind, data), algorithm) = (prepare(request, &input).await?, input.signing_algorithm);
+    let ((key, kind, data), algorithm) =
+        (prepare(request, &input).await?, input.signing_algorithm.0);
     let mechanism = match kind {
         MessageType::ExternalMu => MechanismType::MlDsaExternalMu.into(),
         _ => mechanisms::of(algorithm)?,
@@ -103,7 +107,8 @@ pub(super) async fn sign(request: &Request<'_>, input: Signing) -> Result<Output
 pub(super) async fn verify(request: &Request<'_>, input: Signing) -> Result<Output> {
     let signature =
         input.signature.as_ref().ok_or_else(|| Error::validation("Signature is required."))?;
-    let ((key, kind, data), algorithm) = (prepare(request, &input).await?, input.signing_algorithm);
+    let ((key, kind, data), algorithm) =
+        (prepare(request, &input).await?, input.signing_algorithm.0);
     let spki = &key.current_material()?.public_key;
     public_key::verify(spki, key.spec, algorithm, kind, &data, signature)
         .ok_or_else(|| Error::new("KMSInvalidSignatureException", ""))?;
@@ -116,13 +121,13 @@ pub(super) async fn verify(request: &Request<'_>, input: Signing) -> Result<Outp
 }
 
 async fn mac_key(request: &Request<'_>, input: &Mac) -> Result<Arc<LoadedKey>> {
-    let key_use = KeyUse::new(Usage::Mac, input.mac_algorithm, &input.grant_tokens);
+    let key_use = KeyUse::new(Usage::Mac, input.mac_algorithm.0, &input.grant_tokens);
     let key = request.usable_key(&input.key_id, key_use).await?;
     stop_dry_run(input.dry_run).map(|()| key)
 }
 
 pub(super) async fn generate_mac(request: &Request<'_>, input: Mac) -> Result<Output> {
-    let (key, algorithm) = (mac_key(request, &input).await?, input.mac_algorithm);
+    let (key, algorithm) = (mac_key(request, &input).await?, input.mac_algorithm.0);
     let (object, mechanism) = (key.current_material()?.hsm_object()?, mechanisms::of(algorithm)?);
     let mac = request.kms.hsms.with_key(object, |hsm, key| async move {
         hsm.sign(&key, mechanism, &input.message).await
@@ -135,7 +140,7 @@ pub(super) async fn generate_mac(request: &Request<'_>, input: Mac) -> Result<Ou
 
 pub(super) async fn verify_mac(request: &Request<'_>, mut input: Mac) -> Result<Output> {
     let mac = input.mac.take().ok_or_else(|| Error::validation("Mac is required."))?;
-    let (key, algorithm) = (mac_key(request, &input).await?, input.mac_algorithm);
+    let (key, algorithm) = (mac_key(request, &input).await?, input.mac_algorithm.0);
     let (object, mechanism) = (key.current_material()?.hsm_object()?, mechanisms::of(algorithm)?);
     request
         .kms

@@ -5,6 +5,9 @@ use casemate_sdk::Client;
 
 /// Finds clusters. The methods that can fail may block.
 pub trait Clusters: Send + Sync {
+    /// Whether the installation serves `region`.
+    fn serves(&self, region: &str) -> bool;
+
     /// The names of the service clusters.
     fn service_clusters(&self) -> Result<Vec<String>>;
 

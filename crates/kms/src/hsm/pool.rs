@@ -68,6 +68,10 @@ impl Pool {
         spawn_blocking(move || call(&*clusters)).await.map_err(Error::internal)?
     }
 
+    pub(crate) fn serves(&self, region: &str) -> bool {
+        self.clusters.serves(region)
+    }
+
     pub(crate) fn requires_shipping(&self) -> bool {
         self.clusters.requires_shipping()
     }

@@ -1,5 +1,6 @@
 //! Key specs and the algorithms that each supports.
 
+use casemate_aws_wire::{Member, Node, Path, Result};
 use casemate_sdk::{Curve, KeyPairSpec, MlDsaParameterSet, MlKemParameterSet};
 
 use crate::wire::enumeration;
@@ -31,12 +32,35 @@ enumeration! {
         Hmac384 = "HMAC_SHA_384", Hmac512 = "HMAC_SHA_512",
         Ecdh = "ECDH", MlKem = "ML_KEM", Sm2Pke = "SM2PKE", Sm2Dsa = "SM2DSA",
     }
-    enum MessageType { Raw = "RAW", Digest = "DIGEST", ExternalMu = "EXTERNAL_MU" }
+    enum MessageType { Raw = "RAW", Digest = "DIGEST", ExternalMu = "EXTERNAL_MU", PreHash = "PRE_HASH" }
     enum WrappingAlgorithm {
         OaepSha1 = "RSAES_OAEP_SHA_1", OaepSha256 = "RSAES_OAEP_SHA_256",
         RsaAesSha1 = "RSA_AES_KEY_WRAP_SHA_1", RsaAesSha256 = "RSA_AES_KEY_WRAP_SHA_256",
         Pkcs1 = "RSAES_PKCS1_V1_5", Sm2Pke = "SM2PKE",
     }
+}
+
+/// Declares members that take the algorithms of one usage, as the API's model lists them.
+macro_rules! algorithms {
+    ($($name:ident = $($algorithm:ident)*;)*) => {$(
+        #[derive(Clone, Copy, serde::Serialize)]
+        pub(crate) struct $name(pub(crate) Algorithm);
+
+        impl Member for $name {
+            fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+                node.into_one_of(path, &[$(Algorithm::$algorithm),*], Algorithm::name).map(Self)
+            }
+        }
+    )*};
+}
+
+algorithms! {
+    EncryptionAlgorithm = Symmetric OaepSha1 OaepSha256 Sm2Pke;
+    SigningAlgorithm = Pss256 Pss384 Pss512 Pkcs256 Pkcs384 Pkcs512 Ecdsa256 Ecdsa384 Ecdsa512
+        Sm2Dsa MlDsa Ed25519 Ed25519ph;
+    MacAlgorithm = Hmac224 Hmac256 Hmac384 Hmac512;
+    AgreementAlgorithm = Ecdh;
+    EncapsulationAlgorithm = MlKem;
 }
 
 impl Spec {

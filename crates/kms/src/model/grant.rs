@@ -1,13 +1,12 @@
 //! Grants, their constraints and their tokens.
 
-use casemate_aws_wire::{Arn, Error, Result, Tags, ids, validate};
+use casemate_aws_wire::{Arn, Error, Member, Node, Path, Result, Tags, ids, validate};
 use casemate_iam::policy::PrincipalIds;
 use serde::{Deserialize, Serialize};
 
 use super::algorithms::{Spec, Usage};
 use super::key::{Key, is_key_id};
 use super::{path, record};
-use crate::wire::Member;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Grant {
@@ -28,7 +27,8 @@ record!(Grant, "kms_grants", |it| id: it.id.clone(), scope: path(&it.region, &it
 pub(crate) struct Retirable(pub(crate) Grant);
 record!(Retirable, "kms_retirable_grants", |it| id: it.0.id.clone(), scope: {
     let Grant { region, key_arn, terms, .. } = &it.0;
-    match &terms.retiring_service_principal {
+    let named = terms.retiring_principal.as_ref().filter(|name| is_service(name));
+    match terms.retiring_service_principal.as_ref().or(named) {
         Some(service) => service_scope(Arn::parse(key_arn).map_or("", |arn| arn.account), region, service),
         None => path(region, terms.retiring_principal.as_deref().unwrap_or_default()),
     }
@@ -54,10 +54,15 @@ pub(crate) struct Terms {
 
 impl Terms {
     /// `context` is unset for operations that take no encryption context.
-    pub(crate) fn permit(&self, operation: &str, context: Option<&Tags>) -> bool {
-        // No caller has a source ARN, so a grant that requires one never applies.
+    pub(crate) fn permit(
+        &self,
+        operation: &str,
+        context: Option<&Tags>,
+        source: Option<&str>,
+    ) -> bool {
         let satisfied = |it: &Constraints| {
-            it.source_arn.is_none() && context.is_none_or(|context| it.accept(context))
+            it.source_arn.as_deref().is_none_or(|arn| source == Some(arn))
+                && context.is_none_or(|context| it.accept(context))
         };
         self.operations.iter().any(|it| it == operation) && self.constraints.iter().all(satisfied)
     }
@@ -69,7 +74,9 @@ impl Terms {
             Some(exact) => own.accept(exact),
             None => own.equals.is_none() && own.accept(&other.subset.unwrap_or_default()),
         };
-        stricter && child.operations.iter().all(|it| self.operations.contains(it))
+        stricter
+            && (own.source_arn.is_none() || own.source_arn == other.source_arn)
+            && child.operations.iter().all(|it| self.operations.contains(it))
     }
 }
 
@@ -83,6 +90,11 @@ pub(crate) struct Constraints {
     pub(crate) source_arn: Option<String>,
 }
 
+/// A constraint's keys ignore case. Its values do not.
+pub(super) fn folded(key: &str) -> impl Iterator<Item = char> {
+    key.chars().flat_map(char::to_lowercase)
+}
+
 impl Constraints {
     /// OpenTofu sends the constraint that it does not use as an empty map beside the other.
     pub(crate) fn normalized(mut self) -> Self {
@@ -92,8 +104,15 @@ impl Constraints {
     }
 
     pub(super) fn accept(&self, context: &Tags) -> bool {
-        self.equals.iter().all(|exact| exact == context)
-            && self.subset.iter().flatten().all(|(key, value)| context.get(key) == Some(value))
+        let within = |pairs: &Tags, others: &Tags| {
+            pairs.iter().all(|(key, value)| {
+                others.iter().any(|other| other.1 == value && folded(other.0).eq(folded(key)))
+            })
+        };
+        let is_exact = |pairs: &Tags| {
+            pairs.len() == context.len() && within(pairs, context) && within(context, pairs)
+        };
+        self.equals.iter().all(is_exact) && self.subset.iter().all(|pairs| within(pairs, context))
     }
 
     pub(crate) fn context(&self) -> Option<&Tags> {
@@ -102,7 +121,16 @@ impl Constraints {
 }
 
 impl Member for Constraints {
-    fn check(&self, name: &str) -> Result<()> {
+    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+        let mut members = node.into_structure(path)?;
+        Ok(Self {
+            equals: members.take("encryption_context_equals", path)?,
+            subset: members.take("encryption_context_subset", path)?,
+            source_arn: members.take("source_arn", path)?,
+        })
+    }
+
+    fn check(&self, name: &Path<'_>) -> Result<()> {
         for pairs in self.equals.iter().chain(&self.subset) {
             validate::length(name, pairs.len(), 0..=8)?;
             let mut texts = pairs.keys().chain(pairs.values());
@@ -110,6 +138,12 @@ impl Member for Constraints {
         }
         self.source_arn.iter().try_for_each(|arn| validate::length(name, arn.len(), 20..=512))
     }
+}
+
+/// Whether a principal is a service, such as `s3.amazonaws.com` or `logs.us-east-1.amazonaws.com`.
+pub(crate) fn is_service(name: &str) -> bool {
+    name.strip_suffix(".amazonaws.com")
+        .is_some_and(|it| it.split('.').all(validate::is_region))
 }
 
 /// Whether `operation` can be granted on `key`.
@@ -131,7 +165,7 @@ pub(crate) fn is_grantable(operation: &str, key: &Key) -> bool {
 }
 
 /// Names a grant. It is not secret and confers nothing by itself.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize)]
 pub(crate) struct GrantToken(String);
 
 impl GrantToken {
@@ -151,23 +185,24 @@ impl GrantToken {
 }
 
 impl Member for GrantToken {
-    fn check(&self, _name: &str) -> Result<()> {
+    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+        String::read(node, path).map(Self)
+    }
+
+    fn check(&self, _path: &Path<'_>) -> Result<()> {
         self.ids().map(drop)
     }
 }
 
-#[derive(Serialize, Deserialize)]
-#[serde(from = "Option<Vec<GrantToken>>")]
+#[derive(Serialize)]
 pub(crate) struct GrantTokens(pub(crate) Vec<GrantToken>);
 
-impl From<Option<Vec<GrantToken>>> for GrantTokens {
-    fn from(tokens: Option<Vec<GrantToken>>) -> Self {
-        Self(tokens.unwrap_or_default())
-    }
-}
-
 impl Member for GrantTokens {
-    fn check(&self, name: &str) -> Result<()> {
+    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+        Ok(Self(Option::read(node, path)?.unwrap_or_default()))
+    }
+
+    fn check(&self, name: &Path<'_>) -> Result<()> {
         validate::length(name, self.0.len(), 0..=10)?;
         self.0.check(name)
     }

@@ -10,7 +10,7 @@ use casemate_aws_wire::Tags;
 use casemate_database::View;
 use immutable_chunkmap::map::Map;
 
-use super::grant::{Constraints, Grant, Terms};
+use super::grant::{Constraints, Grant, Terms, folded, is_service};
 
 /// Any other operation shares the last bit.
 const OPERATIONS: [&str; 19] = [
@@ -50,7 +50,8 @@ fn operation_bits<'a>(operations: impl IntoIterator<Item = &'a str>) -> u32 {
 }
 
 fn pair_hashes(context: &Tags) -> Vec<u32> {
-    let mut hashes: Vec<_> = context.iter().map(hash).collect();
+    let mut hashes: Vec<_> =
+        context.iter().map(|(key, value)| hash((String::from_iter(folded(key)), value))).collect();
     hashes.sort_unstable();
     hashes
 }
@@ -69,6 +70,8 @@ struct Summary {
     pairs: [u32; PAIRS],
     pair_count: usize,
     exact: bool,
+    /// Of the `SourceArn` constraint.
+    source: Option<u32>,
     /// Its two constraints exclude each other.
     contradictory: bool,
 }
@@ -77,15 +80,15 @@ impl Summary {
     fn of(grant: Arc<Grant>) -> Self {
         let (terms, none) = (&grant.terms, Constraints::default());
         let constraints = terms.constraints.as_ref().unwrap_or(&none);
-        let operations = terms.operations.iter().filter(|_| constraints.source_arn.is_none());
         let mut bound = grantee(terms).to_owned();
         grant.principal_ids.substitute(&mut bound);
         let hashes = constraints.context().map(pair_hashes).unwrap_or_default();
         Self {
-            operations: operation_bits(operations.map(String::as_str)),
+            operations: operation_bits(terms.operations.iter().map(String::as_str)),
             principal: (bound != grantee(terms)).then(|| hash(bound.as_str())),
             pairs: std::array::from_fn(|index| hashes.get(index).copied().unwrap_or_default()),
             pair_count: hashes.len(),
+            source: constraints.source_arn.as_deref().map(hash),
             exact: constraints.equals.is_some(),
             contradictory: constraints.equals.as_ref().is_some_and(|it| !constraints.accept(it)),
             grant,
@@ -108,6 +111,8 @@ pub(crate) struct Wanted<'a> {
     pub(crate) child: Option<&'a Terms>,
     /// The unique id of the caller's user or role.
     pub(crate) principal_id: &'a str,
+    /// The resource on whose behalf a service calls.
+    pub(crate) source_arn: Option<&'a str>,
 }
 
 /// Clones share all that neither changes.
@@ -170,7 +175,7 @@ impl Grants {
     ) -> impl Iterator<Item = &'a Grant> {
         let delegated = wanted.child.iter().flat_map(|child| &child.operations);
         let operations = operation_bits(delegated.map(String::as_str).chain([wanted.operation]));
-        let principal = hash(wanted.principal_id);
+        let (principal, source) = (hash(wanted.principal_id), wanted.source_arn.map(hash));
         let context = std::cell::LazyCell::new(move || match (wanted.context, wanted.child) {
             (None, None) => None,
             (context, _) => Some(context.map(pair_hashes).unwrap_or_default()),
@@ -179,11 +184,14 @@ impl Grants {
         let allow_exact = wanted.child.is_none_or(exact);
         let likely = self.summaries(name, "").filter(move |summary| {
             summary.operations & operations == operations
+                && (summary.source.is_none() || summary.source == source)
                 && summary.principal.is_none_or(|bound| bound == principal)
                 && context.iter().all(|context| summary.may_accept(context, allow_exact))
         });
         likely.map(|summary| &*summary.grant).filter(move |Grant { terms, .. }| {
-            terms.grantee_principal.as_deref() == Some(name) && wanted.is_permitted_by(terms)
+            (terms.grantee_principal.is_some() || is_service(name))
+                && grantee(terms) == name
+                && wanted.is_permitted_by(terms)
         })
     }
 
@@ -194,7 +202,7 @@ impl Grants {
 
 impl Wanted<'_> {
     fn is_permitted_by(&self, terms: &Terms) -> bool {
-        terms.permit(self.operation, self.context)
+        terms.permit(self.operation, self.context, self.source_arn)
             && self.child.is_none_or(|child| terms.cover(child))
     }
 }
@@ -212,7 +220,7 @@ mod tests {
             json!({}),
             json!({"a": "1"}),
             json!({"a": "1", "b": "2"}),
-            json!({"b": "3"}),
+            json!({"A": "1", "b": "2"}),
         ];
         let mut all = Vec::new();
         for (equals, subset) in
@@ -253,7 +261,8 @@ mod tests {
             for (operation, child) in
                 [("Decrypt", None), ("Future", None), ("Sign", None), ("CreateGrant", Some(terms))]
             {
-                let wanted = Wanted { operation, context, child, principal_id: "AIDA" };
+                let wanted =
+                    Wanted { operation, context, child, principal_id: "AIDA", source_arn: None };
                 let scanned =
                     (0..all.len()).filter(|id| *id != 7 && wanted.is_permitted_by(&all[*id]));
                 let found =

@@ -1,6 +1,6 @@
 //! Supplies IAM's decision with the key policy, the grants and the KMS condition keys.
 
-use casemate_aws_wire::{Error, Result, Tags};
+use casemate_aws_wire::{Arn, Error, Result, Tags};
 use casemate_iam::policy::{
     Access, Policy, PolicyKind, Principal, PrincipalIds, PrincipalMatch, ResourcePolicy,
     tag_context, tag_values,
@@ -10,7 +10,7 @@ use casemate_iam::principals;
 use super::Request;
 use crate::errors::{ensure, limit_exceeded};
 use crate::limits::POLICY_BYTES_MAX;
-use crate::model::grant::{Grant, Terms};
+use crate::model::grant::{Grant, Terms, is_service};
 use crate::model::grant_index::Wanted;
 use crate::model::key::Key;
 use crate::model::root_arn;
@@ -114,7 +114,22 @@ impl Request<'_> {
         ))
     }
 
+    /// The service principals that the caller stands for in the grants on `owner`'s keys. A
+    /// registered access key belongs to a tenant, so it is a service to that account only.
+    fn service_names(&self, owner: &str) -> Vec<String> {
+        let service = self.call.caller.via_service.iter().filter(|_| owner == self.account());
+        let names = |it| {
+            [format!("{it}.amazonaws.com"), format!("{it}.{}.amazonaws.com", self.call.region)]
+        };
+        service.flat_map(names).collect()
+    }
+
     pub(crate) fn matches_caller(&self, principal: &str, grant: &Grant) -> PrincipalMatch {
+        if is_service(principal) {
+            let owner = Arn::parse(&grant.key_arn).map_or("", |arn| arn.account);
+            let is_caller = self.service_names(owner).iter().any(|name| name == principal);
+            return if is_caller { PrincipalMatch::Role } else { PrincipalMatch::None };
+        }
         let matches = |it: Principal| it.matches(self.call.caller, &grant.principal_ids);
         Principal::parse(principal).map(matches).unwrap_or_default()
     }
@@ -132,10 +147,13 @@ impl Request<'_> {
             context: permission.context,
             child: permission.new_grant,
             principal_id,
+            source_arn: self.call.source_arn(),
         };
         // The most specific name comes first.
-        [&caller.arn, &caller.principal_arn, &root_arn(&caller.account)]
+        [&caller.arn, &caller.principal_arn]
             .into_iter()
+            .chain(&self.service_names(&key.account))
+            .chain([&root_arn(&caller.account)])
             .flat_map(|name| key.grants.permitting(name, &wanted).map(move |grant| (name, grant)))
             .map(|(name, grant)| self.matches_caller(name, grant))
             .find(|closeness| *closeness != PrincipalMatch::None)

@@ -31,11 +31,13 @@ pub(crate) struct KeyUse<'a> {
     pub(crate) algorithm: Algorithm,
     pub(crate) tokens: &'a GrantTokens,
     pub(crate) permission: Permission<'a>,
+    /// The key that a ciphertext names.
+    pub(crate) key_id: Option<&'a str>,
 }
 
 impl<'a> KeyUse<'a> {
     pub(crate) fn new(usage: Usage, algorithm: Algorithm, tokens: &'a GrantTokens) -> Self {
-        Self { usage, algorithm, tokens, permission: Permission::default() }
+        Self { usage, algorithm, tokens, permission: Permission::default(), key_id: None }
     }
 }
 
@@ -178,11 +180,12 @@ impl Request<'_> {
         found: Found<'_>,
         key_use: KeyUse<'_>,
     ) -> Result<Arc<LoadedKey>> {
-        let KeyUse { usage, algorithm, tokens, permission } = key_use;
+        let KeyUse { usage, algorithm, tokens, permission, key_id } = key_use;
         let conditions =
             [permission.conditions, &[(usage.condition_key(), algorithm.name())]].concat();
         let key =
             self.admit(found, Permission { conditions: &conditions, ..permission }, tokens).await?;
+        ensure(key_id.is_none_or(|id| id == key.id), incorrect_key)?;
         let state = self.kms.key_state(&key).await?;
         ensure(state == KeyState::Enabled, || key.state_error(state))?;
         let invalid = |message| Error::new("InvalidKeyUsageException", message);

@@ -15,7 +15,7 @@ use crate::state::LoadedKey;
 use crate::storage;
 
 /// Any principal can look these up. Another service's key is created when that service asks.
-const PREDEFINED: [&str; 8] =
+pub(crate) const PREDEFINED: [&str; 8] =
     ["dynamodb", "ebs", "rds", "s3", "secretsmanager", "sns", "sqs", "ssm"];
 
 /// It allows no change to the key, which is what makes the key immutable for the customer.

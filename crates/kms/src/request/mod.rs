@@ -9,17 +9,16 @@ use std::sync::atomic::Ordering;
 use casemate_aws_wire::{Output, PageRequest, Result};
 use casemate_database::Record;
 use casemate_iam::Call;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 pub(crate) use self::authorization::Permission;
 pub(crate) use self::lookup::{Found, KeyUse, Reach};
+pub(crate) use self::managed_keys::PREDEFINED;
 use crate::model::key::Key;
 use crate::model::records::LastUse;
 use crate::model::{DAY, path};
 use crate::state::{Kms, LoadedKey};
-use crate::wire::{Field, Fields, Limit, Marker, Member};
+use crate::wire::{Field, Fields, Limit, Marker};
 
 /// A key's last use is recorded at most this often, which keeps writes off the hot path.
 const LAST_USE_MILLIS: i64 = 3_600_000;
@@ -37,12 +36,6 @@ pub(crate) fn page(marker: &Marker, limit: Limit, default: i64, max: i64) -> Res
 }
 
 impl Request<'_> {
-    pub(crate) fn input<T: DeserializeOwned + Serialize + Member>(&self) -> Result<T> {
-        let input: T = self.call.input.parse()?;
-        self.call.record_parameters(&input);
-        input.check("").map(|()| input)
-    }
-
     pub(crate) fn account(&self) -> &str {
         &self.call.caller.account
     }
