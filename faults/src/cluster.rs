@@ -241,8 +241,8 @@ impl Cluster {
         self.hsms.iter_mut().try_for_each(Hsm::expect_alive)?;
         until("the recovery of the cluster", || {
             let found = self.survey()?;
-            if let Some(hindrance) = found.hindrance() {
-                return Err(Error::Machine(hindrance));
+            if let Some(blocker) = found.stop_blocker() {
+                return Err(Error::Machine(blocker));
             }
             if found.hsms.len() != self.hsms.len() {
                 return Err(Error::Machine(format!("{} HSMs are members", found.hsms.len())));

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use casemate_client::core::{Call, Failure, Kind, Next, Sight};
+use casemate_client::core::{Call, CallWatermark, Failure, Kind, Next};
 use casemate_protocol::messages::{Answer, Ask, ObjectReference, Request, ServerHello};
 use casemate_protocol::{Error, Role};
 use tokio::sync::mpsc;
@@ -78,7 +78,7 @@ impl Application {
         let deadline = connections.now() + DEADLINE;
         let mut call = Call::new(hsms, kind, here, deadline);
         let sequence = connections.next_sequence();
-        let mut sight = Sight::of(Some(&ask));
+        let mut sight = CallWatermark::of(Some(&ask));
         let request = Request { ask: Some(ask), ..Request::default() };
         let (came, mut coming) = mpsc::unbounded_channel();
         let mut cause = NoAnswer::Unknown;

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use casemate_client::core::{HSMS_MAX, Hsms, Seen, Shows, Sight, Told};
+use casemate_client::core::{
+    CallWatermark, ClientWatermark, HSMS_MAX, HsmWatermark, Hsms, ReplyVisibility,
+};
 use casemate_cluster::runtime::Timer;
 use casemate_cluster::testing::{self, Bug};
 use casemate_crypto::{Hash, hmac};
@@ -34,7 +36,7 @@ struct Connection {
     /// The log-in that it took up; 0 is none.
     log_in: u64,
     /// What the HSM has told here.
-    told: Arc<Told>,
+    told: Arc<HsmWatermark>,
 }
 
 struct State {
@@ -49,7 +51,7 @@ struct State {
     /// HSMs that are being seen to.
     seeing: BTreeSet<usize>,
     /// What the application has seen.
-    seen: Seen,
+    seen: ClientWatermark,
     /// HSMs that had not confirmed what was taken away, by their ids.
     unconfirmed: BTreeSet<Vec<u8>>,
 }
@@ -93,7 +95,7 @@ impl Connections {
             by_password: false,
             connections: BTreeMap::new(),
             seeing: BTreeSet::new(),
-            seen: Seen::default(),
+            seen: ClientWatermark::default(),
             unconfirmed: BTreeSet::new(),
         });
         Self { world: world.clone(), host, user, instance, start, hsms, state }
@@ -151,7 +153,8 @@ impl Connections {
         let new: Vec<usize> = nodes.into_iter().filter(|hsm| !known.contains(hsm)).collect();
         let first = known.is_empty().then(|| self.state().random.index(new.len()));
         for (place, hsm) in new.into_iter().enumerate() {
-            self.hsms.see_to(hsm, if first == Some(place) { now } else { now + WARM_UP });
+            self.hsms
+                .schedule_health_check(hsm, if first == Some(place) { now } else { now + WARM_UP });
         }
     }
 
@@ -160,7 +163,7 @@ impl Connections {
         while let Some(hsm) = self.hsms.due(self.now()) {
             if self.state().seeing.insert(hsm) {
                 let connections = Arc::clone(self);
-                self.world.spawn(async move { connections.see_to(hsm).await });
+                self.world.spawn(async move { connections.schedule_health_check(hsm).await });
             }
         }
     }
@@ -171,14 +174,14 @@ impl Connections {
         while !self.hsms.is_any_ready() && self.now() < until {
             if self.now() >= hurried + HURRY_AFTER {
                 hurried = self.now();
-                self.hsms.hurry(hurried);
+                self.hsms.probe_next(hurried);
             }
             self.see_to_due();
             self.world.simulation.sleep(PAUSE).await;
         }
     }
 
-    async fn see_to(&self, hsm: usize) {
+    async fn schedule_health_check(&self, hsm: usize) {
         let prepared = self.prepare(hsm).await;
         let now = self.now();
         self.state().seeing.remove(&hsm);
@@ -186,7 +189,7 @@ impl Connections {
             return;
         }
         if prepared.is_ok() {
-            self.hsms.came(hsm, now);
+            self.hsms.mark_ready(hsm, now);
         } else {
             self.state().connections.remove(&hsm);
             self.hsms.failed(hsm, now);
@@ -288,8 +291,8 @@ impl Connections {
         let request = Request { ask: Some(Ask::Members(Empty {})), ..Request::default() };
         match self.ask(hsm, self.next_sequence(), &request).await? {
             Answer::Members(members) => {
-                self.hsms.refuses(hsm, members.refuses.is_some(), self.now());
-                self.hsms.leads(hsm, members.leads);
+                self.hsms.set_refusing_writes(hsm, members.refuses.is_some(), self.now());
+                self.hsms.set_leader(hsm, members.leads);
                 Ok(())
             }
             _ => Err(Failed::Refused(Error::Malformed)),
@@ -297,7 +300,7 @@ impl Connections {
     }
 
     /// Returns the token for a request to an HSM that has not told as much; else nothing.
-    pub(crate) fn seen_for(&self, hsm: usize, sight: &mut Sight) -> Vec<u8> {
+    pub(crate) fn seen_for(&self, hsm: usize, sight: &mut CallWatermark) -> Vec<u8> {
         let state = self.state();
         let connection = state.connections.get(&hsm);
         let token = connection.map(|connection| sight.token(&state.seen, &connection.told));
@@ -337,7 +340,7 @@ impl Connections {
             return Err(Failed::Lost);
         };
         state.unconfirmed.extend(reply.unconfirmed.drain(..));
-        let shows = request.ask.as_ref().map_or(Shows::State, Shows::by);
+        let shows = request.ask.as_ref().map_or(ReplyVisibility::State, ReplyVisibility::by);
         let answer = state.seen.read(reply, &told, shows).unwrap_or(Err(Error::Malformed));
         answer.map_err(Failed::Refused)
     }
@@ -354,13 +357,13 @@ impl Connections {
             state.log_in += 1;
             (state.ticket, state.by_password) = (None, false);
             state.connections.clear();
-            state.seen = Seen::default();
+            state.seen = ClientWatermark::default();
             state.random.pick(&known).copied()
         };
         let now = self.now();
-        known.iter().for_each(|hsm| self.hsms.doubt(*hsm, now + WARM_UP));
+        known.iter().for_each(|hsm| self.hsms.mark_suspect(*hsm, now + WARM_UP));
         if let Some(first) = first {
-            self.hsms.see_to(first, now);
+            self.hsms.schedule_health_check(first, now);
         }
     }
 
@@ -368,7 +371,7 @@ impl Connections {
     pub(crate) fn drop_all(&self) {
         self.state().connections.clear();
         let now = self.now();
-        (0..HSMS_MAX).for_each(|hsm| self.hsms.doubt(hsm, now));
+        (0..HSMS_MAX).for_each(|hsm| self.hsms.mark_suspect(hsm, now));
     }
 
     /// Returns the HSMs that replies named since somebody asked: they had not confirmed what was taken away.

@@ -1,4 +1,4 @@
-//! The audit log, for whoever holds a copy of it: an HSM is not needed to see that nothing is missing and nothing was changed.
+//! Verifies an exported audit log: a hash chain whose head the cluster signs.
 
 use std::time::Duration;
 
@@ -9,31 +9,31 @@ use casemate_protocol::statements;
 use crate::config::Trust;
 use crate::trust::signer;
 
-/// Why a log is refused.
+/// Why a log fails verification.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AuditError {
-    /// Entries are left out, or in another order.
+    /// Entries are missing or reordered.
     #[error("entry {wanted} is missing: found entry {found} instead")]
     Missing {
-        /// The number of the next entry.
+        /// The expected entry number.
         wanted: u64,
-        /// The number that is there.
+        /// The number that was found.
         found: u64,
     },
-    /// The signed head is that of other entries.
+    /// The signed head does not match the entries.
     #[error("the entries up to {0} do not match the cluster's signature: at least one was changed")]
     Changed(u64),
-    /// Another cluster's key signed it, or none.
+    /// The head is not signed by this cluster.
     #[error("the head of the log is not signed by this cluster: {0}")]
     OtherCluster(String),
 }
 
-/// The chain over the entries that were read so far ([`statements::audit_entry`]).
+/// The hash chain over the entries read so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Chain {
     /// The number of the last entry.
     pub number: u64,
-    /// The head behind it.
+    /// The chain's hash after that entry.
     pub head: [u8; 32],
 }
 
@@ -57,7 +57,7 @@ impl Chain {
     /// # Errors
     /// [`AuditError::Changed`], [`AuditError::OtherCluster`].
     pub fn confirm(&self, head: &AuditHead, trust: &Trust) -> Result<(), AuditError> {
-        // By the time at which it was signed: a log outlives certificates.
+        // Validated at the time of signing, because a log outlives certificates.
         let then = Duration::from_millis(head.time_ms);
         let (cluster, key) =
             signer(trust, &head.certificate, then).map_err(AuditError::OtherCluster)?;

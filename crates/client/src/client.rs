@@ -1,9 +1,9 @@
-//! The client of one cluster: what it has, and what it can be asked. How a call goes is in [`crate::calls`].
+//! The client's state and public calls. [`crate::calls`] executes them.
 
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -13,25 +13,24 @@ use casemate_protocol::messages::{Activate, Answer, Ask, Empty, Lifecycle, Reply
 use casemate_protocol::{Error, statements};
 use prost::Message as _;
 
-use crate::calls::approvals::Scopes;
-use crate::calls::client_number;
 use crate::config::Config;
-use crate::core::{Changes, HSMS_MAX, Hsms, Named, Seen, Shows};
+use crate::core::{ClientWatermark, HSMS_MAX, Hsms, MembershipViews, ReplyVisibility, WriteWindow};
 use crate::endpoint::Endpoint;
 use crate::error::{AttemptError, ClientError};
 use crate::link::Link;
-use crate::login::LogInState;
-use crate::maintenance::WARM_UP;
+use crate::scopes::Scopes;
+use crate::session::LogInState;
 use crate::socket::SocketFactory;
+use crate::task::WARM_UP;
 use crate::unconfirmed::Unconfirmed;
 use crate::waiter::notice_fork;
 
-/// What an HSM says of its cluster before anybody logs in.
+/// What an HSM reports about its cluster without a login.
 #[derive(Clone, Debug)]
 pub struct ClusterInfo {
-    /// The cluster.
+    /// The cluster's id.
     pub cluster: ClusterId,
-    /// Where it stands in its life.
+    /// Whether the cluster is initialized and active.
     pub lifecycle: Lifecycle,
 }
 
@@ -39,18 +38,18 @@ pub struct ClusterInfo {
 pub struct Client {
     pub(crate) config: Config,
     pub(crate) sockets: AssertUnwindSafe<Option<SocketFactory>>,
-    /// By which threads know it.
+    /// Identifies this client in thread-local state.
     pub(crate) number: u64,
-    /// Who this process is, for request ids.
+    /// The random first part of this client's request ids.
     pub(crate) instance: [u8; 16],
     sequence: AtomicU64,
     pub(crate) log_in: LogInState,
-    /// What is known of each HSM, by its place among the endpoints.
+    /// Indexed like `endpoints`.
     pub(crate) hsms: Hsms,
     pub(crate) endpoints: Box<[Endpoint]>,
-    pub(crate) named: Mutex<Named>,
-    pub(crate) changes: Mutex<Changes>,
-    pub(crate) seen: Seen,
+    pub(crate) named: Mutex<MembershipViews>,
+    pub(crate) changes: Mutex<WriteWindow>,
+    pub(crate) seen: ClientWatermark,
     pub(crate) scopes: Scopes,
     /// The cluster that this client reached first, if its configuration accepts any.
     first_cluster: OnceLock<Vec<u8>>,
@@ -58,13 +57,13 @@ pub struct Client {
     down: AtomicBool,
 }
 
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic of another thread of the application leaves data that the next one finds broken, if it is.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+fn client_number() -> u64 {
+    static NEXT: AtomicU64 = AtomicU64::new(1);
+    NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
 impl Client {
-    /// Makes a client; it connects when it is first needed.
+    /// Creates a client, which connects on first use.
     #[must_use]
     pub fn new(config: Config) -> Self {
         notice_fork();
@@ -73,16 +72,16 @@ impl Client {
         let [a, b, c, d, ..] = instance;
         let (now, spread) = (Instant::now(), u32::from_be_bytes([a, b, c, d]));
         let hsms = Hsms::new(if config.every_hsm { spread } else { 0 }, now);
-        let here = |address: &String| {
+        let is_loopback = |address: &String| {
             address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback())
         };
-        if config.addresses.iter().all(here) {
+        if config.addresses.iter().all(is_loopback) {
             hsms.share_cores();
         }
         let endpoints: Box<[Endpoint]> = (0..HSMS_MAX).map(|_| Endpoint::default()).collect();
         for (hsm, (endpoint, address)) in endpoints.iter().zip(&config.addresses).enumerate() {
             endpoint.take(address, true);
-            hsms.see_to(hsm, if hsm == 0 { now } else { now + WARM_UP });
+            hsms.schedule_health_check(hsm, if hsm == 0 { now } else { now + WARM_UP });
         }
         Self {
             config,
@@ -95,7 +94,7 @@ impl Client {
             endpoints,
             named: Mutex::default(),
             changes: Mutex::default(),
-            seen: Seen::default(),
+            seen: ClientWatermark::default(),
             scopes: Scopes::default(),
             first_cluster: OnceLock::new(),
             unconfirmed: Unconfirmed::default(),
@@ -116,7 +115,7 @@ impl Client {
         &self.config
     }
 
-    /// Asks, within the configured deadline.
+    /// Sends a request and waits for its answer, within the configured deadline.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -124,7 +123,8 @@ impl Client {
         self.call_within(ask, self.config.deadline)
     }
 
-    /// Asks, within a deadline. The request keeps its id through all attempts, so it takes effect once.
+    /// Like [`Self::call`], with another deadline. The request keeps its id through all attempts, so it takes effect
+    /// once.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -148,59 +148,62 @@ impl Client {
         self.sequence.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Returns the HSMs that may not know yet of what was taken away (a key, a user, a password, a log-in) since this was asked last: they
-    /// are out of contact, and may still accept it.
+    /// Returns the HSMs that may have missed a revocation (of a key, user, password or login) since the last call of
+    /// this method. They are out of contact, and may still accept what was revoked.
     pub fn take_unconfirmed(&self) -> Vec<HsmId> {
         self.unconfirmed.take()
     }
 
-    /// Reads a reply, and notes what it shows of the cluster's log.
+    /// Decodes a reply, and records its index token.
     pub(crate) fn read(
         &self,
         link: &Link,
         reply: Wiped,
-        shows: Shows,
+        visibility: ReplyVisibility,
     ) -> Result<Answer, AttemptError> {
         let reply = Reply::decode(wiped(reply));
         let reply = reply.map_err(|_error: prost::DecodeError| invalid_reply(link))?;
-        self.unconfirmed.note(&reply.unconfirmed, shows);
+        self.unconfirmed.note(&reply.unconfirmed, visibility);
         if let Some(needed) = &reply.needed_token {
             self.scopes.note_needed(needed);
         }
-        let answer = self.seen.read(reply, &link.told, shows).ok_or_else(|| invalid_reply(link))?;
+        let answer = self
+            .seen
+            .read(reply, &link.watermark, visibility)
+            .ok_or_else(|| invalid_reply(link))?;
         answer.map_err(|error| {
             if error == Error::ShuttingDown {
-                link.leave();
+                link.drain();
             }
             AttemptError::Refused(error)
         })
     }
 
-    /// Says that no HSM answers: one line for each outage, however many calls fail in it.
+    /// Logs an outage once, however many calls fail during it.
     pub(crate) fn report_outage(&self, what: &str, cause: &dyn std::fmt::Display) {
         if !self.down.swap(true, Ordering::Relaxed) {
             tracing::warn!(%cause, "{what}");
         }
     }
 
-    /// Ends an outage, if there was one.
+    /// Logs the end of an outage.
     pub(crate) fn report_recovery(&self) {
-        // A look first: every call comes here, and a write would take the line from the other threads.
+        // Every call comes here, and a store would bounce the cache line between threads.
         if self.down.load(Ordering::Relaxed) && self.down.swap(false, Ordering::Relaxed) {
             tracing::info!("the cluster is reachable again");
         }
     }
 
-    /// Ends all connections: new ones are made when they are needed.
+    /// Closes all connections. New ones are opened on demand.
     pub(crate) fn drop_links(&self) {
         let now = Instant::now();
         for (hsm, endpoint) in self.endpoints.iter().enumerate() {
             endpoint.drop_links();
-            self.hsms.set_aside(hsm, now);
+            self.hsms.suspend(hsm, now);
         }
     }
 
-    /// Returns what an HSM says of its cluster.
+    /// Returns the cluster's id and lifecycle state.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -214,7 +217,8 @@ impl Client {
         Ok(ClusterInfo { cluster, lifecycle })
     }
 
-    /// Activates the cluster: `sign` signs the statement by a key under the trust anchor, whose certificate (PEM) goes with it.
+    /// Activates the cluster. `sign` signs the activation statement with the key of `certificate` (PEM), which chains
+    /// to the trust anchor.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -232,7 +236,7 @@ impl Client {
         let (Ok(cluster), Ok(nonce)) = (cluster, nonce) else {
             return Err(ClientError::Unexpected);
         };
-        // The signature is bound to this connection, so this request is not repeated on another.
+        // The signature is bound to this connection, so the request cannot fail over.
         let signature = sign(&statements::activation(cluster, link.exporter(), &nonce));
         let ask = Activate {
             password: password.to_owned(),
@@ -244,7 +248,7 @@ impl Client {
         let message = Wiped::from(request.encode_to_vec());
         wipe_password(&mut request);
         let reply = link.round_trip(self.next_sequence(), &message, deadline).map_err(failed)?;
-        self.read(&link, reply, Shows::State).map(drop).map_err(failed)
+        self.read(&link, reply, ReplyVisibility::State).map(drop).map_err(failed)
     }
 }
 
@@ -255,7 +259,7 @@ pub(crate) fn wipe_password(request: &mut Request) {
     }
 }
 
-/// Returns the error of a call that had so much time.
+/// Converts a final failure. `within` was the call's deadline.
 pub(crate) fn final_error(error: AttemptError, within: Duration) -> ClientError {
     match error {
         AttemptError::Refused(refused) => ClientError::Refused(refused),
@@ -272,7 +276,8 @@ pub(crate) fn final_error(error: AttemptError, within: Duration) -> ClientError 
     }
 }
 
-/// Makes bytes of a message that may be secrets. All parts of the message share them, and they are wiped with the last of it.
+/// Wraps a message that may hold secrets. Its decoded parts share the buffer, which is wiped when the last one is
+/// dropped.
 pub fn wiped(bytes: impl Into<Wiped>) -> Bytes {
     struct Shared(Wiped);
     impl AsRef<[u8]> for Shared {
@@ -283,9 +288,9 @@ pub fn wiped(bytes: impl Into<Wiped>) -> Bytes {
     Bytes::from_owner(Shared(bytes.into()))
 }
 
-/// What an HSM says on this connection is worth nothing: another one may know better.
+/// Closes a connection that carried an invalid reply, so that the call fails over.
 pub(crate) fn invalid_reply(link: &Link) -> AttemptError {
-    link.break_off();
+    link.close();
     AttemptError::InvalidReply { address: link.address().to_owned() }
 }
 

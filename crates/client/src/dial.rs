@@ -1,7 +1,7 @@
-//! The way to an HSM: an address becomes a socket, TLS checks the other side, and both sides greet each other.
+//! Opens a connection to an HSM: TCP, the TLS handshake, and the exchange of hellos.
 //!
-//! Nothing here waits by itself: an ordinary call goes on with it a step at a time while it uses another HSM, and one that needs the
-//! connection waits between the steps.
+//! No step blocks, so a call that uses another HSM can advance the connection, and a call that needs it waits between
+//! steps.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::SocketAddr;
@@ -18,48 +18,48 @@ use rustls_pki_types::ServerName;
 
 use crate::config::{Config, Trust};
 use crate::error::AttemptError;
-use crate::link::{Greeted, Link};
+use crate::link::{Established, Link};
 use crate::platform::{READABLE, WRITABLE};
 use crate::received::decrypt;
 use crate::socket::{Socket, SocketFactory};
 use crate::trust::Verifier;
 
-/// How long it may take, shared among the addresses that a name leads to.
+/// The connection timeout, divided among the addresses of a name.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// What each of them has at least: three round trips to another continent.
+/// The smallest share of one address: three intercontinental round trips.
 const SHARE_MIN: Duration = Duration::from_secs(1);
-/// Bytes taken from the socket at a time.
+/// The size of one socket read.
 const RECEIVED_BYTES: usize = 16 << 10;
 
-/// A connection that is being made.
+/// A connection being opened.
 pub(crate) struct Dialing {
     address: String,
-    /// Where its name leads, but for what was tried.
+    /// The resolved addresses that have not been tried.
     left: std::vec::IntoIter<SocketAddr>,
-    /// How long each may take.
+    /// The timeout for each address.
     share: Duration,
-    /// Why the first one that was tried, which is the likeliest, could not be reached.
+    /// The failure of the first address, which is the most promising and so the one to report.
     first: Option<io::Error>,
     socket: Socket,
     sockets: Option<SocketFactory>,
-    /// Whether the other side's machine took the connection.
-    taken: bool,
+    /// Whether the TCP connection is established.
+    connected: bool,
     tls: ClientConnection,
     verifier: Arc<Verifier>,
-    has_greeted: bool,
+    hello_sent: bool,
     input: Vec<u8>,
     began: Instant,
 }
 
-/// What a step came to.
+/// The result of a step.
 pub(crate) enum Dialed {
-    /// Both sides have greeted.
+    /// The hellos have been exchanged.
     Link(Arc<Link>),
-    /// The other side is waited for.
+    /// The HSM has yet to respond.
     NotYet(Box<Dialing>),
 }
 
-/// Begins to connect to the first address that does not refuse at once.
+/// Starts connecting to the first address that does not fail at once.
 fn connect(
     left: &mut std::vec::IntoIter<SocketAddr>,
     sockets: Option<&SocketFactory>,
@@ -74,7 +74,7 @@ fn connect(
     Err(first.unwrap_or_else(|| io::ErrorKind::NotFound.into()))
 }
 
-/// Begins a session of TLS 1.3; the verifier knows afterwards why it refused.
+/// Starts a TLS 1.3 session. The verifier keeps the reason for a rejected certificate.
 pub(crate) fn session(config: &Config) -> io::Result<(ClientConnection, Arc<Verifier>)> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let verifier = Arc::new(Verifier::new(config.trust.clone(), Arc::clone(&provider)));
@@ -113,7 +113,7 @@ fn hello(config: &Config) -> io::Result<Vec<u8>> {
 }
 
 impl Dialing {
-    /// Begins; `to` is where the address leads.
+    /// Starts connecting. `to` are the resolved addresses.
     pub(crate) fn begin(
         config: &Config,
         address: &str,
@@ -146,18 +146,18 @@ impl Dialing {
             first,
             socket,
             sockets,
-            taken: false,
+            connected: false,
             tls,
             verifier,
-            has_greeted: false,
+            hello_sent: false,
             input: Vec::new(),
             began: Instant::now(),
         }))
     }
 
-    /// Goes on as far as it goes without waiting.
+    /// Advances as far as possible without blocking.
     pub(crate) fn step(mut self: Box<Self>, config: &Config) -> Result<Dialed, AttemptError> {
-        let cause = match self.go_on(config) {
+        let cause = match self.advance(config) {
             Ok(Some((hello, input))) => return self.greet(config, hello, input),
             Ok(None) if self.began.elapsed() <= self.share => return Ok(Dialed::NotYet(self)),
             Ok(None) => io::ErrorKind::TimedOut.into(),
@@ -186,41 +186,41 @@ impl Dialing {
         let Self { address, socket, tls, .. } = *self;
         let exporter = tls.export_keying_material([0; 32], statements::CHANNEL_BINDING_LABEL, None);
         let exporter = exporter.map_err(|error| unreachable(&address, &io::Error::other(error)))?;
-        let greeted = Greeted { address, socket, tls, hello, exporter, input };
-        Ok(Dialed::Link(Arc::new(Link::new(config, greeted))))
+        let established = Established { address, socket, tls, hello, exporter, input };
+        Ok(Dialed::Link(Arc::new(Link::new(config, established))))
     }
 
-    /// Waits until there may be a next step, or for so long.
+    /// Blocks until the next step can make progress, or for `time`.
     pub(crate) fn wait(&self, time: Duration) {
-        let wanted = if self.taken { READABLE } else { WRITABLE };
-        // What is wrong with the socket the next step finds.
+        let wanted = if self.connected { READABLE } else { WRITABLE };
+        // The next step reports any socket error.
         drop(self.socket.ready(wanted, time));
     }
 
-    fn go_on(&mut self, config: &Config) -> io::Result<Option<(ServerHello, Vec<u8>)>> {
-        if !self.taken {
+    fn advance(&mut self, config: &Config) -> io::Result<Option<(ServerHello, Vec<u8>)>> {
+        if !self.connected {
             if !self.socket.ready(WRITABLE, Duration::ZERO)? {
                 return Ok(None);
             }
             self.socket.take_error()?.map_or(Ok(()), Err)?;
-            self.taken = true;
+            self.connected = true;
         }
-        let mut room = vec![0; RECEIVED_BYTES];
+        let mut buffer = vec![0; RECEIVED_BYTES];
         loop {
             self.write()?;
-            let length = match (&self.socket).read(&mut room) {
+            let length = match (&self.socket).read(&mut buffer) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(length) => length,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(None),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return Err(error),
             };
-            let mut received = room.get(..length).unwrap_or_default();
+            let mut received = buffer.get(..length).unwrap_or_default();
             let mut end = Ok(());
             while !received.is_empty() && end.is_ok() {
                 end = decrypt(&mut self.tls, &mut received, &mut self.input);
             }
-            // The HSM may say why it ends the connection.
+            // A hello that precedes the close carries the HSM's reason.
             if let Some(Frame { payload, taken, .. }) =
                 frame::read(&self.input).map_err(io::Error::other)?
             {
@@ -228,14 +228,14 @@ impl Dialing {
                 return Ok(Some((hello, self.input.split_off(taken))));
             }
             if end.is_err() {
-                // What TLS refuses it tells the other side.
-                let told = self.write();
-                tracing::debug!(told = told.is_ok(), address = self.address, "TLS refused");
+                // Send the TLS alert.
+                let sent = self.write();
+                tracing::debug!(sent = sent.is_ok(), address = self.address, "TLS refused");
                 return end.map(|()| None);
             }
-            if !self.has_greeted && !self.tls.is_handshaking() {
+            if !self.hello_sent && !self.tls.is_handshaking() {
                 self.tls.writer().write_all(&hello(config)?)?;
-                self.has_greeted = true;
+                self.hello_sent = true;
             }
         }
     }
@@ -244,7 +244,7 @@ impl Dialing {
         while self.tls.wants_write() {
             match self.tls.write_tls(&mut &self.socket) {
                 Ok(_) => {}
-                // So little always finds room, but for a moment.
+                // A handshake fills the socket only briefly; the next step writes the rest.
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
@@ -288,15 +288,15 @@ mod tests {
 
     use super::*;
 
-    /// Behind it often comes an address of a kind that the machine has no network for.
+    /// A later address often belongs to a family for which the machine has no route.
     #[test]
-    fn the_likeliest_address_says_why_an_hsm_cannot_be_reached() {
+    fn the_first_address_supplies_the_error() {
         let to = ["127.0.0.1:9", "255.255.255.255:9"].map(|address| address.parse().unwrap());
         let config = Config::uninitialized("");
         let mut dialing = Dialing::begin(&config, "a name", to.to_vec(), None).unwrap();
         let cause = loop {
             match dialing.step(&config) {
-                Ok(Dialed::NotYet(goes_on)) => dialing = goes_on,
+                Ok(Dialed::NotYet(unfinished)) => dialing = unfinished,
                 Ok(Dialed::Link(_)) => panic!(),
                 Err(cause) => break cause.to_string(),
             }
@@ -324,8 +324,8 @@ mod tests {
         let mut dialing = Dialing::begin(&config, "a name", to.to_vec(), None).unwrap();
         while next.accept().is_err() {
             dialing.wait(Duration::from_millis(10));
-            let Dialed::NotYet(goes_on) = dialing.step(&config).unwrap() else { panic!() };
-            dialing = goes_on;
+            let Dialed::NotYet(unfinished) = dialing.step(&config).unwrap() else { panic!() };
+            dialing = unfinished;
         }
     }
 }

@@ -1,6 +1,7 @@
-//! Which HSMs the cluster has: the configuration needs to name one, which tells of the others.
+//! Discovers the cluster's HSMs from the one that the configuration names.
 //!
-//! What is told is an address, no more: whoever answers there shows the same certificates as any HSM before it is asked anything.
+//! Only addresses are learned. A server at such an address must present the same certificates as any HSM before it gets
+//! a request.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,51 +12,54 @@ use casemate_protocol::Error;
 use casemate_protocol::messages::{Answer, Ask, Empty, Member, Request};
 use prost::Message as _;
 
-use crate::client::{Client, invalid_reply, lock};
-use crate::core::Shows;
+use crate::client::{Client, invalid_reply};
+use crate::core::ReplyVisibility;
 use crate::endpoint::Endpoint;
 use crate::error::AttemptError;
 use crate::link::{Link, Pending};
+use crate::sync::lock;
 
 impl Client {
-    /// Asks an HSM how it is, and who the others are; somebody looks for the answer.
-    pub(crate) fn look(&self, link: &Arc<Link>) -> Result<Pending, AttemptError> {
+    /// Asks an HSM for its state and the membership. The caller polls for the reply.
+    pub(crate) fn send_health_check(&self, link: &Arc<Link>) -> Result<Pending, AttemptError> {
         let request = Request { ask: Some(Ask::Members(Empty {})), ..Request::default() };
-        Arc::clone(link).ask_aside(self.next_sequence(), &request.encode_to_vec())
+        Arc::clone(link).ask_detached(self.next_sequence(), &request.encode_to_vec())
     }
 
-    /// Reads what an HSM says of itself and the others; returns why it refuses changes, if it does.
+    /// Processes a health check's reply. Returns why the HSM refuses writes, if it does.
     pub(crate) fn read_health_check(
         &self,
         hsm: usize,
         link: &Link,
         reply: Wiped,
     ) -> Result<Option<Error>, AttemptError> {
-        let members = match self.read(link, reply, Shows::Nothing) {
+        let members = match self.read(link, reply, ReplyVisibility::Nothing) {
             Ok(Answer::Members(members)) => members,
-            // One of an older version does not know the question, and is there all the same.
+            // An older HSM does not know the request, but is alive.
             Err(AttemptError::Refused(_)) => return Ok(None),
             Ok(_) => return Err(invalid_reply(link)),
             Err(error) => return Err(error),
         };
         let refuses = members.refuses.map(Error::from);
-        self.hsms.refuses(hsm, refuses.is_some(), Instant::now());
-        self.hsms.leads(hsm, members.leads);
-        // Where nobody can be checked, nobody is believed.
+        self.hsms.set_refusing_writes(hsm, refuses.is_some(), Instant::now());
+        self.hsms.set_leader(hsm, members.leads);
+        // Without a trust anchor, a discovered HSM could not be authenticated.
         if self.config.every_hsm && self.config.trust.is_some() {
-            self.learn(hsm, link, &members.hsms);
+            self.update_membership(hsm, link, &members.hsms);
         }
         Ok(refuses)
     }
 
-    fn learn(&self, hsm: usize, link: &Link, members: &[Member]) {
+    fn update_membership(&self, hsm: usize, link: &Link, members: &[Member]) {
         if !members.iter().any(|member| member.hsm == link.hello().hsm) {
             return;
         }
         let mut named = lock(&self.named);
-        named.says(hsm, |it| self.endpoints.get(it).is_some_and(|it| !it.is_none_of(members)));
-        let out = named.out(&self.hsms);
-        for hsm in out.iter().copied().filter(|hsm| self.hsms.is_known(*hsm)) {
+        named.record(hsm, |it| {
+            self.endpoints.get(it).is_some_and(|it| !it.is_missing_from(members))
+        });
+        let removed = named.removed(&self.hsms);
+        for hsm in removed.iter().copied().filter(|hsm| self.hsms.is_known(*hsm)) {
             self.hsms.forget(hsm);
             if self.endpoints.get(hsm).is_some_and(Endpoint::forget) {
                 named.free(hsm);
@@ -64,40 +68,40 @@ impl Client {
         let now = Instant::now();
         for member in members {
             match self.endpoints.iter().position(|it| it.is(&member.hsm, &member.address)) {
-                Some(hsm) if out.contains(&hsm) => {}
-                // It may have moved.
-                Some(hsm) if !self.hsms.is_ready(hsm) && !self.has(&member.address) => {
-                    self.try_out(member, now);
+                Some(hsm) if removed.contains(&hsm) => {}
+                // The HSM may have a new address.
+                Some(hsm) if !self.hsms.is_ready(hsm) && !self.has_address(&member.address) => {
+                    self.add_endpoint(member, now);
                 }
                 Some(hsm) if self.hsms.is_known(hsm) => {}
-                Some(hsm) => self.hsms.see_to(hsm, now),
-                None => self.try_out(member, now),
+                Some(hsm) => self.hsms.schedule_health_check(hsm, now),
+                None => self.add_endpoint(member, now),
             }
         }
     }
 
-    /// Nobody can be asked: those that the configuration names are tried again, even if they were said to be taken out.
-    pub(crate) fn recall(&self, now: Instant) {
+    /// Retries the configured addresses, even those reported as removed. Used when no HSM is ready.
+    pub(crate) fn retry_configured(&self, now: Instant) {
         for (hsm, endpoint) in self.endpoints.iter().enumerate() {
             if !self.hsms.is_known(hsm) && endpoint.address().is_some() {
-                self.hsms.see_to(hsm, now);
+                self.hsms.schedule_health_check(hsm, now);
             }
         }
     }
 
-    fn has(&self, address: &str) -> bool {
+    fn has_address(&self, address: &str) -> bool {
         self.endpoints.iter().any(|endpoint| endpoint.address().as_deref() == Some(address))
     }
 
-    fn try_out(&self, member: &Member, now: Instant) {
+    fn add_endpoint(&self, member: &Member, now: Instant) {
         let free = self.endpoints.iter().enumerate().find(|(_, it)| it.address().is_none());
-        if let Some((hsm, endpoint)) = free.filter(|_| leads_somewhere(&member.address)) {
+        if let Some((hsm, endpoint)) = free.filter(|_| is_dialable(&member.address)) {
             endpoint.take(&member.address, false);
-            self.hsms.see_to(hsm, now);
+            self.hsms.schedule_health_check(hsm, now);
         }
     }
 
-    /// Whether a connection leads to an HSM to which there are others by another address.
+    /// Whether a new connection leads to an HSM that is ready under another address.
     pub(crate) fn is_connected_elsewhere(&self, hsm: usize, link: &Arc<Link>) -> bool {
         let known = &link.hello().hsm;
         let elsewhere = self.endpoints.iter().enumerate().any(|(other, endpoint)| {
@@ -106,17 +110,20 @@ impl Client {
         if let Some(endpoint) = self.endpoints.get(hsm).filter(|_| elsewhere) {
             let (address, cause) =
                 (link.address().to_owned(), "already connected through another address");
-            endpoint.fails(AttemptError::Unreachable { address, cause: cause.to_owned() }, false);
+            endpoint.record_failure(
+                AttemptError::Unreachable { address, cause: cause.to_owned() },
+                false,
+            );
         }
         elsewhere
     }
 }
 
-/// Whether an address that an HSM listens on can be one for others: it may listen on all that its machine has.
-fn leads_somewhere(address: &str) -> bool {
+/// Whether a member's address can be dialed, which a wildcard address cannot.
+fn is_dialable(address: &str) -> bool {
     match address.parse::<SocketAddr>() {
         Ok(address) => !address.ip().is_unspecified() && address.port() != 0,
-        // A host name. A witness has no address at all.
+        // A host name. A witness has no address.
         Err(_) => !address.is_empty(),
     }
 }

@@ -1,4 +1,4 @@
-//! Why a call failed: each error names its own cause.
+//! The errors of a call and of its attempts.
 
 use casemate_protocol::Error;
 
@@ -10,16 +10,16 @@ pub enum ClientError {
     /// The configuration cannot be used.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The HSM refused: the request reached it, and will fail again.
+    /// An HSM refused the request, and a retry would not help.
     #[error("{0}")]
     Refused(Error),
-    /// Every HSM refuses connections, and that was waited for long enough.
+    /// Every HSM kept refusing connections.
     #[error("no HSM is running: {cause}")]
     NotRunning {
-        /// What each of them does.
+        /// The failure of each HSM.
         cause: String,
     },
-    /// The deadline passed; the cause is that of the last attempt, or of each HSM if none can be asked.
+    /// The deadline passed. A write may or may not have taken effect.
     #[error("no answer within {deadline_ms} ms: {cause}")]
     DeadlineExceeded {
         /// The deadline.
@@ -27,15 +27,15 @@ pub enum ClientError {
         /// Why the last attempt failed.
         cause: String,
     },
-    /// The other side is not the cluster that is meant: waiting would not help.
+    /// The server is not the configured cluster.
     #[error("{address} is not trusted: {cause}")]
     Untrusted {
-        /// Whom it was taken for.
+        /// The server's address.
         address: String,
-        /// What differs.
+        /// The check that failed.
         cause: String,
     },
-    /// The HSM answered something else than was asked.
+    /// The reply does not match the request.
     #[error("unexpected reply from the HSM: it may run a different version")]
     Unexpected,
 }
@@ -58,16 +58,16 @@ impl ClientError {
 /// Why one attempt failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum AttemptError {
-    /// The connection cannot be made, or broke.
+    /// The connection failed or broke.
     #[error("{address} cannot be reached: {cause}")]
     Unreachable { address: String, cause: String },
-    /// Nobody listens there.
+    /// Nothing listens at the address.
     #[error("{address} refuses the connection")]
     Refuses { address: String },
-    /// Nobody listens at any HSM's address.
+    /// Nothing listens at any HSM's address.
     #[error("{cause}")]
     AllRefuse { cause: String },
-    /// The other side is not the cluster that is meant.
+    /// The server is not the configured cluster.
     #[error("{cause}")]
     Untrusted { address: String, cause: String },
     /// The HSM refused.
@@ -79,7 +79,7 @@ pub(crate) enum AttemptError {
     /// The reply cannot be read.
     #[error("{address} sent an invalid reply: it may be faulty or run a different version")]
     InvalidReply { address: String },
-    /// It was not sent: so many came after one that still waits that its number could be forgotten.
+    /// The write was not sent, because an older one in flight would have left the retry window.
     #[error("too many earlier writes are still waiting for replies")]
     WriteWindowFull,
 }

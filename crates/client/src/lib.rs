@@ -1,14 +1,14 @@
-//! The client: connections to the HSMs of one cluster, log-in, retry.
+//! Connections to the HSMs of one cluster, with login, load balancing and retries.
 //!
 //! ```text
-//! application threads ─▶ Client::call ─▶ core (whom to ask, when to doubt an HSM, when to come back; no I/O)
-//!                                     ├▶ Link (a TLS connection, shared by threads without one of its own)
-//!                                     └▶ what other HSMs need: connections, log-ins, a look (a step at a time, beside the call)
+//! application threads ─▶ Client::call ─▶ core (routing, failover and retry decisions; no I/O)
+//!                                     ├▶ Link (a TLS connection that threads share)
+//!                                     └▶ maintenance (connections, logins and health checks, advanced by calls)
 //! ```
 //!
-//! It uses all HSMs of the cluster at once, each call where the least waits. It is a guest in somebody's process: no threads of its own,
-//! nothing that outlives the call, but for the look-up of a name that no name server answers. An HSM that dies, hangs, is busy or behind is no
-//! error for the application: the same request goes to another, under the same id, until its deadline. Each error names its own cause.
+//! The client runs inside other programs, so it has no background thread; only a DNS lookup can outlive a call. An HSM
+//! that fails, hangs, is busy or lags causes no error: the request goes to another HSM under the same id, until its
+//! deadline.
 #![forbid(unsafe_code)]
 
 pub mod audit;
@@ -17,6 +17,7 @@ mod calls;
 mod client;
 mod config;
 pub mod core;
+mod deprecated;
 mod dial;
 mod discovery;
 mod endpoint;
@@ -28,8 +29,12 @@ mod maintenance;
 mod platform;
 mod received;
 mod resolver;
+mod scopes;
+mod session;
 mod socket;
 pub mod survey;
+mod sync;
+mod task;
 mod trust;
 mod unconfirmed;
 mod unload_guard;
@@ -41,7 +46,7 @@ pub use client::{Client, ClusterInfo, wiped};
 pub use config::{ClientIdentity, Config, ConfigError, ConfigFile, Profile, Trust};
 pub use error::ClientError;
 pub use expired::allow_expired_certificate;
-pub use login::LoggedIn;
+pub use session::LoggedIn;
 pub use socket::SocketFactory;
 pub use trust::{check as check_chain, cluster_key};
 pub use unload_guard::stay_mapped;

@@ -1,4 +1,4 @@
-//! What comes from an HSM: bytes of the socket through TLS, and the word with which it ends a connection.
+//! Decrypts what an HSM sends.
 
 use std::io::{self, Read as _};
 
@@ -7,7 +7,7 @@ use casemate_protocol::messages::{Answer, Reply};
 use prost::Message as _;
 use rustls::ClientConnection;
 
-/// Returns why the HSM ends the connection, if a message says so.
+/// Returns the HSM's reason for closing the connection, if the message is an error.
 pub(crate) fn close_reason(message: &[u8]) -> Option<Error> {
     match Reply::decode(message).ok()?.answer? {
         Answer::Error(error) => Some(error.into()),
@@ -15,7 +15,7 @@ pub(crate) fn close_reason(message: &[u8]) -> Option<Error> {
     }
 }
 
-/// Takes what TLS has of what was received.
+/// Feeds received bytes to TLS, and appends the plaintext to `input`.
 pub(crate) fn decrypt(
     tls: &mut ClientConnection,
     received: &mut &[u8],
@@ -26,10 +26,9 @@ pub(crate) fn decrypt(
     take(tls, input, state.plaintext_bytes_to_read())
 }
 
-/// Takes so many bytes of plaintext.
 fn take(tls: &mut ClientConnection, input: &mut Vec<u8>, length: usize) -> io::Result<()> {
     if length == 0 {
-        // The other side's end of the connection is told by a read of nothing.
+        // A read of zero bytes means that the peer closed the connection.
         return match tls.reader().read(&mut [0; 1]) {
             Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
             Ok(_) | Err(_) => Ok(()),

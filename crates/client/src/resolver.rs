@@ -1,8 +1,8 @@
-//! Where the name of an HSM leads.
+//! Resolves an HSM's host name.
 //!
-//! A look-up takes seconds if no name server answers, and nobody can cut it short. So it has a thread of its own, the only one that the client
-//! begins: it ends with the look-up, and no call waits for it past its deadline. Looking up takes a part of the time only, and the addresses
-//! that were found last are good until there are others.
+//! A lookup cannot be cancelled, and takes seconds if no name server answers. So it runs in a thread of its own, the
+//! only kind that the client starts, and no call waits for it past its deadline. Lookups are rate-limited by their own
+//! duration, and the last result stays in use until a new one arrives.
 
 use std::convert::Infallible;
 use std::io;
@@ -14,71 +14,69 @@ use std::time::{Duration, Instant};
 use crate::error::AttemptError;
 use crate::unload_guard::stay_mapped;
 
-/// After a look-up there is none for so many times as long as it took: by those who need the HSM,
-const REST: u32 = 2;
-/// and beside an ordinary call, which uses another.
-const REST_BESIDE: u32 = 1_000;
-/// No name rests for longer.
-const REST_MAX: Duration = Duration::from_secs(600);
-/// How long those who need the HSM wait for a look-up before they go where the name led last,
+/// The pause after a lookup, as a multiple of its duration, for a call that needs this HSM.
+const URGENT_PAUSE_FACTOR: u32 = 2;
+/// The same for background maintenance.
+const BACKGROUND_PAUSE_FACTOR: u32 = 1_000;
+const PAUSE_MAX: Duration = Duration::from_secs(600);
+/// How long a call that needs this HSM waits for a lookup before it uses the cached addresses.
 const TIMEOUT: Duration = Duration::from_millis(100);
-/// and if it led nowhere yet, until they say that no name server answers.
+/// How long it waits if there are none, before it reports that no name server answers.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Found = io::Result<Vec<SocketAddr>>;
-/// How a name is looked up.
+/// The lookup function, which tests replace.
 type Find = fn(&str) -> Found;
 
-/// What is known of a name.
+/// The cached addresses of one name.
 #[derive(Default)]
 pub(crate) struct Resolver {
     name: String,
     addresses: Vec<SocketAddr>,
-    /// A look-up under way, and when it began.
-    looking: Option<(Instant, JoinHandle<(Found, Duration)>)>,
-    /// When it was looked up last, and how long that took.
+    /// The lookup in progress, and its start.
+    lookup: Option<(Instant, JoinHandle<(Found, Duration)>)>,
+    /// When the last lookup ended, and how long it took.
     looked_up: Option<(Instant, Duration)>,
-    /// Why nothing was found then.
+    /// Why it failed.
     cause: String,
-    /// Whether the HSM could not be reached since it was looked up.
-    misled: bool,
-    /// Where the HSM was met last: of several addresses some may be silent for ever.
-    met: Option<SocketAddr>,
+    /// Whether a connection has failed since the last lookup.
+    failed: bool,
+    /// The address that worked last. Others of the same name may never answer.
+    last_reached: Option<SocketAddr>,
 }
 
 fn find(name: &str) -> Found {
     name.to_socket_addrs().map(Iterator::collect)
 }
 
-/// Looks a name up, and says how long that took.
 fn timed(name: &str, find: Find) -> (Found, Duration) {
     let begun = Instant::now();
     let found = find(name);
     (found, begun.elapsed())
 }
 
-/// Begins a look-up on a thread of its own.
+/// Starts a lookup thread.
 fn begin(name: String, find: Find) -> io::Result<JoinHandle<(Found, Duration)>> {
     let (begins, begun) = mpsc::channel::<Infallible>();
     let thread =
         std::thread::Builder::new().name("casemate-names".to_owned()).spawn(move || {
             stay_mapped();
             drop(begins);
-            // The application's signals are for its own threads.
+            // Signals are for the application's own threads.
             crate::platform::block_signals();
             timed(&name, find)
         })?;
-    // Before that the application must not unload the library.
+    // The application must not unload the library before the thread has pinned it.
     let _begun = begun.recv().is_err();
     Ok(thread)
 }
 
 impl Resolver {
-    /// Returns where an address leads, the likeliest first; none while that is looked up.
+    /// Returns the socket addresses, most promising first, or `None` while a lookup is awaited.
     pub(crate) fn resolve(
         &mut self,
         address: &str,
-        closely: bool,
+        urgent: bool,
     ) -> Result<Option<Vec<SocketAddr>>, AttemptError> {
         if let Ok(number) = address.parse() {
             return Ok(Some(vec![number]));
@@ -86,16 +84,16 @@ impl Resolver {
         if self.name != address {
             *self = Self { name: address.to_owned(), ..Self::default() };
         }
-        if !self.take_in() && self.looking.is_none() && self.is_due(closely) {
+        if !self.collect_lookup() && self.lookup.is_none() && self.is_due(urgent) {
             self.look_up(find);
         }
-        let patience = match closely {
+        let timeout = match urgent {
             _ if self.addresses.is_empty() => FIRST_TIMEOUT,
             true => TIMEOUT,
             false => Duration::ZERO,
         };
-        if let Some((begun, _)) = &self.looking {
-            if begun.elapsed() < patience {
+        if let Some((begun, _)) = &self.lookup {
+            if begun.elapsed() < timeout {
                 return Ok(None);
             }
             "no name server answers".clone_into(&mut self.cause);
@@ -107,36 +105,36 @@ impl Resolver {
         Ok(Some(self.addresses.clone()))
     }
 
-    /// The HSM was met at an address.
-    pub(crate) fn led_to(&mut self, met: Option<SocketAddr>) {
-        (self.misled, self.met) = (false, met);
+    /// Records the address at which the HSM was reached.
+    pub(crate) fn mark_reached(&mut self, last_reached: Option<SocketAddr>) {
+        (self.failed, self.last_reached) = (false, last_reached);
         self.sort();
     }
 
-    /// The HSM could not be reached.
-    pub(crate) const fn misled(&mut self) {
-        self.misled = true;
+    /// Records a failed connection.
+    pub(crate) const fn mark_failed(&mut self) {
+        self.failed = true;
     }
 
-    /// Whether it is to be looked up: always by those who need the HSM and know no address.
-    fn is_due(&self, closely: bool) -> bool {
+    /// Whether a new lookup may start. An urgent caller without any address always gets one.
+    fn is_due(&self, urgent: bool) -> bool {
         let Some((at, took)) = self.looked_up else { return true };
-        let rest = if closely { REST } else { REST_BESIDE };
-        let rested = at.elapsed() >= took.saturating_mul(rest).min(REST_MAX);
-        if closely { rested || self.addresses.is_empty() } else { rested && self.misled }
+        let factor = if urgent { URGENT_PAUSE_FACTOR } else { BACKGROUND_PAUSE_FACTOR };
+        let waited = at.elapsed() >= took.saturating_mul(factor).min(PAUSE_MAX);
+        if urgent { waited || self.addresses.is_empty() } else { waited && self.failed }
     }
 
     fn look_up(&mut self, find: Find) {
         match begin(self.name.clone(), find) {
-            Ok(thread) => self.looking = Some((Instant::now(), thread)),
-            // The application may have no further thread.
+            Ok(thread) => self.lookup = Some((Instant::now(), thread)),
+            // The process may be at its thread limit.
             Err(_) => self.found(timed(&self.name, find)),
         }
     }
 
-    /// Takes in what was found, if a look-up has ended; returns whether one has.
-    fn take_in(&mut self) -> bool {
-        let ended = self.looking.take_if(|(_, thread)| thread.is_finished());
+    /// Stores the result of a finished lookup, and returns whether there was one.
+    fn collect_lookup(&mut self) -> bool {
+        let ended = self.lookup.take_if(|(_, thread)| thread.is_finished());
         let found = ended.and_then(|(_, thread)| thread.join().ok());
         found.map(|found| self.found(found)).is_some()
     }
@@ -147,12 +145,12 @@ impl Resolver {
             Err(error) => self.cause = error.to_string(),
         }
         self.looked_up = Some((Instant::now(), took));
-        self.misled = false;
+        self.failed = false;
         self.sort();
     }
 
     fn sort(&mut self) {
-        self.addresses.sort_by_key(|address| Some(*address) != self.met);
+        self.addresses.sort_by_key(|address| Some(*address) != self.last_reached);
     }
 }
 
@@ -160,47 +158,47 @@ impl Resolver {
 mod tests {
     use super::*;
 
-    const SLOWLY: Duration = Duration::from_millis(50);
+    const LOOKUP_TIME: Duration = Duration::from_millis(50);
 
     fn at(port: u16) -> SocketAddr {
         SocketAddr::from(([127, 0, 0, 1], port))
     }
 
     fn two(_name: &str) -> Found {
-        std::thread::sleep(SLOWLY);
+        std::thread::sleep(LOOKUP_TIME);
         Ok(vec![at(1), at(2)])
     }
 
     fn nothing(_name: &str) -> Found {
-        std::thread::sleep(SLOWLY);
+        std::thread::sleep(LOOKUP_TIME);
         Err(io::ErrorKind::TimedOut.into())
     }
 
     fn look_up(name: &mut Resolver, find: Find) {
         name.look_up(find);
-        while !name.take_in() {
+        while !name.collect_lookup() {
             std::thread::sleep(Duration::from_millis(1));
         }
     }
 
     #[test]
-    fn a_slow_name_leads_where_it_did() {
+    fn cached_addresses_outlive_a_failed_lookup() {
         let mut name = Resolver::default();
         assert!(name.is_due(false) && name.is_due(true));
         look_up(&mut name, two);
-        name.misled();
+        name.mark_failed();
         assert!(!name.is_due(false) && !name.is_due(true), "it was looked up a moment ago");
-        std::thread::sleep(SLOWLY * (REST + 1));
-        assert!(!name.is_due(false) && name.is_due(true), "who needs it looks again sooner");
+        std::thread::sleep(LOOKUP_TIME * (URGENT_PAUSE_FACTOR + 1));
+        assert!(!name.is_due(false) && name.is_due(true), "an urgent caller retries sooner");
         look_up(&mut name, nothing);
         assert_eq!(name.resolve("", false).unwrap().unwrap(), [at(1), at(2)]);
-        name.led_to(Some(at(2)));
+        name.mark_reached(Some(at(2)));
         assert_eq!(name.resolve("", false).unwrap().unwrap(), [at(2), at(1)]);
         assert_eq!(name.resolve("127.0.0.1:1", false).unwrap().unwrap(), [at(1)]);
     }
 
     #[test]
-    fn a_name_that_led_nowhere_yet_is_looked_up_by_who_needs_it() {
+    fn only_an_urgent_caller_retries_a_name_that_never_resolved() {
         let mut name = Resolver::default();
         look_up(&mut name, nothing);
         assert!(!name.is_due(false) && name.is_due(true));
@@ -208,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_a_name_server_that_is_silent() {
+    fn a_silent_name_server_blocks_no_caller() {
         let mut name = Resolver::default();
         name.look_up(|_name| {
             std::thread::sleep(Duration::from_secs(3_600));
@@ -219,6 +217,6 @@ mod tests {
         let cause = name.resolve("", true).unwrap_err().to_string();
         assert!(cause.contains("no name server answers"), "{cause}");
         name.addresses.push(at(1));
-        assert_eq!(name.resolve("", true).unwrap().unwrap(), [at(1)], "it leads where it did");
+        assert_eq!(name.resolve("", true).unwrap().unwrap(), [at(1)], "the cached address is used");
     }
 }

@@ -1,6 +1,6 @@
-//! How a cluster and each of its HSMs are, asked of each HSM itself: one alone cannot know how another is, only whether it reaches it.
+//! Collects a cluster's health by asking every HSM, because an HSM knows of its peers only whether it reaches them.
 //!
-//! For `casemate cluster status` and for metrics. It needs no log-in.
+//! `casemate cluster status` and the metrics use it. It needs no login.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -10,51 +10,53 @@ use casemate_protocol::messages::{Answer, Ask, Empty, HsmStatus, Status};
 
 use crate::client::Client;
 use crate::config::Config;
+#[expect(deprecated, reason = "this is the alias")]
+pub use crate::deprecated::PATIENCE;
 use crate::error::ClientError;
 
-/// How a cluster is.
+/// The state of a cluster and its members.
 #[derive(Clone, Debug)]
 pub struct Survey {
-    /// What the first HSM that answered says of the cluster; `protection` names that of every HSM.
+    /// The status from the first HSM that answered, except that `protection` covers all HSMs.
     pub cluster: Status,
-    /// Each HSM, by its number among the members.
+    /// The members, in the order of their node numbers.
     pub hsms: Vec<Surveyed>,
-    /// What is wrong, in words; empty if nothing is.
+    /// Problems that degrade the cluster.
     pub warnings: Vec<String>,
 }
 
-/// How one HSM is.
+/// The state of one member.
 #[derive(Clone, Debug)]
 pub struct Surveyed {
-    /// What it says of itself; if it does not answer, what another knows of it.
+    /// Its own report or, if it does not answer, a peer's.
     pub said: HsmStatus,
-    /// Its state hash at its index; none if it does not answer.
+    /// Its state hash at its index, if it answers.
     pub state_hash: Option<Vec<u8>>,
-    /// How many entries it has not applied that another has; none if it does not answer.
+    /// How many entries it lags behind the most advanced HSM, if it answers.
     pub lag: Option<u64>,
 }
 
 impl Surveyed {
-    /// Whether it is there: an HSM answers, and of the witness, which answers no client, the HSM that leads says so.
+    /// Whether the HSM answered. The witness serves no clients, so the leader's report counts for it.
     #[must_use]
-    pub fn is_there(&self) -> bool {
+    pub fn is_reachable(&self) -> bool {
         self.lag.is_some() || (self.said.witness && self.said.health == "ok")
     }
 }
 
-/// Health of a cluster in one word.
+/// A cluster's overall health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
-    /// All HSMs are well, and the loss of one is survived.
+    /// All members are healthy, and the cluster survives the loss of one.
     Ok,
-    /// It serves; an HSM is not well, or the next loss stops changes.
+    /// The cluster serves, but a member is unhealthy or the next failure stops writes.
     Degraded,
-    /// Keys are used; changes wait for a majority of the HSMs.
+    /// Keys are usable, and writes wait for a majority.
     ReadOnly,
 }
 
 impl Health {
-    /// Returns the word.
+    /// Returns the name used in output.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -65,10 +67,10 @@ impl Health {
     }
 }
 
-/// An HSM that lacks more entries is behind; under load as many are on their way.
+/// The lag that is normal under load.
 const LAG_MAX: u64 = 1_000;
-/// How long an HSM may take to say how it is.
-pub const PATIENCE: Duration = Duration::from_secs(1);
+/// How long each HSM has to report its status.
+pub const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a link may stay down although both ends are up: idle peers probe each other once a second.
 const RECONNECT_GRACE: Duration = Duration::from_secs(2);
 const RECONNECT_POLL: Duration = Duration::from_millis(100);
@@ -80,29 +82,29 @@ impl Survey {
         if self.leader().is_none() {
             return (Health::ReadOnly, "no leader: writes need a majority".to_owned());
         }
-        match self.illness().or_else(|| self.warnings.first().cloned()) {
+        match self.first_unhealthy().or_else(|| self.warnings.first().cloned()) {
             Some(reason) => (Health::Degraded, reason),
             None => (Health::Ok, String::new()),
         }
     }
 
-    /// Returns what speaks against stopping one more HSM, if anything does.
+    /// Returns the reason why stopping another HSM is unsafe, if there is one.
     #[must_use]
-    pub fn hindrance(&self) -> Option<String> {
+    pub fn stop_blocker(&self) -> Option<String> {
         if self.leader().is_none() {
             return Some("no leader".to_owned());
         }
         let behind = || self.hsms.iter().find(|hsm| hsm.lag.is_some_and(|lag| lag > LAG_MAX));
         let text =
             |hsm: &Surveyed| format!("the HSM of zone {} is behind the others", hsm.said.zone);
-        self.illness().or_else(|| behind().map(text))
+        self.first_unhealthy().or_else(|| behind().map(text))
     }
 
-    /// The first member that is not well, in words.
-    fn illness(&self) -> Option<String> {
-        let ill = self.hsms.iter().find(|hsm| hsm.said.health != "ok")?;
-        let HsmStatus { zone, health, reason, .. } = &ill.said;
-        let what = if ill.said.witness { "witness" } else { "HSM" };
+    /// Describes the first unhealthy member.
+    fn first_unhealthy(&self) -> Option<String> {
+        let unhealthy = self.hsms.iter().find(|hsm| hsm.said.health != "ok")?;
+        let HsmStatus { zone, health, reason, .. } = &unhealthy.said;
+        let what = if unhealthy.said.witness { "witness" } else { "HSM" };
         let health = match health.as_str() {
             "away" => "unreachable",
             "refused" => "fenced",
@@ -126,7 +128,7 @@ impl Survey {
         shared.map(text).chain(self.versions()).chain(unsealed).chain(unlocked).collect()
     }
 
-    /// What the HSMs run, if it is not the same: so it is while they are upgraded one after the other. Of a witness it is not known.
+    /// Lists the HSMs' versions if they differ, as during a rolling upgrade. The witness's is unknown.
     fn versions(&self) -> Option<String> {
         let versions = self.hsms.iter().filter(|hsm| !hsm.said.witness);
         let versions: BTreeSet<&str> = versions.map(|hsm| hsm.said.version.as_str()).collect();
@@ -134,13 +136,13 @@ impl Survey {
         (all.len() > 1).then(|| format!("HSMs run different versions: {}", all.join(", ")))
     }
 
-    /// Whether two HSMs at one index hold different states, which must never be.
+    /// Whether two HSMs hold different states at the same index, which is always a fault.
     #[must_use]
     pub fn states_differ(&self) -> bool {
         differ(&self.hsms)
     }
 
-    /// The HSM that leads, if one says so of itself.
+    /// Returns the HSM that reports itself as the leader.
     #[must_use]
     pub fn leader(&self) -> Option<&Surveyed> {
         self.hsms.iter().find(|hsm| hsm.lag.is_some() && hsm.said.leader)
@@ -154,7 +156,7 @@ fn ask(config: Config, within: Duration) -> Result<Status, ClientError> {
     }
 }
 
-/// Asks every HSM how it is.
+/// Asks every HSM for its status.
 ///
 /// # Errors
 /// [`ClientError`], if none answers within the configured deadline.
@@ -167,16 +169,16 @@ pub fn survey(config: &Config) -> Result<Survey, ClientError> {
             .iter()
             .map(|hsm| {
                 let only = config.only(hsm.address.clone());
-                // This one has answered, and a witness answers no client.
+                // The first HSM has answered already, and a witness serves no clients.
                 let answers = !hsm.this && !hsm.witness;
-                scope.spawn(move || answers.then(|| ask(only, PATIENCE)))
+                scope.spawn(move || answers.then(|| ask(only, STATUS_TIMEOUT)))
             })
             .collect();
         asking.into_iter().map(|asked| asked.join().unwrap_or(None)).collect()
     });
     let statuses = || std::iter::once(&first).chain(others.iter().flatten().flatten());
-    let witness = word_on_witness(statuses()).cloned();
-    // Each HSM has all secrets: one that keeps them in the clear must not hide behind the others.
+    let witness = witness_status(statuses()).cloned();
+    // Every HSM holds all secrets, so the weakest protection must be visible.
     let protections: BTreeSet<_> = statuses().map(|status| status.protection.clone()).collect();
     let views: Vec<Status> = statuses().cloned().collect();
     let mut hsms: Vec<Surveyed> = first
@@ -193,11 +195,11 @@ pub fn survey(config: &Config) -> Result<Survey, ClientError> {
                 let own = status.hsms.iter().find(|one| one.this && one.hsm == hsm.hsm);
                 match own {
                     Some(own) => alive(own, &status),
-                    None => away(hsm, "another HSM answers at its address"),
+                    None => unreachable_hsm(hsm, "another HSM answers at its address"),
                 }
             }
-            Some(Err(ClientError::NotRunning { cause })) => away(hsm, &cause),
-            Some(Err(error)) => away(hsm, &error.to_string()),
+            Some(Err(ClientError::NotRunning { cause })) => unreachable_hsm(hsm, &cause),
+            Some(Err(error)) => unreachable_hsm(hsm, &error.to_string()),
         })
         .collect();
     let most = hsms.iter().filter_map(|hsm| hsm.lag.and(Some(hsm.said.index))).max().unwrap_or(0);
@@ -245,7 +247,7 @@ fn lasting_broken_links(
         && let Some(own) = view.hsms.iter().find(|hsm| hsm.this)
     {
         std::thread::sleep(RECONNECT_POLL);
-        let Ok(newer) = ask(config.only(own.address.clone()), PATIENCE) else { break };
+        let Ok(newer) = ask(config.only(own.address.clone()), STATUS_TIMEOUT) else { break };
         view = newer;
         if Instant::now() >= deadline {
             break;
@@ -271,8 +273,8 @@ fn unsealed(hsms: &[Surveyed]) -> Option<String> {
     Some(format!("secrets are not sealed at rest on {hsms}: see `sealing` in hsmd.toml"))
 }
 
-/// How the witness is, by the word of the HSM that leads: it alone speaks to the witness all the time.
-fn word_on_witness<'a>(mut statuses: impl Iterator<Item = &'a Status>) -> Option<&'a HsmStatus> {
+/// The leader's report on the witness. Only the leader is in constant contact with it.
+fn witness_status<'a>(mut statuses: impl Iterator<Item = &'a Status>) -> Option<&'a HsmStatus> {
     let leads = |status: &&Status| status.hsms.iter().any(|hsm| hsm.this && hsm.leader);
     statuses.find(leads)?.hsms.iter().find(|hsm| hsm.witness)
 }
@@ -283,8 +285,8 @@ fn alive(own: &HsmStatus, status: &Status) -> Surveyed {
     Surveyed { said, state_hash: Some(status.state_hash.clone()), lag: Some(0) }
 }
 
-fn away(hsm: &HsmStatus, reason: &str) -> Surveyed {
-    // Why the others keep it out matters more than that it does not answer.
+fn unreachable_hsm(hsm: &HsmStatus, reason: &str) -> Surveyed {
+    // Why the others fence the HSM matters more than that it does not answer.
     let (health, reason) = match hsm.health.as_str() {
         "refused" => (hsm.health.clone(), hsm.reason.clone()),
         _ => ("away".to_owned(), reason.to_owned()),
@@ -342,38 +344,42 @@ mod tests {
     }
 
     #[test]
-    fn all_are_well() {
+    fn a_cluster_of_healthy_hsms_is_ok() {
         let survey = of(vec![hsm(1, 7, 1), hsm(2, 7, 1), hsm(3, 6, 2)]);
         assert_eq!(survey.health(), (Health::Ok, String::new()));
         assert_eq!(survey.leader().map(|hsm| hsm.said.node), Some(1));
-        assert_eq!(survey.hindrance(), None);
+        assert_eq!(survey.stop_blocker(), None);
     }
 
     #[test]
-    fn states_that_differ_at_one_index_are_told() {
+    fn different_states_at_one_index_degrade_the_cluster() {
         let survey = of(vec![hsm(1, 7, 1), hsm(2, 7, 2)]);
         assert_eq!(survey.health().0, Health::Degraded);
         assert!(survey.health().1.contains("different states"), "{survey:?}");
     }
 
     #[test]
-    fn who_is_away_is_named_and_does_not_lead() {
-        let gone = away(&hsm(1, 7, 1).said, "connection refused");
+    fn an_unreachable_hsm_is_named_and_is_not_the_leader() {
+        let gone = unreachable_hsm(&hsm(1, 7, 1).said, "connection refused");
         let survey = of(vec![gone, hsm(2, 7, 1), hsm(3, 7, 1)]);
         assert_eq!(survey.health().0, Health::ReadOnly);
-        assert_eq!(survey.hindrance().as_deref(), Some("no leader"));
+        assert_eq!(survey.stop_blocker().as_deref(), Some("no leader"));
         let mut third = hsm(3, 7, 1);
         third.said.leader = true;
-        let survey = of(vec![away(&hsm(1, 7, 1).said, "connection refused"), hsm(2, 7, 1), third]);
+        let survey = of(vec![
+            unreachable_hsm(&hsm(1, 7, 1).said, "connection refused"),
+            hsm(2, 7, 1),
+            third,
+        ]);
         assert_eq!(
             survey.health(),
             (Health::Degraded, "the HSM of zone 1 is unreachable: connection refused".to_owned())
         );
-        assert_eq!(survey.hindrance(), Some(survey.health().1));
+        assert_eq!(survey.stop_blocker(), Some(survey.health().1));
     }
 
     #[test]
-    fn voters_that_share_a_zone_are_told_and_no_fault() {
+    fn voters_that_share_a_zone_are_only_noted() {
         let mut hsms = vec![hsm(1, 7, 1), hsm(2, 7, 1), hsm(3, 7, 1), hsm(4, 7, 1)];
         hsms.iter_mut().for_each(|hsm| hsm.said.votes = hsm.said.node < 4);
         hsms[2].said.zone = "2".to_owned();
@@ -384,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn an_upgrade_that_is_under_way_is_told_and_no_fault() {
+    fn mixed_versions_are_only_noted() {
         let mut hsms = vec![hsm(1, 7, 1), hsm(2, 7, 1), hsm(3, 7, 1)];
         hsms.iter_mut().for_each(|hsm| hsm.said.version = "0.1.0".to_owned());
         assert!(of(hsms.clone()).notes().is_empty());
@@ -422,16 +428,19 @@ mod tests {
             broken.contains("(zone 2) cannot reach") && broken.contains("(zone 3)"),
             "{broken}"
         );
-        hsms[2] = away(&hsms[2].said, "connection refused");
+        hsms[2] = unreachable_hsm(&hsms[2].said, "connection refused");
         assert!(broken_links(&view, &hsms).is_empty());
     }
 
     #[test]
-    fn who_is_far_behind_is_told() {
+    fn a_lagging_hsm_degrades_the_cluster() {
         let mut behind = hsm(2, 7, 1);
         behind.lag = Some(LAG_MAX + 1);
         let survey = of(vec![hsm(1, 2_000, 1), behind]);
         assert!(survey.health().1.contains("1001 entries behind"));
-        assert_eq!(survey.hindrance().as_deref(), Some("the HSM of zone 2 is behind the others"));
+        assert_eq!(
+            survey.stop_blocker().as_deref(),
+            Some("the HSM of zone 2 is behind the others")
+        );
     }
 }

@@ -20,7 +20,7 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use crate::config::Trust;
 
-/// Checks the other side's certificates, and remembers why it refused.
+/// Verifies an HSM's certificates, and keeps the reason for a rejection.
 #[derive(Debug)]
 pub(crate) struct Verifier {
     trust: Option<Trust>,
@@ -116,10 +116,10 @@ pub(crate) fn check_issued<'a>(
     check_cluster(trust, bundle, valid_at(seconds).or_expired())
 }
 
-/// Returns the key (SubjectPublicKeyInfo, DER) of a certificate that is the cluster's, at a time since 1970.
+/// Verifies a cluster certificate at a time since 1970, and returns its SubjectPublicKeyInfo (DER).
 ///
 /// # Errors
-/// What differs, in words.
+/// The check that failed.
 pub fn cluster_key(trust: &Trust, certificate: &[u8], now: Duration) -> Result<Vec<u8>, String> {
     signer(trust, certificate, now).map(|(_, key)| key)
 }
@@ -135,10 +135,10 @@ pub(crate) fn signer(
     Ok((cluster, certificate.spki().to_vec()))
 }
 
-/// Checks the chain that the other side presents.
+/// Verifies the chain that an HSM presents.
 ///
 /// # Errors
-/// What differs, in words.
+/// The check that failed.
 pub fn check(
     trust: &Trust,
     leaf: &[u8],
@@ -215,7 +215,7 @@ mod tests {
         params
     }
 
-    /// A certificate by a key that says that it is `issuer`, whether it is or not.
+    /// A certificate that names `issuer`, whichever key signs it.
     fn issued(
         params: &CertificateParams,
         key: &KeyPair,
@@ -242,7 +242,7 @@ mod tests {
         check(&trust, leaf, &[CertificateDer::from(cluster.to_vec())], now)
     }
 
-    /// Whoever can get or make a certificate for the cluster's own name, but has neither the customer's CA nor the cluster's key.
+    /// A certificate from the same CA, or one with the right names, is not enough.
     #[test]
     fn only_the_customers_ca_and_the_clusters_key_make_a_chain() {
         let key = || KeyPair::generate().unwrap();

@@ -1,4 +1,4 @@
-//! HSMs that may not know yet of what was taken away: replies name them, and whoever asked for it can learn their names.
+//! Collects the HSMs that may have missed a revocation, as named by replies.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -6,28 +6,27 @@ use std::time::{Duration, Instant};
 
 use casemate_protocol::identity::HsmId;
 
-use crate::client::lock;
-use crate::core::Shows;
+use crate::core::ReplyVisibility;
+use crate::sync::lock;
 
-/// How often the log says the same of the same HSMs.
+/// The shortest interval between two warnings about the same HSMs.
 const WARN_AFTER: Duration = Duration::from_secs(60);
 
-/// The HSMs that were named.
 #[derive(Default)]
 pub(crate) struct Unconfirmed(Mutex<Known>);
 
 #[derive(Default)]
 struct Known {
-    /// Those that replies have named since somebody asked.
+    /// The HSMs named since the last `take`.
     named: BTreeSet<HsmId>,
-    /// When the log said it last, and of whom.
+    /// The time and subject of the last warning.
     warned: Option<(Instant, BTreeSet<HsmId>)>,
 }
 
 impl Unconfirmed {
-    /// Takes in whom a reply names as HSMs that may not know yet of what was taken away.
-    pub(crate) fn note(&self, named: &[Vec<u8>], shows: Shows) {
-        if named.is_empty() || shows == Shows::LoggedOut {
+    /// Records the HSMs that a reply names. A logout is exempt, because only this client had its ticket.
+    pub(crate) fn note(&self, named: &[Vec<u8>], visibility: ReplyVisibility) {
+        if named.is_empty() || visibility == ReplyVisibility::LoggedOut {
             return;
         }
         let ids = named.iter().filter_map(|id| id.as_slice().try_into().ok());
@@ -42,7 +41,6 @@ impl Unconfirmed {
         known.named.extend(ids);
     }
 
-    /// Returns the HSMs that were named since this was asked last.
     pub(crate) fn take(&self) -> Vec<HsmId> {
         std::mem::take(&mut lock(&self.0).named).into_iter().collect()
     }
@@ -53,11 +51,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hsms_that_are_away_are_named_but_for_a_log_out() {
-        let (named, away) = (Unconfirmed::default(), vec![vec![7; 10]]);
-        named.note(&away, Shows::LoggedOut);
+    fn unreachable_hsms_are_reported_except_for_a_logout() {
+        let (named, unreachable) = (Unconfirmed::default(), vec![vec![7; 10]]);
+        named.note(&unreachable, ReplyVisibility::LoggedOut);
         assert!(named.take().is_empty());
-        named.note(&away, Shows::State);
+        named.note(&unreachable, ReplyVisibility::State);
         assert_eq!(named.take(), [HsmId::from_bytes([7; 10])]);
     }
 }

@@ -1,6 +1,6 @@
-//! A library that is unloaded while a thread still runs in it, or is to run its destructors there, takes the process with it.
+//! Prevents a crash when the library is unloaded while a thread still runs its code, or has yet to run its destructors.
 
-/// Makes the C library wait with unmapping until the thread has ended, by a destructor.
+/// The C library delays unmapping while a thread has a destructor registered in this library.
 struct Keep;
 
 impl Drop for Keep {
@@ -11,8 +11,8 @@ thread_local! {
     static KEEP: Keep = const { Keep };
 }
 
-/// Keeps this library mapped while the calling thread lives, whatever the application does.
+/// Keeps this library mapped until the calling thread exits, even after `dlclose`.
 pub fn stay_mapped() {
-    // At the end of a thread there is nothing to keep any more.
+    // Fails only while the thread exits.
     let _kept = KEEP.try_with(|_| ()).is_ok();
 }

@@ -1,4 +1,4 @@
-//! Threads that ask and wait.
+//! Threads and tasks that wait for replies.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
@@ -7,15 +7,15 @@ use std::thread::{Thread, ThreadId};
 
 use casemate_crypto::Wiped;
 
-use crate::client::lock;
+use crate::sync::lock;
 
-/// Threads of this process that ask: they wait for their replies, or have them and do not run yet.
+/// The threads of this process that are inside a call.
 static ASKING: AtomicUsize = AtomicUsize::new(0);
 
-/// Whose threads those are. A child of `fork` has one thread, which asks nothing yet.
+/// The process that `ASKING` counts for. A child of `fork` has one thread, which is not inside a call.
 static PROCESS: AtomicU32 = AtomicU32::new(0);
 
-/// Counts anew if this is a child of the process that counted.
+/// Resets the count in a child of `fork`.
 pub(crate) fn notice_fork() {
     let own = std::process::id();
     if PROCESS.swap(own, Ordering::Relaxed) != own {
@@ -23,11 +23,10 @@ pub(crate) fn notice_fork() {
     }
 }
 
-/// One of them.
+/// Counts a thread as inside a call until dropped.
 pub(crate) struct Asking;
 
 impl Asking {
-    /// Begins to ask, until it is dropped.
     pub(crate) fn begin() -> Self {
         ASKING.fetch_add(1, Ordering::Relaxed);
         Self
@@ -40,26 +39,26 @@ impl Drop for Asking {
     }
 }
 
-/// Somebody who waits for a reply.
+/// The destination of one reply.
 pub(crate) struct Waiter {
-    /// None if the reply is looked for at another time: nobody is woken then.
+    /// The thread to wake, or `None` if the reply is polled for.
     pub(crate) thread: Option<Thread>,
     /// The task that waits, if no thread does.
     pub(crate) task: Mutex<Option<Waker>>,
     pub(crate) done: AtomicBool,
     pub(crate) reply: Mutex<Option<Wiped>>,
-    /// Whether it was counted among those who were woken.
+    /// Whether the reader counted this thread in `Link::woken`.
     pub(crate) counted: AtomicBool,
 }
 
 impl Waiter {
-    /// This thread.
+    /// A waiter for the current thread.
     pub(crate) fn new() -> Self {
-        Self { thread: Some(std::thread::current()), ..Self::nobody() }
+        Self { thread: Some(std::thread::current()), ..Self::polled() }
     }
 
-    /// Nobody: somebody will look for the reply.
-    pub(crate) const fn nobody() -> Self {
+    /// A waiter whose reply is polled for.
+    pub(crate) const fn polled() -> Self {
         Self {
             thread: None,
             task: Mutex::new(None),
@@ -69,7 +68,6 @@ impl Waiter {
         }
     }
 
-    /// Wakes the task that waits, if there is one.
     pub(crate) fn wake_task(&self) {
         let task = if self.thread.is_none() { lock(&self.task).take() } else { None };
         if let Some(task) = task {
@@ -77,13 +75,12 @@ impl Waiter {
         }
     }
 
-    /// Returns the thread that waits, if it is another one.
+    /// The waiting thread, unless it is `own`.
     pub(crate) fn other_than(&self, own: ThreadId) -> Option<&Thread> {
         self.thread.as_ref().filter(|thread| thread.id() != own)
     }
 }
 
-/// Returns how many threads of this process ask.
 pub(crate) fn asking() -> usize {
     ASKING.load(Ordering::Relaxed)
 }
@@ -98,7 +95,7 @@ mod tests {
         let asks = Asking::begin();
         notice_fork();
         assert_eq!(asking(), 1);
-        // As memory is in a child, where nobody will end this.
+        // Imitates a child's memory, where the parent's guard is never dropped.
         PROCESS.store(0, Ordering::Relaxed);
         notice_fork();
         assert_eq!(asking(), 0);

@@ -97,7 +97,7 @@ fn set(registry: &mut Registry, what: &str, help: &str, value: u64) {
 fn register_hsms(registry: &mut Registry, hsms: &[Surveyed]) {
     let up = OfHsms::default();
     for hsm in hsms {
-        up.get_or_create(&labels(hsm)).set(u64::from(hsm.is_there()));
+        up.get_or_create(&labels(hsm)).set(u64::from(hsm.is_reachable()));
     }
     registry.register("hsm_up", "1 if the HSM answers", up);
     let alive = || hsms.iter().filter(|hsm| hsm.lag.is_some());

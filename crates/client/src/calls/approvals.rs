@@ -1,60 +1,12 @@
 //! Attaches signed quorum tokens to the calls of one thread.
 
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread::{self, ThreadId};
-
 use casemate_protocol::Role;
 use casemate_protocol::messages::{
     Answer, Approval, Ask, LoginChallenge, QuorumAsk, QuorumRequest, TokenRequest,
 };
 
-use crate::client::{Client, lock};
+use crate::client::Client;
 use crate::error::ClientError;
-
-struct Scope {
-    thread: ThreadId,
-    approvals: Vec<Approval>,
-    needed: Option<TokenRequest>,
-}
-
-/// The open scopes, innermost last.
-#[derive(Default)]
-pub(crate) struct Scopes {
-    /// Lets calls skip the lock while there is none.
-    count: AtomicUsize,
-    open: Mutex<Vec<Scope>>,
-}
-
-/// Closes its scope, also on a panic.
-struct Closing<'a>(&'a Scopes);
-
-impl Drop for Closing<'_> {
-    fn drop(&mut self) {
-        let mut open = lock(&self.0.open);
-        if let Some(innermost) = open.iter().rposition(|it| it.thread == thread::current().id()) {
-            open.remove(innermost);
-        }
-        self.0.count.store(open.len(), Ordering::Relaxed);
-    }
-}
-
-impl Scopes {
-    fn innermost<T>(&self, read: impl FnOnce(&mut Scope) -> T) -> Option<T> {
-        if self.count.load(Ordering::Relaxed) == 0 {
-            return None;
-        }
-        lock(&self.open).iter_mut().rfind(|it| it.thread == thread::current().id()).map(read)
-    }
-
-    pub(super) fn approvals(&self) -> Vec<Approval> {
-        self.innermost(|scope| scope.approvals.clone()).unwrap_or_default()
-    }
-
-    pub(crate) fn note_needed(&self, needed: &TokenRequest) {
-        self.innermost(|scope| scope.needed = Some(needed.clone()));
-    }
-}
 
 impl Client {
     /// Sends `approvals` with every call that this thread makes in `work`. If an HSM refused one for
@@ -64,12 +16,7 @@ impl Client {
         approvals: Vec<Approval>,
         work: impl FnOnce() -> T,
     ) -> (T, Option<TokenRequest>) {
-        let mut open = lock(&self.scopes.open);
-        open.push(Scope { thread: thread::current().id(), approvals, needed: None });
-        self.scopes.count.store(open.len(), Ordering::Relaxed);
-        drop(open);
-        let _closing = Closing(&self.scopes);
-        (work(), self.scopes.innermost(|scope| scope.needed.take()).flatten())
+        self.scopes.with(approvals, work)
     }
 
     /// Returns the statement that a user's second factor must sign for a login of this client.

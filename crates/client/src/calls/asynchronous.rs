@@ -10,7 +10,7 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout_at;
 
-use super::{Answered, Calling, Came, End, Reply};
+use super::{Answered, AttemptOutcome, Calling, End, Reply};
 use crate::client::{Client, wipe_password};
 use crate::core::{Kind, Next};
 use crate::error::ClientError;
@@ -70,11 +70,11 @@ impl AsyncDriver {
 
     async fn run(&self, calling: &mut Calling<'_>, mut now: Instant) -> Result<Answered, End> {
         loop {
-            let came = match calling.call.next(now) {
+            let outcome = match calling.call.next(now) {
                 Next::Ask(hsm) => calling.send(hsm, now, super::Link::ask_from_task),
                 Next::Wait(until) => self.wait(calling, until).await,
                 Next::Look(hsm) => {
-                    calling.look(hsm);
+                    calling.health_check(hsm);
                     None
                 }
                 Next::Connect(until) => {
@@ -86,16 +86,16 @@ impl AsyncDriver {
                     None
                 }
                 Next::GiveUp => return Err(calling.give_up()),
-                Next::TooLate => return Err(End::TooLate(calling.why_not())),
+                Next::TooLate => return Err(End::TooLate(calling.timeout_cause())),
             };
             now = Instant::now();
-            if let Some(answered) = calling.settle(came, now) {
+            if let Some(answered) = calling.settle(outcome, now) {
                 return Ok(answered);
             }
         }
     }
 
-    async fn wait(&self, calling: &mut Calling<'_>, mut until: Instant) -> Came {
+    async fn wait(&self, calling: &mut Calling<'_>, mut until: Instant) -> AttemptOutcome {
         if calling.attempts.iter().all(Option::is_none) {
             until = until.min(Instant::now() + BACKOFF_STEP);
         }

@@ -1,7 +1,7 @@
-//! One call: it does what the core says ([`crate::core`]), by connections.
+//! Executes one call: performs the actions of [`crate::core`] on real connections.
 //!
-//! When all is well it is one request on one connection. Only a silent HSM makes it more: a question whether it is there, then the same
-//! request to another.
+//! Normally that is one request on one connection. A silent HSM adds a health check, and then the same request to
+//! another HSM.
 
 pub(crate) mod approvals;
 #[cfg(all(unix, feature = "tokio"))]
@@ -9,87 +9,82 @@ pub(crate) mod asynchronous;
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use casemate_crypto::Wiped;
 use casemate_protocol::messages::{Answer, Ask, Request};
 use prost::Message as _;
 
-use crate::client::{Client, final_error, lock, wipe_password};
-use crate::core::{ASKED_MAX, Call, Failure, Kind, Next, Sight};
+use crate::client::{Client, final_error, wipe_password};
+use crate::core::{ATTEMPTS_MAX, Call, CallWatermark, Failure, Kind, Next};
 use crate::error::{AttemptError, ClientError};
 use crate::link::{Link, Pending};
 use crate::maintenance::backoff;
+use crate::sync::lock;
 use crate::waiter::Asking;
 
-/// How long a request may need for the way into its socket before its HSM's silence is looked at.
-const SENDING: Duration = Duration::from_millis(100);
-/// Milliseconds that an HSM may need to catch up with what the client has seen, if there are others.
+/// How long a thread blocks on a full socket before the core regains control.
+const SEND_TIMEOUT: Duration = Duration::from_millis(100);
+/// How long an HSM may wait to reach the request's index token, if other HSMs are ready.
 const CATCH_UP_MS: u64 = 100;
-/// The pause of a thread that waits for several HSMs at once, or for a change of another thread; it doubles.
+/// The polling interval while a thread waits for several HSMs, or for room in the write window. It doubles.
 const PAUSE: Duration = Duration::from_millis(1);
 const LONGEST_PAUSE: Duration = Duration::from_millis(5);
 
-/// An answer, and where it came from.
+/// An answer and its origin.
 pub(crate) struct Answered {
     pub(crate) answer: Answer,
     pub(crate) hsm: usize,
     pub(crate) link: Arc<Link>,
 }
 
-/// Why there is none.
+/// Why a call ended without an answer.
 enum End {
-    /// Another attempt would fail alike.
+    /// A retry would fail in the same way.
     Final(AttemptError),
-    /// The deadline passed; this is why until then.
+    /// The deadline passed, with the latest cause.
     TooLate(String),
 }
 
-/// What came while a call waited: an answer, or the end of an attempt.
-type Came = Option<(usize, Result<Answered, AttemptError>)>;
+/// The outcome of an attempt and its HSM, if one ended.
+type AttemptOutcome = Option<(usize, Result<Answered, AttemptError>)>;
 
-/// A reply as it came: from which HSM, and by which connection.
+/// An undecoded reply, with its HSM and connection.
 type Reply = (usize, Arc<Link>, Result<Wiped, AttemptError>);
 
-/// An HSM that works on the request.
+/// An attempt in flight.
 struct Attempt {
     hsm: usize,
     pending: Pending,
-    /// The question whether it is there.
-    look: Option<Pending>,
+    /// The outstanding health check.
+    health_check: Option<Pending>,
 }
 
-/// A call under way.
+/// A call in progress.
 struct Calling<'a> {
     client: &'a Client,
     call: Call<'a>,
     kind: Kind,
-    sight: Sight,
+    required: CallWatermark,
     request: &'a mut Request,
     sequence: u64,
-    attempts: [Option<Attempt>; ASKED_MAX],
+    attempts: [Option<Attempt>; ATTEMPTS_MAX],
     cause: Option<AttemptError>,
 }
 
-/// A change that waits for its reply.
-struct Waiting<'a>(&'a Client, u64);
+/// Holds a position in the write window until dropped.
+struct WriteGuard<'a>(&'a Client, u64);
 
-impl Drop for Waiting<'_> {
+impl Drop for WriteGuard<'_> {
     fn drop(&mut self) {
         lock(&self.0.changes).end(self.1);
     }
 }
 
 thread_local! {
-    /// Where this thread was last: by which client, after how many arrivals of HSMs, and at which of them.
-    static LAST: Cell<(u64, u32, usize)> = const { Cell::new((0, 0, 0)) };
-}
-
-/// Returns a number for a client, by which threads know it.
-pub(crate) fn client_number() -> u64 {
-    static NEXT: AtomicU64 = AtomicU64::new(1);
-    NEXT.fetch_add(1, Ordering::Relaxed)
+    /// This thread's affinity: the client's number, its count of arrivals, and the HSM last used.
+    static AFFINITY: Cell<(u64, u32, usize)> = const { Cell::new((0, 0, 0)) };
 }
 
 /// Returns a number per thread, so that threads spread over the connections of an HSM.
@@ -102,7 +97,7 @@ fn thread_number() -> usize {
 }
 
 impl Client {
-    /// Asks, within a deadline. The request keeps its number through all attempts, so it takes effect once.
+    /// Sends a request within a deadline. It keeps its sequence number through all attempts, so it takes effect once.
     pub(crate) fn ask(&self, ask: Ask, within: Duration) -> Result<Answered, ClientError> {
         let _asking = Asking::begin();
         let begun = Instant::now();
@@ -124,10 +119,10 @@ impl Client {
         match outcome {
             Ok(answered) => {
                 self.report_recovery();
-                self.log_in.serves(&answered.link);
+                self.log_in.record_success(&answered.link);
                 let here = (self.number, self.hsms.arrivals(), answered.hsm);
-                // A thread that ends remembers nothing.
-                let _remembers = LAST.try_with(|last| last.set(here)).is_ok();
+                // Fails only while the thread exits.
+                let _stored = AFFINITY.try_with(|last| last.set(here)).is_ok();
                 Ok(answered)
             }
             Err(End::Final(cause)) => Err(final_error(cause, within)),
@@ -142,7 +137,7 @@ impl Client {
     fn number_and_send(&self, request: &mut Request, deadline: Instant) -> Result<Answered, End> {
         let approved = |ask| !request.approvals.is_empty() && approvals::uses_key(ask);
         let change = request.ask.as_ref().is_some_and(|ask| ask.changes_state() || approved(ask));
-        let (sequence, _waiting) = if change {
+        let (sequence, _guard) = if change {
             let (sequence, waiting) = self.begin_change(deadline)?;
             (sequence, Some(waiting))
         } else {
@@ -156,13 +151,13 @@ impl Client {
         Calling::new(self, request, kind, sequence, deadline).run(deadline)
     }
 
-    /// Returns the number of a change, when no other is so far behind that its own could be forgotten.
-    fn begin_change(&self, deadline: Instant) -> Result<(u64, Waiting<'_>), End> {
+    /// Waits for room in the write window, and returns the write's sequence number.
+    fn begin_change(&self, deadline: Instant) -> Result<(u64, WriteGuard<'_>), End> {
         loop {
             let mut changes = lock(&self.changes);
             if let Some(change) = changes.begin() {
-                // In the same order.
-                return Ok((self.next_sequence(), Waiting(self, change)));
+                // Under the lock, so that sequence numbers follow the window's order.
+                return Ok((self.next_sequence(), WriteGuard(self, change)));
             }
             drop(changes);
             if Instant::now() >= deadline {
@@ -172,13 +167,13 @@ impl Client {
         }
     }
 
-    /// Returns a connection to an HSM for this thread.
+    /// Returns this thread's connection to an HSM.
     fn link(&self, hsm: usize, now: Instant) -> Option<Arc<Link>> {
         let (log_in, waiting) = (self.log_in_number(), self.hsms.waiting(hsm));
         let endpoint = self.endpoints.get(hsm)?;
-        let (link, lacks) = endpoint.link(thread_number(), log_in, waiting, now)?;
-        if lacks {
-            self.hsms.see_to(hsm, now);
+        let (link, needs_more) = endpoint.link(thread_number(), log_in, waiting, now)?;
+        if needs_more {
+            self.hsms.schedule_health_check(hsm, now);
         }
         Some(link)
     }
@@ -192,21 +187,21 @@ impl<'a> Calling<'a> {
         sequence: u64,
         deadline: Instant,
     ) -> Self {
-        let last = LAST.try_with(Cell::get).unwrap_or_default();
+        let last = AFFINITY.try_with(Cell::get).unwrap_or_default();
         let is_here = (last.0, last.1) == (client.number, client.hsms.arrivals());
         let call = Call::new(&client.hsms, kind, is_here.then_some(last.2), deadline);
-        let sight = Sight::of(request.ask.as_ref());
-        let attempts = [const { None }; ASKED_MAX];
-        Self { client, call, kind, sight, request, sequence, attempts, cause: None }
+        let required = CallWatermark::of(request.ask.as_ref());
+        let attempts = [const { None }; ATTEMPTS_MAX];
+        Self { client, call, kind, required, request, sequence, attempts, cause: None }
     }
 
     fn run(mut self, deadline: Instant) -> Result<Answered, End> {
         let begun = Instant::now();
         let mut now = begun;
         loop {
-            let came = match self.call.next(now) {
+            let outcome = match self.call.next(now) {
                 Next::Ask(hsm) => self.send(hsm, now, |link, sequence, message| {
-                    link.ask(sequence, message, now + SENDING)
+                    link.ask(sequence, message, now + SEND_TIMEOUT)
                 }),
                 Next::Wait(until) if matches!(self.request.ask, Some(Ask::LogIn(_))) => {
                     let backoff = backoff(now - begun);
@@ -214,7 +209,7 @@ impl<'a> Calling<'a> {
                 }
                 Next::Wait(until) => self.wait(until, Duration::ZERO),
                 Next::Look(hsm) => {
-                    self.look(hsm);
+                    self.health_check(hsm);
                     None
                 }
                 Next::Connect(until) => {
@@ -222,27 +217,27 @@ impl<'a> Calling<'a> {
                     None
                 }
                 Next::LogIn => {
-                    // What has the log-in that ended is of no use.
+                    // These connections carry the expired login.
                     self.client.drop_links();
                     None
                 }
                 Next::GiveUp => return Err(self.give_up()),
-                Next::TooLate => return Err(End::TooLate(self.why_not())),
+                Next::TooLate => return Err(End::TooLate(self.timeout_cause())),
             };
             now = Instant::now();
-            if let Some(answered) = self.settle(came, now) {
+            if let Some(answered) = self.settle(outcome, now) {
                 return Ok(answered);
             }
         }
     }
 
     fn give_up(&mut self) -> End {
-        self.cause.take().map_or_else(|| End::TooLate(self.why_not()), End::Final)
+        self.cause.take().map_or_else(|| End::TooLate(self.timeout_cause()), End::Final)
     }
 
-    /// Tells the core how an attempt ended, and returns the answer if it brought one.
-    fn settle(&mut self, came: Came, now: Instant) -> Option<Answered> {
-        let (hsm, outcome) = came?;
+    /// Reports an attempt's outcome to the core, and returns its answer if it has one.
+    fn settle(&mut self, outcome: AttemptOutcome, now: Instant) -> Option<Answered> {
+        let (hsm, outcome) = outcome?;
         let answered = outcome.map_err(|error| self.fail(hsm, error, now)).ok()?;
         self.call.answered(hsm, now);
         self.abandon(hsm);
@@ -254,22 +249,22 @@ impl<'a> Calling<'a> {
         hsm: usize,
         now: Instant,
         transmit: impl FnOnce(Arc<Link>, u64, &[u8]) -> Result<Pending, AttemptError>,
-    ) -> Came {
+    ) -> AttemptOutcome {
         let client = self.client;
         let Some(link) = client.link(hsm, now) else {
-            // Its connections broke, or have another log-in: they are seen to before it is asked.
+            // The HSM's connections broke or carry another login, so it needs maintenance first.
             self.call.failed(hsm, Failure::NotSent, false, now);
             return None;
         };
-        self.request.seen = self.sight.token(&client.seen, &link.told);
+        self.request.seen = self.required.token(&client.seen, &link.watermark);
         let waits = !self.request.seen.is_empty() && client.hsms.are_several_ready();
         self.request.wait_ms = if waits { CATCH_UP_MS } else { 0 };
         self.request.repeated = self.call.is_repeated();
         let message = Wiped::from(self.request.encode_to_vec());
         match transmit(link, self.sequence, &message) {
             Ok(pending) => {
-                if let Some(room) = self.attempts.iter_mut().find(|attempt| attempt.is_none()) {
-                    *room = Some(Attempt { hsm, pending, look: None });
+                if let Some(free) = self.attempts.iter_mut().find(|attempt| attempt.is_none()) {
+                    *free = Some(Attempt { hsm, pending, health_check: None });
                 }
                 None
             }
@@ -277,16 +272,16 @@ impl<'a> Calling<'a> {
         }
     }
 
-    fn look(&mut self, hsm: usize) {
+    fn health_check(&mut self, hsm: usize) {
         let attempt = self.attempts.iter_mut().flatten().find(|attempt| attempt.hsm == hsm);
         if let Some(attempt) = attempt {
-            // If it cannot be sent, there will be no answer to it.
-            attempt.look = self.client.look(attempt.pending.link()).ok();
+            // A check that cannot be sent counts as unanswered.
+            attempt.health_check = self.client.send_health_check(attempt.pending.link()).ok();
         }
     }
 
-    fn wait(&mut self, until: Instant, backoff: Duration) -> Came {
-        let came = match self.attempts.iter().flatten().count() {
+    fn wait(&mut self, until: Instant, backoff: Duration) -> AttemptOutcome {
+        let outcome = match self.attempts.iter().flatten().count() {
             0 => {
                 self.client.pause(until, backoff);
                 None
@@ -297,15 +292,16 @@ impl<'a> Calling<'a> {
             }),
             _ => self.wait_for_several(until, backoff),
         };
-        if came.is_none() {
+        if outcome.is_none() {
             self.read_health_checks();
             self.client.maintain_others(Instant::now());
         }
-        came.map(|reply| self.decode(reply))
+        outcome.map(|reply| self.decode(reply))
     }
 
     fn decode(&self, (hsm, link, reply): Reply) -> (usize, Result<Answered, AttemptError>) {
-        let answer = reply.and_then(|reply| self.client.read(&link, reply, self.sight.shows()));
+        let answer =
+            reply.and_then(|reply| self.client.read(&link, reply, self.required.visibility()));
         (hsm, answer.map(|answer| Answered { answer, hsm, link }))
     }
 
@@ -326,16 +322,18 @@ impl<'a> Calling<'a> {
         }
     }
 
-    /// Tells the core who was heard meanwhile.
+    /// Reports to the core which HSMs were heard from.
     fn read_health_checks(&mut self) {
         for attempt in self.attempts.iter_mut().flatten() {
             self.call.heard(attempt.hsm, attempt.pending.link().heard());
-            let Some(reply) = attempt.look.as_mut().and_then(Pending::take) else { continue };
-            attempt.look = None;
+            let Some(reply) = attempt.health_check.as_mut().and_then(Pending::take) else {
+                continue;
+            };
+            attempt.health_check = None;
             let link = attempt.pending.link();
-            let said =
+            let reported =
                 reply.and_then(|reply| self.client.read_health_check(attempt.hsm, link, reply));
-            if let (Ok(Some(refuses)), true) = (said, self.kind != Kind::Read) {
+            if let (Ok(Some(refuses)), true) = (reported, self.kind != Kind::Read) {
                 self.cause = Some(AttemptError::Refused(refuses));
             }
         }
@@ -344,7 +342,7 @@ impl<'a> Calling<'a> {
     fn fail(&mut self, hsm: usize, error: AttemptError, now: Instant) {
         self.forget(hsm);
         let failure = match &error {
-            AttemptError::Refused(refused) => self.sight.refused(*refused),
+            AttemptError::Refused(refused) => self.required.refused(*refused),
             _ => Failure::Broke,
         };
         self.call.failed(hsm, failure, self.client.is_logged_in(), now);
@@ -357,28 +355,28 @@ impl<'a> Calling<'a> {
         }
     }
 
-    /// Another HSM has answered. One that still works on a log-in would know somebody on its connection of whom the client does not.
+    /// Abandons the other attempts. A login that succeeded on one of them would leave its connection authenticated
+    /// without the client knowing, so those are closed.
     fn abandon(&mut self, answered: usize) {
         self.forget(answered);
         if matches!(self.request.ask, Some(Ask::LogIn(_))) {
             for attempt in self.attempts.iter().flatten() {
-                attempt.pending.link().break_off();
+                attempt.pending.link().close();
             }
         }
     }
 
-    /// Returns why there is no answer yet: an HSM that refused, and did not answer in what time was left, still refuses; but if nobody can
-    /// be asked any more, that is why.
-    fn why_not(&self) -> String {
+    /// Explains a timeout: by the last refusal while any HSM is ready, and otherwise by why each HSM is unreachable.
+    fn timeout_cause(&self) -> String {
         let silent: Vec<usize> = self.attempts.iter().flatten().map(|it| it.hsm).collect();
-        let absences = self.client.absences(&silent);
+        let describe_failures = self.client.describe_failures(&silent);
         match &self.cause {
             Some(it @ AttemptError::Refused(_)) if self.client.hsms.is_any_ready() => {
                 it.to_string()
             }
-            Some(cause) if absences.is_empty() => cause.to_string(),
-            None if absences.is_empty() => "no HSM responds".to_owned(),
-            _ => absences,
+            Some(cause) if describe_failures.is_empty() => cause.to_string(),
+            None if describe_failures.is_empty() => "no HSM responds".to_owned(),
+            _ => describe_failures,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `casemate.toml`: where the cluster is, and how it is known.
+//! `casemate.toml`: the cluster's addresses, how it is authenticated, and the client's settings.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub use file::{ConfigFile, Profile};
 /// Why there is no usable configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// None of the places has a file.
+    /// No file exists in any of the searched places.
     #[error("no configuration: set CASEMATE_CONFIG, or create one of {}", .searched.join(", "))]
     NotFound {
         /// The places, in order.
@@ -29,15 +29,15 @@ pub enum ConfigError {
     Unreadable {
         /// The file.
         path: String,
-        /// Why.
+        /// The operating system's error.
         cause: std::io::Error,
     },
-    /// The file is wrong: the cause names line and key.
+    /// The file is invalid.
     #[error("{path} is invalid: {cause}")]
     Wrong {
         /// The file.
         path: String,
-        /// Why.
+        /// The line or key, and what is wrong with it.
         cause: String,
     },
 }
@@ -77,9 +77,9 @@ struct ClientSection {
     clear_key_extraction: bool,
 }
 
-/// What the client shows if the HSMs ask for a certificate.
+/// The client's certificate and key for mutual TLS.
 pub struct ClientIdentity {
-    /// The certificate, and those that lead to its CA.
+    /// The certificate, followed by its intermediates.
     pub chain: Vec<CertificateDer<'static>>,
     /// The private key.
     pub key: PrivateKeyDer<'static>,
@@ -98,7 +98,7 @@ impl From<Identity> for ClientIdentity {
     }
 }
 
-/// How a cluster is known to be the one that is meant.
+/// How the cluster is authenticated.
 #[derive(Clone, Debug)]
 pub struct Trust {
     /// The id that its certificate must name, or [`Self::ANY_CLUSTER`].
@@ -129,36 +129,37 @@ impl Trust {
     }
 }
 
-/// What a client must know.
+/// The settings of a client.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// Addresses of HSMs, `host:port`.
     pub addresses: Vec<String>,
-    /// Whether every HSM of the cluster is used at once, also those that `addresses` does not name. Without, the first of them that answers is
-    /// used until it does not: for tools that ask one thing, or one HSM.
+    /// Whether to discover and use all HSMs. If false, the first address that answers is used until it fails, which
+    /// suits short commands.
     pub every_hsm: bool,
-    /// How the cluster is known; none for one that is not initialised yet.
+    /// `None` for a cluster that is not initialized yet.
     pub trust: Option<Trust>,
-    /// How long a call may take.
+    /// The timeout of a call, including its retries.
     pub deadline: Duration,
-    /// How long a call waits while every HSM refuses connections: they may be starting. An application waits until the deadline.
+    /// How long a call waits while every HSM refuses connections, as during a restart. Applications wait until the
+    /// deadline.
     pub start_patience: Duration,
-    /// How long to look for a reply before sleeping.
+    /// How long to busy-poll for a reply before sleeping.
     pub polling: Duration,
-    /// Whether the password is kept in memory, to log in by it when a ticket has ended because nobody used it for an hour.
+    /// Whether to keep the password in memory, to log in again when the ticket expires after an idle hour.
     pub keep_password: bool,
     /// Where the library writes its log, if anywhere.
     pub log_file: Option<PathBuf>,
-    /// What it shows if an HSM asks for a certificate.
+    /// The certificate for mutual TLS.
     pub identity: Option<Arc<ClientIdentity>>,
 }
 
 const POLLING_US: u64 = 40;
-/// An HSM that is restarted listens again within a second or two.
-const COMMAND_START_PATIENCE: Duration = Duration::from_secs(5);
+/// A restarted HSM listens again within a second or two.
+const COMMAND_START_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Config {
-    /// Makes the configuration for a cluster that has no certificate yet.
+    /// Creates the configuration for a cluster that has no certificate yet.
     #[must_use]
     pub fn uninitialized(address: &str) -> Self {
         Self {
@@ -174,16 +175,17 @@ impl Config {
         }
     }
 
-    /// Returns the same for a client that asks one HSM alone.
+    /// Returns a copy that uses only this HSM.
     #[must_use]
     pub fn only(&self, address: String) -> Self {
         Self { addresses: vec![address], every_hsm: false, ..self.clone() }
     }
 
-    /// Returns the same for a command that somebody waits for: it stays with the HSM that answers first, and says soon that none runs.
+    /// Adapts the configuration to an interactive command: it uses the first HSM that answers, and fails early if none
+    /// runs.
     #[must_use]
     pub fn for_command(self) -> Self {
-        Self { every_hsm: false, start_patience: COMMAND_START_PATIENCE, ..self }
+        Self { every_hsm: false, start_patience: COMMAND_START_TIMEOUT, ..self }
     }
 
     /// Returns the file that counts: `$CASEMATE_CONFIG`, then `./casemate.toml`, `~/.config/casemate/casemate.toml`,
@@ -211,7 +213,7 @@ impl Config {
         Self::read(&read(path)?, path)
     }
 
-    /// Reads what a configuration at `path` says.
+    /// Parses the content of the configuration at `path`.
     ///
     /// # Errors
     /// [`ConfigError`].
@@ -224,7 +226,7 @@ impl Config {
         let wrong = |cause: String| ConfigError::Wrong { path: name.clone(), cause };
         let text = decode_text(bytes);
         let text = std::str::from_utf8(text.expose()).map_err(|error| wrong(error.to_string()))?;
-        let file: File = toml::from_str(text).map_err(|error| wrong(place(text, &error)))?;
+        let file: File = toml::from_str(text).map_err(|error| wrong(locate_error(text, &error)))?;
         if file.cluster.addresses.is_empty() {
             return Err(wrong("`cluster.addresses` names no HSM".to_owned()));
         }
@@ -323,8 +325,8 @@ fn read(file: &Path) -> Result<Vec<u8>, ConfigError> {
     }
 }
 
-/// Says on one line where a text is wrong, and why.
-fn place(text: &str, error: &toml::de::Error) -> String {
+/// Formats a TOML error as one line with its line number.
+fn locate_error(text: &str, error: &toml::de::Error) -> String {
     let cause = error.message().replace('\n', ", ");
     let before = error.span().and_then(|span| text.get(..span.start));
     match before {
@@ -366,7 +368,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fault_is_one_line_that_names_the_line() {
+    fn a_syntax_error_is_one_line_with_its_line_number() {
         for text in
             ["[cluster]\naddresses = ['a:1']\nport = 3", "[cluster]\n\naddresses = [", "\n\n[x"]
         {
@@ -384,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_are_named() {
+    fn errors_name_their_cause() {
         for (text, cause) in [
             ("", "missing field `cluster`"),
             ("[cluster]\naddresses = []", "names no HSM"),

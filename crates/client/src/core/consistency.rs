@@ -1,15 +1,17 @@
-//! What the client has seen: the newest index of the cluster's log that any HSM told it.
+//! Read-your-writes and monotonic reads across HSMs.
 //!
-//! An HSM that is behind it waits, or says so, before it answers: whoever made a key through one HSM finds it through every other. The
-//! token comes with a reply when it is new to the connection, and goes with a request only to an HSM that has not told it itself, so the
-//! way of a short request is two looks at a number.
+//! Invariant: no result that a caller sees comes from a state older than one this client has already observed, except a
+//! successful key use that the missing writes could not have prevented. It holds because replies carry an index token,
+//! the client keeps the highest, and an HSM that receives a token waits until it has applied that index, or refuses. A
+//! token is sent only on a connection that has not reported as much, so the usual cost is two atomic loads.
 //!
-//! Whoever uses a key needs less of that: HSMs that lost their leader learn only from the next one what it did last, and keys are used meanwhile.
-//! An older state may lack a key that was made since, and refuse; it cannot allow more, but for what was taken away ([`Shows`]). So a use
-//! carries what was seen of that, and its refusal counts only with the whole.
+//! Key use needs less than that, and must continue while followers wait for a new leader to tell them the commit index.
+//! An older state can only lack a new key, or allow what was revoked since. So a use carries the highest index at which
+//! the client may have observed a revocation ([`ReplyVisibility`]), and a refusal is final only after a retry with the full
+//! token.
 //!
-//! A token is opaque but for its first bytes: incarnation (16) and index (8, big endian). Indexes of another incarnation say nothing of
-//! this one: the newest token counts then.
+//! A token is opaque after its incarnation (16 bytes) and index (8 bytes, big-endian). Indexes of different
+//! incarnations are not comparable, so the token that arrived last wins.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -19,29 +21,30 @@ use casemate_protocol::{Error, Retry};
 
 use super::call::Failure;
 
-/// A token.
+/// The highest index token.
 #[derive(Default)]
-struct Newest {
+struct Watermark {
     token: Mutex<Vec<u8>>,
-    /// Its index, for a look without the lock.
+    /// The token's index, readable without the lock.
     index: AtomicU64,
 }
 
-/// What a reply shows of the cluster's state.
+/// How much of the replicated state a reply reveals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shows {
-    /// That a key can be used, or nothing: an older state shows no more.
+pub enum ReplyVisibility {
+    /// Nothing, or that a key was usable, which no later call depends on.
     Nothing,
-    /// That something new is there, which an older state can only lack.
+    /// That an object was created, which an older state can only lack.
     Made,
-    /// That the client's own log-in has ended. Its ticket was with the client alone, which forgets it: who may still accept it is no news.
+    /// That the client's own login ended. Only this client had the ticket, so HSMs that may still accept it need no
+    /// warning.
     LoggedOut,
-    /// What is there and what is not.
+    /// Anything, including that something was revoked.
     State,
 }
 
-impl Shows {
-    /// Returns what the answer to a request shows.
+impl ReplyVisibility {
+    /// Classifies the successful answer to a request.
     #[must_use]
     #[expect(clippy::wildcard_enum_match_arm, reason = "all else shows the state")]
     pub const fn by(ask: &Ask) -> Self {
@@ -68,18 +71,18 @@ impl Shows {
     }
 }
 
-/// The newest tokens.
+/// The highest log indexes that a client has observed on any connection.
 #[derive(Default)]
-pub struct Seen {
-    /// Of all that was seen.
-    all: Newest,
-    /// Of what a use must not contradict.
-    state: Newest,
+pub struct ClientWatermark {
+    /// For every request except key use.
+    all: Watermark,
+    /// For key use: it ignores replies that only created objects.
+    state: Watermark,
 }
 
-/// What one HSM has told, on one connection.
+/// The highest log index that an HSM has reported on one connection.
 #[derive(Default)]
-pub struct Told(Newest);
+pub struct HsmWatermark(Watermark);
 
 const INCARNATION_BYTES: usize = 16;
 
@@ -88,7 +91,7 @@ fn parts(token: &[u8]) -> Option<(&[u8], u64)> {
     Some((incarnation, u64::from_be_bytes(*rest.first_chunk::<8>()?)))
 }
 
-impl Newest {
+impl Watermark {
     fn token(&self) -> MutexGuard<'_, Vec<u8>> {
         self.token.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -97,7 +100,7 @@ impl Newest {
         self.index.load(Ordering::Relaxed)
     }
 
-    /// Takes a token, if it is newer.
+    /// Keeps `token` if it is newer.
     fn take(&self, token: &[u8]) {
         let Some((incarnation, index)) = parts(token) else { return };
         let mut newest = self.token();
@@ -109,84 +112,98 @@ impl Newest {
     }
 }
 
-impl Seen {
-    /// Takes in a reply, and returns its answer; none if it has none. `shows` is what an answer would show: a refusal for good shows the state.
-    pub fn read(&self, reply: Reply, told: &Told, shows: Shows) -> Option<Result<Answer, Error>> {
+impl ClientWatermark {
+    /// Records a reply's token and returns its answer, if it has one. `visibility` classifies a successful answer; a final
+    /// refusal always reveals the state.
+    pub fn read(
+        &self,
+        reply: Reply,
+        watermark: &HsmWatermark,
+        visibility: ReplyVisibility,
+    ) -> Option<Result<Answer, Error>> {
         let answer = match reply.answer? {
             Answer::Error(error) => Err(Error::from(error)),
             answer => Ok(answer),
         };
-        let shows = if answer.as_ref().is_err_and(is_judged) { Shows::State } else { shows };
-        self.take(&reply.index, told, shows);
+        let visibility = if answer.as_ref().is_err_and(depends_on_state) {
+            ReplyVisibility::State
+        } else {
+            visibility
+        };
+        self.take(&reply.index, watermark, visibility);
         Some(answer)
     }
 
-    /// Takes in a reply's token, and what the answer shows. A use, and whatever an HSM of 0.1.0 answers, has none if the connection told
-    /// it before.
-    fn take(&self, token: &[u8], told: &Told, shows: Shows) {
+    /// Replies to key use, and all replies of release 0.1.0, omit a token that the connection has already reported.
+    fn take(&self, token: &[u8], watermark: &HsmWatermark, visibility: ReplyVisibility) {
         if !token.is_empty() {
-            told.0.take(token);
+            watermark.0.take(token);
         }
-        let newest = match shows {
-            Shows::Nothing => return,
-            Shows::Made => [Some(&self.all), None],
-            Shows::LoggedOut | Shows::State => [Some(&self.all), Some(&self.state)],
+        let newest = match visibility {
+            ReplyVisibility::Nothing => return,
+            ReplyVisibility::Made => [Some(&self.all), None],
+            ReplyVisibility::LoggedOut | ReplyVisibility::State => {
+                [Some(&self.all), Some(&self.state)]
+            }
         };
         for newest in newest.into_iter().flatten() {
             if !token.is_empty() {
                 newest.take(token);
-            } else if newest.index() != told.0.index() {
-                newest.take(&told.0.token());
+            } else if newest.index() != watermark.0.index() {
+                newest.take(&watermark.0.token());
             }
         }
     }
 
-    /// Returns the token for a request to an HSM that has not told as much, else nothing; and whether the HSM may refuse only because it is
-    /// behind.
-    fn for_hsm(&self, told: &Told, shows: Shows) -> (Vec<u8>, bool) {
-        let newest = if shows == Shows::Nothing { &self.state } else { &self.all };
-        let (needed, told) = (newest.index(), told.0.index());
-        let token = if needed > told { newest.token().clone() } else { Vec::new() };
-        (token, self.all.index() > needed.max(told))
+    /// Returns the token to send, which is empty if the HSM has reported as much, and whether a refusal could be due to
+    /// lag alone.
+    fn for_hsm(&self, watermark: &HsmWatermark, visibility: ReplyVisibility) -> (Vec<u8>, bool) {
+        let newest = if visibility == ReplyVisibility::Nothing { &self.state } else { &self.all };
+        let (needed, watermark) = (newest.index(), watermark.0.index());
+        let token = if needed > watermark { newest.token().clone() } else { Vec::new() };
+        (token, self.all.index() > needed.max(watermark))
     }
 }
 
-/// Whether an HSM refuses by what it knows of keys and users, and not by how it is.
-fn is_judged(error: &Error) -> bool {
+/// Whether a refusal depends on replicated keys and users, and not on the HSM's health.
+fn depends_on_state(error: &Error) -> bool {
     matches!(error.retry(), Retry::Never | Retry::AfterLogIn)
 }
 
-/// What one call must not contradict, through all its attempts.
-pub struct Sight {
-    shows: Shows,
-    /// Whether an HSM was asked that may refuse only because it is behind.
-    doubtful: bool,
+/// The consistency that one call requires, through all its attempts.
+pub struct CallWatermark {
+    visibility: ReplyVisibility,
+    /// Whether an attempt went to an HSM that could refuse because of lag alone.
+    may_be_stale: bool,
 }
 
-impl Sight {
-    /// Begins for a request.
+impl CallWatermark {
+    /// Starts with what this kind of request requires.
     #[must_use]
     pub fn of(ask: Option<&Ask>) -> Self {
-        Self { shows: ask.map_or(Shows::State, Shows::by), doubtful: false }
+        Self {
+            visibility: ask.map_or(ReplyVisibility::State, ReplyVisibility::by),
+            may_be_stale: false,
+        }
     }
 
-    /// Returns what the answer shows.
+    /// Returns what the answer reveals.
     #[must_use]
-    pub const fn shows(&self) -> Shows {
-        self.shows
+    pub const fn visibility(&self) -> ReplyVisibility {
+        self.visibility
     }
 
-    /// Returns the token that goes to an HSM which has not told as much; else nothing.
-    pub fn token(&mut self, seen: &Seen, told: &Told) -> Vec<u8> {
-        let (token, doubtful) = seen.for_hsm(told, self.shows);
-        self.doubtful |= doubtful;
+    /// Returns the token for a request on this connection, which is empty if the HSM has reported as much.
+    pub fn token(&mut self, seen: &ClientWatermark, watermark: &HsmWatermark) -> Vec<u8> {
+        let (token, may_be_stale) = seen.for_hsm(watermark, self.visibility);
+        self.may_be_stale |= may_be_stale;
         token
     }
 
-    /// Returns what a refusal means. Whether the HSM knows what was made meanwhile is asked before that counts.
+    /// Classifies a refusal. One that lag could explain is retried with the full token.
     pub fn refused(&mut self, error: Error) -> Failure {
-        if self.doubtful && is_judged(&error) {
-            (self.doubtful, self.shows) = (false, Shows::State);
+        if self.may_be_stale && depends_on_state(&error) {
+            (self.may_be_stale, self.visibility) = (false, ReplyVisibility::State);
             return Failure::Outdated;
         }
         Failure::Refused(error)
@@ -202,51 +219,60 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_goes_to_whoever_has_not_told_it() {
-        let (seen, first, second) = (Seen::default(), Told::default(), Told::default());
-        let take = |token: &[u8], told: &Told| seen.take(token, told, Shows::State);
-        let for_hsm = |told: &Told| seen.for_hsm(told, Shows::State).0;
+    fn the_highest_token_goes_to_hsms_that_have_not_reported_it() {
+        let (seen, first, second) =
+            (ClientWatermark::default(), HsmWatermark::default(), HsmWatermark::default());
+        let take = |token: &[u8], watermark: &HsmWatermark| {
+            seen.take(token, watermark, ReplyVisibility::State);
+        };
+        let for_hsm = |watermark: &HsmWatermark| seen.for_hsm(watermark, ReplyVisibility::State).0;
         assert!(for_hsm(&first).is_empty());
         take(&token(1, 5), &first);
         assert!(for_hsm(&first).is_empty());
         assert_eq!(for_hsm(&second), token(1, 5));
-        // An HSM that is behind makes the newest no older.
+        // A lagging HSM does not lower the watermark.
         take(&token(1, 3), &second);
         assert_eq!(for_hsm(&second), token(1, 5));
         take(&token(1, 6), &second);
         assert_eq!(for_hsm(&first), token(1, 6));
-        // Another incarnation begins anew.
+        // Another incarnation replaces it.
         take(&token(2, 1), &first);
         assert!(for_hsm(&first).is_empty());
-        // What is no token changes nothing.
-        for nonsense in [&b""[..], &[1; 23]] {
-            take(nonsense, &second);
+        // A malformed token changes nothing.
+        for malformed in [&b""[..], &[1; 23]] {
+            take(malformed, &second);
         }
         assert!(for_hsm(&second).is_empty());
     }
 
-    /// Threads read their replies in any order: an older one that comes last takes nothing back.
+    /// Threads process their replies in any order.
     #[test]
     fn replies_count_in_any_order() {
-        let (seen, first, second) = (Seen::default(), Told::default(), Told::default());
-        seen.take(&token(1, 9), &first, Shows::Nothing);
-        seen.take(&token(1, 8), &first, Shows::Made);
-        assert_eq!(seen.for_hsm(&second, Shows::Made), (token(1, 8), false));
-        assert_eq!(seen.for_hsm(&first, Shows::Made), (vec![], false));
+        let (seen, first, second) =
+            (ClientWatermark::default(), HsmWatermark::default(), HsmWatermark::default());
+        seen.take(&token(1, 9), &first, ReplyVisibility::Nothing);
+        seen.take(&token(1, 8), &first, ReplyVisibility::Made);
+        assert_eq!(seen.for_hsm(&second, ReplyVisibility::Made), (token(1, 8), false));
+        assert_eq!(seen.for_hsm(&first, ReplyVisibility::Made), (vec![], false));
     }
 
     #[test]
-    fn a_use_waits_for_what_was_taken_away_and_not_for_what_was_made() {
-        let (seen, first, second) = (Seen::default(), Told::default(), Told::default());
-        seen.take(&token(1, 5), &first, Shows::State);
-        seen.take(&token(1, 6), &first, Shows::Made);
-        seen.take(&token(1, 7), &first, Shows::Nothing);
-        let for_second = |shows| seen.for_hsm(&second, shows);
-        assert_eq!(for_second(Shows::Nothing), (token(1, 5), true), "its refusal is no proof");
-        assert_eq!(for_second(Shows::Made), (token(1, 6), false));
-        // The connection told its newest index when that showed nothing, and does not tell it again.
-        seen.take(b"", &first, Shows::State);
-        assert_eq!(for_second(Shows::Nothing), (token(1, 7), false));
-        assert_eq!(seen.for_hsm(&first, Shows::Nothing), (vec![], false));
+    fn key_use_waits_for_revocations_but_not_for_new_objects() {
+        let (seen, first, second) =
+            (ClientWatermark::default(), HsmWatermark::default(), HsmWatermark::default());
+        seen.take(&token(1, 5), &first, ReplyVisibility::State);
+        seen.take(&token(1, 6), &first, ReplyVisibility::Made);
+        seen.take(&token(1, 7), &first, ReplyVisibility::Nothing);
+        let for_second = |visibility| seen.for_hsm(&second, visibility);
+        assert_eq!(
+            for_second(ReplyVisibility::Nothing),
+            (token(1, 5), true),
+            "its refusal is no proof"
+        );
+        assert_eq!(for_second(ReplyVisibility::Made), (token(1, 6), false));
+        // The connection reported index 7 with a reply that revealed nothing, and omits it now.
+        seen.take(b"", &first, ReplyVisibility::State);
+        assert_eq!(for_second(ReplyVisibility::Nothing), (token(1, 7), false));
+        assert_eq!(seen.for_hsm(&first, ReplyVisibility::Nothing), (vec![], false));
     }
 }

@@ -1,37 +1,38 @@
-//! Which changes wait for their replies.
+//! The client's half of exactly-once writes.
 //!
-//! An HSM knows a repeated change by its number, and remembers so many replies of one client. A change whose reply was lost must not find
-//! its number forgotten because other threads were quick meanwhile: so a client begins no change that is further ahead of one
-//! that still waits.
+//! Invariant: every write in flight is among this client's last `RETRY_WINDOW_REPLIES` writes. The cluster recognizes a
+//! retry by its sequence number and keeps that many replies per client, so a retry finds the first reply and is never
+//! applied twice. The invariant holds because `begin` refuses a write that would push the oldest unanswered one out of
+//! the window.
 
 use std::collections::BTreeSet;
 
 use casemate_protocol::limits;
 
-/// The changes of one client that wait for their replies.
+/// The writes of one client that are in flight.
 #[derive(Default)]
-pub struct Changes {
+pub struct WriteWindow {
     begun: u64,
     waiting: BTreeSet<u64>,
 }
 
-impl Changes {
-    /// Begins a change, and returns which it is; none if others must end before.
+impl WriteWindow {
+    /// Returns the position of a new write, or `None` if older writes must finish first.
     pub fn begin(&mut self) -> Option<u64> {
         let oldest = self.waiting.first().copied().unwrap_or(self.begun);
         let ahead = usize::try_from(self.begun - oldest).unwrap_or(usize::MAX);
         if ahead >= limits::RETRY_WINDOW_REPLIES {
             return None;
         }
-        let change = self.begun;
+        let write = self.begun;
         self.begun += 1;
-        self.waiting.insert(change);
-        Some(change)
+        self.waiting.insert(write);
+        Some(write)
     }
 
-    /// Nobody waits for it any more.
-    pub fn end(&mut self, change: u64) {
-        self.waiting.remove(&change);
+    /// Records that a write was answered or abandoned.
+    pub fn end(&mut self, write: u64) {
+        self.waiting.remove(&write);
     }
 }
 
@@ -40,13 +41,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_change_is_so_far_ahead_that_one_which_waits_is_forgotten() {
-        let mut changes = Changes::default();
-        let slow = changes.begin().unwrap();
-        let ahead = (0..).map_while(|_| changes.begin().map(|quick| changes.end(quick))).count();
+    fn a_write_in_flight_never_leaves_the_retry_window() {
+        let mut window = WriteWindow::default();
+        let slow = window.begin().unwrap();
+        let ahead = (0..).map_while(|_| window.begin().map(|quick| window.end(quick))).count();
         assert_eq!(ahead, limits::RETRY_WINDOW_REPLIES - 1);
-        assert_eq!(changes.begin(), None);
-        changes.end(slow);
-        assert!(changes.begin().is_some());
+        assert_eq!(window.begin(), None);
+        window.end(slow);
+        assert!(window.begin().is_some());
     }
 }

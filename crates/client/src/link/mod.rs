@@ -1,9 +1,9 @@
-//! One connection, shared by threads without a thread of its own.
+//! One TLS connection that threads share, without a thread of its own.
 //!
-//! A thread puts its frame into the queue; whoever can take the TLS state writes all that waits ([`writing`]). Nobody holds that state while
-//! the socket takes no more: the HSM may wait for its replies to be read before it reads on. Of the threads that wait for
-//! replies one reads for all ([`reading`]), and hands the role on when its own reply is there. A lone thread writes and reads by itself,
-//! with no hop to another. Before it sleeps, the reader looks for more without sleeping, as long as that pays.
+//! A thread queues its frame, and whichever thread gets the TLS lock writes the whole queue ([`writing`]). That lock is
+//! never held while the socket is full, because the HSM may stop reading until its replies are read. One waiting thread
+//! reads for all ([`reading`]), and passes that role on when its own reply arrives. A single thread therefore writes
+//! and reads without a context switch. The reader busy-polls before it sleeps, as long as that pays off.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,11 +15,11 @@ use casemate_protocol::Error;
 use casemate_protocol::messages::ServerHello;
 use rustls::ClientConnection;
 
-use crate::client::lock;
 use crate::config::Config;
-use crate::core::Told;
+use crate::core::HsmWatermark;
 use crate::error::AttemptError;
 use crate::socket::Socket;
+use crate::sync::lock;
 use crate::waiter::Waiter;
 
 mod pending;
@@ -31,7 +31,7 @@ mod writing;
 pub(crate) use pending::Pending;
 use reading::Reading;
 
-/// A connection that greeted.
+/// A connection after the exchange of hellos.
 pub(crate) struct Link {
     address: String,
     socket: Socket,
@@ -42,46 +42,44 @@ pub(crate) struct Link {
     /// Tells the pump, once a task has started it, that frames are queued.
     #[cfg(all(unix, feature = "tokio"))]
     pump: std::sync::OnceLock<Arc<tokio::sync::Notify>>,
-    /// Threads that have their replies and do not run yet.
+    /// Threads that were woken for their replies and have not run yet.
     woken: AtomicUsize,
     broken: AtomicBool,
-    /// Whether the HSM stops, and answers only what it has begun.
-    leaving: AtomicBool,
-    /// Whether the TLS state has bytes that the socket did not take.
+    /// Whether the HSM is shutting down, and answers only requests in flight.
+    draining: AtomicBool,
+    /// Whether TLS holds bytes that the socket did not accept.
     unwritten: AtomicBool,
-    /// Why the HSM ended the connection, if it said so.
+    /// The HSM's reason for closing the connection, if it gave one.
     close_reason: Mutex<Option<Error>>,
     polling: Duration,
-    /// Threads of this process that may ask while one of them polls: half as many as there are cores.
-    polls_among: usize,
+    /// Busy-polling stops when more threads than this have calls in flight: half the number of cores.
+    polling_threads_max: usize,
     opened: Instant,
-    /// When the HSM was heard last, in microseconds since then.
+    /// When the HSM was last heard from, in microseconds since `opened`.
     heard_us: AtomicU64,
-    /// Which log-in of the client it has; 0 is none.
+    /// The generation of its login, or 0.
     log_in_number: AtomicU64,
-    /// When to renew that.
+    /// When to renew the login.
     renew: Mutex<Option<Instant>>,
-    /// The newest index that this HSM told on it.
-    pub(crate) told: Told,
+    pub(crate) watermark: HsmWatermark,
     hello: ServerHello,
     exporter: [u8; 32],
 }
 
-/// What a connection is made of, once both sides have greeted.
-pub(crate) struct Greeted {
+/// The parts of a connection that has exchanged hellos.
+pub(crate) struct Established {
     pub(crate) address: String,
     pub(crate) socket: Socket,
     pub(crate) tls: ClientConnection,
     pub(crate) hello: ServerHello,
     pub(crate) exporter: [u8; 32],
-    /// What came behind the hello.
+    /// Plaintext that arrived after the hello.
     pub(crate) input: Vec<u8>,
 }
 
 impl Link {
-    /// Takes a connection into use.
-    pub(crate) fn new(config: &Config, greeted: Greeted) -> Self {
-        let Greeted { address, socket, mut tls, hello, exporter, input } = greeted;
+    pub(crate) fn new(config: &Config, established: Established) -> Self {
+        let Established { address, socket, mut tls, hello, exporter, input } = established;
         tls.set_buffer_limit(None);
         Self {
             address,
@@ -94,90 +92,86 @@ impl Link {
             pump: std::sync::OnceLock::new(),
             woken: AtomicUsize::new(0),
             broken: AtomicBool::new(false),
-            leaving: AtomicBool::new(false),
+            draining: AtomicBool::new(false),
             unwritten: AtomicBool::new(false),
             close_reason: Mutex::default(),
             polling: config.polling,
-            polls_among: std::thread::available_parallelism()
+            polling_threads_max: std::thread::available_parallelism()
                 .map_or(1, |cores| (cores.get() / 2).max(1)),
             opened: Instant::now(),
             heard_us: AtomicU64::new(0),
             log_in_number: AtomicU64::new(0),
             renew: Mutex::default(),
-            told: Told::default(),
+            watermark: HsmWatermark::default(),
             hello,
             exporter,
         }
     }
 
-    /// Returns whom it is connected to.
+    /// The HSM's address as configured or discovered.
     pub(crate) fn address(&self) -> &str {
         &self.address
     }
 
-    /// Returns where that is, by number.
+    /// The resolved address.
     pub(crate) fn peer(&self) -> Option<SocketAddr> {
         self.socket.peer()
     }
 
-    /// Returns what the HSM said of itself.
     pub(crate) const fn hello(&self) -> &ServerHello {
         &self.hello
     }
 
-    /// Returns the connection's TLS exporter.
     pub(crate) const fn exporter(&self) -> &[u8; 32] {
         &self.exporter
     }
 
-    /// Returns when the HSM was heard last: bytes came, or it took some for which there was no room before.
+    /// When bytes last arrived, or a full socket last drained.
     pub(crate) fn heard(&self) -> Instant {
         self.opened + Duration::from_micros(self.heard_us.load(Ordering::Relaxed))
     }
 
-    /// Returns when it greeted.
     pub(crate) const fn opened(&self) -> Instant {
         self.opened
     }
 
-    fn hear(&self) {
+    fn mark_heard(&self) {
         let since = u64::try_from(self.opened.elapsed().as_micros()).unwrap_or(u64::MAX);
         self.heard_us.store(since, Ordering::Relaxed);
     }
 
-    /// Returns which log-in of the client it has; 0 is none.
     pub(crate) fn log_in_number(&self) -> u64 {
         self.log_in_number.load(Ordering::Acquire)
     }
 
-    /// It has a log-in now, which is to be renewed at a time.
-    pub(crate) fn take_up(&self, log_in: u64, renew: Instant) {
+    /// Records the connection's login, and when to renew it.
+    pub(crate) fn set_login(&self, log_in: u64, renew: Instant) {
         *lock(&self.renew) = Some(renew);
         self.log_in_number.store(log_in, Ordering::Release);
     }
 
-    /// Whether its log-in is to be renewed.
+    /// Whether the login needs renewal.
     pub(crate) fn is_due(&self, now: Instant) -> bool {
         lock(&self.renew).is_some_and(|renew| now >= renew)
     }
 
-    /// Whether nobody gets an answer on it any more.
+    /// Whether no further reply can arrive.
     pub(crate) fn is_broken(&self) -> bool {
         self.broken.load(Ordering::Acquire)
     }
 
-    /// The HSM stops: nothing new is asked on it, and who waits gets the answer.
-    pub(crate) fn leave(&self) {
-        self.leaving.store(true, Ordering::Release);
+    /// Takes no new requests, because the HSM is shutting down. Those in flight still get replies.
+    pub(crate) fn drain(&self) {
+        self.draining.store(true, Ordering::Release);
     }
 
-    /// Whether something new can be asked on it.
+    /// Whether the connection takes new requests.
     pub(crate) fn is_open(&self) -> bool {
-        !self.is_broken() && !self.leaving.load(Ordering::Acquire)
+        !self.is_broken() && !self.draining.load(Ordering::Acquire)
     }
 
-    /// Ends it: everybody who waits tries another.
-    pub(crate) fn break_off(&self) {
+    /// Closes the connection and wakes all waiters, which retry elsewhere.
+    pub(crate) fn close(&self) {
         self.broken.store(true, Ordering::Release);
         self.socket.shut_down();
         let waiters: Vec<_> = lock(&self.waiters).values().cloned().collect();
@@ -189,7 +183,7 @@ impl Link {
         }
     }
 
-    /// Returns why it can no longer be used.
+    /// The error for requests on a closed connection.
     fn end(&self) -> AttemptError {
         let close_reason = *lock(&self.close_reason);
         let cause = close_reason.map_or_else(

@@ -1,4 +1,4 @@
-//! A request on its way. Its reply is waited for, or looked for now and then; who gives it up leaves nothing behind.
+//! A request in flight. Its reply is awaited or polled for, and dropping it leaves nothing behind.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,46 +12,46 @@ use crate::error::AttemptError;
 use crate::platform::READABLE;
 use crate::waiter::Waiter;
 
-/// How long a frame is left for another thread to write. Threads that were woken write within tens of microseconds each; one that
-/// does not run at all must not hold up the others.
-const LEFT_FOR: Duration = Duration::from_millis(1);
+/// How long a frame is left for another thread to write. Woken threads write within tens of microseconds, but one that
+/// is not scheduled must not block the others.
+const DEFERRED_WRITE_TIMEOUT: Duration = Duration::from_millis(1);
 
-/// A request on its way.
+/// A request in flight.
 pub(crate) struct Pending {
     link: Arc<Link>,
     sequence: u64,
     pub(super) waiter: Arc<Waiter>,
-    /// Whether its frame was the first that was left for another thread to write.
-    left: bool,
+    /// Whether its frame was the first one left for another thread to write.
+    deferred: bool,
     replied: bool,
 }
 
 impl Link {
-    /// Sends a request, for whose reply this thread waits; returns by then, also if the socket does not take all of it.
+    /// Sends a request that this thread will wait for. Returns by `until` even if the socket is full.
     pub(crate) fn ask(
         self: Arc<Self>,
         sequence: u64,
         message: &[u8],
         until: Instant,
     ) -> Result<Pending, AttemptError> {
-        let (mut pending, first) = self.queue_up(sequence, message, Waiter::new())?;
-        // Those who were woken for their replies are about to ask too: the last of them writes for all. The first who leaves a
-        // frame sees to it that they do; so one timer wakes for all.
-        let left = pending.link.woken.load(Ordering::SeqCst) > 0;
-        if !left {
+        let (mut pending, first) = self.enqueue(sequence, message, Waiter::new())?;
+        // Threads that were just woken are about to send too, and the last of them writes for all. Only the first
+        // thread that leaves a frame sets a timer in case they do not.
+        let deferred = pending.link.woken.load(Ordering::SeqCst) > 0;
+        if !deferred {
             pending.link.send(until);
         }
-        pending.left = left && first;
+        pending.deferred = deferred && first;
         Ok(pending)
     }
 
-    /// Sends a request whose reply is looked for at another time, perhaps by another thread. Does not wait.
-    pub(crate) fn ask_aside(
+    /// Sends a request without blocking. Any thread may poll for its reply later.
+    pub(crate) fn ask_detached(
         self: Arc<Self>,
         sequence: u64,
         message: &[u8],
     ) -> Result<Pending, AttemptError> {
-        let (pending, _first) = self.queue_up(sequence, message, Waiter::nobody())?;
+        let (pending, _first) = self.enqueue(sequence, message, Waiter::polled())?;
         pending.link.send(Instant::now());
         Ok(pending)
     }
@@ -68,8 +68,8 @@ impl Link {
         pending.wait(deadline).unwrap_or_else(late)
     }
 
-    /// Returns the request, and whether its frame is the first in the queue.
-    pub(super) fn queue_up(
+    /// Queues a request. Also returns whether the queue was empty before.
+    pub(super) fn enqueue(
         self: Arc<Self>,
         sequence: u64,
         message: &[u8],
@@ -77,7 +77,7 @@ impl Link {
     ) -> Result<(Pending, bool), AttemptError> {
         let waiter = Arc::new(waiter);
         lock(&self.waiters).insert(sequence, Arc::clone(&waiter));
-        let pending = Pending { link: self, sequence, waiter, left: false, replied: false };
+        let pending = Pending { link: self, sequence, waiter, deferred: false, replied: false };
         let mut queue = lock(&pending.link.queue);
         let first = queue.is_empty();
         let written = frame::write(&mut queue, sequence, message);
@@ -88,28 +88,27 @@ impl Link {
 }
 
 impl Pending {
-    /// Returns the connection.
     pub(crate) const fn link(&self) -> &Arc<Link> {
         &self.link
     }
 
-    /// Waits for the reply until then; none if it did not come.
+    /// Waits for the reply, and returns `None` at `until`.
     pub(crate) fn wait(&mut self, until: Instant) -> Option<Result<Wiped, AttemptError>> {
-        let mut left = std::mem::take(&mut self.left);
+        let mut deferred = std::mem::take(&mut self.deferred);
         loop {
             if let Some(outcome) = self.outcome(until) {
                 return Some(outcome);
             }
             let (link, now) = (&self.link, Instant::now());
             if now >= until {
-                // It may have been woken to read for all.
-                link.hand_on();
+                // This thread may have been woken to become the reader.
+                link.pass_reader_role();
                 return None;
             }
             let Ok(mut reading) = link.reading.try_lock() else {
-                // Whoever reads wakes this thread for its reply, or to take the role over.
-                if std::mem::take(&mut left) {
-                    std::thread::park_timeout(LEFT_FOR.min(until - now));
+                // The reader wakes this thread for its reply, or to pass on the role.
+                if std::mem::take(&mut deferred) {
+                    std::thread::park_timeout(DEFERRED_WRITE_TIMEOUT.min(until - now));
                     if !self.waiter.done.load(Ordering::Acquire) && !lock(&link.queue).is_empty() {
                         link.send(until);
                     }
@@ -118,28 +117,28 @@ impl Pending {
                 }
                 continue;
             };
-            // Who reads may sleep long: nothing may be left unwritten; what the socket does not take it sees to.
+            // The reader may sleep for long, so it flushes the queue first. It also finishes partial writes.
             if !lock(&link.queue).is_empty() {
                 link.write_some();
             }
-            left = false;
+            deferred = false;
             link.read_for_all(&mut reading, &self.waiter, until);
             drop(reading);
-            link.hand_on();
+            link.pass_reader_role();
         }
     }
 
-    /// Waits until something came, or for so long.
-    pub(crate) fn rest(&self, time: Duration) {
+    /// Blocks until the socket is readable, or for `time`.
+    pub(crate) fn wait_readable(&self, time: Duration) {
         let time = time.max(Duration::from_millis(1));
-        // What is wrong with the socket the next look finds.
+        // The next read reports any socket error.
         drop(self.link.wait_for(READABLE, time));
     }
 
-    /// Returns the reply if it is there, without waiting for it.
+    /// Returns the reply if it has arrived, without blocking.
     pub(crate) fn take(&mut self) -> Option<Result<Wiped, AttemptError>> {
         if !self.waiter.done.load(Ordering::Acquire) {
-            self.link.read_what_came();
+            self.link.read_available();
         }
         self.outcome(Instant::now())
     }
@@ -149,7 +148,7 @@ impl Pending {
             let reply = lock(&self.waiter.reply).take();
             if let Some(reply) = reply {
                 self.replied = true;
-                self.link.write_for_those_before(&self.waiter, until);
+                self.link.flush_deferred(&self.waiter, until);
                 return Some(Ok(reply));
             }
         }
@@ -163,13 +162,13 @@ impl Drop for Pending {
             return;
         }
         if lock(&self.link.waiters).remove(&self.sequence).is_none() {
-            // The reply came after all, and its reader counts this thread among those that it wakes.
+            // The reply arrived after all, and the reader has counted this thread in `woken`.
             while !self.waiter.done.load(Ordering::Acquire) {
                 std::thread::yield_now();
             }
-            self.link.write_for_those_before(&self.waiter, Instant::now());
+            self.link.flush_deferred(&self.waiter, Instant::now());
         }
-        // It may have been woken to read for all.
-        self.link.hand_on();
+        // This thread may have been woken to become the reader.
+        self.link.pass_reader_role();
     }
 }

@@ -27,7 +27,7 @@ impl Link {
         sequence: u64,
         message: &[u8],
     ) -> Result<Pending, AttemptError> {
-        let (pending, _first) = self.queue_up(sequence, message, Waiter::nobody())?;
+        let (pending, _first) = self.enqueue(sequence, message, Waiter::polled())?;
         let link = pending.link();
         link.pump.get_or_init(|| Pump::start(link)).notify_one();
         Ok(pending)
@@ -38,7 +38,7 @@ impl Link {
         let Ok(mut reading) = self.reading.try_lock() else { return Ok(false) };
         while self.read(&mut reading)? {}
         drop(reading);
-        self.hand_on();
+        self.pass_reader_role();
         Ok(true)
     }
 }
@@ -104,7 +104,7 @@ impl Pump {
 impl Drop for Pump {
     fn drop(&mut self) {
         if let Some(link) = self.link.upgrade() {
-            link.break_off();
+            link.close();
         }
     }
 }

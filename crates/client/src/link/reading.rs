@@ -1,4 +1,4 @@
-//! The way in: one thread reads for all who wait, and wakes each whose reply came.
+//! Receiving: one thread reads for all waiters, and wakes each whose reply arrived.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};
@@ -15,34 +15,35 @@ use crate::platform::{READABLE, WRITABLE};
 use crate::received::{close_reason, decrypt};
 use crate::waiter::{Waiter, asking};
 
-/// Bytes taken from the socket at a time.
+/// The size of one socket read.
 const RECEIVED_BYTES: usize = 32 << 10;
 
-/// What only the reader touches.
+/// The reader's state.
 #[derive(Default)]
 pub(super) struct Reading {
-    /// Bytes of the socket: two records of TLS at a time.
+    /// Ciphertext: up to two TLS records.
     received: Vec<u8>,
-    /// What TLS made of them, and no message was taken from yet. Secrets stay behind it until others come, or the connection ends.
+    /// Plaintext that is not yet parsed. Secrets stay in its spare capacity until they are overwritten or the
+    /// connection ends.
     input: Wiped,
     fragments: BTreeMap<u64, Wiped>,
-    /// Those whose replies came with the last bytes.
+    /// The waiters whose replies the last read completed.
     delivered: Vec<Arc<Waiter>>,
-    /// Of the last looks without sleep, as bits: which found something.
-    found: u16,
+    /// One bit for each of the last 16 busy-polls: whether it found data.
+    poll_history: u16,
     skipped: u8,
 }
 
 impl Reading {
-    /// Begins with what came behind the hello.
+    /// Starts with the plaintext that followed the hello.
     pub(super) fn new(input: Vec<u8>) -> Self {
         Self { input: Wiped::from(input), ..Self::default() }
     }
 }
 
 impl Link {
-    /// Wakes another one who waits, so that somebody reads.
-    pub(super) fn hand_on(&self) {
+    /// Wakes another waiter to become the reader.
+    pub(super) fn pass_reader_role(&self) {
         let own = std::thread::current().id();
         let waiters = lock(&self.waiters);
         let mut waiting = waiters.values().filter(|waiter| !waiter.done.load(Ordering::Acquire));
@@ -51,7 +52,7 @@ impl Link {
         }
     }
 
-    /// Reads until the reply of one waiter is there, or until then.
+    /// Reads until this waiter's reply has arrived, or until `until`.
     pub(super) fn read_for_all(&self, reading: &mut Reading, waiter: &Waiter, until: Instant) {
         while !waiter.done.load(Ordering::Acquire) && !self.is_broken() {
             let now = Instant::now();
@@ -63,19 +64,19 @@ impl Link {
                 Ok(false) => {
                     if let Err(error) = self.sleep(reading, until - now) {
                         tracing::debug!(%error, address = self.address, "the connection broke");
-                        self.break_off();
+                        self.close();
                     }
                 }
                 Err(error) => {
                     tracing::debug!(%error, address = self.address, "the connection broke");
-                    self.break_off();
+                    self.close();
                 }
             }
         }
     }
 
-    /// Reads what is there, unless another thread does.
-    pub(super) fn read_what_came(&self) {
+    /// Reads without blocking, unless another thread is the reader.
+    pub(super) fn read_available(&self) {
         let Ok(mut reading) = self.reading.try_lock() else { return };
         while !self.is_broken() {
             match self.read(&mut reading) {
@@ -83,43 +84,43 @@ impl Link {
                 Ok(false) => break,
                 Err(error) => {
                     tracing::debug!(%error, address = self.address, "the connection broke");
-                    self.break_off();
+                    self.close();
                 }
             }
         }
         drop(reading);
-        self.hand_on();
+        self.pass_reader_role();
     }
 
-    /// Waits for something to read: first without sleeping, if that pays.
+    /// Waits for input, busy-polling first if that has paid off recently.
     fn sleep(&self, reading: &mut Reading, left: Duration) -> io::Result<()> {
         reading.skipped = reading.skipped.wrapping_add(1);
         let mut wanted = READABLE;
-        // The one who reads sees to what nobody else does.
+        // The reader also finishes partial writes.
         wanted.set(WRITABLE, self.unwritten.load(Ordering::Acquire));
-        let pays = reading.found.count_ones() >= 4 || reading.skipped.is_multiple_of(16);
-        // Other threads, woken or about to be, need the cores more than one who looks.
-        let pays = pays && asking() <= self.polls_among;
+        let pays = reading.poll_history.count_ones() >= 4 || reading.skipped.is_multiple_of(16);
+        // With many callers, they need the cores more than a polling thread does.
+        let pays = pays && asking() <= self.polling_threads_max;
         if pays && !self.polling.is_zero() {
             let start = Instant::now();
             while start.elapsed() < self.polling {
                 if self.wait_for(wanted, Duration::ZERO)? {
-                    reading.found = (reading.found << 1) | 1;
+                    reading.poll_history = (reading.poll_history << 1) | 1;
                     return Ok(());
                 }
                 std::hint::spin_loop();
             }
-            reading.found <<= 1;
+            reading.poll_history <<= 1;
         }
         self.wait_for(wanted, left.min(Duration::from_secs(30)).max(Duration::from_millis(1)))?;
         Ok(())
     }
 
-    /// Reads what is there; returns whether there was anything.
+    /// Reads once without blocking. Returns whether there was any input.
     pub(super) fn read(&self, reading: &mut Reading) -> io::Result<bool> {
         if reading.received.is_empty() {
             reading.received = vec![0; RECEIVED_BYTES];
-            // Memory that grows is moved, and leaves a copy behind.
+            // A reallocation would leave an unwiped copy.
             reading.input.reserve(RECEIVED_BYTES);
         }
         let length = match (&self.socket).read(&mut reading.received) {
@@ -132,22 +133,22 @@ impl Link {
         let mut received = reading.received.get(..length).unwrap_or_default();
         let mut end = Ok(());
         if !received.is_empty() {
-            self.hear();
+            self.mark_heard();
             let mut tls = lock(&self.tls);
             while !received.is_empty() && end.is_ok() {
                 end = decrypt(&mut tls, &mut received, &mut reading.input);
             }
         }
-        // Somebody may have queued while the TLS state was taken here. The one who reads does not wait for the socket.
+        // A thread may have queued a frame while this one held the TLS lock.
         if self.unwritten.load(Ordering::Acquire) || !lock(&self.queue).is_empty() {
             self.write_some();
         }
-        // What came before the end of the connection is delivered before that is told.
+        // Replies that preceded the end of the connection are delivered first.
         self.deliver(reading)?;
         end.map(|()| length > 0)
     }
 
-    /// Gives out the replies that came whole, also those before a message that breaks the connection.
+    /// Delivers the complete replies, including those before an invalid frame.
     fn deliver(&self, reading: &mut Reading) -> io::Result<()> {
         let taken = self.take_messages(reading);
         self.wake(&mut reading.delivered);
@@ -171,7 +172,7 @@ impl Link {
                 continue;
             }
             if header.sequence == 0 {
-                // Behind its hello, the HSM says there why it ends the connection.
+                // After the hello, sequence 0 carries the HSM's reason for closing.
                 *lock(&self.close_reason) = close_reason(&message);
                 continue;
             }
@@ -186,10 +187,10 @@ impl Link {
         Ok(())
     }
 
-    /// Wakes those whose replies came. All are counted before the first is woken: it may run at once, and leaves its next frame to the
-    /// last of them only if it knows that there will be one.
+    /// Wakes the threads whose replies arrived. All are counted first, because a woken thread may run at once, and
+    /// defers its next frame only if it knows that another will write.
     fn wake(&self, delivered: &mut Vec<Arc<Waiter>>) {
-        // The reader's own reply wakes nobody.
+        // The reader does not wake itself.
         let own = std::thread::current().id();
         let others = delivered.iter().filter_map(|waiter| waiter.other_than(own)).count();
         self.woken.fetch_add(others, Ordering::SeqCst);

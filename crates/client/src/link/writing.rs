@@ -1,4 +1,4 @@
-//! The way out: what waits in the queue goes through TLS to the socket, as far as that takes it.
+//! Sending: moves queued frames through TLS into the socket.
 
 use std::io::{self, Write as _};
 use std::sync::atomic::Ordering;
@@ -11,24 +11,25 @@ use super::{Link, lock};
 use crate::platform::{PollFlags, READABLE, WRITABLE};
 use crate::waiter::Waiter;
 
-/// How long a thread that cannot write waits before it looks whether it must read.
-const LOOK_AFTER: Duration = Duration::from_millis(5);
+/// How often a thread that is blocked on writing checks whether it must become the reader.
+const READER_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Link {
-    /// Writes what waits, unless somebody is at it who will look again; stays until the socket took it. If nobody else reads meanwhile it
-    /// does: the HSM may take no more before its replies are taken.
+    /// Flushes the queue, unless another thread is writing and will do so, and waits while the socket is full. Without
+    /// another reader it also reads, because the HSM may accept no more until its replies are taken.
     pub(super) fn send(&self, until: Instant) {
         while self.write_some() {
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                // Whoever sends or reads next sees to the rest.
+                // The next sender or reader writes the rest.
                 return;
             }
             let reading = self.reading.try_lock().ok();
             let mut wanted = WRITABLE;
             wanted.set(READABLE, reading.is_some());
-            // If another reads, it may end and leave the role to this thread, which does not sleep where it would be woken.
-            let pause = if reading.is_some() { Duration::from_secs(1) } else { LOOK_AFTER };
+            // The reader may pass its role on by unparking this thread, which `poll` would not notice.
+            let pause =
+                if reading.is_some() { Duration::from_secs(1) } else { READER_CHECK_INTERVAL };
             let waited = self.wait_for(wanted, left.min(pause));
             let read = match reading {
                 Some(mut reading) => waited.and_then(|_| self.read(&mut reading)),
@@ -36,13 +37,13 @@ impl Link {
             };
             if let Err(error) = read {
                 tracing::debug!(%error, address = self.address, "the connection broke while writing");
-                return self.break_off();
+                return self.close();
             }
-            self.hand_on();
+            self.pass_reader_role();
         }
     }
 
-    /// Writes what waits as far as the socket takes it; returns whether this thread must see to the rest.
+    /// Writes as much as the socket accepts. Returns whether this thread must write the rest.
     pub(super) fn write_some(&self) -> bool {
         loop {
             let tls = if self.unwritten.load(Ordering::Acquire) {
@@ -73,8 +74,8 @@ impl Link {
         let written = tls.writer().write_all(plaintext).and_then(|()| {
             while tls.wants_write() {
                 match tls.write_tls(&mut &self.socket) {
-                    // Whoever takes the rest of a large request is not silent.
-                    Ok(_) if was_full => self.hear(),
+                    // An HSM that is consuming a large request is not silent.
+                    Ok(_) if was_full => self.mark_heard(),
                     Ok(_) => {}
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(true),
                     Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -87,13 +88,13 @@ impl Link {
             Ok(blocked) => self.unwritten.store(blocked, Ordering::Release),
             Err(error) => {
                 tracing::debug!(%error, address = self.address, "the connection broke while writing");
-                self.break_off();
+                self.close();
             }
         }
     }
 
-    /// The last of those who were woken together writes what the others have asked meanwhile.
-    pub(super) fn write_for_those_before(&self, waiter: &Waiter, until: Instant) {
+    /// The last thread of a woken batch writes the frames that the others deferred.
+    pub(super) fn flush_deferred(&self, waiter: &Waiter, until: Instant) {
         let counted = waiter.counted.load(Ordering::Acquire);
         if counted
             && self.woken.fetch_sub(1, Ordering::SeqCst) == 1

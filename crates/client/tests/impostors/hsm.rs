@@ -1,4 +1,4 @@
-//! An HSM of a test: it has certificates and greets, and then says what the test wants.
+//! A fake HSM with valid certificates, whose replies a test controls.
 
 use std::error::Error;
 use std::io::{Read as _, Write as _};
@@ -29,38 +29,38 @@ pub(crate) struct Authority {
     key: KeyPair,
 }
 
-/// How an HSM answers.
+/// How a fake HSM answers.
 #[derive(Clone, Copy)]
 pub(crate) enum Manner {
     Honest,
-    /// Like that one, but it takes no ticket.
+    /// Like `Honest`, but it rejects every ticket.
     TakesNoTicket(Refusal),
-    /// It refuses tickets, and says nothing else.
+    /// It rejects tickets and ignores all other requests.
     OnlyRefusesTickets(Refusal),
-    /// These bytes, whatever it is asked.
+    /// It answers every request with these bytes.
     Says(&'static [u8]),
     Silent,
-    /// It comes to no end with what it is asked, and says how it is only after so many looks.
+    /// It never finishes a request, and answers health checks only after this many.
     WorksLong(usize),
-    /// It ends every connection.
+    /// It closes every connection.
     Away,
 }
 
-/// How an HSM behaves, and how often it was asked.
+/// A fake HSM's behavior and request counts.
 struct Said {
     manner: Mutex<Manner>,
     members: Mutex<Vec<Member>>,
     /// The connections so far.
     sockets: Mutex<Vec<TcpStream>>,
     met: AtomicUsize,
-    /// What comes on so many of the first connections is lost.
+    /// Requests on this many of the first connections are dropped.
     lost: AtomicUsize,
     asked: AtomicUsize,
     looked: AtomicUsize,
     refused: AtomicUsize,
 }
 
-/// An HSM that listens until the test ends.
+/// A fake HSM that listens until the test ends.
 pub(crate) struct Hsm {
     pub(crate) member: Member,
     said: Arc<Said>,
@@ -72,7 +72,7 @@ fn params(name: &str) -> CertificateParams {
     params
 }
 
-/// How some HSMs name each other.
+/// The member list of these HSMs.
 pub(crate) fn members<const N: usize>(hsms: [&Hsm; N]) -> Vec<Member> {
     hsms.map(|hsm| hsm.member.clone()).to_vec()
 }
@@ -101,7 +101,7 @@ impl Authority {
         Client::new(self.config(addresses))
     }
 
-    /// Starts an HSM, which knows of itself alone.
+    /// Starts an HSM that lists only itself as a member.
     pub(crate) fn hsm(&self, number: u8, manner: Manner) -> Hsm {
         let own = KeyPair::generate().unwrap();
         let by = params(&CLUSTER.to_string());
@@ -133,7 +133,7 @@ impl Authority {
             for socket in listener.incoming().map_while(Result::ok) {
                 let number = says.met.fetch_add(1, Ordering::SeqCst);
                 let (tls, id, says) = (Arc::clone(&tls), id.clone(), Arc::clone(&says));
-                // A client that refuses or leaves ends the connection, and no more.
+                // A client that rejects the HSM or disconnects ends only this connection.
                 std::thread::spawn(move || serve(number, socket, tls, id, &says).is_ok());
             }
         });
@@ -142,46 +142,46 @@ impl Authority {
 }
 
 impl Hsm {
-    /// From now on it tells of these.
+    /// Sets the members that it lists.
     pub(crate) fn tells(&self, members: &[Member]) {
         *self.said.members.lock().unwrap() = members.to_vec();
     }
 
-    /// From now on it answers so.
+    /// Changes its behavior.
     pub(crate) fn behaves(&self, manner: Manner) {
         *self.said.manner.lock().unwrap() = manner;
     }
 
-    /// It stops, until it behaves otherwise.
+    /// Closes its connections, and stays down until its behavior is changed.
     pub(crate) fn goes_away(&self) {
         self.behaves(Manner::Away);
         for socket in self.said.sockets.lock().unwrap().drain(..) {
-            // The client may have ended it.
+            // The client may have closed it.
             drop(socket.shutdown(Shutdown::Both));
         }
     }
 
-    /// What comes on the connections that there are is lost from now on, as behind a firewall that forgot them.
+    /// Drops all further requests on the open connections, like a firewall that lost their state.
     pub(crate) fn loses_its_connections(&self) {
         self.said.lost.store(self.met(), Ordering::SeqCst);
     }
 
-    /// How often somebody connected.
+    /// The number of accepted connections.
     pub(crate) fn met(&self) -> usize {
         self.said.met.load(Ordering::SeqCst)
     }
 
-    /// How many calls came.
+    /// The number of calls received.
     pub(crate) fn asked(&self) -> usize {
         self.said.asked.load(Ordering::SeqCst)
     }
 
-    /// How many tickets it refused.
+    /// The number of rejected tickets.
     pub(crate) fn refused(&self) -> usize {
         self.said.refused.load(Ordering::SeqCst)
     }
 
-    /// How often it told of the others.
+    /// The number of health checks answered.
     pub(crate) fn looked(&self) -> usize {
         self.said.looked.load(Ordering::SeqCst)
     }
@@ -216,7 +216,7 @@ impl Said {
                 log_in: vec![3; 16],
                 user: "user".to_owned(),
                 role: Role::CryptoUser.number(),
-                // It is renewed after one.
+                // So the client renews it after one second.
                 seconds: 2,
             }),
             _ => Answer::Done(Empty {}),

@@ -1,4 +1,4 @@
-//! HSMs that have the cluster's certificates, or pretend to, and do not behave: the application sees no error while an honest one is there.
+//! Faulty and malicious HSMs with the cluster's certificates cause no error while an honest one is reachable.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by a panic")]
 
 mod hsm;
@@ -21,7 +21,7 @@ fn ask(client: &Client) {
     }
 }
 
-/// Asks on, as an application does, until something has happened.
+/// Keeps calling, as an application does, until the condition holds.
 fn ask_until(client: &Client, what: &str, happened: impl Fn() -> bool) {
     let end = Instant::now() + Duration::from_secs(60);
     while !happened() {
@@ -32,7 +32,7 @@ fn ask_until(client: &Client, what: &str, happened: impl Fn() -> bool) {
 }
 
 #[test]
-fn one_that_answers_nonsense_is_left_for_another() {
+fn an_invalid_reply_causes_a_failover() {
     for nonsense in [&b""[..], b"\xff\xff\xff", b"\x12\x7fshort"] {
         let authority = Authority::new();
         let bad = authority.hsm(1, Manner::Says(nonsense));
@@ -45,24 +45,24 @@ fn one_that_answers_nonsense_is_left_for_another() {
 }
 
 #[test]
-fn one_that_takes_connections_and_says_nothing_is_left_for_another() {
+fn an_hsm_that_accepts_connections_but_is_silent_causes_a_failover() {
     let authority = Authority::new();
     let mute = TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = authority.hsm(1, Manner::Silent);
     let good = authority.hsm(2, Manner::Honest);
     let mute = mute.local_addr().unwrap().to_string();
     let client = authority.client(&[&mute, &silent.member.address, &good.member.address]);
-    // The first call of a lone thread has nobody else who would connect to the third one.
+    // A single thread's first call must reach the third HSM by itself.
     (0..50).for_each(|_| ask(&client));
     assert!(good.asked() >= 50);
-    // So does a command, which wants no more than one.
+    // So must a command, which uses one HSM.
     let config = authority.config(&[&mute, &silent.member.address, &good.member.address]);
     ask(&Client::new(Config { every_hsm: false, ..config }));
 }
 
-/// What the cores do for a thread that waits, the HSMs of the same machine lack.
+/// Spinning would take CPU from HSMs on the same machine.
 #[test]
-fn whoever_waits_for_several_sleeps_meanwhile() {
+fn a_call_that_waits_for_several_hsms_does_not_spin() {
     let authority = Authority::new();
     let hsms = [1, 2].map(|number| authority.hsm(number, Manner::Honest));
     let told = members(hsms.each_ref());
@@ -77,9 +77,9 @@ fn whoever_waits_for_several_sleeps_meanwhile() {
     assert!(worked < Duration::from_millis(750), "{worked:?} of three seconds");
 }
 
-/// An application waits for HSMs that may be starting; whoever looks is told how it is.
+/// An application waits for HSMs that may be starting, and the error describes each.
 #[test]
-fn where_nobody_answers_each_is_named() {
+fn a_total_outage_names_every_hsm() {
     let authority = Authority::new();
     let mute = TcpListener::bind("127.0.0.1:0").unwrap();
     let mute = mute.local_addr().unwrap().to_string();
@@ -103,7 +103,7 @@ fn where_nobody_answers_each_is_named() {
 }
 
 #[test]
-fn one_address_tells_of_the_others() {
+fn one_address_is_enough_to_discover_the_others() {
     let authority = Authority::new();
     let all: [Hsm; 3] = [1, 2, 3].map(|number| authority.hsm(number, Manner::Honest));
     let told = members(all.each_ref());
@@ -113,7 +113,7 @@ fn one_address_tells_of_the_others() {
 }
 
 #[test]
-fn one_that_moved_is_found_at_its_new_address() {
+fn a_moved_hsm_is_found_at_its_new_address() {
     let authority = Authority::new();
     let [stays, before, after] = [1, 2, 2].map(|number| authority.hsm(number, Manner::Honest));
     before.tells(&members([&stays, &before]));
@@ -124,9 +124,9 @@ fn one_that_moved_is_found_at_its_new_address() {
     ask_until(&client, "it was asked how it is", || after.looked() > 0);
 }
 
-/// It belongs to the cluster and names itself and a stranger, as if the others were taken out.
+/// A member lists only itself and an unknown HSM, as if the others had been removed.
 #[test]
-fn one_that_lies_about_the_others_is_not_believed() {
+fn a_false_member_list_is_ignored() {
     let authority = Authority::new();
     let liar = authority.hsm(3, Manner::Honest);
     let others = [1, 2].map(|number| authority.hsm(number, Manner::Honest));
@@ -143,9 +143,9 @@ fn one_that_lies_about_the_others_is_not_believed() {
     assert_eq!((stranger.asked(), stranger.looked()), (0, 0), "a stranger was asked");
 }
 
-/// A new connection shows that it is there, long before the old one is given up.
+/// A new connection finds the HSM long before the old one times out.
 #[test]
-fn one_to_which_a_firewall_forgot_the_connection_is_asked_on_another() {
+fn a_connection_dropped_by_a_firewall_is_replaced() {
     let authority = Authority::new();
     let hsm = authority.hsm(1, Manner::Honest);
     let client = authority.client(&[&hsm.member.address]);
@@ -158,7 +158,7 @@ fn one_to_which_a_firewall_forgot_the_connection_is_asked_on_another() {
 }
 
 #[test]
-fn one_that_is_too_busy_to_renew_a_log_in_serves_on() {
+fn an_hsm_too_busy_to_renew_a_login_keeps_serving() {
     let authority = Authority::new();
     let hsm = authority.hsm(1, Manner::Honest);
     let client = authority.client(&[&hsm.member.address]);
@@ -169,9 +169,9 @@ fn one_that_is_too_busy_to_renew_a_log_in_serves_on() {
     assert_eq!(hsm.met(), 1, "a good connection was given up");
 }
 
-/// It was left over from before a restore, or has not heard of one.
+/// The HSM is left over from before a restore, or has not heard of one.
 #[test]
-fn one_of_another_life_of_the_cluster_ends_no_log_in() {
+fn an_hsm_of_another_incarnation_ends_no_login() {
     let authority = Authority::new();
     let [stranger, good] = [1, 2].map(|number| authority.hsm(number, Manner::Honest));
     good.tells(&members([&stranger, &good]));
@@ -194,7 +194,7 @@ fn one_of_another_life_of_the_cluster_ends_no_log_in() {
 }
 
 #[test]
-fn one_that_is_silent_when_a_log_in_is_renewed_by_password_is_left_for_another() {
+fn a_login_by_kept_password_fails_over_from_a_silent_hsm() {
     let authority = Authority::new();
     let [silent, good] = [1, 2].map(|number| authority.hsm(number, Manner::Honest));
     good.tells(&members([&silent, &good]));

@@ -246,7 +246,7 @@ impl Admin {
     pub fn survey(&self) -> Result<Survey, AdminError> {
         let found = survey(self.config())?;
         let (health, reason) = found.health();
-        let (notes, maintenance_blocker) = (found.notes(), found.hindrance());
+        let (notes, maintenance_blocker) = (found.notes(), found.stop_blocker());
         let members = found.hsms.into_iter().map(|hsm| {
             Ok(Member { lag: hsm.lag, state_hash: hsm.state_hash, ..Member::decode(hsm.said)? })
         });

@@ -1,8 +1,9 @@
-//! One call through all its attempts.
+//! The state machine of one call, through all its attempts.
 //!
-//! What was measured: nearly every reply is there within milliseconds, so 100 ms without one are worth a question, and an HSM that does not
-//! answer that within 150 ms more is worth no waiting. One that works long on a request (an RSA key pair, the stretching of a password)
-//! answers questions meanwhile, and is left in peace. What else was tried: `docs/decisions/0003-silent-hsms.md`.
+//! Nearly every reply arrives within milliseconds. After 100 ms of silence the HSM gets a health check, and if that is
+//! unanswered for another 150 ms, a second HSM gets the request. An HSM that is busy with a long request, such as an
+//! RSA key pair or a password hash, still answers health checks and keeps the request. See
+//! `docs/decisions/0003-silent-hsms.md` for the alternatives.
 
 use std::time::{Duration, Instant};
 
@@ -10,44 +11,45 @@ use casemate_protocol::{Error, Retry};
 
 use super::hsms::{Hsms, bit};
 
-/// How long an HSM may be silent before it is asked whether it is there. Doubles with each answer.
-const LOOK_AFTER: Duration = Duration::from_millis(100);
-const LOOK_AFTER_MAX: Duration = Duration::from_millis(500);
-/// How long it may take to say so.
-const LOOK_PATIENCE: Duration = Duration::from_millis(150);
-/// How long to wait before it is looked again whether another HSM can be asked.
-const LOOK_ABOUT: Duration = Duration::from_millis(20);
-/// HSMs that work on one request at a time, at most.
-pub(crate) const ASKED_MAX: usize = 3;
-/// The pause when all have refused; it doubles.
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
-const LONGEST_PAUSE: Duration = Duration::from_millis(250);
-/// How long an HSM that was far behind the others is not asked.
-const CATCHES_UP: Duration = Duration::from_millis(250);
+/// The silence before a health check. It doubles whenever the HSM is heard from.
+const HEALTH_CHECK_AFTER: Duration = Duration::from_millis(100);
+const HEALTH_CHECK_AFTER_MAX: Duration = Duration::from_millis(500);
+const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_millis(150);
+/// How often a waiting call checks whether another HSM became ready.
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The most concurrent attempts of one call.
+pub(crate) const ATTEMPTS_MAX: usize = 3;
+/// The backoff after every HSM has failed. It doubles.
+const BACKOFF_MIN: Duration = Duration::from_millis(2);
+const BACKOFF_MAX: Duration = Duration::from_millis(250);
+/// How long a lagging HSM is avoided.
+const LAG_PENALTY: Duration = Duration::from_millis(250);
 
-/// What a call asks for.
+/// The kind of a request, which decides its routing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Something that any HSM can answer alone.
+    /// A request that any HSM can answer alone.
     Read,
-    /// A change, for which an HSM needs a majority of the others. Its id makes it safe to repeat.
+    /// A write, which needs a majority. Its id makes it safe to retry.
     Change,
-    /// A change that keeps an HSM busy before, as a pair of keys does: whoever has least to do makes it, and not the one that leads.
+    /// A write that takes much CPU first, such as generating a key pair. It goes to the least loaded HSM instead of the
+    /// leader.
     Generation,
 }
 
-/// What to do next.
+/// The driver's next action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Send the request to this HSM, under the one id that all its attempts have.
+    /// Send the request to this HSM. All attempts use the same request id.
     Ask(usize),
-    /// Ask this HSM whether it is there ([`casemate_protocol::messages::Ask::Members`]), and do not wait for the answer.
+    /// Send this HSM a health check ([`casemate_protocol::messages::Ask::Members`]) without waiting for the reply.
     Look(usize),
-    /// Wait for a reply until then. If none came, see to an HSM that is due ([`Hsms::due`]): it may be the one that helps.
+    /// Wait for a reply until this time. If none came, maintain an HSM that is [due](Hsms::due), which may become an
+    /// alternative.
     Wait(Instant),
-    /// Nobody can be asked: see to those that are due ([`Hsms::due`]) until somebody can, or until then.
+    /// No HSM is ready: maintain those that are [due](Hsms::due) until one is, or until this time.
     Connect(Instant),
-    /// Take the log-in up anew, by ticket or password.
+    /// Restore the login, by ticket or password.
     LogIn,
     /// The last failure is final.
     GiveUp,
@@ -60,16 +62,17 @@ pub enum Next {
 pub enum Failure {
     /// The connection broke.
     Broke,
-    /// There was no connection after all: nothing was sent.
+    /// No usable connection existed, so nothing was sent.
     NotSent,
     /// The HSM refused.
     Refused(Error),
-    /// The HSM refused by a state that is older than what the client has seen: the request is sent again, with that.
+    /// The HSM refused, but may lack writes that the client has seen. The request is sent again with the full index
+    /// token.
     Outdated,
 }
 
 impl Failure {
-    /// Whether the attempt can take no effect later.
+    /// Whether the attempt is certain never to take effect.
     fn is_without_effect(self) -> bool {
         match self {
             Self::NotSent => true,
@@ -79,79 +82,86 @@ impl Failure {
     }
 }
 
-/// An HSM that works on the request.
-struct Asked {
+/// An attempt in flight.
+struct Attempt {
     hsm: usize,
-    /// When it was last heard.
+    /// When the HSM was last heard from.
     heard: Instant,
-    /// How long it may be silent.
-    patience: Duration,
-    /// When it was asked whether it is there.
-    looked: Option<Instant>,
+    /// How long the HSM may be silent before a health check.
+    silence_max: Duration,
+    /// When the outstanding health check was sent.
+    checked: Option<Instant>,
     silent: bool,
-    /// Whether the request was sent before, and the HSM knows it.
+    /// Whether this attempt told the HSM that it is a retry.
     repeated: bool,
 }
 
-/// What to do about it.
-enum Outlook {
-    Hopeful(Instant),
-    Look,
+enum Liveness {
+    AliveUntil(Instant),
+    NeedsCheck,
     Silent,
 }
 
-impl Asked {
+impl Attempt {
     const fn new(hsm: usize, repeated: bool, now: Instant) -> Self {
-        Self { hsm, heard: now, patience: LOOK_AFTER, looked: None, silent: false, repeated }
+        Self {
+            hsm,
+            heard: now,
+            silence_max: HEALTH_CHECK_AFTER,
+            checked: None,
+            silent: false,
+            repeated,
+        }
     }
 
     fn heard(&mut self, at: Instant) {
         if at > self.heard {
-            let patience = self.patience.saturating_mul(2).min(LOOK_AFTER_MAX);
-            *self = Self { heard: at, patience, looked: None, silent: false, ..*self };
+            let silence_max = self.silence_max.saturating_mul(2).min(HEALTH_CHECK_AFTER_MAX);
+            *self = Self { heard: at, silence_max, checked: None, silent: false, ..*self };
         }
     }
 
-    fn outlook(&mut self, hsms: &Hsms, now: Instant) -> Outlook {
+    fn liveness(&mut self, hsms: &Hsms, now: Instant) -> Liveness {
         if self.silent {
-            return Outlook::Silent;
+            return Liveness::Silent;
         }
-        let until = self.looked.map_or(self.heard + self.patience, |at| at + LOOK_PATIENCE);
+        let until =
+            self.checked.map_or(self.heard + self.silence_max, |at| at + HEALTH_CHECK_TIMEOUT);
         if now < until {
-            return Outlook::Hopeful(until);
+            return Liveness::AliveUntil(until);
         }
-        if self.looked.is_none() {
-            self.looked = Some(now);
-            return Outlook::Look;
+        if self.checked.is_none() {
+            self.checked = Some(now);
+            return Liveness::NeedsCheck;
         }
         self.silent = true;
-        hsms.doubt(self.hsm, now);
-        Outlook::Silent
+        hsms.mark_suspect(self.hsm, now);
+        Liveness::Silent
     }
 }
 
-/// One call.
+/// One call, from its first attempt to its answer or final failure.
 pub struct Call<'a> {
     hsms: &'a Hsms,
     kind: Kind,
     deadline: Instant,
-    /// Where its thread was before.
+    /// The HSM that this thread used last.
     last: Option<usize>,
-    asked: [Option<Asked>; ASKED_MAX],
-    /// How often the request was sent.
+    attempts: [Option<Attempt>; ATTEMPTS_MAX],
+    /// Attempts that took effect, or still may.
     sent: u32,
-    /// Who refused, as bits: the others come first.
+    /// Bit set of the HSMs that failed in this round. The others are tried first.
     refused: u32,
     failures: u32,
-    /// How long to wait once all have refused.
+    /// The pause before the next round.
     pause: Option<Duration>,
     not_before: Option<Instant>,
     logged_in_again: bool,
-    then: Option<Next>,
+    forced: Option<Next>,
 }
 
 impl<'a> Call<'a> {
-    /// Begins a call. `last` is where its thread was before, as long as [`Hsms::arrivals`] is the same.
+    /// Starts a call. Pass the thread's previous HSM as `last`, unless [`Hsms::arrivals`] has changed since.
     #[must_use]
     pub const fn new(hsms: &'a Hsms, kind: Kind, last: Option<usize>, deadline: Instant) -> Self {
         Self {
@@ -159,98 +169,101 @@ impl<'a> Call<'a> {
             kind,
             deadline,
             last,
-            asked: [const { None }; ASKED_MAX],
+            attempts: [const { None }; ATTEMPTS_MAX],
             sent: 0,
             refused: 0,
             failures: 0,
             pause: None,
             not_before: None,
             logged_in_again: false,
-            then: None,
+            forced: None,
         }
     }
 
-    /// Decides what is next.
+    /// Returns the next action.
     pub fn next(&mut self, now: Instant) -> Next {
-        match self.then {
+        match self.forced {
             Some(Next::LogIn) => {
-                self.then = None;
+                self.forced = None;
                 Next::LogIn
             }
             Some(end) => end,
             None if now >= self.deadline => Next::TooLate,
-            None => self.go_on(now),
+            None => self.advance(now),
         }
     }
 
-    fn go_on(&mut self, now: Instant) -> Next {
-        let (mut until, mut hopeful) = (self.deadline, false);
-        for asked in self.asked.iter_mut().flatten() {
-            match asked.outlook(self.hsms, now) {
-                Outlook::Look => return Next::Look(asked.hsm),
-                Outlook::Silent => {}
-                Outlook::Hopeful(at) => {
+    fn advance(&mut self, now: Instant) -> Next {
+        let (mut until, mut may_succeed) = (self.deadline, false);
+        for attempt in self.attempts.iter_mut().flatten() {
+            match attempt.liveness(self.hsms, now) {
+                Liveness::NeedsCheck => return Next::Look(attempt.hsm),
+                Liveness::Silent => {}
+                Liveness::AliveUntil(at) => {
                     until = until.min(at);
-                    hopeful |= self.kind == Kind::Read || !self.hsms.is_refusing(asked.hsm);
+                    may_succeed |= self.kind == Kind::Read || !self.hsms.is_refusing(attempt.hsm);
                 }
             }
         }
         match self.not_before {
-            _ if hopeful => Next::Wait(until),
+            _ if may_succeed => Next::Wait(until),
             Some(at) if now < at => Next::Wait(until.min(at)),
-            _ => self.ask_another(until, now),
+            _ => self.try_another_hsm(until, now),
         }
     }
 
-    fn ask_another(&mut self, until: Instant, now: Instant) -> Next {
+    fn try_another_hsm(&mut self, until: Instant, now: Instant) -> Next {
         self.not_before = None;
-        let asked = self.asked.iter().flatten().fold(0, |bits, asked| bits | bit(asked.hsm));
-        let but = asked | self.refused;
-        let leader = if self.kind == Kind::Change { self.hsms.leader(but) } else { None };
+        let busy = self.attempts.iter().flatten().fold(0, |bits, attempt| bits | bit(attempt.hsm));
+        let excluded = busy | self.refused;
+        let leader = if self.kind == Kind::Change { self.hsms.leader(excluded) } else { None };
         let mut chosen =
-            leader.or_else(|| self.hsms.choose(self.last, but, self.kind != Kind::Read));
-        if chosen.is_none() && asked == 0 {
-            // All refuse changes, as during an election: one of them will take it first.
-            chosen = self.hsms.choose(self.last, but, false);
+            leader.or_else(|| self.hsms.choose(self.last, excluded, self.kind != Kind::Read));
+        if chosen.is_none() && busy == 0 {
+            // All refuse writes, as during an election. The chosen HSM holds the write until there is a leader.
+            chosen = self.hsms.choose(self.last, excluded, false);
         }
-        let room = self.asked.iter_mut().find(|asked| asked.is_none());
-        if let (Some(hsm), Some(room)) = (chosen, room) {
-            *room = Some(Asked::new(hsm, self.sent > 0, now));
+        let free = self.attempts.iter_mut().find(|attempt| attempt.is_none());
+        if let (Some(hsm), Some(free)) = (chosen, free) {
+            *free = Some(Attempt::new(hsm, self.sent > 0, now));
             self.sent = self.sent.saturating_add(1);
-            self.hsms.begins(hsm);
+            self.hsms.request_started(hsm);
             return Next::Ask(hsm);
         }
-        if asked != 0 {
-            return Next::Wait(until.min(now + LOOK_ABOUT));
+        if busy != 0 {
+            return Next::Wait(until.min(now + READY_POLL_INTERVAL));
         }
         if self.refused == 0 {
             return Next::Connect(until);
         }
         self.refused = 0;
-        // They may want a longer pause than there is time: they are asked once more all the same.
+        // Even if the HSMs asked for a pause beyond the deadline, they get one more attempt.
         let half = (self.deadline - now) / 2;
-        let pause = self.pause.take().unwrap_or_default().min(half.max(FIRST_PAUSE));
+        let pause = self.pause.take().unwrap_or_default().min(half.max(BACKOFF_MIN));
         self.not_before = Some(now + pause);
         Next::Wait(now + pause)
     }
 
-    /// Whether an earlier attempt may still take effect: the HSM that is asked now must know that ([`casemate_protocol::messages::Request`]).
+    /// Whether an earlier attempt may still take effect. The [request](casemate_protocol::messages::Request) must then
+    /// be marked as a retry.
     #[must_use]
     pub fn is_repeated(&self) -> bool {
         self.kind != Kind::Read && self.sent > 1
     }
 
-    /// Something came from an HSM at that time, be it for another call.
+    /// Records that bytes arrived from an HSM, for this call or another.
     pub fn heard(&mut self, hsm: usize, at: Instant) {
-        if let Some(asked) = self.asked.iter_mut().flatten().find(|asked| asked.hsm == hsm) {
-            asked.heard(at);
+        if let Some(attempt) = self.attempts.iter_mut().flatten().find(|attempt| attempt.hsm == hsm)
+        {
+            attempt.heard(at);
         }
     }
 
-    /// An attempt ended without an answer. `logged_in` says whether the log-in can be taken up anew.
+    /// Records a failed attempt. `logged_in` says whether the client has a login to restore.
     pub fn failed(&mut self, hsm: usize, failure: Failure, logged_in: bool, now: Instant) {
-        // Another attempt hangs somewhere, and nobody has written down that it is to be refused.
-        let unwritten = self.is_repeated() && !self.knows_of_others(hsm);
+        // A refusal by an HSM that was not told of the other attempts is not in the log, so one of them may still
+        // commit. It is not final.
+        let is_provisional = self.is_repeated() && !self.is_marked_as_retry(hsm);
         self.end(hsm);
         if failure.is_without_effect() {
             self.sent = self.sent.saturating_sub(1);
@@ -259,84 +272,84 @@ impl<'a> Call<'a> {
         let pause = match failure {
             Failure::Outdated => return,
             Failure::Broke | Failure::NotSent => {
-                self.hsms.doubt(hsm, now);
-                self.longer_pause()
+                self.hsms.mark_suspect(hsm, now);
+                self.backoff()
             }
             Failure::Refused(error) => match error.retry() {
                 Retry::AfterLogIn if logged_in && !self.logged_in_again => {
                     self.logged_in_again = true;
-                    self.then = Some(Next::LogIn);
+                    self.forced = Some(Next::LogIn);
                     return;
                 }
-                Retry::Never if unwritten => return,
+                Retry::Never if is_provisional => return,
                 Retry::Never | Retry::AfterLogIn => {
-                    self.then = Some(Next::GiveUp);
+                    self.forced = Some(Next::GiveUp);
                     return;
                 }
                 Retry::SameId => return,
-                Retry::Elsewhere => self.longer_pause(),
+                Retry::Elsewhere => self.backoff(),
                 Retry::AfterMs(ms) => Duration::from_millis(ms),
             },
         };
         if let Failure::Refused(error) = failure {
-            self.learn(hsm, error, now);
+            self.share_refusal(hsm, error, now);
         }
         self.refused |= bit(hsm);
         self.pause = Some(self.pause.map_or(pause, |before| before.min(pause)));
     }
 
-    /// Whether an HSM was told, when it was asked, that the request had been sent before.
-    fn knows_of_others(&self, hsm: usize) -> bool {
-        self.asked.iter().flatten().any(|asked| asked.hsm == hsm && asked.repeated)
+    /// Whether the attempt at this HSM was marked as a retry.
+    fn is_marked_as_retry(&self, hsm: usize) -> bool {
+        self.attempts.iter().flatten().any(|attempt| attempt.hsm == hsm && attempt.repeated)
     }
 
-    /// Other calls need not find out by themselves.
-    fn learn(&self, hsm: usize, error: Error, now: Instant) {
+    /// Shares what a refusal reveals about the HSM with the other calls.
+    fn share_refusal(&self, hsm: usize, error: Error, now: Instant) {
         match error {
             Error::ShuttingDown | Error::HsmRemoved | Error::SelfTestFailed => {
-                self.hsms.doubt(hsm, now);
+                self.hsms.mark_suspect(hsm, now);
             }
-            Error::IndexAhead(_) => self.hsms.doubt(hsm, now + CATCHES_UP),
+            Error::IndexAhead(_) => self.hsms.mark_suspect(hsm, now + LAG_PENALTY),
             Error::NoMajority(_)
             | Error::WritesRefusedDiskFull(_)
-            | Error::WritesRefusedDiskFailed => self.hsms.refuses(hsm, true, now),
+            | Error::WritesRefusedDiskFailed => self.hsms.set_refusing_writes(hsm, true, now),
             _ => {}
         }
     }
 
-    /// An HSM answered: the call is over.
+    /// Records the answer that ends the call.
     pub fn answered(&mut self, hsm: usize, now: Instant) {
         self.end(hsm);
         self.hsms.answered(hsm);
         if !self.hsms.is_ready(hsm) {
-            self.hsms.came(hsm, now);
+            self.hsms.mark_ready(hsm, now);
         }
         if self.kind != Kind::Read {
-            self.hsms.refuses(hsm, false, now);
+            self.hsms.set_refusing_writes(hsm, false, now);
         }
     }
 
     fn end(&mut self, hsm: usize) {
-        for asked in &mut self.asked {
-            if asked.take_if(|asked| asked.hsm == hsm).is_some() {
-                self.hsms.ends(hsm);
+        for attempt in &mut self.attempts {
+            if attempt.take_if(|attempt| attempt.hsm == hsm).is_some() {
+                self.hsms.request_ended(hsm);
             }
         }
     }
 
-    /// Nothing at first, then a pause that doubles.
-    fn longer_pause(&self) -> Duration {
+    /// No pause after the first failure, then exponential backoff.
+    fn backoff(&self) -> Duration {
         match self.failures.checked_sub(2) {
             None => Duration::ZERO,
-            Some(before) => FIRST_PAUSE.saturating_mul(1 << before.min(8)).min(LONGEST_PAUSE),
+            Some(before) => BACKOFF_MIN.saturating_mul(1 << before.min(8)).min(BACKOFF_MAX),
         }
     }
 }
 
 impl Drop for Call<'_> {
     fn drop(&mut self) {
-        for asked in self.asked.iter().flatten() {
-            self.hsms.ends(asked.hsm);
+        for attempt in self.attempts.iter().flatten() {
+            self.hsms.request_ended(attempt.hsm);
         }
     }
 }
