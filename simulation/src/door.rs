@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use casemate_cluster::{Later, Member, Transport, TransportError};
+use casemate_cluster::{BoxFuture, Member, Transport, TransportError};
 use casemate_hsm::{MemberAddress, Reader};
 
 /// Whether an HSM receives another, and calls it. One that was let in while this one was away is not in its state yet: numbers grow.
@@ -46,7 +46,7 @@ impl Transport for Caller {
         member: &Member,
         request: Vec<u8>,
         within: Duration,
-    ) -> Later<Result<Vec<u8>, TransportError>> {
+    ) -> BoxFuture<Result<Vec<u8>, TransportError>> {
         if !receives(&self.reader, to) {
             return Box::pin(async move { Err(TransportError(format!("hsm {to} is no member"))) });
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use casemate_cluster::Begin;
+use casemate_cluster::StartMode;
 use casemate_hsm::{Joiner, Settings, Time};
 use casemate_protocol::Error;
 use casemate_protocol::messages::{
@@ -51,7 +51,7 @@ impl World {
         let (secrets, entry) = casemate_hsm::create(&settings, &this, &ids, now).map_err(words)?;
         let (node, member) = (secrets.node(), first_member(&secrets).map_err(words)?);
         self.add(node, Kind::Hsm(Machine::new(this, &secrets)));
-        self.start(node, Begin::Genesis { entry, member });
+        self.start(node, StartMode::Genesis { entry, member });
         while self.cluster(node).is_none() {
             self.simulation.sleep(LOOK).await;
         }
@@ -87,7 +87,7 @@ impl World {
         self.add(node, Kind::Hsm(Machine::new(this, restored.secrets())));
         let (ids, now) = (Ids::new(random), Time(self.simulation.date_ms(WORLD).0));
         let (reader, applier, entry) = casemate_hsm::start_restored(restored, Box::new(ids), now);
-        self.live(node, (reader, with_bugs(applier)), Begin::Restored { entry, member });
+        self.live(node, (reader, with_bugs(applier)), StartMode::Restored { entry, member });
         while self.cluster(node).is_none() {
             self.simulation.sleep(LOOK).await;
         }
@@ -117,7 +117,7 @@ impl World {
         let node = secrets.node();
         self.add(node, Kind::Hsm(Machine::new(this, &secrets)));
         self.note(&format!("hsm {node} is admitted"));
-        self.start(node, Begin::Joining);
+        self.start(node, StartMode::Joining);
         self.wait_for_place(node).await;
         Ok(())
     }

@@ -9,7 +9,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use casemate_cluster::{Examiner, Replica, ReplicaError, Snapshot};
+use casemate_cluster::{Validator, Replica, ReplicaError, Snapshot};
 use casemate_hsm::Applier;
 
 use crate::server::Server;
@@ -147,7 +147,7 @@ impl Replica for Watched {
         Replica::install(&mut self.applier, chunks)
     }
 
-    fn examiner(&self) -> Arc<dyn Examiner> {
+    fn examiner(&self) -> Arc<dyn Validator> {
         Replica::examiner(&self.applier)
     }
 }

@@ -47,7 +47,7 @@ pub(crate) async fn follow(world: World, node: u64, server: Arc<Server>, cluster
         server.reader().observe(surroundings(&status));
         let wanted = wanted(&world, server.reader(), &status);
         let members: Vec<u64> = wanted.members.keys().copied().collect();
-        cluster.know_members(&members);
+        cluster.set_members(&members);
         if !status.leads {
             continue;
         }
@@ -56,7 +56,7 @@ pub(crate) async fn follow(world: World, node: u64, server: Arc<Server>, cluster
         }
         if !under_way.swap(true, Ordering::Relaxed) {
             let under_way = Arc::clone(&under_way);
-            cluster.approach(wanted, move |_changed| under_way.store(false, Ordering::Relaxed));
+            cluster.reconfigure(wanted, move |_changed| under_way.store(false, Ordering::Relaxed));
         }
     }
 }

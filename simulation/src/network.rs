@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use casemate_cluster::runtime::Scheduler as _;
-use casemate_cluster::{Later, Member, Transport, TransportError};
+use casemate_cluster::{BoxFuture, Member, Transport, TransportError};
 use tokio::sync::oneshot;
 
 use crate::random::Random;
@@ -47,7 +47,7 @@ impl Default for Weather {
 }
 
 /// Who answers at an address: who asks, what is asked, and the answer later.
-pub type Server = Arc<dyn Fn(u64, Vec<u8>) -> Later<Vec<u8>> + Send + Sync>;
+pub type Server = Arc<dyn Fn(u64, Vec<u8>) -> BoxFuture<Vec<u8>> + Send + Sync>;
 
 /// What happened to messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -237,7 +237,7 @@ impl Transport for Wire {
         _member: &Member,
         request: Vec<u8>,
         within: Duration,
-    ) -> Later<Result<Vec<u8>, TransportError>> {
+    ) -> BoxFuture<Result<Vec<u8>, TransportError>> {
         let (from, network) = (self.from, self.network.clone());
         Box::pin(async move { network.ask(from, (to, PEERS), request, within).await })
     }

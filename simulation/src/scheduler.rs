@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use casemate_cluster::Later;
+use casemate_cluster::BoxFuture;
 use casemate_cluster::runtime::{Scheduler, Timer};
 
 use crate::random::Random;
@@ -45,7 +45,7 @@ const BEGINNING_MS: u64 = 1_800_000_000_000;
 struct Slot {
     group: u64,
     /// None while it runs.
-    future: Option<Later<()>>,
+    future: Option<BoxFuture<()>>,
 }
 
 struct State {
@@ -390,7 +390,7 @@ impl Scheduler for Simulation {
         self.state().group
     }
 
-    fn spawn(&self, group: u64, task: Later<()>) {
+    fn spawn(&self, group: u64, task: BoxFuture<()>) {
         let mut state = self.state();
         let number = state.next_task;
         state.next_task += 1;

@@ -155,7 +155,7 @@ impl Server {
             Leaves::Settled if testing::has(Bug::SkipSettling) => {}
             Leaves::Settled => {
                 let (tell, settled) = told();
-                cluster.settle(self.reader.index().0, Box::new(tell));
+                cluster.await_propagation(self.reader.index().0, Box::new(tell));
                 let unconfirmed: Vec<u64> = settled.await.unwrap_or_default();
                 answered.reply.unconfirmed = self.reader.name_hsms(&unconfirmed);
             }

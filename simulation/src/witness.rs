@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use casemate_cluster::disk::Disk as _;
 use casemate_cluster::runtime::Scheduler as _;
-use casemate_cluster::{Begin, Cluster};
+use casemate_cluster::{StartMode, Cluster};
 use casemate_hsm::Witness;
 use casemate_protocol::messages::{Joining, Seat};
 use prost::Message as _;
@@ -49,7 +49,7 @@ impl World {
         witness.set_seat(seat).map_err(words)?;
         self.add(node, Kind::Witness(Arc::new(witness)));
         self.note(&format!("hsm {node} is admitted, as the witness"));
-        self.start(node, Begin::Joining);
+        self.start(node, StartMode::Joining);
         self.wait_for_place(node).await;
         Ok(())
     }
@@ -60,7 +60,7 @@ impl World {
         let (world, transport) = (self.clone(), self.network.transport(node));
         let living = async move {
             let replica = casemate_cluster::Witness::default();
-            let Some(cluster) = world.open(node, replica, Begin::Joining, transport).await else {
+            let Some(cluster) = world.open(node, replica, StartMode::Joining, transport).await else {
                 return;
             };
             let known = Arc::clone(&cluster);

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use casemate_cluster::runtime::Scheduler as _;
 use casemate_cluster::simulated_disk::SimulatedDisk;
 use casemate_cluster::testing::told_term;
-use casemate_cluster::{Begin, Cluster, Config, Later, Replica, Transport};
+use casemate_cluster::{StartMode, Cluster, Config, BoxFuture, Replica, Transport};
 use casemate_hsm::{Applier, Contact, Reader, Witness};
 use casemate_protocol::identity::HsmId;
 
@@ -164,11 +164,11 @@ impl World {
     /// Starts an HSM that was there before.
     pub fn restart(&self, node: u64) {
         let joined = self.state().hsms.get(&node).is_some_and(|hsm| hsm.joined);
-        self.start(node, if joined { Begin::Existing } else { Begin::Joining });
+        self.start(node, if joined { StartMode::Existing } else { StartMode::Joining });
     }
 
     /// Starts an HSM, if it does not run.
-    pub fn start(&self, node: u64, begin: Begin) {
+    pub fn start(&self, node: u64, begin: StartMode) {
         let (kind, ids) = {
             let mut state = self.state();
             let ids = Ids::new(state.random.split());
@@ -185,7 +185,7 @@ impl World {
     }
 
     /// Runs a module on its machine, where none runs.
-    pub(crate) fn live(&self, node: u64, (reader, applier): (Reader, Applier), begin: Begin) {
+    pub(crate) fn live(&self, node: u64, (reader, applier): (Reader, Applier), begin: StartMode) {
         let Some(machine) = self.machine(node) else { return };
         let server = Arc::new(Server::new(node, reader.clone(), machine, self.simulation.clone()));
         let watched = Watched::new(applier, Arc::clone(&server), node, self.invariants.clone());
@@ -222,7 +222,7 @@ impl World {
         &self,
         node: u64,
         replica: R,
-        begin: Begin,
+        begin: StartMode,
         transport: Arc<dyn Transport>,
     ) -> Option<Arc<Cluster>> {
         let config = Config { node, ..self.config };
@@ -257,7 +257,7 @@ impl World {
         receives: impl Fn(u64) -> bool + Send + Sync + 'static,
     ) {
         let (world, cluster) = (self.clone(), Arc::clone(cluster));
-        let serve = move |from, request| -> Later<Vec<u8>> {
+        let serve = move |from, request| -> BoxFuture<Vec<u8>> {
             if !receives(from) {
                 return Box::pin(async { Vec::new() });
             }
@@ -318,7 +318,7 @@ impl World {
     }
 
     /// Runs something as a task of an HSM, so that it ends with it.
-    fn in_group(&self, node: u64, work: Later<Vec<u8>>) -> Later<Vec<u8>> {
+    fn in_group(&self, node: u64, work: BoxFuture<Vec<u8>>) -> BoxFuture<Vec<u8>> {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let work = async move {
             // Whoever waits may be gone.

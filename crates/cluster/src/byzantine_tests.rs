@@ -1,4 +1,4 @@
-//! A leader that lies, as a witness that was taken over can once it is elected: what it sends to an honest HSM, byte by byte.
+//! Messages from a Byzantine leader, such as a compromised witness that won an election, to an honest HSM.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,23 +18,22 @@ use crate::transport::message::{Piece, Refused, Reply, Request};
 use crate::types::{Batch, Entry, Meta};
 use crate::{Cluster, Config, Replica, ReplicaError, Snapshot, StartMode, Validator};
 
-/// The HSM that is lied to, and the liar.
 const HSM: u64 = 2;
-const LIAR: u64 = 3;
-const STRANGER: u64 = 9;
-/// What an HSM wrote.
+const BYZANTINE: u64 = 3;
+const UNADMITTED: u64 = 9;
+/// A command that an HSM sealed.
 const SEALED: &[u8] = b"sealed";
-/// The same, to let the fourth member in.
+/// A sealed command that admits member 4.
 const ADMITS: &[u8] = b"sealed, and lets the fourth in";
 
-/// Nobody answers.
+/// A transport on which every call fails.
 #[derive(Default)]
-struct Nobody {
-    /// Whether somebody was asked to write a change, or what is committed.
+struct NoPeers {
+    /// Whether a proposal or a read barrier was sent.
     asked: AtomicBool,
 }
 
-impl Transport for Nobody {
+impl Transport for NoPeers {
     fn call(
         &self,
         _to: u64,
@@ -45,11 +44,11 @@ impl Transport for Nobody {
         if let Ok(Request::Propose(_) | Request::ReadIndex) = Request::decode(&request) {
             self.asked.store(true, Ordering::SeqCst);
         }
-        Box::pin(async { Err(TransportError("nobody answers".to_owned())) })
+        Box::pin(async { Err(TransportError("no reply".to_owned())) })
     }
 }
 
-/// How many commands were applied. Its state knows the first three members.
+/// A replica that counts applied commands. Members 1 to 3 are admitted.
 #[derive(Clone, Default)]
 struct Count(Arc<AtomicU64>);
 
@@ -86,7 +85,7 @@ impl Replica for Count {
     }
 
     fn apply(&mut self, index: u64, entry: &[u8]) -> Result<Vec<u8>, ReplicaError> {
-        assert!(self.opens(entry), "an entry that nobody opens was applied");
+        assert!(self.opens(entry), "an entry that cannot be unsealed was applied");
         self.0.store(index, Ordering::SeqCst);
         Ok(Vec::new())
     }
@@ -117,15 +116,15 @@ fn identity_of(node: u64) -> [u8; 32] {
 }
 
 fn member(node: u64) -> Member {
-    let witness = node == LIAR;
+    let witness = node == BYZANTINE;
     Member { address: format!("node {node}"), identity: identity_of(node), witness }
 }
 
 fn id(index: u64) -> LogId<u64> {
-    LogId::new(CommittedLeaderId::new(5, LIAR), index)
+    LogId::new(CommittedLeaderId::new(5, BYZANTINE), index)
 }
 
-/// The HSM does not vote, so that it never stands for election itself.
+/// The HSM is a learner, so that it never starts an election.
 fn members(nodes: &[u64]) -> Membership<u64, Member> {
     let voters: BTreeSet<u64> = nodes.iter().copied().filter(|node| *node != HSM).collect();
     let members: BTreeMap<u64, Member> = nodes.iter().map(|node| (*node, member(*node))).collect();
@@ -145,41 +144,41 @@ fn command_of(index: u64, bytes: &[u8]) -> Entry {
     Entry { log_id: id(index), payload: EntryPayload::Normal(batch) }
 }
 
-/// An HSM that has what a leader sent it: its members, and two entries of two commands each.
-struct Scene(Cluster, Arc<Nobody>);
+/// An HSM that has received a membership and two entries of two commands each.
+struct Follower(Cluster, Arc<NoPeers>);
 
-impl Scene {
+impl Follower {
     fn new() -> Self {
-        let nobody = Arc::new(Nobody::default());
+        let no_peers = Arc::new(NoPeers::default());
         let (config, disk) = (Config { node: HSM, ..Config::default() }, SimulatedDisk::default());
-        let (disk, transport) = (Arc::new(disk), Arc::clone(&nobody) as Arc<dyn Transport>);
+        let (disk, transport) = (Arc::new(disk), Arc::clone(&no_peers) as Arc<dyn Transport>);
         let cluster = Cluster::open(config, disk, Count::default(), StartMode::Joining, transport);
-        let scene = Self(cluster.unwrap(), nobody);
-        let first = vec![membership(0, &[1, HSM, LIAR]), command(1), command(2)];
-        assert!(scene.takes(None, first));
-        scene
+        let follower = Self(cluster.unwrap(), no_peers);
+        let first = vec![membership(0, &[1, HSM, BYZANTINE]), command(1), command(2)];
+        assert!(follower.accepts(None, first));
+        follower
     }
 
     fn ask(&self, request: &Request) -> Reply {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        Reply::decode(&runtime.block_on(self.0.serve_member(Some(LIAR), request.encode().unwrap())))
+        Reply::decode(&runtime.block_on(self.0.serve_member(Some(BYZANTINE), request.encode().unwrap())))
             .unwrap()
     }
 
-    /// Sends entries behind one, all of them committed; returns whether they were taken.
-    fn takes(&self, behind: Option<u64>, entries: Vec<Entry>) -> bool {
+    /// Sends committed entries after index `after`, and returns whether they were accepted.
+    fn accepts(&self, after: Option<u64>, entries: Vec<Entry>) -> bool {
         let last = entries.last().map(|entry| entry.log_id);
-        self.takes_committed(behind, entries, last)
+        self.accepts_with_commit(after, entries, last)
     }
 
-    fn takes_committed(
+    fn accepts_with_commit(
         &self,
-        behind: Option<u64>,
+        after: Option<u64>,
         entries: Vec<Entry>,
         leader_commit: Option<LogId<u64>>,
     ) -> bool {
-        let vote = Vote::new_committed(5, LIAR);
-        let prev_log_id = behind.map(id);
+        let vote = Vote::new_committed(5, BYZANTINE);
+        let prev_log_id = after.map(id);
         let append = AppendEntriesRequest { vote, prev_log_id, entries, leader_commit };
         match self.ask(&Request::Append(append)) {
             Reply::Append(AppendEntriesResponse::Success) => true,
@@ -192,7 +191,7 @@ impl Scene {
         self.0.status().members.iter().map(|one| one.node).collect()
     }
 
-    /// Waits until these are the members: Raft says so a moment after it took an entry.
+    /// Raft publishes a membership shortly after it accepts the entry.
     fn expect_members(&self, members: &[u64]) {
         let start = std::time::Instant::now();
         while self.members() != members && start.elapsed() < Duration::from_secs(10) {
@@ -203,60 +202,60 @@ impl Scene {
 }
 
 #[test]
-fn nobody_becomes_a_member_by_the_word_of_a_leader() {
-    let scene = Scene::new();
-    let with_stranger = || membership(4, &[1, HSM, LIAR, STRANGER]);
-    assert!(!scene.takes(Some(2), vec![command(3), with_stranger(), command(5)]));
-    assert!(scene.takes(Some(2), vec![command_of(3, ADMITS)]), "the control");
-    assert!(!scene.takes(Some(3), vec![with_stranger()]));
-    assert_eq!(scene.members(), [1, HSM, LIAR]);
+fn a_leader_cannot_add_an_unadmitted_member() {
+    let follower = Follower::new();
+    let with_unadmitted = || membership(4, &[1, HSM, BYZANTINE, UNADMITTED]);
+    assert!(!follower.accepts(Some(2), vec![command(3), with_unadmitted(), command(5)]));
+    assert!(follower.accepts(Some(2), vec![command_of(3, ADMITS)]), "the control");
+    assert!(!follower.accepts(Some(3), vec![with_unadmitted()]));
+    assert_eq!(follower.members(), [1, HSM, BYZANTINE]);
 }
 
-/// That somebody was let in may stand before it in the log, and that it is committed may become known only when both are taken: an honest
-/// witness could not bring this HSM up to date if it waited for that.
+/// The admission may precede the membership entry and be known as committed only after both are accepted. If the HSM
+/// waited for that commit, an honest witness could not bring it up to date.
 #[test]
-fn who_was_let_in_becomes_a_member() {
+fn an_admitted_member_is_accepted() {
     for together in [true, false] {
-        let scene = Scene::new();
-        let (admits, joins) = (command_of(3, ADMITS), membership(4, &[1, HSM, LIAR, 4]));
+        let follower = Follower::new();
+        let (admits, joins) = (command_of(3, ADMITS), membership(4, &[1, HSM, BYZANTINE, 4]));
         if together {
-            assert!(scene.takes_committed(Some(2), vec![admits, joins], None));
+            assert!(follower.accepts_with_commit(Some(2), vec![admits, joins], None));
         } else {
-            assert!(scene.takes_committed(Some(2), vec![admits], None));
-            assert!(scene.takes_committed(Some(3), vec![joins], None));
+            assert!(follower.accepts_with_commit(Some(2), vec![admits], None));
+            assert!(follower.accepts_with_commit(Some(3), vec![joins], None));
         }
-        scene.expect_members(&[1, HSM, LIAR, 4]);
+        follower.expect_members(&[1, HSM, BYZANTINE, 4]);
     }
 }
 
-/// A leader finds out where the logs part by entries from the middle, and what lets a member in may lie before them.
+/// A leader probes for the matching index with entries from the middle of its log, and the admission may precede them.
 #[test]
-fn entries_behind_a_gap_do_not_fit_and_are_no_lie() {
-    let scene = Scene::new();
-    let joins = || membership(5, &[1, HSM, LIAR, 4]);
-    let vote = Vote::new_committed(5, LIAR);
+fn entries_after_a_gap_are_a_conflict_not_a_forgery() {
+    let follower = Follower::new();
+    let joins = || membership(5, &[1, HSM, BYZANTINE, 4]);
+    let vote = Vote::new_committed(5, BYZANTINE);
     let (prev_log_id, leader_commit) = (Some(id(4)), Some(id(5)));
     let append = AppendEntriesRequest { vote, prev_log_id, entries: vec![joins()], leader_commit };
-    let answer = scene.ask(&Request::Append(append));
+    let answer = follower.ask(&Request::Append(append));
     assert!(matches!(answer, Reply::Append(AppendEntriesResponse::Conflict)), "{answer:?}");
-    assert!(scene.takes(Some(2), vec![command_of(3, ADMITS), command(4), joins()]));
-    scene.expect_members(&[1, HSM, LIAR, 4]);
+    assert!(follower.accepts(Some(2), vec![command_of(3, ADMITS), command(4), joins()]));
+    follower.expect_members(&[1, HSM, BYZANTINE, 4]);
 }
 
-/// What nobody opens would stop the HSM, at each start anew.
+/// An entry that cannot be unsealed would stop the HSM at every start.
 #[test]
-fn what_no_hsm_wrote_does_not_come_into_a_log() {
-    let scene = Scene::new();
-    for invented in [&b""[..], b"sealee", b"sealed twice"] {
-        assert!(!scene.takes(Some(2), vec![command(3), command_of(4, invented)]));
+fn unsealed_commands_are_not_appended() {
+    let follower = Follower::new();
+    for forged in [&b""[..], b"sealee", b"sealed twice"] {
+        assert!(!follower.accepts(Some(2), vec![command(3), command_of(4, forged)]));
     }
-    assert_eq!(scene.0.status().last_index, 2);
-    assert!(scene.takes(Some(2), vec![command(3), command(4)]));
+    assert_eq!(follower.0.status().last_index, 2);
+    assert!(follower.accepts(Some(2), vec![command(3), command(4)]));
 }
 
 #[test]
-fn a_snapshot_that_no_hsm_wrote_is_not_taken() {
-    let scene = Scene::new();
+fn a_forged_snapshot_is_rejected() {
+    let follower = Follower::new();
     let send = |chunk: &[u8], nodes: &[u64]| {
         let last_membership = StoredMembership::new(Some(id(0)), members(nodes));
         let meta = Meta { last_log_id: Some(id(9)), last_membership, ..Meta::default() };
@@ -264,33 +263,33 @@ fn a_snapshot_that_no_hsm_wrote_is_not_taken() {
         let records = [(Kind::Meta, described.as_slice()), (Kind::Chunk, chunk), (Kind::End, b"")];
         let records = records.map(|(kind, payload)| (kind as u8, payload));
         let bytes = file_of(FileKind::Snapshot, 9, None, &records);
-        let vote = Vote::new_committed(5, LIAR);
-        scene.ask(&Request::Piece(Piece { vote, meta, offset: 0, last: true, bytes }))
+        let vote = Vote::new_committed(5, BYZANTINE);
+        follower.ask(&Request::Piece(Piece { vote, meta, offset: 0, last: true, bytes }))
     };
-    let honest = [1, HSM, LIAR];
-    assert!(matches!(send(b"invented", &honest), Reply::Refused(Refused::Unable)));
-    let with_stranger = [1, HSM, LIAR, STRANGER];
-    assert!(matches!(send(SEALED, &with_stranger), Reply::Refused(Refused::Unable)));
+    let honest = [1, HSM, BYZANTINE];
+    assert!(matches!(send(b"forged", &honest), Reply::Refused(Refused::Unable)));
+    let with_unadmitted = [1, HSM, BYZANTINE, UNADMITTED];
+    assert!(matches!(send(SEALED, &with_unadmitted), Reply::Refused(Refused::Unable)));
     assert!(matches!(send(SEALED, &honest), Reply::Snapshot(_)), "the control");
 }
 
 #[test]
-fn nobody_speaks_for_another() {
-    let scene = Scene::new();
+fn a_member_cannot_use_anothers_vote() {
+    let follower = Follower::new();
     let vote = Vote::new_committed(6, 1);
     let (prev_log_id, entries, leader_commit) = (Some(id(2)), Vec::new(), None);
     let append = AppendEntriesRequest { vote, prev_log_id, entries, leader_commit };
-    assert!(matches!(scene.ask(&Request::Append(append)), Reply::Refused(Refused::Unable)));
-    assert_ne!(scene.0.status().leader, Some(1));
+    assert!(matches!(follower.ask(&Request::Append(append)), Reply::Refused(Refused::Unable)));
+    assert_ne!(follower.0.status().leader, Some(1));
 }
 
-/// What it would answer to a change would be made up, and its word on what is committed, too.
+/// A witness could forge both the reply to a write and the commit index.
 #[test]
-fn a_witness_that_leads_is_asked_for_nothing() {
-    let scene = Scene::new();
+fn requests_are_not_forwarded_to_a_leading_witness() {
+    let follower = Follower::new();
     let (sender, receiver) = std::sync::mpsc::channel();
-    scene.0.propose(b"mine".to_vec(), Box::new(drop));
-    scene.0.confirm(Box::new(move |confirmed| sender.send(confirmed).unwrap()));
+    follower.0.propose(b"mine".to_vec(), Box::new(drop));
+    follower.0.confirm(Box::new(move |confirmed| sender.send(confirmed).unwrap()));
     assert_eq!(receiver.recv().unwrap(), Err(crate::ProposeError::NoLeader));
-    assert!(!scene.1.asked.load(Ordering::SeqCst));
+    assert!(!follower.1.asked.load(Ordering::SeqCst));
 }

@@ -1,4 +1,4 @@
-//! The cluster as the daemon sees it: propose, confirm, serve other members, status, shut down. Raft runs on threads of its own.
+//! The daemon's interface to Raft: proposals, read barriers, peer messages, status and shutdown.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -9,7 +9,7 @@ use tokio::sync::{Mutex, Semaphore, mpsc, oneshot};
 
 use crate::config::{Config, StartMode};
 use crate::member::Member;
-use crate::membership::reconfiguration::{Changed, MembershipError, Wanted, approach};
+use crate::membership::reconfiguration::{Changed, MembershipError, Wanted, reconfigure};
 use crate::raft::elections::Elections;
 use crate::raft::log_storage::LogStorage;
 use crate::raft::metrics::{is_alone, leader, others, voters};
@@ -39,12 +39,12 @@ pub struct Cluster {
     shared: Arc<PeerHandler>,
     health: Arc<Health>,
     tasks: Tasks,
-    /// The writer's thread, behind the runtime that feeds it.
+    /// The log writer's thread, which outlives the runtime that feeds it.
     writer: Option<std::thread::JoinHandle<()>>,
     executor: Option<Executor>,
 }
 
-/// Sees to it that a witness stands for election when nobody else does.
+/// Lets a witness start an election when no HSM does.
 async fn stand_at_last(shared: Weak<PeerHandler>) {
     loop {
         runtime::sleep(Duration::from_secs(1)).await;
@@ -54,8 +54,8 @@ async fn stand_at_last(shared: Weak<PeerHandler>) {
 }
 
 impl Cluster {
-    /// Opens the store and starts Raft. An HSM that is alone leads when this returns, and has applied every entry of its log; one of
-    /// several has applied what it knows to be committed.
+    /// Opens the store and starts Raft. When this returns, a sole voter is the leader and has applied its whole log;
+    /// any other member has applied what it knows to be committed.
     ///
     /// # Errors
     /// [`StoreError`].
@@ -69,12 +69,12 @@ impl Cluster {
         let executor = Executor::threads()?;
         let opening = Self::open_in(&executor, config, disk, replica, begin, transport);
         let opened = executor.block_on(opening);
-        let mut cluster = opened.ok_or_else(|| raft_error(&"nothing blocks in a simulation"))??;
+        let mut cluster = opened.ok_or_else(|| raft_error(&"a simulation cannot block"))??;
         cluster.executor = Some(executor);
         Ok(cluster)
     }
 
-    /// The same in a simulation ([`runtime`]), in the group of the task that runs now.
+    /// Like [`Self::open`], in the current task's group of a simulation ([`runtime`]).
     ///
     /// # Errors
     /// [`StoreError`].
@@ -85,7 +85,7 @@ impl Cluster {
         begin: StartMode,
         transport: Arc<dyn Transport>,
     ) -> Result<Self, StoreError> {
-        let executor = Executor::simulated().ok_or_else(|| raft_error(&"nothing is simulated"))?;
+        let executor = Executor::simulated().ok_or_else(|| raft_error(&"no simulation is running"))?;
         let mut cluster = Self::open_in(&executor, config, disk, replica, begin, transport).await?;
         cluster.executor = Some(executor);
         Ok(cluster)
@@ -135,10 +135,10 @@ impl Cluster {
             Some(entry) => recovery::unreadable(log.contents().entries.place(entry.index), *entry),
             None => error,
         })?;
-        let beside = (me, raft.clone(), Arc::clone(&transport));
-        drop(executor.spawner().spawn(work_beside(witness, heads.clone(), beside)));
+        let context = (me, raft.clone(), Arc::clone(&transport));
+        drop(executor.spawner().spawn(work_beside(witness, heads.clone(), context)));
         drop(executor.spawner().spawn(log.clone().note_commits(raft.clone())));
-        drop(executor.spawner().spawn(log.clone().keep_short(raft.clone(), config)));
+        drop(executor.spawner().spawn(log.clone().compact(raft.clone(), config)));
         let (granted, rounds) = (Arc::default(), Arc::default());
         let propagator = Propagator { me, raft: raft.clone(), transport, applied, granted, rounds };
         let tasks = Tasks::start(&executor.spawner(), Arc::clone(&health), &propagator);
@@ -166,7 +166,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Writes what a cluster begins with, if this is its first member.
+    /// Commits the first command of a new or restored cluster.
     async fn begin(&self, begin: StartMode) -> Result<(), StoreError> {
         if matches!(begin, StartMode::Restored { .. }) {
             begin_with_snapshot(&self.shared.raft).await?;
@@ -195,7 +195,8 @@ impl Cluster {
         }
     }
 
-    /// Proposes an entry: `done` is called when it is on the disks of a majority and applied here, or refused. Never blocks.
+    /// Proposes a command without blocking. `done` is called once it is durable on a majority and applied here, or has
+    /// failed.
     pub fn propose(&self, entry: Vec<u8>, done: Done) {
         match self.health.get() {
             WriteHealth::Ok => {}
@@ -211,21 +212,22 @@ impl Cluster {
         }
     }
 
-    /// Confirms that what is applied here is what the leader has committed: `done` is called when it is. Never blocks.
+    /// A read barrier (ReadIndex) that does not block. `done` is called once this member has applied all that the
+    /// leader had committed.
     pub fn confirm(&self, done: Confirmed) {
-        // The one voter is its own majority: what it has applied is what is committed, also when its disk fails afterwards.
+        // A sole voter is its own majority, so its applied state is current even after its disk has failed.
         if self.is_alone() {
-            return done(if self.leads() { Ok(()) } else { Err(ProposeError::NoLeader) });
+            return done(if self.is_leader() { Ok(()) } else { Err(ProposeError::NoLeader) });
         }
         if let Err(mpsc::error::SendError(done)) = self.tasks.confirmations.send(done) {
             done(Err(ProposeError::Stopping));
         }
     }
 
-    /// Waits until every member has applied so many commands, or has lost contact: then `done` is called with those that have not
-    /// confirmed. Takes about a second at most, unless a leader must be found first. Never blocks.
-    pub fn settle(&self, index: u64, done: Settled) {
-        // One voter may have others beside it that do not vote yet, and use keys.
+    /// Waits, without blocking, until every HSM has applied command `index` or lost its lease. `done` receives those
+    /// that did not confirm. This takes about a second at most, plus any election.
+    pub fn await_propagation(&self, index: u64, done: Settled) {
+        // Learners serve keys too, so a sole voter may still have to wait.
         if self.is_alone() && others(&self.shared.raft, self.node()).is_empty() {
             return done(Vec::new());
         }
@@ -234,13 +236,14 @@ impl Cluster {
         }
     }
 
-    /// Returns this member's lease: whether it is in contact with the majority.
+    /// Returns this member's lease, which says whether it is in contact with a majority.
     #[must_use]
     pub fn lease(&self) -> Lease {
         self.tasks.lease.clone()
     }
 
-    /// Waits until this HSM has applied an entry that a client has seen elsewhere: `done` is told whether it came in time. Never blocks.
+    /// Waits, without blocking, until this HSM has applied an index that a client saw elsewhere. `done` receives
+    /// whether that happened in time.
     pub fn wait_for(&self, index: u64, within: Duration, done: Box<dyn FnOnce(bool) + Send>) {
         let Some(executor) = &self.executor else { return done(false) };
         let mut applied = self.shared.propagator.applied.clone();
@@ -250,19 +253,19 @@ impl Cluster {
         }));
     }
 
-    /// Runs something on Raft's threads: what carries its messages belongs there.
+    /// Runs a task on Raft's runtime, where the transport belongs.
     pub fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) {
         if let Some(executor) = &self.executor {
             drop(executor.spawner().spawn(future));
         }
     }
 
-    /// Answers what a member asks, where the transport tells that it is one and not which.
+    /// Answers a message from a member that the transport does not identify.
     pub fn serve(&self, request: Vec<u8>) -> impl Future<Output = Vec<u8>> + Send + use<> {
         self.serve_member(None, request)
     }
 
-    /// Answers what a member asks. If the transport tells which one it is, it cannot speak for another.
+    /// Answers a peer's message. If the transport identifies the sender, it cannot speak for another member.
     pub fn serve_member(
         &self,
         from: Option<u64>,
@@ -272,7 +275,7 @@ impl Cluster {
         let spawner = self.executor.as_ref().map(Executor::spawner);
         async move {
             let Some(spawner) = spawner else { return Vec::new() };
-            // On Raft's own threads: whoever carries messages may have others.
+            // The transport may run on another runtime.
             spawner
                 .spawn(async move { shared.answer(from, &request).await.encode() })
                 .await
@@ -288,28 +291,29 @@ impl Cluster {
         self.shared.propagator.me
     }
 
-    fn leads(&self) -> bool {
+    fn is_leader(&self) -> bool {
         let leader = leader(&self.shared.raft.metrics().borrow());
         leader.is_some_and(|(node, _)| node == self.node())
     }
 
-    /// Says who the members are by the replicated state, every now and then: one that was taken out leaves elections to the others.
-    pub fn know_members(&self, members: &[u64]) {
-        self.shared.elections.know_members(members);
+    /// Reports the members according to the replicated state; call it periodically. A removed member then stays out of
+    /// elections.
+    pub fn set_members(&self, members: &[u64]) {
+        self.shared.elections.set_members(members);
     }
 
-    /// Returns the version of what is durable on this member's disk: it grows with each write, and never goes back unless the disk does.
+    /// Returns a counter of this disk's durable writes. It decreases only if the disk is rolled back.
     #[must_use]
     pub fn version(&self) -> u64 {
         self.health.version()
     }
 
-    /// Returns how the cluster is.
+    /// Returns this member's view of Raft.
     #[must_use]
     pub fn status(&self) -> Status {
         let metrics = self.shared.raft.metrics();
         let metrics = metrics.borrow();
-        // One that was taken out while it led would say so of itself for ever: nobody tells it of its successor.
+        // A leader that was removed never hears of its successor, and would report itself indefinitely.
         let leader = leader(&metrics).map(|(node, _)| node);
         let membership = &metrics.membership_config;
         let voters: BTreeSet<u64> = membership.membership().voter_ids().collect();
@@ -333,7 +337,7 @@ impl Cluster {
             last_index: metrics.last_log_index.unwrap_or(0),
             applied: metrics.last_applied.map_or(0, |id| id.index),
             write_health: self.health.get(),
-            parted: self.shared.heads.parted(),
+            parted: self.shared.heads.diverged_at(),
             syncs: self.shared.disk.syncs(),
         }
     }
@@ -350,7 +354,7 @@ impl Cluster {
         (applied.index, entries.flat_map(|(entry, _)| commands(entry)).map(Arc::from).collect())
     }
 
-    /// Takes a snapshot now, in the background.
+    /// Starts a snapshot in the background.
     pub fn snapshot_now(&self) {
         let raft = self.shared.raft.clone();
         if let Some(executor) = &self.executor {
@@ -362,14 +366,14 @@ impl Cluster {
         }
     }
 
-    /// Stops: what was proposed before is written first, if there is room on the disk.
+    /// Stops Raft. Earlier proposals are written first, unless the disk is full.
     pub fn shutdown(mut self) {
         self.stop();
     }
 
     fn stop(&mut self) {
         self.health.end();
-        // What is simulated ends with its group.
+        // Simulated tasks end with their group.
         if let Some(Executor::Threads(runtime)) = self.executor.take() {
             let raft = self.shared.raft.clone();
             runtime.block_on(async move {
@@ -382,21 +386,21 @@ impl Cluster {
         self.writer.take();
     }
 
-    /// Makes the next change towards what is wanted, if this HSM leads: `done` is told which, or none if all is as it shall be. Never
-    /// blocks; one is made after the other.
-    pub fn approach(
+    /// On the leader, makes the next membership change towards `wanted`, without blocking. `done` receives that change,
+    /// or `None` if the membership matches already.
+    pub fn reconfigure(
         &self,
         wanted: Wanted,
         done: impl FnOnce(Result<Option<Changed>, MembershipError>) + Send + 'static,
     ) {
         let raft = self.shared.raft.clone();
-        self.spawn(async move { done(approach(&raft, &wanted).await) });
+        self.spawn(async move { done(reconfigure(&raft, &wanted).await) });
     }
 
-    /// Takes a member in: first it gets what there is, then it votes.
+    /// Adds a learner, waits until it has caught up, and promotes it.
     ///
     /// # Errors
-    /// [`MembershipError`]; the membership is then as it was, or the member is there and does not vote yet.
+    /// [`MembershipError`]. The membership is then unchanged, or includes the new learner.
     pub fn add_voter(&self, node: u64, member: Member) -> Result<(), MembershipError> {
         let raft = &self.shared.raft;
         self.block_on(async {
@@ -408,10 +412,10 @@ impl Cluster {
         })
     }
 
-    /// Takes a member out.
+    /// Removes a voter.
     ///
     /// # Errors
-    /// [`MembershipError`]; the membership is then as it was.
+    /// [`MembershipError`]. The membership is then unchanged.
     pub fn remove(&self, node: u64) -> Result<(), MembershipError> {
         let raft = &self.shared.raft;
         self.block_on(async {

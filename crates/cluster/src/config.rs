@@ -2,27 +2,28 @@
 
 use crate::member::Member;
 
-/// How a cluster runs.
+/// The settings of one member.
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
-    /// This HSM's number in Raft.
+    /// This member's Raft node id.
     pub node: u64,
-    /// Entries after which a snapshot is taken.
+    /// The number of entries after which a snapshot is taken.
     pub snapshot_every: u64,
-    /// Bytes of entries after which one is taken although they are few, for all of them are applied again at each start: half as many as the
-    /// last one has, but at least this and at most eight times this.
+    /// A snapshot is also taken after half the last snapshot's size in entries, because a start replays them. That
+    /// threshold is at least this many bytes, and at most eight times as many.
     pub snapshot_bytes: u64,
-    /// Bytes of entries that stay in the log at most although a snapshot covers them, if that has as many itself: whoever was away for a
-    /// while gets these, and no snapshot.
+    /// The most bytes of entries kept in the log after a snapshot covers them, so that a briefly absent member needs no
+    /// snapshot. A smaller snapshot lowers the limit to its own size.
     pub kept_bytes: u64,
-    /// Bytes of applied entries that stay in memory; older ones are read from the disk for those who lack them.
+    /// Bytes of applied entries kept in memory. Older ones are read from disk for lagging members.
     pub held_bytes: usize,
     /// Raft's timers.
     pub timers: Timers,
 }
 
 impl Config {
-    /// Bytes of entries after which the next snapshot is due, if the last one has so many: it costs what it has, and a start what lies behind it.
+    /// The log growth that triggers the next snapshot, given the last one's size. It balances the cost of writing a
+    /// snapshot against that of replaying the log.
     pub(crate) fn due(&self, snapshot: u64) -> u64 {
         (snapshot / 2).clamp(self.snapshot_bytes, self.snapshot_bytes.saturating_mul(8))
     }
@@ -41,28 +42,28 @@ impl Default for Config {
     }
 }
 
-/// How an HSM begins.
+/// How a member starts.
 #[derive(Clone, Debug)]
 pub enum StartMode {
-    /// As the first one of a new cluster, by this command. What an attempt before left of that is removed: the caller says that nobody
-    /// was ever told of it.
+    /// As the first member of a new cluster. The remains of an earlier attempt are deleted: the caller guarantees that
+    /// it was never acknowledged.
     Genesis {
         /// The first command.
         entry: Vec<u8>,
         /// This HSM.
         member: Member,
     },
-    /// As the first one of a cluster that was restored: the replica has its state already, and this command goes on behind it. What an
-    /// attempt before left of that is removed, as for a new cluster.
+    /// As the first member of a restored cluster, whose replica already holds the state. The remains of an earlier
+    /// attempt are deleted, as for a new cluster.
     Restored {
         /// The first command.
         entry: Vec<u8>,
         /// This HSM.
         member: Member,
     },
-    /// With what it has on its disk.
+    /// From its disk.
     Existing,
-    /// As one that joins: with nothing, until the leader sends it what there is.
+    /// Empty, until the leader sends the log or a snapshot.
     Joining,
 }
 

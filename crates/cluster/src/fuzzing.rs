@@ -1,4 +1,4 @@
-//! For fuzzing: the store as the start reads it, and files whose checks are right, so that what they hold is reached.
+//! Fuzzing support: store recovery, and files with valid checksums, so that inputs reach the parsers.
 
 use std::io;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::storage::record::{self, Chain, FILE_HEADER, Found};
 use crate::storage::recovery;
 use crate::storage::simulated_disk::SimulatedDisk;
 
-/// Reads a store as the start does, and mends what the start mends.
+/// Reads and repairs a store as a start does.
 ///
 /// # Errors
 /// [`StoreError`].
@@ -28,7 +28,8 @@ pub enum FileKind {
     Snapshot,
 }
 
-/// Makes a file from records, each a kind and a payload, with numbers and checks as they should be. `before` is the segment before.
+/// Builds a file from (kind, payload) records, with valid sequence numbers and checksums. `before` is the previous
+/// segment.
 #[must_use]
 pub fn file_of(
     kind: FileKind,
@@ -42,7 +43,7 @@ pub fn file_of(
     };
     let before = before.map_or([0; 8], |bytes| end_of(bytes, usize::MAX).before);
     let mut bytes = record::file_header(magic, number, before);
-    let mut chain = Chain::behind(&bytes);
+    let mut chain = Chain::after_header(&bytes);
     for (kind, payload) in records {
         record::write(&mut bytes, &mut chain, *kind, payload);
         chain.durable = chain.sequence.saturating_sub(1);
@@ -50,9 +51,9 @@ pub fn file_of(
     bytes
 }
 
-/// The chain behind the first so many records of a file.
+/// The checksum chain after a file's first `records` records.
 fn end_of(bytes: &[u8], records: usize) -> Chain {
-    let mut chain = Chain::behind(bytes.get(..FILE_HEADER).unwrap_or_default());
+    let mut chain = Chain::after_header(bytes.get(..FILE_HEADER).unwrap_or_default());
     let mut at = FILE_HEADER;
     for _ in 0..records {
         let Found::Whole(record) = record::read(bytes, at, &chain) else { break };
@@ -62,10 +63,10 @@ fn end_of(bytes: &[u8], records: usize) -> Chain {
     chain
 }
 
-/// Makes the mark of a log whose newest segment is `segment`, with so many of its records known to be durable.
+/// Builds the mark file for a log whose newest segment has `records` durable records.
 ///
 /// # Errors
-/// None on a disk in memory.
+/// Never, because the disk is in memory.
 pub fn mark_of(number: u64, segment: &[u8], records: usize) -> io::Result<Vec<u8>> {
     let disk = SimulatedDisk::default();
     let chain = end_of(segment, records);

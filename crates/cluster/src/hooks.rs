@@ -1,8 +1,8 @@
-//! Hooks for tests: named points at which the process kills itself, and planted bugs.
+//! Test hooks: named kill points, and injected bugs.
 //!
-//! Without the feature `testing` all of it compiles to nothing.
+//! Without the feature `testing` they compile to nothing.
 
-/// The points, in the order in which a write and a snapshot pass them.
+/// The kill points of a write and a snapshot, in order.
 pub const POINTS: [&str; 10] = [
     "before-append",
     "after-append",
@@ -16,12 +16,12 @@ pub const POINTS: [&str; 10] = [
     "segments-removed",
 ];
 
-/// The points of making a cluster, and of its activation, in their order.
+/// The kill points of creating and activating a cluster, in order.
 pub const CREATION_POINTS: [&str; 4] =
     ["secrets-written", "secrets-renamed", "cluster-written", "cluster-created"];
 
-/// The points of a renewal of the masking key, in their order: behind `masking-key-made` on the HSM that leads, and on each behind
-/// `masking-key-wanted`. The new key goes into the log, takes effect, and begins the next snapshot.
+/// The kill points of a masking key rotation, in order. They count from the mark `masking-key-made` on the leader, and
+/// from `masking-key-wanted` on every HSM. The new key is logged, takes effect, and heads the next snapshot.
 pub const RENEWAL_POINTS: [&str; 10] = [
     "before-append",
     "after-append",
@@ -35,8 +35,8 @@ pub const RENEWAL_POINTS: [&str; 10] = [
     "snapshot-renamed",
 ];
 
-/// Passes a point: the process dies here by SIGKILL if `CASEMATE_KILL_POINT` is `NAME:N` and this is the N-th time. `MARK>NAME:N` counts from
-/// when the process has passed another point, the mark.
+/// Passes a kill point. With `CASEMATE_KILL_POINT=NAME:N`, the process kills itself the N-th time. `MARK>NAME:N` counts
+/// only after it has passed the point `MARK`.
 ///
 /// # Panics
 /// If the process cannot kill itself.
@@ -53,7 +53,7 @@ pub fn pass(point: &'static str) {
     }
     let Some((name, times)) = wanted.split_once(':') else { return };
     if name == point && PASSED.fetch_add(1, Ordering::SeqCst) + 1 == times.parse().unwrap_or(1) {
-        // Killed like a power switch: no handler of ours runs.
+        // SIGKILL, so that no handler runs.
         let killed =
             nix::sys::signal::kill(nix::unistd::getpid(), nix::sys::signal::Signal::SIGKILL);
         assert!(killed.is_ok(), "the kill point is passed");
@@ -61,56 +61,56 @@ pub fn pass(point: &'static str) {
     }
 }
 
-/// Passes a point.
+/// Passes a kill point.
 #[cfg(not(feature = "testing"))]
 pub const fn pass(_point: &'static str) {}
 
-/// Bugs that a simulation plants, to see that it finds them.
+/// Bugs that the simulation injects, to show that its checker finds them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     /// Writes are acknowledged before they are synced.
     AcknowledgeEarly,
-    /// What is applied here is taken for current, without a word to the leader.
+    /// Reads treat the local state as current, without ReadIndex.
     ReadWithoutIndex,
-    /// A command whose request is known is applied once more.
+    /// A retried command is applied again.
     ApplyTwice,
-    /// An HSM that starts does not know for whom it has voted.
+    /// A restarted member forgets its vote.
     ForgetVote,
-    /// A client that goes to another HSM does not say there what it has seen.
+    /// A client that fails over omits its index token.
     SkipSession,
-    /// Snapshots name the members who were there first.
+    /// Snapshots record the initial membership.
     StaleMembership,
-    /// What takes something away is answered before the other HSMs know of it.
+    /// A revocation is acknowledged before it has propagated.
     SkipSettling,
 }
 
 #[cfg(feature = "testing")]
 thread_local! {
-    static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
+    static INJECTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
 }
 
-/// Plants a bug in all that this thread simulates from now on, or none.
+/// Injects a bug, or none, into all that this thread simulates from now on.
 #[cfg(feature = "testing")]
 pub fn plant(bug: Option<Bug>) {
-    PLANTED.set(bug);
+    INJECTED.set(bug);
 }
 
-/// Whether a bug is planted here.
+/// Whether a bug is injected.
 #[cfg(feature = "testing")]
 #[must_use]
 pub fn has(bug: Bug) -> bool {
-    PLANTED.get() == Some(bug)
+    INJECTED.get() == Some(bug)
 }
 
-/// Whether a bug is planted here.
+/// Whether a bug is injected.
 #[cfg(not(feature = "testing"))]
 #[must_use]
 pub const fn has(_bug: Bug) -> bool {
     false
 }
 
-/// Whether writes are acknowledged before they are synced: [`Bug::AcknowledgeEarly`], also by `CASEMATE_ACKNOWLEDGE_EARLY`. Only in a
-/// build with the feature.
+/// Whether [`Bug::AcknowledgeEarly`] is injected, also through `CASEMATE_ACKNOWLEDGE_EARLY`. Always false without the
+/// feature `testing`.
 #[must_use]
 pub fn acknowledges_early() -> bool {
     has(Bug::AcknowledgeEarly)

@@ -1,26 +1,26 @@
-//! Replicas of the module: Raft (openraft), the log and snapshots on disk.
+//! Replicates the HSM's state machine: Raft (openraft), with the log and snapshots on disk.
 //!
 //! ```text
 //! hsmd ──propose──▶ Cluster ──▶ openraft ──append──▶ log store ──▶ one writer thread ──▶ Disk
 //!                     ▲          │      ▲  │                        (one fsync for many)
 //!                     │          ▼      └──┼─ serve ◀── Transport ◀── other members
-//!                     └── reply ── apply ──▶ Replica (the module's Applier)
+//!                     └── reply ── apply ──▶ Replica (the HSM's Applier)
 //! ```
 //!
-//! A cluster of one is Raft with one voter, so that more members are more of the same and not a second mechanism. What
-//! is written is opaque here: sealed commands and sealed chunks. An entry is acknowledged when it is on disk. The
-//! disk is a trait ([`disk::Disk`]), so that tests tear, lose and refuse writes; the store on it is ours, append-only, small
-//! (docs/decisions/0001-store.md says why). Raft runs on its own runtime and threads: load of
-//! cryptography does not delay it.
+//! A single HSM is a Raft cluster with one voter, so there is only one mechanism. Commands and snapshot chunks are
+//! sealed, and opaque to this crate. An entry is acknowledged once it is durable on a majority. The append-only store
+//! (docs/decisions/0001-store.md) runs on the [`disk::Disk`] trait, so that tests can tear, lose and refuse writes.
+//! Raft has its own runtime and threads, so cryptographic load does not delay it.
 //!
-//! Each layer imports only from those before it: `runtime`, `hooks`, `member`, `config`, `types`; `storage`; `replica`; `transport`;
-//! `raft`; `membership` and `requests`; `cluster`.
+//! Each layer imports only from those before it: `runtime`, `hooks`, `member`, `config`, `types`; `storage`; `replica`;
+//! `transport`; `raft`; `membership` and `requests`; `cluster`.
 #![forbid(unsafe_code)]
 
 #[cfg(test)]
 mod byzantine_tests;
 mod cluster;
 mod config;
+mod deprecated;
 pub mod fuzzing;
 mod hooks;
 mod member;
@@ -37,6 +37,7 @@ mod types;
 
 pub use cluster::Cluster;
 pub use config::{Config, StartMode, Timers};
+pub use deprecated::*;
 pub use member::Member;
 pub use membership::reconfiguration::{Changed, MembershipError, Wanted};
 pub use membership::voters;
@@ -54,5 +55,3 @@ pub use storage::{disk, simulated_disk};
 pub use transport::interface::{Alone, Transport, TransportError};
 pub use types::{Committed, Done, ProposeError};
 
-// The names of release 0.2.
-pub use {BoxFuture as Later, StartMode as Begin, Validator as Examiner};

@@ -1,4 +1,4 @@
-//! What Raft drives: the module's state, as far as the log is concerned.
+//! The state machine that Raft drives.
 
 use std::io;
 use std::sync::Arc;
@@ -9,63 +9,64 @@ use crate::storage::record;
 /// The chunks of a snapshot.
 pub type Chunks = Box<dyn Iterator<Item = Vec<u8>> + Send>;
 
-/// A snapshot: begins its chunks anew each time that it is called.
+/// A snapshot, whose chunks can be iterated more than once.
 pub type Snapshot = Box<dyn Fn() -> Chunks + Send + Sync>;
 
-/// A state that is changed by the entries of a log, in order. Entries and chunks are opaque to the cluster.
+/// A deterministic state machine. Its commands and snapshot chunks are opaque to the cluster.
 pub trait Replica: Send + 'static {
-    /// Whether it is a witness, which has no state and opens nothing.
+    /// Whether it is a witness, which has no state and cannot decrypt commands.
     fn is_witness(&self) -> bool {
         false
     }
-    /// Applies one entry, and returns the reply for the one who proposed it. The same entries give the same state.
+    /// Applies one command and returns the proposer's reply. The same commands always produce the same state.
     ///
     /// # Errors
-    /// [`ReplicaError`] if the entry cannot be read: to go on without it would be to lose it.
+    /// [`ReplicaError`] if the command is unreadable. Skipping it would lose it.
     fn apply(&mut self, index: u64, entry: &[u8]) -> Result<Vec<u8>, ReplicaError>;
-    /// Returns the index of the last entry that was applied; 0 for none. Entries are counted without gaps.
+    /// Returns the index of the last applied command, or 0. Commands are numbered without gaps.
     fn index(&self) -> u64;
-    /// Returns a hash over all entries that were applied, in their order; always the same where nobody compares.
+    /// Returns the hash chain over all applied commands. The default is constant, so it never diverges.
     fn head(&self) -> [u8; 32] {
         [0; 32]
     }
-    /// Whether the entry that could not be read last is of a newer version.
+    /// Whether the last unreadable command came from a newer version.
     fn met_newer(&self) -> bool {
         false
     }
-    /// Returns the version of what its snapshots hold, from 1 on: it is in the header of their files, so that an older build refuses them by
-    /// name.
+    /// Returns the snapshot format, from 1. It is in each snapshot's header, so that an older build refuses the file
+    /// with a clear error.
     fn format(&self) -> u32 {
         record::VERSION
     }
-    /// Shows the state to readers; called after each batch.
+    /// Makes the state visible to readers. Called after each batch.
     fn publish(&mut self);
-    /// Takes a snapshot: cheap to take, written chunk by chunk while entries are applied, and again if a disk is full.
+    /// Captures the state cheaply. It is written out chunk by chunk while commands are applied, and again after a full
+    /// disk.
     fn snapshot(&self) -> Snapshot;
-    /// Puts a snapshot in place of the state.
+    /// Replaces the state with a snapshot.
     ///
     /// # Errors
-    /// [`ReplicaError`]; the state is then as before.
+    /// [`ReplicaError`]. The state is then unchanged.
     fn install(
         &mut self,
         chunks: &mut dyn Iterator<Item = io::Result<Vec<u8>>>,
     ) -> Result<(), ReplicaError>;
-    /// Returns what looks at things of other members before they are taken.
+    /// Returns the validator for data from other members.
     fn examiner(&self) -> Arc<dyn Validator> {
         Arc::new(AcceptAll)
     }
 }
 
-/// Looks at what another member sent, while the replica goes on: what cannot be read must get neither into the log nor onto the disk. A
-/// witness that lies can lead, and what nobody opens would stop every HSM that has it in its log, for good.
+/// Validates data from other members before it is stored, concurrently with `apply`. A malicious witness can become
+/// leader, and an undecryptable entry would permanently stop every HSM that has it in its log.
 pub trait Validator: Send + Sync {
-    /// Whether an entry opens.
+    /// Whether a command can be decrypted.
     fn opens(&self, entry: &[u8]) -> bool;
-    /// Whether a member of this number and identity was ever let in, as far as the state has come.
+    /// Whether a member with this node id and identity was ever admitted, according to the applied state.
     fn knows(&self, node: u64, identity: &[u8; 32]) -> bool;
-    /// Returns the identity of the member that an entry lets in, if it does.
+    /// Returns the identity of the member that a command admits, if any.
     fn lets_in(&self, entry: &[u8]) -> Option<[u8; 32]>;
-    /// Checks that a snapshot could be installed, and that whoever is a member by it was let in.
+    /// Checks that a snapshot can be installed, and that all `members` were admitted according to it.
     ///
     /// # Errors
     /// [`ReplicaError`].
@@ -76,7 +77,7 @@ pub trait Validator: Send + Sync {
     ) -> Result<(), ReplicaError>;
 }
 
-/// For a replica whose entries are nobody's secret, or that cannot tell.
+/// For a replica that cannot validate, such as a witness.
 struct AcceptAll;
 
 impl Validator for AcceptAll {
@@ -123,7 +124,7 @@ impl Validator for casemate_hsm::Validator {
     }
 }
 
-/// Why a snapshot cannot be installed, or an entry not be read.
+/// Why a snapshot or a command is unreadable.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct ReplicaError(pub String);

@@ -1,15 +1,14 @@
-//! Where tasks run, what time it is and what luck decides: tokio in the daemon, a scheduler of one thread in a simulation.
+//! Tasks, time and randomness: from tokio in the daemon, from a single-threaded scheduler in a simulation.
 //!
 //! ```text
-//! openraft ─┐                         ┌─▶ tokio, the machine's clock, the library's random generator
-//!           ├─▶ this module ─▶ is a   │
-//! ours ─────┘   scheduler here? ──────┴─▶ Scheduler: virtual time, choices by a seed
+//! openraft ───┐                    ┌─▶ tokio, the system clock, the library's RNG
+//!             ├─▶ this module ─────┤
+//! this crate ─┘                    └─▶ an entered Scheduler: virtual time, a seeded RNG
 //! ```
 //!
-//! openraft asks for its runtime by type and not by value, and the same code must run in both: so a scheduler is entered for a thread
-//! ([`enter`]), and everything that waits, spawns or draws asks here. Channels are tokio's in both: they need no runtime. What would
-//! wait without awaiting (a thread, a sleep of a thread, a blocking receive) has no place in this crate but at the ends of
-//! these functions. docs/decisions/0002-simulation.md says why it is not a simulator from elsewhere.
+//! openraft selects its runtime by type, and the same code must run in both settings, so a scheduler is entered per
+//! thread ([`enter`]). All waiting, spawning and randomness in this crate goes through this module; nothing else may
+//! block a thread. Tokio's channels need no runtime and serve both. See docs/decisions/0002-simulation.md.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -24,25 +23,25 @@ use openraft::AsyncRuntime;
 use openraft::async_runtime::AsyncOneshotSendExt;
 use tokio::sync::oneshot;
 
-/// What is done later.
+/// A boxed future.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// A wait for a moment.
+/// A future that completes at a deadline.
 pub type Timer = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
 
-/// What a simulation gives in place of tokio. Tasks belong to groups, of which each is one HSM: a crash ends a group.
+/// A simulation's replacement for tokio. Each HSM's tasks form a group, which a crash ends.
 pub trait Scheduler: Send + Sync {
-    /// The group of the task that runs now.
+    /// The current task's group.
     fn group(&self) -> u64;
     /// Runs a task in a group.
     fn spawn(&self, group: u64, task: BoxFuture<()>);
-    /// The time since the simulation began, as the group that runs now measures it.
+    /// The time since the simulation began, on the current group's clock.
     fn now(&self) -> Duration;
-    /// A wait until then. It is never over when it is first asked.
+    /// Waits until `at`. The first poll is always pending.
     fn sleep_until(&self, at: Duration) -> Timer;
-    /// A number by the seed.
+    /// The next seeded random number.
     fn random(&self) -> u64;
-    /// Passes when the disk of the group that runs now has done its next fsync.
+    /// Completes when the current group's disk has finished its next fsync.
     fn sync_time(&self) -> Timer;
 }
 
@@ -50,14 +49,14 @@ thread_local! {
     static SCHEDULER: RefCell<Option<(Arc<dyn Scheduler>, tokio::time::Instant)>> = const { RefCell::new(None) };
 }
 
-/// From now on, what this thread runs is simulated. The scheduler that was there before comes back when the guard goes.
+/// Simulates this thread until the guard is dropped, which restores the previous scheduler.
 #[must_use]
 pub fn enter(scheduler: Arc<dyn Scheduler>) -> Entered {
     let start = tokio::time::Instant::now();
     Entered { before: SCHEDULER.replace(Some((scheduler, start))) }
 }
 
-/// A thread on which a scheduler is entered.
+/// The guard that [`enter`] returns.
 pub struct Entered {
     before: Option<(Arc<dyn Scheduler>, tokio::time::Instant)>,
 }
@@ -72,19 +71,15 @@ fn scheduler() -> Option<Arc<dyn Scheduler>> {
     SCHEDULER.with_borrow(|entered| entered.as_ref().map(|(scheduler, _)| Arc::clone(scheduler)))
 }
 
-/// Where the tasks of a cluster run.
+/// Where a cluster's tasks run.
 pub(crate) enum Executor {
-    /// On threads of its own.
     Threads(tokio::runtime::Runtime),
-    /// In a group of a simulation.
+    /// A scheduler and a task group.
     Simulated(Arc<dyn Scheduler>, u64),
 }
 
 impl Executor {
-    /// Threads of its own.
-    ///
-    /// # Errors
-    /// If they cannot be made.
+    /// Starts a dedicated tokio runtime.
     pub(crate) fn threads() -> std::io::Result<Self> {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         builder
@@ -95,7 +90,7 @@ impl Executor {
             .map(Self::Threads)
     }
 
-    /// The group of the task that runs now; none if nothing is simulated.
+    /// The current task's group, or `None` outside a simulation.
     pub(crate) fn simulated() -> Option<Self> {
         scheduler().map(|scheduler| {
             let group = scheduler.group();
@@ -103,7 +98,6 @@ impl Executor {
         })
     }
 
-    /// The way to it, for those who do not own it.
     pub(crate) fn spawner(&self) -> Spawner {
         match self {
             Self::Threads(runtime) => Spawner::Threads(runtime.handle().clone()),
@@ -111,7 +105,7 @@ impl Executor {
         }
     }
 
-    /// Runs a future to its end on this thread. None in a simulation, where nobody may block.
+    /// Runs a future to completion on this thread. Returns `None` in a simulation, which cannot block.
     pub(crate) fn block_on<F: Future>(&self, future: F) -> Option<F::Output> {
         match self {
             Self::Threads(runtime) => Some(runtime.block_on(future)),
@@ -120,7 +114,7 @@ impl Executor {
     }
 }
 
-/// The way to a [`Executor`].
+/// A handle to an [`Executor`].
 #[derive(Clone)]
 pub(crate) enum Spawner {
     Threads(tokio::runtime::Handle),
@@ -139,7 +133,7 @@ impl Spawner {
     }
 }
 
-/// Runs a task beside the one that runs now.
+/// Spawns a task on the current task's executor.
 pub(crate) fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> Task<T> {
     <Runtime as AsyncRuntime>::spawn(task)
 }
@@ -153,35 +147,35 @@ fn spawn_in<T: Send + 'static>(
     scheduler.spawn(
         group,
         Box::pin(async move {
-            // Whoever spawned it may not want to know.
-            let _told = sender.send(task.await).is_ok();
+            // The task may have been detached.
+            let _delivered = sender.send(task.await).is_ok();
         }),
     );
     Task::Simulated(receiver)
 }
 
-/// Runs what blocks: it holds up this task only.
+/// Runs blocking work without stalling other tasks.
 pub(crate) fn blocking<T>(work: impl FnOnce() -> T) -> T {
     if scheduler().is_some() { work() } else { tokio::task::block_in_place(work) }
 }
 
-/// Runs what never waits in this thread: outside a simulation, [`pause`] blocks.
+/// Runs a future that never yields. Outside a simulation, [`pause`] blocks the thread instead of yielding.
 ///
 /// # Panics
-/// If it waits for something after all.
+/// If the future yields.
 pub(crate) fn run_here<T>(future: impl Future<Output = T>) -> T {
     let mut future = std::pin::pin!(future);
     match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(output) => output,
         #[expect(
             clippy::panic,
-            reason = "the writer awaits nothing but pauses and its own functions"
+            reason = "the writer only awaits pauses, which block its thread"
         )]
-        Poll::Pending => panic!("what runs on a thread of its own waits for a task"),
+        Poll::Pending => panic!("a future on a dedicated thread yielded"),
     }
 }
 
-/// Holds up a thread of its own, or a simulated task in its place.
+/// Sleeps on a dedicated thread, or in the simulated task that stands for it.
 pub(crate) async fn pause(time: Duration) {
     if scheduler().is_some() {
         sleep(time).await;
@@ -190,7 +184,7 @@ pub(crate) async fn pause(time: Duration) {
     }
 }
 
-/// Passes when a simulated disk has done an fsync; a real one takes its time in the call itself.
+/// Waits for a simulated disk's fsync latency. A real fsync blocks by itself.
 pub(crate) async fn sync_time() {
     if let Some(scheduler) = scheduler() {
         scheduler.sync_time().await;
@@ -201,7 +195,7 @@ pub(crate) async fn sleep(time: Duration) {
     Sleep::until(Instant::now() + time).await;
 }
 
-/// The time is over.
+/// A timeout expired.
 #[derive(Debug)]
 pub(crate) struct Elapsed;
 
@@ -235,7 +229,7 @@ pub(crate) async fn with_own_timeout<F: Future>(future: F) -> F::Output {
     .await
 }
 
-/// What is done in time, or not.
+/// A future with a deadline.
 pub(crate) struct Timeout<F> {
     future: Pin<Box<F>>,
     sleep: Sleep,
@@ -256,7 +250,6 @@ impl<F: Future> Future for Timeout<F> {
     }
 }
 
-/// A wait for a moment.
 pub(crate) struct Sleep(Timer);
 
 impl Sleep {
@@ -277,17 +270,17 @@ impl Future for Sleep {
     }
 }
 
-/// Returns how long this machine has run, its sleep included. What is granted for a time is measured by this: an `Instant` stands still
-/// while the machine is suspended, and the grant would outlive the time that it was for.
+/// Returns the time since boot, including suspension. Leases use this clock: `Instant` stops while the machine is
+/// suspended, so a lease measured by it could outlive its term.
 #[must_use]
 pub fn since_boot() -> Duration {
     let simulated = SCHEDULER.with_borrow(|entered| Some(entered.as_ref()?.0.now()));
-    // Linux has this clock. Without it nothing that was granted would hold any more.
+    // Linux always has this clock. If it failed, every lease would count as expired.
     let machine = || clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(Duration::MAX, Duration::from);
     simulated.unwrap_or_else(machine)
 }
 
-/// A moment of the clock that only goes forward, and by which tasks wait.
+/// A monotonic instant, real or simulated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Instant(tokio::time::Instant);
 
@@ -339,7 +332,7 @@ impl Sub for Instant {
     }
 }
 
-/// A task that was spawned. It goes on if this is dropped.
+/// A spawned task. Dropping it detaches the task.
 pub(crate) enum Task<T> {
     Threads(tokio::task::JoinHandle<T>),
     Simulated(oneshot::Receiver<T>),
@@ -365,10 +358,9 @@ impl<T> Future for Task<T> {
     }
 }
 
-/// Luck, as openraft uses it: for the time-outs of elections.
+/// The RNG for openraft's election timeouts.
 pub(crate) struct Rng;
 
-/// Throws a coin.
 pub(crate) fn coin() -> bool {
     rand_core::RngCore::next_u32(&mut Rng).is_multiple_of(2)
 }
@@ -395,7 +387,6 @@ impl rand_core::RngCore for Rng {
     }
 }
 
-/// The sender of a channel for one value.
 pub(crate) struct OneshotSender<T>(oneshot::Sender<T>);
 
 impl<T> fmt::Debug for OneshotSender<T> {
@@ -410,7 +401,7 @@ impl<T: Send> AsyncOneshotSendExt<T> for OneshotSender<T> {
     }
 }
 
-/// This module, as openraft asks for it.
+/// This module as openraft's runtime.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Runtime;
 

@@ -1,42 +1,42 @@
-//! How a cluster and its members are.
+//! The status of Raft and its members.
 
 use crate::member::Member;
 use crate::storage::writer::WriteHealth;
 
-/// How another member is, as the leader sees it.
+/// One member, as this member sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Its number.
+    /// Its node id.
     pub node: u64,
-    /// Where and who it is.
+    /// Its address and identity.
     pub member: Member,
     /// Whether it votes.
     pub voter: bool,
-    /// How many entries it has that this leader knows of; none if this HSM does not lead.
+    /// Its match index, which only the leader knows.
     pub matched: Option<u64>,
 }
 
-/// How the cluster is.
+/// One member's view of Raft.
 #[derive(Clone, Debug)]
 pub struct Status {
-    /// Whether this HSM leads.
+    /// Whether this member is the leader.
     pub leads: bool,
-    /// Who leads, if it is known.
+    /// The leader, if it is known.
     pub leader: Option<u64>,
     /// All members.
     pub members: Vec<MemberStatus>,
-    /// Whether it is committed who they are, and no change of them is under way.
+    /// Whether the membership is committed and not in joint consensus.
     pub settled: bool,
     /// Raft's term.
     pub term: u64,
     /// The index of the last entry in the log.
     pub last_index: u64,
-    /// The index applied.
+    /// The last applied index.
     pub applied: u64,
-    /// Whether changes can be written.
+    /// Whether the disk accepts writes.
     pub write_health: WriteHealth,
-    /// The index at which this HSM was found to have another history than the one that leads. It must serve no more.
+    /// The index at which this HSM's state diverged from the leader's. It must stop serving.
     pub parted: Option<u64>,
-    /// How many times bytes were made durable since the start.
+    /// The number of fsyncs since the start.
     pub syncs: u64,
 }

@@ -9,7 +9,7 @@ pub use crate::hooks::{
 };
 use crate::transport::message::Reply;
 
-/// Returns the term that a reply to another member names, if it names one: behind that it must never go back.
+/// Returns the term in a reply to a peer, if it has one. The member must never return to an earlier term.
 #[must_use]
 pub fn told_term(reply: &[u8]) -> Option<u64> {
     match Reply::decode(reply).ok()? {

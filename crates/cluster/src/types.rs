@@ -10,7 +10,7 @@ use crate::member::Member;
 use crate::runtime::Runtime;
 
 openraft::declare_raft_types!(
-    /// The types that Raft works with: opaque entries and replies.
+    /// Raft's types: opaque commands and replies.
     pub(crate) TypeConfig:
         D = Batch,
         R = Replies,
@@ -19,7 +19,8 @@ openraft::declare_raft_types!(
         AsyncRuntime = Runtime,
 );
 
-/// Sealed commands that became one entry: openraft 0.9 waits for the disk entry by entry, so what waits together goes together.
+/// Sealed commands that share one entry. openraft 0.9 waits for the disk after each entry, so batching is what shares
+/// an fsync.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Batch(pub(crate) Vec<Arc<[u8]>>);
 
@@ -43,26 +44,26 @@ pub(crate) type Entry = openraft::Entry<TypeConfig>;
 
 pub(crate) type Meta = SnapshotMeta<u64, Member>;
 
-/// An entry that is on disk and applied.
+/// A command that is committed and applied.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Committed {
-    /// Its index among all entries.
+    /// Its index among all commands.
     pub index: u64,
     /// What `apply` returned.
     pub reply: Vec<u8>,
 }
 
-/// Why an entry was not committed, as far as one knows.
+/// Why a command is not known to be committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// There is no room on the disk. What was on its way when that was found may still take effect when there is room: who asks
-    /// again does it under the same id.
+    /// The disk is full. A command that was already queued may still commit once there is space, so a retry must use
+    /// the same request id.
     #[error("the disk is full: writes are rejected until space is freed")]
     DiskFull,
-    /// The disk failed: nothing more is written.
+    /// The disk failed, and nothing more is written.
     #[error("the disk failed: writes are rejected until the daemon restarts")]
     DiskFailed,
-    /// Too much waits already: nothing was written.
+    /// The queue is full, and the command was not written.
     #[error("too many writes are queued")]
     Busy,
     /// The cluster is stopping.
@@ -73,40 +74,39 @@ pub enum ProposeError {
     NoLeader,
 }
 
-/// Called once, with what became of a proposal.
+/// Called once, with the outcome of a proposal.
 pub type Done = Box<dyn FnOnce(Result<Committed, ProposeError>) + Send>;
 
-/// A snapshot is a file of the disk.
+/// The file that holds a snapshot.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotFile(pub(crate) String);
 
 impl SnapshotFile {
-    /// Its name.
     pub(crate) fn name(&self) -> &str {
         &self.0
     }
 }
 
-/// How far entries are applied.
+/// The applied position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Applied {
-    /// In Raft's count, of batches.
+    /// In Raft's entries, which are batches.
     pub(crate) log_id: Option<LogId<u64>>,
-    /// In the replica's count, of commands.
+    /// In the replica's commands.
     pub(crate) index: u64,
 }
 
-/// The newest snapshot: its file and description.
+/// The newest snapshot's file and metadata.
 pub(crate) type Current = Arc<Mutex<Option<(String, Meta)>>>;
 
-/// An entry that could not be read.
+/// An unreadable entry.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Unreadable {
-    /// In Raft's count.
+    /// Its Raft index.
     pub(crate) index: u64,
-    /// Whether only a newer version can.
+    /// Whether a newer version wrote it.
     pub(crate) newer: bool,
 }
 
-/// Whose turn it was to lead: the term, and the member, for in one term several may lead one after the other.
+/// A leadership: term and node id, because openraft allows several successive leaders in one term.
 pub(crate) type Turn = (u64, u64);

@@ -1,5 +1,5 @@
-//! What was acknowledged is there after a restart; damage is refused and named; a full or failing disk refuses writes and loses
-//! nothing. Power losses are in `power_loss.rs`.
+//! Acknowledged writes survive a restart, corruption is reported by file, and a full or failing disk rejects writes
+//! without losing any. Power losses are in `power_loss.rs`.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by a panic")]
 
 use std::io;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use casemate_cluster::disk::{Disk, RealDisk};
 use casemate_cluster::simulated_disk::SimulatedDisk;
 use casemate_cluster::{
-    Alone, Begin, Cluster, Config, Member, ProposeError, StoreError, WriteHealth,
+    Alone, StartMode, Cluster, Config, Member, ProposeError, StoreError, WriteHealth,
 };
 
 #[expect(dead_code, reason = "other tests use the rest")]
@@ -53,11 +53,11 @@ fn writes_survive_a_restart_by_log_and_by_snapshot() {
     assert_eq!(open(&disk, false).unwrap().1.all().len(), 101);
 }
 
-/// A stopped store with a snapshot and two segments, and how many names it holds.
-fn grown() -> (SimulatedDisk, usize) {
+/// Returns a closed store with a snapshot and two segments, and its number of names.
+fn populated_store() -> (SimulatedDisk, usize) {
     let disk = SimulatedDisk::default();
     let (cluster, names) = open(&disk, true).unwrap();
-    // Raft keeps some entries behind a snapshot, and removes a segment when all of it is older.
+    // Raft retains some entries before a snapshot, and removes a segment only when all of it is purged.
     let mut number = 0;
     until("two segments and a snapshot", || {
         write(&cluster, &format!("name-{number}")).unwrap();
@@ -70,7 +70,7 @@ fn grown() -> (SimulatedDisk, usize) {
         write(&cluster, &format!("more-{more}")).unwrap();
     }
     cluster.shutdown();
-    // The end may have come in the middle of a snapshot.
+    // The shutdown may have interrupted a snapshot.
     let _unfinished = disk.remove("snapshot-unfinished").is_ok();
     let count = names.all().len();
     (disk, count)
@@ -80,7 +80,7 @@ fn copy(disk: &SimulatedDisk) -> SimulatedDisk {
     disk.after_power_loss(|most| most)
 }
 
-/// Opens a damaged copy: it must be refused by name, or hold everything.
+/// Opens a corrupted copy, which must be refused or be complete. Returns whether it was refused.
 fn refused(disk: &SimulatedDisk, count: usize, what: &str) -> bool {
     match open(disk, false) {
         Ok((_cluster, names)) => {
@@ -101,11 +101,11 @@ fn refused(disk: &SimulatedDisk, count: usize, what: &str) -> bool {
 }
 
 #[test]
-fn a_flip_anywhere_in_any_file_is_refused_or_changes_nothing() {
-    let (disk, count) = grown();
+fn any_bit_flip_is_refused_or_harmless() {
+    let (disk, count) = populated_store();
     for file in disk.list().unwrap() {
         let length = disk.read(&file).unwrap().len();
-        // Each byte of the ends of a file, where headers and the last records are; elsewhere every seventh.
+        // Every byte near the ends of a file, where the header and the last records are, and every seventh elsewhere.
         let places =
             (0..length).filter(|place| *place < 120 || length - place < 300 || place % 7 == 0);
         let mut opened = 0;
@@ -117,14 +117,14 @@ fn a_flip_anywhere_in_any_file_is_refused_or_changes_nothing() {
             assert!(refused || file == "mark", "{what}: not refused");
             opened += usize::from(!refused);
         }
-        // Of the mark's two slots one may be wrong.
+        // One of the mark's two slots may be corrupt.
         assert!(opened == 0 || file == "mark" && opened == 80, "{file}: {opened}");
     }
 }
 
 #[test]
-fn a_cut_anywhere_in_any_file_is_refused() {
-    let (disk, count) = grown();
+fn any_truncated_file_is_refused() {
+    let (disk, count) = populated_store();
     for file in disk.list().unwrap() {
         let length = disk.read(&file).unwrap().len();
         for kept in (0..length).filter(|kept| length - kept < 300 || kept % 11 == 0) {
@@ -138,7 +138,7 @@ fn a_cut_anywhere_in_any_file_is_refused() {
 
 #[test]
 fn a_missing_file_is_refused_by_name() {
-    let (disk, count) = grown();
+    let (disk, count) = populated_store();
     for file in disk.list().unwrap() {
         let copy = copy(&disk);
         copy.remove(&file).unwrap();
@@ -150,7 +150,7 @@ fn a_missing_file_is_refused_by_name() {
 }
 
 #[test]
-fn an_older_copy_of_one_file_is_refused_or_changes_nothing() {
+fn a_rolled_back_file_is_refused_or_harmless() {
     let disk = SimulatedDisk::default();
     let (cluster, names) = open(&disk, true).unwrap();
     let mut older = Vec::new();
@@ -158,7 +158,7 @@ fn an_older_copy_of_one_file_is_refused_or_changes_nothing() {
         write(&cluster, &format!("name-{number}")).unwrap();
         if number % 40 == 0 {
             let files = disk.list().unwrap();
-            // A snapshot in the background may remove one in between.
+            // A background snapshot may remove a file after it was listed.
             older.extend(files.into_iter().filter_map(|file| {
                 let bytes = disk.read(&file).ok()?;
                 Some((number, file, bytes))
@@ -167,7 +167,7 @@ fn an_older_copy_of_one_file_is_refused_or_changes_nothing() {
     }
     cluster.shutdown();
     let (count, mut now) = (names.all().len(), disk.list().unwrap());
-    // The end may have come in the middle of a snapshot: what there is of it counts for nothing.
+    // The shutdown may have interrupted a snapshot, whose file is ignored.
     now.retain(|file| file != "snapshot-unfinished");
     let mut tried = 0;
     for (number, file, bytes) in older {
@@ -177,7 +177,7 @@ fn an_older_copy_of_one_file_is_refused_or_changes_nothing() {
         let copy = copy(&disk);
         copy.edit(&file, |found| *found = bytes);
         let refused = refused(&copy, count, &format!("{file} of write {number}"));
-        // An older mark promises less than the log holds.
+        // An older mark is harmless, because the log extends beyond it.
         assert!(refused || file == "mark", "{file} of write {number}: not refused");
         tried += 1;
     }
@@ -185,8 +185,8 @@ fn an_older_copy_of_one_file_is_refused_or_changes_nothing() {
 }
 
 #[test]
-fn records_that_change_places_are_refused() {
-    let (disk, count) = grown();
+fn swapped_omitted_or_repeated_records_are_refused() {
+    let (disk, count) = populated_store();
     let newest = disk.list().unwrap().into_iter().rfind(|file| file.starts_with("log-"));
     let newest = newest.unwrap();
     let bytes = disk.read(&newest).unwrap();
@@ -219,16 +219,16 @@ fn records_that_change_places_are_refused() {
 }
 
 #[test]
-fn a_torn_end_is_cut_off() {
-    let (disk, count) = grown();
+fn a_torn_tail_is_truncated() {
+    let (disk, count) = populated_store();
     let newest = disk.list().unwrap().into_iter().rfind(|file| file.starts_with("log-"));
     let newest = newest.unwrap();
     let length = disk.read(&newest).unwrap().len();
-    let mut rubbish = b"\0\0\0\x40\x01torn".to_vec();
-    rubbish.resize(200, 7);
-    for torn in 1..rubbish.len() {
+    let mut garbage = b"\0\0\0\x40\x01torn".to_vec();
+    garbage.resize(200, 7);
+    for torn in 1..garbage.len() {
         let copy = copy(&disk);
-        copy.edit(&newest, |bytes| bytes.extend_from_slice(&rubbish[..torn]));
+        copy.edit(&newest, |bytes| bytes.extend_from_slice(&garbage[..torn]));
         assert!(!refused(&copy, count, "a torn end"));
         assert!(!refused(&copy, count, "a torn end, once more"));
         let left = copy.read(&newest).unwrap();
@@ -237,11 +237,11 @@ fn a_torn_end_is_cut_off() {
 }
 
 #[test]
-fn an_entry_that_cannot_be_read_is_refused_by_its_place() {
+fn an_unreadable_entry_is_reported_with_its_location() {
     let disk = SimulatedDisk::default();
     let (cluster, _names) = open(&disk, true).unwrap();
     write(&cluster, "before").unwrap();
-    // It stops the replica at once: to go on would be to lose it.
+    // The replica stops, because skipping the entry would lose it.
     assert!(write(&cluster, "unreadable").is_err());
     drop(cluster);
     let error = open(&disk, false).map(drop).unwrap_err();
@@ -262,12 +262,12 @@ fn an_entry_of_a_newer_version_is_refused_as_such() {
 }
 
 #[test]
-fn a_creation_that_was_cut_short_is_made_anew_and_a_cluster_is_not() {
+fn creation_replaces_an_interrupted_attempt_but_not_a_cluster() {
     for seed in 0..40 {
         let disk = SimulatedDisk::default();
         open(&disk, true).unwrap().0.shutdown();
         let mut choices = Choices::new(seed);
-        // The directory as if it had never been synced: any of the first files may be there.
+        // Simulate an unsynced directory: each file may be missing or truncated.
         let cut = copy(&disk);
         for file in disk.list().unwrap() {
             match choices.up_to(2) {
@@ -279,7 +279,7 @@ fn a_creation_that_was_cut_short_is_made_anew_and_a_cluster_is_not() {
         let (_cluster, names) = open(&cut, true).unwrap();
         assert_eq!(names.all().len(), 1, "seed {seed}");
     }
-    let (disk, count) = grown();
+    let (disk, count) = populated_store();
     let error = open(&disk, true).map(drop).unwrap_err();
     assert!(matches!(error, StoreError::Damaged { .. }), "{error}");
     assert_eq!(open(&disk, false).unwrap().1.all().len(), count);
@@ -289,9 +289,9 @@ fn a_creation_that_was_cut_short_is_made_anew_and_a_cluster_is_not() {
 fn a_few_long_entries_are_followed_by_a_snapshot() {
     let disk = SimulatedDisk::default();
     let config = Config { snapshot_bytes: 100_000, ..Config::default() };
-    let begin = Begin::Genesis { entry: b"genesis".to_vec(), member: Member::default() };
+    let mode = StartMode::Genesis { entry: b"genesis".to_vec(), member: Member::default() };
     let shared = Arc::new(disk.clone());
-    let cluster = Cluster::open(config, shared, Names::default(), begin, Arc::new(Alone)).unwrap();
+    let cluster = Cluster::open(config, shared, Names::default(), mode, Arc::new(Alone)).unwrap();
     for number in 0..3 {
         write(&cluster, &format!("{number}{}", "-".repeat(40_000))).unwrap();
     }
@@ -305,11 +305,11 @@ fn a_disk_that_is_full_when_a_snapshot_is_due_recovers_by_itself() {
     let (cluster, names) = open(&disk, true).unwrap();
     let big = "x".repeat(2_000);
     write(&cluster, &big).unwrap();
-    // Room for the log, not for a snapshot.
+    // Enough space for the log, but not for a snapshot.
     disk.set_room(Some(1_500));
     cluster.snapshot_now();
     for number in 0..5 {
-        // While a snapshot has taken all the room there is none for the log either, until it is taken back.
+        // A partial snapshot takes the log's space too, until it is removed.
         until("room for a change", || write(&cluster, &number.to_string()).is_ok());
     }
     let has = |prefix: &str| disk.list().unwrap().iter().any(|name| name.starts_with(prefix));
@@ -334,12 +334,12 @@ fn a_disk_that_is_full_when_a_segment_is_due_recovers_by_itself() {
         number += 1;
         write(&cluster, &format!("name-{number}")).unwrap();
     };
-    // When the first entries are purged a second segment is due.
+    // The first purge starts a second segment.
     until("the second segment is due", || {
         more();
         length() > 0
     });
-    // And it is tried again with each snapshot.
+    // Each snapshot retries.
     (0..60).for_each(|_| more());
     assert_eq!(length(), 7);
     disk.set_full_for(None);
@@ -362,7 +362,7 @@ fn a_failed_fsync_loses_nothing_after_a_restart_and_a_power_loss() {
         disk.fail_syncs(true);
         assert!(write(&cluster, "doubtful").is_err());
         drop(cluster);
-        // The next process sees the doubtful write, whole, and serves it: from then on it must not go away.
+        // The next process serves the write whose fsync failed, so that write must be durable from then on.
         let disk = disk.after_kill();
         let (cluster, names) = open(&disk, false).unwrap();
         assert!(names.has("before"));
@@ -400,7 +400,7 @@ fn a_full_disk_refuses_writes_and_recovers_by_itself() {
         }),
     );
     until("the disk is full", || cluster.status().write_health == WriteHealth::Full);
-    // Who waits is told, although the change may still come.
+    // The caller gets an error, although the write may still commit.
     assert!(!receiver.recv_timeout(Duration::from_secs(5)).unwrap());
     assert_eq!(write(&cluster, "refused").unwrap_err(), ProposeError::DiskFull);
     disk.set_room(None);
@@ -412,7 +412,7 @@ fn a_full_disk_refuses_writes_and_recovers_by_itself() {
 }
 
 #[test]
-fn a_disk_that_stays_full_does_not_hold_up_the_end() {
+fn a_full_disk_does_not_block_shutdown() {
     let disk = SimulatedDisk::default();
     let (cluster, _names) = open(&disk, true).unwrap();
     write(&cluster, "before").unwrap();
@@ -425,7 +425,7 @@ fn a_disk_that_stays_full_does_not_hold_up_the_end() {
         sender.send(()).unwrap();
     });
     ended.recv_timeout(Duration::from_secs(10)).unwrap();
-    // What was not acknowledged is not there, and the log is whole.
+    // The unacknowledged write is absent, and the log is intact.
     disk.set_room(None);
     let (cluster, names) = open(&disk, false).unwrap();
     assert!(names.has("before") && !names.has("waiting"));
@@ -446,9 +446,9 @@ fn a_failed_fsync_acknowledges_nothing() {
 fn many_writers_share_an_fsync() {
     let directory = tempfile::tempdir().unwrap();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(directory.path()).unwrap());
-    let begin = Begin::Genesis { entry: b"genesis".to_vec(), member: Member::default() };
+    let mode = StartMode::Genesis { entry: b"genesis".to_vec(), member: Member::default() };
     let alone = Arc::new(Alone);
-    let cluster = Cluster::open(Config::default(), disk, Names::default(), begin, alone).unwrap();
+    let cluster = Cluster::open(Config::default(), disk, Names::default(), mode, alone).unwrap();
     let before = cluster.status().syncs;
     let (sender, receiver) = channel();
     for number in 0..2_000 {
@@ -470,7 +470,7 @@ fn a_lone_write_is_one_fsync() {
     let disk = SimulatedDisk::default();
     let (cluster, _names) = open(&disk, true).unwrap();
     let before = cluster.status().syncs;
-    // Fewer than a snapshot is taken after.
+    // Too few writes to trigger a snapshot.
     for number in 0..6 {
         write(&cluster, &format!("name-{number}")).unwrap();
     }
@@ -478,7 +478,7 @@ fn a_lone_write_is_one_fsync() {
 }
 
 #[test]
-fn a_directory_opens_once() {
+fn a_directory_cannot_be_opened_twice() {
     let directory = tempfile::tempdir().unwrap();
     let first = RealDisk::open(directory.path()).unwrap();
     let second = RealDisk::open(directory.path()).map(drop).unwrap_err();

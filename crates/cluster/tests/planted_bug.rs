@@ -1,6 +1,6 @@
-//! The control: a build that acknowledges before the fsync loses writes, and the same check finds it.
+//! The control for `power_loss.rs`: the same check must catch an injected bug that acknowledges before the fsync.
 //!
-//! It has a process of its own, because the bug is switched on by the environment.
+//! An environment variable enables the bug, so this test has its own process.
 #![cfg(feature = "testing")]
 
 mod histories;
@@ -13,13 +13,13 @@ fn acknowledging_before_the_fsync_is_found() {
         casemate_cluster::testing::acknowledges_early(),
         "run with CASEMATE_ACKNOWLEDGE_EARLY=1"
     );
-    // A store that will not open again has lost as much as one that opens without what was acknowledged.
+    // A store that fails to reopen counts as a loss.
     let (mut lost, mut acknowledged) = (0, 0);
     for seed in 1..=20 {
-        let shown = histories::play(seed, 3);
-        assert!(shown.power_losses + shown.kills == 3 || shown.refused.is_some(), "{shown:?}");
-        lost += shown.lost + usize::from(shown.refused.is_some());
-        acknowledged += shown.acknowledged;
+        let outcome = histories::play(seed, 3);
+        assert!(outcome.power_losses + outcome.kills == 3 || outcome.refused.is_some(), "{outcome:?}");
+        lost += outcome.lost + usize::from(outcome.refused.is_some());
+        acknowledged += outcome.acknowledged;
     }
-    assert!(lost > 0, "the planted bug was not found in {acknowledged} acknowledged changes");
+    assert!(lost > 0, "the injected bug was not found in {acknowledged} acknowledged changes");
 }

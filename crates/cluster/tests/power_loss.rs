@@ -1,13 +1,13 @@
-//! Power loss and kills over random histories: what was acknowledged is there, and nothing that was never proposed.
+//! Random histories with power losses and kills: every acknowledged write survives, and nothing unproposed appears.
 //!
-//! `CASEMATE_SEEDS` says how many histories are played (60), `CASEMATE_SEED` plays one.
+//! `CASEMATE_SEEDS` sets the number of histories (60), and `CASEMATE_SEED` selects one.
 #![expect(clippy::unwrap_used, reason = "a test fails by a panic")]
 
 mod histories;
 #[expect(dead_code, reason = "other tests use the rest")]
 mod names;
 
-use histories::{Shown, play};
+use histories::{Outcome, play};
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap())
@@ -19,15 +19,15 @@ fn a_power_loss_at_any_byte_loses_nothing_that_was_acknowledged() {
         Some(seed) => seed..=seed,
         None => 1..=number("CASEMATE_SEEDS").unwrap_or(60),
     };
-    let mut all = Shown::default();
+    let mut all = Outcome::default();
     let count = seeds.clone().count();
     for seed in seeds {
-        let shown = play(seed, 6);
-        let whole = shown.lost == 0 && shown.refused.is_none();
-        assert!(whole, "CASEMATE_SEED={seed}: {shown:?}");
-        all.acknowledged += shown.acknowledged;
-        all.power_losses += shown.power_losses;
-        all.kills += shown.kills;
+        let outcome = play(seed, 6);
+        let intact = outcome.lost == 0 && outcome.refused.is_none();
+        assert!(intact, "CASEMATE_SEED={seed}: {outcome:?}");
+        all.acknowledged += outcome.acknowledged;
+        all.power_losses += outcome.power_losses;
+        all.kills += outcome.kills;
     }
     println!(
         "{count} histories: {} power losses, {} kills, {} acknowledged changes, all there",

@@ -1,7 +1,7 @@
-//! Who the members are: taking one in, taking one out, and following a list that says who they shall be.
+//! Moves Raft's membership towards a target, one change at a time.
 //!
-//! Raft changes its members by entries of its log, one after the other. A change that a dying leader left half done is ended by the
-//! next one that is made: that is why [`crate::Cluster::approach`] looks at what there is each time.
+//! A change that a failed leader left in joint consensus is completed by the next one, because
+//! [`crate::Cluster::reconfigure`] starts from the current membership each time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,36 +13,36 @@ use crate::member::Member;
 use crate::runtime;
 use crate::types::TypeConfig;
 
-/// Who the members shall be.
+/// The target membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Wanted {
-    /// All of them, by number.
+    /// All members, by node id.
     pub members: BTreeMap<u64, Member>,
-    /// Those who vote; all others learn.
+    /// The voters. All other members are learners.
     pub voters: BTreeSet<u64>,
 }
 
-/// A change of the members that was made.
+/// A completed membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Changed {
-    /// These are new, or listen elsewhere; new ones learn at first.
+    /// These members were added as learners, or have a new address.
     Placed(BTreeSet<u64>),
-    /// These vote from now on, and no others.
+    /// The new set of voters.
     Voters(BTreeSet<u64>),
-    /// These are no members any more.
+    /// These members were removed.
     Removed(BTreeSet<u64>),
 }
 
 /// Why the membership was not changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
-    /// Only the leader changes it.
+    /// Only the leader changes the membership.
     #[error("this HSM is not the leader")]
     NotLeader,
-    /// It may take effect when there is one again.
+    /// The change may still take effect when a majority returns.
     #[error("no majority of the HSMs is reachable")]
     NoMajority,
-    /// A change is under way, or the new one makes no sense.
+    /// Another change is in progress, or this one is invalid.
     #[error("{0}")]
     Refused(String),
 }
@@ -56,12 +56,12 @@ impl From<RaftError<u64, ClientWriteError<u64, Member>>> for MembershipError {
     }
 }
 
-/// How long one change may take: without a majority none is made, and it is looked at anew.
+/// Without a majority a change never completes, so it is abandoned and planned again.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Change = ChangeMembers<u64, Member>;
 
-/// Returns the next step from what there is to what is wanted, and whether those who vote no more go on learning.
+/// Returns the next change towards `wanted`, and whether demoted voters stay as learners.
 fn next_step(now: &Membership<u64, Member>, wanted: &Wanted) -> Option<(Change, bool, Changed)> {
     let differs = |node: &u64, member: &Member| now.get_node(node) != Some(member);
     let placed: BTreeMap<u64, Member> = wanted
@@ -75,17 +75,17 @@ fn next_step(now: &Membership<u64, Member>, wanted: &Wanted) -> Option<(Change, 
         return Some((ChangeMembers::SetNodes(placed), true, changed));
     }
     let voters: BTreeSet<u64> = now.voter_ids().collect();
-    // A witness alone could never lead again, and without any voter there would be no cluster: the HSM that is left is not ready yet.
+    // Wait until an HSM can vote: a witness as the only voter could never hand over.
     let is_hsm = |node: &u64| wanted.members.get(node).is_some_and(|member| !member.witness);
     if !wanted.voters.iter().any(is_hsm) {
         return None;
     }
-    // Two lists of voters at once are a change that was not ended.
+    // Two configurations mean an unfinished joint consensus.
     if now.get_joint_config().len() > 1 || voters != wanted.voters {
-        let mut gone = voters.difference(&wanted.voters);
-        let learn = gone.any(|node| wanted.members.contains_key(node));
+        let mut demoted = voters.difference(&wanted.voters);
+        let retain = demoted.any(|node| wanted.members.contains_key(node));
         let changed = Changed::Voters(wanted.voters.clone());
-        return Some((ChangeMembers::ReplaceAllVoters(wanted.voters.clone()), learn, changed));
+        return Some((ChangeMembers::ReplaceAllVoters(wanted.voters.clone()), retain, changed));
     }
     let others = now.nodes().map(|(node, _)| *node);
     let others: BTreeSet<u64> = others.filter(|node| !wanted.members.contains_key(node)).collect();
@@ -93,7 +93,7 @@ fn next_step(now: &Membership<u64, Member>, wanted: &Wanted) -> Option<(Change, 
     (!others.is_empty()).then_some((ChangeMembers::RemoveNodes(others), false, changed))
 }
 
-pub(crate) async fn approach(
+pub(crate) async fn reconfigure(
     raft: &Raft<TypeConfig>,
     wanted: &Wanted,
 ) -> Result<Option<Changed>, MembershipError> {
@@ -102,8 +102,8 @@ pub(crate) async fn approach(
         let metrics = metrics.borrow();
         next_step(metrics.membership_config.membership(), wanted)
     };
-    let Some((change, learn, changed)) = step else { return Ok(None) };
-    let changing = raft.change_membership(change, learn);
+    let Some((change, retain, changed)) = step else { return Ok(None) };
+    let changing = raft.change_membership(change, retain);
     match runtime::timeout(CHANGE_TIMEOUT, changing).await {
         Ok(made) => made.map(|_made| Some(changed)).map_err(MembershipError::from),
         Err(_late) => Err(MembershipError::NoMajority),
@@ -129,33 +129,33 @@ mod tests {
     }
 
     fn step(now: &Membership<u64, Member>, wanted: &Wanted) -> Option<(Changed, bool)> {
-        next_step(now, wanted).map(|(_, learn, changed)| (changed, learn))
+        next_step(now, wanted).map(|(_, retain, changed)| (changed, retain))
     }
 
     #[test]
-    fn what_is_wanted_is_reached_step_by_step() {
+    fn the_target_membership_is_reached_step_by_step() {
         let set = |nodes: &[u64]| nodes.iter().copied().collect::<BTreeSet<u64>>();
         let three = membership(&[&[1, 2, 3]], &[1, 2, 3]);
         assert_eq!(step(&three, &wanted(&[1, 2, 3], &[1, 2, 3])), None);
-        // A new one learns first, then it votes in the place of another, who is gone at once.
+        // A new member joins as a learner, then replaces a voter, which is removed in the same change.
         let replaced = wanted(&[1, 2, 4], &[1, 2, 4]);
         assert_eq!(step(&three, &replaced), Some((Changed::Placed(set(&[4])), true)));
         let four = membership(&[&[1, 2, 3]], &[1, 2, 3, 4]);
         assert_eq!(step(&four, &replaced), Some((Changed::Voters(set(&[1, 2, 4])), false)));
-        // Who stays, but votes no more, learns.
+        // A demoted voter that stays becomes a learner.
         let learns = wanted(&[1, 2, 3, 4], &[1, 2, 4]);
         assert_eq!(step(&four, &learns), Some((Changed::Voters(set(&[1, 2, 4])), true)));
-        // A leader died in the middle of a change: the union of both lists looks like what is wanted.
+        // A leader died in joint consensus, and the union of both configurations equals the target.
         let joint = membership(&[&[1, 2], &[1, 2, 3]], &[1, 2, 3]);
         let all = wanted(&[1, 2, 3], &[1, 2, 3]);
         assert_eq!(step(&joint, &all), Some((Changed::Voters(set(&[1, 2, 3])), false)));
-        // A learner that is no member any more.
+        // A removed learner.
         let left = membership(&[&[1, 2]], &[1, 2, 3]);
         let two = wanted(&[1, 2], &[1, 2]);
         assert_eq!(step(&left, &two), Some((Changed::Removed(set(&[3])), false)));
     }
 
-    /// Both HSMs that voted are taken out, and a third one is not ready: the second one has to stay until then.
+    /// Both voting HSMs are removed while the third is not ready, so one must stay until it is.
     #[test]
     fn a_witness_is_never_the_only_voter() {
         let mut nodes = members(&[2, 3, 4]);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn who_listens_elsewhere_is_told_to_all() {
+    fn a_new_address_is_replicated() {
         let three = membership(&[&[1, 2, 3]], &[1, 2, 3]);
         let mut moved = wanted(&[1, 2, 3], &[1, 2, 3]);
         if let Some(member) = moved.members.get_mut(&2) {

@@ -1,67 +1,66 @@
-//! Who votes on changes: an odd number of members, up to seven, spread over the zones. All others learn, and take the place of a voter that is
-//! taken out or lost.
+//! Chooses the voters: an odd number up to seven, spread over the zones. The other members are learners, which replace
+//! a voter that is removed or lost.
 //!
-//! Four voters survive the loss of one, as three do, and each change waits for one more. So the fourth member learns, and takes the place of
-//! another in one change of the members: at no moment is there a voter too many that need not answer for long.
+//! Four voters tolerate one failure, as three do, but make each write wait for one more disk. So the fourth member is a
+//! learner, and swaps with a voter in a single membership change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A member, as far as it matters for its vote.
+/// What voter selection knows about a member.
 #[derive(Clone, Debug)]
 pub struct Candidate {
     /// Its zone.
     pub zone: String,
     /// Whether it votes now.
     pub votes: bool,
-    /// Whether it leads now.
+    /// Whether it is the leader.
     pub leads: bool,
     /// Whether it is a witness.
     pub witness: bool,
-    /// Whether it is there.
+    /// Whether it is reachable and up to date.
     pub presence: Presence,
 }
 
-/// Whether a member is there.
+/// Whether a member is reachable and up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Presence {
-    /// It has what the leader has, and answers: only then it may begin to vote.
+    /// It answers and has caught up. Only such a learner is promoted.
     Ready,
-    /// It is behind, or does not answer.
+    /// It lags or does not answer.
     Away,
-    /// It has not answered for so long that another one shall vote in its place.
+    /// It has been unreachable for so long that a learner should replace it.
     Lost,
 }
 
 type Members = BTreeMap<u64, Candidate>;
 
-/// How many of those who vote are in a zone.
+/// The number of voters in a zone.
 fn in_zone(members: &Members, voters: &BTreeSet<u64>, zone: &str) -> usize {
     let zone_of = |node: &u64| members.get(node).map(|member| member.zone.as_str());
     voters.iter().filter(|voter| zone_of(voter) == Some(zone)).count()
 }
 
-/// Returns who is to vote. `count` says how many, where so many HSMs can, and perhaps a witness: see
+/// Returns the voters. `count` gives their number from the eligible HSMs and whether a witness is eligible; see
 /// [`casemate_protocol::limits::voters_among`].
 ///
-/// One after the other is chosen, always the one against whom least speaks, of this the most important first: that another one leads, and would
-/// have to make the change; that it is lost; how many of its zone vote; that it is a witness, which holds no key; that it does not vote now; that
-/// it is away for the moment.
+/// Voters are picked greedily, preferring in this order: the leader, which has to make the change; a member that is not
+/// lost; a zone with fewer voters; an HSM over a witness; a current voter; a member that is reachable now.
 #[must_use]
 pub fn choose(members: &Members, count: impl Fn(usize, bool) -> usize) -> BTreeSet<u64> {
-    let can = |member: &Candidate| member.votes || member.presence == Presence::Ready;
-    let mut left: Vec<(&u64, &Candidate)> =
-        members.iter().filter(|(_, member)| can(member)).collect();
-    let hsms = left.iter().filter(|(_, member)| !member.witness).count();
-    let count = count(hsms, hsms < left.len());
+    let is_eligible = |member: &Candidate| member.votes || member.presence == Presence::Ready;
+    let mut eligible: Vec<(&u64, &Candidate)> =
+        members.iter().filter(|(_, member)| is_eligible(member)).collect();
+    let hsms = eligible.iter().filter(|(_, member)| !member.witness).count();
+    let count = count(hsms, hsms < eligible.len());
     let mut voters = BTreeSet::new();
     while voters.len() < count {
-        let against = |(_, (node, member)): &(usize, &(&u64, &Candidate))| {
+        let penalty = |(_, (node, member)): &(usize, &(&u64, &Candidate))| {
             let Candidate { zone, votes, leads, witness, presence } = member;
             let (lost, away) = (*presence == Presence::Lost, *presence == Presence::Away);
             (!leads, lost, in_zone(members, &voters, zone), *witness, !votes, away, **node)
         };
-        let Some((place, _)) = left.iter().enumerate().min_by_key(against) else { break };
-        voters.insert(*left.swap_remove(place).0);
+        let Some((place, _)) = eligible.iter().enumerate().min_by_key(penalty) else { break };
+        voters.insert(*eligible.swap_remove(place).0);
     }
     voters
 }
@@ -73,7 +72,7 @@ mod tests {
 
     use super::*;
 
-    /// Members of these zones, of which the first so many vote and the first leads.
+    /// One member per zone letter. The first `voters` vote, and the first is the leader.
     fn members(zones: &str, voters: usize) -> Members {
         let member = |(number, zone): (usize, char)| {
             let one = Candidate {
@@ -88,7 +87,7 @@ mod tests {
         zones.chars().enumerate().map(member).collect()
     }
 
-    fn find(members: &mut Members, node: u64, presence: Presence) {
+    fn set_presence(members: &mut Members, node: u64, presence: Presence) {
         members.get_mut(&node).unwrap().presence = presence;
     }
 
@@ -99,57 +98,57 @@ mod tests {
     #[test]
     fn an_odd_number_up_to_seven_votes_and_the_others_learn() {
         assert_eq!(chosen(&members("a", 1)), [1]);
-        assert_eq!(chosen(&members("ab", 1)), [1, 2], "for one alone is not durable");
+        assert_eq!(chosen(&members("ab", 1)), [1, 2], "a single copy is not durable");
         assert_eq!(chosen(&members("abc", 1)), [1, 2, 3]);
         assert_eq!(chosen(&members("abcd", 3)), [1, 2, 3]);
         assert_eq!(chosen(&members("abcde", 3)), [1, 2, 3, 4, 5]);
         assert_eq!(chosen(&members("abcdefghi", 1)), [1, 2, 3, 4, 5, 6, 7]);
-        // Four voted under version 0.1.
+        // Release 0.1 allowed four voters.
         assert_eq!(chosen(&members("abcd", 4)), [1, 2, 3]);
     }
 
     #[test]
-    fn a_learner_takes_the_place_of_a_voter_that_is_gone() {
-        let mut left = members("abcdefghi", 7);
-        left.remove(&3);
-        assert_eq!(chosen(&left), [1, 2, 4, 5, 6, 7, 8]);
-        let mut left = members("abcd", 3);
-        left.remove(&2);
-        assert_eq!(chosen(&left), [1, 3, 4]);
+    fn a_learner_replaces_a_removed_voter() {
+        let mut eligible = members("abcdefghi", 7);
+        eligible.remove(&3);
+        assert_eq!(chosen(&eligible), [1, 2, 4, 5, 6, 7, 8]);
+        let mut eligible = members("abcd", 3);
+        eligible.remove(&2);
+        assert_eq!(chosen(&eligible), [1, 3, 4]);
     }
 
     #[test]
-    fn who_is_away_or_behind_does_not_begin_to_vote_and_does_not_cease_either() {
+    fn an_unreachable_or_lagging_member_is_neither_promoted_nor_demoted() {
         let mut some = members("abcd", 3);
-        find(&mut some, 4, Presence::Away);
-        find(&mut some, 2, Presence::Away);
+        set_presence(&mut some, 4, Presence::Away);
+        set_presence(&mut some, 2, Presence::Away);
         assert_eq!(chosen(&some), [1, 2, 3]);
-        // Unless there is one too many.
+        // Unless there is one voter too many.
         let mut four = members("abcd", 4);
-        find(&mut four, 2, Presence::Away);
+        set_presence(&mut four, 2, Presence::Away);
         assert_eq!(chosen(&four), [1, 3, 4]);
     }
 
     #[test]
-    fn a_learner_votes_in_the_place_of_one_that_is_lost() {
+    fn a_learner_replaces_a_lost_voter() {
         let mut some = members("abcd", 3);
-        find(&mut some, 2, Presence::Lost);
+        set_presence(&mut some, 2, Presence::Lost);
         assert_eq!(chosen(&some), [1, 3, 4]);
-        // Without a learner it goes on to vote: two would survive no loss, and three with one that is away do not either.
+        // Without a learner it stays a voter: two voters would tolerate no failure either.
         some.remove(&4);
         assert_eq!(chosen(&some), [1, 2, 3]);
-        // Of four, three that answer survive one more.
+        // Of four voters, the three reachable ones tolerate another failure.
         let mut four = members("abcd", 4);
-        find(&mut four, 3, Presence::Lost);
+        set_presence(&mut four, 3, Presence::Lost);
         assert_eq!(chosen(&four), [1, 2, 4]);
-        // It learns when it is back.
+        // It returns as a learner.
         let mut back = members("abcd", 4);
         back.get_mut(&3).unwrap().votes = false;
         assert_eq!(chosen(&back), [1, 2, 4]);
     }
 
     #[test]
-    fn a_witness_votes_where_no_hsm_would_do_as_much() {
+    fn a_witness_votes_only_if_it_improves_fault_tolerance() {
         let with_witness = |zones: &str, voters: usize, node: u64| {
             let mut members = members(zones, voters);
             members.get_mut(&node).unwrap().witness = true;
@@ -157,22 +156,22 @@ mod tests {
         };
         assert_eq!(chosen(&with_witness("abc", 2, 3)), [1, 2, 3]);
         assert_eq!(chosen(&with_witness("ab", 2, 2)), [1], "its loss would stop the last HSM");
-        // The third HSM comes, and the witness is of no use any more.
+        // With a third HSM the witness is not needed.
         assert_eq!(chosen(&with_witness("abcd", 3, 3)), [1, 2, 4]);
-        // In a zone of its own it is: without it the loss of the first zone would take the majority.
+        // Unless it has a zone of its own: otherwise the first zone would hold a majority.
         assert_eq!(chosen(&with_witness("abca", 3, 3)), [1, 2, 3]);
-        // It stands in for an HSM that is lost, and makes way when that is back.
+        // It replaces a lost HSM until that returns.
         let mut some = with_witness("abcd", 3, 4);
-        find(&mut some, 3, Presence::Lost);
+        set_presence(&mut some, 3, Presence::Lost);
         assert_eq!(chosen(&some), [1, 2, 4]);
-        find(&mut some, 3, Presence::Ready);
+        set_presence(&mut some, 3, Presence::Ready);
         (some.get_mut(&3).unwrap().votes, some.get_mut(&4).unwrap().votes) = (false, true);
         assert_eq!(chosen(&some), [1, 2, 3]);
     }
 
     #[test]
     fn voters_are_spread_over_the_zones() {
-        // Three zones came one after the other: seven of the first two would leave the third without a word.
+        // The zones were filled one after the other, so the third has no voter yet.
         let crowded = members("aaaabbbbcccc", 7);
         let voters = choose(&crowded, voters_among);
         let mut zones = ["a", "b", "c"].map(|zone| in_zone(&crowded, &voters, zone));
@@ -193,15 +192,15 @@ mod tests {
     }
 
     proptest! {
-        /// Each change of voters costs the cluster a moment: nothing may go to and fro, whoever leads.
+        /// Each change of voters briefly delays writes, so the choice must not oscillate, whoever leads.
         #[test]
-        fn what_is_chosen_stays_until_something_happens(
+        fn the_choice_of_voters_is_stable(
             some in prop::collection::vec(any_member(), 1..28),
             leaders: [prop::sample::Index; 2],
             witness: u64,
         ) {
             let mut members: Members = (1..).zip(some).collect();
-            // Often there is none.
+            // In many cases there is no witness.
             members.get_mut(&(2 + witness % 40)).into_iter().for_each(|member| member.witness = true);
             let leads = |members: &mut Members, node: u64| {
                 for (other, member) in members {
@@ -211,7 +210,7 @@ mod tests {
                     }
                 }
             };
-            // A witness leads for a moment only, and changes no members.
+            // A witness leads only briefly, and changes no membership.
             let hsms: Vec<u64> =
                 members.iter().filter(|(_, it)| !it.witness).map(|(node, _)| *node).collect();
             let first = *leaders[0].get(&hsms);
@@ -219,9 +218,9 @@ mod tests {
             let voters = choose(&members, voters_among);
             members.iter_mut().for_each(|(node, member)| member.votes = voters.contains(node));
             prop_assert_eq!(&choose(&members, voters_among), &voters);
-            let there = |node: &u64| members[node].presence == Presence::Ready;
+            let is_ready = |node: &u64| members[node].presence == Presence::Ready;
             let next: Vec<u64> =
-                hsms.into_iter().filter(|node| voters.contains(node) && there(node)).collect();
+                hsms.into_iter().filter(|node| voters.contains(node) && is_ready(node)).collect();
             let next = *leaders[1].get(&next);
             leads(&mut members, next);
             prop_assert_eq!(&choose(&members, voters_among), &voters);

@@ -1,8 +1,8 @@
-//! Whether members have one history.
+//! Detects replicas whose histories differ.
 //!
-//! Each state has a head: a hash over all entries up to its index, in their order. The HSM that leads says its own every second, and
-//! whoever has another one at the same index has gone another way: a witness that led left an entry out, or a disk was put back. That can
-//! neither be undone nor be lived with, so this member is done for ([`crate::Status::parted`]).
+//! Each state has a head: a hash chain over all commands up to its index. The leader sends its head every second. A
+//! member with another hash at the same index has diverged, because a witness that led omitted an entry or a disk was
+//! rolled back. That cannot be repaired, so the member stops serving ([`crate::Status::parted`]).
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,30 +15,30 @@ use crate::transport::interface::Transport;
 use crate::transport::message::{Head, Request};
 use crate::types::TypeConfig;
 
-/// Heads that are kept: more than are applied between two words of the leader.
-const KEPT: usize = 16_384;
-const PAUSE: Duration = Duration::from_secs(1);
+/// The number of heads kept: more than the commands applied between two broadcasts.
+const HEADS_KEPT: usize = 16_384;
+const BROADCAST_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The heads of this member, the newest last.
+/// This member's recent heads, oldest first.
 #[derive(Clone, Default)]
 pub(crate) struct StateHashes(Arc<Mutex<Known>>);
 
 #[derive(Default)]
 struct Known {
     own: VecDeque<Head>,
-    /// What the leader said of an index that this member has not reached.
-    said: Option<Head>,
-    parted: Option<u64>,
+    /// The leader's head at an index that this member has not reached.
+    leaders: Option<Head>,
+    diverged_at: Option<u64>,
 }
 
 impl Known {
-    fn compare(&mut self, own: Head, said: Head) {
-        if own.index == said.index && own.hash != said.hash && self.parted.is_none() {
+    fn compare(&mut self, own: Head, leaders: Head) {
+        if own.index == leaders.index && own.hash != leaders.hash && self.diverged_at.is_none() {
             tracing::error!(
                 index = own.index,
                 "state has diverged from the leader: remove this HSM or the leader"
             );
-            self.parted = Some(own.index);
+            self.diverged_at = Some(own.index);
         }
     }
 }
@@ -48,48 +48,48 @@ impl StateHashes {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// This member has applied the entry with that index.
+    /// Records the head after a command.
     pub(crate) fn passed(&self, head: Head) {
         let mut known = self.known();
-        if let Some(said) = known.said.filter(|said| said.index <= head.index) {
-            known.compare(head, said);
-            known.said = None;
+        if let Some(leaders) = known.leaders.filter(|leaders| leaders.index <= head.index) {
+            known.compare(head, leaders);
+            known.leaders = None;
         }
         known.own.push_back(head);
-        if known.own.len() > KEPT {
+        if known.own.len() > HEADS_KEPT {
             known.own.pop_front();
         }
     }
 
-    /// This member begins anew with a snapshot.
+    /// Starts over from a snapshot.
     pub(crate) fn begin(&self, head: Head) {
         self.known().own.clear();
         self.passed(head);
     }
 
-    /// The leader has this head.
-    pub(crate) fn hear(&self, said: Head) {
+    /// Compares the leader's head with this member's.
+    pub(crate) fn hear(&self, leaders: Head) {
         let mut known = self.known();
-        match known.own.binary_search_by_key(&said.index, |own| own.index) {
+        match known.own.binary_search_by_key(&leaders.index, |own| own.index) {
             Ok(place) => {
                 let own = known.own.get(place).copied();
-                own.into_iter().for_each(|own| known.compare(own, said));
+                own.into_iter().for_each(|own| known.compare(own, leaders));
             }
-            Err(place) if place == known.own.len() => known.said = Some(said),
-            // Too long ago to be known.
+            Err(place) if place == known.own.len() => known.leaders = Some(leaders),
+            // Too old to compare.
             Err(_) => {}
         }
     }
 
-    /// The index at which this member was found to have another history than the leader.
-    pub(crate) fn parted(&self) -> Option<u64> {
-        self.known().parted
+    /// The index at which this member diverged from the leader.
+    pub(crate) fn diverged_at(&self) -> Option<u64> {
+        self.known().diverged_at
     }
 
-    /// Says the newest head to all others whenever this member leads.
+    /// Sends the newest head to all HSMs while this member is the leader.
     pub(crate) async fn tell(self, me: u64, raft: Raft<TypeConfig>, transport: Arc<dyn Transport>) {
         loop {
-            runtime::sleep(PAUSE).await;
+            runtime::sleep(BROADCAST_INTERVAL).await;
             let metrics = raft.metrics().borrow().clone();
             let newest = self.known().own.back().copied();
             let Some(head) = newest.filter(|_| metrics.current_leader == Some(me)) else {
@@ -98,9 +98,9 @@ impl StateHashes {
             let others = metrics.membership_config.nodes().filter(|(node, _)| **node != me);
             for (node, member) in others.filter(|(_, member)| !member.witness) {
                 let Ok(request) = Request::Head(head).encode() else { continue };
-                let told = transport.call(*node, member, request, PAUSE);
-                // Who is away hears it when it is back.
-                drop(runtime::spawn(async move { told.await.is_ok() }));
+                let sent = transport.call(*node, member, request, BROADCAST_INTERVAL);
+                // An unreachable member gets a later one.
+                drop(runtime::spawn(async move { sent.await.is_ok() }));
             }
         }
     }
@@ -115,26 +115,26 @@ mod tests {
     }
 
     #[test]
-    fn another_history_is_seen_before_and_after_its_index_is_reached() {
-        for (own, said, parted) in [(1, 1, None), (1, 2, Some(7))] {
+    fn divergence_is_detected_before_and_after_its_index_is_reached() {
+        for (own, leaders, diverged_at) in [(1, 1, None), (1, 2, Some(7))] {
             let (early, late) = (StateHashes::default(), StateHashes::default());
-            early.hear(head(7, said));
+            early.hear(head(7, leaders));
             for heads in [&early, &late] {
                 (1..=9).for_each(|index| heads.passed(head(index, own)));
             }
-            late.hear(head(7, said));
-            assert_eq!((early.parted(), late.parted()), (parted, parted));
+            late.hear(head(7, leaders));
+            assert_eq!((early.diverged_at(), late.diverged_at()), (diverged_at, diverged_at));
         }
     }
 
     #[test]
-    fn what_is_not_known_any_more_is_no_other_history() {
+    fn a_head_that_cannot_be_compared_is_no_divergence() {
         let heads = StateHashes::default();
         heads.begin(head(5, 1));
         heads.hear(head(4, 2));
         heads.hear(head(9, 2));
-        // A snapshot went beyond what the leader spoke of.
+        // A snapshot skipped the index that the leader reported.
         heads.begin(head(12, 1));
-        assert_eq!(heads.parted(), None);
+        assert_eq!(heads.diverged_at(), None);
     }
 }

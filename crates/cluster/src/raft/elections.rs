@@ -1,22 +1,23 @@
-//! Who is voted for, who stands at once, and how a witness brings the survivor up to date.
+//! Election rules on top of openraft, and how a witness brings a surviving HSM up to date.
 //!
-//! Whoever stands first may lack entries, and nobody votes for it. It would be tried again a term and a time-out later, perhaps by the
-//! same one. So a member that is asked, has more, and hears no leader either, stands itself in a higher term. If several do, the highest
-//! number wins: openraft orders the votes of one term, and those who voted for themselves vote again.
+//! The first candidate may lack entries and lose, and could be first again after the next timeout. So a member that
+//! refuses a vote because its own log is longer, and hears no leader, starts an election in a higher term. If several
+//! do, the highest node id wins: openraft orders the votes of one term, and lets a member that voted for itself vote
+//! again.
 //!
-//! A witness stands only then, or when nobody else does for seconds. An entry that the leader and the witness hold is
-//! acknowledged. If that leader dies before the other HSM has the entry, nobody but the witness can win, and it leads for a
-//! moment:
+//! A witness becomes a candidate only in that case, or after seconds without any leader. An entry on the leader and the
+//! witness is committed. If the leader dies before the other HSM has it, only the witness can win, and it leads
+//! briefly:
 //!
 //! ```text
-//! survivor ── vote for me ──▶ witness   whose log goes further, and who hears no leader: it stands itself
-//! survivor ◀─── entries ───── witness   it leads, and proposes nothing
-//! survivor ◀── take over ──── witness   as soon as the survivor has them all
-//! survivor ── vote for me ──▶ witness   who gives way
+//! survivor ── RequestVote ──▶ witness   has the longer log and hears no leader, so it starts an election
+//! survivor ◀─── entries ───── witness   leads, and proposes nothing
+//! survivor ◀── take over ──── witness   once the survivor has caught up
+//! survivor ── RequestVote ──▶ witness   steps down
 //! ```
 //!
-//! openraft 0.9 has neither a vote before the vote nor a transfer of leadership. It refuses votes to others while a leader is heard, but
-//! not as the leader itself: so that is done here, and a member that comes back with a higher term deposes nobody by asking.
+//! openraft 0.9 has neither pre-vote nor leadership transfer. Its followers refuse votes while they hear a leader, but
+//! the leader itself does not. That is added here, so that a member returning with a higher term deposes nobody.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -36,12 +37,12 @@ use crate::transport::interface::Transport;
 use crate::transport::message::{Reply, Request};
 use crate::types::{Meta, TypeConfig};
 
-/// After so long without a leader, elections are in each other's way.
-const STUCK: Duration = Duration::from_secs(2);
+/// After this long without a leader, elections are assumed to be colliding.
+const COLLIDING_AFTER: Duration = Duration::from_secs(2);
 /// How long a witness leaves elections to the HSMs.
-const NOBODY_STANDS: Duration = Duration::from_secs(5);
-/// How long a member that was taken out leaves elections to the others.
-const HELD_BACK: Duration = Duration::from_secs(10);
+const WITNESS_ELECTION_DELAY: Duration = Duration::from_secs(5);
+/// How long a removed member leaves elections to the others.
+const REMOVED_ELECTION_DELAY: Duration = Duration::from_secs(10);
 
 /// This member's part in elections.
 pub(crate) struct Elections {
@@ -52,10 +53,10 @@ pub(crate) struct Elections {
     /// How long a leader counts as alive after it was last heard, as in openraft.
     leader_timeout: Duration,
     pacing: Arc<ElectionPacing>,
-    /// When a leader was last heard. One that starts may not have heard yet the one that there is.
+    /// When a leader was last heard. It starts at now, because a new process has not had time to hear one.
     heard: Mutex<Instant>,
-    /// Since when it is known that this member was taken out.
-    out: Mutex<Option<Instant>>,
+    /// When this member learned of its removal.
+    removed_at: Mutex<Option<Instant>>,
 }
 
 impl Elections {
@@ -66,54 +67,54 @@ impl Elections {
         log: LogStorage,
         pacing: Arc<ElectionPacing>,
     ) -> Self {
-        let (heard, out) = (Mutex::new(Instant::now()), Mutex::default());
+        let (heard, removed_at) = (Mutex::new(Instant::now()), Mutex::default());
         let leader_timeout = Duration::from_millis(config.timers.election_max_ms());
-        Self { me: config.node, witness, raft, log, leader_timeout, pacing, heard, out }
+        Self { me: config.node, witness, raft, log, leader_timeout, pacing, heard, removed_at }
     }
 
-    /// Whether this member is a witness.
     pub(crate) const fn is_witness(&self) -> bool {
         self.witness
     }
 
-    /// A leader was heard.
     pub(crate) fn heard_a_leader(&self) {
         *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
 
-    /// Takes in who the members are by the replicated state, which is ahead of Raft's membership when one was just taken out.
+    /// Takes the members from the replicated state, which learns of a removal before Raft's membership does.
     ///
-    /// Those who know that it was do not answer it. If it stood for election, the rest would vote for it again and again, and nobody would
-    /// win. After a while it stands all the same: what was acknowledged last may be here and nowhere else that runs.
-    pub(crate) fn know_members(&self, members: &[u64]) {
-        let is_out = !members.is_empty() && !members.contains(&self.me);
-        let mut out = self.out.lock().unwrap_or_else(PoisonError::into_inner);
-        *out = is_out.then(|| out.unwrap_or_else(Instant::now));
-        drop(out);
-        // Time-outs are drawn once, at the start. So one whom the others know to be out, and who does not know it, may be first each time, and get
-        // the vote of a learner who lacks the news: whoever wins then is told of that vote, and steps down. Luck changes who is first.
-        let its_turn = self.silence() < STUCK || runtime::coin();
+    /// Members that know of the removal ignore this one. If it kept starting elections, the rest would keep voting for
+    /// it and nobody would win. It still stands after a delay, because it may be the only running member with the last
+    /// committed entries.
+    pub(crate) fn set_members(&self, members: &[u64]) {
+        let is_removed = !members.is_empty() && !members.contains(&self.me);
+        let mut removed_at = self.removed_at.lock().unwrap_or_else(PoisonError::into_inner);
+        *removed_at = is_removed.then(|| removed_at.unwrap_or_else(Instant::now));
+        drop(removed_at);
+        // openraft draws its election timeout once, at the start. So a removed member that does not know it may be
+        // first every time, and get the vote of a learner that does not know either; the real winner then sees that
+        // vote and steps down. A coin flip changes who is first.
+        let may_stand = self.silence() < COLLIDING_AFTER || runtime::coin();
         self.raft
             .runtime_config()
-            .elect(!self.is_held_back() && its_turn && !self.pacing.is_undecided());
+            .elect(!self.is_held_back() && may_stand && !self.pacing.is_undecided());
     }
 
-    /// Lets the witness stand by itself when nobody else does: the HSM that is needed may not know yet that it votes.
+    /// Lets a witness start elections when no HSM does: the HSM that should may not know yet that it is a voter.
     pub(crate) fn stand_at_last(&self) {
         self.raft
             .runtime_config()
-            .elect(self.silence() >= NOBODY_STANDS.max(self.leader_timeout * 4));
+            .elect(self.silence() >= WITNESS_ELECTION_DELAY.max(self.leader_timeout * 4));
     }
 
-    /// For how long no leader was heard.
+    /// The time since a leader was last heard.
     fn silence(&self) -> Duration {
         let heard = *self.heard.lock().unwrap_or_else(PoisonError::into_inner);
         Instant::now() - heard
     }
 
     fn is_held_back(&self) -> bool {
-        let out = *self.out.lock().unwrap_or_else(PoisonError::into_inner);
-        out.is_some_and(|since| Instant::now() - since < HELD_BACK)
+        let removed_at = *self.removed_at.lock().unwrap_or_else(PoisonError::into_inner);
+        removed_at.is_some_and(|since| Instant::now() - since < REMOVED_ELECTION_DELAY)
     }
 
     fn hears_a_leader(&self) -> bool {
@@ -121,13 +122,13 @@ impl Elections {
     }
 
     /// Whether a majority acknowledged this leader recently.
-    fn is_heard(&self, metrics: &RaftMetrics<u64, Member>) -> bool {
+    fn has_recent_majority(&self, metrics: &RaftMetrics<u64, Member>) -> bool {
         metrics
             .millis_since_quorum_ack
             .is_some_and(|ms| Duration::from_millis(ms) <= self.leader_timeout)
     }
 
-    /// Answers a candidate. None if Raft has stopped.
+    /// Answers RequestVote. `None` if Raft has stopped.
     pub(crate) async fn vote(&self, mut request: VoteRequest<u64>) -> Option<VoteResponse<u64>> {
         let metrics = self.raft.metrics().borrow().clone();
         let last = self.raft.data_metrics().borrow().last_log;
@@ -135,13 +136,13 @@ impl Elections {
         let VoteRequest { vote, last_log_id } = request.clone();
         if leads && self.witness && last_log_id >= last && vote > metrics.vote {
             self.adopt(vote).await?;
-        } else if leads && !self.witness && self.is_heard(&metrics) {
+        } else if leads && !self.witness && self.has_recent_majority(&metrics) {
             return Some(VoteResponse::new(metrics.vote, last, false));
         }
         if last_log_id < last {
             let contents = self.log.contents();
-            let counts = last_that_counts(self.me, &contents.entries, contents.purged);
-            if counts.is_some_and(|counts| last_log_id >= Some(counts)) {
+            let required = required_log_id(self.me, &contents.entries, contents.purged);
+            if required.is_some_and(|required| last_log_id >= Some(required)) {
                 request.last_log_id = last;
             }
         }
@@ -151,43 +152,44 @@ impl Elections {
         }
         let behind = !response.vote_granted && response.last_log_id > last_log_id;
         let membership = metrics.membership_config.membership();
-        // One that did not hear yet that another votes in its place is in nobody's way by that.
+        // The candidate may be a demoted voter that does not know it yet.
         let is_other = |node| node != self.me && membership.get_node(&node).is_some();
-        let free = (self.witness || !leads) && !self.hears_a_leader() && !self.is_held_back();
-        if behind && free && is_other(vote.leader_id.node_id) {
+        let may_elect = (self.witness || !leads) && !self.hears_a_leader() && !self.is_held_back();
+        if behind && may_elect && is_other(vote.leader_id.node_id) {
             tracing::info!(
                 candidate = vote.leader_id.node_id,
                 "starting an election because the candidate's log is behind"
             );
-            // In a higher term than the candidate's, so that it follows.
+            // Adopt the candidate's term first, so that this election has a higher one.
             self.adopt(vote).await?;
             self.raft.trigger().elect().await.ok()?;
         }
         Some(response)
     }
 
-    /// Makes a higher vote known to Raft, as each message that carries one does: whoever led leads no more, and nothing is granted. The
-    /// message is a snapshot of nothing, which installs nothing.
+    /// Tells Raft of a higher vote without granting it, which makes a leader step down. An empty snapshot carries the
+    /// vote and installs nothing.
     async fn adopt(&self, vote: Vote<u64>) -> Option<()> {
-        let nothing = Snapshot { meta: Meta::default(), snapshot: Box::default() };
+        let empty = Snapshot { meta: Meta::default(), snapshot: Box::default() };
         let vote = Vote { committed: false, ..vote };
-        self.raft.install_full_snapshot(vote, nothing).await.ok().map(drop)
+        self.raft.install_full_snapshot(vote, empty).await.ok().map(drop)
     }
 
-    /// Stands for election because the witness, which leads, says that this HSM has all entries. Of nobody else is that taken.
+    /// Starts an election because the witness reports that this HSM has caught up. Accepted only while the witness
+    /// leads.
     pub(crate) async fn take_over(&self) -> bool {
         let witness_leads = leader(&self.raft.metrics().borrow()).is_some_and(|one| one.1.witness);
         !self.witness && witness_leads && self.raft.trigger().elect().await.is_ok()
     }
 }
 
-/// Returns the last entry that counts by being in the log of this member; none if all do.
+/// Returns the entry up to which a candidate's log must match to get the vote of this member, if that has been demoted.
+/// `None` means that Raft's usual rule applies.
 ///
-/// That is the newest list of voters that names it, if a newer one does not. Raft changes them in two steps, and the first list, with which a candidate
-/// at least must come, names both those before and those behind: a majority of the latter has all that was committed since, and votes, too. If the
-/// candidate had to have more for the vote of this one, a leader that wrote it here and died would leave nobody who could win: who does not
-/// vote may not stand.
-fn last_that_counts(me: u64, entries: &Entries, purged: Option<LogId<u64>>) -> Option<LogId<u64>> {
+/// It is the last membership entry in which this member votes. That is the joint configuration, so a candidate that has
+/// it also needs a majority of the new voters, and they hold everything committed since. Demanding more could deadlock:
+/// a leader may write an entry only here and die, and a non-voter cannot stand.
+fn required_log_id(me: u64, entries: &Entries, purged: Option<LogId<u64>>) -> Option<LogId<u64>> {
     let votes = |list: &Membership<u64, Member>| list.voter_ids().any(|node| node == me);
     let mut lists = entries.memberships().rev().map(|(id, list)| (*id, votes(list)));
     let (_, votes) = lists.next()?;
@@ -197,7 +199,8 @@ fn last_that_counts(me: u64, entries: &Entries, purged: Option<LogId<u64>>) -> O
     lists.find(|(_, votes)| *votes).map(|(list, _)| list).or(purged)
 }
 
-/// Asks the one who leads. A leader that hangs or died without a word does not answer: as soon as another one leads, that is to be asked.
+/// Sends a request to the leader. Gives up as soon as another leader is known, because a hung or dead one never
+/// answers.
 pub(crate) async fn ask_leader(
     raft: &Raft<TypeConfig>,
     transport: &dyn Transport,
@@ -225,7 +228,7 @@ mod tests {
     use super::*;
     use crate::types::Entry;
 
-    /// A log that begins behind its first entry.
+    /// A log whose first entry is purged.
     fn log(payloads: Vec<EntryPayload<TypeConfig>>) -> Entries {
         let mut log = Entries::default();
         for (index, payload) in (2..).zip(payloads) {
@@ -245,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn who_votes_no_more_asks_for_nothing_that_others_commit() {
+    fn a_demoted_voter_requires_only_the_joint_configuration() {
         let log = log(vec![
             list(&[&[1, 2, 3]]),
             EntryPayload::Blank,
@@ -255,9 +258,9 @@ mod tests {
             EntryPayload::Blank,
             list(&[&[1, 2, 4], &[1, 4]]),
         ]);
-        let counts = |node| last_that_counts(node, &log, Some(id(1)));
-        assert_eq!(counts(3), Some(id(4)), "the list that names both");
-        assert_eq!((counts(1), counts(2), counts(4)), (None, None, None));
-        assert_eq!(counts(7), Some(id(1)), "a learner from the start");
+        let required = |node| required_log_id(node, &log, Some(id(1)));
+        assert_eq!(required(3), Some(id(4)), "the joint configuration");
+        assert_eq!((required(1), required(2), required(4)), (None, None, None));
+        assert_eq!(required(7), Some(id(1)), "a learner from the start");
     }
 }

@@ -1,4 +1,4 @@
-//! The log as openraft sees it: the entries, and a channel to the thread that makes them durable.
+//! openraft's log storage: the entries in memory, and a channel to the thread that makes them durable.
 
 use std::fmt::Debug;
 use std::io;
@@ -25,7 +25,7 @@ use crate::storage::record::RECORD_HEADER;
 use crate::storage::writer::{Done, Health, Job, Jobs};
 use crate::types::{Entry, TypeConfig};
 
-/// The log.
+/// The Raft log.
 #[derive(Clone)]
 pub(crate) struct LogStorage {
     node: u64,
@@ -49,7 +49,7 @@ impl LogStorage {
         Self { node, disk, contents: Arc::new(Mutex::new(contents)), writer, health }
     }
 
-    /// What the log holds, for those who look at it while it grows.
+    /// Locks the log's contents.
     pub(crate) fn contents(&self) -> std::sync::MutexGuard<'_, Contents> {
         self.contents.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -64,7 +64,7 @@ impl LogStorage {
     async fn wait(&self, job: impl FnOnce(Done) -> Job) -> Result<(), StorageError<u64>> {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         self.send(job(Box::new(move |result| {
-            // Nobody waits any more if Raft stopped in between.
+            // The receiver is gone if Raft has stopped.
             drop(sender.send(result));
         })))?;
         match receiver.await {
@@ -75,38 +75,38 @@ impl LogStorage {
     }
 }
 
-/// How long nothing must be written before what is committed is noted by itself.
-const QUIET: Duration = Duration::from_millis(200);
+/// How long the log must be idle before the commit index gets a write of its own.
+const IDLE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Bytes of entries that stay behind a snapshot which has less itself.
+/// The least that is kept of the log behind a small snapshot, in bytes.
 const KEPT_BYTES_MIN: u64 = 128 << 10;
 
 impl LogStorage {
-    /// Notes what is committed when it is quiet; under load it goes with the next entry. So an HSM that starts without a majority has all
-    /// that its clients have seen there, but for the last moment.
+    /// Persists the commit index when the log is idle; under load it goes with the next entry. An HSM that restarts
+    /// without a majority then applies all that its clients saw there, except for the last moment.
     pub(crate) async fn note_commits(self, raft: Raft<TypeConfig>) {
         let mut before = None;
         loop {
-            runtime::sleep(QUIET).await;
+            runtime::sleep(IDLE_INTERVAL).await;
             let waiting = self.contents().unwritten_committed;
-            // One that is alone leads when it starts, and then all of its log is committed.
+            // A sole voter commits its whole log at the next start.
             let due = waiting.is_some() && waiting == before && !is_alone(&raft, self.node);
             before = waiting;
             if due && self.write_committed().await.is_err() {
-                // The disk failed, which the writer has said, or Raft has stopped.
+                // The disk failed, which the writer has logged, or Raft has stopped.
                 return;
             }
         }
     }
 
-    /// Takes a snapshot whenever many bytes of entries were written, for they may be few and long; lets go what a snapshot covers, but for
-    /// the last of it; and leaves what was applied to the disk.
-    pub(crate) async fn keep_short(self, raft: Raft<TypeConfig>, config: Config) {
-        // As they were a moment ago: whoever looked since then finds what was not applied then in memory.
+    /// Bounds the log: triggers snapshots by bytes, because entries can be few and large; purges what a snapshot
+    /// covers, except for its tail; and evicts applied entries from memory.
+    pub(crate) async fn compact(self, raft: Raft<TypeConfig>, config: Config) {
+        // One round old, so that a reader that saw an entry as unapplied still finds it in memory.
         let (mut applied, mut covered) = (0, None);
         let mut due = config.due(0);
         loop {
-            runtime::sleep(QUIET).await;
+            runtime::sleep(IDLE_INTERVAL).await;
             self.contents().entries.leave_to_disk(applied, config.held_bytes);
             let metrics = raft.metrics().borrow().clone();
             applied = metrics.last_applied.map_or(0, |id| id.index);
@@ -116,7 +116,7 @@ impl LogStorage {
                 covered = metrics.snapshot;
                 let length = self.disk.length(&snapshot_name(newest.index)).unwrap_or(0);
                 due = config.due(length);
-                // Whoever lacks more than the snapshot has gets that.
+                // For a member that lacks more than the snapshot's size, the snapshot is cheaper.
                 let kept = length.max(KEPT_BYTES_MIN).min(config.kept_bytes);
                 let superfluous = self.contents().entries.superfluous(newest.index, kept);
                 if let Some(index) = superfluous
@@ -131,8 +131,7 @@ impl LogStorage {
         }
     }
 
-    /// Returns the entries of a range, up to so many bytes and at least one. Some may be read from the disk; if that does not give them it
-    /// has failed.
+    /// Returns a range's entries, at least one and otherwise up to `bytes_max`. A failed read marks the disk as failed.
     async fn entries(
         &self,
         range: impl RangeBounds<u64> + Clone + OptionalSend,
@@ -148,15 +147,15 @@ impl LogStorage {
             }
             match runtime::blocking(|| found.read(self.disk.as_ref())) {
                 Ok(entries) => return Ok(entries),
-                // They went meanwhile, with their segment: a snapshot covers them.
+                // Their segment was purged meanwhile.
                 Err(_) if self.contents().entries.first_index() != first => {}
-                // Raft ends, as after a failed fsync: another HSM leads, and this one uses keys from memory.
+                // Raft stops, as after a failed fsync. Another HSM leads, and this one serves keys from memory.
                 Err(error) => return Err(self.health.failed(error)),
             }
         }
     }
 
-    /// Whether so many bytes of entries were written since this was last true.
+    /// Whether `most` bytes of entries were written since this last returned true.
     fn has_written(&self, most: u64) -> bool {
         let mut contents = self.contents();
         let reached = contents.written_bytes >= most;
@@ -182,7 +181,7 @@ impl RaftLogReader<TypeConfig> for LogStorage {
         self.entries(range, u64::MAX).await.map_err(|error| storage_error(&error))
     }
 
-    /// As many as fit into one message: a member that was away while much was written gets them in pieces.
+    /// Limited to one message, so that a lagging member catches up in pieces.
     async fn limited_get_log_entries(
         &mut self,
         start: u64,
@@ -192,12 +191,12 @@ impl RaftLogReader<TypeConfig> for LogStorage {
     }
 }
 
-/// Bytes of a record with this payload.
+/// The size of a record with this payload.
 fn record_bytes(payload: &[u8]) -> u64 {
     u64::try_from(payload.len().saturating_add(RECORD_HEADER)).unwrap_or(u64::MAX)
 }
 
-/// Bytes of entries that go in one message, unless a single one has more: under half a second at 5 Mbit/s.
+/// The bytes of entries per message, unless a single one is larger: under half a second at 5 Mbit/s.
 const MESSAGE_BYTES: u64 = 256 << 10;
 
 impl RaftLogStorage<TypeConfig> for LogStorage {
@@ -220,8 +219,8 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
         Ok(())
     }
 
-    /// Asked at the start. Whoever led before it stopped is elected anew: openraft would let it go on in its old term, and then it
-    /// would confirm reads behind what it knows to be committed, which is less than it had acknowledged.
+    /// Called at the start. A former leader must win a new election: openraft would let it resume its term, and it
+    /// would then confirm reads at a persisted commit index that is lower than what it had acknowledged.
     async fn read_vote(&mut self) -> Result<Option<Vote<u64>>, StorageError<u64>> {
         if hooks::has(Bug::ForgetVote) {
             return Ok(None);
@@ -231,7 +230,7 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
         Ok(led.map(|vote| Vote { committed: false, ..vote }).or(vote))
     }
 
-    /// Kept for the next time that something is written, or that it is quiet: after a crash it may be older than it was.
+    /// Written with the next entry or when the log is idle, so it may be stale after a crash.
     async fn save_committed(
         &mut self,
         committed: Option<LogId<u64>>,
@@ -257,7 +256,7 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
     {
         let mut records = Vec::new();
         let mut last_index = 0;
-        // Each entry's index, and the bytes of its record.
+        // Each entry's index and record size.
         let mut lengths = Vec::new();
         let mut before = 0;
         {

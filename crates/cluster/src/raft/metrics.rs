@@ -7,7 +7,7 @@ use openraft::{Raft, RaftMetrics};
 use crate::member::Member;
 use crate::types::TypeConfig;
 
-/// Who leads, if it is known.
+/// The leader, if it is known.
 pub(crate) fn leader(metrics: &RaftMetrics<u64, Member>) -> Option<(u64, Member)> {
     let leader = metrics.current_leader?;
     Some((leader, metrics.membership_config.membership().get_node(&leader)?.clone()))
@@ -20,7 +20,7 @@ pub(crate) fn is_alone(raft: &Raft<TypeConfig>, me: u64) -> bool {
     metrics.membership_config.membership().voter_ids().eq([me])
 }
 
-/// The HSM that leads, as far as is known here, and where it is. What a witness that leads would say is no confirmation.
+/// The leader, unless it is a witness, which cannot confirm anything.
 pub(crate) fn leading_hsm(raft: &Raft<TypeConfig>) -> Option<(u64, Member)> {
     leader(&raft.metrics().borrow()).filter(|(_, member)| !member.witness)
 }
@@ -29,7 +29,7 @@ pub(crate) fn voters(raft: &Raft<TypeConfig>) -> BTreeSet<u64> {
     raft.metrics().borrow().membership_config.membership().voter_ids().collect()
 }
 
-/// All HSMs but one. A witness uses no keys: nobody waits for it.
+/// All HSMs except `me`. A witness uses no keys, so nothing waits for it.
 pub(crate) fn others(raft: &Raft<TypeConfig>, me: u64) -> BTreeMap<u64, Member> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow();

@@ -23,18 +23,18 @@ use crate::transport::message::{PIECE_BYTES, PIECE_TIMEOUT, Piece, Reply, Reques
 use crate::transport::validation::{self, Acknowledged, InvalidMessage, RejectionLog, Sent};
 use crate::types::TypeConfig;
 
-/// Makes the links to members.
+/// Creates the links to other members.
 pub(crate) struct Network {
-    /// The number of this member.
+    /// This member's node id.
     pub(crate) me: u64,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) heard: Arc<Heard>,
+    pub(crate) heard: Arc<PeerRecords>,
 }
 
-/// What the links remember of what members answered: they are made anew with each change of the members.
+/// What is remembered of peers' replies. It outlives the links, which openraft recreates at each membership change.
 #[derive(Default)]
-pub(crate) struct Heard {
+pub(crate) struct PeerRecords {
     acknowledged: Acknowledged,
     holders: ReplicaProgress,
     rejections: RejectionLog,
@@ -57,14 +57,14 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// The way to one member.
+/// The link to one member.
 pub(crate) struct Link {
     me: u64,
     to: u64,
     member: Member,
     transport: Arc<dyn Transport>,
     disk: Arc<dyn Disk>,
-    heard: Arc<Heard>,
+    heard: Arc<PeerRecords>,
     /// Never locked: the mutex only makes the link `Sync`, which openraft requires.
     appends: Mutex<Appends>,
 }
@@ -116,15 +116,15 @@ impl Link {
         Ok((sent, response))
     }
 
-    /// An answer that no honest member gives is none.
-    fn sensible(&self, checked: Result<(), InvalidMessage>) -> Result<(), Unreachable> {
+    /// Treats a reply that no honest member could send as no reply.
+    fn reject_invalid(&self, checked: Result<(), InvalidMessage>) -> Result<(), Unreachable> {
         checked.map_err(|cause| {
             self.heard.rejections.log(Some(self.to), cause);
             unreachable(&cause)
         })
     }
 
-    async fn send(
+    async fn send_snapshot(
         &self,
         vote: Vote<u64>,
         snapshot: &Snapshot<TypeConfig>,
@@ -134,7 +134,7 @@ impl Link {
         loop {
             let read = self.disk.read_at(name, offset, PIECE_BYTES);
             if read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
-                // A newer one has taken its place: that is sent next.
+                // A newer snapshot replaced this one, and is sent next.
                 return Err(unreachable(&io::Error::from(io::ErrorKind::NotFound)).into());
             }
             let (bytes, last) = read.map_err(|error| {
@@ -148,10 +148,10 @@ impl Link {
             let piece = Piece { vote, meta: snapshot.meta.clone(), offset, last, bytes };
             match self.ask(&Request::Piece(piece), PIECE_TIMEOUT).await? {
                 Reply::Snapshot(response) => {
-                    self.sensible(validation::installed(self.me, &vote, &response))?;
+                    self.reject_invalid(validation::installed(self.me, &vote, &response))?;
                     return Ok(response);
                 }
-                // The other side says where it goes on: from the start, if it had begun to receive another.
+                // The receiver chooses the offset. It is 0 if it had been receiving another snapshot.
                 Reply::More(next) => offset = next,
                 _ => return Err(unexpected().into()),
             }
@@ -174,7 +174,7 @@ impl RaftNetwork<TypeConfig> for Link {
         let new = request.entries.last().map(|entry| entry.log_id);
         let wanted = Sent { vote, prev, last: new.or(prev) };
         let (sent, response) = self.append(wanted, request).await?;
-        self.sensible(self.heard.acknowledged.check((self.me, self.to), sent, &response))?;
+        self.reject_invalid(self.heard.acknowledged.check((self.me, self.to), sent, &response))?;
         if response != AppendEntriesResponse::Success {
             return Ok(response);
         }
@@ -207,7 +207,7 @@ impl RaftNetwork<TypeConfig> for Link {
         if response.vote > vote && response.vote.leader_id.node_id == self.me {
             return Err(unexpected().into());
         }
-        self.sensible(validation::voted(self.me, &vote, &response))?;
+        self.reject_invalid(validation::voted(self.me, &vote, &response))?;
         self.heard.pacing.measured(Instant::now() - asked);
         Ok(response)
     }
@@ -222,7 +222,7 @@ impl RaftNetwork<TypeConfig> for Link {
         tokio::select! {
             biased;
             closed = cancel => Err(closed.into()),
-            sent = self.send(vote, &snapshot) => sent,
+            sent = self.send_snapshot(vote, &snapshot) => sent,
         }
     }
 

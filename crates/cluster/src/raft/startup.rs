@@ -1,4 +1,4 @@
-//! How Raft is set up, and how a member begins: as the first one, again, or with nothing.
+//! Configures and starts Raft for a new, restarting or joining member.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,17 +28,17 @@ pub(crate) fn raft_config(
         election_timeout_min: config.timers.election_timeout_ms,
         election_timeout_max: config.timers.election_max_ms(),
         enable_elect: !witness,
-        // Entries and pieces of snapshots have time-outs of their own; this one bounds a piece's.
+        // This bounds one piece of a snapshot. Appends have their own timeouts.
         install_snapshot_timeout: 30_000,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_every),
-        // How much stays is counted in bytes (`LogStorage::keep_short`).
+        // `LogStorage::compact` purges by bytes instead.
         max_in_snapshot_log_to_keep: u64::MAX,
         ..openraft::Config::default()
     };
     raft.validate().map(Arc::new).map_err(|error| raft_error(&error))
 }
 
-/// What a member does beside Raft as long as it runs: a witness hands over when it leads, an HSM says which history it has.
+/// A member's background task: a witness hands leadership over, and an HSM broadcasts its head.
 pub(crate) async fn work_beside(
     witness: bool,
     heads: StateHashes,
@@ -54,7 +54,7 @@ pub(crate) async fn work_beside(
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const REPLAY_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Begins, and waits until an HSM that is alone leads and has applied its log.
+/// Starts Raft. A sole voter waits until it leads and has applied its log.
 pub(crate) async fn start(
     raft: &Raft<TypeConfig>,
     node: u64,
@@ -74,7 +74,7 @@ pub(crate) async fn start(
         }
     }
     let wait = raft.wait(Some(START_TIMEOUT));
-    wait.current_leader(node, "the one voter leads")
+    wait.current_leader(node, "the sole voter leads")
         .await
         .map_err(|error| raft_error(&error))?;
     let last = raft.metrics().borrow().last_log_index;
@@ -83,15 +83,15 @@ pub(crate) async fn start(
     applied.map(drop).map_err(|error| raft_error(&error))
 }
 
-/// Puts the state that the replica began with on the disk, and takes away the log before it: a member that joins later gets a snapshot,
-/// for no log leads to that state. What is written next makes it durable.
+/// Snapshots the restored state and purges the log before it. No log leads to that state, so a joining member must get
+/// the snapshot. The next write makes the purge durable.
 pub(crate) async fn begin_with_snapshot(raft: &Raft<TypeConfig>) -> Result<(), StoreError> {
     raft.trigger().snapshot().await.map_err(|error| raft_error(&error))?;
     let wait = raft.wait(Some(REPLAY_TIMEOUT));
-    let written = wait.metrics(|metrics| metrics.snapshot.is_some(), "the state is on the disk");
+    let written = wait.metrics(|metrics| metrics.snapshot.is_some(), "the snapshot is written");
     let covered = written.await.map_err(|error| raft_error(&error))?.snapshot;
     let last = covered.map_or(0, |id| id.index);
     raft.trigger().purge_log(last).await.map_err(|error| raft_error(&error))?;
-    let purged = wait.metrics(|metrics| metrics.purged >= covered, "no log lies before it");
+    let purged = wait.metrics(|metrics| metrics.purged >= covered, "the log is purged");
     purged.await.map(drop).map_err(|error| raft_error(&error))
 }

@@ -1,4 +1,4 @@
-//! The state machine as openraft sees it: the replica, and its snapshots as files.
+//! openraft's state machine: the replica, and its snapshots as files.
 
 use std::io;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -29,20 +29,20 @@ use crate::types::{
     Applied, Batch, Committed, Current, Entry, Meta, Replies, SnapshotFile, TypeConfig, Unreadable,
 };
 
-/// The replica with what Raft must know of it.
+/// The replica, with the metadata that Raft needs.
 pub(crate) struct StateMachine<R> {
     disk: Arc<dyn Disk>,
     replica: R,
     last: Option<LogId<u64>>,
     membership: StoredMembership<u64, Member>,
     snapshot: Current,
-    /// The entry that could not be read, if one could not.
+    /// The first unreadable entry.
     unreadable: Arc<OnceLock<Unreadable>>,
-    /// Told after each batch.
+    /// Updated after each batch.
     applied: watch::Sender<Applied>,
-    /// What makes the log durable.
+    /// The log writer.
     log: Option<Jobs>,
-    /// Where a witness has its snapshots from.
+    /// Where a witness fetches snapshots.
     source: Option<Source>,
     heads: StateHashes,
 }
@@ -87,31 +87,30 @@ impl<R: Replica> StateMachine<R> {
         })
     }
 
-    /// Returns what is known of heads.
     pub(crate) fn heads(&self) -> StateHashes {
         self.heads.clone()
     }
 
-    /// From now on snapshots are fetched, and none is made.
+    /// Makes this a witness's state machine, which fetches snapshots instead of building them.
     pub(crate) fn fetch_from(&mut self, source: Source) {
         self.source = Some(source);
     }
 
-    /// From now on a snapshot waits for the log.
+    /// Makes each snapshot wait until the log is durable up to it.
     pub(crate) fn wait_for_log(&mut self, log: Jobs) {
         self.log = Some(log);
     }
 
-    /// Returns where it is told how far entries are applied.
+    /// Subscribes to the applied position.
     pub(crate) fn applied(&self) -> watch::Receiver<Applied> {
         self.applied.subscribe()
     }
 
-    fn tell(&self) {
+    fn report_applied(&self) {
         self.applied.send_replace(Applied { log_id: self.last, index: self.replica.index() });
     }
 
-    /// Returns where the first entry that could not be read is told.
+    /// The cell that receives the first unreadable entry.
     pub(crate) fn unreadable(&self) -> Arc<OnceLock<Unreadable>> {
         Arc::clone(&self.unreadable)
     }
@@ -143,11 +142,11 @@ fn install<R: Replica>(
 pub(crate) enum Builder {
     /// By writing it.
     Writes(Writing),
-    /// As a witness.
+    /// By fetching it, as a witness does.
     Fetches(Fetcher),
 }
 
-/// Writes one snapshot, while the replica goes on.
+/// Writes one snapshot while commands are still applied.
 pub(crate) struct Writing {
     disk: Arc<dyn Disk>,
     chunks: ReplicaSnapshot,
@@ -157,12 +156,12 @@ pub(crate) struct Writing {
     current: Current,
 }
 
-/// How long to wait after a snapshot that could not be written; doubled each time.
+/// The backoff after a failed snapshot. It doubles.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 impl Writing {
-    /// Writes it, and puts it in place.
+    /// Writes the snapshot under a temporary name, then renames it.
     async fn write(&self) -> io::Result<String> {
         let index = self.meta.last_log_id.map_or(0, |id| id.index);
         runtime::blocking(|| self.write_unfinished(index))?;
@@ -175,7 +174,7 @@ impl Writing {
         self.discard()?;
         hooks::pass("snapshot-begun");
         let mut bytes = record::versioned_header(SNAPSHOT_MAGIC, self.format, index, [0; 8]);
-        let mut chain = Chain::behind(&bytes);
+        let mut chain = Chain::after_header(&bytes);
         record::write(&mut bytes, &mut chain, Kind::Meta as u8, &encode(&self.meta)?);
         for chunk in (self.chunks)() {
             record::write(&mut bytes, &mut chain, Kind::Chunk as u8, &chunk);
@@ -197,14 +196,14 @@ impl Writing {
         Ok(name)
     }
 
-    /// Sees to it that the log on this disk reaches as far as the snapshot: entries that a majority has are applied before they are durable
-    /// here, and a log that ends before its snapshot is taken for an older copy.
+    /// Waits until the local log is durable up to the snapshot. Committed entries can be applied before they are
+    /// durable here, and recovery treats a log that ends before its snapshot as rolled back.
     async fn wait_for_log(&self) -> io::Result<()> {
         let (Some(log), Some(last)) = (&self.log, self.meta.last_log_id) else { return Ok(()) };
         let (sender, receiver) = oneshot::channel();
         let done = Box::new(move |written| {
             // The receiver waits below.
-            let _told = sender.send(written).is_ok();
+            let _sent = sender.send(written).is_ok();
         });
         let records = vec![(Kind::Committed, encode(&last)?)];
         let stopped = || io::Error::from(io::ErrorKind::BrokenPipe);
@@ -219,16 +218,16 @@ impl Writing {
         Ok(())
     }
 
-    /// Tries until it succeeds: openraft takes an error for the end of the node, and a full disk is none.
-    /// Meanwhile the log goes on, and what a snapshot would have made superfluous stays.
-    async fn write_at_last(&self) -> String {
+    /// Retries until it succeeds, because openraft shuts down on any error and a full disk is not fatal. Meanwhile the
+    /// log grows and is not purged.
+    async fn write_with_retries(&self) -> String {
         let mut pause = FIRST_PAUSE;
         loop {
             let failed = match self.write().await {
                 Ok(name) => return name,
                 Err(failed) => failed,
             };
-            // The part must not take the room that the log needs.
+            // The partial file must not take the space that the log needs.
             let discarded = self.discard().is_ok();
             tracing::warn!(error = %failed, discarded, ?pause, "failed to write a snapshot; will retry");
             runtime::sleep(pause).await;
@@ -241,7 +240,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError<u64>> {
         let (current, name, meta) = match self {
             Self::Writes(writing) => {
-                let name = writing.write_at_last().await;
+                let name = writing.write_with_retries().await;
                 (&writing.current, name, writing.meta.clone())
             }
             Self::Fetches(fetcher) => {
@@ -250,7 +249,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             }
         };
         let mut current = current.lock().unwrap_or_else(PoisonError::into_inner);
-        // A newer one may have come from the leader while this one was written.
+        // The leader may have sent a newer one meanwhile.
         if current.as_ref().is_none_or(|(_, newest)| newest.last_log_id <= meta.last_log_id) {
             *current = Some((name.clone(), meta.clone()));
         }
@@ -289,7 +288,7 @@ impl<R: Replica + Sync> RaftStateMachine<TypeConfig> for StateMachine<R> {
                     Err(unreadable) => {
                         let index = entry.log_id.index;
                         tracing::error!(index, error = %unreadable, "an entry cannot be read");
-                        // Only the first is told: nothing is applied behind it.
+                        // Only the first is recorded, because nothing after it is applied.
                         let newer = self.replica.met_newer();
                         let _first = self.unreadable.set(Unreadable { index, newer }).is_ok();
                         return Err(error(ErrorVerb::Read, &unreadable));
@@ -298,7 +297,7 @@ impl<R: Replica + Sync> RaftStateMachine<TypeConfig> for StateMachine<R> {
             });
         }
         self.replica.publish();
-        self.tell();
+        self.report_applied();
         Ok(replies)
     }
 
@@ -331,7 +330,7 @@ impl<R: Replica + Sync> RaftStateMachine<TypeConfig> for StateMachine<R> {
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError<u64>> {
-        // Pieces of a snapshot are received by ours (`snapshot_receiver.rs`), not by openraft.
+        // `snapshot_receiver.rs` receives the pieces instead of openraft.
         Ok(Box::default())
     }
 
@@ -348,7 +347,7 @@ impl<R: Replica + Sync> RaftStateMachine<TypeConfig> for StateMachine<R> {
         self.membership = meta.last_membership.clone();
         *self.snapshot.lock().unwrap_or_else(PoisonError::into_inner) = Some((name, meta.clone()));
         self.replica.publish();
-        self.tell();
+        self.report_applied();
         Ok(())
     }
 

@@ -1,7 +1,8 @@
-//! A member that stores and votes, and can open nothing of what it stores.
+//! A member that stores the log and votes, but cannot decrypt anything.
 //!
-//! It has no state, so it makes no snapshots: it fetches those of HSMs, whole files of sealed chunks, and cuts its log behind them. So its
-//! log is bounded, and it brings up to date whoever is far behind. When it leads ([`crate::raft::elections`]) it hands over as soon as it can.
+//! It has no state to snapshot, so it fetches the sealed snapshot files of HSMs and purges its log up to them. That
+//! bounds its log, and lets it bring a lagging HSM up to date. When it leads ([`crate::raft::elections`]), it transfers
+//! leadership as soon as it can.
 
 use std::io;
 use std::sync::{Arc, PoisonError};
@@ -21,7 +22,7 @@ use crate::transport::message::{PIECE_TIMEOUT, Reply, Request};
 use crate::transport::snapshot_receiver::{Received, Receiver};
 use crate::types::{Applied, Current, Meta, TypeConfig};
 
-/// The state of a witness: it counts.
+/// A witness's state machine, which only counts commands.
 #[derive(Default)]
 pub struct Witness {
     commands: u64,
@@ -32,7 +33,7 @@ impl Replica for Witness {
         true
     }
 
-    /// Nobody waits for the reply: a witness proposes nothing.
+    /// A witness proposes nothing, so nobody waits for the reply.
     fn apply(&mut self, index: u64, _entry: &[u8]) -> Result<Vec<u8>, ReplicaError> {
         self.commands = index;
         Ok(Vec::new())
@@ -44,7 +45,7 @@ impl Replica for Witness {
 
     fn publish(&mut self) {}
 
-    /// It has none of its own: see `Fetcher`.
+    /// Empty: see `Fetcher`.
     fn snapshot(&self) -> Snapshot {
         Box::new(|| Box::new(std::iter::empty()))
     }
@@ -60,9 +61,11 @@ impl Replica for Witness {
     }
 }
 
-/// How long to wait until HSMs are asked again: they take their snapshots when the witness wants one, and that takes its time.
+/// The pause between rounds of fetching. HSMs take a snapshot at about the time that the witness wants one, and need
+/// time to write it.
 const FETCH_PAUSE: Duration = Duration::from_millis(500);
-/// How long an HSM may take for a piece at first, lest one that is away hold up the others; it doubles, for slow lines.
+/// The first timeout for a piece. It is short, so that an unreachable HSM does not delay the others, and doubles for
+/// slow links.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a witness needs to fetch snapshots.
@@ -84,7 +87,7 @@ pub(crate) struct Fetcher {
 }
 
 impl Fetcher {
-    /// Returns a newer snapshot than the witness has. Tries until an HSM has one: meanwhile the log stays.
+    /// Fetches a snapshot that is newer than the witness's, retrying until an HSM has one. The log is kept meanwhile.
     pub(crate) async fn fetch(&mut self) -> (String, Meta) {
         let last = {
             let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
@@ -92,13 +95,13 @@ impl Fetcher {
         };
         let mut timeout = FIRST_TIMEOUT;
         let (name, meta) = loop {
-            if let Some(fetched) = self.fetch_behind(last, timeout).await {
+            if let Some(fetched) = self.fetch_newer_than(last, timeout).await {
                 break fetched;
             }
             timeout = timeout.saturating_mul(2).min(PIECE_TIMEOUT);
             runtime::sleep(FETCH_PAUSE).await;
         };
-        // The log is cut only where it is.
+        // The log can be purged only up to what it contains.
         let reached = self.applied.wait_for(|applied| applied.log_id >= meta.last_log_id).await;
         if reached.is_err() {
             tracing::debug!("the witness stops");
@@ -109,7 +112,7 @@ impl Fetcher {
         (name, meta)
     }
 
-    async fn fetch_behind(
+    async fn fetch_newer_than(
         &self,
         last: Option<LogId<u64>>,
         timeout: Duration,
@@ -122,7 +125,7 @@ impl Fetcher {
         None
     }
 
-    /// Fetches the snapshot of one HSM piece by piece; from the start again if the HSM takes a newer one meanwhile.
+    /// Fetches one HSM's snapshot piece by piece, starting over if the HSM replaces it.
     async fn fetch_from(
         &self,
         (node, member): (u64, &Member),
@@ -130,7 +133,7 @@ impl Fetcher {
         timeout: Duration,
     ) -> Option<(String, Meta)> {
         let mut offset = 0;
-        // From the first piece to the last: the leader may send one as well, and each would begin the other's anew.
+        // Held for the whole file: a snapshot from the leader would otherwise restart this one, and the reverse.
         let mut receiver = self.source.receiver.lock().await;
         loop {
             let request = Request::Fetch(offset).encode().ok()?;
@@ -151,10 +154,10 @@ impl Fetcher {
     }
 }
 
-/// How long an HSM may take to answer, and then to be elected.
+/// The timeout of a transfer request, and then of the election.
 const TAKE_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Hands over to an HSM whenever the witness leads.
+/// Transfers leadership to an HSM whenever the witness leads.
 pub(crate) async fn hand_over(me: u64, raft: Raft<TypeConfig>, transport: Arc<dyn Transport>) {
     let mut metrics = raft.metrics();
     loop {
@@ -165,7 +168,7 @@ pub(crate) async fn hand_over(me: u64, raft: Raft<TypeConfig>, transport: Arc<dy
             }
             continue;
         }
-        // One after the other: who had everything may be away since.
+        // One at a time: an HSM that caught up may have failed since.
         for (node, member) in successors {
             if !take_over(node, &member, transport.as_ref()).await {
                 continue;
@@ -181,10 +184,10 @@ pub(crate) async fn hand_over(me: u64, raft: Raft<TypeConfig>, transport: Arc<dy
     }
 }
 
-/// Between two attempts.
+/// The pause between two attempts.
 const HAND_OVER_PAUSE: Duration = Duration::from_millis(20);
 
-/// Tells an HSM to take over; returns whether it does.
+/// Asks an HSM to start an election, and returns whether it agreed.
 async fn take_over(node: u64, member: &Member, transport: &dyn Transport) -> bool {
     let Ok(request) = Request::TakeOver.encode() else { return false };
     tracing::info!(node, "transferring leadership from the witness to an HSM");
@@ -197,7 +200,7 @@ async fn take_over(node: u64, member: &Member, transport: &dyn Transport) -> boo
     }
 }
 
-/// Those who have every entry of this witness, if it leads.
+/// The voters that have this witness's whole log, if it leads.
 fn successors(me: u64, metrics: &RaftMetrics<u64, Member>) -> Vec<(u64, Member)> {
     let reached = metrics.replication.as_ref().filter(|_| metrics.current_leader == Some(me));
     let (Some(reached), Some(last)) = (reached, metrics.last_log_index) else { return Vec::new() };

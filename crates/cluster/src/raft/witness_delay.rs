@@ -1,7 +1,8 @@
-//! The witness is heard last: where two HSMs are well, what is acknowledged is on the disks of both.
+//! Delays the witness's acknowledgements, so that with two healthy HSMs a committed entry is on both.
 //!
-//! Raft counts any majority, and of the others the witness may be the quicker one. Then a change would be on one HSM alone, and only the
-//! witness could bring it back. So its word on new entries waits a moment for that of an HSM, unless none has answered of late.
+//! Raft accepts any majority, and the witness may be faster than the second HSM. A write would then be on one HSM only,
+//! and only the witness could restore it. So the witness's acknowledgement of new entries briefly waits for an HSM's,
+//! unless no HSM has answered recently.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,12 +12,12 @@ use tokio::sync::watch;
 
 use crate::runtime::{self, Instant};
 
-/// An HSM that answered within this time is waited for: the leader asks each one ten times a second.
+/// An HSM that answered within this time is waited for. Heartbeats are 100 ms apart.
 const ALIVE: Duration = Duration::from_millis(250);
-/// Until so long after the witness was asked: half of what the leader gives each answer.
+/// The longest delay, from when the witness was asked: half of openraft's timeout for an append.
 const TIMEOUT: Duration = Duration::from_millis(50);
 
-/// How far each HSM has the log of this leader.
+/// Each HSM's match index under this leader.
 #[derive(Default)]
 pub(crate) struct ReplicaProgress(watch::Sender<BTreeMap<u64, Progress>>);
 
@@ -27,7 +28,7 @@ struct Progress {
 }
 
 impl ReplicaProgress {
-    /// An HSM has the log up to here.
+    /// Records an HSM's match index.
     pub(crate) fn note(&self, hsm: u64, last: Option<LogId<u64>>) {
         let heard = Instant::now();
         self.0.send_modify(|holders| {
@@ -35,7 +36,7 @@ impl ReplicaProgress {
         });
     }
 
-    /// Waits until an HSM has the log up to here, or none can be expected to.
+    /// Waits until an HSM has the log up to `last`, or none is expected to.
     pub(crate) async fn wait_for_an_hsm(&self, last: Option<LogId<u64>>, asked: Instant) {
         let mut holders = self.0.subscribe();
         let held = holders.wait_for(|holders| {
@@ -44,7 +45,7 @@ impl ReplicaProgress {
                 holders.values().filter(|holder| now - holder.heard <= ALIVE).peekable();
             alive.peek().is_none() || alive.any(|holder| holder.last >= last)
         });
-        // Late or not, the witness has the entries.
+        // After a timeout the witness's acknowledgement counts anyway.
         let _held =
             runtime::timeout(TIMEOUT.saturating_sub(Instant::now() - asked), held).await.is_ok();
     }

@@ -1,16 +1,22 @@
-//! The lease: for how long a member may take what it knows for what the cluster knows.
+//! Read leases: how long a member may treat its local state as current.
+//!
+//! Invariant: a member that holds a lease has applied every command whose [propagation](crate::requests::propagation)
+//! had finished. A member's lease lasts `LEASE` from when it *sent* a ReadIndex request, and starts only once it has
+//! applied the returned commit index. The leader records the request's arrival *before* it reads that index. So a
+//! command either was committed before the read, and is applied, or was committed after the record, and propagation
+//! then waits until the member confirms it or `LEASE + DRIFT` have passed since the record.
 //!
 //! ```text
-//! member: asks ──────────────────────────▶ is answered, has applied it: until `asked + LEASE` it knows all that was
-//!           │                                   committed when it asked, or later
-//! leader:   └──▶ notes the time ──▶ answers by a majority's word
-//!                      └── whoever has not applied a change by `noted + LEASE + DRIFT` has no lease any more
+//! member: sends ─────────────────────────▶ applies the commit index: lease until `sent + LEASE`
+//!           │                          ▲
+//! leader:   └──▶ records ──▶ ReadIndex ┘   assumes a lease until `recorded + LEASE + DRIFT`
 //! ```
 //!
-//! No clock is compared with another, and none that can be set is read: each side measures a span of its own, and the leader's begins
-//! later and is longer. The member's clock goes on while its machine sleeps ([`since_boot`]); the leader's need not, for by one that stands
-//! still it only waits longer. A new leader does not know who asked the one before, but whoever was answered there had asked before a majority
-//! turned to the new one. So it counts from its own beginning, or from when that majority says that it last answered another ([`crate::requests::rounds`]).
+//! No two clocks are compared, and no settable clock is read: each side measures its own interval, and the leader's
+//! starts later and is longer. The member's clock runs during suspend ([`since_boot`]). The leader's need not, because
+//! a stopped clock only makes it wait longer. A new leader lacks its predecessor's records, but every lease from it was
+//! requested before a majority elected the new one. So it counts from the start of its own term, or from when a
+//! majority last took part in an earlier leader's round ([`crate::requests::rounds`]).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -22,34 +28,35 @@ use openraft::Raft;
 use crate::runtime::{Instant, since_boot};
 use crate::types::TypeConfig;
 
-/// How long a member's knowledge holds.
+/// The duration of a lease.
 const LEASE: Duration = Duration::from_millis(800);
-/// What the clocks of two machines may differ over a lease, and far more.
+/// A generous bound on the drift between two clocks over one lease.
 const DRIFT: Duration = Duration::from_millis(50);
-/// How long a member is waited for at least that has not asked since the leader began: its question may still hang at the one before.
+/// The least that a new leader waits for a member that has not asked it yet, whose request may be stuck at the old
+/// leader.
 const GRACE: Duration = Duration::from_millis(100);
-/// How often a lease is renewed: three messages may be late.
+/// The renewal interval, which tolerates three late messages.
 pub(crate) const RENEWAL: Duration = Duration::from_millis(200);
-/// Without contact for so long it is no election that is waited for: the majority is away.
-const AWAY_AFTER: Duration = Duration::from_secs(3);
+/// After this long without a lease, the cause is not an election: the majority is unreachable.
+const MAJORITY_LOST_AFTER: Duration = Duration::from_secs(3);
 
 /// This member's lease.
 #[derive(Clone)]
 pub struct Lease(Arc<Known>);
 
 struct Known {
-    /// By the clock that goes on while the machine sleeps.
+    /// The origin of the times below, by [`since_boot`].
     begun: Duration,
-    /// Microseconds from `begun` to when it asked what was answered last; 0 if nothing was.
+    /// When the last answered request was sent, in microseconds; 0 if there was none.
     asked_us: AtomicU64,
-    /// The one voter is its own majority.
+    /// A sole voter is its own majority, and needs no lease.
     alone: AtomicBool,
-    /// Microseconds from `begun` to when it was last known to be.
+    /// When it was last seen to be the sole voter, in microseconds.
     alone_us: AtomicU64,
 }
 
 impl Lease {
-    /// Begins without one.
+    /// Starts without a lease.
     pub(crate) fn begin() -> Self {
         Self::since(since_boot())
     }
@@ -59,8 +66,8 @@ impl Lease {
         Self(Arc::new(Known { begun, asked_us, alone: AtomicBool::new(false), alone_us }))
     }
 
-    /// Returns for how long this member has had no lease; none if it holds one. What it reads of the state *afterwards* has all that
-    /// was said to be settled before.
+    /// Returns how long this member has been without a lease, or `None` if it holds one. State that is read *after* a
+    /// `None` includes every command whose propagation had finished.
     #[must_use]
     pub fn lost_for(&self) -> Option<Duration> {
         if self.0.alone.load(Ordering::Acquire) {
@@ -75,23 +82,23 @@ impl Lease {
         (now >= held).then(|| now.saturating_sub(held.max(alone)))
     }
 
-    /// Returns microseconds from the beginning to a moment by [`since_boot`], and at least one.
+    /// Converts a [`since_boot`] time to microseconds since the origin, at least 1.
     fn micros(&self, moment: Duration) -> u64 {
         let micros = moment.saturating_sub(self.0.begun).as_micros();
         u64::try_from(micros).unwrap_or(u64::MAX).max(1)
     }
 
-    /// Whether the majority is away, and not only busy with an election: then whoever asks for it is told so, and waits no longer.
+    /// Whether the majority is unreachable, and not merely electing. Requests that need it then fail early.
     pub(crate) fn is_majority_away(&self) -> bool {
-        self.lost_for().is_some_and(|lost| lost >= AWAY_AFTER)
+        self.lost_for().is_some_and(|lost| lost >= MAJORITY_LOST_AFTER)
     }
 
-    /// What was committed when this member asked, by [`since_boot`], is applied.
+    /// Renews the lease: all that was committed at `asked`, by [`since_boot`], is applied.
     pub(crate) fn renew(&self, asked: Duration) {
         self.0.asked_us.fetch_max(self.micros(asked), Ordering::AcqRel);
     }
 
-    /// Says whether this member is the only voter.
+    /// Records whether this member is the sole voter.
     pub(crate) fn set_alone(&self, alone: bool) {
         if alone {
             self.0.alone_us.store(self.micros(since_boot()), Ordering::Release);
@@ -100,26 +107,26 @@ impl Lease {
     }
 }
 
-/// What the leader knows of the leases of others.
+/// The leader's record of the leases that it granted.
 #[derive(Default)]
 pub(crate) struct Granted(Mutex<Option<Term>>);
 
 struct Term {
     number: u64,
     since: Instant,
-    /// When anybody can have asked a leader before at the latest, if that is known.
+    /// The latest time at which an earlier leader can have granted a lease, if that is known.
     before: Option<Instant>,
-    /// When each member asked last.
+    /// When each member's last request arrived.
     asked: BTreeMap<u64, Instant>,
 }
 
 impl Granted {
-    /// A member asks in this term: to be noted before it is looked up what it is answered.
+    /// Records a member's request. Call this before reading the commit index for it.
     pub(crate) fn note(&self, term: u64, node: u64) {
         self.in_term(term, |term| term.asked.insert(node, Instant::now()));
     }
 
-    /// Returns when the lease ends that a member may hold although it has not applied what is committed now.
+    /// Returns when the last lease expires that a member could hold without having applied the current commit index.
     pub(crate) fn end_of(&self, term: u64, node: u64) -> Instant {
         self.in_term(term, |term| {
             if let Some(asked) = term.asked.get(&node) {
@@ -127,18 +134,18 @@ impl Granted {
             }
             let latest = term.since + LEASE + DRIFT;
             let end = term.before.map_or(latest, |before| before + LEASE + DRIFT);
-            // It may be well, and ask in a moment: then it shall confirm, and not be named.
+            // A healthy member is about to ask, and should get to confirm instead of being reported.
             end.max(latest.min(Instant::now() + GRACE))
         })
     }
 
-    /// Whether it may help to ask others when a leader before this term can have granted a lease.
+    /// Whether asking the voters about earlier leaders' rounds could shorten the wait.
     pub(crate) fn wants_last_round(&self, term: u64) -> bool {
         let unknown = self.in_term(term, |term| term.before.is_none().then_some(term.since));
         unknown.is_some_and(|since| Instant::now() < since + LEASE + DRIFT)
     }
 
-    /// A majority says when each of them last answered a leader before this term; this was the latest.
+    /// Records the latest round of an earlier leader, as a majority reported it.
     pub(crate) fn note_last_round(&self, term: u64, at: Instant) {
         self.in_term(term, |term| term.before = Some(at.min(term.since)));
     }
@@ -148,14 +155,14 @@ impl Granted {
         let new = || Term { number, since: Instant::now(), before: None, asked: BTreeMap::new() };
         match &mut *known {
             Some(term) if term.number == number => work(term),
-            // What ends late must not take anything from the newer one.
+            // A late request of an older term must not replace the newer term's record.
             Some(term) if term.number > number => work(&mut new()),
             other => work(other.insert(new())),
         }
     }
 }
 
-/// Returns the term in which this member leads, as it stands in Raft itself: its metrics may be behind.
+/// Returns the term in which this member leads. It asks Raft itself, because the metrics may lag.
 pub(crate) async fn leading_term(raft: &Raft<TypeConfig>) -> Option<u64> {
     let term = raft.with_raft_state(|state| {
         state.server_state.is_leader().then(|| state.vote_ref().leader_id.get_term())
@@ -168,13 +175,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_begins_with_an_answer_and_counts_from_the_question() {
+    fn a_lease_starts_with_the_reply_and_counts_from_the_request() {
         let lease = Lease::begin();
         assert!(lease.lost_for().is_some());
         let asked = since_boot();
         lease.renew(asked);
         assert_eq!(lease.lost_for(), None);
-        // An answer that came late gives what is left, and takes nothing from a newer one.
+        // A late reply grants only the remainder, and does not shorten a newer lease.
         let old = Lease::since(asked - LEASE * 3);
         old.renew(asked - LEASE * 2);
         assert!(old.lost_for().is_some_and(|lost| lost >= LEASE));
@@ -185,20 +192,20 @@ mod tests {
     }
 
     #[test]
-    fn the_only_voter_needs_none() {
+    fn a_sole_voter_needs_no_lease() {
         let lease = Lease::since(since_boot() - LEASE * 100);
         lease.set_alone(true);
         assert_eq!(lease.lost_for(), None);
-        // Another one votes now: it has none, and has been without for a moment only.
+        // With a second voter it has no lease, but only since now.
         lease.set_alone(false);
         assert!(lease.lost_for().is_some_and(|lost| lost < LEASE * 50));
     }
 
     #[test]
-    fn a_leader_counts_from_the_last_question_or_from_its_own_beginning() {
+    fn a_leader_counts_from_the_last_request_or_the_start_of_its_term() {
         let granted = Granted::default();
         let before = Instant::now();
-        // Who asked the leader before may hold a lease.
+        // The previous leader may have granted a lease.
         assert!(granted.end_of(3, 2) >= before + LEASE);
         let first = granted.end_of(3, 2);
         assert_eq!(granted.end_of(3, 2), first);
@@ -206,16 +213,16 @@ mod tests {
         assert!(granted.end_of(3, 2) >= first);
         assert_eq!(granted.end_of(3, 7), first);
         let second = granted.end_of(3, 2);
-        // What was noted in one term says nothing in the next.
+        // One term's records do not carry over to the next.
         assert!(granted.end_of(5, 2) >= second);
         assert_eq!(granted.end_of(5, 2), granted.end_of(5, 7));
-        // A majority knows better when the leader before was last answered.
+        // A majority reports that the previous leader's last round was long ago.
         assert!(granted.wants_last_round(5));
         granted.note_last_round(5, before - LEASE * 2);
         assert!(!granted.wants_last_round(5));
         let (end, now) = (granted.end_of(5, 2), Instant::now());
         assert!(end <= now + GRACE && end + DRIFT > now + GRACE, "{end:?} {now:?}");
-        // What ends late in an earlier term takes nothing away.
+        // A late request of an older term changes nothing.
         granted.note(3, 2);
         assert!(!granted.wants_last_round(5));
         granted.note(5, 2);

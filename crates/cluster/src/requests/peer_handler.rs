@@ -1,4 +1,4 @@
-//! What other members ask, answered.
+//! Handles requests from other members.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::raft::elections::Elections;
 use crate::raft::log_storage::LogStorage;
 use crate::replica::Validator;
 use crate::requests::propagation::Propagator;
-use crate::requests::proposals::write_for_another;
+use crate::requests::proposals::write_forwarded;
 use crate::requests::read_index::{committed_here, renew_for};
 use crate::runtime;
 use crate::storage::disk::Disk;
@@ -22,7 +22,7 @@ use crate::transport::snapshot_receiver::{Received, Receiver};
 use crate::transport::validation::{self, InvalidMessage, Offered, RejectionLog};
 use crate::types::{Entry, SnapshotFile, Turn, TypeConfig};
 
-/// What requests of other members need.
+/// The state that peer requests use.
 pub(crate) struct PeerHandler {
     pub(crate) raft: Raft<TypeConfig>,
     pub(crate) log: LogStorage,
@@ -34,20 +34,21 @@ pub(crate) struct PeerHandler {
     pub(crate) examiner: Arc<dyn Validator>,
     pub(crate) heads: StateHashes,
     pub(crate) rejections: RejectionLog,
-    /// Room for what leaders send: see [`APPENDING_MAX`].
+    /// Bounds concurrent appends: see [`APPENDING_MAX`].
     pub(crate) appending: Semaphore,
 }
 
-/// Messages of leaders that wait at once for the log. A leader sends one after the other, and again what was not answered in time: while a
-/// disk hangs, they would fill the memory.
+/// The most appends that wait for the log. A leader resends what times out, so a hung disk would otherwise fill the
+/// memory.
 pub(crate) const APPENDING_MAX: usize = 16;
 
 impl PeerHandler {
-    /// Answers one request; what cannot be read, or makes no sense, is refused. `from` is who asks, if the transport can tell.
+    /// Answers one request, and refuses a malformed or invalid one. `from` is the sender, if the transport identifies
+    /// it.
     pub(crate) async fn answer(&self, from: Option<u64>, request: &[u8]) -> Reply {
         let refused = Reply::Refused(Refused::Unable);
         let Ok(request) = Request::decode(request) else { return refused };
-        match self.consider(from, request).await {
+        match self.execute(from, request).await {
             Ok(answer) => answer.unwrap_or(refused),
             Err(cause) => {
                 self.rejections.log(from, cause);
@@ -56,13 +57,13 @@ impl PeerHandler {
         }
     }
 
-    /// Answers what makes sense; none if it cannot be done.
-    async fn consider(
+    /// Validates and executes a request. `None` means that a valid request failed.
+    async fn execute(
         &self,
         from: Option<u64>,
         request: Request,
     ) -> Result<Option<Reply>, InvalidMessage> {
-        let not_here = || Reply::Refused(Refused::NotLeader);
+        let not_leader = || Reply::Refused(Refused::NotLeader);
         let transport = &*self.propagator.transport;
         Ok(match request {
             Request::Append(mut request) => {
@@ -74,43 +75,44 @@ impl PeerHandler {
                 self.elections.vote(request).await.map(Reply::Vote)
             }
             Request::Piece(piece) => self.receive(from, piece).await?,
-            // Nobody should ask it.
+            // A witness serves no client requests.
             Request::Propose(_) | Request::ReadIndex | Request::Renew(_) | Request::Settle(_)
                 if self.elections.is_witness() =>
             {
-                Some(not_here())
+                Some(not_leader())
             }
             Request::Propose(entries) => {
                 if !entries.iter().all(|entry| self.examiner.opens(entry)) {
                     return Err(InvalidMessage::Command);
                 }
-                let committed = write_for_another(&self.raft, entries).await;
-                Some(committed.map_or_else(not_here, Reply::Proposed))
+                let committed = write_forwarded(&self.raft, entries).await;
+                Some(committed.map_or_else(not_leader, Reply::Proposed))
             }
             Request::ReadIndex => {
                 let committed =
                     committed_here(&self.raft, transport, &self.propagator.rounds).await;
-                Some(committed.map_or_else(not_here, Reply::ReadIndex))
+                Some(committed.map_or_else(not_leader, Reply::ReadIndex))
             }
             Request::Renew(node) => {
                 validation::asker(node, from)?;
                 let known = (&*self.propagator.granted, &*self.propagator.rounds);
                 let committed = renew_for(&self.raft, transport, known, node).await;
-                Some(committed.map_or_else(not_here, Reply::ReadIndex))
+                Some(committed.map_or_else(not_leader, Reply::ReadIndex))
             }
             Request::Applied(index) => {
                 Some(Reply::Applied(self.propagator.has_applied(index).await))
             }
             Request::Settle(index) => {
-                let unconfirmed = self.propagator.settle_here(index).await;
-                Some(unconfirmed.map_or_else(not_here, Reply::Settled))
+                let unconfirmed = self.propagator.await_on_leader(index).await;
+                Some(unconfirmed.map_or_else(not_leader, Reply::Settled))
             }
             Request::LastRound(turn) => {
                 self.propagator.last_round(turn).await.map(Reply::LastRound)
             }
             Request::Fetch(offset) => self.piece(offset).await.map(Reply::Piece),
             Request::Head(head) => {
-                // Whoever has another history is done for: neither a witness decides that, nor an HSM that is in wrong hands and does not lead.
+                // Divergence stops this HSM, so only the leading HSM may report it: not a witness, nor a compromised
+                // follower.
                 if from.is_none_or(|node| self.is_hsm(node) && self.is_led_by(node)) {
                     self.heads.hear(head);
                 }
@@ -120,33 +122,34 @@ impl PeerHandler {
         })
     }
 
-    /// Appends what a leader sends.
+    /// Handles AppendEntries.
     ///
-    /// One that looks for where the logs part begins in the middle. What lets it in, or brings the key that opens the rest, may lie before that
-    /// and not be here yet: so entries that cannot be of HSMs are left out, and the leader is told if they would not have fitted.
+    /// A leader that probes for the point where the logs match starts in the middle, and this member may still lack the
+    /// entry that admitted the leader or the masking key for the rest. So entries that fail validation are stripped and
+    /// Raft checks only the position: on a conflict the leader backs up, and on a match they were forged.
     async fn append(
         &self,
         mut request: AppendEntriesRequest<TypeConfig>,
     ) -> Option<AppendEntriesResponse<u64>> {
         let node = request.vote.leader_id.node_id;
         let forged = self
-            .distrust(&request.vote)
-            .is_some_and(|examiner| !self.are_of_hsms(&request.entries, examiner));
+            .validator_for(&request.vote)
+            .is_some_and(|examiner| !self.are_authentic(&request.entries, examiner));
         if forged {
             (request.entries, request.leader_commit) = (Vec::new(), None);
         }
-        let _room = self.appending.try_acquire().ok()?;
+        let _permit = self.appending.try_acquire().ok()?;
         let turn = (request.vote.leader_id.term, node);
-        // Also of a leader that is not known here yet, for it may be an HSM. One that leads no more is refused.
+        // Also for a leader that is unknown here, because it may be an HSM. Raft refuses a deposed one.
         if turn >= self.turn() {
             self.propagator.rounds.note(turn);
         }
         let appended = self.raft.append_entries(request).await.ok()?;
-        let fits = !matches!(
+        let matches_log = !matches!(
             appended,
             AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_)
         );
-        if forged && fits {
+        if forged && matches_log {
             tracing::error!(node, "the witness sent forged entries: remove it");
             return None;
         }
@@ -156,7 +159,7 @@ impl PeerHandler {
         Some(appended)
     }
 
-    /// Whose turn to lead it is, or was, as far as Raft's metrics know: they may be behind.
+    /// The latest leadership according to Raft's metrics, which may lag.
     fn turn(&self) -> Turn {
         let metrics = self.raft.metrics();
         let leader = metrics.borrow().vote.leader_id;
@@ -172,7 +175,7 @@ impl PeerHandler {
         if let Offered::Superfluous(vote) = offered {
             return Ok(Some(Reply::Snapshot(SnapshotResponse::new(vote))));
         }
-        let examiner = self.distrust(&piece.vote);
+        let examiner = self.validator_for(&piece.vote);
         let mut receiver = self.receiver.lock().await;
         let received = receiver.take(&self.disk, &self.jobs, &piece, examiner).await;
         drop(receiver);
@@ -208,12 +211,12 @@ pub(crate) fn commands(entry: &Entry) -> impl Iterator<Item = &[u8]> {
 
 /// Checks on an untrusted leader: a witness, or a member that is not known here yet. It may only replicate what HSMs wrote.
 impl PeerHandler {
-    /// Returns who examines what comes from this leader; none if it is an HSM.
-    fn distrust(&self, leader: &Vote<u64>) -> Option<&dyn Validator> {
+    /// Returns the validator for this leader's data, or `None` if the leader is an HSM.
+    fn validator_for(&self, leader: &Vote<u64>) -> Option<&dyn Validator> {
         Some(self.examiner.as_ref()).filter(|_| !self.is_hsm(leader.leader_id.node_id))
     }
 
-    /// Whether this is a member that is no witness.
+    /// Whether `node` is a member and not a witness.
     fn is_hsm(&self, node: u64) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
@@ -221,24 +224,24 @@ impl PeerHandler {
         member.is_some_and(|member| !member.witness)
     }
 
-    /// Whether this member leads, as far as is known here.
+    /// Whether `node` is the leader, as far as this member knows.
     fn is_led_by(&self, node: u64) -> bool {
         self.raft.metrics().borrow().current_leader == Some(node)
     }
 
-    /// Whether HSMs wrote all that these entries hold, and let in whoever becomes a member by them.
-    fn are_of_hsms(&self, entries: &[Entry], examiner: &dyn Validator) -> bool {
+    /// Whether HSMs wrote all commands in these entries, and admitted every member that they add.
+    fn are_authentic(&self, entries: &[Entry], examiner: &dyn Validator) -> bool {
         entries.iter().flat_map(commands).all(|command| examiner.opens(command))
-            && self.add_no_stranger(entries, examiner)
+            && self.add_only_admitted_members(entries, examiner)
     }
 
-    /// That somebody was let in stands in the state, or still in the log: it need not be known yet that it is committed, for perhaps
-    /// that can only be known when these entries are taken.
-    fn add_no_stranger(&self, entries: &[Entry], examiner: &dyn Validator) -> bool {
-        // Before the state is asked: what is applied meanwhile is in either.
+    /// An admission counts if it is in the state or in the log. It need not be committed yet, because accepting these
+    /// entries may be what commits it.
+    fn add_only_admitted_members(&self, entries: &[Entry], examiner: &dyn Validator) -> bool {
+        // Read before the state, so that an admission applied meanwhile is found in one of them.
         let applied = self.propagator.applied.borrow().log_id.map_or(0, |id| id.index);
         let members = self.raft.metrics().borrow().membership_config.membership().clone();
-        let mut strangers = entries
+        let mut unknown = entries
             .iter()
             .filter_map(|entry| match &entry.payload {
                 EntryPayload::Membership(membership) => Some(membership.nodes()),
@@ -249,12 +252,12 @@ impl PeerHandler {
                 members.get_node(node) != Some(*member) && !examiner.knows(**node, &member.identity)
             })
             .peekable();
-        if strangers.peek().is_none() {
+        if unknown.peek().is_none() {
             return true;
         }
         let logged: Vec<Entry> = self.log.contents().entries.held_from(applied).cloned().collect();
-        let let_in = logged.iter().chain(entries).flat_map(commands);
-        let let_in: Vec<[u8; 32]> = let_in.filter_map(|one| examiner.lets_in(one)).collect();
-        strangers.all(|(_, stranger)| let_in.contains(&stranger.identity))
+        let admitted = logged.iter().chain(entries).flat_map(commands);
+        let admitted: Vec<[u8; 32]> = admitted.filter_map(|one| examiner.lets_in(one)).collect();
+        unknown.all(|(_, member)| admitted.contains(&member.identity))
     }
 }

@@ -1,8 +1,9 @@
-//! Settling a change: it holds everywhere, or those are known where it may not.
+//! Propagates a revocation: waits until it is in effect on every HSM, or names those where it may not be.
 //!
-//! The leader asks each member that may hold a lease ([`crate::requests::lease`]) whether it has applied the change, and waits until it says so
-//! or its lease has ended, which takes less than a second. Whoever has no lease is out of contact and is not waited for: so an HSM that is
-//! away holds up one change at most. What waits together is settled together.
+//! Invariant: when propagation finishes, each HSM has either confirmed that it applied the command, or is named in the
+//! result and holds no [lease](crate::requests::lease) from before the command. The leader polls each member until it
+//! confirms or its last possible lease has expired, which takes under a second. A member without a lease is not waited
+//! for, so an unreachable HSM delays at most one write. Concurrent requests share one round.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,22 +22,22 @@ use crate::transport::interface::Transport;
 use crate::transport::message::{Refused, Reply, Request};
 use crate::types::{Applied, Turn, TypeConfig};
 
-/// Called once, with the members that have not confirmed that they applied a change.
+/// Called once, with the members that did not confirm a command.
 pub type Settled = Box<dyn FnOnce(Vec<u64>) + Send>;
 
-/// How long it is tried: longer than an election, and the leases behind it.
+/// The overall timeout: longer than an election plus the old leader's leases.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the leader may take: longer than a lease.
+/// The timeout of a request to the leader: longer than a lease.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// How long a member may take to apply what it is asked for: as long as its lease may last.
+/// How long a member waits to reach the index before it reports its progress: at least a lease.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(20);
-/// How long it is asked until when leaders before this one can have granted a lease.
+/// The timeout for asking voters about earlier leaders' rounds.
 const LAST_ROUND_TIMEOUT: Duration = Duration::from_millis(200);
-/// No lease lasts so long: what was before does not matter, whatever a member says.
-const LONG_AGO: Duration = Duration::from_secs(2);
+/// Longer than any lease, so a greater age in a reply is cut to this.
+const AGE_MAX: Duration = Duration::from_secs(2);
 
-/// Settles for this member.
+/// Propagates commands for this member.
 #[derive(Clone)]
 pub(crate) struct Propagator {
     pub(crate) me: u64,
@@ -55,12 +56,12 @@ impl Propagator {
                 waiting.push(next);
             }
             let newest = waiting.iter().map(|(index, _)| *index).max().unwrap_or(0);
-            let unconfirmed = self.settle(newest).await;
+            let unconfirmed = self.propagate(newest).await;
             waiting.into_iter().for_each(|(_, done)| done(unconfirmed.clone()));
         }
     }
 
-    async fn settle(&self, index: u64) -> Vec<u64> {
+    async fn propagate(&self, index: u64) -> Vec<u64> {
         let until = Instant::now() + TIMEOUT;
         loop {
             if let Some(unconfirmed) = self.ask_leader(index).await {
@@ -76,12 +77,12 @@ impl Propagator {
     async fn ask_leader(&self, index: u64) -> Option<Vec<u64>> {
         let (leader, member) = leading_hsm(&self.raft)?;
         if leader == self.me {
-            return self.settle_here(index).await;
+            return self.await_on_leader(index).await;
         }
         let (to, request) = ((leader, &member), Request::Settle(index));
         match ask_leader(&self.raft, &*self.transport, to, &request, LEADER_TIMEOUT).await? {
             Reply::Settled(unconfirmed) => Some(unconfirmed),
-            // A leader of the version before cannot tell.
+            // A leader of release 0.1 does not track leases.
             Reply::Refused(Refused::Unable) => {
                 Some(others(&self.raft, self.me).into_keys().collect())
             }
@@ -89,9 +90,9 @@ impl Propagator {
         }
     }
 
-    /// Settles as the leader; none if this member does not lead.
-    pub(crate) async fn settle_here(&self, index: u64) -> Option<Vec<u64>> {
-        // What is asked for is committed by a majority. One that led before and does not know it yet learns that here.
+    /// Propagates as the leader. `None` if this member is not the leader.
+    pub(crate) async fn await_on_leader(&self, index: u64) -> Option<Vec<u64>> {
+        // The index is committed, so a deposed leader that applies it has also learned of its successor.
         if self.has_applied(index).await < index {
             return None;
         }
@@ -105,23 +106,23 @@ impl Propagator {
         let others = others(&self.raft, self.me);
         let end_of = |node: &u64| (*node, self.granted.end_of(term, *node));
         let mut waiting: BTreeMap<u64, Instant> = others.keys().map(end_of).collect();
-        let (told, mut confirmed) = mpsc::unbounded_channel();
+        let (sender, mut confirmed) = mpsc::unbounded_channel();
         for (node, member) in others {
             if let Some(until) = waiting.get(&node).filter(|until| **until > Instant::now()) {
-                let asking = self.clone().ask(node, member, index, *until, told.clone());
+                let asking = self.clone().ask(node, member, index, *until, sender.clone());
                 drop(Runtime::spawn(asking));
             }
         }
-        // Each of them holds an end until it is answered or its time is over.
-        drop(told);
+        // Each task holds a sender until its member confirms or its lease expires.
+        drop(sender);
         while let Some(node) = confirmed.recv().await {
             waiting.remove(&node);
         }
         Some(waiting.into_keys().collect())
     }
 
-    /// Returns how many milliseconds ago this member last took part in a round of a leader before that one; none if it does not know that one yet,
-    /// for then there may be more.
+    /// Returns the milliseconds since this member last took part in a round of a leader before `turn`. `None` until it
+    /// knows of `turn`, because further rounds could follow.
     pub(crate) async fn last_round(&self, turn: Turn) -> Option<u64> {
         let knows = self.raft.with_raft_state(move |state| {
             let leader = state.vote_ref().leader_id;
@@ -131,67 +132,67 @@ impl Propagator {
         u64::try_from((Instant::now() - last).as_millis()).ok()
     }
 
-    /// Asks the others when they last took part in a round of a leader before this member, which leads now. Returns the latest as soon as a
-    /// majority has said it; none while the members change.
+    /// As the leader, asks the voters when they last took part in an earlier leader's round, and returns the latest
+    /// time among a majority. `None` if the membership has changed in this term.
     async fn last_round_of_majority(&self, term: u64) -> Option<Instant> {
         let members = self.raft.metrics().borrow().membership_config.clone();
-        // A majority of others than those who elected it would say nothing of the rounds before.
+        // A majority of other voters than those that elected this leader need not overlap the earlier rounds.
         if members.log_id().is_none_or(|changed| changed.leader_id.term >= term) {
             return None;
         }
         let (membership, turn) = (members.membership(), (term, self.me));
         let [voters] = membership.get_joint_config().as_slice() else { return None };
-        let (told, mut said) = mpsc::unbounded_channel();
+        let (sender, mut replies) = mpsc::unbounded_channel();
         let request = Request::LastRound(turn).encode().ok()?;
         for voter in voters.iter().filter(|voter| **voter != self.me) {
             let member = membership.get_node(voter)?;
             let asked = self.transport.call(*voter, member, request.clone(), LAST_ROUND_TIMEOUT);
-            let told = told.clone();
+            let sender = sender.clone();
             drop(Runtime::spawn(async move {
                 let reply = asked.await.ok().and_then(|reply| Reply::decode(&reply).ok());
                 if let Some(Reply::LastRound(ms)) = reply {
-                    // Enough may have said it.
-                    let _heard = told.send(Duration::from_millis(ms)).is_ok();
+                    // A majority may have answered already.
+                    let _sent = sender.send(Duration::from_millis(ms)).is_ok();
                 }
             }));
         }
-        drop(told);
-        let (mut last, mut heard) = (self.rounds.last_before(turn), 1);
-        while heard * 2 <= voters.len() {
-            let since = said.recv().await?;
-            last = last.max(Instant::now() - since.min(LONG_AGO));
-            heard += 1;
+        drop(sender);
+        let (mut last, mut answered) = (self.rounds.last_before(turn), 1);
+        while answered * 2 <= voters.len() {
+            let since = replies.recv().await?;
+            last = last.max(Instant::now() - since.min(AGE_MAX));
+            answered += 1;
         }
         Some(last)
     }
 
-    /// Asks a member until it has applied so many commands, or can hold no lease any more.
+    /// Polls a member until it has applied `index`, or its lease has expired.
     async fn ask(
         self,
         node: u64,
         member: Member,
         index: u64,
         until: Instant,
-        told: mpsc::UnboundedSender<u64>,
+        sender: mpsc::UnboundedSender<u64>,
     ) {
         while Instant::now() < until {
             let Ok(request) = Request::Applied(index).encode() else { return };
             let reply = self.transport.call(node, &member, request, until - Instant::now()).await;
             let reply = reply.ok().and_then(|reply| Reply::decode(&reply).ok());
             if matches!(reply, Some(Reply::Applied(applied)) if applied >= index) {
-                // Nobody waits any more if Raft stopped in between.
-                let _told = told.send(node).is_ok();
+                // The receiver is gone if Raft has stopped.
+                let _sent = sender.send(node).is_ok();
                 return;
             }
             runtime::sleep(PAUSE.min(until - Instant::now())).await;
         }
     }
 
-    /// Returns how many commands are applied here, when it is so many or the time is over.
+    /// Waits until `index` is applied or the timeout passes, and returns the applied index.
     pub(crate) async fn has_applied(&self, index: u64) -> u64 {
         let mut applied = self.applied.clone();
         let reached = applied.wait_for(|applied| applied.index >= index);
-        // What matters is how far it came.
+        // The caller compares the result.
         drop(runtime::timeout(MEMBER_TIMEOUT, reached).await);
         self.applied.borrow().index
     }

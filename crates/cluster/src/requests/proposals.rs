@@ -1,7 +1,8 @@
-//! From a proposal to its commit: batches, by this member if it leads, else through the one that does.
+//! Commits proposals in batches, directly on the leader and by forwarding elsewhere.
 //!
-//! While one batch is being written, what comes in waits and becomes the next. A batch whose fate is unknown (the leader was lost) is
-//! proposed again as it is: a command that was applied is known by its request, and gets its first reply.
+//! Proposals that arrive while a batch is written form the next one. A batch with an unknown outcome, after the leader
+//! was lost, is proposed again unchanged: the state machine recognizes an applied command by its request id, and
+//! returns the first reply.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,33 +20,32 @@ use crate::transport::interface::{Transport, transfer_time};
 use crate::transport::message::{Reply, Request};
 use crate::types::{Applied, Batch, Committed, Done, ProposeError, TypeConfig};
 
-/// A command, and who waits for it.
+/// A command and its completion callback.
 pub(crate) struct Proposal {
     pub(crate) entry: Vec<u8>,
     pub(crate) done: Done,
 }
 
-/// Proposals that may wait: a second's worth of a fast disk.
+/// The queue's capacity: about one second of writes on a fast disk.
 pub(crate) const PROPOSALS_MAX: usize = 8_192;
 /// Commands that become one entry at most, and their bytes. An entry travels whole, and later writes wait for it.
 const BATCH_COMMANDS_MAX: usize = 512;
 const BATCH_BYTES_MAX: usize = 128 << 10;
 /// Bytes of a forwarded batch. Release 0.2 builds larger batches than this one.
 const FORWARDED_BYTES_MAX: usize = 2 << 20;
-/// How often a write that takes long asks whether the disk is full, or the majority away.
-const LOOK: Duration = Duration::from_millis(100);
-/// How long a leader that reaches no majority keeps those who wait: longer than an election.
+/// How often a slow write checks for a full disk or a lost majority.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a leader without a majority keeps a write waiting: longer than an election.
 const QUORUM_TIMEOUT_MS: u64 = 3_000;
-/// How long a batch is tried before it is answered that there is no leader.
+/// How long a batch is retried before it fails with `NoLeader`.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a leader may take for a batch that came from here.
+/// The timeout of a forwarded batch.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(4);
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// What became of a batch.
 type Outcome = Result<Vec<Committed>, ProposeError>;
 
-/// Proposes for this member.
+/// Commits this member's proposals.
 pub(crate) struct Proposer {
     pub(crate) me: u64,
     pub(crate) raft: Raft<TypeConfig>,
@@ -55,17 +55,16 @@ pub(crate) struct Proposer {
     pub(crate) lease: Lease,
 }
 
-/// Why Raft did not take a batch here.
-enum Elsewhere {
-    /// This one leads, as far as is known.
+/// Why this member could not write a batch.
+enum NotLeader {
+    /// Another member is the leader.
     Leader(u64, Member),
-    /// Nobody, as far as is known.
-    Nobody,
+    /// No leading HSM is known.
+    Unknown,
 }
 
 impl Proposer {
-    /// Hands proposals to Raft in order. Nobody waits for a full disk without being told: those who are on their way then are answered at
-    /// once.
+    /// Passes proposals to Raft in order. When the disk fills up, those in flight and in the queue fail at once.
     pub(crate) async fn run(self, mut proposals: mpsc::Receiver<Proposal>) {
         while let Some(first) = proposals.recv().await {
             let mut bytes = first.entry.len();
@@ -82,7 +81,7 @@ impl Proposer {
             let mut waiting = Some(waiting);
             let mut outcome = std::pin::pin!(self.commit(entries));
             let outcome = loop {
-                if let Ok(outcome) = runtime::timeout(LOOK, &mut outcome).await {
+                if let Ok(outcome) = runtime::timeout(POLL_INTERVAL, &mut outcome).await {
                     break outcome;
                 }
                 if self.health.get() == WriteHealth::Full {
@@ -96,21 +95,21 @@ impl Proposer {
         }
     }
 
-    /// Commits a batch, wherever the leader is, and waits until it is applied here.
+    /// Commits a batch through the leader, and waits until it is applied here.
     async fn commit(&self, entries: Vec<Arc<[u8]>>) -> Outcome {
         let until = Instant::now() + TIMEOUT;
         loop {
             match write_here(&self.raft, entries.clone()).await {
                 Ok(outcome) => return outcome,
-                Err(Elsewhere::Leader(leader, member)) if leader != self.me => {
+                Err(NotLeader::Leader(leader, member)) if leader != self.me => {
                     if let Some(committed) = self.forward(leader, &member, &entries).await {
                         return self.wait_until_applied(committed, until).await;
                     }
                 }
-                Err(Elsewhere::Nobody) if self.lease.is_majority_away() => {
+                Err(NotLeader::Unknown) if self.lease.is_majority_away() => {
                     return Err(ProposeError::NoLeader);
                 }
-                Err(Elsewhere::Leader(..) | Elsewhere::Nobody) => {}
+                Err(NotLeader::Leader(..) | NotLeader::Unknown) => {}
             }
             if Instant::now() >= until {
                 return Err(ProposeError::NoLeader);
@@ -133,7 +132,7 @@ impl Proposer {
         }
     }
 
-    /// Whoever made a change here finds it here.
+    /// So that the proposer reads its own write on this HSM.
     async fn wait_until_applied(&self, committed: Vec<Committed>, until: Instant) -> Outcome {
         let last = committed.iter().map(|committed| committed.index).max().unwrap_or(0);
         let mut applied = self.applied.clone();
@@ -153,47 +152,47 @@ fn leading(raft: &Raft<TypeConfig>) -> Option<u64> {
     metrics.state.is_leader().then_some(metrics.current_term)
 }
 
-/// Writes a batch by this member, if it leads.
+/// Writes a batch if this member is the leader.
 async fn write_here(
     raft: &Raft<TypeConfig>,
     entries: Vec<Arc<[u8]>>,
-) -> Result<Outcome, Elsewhere> {
+) -> Result<Outcome, NotLeader> {
     let term = leading(raft);
     let mut written = std::pin::pin!(raft.client_write(Batch(entries)));
     let written = loop {
-        if let Ok(written) = runtime::timeout(LOOK, &mut written).await {
+        if let Ok(written) = runtime::timeout(POLL_INTERVAL, &mut written).await {
             break written;
         }
-        // A leader that is cut off does not step down by itself: nobody may wait for it for ever.
-        let away = raft.metrics().borrow().millis_since_quorum_ack;
-        if away.is_some_and(|ms| ms > QUORUM_TIMEOUT_MS) {
+        // A partitioned leader does not step down by itself.
+        let since_ack = raft.metrics().borrow().millis_since_quorum_ack;
+        if since_ack.is_some_and(|ms| ms > QUORUM_TIMEOUT_MS) {
             return Ok(Err(ProposeError::NoLeader));
         }
-        // Raft forgets who waits if a snapshot comes that holds what another leader made of the entry.
+        // openraft drops the waiter if a snapshot from a newer leader replaces the entry.
         if leading(raft) != term {
-            return Err(Elsewhere::Nobody);
+            return Err(NotLeader::Unknown);
         }
     };
     match written {
         Ok(written) => Ok(Ok(written.data.0)),
         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {
             Err(match (to.leader_id, to.leader_node) {
-                // A witness leads for a moment only, and its word on a change would be worth nothing.
+                // A witness leads only briefly, and is not trusted to report a commit.
                 (Some(leader), Some(member)) if !member.witness => {
-                    Elsewhere::Leader(leader, member)
+                    NotLeader::Leader(leader, member)
                 }
-                _ => Elsewhere::Nobody,
+                _ => NotLeader::Unknown,
             })
         }
         Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(_))) => {
-            Err(Elsewhere::Nobody)
+            Err(NotLeader::Unknown)
         }
         Err(RaftError::Fatal(_)) => Ok(Err(ProposeError::DiskFailed)),
     }
 }
 
-/// Writes what another member has forwarded; none if this one does not lead, or the fate is unknown.
-pub(crate) async fn write_for_another(
+/// Writes a forwarded batch. `None` if this member is not the leader, or the outcome is unknown.
+pub(crate) async fn write_forwarded(
     raft: &Raft<TypeConfig>,
     entries: Vec<Arc<[u8]>>,
 ) -> Option<Vec<Committed>> {

@@ -1,7 +1,7 @@
-//! Reading what is current: this member confirms with the leader how far entries are committed, and waits until it has applied them.
+//! Linearizable reads (Raft's ReadIndex): gets the commit index from the leader, and waits until it is applied here.
 //!
-//! What waits together is confirmed together: one round to a majority for any number of log-ins. Each round renews the lease
-//! ([`crate::requests::lease`]), and a member that nobody asks does one now and then for that alone.
+//! Concurrent requests share one round to a majority. Each round renews the [lease](crate::requests::lease), and an
+//! idle member runs rounds for that alone.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,18 +21,18 @@ use crate::transport::interface::{RPC_TIMEOUT, Transport};
 use crate::transport::message::{Refused, Reply, Request};
 use crate::types::{Applied, ProposeError, TypeConfig};
 
-/// Called once, when what is applied here is current, or cannot be confirmed.
+/// Called once, when the local state is current or that cannot be confirmed.
 pub type Confirmed = Box<dyn FnOnce(Result<(), ProposeError>) + Send>;
 
-/// How long it is tried: longer than an election.
+/// The overall timeout: longer than an election.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// How long it is tried once the majority is known to be unreachable.
+/// The timeout once the majority is known to be unreachable.
 const NO_MAJORITY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The shortest timeout of a round. It adapts to the link: twice the last successful round, doubled after each failure.
 const ROUND_TIMEOUT_MIN: Duration = Duration::from_millis(200);
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Confirms for this member.
+/// Runs this member's read barriers.
 #[derive(Clone)]
 pub(crate) struct Confirmer {
     pub(crate) me: u64,
@@ -60,14 +60,15 @@ impl Confirmer {
         }
     }
 
-    /// Keeps the lease, as long as this member runs.
+    /// Renews the lease as long as this member runs.
     pub(crate) async fn keep_lease(self) {
         loop {
             let next = runtime::Instant::now() + RENEWAL;
             let alone = is_alone(&self.raft, self.me);
             self.lease.set_alone(alone);
             if !alone {
-                // One that leads begins to count when it begins, and not when it is first asked.
+                // Start the term's record now, so that old leases expire counted from the election and not from the
+                // first request.
                 if let Some(term) = leading_term(&self.raft).await {
                     self.granted.note(term, self.me);
                 }
@@ -101,14 +102,14 @@ impl Confirmer {
         }
     }
 
-    /// What the leader has committed, as a majority confirms that it leads.
+    /// The leader's commit index, confirmed by a majority.
     async fn committed(&self) -> Option<Option<LogId<u64>>> {
         let (leader, member) = leading_hsm(&self.raft)?;
         if leader == self.me {
             return committed_here(&self.raft, &*self.transport, &self.rounds).await;
         }
         let reply = match self.ask(leader, &member, &Request::Renew(self.me)).await? {
-            // A leader of the version before keeps no account of leases.
+            // A leader of release 0.1 does not track leases.
             Reply::Refused(Refused::Unable) => {
                 self.ask(leader, &member, &Request::ReadIndex).await?
             }
@@ -125,7 +126,7 @@ impl Confirmer {
     }
 }
 
-/// What this member has committed, if it leads and a majority says so.
+/// This member's commit index, if a majority confirms that it is the leader.
 pub(crate) async fn committed_here(
     raft: &Raft<TypeConfig>,
     transport: &dyn Transport,
@@ -140,7 +141,7 @@ pub(crate) async fn committed_here(
     confirmed_commit(raft, transport).await.map(Some)
 }
 
-/// The same for another member, which takes the answer for its lease.
+/// Like [`committed_here`], for a member that takes the result as its lease.
 pub(crate) async fn renew_for(
     raft: &Raft<TypeConfig>,
     transport: &dyn Transport,

@@ -1,28 +1,28 @@
-//! When this member last took part in a round by which a leader made sure that it leads.
+//! Records when this member last took part in a leader's ReadIndex round.
 //!
-//! Leases ([`crate::requests::lease`]) are granted by such rounds, and a new leader must wait until those of the leaders before it have ended. Each
-//! round had a majority, and two majorities have a member in common: so when a majority has said when each of them last took part in a round of an
-//! earlier leader, none was later than the latest of these, and no lease was asked for after that. Without it the new leader would count from
-//! its own beginning, an election later.
+//! Invariant: no earlier leader granted a [lease](crate::requests::lease) that was requested after the latest time that
+//! a majority reports here. A lease needs a round that a majority acknowledged after the request, and any two
+//! majorities share a member. A member reports only once it knows of the new leader, so it joins no further round of an
+//! old one. Without this, a new leader would have to count from its own election, which is later.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::runtime::Instant;
 use crate::types::Turn;
 
-/// What a member remembers of the rounds in which it took part.
+/// The times of the rounds in which this member took part.
 pub(crate) struct Rounds(Mutex<Known>);
 
 struct Known {
-    /// The newest turn in which there was one.
+    /// The newest leadership that had a round.
     turn: Turn,
     last: Instant,
-    /// The last one of the turns before.
+    /// The last round of any earlier leadership.
     before: Instant,
 }
 
 impl Default for Rounds {
-    /// Begins: whoever starts again may have taken part in one until then.
+    /// A restarted member may have taken part in a round until just now.
     fn default() -> Self {
         let now = Instant::now();
         Self(Mutex::new(Known { turn: (0, 0), last: now, before: now }))
@@ -34,7 +34,7 @@ impl Rounds {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A round of a leader begins here, or comes by: to be noted before Raft answers it.
+    /// Records a round. Call this before Raft answers it.
     pub(crate) fn note(&self, turn: Turn) {
         let mut known = self.known();
         let now = Instant::now();
@@ -48,7 +48,8 @@ impl Rounds {
         known.last = now;
     }
 
-    /// Returns when the last one was in a turn before this. Raft must know of the turn already, so that there can be no more.
+    /// Returns the last round of a leadership before `turn`. Raft must know of `turn` already, so that no further one
+    /// can follow.
     pub(crate) fn last_before(&self, turn: Turn) -> Instant {
         let known = self.known();
         if known.turn < turn { known.last } else { known.before }
@@ -73,7 +74,7 @@ mod tests {
         next((5, 1));
         let of_five = next((5, 1));
         assert_eq!((rounds.last_before((5, 1)), rounds.last_before((5, 2))), (of_three, of_five));
-        // One that does not know yet that it leads no more.
+        // A deposed leader that does not know it yet.
         next((4, 3));
         assert!(rounds.last_before((5, 1)) > of_five);
     }

@@ -1,4 +1,4 @@
-//! The tasks that work for this member, each with its queue: one proposes, one confirms, one settles, and one keeps the lease.
+//! This member's background tasks, each with its queue: proposals, read barriers, propagation and lease renewal.
 
 use std::sync::Arc;
 
@@ -12,17 +12,16 @@ use crate::requests::read_index::{Confirmed, Confirmer};
 use crate::runtime::Spawner;
 use crate::storage::writer::Health;
 
-/// The ways to them.
+/// The tasks' queues.
 pub(crate) struct Tasks {
     pub(crate) proposals: mpsc::Sender<Proposal>,
     pub(crate) confirmations: mpsc::UnboundedSender<Confirmed>,
-    /// The commands that must be applied, and who waits for that.
+    /// A command's index, and the callback for its propagation.
     pub(crate) settling: mpsc::UnboundedSender<(u64, Settled)>,
     pub(crate) lease: Lease,
 }
 
 impl Tasks {
-    /// Starts them.
     pub(crate) fn start(spawner: &Spawner, health: Arc<Health>, propagator: &Propagator) -> Self {
         let Propagator { me, raft, transport, applied, granted, rounds } = propagator.clone();
         let lease = Lease::begin();

@@ -1,4 +1,4 @@
-//! What a store holds, and how a record of the log changes that when it is read.
+//! The store's contents in memory, and how replaying a log record changes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,45 +12,45 @@ use crate::storage::mark::Mark;
 use crate::storage::record::{Chain, Record};
 use crate::types::Meta;
 
-/// What a store holds.
 #[derive(Default)]
 pub(crate) struct Contents {
     pub(crate) vote: Option<Vote<u64>>,
     pub(crate) purged: Option<LogId<u64>>,
-    /// Snapshots that came from other members, as far as the log does not begin behind them: one may be in its place while the next
-    /// comes.
+    /// Snapshots received from peers that the log has not been purged up to yet. One may be installed while the next
+    /// arrives.
     pub(crate) received: BTreeSet<LogId<u64>>,
-    /// The last entry that is known to be committed.
+    /// The last entry known to be committed.
     pub(crate) committed: Option<LogId<u64>>,
-    /// The same, as long as it is not written.
+    /// A commit index that has not been written yet.
     pub(crate) unwritten_committed: Option<LogId<u64>>,
     pub(crate) entries: Entries,
-    /// Bytes of entries that were written since the last look at them, or found behind the last snapshot.
+    /// Bytes of entries written since compaction was last considered, or found after the last snapshot at startup.
     pub(crate) written_bytes: u64,
-    /// The newest whole snapshot.
+    /// The newest complete snapshot.
     pub(crate) snapshot: Option<(String, Meta)>,
     /// The newest segment's number; 0 in a new store.
     pub(crate) segment: u64,
-    /// Where its records end, in bytes and as a chain.
+    /// The end of that segment, as a byte offset and a chain position.
     pub(crate) length: u64,
     pub(crate) chain: Option<Chain>,
-    /// Where in it the records begin of which nobody knows whether they are durable, and whether something torn lies behind its end.
+    /// The offset from which the segment's records may not be durable, and whether a torn write follows its end.
     pub(super) doubtful: u64,
     pub(super) torn: bool,
-    /// The last record that is known to be durable.
+    /// The last record known to be durable.
     pub(crate) mark: Mark,
     /// The highest index in each segment.
     pub(crate) segments: BTreeMap<u64, u64>,
 }
 
 impl Contents {
-    /// The last entry that is here and committed. What was cut off behind a crash was not committed, whatever is noted.
+    /// The last committed entry that is present. An entry truncated after a crash is excluded, whatever the recorded
+    /// commit index says.
     pub(crate) fn last_committed(&self) -> Option<LogId<u64>> {
         self.committed.min(self.entries.last().or(self.purged))
     }
 }
 
-/// Takes a record in; returns its index if it is an entry, and 0 if not.
+/// Applies a record. Returns the entry's index, or 0 for any other kind of record.
 pub(super) fn replay(
     name: &str,
     at: usize,
@@ -64,7 +64,7 @@ pub(super) fn replay(
         let last = contents.entries.last().map(|id| id.index);
         let before = last.or_else(|| contents.purged.map(|purged| purged.index));
         let follows = last.is_some_and(|last| last.checked_add(1) == Some(index));
-        // A start behind a snapshot that was received, whose power was lost before the log said that it begins there.
+        // The log continues after a received snapshot, and power was lost before the purge record was written.
         let received = contents.received.iter().find(|id| id.index.checked_add(1) == Some(index));
         match received.copied() {
             Some(received) if !follows && Some(received.index) > before => {
@@ -100,7 +100,7 @@ pub(super) fn replay(
     } else if kind == Kind::Received as u8 {
         contents.received.insert(decode(name, at, payload)?);
     } else if kind == Kind::Committed as u8 {
-        // What comes late, behind the writing of a snapshot, is older than what was noted meanwhile.
+        // A record delayed by a snapshot write can be older than one written in the meantime.
         contents.committed = contents.committed.max(Some(decode(name, at, payload)?));
     } else {
         return Err(damaged(name, at));

@@ -1,7 +1,7 @@
-//! The disk, as the store needs it: a flat directory of files that grow at their end.
+//! The store's view of a disk: a flat directory of append-only files.
 //!
-//! It is a trait so that a test can tear a write, lose what was not synced, fill up or fail an fsync
-//! ([`crate::storage::simulated_disk`]); [`RealDisk`] is a directory of the file system.
+//! Tests implement the trait to inject torn writes, power loss, a full disk and failed fsyncs
+//! ([`crate::storage::simulated_disk`]). [`RealDisk`] uses the file system.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -10,70 +10,69 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// A directory of files. Nothing is durable before it is synced: a file's bytes by [`Disk::sync`], names by
-/// [`Disk::sync_directory`].
+/// A directory of files. Contents become durable through [`Disk::sync`], and names through [`Disk::sync_directory`].
 pub trait Disk: Send + Sync + 'static {
     /// Returns the names of all files.
     ///
     /// # Errors
-    /// As the system reports it; so for all others.
+    /// Any I/O error.
     fn list(&self) -> io::Result<Vec<String>>;
     /// Reads a whole file.
     ///
     /// # Errors
-    /// As the system reports it.
+    /// Any I/O error.
     fn read(&self, name: &str) -> io::Result<Vec<u8>>;
-    /// Returns how many bytes a file has.
+    /// Returns a file's length in bytes.
     ///
     /// # Errors
-    /// As the system reports it.
+    /// Any I/O error.
     fn length(&self, name: &str) -> io::Result<u64>;
-    /// Reads at most so many bytes from an offset; says whether they reach the end of the file.
+    /// Reads up to `bytes_max` bytes at `offset`, and reports whether they reach the end of the file.
     ///
     /// # Errors
-    /// As the system reports it.
+    /// Any I/O error.
     fn read_at(&self, name: &str, offset: u64, bytes_max: usize) -> io::Result<(Vec<u8>, bool)>;
-    /// Adds bytes to the end of a file, which is made if it is not there. A failed append may leave a part of them.
+    /// Appends to a file, creating it if needed. A failed append may leave a partial write.
     ///
     /// # Errors
-    /// As the system reports it; [`io::ErrorKind::StorageFull`] if there is no room.
+    /// Any I/O error; [`io::ErrorKind::StorageFull`] if the disk is full.
     fn append(&self, name: &str, bytes: &[u8]) -> io::Result<()>;
-    /// Writes bytes over those that are there; what was there before may be what a power loss leaves.
+    /// Overwrites existing bytes. Until they are synced, a power loss may restore the old ones.
     ///
     /// # Errors
-    /// As the system reports it.
+    /// Any I/O error.
     fn overwrite(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()>;
-    /// Makes a file's bytes durable.
+    /// Makes a file's contents durable.
     ///
     /// # Errors
-    /// As the system reports it. After an error nobody knows what is on the disk, and a second attempt proves nothing: the system
-    /// may take bytes that it could not write for written. Only bytes that are written again count.
+    /// Any I/O error. The contents on disk are then unknown, and a retry proves nothing, because the kernel may mark
+    /// the failed pages clean. The bytes must be written again.
     fn sync(&self, name: &str) -> io::Result<()>;
-    /// Cuts a file.
+    /// Truncates a file.
     ///
     /// # Errors
-    /// As the system reports it.
+    /// Any I/O error.
     fn truncate(&self, name: &str, length: u64) -> io::Result<()>;
-    /// Gives a file another name, in place of one that has it.
+    /// Renames a file, replacing any file named `to`.
     ///
     /// # Errors
-    /// As the system reports it.
+    /// Any I/O error.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Removes a file.
     ///
     /// # Errors
-    /// As the system reports it.
+    /// Any I/O error.
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Makes names durable.
+    /// Makes created, renamed and removed names durable.
     ///
     /// # Errors
-    /// As the system reports it.
+    /// Any I/O error.
     fn sync_directory(&self) -> io::Result<()>;
-    /// Returns how many times bytes were made durable.
+    /// Returns the number of file syncs so far.
     fn syncs(&self) -> u64;
 }
 
-/// A directory of the file system, locked for one process.
+/// A directory in the file system, locked by one process.
 pub struct RealDisk {
     directory: PathBuf,
     /// Held for its lock.
@@ -83,9 +82,9 @@ pub struct RealDisk {
 
 #[derive(Default)]
 struct RealState {
-    /// Files that were appended to and may be again.
+    /// Cached handles for appending.
     open: BTreeMap<String, Arc<File>>,
-    /// The same for files that are written in place: Linux appends whatever the offset if a file is open for appending.
+    /// Cached handles for overwriting. Linux ignores the offset on a handle opened for appending.
     in_place: BTreeMap<String, Arc<File>>,
     syncs: u64,
 }
@@ -93,10 +92,10 @@ struct RealState {
 const LOCK_FILE: &str = "lock";
 
 impl RealDisk {
-    /// Opens a directory, which is made if it is not there, and locks it.
+    /// Opens and locks a directory, creating it if needed.
     ///
     /// # Errors
-    /// [`io::ErrorKind::WouldBlock`] if another process has it open.
+    /// [`io::ErrorKind::WouldBlock`] if another process holds the lock.
     pub fn open(directory: &Path) -> io::Result<Self> {
         std::fs::create_dir_all(directory)?;
         let path = directory.join(LOCK_FILE);
@@ -113,8 +112,8 @@ impl RealDisk {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns a file to append to. Nobody works on it under the lock: the fsync of a snapshot may take seconds, and the log must not wait
-    /// for it.
+    /// Returns a handle for appending. Callers use it outside the mutex, so that a snapshot's fsync, which can take
+    /// seconds, does not delay the log.
     fn file(&self, name: &str) -> io::Result<Arc<File>> {
         let mut state = self.state();
         if let Some(file) = state.open.get(name) {
@@ -127,7 +126,7 @@ impl RealDisk {
         Ok(file)
     }
 
-    /// Returns a file that is there, to write in place.
+    /// Returns a handle for overwriting an existing file.
     fn file_in_place(&self, name: &str) -> io::Result<Arc<File>> {
         let mut state = self.state();
         if let Some(file) = state.in_place.get(name) {

@@ -1,7 +1,7 @@
-//! The entries of the log: the newest in memory, the older ones where they lie on the disk.
+//! The log's entries: recent ones in memory, older ones by their location on disk.
 //!
-//! What was applied is needed by members only that were away. So it takes no memory beside the keys that it made, and more of the log
-//! can stay behind a snapshot: whoever was away for a while then gets what it lacks, and not the whole state.
+//! Only lagging members need applied entries. Keeping those out of memory lets the log retain more entries before a
+//! snapshot, so that a member that was down can catch up without a full snapshot.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,17 +16,15 @@ use crate::storage::format::{Kind, segment_name};
 use crate::storage::record;
 use crate::types::Entry;
 
-/// Bytes that are read at once.
+/// The size of one read.
 const READ_BYTES: u64 = 4 << 20;
 
-/// Where the record of an entry lies.
+/// The location of an entry's record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Location {
-    /// The number of its segment.
     pub(crate) segment: u64,
-    /// Where in it the record begins.
     pub(crate) offset: u64,
-    /// Bytes of the whole record.
+    /// The record's length, including its header.
     pub(crate) bytes: u64,
 }
 
@@ -36,90 +34,86 @@ impl Location {
     }
 }
 
-/// An entry in memory.
-struct Held {
+/// An entry cached in memory.
+struct Cached {
     entry: Entry,
-    /// None as long as it is not durable.
+    /// `None` until the entry is durable.
     place: Option<Location>,
 }
 
-/// An entry on the disk alone.
+/// An entry that is only on disk.
 #[derive(Clone, Copy)]
 pub(crate) struct Stored {
     id: LogId<u64>,
     place: Location,
 }
 
-/// Entries in order of their indexes, without a gap.
+/// A contiguous range of entries.
 #[derive(Default)]
 pub(crate) struct Entries {
-    /// They come before those in memory.
+    /// These precede the cached entries.
     stored: BTreeMap<u64, Stored>,
-    held: BTreeMap<u64, Held>,
+    held: BTreeMap<u64, Cached>,
     held_bytes: usize,
-    /// Those that say who the members are, once more: they are few, and elections ask for them.
+    /// Copies of the few membership entries, which elections need.
     memberships: BTreeMap<u64, (LogId<u64>, Membership<u64, Member>)>,
 }
 
-/// A part of the log, in order: what must be read first, and what follows it.
+/// A range of the log: entries to be read from disk, followed by cached ones.
 pub(crate) struct Found {
     pub(crate) stored: Vec<Stored>,
     pub(crate) held: Vec<Entry>,
 }
 
 impl Entries {
-    /// Returns the id of the last one.
     pub(crate) fn last(&self) -> Option<LogId<u64>> {
         let held = self.held.values().next_back().map(|held| held.entry.log_id);
         held.or_else(|| self.stored.values().next_back().map(|stored| stored.id))
     }
 
-    /// Returns the id of the one with this index.
     pub(crate) fn id(&self, index: u64) -> Option<LogId<u64>> {
         let held = self.held.get(&index).map(|held| held.entry.log_id);
         held.or_else(|| self.stored.get(&index).map(|stored| stored.id))
     }
 
-    /// Returns where the one with this index lies, if it is durable.
+    /// Returns an entry's location, if it is durable.
     pub(crate) fn place(&self, index: u64) -> Option<Location> {
         let held = self.held.get(&index).and_then(|held| held.place);
         held.or_else(|| self.stored.get(&index).map(|stored| stored.place))
     }
 
-    /// Returns those that say who the members are, in order.
+    /// Returns the membership entries in log order.
     pub(crate) fn memberships(
         &self,
     ) -> impl DoubleEndedIterator<Item = &(LogId<u64>, Membership<u64, Member>)> {
         self.memberships.values()
     }
 
-    /// Returns those in memory from an index on: all that are not applied.
+    /// Returns the cached entries from `index` on. Unapplied entries are always cached.
     pub(crate) fn held_from(&self, index: u64) -> impl Iterator<Item = &Entry> {
         self.held.range(index..).map(|(_, held)| &held.entry)
     }
 
-    /// Returns the index of the first one.
     pub(crate) fn first_index(&self) -> Option<u64> {
         self.stored.keys().next().or_else(|| self.held.keys().next()).copied()
     }
 
-    /// Adds one behind the last.
     pub(crate) fn push(&mut self, entry: Entry, place: Option<Location>) {
         self.held_bytes = self.held_bytes.saturating_add(bytes_of(&entry));
         if let EntryPayload::Membership(membership) = &entry.payload {
             self.memberships.insert(entry.log_id.index, (entry.log_id, membership.clone()));
         }
-        self.held.insert(entry.log_id.index, Held { entry, place });
+        self.held.insert(entry.log_id.index, Cached { entry, place });
     }
 
-    /// Notes where an entry lies that is durable now.
+    /// Records the location of an entry that has become durable.
     pub(crate) fn is_durable(&mut self, index: u64, place: Location) {
         if let Some(held) = self.held.get_mut(&index) {
             held.place = Some(place);
         }
     }
 
-    /// Forgets all from an index on.
+    /// Removes the entries from index `from` on.
     pub(crate) fn cut(&mut self, from: u64) {
         self.stored.split_off(&from);
         self.memberships.split_off(&from);
@@ -127,7 +121,7 @@ impl Entries {
         self.forget(&cut);
     }
 
-    /// Forgets all before an index.
+    /// Removes the entries before index `next`.
     pub(crate) fn drop_before(&mut self, next: u64) {
         self.stored = self.stored.split_off(&next);
         self.memberships = self.memberships.split_off(&next);
@@ -136,18 +130,17 @@ impl Entries {
         self.forget(&gone);
     }
 
-    /// Forgets all.
     pub(crate) fn clear(&mut self) {
         *self = Self::default();
     }
 
-    fn forget(&mut self, gone: &BTreeMap<u64, Held>) {
+    fn forget(&mut self, gone: &BTreeMap<u64, Cached>) {
         let bytes = gone.values().map(|held| bytes_of(&held.entry)).sum();
         self.held_bytes = self.held_bytes.saturating_sub(bytes);
     }
 
-    /// Leaves the oldest to the disk until no more than so many bytes are in memory, as far as they are durable and come before `until`,
-    /// from where on they are still needed, or may be cut.
+    /// Evicts the oldest durable entries from memory until at most `bytes_max` remain. Entries from `until` on stay
+    /// cached, because they may still be applied or truncated.
     pub(crate) fn leave_to_disk(&mut self, until: u64, bytes_max: usize) {
         while self.held_bytes > bytes_max
             && let Some(oldest) = self.held.first_entry()
@@ -160,7 +153,7 @@ impl Entries {
         }
     }
 
-    /// Returns the last index that may go if the log shall keep so many bytes up to `last`.
+    /// Returns the highest index that can be purged while retaining `bytes` of log up to `last`.
     pub(crate) fn superfluous(&self, last: u64, bytes: u64) -> Option<u64> {
         let held = self.held.range(..=last).rev();
         let held = held.map(|(index, held)| (*index, held.place.map_or(0, |place| place.bytes)));
@@ -173,7 +166,7 @@ impl Entries {
         })
     }
 
-    /// Finds the entries of a range: as many as have so many bytes together, and at least one.
+    /// Returns the first entries of a range, up to `bytes_max` but at least one.
     pub(crate) fn find(&self, range: &(impl RangeBounds<u64> + Clone), bytes_max: u64) -> Found {
         let mut bytes = 0_u64;
         let mut fits = |length: u64| {
@@ -194,15 +187,15 @@ impl Entries {
 }
 
 impl Found {
-    /// Reads what is on the disk alone.
+    /// Reads the entries that are only on disk.
     ///
     /// # Errors
-    /// As the system reports it; [`io::ErrorKind::InvalidData`] if an entry is not where it was written.
+    /// Any I/O error; [`io::ErrorKind::InvalidData`] if a record does not hold the expected entry.
     pub(crate) fn read(self, disk: &dyn Disk) -> io::Result<Vec<Entry>> {
         let mut entries = Vec::with_capacity(self.stored.len().saturating_add(self.held.len()));
         let mut rest = self.stored.as_slice();
         while let Some(Stored { place: first, .. }) = rest.first() {
-            // What lies close together is read at once.
+            // Read adjacent records together.
             let near = |one: &&Stored| {
                 one.place.segment == first.segment
                     && one.place.end() - first.offset <= READ_BYTES.max(first.bytes)
@@ -256,12 +249,12 @@ mod tests {
         Entry { log_id, payload: EntryPayload::Normal(Batch(vec![command])) }
     }
 
-    /// Entries 5 to 24 in two segments, of which all but those that fit into so many bytes are on the disk alone.
+    /// Entries 5 to 24 in two segments, with about `held_bytes` of them cached.
     fn log(held_bytes: usize) -> (SimulatedDisk, Entries) {
         let (disk, mut log) = (SimulatedDisk::default(), Entries::default());
         for segment in 1..=2 {
             let mut bytes = vec![0; 28];
-            let mut chain = Chain::behind(&bytes);
+            let mut chain = Chain::after_header(&bytes);
             for index in segment * 10 - 5..segment * 10 + 5 {
                 let begin = bytes.len();
                 let payload = encode_entry(&entry(index)).unwrap();
@@ -281,10 +274,10 @@ mod tests {
     }
 
     #[test]
-    fn a_range_is_whole_wherever_its_entries_lie() {
+    fn ranges_are_complete_across_memory_and_disk() {
         for held in [0, 1, 7, 12, 15, 30] {
             let (disk, log) = log(held * BYTES);
-            assert_eq!(log.held.len(), held.clamp(5, 20), "what may still be needed stays");
+            assert_eq!(log.held.len(), held.clamp(5, 20), "unapplied entries stay cached");
             assert_eq!((log.first_index(), log.last()), (Some(5), Some(entry(24).log_id)));
             for start in 5..25 {
                 for end in start..=25 {
@@ -302,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_has_what_fits_and_at_least_one() {
+    fn find_honors_the_byte_limit_but_returns_at_least_one_entry() {
         for held in [0, 12, 20] {
             let (disk, log) = log(held * BYTES);
             for (most, least, greatest) in [(0, 1, 1), (1, 1, 1), (600, 2, 6), (u64::MAX, 15, 15)] {
@@ -314,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_or_covered_is_gone() {
+    fn truncated_and_purged_entries_are_removed() {
         let (disk, mut log) = log(7 * BYTES);
         log.drop_before(12);
         log.cut(22);
@@ -328,9 +321,9 @@ mod tests {
     }
 
     #[test]
-    fn a_log_keeps_as_many_bytes_as_it_shall() {
+    fn purging_retains_the_requested_bytes() {
         let (_disk, log) = log(7 * BYTES);
-        // Where two digits are needed for the index a record is a byte longer.
+        // A two-digit index makes the record one byte longer.
         let length = log.stored[&5].place.bytes + 1;
         assert_eq!(log.superfluous(24, 20 * length), None);
         assert_eq!(log.superfluous(24, 10 * length), Some(14));
@@ -339,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn another_entry_in_its_place_is_damage() {
+    fn a_corrupt_stored_entry_fails_to_read() {
         let (disk, log) = log(0);
         disk.edit(&segment_name(1), |bytes| bytes[200] ^= 1);
         let read = log.find(&(5..8), u64::MAX).read(&disk);

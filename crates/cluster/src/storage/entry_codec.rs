@@ -10,7 +10,7 @@ use crate::member::Member;
 use crate::storage::format::encode;
 use crate::types::{Batch, Entry};
 
-/// An entry without its bytes.
+/// An entry's payload without its commands.
 #[derive(Serialize, Deserialize)]
 enum Form {
     Blank,
@@ -18,16 +18,16 @@ enum Form {
     Batch,
 }
 
-/// Writes an entry: its description, then each command, all with their lengths before them.
+/// Encodes an entry as length-prefixed parts: a header, then each command.
 pub(crate) fn encode_entry(entry: &Entry) -> io::Result<Vec<u8>> {
     let (form, commands): (Form, &[Arc<[u8]>]) = match &entry.payload {
         EntryPayload::Blank => (Form::Blank, &[]),
         EntryPayload::Membership(membership) => (Form::Membership(membership.clone()), &[]),
         EntryPayload::Normal(batch) => (Form::Batch, &batch.0),
     };
-    let front = encode(&(entry.log_id, form))?;
+    let header = encode(&(entry.log_id, form))?;
     let mut out = Vec::new();
-    for part in std::iter::once(front.as_slice()).chain(commands.iter().map(AsRef::as_ref)) {
+    for part in std::iter::once(header.as_slice()).chain(commands.iter().map(AsRef::as_ref)) {
         let length = u32::try_from(part.len()).map_err(io::Error::other)?;
         out.extend_from_slice(&length.to_be_bytes());
         out.extend_from_slice(part);
@@ -35,15 +35,14 @@ pub(crate) fn encode_entry(entry: &Entry) -> io::Result<Vec<u8>> {
     Ok(out)
 }
 
-/// Reads an entry.
 pub(crate) fn decode_entry(bytes: &[u8]) -> Option<Entry> {
-    let (front, mut rest) = part(bytes)?;
-    let (log_id, form): (LogId<u64>, Form) = serde_json::from_slice(front).ok()?;
+    let (header, mut rest) = part(bytes)?;
+    let (log_id, form): (LogId<u64>, Form) = serde_json::from_slice(header).ok()?;
     let mut commands = Vec::new();
     while !rest.is_empty() {
-        let (command, behind) = part(rest)?;
+        let (command, tail) = part(rest)?;
         commands.push(command.into());
-        rest = behind;
+        rest = tail;
     }
     let payload = match form {
         Form::Blank => EntryPayload::Blank,
@@ -58,7 +57,7 @@ fn part(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(usize::try_from(u32::from_be_bytes(*length)).ok()?)
 }
 
-/// Returns the bytes of an entry's commands.
+/// Returns the total size of an entry's commands.
 pub(crate) fn bytes_of(entry: &Entry) -> usize {
     match &entry.payload {
         EntryPayload::Blank | EntryPayload::Membership(_) => 0,

@@ -8,23 +8,23 @@ pub enum StoreError {
     /// Another process has the directory open.
     #[error("the data directory is in use by another process")]
     InUse,
-    /// A file is damaged where it was already durable.
+    /// A file is corrupt in a part that was durable.
     #[error(
         "{file} is corrupt at byte {offset}: restore it, or the whole HSM, from a copy; nothing was changed"
     )]
     Damaged {
-        /// Its name.
+        /// The file's name.
         file: String,
-        /// Where.
+        /// The byte offset.
         offset: u64,
     },
-    /// A file is not there.
+    /// A file is missing.
     #[error("{file} is missing: restore it, or the whole HSM, from a copy; nothing was changed")]
     Missing {
-        /// Its name.
+        /// The file's name.
         file: String,
     },
-    /// An entry is whole, and yet the replica cannot read it.
+    /// An entry's record is intact, but the replica cannot decrypt it.
     #[error(
         "{file}, byte {offset}: the entry cannot be decrypted with this HSM's secrets, which are an older copy or those of another \
          HSM; nothing was changed"
@@ -32,28 +32,28 @@ pub enum StoreError {
     Unreadable {
         /// The segment.
         file: String,
-        /// Where the entry is.
+        /// The entry's byte offset.
         offset: u64,
     },
-    /// An entry is of a newer version.
+    /// An entry was written by a newer version.
     #[error(
         "{file}, byte {offset}: the entry was written by a newer version: upgrade the daemon; nothing was changed"
     )]
     NewerEntry {
         /// The segment.
         file: String,
-        /// Where the entry is.
+        /// The entry's byte offset.
         offset: u64,
     },
     /// A file was written by a newer version.
     #[error("{file} has format {found}, which only a newer version reads: upgrade the daemon")]
     NewerVersion {
-        /// Its name.
+        /// The file's name.
         file: String,
-        /// Its version.
+        /// The file's format version.
         found: u32,
     },
-    /// The disk does not work.
+    /// An I/O error.
     #[error("the data directory cannot be read or written")]
     Io(#[from] io::Error),
     /// Raft failed to start.

@@ -10,7 +10,7 @@ use crate::storage::record::{Check, SNAPSHOT_VERSION_MAX, VERSION};
 pub(crate) const SEGMENT_MAGIC: &[u8; 8] = b"CSMTLOG\n";
 pub(crate) const SNAPSHOT_MAGIC: &[u8; 8] = b"CSMTSNP\n";
 pub(crate) const UNFINISHED: &str = "snapshot-unfinished";
-/// A snapshot that is coming from another member.
+/// A snapshot that is being received from a peer.
 pub(crate) const RECEIVING: &str = "snapshot-receiving";
 
 /// The kinds of records.
@@ -18,17 +18,17 @@ pub(crate) const RECEIVING: &str = "snapshot-receiving";
 pub(crate) enum Kind {
     Entry = 1,
     Vote = 2,
-    /// Entries from this index on are void.
+    /// Truncates the log from this index on.
     Cut = 3,
     /// Entries up to this one are covered by a snapshot.
     Purge = 4,
-    /// First record of a snapshot: its description.
+    /// A snapshot's first record: its metadata.
     Meta = 5,
     /// A chunk of a snapshot.
     Chunk = 6,
     /// Last record of a snapshot.
     End = 7,
-    /// A snapshot up to this entry came from another member, and is put in place next: the log may end before it.
+    /// A peer's snapshot up to this entry is about to be installed, so the log may end before that entry.
     Received = 8,
     /// Entries up to this one were committed.
     Committed = 9,
@@ -46,7 +46,7 @@ pub(crate) fn number_of(name: &str, prefix: &str) -> Option<u64> {
     u64::from_str_radix(name.strip_prefix(prefix)?, 16).ok()
 }
 
-/// Checks the header of a file; returns the check of the last record of the file before it.
+/// Validates a file's header, and returns the checksum of the previous file's last record.
 pub(crate) fn check_header(
     name: &str,
     bytes: &[u8],
@@ -78,7 +78,7 @@ pub(crate) fn decode<'a, T: Deserialize<'a>>(
     serde_json::from_slice(bytes).map_err(|_error| damaged(name, offset))
 }
 
-/// Writes a value that only we read.
+/// Encodes a value in the store's internal format.
 pub(crate) fn encode<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
     serde_json::to_vec(value).map_err(io::Error::other)
 }

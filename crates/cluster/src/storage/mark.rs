@@ -1,16 +1,16 @@
-//! The mark: up to where the log was durable, in a file of its own.
+//! The mark: a separate file that identifies the log's last durable record.
 //!
 //! ```text
 //! mark = magic (8) ‖ version (u32) ‖ slot ‖ slot
-//! slot = generation (u64) ‖ segment (u64) ‖ sequence (u64) ‖ check of that record (8) ‖ check of the slot (8)
+//! slot = generation (u64) ‖ segment (u64) ‖ sequence (u64) ‖ checksum of that record (8) ‖ checksum of the slot (8)
 //! ```
 //!
-//! A log alone cannot tell that its end was cut off, changed, or put back from an older copy: that looks like an end that the power tore.
-//! So the writer notes, between the fsync and the acknowledgement, which record is the last durable one: in place, in the two slots
-//! by turns, without an fsync of its own (that is done only at a start and when a segment begins). It costs two microseconds. After a
-//! kill it is exact; after a power loss it may be older, never newer than the log, and always of the newest segment with entries, for
-//! then both slots are synced. At start-up a log that does not reach the mark, or
-//! has another record there, is damaged. A mark that is missing is damage, too: it is there from the first entry on.
+//! **Invariant:** the mark never points beyond the durable log. From the log alone, a tail that was truncated, altered
+//! or rolled back looks like a write torn by a power loss. The writer therefore updates the mark after each fsync and
+//! before the acknowledgement, in place and in alternating slots. It syncs the mark, with both slots, only at startup
+//! and when it begins a segment. After a kill the mark is exact; after a power loss it may be older, but still names
+//! the newest segment that has entries. At startup, the log is corrupt if it ends before the mark, has a different
+//! record there, or has entries but no mark.
 
 use std::io;
 
@@ -20,13 +20,12 @@ use crate::storage::disk::Disk;
 use crate::storage::error::StoreError;
 use crate::storage::record::{Check, VERSION, first_8};
 
-/// The name of the file.
 pub(crate) const FILE: &str = "mark";
 const MAGIC: &[u8; 8] = b"CSMTMRK\n";
 const HEADER: usize = 12;
 const SLOT: usize = 40;
 
-/// The last record that is known to be durable.
+/// The last record known to be durable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Mark {
     generation: u64,
@@ -58,10 +57,10 @@ impl Mark {
         (mark.slot() == *slot).then_some(mark)
     }
 
-    /// Reads the newer of the two slots; none if there is no such file.
+    /// Reads the newer valid slot, or `None` if the file does not exist.
     ///
     /// # Errors
-    /// [`StoreError`] if neither slot is whole, or the file is of a newer version.
+    /// [`StoreError`] if both slots are corrupt, or the format is newer.
     pub(crate) fn read(disk: &dyn Disk) -> Result<Option<Self>, StoreError> {
         if !disk.list()?.iter().any(|name| name == FILE) {
             return Ok(None);
@@ -85,10 +84,7 @@ impl Mark {
         newest.map(Some).ok_or_else(|| damaged(12))
     }
 
-    /// Notes that a segment is written to from now on, durably and in both slots; makes the file for the first.
-    ///
-    /// # Errors
-    /// As the disk reports it.
+    /// Durably points both slots at a segment. Creates the file for the first segment.
     pub(crate) fn begin(
         &mut self,
         disk: &dyn Disk,
@@ -110,10 +106,7 @@ impl Mark {
         disk.sync(FILE)
     }
 
-    /// Notes a record; not synced.
-    ///
-    /// # Errors
-    /// As the disk reports it; the mark is then as before.
+    /// Points the mark at a record, without syncing. On failure the mark is unchanged.
     pub(crate) fn note(
         &mut self,
         disk: &dyn Disk,
@@ -136,7 +129,7 @@ mod tests {
     use crate::storage::simulated_disk::SimulatedDisk;
 
     #[test]
-    fn one_wrong_slot_leaves_the_other() {
+    fn one_corrupt_slot_falls_back_to_the_other() {
         let disk = SimulatedDisk::default();
         assert!(Mark::read(&disk).unwrap().is_none());
         let mut mark = Mark::default();

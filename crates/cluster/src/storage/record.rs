@@ -1,61 +1,56 @@
-//! Records: how bytes lie in the files of the store, and what damage looks like.
+//! The record format of the store's files, and the distinction between torn writes and corruption.
 //!
 //! ```text
-//! file   = magic (8) ‖ version (u32) ‖ number (u64) ‖ check of the last record of the file before (8) ‖ record*
+//! file   = magic (8) ‖ version (u32) ‖ number (u64) ‖ check of the previous file's last record (8) ‖ record*
 //! record = length (u32) ‖ kind (u8) ‖ sequence (u64) ‖ durable (u64) ‖ before (8) ‖ check (8) ‖ payload (length bytes)
 //! check  = first 8 bytes of SHA-256(length ‖ kind ‖ sequence ‖ durable ‖ before ‖ payload)
-//! before = check of the record before; of a file's first one: first 8 bytes of SHA-256(header of the file)
+//! before = the previous record's check; for a file's first record, the first 8 bytes of SHA-256(file header)
 //! ```
 //!
-//! Sequence numbers go up by one over all records of a file, and each record names the one before it, so none can be left out,
-//! moved, or put back from an older copy. `durable` is the highest sequence that was known to be on the disk when the record was
-//! written. So damage and a torn end are told apart: a wrong record is torn if nothing whole behind it says that it was durable
-//! (a disk may write the sectors of one batch in any order, so whole records of that batch may lie behind it); then it
-//! was never acknowledged, and is cut off. Every other wrong record is damage: the store refuses to start and names the place.
-//! What was durable last of all is said by the mark, in a file of its own ([`crate::storage::mark`]).
+//! **Invariant:** recovery discards only records that were never acknowledged. Sequence numbers are consecutive and
+//! each record is chained to its predecessor, so an omitted, reordered or rolled-back record is detected. `durable` is
+//! the highest sequence known to be synced when the record was written. An invalid record is torn, and is truncated, if
+//! no later intact record shows that it was durable. (A disk may write a batch's sectors in any order, so intact
+//! records of the same batch may follow it.) Any other invalid record is corruption, and the store refuses to open. The
+//! last batch has no later record to vouch for it; [`crate::storage::mark`] covers it.
 
 use casemate_crypto::digest;
 
-/// The first bytes of a SHA-256: finds every accident; against whoever rewrites the disk, the seals inside count.
+/// A truncated SHA-256 that detects accidental corruption. The seals inside the payloads protect against tampering.
 pub(crate) type Check = [u8; 8];
 
-/// Bytes before a payload.
 pub(crate) const RECORD_HEADER: usize = 37;
-/// Bytes before the first record.
 pub(crate) const FILE_HEADER: usize = 28;
-/// The version of records, and of all files but snapshots.
+/// The format version of records, and of all files except snapshots.
 pub(crate) const VERSION: u32 = 1;
-/// The newest version of a snapshot that this build reads: each feature level has its own.
+/// The newest snapshot version that this build reads. Each feature level has its own.
 pub(crate) const SNAPSHOT_VERSION_MAX: u32 = VERSION + casemate_hsm::NEWEST_FEATURE_LEVEL;
-/// Bytes of the longest payload. An entry holds a batch of about 1 MiB, and a chunk of a snapshot about 512 KiB, but its first one also
-/// what does not lie in objects, which may be some hundred times as much.
+/// An entry holds a batch of about 1 MiB and a snapshot chunk about 512 KiB, but the first chunk also holds all state
+/// other than objects, which can be hundreds of times larger.
 const PAYLOAD_MAX: usize = 1 << 30;
-/// A record whose sequence is this far ahead is none: it limits what a search behind damage takes for one.
+/// When scanning past an invalid record, candidates further ahead than this are ignored.
 const SEQUENCE_AHEAD: u64 = 1 << 20;
 
-/// Where a file goes on: what the next record must say.
+/// The header fields that a file's next record must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Chain {
-    /// Its sequence.
     pub(crate) sequence: u64,
-    /// The highest sequence that is known to be on the disk.
+    /// The highest sequence known to be durable.
     pub(crate) durable: u64,
-    /// The check of the record before.
+    /// The previous record's checksum.
     pub(crate) before: Check,
 }
 
 impl Chain {
-    /// The chain behind the header of a file.
-    pub(crate) fn behind(header: &[u8]) -> Self {
+    /// The chain position after a file header.
+    pub(crate) fn after_header(header: &[u8]) -> Self {
         Self { sequence: 1, durable: 0, before: first_8(digest::sha256(&[header])) }
     }
 
-    /// Whether a record is the next one.
-    fn takes(&self, record: &Record<'_>) -> bool {
+    fn expects(&self, record: &Record<'_>) -> bool {
         record.sequence == self.sequence && record.before == self.before
     }
 
-    /// Goes past a record.
     pub(crate) fn pass(&mut self, record: &Record<'_>) {
         self.sequence = self.sequence.saturating_add(1);
         self.durable = self.durable.max(record.durable);
@@ -63,7 +58,7 @@ impl Chain {
     }
 }
 
-/// One whole record.
+/// An intact record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Record<'a> {
     pub(crate) kind: u8,
@@ -72,18 +67,18 @@ pub(crate) struct Record<'a> {
     pub(crate) before: Check,
     pub(crate) check: Check,
     pub(crate) payload: &'a [u8],
-    /// Where the next one begins.
+    /// The offset of the next record.
     pub(crate) end: usize,
 }
 
-/// What is at a place where a record should be.
+/// The result of reading at a record boundary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Found<'a> {
     Whole(Record<'a>),
     End,
-    /// Cut or wrong, and nothing behind it says that it was durable.
+    /// Incomplete or invalid, with no evidence that it was ever durable.
     Torn,
-    /// Wrong, although it was durable; or whole, but not the one that should be here.
+    /// Invalid although it was durable, or intact but out of sequence.
     Damaged,
 }
 
@@ -92,22 +87,22 @@ pub(crate) fn first_8(digest: [u8; 32]) -> Check {
     [a, b, c, d, e, f, g, h]
 }
 
-fn front(length: u32, kind: u8, chain: &Chain) -> [u8; 29] {
-    let mut front = [0; 29];
-    front[..4].copy_from_slice(&length.to_be_bytes());
-    front[4] = kind;
-    front[5..13].copy_from_slice(&chain.sequence.to_be_bytes());
-    front[13..21].copy_from_slice(&chain.durable.to_be_bytes());
-    front[21..].copy_from_slice(&chain.before);
-    front
+fn header_fields(length: u32, kind: u8, chain: &Chain) -> [u8; 29] {
+    let mut header_fields = [0; 29];
+    header_fields[..4].copy_from_slice(&length.to_be_bytes());
+    header_fields[4] = kind;
+    header_fields[5..13].copy_from_slice(&chain.sequence.to_be_bytes());
+    header_fields[13..21].copy_from_slice(&chain.durable.to_be_bytes());
+    header_fields[21..].copy_from_slice(&chain.before);
+    header_fields
 }
 
-/// Writes the header of a file: `before` is the check of the last record of the file before it, or zeros.
+/// Returns a file header. `before` is the checksum of the previous file's last record, or zeros.
 pub(crate) fn file_header(magic: &[u8; 8], number: u64, before: Check) -> Vec<u8> {
     versioned_header(magic, VERSION, number, before)
 }
 
-/// The same of a file that has a version of its own.
+/// Like [`file_header`], with an explicit format version.
 pub(crate) fn versioned_header(
     magic: &[u8; 8],
     version: u32,
@@ -117,21 +112,21 @@ pub(crate) fn versioned_header(
     [&magic[..], &version.to_be_bytes(), &number.to_be_bytes(), &before].concat()
 }
 
-/// Appends a record to `out`, and goes past it.
+/// Appends a record to `out` and advances the chain.
 pub(crate) fn write(out: &mut Vec<u8>, chain: &mut Chain, kind: u8, payload: &[u8]) {
-    let front = front(u32::try_from(payload.len()).unwrap_or(u32::MAX), kind, chain);
-    let check = first_8(digest::sha256(&[&front, payload]));
-    out.extend_from_slice(&front);
+    let header_fields = header_fields(u32::try_from(payload.len()).unwrap_or(u32::MAX), kind, chain);
+    let check = first_8(digest::sha256(&[&header_fields, payload]));
+    out.extend_from_slice(&header_fields);
     out.extend_from_slice(&check);
     out.extend_from_slice(payload);
     chain.sequence = chain.sequence.saturating_add(1);
     chain.before = check;
 }
 
-/// Reads a whole record, whatever comes before it.
+/// Parses an intact record, without checking its place in the chain.
 pub(crate) fn whole(bytes: &[u8], at: usize) -> Option<Record<'_>> {
     let rest = bytes.get(at..)?;
-    let (front, _) = rest.split_first_chunk::<29>()?;
+    let (header_fields, _) = rest.split_first_chunk::<29>()?;
     let (length, rest) = rest.split_first_chunk::<4>()?;
     let (&kind, rest) = rest.split_first()?;
     let (sequence, rest) = rest.split_first_chunk::<8>()?;
@@ -141,8 +136,8 @@ pub(crate) fn whole(bytes: &[u8], at: usize) -> Option<Record<'_>> {
     let size =
         usize::try_from(u32::from_be_bytes(*length)).ok().filter(|size| *size <= PAYLOAD_MAX)?;
     let payload = rest.get(..size)?;
-    let right = first_8(digest::sha256(&[front, payload])) == *check;
-    right.then_some(Record {
+    let valid = first_8(digest::sha256(&[header_fields, payload])) == *check;
+    valid.then_some(Record {
         kind,
         sequence: u64::from_be_bytes(*sequence),
         durable: u64::from_be_bytes(*durable),
@@ -153,9 +148,9 @@ pub(crate) fn whole(bytes: &[u8], at: usize) -> Option<Record<'_>> {
     })
 }
 
-/// Whether a whole record from `at` on says that the one with number `expected` was durable: only where its sequence number is
-/// plausible is its check computed.
-fn says_durable(bytes: &[u8], at: usize, expected: u64) -> bool {
+/// Whether an intact record at or after `at` shows that record `expected` was durable. Checksums are computed only
+/// where the sequence number is plausible.
+fn proves_durable(bytes: &[u8], at: usize, expected: u64) -> bool {
     (at..bytes.len().saturating_sub(RECORD_HEADER - 1)).any(|place| {
         let number = |from: usize| {
             let found = bytes.get(place + from..place + from + 8);
@@ -167,15 +162,15 @@ fn says_durable(bytes: &[u8], at: usize, expected: u64) -> bool {
     })
 }
 
-/// Reads what is at `at`, where the record that `chain` awaits should be.
+/// Reads the record that `chain` expects at offset `at`.
 pub(crate) fn read<'a>(bytes: &'a [u8], at: usize, chain: &Chain) -> Found<'a> {
     if at == bytes.len() {
         return Found::End;
     }
     match whole(bytes, at) {
-        Some(record) if chain.takes(&record) => Found::Whole(record),
+        Some(record) if chain.expects(&record) => Found::Whole(record),
         Some(_) => Found::Damaged,
-        None if says_durable(bytes, at + 1, chain.sequence) => Found::Damaged,
+        None if proves_durable(bytes, at + 1, chain.sequence) => Found::Damaged,
         None => Found::Torn,
     }
 }
@@ -187,10 +182,10 @@ mod tests {
     const MAGIC: &[u8; 8] = b"CSMTTST\n";
     const SIZE: usize = RECORD_HEADER + 40;
 
-    /// Batches of so many records each; a batch is written when the one before it is durable.
+    /// A file with batches of the given sizes, each written after the previous one was synced.
     fn file(batches: &[u8]) -> Vec<u8> {
         let mut out = file_header(MAGIC, 1, [0; 8]);
-        let mut chain = Chain::behind(&out);
+        let mut chain = Chain::after_header(&out);
         for records in batches {
             for number in 0..*records {
                 write(&mut out, &mut chain, 7, &[number; 40]);
@@ -200,9 +195,9 @@ mod tests {
         out
     }
 
-    /// Reads to the end, or to what is wrong: how many whole records there are, and what comes behind them.
+    /// Returns the number of intact records, and what follows them.
     fn scan(bytes: &[u8]) -> (usize, Found<'_>) {
-        let mut chain = Chain::behind(&bytes[..FILE_HEADER]);
+        let mut chain = Chain::after_header(&bytes[..FILE_HEADER]);
         let (mut at, mut count) = (FILE_HEADER, 0);
         loop {
             match read(bytes, at, &chain) {
@@ -221,17 +216,17 @@ mod tests {
         assert_eq!(scan(&file(&[])), (0, Found::End));
     }
 
-    /// A snapshot's first chunk may be that long: one that was written must be read.
+    /// A snapshot's first chunk can be this long.
     #[test]
     fn a_long_record_reads_back() {
         let mut out = file_header(MAGIC, 1, [0; 8]);
-        let mut chain = Chain::behind(&out);
+        let mut chain = Chain::after_header(&out);
         write(&mut out, &mut chain, 7, &vec![1; 80 << 20]);
         assert_eq!(scan(&out), (1, Found::End));
     }
 
     #[test]
-    fn a_cut_is_torn() {
+    fn a_truncated_last_record_is_torn() {
         let bytes = file(&[1, 1, 1]);
         let last = FILE_HEADER + 2 * SIZE;
         for cut in last + 1..bytes.len() {
@@ -240,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flip_in_what_was_durable_is_damage_and_in_the_last_batch_torn() {
+    fn a_bit_flip_is_corruption_unless_it_is_in_the_last_batch() {
         let bytes = file(&[1, 2, 3]);
         let last_batch = FILE_HEADER + 3 * SIZE;
         for flipped in 0..bytes.len() {
@@ -257,14 +252,14 @@ mod tests {
     }
 
     #[test]
-    fn a_hole_in_the_last_batch_is_torn_although_whole_records_lie_behind_it() {
+    fn a_hole_in_the_last_batch_is_torn_despite_later_intact_records() {
         let mut bytes = file(&[2, 3]);
         bytes[FILE_HEADER + 2 * SIZE..][..SIZE].fill(0);
         assert_eq!(scan(&bytes), (2, Found::Torn));
     }
 
     #[test]
-    fn records_that_are_swapped_left_out_or_of_another_file_are_damage() {
+    fn swapped_omitted_or_foreign_records_are_corruption() {
         let bytes = file(&[1, 1, 1]);
         let place = |number: usize| FILE_HEADER + number * SIZE..FILE_HEADER + (number + 1) * SIZE;
         let mut swapped = bytes.clone();
@@ -274,7 +269,7 @@ mod tests {
         let mut without = bytes.clone();
         without.drain(place(1));
         assert_eq!(scan(&without), (1, Found::Damaged));
-        // The same place of a file that went another way: whole, with the right number, and yet not the one.
+        // An intact record with the right sequence number, from a file with a different history.
         let mut other = bytes;
         other[place(2)].copy_from_slice(&file(&[2, 1])[place(2)]);
         assert_eq!(scan(&other), (2, Found::Damaged));

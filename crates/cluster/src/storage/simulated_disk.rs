@@ -1,9 +1,9 @@
-//! A disk in memory that fails as real ones do: loses what was not synced, tears at any byte, fills up, fails an fsync.
+//! An in-memory disk that loses unsynced data, tears writes at any byte, fills up and fails fsyncs.
 //!
-//! A file is what programs see (`live`) and what is on the disk (`durable`). A power loss leaves of each file what was durable, and
-//! of each sector that was written since either the old bytes, the new ones, or rubbish; of a file that grew, any length
-//! in between. Names go the way of a journal: of the renames, new and removed names since the directory's last fsync, the first
-//! few have happened. After a failed fsync the sectors count as written, as Linux has it, and yet they are lost.
+//! Each file has the contents that programs see (`live`) and those on the medium (`durable`). After a power loss, each
+//! unsynced sector holds its old bytes, its new bytes or garbage, and a file that grew has any intermediate length.
+//! Directory changes are journaled: a prefix of those since the last directory fsync survives. As on Linux, a failed
+//! fsync marks sectors clean without writing them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use crate::storage::disk::Disk;
 
-/// Small, so that small files have many.
+/// Small, so that small files span many sectors.
 const SECTOR: usize = 64;
-/// How many bytes of a sector are durable behind an fsync. Always as many: what becomes of the next bytes must not depend on how long
-/// signatures and the like are that lie before them, for a seed could not be replayed.
+/// After an fsync, sectors are realigned so that the durable data ends at this offset in one. Otherwise the lengths of
+/// earlier signatures would affect how later writes tear, and a seed would not replay.
 const DURABLE_IN_SECTOR: usize = 20;
 
 #[derive(Clone, Default)]
@@ -24,7 +24,7 @@ struct SimulatedFile {
     durable: Vec<u8>,
     /// Sectors that were written and not synced.
     dirty: BTreeSet<usize>,
-    /// How many bytes of the first sector lie before the file.
+    /// The file's offset in its first sector.
     phase: usize,
 }
 
@@ -33,8 +33,8 @@ impl SimulatedFile {
         let end = offset + bytes.len();
         self.live.resize(self.live.len().max(end), 0);
         self.live[offset..end].copy_from_slice(bytes);
-        let (first, behind) = (offset + self.phase, end + self.phase);
-        self.dirty.extend(first / SECTOR..behind.div_ceil(SECTOR));
+        let (first, last) = (offset + self.phase, end + self.phase);
+        self.dirty.extend(first / SECTOR..last.div_ceil(SECTOR));
     }
 
     fn of(durable: Vec<u8>) -> Self {
@@ -47,7 +47,7 @@ impl SimulatedFile {
         place(sector).min(self.live.len())..place(sector + 1).min(self.live.len())
     }
 
-    /// Makes the dirty sectors durable; of others, what is on the disk stays.
+    /// Makes the dirty sectors durable.
     fn sync(&mut self) {
         self.durable.resize(self.live.len(), 0);
         for sector in std::mem::take(&mut self.dirty) {
@@ -68,7 +68,7 @@ impl SimulatedFile {
             let range = self.sector(sector);
             match choose(3) {
                 0 => {}
-                // What was durable in the same sector stays: a sector is written whole or not at all.
+                // Garbage spares the bytes of this sector that were already durable.
                 1 => {
                     let from = range.start.max(self.durable.len().min(range.end));
                     bytes[from..range.end].fill(0xa5);
@@ -76,7 +76,7 @@ impl SimulatedFile {
                 _ => bytes[range.clone()].copy_from_slice(&self.live[range]),
             }
         }
-        // A file that was cut may be cut or not; one that grew has any length in between.
+        // A truncation either happened or did not. A file that grew has any intermediate length.
         let kept = choose(long - short);
         bytes.truncate(if self.live.len() < self.durable.len() {
             if kept == long - short { short } else { long }
@@ -93,14 +93,14 @@ const fn phase_of(durable: usize) -> usize {
 
 #[derive(Clone)]
 enum NameChange {
-    Made(String, u64),
+    Created(String, u64),
     Renamed(String, String),
     Removed(String),
 }
 
 fn change_names(names: &mut BTreeMap<String, u64>, change: &NameChange) {
     match change {
-        NameChange::Made(name, file) => {
+        NameChange::Created(name, file) => {
             names.insert(name.clone(), *file);
         }
         NameChange::Renamed(from, to) => {
@@ -119,15 +119,15 @@ struct State {
     files: BTreeMap<u64, SimulatedFile>,
     names: BTreeMap<String, u64>,
     durable_names: BTreeMap<String, u64>,
-    /// What became of names since the directory was synced.
+    /// Directory changes since the last directory fsync.
     changes: Vec<NameChange>,
     next: u64,
     syncs: u64,
-    /// Bytes that still fit; none for no limit.
+    /// Free bytes, or `None` for no limit.
     room: Option<usize>,
-    /// The file for which there is no room, whatever there is for others.
+    /// A file whose appends fail as if the disk were full.
     full_for: Option<String>,
-    /// Whether this fsync fails, for those to come.
+    /// Whether fsyncs fail.
     failing: bool,
     sync_time: Duration,
 }
@@ -144,7 +144,7 @@ impl State {
     }
 }
 
-/// A disk in memory. Clones are the same disk.
+/// An in-memory disk. Clones share their contents.
 #[derive(Clone, Default)]
 pub struct SimulatedDisk(Arc<Mutex<State>>);
 
@@ -153,9 +153,8 @@ impl SimulatedDisk {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the disk as it is after the power went. `choose` is asked for a number from 0 to the one that it is given, for each
-    /// thing that may go one way or another: 0 each time is the worst that may happen, the most each time is a disk that
-    /// lost nothing.
+    /// Returns the disk as it is after a power loss. `choose(n)` picks an outcome in `0..=n` for each uncertain write:
+    /// always 0 is the worst case, and always `n` loses nothing.
     #[must_use]
     pub fn after_power_loss(&self, mut choose: impl FnMut(usize) -> usize) -> Self {
         let state = self.state();
@@ -175,7 +174,7 @@ impl SimulatedDisk {
         Self(Arc::new(Mutex::new(State { files, names, durable_names, next, ..State::default() })))
     }
 
-    /// Returns the disk as the next process finds it after this one was killed: all that was written is seen, synced or not.
+    /// Returns the disk as it is after the process was killed: all writes are visible, synced or not.
     #[must_use]
     pub fn after_kill(&self) -> Self {
         let state = self.state().clone();
@@ -183,27 +182,27 @@ impl SimulatedDisk {
         Self(Arc::new(Mutex::new(state)))
     }
 
-    /// Lets so many more bytes in, or any number.
+    /// Sets the free space in bytes, or removes the limit.
     pub fn set_room(&self, room: Option<usize>) {
         self.state().room = room;
     }
 
-    /// Lets a few bytes at most into one file, or has room for it again.
+    /// Makes appends to one file fail after a few bytes, or stops doing so.
     pub fn set_full_for(&self, name: Option<&str>) {
         self.state().full_for = name.map(str::to_owned);
     }
 
-    /// Makes every fsync take so long.
+    /// Sets the duration of each fsync.
     pub fn set_sync_time(&self, time: Duration) {
         self.state().sync_time = time;
     }
 
-    /// Makes every fsync fail, or work again.
+    /// Makes every fsync fail, or succeed again.
     pub fn fail_syncs(&self, failing: bool) {
         self.state().failing = failing;
     }
 
-    /// Changes the bytes of a file, as damage does.
+    /// Edits a file's durable contents, to simulate corruption.
     pub fn edit(&self, name: &str, edit: impl FnOnce(&mut Vec<u8>)) {
         if let Ok(file) = self.state().file(name) {
             edit(&mut file.live);
@@ -245,7 +244,7 @@ impl Disk for SimulatedDisk {
             let number = state.next;
             state.next += 1;
             state.files.insert(number, SimulatedFile::default());
-            state.change(NameChange::Made(name.to_owned(), number));
+            state.change(NameChange::Created(name.to_owned(), number));
         }
         let file = state.file(name)?;
         file.write(file.live.len(), &bytes[..fits]);

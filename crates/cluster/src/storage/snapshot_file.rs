@@ -1,4 +1,4 @@
-//! The file of a snapshot: a description, sealed chunks, an end; whole, or refused by its name and byte.
+//! Reading snapshot files: metadata, sealed chunks and an end record. Errors name the file and offset.
 
 use std::io;
 use std::sync::Arc;
@@ -9,20 +9,14 @@ use crate::storage::format::{Kind, SNAPSHOT_MAGIC, check_header, decode, number_
 use crate::storage::record::{self, Chain, FILE_HEADER, Found};
 use crate::types::Meta;
 
-/// Removes the snapshots that are older than this one.
-///
-/// # Errors
-/// As the disk reports it.
+/// Removes the snapshots that are older than `name`.
 pub(crate) fn remove_older(disk: &dyn Disk, name: &str) -> io::Result<()> {
     let names = disk.list()?;
     let older = |found: &&String| found.starts_with("snapshot-") && found.as_str() < name;
     names.iter().filter(older).try_for_each(|old| disk.remove(old))
 }
 
-/// Reads what a snapshot says of itself.
-///
-/// # Errors
-/// [`StoreError`].
+/// Validates a snapshot and returns its metadata.
 pub(crate) fn read_snapshot_meta(disk: &Arc<dyn Disk>, name: &str) -> Result<Meta, StoreError> {
     let mut meta = None;
     read_snapshot(disk, name, |found, _| {
@@ -31,7 +25,7 @@ pub(crate) fn read_snapshot_meta(disk: &Arc<dyn Disk>, name: &str) -> Result<Met
     meta.ok_or_else(|| damaged(name, FILE_HEADER))
 }
 
-/// Reads a snapshot whole: calls `take` with its description and all its chunks.
+/// Validates a snapshot, then calls `take` with its metadata and chunks.
 pub(crate) fn read_snapshot(
     disk: &Arc<dyn Disk>,
     name: &str,
@@ -40,7 +34,7 @@ pub(crate) fn read_snapshot(
     read_snapshot_of(disk, name, number_of(name, "snapshot-").unwrap_or(0), take)
 }
 
-/// The same of a file that has another name yet.
+/// Like [`read_snapshot`], for a file that still has a temporary name.
 pub(crate) fn read_snapshot_of(
     disk: &Arc<dyn Disk>,
     name: &str,
@@ -49,7 +43,7 @@ pub(crate) fn read_snapshot_of(
 ) -> Result<(), StoreError> {
     let bytes = disk.read(name)?;
     check_header(name, &bytes, SNAPSHOT_MAGIC, number)?;
-    let mut chain = Chain::behind(bytes.get(..FILE_HEADER).unwrap_or_default());
+    let mut chain = Chain::after_header(bytes.get(..FILE_HEADER).unwrap_or_default());
     let mut at = FILE_HEADER;
     let mut meta: Option<Meta> = None;
     let mut chunks = Vec::new();

@@ -1,8 +1,8 @@
-//! The one thread that writes: takes whatever waits, appends it at once and makes it durable by one fsync.
+//! The log writer thread: appends all queued records, and makes them durable with one fsync.
 //!
-//! A full disk is not an error for Raft: the thread takes back what was written in part, says that writes are refused
-//! ([`WriteHealth::Full`]), and tries again until there is room. After a failed fsync nobody knows what is on
-//! the disk: writes are refused for good ([`WriteHealth::Failed`]), and the keys go on being used from memory.
+//! Raft never sees a full disk as an error. The writer truncates the partial write, reports [`WriteHealth::Full`], and
+//! retries until there is space. After a failed fsync the disk's contents are unknown, so writes are rejected until
+//! restart ([`WriteHealth::Failed`]); keys remain usable from memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,53 +22,50 @@ use crate::storage::format::{Kind, SEGMENT_MAGIC, encode, segment_name};
 use crate::storage::mark::Mark;
 use crate::storage::record::{self, Chain};
 
-/// Bytes after which a segment is closed.
+/// The size beyond which the next purge starts a new segment.
 const SEGMENT_BYTES: usize = 64 << 20;
 const FULL_DISK_RETRY: Duration = Duration::from_millis(200);
 
-/// Whether changes can be written.
+/// Whether the log can be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteHealth {
-    /// Yes.
+    /// Writes succeed.
     Ok = 0,
-    /// No room; it goes on by itself when there is.
+    /// The disk is full. Writes resume when space is freed.
     Full = 1,
-    /// The disk failed; it stays so until the daemon is started again.
+    /// The disk failed. Writes are rejected until the daemon restarts.
     Failed = 2,
 }
 
-/// Where the records of a job lie that are durable now.
+/// The location of a job's first record, once durable.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Written {
-    /// The number of the segment.
     pub(crate) segment: u64,
-    /// Where in it the first one begins.
     pub(crate) offset: u64,
 }
 
 pub(crate) type Done = Box<dyn FnOnce(io::Result<Written>) + Send>;
 
-/// What waits for the thread.
+/// A request to the writer.
 pub(crate) enum Job {
-    /// Records to append, each a kind and a payload; `last_index` is the highest entry among them.
+    /// Records as kind and payload. `last_index` is the highest entry index among them.
     Append { records: Vec<(Kind, Vec<u8>)>, last_index: u64, done: Done },
-    /// A new vote.
     Vote { vote: Vote<u64>, done: Done },
-    /// A snapshot up to this entry is about to be put in place: the log may begin behind it.
+    /// A received snapshot up to this entry is about to be installed, so the log may resume after it.
     Received { log_id: LogId<u64>, done: Done },
-    /// Entries up to this one are covered by a snapshot: older segments go.
+    /// A snapshot covers the entries up to this one, so older segments can be removed.
     Purge { purged: LogId<u64> },
 }
 
-/// The way to the thread. What is sent last is written before it ends.
+/// The writer's queue. The thread drains it before exiting.
 pub(crate) type Jobs = mpsc::UnboundedSender<Job>;
 
-/// The health, shared with whoever asks, and whether the end has come, which the thread asks.
+/// State shared between the writer and its owner.
 #[derive(Default)]
 pub(crate) struct Health {
     now: AtomicU8,
-    ending: AtomicBool,
-    /// The newest segment, and how many of its records are durable: both in one number, which only grows.
+    shutting_down: AtomicBool,
+    /// The newest segment's number in the high half, and its count of durable records in the low half. Only increases.
     version: AtomicU64,
 }
 
@@ -81,21 +78,20 @@ impl Health {
         }
     }
 
-    /// Returns the version of what is durable.
     pub(crate) fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }
 
-    fn is_durable(&self, segment: u64, records: u64) {
+    fn set_durable(&self, segment: u64, records: u64) {
         self.version.store((segment << 32) | records, Ordering::Release);
     }
 
-    /// From now on nothing waits for room on the disk: what could not be written is none of those that were acknowledged.
+    /// Stops waiting for free space, at shutdown. No acknowledged write is affected.
     pub(crate) fn end(&self) {
-        self.ending.store(true, Ordering::Relaxed);
+        self.shutting_down.store(true, Ordering::Relaxed);
     }
 
-    /// Notes that the disk failed; returns the error that said so.
+    /// Records a disk failure, and passes the error through.
     pub(crate) fn failed(&self, error: io::Error) -> io::Error {
         tracing::error!(%error, "the disk failed: writes are rejected until the daemon restarts");
         self.set(WriteHealth::Failed);
@@ -103,7 +99,7 @@ impl Health {
     }
 
     fn set(&self, health: WriteHealth) {
-        // What failed is never well again.
+        // `Failed` is permanent.
         let before = self.now.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |before| {
             (before != WriteHealth::Failed as u8).then_some(health as u8)
         });
@@ -117,26 +113,22 @@ struct Writer {
     disk: Arc<dyn Disk>,
     health: Arc<Health>,
     segment: u64,
-    /// Bytes of the segment that are durable.
+    /// The segment's durable length.
     length: u64,
-    /// Whether something may lie behind that.
+    /// Whether a partial write may follow `length`.
     partial: bool,
-    /// Where the segment goes on.
     chain: Chain,
     mark: Mark,
     segments: BTreeMap<u64, u64>,
     vote: Option<Vote<u64>>,
     purged: Option<LogId<u64>>,
-    /// Snapshots of other members that the log may have to begin behind.
+    /// Received snapshots that the log has not been purged up to yet.
     received: BTreeSet<LogId<u64>>,
-    /// Whether something was given up at the end: nothing may be written behind it.
-    ended: bool,
+    /// Whether a write was abandoned at shutdown. Nothing may be written after it.
+    abandoned: bool,
 }
 
-/// Starts the thread behind the contents that were read; in a simulation it is a task.
-///
-/// # Errors
-/// If the thread or the first segment cannot be made.
+/// Starts the writer at the end of the recovered log: as a thread, or as a task in a simulation.
 pub(crate) fn start(
     disk: Arc<dyn Disk>,
     contents: &Contents,
@@ -149,21 +141,22 @@ pub(crate) fn start(
         segment: contents.segment,
         length: contents.length,
         partial: false,
-        chain: contents.chain.unwrap_or_else(|| Chain::behind(&[])),
+        chain: contents.chain.unwrap_or_else(|| Chain::after_header(&[])),
         mark: contents.mark,
         segments: contents.segments.clone(),
         vote: contents.vote,
         purged: contents.purged,
         received: contents.received.clone(),
-        ended: false,
+        abandoned: false,
     };
     if contents.segment == 0 {
         writer.begin_segment()?;
     } else {
-        // The one that ended may have been killed, or its fsync may have failed, before the mark of this segment was durable.
+        // The previous process may have been killed, or its fsync may have failed, before this segment's mark was
+        // durable.
         let Chain { durable, before, .. } = writer.chain;
         writer.mark.begin(writer.disk.as_ref(), writer.segment, durable, before)?;
-        health.is_durable(writer.segment, durable);
+        health.set_durable(writer.segment, durable);
     }
     let (sender, receiver) = mpsc::unbounded_channel();
     let handle = if let Executor::Simulated(..) = executor {
@@ -177,14 +170,14 @@ pub(crate) fn start(
 }
 
 impl Writer {
-    /// Begins a segment with what the older ones need not be read for: the vote and the purge mark. Until the mark names it, it is
-    /// nothing, and a crash or a full disk on the way leaves the older one as it was.
+    /// Starts a segment with a copy of the vote and the purge position, so that older segments can be removed. Recovery
+    /// ignores it until the mark names it, so a crash or a full disk here is harmless.
     fn begin_segment(&mut self) -> io::Result<()> {
         let number = self.segment.saturating_add(1);
         let name = segment_name(number);
         let before = if self.segment == 0 { [0; 8] } else { self.chain.before };
         let mut bytes = record::file_header(SEGMENT_MAGIC, number, before);
-        let mut chain = Chain::behind(&bytes);
+        let mut chain = Chain::after_header(&bytes);
         if let Some(vote) = &self.vote {
             record::write(&mut bytes, &mut chain, Kind::Vote as u8, &encode(vote)?);
         }
@@ -195,7 +188,7 @@ impl Writer {
             record::write(&mut bytes, &mut chain, Kind::Received as u8, &encode(received)?);
         }
         if self.disk.list()?.contains(&name) {
-            // An attempt that failed left it.
+            // Left by a failed attempt.
             self.disk.remove(&name)?;
         }
         self.disk.append(&name, &bytes)?;
@@ -208,7 +201,7 @@ impl Writer {
         self.length = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         self.chain = chain;
         self.segments.insert(number, 0);
-        self.health.is_durable(number, chain.durable);
+        self.health.set_durable(number, chain.durable);
         Ok(())
     }
 
@@ -226,7 +219,6 @@ impl Writer {
 
     async fn write(&mut self, batch: Vec<Job>) {
         let mut bytes = Vec::new();
-        // Each with where its records begin.
         let mut waiting: Vec<(Written, Done)> = Vec::new();
         let mut highest = 0;
         let mut purge = None;
@@ -257,7 +249,8 @@ impl Writer {
                     }
                     Err(error) => done(Err(error)),
                 },
-                // In its place among the others: behind a snapshot that was received, entries follow that do not follow what was before.
+                // Written in order, because the entries after a received snapshot are not contiguous with those before
+                // it.
                 Job::Purge { purged } => match encode(&purged) {
                     Ok(payload) => {
                         record::write(&mut bytes, &mut self.chain, Kind::Purge as u8, &payload);
@@ -272,7 +265,7 @@ impl Writer {
         if !bytes.is_empty() {
             if hooks::acknowledges_early() {
                 waiting.drain(..).for_each(|(written, done)| done(Ok(written)));
-                // The time to reach the client: the bug is then seen each time that a crash follows.
+                // Lets the acknowledgement reach the client, so that a following crash always exposes the injected bug.
                 runtime::pause(Duration::from_millis(25)).await;
             }
             let result = self.make_durable(&bytes).await;
@@ -290,36 +283,36 @@ impl Writer {
         let entry = self.segments.entry(self.segment).or_default();
         *entry = (*entry).max(highest);
         if let Some(purged) = purge
-            && !self.writes_no_more()
+            && !self.is_stopped()
             && let Err(error) = self.remove_covered(purged)
         {
-            // What is covered by a snapshot may stay: the next purge tries again.
+            // Harmless: the next purge retries.
             tracing::warn!(%error, "old segments could not be removed");
         }
     }
 
-    /// Returns where a record will lie that has so many bytes of the next write before it.
+    /// The location of a record that has `before` bytes ahead of it in the next write.
     fn next(&self, before: usize) -> Written {
         let before = u64::try_from(before).unwrap_or(u64::MAX);
         Written { segment: self.segment, offset: self.length.saturating_add(before) }
     }
 
-    /// Appends, syncs and marks; on a full disk it takes the part back and tries again until there is room.
+    /// Appends, syncs and updates the mark, retrying while the disk is full.
     async fn make_durable(&mut self, bytes: &[u8]) -> io::Result<()> {
-        if self.writes_no_more() {
+        if self.is_stopped() {
             return Err(io::Error::other("an earlier write failed"));
         }
         while let Err(error) = self.append(bytes).await {
-            self.wait_for_room(error).await?;
+            self.wait_for_space(error).await?;
         }
         self.partial = false;
         hooks::pass("after-sync");
         self.length = self.length.saturating_add(u64::try_from(bytes.len()).unwrap_or(u64::MAX));
         self.chain.durable = self.chain.sequence.saturating_sub(1);
         let Chain { durable, before, .. } = self.chain;
-        self.health.is_durable(self.segment, durable);
+        self.health.set_durable(self.segment, durable);
         while let Err(error) = self.mark.note(self.disk.as_ref(), self.segment, durable, before) {
-            self.wait_for_room(error).await?;
+            self.wait_for_space(error).await?;
         }
         self.health.set(WriteHealth::Ok);
         hooks::pass("after-mark");
@@ -328,7 +321,7 @@ impl Writer {
 
     async fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         let name = segment_name(self.segment);
-        self.take_back()?;
+        self.truncate_partial_write()?;
         hooks::pass("before-append");
         self.partial = true;
         self.disk.append(&name, bytes)?;
@@ -337,8 +330,8 @@ impl Writer {
         self.disk.sync(&name)
     }
 
-    /// Cuts off what an attempt before left behind the durable end.
-    fn take_back(&mut self) -> io::Result<()> {
+    /// Truncates what a failed attempt left after the durable end.
+    fn truncate_partial_write(&mut self) -> io::Result<()> {
         if self.partial {
             self.disk.truncate(&segment_name(self.segment), self.length)?;
             self.partial = false;
@@ -346,29 +339,29 @@ impl Writer {
         Ok(())
     }
 
-    fn writes_no_more(&self) -> bool {
-        self.ended || self.health.get() == WriteHealth::Failed
+    fn is_stopped(&self) -> bool {
+        self.abandoned || self.health.get() == WriteHealth::Failed
     }
 
-    /// Waits while the disk is full, but not beyond the end of the daemon; every other error is a failed disk.
-    async fn wait_for_room(&mut self, error: io::Error) -> io::Result<()> {
+    /// Pauses before a retry if the disk is full, except at shutdown. Any other error is a disk failure.
+    async fn wait_for_space(&mut self, error: io::Error) -> io::Result<()> {
         if !is_full(&error) {
             return Err(self.health.failed(error));
         }
-        // The part must not take the room that others need meanwhile; the next attempt does it if this fails.
-        if let Err(error) = self.take_back() {
+        // Free the partial write's space meanwhile. If this fails, the next attempt truncates it.
+        if let Err(error) = self.truncate_partial_write() {
             tracing::warn!(%error, "failed to truncate a partial write; will retry");
         }
         self.health.set(WriteHealth::Full);
-        self.ended = self.health.ending.load(Ordering::Relaxed);
-        if self.ended {
+        self.abandoned = self.health.shutting_down.load(Ordering::Relaxed);
+        if self.abandoned {
             return Err(error);
         }
         runtime::pause(FULL_DISK_RETRY).await;
         Ok(())
     }
 
-    /// Removes segments that a snapshot covers whole; the log says so already.
+    /// Removes the segments that a snapshot fully covers. The purge record is already durable.
     fn remove_covered(&mut self, purged: LogId<u64>) -> io::Result<()> {
         if self.length > u64::try_from(SEGMENT_BYTES).unwrap_or(u64::MAX)
             || self.segments.len() == 1
@@ -395,7 +388,7 @@ impl Writer {
     }
 }
 
-/// All that waits.
+/// Collects all queued jobs.
 fn batch(first: Job, jobs: &mut mpsc::UnboundedReceiver<Job>) -> Vec<Job> {
     let mut batch = vec![first];
     batch.extend(std::iter::from_fn(|| jobs.try_recv().ok()));

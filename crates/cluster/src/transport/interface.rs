@@ -20,9 +20,9 @@ pub(crate) const fn transfer_time(bytes: usize) -> Duration {
 #[error("{0}")]
 pub struct TransportError(pub String);
 
-/// How a request reaches another member and its reply comes back. Requests may be lost, repeated and overtake each other.
+/// Carries requests to other members. They may be lost, duplicated or reordered.
 pub trait Transport: Send + Sync + 'static {
-    /// Asks a member; the reply comes from its [`crate::Cluster::serve`].
+    /// Sends a request, which the member's [`crate::Cluster::serve`] answers.
     fn call(
         &self,
         to: u64,
@@ -32,7 +32,7 @@ pub trait Transport: Send + Sync + 'static {
     ) -> BoxFuture<Result<Vec<u8>, TransportError>>;
 }
 
-/// The transport of a cluster of one: nobody is there.
+/// The transport of a single-member cluster. Every call fails.
 pub struct Alone;
 
 impl Transport for Alone {

@@ -1,10 +1,10 @@
-//! What members say to each other, as bytes: a description in JSON, then entries and pieces of files as they are.
+//! The encoding of peer messages: a JSON header, followed by raw entries or file pieces.
 //!
 //! ```text
 //! message = version (u8) ‖ parts (u32 BE) ‖ part*        part = length (u32 BE) ‖ bytes
 //! ```
 //!
-//! The first part describes; the others are what must not grow by being described. Whatever cannot be read is refused whole.
+//! The first part is the header. The others are binary, which JSON would inflate. A malformed message is refused whole.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,12 +21,12 @@ use crate::types::{Committed, Entry, Meta, Turn, TypeConfig};
 
 const VERSION: u8 = 1;
 
-/// Bytes of a snapshot's file in one message.
+/// The bytes of a snapshot file in one message.
 pub(crate) const PIECE_BYTES: usize = 256 << 10;
-/// How long one piece may take: the other side writes it, and checks the whole at the end.
+/// The timeout of one piece. The receiver writes it, and verifies the whole file after the last.
 pub(crate) const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A message that cannot be read, or not be written.
+/// A message cannot be decoded or encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot decode a peer message: the peer may run another version")]
 pub(crate) struct Unreadable;
@@ -34,7 +34,7 @@ pub(crate) struct Unreadable;
 /// A piece of a snapshot's file.
 #[derive(Debug)]
 pub(crate) struct Piece {
-    /// Of the leader that sends it; of nobody if it was fetched.
+    /// The sending leader's vote; the default if the piece was fetched.
     pub(crate) vote: Vote<u64>,
     pub(crate) meta: Meta,
     pub(crate) offset: u64,
@@ -42,72 +42,72 @@ pub(crate) struct Piece {
     pub(crate) bytes: Vec<u8>,
 }
 
-/// The hash over all entries up to an index, by the state's own count.
+/// The hash chain over all commands up to an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Head {
     pub(crate) index: u64,
     pub(crate) hash: [u8; 32],
 }
 
-/// What one member asks another.
+/// A request between members.
 pub(crate) enum Request {
     Append(AppendEntriesRequest<TypeConfig>),
     Vote(VoteRequest<u64>),
     Piece(Piece),
     /// Commands to be proposed by the leader.
     Propose(Vec<Arc<[u8]>>),
-    /// What the leader has committed.
+    /// Asks for the leader's commit index.
     ReadIndex,
-    /// A piece of the newest snapshot, from this offset on: a witness asks.
+    /// A witness asks for the newest snapshot from this offset.
     Fetch(u64),
-    /// Says that the one who is asked has all entries and can lead: a witness that leads says so.
+    /// A leading witness asks an HSM that has caught up to start an election.
     TakeOver,
-    /// The newest head of the one who leads.
+    /// The leader's newest head.
     Head(Head),
-    /// The same, for the lease of the member that asks.
+    /// `ReadIndex` that also renews the sender's lease.
     Renew(u64),
-    /// Whether a member has applied so many commands: it answers when it has.
+    /// Asks a member to answer once it has applied this index.
     Applied(u64),
-    /// Who has not, although it may hold a lease or has lost it: the leader finds out.
+    /// Asks the leader to propagate this index.
     Settle(u64),
-    /// When a member last took part in a round of a leader before this one ([`crate::requests::rounds`]).
+    /// Asks when a member last took part in an earlier leader's round ([`crate::requests::rounds`]).
     LastRound(Turn),
 }
 
-/// Why the one who was asked does not do it.
+/// Why a request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Refused {
-    /// It does not lead.
+    /// The receiver is not the leader.
     NotLeader,
-    /// It cannot: it is stopping, its disk failed, or the request cannot be read.
+    /// The receiver is stopping, its disk failed, or it cannot decode the request.
     Unable,
 }
 
-/// What is answered.
+/// A reply between members.
 #[derive(Debug)]
 pub(crate) enum Reply {
     Append(AppendEntriesResponse<u64>),
     Vote(VoteResponse<u64>),
-    /// More of the snapshot is expected from this offset on.
+    /// The offset of the next snapshot piece.
     More(u64),
     Snapshot(SnapshotResponse<u64>),
     Proposed(Vec<Committed>),
     ReadIndex(Option<LogId<u64>>),
-    /// What was fetched.
+    /// A fetched piece.
     Piece(Piece),
-    /// It does as it was told.
+    /// The request was accepted.
     Done,
-    /// So many commands are applied.
+    /// The applied index.
     Applied(u64),
-    /// These members have not confirmed.
+    /// The members that did not confirm.
     Settled(Vec<u64>),
-    /// So many milliseconds ago.
+    /// The age of the round, in milliseconds.
     LastRound(u64),
     Refused(Refused),
 }
 
 #[derive(Serialize, Deserialize)]
-enum Front {
+enum Header {
     Append { vote: Vote<u64>, prev: Option<LogId<u64>>, commit: Option<LogId<u64>> },
     Vote(VoteRequest<u64>),
     Piece { vote: Vote<u64>, meta: Meta, offset: u64, last: bool },
@@ -123,7 +123,7 @@ enum Front {
 }
 
 #[derive(Serialize, Deserialize)]
-enum ReplyFront {
+enum ReplyHeader {
     Append(AppendEntriesResponse<u64>),
     Vote(VoteResponse<u64>),
     More(u64),
@@ -143,14 +143,14 @@ enum ReplyFront {
     Refused(Refused),
 }
 
-fn write(front: &impl Serialize, parts: &[&[u8]]) -> Result<Vec<u8>, Unreadable> {
-    let front = serde_json::to_vec(front).map_err(|_error| Unreadable)?;
-    let bytes = parts.iter().map(|part| part.len() + 4).sum::<usize>() + front.len() + 9;
+fn write(header: &impl Serialize, parts: &[&[u8]]) -> Result<Vec<u8>, Unreadable> {
+    let header = serde_json::to_vec(header).map_err(|_error| Unreadable)?;
+    let bytes = parts.iter().map(|part| part.len() + 4).sum::<usize>() + header.len() + 9;
     let mut out = Vec::with_capacity(bytes);
     out.push(VERSION);
     let count = u32::try_from(parts.len() + 1).map_err(|_error| Unreadable)?;
     out.extend_from_slice(&count.to_be_bytes());
-    for part in std::iter::once(front.as_slice()).chain(parts.iter().copied()) {
+    for part in std::iter::once(header.as_slice()).chain(parts.iter().copied()) {
         let length = u32::try_from(part.len()).map_err(|_error| Unreadable)?;
         out.extend_from_slice(&length.to_be_bytes());
         out.extend_from_slice(part);
@@ -166,25 +166,22 @@ fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, Vec<&[u8]>), Unreadable
     }
     let mut parts = Vec::new();
     while !rest.is_empty() {
-        let (length, behind) = rest.split_first_chunk::<4>().ok_or(Unreadable)?;
+        let (length, remainder) = rest.split_first_chunk::<4>().ok_or(Unreadable)?;
         let length = usize::try_from(u32::from_be_bytes(*length)).map_err(|_error| Unreadable)?;
-        let (part, behind) = behind.split_at_checked(length).ok_or(Unreadable)?;
+        let (part, remainder) = remainder.split_at_checked(length).ok_or(Unreadable)?;
         parts.push(part);
-        rest = behind;
+        rest = remainder;
     }
     let whole = u32::try_from(parts.len()) == Ok(u32::from_be_bytes(*count));
     if parts.is_empty() || !whole {
         return Err(Unreadable);
     }
-    let front = serde_json::from_slice(parts.remove(0)).map_err(|_error| Unreadable)?;
-    Ok((front, parts))
+    let header = serde_json::from_slice(parts.remove(0)).map_err(|_error| Unreadable)?;
+    Ok((header, parts))
 }
 
 impl Request {
-    /// Writes it.
-    ///
-    /// # Errors
-    /// [`Unreadable`] if it is larger than a message may be.
+    /// Fails if the request exceeds the format's limits.
     pub(crate) fn encode(&self) -> Result<Vec<u8>, Unreadable> {
         match self {
             Self::Append(append) => {
@@ -193,36 +190,32 @@ impl Request {
                     entries.collect::<Result<Vec<_>, _>>().map_err(|_error| Unreadable)?;
                 let parts: Vec<&[u8]> = entries.iter().map(Vec::as_slice).collect();
                 let (vote, prev) = (append.vote, append.prev_log_id);
-                write(&Front::Append { vote, prev, commit: append.leader_commit }, &parts)
+                write(&Header::Append { vote, prev, commit: append.leader_commit }, &parts)
             }
-            Self::Vote(vote) => write(&Front::Vote(vote.clone()), &[]),
+            Self::Vote(vote) => write(&Header::Vote(vote.clone()), &[]),
             Self::Piece(Piece { vote, meta, offset, last, bytes }) => {
                 let (vote, offset, last) = (*vote, *offset, *last);
-                write(&Front::Piece { vote, meta: meta.clone(), offset, last }, &[bytes])
+                write(&Header::Piece { vote, meta: meta.clone(), offset, last }, &[bytes])
             }
             Self::Propose(commands) => {
                 let parts: Vec<&[u8]> = commands.iter().map(AsRef::as_ref).collect();
-                write(&Front::Propose, &parts)
+                write(&Header::Propose, &parts)
             }
-            Self::ReadIndex => write(&Front::ReadIndex, &[]),
-            Self::Fetch(offset) => write(&Front::Fetch(*offset), &[]),
-            Self::TakeOver => write(&Front::TakeOver, &[]),
-            Self::Head(head) => write(&Front::Head(*head), &[]),
-            Self::Renew(node) => write(&Front::Renew(*node), &[]),
-            Self::Applied(index) => write(&Front::Applied(*index), &[]),
-            Self::Settle(index) => write(&Front::Settle(*index), &[]),
-            Self::LastRound(turn) => write(&Front::LastRound(*turn), &[]),
+            Self::ReadIndex => write(&Header::ReadIndex, &[]),
+            Self::Fetch(offset) => write(&Header::Fetch(*offset), &[]),
+            Self::TakeOver => write(&Header::TakeOver, &[]),
+            Self::Head(head) => write(&Header::Head(*head), &[]),
+            Self::Renew(node) => write(&Header::Renew(*node), &[]),
+            Self::Applied(index) => write(&Header::Applied(*index), &[]),
+            Self::Settle(index) => write(&Header::Settle(*index), &[]),
+            Self::LastRound(turn) => write(&Header::LastRound(*turn), &[]),
         }
     }
 
-    /// Reads one.
-    ///
-    /// # Errors
-    /// [`Unreadable`].
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Unreadable> {
-        let (front, parts) = read(bytes)?;
-        match (front, parts.as_slice()) {
-            (Front::Append { vote, prev, commit }, parts) => {
+        let (header, parts) = read(bytes)?;
+        match (header, parts.as_slice()) {
+            (Header::Append { vote, prev, commit }, parts) => {
                 let entries = parts.iter().map(|part| decode_entry(part));
                 let entries: Vec<Entry> = entries.collect::<Option<_>>().ok_or(Unreadable)?;
                 let follows = |pair: &[Entry]| {
@@ -241,80 +234,76 @@ impl Request {
                     leader_commit: commit,
                 }))
             }
-            (Front::Vote(vote), []) => Ok(Self::Vote(vote)),
-            (Front::Piece { vote, meta, offset, last }, [bytes]) => {
+            (Header::Vote(vote), []) => Ok(Self::Vote(vote)),
+            (Header::Piece { vote, meta, offset, last }, [bytes]) => {
                 Ok(Self::Piece(Piece { vote, meta, offset, last, bytes: bytes.to_vec() }))
             }
-            (Front::Propose, commands) => {
+            (Header::Propose, commands) => {
                 Ok(Self::Propose(commands.iter().map(|command| Arc::from(*command)).collect()))
             }
-            (Front::ReadIndex, []) => Ok(Self::ReadIndex),
-            (Front::Fetch(offset), []) => Ok(Self::Fetch(offset)),
-            (Front::TakeOver, []) => Ok(Self::TakeOver),
-            (Front::Head(head), []) => Ok(Self::Head(head)),
-            (Front::Renew(node), []) => Ok(Self::Renew(node)),
-            (Front::Applied(index), []) => Ok(Self::Applied(index)),
-            (Front::Settle(index), []) => Ok(Self::Settle(index)),
-            (Front::LastRound(turn), []) => Ok(Self::LastRound(turn)),
+            (Header::ReadIndex, []) => Ok(Self::ReadIndex),
+            (Header::Fetch(offset), []) => Ok(Self::Fetch(offset)),
+            (Header::TakeOver, []) => Ok(Self::TakeOver),
+            (Header::Head(head), []) => Ok(Self::Head(head)),
+            (Header::Renew(node), []) => Ok(Self::Renew(node)),
+            (Header::Applied(index), []) => Ok(Self::Applied(index)),
+            (Header::Settle(index), []) => Ok(Self::Settle(index)),
+            (Header::LastRound(turn), []) => Ok(Self::LastRound(turn)),
             _ => Err(Unreadable),
         }
     }
 }
 
 impl Reply {
-    /// Writes it; what cannot be written comes to nothing, which cannot be read.
+    /// A reply that cannot be encoded becomes empty, which the receiver refuses.
     pub(crate) fn encode(self) -> Vec<u8> {
         let written = match self {
-            Self::Append(response) => write(&ReplyFront::Append(response), &[]),
-            Self::Vote(response) => write(&ReplyFront::Vote(response), &[]),
-            Self::More(offset) => write(&ReplyFront::More(offset), &[]),
-            Self::Snapshot(response) => write(&ReplyFront::Snapshot(response), &[]),
+            Self::Append(response) => write(&ReplyHeader::Append(response), &[]),
+            Self::Vote(response) => write(&ReplyHeader::Vote(response), &[]),
+            Self::More(offset) => write(&ReplyHeader::More(offset), &[]),
+            Self::Snapshot(response) => write(&ReplyHeader::Snapshot(response), &[]),
             Self::Proposed(committed) => {
                 let indexes = committed.iter().map(|committed| committed.index).collect();
                 let replies: Vec<&[u8]> =
                     committed.iter().map(|committed| committed.reply.as_slice()).collect();
-                write(&ReplyFront::Proposed(indexes), &replies)
+                write(&ReplyHeader::Proposed(indexes), &replies)
             }
-            Self::ReadIndex(index) => write(&ReplyFront::ReadIndex(index), &[]),
+            Self::ReadIndex(index) => write(&ReplyHeader::ReadIndex(index), &[]),
             Self::Piece(Piece { meta, offset, last, bytes, .. }) => {
-                write(&ReplyFront::Piece { meta, offset, last }, &[&bytes])
+                write(&ReplyHeader::Piece { meta, offset, last }, &[&bytes])
             }
-            Self::Done => write(&ReplyFront::Done, &[]),
-            Self::Applied(index) => write(&ReplyFront::Applied(index), &[]),
-            Self::Settled(nodes) => write(&ReplyFront::Settled(nodes), &[]),
-            Self::LastRound(ms) => write(&ReplyFront::LastRound(ms), &[]),
-            Self::Refused(refused) => write(&ReplyFront::Refused(refused), &[]),
+            Self::Done => write(&ReplyHeader::Done, &[]),
+            Self::Applied(index) => write(&ReplyHeader::Applied(index), &[]),
+            Self::Settled(nodes) => write(&ReplyHeader::Settled(nodes), &[]),
+            Self::LastRound(ms) => write(&ReplyHeader::LastRound(ms), &[]),
+            Self::Refused(refused) => write(&ReplyHeader::Refused(refused), &[]),
         };
         written.unwrap_or_default()
     }
 
-    /// Reads one.
-    ///
-    /// # Errors
-    /// [`Unreadable`].
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Unreadable> {
-        let (front, parts) = read(bytes)?;
-        match (front, parts.as_slice()) {
-            (ReplyFront::Append(response), []) => Ok(Self::Append(response)),
-            (ReplyFront::Vote(response), []) => Ok(Self::Vote(response)),
-            (ReplyFront::More(offset), []) => Ok(Self::More(offset)),
-            (ReplyFront::Snapshot(response), []) => Ok(Self::Snapshot(response)),
-            (ReplyFront::Proposed(indexes), replies) if indexes.len() == replies.len() => {
+        let (header, parts) = read(bytes)?;
+        match (header, parts.as_slice()) {
+            (ReplyHeader::Append(response), []) => Ok(Self::Append(response)),
+            (ReplyHeader::Vote(response), []) => Ok(Self::Vote(response)),
+            (ReplyHeader::More(offset), []) => Ok(Self::More(offset)),
+            (ReplyHeader::Snapshot(response), []) => Ok(Self::Snapshot(response)),
+            (ReplyHeader::Proposed(indexes), replies) if indexes.len() == replies.len() => {
                 let committed = indexes.into_iter().zip(replies);
                 let committed =
                     committed.map(|(index, reply)| Committed { index, reply: reply.to_vec() });
                 Ok(Self::Proposed(committed.collect()))
             }
-            (ReplyFront::ReadIndex(index), []) => Ok(Self::ReadIndex(index)),
-            (ReplyFront::Piece { meta, offset, last }, [bytes]) => {
+            (ReplyHeader::ReadIndex(index), []) => Ok(Self::ReadIndex(index)),
+            (ReplyHeader::Piece { meta, offset, last }, [bytes]) => {
                 let (vote, bytes) = (Vote::default(), bytes.to_vec());
                 Ok(Self::Piece(Piece { vote, meta, offset, last, bytes }))
             }
-            (ReplyFront::Done, []) => Ok(Self::Done),
-            (ReplyFront::Applied(index), []) => Ok(Self::Applied(index)),
-            (ReplyFront::Settled(nodes), []) => Ok(Self::Settled(nodes)),
-            (ReplyFront::LastRound(ms), []) => Ok(Self::LastRound(ms)),
-            (ReplyFront::Refused(refused), []) => Ok(Self::Refused(refused)),
+            (ReplyHeader::Done, []) => Ok(Self::Done),
+            (ReplyHeader::Applied(index), []) => Ok(Self::Applied(index)),
+            (ReplyHeader::Settled(nodes), []) => Ok(Self::Settled(nodes)),
+            (ReplyHeader::LastRound(ms), []) => Ok(Self::LastRound(ms)),
+            (ReplyHeader::Refused(refused), []) => Ok(Self::Refused(refused)),
             _ => Err(Unreadable),
         }
     }
@@ -369,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_reads_back() {
+    fn messages_round_trip() {
         for bytes in requests() {
             assert_eq!(Request::decode(&bytes).unwrap().encode().unwrap(), bytes);
         }
@@ -399,7 +388,7 @@ mod tests {
 
     /// A malicious member may send anything.
     #[test]
-    fn what_is_cut_changed_or_out_of_order_is_no_panic() {
+    fn truncated_corrupt_or_unordered_messages_cause_no_panic() {
         for bytes in requests() {
             for length in 0..bytes.len() {
                 assert!(Request::decode(&bytes[..length]).is_err());
@@ -407,7 +396,7 @@ mod tests {
             for at in 0..bytes.len() {
                 let mut changed = bytes.clone();
                 changed[at] ^= 0x41;
-                // It may still be a request, but never a fault.
+                // The result may be a valid message, but never a panic.
                 drop(Request::decode(&changed));
                 drop(Reply::decode(&changed));
             }

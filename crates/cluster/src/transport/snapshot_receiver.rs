@@ -1,7 +1,8 @@
-//! A snapshot that comes from another member, piece by piece, until it is whole, checked and in its place.
+//! Receives a snapshot piece by piece, verifies it and installs the file.
 //!
-//! It is written under a name of its own. When it is whole, the log first says durably that it may begin behind this snapshot, then the
-//! file gets its name: so a crash leaves either the log as it was, or a snapshot behind which it begins anew.
+//! It is written under a temporary name. Once it is complete, the log durably records that it may start after this
+//! snapshot, and only then is the file renamed. A crash therefore leaves either the old log, or the snapshot with a log
+//! that may start after it.
 
 use std::io;
 use std::sync::Arc;
@@ -18,28 +19,28 @@ use crate::storage::writer::{Job, Jobs};
 use crate::transport::message::Piece;
 use crate::types::Meta;
 
-/// Bytes of a snapshot at most: a million objects of the largest kind that is common, several times over.
+/// The largest snapshot: several times a million objects of the largest common kind.
 const SNAPSHOT_BYTES_MAX: u64 = 64 << 30;
 
-/// What a piece came to.
+/// The result of receiving a piece.
 pub(crate) enum Received {
-    /// The next one is expected from here on.
+    /// The offset of the next piece.
     More(u64),
-    /// It is whole, and lies under this name.
+    /// The snapshot is complete, and stored under this name.
     Whole(String),
 }
 
-/// What is coming.
+/// The snapshot being received.
 #[derive(Default)]
 pub(crate) struct Receiver {
-    coming: Option<(Meta, u64)>,
+    receiving: Option<(Meta, u64)>,
 }
 
 impl Receiver {
-    /// Takes a piece. One that is not the next changes nothing. What comes from one that may lie is examined.
+    /// Accepts a piece, and ignores one that is out of order. Pass a validator if the sender is untrusted.
     ///
     /// # Errors
-    /// As the disk reports it; or if the whole is no snapshot as it was announced.
+    /// A disk error, or a file that does not match its metadata.
     pub(crate) async fn take(
         &mut self,
         disk: &Arc<dyn Disk>,
@@ -49,8 +50,8 @@ impl Receiver {
     ) -> io::Result<Received> {
         let received = runtime::blocking(|| self.append(disk, piece));
         if received.is_err() {
-            // What did not fit must not take the room that the log needs.
-            self.coming = None;
+            // The partial file must not take the space that the log needs.
+            self.receiving = None;
             runtime::blocking(|| discard(disk))?;
         }
         if let Received::More(offset) = received? {
@@ -58,19 +59,19 @@ impl Receiver {
         }
         let log_id = runtime::blocking(|| check(disk, &piece.meta, examiner));
         if log_id.is_err() {
-            // What is of no use takes no room.
+            // Nor must an invalid one.
             runtime::blocking(|| discard(disk))?;
         }
         put_in_place(disk, writer, log_id?).await.map(Received::Whole)
     }
 
-    /// Appends a piece, if it is the next; the last one makes the file whole.
+    /// Appends a piece if it is the next one.
     fn append(&mut self, disk: &Arc<dyn Disk>, piece: &Piece) -> io::Result<Received> {
         if piece.offset == 0 {
             discard(disk)?;
-            self.coming = Some((piece.meta.clone(), 0));
+            self.receiving = Some((piece.meta.clone(), 0));
         }
-        let next = match &mut self.coming {
+        let next = match &mut self.receiving {
             Some((meta, next)) if *meta == piece.meta => next,
             _ => return Ok(Received::More(0)),
         };
@@ -88,17 +89,17 @@ impl Receiver {
         if !piece.last {
             return Ok(Received::More(*next));
         }
-        self.coming = None;
+        self.receiving = None;
         Ok(Received::Whole(RECEIVING.to_owned()))
     }
 }
 
-/// Removes what came of a snapshot, if something did.
+/// Removes a partial snapshot, if there is one.
 fn discard(disk: &Arc<dyn Disk>) -> io::Result<()> {
     if disk.list()?.iter().any(|name| name == RECEIVING) { disk.remove(RECEIVING) } else { Ok(()) }
 }
 
-/// Puts a whole file in its place.
+/// Records the snapshot in the log, then gives the file its final name.
 async fn put_in_place(
     disk: &Arc<dyn Disk>,
     writer: &Jobs,
@@ -107,7 +108,7 @@ async fn put_in_place(
     let (sender, receiver) = oneshot::channel();
     let done = Box::new(move |written| {
         // The receiver waits below.
-        let _told = sender.send(written).is_ok();
+        let _sent = sender.send(written).is_ok();
     });
     let stopped = || io::Error::from(io::ErrorKind::BrokenPipe);
     writer.send(Job::Received { log_id, done }).map_err(|_error| stopped())?;
@@ -120,7 +121,7 @@ async fn put_in_place(
     })
 }
 
-/// Whether the file is the snapshot that was announced; makes it durable.
+/// Verifies the file against its metadata, and syncs it.
 fn check(
     disk: &Arc<dyn Disk>,
     announced: &Meta,

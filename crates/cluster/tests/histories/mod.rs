@@ -1,5 +1,5 @@
-//! Random histories of one store: writes, snapshots, full disks and failing fsyncs, each ended by a kill or a power loss, and what
-//! must be there afterwards. A seed gives the choices; the threads of Raft give the moments.
+//! Random histories of one store: writes, snapshots, full disks and failed fsyncs, with each process ending in a kill
+//! or a power loss. A seed determines the choices, but not the timing of Raft's threads.
 #![expect(clippy::unwrap_used, reason = "a test fails by a panic")]
 
 use std::collections::BTreeSet;
@@ -11,15 +11,15 @@ use casemate_cluster::simulated_disk::SimulatedDisk;
 
 use crate::names::{Choices, open};
 
-/// What a history showed.
+/// A history's outcome.
 #[derive(Debug, Default)]
-pub(crate) struct Shown {
+pub(crate) struct Outcome {
     pub(crate) acknowledged: usize,
-    /// Names that were acknowledged and are gone.
+    /// Acknowledged names that are missing.
     pub(crate) lost: usize,
     pub(crate) power_losses: usize,
     pub(crate) kills: usize,
-    /// Why a store was not opened again, and at which life: then the history ended there.
+    /// Why the store failed to reopen, and in which run. The history ends there.
     pub(crate) refused: Option<String>,
 }
 
@@ -31,7 +31,7 @@ struct History {
 }
 
 impl History {
-    /// Proposes up to so many names at once; those that are acknowledged come out of the channel.
+    /// Proposes up to `most` names concurrently. The channel yields the acknowledged ones.
     fn propose(&mut self, cluster: &Cluster, most: usize) -> Receiver<String> {
         let (sender, receiver) = channel();
         for _ in 0..self.choices.up_to(most) {
@@ -49,7 +49,7 @@ impl History {
         receiver
     }
 
-    /// Waits for some of them, as chosen: the rest is in flight.
+    /// Waits for a random number of acknowledgements, leaving the rest in flight.
     fn take(&mut self, receiver: &Receiver<String>, proposed: usize) {
         for _ in 0..self.choices.up_to(proposed) {
             match receiver.recv_timeout(Duration::from_secs(20)) {
@@ -60,8 +60,8 @@ impl History {
         self.acknowledged.extend(receiver.try_iter());
     }
 
-    /// One life of a process, from its start to its end.
-    fn live(&mut self, disk: &SimulatedDisk, cluster: &Cluster) {
+    /// Runs one process from startup until just before it crashes.
+    fn run_process(&mut self, disk: &SimulatedDisk, cluster: &Cluster) {
         for _ in 0..=self.choices.up_to(12) {
             let receiver = self.propose(cluster, 6);
             self.take(&receiver, 6);
@@ -84,46 +84,46 @@ impl History {
     }
 }
 
-/// Plays a history of so many lives.
-pub(crate) fn play(seed: u64, lives: usize) -> Shown {
+/// Runs a history of `runs` processes.
+pub(crate) fn play(seed: u64, runs: usize) -> Outcome {
     let mut history = History {
         choices: Choices::new(seed),
         proposed: BTreeSet::from([b"genesis".to_vec()]),
         acknowledged: BTreeSet::new(),
         next: 0,
     };
-    let mut shown = Shown::default();
+    let mut outcome = Outcome::default();
     let mut disk = SimulatedDisk::default();
-    for life in 0..lives {
-        let opened = open(&disk, life == 0);
+    for run in 0..runs {
+        let opened = open(&disk, run == 0);
         let (cluster, names) = match opened {
             Ok(opened) => opened,
             Err(error) => {
-                shown.refused = Some(format!("life {life}: {error}"));
+                outcome.refused = Some(format!("run {run}: {error}"));
                 break;
             }
         };
         let lost: Vec<_> =
             history.acknowledged.iter().filter(|name| !names.has(name)).cloned().collect();
-        shown.lost += lost.len();
+        outcome.lost += lost.len();
         for name in lost {
             history.acknowledged.remove(&name);
         }
-        let strangers: Vec<_> = names.all().difference(&history.proposed).cloned().collect();
-        assert!(strangers.is_empty(), "seed {seed}, life {life}: {strangers:?}");
-        history.live(&disk, &cluster);
+        let unproposed: Vec<_> = names.all().difference(&history.proposed).cloned().collect();
+        assert!(unproposed.is_empty(), "seed {seed}, run {run}: {unproposed:?}");
+        history.run_process(&disk, &cluster);
         let before = disk.clone();
-        // What is acknowledged from here on is not seen by anybody: the moment is now.
+        // The crash happens here. Later acknowledgements are not observed.
         disk = if history.choices.up_to(2) == 0 {
-            shown.kills += 1;
+            outcome.kills += 1;
             disk.after_kill()
         } else {
-            shown.power_losses += 1;
+            outcome.power_losses += 1;
             disk.after_power_loss(|most| history.choices.up_to(most))
         };
-        // The process that is gone must not wait for room.
+        // Keep the abandoned writer from waiting for free space.
         before.set_room(None);
     }
-    shown.acknowledged = history.next.min(history.acknowledged.len());
-    shown
+    outcome.acknowledged = history.next.min(history.acknowledged.len());
+    outcome
 }

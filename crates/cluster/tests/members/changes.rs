@@ -1,4 +1,4 @@
-//! Members that come and go by a list of who they shall be: learners, voters, the leader itself, and one that was never told.
+//! Membership changes: learners, voters, the leader itself, and a member that never learns of its removal.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use casemate_cluster::{Changed, MembershipError, Wanted};
 
 use super::*;
 
-/// A cluster of three, less one member.
+/// The membership 1 to 3, without `removed`.
 pub(crate) fn without(removed: u64) -> Wanted {
     let left: Vec<u64> = (1..=3).filter(|node| *node != removed).collect();
     wanted(&left, &left)
@@ -20,21 +20,21 @@ pub(crate) fn wanted(members: &[u64], voters: &[u64]) -> Wanted {
 }
 
 impl Bench {
-    pub(crate) fn approach(
+    pub(crate) fn reconfigure(
         &self,
         through: u64,
         wanted: &Wanted,
     ) -> Result<Option<Changed>, MembershipError> {
         let (sender, receiver) = channel();
-        self.cluster(through).approach(wanted.clone(), move |changed| {
+        self.cluster(through).reconfigure(wanted.clone(), move |changed| {
             let _sent = sender.send(changed).is_ok();
         });
         receive(&receiver)
     }
 
-    /// Has whoever leads make changes until all is as wanted.
+    /// Reconfigures through the current leader until the membership matches.
     pub(crate) fn reach(&self, wanted: &Wanted) {
-        until("the members that are wanted", || self.approach(self.leader(), wanted) == Ok(None));
+        until("the members that are wanted", || self.reconfigure(self.leader(), wanted) == Ok(None));
     }
 
     fn voters(&self, of: u64) -> BTreeSet<u64> {
@@ -44,26 +44,26 @@ impl Bench {
 }
 
 #[test]
-fn learners_hold_everything_and_one_takes_the_place_of_a_voter() {
+fn a_learner_replicates_and_replaces_a_removed_voter() {
     let mut bench = Bench::new(3);
     bench.open(4, StartMode::Joining);
     bench.reach(&wanted(&[1, 2, 3, 4], &[1, 2, 3]));
     bench.write(4, "through the learner");
     bench.expect_equal(2);
     assert_eq!(bench.voters(4), [1, 2, 3].into());
-    let out = bench.follower();
-    let left: Vec<u64> = (1..=4).filter(|node| *node != out).collect();
+    let removed = bench.follower();
+    let left: Vec<u64> = (1..=4).filter(|node| *node != removed).collect();
     bench.reach(&wanted(&left, &left));
-    bench.kill(out);
-    // Of the three that are left two are enough: the learner counts.
+    bench.kill(removed);
+    // Two of the remaining three form a majority only if the learner was promoted.
     let third = *left.iter().find(|node| **node != bench.leader() && **node != 4).unwrap();
     bench.kill(third);
-    bench.write(4, "by the leader and the one that learned");
+    bench.write(4, "by the leader and the promoted learner");
 }
 
-/// As many as a cluster may have.
+/// The maximum cluster size.
 #[test]
-fn seven_of_twenty_eight_vote_and_all_hold_everything() {
+fn seven_voters_replicate_to_twenty_eight_members() {
     let mut bench = Bench::new(7);
     let all: Vec<u64> = (1..=28).collect();
     all.iter()
@@ -79,9 +79,9 @@ fn seven_of_twenty_eight_vote_and_all_hold_everything() {
     assert_eq!(bench.voters(28), (1..=7).collect());
 }
 
-/// Between its first file and the mark that names it.
+/// Killed after creating its first segment, and before the mark.
 #[test]
-fn a_member_that_is_killed_at_its_first_write_joins_all_the_same() {
+fn a_member_killed_during_its_first_write_can_join() {
     let mut bench = Bench::new(1);
     bench.open(2, StartMode::Joining);
     bench.kill(2);
@@ -93,36 +93,36 @@ fn a_member_that_is_killed_at_its_first_write_joins_all_the_same() {
 }
 
 #[test]
-fn a_leader_that_is_taken_out_leads_no_more_and_the_others_go_on() {
+fn a_removed_leader_steps_down_and_the_others_continue() {
     let bench = Bench::new(3);
     bench.write(1, "before");
     let leader = bench.leader();
     let others: Vec<u64> = (1..=3).filter(|node| *node != leader).collect();
     let left = wanted(&others, &others);
-    until("the leader is out", || {
-        drop(bench.approach(bench.leader(), &left));
+    until("the leader is removed", || {
+        drop(bench.reconfigure(bench.leader(), &left));
         others.contains(&bench.leader())
     });
     bench.reach(&left);
-    until("it knows", || !bench.cluster(leader).status().leads);
+    until("the old leader steps down", || !bench.cluster(leader).status().leads);
     bench.write(others[0], "after");
     bench.write(others[1], "after that");
     assert!(!bench.names(leader).has("after"));
 }
 
-/// It goes on asking for votes, each time in a higher term; the others must not follow it there, or they would elect a leader for ever.
+/// It keeps campaigning with ever higher terms. If the others adopted them, elections would never end.
 #[test]
-fn one_that_was_taken_out_and_never_told_disturbs_nobody() {
+fn a_member_unaware_of_its_removal_does_not_disrupt_writes() {
     let bench = Bench::new(3);
     bench.write(1, "before");
-    let out = bench.follower();
-    bench.network.isolate(out, 3);
-    let others: Vec<u64> = (1..=3).filter(|node| *node != out).collect();
+    let removed = bench.follower();
+    bench.network.isolate(removed, 3);
+    let others: Vec<u64> = (1..=3).filter(|node| *node != removed).collect();
     bench.reach(&wanted(&others, &others));
     bench.write(others[0], "without it");
     bench.network.heal();
     let term = |node: u64| bench.cluster(node).status().term;
-    until("it runs ahead alone", || term(out) > term(bench.leader()) + 4);
+    until("the removed member's term runs ahead", || term(removed) > term(bench.leader()) + 4);
     bench.write(others[1], "after");
-    assert!(!bench.names(out).has("after"));
+    assert!(!bench.names(removed).has("after"));
 }

@@ -69,13 +69,13 @@ fn distant_members_elect_a_new_leader() {
     for round in 0..10 {
         let (old, start) = (bench.leader(), Instant::now());
         bench.kill(old);
-        // As the daemon does.
+        // Report the members periodically, as the daemon does.
         let monitor = Process::start();
         for (cluster, _) in bench.running.values() {
             let cluster = Arc::clone(cluster);
             monitor.spawn(async move {
                 loop {
-                    cluster.know_members(&[1, 2, 3]);
+                    cluster.set_members(&[1, 2, 3]);
                     simulation().sleep(Duration::from_millis(100)).await;
                 }
             });

@@ -1,11 +1,11 @@
-//! Elections in trouble: whatever dies, is cut off, or is taken out meanwhile, in the end somebody leads, and nothing acknowledged is lost.
+//! Elections under kills, partitions and removals: a leader is eventually elected, and no acknowledged write is lost.
 
 use super::*;
 
-/// Numbers that come again with their seed.
-struct Luck(u64);
+/// A seeded RNG.
+struct Rng(u64);
 
-impl Luck {
+impl Rng {
     fn below(&mut self, end: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963);
         (self.0 >> 33) % end
@@ -16,38 +16,38 @@ impl Luck {
     }
 }
 
-/// Members die, are cut off, and are all back after each round: then a change must be made, and none be missing.
-fn trouble(bench: &mut Bench, seed: u64) {
-    let mut luck = Luck(seed);
+/// Kills and partitions members. After each round heals, a write must succeed and none may be missing.
+fn inject_faults(bench: &mut Bench, seed: u64) {
+    let mut rng = Rng(seed);
     let all: Vec<u64> = bench.running.keys().copied().collect();
     let hsms: Vec<u64> = bench.hsms().map(|(node, _)| *node).collect();
     let count = u64::try_from(all.len()).unwrap();
     let mut acknowledged = Vec::new();
     for round in 0..5 {
-        let mut away = Vec::new();
+        let mut killed = Vec::new();
         for &node in &all {
-            match luck.below(5) {
+            match rng.below(5) {
                 0 | 1 => {
                     bench.kill(node);
-                    away.push(node);
+                    killed.push(node);
                 }
                 2 => bench.network.isolate(node, count),
-                3 => bench.network.cut(node, luck.below(count) + 1),
+                3 => bench.network.cut(node, rng.below(count) + 1),
                 _ => {}
             }
-            luck.pause(500);
+            rng.pause(500);
         }
-        let name = format!("in trouble {round} of seed {seed}");
+        let name = format!("during round {round} of seed {seed}");
         let through = hsms.iter().find(|node| bench.running.contains_key(node));
         if through.is_some_and(|through| bench.propose(*through, &name).is_ok()) {
             acknowledged.push(name);
         }
         bench.network.heal();
-        for node in away {
+        for node in killed {
             bench.start(node);
-            luck.pause(300);
+            rng.pause(300);
         }
-        let through = hsms[usize::try_from(luck.below(hsms.len() as u64)).unwrap()];
+        let through = hsms[usize::try_from(rng.below(hsms.len() as u64)).unwrap()];
         let name = format!("after {round} of seed {seed}");
         bench.write(through, &name);
         acknowledged.push(name);
@@ -60,40 +60,40 @@ fn trouble(bench: &mut Bench, seed: u64) {
 }
 
 #[test]
-fn three_hsms_find_a_leader_after_any_trouble() {
-    trouble(&mut Bench::new(3), 1);
+fn three_hsms_elect_a_leader_after_random_faults() {
+    inject_faults(&mut Bench::new(3), 1);
 }
 
 #[test]
-fn two_hsms_and_a_witness_find_a_leader_after_any_trouble() {
-    trouble(&mut witness::with_witness(20_000), 2);
+fn two_hsms_and_a_witness_elect_a_leader_after_random_faults() {
+    inject_faults(&mut witness::with_witness(20_000), 2);
 }
 
-/// Snapshots come in between, also those that a witness keeps.
+/// Includes snapshot transfers, also from the witness.
 #[test]
-fn members_that_are_far_behind_find_a_leader_after_any_trouble() {
-    trouble(&mut witness::with_witness(3), 3);
+fn lagging_members_elect_a_leader_after_random_faults() {
+    inject_faults(&mut witness::with_witness(3), 3);
 }
 
-/// The one that is taken out goes on running, and asks for votes if it does not know; of the others one dies, or the leader is cut off.
+/// The removed member keeps running and may campaign, while another member is killed or the leader is partitioned.
 #[test]
 fn a_removal_while_others_die_leaves_a_leader() {
     for round in 0..6 {
-        let mut luck = Luck(round);
+        let mut rng = Rng(round);
         let mut bench = Bench::new(3);
         bench.write(1, "before");
         let (leader, removed) = (bench.leader(), bench.follower());
         let other = 6 - leader - removed;
-        // Nobody waits for it: with the leader cut off its fate is not known.
-        bench.cluster(leader).approach(without(removed), drop);
-        luck.pause(40);
+        // Not awaited: the outcome is unknown if the leader is partitioned.
+        bench.cluster(leader).reconfigure(without(removed), drop);
+        rng.pause(40);
         if round % 2 == 0 {
             bench.kill(other);
-            luck.pause(1_000);
+            rng.pause(1_000);
             bench.start(other);
         } else {
             bench.network.isolate(leader, 3);
-            luck.pause(1_500);
+            rng.pause(1_500);
             bench.network.heal();
         }
         bench.write(other, "after");
@@ -103,9 +103,9 @@ fn a_removal_while_others_die_leaves_a_leader() {
     }
 }
 
-/// It alone could win: the other one lacks a change. Yet it would also ask for votes where others could win.
+/// Only the removed member has the log to win, so any campaign of its own would show.
 #[test]
-fn whoever_was_taken_out_does_not_stand_for_election() {
+fn a_removed_member_does_not_campaign() {
     let mut bench = Bench::new(3);
     bench.write(1, "before");
     let (leader, removed) = (bench.leader(), bench.follower());
@@ -113,7 +113,7 @@ fn whoever_was_taken_out_does_not_stand_for_election() {
     bench.network.isolate(other, 3);
     bench.write(leader, "what the other one lacks");
     until("the change", || bench.names(removed).has("what the other one lacks"));
-    bench.cluster(removed).know_members(&[leader, other]);
+    bench.cluster(removed).set_members(&[leader, other]);
     bench.kill(leader);
     bench.network.heal();
     let start = Instant::now();
@@ -121,6 +121,6 @@ fn whoever_was_taken_out_does_not_stand_for_election() {
         assert!(!bench.cluster(removed).status().leads);
         sleep(Duration::from_millis(20));
     }
-    bench.cluster(removed).know_members(&[leader, other, removed]);
+    bench.cluster(removed).set_members(&[leader, other, removed]);
     until("a leader", || bench.cluster(removed).status().leads);
 }

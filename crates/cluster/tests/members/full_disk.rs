@@ -1,4 +1,4 @@
-//! A leader whose disk fills up, and what a survivor's log holds beyond its replica.
+//! A leader with a full disk, and a survivor's unapplied entries.
 
 use super::*;
 

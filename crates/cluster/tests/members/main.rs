@@ -1,4 +1,4 @@
-//! Several members as one: what was acknowledged is on all of them, whoever dies, is cut off or comes late.
+//! Replication: acknowledged writes reach every member despite kills, partitions and late joins.
 #![expect(clippy::unwrap_used, reason = "a test fails by a panic")]
 
 use std::collections::BTreeMap;
@@ -50,7 +50,7 @@ fn member(node: u64) -> Member {
     Member { address: format!("node {node}"), identity, witness: false }
 }
 
-/// Starts a member that reaches no other, and returns what it has applied.
+/// Starts a member without peers, and returns what it has applied.
 fn open_alone(node: u64, disk: SimulatedDisk) -> Names {
     let (config, names) = (Config { node, ..Config::default() }, Names::default());
     let opening = Cluster::open_simulated(
@@ -64,19 +64,17 @@ fn open_alone(node: u64, disk: SimulatedDisk) -> Names {
     names
 }
 
-/// Members on disks in memory.
+/// A simulated cluster with in-memory disks.
 struct Bench {
     network: Network,
     disks: BTreeMap<u64, SimulatedDisk>,
     running: BTreeMap<u64, (Arc<Cluster>, Names)>,
     processes: BTreeMap<u64, Process>,
     snapshot_every: u64,
-    /// The member that is a witness.
     witness: Option<u64>,
 }
 
 impl Bench {
-    /// Makes a cluster of so many.
     fn new(members: u64) -> Self {
         Self::with(members, 20_000)
     }
@@ -97,7 +95,7 @@ impl Bench {
         bench
     }
 
-    fn open(&mut self, node: u64, begin: StartMode) {
+    fn open(&mut self, node: u64, mode: StartMode) {
         let disk = self.disks.entry(node).or_default().clone();
         let names = Names::default();
         let config = Config {
@@ -113,9 +111,9 @@ impl Bench {
             (Process::start(), self.witness == Some(node), names.clone());
         let opened = process.block_on(async move {
             if is_witness {
-                Cluster::open_simulated(config, disk, Witness::default(), begin, wire).await
+                Cluster::open_simulated(config, disk, Witness::default(), mode, wire).await
             } else {
-                Cluster::open_simulated(config, disk, replica, begin, wire).await
+                Cluster::open_simulated(config, disk, replica, mode, wire).await
             }
         });
         let cluster = Arc::new(opened.unwrap());
@@ -124,7 +122,7 @@ impl Bench {
         self.running.insert(node, (cluster, names));
     }
 
-    /// Adds one that has nothing.
+    /// Adds an empty member as a voter.
     fn join(&mut self, node: u64) {
         self.open(node, StartMode::Joining);
         let all: Vec<u64> = self.disks.keys().copied().collect();
@@ -137,7 +135,7 @@ impl Bench {
         until("the new member catches up", || self.cluster(node).status().applied >= last);
     }
 
-    /// Stops a member, and leaves on its disk what was synced.
+    /// Stops a member and discards its unsynced writes.
     fn kill(&mut self, node: u64) {
         self.network.disconnect(node);
         self.running.remove(&node);
@@ -158,12 +156,12 @@ impl Bench {
         &self.running.get(&node).unwrap().1
     }
 
-    /// Those that hold the state: all but a witness.
+    /// The running members other than the witness.
     fn hsms(&self) -> impl Iterator<Item = (&u64, &(Arc<Cluster>, Names))> {
         self.running.iter().filter(|(node, _)| Some(**node) != self.witness)
     }
 
-    /// The one that leads, as it says itself.
+    /// Waits for an HSM that reports itself as the leader.
     fn leader(&self) -> u64 {
         let mut leader = None;
         until("a leader", || {
@@ -173,7 +171,6 @@ impl Bench {
         leader.unwrap()
     }
 
-    /// One that does not lead.
     fn follower(&self) -> u64 {
         let leader = self.leader();
         *self.hsms().find(|(node, _)| **node != leader).unwrap().0
@@ -205,7 +202,7 @@ impl Bench {
         receive(&receiver)
     }
 
-    /// All that run hold the same in the end.
+    /// Waits until all running HSMs hold the same `count` names.
     fn expect_equal(&self, count: usize) {
         for (node, _) in self.hsms() {
             until(&format!("{count} names on {node}"), || self.names(*node).all().len() == count);
@@ -216,7 +213,7 @@ impl Bench {
 }
 
 #[test]
-fn what_any_member_is_told_all_of_them_hold() {
+fn writes_through_any_member_reach_all() {
     let bench = Bench::new(3);
     for number in 0..60 {
         bench.write(number % 3 + 1, &format!("name-{number}"));
@@ -229,12 +226,12 @@ fn what_any_member_is_told_all_of_them_hold() {
 }
 
 #[test]
-fn a_member_with_another_history_than_the_leader_is_found() {
+fn a_diverged_member_is_detected() {
     let bench = Bench::new(3);
     let (leader, other) = (bench.leader(), bench.follower());
-    bench.names(other).part();
+    bench.names(other).diverge();
     bench.write(leader, "after they parted");
-    until("it knows", || bench.cluster(other).status().parted.is_some());
+    until("divergence is detected", || bench.cluster(other).status().parted.is_some());
     for (node, (cluster, _)) in bench.running.iter().filter(|(node, _)| **node != other) {
         assert_eq!(cluster.status().parted, None, "{node}");
     }
@@ -253,12 +250,12 @@ fn a_killed_leader_is_replaced_and_comes_back() {
     println!("writes were back after {stall:?}");
     assert!(stall < Duration::from_secs(6), "{stall:?}");
     bench.start(leader);
-    bench.write(leader, "through the one that came back");
+    bench.write(leader, "through the restarted member");
     bench.expect_equal(4);
 }
 
 #[test]
-fn a_leader_that_is_cut_off_promises_nothing() {
+fn a_partitioned_leader_confirms_no_reads_or_writes() {
     let bench = Bench::new(3);
     bench.write(1, "before");
     let old = bench.leader();
@@ -270,7 +267,7 @@ fn a_leader_that_is_cut_off_promises_nothing() {
     assert_eq!(bench.confirm(other), Ok(()));
     bench.network.heal();
     bench.write(old, "afterwards");
-    // What the minority was asked may take effect after all: its fate was unknown, not refused for ever.
+    // The minority's write had an unknown outcome, so it may still commit.
     until("the same everywhere", || {
         let all: Vec<_> = bench.running.values().map(|(_, names)| names.all()).collect();
         all.windows(2).all(|pair| pair[0] == pair[1])
@@ -282,9 +279,9 @@ fn a_leader_that_is_cut_off_promises_nothing() {
     }
 }
 
-/// What it had begun lies behind a snapshot then: Raft says nothing of it any more, neither that it was made nor that it was not.
+/// A snapshot then covers its pending entry's index, and Raft never reports that entry's outcome.
 #[test]
-fn a_leader_that_was_cut_off_and_got_a_snapshot_goes_on_with_what_it_had_begun() {
+fn a_deposed_leader_retries_a_pending_write_after_a_snapshot() {
     let bench = Bench::with(3, 12);
     bench.write(1, "before");
     let old = bench.leader();
@@ -299,13 +296,13 @@ fn a_leader_that_was_cut_off_and_got_a_snapshot_goes_on_with_what_it_had_begun()
         bench.write(other, &format!("name-{number}"));
     }
     bench.network.heal();
-    assert!(receive(&begun), "its fate is told");
+    assert!(receive(&begun), "the pending write completes");
     bench.write(old, "afterwards");
     bench.expect_equal(64);
 }
 
 #[test]
-fn a_link_that_is_cut_one_way_stops_nobody_for_long() {
+fn writes_continue_through_a_one_way_partition() {
     let bench = Bench::new(3);
     let leader = bench.leader();
     let follower = bench.follower();
@@ -357,7 +354,7 @@ fn a_new_member_catches_up_by_snapshot_and_keeps_it() {
     for number in 0..200 {
         bench.write(1, &format!("name-{number}"));
     }
-    // It is begun when the first entries go, which a snapshot covers.
+    // The first purge starts it.
     until("a second segment", || {
         bench.disks[&1]
             .list()
@@ -376,7 +373,7 @@ fn a_new_member_catches_up_by_snapshot_and_keeps_it() {
             .filter(|name| name.starts_with("snapshot-0"))
             .count()
     };
-    assert!(snapshots(3) >= 1, "it came by the log, not by a snapshot");
+    assert!(snapshots(3) >= 1, "it caught up from the log, not by a snapshot");
     for node in [3, 2, 1] {
         bench.kill(node);
         bench.start(node);
@@ -385,50 +382,50 @@ fn a_new_member_catches_up_by_snapshot_and_keeps_it() {
     bench.expect_equal(202);
 }
 
-/// Whenever the power goes while a snapshot comes and takes the place of the log, what is on the disk is a store that opens.
+/// Copies the disk at every step of receiving and installing a snapshot.
 #[test]
-fn a_power_loss_while_a_snapshot_comes_leaves_a_store_that_opens() {
+fn the_store_opens_after_a_power_loss_during_snapshot_installation() {
     let mut opened = 0;
     for round in 0..12 {
         let mut bench = Bench::with(3, 12);
-        let away = bench.follower();
-        bench.kill(away);
+        let lagging = bench.follower();
+        bench.kill(lagging);
         let through = bench.leader();
         for number in 0..100 {
             bench.write(through, &format!("name-{number}"));
         }
-        let before = bench.disks[&away].list().unwrap();
-        bench.start(away);
+        let before = bench.disks[&lagging].list().unwrap();
+        bench.start(lagging);
         let mut copies = Vec::new();
         until("all names", || {
-            // Of what was not synced sometimes nothing stays, sometimes all.
-            copies.push(bench.disks[&away].after_power_loss(|most| most * (round % 2)));
-            bench.names(away).all().len() == 101
+            // Unsynced writes are all lost in even rounds, and all kept in odd ones.
+            copies.push(bench.disks[&lagging].after_power_loss(|most| most * (round % 2)));
+            bench.names(lagging).all().len() == 101
         });
-        let came = |disk: &SimulatedDisk| {
+        let has_new_snapshot = |disk: &SimulatedDisk| {
             let files = disk.list().unwrap();
             files.iter().any(|file| file.starts_with("snapshot-0") && !before.contains(file))
         };
-        opened += copies.iter().filter(|copy| came(copy)).count();
+        opened += copies.iter().filter(|copy| has_new_snapshot(copy)).count();
         for copy in copies {
-            open_alone(away, copy);
+            open_alone(lagging, copy);
         }
     }
-    assert!(opened > 0, "no power was lost behind a snapshot that came");
-    println!("{opened} stores with a snapshot that came opened");
+    assert!(opened > 0, "no copy had the received snapshot");
+    println!("{opened} stores with a received snapshot opened");
 }
 
 #[test]
-fn one_that_was_away_for_long_catches_up_while_the_others_go_on() {
+fn a_lagging_member_catches_up_during_writes() {
     let mut bench = Bench::with(3, 12);
     bench.write(1, "before");
-    let away = bench.follower();
-    bench.kill(away);
+    let lagging = bench.follower();
+    bench.kill(lagging);
     let through = bench.leader();
     for number in 0..300 {
         bench.write(through, &format!("name-{number}"));
     }
-    bench.start(away);
+    bench.start(lagging);
     for number in 300..320 {
         bench.write(through, &format!("name-{number}"));
     }
@@ -436,7 +433,7 @@ fn one_that_was_away_for_long_catches_up_while_the_others_go_on() {
 }
 
 #[test]
-fn all_that_was_acknowledged_is_there_after_all_lost_power() {
+fn acknowledged_writes_survive_a_power_loss_on_all_members() {
     let mut bench = Bench::new(3);
     for number in 0..50 {
         bench.write(number % 3 + 1, &format!("name-{number}"));
@@ -451,9 +448,9 @@ fn all_that_was_acknowledged_is_there_after_all_lost_power() {
     bench.expect_equal(52);
 }
 
-/// It knows of less that is committed than it had acknowledged: in its old term it would confirm that.
+/// Its recorded commit index may be behind what it acknowledged, so it must not serve read barriers in its old term.
 #[test]
-fn a_leader_that_was_away_leads_in_a_new_term_only() {
+fn a_restarted_leader_leads_only_in_a_new_term() {
     let mut bench = Bench::new(3);
     let leader = bench.leader();
     bench.write(leader, "before");
@@ -472,12 +469,12 @@ fn a_leader_that_was_away_leads_in_a_new_term_only() {
 }
 
 #[test]
-fn a_member_that_was_removed_is_not_asked_any_more() {
+fn a_removed_member_receives_no_more_entries() {
     let bench = Bench::new(3);
     bench.write(1, "before");
     let (leader, removed) = (bench.leader(), bench.follower());
     assert!(
-        bench.approach(removed, &without(leader)).is_err(),
+        bench.reconfigure(removed, &without(leader)).is_err(),
         "a follower changed the membership"
     );
     bench.reach(&without(removed));
@@ -488,7 +485,7 @@ fn a_member_that_was_removed_is_not_asked_any_more() {
 }
 
 #[test]
-fn messages_that_are_none_are_refused() {
+fn malformed_messages_are_rejected() {
     let bench = Bench::new(1);
     for request in [
         &b""[..],

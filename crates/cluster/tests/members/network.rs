@@ -1,4 +1,4 @@
-//! A network in memory: links that can be cut, also one way, and members that can be killed and started again.
+//! An in-memory network with one-way partitions, latency and limited bandwidth.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
@@ -9,11 +9,10 @@ use casemate_cluster::{BoxFuture, Cluster, Member, Transport, TransportError};
 
 use crate::time::simulation;
 
-/// Who is there, and which links are cut.
 #[derive(Default)]
 pub(crate) struct Wires {
     members: BTreeMap<u64, Weak<Cluster>>,
-    /// From, to.
+    /// Blocked links, as (from, to).
     cut: BTreeSet<(u64, u64)>,
     shape: Shape,
     /// When each member's uplink has sent all packets that are queued.
@@ -34,7 +33,6 @@ pub(crate) struct Shape {
 /// Concurrent messages are interleaved in units of this size.
 const BURST_BYTES: usize = 16 << 10;
 
-/// The network.
 #[derive(Clone, Default)]
 pub(crate) struct Network(Arc<Mutex<Wires>>);
 
@@ -47,12 +45,12 @@ impl Network {
         self.0.lock().unwrap().members.remove(&node);
     }
 
-    /// Cuts a link in one direction.
+    /// Blocks a link in one direction.
     pub(crate) fn cut(&self, from: u64, to: u64) {
         self.0.lock().unwrap().cut.insert((from, to));
     }
 
-    /// Cuts a member off, both ways.
+    /// Partitions a member from members 1 to `of`, in both directions.
     pub(crate) fn isolate(&self, node: u64, of: u64) {
         for other in (1..=of).filter(|other| *other != node) {
             self.cut(node, other);
@@ -107,7 +105,7 @@ impl Network {
     }
 }
 
-/// One member's end.
+/// One member's transport.
 struct Wire {
     from: u64,
     network: Network,

@@ -1,16 +1,17 @@
-//! Entries that lie on the disk alone: whoever was away gets them from there.
+//! Catching up from entries that the leader has evicted from memory.
 
 use super::*;
 
-/// Three members, of which the third missed a hundred changes that the others hold on their disks alone; and how many there are.
-fn one_lacks_much() -> (Bench, usize) {
+/// Three members, of which the third has missed 100 writes that the others hold only on disk. Returns the number of
+/// names too.
+fn with_lagging_member() -> (Bench, usize) {
     let mut bench = Bench::new(3);
     bench.kill(3);
     let through = bench.leader();
     for number in 0..100 {
         bench.write(through, &format!("name-{number}"));
     }
-    // What was committed before a start is not in memory behind it.
+    // A restart evicts the committed entries.
     for node in [1, 2] {
         bench.kill(node);
         bench.start(node);
@@ -20,8 +21,8 @@ fn one_lacks_much() -> (Bench, usize) {
 }
 
 #[test]
-fn who_was_away_gets_what_the_others_do_not_hold_in_memory() {
-    let (mut bench, count) = one_lacks_much();
+fn a_lagging_member_receives_entries_read_from_disk() {
+    let (mut bench, count) = with_lagging_member();
     bench.start(3);
     bench.expect_equal(count);
     let snapshots = bench.disks[&3].list().unwrap();
@@ -29,8 +30,8 @@ fn who_was_away_gets_what_the_others_do_not_hold_in_memory() {
 }
 
 #[test]
-fn a_leader_whose_disk_does_not_give_an_entry_leaves_that_to_another() {
-    let (mut bench, count) = one_lacks_much();
+fn a_leader_that_cannot_read_its_log_is_replaced() {
+    let (mut bench, count) = with_lagging_member();
     let broken = bench.leader();
     let disk = bench.disks[&broken].clone();
     for name in disk.list().unwrap().iter().filter(|name| name.starts_with("log-")) {

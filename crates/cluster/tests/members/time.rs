@@ -10,7 +10,7 @@ use casemate_cluster::runtime::{self, Entered, Scheduler as _};
 use crate::random::Random;
 use crate::scheduler::{Simulation, WORLD};
 
-/// How long anything may take.
+/// The deadline of every wait.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Clock {

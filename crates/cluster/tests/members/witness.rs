@@ -1,10 +1,9 @@
-//! Two HSMs and a witness: the loss of either HSM is survived, whoever of the three had what.
+//! Two HSMs and a witness survive the loss of either HSM, wherever the latest entries are.
 
 use super::*;
 
 const WITNESS: u64 = 3;
 
-/// Two HSMs and a witness.
 pub(crate) fn with_witness(snapshot_every: u64) -> Bench {
     let mut bench = Bench::with(2, snapshot_every);
     bench.witness = Some(WITNESS);
@@ -12,14 +11,15 @@ pub(crate) fn with_witness(snapshot_every: u64) -> Bench {
     bench
 }
 
-/// Writes through an HSM that has just lost the other one; returns how long that took.
+/// Writes through the surviving HSM, and returns how long that took.
 fn write_after_a_loss(bench: &Bench, through: u64, name: &str) -> Duration {
     let start = Instant::now();
     bench.write(through, name);
     start.elapsed()
 }
 
-/// The leader goes on with the witness alone while the other HSM is cut off. Returns both HSMs, the leader first.
+/// Commits `names` writes on the leader and the witness while the other HSM is partitioned. Returns the leader and that
+/// HSM.
 fn leader_and_witness(snapshot_every: u64, names: usize) -> (Bench, u64, u64) {
     let bench = with_witness(snapshot_every);
     let (leader, survivor) = (bench.leader(), bench.follower());
@@ -32,14 +32,14 @@ fn leader_and_witness(snapshot_every: u64, names: usize) -> (Bench, u64, u64) {
     (bench, leader, survivor)
 }
 
-/// The same, and then the leader is lost for good: what it acknowledged is on the witness alone. Returns the survivor.
+/// Then kills the leader, so that only the witness has its writes. Returns the survivor.
 fn survivor_behind(names: usize) -> (Bench, u64) {
     let (mut bench, leader, survivor) = leader_and_witness(20_000, names);
     bench.kill(leader);
     (bench, survivor)
 }
 
-/// The snapshots that the witness keeps, by the last entry in each.
+/// The last index of each snapshot that the witness stores.
 fn snapshots(bench: &Bench) -> Vec<u64> {
     let files = bench.disks[&WITNESS].list().unwrap();
     let number = |name: &String| u64::from_str_radix(name.strip_prefix("snapshot-")?, 16).ok();
@@ -71,7 +71,7 @@ fn the_loss_of_either_hsm_is_survived() {
 }
 
 #[test]
-fn a_survivor_gets_from_the_witness_what_only_that_has() {
+fn a_survivor_receives_entries_that_only_the_witness_has() {
     let (bench, survivor) = survivor_behind(50);
     bench.network.heal();
     let stall = write_after_a_loss(&bench, survivor, "after");
@@ -80,11 +80,11 @@ fn a_survivor_gets_from_the_witness_what_only_that_has() {
     assert!(stall < Duration::from_secs(6), "{stall:?}");
 }
 
-/// The log of the witness begins behind what the survivor has: the snapshot that it once fetched from an HSM goes on to the survivor.
+/// The witness has purged entries that the survivor lacks, so it sends the snapshot that it fetched from an HSM.
 #[test]
 fn a_survivor_that_is_far_behind_gets_the_snapshot_that_the_witness_keeps() {
     let (mut bench, leader, survivor) = leader_and_witness(12, 300);
-    // The witness looks for a newer snapshot when there are newer entries.
+    // New entries make the witness fetch a newer snapshot.
     until("a late snapshot at the witness", || {
         bench.write(leader, "another");
         snapshots(&bench).iter().any(|last| *last > 100)
@@ -101,7 +101,7 @@ fn a_restart_of_the_witness_or_the_survivor_loses_nothing() {
         let (mut bench, survivor) = survivor_behind(20);
         let restarted = if first == 0 { survivor } else { first };
         bench.network.heal();
-        // In the midst of it, and again.
+        // Restart repeatedly during the recovery.
         for pause in [0, 900, 1_100] {
             sleep(Duration::from_millis(pause));
             bench.kill(restarted);
@@ -112,9 +112,8 @@ fn a_restart_of_the_witness_or_the_survivor_loses_nothing() {
     }
 }
 
-/// What the witness keeps does not grow for ever.
 #[test]
-fn the_witness_cuts_its_log_behind_snapshots_of_hsms() {
+fn the_witness_compacts_its_log_with_snapshots_from_hsms() {
     let bench = with_witness(12);
     let mut seen = std::collections::BTreeSet::new();
     let leader = bench.leader();
@@ -129,9 +128,9 @@ fn the_witness_cuts_its_log_behind_snapshots_of_hsms() {
     });
 }
 
-/// One that was taken out and does not know it asks for votes in ever higher terms: whoever hears a leader does not listen.
+/// A member unaware of its removal campaigns with ever higher terms. Members that hear a leader ignore it.
 #[test]
-fn one_that_was_taken_out_and_campaigns_disturbs_nobody() {
+fn a_removed_member_cannot_depose_the_leader() {
     let bench = Bench::new(3);
     bench.write(1, "before");
     let (leader, removed) = (bench.leader(), bench.follower());

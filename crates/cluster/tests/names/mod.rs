@@ -1,4 +1,4 @@
-//! The simplest replica, and choices by a seed: what the tests of the store share.
+//! Fixtures for the store's tests: a minimal replica and a seeded RNG.
 #![expect(clippy::unwrap_used, reason = "a test fails by a panic")]
 
 use std::collections::BTreeSet;
@@ -7,20 +7,20 @@ use std::sync::{Arc, Mutex};
 
 use casemate_cluster::simulated_disk::SimulatedDisk;
 use casemate_cluster::{
-    Alone, Begin, Cluster, Config, Member, Replica, ReplicaError, Snapshot, StoreError,
+    Alone, StartMode, Cluster, Config, Member, Replica, ReplicaError, Snapshot, StoreError,
 };
 
-/// A set of entries: the simplest state that shows what was applied.
+/// A replica that is a set of names.
 #[derive(Clone, Default)]
 pub(crate) struct Names(Arc<Mutex<Applied>>);
 
 #[derive(Clone, Default)]
 struct Applied {
     names: BTreeSet<Vec<u8>>,
-    /// How many entries: one whose fate was unknown comes twice, and counts twice.
+    /// The number of applied entries. A retried entry counts twice.
     index: u64,
-    /// Whether its history is not that of the others.
-    parted: bool,
+    /// Whether its history differs from the other members'.
+    diverged: bool,
 }
 
 /// An entry that only a newer version reads.
@@ -31,9 +31,8 @@ impl Names {
         self.0.lock().unwrap().names.contains(name.as_bytes())
     }
 
-    /// From now on its history is another one.
-    pub(crate) fn part(&self) {
-        self.0.lock().unwrap().parted = true;
+    pub(crate) fn diverge(&self) {
+        self.0.lock().unwrap().diverged = true;
     }
 
     pub(crate) fn all(&self) -> BTreeSet<Vec<u8>> {
@@ -56,7 +55,7 @@ impl Replica for Names {
     }
 
     fn head(&self) -> [u8; 32] {
-        [u8::from(self.0.lock().unwrap().parted); 32]
+        [u8::from(self.0.lock().unwrap().diverged); 32]
     }
 
     fn met_newer(&self) -> bool {
@@ -82,7 +81,7 @@ impl Replica for Names {
         let first = chunks.next().unwrap().unwrap();
         let index = u64::from_be_bytes(first.try_into().unwrap());
         let names = chunks.map(Result::unwrap).collect();
-        *self.0.lock().unwrap() = Applied { names, index, parted: false };
+        *self.0.lock().unwrap() = Applied { names, index, diverged: false };
         Ok(())
     }
 }
@@ -90,17 +89,17 @@ impl Replica for Names {
 pub(crate) fn open(disk: &SimulatedDisk, create: bool) -> Result<(Cluster, Names), StoreError> {
     let names = Names::default();
     let config = Config { snapshot_every: 12, kept_bytes: 2_000, ..Config::default() };
-    let begin = if create {
-        Begin::Genesis { entry: b"genesis".to_vec(), member: Member::default() }
+    let mode = if create {
+        StartMode::Genesis { entry: b"genesis".to_vec(), member: Member::default() }
     } else {
-        Begin::Existing
+        StartMode::Existing
     };
     let disk = Arc::new(disk.clone());
-    let cluster = Cluster::open(config, disk, names.clone(), begin, Arc::new(Alone))?;
+    let cluster = Cluster::open(config, disk, names.clone(), mode, Arc::new(Alone))?;
     Ok((cluster, names))
 }
 
-/// xorshift: the same choices for the same seed.
+/// A seeded xorshift generator.
 pub(crate) struct Choices(u64);
 
 impl Choices {

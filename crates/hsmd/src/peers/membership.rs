@@ -149,7 +149,7 @@ pub(crate) fn follow(
         probe::report(cluster.lease().lost_for().is_none(), status.write_health);
         isolation.look();
         let members: Vec<u64> = reader.members().iter().map(|member| member.node).collect();
-        cluster.know_members(&members);
+        cluster.set_members(&members);
         let away = links.away();
         if status.leader != leader && !members.is_empty() {
             leader = status.leader;
@@ -250,7 +250,7 @@ impl Following {
             return;
         }
         let following = Arc::clone(self);
-        cluster.approach(wanted, move |changed| {
+        cluster.reconfigure(wanted, move |changed| {
             following.changed.store(matches!(changed, Ok(Some(_))), Ordering::Relaxed);
             report(changed);
             following.under_way.store(false, Ordering::Relaxed);

@@ -66,7 +66,7 @@ impl ReplyRoute {
             answered.reply.unconfirmed = self.shared.reader.name_hsms(&unconfirmed);
             self.send(answered, Urgency::Now);
         };
-        shared.cluster.settle(index, Box::new(settled));
+        shared.cluster.await_propagation(index, Box::new(settled));
     }
 
     fn fail(self, error: Error) {

@@ -1,13 +1,13 @@
-//! The store: segments of the log, snapshots and the mark, as files of a [`Disk`]; and how they are read at start-up.
+//! Opens the store at startup: log segments, snapshots and the mark, as files on a [`Disk`].
 //!
-//! Segments `log-<number>` hold records of entries, votes, cuts and purges, in the order in which they were written, so that one
-//! fsync makes any number of them durable. A new segment begins with the vote and the purge mark, so that older
-//! ones can be removed whole once a snapshot covers them. A snapshot `snapshot-<index>` is written under another name,
-//! synced, and renamed. The file `mark` says up to where the log was durable.
+//! Segments (`log-<number>`) hold entries, votes, truncations and purges in write order, so one fsync covers any number
+//! of them. Each segment starts with the vote and the purge position, so older ones can be removed once a snapshot
+//! covers them. A snapshot (`snapshot-<index>`) is written under a temporary name, synced and renamed. `mark`
+//! identifies the last durable record.
 //!
-//! Reading decides between three things. What was never acknowledged and is not whole is cut off. What was never known to be durable
-//! and is whole is kept, and written once more, because an fsync may have failed for it. All else that is not as it should
-//! be is damage: nothing is changed, and the error names the file and the byte.
+//! Recovery distinguishes three cases. A torn record that was never acknowledged is truncated. An intact record not
+//! known to be durable is kept and rewritten, because its fsync may have failed. Anything else that is invalid is
+//! corruption: nothing is changed, and the error names the file and offset.
 
 use std::io;
 use std::sync::Arc;
@@ -26,21 +26,21 @@ use crate::storage::record::{self, Chain, Check, FILE_HEADER, Found};
 use crate::storage::snapshot_file::read_snapshot_meta;
 use crate::types::Unreadable;
 
-/// Whether there is anything of a log on the disk.
+/// Whether the disk holds any file of a store.
 ///
 /// # Errors
 /// [`StoreError::Io`].
 pub fn has_log(disk: &dyn Disk) -> Result<bool, StoreError> {
-    let ours = |name: &String| {
+    let is_store_file = |name: &String| {
         name == mark::FILE
             || number_of(name, "log-").is_some()
             || number_of(name, "snapshot-").is_some()
     };
-    Ok(disk.list()?.iter().any(ours))
+    Ok(disk.list()?.iter().any(is_store_file))
 }
 
-/// Reads the whole store, and holds no more than so many bytes of committed entries in memory; cuts off what was never acknowledged, and
-/// removes what a crash left half-written.
+/// Reads the store, caching at most `held_bytes` of committed entries. Truncates a torn tail and removes incomplete
+/// files.
 pub(crate) fn open(disk: &Arc<dyn Disk>, held_bytes: usize) -> Result<Contents, StoreError> {
     let names = disk.list()?;
     let numbers = |prefix: &str| {
@@ -51,9 +51,9 @@ pub(crate) fn open(disk: &Arc<dyn Disk>, held_bytes: usize) -> Result<Contents, 
     };
     let (segments, snapshots) = (numbers("log-"), numbers("snapshot-"));
     let Some(mark) = Mark::read(disk.as_ref())? else {
-        let begun = segments == [1] && disk.read(&segment_name(1))?.len() <= FILE_HEADER;
-        return if snapshots.is_empty() && (segments.is_empty() || begun) {
-            // A member that joins may have been killed at its first write: the segment is begun anew.
+        let barely_started = segments == [1] && disk.read(&segment_name(1))?.len() <= FILE_HEADER;
+        return if snapshots.is_empty() && (segments.is_empty() || barely_started) {
+            // A joining member may have been killed during its first write. The segment is recreated.
             Ok(Contents::default())
         } else {
             Err(StoreError::Missing { file: mark::FILE.to_owned() })
@@ -74,15 +74,15 @@ pub(crate) fn open(disk: &Arc<dyn Disk>, held_bytes: usize) -> Result<Contents, 
     if contents.segment != mark.segment {
         return Err(StoreError::Missing { file: segment_name(mark.segment) });
     }
-    begin_behind_received(&mut contents);
-    check_whole(&contents, &segments)?;
-    tidy(disk, &names, mark.segment)?;
+    resume_after_received_snapshot(&mut contents);
+    check_contiguous(&contents, &segments)?;
+    remove_incomplete_files(disk, &names, mark.segment)?;
     repair(disk, &mut contents)?;
     Ok(contents)
 }
 
-/// A snapshot that came from another member takes the place of a log that ends before it; a crash may have come in between.
-fn begin_behind_received(contents: &mut Contents) {
+/// Completes the installation of a received snapshot that a crash interrupted: it replaces a log that ends before it.
+fn resume_after_received_snapshot(contents: &mut Contents) {
     let covered = contents.snapshot.as_ref().and_then(|(_, meta)| meta.last_log_id);
     let last = contents.entries.last();
     let received = covered.is_some_and(|covered| contents.received.contains(&covered));
@@ -92,8 +92,8 @@ fn begin_behind_received(contents: &mut Contents) {
     }
 }
 
-/// Whether the entries begin where they must, and reach as far as they must.
-fn check_whole(contents: &Contents, segments: &[u64]) -> Result<(), StoreError> {
+/// Checks that the snapshot and the log together leave no gap.
+fn check_contiguous(contents: &Contents, segments: &[u64]) -> Result<(), StoreError> {
     let covered =
         contents.snapshot.as_ref().and_then(|(_, meta)| meta.last_log_id).map(|id| id.index);
     let purged = contents.purged.map(|id| id.index);
@@ -111,7 +111,7 @@ fn check_whole(contents: &Contents, segments: &[u64]) -> Result<(), StoreError> 
             damaged(&segment_name(oldest), FILE_HEADER)
         });
     }
-    // A snapshot is taken of what the log holds: a log that ends before it is an older copy.
+    // A local snapshot covers only logged entries, so a log that ends before it was rolled back.
     let last = contents.entries.last().map(|id| id.index).or(purged);
     if covered > last {
         let length = usize::try_from(contents.length).unwrap_or(usize::MAX);
@@ -120,11 +120,11 @@ fn check_whole(contents: &Contents, segments: &[u64]) -> Result<(), StoreError> 
     Ok(())
 }
 
-/// Removes what a crash left half-written: a snapshot, and a segment that the mark does not know yet, which holds nothing.
-fn tidy(disk: &Arc<dyn Disk>, names: &[String], newest: u64) -> Result<(), StoreError> {
+/// Removes what a crash left incomplete: snapshots, and an empty segment that the mark does not name yet.
+fn remove_incomplete_files(disk: &Arc<dyn Disk>, names: &[String], newest: u64) -> Result<(), StoreError> {
     let unknown = |name: &&String| number_of(name, "log-").is_some_and(|number| number > newest);
     for name in names.iter().filter(unknown) {
-        // The mark is an older copy.
+        // Entries beyond the mark's segment mean that the mark was rolled back.
         if entries_of(&disk.read(name)?).next().is_some() {
             return Err(damaged(mark::FILE, 0));
         }
@@ -142,7 +142,7 @@ fn tidy(disk: &Arc<dyn Disk>, names: &[String], newest: u64) -> Result<(), Store
     Ok(())
 }
 
-/// Reads a segment; returns the check of its last record.
+/// Replays a segment, and returns its last record's checksum.
 fn read_segment(
     disk: &Arc<dyn Disk>,
     (number, before): (u64, Option<Check>),
@@ -152,9 +152,10 @@ fn read_segment(
     let name = segment_name(number);
     let bytes = disk.read(&name)?;
     let found = check_header(&name, &bytes, SEGMENT_MAGIC, number)?;
-    let mut chain = Chain::behind(bytes.get(..FILE_HEADER).unwrap_or_default());
+    let mut chain = Chain::after_header(bytes.get(..FILE_HEADER).unwrap_or_default());
     if before.is_some_and(|before| before != found) {
-        // Either this header is wrong, which its first record tells, or the segment before has another end than it had.
+        // If the first record matches this header, the previous segment's end has changed. Otherwise the header is
+        // corrupt.
         return Err(match record::read(&bytes, FILE_HEADER, &chain) {
             Found::Whole(_) => damaged(
                 &segment_name(number - 1),
@@ -168,9 +169,9 @@ fn read_segment(
     let newest = number == mark.segment;
     let (mut at, mut highest, mut doubtful, mut torn) = (FILE_HEADER, 0, FILE_HEADER, false);
     loop {
-        let must_be = newest && chain.sequence <= mark.sequence;
+        let covered_by_mark = newest && chain.sequence <= mark.sequence;
         match record::read(&bytes, at, &chain) {
-            Found::End | Found::Torn if must_be => return Err(damaged(&name, at)),
+            Found::End | Found::Torn if covered_by_mark => return Err(damaged(&name, at)),
             Found::End => break,
             Found::Torn if newest => {
                 torn = true;
@@ -183,14 +184,15 @@ fn read_segment(
                 }
                 let index = replay(&name, at, &record, contents)?;
                 highest = highest.max(index);
-                // A long log is read from the disk once more, and does not fill the memory. What is committed is never cut.
+                // Bound memory use on a long log. Committed entries are never truncated, so they can be reread from
+                // disk.
                 let committed = contents.committed.map_or(0, |committed| committed.index);
                 contents.entries.leave_to_disk(committed, held_bytes);
                 if record.durable > chain.durable {
                     doubtful = at;
                 }
                 at = record.end;
-                if must_be {
+                if covered_by_mark {
                     doubtful = at;
                 }
                 chain.pass(&record);
@@ -205,8 +207,8 @@ fn read_segment(
     Ok(chain.before)
 }
 
-/// Cuts a torn end off the newest segment, and writes once more what is whole and perhaps not durable: an fsync may have failed for
-/// it, and the next one would not say so.
+/// Truncates a torn tail, and rewrites intact records that may not be durable: their fsync may have failed, which a
+/// later fsync would not report.
 fn repair(disk: &Arc<dyn Disk>, contents: &mut Contents) -> io::Result<()> {
     let name = segment_name(contents.segment);
     let Some(chain) = &mut contents.chain else { return Ok(()) };
@@ -227,32 +229,33 @@ fn repair(disk: &Arc<dyn Disk>, contents: &mut Contents) -> io::Result<()> {
     Ok(())
 }
 
-/// Entries that making a cluster writes: its membership, the leader's first, the first command.
+/// An upper bound on the entries that creating a cluster writes: the membership, the leader's blank entry and the first
+/// command.
 const FIRST_ENTRIES: u64 = 8;
 
-/// Removes what a creation or a restoration left that was interrupted: nothing but the first entries of a log, and a snapshot of them.
+/// Removes the remains of an interrupted creation or restore: at most the first entries, and a snapshot of them.
 ///
 /// # Errors
-/// [`StoreError::Damaged`] if there is more than that: it is somebody's cluster.
+/// [`StoreError::Damaged`] if the disk holds more, because it then belongs to a cluster.
 pub(crate) fn remove_unfinished(disk: &Arc<dyn Disk>) -> Result<(), StoreError> {
     let names = disk.list()?;
-    let ours = |name: &&String| {
+    let is_store_file = |name: &&String| {
         number_of(name, "log-").is_some() || number_of(name, "snapshot-").is_some()
     };
-    let files: Vec<&String> = names.iter().filter(ours).collect();
+    let files: Vec<&String> = names.iter().filter(is_store_file).collect();
     for name in &files {
-        let begun = match number_of(name, "snapshot-") {
+        let barely_started = match number_of(name, "snapshot-") {
             Some(covered) => covered <= FIRST_ENTRIES,
             None => {
                 number_of(name, "log-") <= Some(FIRST_ENTRIES)
                     && entries_of(&disk.read(name)?).all(|(_, index)| index <= FIRST_ENTRIES)
             }
         };
-        if !begun {
+        if !barely_started {
             return Err(damaged(name, 0));
         }
     }
-    // The mark goes first: without it the rest is nothing.
+    // Remove the mark first, so that a crash cannot leave a store that opens.
     let mark = names.iter().filter(|name| *name == mark::FILE);
     for name in mark.chain(files) {
         disk.remove(name)?;
@@ -261,7 +264,7 @@ pub(crate) fn remove_unfinished(disk: &Arc<dyn Disk>) -> Result<(), StoreError> 
     Ok(())
 }
 
-/// Names the place of an entry that cannot be read.
+/// Returns the error for an entry that the replica cannot read.
 pub(crate) fn unreadable(place: Option<Location>, entry: Unreadable) -> StoreError {
     let place = place.map(|place| (segment_name(place.segment), place.offset));
     let (file, offset) = place.unwrap_or_else(|| ("the log".to_owned(), 0));
@@ -271,9 +274,9 @@ pub(crate) fn unreadable(place: Option<Location>, entry: Unreadable) -> StoreErr
     StoreError::Unreadable { file, offset }
 }
 
-/// The places of the entries of a segment, each with its index.
+/// Returns the offset and index of each entry in a segment.
 fn entries_of(bytes: &[u8]) -> impl Iterator<Item = (usize, u64)> {
-    let mut chain = Chain::behind(bytes.get(..FILE_HEADER).unwrap_or_default());
+    let mut chain = Chain::after_header(bytes.get(..FILE_HEADER).unwrap_or_default());
     let mut at = FILE_HEADER;
     let records = std::iter::from_fn(move || {
         let Found::Whole(record) = record::read(bytes, at, &chain) else { return None };

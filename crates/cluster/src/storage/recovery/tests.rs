@@ -17,7 +17,7 @@ fn entry(index: u64) -> (Kind, Vec<u8>) {
     (Kind::Entry, encode_entry(&Entry { log_id: id(index), payload }).unwrap())
 }
 
-/// Opens the store, and writes some more to it.
+/// Opens the store and appends records. Returns the contents from before the append.
 fn write(disk: &Arc<dyn Disk>, records: Vec<(Kind, Vec<u8>)>) -> Contents {
     let contents = open(disk, 0).unwrap();
     let executor = Executor::threads().unwrap();
@@ -32,20 +32,20 @@ fn write(disk: &Arc<dyn Disk>, records: Vec<(Kind, Vec<u8>)>) -> Contents {
 fn put_snapshot(disk: &Arc<dyn Disk>, index: u64) {
     let meta = Meta { last_log_id: Some(id(index)), ..Meta::default() };
     let mut bytes = record::file_header(SNAPSHOT_MAGIC, index, [0; 8]);
-    let mut chain = Chain::behind(&bytes);
+    let mut chain = Chain::after_header(&bytes);
     record::write(&mut bytes, &mut chain, Kind::Meta as u8, &encode(&meta).unwrap());
     record::write(&mut bytes, &mut chain, Kind::End as u8, &[]);
     disk.append(&snapshot_name(index), &bytes).unwrap();
 }
 
-/// The power went between the snapshot and the record that says that the entries before it are void.
+/// Power was lost between installing the snapshot and writing the purge record.
 #[test]
-fn a_log_that_begins_behind_a_snapshot_goes_on_there() {
+fn the_log_resumes_after_a_received_snapshot() {
     let purge = (Kind::Purge, encode(&id(1)).unwrap());
-    for there in [vec![], vec![entry(0), entry(1)], vec![entry(0), entry(1), purge]] {
+    for existing in [vec![], vec![entry(0), entry(1)], vec![entry(0), entry(1), purge]] {
         let disk: Arc<dyn Disk> = Arc::new(SimulatedDisk::default());
         let received = (Kind::Received, encode(&id(10)).unwrap());
-        write(&disk, there.into_iter().chain([received]).collect());
+        write(&disk, existing.into_iter().chain([received]).collect());
         put_snapshot(&disk, 10);
         let found = write(&disk, vec![entry(11)]);
         assert_eq!((found.entries.last(), found.purged), (None, Some(id(10))));
@@ -58,7 +58,7 @@ fn a_log_that_begins_behind_a_snapshot_goes_on_there() {
 }
 
 #[test]
-fn an_entry_that_does_not_follow_is_damage() {
+fn a_noncontiguous_entry_is_corruption() {
     for (received, next) in
         [(None, 11), (Some(10), 12), (Some(10), 10), (Some(10), 1), (Some(0), 1)]
     {

@@ -1,8 +1,9 @@
-//! The border to the other members: what they say is checked before openraft sees it.
+//! The trust boundary to other members: their messages are validated before openraft sees them.
 //!
-//! openraft trusts its peers. A message that no honest member sends makes it panic, or forget what was acknowledged, and one member that is
-//! broken, or in the wrong hands, must not take the others with it. So whatever contradicts itself, or what is committed here, is
-//! refused. What is left to a member that lies is to lead without having been elected: then all that it writes must still open.
+//! openraft trusts its peers, and a message that no honest member sends can make it panic or drop committed entries.
+//! One faulty or compromised member must not take the others down, so a message that contradicts itself or the local
+//! committed log is refused. A malicious member can still lead without an election, but all that it writes must
+//! decrypt.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -43,29 +44,28 @@ pub(crate) enum InvalidMessage {
     Command,
 }
 
-/// What is said of members that talk nonsense: each cause once in a while, for whoever floods the port must not flood the log.
+/// Logs invalid messages at a limited rate for each member and cause, so that a peer cannot flood the log.
 #[derive(Default)]
 pub(crate) struct RejectionLog(Mutex<BTreeMap<(Option<u64>, InvalidMessage), Instant>>);
 
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 impl RejectionLog {
-    /// Logs it, unless it was logged of this member just now.
     pub(crate) fn log(&self, member: Option<u64>, cause: InvalidMessage) {
         let now = Instant::now();
-        let mut told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let last = told.get(&(member, cause)).copied();
+        let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = logged.get(&(member, cause)).copied();
         if last.is_none_or(|last| now - last >= LOG_INTERVAL) {
-            told.insert((member, cause), now);
+            logged.insert((member, cause), now);
             tracing::error!(member, %cause, "rejected an invalid peer message");
         }
     }
 }
 
-/// How far a term may be ahead: an HSM that is cut off adds one twice a second, and would do so for 68 years. The number has an end, behind
-/// which nobody can be elected.
+/// How far a term may jump, so that a peer cannot exhaust the terms. A partitioned HSM adds two a second, and would
+/// need 68 years.
 const TERMS_AHEAD_MAX: u64 = 1 << 32;
-/// Members at most, by far.
+/// Far more than a cluster can have.
 const MEMBERS_MAX: usize = 64;
 
 fn check_term(vote: &Vote<u64>, known: u64) -> Result<(), InvalidMessage> {
@@ -73,36 +73,37 @@ fn check_term(vote: &Vote<u64>, known: u64) -> Result<(), InvalidMessage> {
     if ahead > TERMS_AHEAD_MAX { Err(InvalidMessage::Term) } else { Ok(()) }
 }
 
-/// Checks that a member asks for itself.
+/// Checks that a member speaks for itself.
 pub(crate) fn asker(node: u64, from: Option<u64>) -> Result<(), InvalidMessage> {
     if from.is_some_and(|from| node != from) { Err(InvalidMessage::Impostor) } else { Ok(()) }
 }
 
-/// Checks on whose behalf a member speaks: `from` is who it is, if the transport can tell; `leads` is what its message says.
+/// Checks the vote in a message. `from` is the sender if the transport identifies it, and `leads` whether the message
+/// must come from a leader.
 fn check_vote(
     vote: &Vote<u64>,
     from: Option<u64>,
     leads: bool,
-    here: &Contents,
+    local: &Contents,
 ) -> Result<(), InvalidMessage> {
     asker(vote.leader_id.node_id, from)?;
     if vote.committed != leads {
         return Err(InvalidMessage::Role);
     }
-    check_term(vote, here.vote.map_or(0, |vote| vote.leader_id.term))
+    check_term(vote, local.vote.map_or(0, |vote| vote.leader_id.term))
 }
 
 /// The last entry that is known to be committed here.
-fn committed(here: &Contents) -> Option<LogId<u64>> {
-    here.last_committed().max(here.purged)
+fn committed(local: &Contents) -> Option<LogId<u64>> {
+    local.last_committed().max(local.purged)
 }
 
-/// Checks that an entry is not another one than was committed under its index.
-fn check_committed(id: &LogId<u64>, here: &Contents) -> Result<(), InvalidMessage> {
-    let Some(committed) = committed(here).filter(|committed| id.index <= committed.index) else {
+/// Checks that an entry does not contradict the one committed at its index.
+fn check_committed(id: &LogId<u64>, local: &Contents) -> Result<(), InvalidMessage> {
+    let Some(committed) = committed(local).filter(|committed| id.index <= committed.index) else {
         return Ok(());
     };
-    let same = here.entries.id(id.index).is_none_or(|known| known == *id);
+    let same = local.entries.id(id.index).is_none_or(|known| known == *id);
     if same && id.leader_id <= committed.leader_id {
         Ok(())
     } else {
@@ -121,17 +122,17 @@ fn check_members(membership: &Membership<u64, Member>) -> Result<(), InvalidMess
     if lists && known && bounded { Ok(()) } else { Err(InvalidMessage::Members) }
 }
 
-/// Checks what a leader sends, and how far it says that entries are committed: no further than this message shows that both have the same.
+/// Validates AppendEntries, and lowers its commit index to what this message shows both logs to share.
 pub(crate) fn append(
     request: &mut AppendEntriesRequest<TypeConfig>,
     from: Option<u64>,
-    here: &Contents,
+    local: &Contents,
 ) -> Result<(), InvalidMessage> {
-    check_vote(&request.vote, from, true, here)?;
+    check_vote(&request.vote, from, true, local)?;
     let leader = request.vote.leader_id;
     // A deposed leader may still send entries that were never committed. Raft rejects its vote
     // without looking at them, and that answer makes it step down.
-    let deposed = here.vote.is_some_and(|own| own > request.vote);
+    let deposed = local.vote.is_some_and(|own| own > request.vote);
     let mut before = None;
     let ids = request.entries.iter().map(|entry| &entry.log_id);
     for id in request.prev_log_id.iter().chain(ids) {
@@ -140,7 +141,7 @@ pub(crate) fn append(
         }
         before = Some(id.leader_id);
         if !deposed {
-            check_committed(id, here)?;
+            check_committed(id, local)?;
         }
     }
     for entry in &request.entries {
@@ -148,13 +149,13 @@ pub(crate) fn append(
             check_members(membership)?;
         }
     }
-    request.leader_commit = shared_commit(request, here);
+    request.leader_commit = shared_commit(request, local);
     Ok(())
 }
 
 fn shared_commit(
     request: &AppendEntriesRequest<TypeConfig>,
-    here: &Contents,
+    local: &Contents,
 ) -> Option<LogId<u64>> {
     let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)?;
     let commit = request.leader_commit?;
@@ -162,39 +163,38 @@ fn shared_commit(
         return Some(last);
     }
     let sent = request.entries.iter().map(|entry| entry.log_id).chain(request.prev_log_id);
-    let known = here.entries.id(commit.index);
+    let known = local.entries.id(commit.index);
     sent.chain(known).find(|id| *id == commit)
 }
 
-/// Checks what a candidate sends.
+/// Validates RequestVote.
 pub(crate) fn vote(
     request: &VoteRequest<u64>,
     from: Option<u64>,
-    here: &Contents,
+    local: &Contents,
 ) -> Result<(), InvalidMessage> {
-    check_vote(&request.vote, from, false, here)?;
+    check_vote(&request.vote, from, false, local)?;
     let last = request.last_log_id.is_none_or(|last| last.leader_id <= request.vote.leader_id);
     if last { Ok(()) } else { Err(InvalidMessage::Order) }
 }
 
-/// What becomes of a snapshot that is offered.
+/// Whether an offered snapshot is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Offered {
-    /// It is wanted.
     Wanted,
-    /// The one who offers it leads no more, or this member has what it holds: it is told by this vote.
+    /// The sender is deposed, or this member has the snapshot's content. The reply carries this vote.
     Superfluous(Vote<u64>),
 }
 
-/// Checks the snapshot that a leader offers.
+/// Validates the metadata of a leader's snapshot.
 pub(crate) fn snapshot(
     meta: &Meta,
     vote: &Vote<u64>,
     from: Option<u64>,
-    here: &Contents,
+    local: &Contents,
 ) -> Result<Offered, InvalidMessage> {
-    check_vote(vote, from, true, here)?;
-    if let Some(own) = here.vote.filter(|own| own > vote) {
+    check_vote(vote, from, true, local)?;
+    if let Some(own) = local.vote.filter(|own| own > vote) {
         return Ok(Offered::Superfluous(own));
     }
     let last = meta.last_log_id.ok_or(InvalidMessage::Snapshot)?;
@@ -205,20 +205,20 @@ pub(crate) fn snapshot(
         return Err(InvalidMessage::Snapshot);
     }
     check_members(meta.last_membership.membership())?;
-    if committed(here).is_some_and(|committed| last.index <= committed.index) {
+    if committed(local).is_some_and(|committed| last.index <= committed.index) {
         return Ok(Offered::Superfluous(*vote));
     }
     Ok(Offered::Wanted)
 }
 
-/// The vote by which this member leads, and the last entry that another acknowledged under it.
-type Most = (Vote<u64>, Option<LogId<u64>>);
+/// A leadership of this member, and the last entry that a follower acknowledged in it.
+type MatchIndex = (Vote<u64>, Option<LogId<u64>>);
 
-/// What members have acknowledged to this one.
+/// What each follower has acknowledged to this leader.
 #[derive(Default)]
-pub(crate) struct Acknowledged(Mutex<BTreeMap<u64, Most>>);
+pub(crate) struct Acknowledged(Mutex<BTreeMap<u64, MatchIndex>>);
 
-/// Entries that were sent: the one before them, and the last.
+/// The range of an append: the preceding entry and the last one.
 #[derive(Clone, Copy)]
 pub(crate) struct Sent {
     pub(crate) vote: Vote<u64>,
@@ -227,7 +227,7 @@ pub(crate) struct Sent {
 }
 
 impl Acknowledged {
-    /// Checks what a member answers to entries.
+    /// Validates a follower's reply to an append.
     pub(crate) fn check(
         &self,
         (me, member): (u64, u64),
@@ -257,16 +257,16 @@ impl Acknowledged {
     }
 }
 
-/// Checks a vote that another member knows instead of this one's.
+/// Validates a vote that a peer reports in place of this member's.
 fn check_higher(higher: &Vote<u64>, own: &Vote<u64>, me: u64) -> Result<(), InvalidMessage> {
     if higher > own && higher.leader_id.node_id == me {
-        // Nobody else knows better whom this one votes for.
+        // A peer cannot know of a newer candidacy of this member than it does itself.
         return Err(InvalidMessage::Impostor);
     }
     check_term(higher, own.leader_id.term)
 }
 
-/// Checks what a member answers to a candidate.
+/// Validates a reply to RequestVote.
 pub(crate) fn voted(
     me: u64,
     request: &Vote<u64>,
@@ -278,7 +278,7 @@ pub(crate) fn voted(
     check_higher(&response.vote, request, me)
 }
 
-/// Checks what a member answers to a snapshot.
+/// Validates a reply to a snapshot.
 pub(crate) fn installed(
     me: u64,
     sent: &Vote<u64>,

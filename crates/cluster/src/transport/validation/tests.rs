@@ -28,12 +28,12 @@ fn sent(
     AppendEntriesRequest { vote, prev_log_id: prev, entries, leader_commit: None }
 }
 
-fn judged(mut request: AppendEntriesRequest<TypeConfig>) -> Result<(), InvalidMessage> {
+fn validate(mut request: AppendEntriesRequest<TypeConfig>) -> Result<(), InvalidMessage> {
     append(&mut request, Some(1), &here())
 }
 
 fn members(configs: &[&[u64]], nodes: &[u64]) -> Membership<u64, Member> {
-    // What a member could not make by openraft's functions, it can still write.
+    // Deserialized, because openraft's constructors refuse an invalid membership.
     let nodes: BTreeMap<u64, Member> =
         nodes.iter().map(|node| (*node, Member::default())).collect();
     let value = serde_json::json!({ "configs": configs, "nodes": nodes });
@@ -41,21 +41,21 @@ fn members(configs: &[&[u64]], nodes: &[u64]) -> Membership<u64, Member> {
 }
 
 #[test]
-fn what_a_leader_may_say_passes() {
+fn valid_appends_pass() {
     let leader = Vote::new_committed(3, 1);
     for request in [
         sent(leader, None, Vec::new()),
         sent(leader, None, vec![entry(2, 0), entry(2, 1)]),
         sent(leader, Some(id(2, 9)), vec![entry(3, 10)]),
-        // What was not committed is replaced.
+        // Uncommitted entries are replaced.
         sent(leader, Some(id(2, 7)), vec![entry(3, 8), entry(3, 9)]),
     ] {
-        assert_eq!(judged(request), Ok(()));
+        assert_eq!(validate(request), Ok(()));
     }
 }
 
 #[test]
-fn what_would_break_openraft_or_undo_a_commit_is_refused() {
+fn appends_that_would_break_openraft_or_undo_a_commit_are_refused() {
     let leader = Vote::new_committed(3, 1);
     let membership = |membership| {
         let payload = EntryPayload::Membership(membership);
@@ -75,30 +75,30 @@ fn what_would_break_openraft_or_undo_a_commit_is_refused() {
         (membership(members(&[&[1, 2]], &[1])), InvalidMessage::Members),
         (membership(members(&[&[1], &[1], &[1]], &[1])), InvalidMessage::Members),
     ] {
-        assert_eq!(judged(request), Err(cause));
+        assert_eq!(validate(request), Err(cause));
     }
-    assert_eq!(judged(membership(members(&[&[1], &[1, 2]], &[1, 2, 3]))), Ok(()));
+    assert_eq!(validate(membership(members(&[&[1], &[1, 2]], &[1, 2, 3]))), Ok(()));
 }
 
 #[test]
-fn no_more_is_committed_than_both_are_known_to_have() {
-    let commit = |said: LogId<u64>, prev, entries| {
+fn the_commit_index_is_limited_to_the_shared_log() {
+    let commit = |claimed: LogId<u64>, prev, entries| {
         let mut request = sent(Vote::new_committed(3, 1), prev, entries);
-        request.leader_commit = Some(said);
+        request.leader_commit = Some(claimed);
         append(&mut request, Some(1), &here()).unwrap();
         request.leader_commit
     };
     assert_eq!(commit(id(2, 8), Some(id(2, 9)), Vec::new()), Some(id(2, 8)));
     assert_eq!(commit(id(3, 10), Some(id(2, 9)), vec![entry(3, 10)]), Some(id(3, 10)));
-    // Beyond what was sent, by whatever term.
+    // A commit index beyond the message is lowered, whatever its term.
     assert_eq!(commit(id(3, 99), Some(id(2, 9)), Vec::new()), Some(id(2, 9)));
     assert_eq!(commit(id(1, 99), Some(id(2, 9)), Vec::new()), Some(id(2, 9)));
-    // An entry that neither has.
+    // An entry that neither log has.
     assert_eq!(commit(id(1, 8), Some(id(2, 9)), Vec::new()), None);
 }
 
 #[test]
-fn candidates_speak_for_themselves_and_terms_do_not_run_away() {
+fn vote_requests_need_their_sender_and_a_plausible_term() {
     let ask = |ask: Vote<u64>, last| vote(&VoteRequest::new(ask, last), Some(2), &here());
     assert_eq!(ask(Vote::new(3, 2), Some(id(2, 9))), Ok(()));
     assert_eq!(ask(Vote::new(3, 1), None), Err(InvalidMessage::Impostor));
@@ -108,7 +108,7 @@ fn candidates_speak_for_themselves_and_terms_do_not_run_away() {
 }
 
 #[test]
-fn a_snapshot_says_what_it_holds_and_is_wanted() {
+fn only_a_valid_newer_snapshot_is_wanted() {
     let leader = Vote::new_committed(3, 1);
     let meta = |last: Option<LogId<u64>>, members_at, membership| Meta {
         last_log_id: last,
@@ -116,28 +116,28 @@ fn a_snapshot_says_what_it_holds_and_is_wanted() {
         snapshot_id: String::new(),
     };
     let three = || members(&[&[1, 2, 3]], &[1, 2, 3]);
-    let judge = |meta: &Meta, vote: Vote<u64>| snapshot(meta, &vote, Some(1), &here());
+    let validate = |meta: &Meta, vote: Vote<u64>| snapshot(meta, &vote, Some(1), &here());
     let good = meta(Some(id(3, 20)), Some(id(2, 3)), three());
-    assert_eq!(judge(&good, leader), Ok(Offered::Wanted));
-    assert_eq!(judge(&good, Vote::new(3, 1)), Err(InvalidMessage::Role));
+    assert_eq!(validate(&good, leader), Ok(Offered::Wanted));
+    assert_eq!(validate(&good, Vote::new(3, 1)), Err(InvalidMessage::Role));
     let old = Vote::new_committed(1, 1);
-    assert_eq!(judge(&good, old), Ok(Offered::Superfluous(Vote::new_committed(2, 1))));
+    assert_eq!(validate(&good, old), Ok(Offered::Superfluous(Vote::new_committed(2, 1))));
     let known = meta(Some(id(2, 6)), Some(id(2, 3)), three());
-    assert_eq!(judge(&known, leader), Ok(Offered::Superfluous(leader)));
+    assert_eq!(validate(&known, leader), Ok(Offered::Superfluous(leader)));
     for nothing in [
         meta(None, Some(id(2, 3)), three()),
         meta(Some(id(3, 20)), None, three()),
         meta(Some(id(3, 20)), Some(id(3, 21)), three()),
         meta(Some(id(4, 20)), Some(id(2, 3)), three()),
     ] {
-        assert_eq!(judge(&nothing, leader), Err(InvalidMessage::Snapshot));
+        assert_eq!(validate(&nothing, leader), Err(InvalidMessage::Snapshot));
     }
     let nobody = meta(Some(id(3, 20)), Some(id(2, 3)), members(&[&[]], &[1]));
-    assert_eq!(judge(&nobody, leader), Err(InvalidMessage::Members));
+    assert_eq!(validate(&nobody, leader), Err(InvalidMessage::Members));
 }
 
 #[test]
-fn who_forgets_what_it_acknowledged_is_found_out() {
+fn a_follower_that_lost_acknowledged_entries_is_detected() {
     let acknowledged = Acknowledged::default();
     let led = Vote::new_committed(3, 1);
     let check = |vote, prev, last, response: AppendEntriesResponse<u64>| {
@@ -150,7 +150,7 @@ fn who_forgets_what_it_acknowledged_is_found_out() {
     assert_eq!(check(led, Some(id(2, 9)), None, conflict()), Ok(()));
     assert_eq!(check(led, Some(id(2, 8)), None, conflict()), Err(InvalidMessage::Lost));
     assert_eq!(check(led, None, None, conflict()), Err(InvalidMessage::Answer));
-    // In another term it is asked anew what it has.
+    // A new term starts without acknowledgements.
     let later = Vote::new_committed(4, 1);
     assert_eq!(check(later, Some(id(2, 8)), None, conflict()), Ok(()));
     let higher = |vote| check(later, None, None, AppendEntriesResponse::HigherVote(vote));
