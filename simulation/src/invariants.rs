@@ -9,7 +9,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use casemate_cluster::{Validator, Replica, ReplicaError, Snapshot};
+use casemate_cluster::{Replica, ReplicaError, Snapshot, Validator};
 use casemate_hsm::Applier;
 
 use crate::server::Server;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use casemate_cluster::disk::Disk as _;
 use casemate_cluster::runtime::Scheduler as _;
-use casemate_cluster::{StartMode, Cluster};
+use casemate_cluster::{Cluster, StartMode};
 use casemate_hsm::Witness;
 use casemate_protocol::messages::{Joining, Seat};
 use prost::Message as _;
@@ -60,7 +60,8 @@ impl World {
         let (world, transport) = (self.clone(), self.network.transport(node));
         let living = async move {
             let replica = casemate_cluster::Witness::default();
-            let Some(cluster) = world.open(node, replica, StartMode::Joining, transport).await else {
+            let Some(cluster) = world.open(node, replica, StartMode::Joining, transport).await
+            else {
                 return;
             };
             let known = Arc::clone(&cluster);

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use casemate_cluster::runtime::Scheduler as _;
 use casemate_cluster::simulated_disk::SimulatedDisk;
 use casemate_cluster::testing::told_term;
-use casemate_cluster::{StartMode, Cluster, Config, BoxFuture, Replica, Transport};
+use casemate_cluster::{BoxFuture, Cluster, Config, Replica, StartMode, Transport};
 use casemate_hsm::{Applier, Contact, Reader, Witness};
 use casemate_protocol::identity::HsmId;
 

@@ -161,8 +161,10 @@ impl Follower {
 
     fn ask(&self, request: &Request) -> Reply {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        Reply::decode(&runtime.block_on(self.0.serve_member(Some(BYZANTINE), request.encode().unwrap())))
-            .unwrap()
+        Reply::decode(
+            &runtime.block_on(self.0.serve_member(Some(BYZANTINE), request.encode().unwrap())),
+        )
+        .unwrap()
     }
 
     /// Sends committed entries after index `after`, and returns whether they were accepted.

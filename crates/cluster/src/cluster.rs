@@ -85,7 +85,8 @@ impl Cluster {
         begin: StartMode,
         transport: Arc<dyn Transport>,
     ) -> Result<Self, StoreError> {
-        let executor = Executor::simulated().ok_or_else(|| raft_error(&"no simulation is running"))?;
+        let executor =
+            Executor::simulated().ok_or_else(|| raft_error(&"no simulation is running"))?;
         let mut cluster = Self::open_in(&executor, config, disk, replica, begin, transport).await?;
         cluster.executor = Some(executor);
         Ok(cluster)

@@ -54,4 +54,3 @@ pub use storage::writer::WriteHealth;
 pub use storage::{disk, simulated_disk};
 pub use transport::interface::{Alone, Transport, TransportError};
 pub use types::{Committed, Done, ProposeError};
-

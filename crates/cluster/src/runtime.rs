@@ -167,10 +167,7 @@ pub(crate) fn run_here<T>(future: impl Future<Output = T>) -> T {
     let mut future = std::pin::pin!(future);
     match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(output) => output,
-        #[expect(
-            clippy::panic,
-            reason = "the writer only awaits pauses, which block its thread"
-        )]
+        #[expect(clippy::panic, reason = "the writer only awaits pauses, which block its thread")]
         Poll::Pending => panic!("a future on a dedicated thread yielded"),
     }
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use casemate_cluster::disk::{Disk, RealDisk};
 use casemate_cluster::simulated_disk::SimulatedDisk;
 use casemate_cluster::{
-    Alone, StartMode, Cluster, Config, Member, ProposeError, StoreError, WriteHealth,
+    Alone, Cluster, Config, Member, ProposeError, StartMode, StoreError, WriteHealth,
 };
 
 #[expect(dead_code, reason = "other tests use the rest")]

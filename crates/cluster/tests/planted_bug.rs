@@ -17,7 +17,10 @@ fn acknowledging_before_the_fsync_is_found() {
     let (mut lost, mut acknowledged) = (0, 0);
     for seed in 1..=20 {
         let outcome = histories::play(seed, 3);
-        assert!(outcome.power_losses + outcome.kills == 3 || outcome.refused.is_some(), "{outcome:?}");
+        assert!(
+            outcome.power_losses + outcome.kills == 3 || outcome.refused.is_some(),
+            "{outcome:?}"
+        );
         lost += outcome.lost + usize::from(outcome.refused.is_some());
         acknowledged += outcome.acknowledged;
     }

@@ -1,15 +1,13 @@
-//! The module's clock: the machine's, except that it never runs back, and that a wrong one is not believed.
+//! The HSM's clock: the system clock, made monotonic and checked against the peers' clocks.
 //!
-//! The module forbids itself to apply a time before one that it applied, so a machine whose clock was moved back would have every
-//! change refused until its clock has caught up. Here its time goes on from where it was, at the pace of the clock
-//! that counts from the machine's start, its sleep included, and follows the machine's again when that is ahead.
+//! The state machine rejects a write whose time precedes the last applied one, so setting the system clock back would
+//! block writes. Instead, this clock continues at the pace of the boot clock, and follows the system clock again once
+//! that is ahead. While it is [`CLOCK_OFF_MS`] or more ahead of the system clock, it runs at half speed. Otherwise it
+//! would stay ahead for ever, and reject what clients sign with a correct expiry.
 //!
-//! While that leaves the module [`CLOCK_OFF_MS`] or more ahead, its time passes at half speed. Otherwise it would stay ahead for ever,
-//! and reject what clients sign with a correct expiry.
-//!
-//! A time that is far ahead would leave its mark in the log for ever. So HSMs compare their clocks ([`crate::peers`]): one whose clock
-//! is off by [`CLOCK_OFF_MS`] or more from the median of all goes by that instead, and brings no time of its own into a change. Of two
-//! that differ nobody can tell which is right: both go by the later one, so that what one of them grants holds at the other.
+//! A time far in the future would stay in the log, so HSMs compare their clocks ([`crate::peers`]). One that is off the
+//! median by [`CLOCK_OFF_MS`] or more uses the median instead. Two HSMs that disagree both use the later time, so that
+//! each accepts the tickets of the other.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -20,10 +18,10 @@ use casemate_cluster::runtime::since_boot;
 use casemate_hsm::Time;
 use casemate_hsm::limits::CLOCK_OFF_MS;
 
-/// How the module's time passes, in milliseconds since the clock started.
+/// Maps real elapsed milliseconds to the HSM's.
 #[derive(Clone, Copy, Default)]
 struct Pace {
-    /// What earlier periods at half speed took away.
+    /// Milliseconds lost in earlier periods at half speed.
     lost: u64,
     slow_since: Option<u64>,
 }
@@ -48,20 +46,19 @@ impl Pace {
 
 const CAUGHT_UP_MS: u64 = 100;
 
-/// The clock.
 pub(crate) struct Clock {
-    /// By [`since_boot`].
+    /// The start time, by [`since_boot`].
     started: Duration,
     pace: ArcSwap<Pace>,
-    /// The time at `started`, in milliseconds: it only grows, unless it came from a clock that turned out to be wrong.
+    /// The time at `started`, in milliseconds. It decreases only if the peers show the system clock to be ahead.
     base: AtomicU64,
-    /// How far the cluster's time is ahead of the machine's, in milliseconds; 0 if the machine's clock is right.
+    /// How far the cluster's time is ahead of the system clock, in milliseconds. 0 if they agree.
     correction: AtomicI64,
-    /// Whether others compare their clocks with this one: a leap of it then waits for their word.
+    /// Whether there are peers. A forward jump of the system clock then waits for a comparison.
     has_others: AtomicBool,
-    /// How far the clock of each HSM is ahead of the cluster's time, in milliseconds; none before the first comparison.
+    /// Each HSM's offset from the cluster's time, in milliseconds. `None` before the first comparison.
     compared: Mutex<Option<Vec<(u64, i64)>>>,
-    told: Condvar,
+    compared_once: Condvar,
 }
 
 fn milliseconds(duration: Duration) -> u64 {
@@ -69,7 +66,6 @@ fn milliseconds(duration: Duration) -> u64 {
 }
 
 impl Clock {
-    /// Starts a clock.
     pub(crate) fn start() -> Self {
         Self::start_at(Self::machine())
     }
@@ -82,16 +78,16 @@ impl Clock {
             correction: AtomicI64::new(0),
             has_others: AtomicBool::new(false),
             compared: Mutex::default(),
-            told: Condvar::new(),
+            compared_once: Condvar::new(),
         }
     }
 
-    /// Returns what the machine's clock shows.
+    /// Returns the system time.
     pub(crate) fn machine() -> Time {
         Time(milliseconds(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO)))
     }
 
-    /// Returns the module's time.
+    /// Returns the HSM's time.
     pub(crate) fn now(&self) -> Time {
         self.at(Self::machine(), self.elapsed())
     }
@@ -131,9 +127,9 @@ impl Clock {
     fn at(&self, machine: Time, elapsed: u64) -> Time {
         let seen = self.corrected(machine).saturating_sub(elapsed);
         let base = self.base.load(Ordering::Relaxed);
-        let leaps = seen > base.saturating_add(CLOCK_OFF_MS);
-        // Written only when the machine's clock was moved forward.
-        let base = if seen > base && !(leaps && self.has_others.load(Ordering::Relaxed)) {
+        let jumps = seen > base.saturating_add(CLOCK_OFF_MS);
+        // The shared value is written only when the system clock has moved forward.
+        let base = if seen > base && !(jumps && self.has_others.load(Ordering::Relaxed)) {
             self.base.fetch_max(seen, Ordering::Relaxed).max(seen)
         } else {
             base
@@ -145,7 +141,7 @@ impl Clock {
         machine.0.saturating_add_signed(self.correction.load(Ordering::Relaxed))
     }
 
-    /// Sees to it that the time is not before one that was applied.
+    /// Advances the clock to the last applied time, if it is behind.
     pub(crate) fn not_before(&self, applied: Time) {
         let behind = applied.ms_since(self.now());
         if behind > 0 {
@@ -157,26 +153,26 @@ impl Clock {
         }
     }
 
-    /// Takes in how far the clocks of others are ahead of this machine's, in milliseconds. If none of them answers, all stays as it is: without
-    /// them no change comes to be that could bring a wrong time.
+    /// Takes the peers' offsets from the system clock, in milliseconds. Without any, nothing changes: an isolated HSM
+    /// cannot commit a wrong time.
     pub(crate) fn compare(&self, this: u64, others: &[(u64, i64)], applied: Time) {
         self.has_others.store(true, Ordering::Relaxed);
         if others.is_empty() {
             self.compared().get_or_insert_default();
-            return self.told.notify_all();
+            return self.compared_once.notify_all();
         }
         let all = || others.iter().copied().chain([(this, 0)]);
         let ahead = median(all().map(|(_, ahead)| ahead).collect());
         self.correct(ahead, (Self::machine(), self.elapsed()), applied);
         *self.compared() = Some(all().map(|(node, found)| (node, found - ahead)).collect());
-        self.told.notify_all();
+        self.compared_once.notify_all();
     }
 
-    /// Goes by the cluster's time, which is so far ahead of the machine's.
+    /// Adopts the cluster's time, which is `ahead` of the system clock.
     fn correct(&self, ahead: i64, (machine, elapsed): (Time, u64), applied: Time) {
         let correction = if ahead.unsigned_abs() < CLOCK_OFF_MS { 0 } else { ahead };
         let before = self.correction.load(Ordering::Relaxed);
-        // What a message takes on its way is no reason to change it.
+        // Ignore differences as small as network delay.
         let changed = correction.abs_diff(before) >= CLOCK_OFF_MS;
         if changed {
             self.correction.store(correction, Ordering::Relaxed);
@@ -192,34 +188,35 @@ impl Clock {
         let right = self.corrected(machine).saturating_sub(elapsed);
         let base = self.base.fetch_max(right, Ordering::Relaxed);
         if changed && correction != 0 && base > right.saturating_add(CLOCK_OFF_MS) {
-            // It went by a clock that is ahead: only what was applied stays.
+            // The system clock was ahead: step back, but not before the last applied time.
             let applied = applied.0.saturating_sub(elapsed);
             self.base.store(right.max(applied), Ordering::Relaxed);
         }
     }
 
-    /// Nobody else is there: the machine's clock is believed whatever it does.
+    /// Without peers, trusts the system clock.
     pub(crate) fn set_alone(&self) {
         self.has_others.store(false, Ordering::Relaxed);
         *self.compared() = Some(Vec::new());
-        self.told.notify_all();
+        self.compared_once.notify_all();
     }
 
-    /// Waits until the clocks were compared once, or the time is over.
+    /// Waits for the first comparison, up to `within`.
     pub(crate) fn wait_for_comparison(&self, within: Duration) {
         let compared = self.compared();
-        // If others hang, this HSM serves all the same, and hears of them a little later.
-        drop(self.told.wait_timeout_while(compared, within, |compared| compared.is_none()));
+        // Unresponsive peers must not block startup. A later comparison catches up.
+        drop(
+            self.compared_once.wait_timeout_while(compared, within, |compared| compared.is_none()),
+        );
     }
 
-    /// Returns the module's time, once the others could say whether this machine's clock is right: what goes into the log by itself waits
-    /// for that.
+    /// Returns the time only after the first comparison, so that internal commands do not log an unchecked one.
     pub(crate) fn compared_now(&self) -> Option<Time> {
         let compared = self.compared().is_some();
         compared.then(|| self.now())
     }
 
-    /// Returns how far the clock of each HSM is ahead of the cluster's time, in milliseconds.
+    /// Returns each HSM's offset from the cluster's time, in milliseconds.
     pub(crate) fn differences(&self) -> Vec<(u64, i64)> {
         self.compared().clone().unwrap_or_default()
     }
@@ -229,7 +226,7 @@ impl Clock {
     }
 }
 
-/// The median; of an even number the later one in the middle.
+/// The upper median.
 fn median(mut all: Vec<i64>) -> i64 {
     all.sort_unstable();
     all.get(all.len() / 2).copied().unwrap_or(0)
@@ -246,17 +243,17 @@ mod tests {
         let clock = Clock::start_at(Time(1_000));
         assert_eq!(clock.at(Time(1_000), 0), Time(1_000));
         assert_eq!(clock.at(Time(1_500), 500), Time(1_500));
-        // Moved back by a second: it goes on by the monotonic clock.
+        // Set back by a second: the monotonic clock takes over.
         assert_eq!(clock.at(Time(600), 600), Time(1_600));
-        // Moved forward.
+        // Set forward.
         assert_eq!(clock.at(Time(9_000), 700), Time(9_000));
         assert_eq!(clock.at(Time(800), 800), Time(9_100));
-        // By an hour, and nobody else is there.
+        // Set forward by an hour, without peers.
         assert_eq!(clock.at(Time(3_600_900), 900), Time(3_600_900));
     }
 
     #[test]
-    fn time_goes_on_from_what_was_applied() {
+    fn time_continues_from_the_last_applied_write() {
         let clock = Clock::start();
         let ahead = clock.now().after_ms(3_600_000);
         clock.not_before(ahead);
@@ -281,27 +278,27 @@ mod tests {
     }
 
     #[test]
-    fn a_leap_waits_for_the_word_of_the_others() {
+    fn a_forward_jump_waits_for_the_peers() {
         let clock = Clock::start_at(Time(1_000_000));
         clock.has_others.store(true, Ordering::Relaxed);
-        let leapt = Time(1_000_000 + 3_600_000);
-        assert_eq!(clock.at(leapt, 100), Time(1_000_100));
-        // They say that it is an hour ahead: it goes by theirs.
-        clock.correct(-HOUR, (leapt, 200), Time(0));
-        assert_eq!(clock.at(leapt, 200), Time(1_000_200));
-        assert_eq!(clock.at(leapt.after_ms(1_000), 1_200), Time(1_001_200));
-        // They say that it is right, for theirs were moved, too.
-        clock.correct(0, (leapt, 2_000), Time(0));
-        assert_eq!(clock.at(leapt, 2_000), leapt);
+        let jumped = Time(1_000_000 + 3_600_000);
+        assert_eq!(clock.at(jumped, 100), Time(1_000_100));
+        // The peers show the jump to be wrong.
+        clock.correct(-HOUR, (jumped, 200), Time(0));
+        assert_eq!(clock.at(jumped, 200), Time(1_000_200));
+        assert_eq!(clock.at(jumped.after_ms(1_000), 1_200), Time(1_001_200));
+        // The peers' clocks have jumped too.
+        clock.correct(0, (jumped, 2_000), Time(0));
+        assert_eq!(clock.at(jumped, 2_000), jumped);
     }
 
     #[test]
-    fn who_began_by_a_wrong_clock_comes_back_to_what_was_applied() {
+    fn a_fast_clock_steps_back_no_further_than_the_applied_time() {
         let (right, wrong) = (Time(10_000_000), Time(10_000_000 + 3_600_000));
         let clock = Clock::start_at(wrong);
         clock.correct(-HOUR, (wrong, 0), Time(5));
         assert_eq!(clock.at(wrong, 0), right);
-        // A little more or less on the way changes nothing, and time goes on.
+        // Network jitter does not change the correction.
         clock.correct(-HOUR - 20, (wrong.after_ms(500), 500), Time(5));
         assert_eq!(clock.at(wrong.after_ms(500), 500), right.after_ms(500));
         let clock = Clock::start_at(wrong);
@@ -313,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn the_median_is_that_of_most_and_of_two_the_later() {
+    fn the_cluster_uses_the_upper_median() {
         assert_eq!(median(vec![0, 5, -HOUR]), 0);
         assert_eq!(median(vec![0, HOUR, HOUR + 3]), HOUR);
         assert_eq!(median(vec![0, HOUR]), HOUR);

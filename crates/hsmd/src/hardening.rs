@@ -1,4 +1,5 @@
-//! What the process gives up: core dumps, being traced, swap, another user's rights, files and system calls that it does not need.
+//! Process hardening: no core dumps, tracing or swap, an unprivileged user, and only the files and system calls that
+//! the daemon needs.
 
 use std::path::Path;
 
@@ -23,7 +24,7 @@ pub(crate) enum HardeningError {
     NoSandbox(String),
 }
 
-/// Before anything secret is read: no core dumps, no tracing by others of the same user, as many files as connections need.
+/// Disables core dumps and tracing, and raises the open file limit. Must run before any secret is read.
 pub(crate) fn before_secrets(connections: usize) -> Result<(), HardeningError> {
     setrlimit(Resource::RLIMIT_CORE, 0, 0)?;
     memory_lock::prepare();
@@ -47,7 +48,7 @@ pub(crate) fn find_user(name: Option<&str>) -> Result<Option<User>, HardeningErr
         .ok_or_else(|| HardeningError::UnknownUser(name.to_owned()))
 }
 
-/// Switches to the user, who gets the data directory.
+/// Gives the data directory to the user, and switches to that user.
 pub(crate) fn become_user(user: Option<User>, data: &Path) -> Result<(), HardeningError> {
     let Some(user) = user else { return Ok(()) };
     chown(data, Some(user.uid), Some(user.gid))?;
@@ -66,13 +67,13 @@ pub(crate) fn switch_to(user: &User) -> Result<(), HardeningError> {
     Ok(())
 }
 
-/// Last, when every file but those of the data directory is open: landlock and seccomp.
+/// Applies Landlock and seccomp. Must run after every file outside the data directory has been opened.
 pub(crate) fn sandbox(
     mode: Sandbox,
     data: &Path,
     peer_ports: &[u16],
 ) -> Result<(), HardeningError> {
-    // The control of the sandbox's test: what the probe does works without one.
+    // The sandbox test's control, which shows that the probed operations otherwise succeed.
     #[cfg(feature = "testing")]
     if std::env::var_os("CASEMATE_SANDBOX_SKIP").is_some() {
         tracing::warn!("no sandbox: a test wants none");
@@ -102,7 +103,7 @@ enum SandboxError {
     NotEnforced,
 }
 
-/// Files: the data directory, and nothing else. Connections: to the ports of other HSMs, as far as the kernel tells ports apart.
+/// Allows only the data directory and, where the kernel can filter them, connections to peer ports.
 fn restrict(data: &Path, peer_ports: &[u16]) -> Result<(), SandboxError> {
     let all = AccessFs::from_all(ABI::V2);
     let mut rules = Ruleset::default()
@@ -121,28 +122,28 @@ fn restrict(data: &Path, peer_ports: &[u16]) -> Result<(), SandboxError> {
     }
 }
 
-/// What a live daemon is refused, for the test of the sandbox: one line of the log for each. Each works without a sandbox.
+/// For the sandbox test: attempts operations that the sandbox must deny, and logs each result.
 #[cfg(feature = "testing")]
 pub(crate) fn probe(data: &Path) {
     use std::io::ErrorKind::PermissionDenied;
     if std::env::var_os("CASEMATE_SANDBOX_PROBE").is_none() {
         return;
     }
-    let say = |what: &str, error: Option<std::io::Error>| {
+    let report = |what: &str, error: Option<std::io::Error>| {
         let refused = error.as_ref().is_some_and(|error| error.kind() == PermissionDenied);
         tracing::info!(refused, ?error, "probe: {what}");
     };
-    say("start a program", std::process::Command::new("/bin/true").status().err());
-    say("read another file", std::fs::read("/etc/passwd").err());
+    report("start a program", std::process::Command::new("/bin/true").status().err());
+    report("read another file", std::fs::read("/etc/passwd").err());
     let outside = std::env::temp_dir().join(format!("casemate-probe-{}", std::process::id()));
-    say("write another file", std::fs::write(&outside, "probe").err());
-    say("connect out", std::net::TcpStream::connect("127.0.0.1:9").err());
-    say("make a socket", std::net::UdpSocket::bind("127.0.0.1:0").err());
+    report("write another file", std::fs::write(&outside, "probe").err());
+    report("connect out", std::net::TcpStream::connect("127.0.0.1:9").err());
+    report("make a socket", std::net::UdpSocket::bind("127.0.0.1:0").err());
     // Landlock allows it, seccomp does not.
     let link = data.join("probe");
-    say("make a link", std::os::unix::fs::symlink("/etc/passwd", &link).err());
-    say("become dumpable", nix::sys::prctl::set_dumpable(true).err().map(Into::into));
-    // Of what the control did nothing stays; in the sandbox there is nothing.
+    report("make a link", std::os::unix::fs::symlink("/etc/passwd", &link).err());
+    report("become dumpable", nix::sys::prctl::set_dumpable(true).err().map(Into::into));
+    // Clean up after the control run.
     for path in [outside, link] {
         if let Err(error) = std::fs::remove_file(&path) {
             tracing::debug!(%error, "the probe left nothing behind");

@@ -1,4 +1,5 @@
-//! The log: text or JSON on standard error, never a secret. A panic says where, not what, and ends the process.
+//! Logging to standard error, as text or JSON. A panic logs its location but not its message, which could hold a
+//! secret.
 
 use std::error::Error;
 
@@ -6,7 +7,7 @@ use tracing_subscriber::filter::LevelFilter;
 
 use crate::configuration::{Configuration, Format, Level};
 
-/// Starts the log, and makes a panic end the process: a dead HSM is safe, a wrong one is not.
+/// Sets up logging, and makes a panic abort the process rather than continue in an unknown state.
 pub(crate) fn start(configuration: &Configuration) {
     let level = match configuration.log.level {
         Level::Error => LevelFilter::ERROR,
@@ -14,7 +15,7 @@ pub(crate) fn start(configuration: &Configuration) {
         Level::Info => LevelFilter::INFO,
         Level::Debug => LevelFilter::DEBUG,
     };
-    // openraft tells its story in detail, and an HSM that is away at each attempt: what an operator needs of it is told by ours.
+    // openraft logs every attempt to reach a peer that is down. The daemon's own messages cover what an operator needs.
     let openraft = if level == LevelFilter::DEBUG { "openraft=warn" } else { "openraft=off" };
     let filter = tracing_subscriber::EnvFilter::default()
         .add_directive(level.into())

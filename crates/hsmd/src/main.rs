@@ -4,8 +4,8 @@
 //! configuration ─▶ log ─▶ secrets ─▶ module (hsm) ─▶ cluster ─▶ hardening ─▶ server (workers, pool)
 //! ```
 //!
-//! One process is one HSM: no HTTP, no SQL, no shell, no key material outside its memory. Exit codes: 0 stopped,
-//! 1 failed, 2 wrong configuration, 3 damaged data, 4 directory in use, 5 data of a newer version.
+//! One process is one HSM: no HTTP, no SQL, no shell, and no plaintext key material outside its memory. `USAGE` lists
+//! the exit codes.
 #![forbid(unsafe_code)]
 
 use std::path::PathBuf;
@@ -55,9 +55,9 @@ Options:
 Exit codes: 0 stopped, 1 failed, 2 invalid configuration, 3 corrupt data or fenced,
 4 data directory in use, 5 data written by a newer version";
 
-/// What the arguments ask for.
-enum Wanted {
-    /// By this configuration; as the witness if this says so, or the configuration does.
+/// The parsed command line.
+enum Command {
+    /// The configuration file, and whether `--witness` was given.
     Serve(PathBuf, bool),
     Probe(PathBuf, bool, Probe),
     /// The daemon's own child process, with the user to switch to.
@@ -67,10 +67,10 @@ enum Wanted {
     Invalid,
 }
 
-fn wanted() -> Wanted {
+fn parse_arguments() -> Command {
     let mut arguments: Vec<_> = std::env::args_os().skip(1).collect();
     if arguments.iter().any(|argument| argument == "--help" || argument == "-h") {
-        return Wanted::Help;
+        return Command::Help;
     }
     let all = arguments.len();
     arguments.retain(|argument| argument != "--witness");
@@ -81,21 +81,21 @@ fn wanted() -> Wanted {
             (Some("--config"), Some(file)) if path.is_none() => path = Some(PathBuf::from(file)),
             (Some("--probe"), Some(kind)) if kind == "live" => probe = Some(Probe::Live),
             (Some("--probe"), Some(kind)) if kind == "ready" => probe = Some(Probe::Ready),
-            (Some("--version"), None) if all == 1 => return Wanted::Version,
+            (Some("--version"), None) if all == 1 => return Command::Version,
             (Some(resolver::child::FLAG), user) => {
-                return Wanted::Resolver(user.map(|name| name.to_string_lossy().into_owned()));
+                return Command::Resolver(user.map(|name| name.to_string_lossy().into_owned()));
             }
-            _ => return Wanted::Invalid,
+            _ => return Command::Invalid,
         }
     }
     let path = path.unwrap_or_else(|| PathBuf::from("/etc/casemate/hsmd.toml"));
     match probe {
-        Some(probe) => Wanted::Probe(path, witness, probe),
-        None => Wanted::Serve(path, witness),
+        Some(probe) => Command::Probe(path, witness, probe),
+        None => Command::Serve(path, witness),
     }
 }
 
-/// Name, version, and what is unusual about this build: packages are never made of one with `testing`.
+/// The name, version and build features. Packages are never built with `testing`.
 fn version() -> String {
     let library = if casemate_crypto::is_fips_library() { " fips" } else { "" };
     let testing = if cfg!(feature = "testing") { " testing" } else { "" };
@@ -105,24 +105,24 @@ fn version() -> String {
 #[expect(
     clippy::print_stderr,
     clippy::print_stdout,
-    reason = "before the log is set up there is nowhere else to say it"
+    reason = "before the log is set up there is no other output"
 )]
 fn main() -> ExitCode {
-    let (path, witness, probe) = match wanted() {
-        Wanted::Serve(path, witness) => (path, witness, None),
-        Wanted::Probe(path, witness, probe) => (path, witness, Some(probe)),
-        Wanted::Resolver(user) => {
+    let (path, witness, probe) = match parse_arguments() {
+        Command::Serve(path, witness) => (path, witness, None),
+        Command::Probe(path, witness, probe) => (path, witness, Some(probe)),
+        Command::Resolver(user) => {
             return ExitCode::from(u8::from(resolver::child::run(user.as_deref()).is_err()));
         }
-        Wanted::Version => {
+        Command::Version => {
             println!("{}", version());
             return ExitCode::SUCCESS;
         }
-        Wanted::Help => {
+        Command::Help => {
             println!("{USAGE}");
             return ExitCode::SUCCESS;
         }
-        Wanted::Invalid => {
+        Command::Invalid => {
             eprintln!("{USAGE}");
             return ExitCode::from(2);
         }

@@ -1,4 +1,4 @@
-//! How the module of this HSM begins: made with a new cluster, as it was before, or let into a cluster of others.
+//! Starts the HSM's state machine: for a new cluster, from existing data, from a backup, or by joining.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -22,19 +22,18 @@ use crate::sealing_provider::{SealingError, SealingProvider};
 use crate::start::{StartError, StopReason};
 use crate::tpm::Tpm;
 
-/// A module that begins.
+/// A started state machine, and what Raft needs to run it.
 pub(crate) struct Module {
     pub(crate) reader: Reader,
     pub(crate) applier: Applier,
     pub(crate) begin: StartMode,
-    /// Its number among the members.
+    /// The Raft node ID.
     pub(crate) node: u64,
-    /// Who the members are, as it was told when it joined.
+    /// The member list received when joining.
     pub(crate) told: Vec<MemberAddress>,
     pub(crate) tls: PeerTls,
 }
 
-/// How it begins, and with what.
 enum Kind {
     New { entry: Vec<u8> },
     Existing,
@@ -52,7 +51,7 @@ pub(crate) fn this(configuration: &Configuration, provider: &SealingProvider) ->
     }
 }
 
-/// Says what an HSM is that has no cluster yet, at an address that may have been the system's choice.
+/// Describes an HSM without a cluster. `address` is the bound one, whose port the system may have chosen.
 pub(crate) fn new_hsm(
     configuration: &Configuration,
     provider: &SealingProvider,
@@ -65,7 +64,7 @@ fn client_address(configuration: &Configuration, listen: SocketAddr) -> String {
     configuration.advertise.clone().unwrap_or_else(|| listen.into()).to_string()
 }
 
-/// Makes what shows a module's identity to other HSMs.
+/// Builds the TLS configuration that presents this HSM's identity to peers.
 pub(crate) fn peer_tls(
     hsm: HsmId,
     key: &Secret,
@@ -78,17 +77,17 @@ pub(crate) fn peer_tls(
     Ok((tls, who.unwrap_or_default()))
 }
 
-/// Reads, makes, or lets in.
+/// Restores, joins, opens or creates, according to the data directory and the configuration.
 pub(crate) fn begin(
     configuration: &Configuration,
     disk: &Arc<dyn Disk>,
     provider: &SealingProvider,
     tpm: Option<Tpm>,
     restored: Option<Restored>,
-    (ending, progress): (&Receiver<StopReason>, &Progress),
+    (stop, progress): (&Receiver<StopReason>, &Progress),
 ) -> Result<Module, StartError> {
     if let Some(restored) = restored {
-        return of_backup(configuration, provider, restored);
+        return from_backup(configuration, provider, restored);
     }
     let path = || configuration.data_directory.display().to_string();
     let has_log = casemate_cluster::has_log(disk.as_ref())?;
@@ -96,13 +95,13 @@ pub(crate) fn begin(
     let source = configuration.peer_socket().ip();
     let joining = provider.read_joining()?;
     let (secrets, kind) = match (provider.read()?, has_log, &configuration.create) {
-        // Until it has the cluster's state, a module that joins asks again at each start.
+        // A joining HSM repeats its request at each start until it has the cluster's state.
         (secrets, ..)
             if joining.is_some() || (secrets.is_none() && configuration.join.is_some()) =>
         {
             let join = configuration.join.as_ref().ok_or(StartError::Empty { path: path() })?;
             let known = (joining.as_ref(), secrets.as_ref());
-            join_a_cluster((&this, source), known, provider, (join, ending), tpm, progress)?
+            join_cluster((&this, source), known, provider, (join, stop), tpm, progress)?
         }
         (Some(secrets), true, _) => {
             let secrets =
@@ -112,10 +111,10 @@ pub(crate) fn begin(
         (Some(_), false, _) => return Err(StartError::LogMissing),
         (None, true, _) if !provider.was_creating() => return Err(StartError::SecretsMissing),
         (None, _, None) => return Err(StartError::Empty { path: path() }),
-        // What a creation left that was interrupted is made anew: nobody was told of it.
-        (None, _, Some(create)) => make_a_cluster(&this, provider, create)?,
+        // An interrupted creation is repeated, which is safe because no client has seen it.
+        (None, _, Some(create)) => create_cluster(&this, provider, create)?,
     };
-    // What an admin and the customer compare: nobody on the network can change it here.
+    // Admins compare these IDs, which cannot be altered over the network, with the ones they are shown.
     tracing::info!(hsm = %secrets.hsm(), cluster = %secrets.cluster(), "this HSM has its keys");
     let node = secrets.node();
     let (tls, identity) = peer_tls(secrets.hsm(), secrets.identity(), source)?;
@@ -132,8 +131,8 @@ pub(crate) fn begin(
     Ok(Module { reader, applier, begin, node, told, tls })
 }
 
-/// Begins a cluster anew with what a backup held. Until all of it is on the disk it counts as never made.
-fn of_backup(
+/// Restores a cluster from a backup. Until all of it is on disk, it counts as an interrupted creation.
+fn from_backup(
     configuration: &Configuration,
     provider: &SealingProvider,
     restored: Restored,
@@ -152,7 +151,7 @@ fn of_backup(
     Ok(Module { reader, applier, begin, node, told: Vec::new(), tls })
 }
 
-fn make_a_cluster(
+fn create_cluster(
     this: &ThisHsm,
     provider: &SealingProvider,
     create: &Create,
@@ -171,11 +170,11 @@ fn make_a_cluster(
     Ok((secrets, Kind::New { entry }))
 }
 
-fn join_a_cluster(
+fn join_cluster(
     (this, source): (&ThisHsm, IpAddr),
-    (joining, given): (Option<&Secret>, Option<&Secret>),
+    (joining, stored): (Option<&Secret>, Option<&Secret>),
     provider: &SealingProvider,
-    (wanted, ending): (&Join, &Receiver<StopReason>),
+    (settings, stop): (&Join, &Receiver<StopReason>),
     tpm: Option<Tpm>,
     progress: &Progress,
 ) -> Result<(Secrets, Kind), StartError> {
@@ -191,11 +190,12 @@ fn join_a_cluster(
     };
     progress.enter(Phase::Joining(joiner.request()?));
     let (tls, _) = peer_tls(joiner.id(), joiner.identity(), source)?;
-    let (secrets, told) = match (join(&joiner, &tls, &wanted.addresses, tpm, ending), given) {
-        // The others heard it already, and hand nothing over twice: what it was given holds.
-        (Err(JoinError::Refused(Error::HsmKnown)), Some(given)) => {
-            let given = Secrets::import(given.expose()).map_err(|_error| SealingError::Damaged)?;
-            return Ok((given, Kind::Joining { told: Vec::new() }));
+    let (secrets, told) = match (join(&joiner, &tls, &settings.addresses, tpm, stop), stored) {
+        // The peers have already met this HSM and do not repeat the handover, so use the stored secrets.
+        (Err(JoinError::Refused(Error::HsmKnown)), Some(stored)) => {
+            let stored =
+                Secrets::import(stored.expose()).map_err(|_error| SealingError::Damaged)?;
+            return Ok((stored, Kind::Joining { told: Vec::new() }));
         }
         (joined, _) => joined?,
     };

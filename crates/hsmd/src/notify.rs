@@ -1,9 +1,9 @@
-//! What systemd is told (sd_notify): ready, stopping. A datagram to the socket that it names; nothing without it.
+//! sd_notify: reports readiness and shutdown to systemd.
 
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// Tells the service manager, if there is one.
+/// Sends a state to the service manager, if there is one.
 pub(crate) fn notify(state: &str) {
     let Some(path) = std::env::var_os("NOTIFY_SOCKET") else { return };
     let sent = (|| {

@@ -1,7 +1,7 @@
-//! An HSM without a cluster that waits for a backup: on the port of applications, until one was restored there.
+//! Serves the client port of an empty HSM until a backup is restored onto it.
 //!
-//! It speaks their protocol, but lets nobody log in: all that it does is what [`EmptyModule`] answers. Few connections at a time, a thread
-//! for each. The customer tells it from any other by the fingerprint in its log: the certificate that it shows counts for nothing.
+//! It speaks the client protocol, but only the requests that [`EmptyModule`] answers, with one thread per connection.
+//! Its certificate is self-signed, so the customer authenticates it by the fingerprint in its log.
 
 use std::io;
 use std::net::{TcpListener, TcpStream};
@@ -28,16 +28,14 @@ use crate::provider_port::{Phase, Progress};
 use crate::sealing_provider::SealingProvider;
 use crate::start::{StartError, StopReason};
 
-/// Bytes of the largest record: a chunk of a snapshot with the largest object behind it, or all users and members.
+/// The largest backup record: a snapshot chunk plus the largest object, or all users and members.
 const RECORD_BYTES_MAX: usize = 8 << 20;
-/// Connections at a time.
 const CONNECTIONS_MAX: usize = 8;
-/// How long a peer may say nothing.
-const SILENCE: Duration = Duration::from_secs(60);
-/// How often it is looked whether the end has come, in milliseconds.
-const LOOK_MS: u8 = 50;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often to check for shutdown.
+const POLL_MS: u8 = 50;
 
-/// Whether this HSM is to wait for a backup: nothing is in its directory but what an attempt before left.
+/// Whether to wait for a backup: `restore` is set, and the directory holds at most an interrupted attempt.
 pub(crate) fn is_wanted(
     configuration: &Configuration,
     disk: &dyn Disk,
@@ -47,12 +45,12 @@ pub(crate) fn is_wanted(
     Ok(configuration.restore && provider.read()?.is_none() && empty)
 }
 
-/// Waits for a backup; returns why the daemon ends instead, if it must before.
+/// Waits for a backup, or returns the reason to stop before one arrives.
 pub(crate) fn wait(
     configuration: &Configuration,
     provider: &SealingProvider,
     listener: &TcpListener,
-    ending: &Receiver<StopReason>,
+    stop: &Receiver<StopReason>,
     progress: &Progress,
 ) -> Result<Result<Restored, StopReason>, StartError> {
     let address = listener.local_addr().map_err(StartError::Waiting)?;
@@ -70,24 +68,24 @@ pub(crate) fn wait(
     let tls = Arc::new(tls.map_err(StartError::Peers)?);
     let module = empty.fingerprint();
     tracing::info!(%address, %module, "waiting for a backup: `casemate cluster restore`");
-    // It may take days: the service manager must not take it for stuck.
+    // The wait may take days, longer than systemd's start timeout.
     notify("READY=1");
-    let (restored, whole) = channel();
+    let (restored, completed) = channel();
     progress.enter(Phase::Empty(Arc::clone(&empty), restored.clone()));
     listener.set_nonblocking(true).map_err(StartError::Waiting)?;
-    let came = loop {
-        if let Ok(restored) = whole.try_recv() {
+    let outcome = loop {
+        if let Ok(restored) = completed.try_recv() {
             break Ok(restored);
         }
-        if let Ok(ending) = ending.try_recv() {
-            break Err(ending);
+        if let Ok(stop) = stop.try_recv() {
+            break Err(stop);
         }
         if configuration.until_input_ends && has_input_ended() {
             break Err(Signal::SIGTERM.into());
         }
         let mut waiting = [PollFd::new(listener.as_fd(), PollFlags::POLLIN)];
-        // Whatever it says, the next look finds out.
-        let _ready = poll(&mut waiting, PollTimeout::from(LOOK_MS)).is_ok();
+        // `accept` below reports any error.
+        let _ready = poll(&mut waiting, PollTimeout::from(POLL_MS)).is_ok();
         let Ok((stream, peer)) = listener.accept() else { continue };
         if Arc::strong_count(&empty) > CONNECTIONS_MAX {
             tracing::warn!(%peer, "connection limit reached: closing the connection");
@@ -104,27 +102,27 @@ pub(crate) fn wait(
     };
     progress.enter(Phase::Starting);
     listener.set_nonblocking(false).map_err(StartError::Waiting)?;
-    Ok(came)
+    Ok(outcome)
 }
 
-/// Whether whoever held the other end of the standard input is gone.
+/// Whether the other end of standard input was closed.
 fn has_input_ended() -> bool {
     let input = io::stdin();
     let mut input = [PollFd::new(input.as_fd(), PollFlags::empty())];
-    let looked = poll(&mut input, PollTimeout::ZERO).is_ok();
-    looked && input.iter().any(|found| found.any().unwrap_or(false))
+    let polled = poll(&mut input, PollTimeout::ZERO).is_ok();
+    polled && input.iter().any(|found| found.any().unwrap_or(false))
 }
 
 fn serve(
     stream: TcpStream,
     tls: Arc<ServerConfig>,
     module: &EmptyModule,
-    whole: &Sender<Restored>,
+    completed: &Sender<Restored>,
 ) -> io::Result<()> {
     stream.set_nonblocking(false)?;
     stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(SILENCE))?;
-    stream.set_write_timeout(Some(SILENCE))?;
+    stream.set_read_timeout(Some(IDLE_TIMEOUT))?;
+    stream.set_write_timeout(Some(IDLE_TIMEOUT))?;
     let session = ServerConnection::new(tls).map_err(io::Error::other)?;
     let mut stream = StreamOwned::new(session, stream);
     let (_, hello) = read_message(&mut stream, HELLO_BYTES_MAX)?;
@@ -141,7 +139,7 @@ fn serve(
         let taken = module.answer(request.into());
         write_message(&mut stream, sequence, &taken.reply.encode_to_vec())?;
         if let Some(restored) = taken.restored {
-            return whole.send(*restored).map_err(io::Error::other);
+            return completed.send(*restored).map_err(io::Error::other);
         }
     }
 }

@@ -28,7 +28,7 @@ impl<'a> Unconfined<'a> {
         Ok(Self { configuration, user, resolver })
     }
 
-    /// Afterwards nothing outside the data directory can be opened. No thread may exist before.
+    /// Drops privileges and enters the sandbox. Must run before any other thread starts.
     pub(crate) fn confine(self) -> Result<(), StartError> {
         let Configuration { data_directory, sandbox, .. } = self.configuration;
         let probes = self.bind_probe_socket()?;

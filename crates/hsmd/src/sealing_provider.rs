@@ -1,18 +1,18 @@
-//! The module's secrets at rest: a file of the data directory, in the clear or under a passphrase.
+//! The HSM's secrets at rest: a file in the data directory, in plaintext or encrypted under a passphrase.
 //!
-//! | provider | stolen disk | host root, off-line | another program on the host |
+//! | provider | stolen disk | root on the stopped host | another program on the host |
 //! | --- | --- | --- | --- |
-//! | `file` | opens it | opens it | only as the daemon's user or root |
-//! | `passphrase` | does not open it | if the passphrase lies there, too | likewise |
-//! | `tpm` | does not open it | only with the machine, started as it was | likewise |
+//! | `file` | reveals them | can read them | only as the daemon's user or root |
+//! | `passphrase` | does not | if the passphrase is stored there too | likewise |
+//! | `tpm` | does not | only by booting it with the same PCR values | likewise |
 //!
-//! Under `tpm` there is a passphrase, too: systemd has the machine's TPM open it, and hands it over (docs/operate/tpm.md). So the daemon
-//! needs no access to the TPM, and what lies on the disk is the same.
+//! `tpm` uses a passphrase too, which systemd unseals and passes as a credential (docs/operate/tpm.md). The daemon
+//! therefore needs no access to the TPM, and the file format is the same.
 //!
-//! The file is replaced whole: written under another name, synced, renamed. It ends with the SHA-256 of what stands before, so that
-//! damage is named as such, and not taken for another passphrase or, worse, for other keys. The secrets of a new cluster
-//! lie under a name of their own until the first entry of its log is on the disk: so a log or secrets without the other is
-//! always a loss, never a beginning.
+//! **Invariant:** a directory with only one of `module.sealed` and a log has lost the other; it is never a cluster in
+//! the making. A new cluster's secrets stay in `module.creating` until its first log entry is durable. Each file is
+//! replaced atomically and ends with a SHA-256 of its contents, so corruption is not mistaken for a wrong passphrase or
+//! for other keys.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write as _};
@@ -27,14 +27,14 @@ use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 use crate::configuration::Sealing;
 
 const FILE: &str = "module.sealed";
-/// The secrets of a cluster that is being made: nobody was told of it yet.
+/// The secrets of a cluster whose creation has not finished. No client has seen it.
 const CREATING: &str = "module.creating";
 const UNFINISHED: &str = "module.unfinished";
-/// The keys of a module that joins, until it has the cluster's state.
+/// A joining HSM's keys, until it has the cluster's state.
 const JOINING: &str = "module.joining";
-/// Who a witness is, and where it belongs.
+/// A witness's identity and membership.
 const WITNESS: &str = "witness.sealed";
-/// The passphrase among the credentials that systemd opened.
+/// The name of the systemd credential.
 const CREDENTIAL: &str = "casemate-passphrase";
 const DIGEST: usize = 32;
 const DOMAIN: &str = "casemate/module-secrets/v1";
@@ -74,12 +74,12 @@ pub(crate) struct SealingProvider {
     directory: PathBuf,
     name: &'static str,
     passphrase: Option<Secret>,
-    /// Held while the file is written: there is one unfinished file.
+    /// Serializes writes, which share one temporary file.
     writing: Mutex<()>,
 }
 
 impl SealingProvider {
-    /// Reads the passphrase, if there is one: afterwards its file is out of reach.
+    /// Reads the passphrase now, because the sandbox later blocks its file.
     pub(crate) fn new(directory: &Path, sealing: &Sealing) -> Result<Self, SealingError> {
         let (name, passphrase) = match sealing {
             Sealing::File {} => ("file", None),
@@ -99,43 +99,41 @@ impl SealingProvider {
         self.name
     }
 
-    /// Reads the secrets; none if there are none yet.
+    /// Reads the secrets, if they exist.
     pub(crate) fn read(&self) -> Result<Option<Secret>, SealingError> {
-        self.take(FILE)
+        self.load(FILE)
     }
 
-    /// Reads the keys of a module that joins; none if it does not.
+    /// Reads a joining HSM's keys, if they exist.
     pub(crate) fn read_joining(&self) -> Result<Option<Secret>, SealingError> {
-        self.take(JOINING)
+        self.load(JOINING)
     }
 
-    /// Writes the keys of a module that joins, durably.
     pub(crate) fn write_joining(&self, keys: &Secret) -> Result<(), SealingError> {
-        self.put(keys, JOINING)
+        self.store(keys, JOINING)
     }
 
-    /// Reads who this witness is; none if it is none.
+    /// Reads the witness's identity, if it exists.
     pub(crate) fn read_witness(&self) -> Result<Option<Secret>, SealingError> {
-        self.take(WITNESS)
+        self.load(WITNESS)
     }
 
-    /// Writes who this witness is, durably.
     pub(crate) fn write_witness(&self, witness: &Secret) -> Result<(), SealingError> {
-        self.put(witness, WITNESS)
+        self.store(witness, WITNESS)
     }
 
-    /// Whether there is anything of a module's secrets.
+    /// Whether the directory holds an HSM's secrets, at any stage.
     pub(crate) fn has_module(&self) -> bool {
         [FILE, CREATING, JOINING].iter().any(|name| self.directory.join(name).exists())
     }
 
-    /// The module has the cluster's state: from now on it is one like the others.
+    /// Marks the join as complete, once the cluster's state has arrived.
     pub(crate) fn joined(&self) -> Result<(), SealingError> {
         std::fs::remove_file(self.directory.join(JOINING))?;
         Ok(std::fs::File::open(&self.directory)?.sync_all()?)
     }
 
-    fn take(&self, name: &str) -> Result<Option<Secret>, SealingError> {
+    fn load(&self, name: &str) -> Result<Option<Secret>, SealingError> {
         let bytes = match std::fs::read(self.directory.join(name)) {
             Ok(bytes) => Secret::from_vec(bytes),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -163,17 +161,17 @@ impl SealingProvider {
         Ok(Some(secrets))
     }
 
-    /// Whether a cluster was being made when the daemon ended.
+    /// Whether a cluster's creation was interrupted.
     pub(crate) fn was_creating(&self) -> bool {
         self.directory.join(CREATING).exists()
     }
 
-    /// Writes the secrets of a new cluster durably: they count once [`SealingProvider::created`] was called.
+    /// Stores a new cluster's secrets provisionally, until [`SealingProvider::created`].
     pub(crate) fn create(&self, secrets: &Secret) -> Result<(), SealingError> {
-        self.put(secrets, CREATING)
+        self.store(secrets, CREATING)
     }
 
-    /// The first entry of the new cluster's log is on the disk.
+    /// Makes the secrets final. Call it once the first log entry is durable.
     pub(crate) fn created(&self) -> Result<(), SealingError> {
         testing::pass("cluster-written");
         std::fs::rename(self.directory.join(CREATING), self.directory.join(FILE))?;
@@ -182,12 +180,12 @@ impl SealingProvider {
         Ok(())
     }
 
-    /// Writes the secrets durably.
+    /// Replaces the secrets durably.
     pub(crate) fn write(&self, secrets: &Secret) -> Result<(), SealingError> {
-        self.put(secrets, FILE)
+        self.store(secrets, FILE)
     }
 
-    fn put(&self, secrets: &Secret, name: &str) -> Result<(), SealingError> {
+    fn store(&self, secrets: &Secret, name: &str) -> Result<(), SealingError> {
         let bytes = self.seal(secrets)?;
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let unfinished = self.directory.join(UNFINISHED);
@@ -221,7 +219,7 @@ impl SealingProvider {
         }
         let content = Secret::from_vec(writer.finish());
         let digest = digest::sha256(&[content.expose()]);
-        // Of its final size from the start, so that no part of it stays behind in memory.
+        // Allocate once, so that no reallocation leaves a copy in memory.
         let mut bytes = Vec::with_capacity(content.expose().len() + DIGEST);
         bytes.extend_from_slice(content.expose());
         bytes.extend_from_slice(&digest);
@@ -286,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flip_anywhere_is_damage_and_no_other_secret() {
+    fn any_bit_flip_or_truncation_is_reported_as_corruption() {
         let directory = tempfile::tempdir().unwrap();
         let provider = SealingProvider::new(directory.path(), &Sealing::File {}).unwrap();
         provider.write(&Secret::from_slice(b"pebble")).unwrap();

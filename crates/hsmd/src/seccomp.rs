@@ -1,9 +1,8 @@
-//! The system calls that a serving HSM makes; the kernel refuses all others (seccomp).
+//! The seccomp allowlist of a running HSM.
 //!
-//! A list of what is allowed, not of what is known to be bad: a call that a later kernel brings is refused too. Found by
-//! tracing the daemon through the tests; whoever needs another one adds it here with its group. A refused call gets `EPERM`, for a
-//! daemon that is killed is of no use to anybody. Memory is never made executable again, and of sockets only new ones
-//! of the local kind are made, to tell the service manager.
+//! Calls added by later kernels are denied too. The list comes from tracing the daemon through the tests; add a new
+//! call to its group. A denied call returns `EPERM` instead of killing the daemon. No memory can be made executable.
+//! New sockets are Unix sockets, for the service manager, or TCP sockets if the HSM has peers.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +12,7 @@ use seccompiler::{
     SeccompRule,
 };
 
-/// Why there is no filter.
+/// Why the filter cannot be installed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FilterError {
     #[error("seccomp: {0}")]
@@ -40,7 +39,7 @@ const ALLOWED: &[c_long] = &[
     libc::SYS_epoll_pwait,
     libc::SYS_eventfd2,
     libc::SYS_ppoll,
-    // Files, which landlock keeps inside the data directory.
+    // Files, which Landlock confines to the data directory.
     libc::SYS_openat,
     libc::SYS_close,
     libc::SYS_read,
@@ -91,7 +90,7 @@ const ALLOWED: &[c_long] = &[
     libc::SYS_sigaltstack,
     libc::SYS_restart_syscall,
     libc::SYS_tgkill,
-    // Who and when.
+    // Time, process identity and randomness.
     libc::SYS_clock_gettime,
     libc::SYS_clock_getres,
     libc::SYS_clock_nanosleep,
@@ -106,13 +105,13 @@ const ALLOWED: &[c_long] = &[
     libc::SYS_getrandom,
     libc::SYS_sysinfo,
     libc::SYS_uname,
-    // A process may ask for its own limits, which it cannot raise any more.
+    // To read resource limits. The unprivileged process cannot raise its hard limits.
     libc::SYS_prlimit64,
 ];
 
-/// What older machines call by other names.
+/// Legacy calls that newer architectures lack.
 #[cfg(target_arch = "x86_64")]
-const ALLOWED_HERE: &[c_long] = &[
+const ALLOWED_LEGACY: &[c_long] = &[
     libc::SYS_epoll_wait,
     libc::SYS_poll,
     libc::SYS_open,
@@ -124,7 +123,7 @@ const ALLOWED_HERE: &[c_long] = &[
     libc::SYS_getrlimit,
 ];
 #[cfg(not(target_arch = "x86_64"))]
-const ALLOWED_HERE: &[c_long] = &[];
+const ALLOWED_LEGACY: &[c_long] = &[];
 
 /// The tests kill the daemon from inside at named points.
 #[cfg(feature = "testing")]
@@ -132,7 +131,7 @@ const ALLOWED_TO_TESTS: &[c_long] = &[libc::SYS_kill];
 #[cfg(not(feature = "testing"))]
 const ALLOWED_TO_TESTS: &[c_long] = &[];
 
-/// The name of a piece of memory, as glibc's allocator gives it (`PR_SET_VMA`).
+/// glibc's allocator names its mappings with this `prctl` option.
 const PR_SET_VMA: u64 = 0x5356_4d41;
 
 fn rule(argument: u8, operator: SeccompCmpOp, value: u64) -> Result<SeccompRule, FilterError> {
@@ -143,7 +142,7 @@ fn rule(argument: u8, operator: SeccompCmpOp, value: u64) -> Result<SeccompRule,
 /// The low bits of a socket's type; above them are flags.
 const TYPE_MASK: u64 = 0xf;
 
-/// A stream socket of a family.
+/// Allows stream sockets of one address family.
 fn stream(family: u64) -> Result<SeccompRule, FilterError> {
     let stream = u64::from(libc::SOCK_STREAM.unsigned_abs());
     let condition = SeccompCondition::new;
@@ -154,12 +153,12 @@ fn stream(family: u64) -> Result<SeccompRule, FilterError> {
 }
 
 fn rules(peers: bool) -> Result<BTreeMap<c_long, Vec<SeccompRule>>, FilterError> {
-    let all = [ALLOWED, ALLOWED_HERE, ALLOWED_TO_TESTS].concat();
+    let all = [ALLOWED, ALLOWED_LEGACY, ALLOWED_TO_TESTS].concat();
     let mut rules: BTreeMap<_, _> = all.into_iter().map(|call| (call, Vec::new())).collect();
     let local = u64::from(libc::AF_UNIX.unsigned_abs());
     let mut sockets = vec![rule(0, SeccompCmpOp::Eq, local)?];
     if peers {
-        // Connections to other HSMs, from the address of this one: TCP alone, and landlock knows the ports.
+        // TCP connections to peers, from this HSM's address. Landlock restricts the ports.
         rules.insert(libc::SYS_connect, Vec::new());
         rules.insert(libc::SYS_bind, Vec::new());
         for family in [libc::AF_INET, libc::AF_INET6] {
@@ -171,14 +170,14 @@ fn rules(peers: bool) -> Result<BTreeMap<c_long, Vec<SeccompRule>>, FilterError>
     for call in [libc::SYS_mmap, libc::SYS_mprotect] {
         rules.insert(call, vec![rule(2, SeccompCmpOp::MaskedEq(executable), 0)?]);
     }
-    // Names of threads and of memory; above all not "dumpable".
+    // Only naming threads and mappings; in particular not `PR_SET_DUMPABLE`.
     let named = u64::from(libc::PR_SET_NAME.unsigned_abs());
     let named = [named, PR_SET_VMA].map(|option| rule(0, SeccompCmpOp::Eq, option));
     rules.insert(libc::SYS_prctl, named.into_iter().collect::<Result<_, _>>()?);
     Ok(rules)
 }
 
-/// From now on the process makes no other calls, in all its threads, for ever.
+/// Installs the filter permanently, on all threads.
 pub(crate) fn restrict(peers: bool) -> Result<(), FilterError> {
     let refused = SeccompAction::Errno(libc::EPERM.unsigned_abs());
     let architecture = std::env::consts::ARCH.try_into()?;
@@ -192,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_that_leads_out_is_allowed() {
+    fn calls_that_could_escape_the_sandbox_are_denied() {
         let rules = rules(false).unwrap();
         for call in [
             libc::SYS_connect,

@@ -1,4 +1,4 @@
-//! From a configuration to a serving HSM, and to its end.
+//! An HSM's startup and shutdown.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -29,7 +29,7 @@ use crate::tls::{Tls, TlsError, client_verifier};
 use crate::tpm::{Tpm, TpmError};
 use crate::{memory_lock, probe, restore};
 
-/// Why the daemon does not start, or stopped.
+/// Why the daemon failed to start, or stopped.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StartError {
     #[error("the data directory {path} cannot be used")]
@@ -61,7 +61,7 @@ pub(crate) enum StartError {
     #[error(
         "a cluster created with `dev = true` is local only: `listen` must be a loopback address, not {0}"
     )]
-    DevInTheOpen(SocketAddr),
+    DevNotOnLoopback(SocketAddr),
     #[error(transparent)]
     Module(#[from] casemate_hsm::StartError),
     #[error(transparent)]
@@ -94,7 +94,7 @@ pub(crate) enum StartError {
     WitnessDisk,
 }
 
-/// Why the daemon ends.
+/// Why the daemon stops.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub(crate) enum StopReason {
     #[error("{0}")]
@@ -139,7 +139,7 @@ impl StartError {
             | Self::Tpm(TpmError::Device { .. } | TpmError::Certificate { .. })
             | Self::ProviderPort(_)
             | Self::ProbeSocket { .. }
-            | Self::DevInTheOpen(_)
+            | Self::DevNotOnLoopback(_)
             | Self::Tls(TlsError::ClientCa { .. })
             | Self::Hardening(HardeningError::UnknownUser(_))
             | Self::Sealing(
@@ -166,7 +166,7 @@ impl StartError {
     }
 }
 
-/// Blocks the signals that end the daemon in every thread: [`wait_for_signals`] waits for them.
+/// Blocks the stop signals in all threads, so that only [`wait_for_signals`] receives them.
 pub(crate) fn block_signals() -> Result<SigSet, StartError> {
     let mut signals = SigSet::empty();
     signals.add(Signal::SIGTERM);
@@ -175,7 +175,7 @@ pub(crate) fn block_signals() -> Result<SigSet, StartError> {
     Ok(signals)
 }
 
-/// Opens the data directory, for this daemon alone.
+/// Opens and locks the data directory.
 pub(crate) fn open_disk(configuration: &Configuration) -> Result<RealDisk, StartError> {
     let path = configuration.data_directory.display().to_string();
     RealDisk::open(&configuration.data_directory).map_err(|source| match source.kind() {
@@ -196,7 +196,7 @@ pub(crate) fn check_files_of_new_member(configuration: &Configuration) -> Result
     Ok(())
 }
 
-/// Runs until a signal ends it.
+/// Runs an HSM until a signal arrives or it is fenced.
 pub(crate) fn run(configuration: &Configuration) -> Result<(), StartError> {
     let signals = block_signals()?;
     let process = Unconfined::begin(configuration, configuration.limits.connections)?;
@@ -214,84 +214,85 @@ pub(crate) fn run(configuration: &Configuration) -> Result<(), StartError> {
     let server = Server::bind(configuration)?;
     let peers = configuration.peer_listen.map(bind).transpose()?;
     let provider_port = configuration.provider.as_ref().map(ProviderPort::bind).transpose()?;
-    // A TPM is asked by a module that joins, and never again.
+    // The TPM is used only to join.
     let joins = configuration.join.is_some() && !casemate_cluster::has_log(&disk)?;
     let attestation = configuration.attestation.as_ref().filter(|_| joins);
     let tpm = attestation.map(Tpm::open).transpose()?;
     let disk: Arc<dyn Disk> = Arc::new(disk);
     process.confine()?;
-    let (ends, ending) = wait_for_signals(signals)?;
+    let (stop_sender, stop) = wait_for_signals(signals)?;
     let progress = ProviderPort::start(provider_port, &configuration.data_directory)
         .map_err(StartError::Thread)?;
     let mut restored = None;
     if restore::is_wanted(configuration, disk.as_ref(), &provider)? {
-        match restore::wait(configuration, &provider, server.listener(), &ending, &progress)? {
-            Ok(whole) => restored = Some(whole),
-            Err(ending) => {
-                tracing::info!(%ending, "stopping before a backup was restored");
-                return ending.result();
+        match restore::wait(configuration, &provider, server.listener(), &stop, &progress)? {
+            Ok(complete) => restored = Some(complete),
+            Err(stop) => {
+                tracing::info!(ending = %stop, "stopping before a backup was restored");
+                return stop.result();
             }
         }
     }
     expect_loopback(configuration, restored.as_ref().is_some_and(Restored::is_dev))?;
     let module =
-        match module::begin(configuration, &disk, &provider, tpm, restored, (&ending, &progress)) {
-            Err(StartError::Join(JoinError::Ended(ending))) => {
-                tracing::info!(%ending, "stopping before this HSM was admitted");
-                return ending.result();
+        match module::begin(configuration, &disk, &provider, tpm, restored, (&stop, &progress)) {
+            Err(StartError::Join(JoinError::Ended(stop))) => {
+                tracing::info!(ending = %stop, "stopping before this HSM was admitted");
+                return stop.result();
             }
             module => module?,
         };
     memory_lock::start().map_err(StartError::Thread)?;
     let (reader, joins) = (module.reader.clone(), matches!(module.begin, StartMode::Joining));
     let clock = Arc::new(Clock::start());
-    let cluster = open_cluster(configuration, disk, module, peers, (&provider, &clock, ends))?;
+    let cluster =
+        open_cluster(configuration, disk, module, peers, (&provider, &clock, stop_sender))?;
     if joins {
-        if let Some(ending) = wait_while(|| reader.lifecycle().is_none(), &ending) {
-            tracing::info!(%ending, "stopping before the cluster state was received");
-            return ending.result();
+        if let Some(stop) = wait_while(|| reader.lifecycle().is_none(), &stop) {
+            tracing::info!(ending = %stop, "stopping before the cluster state was received");
+            return stop.result();
         }
         provider.joined()?;
     }
     expect_loopback(configuration, reader.is_dev())?;
-    clock.wait_for_comparison(COMPARISON);
+    clock.wait_for_comparison(CLOCK_COMPARISON_TIMEOUT);
     clock.not_before(reader.applied_time());
     #[cfg(feature = "testing")]
     crate::hardening::probe(&configuration.data_directory);
     progress.enter(Phase::Hsm(reader.clone(), Arc::downgrade(&cluster), Arc::clone(&clock)));
     // Until the provider has bound a new cluster, any client could initialize it.
-    if let Some(ending) =
-        wait_while(|| configuration.provider.is_some() && reader.is_unbound(), &ending)
+    if let Some(stop) =
+        wait_while(|| configuration.provider.is_some() && reader.is_unbound(), &stop)
     {
-        return ending.result();
+        return stop.result();
     }
     let tls = Tls::new(reader.clone(), Arc::clone(&clock), clients)?;
     let running = server.start(reader, cluster, provider, tls, clock)?;
-    serve_until_stopped(configuration, running, &ending)
+    serve_until_stopped(configuration, running, &stop)
 }
 
 fn serve_until_stopped(
     configuration: &Configuration,
     running: Running,
-    ending: &Receiver<StopReason>,
+    stop: &Receiver<StopReason>,
 ) -> Result<(), StartError> {
     tracing::info!(listen = %configuration.listen(), "ready");
     notify("READY=1");
     probe::set_serving(true);
-    let ending = ending.recv().map_err(|_closed| StartError::Signals(nix::Error::ECHILD))?;
-    tracing::info!(%ending, "stopping");
+    let stop = stop.recv().map_err(|_closed| StartError::Signals(nix::Error::ECHILD))?;
+    tracing::info!(ending = %stop, "stopping");
     notify("STOPPING=1");
     probe::set_serving(false);
     running.stop();
-    ending.result()
+    stop.result()
 }
 
-/// Waits for the signals that end the daemon on a thread of its own: whoever waits for something else looks at the channel.
+/// Forwards the stop signals to a channel, from a dedicated thread.
 pub(crate) fn wait_for_signals<E: From<Signal> + Send + 'static>(
     signals: SigSet,
 ) -> Result<(Sender<E>, Receiver<E>), StartError> {
-    let (ends, ending) = channel();
-    let sender = ends.clone();
+    let (stop_sender, stop) = channel();
+    let sender = stop_sender.clone();
     let thread = std::thread::Builder::new().name("casemate-signals".to_owned());
     let wait = move || {
         while let Ok(signal) = signals.wait() {
@@ -301,30 +302,30 @@ pub(crate) fn wait_for_signals<E: From<Signal> + Send + 'static>(
         }
     };
     thread.spawn(wait).map_err(StartError::Thread)?;
-    Ok((ends, ending))
+    Ok((stop_sender, stop))
 }
 
-const LOOK: Duration = Duration::from_millis(10);
-/// How long the first request waits until other HSMs have told their time.
-const COMPARISON: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How long startup waits for the first clock comparison.
+const CLOCK_COMPARISON_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Waits while a condition holds, or until the daemon must stop.
-fn wait_while(condition: impl Fn() -> bool, ending: &Receiver<StopReason>) -> Option<StopReason> {
+fn wait_while(condition: impl Fn() -> bool, stop: &Receiver<StopReason>) -> Option<StopReason> {
     while condition() {
-        if let Ok(ending) = ending.recv_timeout(LOOK) {
-            return Some(ending);
+        if let Ok(stop) = stop.recv_timeout(POLL_INTERVAL) {
+            return Some(stop);
         }
     }
     None
 }
 
-/// Opens the cluster, and the port to its other members if there is one.
+/// Starts Raft, and the peer port if one is configured.
 fn open_cluster(
     configuration: &Configuration,
     disk: Arc<dyn Disk>,
     module: Module,
     listener: Option<TcpListener>,
-    (provider, clock, ends): (&SealingProvider, &Arc<Clock>, Sender<StopReason>),
+    (provider, clock, stop_sender): (&SealingProvider, &Arc<Clock>, Sender<StopReason>),
 ) -> Result<Arc<Cluster>, StartError> {
     let Module { reader, applier, begin, node, told, tls } = module;
     let config = configuration.cluster(node);
@@ -332,8 +333,8 @@ fn open_cluster(
     let tls = Arc::new(tls);
     let history = History::open(&configuration.data_directory, &reader, told);
     let handler = Arc::new(HsmHandler::new(reader.clone(), Arc::clone(clock), node, history));
-    // What was told when it joined is told only once.
-    handler.note();
+    // Save the member list now: a joining HSM receives it only once.
+    handler.save_history();
     let links =
         Links::new(Arc::clone(&tls), Arc::clone(&handler), configuration.raft.link_timeout());
     let links = Arc::new(links.with_hints(&configuration.peer_hints));
@@ -365,7 +366,7 @@ fn open_cluster(
     cluster.spawn(discover_members(Arc::clone(&links)));
     let thread = std::thread::Builder::new().name("casemate-members".to_owned());
     let followed = Arc::downgrade(&cluster);
-    let watch = move || follow(&reader, &followed, &links, &isolation, &directory, &ends);
+    let watch = move || follow(&reader, &followed, &links, &isolation, &directory, &stop_sender);
     thread.spawn(watch).map_err(StartError::Thread)?;
     Ok(cluster)
 }
@@ -375,11 +376,11 @@ pub(crate) fn bind(address: SocketAddr) -> Result<TcpListener, StartError> {
     Ok(bound.map_err(|source| ServerError::Listen { address, source })?)
 }
 
-/// Refuses to serve a cluster in the open that was made for development: its CA lies beside its keys.
+/// A development cluster's CA key is stored with its data, so it may listen only on loopback.
 fn expect_loopback(configuration: &Configuration, dev: bool) -> Result<(), StartError> {
     let listen = configuration.listen();
     if dev && !listen.ip().is_loopback() {
-        return Err(StartError::DevInTheOpen(listen));
+        return Err(StartError::DevNotOnLoopback(listen));
     }
     Ok(())
 }

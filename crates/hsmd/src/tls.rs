@@ -1,7 +1,7 @@
-//! TLS of the application port: 1.3 only, rustls over AWS-LC, hybrid post-quantum key exchange preferred.
+//! TLS on the client port: version 1.3 only, rustls over AWS-LC, with hybrid post-quantum key exchange preferred.
 //!
-//! The identity comes from the module: a leaf that the cluster key signs inside. It is made anew when the cluster certificate changes
-//! and when half of its time has passed, or the clock was moved back; connections that are open keep the one they have.
+//! The cluster key signs the leaf certificate inside the HSM. The leaf is renewed when the cluster certificate changes,
+//! at half its lifetime, or when the clock is set back. Open connections keep theirs.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,7 +14,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use crate::client_certificates::{ClientCa, ClientPolicy, ConfiguredCa};
 use crate::clock::Clock;
 
-/// Why there is no TLS configuration.
+/// Why TLS cannot be configured.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TlsError {
     #[error("the module has no TLS identity: {0}")]
@@ -25,7 +25,8 @@ pub(crate) enum TlsError {
     ClientCa { path: PathBuf, cause: String },
 }
 
-/// Reads the CA of client certificates: who shows none is let in by TLS, and told by the daemon if that is not enough.
+/// Reads the CA for client certificates. The handshake accepts a client without one, so that the daemon can send a
+/// clear error.
 pub(crate) fn client_verifier(ca: &Path) -> Result<ClientCa, TlsError> {
     let unusable = |cause: &dyn std::fmt::Display| TlsError::ClientCa {
         path: ca.to_owned(),
@@ -52,7 +53,7 @@ struct Current {
     clients: ClientPolicy,
 }
 
-/// The TLS configuration of now.
+/// The current TLS configuration, renewed on demand.
 pub(crate) struct Tls {
     reader: Reader,
     clock: Arc<Clock>,
@@ -60,13 +61,12 @@ pub(crate) struct Tls {
 }
 
 impl Tls {
-    /// Makes the first one.
     pub(crate) fn new(
         reader: Reader,
         clock: Arc<Clock>,
         clients: ConfiguredCa,
     ) -> Result<Self, TlsError> {
-        let current = Mutex::new(make(&reader, clock.now(), clients)?);
+        let current = Mutex::new(build(&reader, clock.now(), clients)?);
         Ok(Self { reader, clock, current })
     }
 
@@ -74,12 +74,12 @@ impl Tls {
     pub(crate) fn config(&self) -> (Arc<ServerConfig>, ClientPolicy) {
         let now = self.clock.now();
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        // A clock that was moved back: clients whose clocks are right would not take the leaf yet.
+        // After the clock is corrected backwards, clients would find the leaf not yet valid.
         let too_early = Clock::machine() < current.begins;
         let replaced = current.certificates != self.reader.presented_certificates()
             || self.reader.client_trust_changed(&current.clients.registered);
         if replaced || now >= current.renew || too_early {
-            match make(&self.reader, now, current.clients.configured.clone()) {
+            match build(&self.reader, now, current.clients.configured.clone()) {
                 Ok(next) => *current = next,
                 Err(error) => tracing::error!(%error, "the TLS identity could not be renewed"),
             }
@@ -88,7 +88,7 @@ impl Tls {
     }
 }
 
-fn make(reader: &Reader, now: Time, configured: ConfiguredCa) -> Result<Current, TlsError> {
+fn build(reader: &Reader, now: Time, configured: ConfiguredCa) -> Result<Current, TlsError> {
     let clients = ClientPolicy { configured, registered: reader.client_trust() };
     let certificates = reader.presented_certificates();
     let identity = reader.tls_identity(Clock::machine(), now).map_err(TlsError::Identity)?;

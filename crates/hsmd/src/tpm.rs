@@ -1,8 +1,8 @@
-//! A quote of this machine's TPM, for a cluster that lets in attested machines alone.
+//! Obtains a TPM quote for joining a cluster that requires remote attestation.
 //!
-//! One command (`TPM2_Quote`; TPM 2.0 Library, Part 3, 18.4) over the kernel's resource manager, or a socket of swtpm: the libraries
-//! for all of TPM 2.0 are larger than this daemon. The operator made the attestation key once, under a fixed handle, and
-//! the customer's authority certified it (docs/operate/attested.md).
+//! It sends one command (`TPM2_Quote`; TPM 2.0 Library, Part 3, 18.4) to the kernel's resource manager or an swtpm
+//! socket, because a full TPM library would be larger than this daemon. The attestation key is persistent and certified
+//! by the customer's CA (docs/operate/attested.md).
 
 use std::fs::OpenOptions;
 use std::io::{self, Read, Write};
@@ -19,20 +19,19 @@ use crate::configuration::Attestation;
 const SESSIONS: [u8; 2] = 0x8002_u16.to_be_bytes();
 /// `TPM_CC_Quote`.
 const QUOTE: [u8; 4] = 0x0158_u32.to_be_bytes();
-/// `TPM_RS_PW` with an empty password: `TPMS_AUTH_COMMAND`, behind its length.
+/// `TPM_RS_PW` with an empty password: a length-prefixed `TPMS_AUTH_COMMAND`.
 const EMPTY_PASSWORD: [u8; 13] = [0, 0, 0, 9, 0x40, 0, 0, 9, 0, 0, 0, 0, 0];
 /// `TPM_ALG_NULL`: the key's own scheme.
 const OWN_SCHEME: [u8; 2] = 0x0010_u16.to_be_bytes();
-/// Bytes of the longest answer that makes sense.
 const ANSWER_BYTES_MAX: usize = 4_096;
 const HEADER_BYTES: usize = 10;
-/// `TPM_RC_YIELDED`, `TPM_RC_TESTING`, `TPM_RC_RETRY`: the same command again is answered.
-const LATER: [u32; 3] = [0x908, 0x90a, 0x922];
+/// `TPM_RC_YIELDED`, `TPM_RC_TESTING` and `TPM_RC_RETRY`.
+const RETRYABLE: [u32; 3] = [0x908, 0x90a, 0x922];
 const TRIES_MAX: u32 = 100;
 const PAUSE: Duration = Duration::from_millis(50);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Why there is no quote.
+/// Why a quote failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TpmError {
     #[error("`attestation.tpm`: the TPM {path} cannot be used: {source}")]
@@ -46,13 +45,13 @@ pub(crate) enum TpmError {
     )]
     Refused(u32),
     #[error("invalid TPM response: the attestation key must be P-256, for ECDSA with SHA-256")]
-    Form,
+    InvalidResponse,
 }
 
 trait Channel: Read + Write + Send {}
 impl<T: Read + Write + Send> Channel for T {}
 
-/// The TPM of this machine, open.
+/// An open TPM.
 pub(crate) struct Tpm {
     channel: Box<dyn Channel>,
     key: u32,
@@ -60,7 +59,7 @@ pub(crate) struct Tpm {
 }
 
 impl Tpm {
-    /// Opens it: before the sandbox, which refuses to.
+    /// Must run before the sandbox closes.
     pub(crate) fn open(configured: &Attestation) -> Result<Self, TpmError> {
         let path = configured.tpm.display().to_string();
         let is_socket = |found: &std::fs::Metadata| found.file_type().is_socket();
@@ -81,7 +80,7 @@ impl Tpm {
         Ok(Self { channel, key: configured.key, certificate })
     }
 
-    /// Quotes the registers, bound to these bytes.
+    /// Quotes the challenge's PCRs, with `bound` as the qualifying data.
     pub(crate) fn quote(
         &mut self,
         challenge: &Challenge,
@@ -93,19 +92,19 @@ impl Tpm {
             self.channel.write_all(&command)?;
             self.channel.flush()?;
             match self.answer() {
-                Err(TpmError::Refused(code)) if LATER.contains(&code) && tries < TRIES_MAX => {
+                Err(TpmError::Refused(code)) if RETRYABLE.contains(&code) && tries < TRIES_MAX => {
                     tries += 1;
                     std::thread::sleep(PAUSE);
                 }
                 answered => break answered?,
             }
         };
-        let (quoted, signature) = read_answer(&answer).ok_or(TpmError::Form)?;
+        let (quoted, signature) = read_answer(&answer).ok_or(TpmError::InvalidResponse)?;
         let (nonce, certificate) = (challenge.nonce.clone(), self.certificate.clone());
         Ok(Evidence { nonce, quoted, signature, certificate })
     }
 
-    /// Reads one answer: a device gives all of it at once, a socket in pieces.
+    /// Reads one response. A device returns it whole, a socket in pieces.
     fn answer(&mut self) -> Result<Vec<u8>, TpmError> {
         let mut answer = vec![0; ANSWER_BYTES_MAX];
         let mut have = 0;
@@ -116,7 +115,7 @@ impl Tpm {
             let head = (rest.u16(), rest.u32(), rest.u32());
             let (Some(_), Some(length), Some(code)) = head else {
                 if read == 0 {
-                    return Err(TpmError::Form);
+                    return Err(TpmError::InvalidResponse);
                 }
                 continue;
             };
@@ -129,15 +128,15 @@ impl Tpm {
                     return Ok(answer);
                 }
                 Ok(length) if read > 0 && length > have && length <= ANSWER_BYTES_MAX => {}
-                _ => return Err(TpmError::Form),
+                _ => return Err(TpmError::InvalidResponse),
             }
         }
     }
 }
 
-/// The command for a quote over registers of the SHA-256 bank.
+/// Encodes `TPM2_Quote` for PCRs of the SHA-256 bank.
 fn command(key: u32, registers: &[u32], bound: [u8; 32]) -> Vec<u8> {
-    // Three bytes of bits, as every PC client TPM has them: register 0 is bit 0 of the first.
+    // A three-byte bitmap, as on every PC Client TPM: PCR 0 is bit 0 of the first byte.
     let selected = registers.iter().fold(0_u32, |all, index| all | 1_u32.wrapping_shl(*index));
     let [first, second, third, _] = selected.to_le_bytes();
     let body = [
@@ -155,7 +154,7 @@ fn command(key: u32, registers: &[u32], bound: [u8; 32]) -> Vec<u8> {
     [&SESSIONS[..], &length.to_be_bytes(), &QUOTE, &body].concat()
 }
 
-/// Returns what was signed, and the signature as DER.
+/// Returns the signed `TPMS_ATTEST`, and the signature as DER.
 fn read_answer(answer: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     let rest = &mut Reader::new(answer.get(HEADER_BYTES..)?);
     let _length = rest.u32()?;
@@ -171,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_registers_are_bits() {
+    fn pcrs_are_selected_by_a_bitmap() {
         let bits = |registers: &[u32]| {
             let command = command(0x8101_0002, registers, [7; 32]);
             assert_eq!(command[2..6], u32::try_from(command.len()).unwrap().to_be_bytes());
@@ -189,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_is_cut_or_of_another_algorithm_is_none() {
+    fn truncated_or_non_ecdsa_responses_are_rejected() {
         let signature =
             [&ECDSA.to_be_bytes()[..], &SHA256.to_be_bytes(), &[0, 2, 0x80, 1, 0, 1, 5]].concat();
         let whole = answer(&signature);

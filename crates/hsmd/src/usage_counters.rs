@@ -1,4 +1,4 @@
-//! What the module counts goes into the cluster's log: it says what is to be entered, and this proposes it.
+//! Proposes the HSM's key usage counters to the Raft log.
 
 use std::time::{Duration, Instant};
 
@@ -6,22 +6,22 @@ use casemate_cluster::{Cluster, Committed};
 use casemate_hsm::{Proposal, Reader, ReportScope, Time};
 use casemate_protocol::Error;
 
-/// How long the end of the daemon waits for the last entries: an election takes less.
+/// How long shutdown waits for the final report. An election takes less.
 const LAST_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Enters what is to be entered now.
+/// Proposes the selected counters, if there are any.
 pub(crate) fn report(reader: &Reader, cluster: &Cluster, now: Time, which: ReportScope) {
     let Some(Proposal { entry, finish, .. }) = reader.report_usage(now, which) else { return };
     let done = move |committed: Result<Committed, _>| {
-        // Whatever the cause is, the module proposes the same again.
+        // After any failure, the next report repeats these counts.
         let applied = committed.as_ref().map_err(|_cause| Error::NoMajority(0));
         drop(finish(applied.map(|committed| committed.reply.as_slice())));
     };
     cluster.propose(entry, Box::new(done));
 }
 
-/// Enters all that there is, before the daemon ends.
+/// Reports all remaining counts at shutdown.
 pub(crate) fn report_last(reader: &Reader, cluster: &Cluster, now: Time) {
     let start = Instant::now();
     while !reader.has_reported_usage() {

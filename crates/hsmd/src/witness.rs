@@ -1,6 +1,6 @@
 //! The daemon as a witness: it stores the log and votes, so that two HSMs survive the loss of either.
 //!
-//! It has the port between HSMs and the cluster, and neither module nor server: no secret of the cluster ever comes into its memory.
+//! It runs only Raft and the peer port, and never receives the cluster's secrets.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -27,13 +27,13 @@ use crate::start::{
 };
 use crate::{memory_lock, probe};
 
-/// Connections for which files are set aside: those to and from members.
+/// File descriptors to reserve for peer connections.
 const CONNECTIONS: usize = 256;
 
-/// How often it is looked whether the disk still works, and the HSMs still want this witness.
-const LOOK: Duration = Duration::from_secs(1);
+/// How often to check the disk and whether this witness is fenced.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs until a signal ends it, or its disk fails.
+/// Runs until a signal arrives, the disk fails or the witness is fenced.
 pub(crate) fn run(configuration: &Configuration) -> Result<(), StartError> {
     let signals = block_signals()?;
     let process = Unconfined::begin(configuration, CONNECTIONS)?;
@@ -44,14 +44,14 @@ pub(crate) fn run(configuration: &Configuration) -> Result<(), StartError> {
     let listener = bind(configuration.peer_socket())?;
     let provider_port = configuration.provider.as_ref().map(ProviderPort::bind).transpose()?;
     process.confine()?;
-    let (_ends, signals) = wait_for_signals(signals)?;
+    let (_sender, signals) = wait_for_signals(signals)?;
     let progress = ProviderPort::start(provider_port, directory).map_err(StartError::Thread)?;
-    let mut witness = read_or_make(configuration, &disk, &provider)?;
+    let mut witness = load_or_create(configuration, &disk, &provider)?;
     let (tls, _) = peer_tls(witness.id(), witness.identity(), configuration.peer_socket().ip())?;
     memory_lock::start().map_err(StartError::Thread)?;
     let identity = witness.request(&this(configuration, &provider))?;
     progress.enter(Phase::Joining(identity.clone()));
-    let Some(seat) = take_seat(configuration, &provider, &mut witness, &tls, &signals)? else {
+    let Some(seat) = load_or_join(configuration, &provider, &mut witness, &tls, &signals)? else {
         tracing::info!("stopping before the witness was admitted");
         return Ok(());
     };
@@ -79,11 +79,11 @@ pub(crate) fn run(configuration: &Configuration) -> Result<(), StartError> {
     notify("READY=1");
     probe::set_serving(true);
     let signal = loop {
-        match signals.recv_timeout(LOOK) {
+        match signals.recv_timeout(CHECK_INTERVAL) {
             Ok(signal) => break signal,
-            // It could neither vote nor store any more, and would look as if all were well.
+            // A witness that cannot vote must exit, or it would look healthy.
             Err(RecvTimeoutError::Timeout) => {
-                expect_of_use(&cluster, &handler)?;
+                check_health(&cluster, &handler)?;
                 let status = cluster.status();
                 let reaches = |leader| !links.away().contains(&leader);
                 probe::report(status.leader.is_some_and(reaches), status.write_health);
@@ -98,16 +98,16 @@ pub(crate) fn run(configuration: &Configuration) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Refuses to go on as one whose disk failed, or whom the HSMs keep out.
-fn expect_of_use(cluster: &Cluster, handler: &WitnessHandler) -> Result<(), StartError> {
+/// Fails if the disk has failed or the witness is fenced.
+fn check_health(cluster: &Cluster, handler: &WitnessHandler) -> Result<(), StartError> {
     if cluster.status().write_health == WriteHealth::Failed {
         return Err(StartError::WitnessDisk);
     }
     handler.fenced().map_or(Ok(()), |fault| Err(StartError::Fenced(fault)))
 }
 
-/// Reads who this witness is, or makes a new one in an empty directory.
-fn read_or_make(
+/// Reads the witness's identity, or generates one in an empty directory.
+fn load_or_create(
     configuration: &Configuration,
     disk: &Arc<dyn Disk>,
     provider: &SealingProvider,
@@ -125,8 +125,8 @@ fn read_or_make(
     Ok(witness)
 }
 
-/// Returns the witness's place, which it asks for until it has one; none if a signal comes before.
-fn take_seat(
+/// Returns the witness's membership, joining first if needed. `None` if a signal arrives before that.
+fn load_or_join(
     configuration: &Configuration,
     provider: &SealingProvider,
     witness: &mut Witness,

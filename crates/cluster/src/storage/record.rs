@@ -114,7 +114,8 @@ pub(crate) fn versioned_header(
 
 /// Appends a record to `out` and advances the chain.
 pub(crate) fn write(out: &mut Vec<u8>, chain: &mut Chain, kind: u8, payload: &[u8]) {
-    let header_fields = header_fields(u32::try_from(payload.len()).unwrap_or(u32::MAX), kind, chain);
+    let header_fields =
+        header_fields(u32::try_from(payload.len()).unwrap_or(u32::MAX), kind, chain);
     let check = first_8(digest::sha256(&[&header_fields, payload]));
     out.extend_from_slice(&header_fields);
     out.extend_from_slice(&check);

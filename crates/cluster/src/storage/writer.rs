@@ -49,12 +49,24 @@ pub(crate) type Done = Box<dyn FnOnce(io::Result<Written>) + Send>;
 /// A request to the writer.
 pub(crate) enum Job {
     /// Records as kind and payload. `last_index` is the highest entry index among them.
-    Append { records: Vec<(Kind, Vec<u8>)>, last_index: u64, done: Done },
-    Vote { vote: Vote<u64>, done: Done },
+    Append {
+        records: Vec<(Kind, Vec<u8>)>,
+        last_index: u64,
+        done: Done,
+    },
+    Vote {
+        vote: Vote<u64>,
+        done: Done,
+    },
     /// A received snapshot up to this entry is about to be installed, so the log may resume after it.
-    Received { log_id: LogId<u64>, done: Done },
+    Received {
+        log_id: LogId<u64>,
+        done: Done,
+    },
     /// A snapshot covers the entries up to this one, so older segments can be removed.
-    Purge { purged: LogId<u64> },
+    Purge {
+        purged: LogId<u64>,
+    },
 }
 
 /// The writer's queue. The thread drains it before exiting.

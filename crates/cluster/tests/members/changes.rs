@@ -34,7 +34,9 @@ impl Bench {
 
     /// Reconfigures through the current leader until the membership matches.
     pub(crate) fn reach(&self, wanted: &Wanted) {
-        until("the members that are wanted", || self.reconfigure(self.leader(), wanted) == Ok(None));
+        until("the members that are wanted", || {
+            self.reconfigure(self.leader(), wanted) == Ok(None)
+        });
     }
 
     fn voters(&self, of: u64) -> BTreeSet<u64> {

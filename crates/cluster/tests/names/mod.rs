@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use casemate_cluster::simulated_disk::SimulatedDisk;
 use casemate_cluster::{
-    Alone, StartMode, Cluster, Config, Member, Replica, ReplicaError, Snapshot, StoreError,
+    Alone, Cluster, Config, Member, Replica, ReplicaError, Snapshot, StartMode, StoreError,
 };
 
 /// A replica that is a set of names.

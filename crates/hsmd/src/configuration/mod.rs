@@ -1,4 +1,4 @@
-//! The one configuration file: TOML, unknown keys refused by name and line.
+//! `hsmd.toml`: parsing and validation. Unknown keys are rejected by name and line.
 
 mod address;
 
@@ -18,36 +18,36 @@ pub(crate) enum ConfigurationError {
     /// The file cannot be read.
     #[error("the configuration {path} cannot be read: {cause}")]
     Unreadable { path: PathBuf, cause: std::io::Error },
-    /// A key is unknown or missing, or a value is of a wrong kind: the cause names line and key.
+    /// A key is unknown or missing, or a value has the wrong type. The cause names the line and key.
     #[error("the configuration {path} is invalid: {cause}")]
-    Wrong { path: PathBuf, cause: String },
+    Invalid { path: PathBuf, cause: String },
     /// A value is out of range.
     #[error("the configuration {path} is invalid: `{key}` must be {range}")]
     OutOfRange { path: PathBuf, key: &'static str, range: &'static str },
 }
 
-/// What the file says.
+/// The contents of `hsmd.toml`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Configuration {
-    /// Where the log, snapshots and secrets lie.
+    /// Holds the log, snapshots and secrets.
     pub(crate) data_directory: PathBuf,
-    /// The address that applications use: port 2223. A witness has none.
+    /// The client port (2223). A witness has none.
     #[serde(default)]
     listen: Option<SocketAddr>,
-    /// The address that applications are told, if it differs from `listen`.
+    /// The address advertised to clients, if it differs from `listen`.
     #[serde(default)]
     pub(crate) advertise: Option<Address>,
-    /// The port of the provider that hosts this HSM: 2225.
+    /// The provider port (2225).
     #[serde(default)]
     pub(crate) provider: Option<ProviderConfig>,
-    /// Whether this is the witness of its cluster, and no HSM.
+    /// Whether this daemon is a witness instead of an HSM.
     #[serde(default)]
     pub(crate) witness: bool,
-    /// The address that other HSMs use: port 2224. Without it the HSM stays alone.
+    /// The peer port (2224). Without it, the HSM cannot have peers.
     #[serde(default)]
     pub(crate) peer_listen: Option<SocketAddr>,
-    /// The address that other members are told, if it differs from `peer_listen`.
+    /// The address advertised to peers, if it differs from `peer_listen`.
     #[serde(default)]
     peer_advertise: Option<Address>,
     /// Where to look for a member that is not at its recorded address.
@@ -59,28 +59,28 @@ pub(crate) struct Configuration {
     /// HSMs of a cluster to join when the data directory is empty.
     #[serde(default)]
     pub(crate) join: Option<Join>,
-    /// An empty data directory waits for a backup.
+    /// Whether to wait for a backup when the data directory is empty.
     #[serde(default)]
     pub(crate) restore: bool,
-    /// It waits no longer than its standard input lasts: the HSM of a drill ends with the program that began it.
+    /// Whether to exit when standard input closes, so that a drill's HSM does not outlive the drill.
     #[serde(default)]
     pub(crate) until_input_ends: bool,
-    /// The TPM that says what this machine runs, for a cluster that asks for it.
+    /// The TPM for remote attestation, if the cluster requires it.
     #[serde(default)]
     pub(crate) attestation: Option<Attestation>,
     /// The label of this HSM's zone.
     #[serde(default = "default_zone")]
     pub(crate) zone: String,
-    /// The user to become when the daemon is started by root.
+    /// The user to switch to when started as root.
     #[serde(default)]
     pub(crate) user: Option<String>,
-    /// How the module's secrets lie on disk.
+    /// How the HSM's secrets are protected on disk.
     #[serde(default)]
     pub(crate) sealing: Sealing,
-    /// Certificates of clients: whose are taken, and whether one must be shown.
+    /// The CA for client certificates, and whether one is required.
     #[serde(default)]
     pub(crate) client_certificates: Option<ClientCertificates>,
-    /// Made of it when the data directory is empty; without it an empty directory is refused.
+    /// Settings for creating a cluster in an empty data directory.
     #[serde(default)]
     pub(crate) create: Option<Create>,
     #[serde(default)]
@@ -93,15 +93,15 @@ pub(crate) struct Configuration {
     pub(crate) sandbox: Sandbox,
 }
 
-/// How the module's secrets lie on disk. Braces without fields have further keys refused.
+/// How the HSM's secrets are protected on disk. The empty braces make serde reject extra keys.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", tag = "provider")]
 pub(crate) enum Sealing {
-    /// In a file that only the daemon's user can read: a stolen disk opens it.
+    /// File permissions only: a stolen disk reveals them.
     File {},
-    /// Under a passphrase, read from a file (a systemd credential, a pipe): a stolen disk does not open it.
+    /// Encrypted under a passphrase from a file, such as a systemd credential or a pipe.
     Passphrase { file: PathBuf },
-    /// Under a passphrase that systemd has from the machine's TPM: only what was measured there gets it.
+    /// Encrypted under a passphrase that systemd unseals with the TPM, if the PCR values match.
     Tpm {},
 }
 
@@ -111,11 +111,11 @@ impl Default for Sealing {
     }
 }
 
-/// Which cluster to join.
+/// The cluster to join.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Join {
-    /// Where its HSMs listen for others.
+    /// The peer addresses of its HSMs.
     pub(crate) addresses: Vec<Address>,
 }
 
@@ -127,22 +127,22 @@ pub(crate) struct Attestation {
     pub(crate) tpm: PathBuf,
     /// The handle of the attestation key: P-256, ECDSA with SHA-256, no password.
     pub(crate) key: u32,
-    /// The certificate of that key, by the customer's authority, PEM.
+    /// That key's PEM certificate, issued by the customer's CA.
     pub(crate) certificate: PathBuf,
 }
 
-/// Which certificates of clients count.
+/// Client certificate settings.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ClientCertificates {
-    /// The CA that issues them, PEM.
+    /// The issuing CA, in PEM.
     pub(crate) ca: PathBuf,
     /// Whether a client without one is refused.
     #[serde(default)]
     pub(crate) required: bool,
 }
 
-/// What a new cluster is.
+/// Settings of a new cluster.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a key of the file")]
@@ -186,7 +186,7 @@ impl Default for Limits {
     }
 }
 
-/// Timers of replication, in milliseconds.
+/// Raft timers, in milliseconds.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Raft {
@@ -208,7 +208,7 @@ impl Raft {
     }
 }
 
-/// Where and how the log is written.
+/// The format and level of the daemon's log.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Log {
@@ -234,18 +234,18 @@ pub(crate) enum Level {
     Debug,
 }
 
-/// Whether the process gives up rights that it does not need.
+/// How strictly the sandbox is enforced.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Sandbox {
-    /// As far as the kernel has it; what it lacks is logged.
+    /// Use what the kernel supports, and log what it does not.
     #[default]
     BestEffort,
-    /// The daemon does not start without all of it.
+    /// Refuse to start without full support.
     Required,
 }
 
-/// The port between HSMs, unless the configuration says another.
+/// The default peer port.
 const PEER_PORT: u16 = 2224;
 
 fn default_zone() -> String {
@@ -253,21 +253,21 @@ fn default_zone() -> String {
 }
 
 impl Configuration {
-    /// Reads and checks a file, for a witness if its caller or the file says so.
+    /// Reads and validates a file. `witness` forces witness mode.
     pub(crate) fn load(path: &Path, witness: bool) -> Result<Self, ConfigurationError> {
         let unreadable = |cause| ConfigurationError::Unreadable { path: path.to_owned(), cause };
         let text = std::fs::read_to_string(path).map_err(unreadable)?;
-        let wrong = |error| ConfigurationError::Wrong {
+        let invalid = |error| ConfigurationError::Invalid {
             path: path.to_owned(),
-            cause: place(&text, &error),
+            cause: describe_error(&text, &error),
         };
-        let mut configuration: Self = toml::from_str(&text).map_err(wrong)?;
+        let mut configuration: Self = toml::from_str(&text).map_err(invalid)?;
         configuration.witness |= witness;
         configuration.check(path)?;
         Ok(configuration)
     }
 
-    /// Returns the address that other HSMs are told: also of one that is alone.
+    /// Returns the address advertised to peers. An HSM without peers has one too.
     pub(crate) fn peer_address(&self) -> Address {
         self.peer_advertise.clone().unwrap_or_else(|| self.peer_socket().into())
     }
@@ -277,7 +277,7 @@ impl Configuration {
         self.peer_listen.unwrap_or_else(|| SocketAddr::new(self.listen().ip(), PEER_PORT))
     }
 
-    /// Returns the ports of other HSMs, to which the process may connect; none if it stays alone.
+    /// Returns the ports to which the process may connect. Empty for an HSM without peers.
     pub(crate) fn peer_ports(&self) -> Vec<u16> {
         let joined = self.join.iter().flat_map(|join| &join.addresses);
         let named = joined.chain(&self.peer_advertise).chain(&self.peer_hints);
@@ -291,7 +291,7 @@ impl Configuration {
         ports
     }
 
-    /// Returns the address that applications use. An HSM has one (see `check`); to a witness nobody listens.
+    /// Returns the client address, which `check` guarantees for an HSM. A witness gets a placeholder.
     pub(crate) fn listen(&self) -> SocketAddr {
         self.listen.unwrap_or(SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0)))
     }
@@ -353,7 +353,7 @@ impl Configuration {
                 "different from `listen`",
             ),
         ];
-        match checks.into_iter().chain(self.ranges()).find(|(_, right, _)| !right) {
+        match checks.into_iter().chain(self.ranges()).find(|(_, valid, _)| !valid) {
             None => Ok(()),
             Some((key, _, range)) => {
                 Err(ConfigurationError::OutOfRange { path: path.to_owned(), key, range })
@@ -404,14 +404,14 @@ impl Configuration {
         ]
     }
 
-    /// Returns the replication settings for the member with this number.
+    /// Returns the Raft settings for a node.
     pub(crate) fn cluster(&self, node: u64) -> Config {
         let Raft { heartbeat_ms, election_timeout_ms, .. } = self.raft;
         let timers = Timers { heartbeat_ms, election_timeout_ms };
         Config { node, snapshot_every: self.limits.snapshot_every, timers, ..Config::default() }
     }
 
-    /// Returns how many workers serve applications.
+    /// Returns the number of threads that serve clients.
     pub(crate) fn workers(&self) -> usize {
         match self.limits.workers {
             0 => std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
@@ -420,8 +420,8 @@ impl Configuration {
     }
 }
 
-/// Says on one line where a text is wrong, and why.
-fn place(text: &str, error: &toml::de::Error) -> String {
+/// Formats a TOML error on one line, with its line number and key.
+fn describe_error(text: &str, error: &toml::de::Error) -> String {
     let cause = error.message().replace('\n', ", ");
     match error.span().and_then(|span| text.get(..span.start)) {
         Some(before) => {

@@ -10,20 +10,20 @@ fn load(text: &str) -> Result<Configuration, ConfigurationError> {
 }
 
 #[test]
-fn the_least_configuration_is_two_lines() {
+fn the_minimal_configuration_has_two_lines() {
     let configuration = load("data_directory = '/d'\nlisten = '127.0.0.1:2223'").unwrap();
     assert_eq!(configuration.limits.connections, 8_192);
     assert!(matches!(configuration.sealing, Sealing::File {}));
 }
 
 #[test]
-fn faults_are_named_with_their_line() {
+fn errors_name_the_key_and_line() {
     let message = |text: &str| load(text).map(drop).unwrap_err().to_string();
     let unknown = message("data_directory = '/d'\nlisten = '127.0.0.1:2223'\nlisten_on = 1");
     assert!(unknown.contains("line 3") && unknown.contains("listen_on"), "{unknown}");
     assert_eq!(unknown.lines().count(), 1, "{unknown}");
-    // Whoever writes that means to bind the secrets to registers.
-    let meant = message(&format!("{LEAST}sealing = {{ provider = 'tpm', registers = [7] }}"));
+    // A user who writes this expects the secrets to be bound to PCRs, so it must not be ignored.
+    let meant = message(&format!("{MINIMAL}sealing = {{ provider = 'tpm', registers = [7] }}"));
     assert!(meant.contains("line 3") && meant.contains("registers"), "{meant}");
     let missing = message("listen = '127.0.0.1:2223'");
     assert!(missing.contains("data_directory"), "{missing}");
@@ -37,7 +37,7 @@ fn faults_are_named_with_their_line() {
     assert!(absent.contains("/nowhere/hsmd.toml"), "{absent}");
 }
 
-/// The rows of the manual: key, default.
+/// The manual's keys, with their defaults.
 fn manual() -> Vec<(String, Option<String>)> {
     const MANUAL: &str = include_str!("../../../../docs/operate/configuration.md");
     let section = MANUAL.split("\n## ").find(|section| section.starts_with("hsmd.toml")).unwrap();
@@ -48,12 +48,12 @@ fn manual() -> Vec<(String, Option<String>)> {
         .collect()
 }
 
-const LEAST: &str = "data_directory = '/d'\nlisten = '127.0.0.1:2223'\n";
+const MINIMAL: &str = "data_directory = '/d'\nlisten = '127.0.0.1:2223'\n";
 
 #[test]
 fn the_manual_has_every_default() {
-    // Sections that there are only if they are written, with what they cannot be without.
-    let (mut top, mut tables) = (LEAST.to_owned(), "client_certificates.ca = '/ca'\n".to_owned());
+    // The required keys of optional sections.
+    let (mut top, mut tables) = (MINIMAL.to_owned(), "client_certificates.ca = '/ca'\n".to_owned());
     for (key, default) in manual() {
         let Some(default) = default else { continue };
         match key.split_once('.') {
@@ -62,8 +62,8 @@ fn the_manual_has_every_default() {
         }
     }
     let written = load(&format!("{top}{tables}")).unwrap();
-    let silent = load(&format!("{LEAST}[create]\n[client_certificates]\nca = '/ca'\n")).unwrap();
-    // The rounds' default belongs to the module.
+    let silent = load(&format!("{MINIMAL}[create]\n[client_certificates]\nca = '/ca'\n")).unwrap();
+    // The HSM crate defines the default rounds.
     let rounds = casemate_hsm::Settings::default().password_rounds;
     let silent = format!("{silent:?}")
         .replace("password_rounds: None", &format!("password_rounds: Some({rounds})"));
@@ -75,10 +75,10 @@ fn the_manual_has_every_key() {
     let mut sections = vec![String::new()];
     let mut wanted = Vec::new();
     while let Some(section) = sections.pop() {
-        // The refusal of an unknown key names those that there are.
+        // The error for an unknown key lists the valid ones.
         let text = match section.as_str() {
-            "" => format!("nonsense = 1\n{LEAST}"),
-            section => format!("{LEAST}[{section}]\nnonsense = 1\n"),
+            "" => format!("nonsense = 1\n{MINIMAL}"),
+            section => format!("{MINIMAL}[{section}]\nnonsense = 1\n"),
         };
         let refusal = load(&text).map(drop).unwrap_err().to_string();
         let names = refusal.split("expected").nth(1).unwrap_or_else(|| panic!("{refusal}"));
@@ -93,7 +93,7 @@ fn the_manual_has_every_key() {
             wanted.push(key);
         }
     }
-    // Sections with defaults of their own are shown by their keys.
+    // The manual lists only the keys of these sections.
     wanted.retain(|key| !["limits", "log", "raft"].contains(&key.as_str()));
     let mut shown: Vec<_> = manual().into_iter().map(|(key, _)| key).collect();
     wanted.sort();

@@ -1,7 +1,7 @@
-//! What time it is at the other HSMs: each is asked every second, and the clock makes of it what it can ([`crate::clock`]).
-//! So each HSM also hears every second who is there, and how far the disk of each was ([`super::history`]).
+//! Queries each peer's clock once a second, for [`crate::clock`]. The queries double as keepalives that carry disk
+//! versions ([`super::history`]).
 //!
-//! Of a clock that does not answer what it showed last goes on to count.
+//! An unreachable peer's last offset still counts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,25 +12,25 @@ use super::hsm_handler::HsmHandler;
 use super::link::{Endpoint, Links, Outbound as _};
 use crate::clock::Clock;
 
-/// How a question for the time begins. What Raft asks begins with its version, 1: an HSM that knows no such question takes it for that and
-/// refuses.
-const QUESTION: u8 = 25;
-/// How long an answer may take; half of that is how wrong it may be.
+/// The request's only byte. Raft requests start with their version, 1, so an older daemon rejects this as an unknown
+/// version.
+const QUERY: u8 = 25;
+/// The measured offset is accurate to half of this.
 const TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_secs(1);
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Returns the answer, if it is the time that is asked for: what this machine's clock shows.
+/// Returns the system time if `request` is a clock query.
 pub(super) fn answer(request: &[u8]) -> Option<Vec<u8>> {
-    (request == [QUESTION]).then(|| Clock::machine().0.to_be_bytes().to_vec())
+    (request == [QUERY]).then(|| Clock::machine().0.to_be_bytes().to_vec())
 }
 
-/// Compares the clocks of all members, for ever.
+/// Compares clocks with all members. Never returns.
 pub(crate) async fn compare_clocks(reader: Reader, links: Arc<Links<HsmHandler>>) {
     loop {
-        // One that joins does not know the others yet.
+        // A joining HSM has no members yet.
         while reader.members().is_empty() {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         compare(&reader, &links).await;
         links.greeting().clock().adjust(reader.applied_time());
@@ -55,7 +55,7 @@ async fn compare(reader: &Reader, links: &Arc<Links<HsmHandler>>) {
     for asked in asked {
         found.extend(asked.await.ok().flatten());
     }
-    // Of two clocks the later counts, and what a witness says alone must not set the cluster's time.
+    // With two clocks the later one wins, so a witness alone must not set the time.
     if found.iter().all(|(witness, _)| *witness) {
         found.clear();
     }
@@ -66,10 +66,10 @@ async fn compare(reader: &Reader, links: &Arc<Links<HsmHandler>>) {
     clock.compare(node, &found, reader.applied_time());
 }
 
-/// Returns how far a member's clock is ahead of this machine's, in milliseconds.
+/// Returns how far a member's clock is ahead of the system clock, in milliseconds.
 async fn ask(links: &Links<HsmHandler>, node: u64, place: Endpoint) -> Option<i64> {
     let before = Clock::machine().0;
-    let reply = links.call(node, place, vec![QUESTION], TIMEOUT).await.ok()?;
+    let reply = links.call(node, place, vec![QUERY], TIMEOUT).await.ok()?;
     let after = Clock::machine().0;
     let theirs = u64::from_be_bytes(reply.try_into().ok()?);
     let ours = before.midpoint(after);

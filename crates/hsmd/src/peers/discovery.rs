@@ -1,10 +1,11 @@
-//! Members that this one does not know yet.
+//! Discovers members that were admitted while this one was down.
 //!
-//! While it was away another HSM may have been let in, and may lead by now. Only the log says so, and only the one who leads sends that: a
-//! stranger, who is turned away. So whoever met a stranger asks the HSMs that it knows who the members are.
+//! Such a member may be the leader by now. Only the log proves its membership, and only the leader sends the log, so
+//! this member would reject it for ever. After rejecting an unknown peer, it therefore asks the HSMs that it knows for
+//! their member lists.
 //!
-//! One that was taken out meanwhile may answer, too, and lie. So an answer counts for newer members alone, and for a moment: that is enough
-//! to get the log, by which the liar is known.
+//! An HSM that was removed in the meantime may answer falsely. Answers therefore count only for node IDs above the
+//! known ones, and only briefly: long enough to receive the log, which is authoritative.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,59 +20,58 @@ use prost::Message as _;
 use super::link::{Endpoint, Links, Outbound};
 use super::{Began, Identity};
 
-/// How the question begins, as that for the time does ([`super::clocks`]).
-const QUESTION: u8 = 26;
+/// The request's only byte. [`super::clocks`] uses the same scheme.
+const QUERY: u8 = 26;
 const TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(500);
-/// How long an answer counts.
-const HOLDS: Duration = Duration::from_secs(10);
+/// How long an answer is valid.
+const VALIDITY: Duration = Duration::from_secs(10);
 
-/// What others said of those whom the log does not name yet.
+/// Members that peers have reported and the local log does not name yet.
 #[derive(Default)]
 pub(crate) struct Discovery {
-    /// Whether a stranger was turned away since the others were asked.
-    met_one: AtomicBool,
-    told: Mutex<BTreeMap<Identity, (u64, Began)>>,
+    /// Whether an unknown peer was rejected since the last query.
+    query_due: AtomicBool,
+    reported: Mutex<BTreeMap<Identity, (u64, Began)>>,
 }
 
 impl Discovery {
-    /// A stranger is turned away.
-    pub(super) fn meet(&self) {
-        self.met_one.store(true, Ordering::Relaxed);
+    /// Schedules a query.
+    pub(super) fn schedule_query(&self) {
+        self.query_due.store(true, Ordering::Relaxed);
     }
 
-    /// Returns the number of a member that came behind the last one that is known here.
+    /// Returns the node ID of a reported member, if it is above `last`, the highest one known here.
     pub(super) fn find(&self, who: &Identity, last: u64) -> Option<u64> {
-        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        let (node, since) = told.get(who)?;
-        let holds = *node > last && since.elapsed() < HOLDS;
-        if holds && since.elapsed() > HOLDS / 2 {
-            // The log may take longer: it is asked again before the word ends.
-            self.meet();
+        let reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        let (node, since) = reported.get(who)?;
+        let valid = *node > last && since.elapsed() < VALIDITY;
+        if valid && since.elapsed() > VALIDITY / 2 {
+            // Replicating the log may take longer, so refresh the answer before it expires.
+            self.schedule_query();
         }
-        holds.then_some(*node)
+        valid.then_some(*node)
     }
 
     fn learn(&self, members: Vec<SeatedMember>) {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        told.retain(|_, (_, since)| since.elapsed() < HOLDS);
+        let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        reported.retain(|_, (_, since)| since.elapsed() < VALIDITY);
         for member in members.into_iter().take(HSMS_MAX) {
             if let Ok(identity) = member.identity.try_into() {
-                told.insert(identity, (member.node, Began::now()));
+                reported.insert(identity, (member.node, Began::now()));
             }
         }
     }
 }
 
-/// Somebody who turns strangers away.
+/// A peer handler that discovers members.
 pub(crate) trait Discovering: Outbound {
-    /// What it knows of newcomers.
     fn discovery(&self) -> &Discovery;
-    /// The HSMs that it can ask.
+    /// The HSMs to query.
     fn hsms(&self) -> Vec<(u64, Endpoint)>;
 }
 
-/// Returns the answer, if it is the members that are asked for.
+/// Returns the reply if `request` is a member query.
 pub(super) fn answer(
     request: &[u8],
     members: impl FnOnce() -> Vec<MemberAddress>,
@@ -81,24 +81,24 @@ pub(super) fn answer(
         peer_address: member.peer_address,
         identity: member.identity.to_vec(),
     };
-    (request == [QUESTION]).then(|| {
+    (request == [QUERY]).then(|| {
         let members = members().into_iter().map(seated).collect();
         Seat { members, ..Seat::default() }.encode_to_vec()
     })
 }
 
-/// Asks whenever there was a stranger, for ever.
+/// Queries the known HSMs after each unknown peer. Never returns.
 pub(crate) async fn discover_members<G: Discovering>(links: Arc<Links<G>>) {
     loop {
         tokio::time::sleep(PAUSE).await;
         let handler = links.greeting();
-        if !handler.discovery().met_one.swap(false, Ordering::Relaxed) {
+        if !handler.discovery().query_due.swap(false, Ordering::Relaxed) {
             continue;
         }
         let asked = handler.hsms().into_iter().map(|(node, place)| {
             let links = Arc::clone(&links);
             tokio::spawn(async move {
-                let reply = links.call(node, place, vec![QUESTION], TIMEOUT).await;
+                let reply = links.call(node, place, vec![QUERY], TIMEOUT).await;
                 if let Some(seat) = reply.ok().and_then(|reply| Seat::decode(&*reply).ok()) {
                     links.greeting().discovery().learn(seat.members);
                 }
@@ -106,7 +106,7 @@ pub(crate) async fn discover_members<G: Discovering>(links: Arc<Links<G>>) {
         });
         let asked: Vec<_> = asked.collect();
         for asked in asked {
-            // One that fails has told nothing.
+            // Failed queries are ignored.
             drop(asked.await);
         }
     }
@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_came_later_is_taken_by_the_word_of_others() {
+    fn peers_can_only_vouch_for_newer_members() {
         let discovery = Discovery::default();
         let member = |node: u8| MemberAddress {
             node: u64::from(node),
@@ -126,12 +126,12 @@ mod tests {
             witness: false,
         };
         assert_eq!(answer(b"?", || vec![member(4)]), None);
-        let told = answer(&[QUESTION], || vec![member(2), member(4)]).unwrap();
-        discovery.learn(Seat::decode(told.as_slice()).unwrap().members);
+        let reported = answer(&[QUERY], || vec![member(2), member(4)]).unwrap();
+        discovery.learn(Seat::decode(reported.as_slice()).unwrap().members);
         assert_eq!(discovery.find(&[4; 32], 3), Some(4));
         assert_eq!(discovery.find(&[4; 32], 4), None);
         assert_eq!(discovery.find(&[2; 32], 3), None);
         assert_eq!(discovery.find(&[5; 32], 3), None);
-        assert!(!discovery.met_one.load(Ordering::Relaxed), "the word is new");
+        assert!(!discovery.query_due.load(Ordering::Relaxed), "a fresh answer needs no refresh");
     }
 }

@@ -1,4 +1,4 @@
-//! Which members keep this one out, by their own word: when more than half of the others do, it ends.
+//! Records which peers have fenced this member. It exits when more than half of them have.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -8,7 +8,7 @@ use casemate_protocol::messages::PeerHello;
 use super::history::FenceReason;
 use super::link::LinkError;
 
-/// What the others hold against this member.
+/// Each peer's reason for fencing this member.
 #[derive(Default)]
 pub(super) struct FencingReports(Mutex<BTreeMap<u64, FenceReason>>);
 
@@ -17,7 +17,7 @@ impl FencingReports {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes in what a member's hello says of this one.
+    /// Records whether a peer's hello fences this member.
     pub(super) fn hear(&self, member: u64, hello: &PeerHello) -> Result<(), LinkError> {
         let Some(fault) = FenceReason::from_number(hello.kept_out) else {
             self.lock().remove(&member);
@@ -29,12 +29,12 @@ impl FencingReports {
         Err(LinkError::Fenced(fault))
     }
 
-    /// Returns what one of them says, if any does.
+    /// Returns any one peer's reason.
     pub(super) fn any(&self) -> Option<FenceReason> {
         self.lock().values().next().copied()
     }
 
-    /// Returns why this member has to end, if more than half of so many others keep it out.
+    /// Returns a reason if more than half of `others` peers have fenced this member.
     pub(super) fn end(&self, others: usize) -> Option<FenceReason> {
         self.any().filter(|_| self.lock().len() * 2 > others)
     }

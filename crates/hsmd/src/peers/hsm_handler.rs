@@ -1,4 +1,5 @@
-//! This HSM behind its port: who is a member by the replicated state, what members may ask, and who may join.
+//! An HSM's peer handler: authenticates members against the replicated state, serves their requests, and handles join
+//! requests.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -20,72 +21,69 @@ use super::link::{Endpoint, LinkError, Links, Outbound};
 use super::{Began, BoxFuture, DiskVersions, Identity, Inbound, Peer, Refusal, clocks};
 use crate::clock::Clock;
 
-/// The version of the first messages, for ever: an HSM refuses another. What is new is in fields that older versions do not know, and waits for the
+/// The hello's version, which never changes. Additions go into fields that older versions ignore, and wait for the
 /// cluster's feature level.
 pub(super) const PROTOCOL: u32 = 1;
-/// How long one that was taken out may still talk, if the others are a majority without it: a leader needs that to end its term in order.
-const FAREWELL: Duration = Duration::from_secs(3);
-/// How long a witness waits that comes before the other HSMs: see [`HsmHandler::is_too_early_for`].
-const FIRST_WORD: Duration = Duration::from_secs(1);
-/// Bytes of what tells one start of a process from another.
+/// How long a removed member is still served if the others have a majority without it. A removed leader needs this to
+/// step down cleanly.
+const REMOVAL_GRACE: Duration = Duration::from_secs(3);
+/// How long the witness is held off when it connects before any other HSM: see [`HsmHandler::is_too_early_for`].
+const WITNESS_HOLD_OFF: Duration = Duration::from_secs(1);
+/// The length of a process ID.
 pub(super) const START_BYTES: usize = 16;
 
-/// This HSM.
 pub(crate) struct HsmHandler {
     reader: Reader,
     clock: Arc<Clock>,
     node: u64,
     cluster: OnceLock<Arc<Cluster>>,
-    /// Which start of this process it is.
+    /// A random ID of this process.
     start: [u8; START_BYTES],
     history: History,
-    heard: Mutex<Heard>,
+    peers: Mutex<PeerState>,
     fencing: FencingReports,
     discovery: Discovery,
 }
 
-/// What other members said of themselves.
+/// Transient state about peers.
 #[derive(Default)]
-struct Heard {
-    /// Where they listen, by their own word, and instead of which place.
-    places: BTreeMap<u64, (String, Option<String>)>,
-    /// Those that were taken out, since when.
+struct PeerState {
+    /// Each member's self-reported address, and the recorded address that it overrides.
+    addresses: BTreeMap<u64, (String, Option<String>)>,
+    /// Removed members, and when each was first seen as removed.
     leaving: BTreeMap<u64, Began>,
-    /// Since when the witness waits for the word of another HSM.
+    /// Since when the witness has been held off.
     witness_waits: Option<Began>,
 }
 
 impl HsmHandler {
-    /// Makes it; what members ask is answered once the cluster is there.
+    /// Requests are served only after [`Self::open`].
     pub(crate) fn new(reader: Reader, clock: Arc<Clock>, node: u64, history: History) -> Self {
         let mut start = [0; START_BYTES];
         casemate_crypto::random::fill(&mut start);
-        let (cluster, heard) = (OnceLock::new(), Mutex::default());
+        let (cluster, peers) = (OnceLock::new(), Mutex::default());
         let (fencing, discovery) = (FencingReports::default(), Discovery::default());
-        Self { reader, clock, node, cluster, start, history, heard, fencing, discovery }
+        Self { reader, clock, node, cluster, start, history, peers, fencing, discovery }
     }
 
-    /// Returns its number among the members.
     pub(super) const fn node(&self) -> u64 {
         self.node
     }
 
-    /// Returns the module's clock.
     pub(super) const fn clock(&self) -> &Arc<Clock> {
         &self.clock
     }
 
-    /// The cluster is there.
+    /// Starts serving requests.
     pub(crate) fn open(&self, cluster: Arc<Cluster>) {
-        // It is opened once.
         let _first = self.cluster.set(cluster).is_ok();
     }
 
-    fn heard(&self) -> MutexGuard<'_, Heard> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    fn peers(&self) -> MutexGuard<'_, PeerState> {
+        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Where this HSM stands; nothing before the cluster is there, for its disk has no version yet.
+    /// This HSM's process ID and disk version, or `None` until the store is open.
     fn own_standing(&self) -> Option<Standing> {
         let version = self.cluster.get()?.version();
         let peer_address = self.reader.this().peer_address.clone();
@@ -109,21 +107,21 @@ impl HsmHandler {
         }
     }
 
-    /// The witness, if there is one.
     fn witness(&self) -> Option<u64> {
         self.known_members().into_iter().find(|member| member.witness).map(|member| member.node)
     }
 
-    /// Takes in what another HSM has heard of the witness. Of no other member is that believed: one HSM must not part the others.
-    fn hear_of_witness(&self, from: u64, hello: &PeerHello) {
+    /// Records the witness's disk version as relayed by an HSM. Relayed versions of HSMs are ignored, so that one HSM
+    /// cannot fence another.
+    fn record_witness_version(&self, from: u64, hello: &PeerHello) {
         let Some(witness) = self.witness().filter(|witness| *witness != from) else { return };
         if let Some(heard) = hello.witness.as_ref().filter(|heard| heard.node == witness) {
-            self.history.told(witness, heard.version);
+            self.history.record_relayed(witness, heard.version);
         }
     }
 
-    /// Whether a member is the witness, and another HSM may be about to say how far that was. This HSM was away then, and a witness that has
-    /// forgotten what was acknowledged meanwhile would elect it.
+    /// Whether to hold off the witness briefly, until another HSM can relay its version. This HSM may have been down,
+    /// and a rolled-back witness would then elect it without the latest writes.
     fn is_too_early_for(&self, member: u64) -> bool {
         if self.witness() != Some(member) {
             return false;
@@ -133,44 +131,46 @@ impl HsmHandler {
         if hsms.is_empty() || self.history.hears_one_of(&hsms) {
             return false;
         }
-        self.heard().witness_waits.get_or_insert_with(Began::now).elapsed() < FIRST_WORD
+        self.peers().witness_waits.get_or_insert_with(Began::now).elapsed() < WITNESS_HOLD_OFF
     }
 
-    /// Returns a member's number. Of those whom this state does not know yet, what was noted counts, and what others say.
+    /// Returns a peer's node ID. For members newer than the local state, the stored history and discovery count too.
     fn member(&self, who: &Identity) -> Option<u64> {
         let known = self.reader.members().into_iter().find(|member| member.identity == *who);
-        let noted = || {
+        let stored = || {
             let last = self.reader.last_member();
-            let mut noted = self.history.members().into_iter();
-            noted.find(|member| member.identity == *who && member.node > last)
+            let mut stored = self.history.members().into_iter();
+            stored.find(|member| member.identity == *who && member.node > last)
         };
-        let known = known.or_else(noted).map(|member| member.node);
+        let known = known.or_else(stored).map(|member| member.node);
         let newcomer = || self.discovery.find(who, self.reader.last_member());
         let newcomer = || newcomer().filter(|_| !self.reader.was_removed(who));
         known.or_else(newcomer).or_else(|| self.leaving(who))
     }
 
-    /// Whether only the word of others says that there is such a member. One HSM must not part the others: so nothing is held against it.
-    fn is_known_by_word(&self, member: u64) -> bool {
-        let noted = || self.history.members().iter().any(|one| one.node == member);
-        member > self.reader.last_member() && !noted()
+    /// Whether a member is known only through discovery. No history is kept for it, so that a false report cannot get a
+    /// real member fenced.
+    fn is_only_discovered(&self, member: u64) -> bool {
+        let stored = || self.history.members().iter().any(|one| one.node == member);
+        member > self.reader.last_member() && !stored()
     }
 
-    /// One that was taken out, as long as Raft still counts on it: without a majority of the others for ever, else for a moment.
+    /// Returns a removed member that Raft still lists: during a grace period, or indefinitely if the other voters are
+    /// no majority.
     fn leaving(&self, who: &Identity) -> Option<u64> {
         if !self.reader.was_removed(who) {
             return None;
         }
         let members = self.cluster.get()?.status().members;
         let node = members.iter().find(|one| one.member.identity == *who)?.node;
-        let since = *self.heard().leaving.entry(node).or_insert_with(Began::now);
+        let since = *self.peers().leaving.entry(node).or_insert_with(Began::now);
         let stay: Vec<u64> = self.known_members().into_iter().map(|member| member.node).collect();
         let voters = members.iter().filter(|one| one.voter);
         let left = voters.clone().filter(|one| stay.contains(&one.node)).count();
-        (since.elapsed() < FAREWELL || left * 2 <= voters.count()).then_some(node)
+        (since.elapsed() < REMOVAL_GRACE || left * 2 <= voters.count()).then_some(node)
     }
 
-    /// Checks that a hello is by this member, of this cluster.
+    /// Checks that a hello is from this member of this cluster.
     fn check(&self, member: u64, hello: &PeerHello) -> Result<(), Refusal> {
         let own = self.own_hello();
         let unfit = |cause: &str| Err(Refusal::Unfit(cause.to_owned()));
@@ -186,8 +186,8 @@ impl HsmHandler {
         Ok(())
     }
 
-    /// Compares where a member stands with what was heard of it, on a connection that began at `since`; returns which start of it it is. None if
-    /// it is of a version that does not say it, or not known well enough.
+    /// Checks a hello against the member's history, for a connection opened at `since`. Returns its process ID, or
+    /// `None` if an older daemon sent none or the member is only discovered.
     fn compare(
         &self,
         member: u64,
@@ -195,7 +195,7 @@ impl HsmHandler {
         since: Began,
     ) -> Result<Option<Vec<u8>>, Refusal> {
         let Some(standing) = &hello.standing else { return Ok(None) };
-        if self.is_known_by_word(member) {
+        if self.is_only_discovered(member) {
             return Ok(None);
         }
         if self.is_too_early_for(member) {
@@ -204,54 +204,53 @@ impl HsmHandler {
         if standing.start.len() != START_BYTES {
             return Err(Refusal::Unfit("its hello message is invalid".to_owned()));
         }
-        // Before this member counts as heard: the witness may greet at the same moment.
-        self.hear_of_witness(member, hello);
-        self.history.greet(member, standing, since).map_err(|unwelcome| match unwelcome {
+        // Before this member counts as heard, because the witness may connect at the same moment.
+        self.record_witness_version(member, hello);
+        self.history.greet(member, standing, since).map_err(|error| match error {
             HelloError::FenceReason(fault) => Refusal::Fenced(fault),
             HelloError::Unclear => Refusal::Unclear,
         })?;
         if self.witness() != Some(member) {
-            self.heard().witness_waits = None;
+            self.peers().witness_waits = None;
         }
-        self.note_place(member, &standing.peer_address);
+        self.record_address(member, &standing.peer_address);
         Ok(Some(standing.start.clone()))
     }
 
-    fn note_place(&self, member: u64, address: &str) {
+    fn record_address(&self, member: u64, address: &str) {
         if casemate_hsm::is_valid_address(address) {
-            let mut heard = self.heard();
-            if heard.places.get(&member).is_none_or(|(known, _)| known != address) {
-                heard.places.insert(member, (address.to_owned(), None));
+            let mut heard = self.peers();
+            if heard.addresses.get(&member).is_none_or(|(known, _)| known != address) {
+                heard.addresses.insert(member, (address.to_owned(), None));
             }
         }
     }
 
-    /// What is told to a member that is not received.
+    /// The reply to a rejected hello.
     fn refusal(&self, refusal: &Refusal) -> Vec<u8> {
         match refusal {
             Refusal::Fenced(fault) => {
                 PeerHello { kept_out: *fault as u32, ..self.own_hello() }.encode_to_vec()
             }
-            // Why, only a member may know.
+            // Only members learn the reason.
             Refusal::UnknownPeer | Refusal::Unfit(_) | Refusal::Unclear => Vec::new(),
         }
     }
 
-    /// Members that are kept out, as the status says it.
+    /// The fenced members, for the status.
     pub(super) fn kept_out(&self) -> Vec<(u64, &'static str)> {
         let others = self.history.faults().into_iter().map(|(node, fault)| (node, fault.advice()));
         let own = self.fencing.any().map(|fault| (self.node, fault.advice()));
         others.chain(own).collect()
     }
 
-    /// Why this HSM has to end: more than half of the others keep it out. A witness keeps nobody out, so it does not count.
+    /// Returns a reason to exit if more than half of the other HSMs have fenced this one. A witness cannot fence.
     pub(super) fn fenced(&self) -> Option<FenceReason> {
         let others = self.known_members();
         self.fencing
             .end(others.iter().filter(|one| one.node != self.node && !one.witness).count())
     }
 
-    /// Returns all members that this HSM knows of.
     pub(super) fn members(&self) -> Vec<u64> {
         self.known_members().into_iter().map(|member| member.node).collect()
     }
@@ -261,13 +260,13 @@ impl HsmHandler {
         if members.is_empty() { self.history.members() } else { members }
     }
 
-    /// Takes in how far the clocks of some members are ahead of this machine's; returns how far those of all are that ever answered.
+    /// See [`History::compare_clocks`].
     pub(super) fn compare_clocks(&self, found: &[(u64, i64)]) -> Vec<(u64, i64)> {
         self.history.compare_clocks(found, own_clock())
     }
 
-    /// Writes down what was heard.
-    pub(crate) fn note(&self) {
+    /// Saves the peer history.
+    pub(crate) fn save_history(&self) {
         if let Err(error) = self.history.store(&self.reader) {
             tracing::debug!(%error, "failed to save the peer history; will retry");
         }
@@ -283,7 +282,7 @@ impl Inbound for HsmHandler {
         let Some(number) = self.member(who) else {
             let removed = self.reader.was_removed(who);
             if !removed {
-                self.discovery.meet();
+                self.discovery.schedule_query();
             }
             return Err(if removed {
                 Refusal::Fenced(FenceReason::Removed)
@@ -320,7 +319,7 @@ impl Inbound for HsmHandler {
             return Box::pin(async { members });
         }
         match self.cluster.get() {
-            // Who asks nothing shows that it is there.
+            // An empty request is a keepalive.
             Some(cluster) if !request.is_empty() => {
                 Box::pin(cluster.serve_member(Some(from), request))
             }
@@ -329,7 +328,7 @@ impl Inbound for HsmHandler {
     }
 
     fn join(&self, who: Identity, from: IpAddr, request: Vec<u8>) -> BoxFuture<Vec<u8>> {
-        // Whoever asks in its name copied its keys, perhaps before the cluster was activated.
+        // The requester has copied a member's keys, perhaps before the cluster was activated.
         if self.member(&who).is_some_and(|node| node == self.node || self.history.has_met(node)) {
             tracing::warn!("rejected a join request that uses the keys of an existing member");
             let refused = JoinAnswer { joining: Some(Joining::Refused(Error::HsmKnown.into())) };
@@ -342,7 +341,7 @@ impl Inbound for HsmHandler {
             let (address, zone) = (request.peer_address.clone(), request.zone.clone());
             let considered = reader.consider(request, (&who, from), now);
             if let (Some(proposal), Some(cluster)) = (considered.proposal, cluster) {
-                // The module asks again, and is answered by what the state says then.
+                // The requester polls, and is then answered from the updated state.
                 cluster.propose(proposal.entry, Box::new(|_committed| ()));
             }
             match considered.notice {
@@ -375,27 +374,27 @@ impl DiskVersions for HsmHandler {
     }
 
     fn observe(&self, member: u64, standing: &[u8]) -> bool {
-        let heeds = |standing| self.history.observe(member, &standing);
-        self.is_known_by_word(member) || Standing::decode(standing).is_ok_and(heeds)
+        let observe = |standing| self.history.observe(member, &standing);
+        self.is_only_discovered(member) || Standing::decode(standing).is_ok_and(observe)
     }
 }
 
 impl Outbound for HsmHandler {
-    /// Where it said itself, until the cluster has learned of a newer place.
+    /// Prefers the self-reported address until the recorded one changes.
     fn address_of(&self, member: u64, known: &str) -> String {
-        let mut heard = self.heard();
-        let Some((address, instead)) = heard.places.get_mut(&member) else {
+        let mut heard = self.peers();
+        let Some((address, instead)) = heard.addresses.get_mut(&member) else {
             return known.to_owned();
         };
         if instead.get_or_insert_with(|| known.to_owned()) == known {
             return address.clone();
         }
-        heard.places.remove(&member);
+        heard.addresses.remove(&member);
         known.to_owned()
     }
 
     fn hello(&self) -> Option<Vec<u8>> {
-        // Before the cluster is there nobody can be told how this HSM stands.
+        // The disk version is unknown until the store is open.
         self.cluster.get().map(|_cluster| Inbound::hello(self))
     }
 
@@ -428,7 +427,7 @@ impl Discovering for HsmHandler {
     }
 }
 
-/// Raft's messages over the links.
+/// Raft's transport over the peer links.
 pub(crate) struct PeerTransport<G>(pub(crate) Arc<Links<G>>);
 
 impl<G: Outbound> Transport for PeerTransport<G> {

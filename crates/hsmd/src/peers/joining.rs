@@ -1,4 +1,4 @@
-//! A module without a cluster asks until it is let in.
+//! Joining a cluster: repeats the join request until an admin approves it.
 
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::notify::notify;
 use crate::start::StopReason;
 use crate::tpm::{Tpm, TpmError};
 
-/// Why a module does not join.
+/// Why joining failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JoinError {
     #[error("failed to create the join request")]
@@ -36,10 +36,10 @@ pub(crate) enum JoinError {
 /// Approval may take days, and systemd kills a service that is not ready within its start timeout.
 const WAITING: &str = "READY=1";
 const PAUSE: Duration = Duration::from_millis(200);
-/// Looks between two lines of the log.
-const LOOKS_PER_LINE: usize = 150;
+/// Attempts between two log lines.
+const ATTEMPTS_PER_LOG_LINE: usize = 150;
 
-/// Asks one address; what came instead of an answer, in words.
+/// Sends the request to one address. The error is a text for the log.
 fn ask(
     runtime: &Runtime,
     tls: &PeerTls,
@@ -52,7 +52,7 @@ fn ask(
     answer.ok_or_else(|| "invalid response".to_owned())
 }
 
-/// A refusal ends it, unless another one may let it in.
+/// A rejection is final, unless another member might accept the request.
 fn refused(error: Error) -> Result<String, JoinError> {
     if error.retry() == Retry::Elsewhere {
         Ok(error.to_string())
@@ -61,14 +61,15 @@ fn refused(error: Error) -> Result<String, JoinError> {
     }
 }
 
-const AN_ADMIN_MUST: &str = "an admin must approve the id in this line: `casemate cluster add-hsm`";
-const NO_SENSE: &str = "unexpected response for this kind of member";
+const NEEDS_APPROVAL: &str =
+    "an admin must approve the id in this line: `casemate cluster add-hsm`";
+const UNEXPECTED_RESPONSE: &str = "unexpected response for this kind of member";
 
 fn runtime() -> std::io::Result<Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()
 }
 
-/// Asks each address in turn, until one gives the witness its place; none if a signal comes before.
+/// Tries the addresses in turn until the witness is admitted. Returns `None` if a signal arrives first.
 pub(crate) fn join_as_witness(
     (hsm, request): (HsmId, &JoinRequest),
     tls: &PeerTls,
@@ -77,15 +78,15 @@ pub(crate) fn join_as_witness(
 ) -> Result<Option<Seat>, JoinError> {
     let runtime = runtime()?;
     notify(WAITING);
-    for (looks, address) in addresses.iter().cycle().enumerate() {
+    for (attempt, address) in addresses.iter().cycle().enumerate() {
         let cause = match ask(&runtime, tls, address, request) {
             Ok(Joining::Seat(seat)) => return Ok(Some(seat)),
             Ok(Joining::Refused(error)) => refused(error.into())?,
-            Ok(Joining::Pending(_)) => AN_ADMIN_MUST.to_owned(),
-            Ok(Joining::Handover(_) | Joining::Challenge(_)) => NO_SENSE.to_owned(),
+            Ok(Joining::Pending(_)) => NEEDS_APPROVAL.to_owned(),
+            Ok(Joining::Handover(_) | Joining::Challenge(_)) => UNEXPECTED_RESPONSE.to_owned(),
             Err(cause) => cause,
         };
-        if looks % LOOKS_PER_LINE == 0 {
+        if attempt % ATTEMPTS_PER_LOG_LINE == 0 {
             tracing::info!(%hsm, %address, cause, "the witness waits to join");
         }
         if signals.recv_timeout(PAUSE).is_ok() {
@@ -95,22 +96,22 @@ pub(crate) fn join_as_witness(
     Ok(None)
 }
 
-/// Asks each address in turn, until one hands over the cluster's secrets, or the daemon must end.
+/// Tries the addresses in turn until one hands over the cluster's secrets, or the daemon must stop.
 pub(crate) fn join(
     joiner: &Joiner,
     tls: &PeerTls,
     addresses: &[Address],
     mut tpm: Option<Tpm>,
-    ending: &Receiver<StopReason>,
+    stop: &Receiver<StopReason>,
 ) -> Result<(Secrets, Vec<MemberAddress>), JoinError> {
     let runtime = runtime()?;
     notify(WAITING);
     let ask = |address, request: &JoinRequest| ask(&runtime, tls, address, request);
-    for (looks, address) in addresses.iter().cycle().enumerate() {
+    for (attempt, address) in addresses.iter().cycle().enumerate() {
         let mut answer = ask(address, &joiner.request()?);
-        let mut waits_for = AN_ADMIN_MUST;
+        let mut waits_for = NEEDS_APPROVAL;
         if let (Ok(Joining::Challenge(challenge)), Some(tpm)) = (&answer, &mut tpm) {
-            // The HSM that drew the nonce is the one that knows it.
+            // Only the HSM that generated the nonce can verify it.
             answer = ask(address, &attested(joiner, tpm, challenge)?);
             waits_for = "attestation submitted";
         }
@@ -121,24 +122,24 @@ pub(crate) fn join(
             },
             Ok(Joining::Refused(error)) => refused(error.into())?,
             Ok(Joining::Pending(_)) => waits_for.to_owned(),
-            Ok(Joining::Seat(_)) => NO_SENSE.to_owned(),
+            Ok(Joining::Seat(_)) => UNEXPECTED_RESPONSE.to_owned(),
             Ok(Joining::Challenge(_)) => {
                 "the cluster requires a TPM quote: add `[attestation]` to the configuration"
                     .to_owned()
             }
             Err(cause) => cause,
         };
-        if looks % LOOKS_PER_LINE == 0 {
+        if attempt % ATTEMPTS_PER_LOG_LINE == 0 {
             tracing::info!(hsm = %joiner.id(), %address, cause, "waiting to join");
         }
-        if let Ok(ending) = ending.recv_timeout(PAUSE) {
-            return Err(JoinError::Ended(ending));
+        if let Ok(stop) = stop.recv_timeout(PAUSE) {
+            return Err(JoinError::Ended(stop));
         }
     }
     Err(JoinError::Io(std::io::ErrorKind::AddrNotAvailable.into()))
 }
 
-/// Makes the request that shows what this machine runs.
+/// Builds a join request with a TPM quote.
 fn attested(
     joiner: &Joiner,
     tpm: &mut Tpm,

@@ -26,7 +26,7 @@ use super::{Began, DiskVersions};
 use crate::configuration::Address;
 use crate::resolver;
 
-/// Why there is no reply.
+/// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LinkError {
     #[error("no connection: {0}")]
@@ -53,12 +53,12 @@ pub(crate) enum LinkError {
 
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 const SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// How long no connection is tried after one that failed.
+/// The backoff after a failed connection attempt.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 /// Requests from this size on use the bulk connection.
 const BULK_BYTES: usize = 32 << 10;
-/// Requests that wait to be written to one member.
+/// The length of each connection's send queue.
 const WAITING_MAX: usize = 256;
 
 type Stream = TlsStream<TcpStream>;
@@ -68,7 +68,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Where a member is.
+/// A member's address and identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Endpoint {
     pub(crate) address: String,
@@ -81,7 +81,7 @@ struct Outgoing {
     silence_max: Duration,
 }
 
-/// What is sent on a connection and not answered yet.
+/// A connection's unanswered requests.
 struct Pending {
     answers: BTreeMap<u64, Answer>,
     /// Requests without a reply, including those whose caller has timed out.
@@ -103,18 +103,17 @@ struct Open {
     place: Endpoint,
     control: mpsc::Sender<Outgoing>,
     bulk: mpsc::Sender<Outgoing>,
-    /// Whether the last attempt to reach it failed.
+    /// Whether the last attempt to reach the member failed.
     away: Arc<AtomicBool>,
 }
 
-/// What this HSM says first, and what it makes of what the other says.
+/// The calling side of the hello exchange.
 pub(crate) trait Outbound: DiskVersions {
-    /// Where a member listens that the cluster knows at an address.
+    /// The address to dial for a member whose recorded address is `known`.
     fn address_of(&self, member: u64, known: &str) -> String;
-    /// The first message; none as long as this HSM cannot say how it stands.
+    /// This member's hello, or `None` until its store is open.
     fn hello(&self) -> Option<Vec<u8>>;
-    /// Decides whether the other side is fit, by its hello on a connection that began at `since`; returns whether it wants to be told how
-    /// this HSM stands.
+    /// Checks the peer's hello on a connection opened at `since`. Returns whether the peer takes disk version updates.
     fn check_hello(&self, member: u64, hello: &[u8], since: Began) -> Result<bool, LinkError>;
 }
 
@@ -129,7 +128,6 @@ pub(crate) struct Links<G> {
 }
 
 impl<G: Outbound> Links<G> {
-    /// Makes them; none is open.
     pub(crate) fn new(tls: Arc<PeerTls>, greeting: Arc<G>, timeout: Duration) -> Self {
         Self { tls, greeting, timeout, hints: Arc::default(), open: Mutex::default() }
     }
@@ -139,19 +137,18 @@ impl<G: Outbound> Links<G> {
         Self { hints: hints.into(), ..self }
     }
 
-    /// Returns what speaks for this HSM.
     pub(super) const fn greeting(&self) -> &Arc<G> {
         &self.greeting
     }
 
-    /// Returns the members that the last attempt did not reach.
+    /// Returns the members that the last attempt failed to reach.
     pub(crate) fn away(&self) -> Vec<u64> {
         let open = lock(&self.open);
         let away = open.iter().filter(|(_, open)| open.away.load(Ordering::Relaxed));
         away.map(|(member, _)| *member).collect()
     }
 
-    /// Asks a member. To be called on the runtime of the connections.
+    /// Sends a request. Must be called on the connections' runtime.
     pub(crate) async fn call(
         &self,
         member: u64,
@@ -210,7 +207,7 @@ impl<G: Outbound> Links<G> {
     }
 }
 
-/// One connection, and the next one when it broke.
+/// A connection that is reopened when it breaks.
 struct Link<G> {
     lane: Lane,
     timeout: Duration,
@@ -227,7 +224,7 @@ struct Link<G> {
 impl<G: Outbound> Link<G> {
     async fn run(self, mut waiting: mpsc::Receiver<Outgoing>) {
         let (mut pause, mut hints) = (FIRST_PAUSE, self.hints.iter().cycle());
-        // Ends when the member's place has changed: then nobody holds the other end.
+        // The queue closes when the member's endpoint changes.
         while let Some(first) = waiting.recv().await {
             let mut connected = self.connect(&self.place.address).await;
             if let Some(hint) = connected.as_ref().err().and_then(|_| hints.next()) {
@@ -235,10 +232,10 @@ impl<G: Outbound> Link<G> {
                 connected = self.connect(hint.as_str()).await.or(connected);
             }
             match connected {
-                Ok((stream, hears)) => {
+                Ok((stream, takes_versions)) => {
                     self.report(None);
                     pause = FIRST_PAUSE;
-                    self.converse(stream, hears, first, &mut waiting).await;
+                    self.run_connection(stream, takes_versions, first, &mut waiting).await;
                 }
                 Err(error) => {
                     self.report(Some(&error));
@@ -279,17 +276,17 @@ impl<G: Outbound> Link<G> {
             if hello.is_empty() {
                 return Err(LinkError::NotReceived);
             }
-            let hears = self.greeting.check_hello(self.member, &hello, since)?;
-            Ok((stream, hears))
+            let takes_versions = self.greeting.check_hello(self.member, &hello, since)?;
+            Ok((stream, takes_versions))
         };
         timeout(self.timeout, connecting).await.unwrap_or(Err(LinkError::Late))
     }
 
-    /// Sends and receives until the connection breaks; then all that is unanswered fails.
-    async fn converse(
+    /// Sends and receives until the connection breaks, then fails the unanswered requests.
+    async fn run_connection(
         &self,
         stream: Stream,
-        hears: bool,
+        takes_versions: bool,
         first: Outgoing,
         waiting: &mut mpsc::Receiver<Outgoing>,
     ) {
@@ -300,9 +297,9 @@ impl<G: Outbound> Link<G> {
             heard: Instant::now(),
             silence_max: self.timeout,
         });
-        let told = hears.then_some(self.greeting.as_ref());
+        let versions = takes_versions.then_some(self.greeting.as_ref());
         tokio::select! {
-            () = send(BufWriter::new(writer), told, (first, waiting), &pending) => {}
+            () = send(BufWriter::new(writer), versions, (first, waiting), &pending) => {}
             () = self.receive(BufReader::new(reader), &pending) => {}
             () = self.reset.notified(), if self.lane == Lane::Bulk => {}
             () = silence(&pending) => {
@@ -312,8 +309,8 @@ impl<G: Outbound> Link<G> {
         }
         let unanswered = std::mem::take(&mut lock(&pending).answers);
         for answer in unanswered.into_values() {
-            // Who asked may have given up.
-            let _told = answer.send(Err(LinkError::Broken)).is_ok();
+            // The caller may have timed out.
+            let _delivered = answer.send(Err(LinkError::Broken)).is_ok();
         }
     }
 
@@ -331,23 +328,23 @@ impl<G: Outbound> Link<G> {
                 pending.answers.remove(&message.sequence)
             };
             if let Some(answer) = answer {
-                // Who asked may have given up.
-                let _told = answer.send(Ok(message.payload)).is_ok();
+                // The caller may have timed out.
+                let _delivered = answer.send(Ok(message.payload)).is_ok();
             }
         }
     }
 }
 
 fn fail(outgoing: Outgoing, error: &LinkError) {
-    // Who asked may have given up.
-    let _told = outgoing.answer.send(Err(error.clone())).is_ok();
+    // The caller may have timed out.
+    let _delivered = outgoing.answer.send(Err(error.clone())).is_ok();
 }
 
 fn unreachable(error: &io::Error) -> LinkError {
     LinkError::Unreachable(error.to_string())
 }
 
-/// Connects from the address at which this HSM listens, so that the others know the machine.
+/// Connects from this HSM's listening address, so that peers can recognize the machine.
 async fn connect(source: IpAddr, address: SocketAddr) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     if !source.is_unspecified() && source.is_ipv4() == address.is_ipv4() {
@@ -375,7 +372,7 @@ async fn exchange(stream: &mut Stream, kind: Kind, payload: Vec<u8>) -> Result<V
     let exchanged = async {
         wire::write(stream, &Message { kind, sequence: 0, payload }).await?;
         stream.flush().await?;
-        wire::read(stream, wire::STRANGER_BYTES_MAX).await
+        wire::read(stream, wire::ANONYMOUS_BYTES_MAX).await
     };
     match exchanged.await {
         Ok(Some(reply)) if reply.kind == kind => Ok(reply.payload),
@@ -384,7 +381,7 @@ async fn exchange(stream: &mut Stream, kind: Kind, payload: Vec<u8>) -> Result<V
     }
 }
 
-/// Asks a member to be let in: one request on a connection of its own. Who answers is told, too.
+/// Sends a join request on its own connection. Returns the responder's identity and its reply.
 pub(crate) async fn ask_to_join(
     tls: &PeerTls,
     address: &str,
@@ -400,7 +397,7 @@ pub(crate) async fn ask_to_join(
 
 async fn send(
     mut writer: BufWriter<WriteHalf<Stream>>,
-    told: Option<&impl DiskVersions>,
+    versions: Option<&impl DiskVersions>,
     (first, waiting): (Outgoing, &mut mpsc::Receiver<Outgoing>),
     pending: &Mutex<Pending>,
 ) {
@@ -408,8 +405,8 @@ async fn send(
     let mut next = Some(first);
     while let Some(outgoing) = next.take() {
         if outgoing.answer.is_closed() {
-            // Nobody waits for it any more: what comes next shall not wait for it either.
-            next = next_of(&mut writer, waiting).await;
+            // The caller has timed out, so do not delay later requests with it.
+            next = next_request(&mut writer, waiting).await;
             continue;
         }
         sequence += 1;
@@ -423,10 +420,10 @@ async fn send(
             pending.silence_max = pending.silence_max.max(outgoing.silence_max);
             pending.answers.insert(sequence, outgoing.answer);
         }
-        if let Some(told) = told
-            && std::mem::replace(&mut version, told.version()) != version
+        if let Some(versions) = versions
+            && std::mem::replace(&mut version, versions.version()) != version
         {
-            let payload = told.standing();
+            let payload = versions.standing();
             let standing = Message { kind: Kind::Standing, sequence: 0, payload };
             if wire::write(&mut writer, &standing).await.is_err() {
                 return;
@@ -436,12 +433,12 @@ async fn send(
         if wire::write(&mut writer, &message).await.is_err() {
             return;
         }
-        next = next_of(&mut writer, waiting).await;
+        next = next_request(&mut writer, waiting).await;
     }
 }
 
-/// Returns what is to be sent next; before it waits for that, all that was written goes out. None if the connection is over.
-async fn next_of(
+/// Returns the next request, flushing before it waits for one. `None` when the connection has ended.
+async fn next_request(
     writer: &mut BufWriter<WriteHalf<Stream>>,
     waiting: &mut mpsc::Receiver<Outgoing>,
 ) -> Option<Outgoing> {
@@ -452,7 +449,7 @@ async fn next_of(
     waiting.recv().await
 }
 
-/// Ends when something was asked and nothing was heard for too long.
+/// Completes when a reply is owed and the peer has been silent for too long.
 async fn silence(pending: &Mutex<Pending>) {
     loop {
         tokio::time::sleep(SILENCE_CHECK_INTERVAL).await;

@@ -1,4 +1,4 @@
-//! The side of 2224 that is called.
+//! The accepting side of the peer port.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,28 +19,27 @@ use super::wire::{self, Kind, Message};
 use super::{Inbound, Peer, Refusal};
 use crate::server::RejectionLog;
 
-/// Limits of the port.
+/// The peer port's limits.
 #[derive(Clone, Copy)]
 pub(crate) struct Limits {
-    /// Connections at once of those who have not said who they are, or ask to join.
-    pub(crate) strangers: usize,
-    /// Connections at once of one member: it needs two, and replaces broken ones before this side notices.
+    /// Concurrent unauthenticated connections, including join requests.
+    pub(crate) anonymous: usize,
+    /// Concurrent connections per member. It needs two, and replaces broken ones before this side notices.
     pub(crate) per_member: usize,
-    /// Requests of one connection that are answered at once, until their answers are sent; others wait in the socket. An answer may hold
-    /// 1 MiB, and whoever asks need not read it.
+    /// Requests per connection whose replies are not sent yet. A reply can hold 1 MiB, and the peer might not read it.
     pub(crate) in_flight: usize,
-    /// KiB of the requests of one connection that are worked on at once; what is beyond waits in the socket, too.
+    /// KiB of requests in progress per connection. Further requests wait in the socket.
     pub(crate) memory_kib: u32,
-    /// How long TLS, the first message and its answer may take.
+    /// The deadline for the TLS handshake and the first exchange.
     pub(crate) greeting: Duration,
-    /// How long a member may be silent: it speaks each second.
+    /// How long a member may be silent. Members send a message each second.
     pub(crate) idle: Duration,
 }
 
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            strangers: 64,
+            anonymous: 64,
             per_member: 4,
             in_flight: 64,
             memory_kib: 32 << 10,
@@ -59,7 +58,7 @@ struct Port<H> {
     rejections: RejectionLog,
 }
 
-/// Serves for ever.
+/// Accepts connections for ever.
 pub(crate) async fn listen<H: Inbound>(
     listener: std::net::TcpListener,
     tls: Arc<PeerTls>,
@@ -68,7 +67,7 @@ pub(crate) async fn listen<H: Inbound>(
 ) -> io::Result<()> {
     listener.set_nonblocking(true)?;
     let listener = TcpListener::from_std(listener)?;
-    let limiter = ConnectionLimiter::new(limits.strangers, limits.per_member);
+    let limiter = ConnectionLimiter::new(limits.anonymous, limits.per_member);
     let port = Arc::new(Port { handler, limits, limiter, rejections: RejectionLog::default() });
     let acceptor = TlsAcceptor::from(Arc::clone(&tls.server));
     loop {
@@ -81,7 +80,7 @@ pub(crate) async fn listen<H: Inbound>(
             }
         };
         let (port, acceptor) = (Arc::clone(&port), acceptor.clone());
-        let (slot, leaves) = port.limiter.enter(peer.ip());
+        let (slot, evicted) = port.limiter.enter(peer.ip());
         tokio::spawn(async move {
             tokio::select! {
                 served = serve(&port, &acceptor, (stream, peer), &slot) => {
@@ -89,13 +88,13 @@ pub(crate) async fn listen<H: Inbound>(
                         tracing::debug!(%error, %peer, "a connection between HSMs ended");
                     }
                 }
-                _ = leaves => port.rejections.log(peer, &"evicted by the connection limit of the peer port"),
+                _ = evicted => port.rejections.log(peer, &"evicted by the connection limit of the peer port"),
             }
         });
     }
 }
 
-/// Greets, and serves a member.
+/// Authenticates a connection, and serves it if it is a member's.
 async fn serve<H: Inbound>(
     port: &Arc<Port<H>>,
     acceptor: &TlsAcceptor,
@@ -108,7 +107,7 @@ async fn serve<H: Inbound>(
         return Ok(());
     };
     slot.belongs_to(member.number);
-    let served = converse(port, stream, &member).await;
+    let served = serve_member(port, stream, &member).await;
     if let Err(error) = &served
         && error.kind() == io::ErrorKind::InvalidData
     {
@@ -118,7 +117,7 @@ async fn serve<H: Inbound>(
     served
 }
 
-/// Finds out who it is; a member is returned, everybody else was answered.
+/// Handles the first message. Returns the connection only for an accepted member.
 async fn greet<H: Inbound>(
     port: &Port<H>,
     acceptor: &TlsAcceptor,
@@ -129,7 +128,7 @@ async fn greet<H: Inbound>(
     let mut stream = acceptor.accept(stream).await?;
     let who = identity(stream.get_ref().1.peer_certificates())
         .ok_or_else(|| io::Error::other("the peer presented no certificate"))?;
-    let Some(first) = wire::read(&mut stream, wire::STRANGER_BYTES_MAX).await? else {
+    let Some(first) = wire::read(&mut stream, wire::ANONYMOUS_BYTES_MAX).await? else {
         return Ok(None);
     };
     match first.kind {
@@ -163,16 +162,16 @@ async fn answer(stream: &mut Stream, kind: Kind, payload: Vec<u8>) -> io::Result
     if kind == Kind::Join { stream.shutdown().await } else { Ok(()) }
 }
 
-/// What the requests of one connection may take.
+/// A connection's allowance of requests and memory.
 struct Budget {
     requests: Arc<Semaphore>,
     memory: Arc<Semaphore>,
 }
 
-/// The share of one request, until its answer is sent.
+/// One request's share of the budget, held until its reply is sent.
 type Share = (OwnedSemaphorePermit, OwnedSemaphorePermit);
 
-/// What goes back at once, and the share that it holds until then.
+/// Messages to send together, and the share that they hold.
 type Answer = (Vec<Message>, Share);
 
 impl Budget {
@@ -184,7 +183,7 @@ impl Budget {
     }
 }
 
-async fn converse<H: Inbound>(
+async fn serve_member<H: Inbound>(
     port: &Arc<Port<H>>,
     stream: Stream,
     member: &Peer,
@@ -210,11 +209,11 @@ async fn read_requests<H: Inbound>(
         requests: Arc::new(Semaphore::new(limits.in_flight)),
         memory: Arc::new(Semaphore::new(usize::try_from(limits.memory_kib).unwrap_or(usize::MAX))),
     };
-    let told = Arc::new(AtomicU64::new(0));
+    let sent_version = Arc::new(AtomicU64::new(0));
     loop {
         let header = wire::read_header(reader, wire::MESSAGE_BYTES_MAX);
         let Some(announced) = timeout(limits.idle, header).await?? else { return Ok(()) };
-        // Before its bytes come: what is not read takes no memory.
+        // Reserve before reading, so that an unread payload takes no memory.
         let share = budget.take(announced.length, limits.memory_kib).await?;
         let payload = wire::read_payload(reader, announced);
         let message = timeout(limits.idle, payload).await??;
@@ -230,15 +229,16 @@ async fn read_requests<H: Inbound>(
                 return Err(io::Error::new(io::ErrorKind::InvalidData, cause));
             }
         }
-        let (port, replies, told) = (Arc::clone(port), replies.clone(), Arc::clone(&told));
-        let (from, hears) = (member.number, member.start.is_some());
+        let (port, replies, sent_version) =
+            (Arc::clone(port), replies.clone(), Arc::clone(&sent_version));
+        let (from, takes_versions) = (member.number, member.start.is_some());
         tokio::spawn(async move {
             let payload = port.handler.serve(from, message.payload).await;
             let reply = Message { kind: Kind::Reply, sequence: message.sequence, payload };
             let mut messages = Vec::with_capacity(2);
-            // What the reply acknowledges must not be forgotten without being noticed.
+            // The version precedes the reply, so that a rollback of what the reply acknowledges is detectable.
             let version = port.handler.version();
-            if hears && told.swap(version, Ordering::Relaxed) != version {
+            if takes_versions && sent_version.swap(version, Ordering::Relaxed) != version {
                 let payload = port.handler.standing();
                 messages.push(Message { kind: Kind::Standing, sequence: 0, payload });
             }

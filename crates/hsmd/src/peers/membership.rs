@@ -1,6 +1,6 @@
-//! Raft's members follow the replicated state: the leader takes in who was let in, and takes out who was taken out.
+//! The membership loop: the leader reconciles Raft's membership with the members in the replicated state.
 //!
-//! It looks every now and then, so a leader that dies between a command and what follows from it leaves the rest to the next.
+//! It polls, so if a leader dies between admitting a member and adding it to Raft, the next leader finishes the job.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -24,24 +24,24 @@ use crate::isolation::Isolation;
 use crate::start::StopReason;
 use crate::{memory_lock, probe, usage_counters};
 
-const LOOK: Duration = Duration::from_millis(100);
-/// Entries that a member may lack when it begins to vote: they are on their way.
-const BEHIND_MAX: u64 = 1_000;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How many entries a member may lag by and still become a voter.
+const LAG_MAX: u64 = 1_000;
 
-/// Ends the daemon of an HSM whose data are not those of its cluster: as if they were damaged.
-#[expect(clippy::exit, reason = "it must not answer one request more")]
-fn end_parted() -> ! {
+/// Exits with the code for corrupt data when this HSM's state has diverged from the cluster's.
+#[expect(clippy::exit, reason = "it must not answer another request")]
+fn exit_diverged() -> ! {
     std::process::exit(3)
 }
 
-/// How long an HSM may hear nothing of the majority until nobody leads, as far as it can tell: an election takes less.
+/// After this long without a majority, the status shows no leader. An election takes less.
 const LEADERLESS: Duration = Duration::from_secs(2);
-/// How often the disk is looked at, and what the cluster knows of this HSM.
+/// The interval for checking free space and this HSM's member record.
 const SECOND: Duration = Duration::from_secs(1);
-/// How often it is written down what was heard of the others.
-const NOTE: Duration = Duration::from_secs(5);
+/// The interval for saving the peer history.
+const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What the module cannot know of itself.
+/// The part of the status that the state machine cannot know.
 fn surroundings(status: &Status) -> DaemonStatus {
     let members = status.members.iter();
     DaemonStatus {
@@ -61,32 +61,33 @@ fn surroundings(status: &Status) -> DaemonStatus {
     }
 }
 
-/// Free bytes and all bytes of the disk that a directory is on.
-fn room(directory: &Path) -> Option<(u64, u64)> {
+/// Returns the free and total bytes of a directory's file system.
+fn disk_space(directory: &Path) -> Option<(u64, u64)> {
     let file = File::open(directory).ok()?;
     let found = nix::sys::statvfs::fstatvfs(&file).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size());
     Some((bytes(found.blocks_available()), bytes(found.blocks())))
 }
 
-/// How long a member may be away before another one votes in its place. It costs nothing if it comes back: then it learns.
+/// How long a voter may lag before another member replaces it. If it returns, it becomes a learner.
 const LOST: Duration = Duration::from_secs(10);
 
-/// What a member has to reach next, and since when: it is there if it does so, also where little is written. A disk may have failed while all
-/// else works.
-struct Next {
+/// The index that a member must reach next, and since when. Progress is required because a member with a failed disk
+/// may still answer.
+struct Target {
     index: u64,
     since: Instant,
 }
 
-/// What is awaited of the members, as the one that leads sees it.
+/// The leader's progress target for each member.
 #[derive(Default)]
-struct Awaited(BTreeMap<u64, Next>);
+struct Targets(BTreeMap<u64, Target>);
 
-impl Awaited {
-    /// Notes how a member is: what it has, if it answers and is not far behind the leader, who has `last`.
+impl Targets {
+    /// Classifies a member. `has` is its match index if it is reachable and nearly current; `last` is the leader's last
+    /// index.
     fn presence(&mut self, node: u64, has: Option<u64>, last: u64) -> Presence {
-        let begin = || Next { index: last, since: Instant::now() };
+        let begin = || Target { index: last, since: Instant::now() };
         let next = self.0.entry(node).or_insert_with(begin);
         if has.is_some_and(|has| has >= next.index) {
             *next = begin();
@@ -99,7 +100,7 @@ impl Awaited {
     }
 }
 
-/// Something that is done every now and then.
+/// A periodic timer.
 struct Every {
     pause: Duration,
     last: Option<Instant>,
@@ -119,35 +120,39 @@ impl Every {
     }
 }
 
-/// Looks as long as the cluster is there, on a thread of its own. `ends` is told if this HSM must not go on.
+/// Runs the loop on its own thread until the cluster is dropped. Sends to `stop` if this HSM is fenced.
 pub(crate) fn follow(
     reader: &Reader,
     cluster: &Weak<Cluster>,
     links: &Links<HsmHandler>,
     isolation: &Isolation,
     directory: &Path,
-    ends: &Sender<StopReason>,
+    stop: &Sender<StopReason>,
 ) {
     let (handler, mut leader, mut disk, mut level) = (links.greeting(), None, None, None);
-    let (mut second, mut note) = (Every::new(SECOND), Every::new(NOTE));
-    let (following, mut awaited) = (Arc::<Following>::default(), Awaited::default());
+    let (mut second, mut save) = (Every::new(SECOND), Every::new(SAVE_INTERVAL));
+    let (reconfiguration, mut targets) = (Arc::<Reconfiguration>::default(), Targets::default());
     loop {
-        std::thread::sleep(if following.goes_on() { LOOK / 10 } else { LOOK });
+        std::thread::sleep(if reconfiguration.may_continue() {
+            POLL_INTERVAL / 10
+        } else {
+            POLL_INTERVAL
+        });
         let Some(cluster) = cluster.upgrade() else { return };
         let mut status = cluster.status();
         if cluster.lease().lost_for().is_some_and(|lost| lost >= LEADERLESS) {
-            // Raft goes on naming whoever led, also if that is this HSM.
+            // Raft keeps reporting the last leader, even if that is this HSM.
             (status.leader, status.leads) = (None, false);
         }
         if let Some(index) = status.parted {
             tracing::error!(index, "stopping: this HSM's state has diverged");
-            end_parted();
+            exit_diverged();
         }
         if reader.lifecycle() == Some(Lifecycle::Zeroized) {
             crate::zeroize::with_cluster(directory);
         }
         probe::report(cluster.lease().lost_for().is_none(), status.write_health);
-        isolation.look();
+        isolation.tick();
         let members: Vec<u64> = reader.members().iter().map(|member| member.node).collect();
         cluster.set_members(&members);
         let away = links.away();
@@ -160,43 +165,43 @@ pub(crate) fn follow(
         }
         let now = handler.clock().compared_now();
         if second.is_due() {
-            disk = room(directory);
+            disk = disk_space(directory);
             if let Some(now) = now {
-                introduce(reader, &cluster, now);
+                update_member_record(reader, &cluster, now);
                 reader.wipe_expired_logins(now);
             }
-            keep_older_daemons_out(reader, &cluster, &mut level);
+            snapshot_after_level_change(reader, &cluster, &mut level);
         }
-        if note.is_due() {
-            handler.note();
+        if save.is_due() {
+            handler.save_history();
         }
         if let Some(now) = now {
             usage_counters::report(reader, &cluster, now, ReportScope::Due);
         }
         if let Some(fault) = handler.fenced() {
-            // Whoever ends the daemon may do so already.
-            let _told = ends.send(StopReason::Fenced(fault)).is_ok();
+            // The daemon may be stopping already.
+            let _delivered = stop.send(StopReason::Fenced(fault)).is_ok();
             return;
         }
         let (kept_out, clocks) = (handler.kept_out(), handler.clock().differences());
         let seen = surroundings(&status);
         reader.observe(DaemonStatus { away: away.clone(), disk, kept_out, clocks, ..seen });
         if status.leads {
-            let wanted = wanted(reader, &status, &away, &mut awaited);
+            let wanted = wanted(reader, &status, &away, &mut targets);
             if let Some(now) = now
                 && status.members.iter().map(|one| &one.node).eq(wanted.members.keys())
             {
-                renew_masking_key(reader, &cluster, now);
+                rotate_masking_key(reader, &cluster, now);
             }
-            following.change(&cluster, wanted);
+            reconfiguration.change(&cluster, wanted);
         } else {
-            awaited = Awaited::default();
+            targets = Targets::default();
         }
     }
 }
 
-/// Says anew who this HSM is, if the cluster knows another address, zone or version of it. A word that is lost is said again.
-fn introduce(reader: &Reader, cluster: &Cluster, now: Time) {
+/// Proposes this HSM's address, zone and version if its member record differs. A lost proposal is repeated.
+fn update_member_record(reader: &Reader, cluster: &Cluster, now: Time) {
     match reader.update(now) {
         Ok(None) => {}
         Ok(Some(proposal)) => cluster.propose(proposal.entry, Box::new(|_committed| ())),
@@ -204,8 +209,8 @@ fn introduce(reader: &Reader, cluster: &Cluster, now: Time) {
     }
 }
 
-/// Makes the masking key anew, if an admin or the loss of an HSM wants it.
-fn renew_masking_key(reader: &Reader, cluster: &Cluster, now: Time) {
+/// Rotates the masking key if an admin requested it, or an HSM was lost.
+fn rotate_masking_key(reader: &Reader, cluster: &Cluster, now: Time) {
     match reader.new_masking_key(now) {
         Ok(None) => {}
         Ok(Some(proposal)) => {
@@ -217,10 +222,10 @@ fn renew_masking_key(reader: &Reader, cluster: &Cluster, now: Time) {
     }
 }
 
-/// Takes a snapshot when the feature level was raised. Its version says so, and an older daemon refuses it before it reads what it would take
-/// for something else.
-fn keep_older_daemons_out(reader: &Reader, cluster: &Cluster, level: &mut Option<u32>) {
-    // An HSM that joins has no state yet.
+/// Takes a snapshot after the feature level rises. An older daemon refuses the snapshot's version before it can misread
+/// the log.
+fn snapshot_after_level_change(reader: &Reader, cluster: &Cluster, level: &mut Option<u32>) {
+    // A joining HSM has no state yet.
     if reader.lifecycle().is_none() {
         return;
     }
@@ -230,42 +235,42 @@ fn keep_older_daemons_out(reader: &Reader, cluster: &Cluster, level: &mut Option
     }
 }
 
-/// How far Raft's members are on their way to what is wanted.
+/// The state of the current reconfiguration.
 #[derive(Default)]
-struct Following {
-    /// A change is being made.
-    under_way: AtomicBool,
-    /// One was made, and perhaps another follows from it.
+struct Reconfiguration {
+    /// A change is in progress.
+    in_progress: AtomicBool,
+    /// The last attempt changed something, so another change may follow.
     changed: AtomicBool,
 }
 
-impl Following {
-    fn goes_on(&self) -> bool {
+impl Reconfiguration {
+    fn may_continue(&self) -> bool {
         self.changed.load(Ordering::Relaxed)
     }
 
-    /// Makes the next change, if there is one to be made.
+    /// Starts the next change, unless one is in progress.
     fn change(self: &Arc<Self>, cluster: &Cluster, wanted: Wanted) {
-        if self.under_way.swap(true, Ordering::Relaxed) {
+        if self.in_progress.swap(true, Ordering::Relaxed) {
             return;
         }
-        let following = Arc::clone(self);
+        let reconfiguration = Arc::clone(self);
         cluster.reconfigure(wanted, move |changed| {
-            following.changed.store(matches!(changed, Ok(Some(_))), Ordering::Relaxed);
+            reconfiguration.changed.store(matches!(changed, Ok(Some(_))), Ordering::Relaxed);
             report(changed);
-            following.under_way.store(false, Ordering::Relaxed);
+            reconfiguration.in_progress.store(false, Ordering::Relaxed);
         });
     }
 }
 
-/// Who Raft's members shall be: those of the replicated state, of whom some vote.
-fn wanted(reader: &Reader, status: &Status, away: &[u64], awaited: &mut Awaited) -> Wanted {
+/// Returns the target membership: the members in the replicated state, and the voters among them.
+fn wanted(reader: &Reader, status: &Status, away: &[u64], targets: &mut Targets) -> Wanted {
     let (zones, members, last) = (reader.zones(), reader.members(), status.last_index);
     let found: BTreeMap<u64, _> = status.members.iter().map(|one| (one.node, one)).collect();
     let candidates = members.iter().map(|member| {
         let one = found.get(&member.node);
         let leads = status.leader == Some(member.node);
-        let is_near = |has: &u64| *has > 0 && last.saturating_sub(*has) <= BEHIND_MAX;
+        let is_near = |has: &u64| *has > 0 && last.saturating_sub(*has) <= LAG_MAX;
         let has = one.and_then(|one| one.matched).filter(is_near);
         let has = has.filter(|_| !away.contains(&member.node));
         let candidate = Candidate {
@@ -273,12 +278,12 @@ fn wanted(reader: &Reader, status: &Status, away: &[u64], awaited: &mut Awaited)
             votes: one.is_some_and(|one| one.voter),
             leads,
             witness: member.witness,
-            presence: awaited.presence(member.node, if leads { Some(last) } else { has }, last),
+            presence: targets.presence(member.node, if leads { Some(last) } else { has }, last),
         };
         (member.node, candidate)
     });
     let candidates = candidates.collect();
-    // Version 0.1 lets nobody vote who learns already: beside it all must.
+    // Version 0.1 cannot promote an existing learner, so at level 0 as many members as possible vote.
     let voters = if reader.feature_level() == 0 {
         voters::choose(&candidates, |hsms, witness| {
             limits::VOTERS_MAX.min(hsms.saturating_add(usize::from(witness)))

@@ -1,16 +1,16 @@
-//! The port between HSMs (2224): TLS 1.3 with module identities, messages both ways, limits of its own.
+//! The peer port (2224): mutual TLS 1.3 with HSM identity keys, with its own limits.
 //!
 //! ```text
-//! cluster ──call──▶ links (one connection per member, many requests in flight) ──▶ listener of the other HSM ──▶ its cluster
-//! module that joins ──one request──▶ listener ──▶ module of a member: pending, refused, or the secrets
+//! cluster ──call──▶ links (many requests in flight) ──▶ the peer's listener ──▶ its cluster
+//! joining HSM ──one request──▶ a member's listener ──▶ its state machine: pending, rejected, or the secrets
 //! ```
 //!
-//! A peer is known by its key ([`tls`]). A member may ask what the cluster answers; somebody else may ask to join, one small
-//! message at a time, and nothing more. Raft's messages travel here on threads of their own: load of applications holds up none.
+//! A peer is identified by its key ([`tls`]). Members may send Raft requests; others may only send one small join
+//! request per connection. Peer traffic has its own threads, so client load does not delay it.
 
 use std::net::IpAddr;
 use std::pin::Pin;
-/// When a connection began, or was taken.
+/// When a connection was opened or accepted.
 pub(crate) use std::time::Instant as Began;
 
 mod clocks;
@@ -40,59 +40,57 @@ pub(crate) use membership::follow;
 pub(crate) use tls::{Identity, PeerTls, identity};
 pub(crate) use witness_handler::{WitnessHandler, send_keepalives};
 
-/// What is done later.
 pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// Why a peer is turned away; it is told, and the log says it.
+/// Why a peer is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {
-    /// It is none of the members.
+    /// It is not a member.
     #[error("this key belongs to no HSM of the cluster")]
     UnknownPeer,
-    /// It is a member, and yet not as it should be, such as of another cluster.
+    /// It has a member's key, but its hello is invalid or names another cluster.
     #[error("{0}")]
     Unfit(String),
-    /// It is a member, and stays out for good.
+    /// It is a fenced member.
     #[error("{0}")]
     Fenced(FenceReason),
-    /// What it says of its disk may have come late: it may try again.
+    /// Its disk version may only be stale. It can retry.
     #[error("its hello may be stale")]
     Unclear,
 }
 
-/// A member on a connection.
+/// An authenticated member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Peer {
-    /// Its number.
+    /// Its node ID.
     pub(crate) number: u64,
-    /// Its key.
     pub(crate) who: Identity,
-    /// Which start of its process it is; none if it is of a version that does not say it.
+    /// Its process ID. Older daemons send none.
     pub(crate) start: Option<Vec<u8>>,
 }
 
-/// What each side tells the other as long as they talk: how it stands, whenever that has changed.
+/// The exchange of disk versions on an open connection, for rollback detection.
 pub(crate) trait DiskVersions: Send + Sync + 'static {
-    /// The version of what is durable here: another one is told.
+    /// The local durable disk version. A change triggers an update.
     fn version(&self) -> u64;
-    /// How this HSM stands.
+    /// This member's encoded update.
     fn standing(&self) -> Vec<u8>;
-    /// Notes how a member stands; returns whether it may go on talking.
+    /// Records a member's update. Returns whether the connection may continue.
     fn observe(&self, member: u64, standing: &[u8]) -> bool;
 }
 
-/// What stands behind the port: this HSM.
+/// The accepting side of the peer protocol.
 pub(crate) trait Inbound: DiskVersions {
-    /// What this HSM says first on each connection.
+    /// This member's hello.
     fn hello(&self) -> Vec<u8>;
-    /// Decides whether a peer is a member and fit, on a connection that was taken at `since`.
+    /// Authenticates a peer and checks its hello, on a connection accepted at `since`.
     fn receive(&self, who: &Identity, hello: &[u8], since: Began) -> Result<Peer, Refusal>;
-    /// What is said instead of a hello to one that is not received.
+    /// The reply to a rejected hello.
     fn refuse(&self, refusal: &Refusal) -> Vec<u8>;
-    /// Whether a member that was received still is one.
+    /// Whether an authenticated member is still admitted.
     fn is_admitted(&self, member: &Peer) -> bool;
     /// Answers a member's request.
     fn serve(&self, from: u64, request: Vec<u8>) -> BoxFuture<Vec<u8>>;
-    /// Answers a request to join.
+    /// Answers a join request.
     fn join(&self, who: Identity, address: IpAddr, request: Vec<u8>) -> BoxFuture<Vec<u8>>;
 }

@@ -1,4 +1,4 @@
-//! Two ends on loopback: real sockets, real TLS, a house that answers with what it was asked.
+//! Links and the listener over real TLS on loopback, with an echoing handler.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -14,13 +14,13 @@ use tokio::sync::Notify;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-struct Toy {
+struct Echo {
     member: Identity,
     is_member: AtomicBool,
     served: AtomicUsize,
 }
 
-impl DiskVersions for Toy {
+impl DiskVersions for Echo {
     fn version(&self) -> u64 {
         u64::try_from(self.served.load(Ordering::SeqCst)).unwrap()
     }
@@ -34,7 +34,7 @@ impl DiskVersions for Toy {
     }
 }
 
-impl Inbound for Toy {
+impl Inbound for Echo {
     fn hello(&self) -> Vec<u8> {
         b"toy".to_vec()
     }
@@ -53,7 +53,7 @@ impl Inbound for Toy {
         Vec::new()
     }
 
-    fn is_admitted(&self, _guest: &Peer) -> bool {
+    fn is_admitted(&self, _peer: &Peer) -> bool {
         self.is_member.load(Ordering::SeqCst)
     }
 
@@ -72,10 +72,10 @@ impl Inbound for Toy {
     }
 }
 
-/// A member that calls, with what it says first and what it was told.
+/// A calling member with a fixed hello, which counts the version updates that it receives.
 struct Caller {
     hello: &'static [u8],
-    heeded: AtomicUsize,
+    updates: AtomicUsize,
 }
 
 impl DiskVersions for Caller {
@@ -89,7 +89,7 @@ impl DiskVersions for Caller {
 
     fn observe(&self, member: u64, standing: &[u8]) -> bool {
         assert_eq!((member, standing), (1, &b"toy stands"[..]));
-        self.heeded.fetch_add(1, Ordering::SeqCst);
+        self.updates.fetch_add(1, Ordering::SeqCst);
         true
     }
 }
@@ -108,7 +108,7 @@ impl Outbound for Caller {
     }
 }
 
-/// A module that calls from an address of its own.
+/// A new identity that connects from `source`.
 fn module_at(source: &str) -> (Arc<PeerTls>, Identity) {
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
     let certificate = CertificateParams::default().self_signed(&key).unwrap();
@@ -123,17 +123,17 @@ fn module() -> (Arc<PeerTls>, Identity) {
     module_at("127.0.0.2")
 }
 
-struct Setting {
+struct Fixture {
     place: Endpoint,
-    handler: Arc<Toy>,
+    handler: Arc<Echo>,
     caller: Arc<PeerTls>,
 }
 
-/// A house that listens, and the identity of the one member that it knows.
-fn setting(limits: Limits) -> Setting {
+/// Starts a listener that knows one member.
+fn fixture(limits: Limits) -> Fixture {
     let ((server_tls, identity), (caller, member)) = (module(), module());
     let handler =
-        Arc::new(Toy { member, is_member: AtomicBool::new(true), served: AtomicUsize::new(0) });
+        Arc::new(Echo { member, is_member: AtomicBool::new(true), served: AtomicUsize::new(0) });
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(listen(
@@ -142,7 +142,7 @@ fn setting(limits: Limits) -> Setting {
         Arc::clone(&handler),
         Limits { greeting: SOON, ..limits },
     ));
-    Setting { place: Endpoint { address, identity }, handler, caller }
+    Fixture { place: Endpoint { address, identity }, handler, caller }
 }
 
 fn links(tls: &Arc<PeerTls>, hello: &'static [u8]) -> Links<Caller> {
@@ -150,7 +150,7 @@ fn links(tls: &Arc<PeerTls>, hello: &'static [u8]) -> Links<Caller> {
 }
 
 fn links_with(tls: &Arc<PeerTls>, hello: &'static [u8], timeout: Duration) -> Links<Caller> {
-    Links::new(Arc::clone(tls), Arc::new(Caller { hello, heeded: AtomicUsize::new(0) }), timeout)
+    Links::new(Arc::clone(tls), Arc::new(Caller { hello, updates: AtomicUsize::new(0) }), timeout)
 }
 
 const SOON: Duration = Duration::from_secs(60);
@@ -188,9 +188,9 @@ async fn firewall(target: Endpoint) -> (Endpoint, Arc<Notify>) {
 
 #[tokio::test]
 async fn silently_dropped_flows_are_replaced_although_every_request_times_out() {
-    let setting = setting(Limits::default());
-    let (place, drop_flows) = firewall(setting.place.clone()).await;
-    let links = links_with(&setting.caller, b"caller", Duration::from_secs(1));
+    let fixture = fixture(Limits::default());
+    let (place, drop_flows) = firewall(fixture.place.clone()).await;
+    let links = links_with(&fixture.caller, b"caller", Duration::from_secs(1));
     for bytes in [1, 40_000] {
         until_answered(&links, &place, bytes).await;
         drop_flows.notify_waiters();
@@ -200,9 +200,9 @@ async fn silently_dropped_flows_are_replaced_although_every_request_times_out() 
 
 #[tokio::test]
 async fn a_stalled_large_request_delays_no_small_one() {
-    let setting = setting(Limits::default());
-    let (place, drop_flows) = firewall(setting.place.clone()).await;
-    let links = links(&setting.caller, b"caller");
+    let fixture = fixture(Limits::default());
+    let (place, drop_flows) = firewall(fixture.place.clone()).await;
+    let links = links(&fixture.caller, b"caller");
     until_answered(&links, &place, 40_000).await;
     drop_flows.notify_waiters();
     let stalled = links.call(1, place.clone(), vec![0; 40_000], Duration::from_millis(50));
@@ -212,10 +212,10 @@ async fn a_stalled_large_request_delays_no_small_one() {
 
 #[tokio::test]
 async fn a_member_is_answered_many_times_on_one_connection() {
-    let setting = setting(Limits::default());
-    let links = Arc::new(links(&setting.caller, b"caller"));
+    let fixture = fixture(Limits::default());
+    let links = Arc::new(links(&fixture.caller, b"caller"));
     let calls = (0..100_u8).map(|number| {
-        let (links, place) = (Arc::clone(&links), setting.place.clone());
+        let (links, place) = (Arc::clone(&links), fixture.place.clone());
         tokio::spawn(async move { links.call(1, place, vec![number; 1000], SOON).await })
     });
     for (number, call) in calls.collect::<Vec<_>>().into_iter().enumerate() {
@@ -226,75 +226,75 @@ async fn a_member_is_answered_many_times_on_one_connection() {
 }
 
 #[tokio::test]
-async fn who_is_no_member_or_unfit_or_removed_gets_nothing() {
-    let setting = setting(Limits::default());
+async fn unknown_fenced_and_removed_peers_are_not_served() {
+    let fixture = fixture(Limits::default());
     let ask = async |tls: &Arc<PeerTls>, hello, place: &Endpoint| {
         links(tls, hello).call(1, place.clone(), b"x".to_vec(), SOON).await
     };
-    let (stranger, _) = module();
-    assert_eq!(ask(&stranger, b"caller", &setting.place).await, Err(LinkError::NotReceived));
-    assert_eq!(ask(&setting.caller, b"old", &setting.place).await, Err(LinkError::NotReceived));
-    let other = Endpoint { identity: [7; 32], ..setting.place.clone() };
-    assert_eq!(ask(&setting.caller, b"caller", &other).await, Err(LinkError::OtherIdentity));
-    assert_eq!(setting.handler.served.load(Ordering::SeqCst), 0);
-    // On a connection that is open, too.
-    let open = links(&setting.caller, b"caller");
-    assert!(open.call(1, setting.place.clone(), b"x".to_vec(), SOON).await.is_ok());
-    setting.handler.is_member.store(false, Ordering::SeqCst);
+    let (outsider, _) = module();
+    assert_eq!(ask(&outsider, b"caller", &fixture.place).await, Err(LinkError::NotReceived));
+    assert_eq!(ask(&fixture.caller, b"old", &fixture.place).await, Err(LinkError::NotReceived));
+    let other = Endpoint { identity: [7; 32], ..fixture.place.clone() };
+    assert_eq!(ask(&fixture.caller, b"caller", &other).await, Err(LinkError::OtherIdentity));
+    assert_eq!(fixture.handler.served.load(Ordering::SeqCst), 0);
+    // Removal also closes an open connection.
+    let open = links(&fixture.caller, b"caller");
+    assert!(open.call(1, fixture.place.clone(), b"x".to_vec(), SOON).await.is_ok());
+    fixture.handler.is_member.store(false, Ordering::SeqCst);
     assert_eq!(
-        open.call(1, setting.place.clone(), b"x".to_vec(), SOON).await,
+        open.call(1, fixture.place.clone(), b"x".to_vec(), SOON).await,
         Err(LinkError::Broken)
     );
-    assert_eq!(setting.handler.served.load(Ordering::SeqCst), 1);
+    assert_eq!(fixture.handler.served.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test]
-async fn a_stranger_may_ask_to_join_by_one_small_message() {
-    let setting = setting(Limits::default());
-    let (stranger, _) = module();
-    let asked = ask_to_join(&stranger, &setting.place.address, b"please".to_vec()).await.unwrap();
-    assert_eq!(asked, (setting.place.identity, b"pending please".to_vec()));
-    let large = vec![0; wire::STRANGER_BYTES_MAX + 1];
-    assert!(ask_to_join(&stranger, &setting.place.address, large).await.is_err());
+async fn an_unknown_peer_may_send_one_small_join_request() {
+    let fixture = fixture(Limits::default());
+    let (outsider, _) = module();
+    let asked = ask_to_join(&outsider, &fixture.place.address, b"please".to_vec()).await.unwrap();
+    assert_eq!(asked, (fixture.place.identity, b"pending please".to_vec()));
+    let large = vec![0; wire::ANONYMOUS_BYTES_MAX + 1];
+    assert!(ask_to_join(&outsider, &fixture.place.address, large).await.is_err());
 }
 
 #[tokio::test]
-async fn who_is_away_or_silent_is_given_up_soon() {
-    let setting = setting(Limits::default());
-    let links = links(&setting.caller, b"caller");
+async fn unreachable_and_silent_peers_time_out() {
+    let fixture = fixture(Limits::default());
+    let links = links(&fixture.caller, b"caller");
     let nobody = {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         Endpoint { address: listener.local_addr().unwrap().to_string(), identity: [1; 32] }
     };
     let away = links.call(3, nobody, b"x".to_vec(), SOON).await;
     assert!(matches!(away, Err(LinkError::Unreachable(_))), "{away:?}");
-    let impatient = links_with(&setting.caller, b"caller", Duration::from_secs(1));
+    let impatient = links_with(&fixture.caller, b"caller", Duration::from_secs(1));
     // `Late` is a connection attempt that a busy machine did not finish in time.
     let start = Instant::now();
-    while impatient.call(1, setting.place.clone(), b"slow".to_vec(), SOON).await
+    while impatient.call(1, fixture.place.clone(), b"slow".to_vec(), SOON).await
         != Err(LinkError::Broken)
     {
         assert!(start.elapsed() < SOON);
     }
     assert_eq!(impatient.away(), [1]);
-    until_answered(&impatient, &setting.place, 1).await;
+    until_answered(&impatient, &fixture.place, 1).await;
     assert!(impatient.away().is_empty());
-    let late = links.call(1, setting.place.clone(), b"slow".to_vec(), Duration::from_millis(50));
+    let late = links.call(1, fixture.place.clone(), b"slow".to_vec(), Duration::from_millis(50));
     assert_eq!(late.await, Err(LinkError::Late));
 }
 
-/// Whoever opens connections without an end, and says nothing on them or nonsense, takes the place of his own older ones.
+/// A flood of silent or invalid connections evicts only its own.
 #[tokio::test]
-async fn a_flood_of_strangers_keeps_no_member_out() {
-    let limits = Limits { strangers: 16, ..Limits::default() };
-    let setting = setting(limits);
-    let address = setting.place.address.clone();
+async fn a_connection_flood_does_not_lock_out_members() {
+    let limits = Limits { anonymous: 16, ..Limits::default() };
+    let fixture = fixture(limits);
+    let address = fixture.place.address.clone();
     let flood = tokio::spawn(async move {
         let mut open = std::collections::VecDeque::new();
         for round in 0_u64.. {
             let mut stream = tokio::net::TcpStream::connect(&address).await.unwrap();
             if round.is_multiple_of(2) {
-                // It may be closed already.
+                // The listener may have closed it already.
                 let _written = stream.write_all(&[0xff; 64]).await.is_ok();
             }
             open.push_back(stream);
@@ -303,13 +303,13 @@ async fn a_flood_of_strangers_keeps_no_member_out() {
             }
         }
     });
-    let open = links(&setting.caller, b"caller");
+    let open = links(&fixture.caller, b"caller");
     for _ in 0..20 {
-        // Each time on a new connection, too.
-        let anew = links(&setting.caller, b"caller");
-        for links in [&open, &anew] {
+        // Also on a new connection each time.
+        let fresh = links(&fixture.caller, b"caller");
+        for links in [&open, &fresh] {
             let started = Instant::now();
-            while links.call(1, setting.place.clone(), b"x".to_vec(), SOON).await.is_err() {
+            while links.call(1, fixture.place.clone(), b"x".to_vec(), SOON).await.is_err() {
                 assert!(started.elapsed() < SOON);
             }
         }
@@ -318,32 +318,32 @@ async fn a_flood_of_strangers_keeps_no_member_out() {
 }
 
 #[tokio::test]
-async fn each_side_is_told_how_the_other_stands_when_that_has_changed() {
-    let setting = setting(Limits::default());
-    let links = links(&setting.caller, b"caller");
+async fn disk_version_changes_are_sent_before_replies() {
+    let fixture = fixture(Limits::default());
+    let links = links(&fixture.caller, b"caller");
     for count in 1..=3 {
-        assert!(links.call(1, setting.place.clone(), b"x".to_vec(), SOON).await.is_ok());
-        assert_eq!(links.greeting().heeded.load(Ordering::SeqCst), count);
+        assert!(links.call(1, fixture.place.clone(), b"x".to_vec(), SOON).await.is_ok());
+        assert_eq!(links.greeting().updates.load(Ordering::SeqCst), count);
     }
-    // Nothing is said before this HSM knows how it stands.
-    let early = self::links(&setting.caller, b"");
-    let refused = early.call(1, setting.place.clone(), b"x".to_vec(), SOON).await;
+    // No hello is sent before the disk version is known.
+    let early = self::links(&fixture.caller, b"");
+    let refused = early.call(1, fixture.place.clone(), b"x".to_vec(), SOON).await;
     assert_eq!(refused, Err(LinkError::Starting));
 }
 
-/// A member has all that it may have: as many requests, of whatever size, as one connection holds, and no more connections than its own.
+/// Requests larger than the memory budget are served one at a time, and a member's new connections evict its old ones.
 #[tokio::test]
-async fn a_member_that_asks_too_much_waits_and_the_others_do_not() {
+async fn a_member_over_its_limits_is_still_served() {
     let limits = Limits { memory_kib: 64, per_member: 2, ..Limits::default() };
-    let setting = setting(limits);
-    let greedy = links(&setting.caller, b"caller");
-    let large = || greedy.call(1, setting.place.clone(), vec![b's'; 1 << 20], SOON);
+    let fixture = fixture(limits);
+    let greedy = links(&fixture.caller, b"caller");
+    let large = || greedy.call(1, fixture.place.clone(), vec![b's'; 1 << 20], SOON);
     let (one, two, three) = tokio::join!(large(), large(), large());
     assert!(one.is_ok() && two.is_ok() && three.is_ok(), "one after the other");
     let mut many = Vec::new();
     for _ in 0..6 {
-        let more = links(&setting.caller, b"caller");
-        assert!(more.call(1, setting.place.clone(), b"x".to_vec(), SOON).await.is_ok());
+        let more = links(&fixture.caller, b"caller");
+        assert!(more.call(1, fixture.place.clone(), b"x".to_vec(), SOON).await.is_ok());
         many.push(more);
     }
 }

@@ -1,7 +1,7 @@
-//! TLS between HSMs: 1.3, both sides show the certificate of their module's identity.
+//! Mutual TLS 1.3 between members, with their identity keys.
 //!
-//! The certificate is self-signed and counts for its key alone: who that key is, the list of members says, by its SHA-256. So nothing
-//! here asks an issuer, a name or a date; the handshake proves that the peer has the key.
+//! Certificates are self-signed and only carry the key, whose SHA-256 the member list records. Issuer, name and
+//! validity are therefore not checked; the handshake proves possession of the key.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,14 +16,14 @@ use rustls::{
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 
-/// SHA-256 of the SubjectPublicKeyInfo of a module's identity key.
+/// The SHA-256 of an identity key's SubjectPublicKeyInfo.
 pub(crate) type Identity = [u8; 32];
 
-/// Takes any certificate whose key signs the handshake.
+/// Accepts any certificate whose key signs the handshake.
 #[derive(Debug)]
 struct AnyIdentity(WebPkiSupportedAlgorithms);
 
-/// Returns whose certificate it is.
+/// Returns the identity of a chain's first certificate.
 pub(crate) fn identity(certificates: Option<&[CertificateDer<'_>]>) -> Option<Identity> {
     let certificate = certificates?.first()?;
     let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
@@ -113,7 +113,7 @@ impl ClientCertVerifier for AnyIdentity {
     }
 }
 
-/// The two configurations of one module, and the address that it calls from.
+/// A member's server and client configurations, and its source address.
 pub(crate) struct PeerTls {
     pub(super) source: IpAddr,
     pub(super) server: Arc<ServerConfig>,
@@ -121,7 +121,6 @@ pub(crate) struct PeerTls {
 }
 
 impl PeerTls {
-    /// Makes them of the module's identity: its certificate and its key.
     pub(crate) fn new(
         source: IpAddr,
         certificate: &CertificateDer<'static>,

@@ -1,35 +1,32 @@
-//! Messages between HSMs on a stream: a length, a kind, a number, the bytes.
+//! Framing on the peer port.
 //!
 //! ```text
 //! length (u32 BE, of the payload) ‖ kind (u8) ‖ sequence (u64 BE) ‖ payload
 //! ```
 //!
-//! What is behind the kinds is protobuf ([`casemate_protocol::messages`]) or, for Raft, the cluster's own.
+//! Payloads are protobuf ([`casemate_protocol::messages`]) or, for Raft, the cluster crate's encoding.
 
 use std::io;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-/// Bytes of one message: a batch of entries or a piece of a snapshot is far below.
+/// Far above the size of a batch of entries or a snapshot piece.
 pub(super) const MESSAGE_BYTES_MAX: usize = 16 << 20;
-/// Bytes of a message of somebody who is no member: a request to join.
-pub(super) const STRANGER_BYTES_MAX: usize = 32 << 10;
+/// The limit before authentication, for a hello or a join request.
+pub(super) const ANONYMOUS_BYTES_MAX: usize = 32 << 10;
 const HEADER_BYTES: usize = 13;
-/// Bytes for which memory is set aside before they have come.
-const AHEAD_BYTES: usize = 64 << 10;
+/// The most that is allocated before payload bytes arrive.
+const PREALLOCATION_MAX: usize = 64 << 10;
 
-/// What a message is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// The first one, of each side.
+    /// Each side's first message.
     Hello = 1,
-    /// A request of a member.
     Request = 2,
-    /// Its reply.
     Reply = 3,
-    /// A request to join, and its reply.
+    /// A join request, or its reply.
     Join = 4,
-    /// How the one who sends it stands: before the next request or reply, if it has changed.
+    /// The sender's process ID and disk version, sent before the next request or reply after a change.
     Standing = 5,
 }
 
@@ -41,18 +38,17 @@ impl Kind {
     }
 }
 
-/// One message.
 pub(super) struct Message {
     pub(super) kind: Kind,
     pub(super) sequence: u64,
     pub(super) payload: Vec<u8>,
 }
 
-fn wrong(cause: &'static str) -> io::Error {
+fn invalid(cause: &'static str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, cause)
 }
 
-/// Reads one message of at most so many bytes; `None` at the end of the stream.
+/// Reads one message of at most `bytes_max`. Returns `None` at the end of the stream.
 pub(super) async fn read<S: AsyncRead + Unpin>(
     stream: &mut S,
     bytes_max: usize,
@@ -61,16 +57,16 @@ pub(super) async fn read<S: AsyncRead + Unpin>(
     read_payload(stream, announced).await.map(Some)
 }
 
-/// A message whose payload is still to come.
+/// A header whose payload has not been read yet.
 #[derive(Clone, Copy)]
 pub(super) struct Announced {
     kind: Kind,
     sequence: u64,
-    /// Bytes of the payload.
+    /// The payload's length.
     pub(super) length: usize,
 }
 
-/// Reads what is before a payload of at most so many bytes; `None` at the end of the stream.
+/// Reads a header for a payload of at most `bytes_max`. Returns `None` at the end of the stream.
 pub(super) async fn read_header<S: AsyncRead + Unpin>(
     stream: &mut S,
     bytes_max: usize,
@@ -83,19 +79,18 @@ pub(super) async fn read_header<S: AsyncRead + Unpin>(
     let [l0, l1, l2, l3, kind, sequence @ ..] = header;
     let length = usize::try_from(u32::from_be_bytes([l0, l1, l2, l3])).unwrap_or(usize::MAX);
     if length > bytes_max {
-        return Err(wrong("a message is larger than allowed"));
+        return Err(invalid("a message is larger than allowed"));
     }
-    let kind = Kind::from_number(kind).ok_or_else(|| wrong("a message of an unknown kind"))?;
+    let kind = Kind::from_number(kind).ok_or_else(|| invalid("a message of an unknown kind"))?;
     Ok(Some(Announced { kind, sequence: u64::from_be_bytes(sequence), length }))
 }
 
-/// Reads the payload that was announced.
 pub(super) async fn read_payload<S: AsyncRead + Unpin>(
     stream: &mut S,
     Announced { kind, sequence, length }: Announced,
 ) -> io::Result<Message> {
-    // Memory grows with what comes, not with what is announced.
-    let mut payload = Vec::with_capacity(length.min(AHEAD_BYTES));
+    // Allocate for the bytes that arrive, not for the announced length.
+    let mut payload = Vec::with_capacity(length.min(PREALLOCATION_MAX));
     let announced = u64::try_from(length).unwrap_or(u64::MAX);
     stream.take(announced).read_to_end(&mut payload).await?;
     if payload.len() != length {
@@ -109,7 +104,7 @@ pub(super) async fn write<S: AsyncWrite + Unpin>(
     stream: &mut S,
     message: &Message,
 ) -> io::Result<()> {
-    let too_large = || wrong("a message is larger than allowed");
+    let too_large = || invalid("a message is larger than allowed");
     if message.payload.len() > MESSAGE_BYTES_MAX {
         return Err(too_large());
     }
@@ -150,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_too_large_or_unknown_is_an_error() {
+    fn truncated_oversized_and_unknown_messages_are_errors() {
         let whole = encoded(Kind::Hello, b"pebble".to_vec());
         for length in 1..whole.len() {
             assert!(block_on(read(&mut &whole[..length], 6)).is_err(), "{length}");

@@ -1,4 +1,4 @@
-//! The witness behind its port: who is a member, Raft's own membership says, for the witness has no state that could.
+//! The witness's peer handler. A witness has no state machine, so it authenticates peers against Raft's membership.
 
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
@@ -16,20 +16,19 @@ use super::hsm_handler::{PROTOCOL, START_BYTES};
 use super::link::{Endpoint, LinkError, Outbound};
 use super::{Began, BoxFuture, DiskVersions, Identity, Inbound, Peer, Refusal};
 
-/// The witness.
 pub(crate) struct WitnessHandler {
     seat: Seat,
     cluster: OnceLock<Arc<Cluster>>,
-    /// Which start of this process it is.
+    /// A random ID of this process.
     start: [u8; START_BYTES],
-    /// Where it listens.
+    /// Its peer address.
     address: String,
     fencing: FencingReports,
     discovery: Discovery,
 }
 
 impl WitnessHandler {
-    /// Makes it; what members ask is answered once the cluster is there.
+    /// Requests are served only after [`Self::open`].
     pub(crate) fn new(seat: Seat, address: String) -> Self {
         let mut start = [0; START_BYTES];
         casemate_crypto::random::fill(&mut start);
@@ -37,18 +36,17 @@ impl WitnessHandler {
         Self { seat, cluster: OnceLock::new(), start, address, fencing, discovery }
     }
 
-    /// Returns the members by the log; none until it has come.
+    /// Returns Raft's members. Empty until the log arrives.
     fn members(&self) -> Vec<MemberStatus> {
         self.cluster.get().map(|cluster| cluster.status().members).unwrap_or_default()
     }
 
-    /// The cluster is there.
+    /// Starts serving requests.
     pub(crate) fn open(&self, cluster: Arc<Cluster>) {
-        // It is opened once.
         let _first = self.cluster.set(cluster).is_ok();
     }
 
-    /// Where this witness stands: the HSMs keep it out if its disk goes back in time. It keeps none of them out, for it has no say.
+    /// The witness's process ID and disk version. HSMs fence a rolled-back witness, but a witness fences no HSM.
     fn own_standing(&self) -> Option<Standing> {
         let version = self.cluster.get()?.version();
         Some(Standing { start: self.start.to_vec(), version, peer_address: self.address.clone() })
@@ -68,31 +66,32 @@ impl WitnessHandler {
         }
     }
 
-    /// By the log; until it has come, as the witness was told when it was let in; and of those who came later, as others say.
+    /// Looks a peer up in Raft's membership or, until the log arrives, in the list received when joining. Newer members
+    /// are discovered.
     fn member(&self, who: &Identity) -> Option<u64> {
         let members = self.members();
         let last = members.iter().map(|one| one.node).max();
         let known = if last.is_none() {
-            let told = self.seat.members.iter().find(|member| member.identity == who);
-            told.map(|member| member.node)
+            let initial = self.seat.members.iter().find(|member| member.identity == who);
+            initial.map(|member| member.node)
         } else {
             members.iter().find(|one| one.member.identity == *who).map(|one| one.node)
         };
         known.or_else(|| self.discovery.find(who, last.unwrap_or(0)))
     }
 
-    /// The HSMs, by the log.
+    /// The HSMs in Raft's membership.
     fn hsms(&self) -> Vec<(u64, Member)> {
         let others = self.members().into_iter().filter(|one| one.node != self.seat.node);
         others.map(|one| (one.node, one.member)).collect()
     }
 
-    /// Why this witness has to end: more than half of the HSMs keep it out.
+    /// Returns a reason to exit if more than half of the HSMs have fenced this witness.
     pub(crate) fn fenced(&self) -> Option<FenceReason> {
         self.fencing.end(self.hsms().len())
     }
 
-    /// Reads a hello, if it is that of this member of this cluster.
+    /// Decodes a hello, if it is from this member of this cluster.
     fn read(&self, node: u64, hello: &[u8]) -> Option<PeerHello> {
         let own = self.own_hello();
         PeerHello::decode(hello).ok().filter(|found| {
@@ -111,7 +110,7 @@ impl Inbound for WitnessHandler {
 
     fn receive(&self, who: &Identity, hello: &[u8], _since: Began) -> Result<Peer, Refusal> {
         let Some(number) = self.member(who) else {
-            self.discovery.meet();
+            self.discovery.schedule_query();
             return Err(Refusal::UnknownPeer);
         };
         let unfit = || Refusal::Unfit("it belongs to another cluster or incarnation".to_owned());
@@ -129,7 +128,7 @@ impl Inbound for WitnessHandler {
 
     fn serve(&self, from: u64, request: Vec<u8>) -> BoxFuture<Vec<u8>> {
         match self.cluster.get() {
-            // Who asks nothing shows that it is there.
+            // An empty request is a keepalive.
             Some(cluster) if !request.is_empty() => {
                 Box::pin(cluster.serve_member(Some(from), request))
             }
@@ -163,7 +162,7 @@ impl Outbound for WitnessHandler {
     }
 
     fn hello(&self) -> Option<Vec<u8>> {
-        // Before the cluster is there nobody can be told how this witness stands.
+        // The disk version is unknown until the store is open.
         self.cluster.get().map(|_cluster| Inbound::hello(self))
     }
 
@@ -174,17 +173,17 @@ impl Outbound for WitnessHandler {
     }
 }
 
-/// How often the witness shows that it is there, and how long an HSM may take to see it.
+/// The keepalive interval and timeout.
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Shows the HSMs each second that this witness is there, as they do among themselves. So they notice an older copy of it, or one that runs
-/// beside it, before its vote is wanted; and it hears that they keep it out.
+/// Sends keepalives to the HSMs. They then detect a rolled-back or cloned witness before its vote is needed, and the
+/// witness learns that it is fenced.
 pub(crate) async fn send_keepalives(handler: Arc<WitnessHandler>, transport: Arc<dyn Transport>) {
     loop {
         for (node, member) in handler.hsms() {
-            let shown = transport.call(node, &member, Vec::new(), SECOND);
-            // What counts is said before, and heard by the one who answers.
-            tokio::spawn(async move { drop(shown.await) });
+            let keepalive = transport.call(node, &member, Vec::new(), SECOND);
+            // Only the hello and the version update that precede the request matter.
+            tokio::spawn(async move { drop(keepalive.await) });
         }
         tokio::time::sleep(SECOND).await;
     }
@@ -198,12 +197,12 @@ impl Discovering for WitnessHandler {
     fn hsms(&self) -> Vec<(u64, Endpoint)> {
         let members = self.members();
         if members.is_empty() {
-            let told = self.seat.members.iter().filter(|one| one.node != self.seat.node);
+            let initial = self.seat.members.iter().filter(|one| one.node != self.seat.node);
             let place = |one: &SeatedMember| {
                 let identity = one.identity.as_slice().try_into().ok()?;
                 Some((one.node, Endpoint { address: one.peer_address.clone(), identity }))
             };
-            return told.filter_map(place).collect();
+            return initial.filter_map(place).collect();
         }
         let hsms = members.into_iter().map(|one| (one.node, one.member));
         let hsms = hsms.filter(|(_, member)| !member.witness);

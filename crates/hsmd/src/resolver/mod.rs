@@ -103,7 +103,7 @@ pub(crate) fn has_exited() -> bool {
     state().exited
 }
 
-/// Returns what signals the end of the lookup, and whether there is an earlier answer.
+/// Starts a lookup unless one is in progress. Returns its completion signal, and whether an earlier answer exists.
 fn request(address: &str) -> (oneshot::Receiver<()>, bool) {
     let State { requests, names, .. } = &mut *state();
     let (name, (sender, done)) = (names.entry(address.to_owned()).or_default(), oneshot::channel());
@@ -118,8 +118,7 @@ fn request(address: &str) -> (oneshot::Receiver<()>, bool) {
     (done, !name.addresses.is_empty())
 }
 
-/// Looks up `ip:port` or `name:port`. Several addresses take turns at being first, because one
-/// may be silent.
+/// Resolves `ip:port` or `name:port`. The addresses are rotated on each call, because one may be unresponsive.
 pub(crate) async fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
     if let Ok(address) = address.parse() {
         return Ok(vec![address]);

@@ -1,16 +1,16 @@
-//! A queue in which clients take turns: whoever asks for much waits behind himself, and not others behind him.
+//! A round-robin queue: a busy client delays only its own requests.
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// What may wait of one client if nobody else does; of several, each has its part.
+/// The capacity, shared equally among the clients that have items queued.
 const WAITING_MAX: usize = 4_096;
-/// What may wait of each client, however many there are.
-const PART_MIN: usize = 16;
+/// The least share, however many clients there are.
+const SHARE_MIN: usize = 16;
 
-/// What waits, client by client.
+/// One FIFO queue per client.
 pub(crate) struct FairQueue<C, T> {
     waiting: BTreeMap<C, VecDeque<T>>,
-    /// Clients of whom something waits, the next one first.
+    /// Clients with queued items, in serving order.
     order: VecDeque<C>,
     count: usize,
 }
@@ -22,37 +22,36 @@ impl<C, T> Default for FairQueue<C, T> {
 }
 
 impl<C: Ord + Clone, T> FairQueue<C, T> {
-    /// Adds something of a client; gives it back if more than his part waits already.
-    pub(crate) fn push(&mut self, client: &C, thing: T) -> Result<(), T> {
+    /// Queues an item, or returns it if the client's share is full.
+    pub(crate) fn push(&mut self, client: &C, item: T) -> Result<(), T> {
         let clients = self.waiting.len() + usize::from(!self.waiting.contains_key(client));
-        let part = (WAITING_MAX / clients).max(PART_MIN);
+        let share = (WAITING_MAX / clients).max(SHARE_MIN);
         let waiting = self.waiting.entry(client.clone()).or_default();
-        if waiting.len() >= part {
-            return Err(thing);
+        if waiting.len() >= share {
+            return Err(item);
         }
         if waiting.is_empty() {
             self.order.push_back(client.clone());
         }
-        waiting.push_back(thing);
+        waiting.push_back(item);
         self.count += 1;
         Ok(())
     }
 
-    /// Takes what is next: the oldest of the client whose turn it is.
+    /// Takes the oldest item of the next client.
     pub(crate) fn pop(&mut self) -> Option<T> {
         let client = self.order.pop_front()?;
         let waiting = self.waiting.get_mut(&client)?;
-        let thing = waiting.pop_front()?;
+        let item = waiting.pop_front()?;
         self.count -= 1;
         if waiting.is_empty() {
             self.waiting.remove(&client);
         } else {
             self.order.push_back(client);
         }
-        Some(thing)
+        Some(item)
     }
 
-    /// Returns how much waits.
     pub(crate) const fn len(&self) -> usize {
         self.count
     }
@@ -75,12 +74,12 @@ mod tests {
         let order: Vec<_> = std::iter::from_fn(|| queue.pop()).collect();
         assert_eq!(order, [('a', 0), ('b', 0), ('a', 1), ('b', 1), ('a', 2), ('a', 3)]);
         assert_eq!(queue.len(), 0);
-        // Nothing is kept of a client of whom nothing waits.
+        // Idle clients take no memory.
         assert!(queue.waiting.is_empty() && queue.order.is_empty());
     }
 
     #[test]
-    fn who_fills_his_part_leaves_room_for_others() {
+    fn a_client_at_its_limit_leaves_space_for_others() {
         let mut queue = FairQueue::default();
         let filled = (0..).take_while(|number| queue.push(&0, *number).is_ok()).count();
         assert_eq!(filled, WAITING_MAX);
@@ -89,7 +88,7 @@ mod tests {
             queue.push(&client, 1).unwrap();
         }
         assert_eq!(queue.push(&0, 7), Err(7));
-        for _ in 1..PART_MIN {
+        for _ in 1..SHARE_MIN {
             queue.push(&1_000, 1).unwrap();
         }
         assert_eq!(queue.push(&1_000, 7), Err(7));

@@ -1,30 +1,29 @@
-//! Bytes of large messages that the daemon holds for its peers, over all connections: taken before they are kept, given back when
-//! they are dropped.
+//! The memory budget for large messages, across all connections.
 //!
-//! Small messages are not counted, so the way of a signature touches nothing shared: they are bounded by the limits of
-//! connections and of requests in flight.
+//! Small messages are not counted, so a signature touches no shared counter. The limits on connections and requests in
+//! flight bound those.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Bytes of all large messages together: a dozen of the largest.
+/// The total budget: twelve messages of the maximum size.
 const HELD_MAX: usize = 768 << 20;
 /// Messages from this size on are counted.
 const LARGE: usize = 64 << 10;
 
-/// What is held.
+/// The bytes reserved so far.
 #[derive(Clone, Default)]
 pub(crate) struct Memory(Arc<AtomicUsize>);
 
-/// A share of it, given back when it is dropped. That of a small message is nothing, and knows no memory.
+/// A reservation, released on drop. A small message's is empty.
 #[derive(Default)]
-pub(crate) struct Held {
+pub(crate) struct Reservation {
     memory: Option<Memory>,
     bytes: usize,
 }
 
-impl Held {
-    /// Becomes a share for a message of so many bytes; returns whether there is room.
+impl Reservation {
+    /// Resizes the reservation for a message of `bytes`. Returns whether the budget allows it.
     pub(crate) fn resize(&mut self, memory: &Memory, bytes: usize) -> bool {
         let wanted = if bytes < LARGE { 0 } else { bytes };
         if wanted == self.bytes {
@@ -44,13 +43,12 @@ impl Held {
         true
     }
 
-    /// Returns the bytes that are counted.
     pub(crate) const fn bytes(&self) -> usize {
         self.bytes
     }
 }
 
-impl Drop for Held {
+impl Drop for Reservation {
     fn drop(&mut self) {
         if let Some(memory) = &self.memory {
             memory.0.fetch_sub(self.bytes, Ordering::Relaxed);
@@ -63,12 +61,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_end_at_the_limit_and_come_back() {
+    fn reservations_are_bounded_and_released() {
         let memory = Memory::default();
-        let mut small = Held::default();
+        let mut small = Reservation::default();
         assert!(small.resize(&memory, LARGE - 1));
         assert_eq!(small.bytes(), 0);
-        let mut large = Held::default();
+        let mut large = Reservation::default();
         assert!(large.resize(&memory, HELD_MAX));
         assert!(!small.resize(&memory, LARGE));
         assert_eq!(small.bytes(), 0);

@@ -1,4 +1,4 @@
-//! The application port: one thread accepts, workers serve, a pool does what takes long.
+//! The client port: one thread accepts, workers serve connections, and pools run slow operations.
 //!
 //! ```text
 //! accept ──▶ worker (mio, its connections, short operations inline) ──Offload──▶ pool ─┐
@@ -6,7 +6,7 @@
 //!              └───────────────────────── inbox + waker ◀───────────────────────────────┘
 //! ```
 //!
-//! A connection belongs to one worker for its life, so nothing on the way of a short operation is shared or locked.
+//! A connection stays with one worker, so a short operation takes no lock.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -41,7 +41,7 @@ pub(crate) use requests::wire_error;
 use worker::{Inbox, Message, Parts, Worker};
 use write_queue::WriteQueue;
 
-/// Why the server does not start.
+/// Why the server cannot start.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ServerError {
     #[error("cannot listen on {address}")]
@@ -50,7 +50,7 @@ pub(crate) enum ServerError {
     Thread(#[source] io::Error),
 }
 
-/// Limits of connections, as the configuration has them.
+/// The configured limits of each connection.
 #[derive(Clone, Copy)]
 pub(crate) struct ConnectionLimits {
     pub(crate) in_flight: usize,
@@ -58,35 +58,35 @@ pub(crate) struct ConnectionLimits {
     pub(crate) idle: Duration,
     pub(crate) polling: Duration,
     pub(crate) workers: u32,
-    /// Whether a client must show a certificate.
+    /// Whether a client certificate is required.
     pub(crate) certificate: bool,
 }
 
-/// What the threads of the server share.
+/// State shared by the server's threads.
 pub(crate) struct Shared {
     pub(crate) reader: Reader,
     pub(crate) cluster: Arc<Cluster>,
-    /// What clients want changed.
-    pub(crate) changes: Arc<WriteQueue>,
+    /// Clients' writes.
+    pub(crate) writes: Arc<WriteQueue>,
     pub(crate) provider: SealingProvider,
     pub(crate) pool: Pool,
-    /// For log-ins and new passwords, so that they wait for no key and no key for them.
+    /// Password hashing, kept apart so that logins and key operations do not delay each other.
     pub(crate) passwords: Pool,
-    /// For those who ask how the HSM is.
+    /// Status requests.
     pub(crate) reports: Pool,
     pub(crate) clock: Arc<Clock>,
     pub(crate) limits: ConnectionLimits,
     pub(crate) connections: AtomicUsize,
-    /// Connections beyond the limit: they are told so, and end.
+    /// Connections beyond the limit, which only receive an error.
     pub(crate) surplus: AtomicUsize,
     pub(crate) rejections: RejectionLog,
     pub(crate) memory: Memory,
     pub(crate) stopping: AtomicBool,
-    /// Requests that were taken and not answered yet.
+    /// Requests handed to other threads and not answered yet.
     pub(crate) unanswered: AtomicUsize,
 }
 
-/// A server that has its address.
+/// A server that is bound but not serving.
 pub(crate) struct Server {
     listener: TcpListener,
     limits: ConnectionLimits,
@@ -94,21 +94,19 @@ pub(crate) struct Server {
     workers: usize,
 }
 
-/// A server that serves.
 pub(crate) struct Running {
     shared: Arc<Shared>,
     inboxes: Vec<Arc<Inbox>>,
     threads: Vec<JoinHandle<()>>,
 }
 
-/// Connections beyond the limit that are greeted with the reason; further ones are closed at once.
+/// How many connections beyond the limit receive an error. Further ones are closed at once.
 const SURPLUS_MAX: usize = 256;
 
-/// How long the end waits for what is in flight.
+/// How long shutdown waits for requests in flight.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Server {
-    /// Takes the address.
     pub(crate) fn bind(configuration: &Configuration) -> Result<Self, ServerError> {
         let address = configuration.listen();
         let listener = TcpListener::bind(address);
@@ -130,12 +128,11 @@ impl Server {
         Ok(Self { listener, limits, connections_max, workers })
     }
 
-    /// Returns its address's socket: for an HSM that has nothing to serve yet.
+    /// The bound socket, on which an empty HSM waits for a backup.
     pub(crate) const fn listener(&self) -> &TcpListener {
         &self.listener
     }
 
-    /// Starts to serve.
     pub(crate) fn start(
         self,
         reader: Reader,
@@ -149,7 +146,7 @@ impl Server {
         let reports = Pool::start("report", 1).map_err(ServerError::Thread)?;
         let shared = Arc::new(Shared {
             reader,
-            changes: WriteQueue::start(&cluster),
+            writes: WriteQueue::start(&cluster),
             cluster,
             provider,
             pool,
@@ -175,7 +172,7 @@ impl Server {
         let (accepting, all) = (Arc::clone(&shared), inboxes.clone());
         let thread = std::thread::Builder::new().name("casemate-accept".to_owned());
         let accept = move || accept(&self.listener, &accepting, &tls, &all, self.connections_max);
-        // It ends with the process: nothing wakes it from waiting for a connection.
+        // Never joined, because nothing interrupts `accept`.
         thread.spawn(accept).map_err(ServerError::Thread)?;
         Ok(Running { shared, inboxes, threads })
     }
@@ -194,7 +191,7 @@ fn accept(
         let (stream, peer) = match listener.accept() {
             Ok(accepted) => accepted,
             Err(error) => {
-                // Out of files, most often: what is open goes on, and the next try is not at once.
+                // Usually the open file limit. Existing connections continue; pause before retrying.
                 tracing::warn!(%error, "a connection could not be accepted");
                 std::thread::sleep(Duration::from_millis(50));
                 continue;
@@ -244,13 +241,12 @@ impl Shared {
         self.reader.activity().opened();
     }
 
-    /// A connection ended, within the limit or beyond.
     pub(crate) fn closed(&self, surplus: bool) {
         self.count(surplus).fetch_sub(1, Ordering::Relaxed);
         self.reader.activity().closed();
     }
 
-    /// Returns what counts connections: those within the limit, or those beyond.
+    /// The counter of connections within the limit, or of those beyond it.
     const fn count(&self, surplus: bool) -> &AtomicUsize {
         if surplus { &self.surplus } else { &self.connections }
     }
@@ -273,7 +269,7 @@ impl Shared {
 }
 
 impl Running {
-    /// Stops: no new requests, what is in flight is finished within a bound.
+    /// Rejects new requests, and waits up to [`STOP_TIMEOUT`] for those in flight.
     pub(crate) fn stop(self) {
         self.shared.stopping.store(true, Ordering::SeqCst);
         for inbox in &self.inboxes {

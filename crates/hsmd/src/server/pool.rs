@@ -8,14 +8,14 @@ use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use super::fair_queue::FairQueue;
-use super::requests::{Client, ReplyRoute, go_on};
+use super::requests::{Client, ReplyRoute, advance};
 use super::worker::Urgency;
 
 type Job = (casemate_hsm::Job, ReplyRoute);
 
 /// With this many jobs queued, replies are batched so that they share one wake-up of the worker and of the client.
 const BATCH_THRESHOLD: usize = 4;
-/// Threads that hash passwords: a flood of logins gets no more.
+/// Bounds the CPU that a flood of logins can take.
 pub(crate) const PASSWORD_THREADS: usize = 2;
 
 #[derive(Default)]
@@ -24,7 +24,6 @@ struct Queue {
     not_empty: Condvar,
 }
 
-/// A pool of threads.
 pub(crate) struct Pool(Arc<Queue>);
 
 impl Pool {
@@ -67,7 +66,7 @@ impl Queue {
             let (job, route) = self.next();
             let outcome = job();
             let more = self.lock().len() >= BATCH_THRESHOLD;
-            go_on(outcome, route, if more { Urgency::WithTheNext } else { Urgency::Now });
+            advance(outcome, route, if more { Urgency::Batched } else { Urgency::Now });
         }
     }
 }

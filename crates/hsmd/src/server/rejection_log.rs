@@ -1,17 +1,16 @@
-//! Refused peers in the log: each with its cause, but a flood of them is no flood of lines.
+//! A rate-limited log of rejected peers.
 
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-/// Lines for each second; what is beyond is counted, and the next line says how many.
+/// Further rejections are counted, and the next line reports how many.
 const LINES_PER_SECOND: u64 = 5;
 
-/// What was written in this second, and what was not.
 pub(crate) struct RejectionLog {
     started: Instant,
-    /// The second, and the lines in it: both in one word, so that no lock is needed.
+    /// The current second and its line count, packed into one word to avoid a lock.
     written: AtomicU64,
     unwritten: AtomicU64,
 }
@@ -24,7 +23,7 @@ impl Default for RejectionLog {
 }
 
 impl RejectionLog {
-    /// Logs that a peer was refused, unless there were many in this second.
+    /// Logs a rejection, subject to the rate limit.
     pub(crate) fn log(&self, peer: SocketAddr, cause: &dyn Display) {
         if !self.may_write(self.started.elapsed().as_secs()) {
             self.unwritten.fetch_add(1, Ordering::Relaxed);
@@ -54,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_has_so_many_lines_and_the_next_one_has_them_again() {
+    fn the_line_limit_resets_each_second() {
         let rejections = RejectionLog::default();
         for second in [0, 1, 7] {
             let written = (0..100).filter(|_| rejections.may_write(second)).count();

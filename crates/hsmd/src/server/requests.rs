@@ -1,4 +1,4 @@
-//! From an outcome to its answer: jobs to the pool, proposals to the cluster, the answer back to the connection's worker.
+//! Drives a request's outcome: jobs to a pool, proposals to Raft, and the reply back to the connection's worker.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,16 +12,16 @@ use casemate_protocol::identity::ClientInstance;
 use casemate_protocol::messages::{Answer, Reply};
 
 use super::Shared;
-use super::memory::Held;
+use super::memory::Reservation;
 use super::pool::Pool;
 use super::worker::{Inbox, Message, Urgency};
 
-/// Whose request it is, where clients take turns.
+/// The identity under which a request is queued fairly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Client {
-    /// A process that is logged in.
+    /// A logged-in process.
     Known(ClientInstance),
-    /// Somebody at this address.
+    /// Any unauthenticated client at this address.
     Unauthenticated(IpAddr),
 }
 
@@ -32,15 +32,15 @@ impl Client {
     }
 }
 
-/// Where an answer goes: the worker, the connection (by a number that is never used again), the request.
+/// A reply's destination: the worker, the connection (by a number that is never reused) and the request.
 pub(crate) struct ReplyRoute {
     pub(crate) shared: Arc<Shared>,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) client: Client,
     pub(crate) connection: u64,
     pub(crate) sequence: u64,
-    /// The share of memory of its request.
-    pub(crate) held: Held,
+    /// The request's memory reservation.
+    pub(crate) held: Reservation,
 }
 
 impl ReplyRoute {
@@ -54,7 +54,7 @@ impl ReplyRoute {
         self.inbox.send_with(message, urgency);
     }
 
-    /// Sends an answer as soon as it may leave.
+    /// Sends a reply, after waiting for a revocation to propagate if it requires that.
     fn answer(self, answered: Answered, urgency: Urgency) {
         if answered.leaves != Leaves::Settled {
             return self.send(answered, urgency);
@@ -88,7 +88,7 @@ pub(crate) const fn wire_error(error: ProposeError) -> Error {
     }
 }
 
-/// Drives an outcome: returns the answer if it is there at once, else it comes to the inbox.
+/// Returns the reply if it is ready. Otherwise it will arrive in the worker's inbox.
 pub(crate) fn drive(outcome: Outcome, route: impl FnOnce() -> ReplyRoute) -> Option<Answered> {
     match outcome {
         Outcome::Reply(answered) if answered.leaves != Leaves::Settled => Some(answered),
@@ -96,14 +96,14 @@ pub(crate) fn drive(outcome: Outcome, route: impl FnOnce() -> ReplyRoute) -> Opt
             let route = route();
             route.shared.unanswered.fetch_add(1, Ordering::SeqCst);
             route.inbox.expect();
-            go_on(outcome, route, Urgency::Now);
+            advance(outcome, route, Urgency::Now);
             None
         }
     }
 }
 
-/// Goes on with an outcome: what waits comes to its inbox in the end. The urgency is that of an answer which is there now.
-pub(crate) fn go_on(outcome: Outcome, route: ReplyRoute, urgency: Urgency) {
+/// Advances an outcome by one step. `urgency` applies only to a reply that is ready now.
+pub(crate) fn advance(outcome: Outcome, route: ReplyRoute, urgency: Urgency) {
     match outcome {
         Outcome::Reply(answered) => route.answer(answered, urgency),
         Outcome::Offload(job) => submit(job, route, |shared| &shared.pool),
@@ -117,7 +117,7 @@ pub(crate) fn go_on(outcome: Outcome, route: ReplyRoute, urgency: Urgency) {
         Outcome::ConfirmThen(job) => {
             let shared = Arc::clone(&route.shared);
             shared.cluster.confirm(Box::new(move |confirmed| match confirmed {
-                Ok(()) => go_on(job(), route, Urgency::Now),
+                Ok(()) => advance(job(), route, Urgency::Now),
                 Err(error) => route.fail(wire_error(error)),
             }));
         }
@@ -160,7 +160,7 @@ fn submit(job: Job, route: ReplyRoute, pool: impl FnOnce(&Shared) -> &Pool) {
 }
 
 fn propose(proposal: Proposal, route: ReplyRoute) {
-    // New secrets first: what is sealed under them must be readable after a crash. This runs in the pool.
+    // Store new secrets first, so that entries sealed under them are readable after a crash. This runs in the pool.
     if let Some(secrets) = &proposal.persist
         && let Err(error) = route.shared.persist(secrets)
     {
@@ -168,7 +168,7 @@ fn propose(proposal: Proposal, route: ReplyRoute) {
     }
     let finish = proposal.finish;
     let (shared, client) = (Arc::clone(&route.shared), route.client);
-    shared.changes.propose(
+    shared.writes.propose(
         client,
         proposal.entry,
         Box::new(move |result| {

@@ -1,7 +1,7 @@
-//! One worker: a poll loop with its own connections.
+//! A worker: an event loop that owns its connections.
 //!
-//! After work it looks for more without sleeping for a few tens of microseconds, as long as that pays: the wake-up of a sleeping
-//! thread costs more than a signature's way through TLS.
+//! After a request it busy-polls for some tens of microseconds, as long as that keeps finding work, because waking a
+//! thread costs more than passing a signature through TLS.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -15,55 +15,53 @@ use mio::{Events, Interest, Poll, Token, Waker};
 
 use super::Shared;
 use super::connection::{Connection, Reading};
-use super::memory::Held;
+use super::memory::Reservation;
 
-/// A new connection's parts.
+/// What a new connection is built from.
 pub(crate) struct Parts {
     pub(crate) stream: mio::net::TcpStream,
     pub(crate) peer: SocketAddr,
     pub(crate) session: rustls::ServerConnection,
     pub(crate) clients: crate::client_certificates::ClientPolicy,
-    /// Whether it is beyond the limit of connections: it is told so.
+    /// Whether it is beyond the connection limit.
     pub(crate) surplus: bool,
 }
 
-/// What others send to a worker.
+/// A message to a worker.
 pub(crate) enum Message {
     Connection(Box<Parts>),
     Answer {
         connection: u64,
         sequence: u64,
         answered: Box<Answered>,
-        /// The share of memory of its request.
-        held: Held,
+        /// The request's memory reservation.
+        held: Reservation,
     },
-    /// Take no more requests.
     Stop,
-    /// End when what is written is sent.
+    /// Close the connections and exit.
     End,
 }
 
-/// When a worker takes what lies in its inbox.
+/// Whether a message wakes the worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Urgency {
-    /// It is woken.
     Now,
-    /// More of the same is about to come: it need not be woken for each, and looks for itself after [`LOOK_AFTER`].
-    WithTheNext,
+    /// More replies will follow, so the worker collects them together after [`BATCH_DELAY`].
+    Batched,
 }
 
 #[derive(Default)]
 struct Messages {
     list: Vec<Message>,
-    /// Whether one of them is.
+    /// Whether any message is urgent.
     urgent: bool,
 }
 
-/// How others reach a worker.
+/// A worker's queue of messages from other threads.
 pub(crate) struct Inbox {
     messages: Mutex<Messages>,
     waker: Waker,
-    /// Answers of other threads that the worker waits for.
+    /// The number of replies that other threads owe.
     awaited: AtomicUsize,
 }
 
@@ -73,13 +71,12 @@ impl Inbox {
         self.send_with(message, Urgency::Now);
     }
 
-    /// Sends a message.
     pub(crate) fn send_with(&self, message: Message, urgency: Urgency) {
         let mut messages = self.messages.lock().unwrap_or_else(PoisonError::into_inner);
         messages.list.push(message);
         messages.urgent |= urgency == Urgency::Now;
         drop(messages);
-        // Each wakes, not only the first: who pushed that may be a thread of the pool that has no time to go on.
+        // Wake for every message: a pool thread that pushed an earlier one may have been preempted before waking.
         if urgency == Urgency::Now
             && let Err(error) = self.waker.wake()
         {
@@ -87,7 +84,7 @@ impl Inbox {
         }
     }
 
-    /// One more answer will come.
+    /// Counts a reply that another thread will send.
     pub(crate) fn expect(&self) {
         self.awaited.fetch_add(1, Ordering::Relaxed);
     }
@@ -96,7 +93,7 @@ impl Inbox {
         self.awaited.load(Ordering::Relaxed) > 0
     }
 
-    /// Takes the messages, if one of them is urgent or `due` says that they lay long enough.
+    /// Takes the messages if one is urgent, or if the batch is `due`.
     fn take(&self, due: bool) -> Vec<Message> {
         let mut messages = self.messages.lock().unwrap_or_else(PoisonError::into_inner);
         if messages.urgent || due {
@@ -109,17 +106,16 @@ impl Inbox {
 
 const WAKER: Token = Token(usize::MAX);
 const SWEEP: Duration = Duration::from_millis(500);
-/// How long an answer may lie in the inbox that woke nobody: a few RSA-2048 signatures, which then share one wake-up, one write and
-/// one wake-up of the client.
-const LOOK_AFTER: Duration = Duration::from_millis(1);
+/// How long a batched reply may wait: a few RSA-2048 signatures, which then share one wake-up and one write.
+const BATCH_DELAY: Duration = Duration::from_millis(1);
 const EVENTS: usize = 512;
-/// Bytes taken from a socket at a time: two records of TLS.
+/// The size of one socket read: two TLS records.
 const RECEIVED_BYTES: usize = 32 << 10;
 
-/// Whether looking for more without sleeping pays: tried when it did lately, else now and then.
+/// Decides whether to busy-poll: always if it has recently found work, otherwise occasionally.
 #[derive(Default)]
 struct Polling {
-    /// Of the last tries, as bits: which found something.
+    /// One bit per recent attempt, set if it found work.
     found: u16,
     skipped: u8,
 }
@@ -138,24 +134,22 @@ impl Polling {
     }
 }
 
-/// One worker.
 pub(crate) struct Worker {
     shared: Arc<Shared>,
     poll: Poll,
     inbox: Arc<Inbox>,
     connections: BTreeMap<u64, Connection>,
-    /// Those whose turn ended before they were served to the end.
+    /// Connections whose turn ended with work left.
     unserved: BTreeSet<u64>,
     next: u64,
     polling: Polling,
-    /// When the inbox was emptied.
-    looked: Instant,
-    /// Where bytes of a socket lie on their way into TLS.
+    /// When the inbox was last emptied.
+    inbox_read: Instant,
+    /// Scratch space for bytes on their way into TLS.
     received: Vec<u8>,
 }
 
 impl Worker {
-    /// Makes a worker.
     pub(crate) fn new(shared: Arc<Shared>) -> io::Result<Self> {
         let poll = Poll::new()?;
         let waker = Waker::new(poll.registry(), WAKER)?;
@@ -169,17 +163,16 @@ impl Worker {
             unserved: BTreeSet::new(),
             next: 0,
             polling: Polling::default(),
-            looked: Instant::now(),
+            inbox_read: Instant::now(),
             received: vec![0; RECEIVED_BYTES],
         })
     }
 
-    /// Returns how others reach it.
     pub(crate) fn inbox(&self) -> Arc<Inbox> {
         Arc::clone(&self.inbox)
     }
 
-    /// Serves until it is told to end.
+    /// Serves until it receives [`Message::End`].
     pub(crate) fn run(mut self) {
         let mut events = Events::with_capacity(EVENTS);
         let mut swept = Instant::now();
@@ -200,7 +193,7 @@ impl Worker {
                 let reading = if ends { Reading::ToTheEnd } else { Reading::UntilDrained };
                 taken += self.serve(event.token().0 as u64, reading);
             }
-            // Behind those that just came: who asks for little is never behind all that a busy one asks for.
+            // After the new events, so that a light client never waits for a busy one's whole backlog.
             for number in std::mem::take(&mut self.unserved) {
                 taken += self.serve(number, Reading::ToTheEnd);
             }
@@ -214,14 +207,13 @@ impl Worker {
         }
     }
 
-    /// Waits for events. Behind a lone request it first looks for the next one without sleeping: where several come at once there are
-    /// threads that need the cores.
+    /// Waits for events. Busy-polls only after a lone request, because under load other threads need the cores.
     fn wait(&mut self, events: &mut Events, lone: bool) -> io::Result<()> {
         if !self.unserved.is_empty() {
             return self.poll.poll(events, Some(Duration::ZERO));
         }
         let bound = self.shared.limits.polling;
-        // Who awaits answers of the pool would take the core from it by polling.
+        // Polling would take a core from the pool whose replies it awaits.
         let awaiting = self.inbox.is_awaiting();
         if lone && !awaiting && !bound.is_zero() && self.polling.worth_a_try() {
             let start = Instant::now();
@@ -238,10 +230,10 @@ impl Worker {
                 std::hint::spin_loop();
             }
         }
-        self.poll.poll(events, Some(if awaiting { LOOK_AFTER } else { SWEEP }))
+        self.poll.poll(events, Some(if awaiting { BATCH_DELAY } else { SWEEP }))
     }
 
-    /// Serves a connection; returns how many requests it took.
+    /// Serves a connection, and returns the number of requests handled.
     fn serve(&mut self, number: u64, reading: Reading) -> u64 {
         let Some(connection) = self.connections.get_mut(&number) else { return 0 };
         let before = connection.requests();
@@ -266,14 +258,14 @@ impl Worker {
         }
     }
 
-    /// Returns whether it is the end.
+    /// Handles the inbox. Returns whether to exit.
     fn read_inbox(&mut self) -> bool {
         let mut end = false;
         let mut answered = Vec::new();
-        let due = self.looked.elapsed() >= LOOK_AFTER;
+        let due = self.inbox_read.elapsed() >= BATCH_DELAY;
         let messages = self.inbox.take(due);
         if due || !messages.is_empty() {
-            self.looked = Instant::now();
+            self.inbox_read = Instant::now();
         }
         for message in messages {
             match message {
@@ -293,7 +285,7 @@ impl Worker {
         answered.dedup();
         for number in answered {
             let flushed = self.connections.get_mut(&number).is_some_and(Connection::flush);
-            // Requests that waited in the connection's buffers may go on.
+            // Resume the requests that backpressure deferred.
             if flushed {
                 self.serve(number, Reading::ToTheEnd);
             } else {
@@ -320,7 +312,7 @@ impl Worker {
     }
 
     fn sweep(&mut self, now: Instant) {
-        let over = self.connections.iter().filter(|(_, connection)| connection.is_over(now));
+        let over = self.connections.iter().filter(|(_, connection)| connection.has_timed_out(now));
         let over: Vec<u64> = over.map(|(number, _)| *number).collect();
         for number in over {
             self.close(number);
@@ -329,7 +321,7 @@ impl Worker {
 
     fn end(mut self) {
         for connection in self.connections.values_mut() {
-            connection.say_goodbye();
+            connection.send_close_notify();
         }
     }
 }

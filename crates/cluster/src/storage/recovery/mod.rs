@@ -121,7 +121,11 @@ fn check_contiguous(contents: &Contents, segments: &[u64]) -> Result<(), StoreEr
 }
 
 /// Removes what a crash left incomplete: snapshots, and an empty segment that the mark does not name yet.
-fn remove_incomplete_files(disk: &Arc<dyn Disk>, names: &[String], newest: u64) -> Result<(), StoreError> {
+fn remove_incomplete_files(
+    disk: &Arc<dyn Disk>,
+    names: &[String],
+    newest: u64,
+) -> Result<(), StoreError> {
     let unknown = |name: &&String| number_of(name, "log-").is_some_and(|number| number > newest);
     for name in names.iter().filter(unknown) {
         // Entries beyond the mark's segment mean that the mark was rolled back.

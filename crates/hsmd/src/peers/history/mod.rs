@@ -1,19 +1,25 @@
-//! What this HSM has heard of the others: so that one whose disk went back in time, or that lives twice, is noticed.
+//! Detects and fences members that were rolled back or cloned.
 //!
-//! An HSM that forgot a vote or an entry that it had acknowledged could undo what a majority holds. So each one says, whenever it has
-//! changed, which start of its process it is and which version of its disk is durable, and the others remember the highest. Two things
-//! are proof. A process that is heard on a connection which began after another start of the same HSM had spoken: both live. And a
-//! version below the highest one on a connection that began after that was heard: the disk is an older copy. What only came late
-//! proves nothing. Who is found out stays out: its number is given once, so it comes back as a new HSM.
+//! Raft assumes that a member never forgets a vote or an acknowledged entry, and that it runs only once. **Invariant:**
+//! a peer that has seen a member at some disk version never again accepts that member at a lower one, or from a
+//! superseded process. Each member sends its process ID (`start`) and its durable disk version in its hello, and before
+//! the next request or reply whenever they change. Its peers remember the latest process and the highest version. Two
+//! observations are proof:
 //!
-//! An HSM that was away does not know what was acknowledged meanwhile. With a witness that has forgotten it, it would be a majority without
-//! those who do know; so the HSMs tell each other how far the witness was.
+//! - a hello from a superseded process, on a connection opened after its successor was heard: a clone;
+//! - a lower version, on a connection opened after the higher one was heard: a rollback.
 //!
-//! What the clock of each showed is remembered as well: else the loss of an HSM whose clock is right could leave two that differ, and time would
-//! leap by as much.
+//! A delayed message on an older connection proves nothing. Fencing is permanent: node IDs are not reused, so the
+//! machine must rejoin as a new HSM.
 //!
-//! What is remembered lies on the disk, too, with the members and where they are: an HSM that starts behind an old snapshot still knows
-//! whom it belongs to.
+//! An HSM that was down has not seen the witness's latest version, and with a rolled-back witness it could form a
+//! majority that lacks acknowledged writes. HSMs therefore relay the witness's version to each other.
+//!
+//! Each member's clock offset is remembered too. Otherwise losing an HSM with a correct clock could leave two that
+//! disagree, and the cluster's time would jump.
+//!
+//! The history is stored on disk with the member list, so an HSM that starts from an old snapshot still knows its
+//! peers.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
@@ -34,12 +40,12 @@ use note::{decode, encode};
 
 const FILE: &str = "members.noted";
 const UNFINISHED: &str = "members.unfinished";
-/// Starts of one HSM that are remembered: more do not overlap.
+/// How many superseded processes are remembered per member.
 const STARTS_KEPT: usize = 8;
-/// How long after its last word an HSM may still live: a member speaks each second.
-const LIVING: Duration = Duration::from_secs(3);
+/// How long after its last message a process may still be running. Members send one each second.
+const LIVENESS_WINDOW: Duration = Duration::from_secs(3);
 
-/// Why a member is kept out for good.
+/// Why a member is fenced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FenceReason {
     #[error("its disk was rolled back and lacks acknowledged writes")]
@@ -51,13 +57,13 @@ pub(crate) enum FenceReason {
 }
 
 impl FenceReason {
-    /// Reads the number on the wire and on the disk.
+    /// Decodes the number used on the wire and on disk.
     pub(super) fn from_number(number: u32) -> Option<Self> {
         let all = [Self::RolledBack, Self::Cloned, Self::Removed];
         all.into_iter().find(|&fault| fault as u32 == number)
     }
 
-    /// What the status says.
+    /// The text in the cluster's status.
     pub(super) const fn advice(self) -> &'static str {
         match self {
             Self::RolledBack => "its disk was rolled back: replace the member",
@@ -67,62 +73,62 @@ impl FenceReason {
     }
 }
 
-/// Why a member's greeting is not taken.
+/// Why a member's hello is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HelloError {
-    /// For good.
     FenceReason(FenceReason),
-    /// It is not clear whether it came late: it may try again.
+    /// The hello may only be delayed. The member can retry.
     Unclear,
 }
 
-/// What is known of one member.
+/// One member's history.
 #[derive(Clone, Debug, Default)]
-struct Past {
-    /// The start that spoke last.
+struct MemberHistory {
+    /// The latest process ID.
     start: Vec<u8>,
-    /// Those before it.
+    /// Superseded process IDs.
     before: Vec<Vec<u8>>,
-    /// The highest version of its disk.
+    /// The highest disk version seen directly.
     version: u64,
-    /// The version that another HSM has heard, if that is higher, and when it was told here.
-    told: Option<(u64, Instant)>,
-    /// When it spoke last; not at all since this HSM started, if there is none.
+    /// A higher version that another HSM relayed, and when it arrived.
+    relayed: Option<(u64, Instant)>,
+    /// When the member was last heard, or `None` if not since this process started.
     heard: Option<Instant>,
-    /// A start that showed an older disk while another one lived.
+    /// A process that showed an older disk while the latest one still seemed to run.
     suspect: Vec<u8>,
-    /// When it did; none if the other one has spoken since.
+    /// When that happened. Cleared when the latest process is heard again.
     suspected: Option<Instant>,
     fault: Option<FenceReason>,
-    /// What its clock showed when it was asked last, in milliseconds, less the time since this machine's start: so it holds whatever is done to
-    /// this machine's own clock.
+    /// The member's last known clock minus this machine's time since boot, in milliseconds. Changes to this machine's
+    /// system clock do not affect it.
     clock: Option<i64>,
 }
 
-impl Past {
+impl MemberHistory {
     fn check_hello(&mut self, standing: &Standing, since: Instant) -> Result<(), HelloError> {
         if let Some(fault) = self.fault {
             return Err(HelloError::FenceReason(fault));
         }
-        let behind = self.is_behind_word(standing);
-        if behind && self.told.is_some_and(|(_, told)| told >= since) {
-            // It may have said so before it was heard elsewhere.
+        let below_relayed = self.is_below_relayed(standing);
+        if below_relayed && self.relayed.is_some_and(|(_, relayed)| relayed >= since) {
+            // The hello may predate the relayed version.
             return Err(HelloError::Unclear);
         }
         let known = !self.start.is_empty();
         let same = !known || self.start == standing.start;
         let first = self.heard.is_none_or(|heard| heard < since);
-        if !first && !behind {
-            // Something else of it was heard meanwhile, perhaps of what it was before.
+        if !first && !below_relayed {
+            // The member was heard after this connection opened, so the hello may be stale.
             return if same { Ok(()) } else { Err(HelloError::Unclear) };
         }
-        let older = behind || standing.version < self.version || self.suspect == standing.start;
+        let older =
+            below_relayed || standing.version < self.version || self.suspect == standing.start;
         if self.before.contains(&standing.start) {
             self.fault = Some(FenceReason::Cloned);
         } else if older {
-            let lives = self.heard.is_some_and(|heard| heard.elapsed() < LIVING);
-            if !same && lives {
-                // A copy beside the living one, which has lost nothing.
+            let is_running = self.heard.is_some_and(|heard| heard.elapsed() < LIVENESS_WINDOW);
+            if !same && is_running {
+                // Reject the copy, but spare the running process, which has lost nothing.
                 self.suspect.clone_from(&standing.start);
                 self.suspected = Some(Instant::now());
                 return Err(HelloError::FenceReason(FenceReason::RolledBack));
@@ -132,14 +138,14 @@ impl Past {
         self.fault.map_or(Ok(()), |fault| Err(HelloError::FenceReason(fault)))
     }
 
-    /// Whether its disk was further when another HSM heard it.
-    fn is_behind_word(&self, standing: &Standing) -> bool {
-        self.told.is_some_and(|(version, _)| standing.version < version)
+    /// Whether another HSM has seen a higher version.
+    fn is_below_relayed(&self, standing: &Standing) -> bool {
+        self.relayed.is_some_and(|(version, _)| standing.version < version)
     }
 
-    /// The highest version that any HSM has heard, as far as it is known here.
+    /// The highest version seen directly or relayed.
     fn highest(&self) -> u64 {
-        self.told.map_or(0, |(version, _)| version).max(self.version)
+        self.relayed.map_or(0, |(version, _)| version).max(self.version)
     }
 
     fn note(&mut self, standing: &Standing) {
@@ -153,17 +159,17 @@ impl Past {
             }
         }
         self.version = self.version.max(standing.version);
-        self.speaks();
+        self.mark_heard();
     }
 
-    fn speaks(&mut self) {
+    fn mark_heard(&mut self) {
         self.heard = Some(Instant::now());
         self.suspected = None;
     }
 
-    /// If the one that seemed to live was never heard again, the older disk has taken its place.
-    fn settle(&mut self) {
-        if self.suspected.is_some_and(|since| since.elapsed() >= LIVING) {
+    /// Fences the member if the latest process stayed silent after the older disk appeared.
+    fn confirm_suspicion(&mut self) {
+        if self.suspected.is_some_and(|since| since.elapsed() >= LIVENESS_WINDOW) {
             self.fault.get_or_insert(FenceReason::RolledBack);
         }
     }
@@ -171,22 +177,22 @@ impl Past {
 
 #[derive(Default)]
 struct Known {
-    pasts: BTreeMap<u64, Past>,
-    /// The members, as they were last noted or told.
+    histories: BTreeMap<u64, MemberHistory>,
+    /// The member list, as last stored or received when joining.
     members: Vec<MemberAddress>,
-    /// Whether there is more than lies on the disk.
+    /// Whether there are unsaved changes.
     changed: bool,
 }
 
-/// What is known of all members.
+/// The histories of all members.
 pub(crate) struct History {
     directory: PathBuf,
     known: Mutex<Known>,
 }
 
 impl History {
-    /// Reads what was noted before. `told` is who the members are, for one that joins.
-    pub(crate) fn open(directory: &Path, reader: &Reader, told: Vec<MemberAddress>) -> Self {
+    /// Loads the stored history. A joining HSM passes the member list that it received.
+    pub(crate) fn open(directory: &Path, reader: &Reader, received: Vec<MemberAddress>) -> Self {
         let noted = match std::fs::read(directory.join(FILE)) {
             Ok(bytes) => {
                 reader.read_note(&bytes).and_then(|content| decode(content, own_clock()).ok())
@@ -198,8 +204,8 @@ impl History {
             tracing::warn!(file = FILE, "cannot read the peer history: starting a new one");
             Known::default()
         });
-        if !told.is_empty() {
-            (known.members, known.changed) = (told, true);
+        if !received.is_empty() {
+            (known.members, known.changed) = (received, true);
         }
         Self { directory: directory.to_owned(), known: Mutex::new(known) }
     }
@@ -208,17 +214,17 @@ impl History {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether a member ever spoke here: then it has all that members have.
+    /// Whether a member has ever sent a hello, which shows that it has the cluster's secrets.
     pub(super) fn has_met(&self, member: u64) -> bool {
-        self.lock().pasts.get(&member).is_some_and(|past| !past.start.is_empty())
+        self.lock().histories.get(&member).is_some_and(|past| !past.start.is_empty())
     }
 
-    /// Returns the members as they were noted last.
+    /// Returns the stored member list.
     pub(super) fn members(&self) -> Vec<MemberAddress> {
         self.lock().members.clone()
     }
 
-    /// Decides on a member's greeting, on a connection that began at `since`.
+    /// Checks a member's hello on a connection opened at `since`.
     pub(super) fn greet(
         &self,
         member: u64,
@@ -226,22 +232,23 @@ impl History {
         since: Instant,
     ) -> Result<(), HelloError> {
         let mut known = self.lock();
-        let past = known.pasts.entry(member).or_default();
-        let judged = past.check_hello(standing, since);
-        if judged.is_ok() {
+        let past = known.histories.entry(member).or_default();
+        let verdict = past.check_hello(standing, since);
+        if verdict.is_ok() {
             past.note(standing);
         }
         known.changed = true;
-        judged
+        verdict
     }
 
-    /// Notes what a member says on a connection that it has; returns whether it is still the one that spoke last.
+    /// Records a version update on an open connection. Returns whether the connection may continue.
     pub(super) fn observe(&self, member: u64, standing: &Standing) -> bool {
         let mut known = self.lock();
-        let past = known.pasts.entry(member).or_default();
-        // One that is behind what was told must greet anew: then it is clear whether it only came late.
-        let current =
-            past.fault.is_none() && past.start == standing.start && !past.is_behind_word(standing);
+        let past = known.histories.entry(member).or_default();
+        // A member below the relayed version must reconnect, which tells a delay from a rollback.
+        let current = past.fault.is_none()
+            && past.start == standing.start
+            && !past.is_below_relayed(standing);
         if current {
             past.note(standing);
         }
@@ -249,68 +256,68 @@ impl History {
         current
     }
 
-    /// Notes that a start of a member speaks; returns whether it is the one that spoke last, and nothing is held against it.
+    /// Records a message from a process. Returns whether that is the member's latest process, and it is not fenced.
     pub(super) fn hear(&self, member: u64, start: &[u8]) -> bool {
         let mut known = self.lock();
-        let Some(past) = known.pasts.get_mut(&member) else { return true };
+        let Some(past) = known.histories.get_mut(&member) else { return true };
         let current = past.fault.is_none() && past.start == start;
         if current {
-            past.speaks();
+            past.mark_heard();
         }
         current
     }
 
-    /// Takes in how far the disk of a member was when another HSM heard it.
-    pub(super) fn told(&self, member: u64, version: u64) {
+    /// Records a member's disk version as relayed by another HSM.
+    pub(super) fn record_relayed(&self, member: u64, version: u64) {
         let mut known = self.lock();
-        let past = known.pasts.entry(member).or_default();
+        let past = known.histories.entry(member).or_default();
         if version > past.highest() {
-            past.told = Some((version, Instant::now()));
+            past.relayed = Some((version, Instant::now()));
             known.changed = true;
         }
     }
 
-    /// Whether one of these members spoke just now.
+    /// Whether any of these members was heard recently.
     pub(super) fn hears_one_of(&self, members: &[u64]) -> bool {
         let known = self.lock();
-        let mut heard = members.iter().filter_map(|member| known.pasts.get(member)?.heard);
-        heard.any(|heard| heard.elapsed() < LIVING)
+        let mut heard = members.iter().filter_map(|member| known.histories.get(member)?.heard);
+        heard.any(|heard| heard.elapsed() < LIVENESS_WINDOW)
     }
 
-    /// Returns how far the disk of a member was, as far as it was heard.
+    /// Returns a member's highest known disk version.
     pub(super) fn version(&self, member: u64) -> u64 {
-        self.lock().pasts.get(&member).map_or(0, Past::highest)
+        self.lock().histories.get(&member).map_or(0, MemberHistory::highest)
     }
 
-    /// Takes in how far the clocks of some members are ahead of this machine's, in milliseconds; returns how far those of all are that ever
-    /// answered. `own` is [`own_clock`].
+    /// Records how far some members' clocks are ahead of this machine's, in milliseconds, and returns that for every
+    /// member that has ever answered. `own` is [`own_clock`].
     pub(super) fn compare_clocks(&self, found: &[(u64, i64)], own: i64) -> Vec<(u64, i64)> {
         let mut known = self.lock();
         for (node, ahead) in found {
             let clock = ahead.saturating_add(own);
-            let before = known.pasts.entry(*node).or_default().clock.replace(clock);
+            let before = known.histories.entry(*node).or_default().clock.replace(clock);
             known.changed |= before.is_none_or(|before| before.abs_diff(clock) >= CLOCK_OFF_MS);
         }
-        let ahead = |past: &Past| past.clock.map(|clock| clock.saturating_sub(own));
-        known.pasts.iter().filter_map(|(node, past)| Some((*node, ahead(past)?))).collect()
+        let ahead = |past: &MemberHistory| past.clock.map(|clock| clock.saturating_sub(own));
+        known.histories.iter().filter_map(|(node, past)| Some((*node, ahead(past)?))).collect()
     }
 
-    /// Returns those that are kept out.
+    /// Returns the fenced members.
     pub(super) fn faults(&self) -> Vec<(u64, FenceReason)> {
         let mut known = self.lock();
-        known.pasts.values_mut().for_each(Past::settle);
-        known.pasts.iter().filter_map(|(node, past)| Some((*node, past.fault?))).collect()
+        known.histories.values_mut().for_each(MemberHistory::confirm_suspicion);
+        known.histories.iter().filter_map(|(node, past)| Some((*node, past.fault?))).collect()
     }
 
-    /// Writes what is new to the disk. An HSM that is alone has nothing to note.
+    /// Saves any changes. An HSM without peers stores nothing.
     pub(super) fn store(&self, reader: &Reader) -> io::Result<()> {
         let content = {
             let mut known = self.lock();
             let members = reader.members();
-            // A state behind what was told knows fewer.
-            let told = known.members.iter().map(|member| member.node).max().unwrap_or(0);
-            if members != known.members && reader.last_member() >= told {
-                known.pasts.retain(|node, _| members.iter().any(|member| member.node == *node));
+            // Keep the received member list until the replicated state has caught up with it.
+            let received = known.members.iter().map(|member| member.node).max().unwrap_or(0);
+            if members != known.members && reader.last_member() >= received {
+                known.histories.retain(|node, _| members.iter().any(|member| member.node == *node));
                 (known.members, known.changed) = (members, true);
             }
             if !known.changed || known.members.len() < 2 {
@@ -335,7 +342,7 @@ impl History {
     }
 }
 
-/// Returns what this machine's clock shows, in milliseconds, less the time since the machine's start.
+/// Returns the system clock minus the time since boot, in milliseconds.
 pub(super) fn own_clock() -> i64 {
     let since = i128::try_from(since_boot().as_millis()).unwrap_or(i128::MAX);
     i64::try_from(i128::from(Clock::machine().0).saturating_sub(since)).unwrap_or(i64::MAX)
@@ -353,37 +360,37 @@ mod tests {
         History { directory: PathBuf::new(), known: Mutex::default() }
     }
 
-    /// A greeting on a connection that begins now.
+    /// A hello on a new connection.
     fn greet(history: &History, start: u8, version: u64) -> Result<(), HelloError> {
         history.greet(2, &standing(start, version), Instant::now())
     }
 
-    /// As if its last word had been long ago.
+    /// Moves the member's last message into the past.
     fn wait(history: &History) {
         let mut known = history.lock();
-        let past = known.pasts.get_mut(&2).unwrap();
-        let earlier = |time: Instant| time.checked_sub(2 * LIVING);
+        let past = known.histories.get_mut(&2).unwrap();
+        let earlier = |time: Instant| time.checked_sub(2 * LIVENESS_WINDOW);
         past.heard = past.heard.and_then(earlier);
         past.suspected = past.suspected.and_then(earlier);
     }
 
     #[test]
-    fn a_clock_that_does_not_answer_goes_on_to_count() {
+    fn an_unreachable_members_clock_offset_is_remembered() {
         const HOUR: i64 = 3_600_000;
         let (history, own) = (history(), 1_000_000);
         history.compare_clocks(&[(2, 3), (3, HOUR)], own);
         assert_eq!(history.compare_clocks(&[(3, HOUR + 1)], own), [(2, 3), (3, HOUR + 1)]);
-        // This machine's clock was set back by an hour: both are ahead by as much more.
+        // This machine's clock was set back by an hour.
         let ahead = [(2, HOUR + 3), (3, 2 * HOUR + 1)];
         assert_eq!(history.compare_clocks(&[], own - HOUR), ahead);
-        // The machine started anew, and its clock goes on.
+        // The machine rebooted, and its clock is unchanged.
         let noted = encode(&history.lock(), own - HOUR);
         *history.lock() = decode(&noted, own + 5).unwrap();
         assert_eq!(history.compare_clocks(&[], own + 5), ahead);
     }
 
     #[test]
-    fn an_hsm_that_restarts_with_its_disk_is_welcome() {
+    fn a_restart_with_the_same_disk_is_accepted() {
         let history = history();
         assert_eq!(greet(&history, 1, 5), Ok(()));
         assert!(history.observe(2, &standing(1, 9)));
@@ -393,38 +400,38 @@ mod tests {
     }
 
     #[test]
-    fn an_older_disk_is_found_out_for_good() {
+    fn a_rolled_back_disk_is_fenced_permanently() {
         let history = history();
         assert_eq!(greet(&history, 1, 5), Ok(()));
         assert!(history.observe(2, &standing(1, 9)));
         wait(&history);
         assert_eq!(greet(&history, 2, 8), Err(HelloError::FenceReason(FenceReason::RolledBack)));
-        // Whatever it writes in the meantime.
+        // Later writes do not lift the fence.
         assert_eq!(greet(&history, 3, 99), Err(HelloError::FenceReason(FenceReason::RolledBack)));
         assert_eq!(history.faults(), [(2, FenceReason::RolledBack)]);
         assert!(!history.observe(2, &standing(1, 10)));
     }
 
     #[test]
-    fn an_older_copy_beside_the_living_one_does_it_no_harm() {
+    fn a_stale_copy_does_not_fence_the_running_process() {
         let history = history();
         assert_eq!(greet(&history, 1, 9), Ok(()));
         assert_eq!(greet(&history, 2, 8), Err(HelloError::FenceReason(FenceReason::RolledBack)));
-        assert!(history.observe(2, &standing(1, 10)), "the living one goes on");
+        assert!(history.observe(2, &standing(1, 10)), "the running process continues");
         assert_eq!(greet(&history, 2, 99), Err(HelloError::FenceReason(FenceReason::RolledBack)));
         assert!(history.faults().is_empty());
-        // But the living one was none: only what it had said was still in the air.
+        // The first process falls silent: its last message had only been in transit.
         wait(&history);
         assert_eq!(history.faults(), [(2, FenceReason::RolledBack)]);
         assert_eq!(greet(&history, 2, 99), Err(HelloError::FenceReason(FenceReason::RolledBack)));
     }
 
     #[test]
-    fn who_speaks_after_its_successor_lives_twice() {
+    fn older_process_is_fenced_as_a_clone() {
         let history = history();
         assert_eq!(greet(&history, 1, 5), Ok(()));
         assert_eq!(greet(&history, 2, 5), Ok(()));
-        // What came late is no proof: the connection is given up, no more.
+        // A delayed message only closes its connection.
         assert!(!history.observe(2, &standing(1, 6)));
         assert!(history.faults().is_empty());
         assert_eq!(greet(&history, 1, 6), Err(HelloError::FenceReason(FenceReason::Cloned)));
@@ -432,39 +439,39 @@ mod tests {
     }
 
     #[test]
-    fn what_overtakes_proves_nothing() {
+    fn reordered_hellos_do_not_fence() {
         let history = history();
         let began = Instant::now();
         assert_eq!(greet(&history, 1, 9), Ok(()));
-        // The same process said this before, on a connection that was slower.
+        // An earlier hello from the same process, on a slower connection.
         assert_eq!(history.greet(2, &standing(1, 7), began), Ok(()));
         assert_eq!(history.greet(2, &standing(2, 7), began), Err(HelloError::Unclear));
         assert!(history.faults().is_empty());
     }
 
-    /// This HSM was away while another one and the witness went on.
+    /// This HSM was down while another HSM and the witness committed writes.
     #[test]
-    fn what_another_hsm_heard_counts_here_too() {
+    fn a_relayed_version_detects_a_rollback() {
         let history = history();
         assert_eq!(greet(&history, 1, 5), Ok(()));
         let began = Instant::now();
-        history.told(2, 9);
-        history.told(2, 7);
+        history.record_relayed(2, 9);
+        history.record_relayed(2, 7);
         assert_eq!(history.version(2), 9);
-        // It said this before, perhaps.
+        // This hello may predate the relayed version.
         assert_eq!(history.greet(2, &standing(1, 8), began), Err(HelloError::Unclear));
         assert!(!history.observe(2, &standing(1, 8)) && history.faults().is_empty());
         assert!(history.observe(2, &standing(1, 9)));
         assert_eq!(greet(&history, 1, 9), Ok(()));
-        // Now it did not, whichever of its connections was heard meanwhile.
+        // This one cannot, whatever was heard on other connections.
         assert_eq!(greet(&history, 1, 8), Err(HelloError::FenceReason(FenceReason::RolledBack)));
     }
 
     #[test]
-    fn what_is_noted_reads_back() {
+    fn the_stored_history_round_trips() {
         let history = history();
         assert_eq!(greet(&history, 1, 9), Ok(()));
-        history.lock().pasts.entry(3).or_default().fault = Some(FenceReason::Cloned);
+        history.lock().histories.entry(3).or_default().fault = Some(FenceReason::Cloned);
         let member = |node| MemberAddress {
             node,
             peer_address: "a:1".to_owned(),

@@ -1,13 +1,13 @@
-//! How what was heard of the other HSMs lies on the disk.
+//! The peer history's format on disk.
 
 use casemate_hsm::MemberAddress;
 use casemate_protocol::canonical::{CanonicalError, Reader as CanonicalReader, Writer};
 
-use super::{FenceReason, Known, Past};
+use super::{FenceReason, Known, MemberHistory};
 
 const DOMAIN: &str = "casemate/members-noted/v1";
 
-/// Writes it. `own` is [`super::own_clock`].
+/// `own` is [`super::own_clock`].
 pub(super) fn encode(known: &Known, own: i64) -> Vec<u8> {
     let count = |length: usize| u64::try_from(length).unwrap_or(u64::MAX);
     let mut writer = Writer::new(DOMAIN);
@@ -16,21 +16,17 @@ pub(super) fn encode(known: &Known, own: i64) -> Vec<u8> {
         writer.u64(member.node).bytes(member.peer_address.as_bytes()).fixed(&member.identity);
         writer.u8(u8::from(member.witness));
     }
-    writer.u64(count(known.pasts.len()));
-    for (node, past) in &known.pasts {
+    writer.u64(count(known.histories.len()));
+    for (node, past) in &known.histories {
         let fault = past.fault.map_or(0, |fault| fault as u32);
         writer.u64(*node).bytes(&past.start).u64(past.highest()).u32(fault);
-        // By this machine's clock: the time since its start begins anew with it.
+        // Stored relative to the system clock, because the time since boot restarts with the machine.
         let ahead = past.clock.map(|clock| clock.saturating_sub(own).to_be_bytes());
         writer.bytes(ahead.as_ref().map_or(&[], <[u8; 8]>::as_slice));
     }
     writer.finish()
 }
 
-/// Reads it.
-///
-/// # Errors
-/// [`CanonicalError`].
 pub(super) fn decode(content: &[u8], own: i64) -> Result<Known, CanonicalError> {
     let mut reader = CanonicalReader::new(content, DOMAIN)?;
     let mut known = Known::default();
@@ -47,7 +43,10 @@ pub(super) fn decode(content: &[u8], own: i64) -> Result<Known, CanonicalError> 
         let fault = FenceReason::from_number(reader.u32()?);
         let ahead = <[u8; 8]>::try_from(reader.bytes()?).map(i64::from_be_bytes);
         let clock = ahead.map(|ahead| ahead.saturating_add(own)).ok();
-        known.pasts.insert(node, Past { start, version, fault, clock, ..Past::default() });
+        known.histories.insert(
+            node,
+            MemberHistory { start, version, fault, clock, ..MemberHistory::default() },
+        );
     }
     reader.finish()?;
     Ok(known)

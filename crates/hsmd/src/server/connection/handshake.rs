@@ -1,4 +1,4 @@
-//! The first words of a connection, and the last ones to a peer that breaks the protocol.
+//! The hello exchange, client certificate checks, and closing a connection with an error.
 
 use std::sync::Arc;
 
@@ -14,8 +14,8 @@ use super::{Connection, SURPLUS_MS, Stage};
 use crate::clock::Clock;
 
 impl Connection {
-    /// Tells the peer what it did wrong, and ends the connection.
-    pub(super) fn protest(&mut self, shared: &Shared, sequence: u64, error: Error) -> bool {
+    /// Logs a protocol error, sends it to the peer, and closes the connection.
+    pub(super) fn reject(&mut self, shared: &Shared, sequence: u64, error: Error) -> bool {
         shared.rejections.log(self.peer, &error);
         self.end_with(sequence, error)
     }
@@ -35,13 +35,13 @@ impl Connection {
     /// Returns the SHA-256 of the client's certificate, if it presented one that is trusted.
     fn trusted_certificate(&self) -> Option<[u8; 32]> {
         let chain = self.session.peer_certificates()?;
-        // The machine's time, as in the handshake.
+        // The system time, as in the TLS handshake.
         let trusted = self.clients.trusts(chain, Clock::machine());
         chain.first().filter(|_| trusted).map(|der| casemate_crypto::digest::sha256(&[der]))
     }
 
-    /// Applies a changed mTLS policy, and returns whether the connection may go on. A client whose
-    /// connection is closed reconnects, and presents its certificate or is told that it needs one.
+    /// Applies a changed mTLS policy, and returns whether the connection stays open. A disconnected client reconnects,
+    /// and presents its certificate or learns that it needs one.
     pub(super) fn follow_client_policy(&mut self, shared: &Shared) -> bool {
         if !shared.reader.client_trust_changed(&self.clients.registered) {
             return true;
@@ -54,16 +54,16 @@ impl Connection {
 
     pub(super) fn greet(&mut self, shared: &Arc<Shared>, sequence: u64, message: &[u8]) -> bool {
         let Ok(hello) = ClientHello::decode(message) else {
-            return self.protest(shared, 0, Error::Malformed);
+            return self.reject(shared, 0, Error::Malformed);
         };
         if sequence != 0 {
-            return self.protest(shared, 0, Error::Malformed);
+            return self.reject(shared, 0, Error::Malformed);
         }
         if self.surplus {
             return self.end_with(0, Error::ConnectionLimit(SURPLUS_MS));
         }
         if hello.protocol_max < PROTOCOL_MIN || hello.protocol_min > PROTOCOL_MAX {
-            return self.protest(shared, 0, Error::VersionUnsupported);
+            return self.reject(shared, 0, Error::VersionUnsupported);
         }
         let certificate = self.trusted_certificate();
         let required = self.limits.certificate || self.clients.registered.is_enforced();
@@ -74,15 +74,15 @@ impl Connection {
         casemate_crypto::random::fill(&mut nonce);
         let mut answer = shared.reader.hello(nonce);
         if !hello.cluster.is_empty() && hello.cluster != answer.cluster {
-            return self.protest(shared, 0, Error::ClusterMismatch);
+            return self.reject(shared, 0, Error::ClusterMismatch);
         }
         let exporter =
             self.session.export_keying_material([0; 32], statements::CHANNEL_BINDING_LABEL, None);
-        let Ok(exporter) = exporter else { return self.protest(shared, 0, Error::Internal) };
+        let Ok(exporter) = exporter else { return self.reject(shared, 0, Error::Internal) };
         answer.protocol = hello.protocol_max.min(PROTOCOL_MAX);
         answer.connections = self.limits.workers;
         self.write(0, &answer.encode_to_vec());
-        // Who listens on `[::]` sees addresses of version 4 as such of version 6, which begin all alike.
+        // On `[::]`, IPv4 clients appear as mapped addresses, which would all share one IPv6 prefix.
         let source = self.peer.ip().to_canonical();
         self.stage =
             Stage::Open(Box::new(Caller { source, certificate, exporter, nonce, log_in: None }));

@@ -1,7 +1,7 @@
-//! One connection: TLS, frames, requests in any order, replies as they come.
+//! One client connection: TLS, framing, and concurrent requests whose replies may be reordered.
 //!
-//! Everything that a peer may make grow has a bound: bytes not yet decrypted, fragments of a request, requests in flight, replies
-//! not yet taken. A peer that breaks the protocol is told why, once, and the connection ends.
+//! Everything that a peer can grow is bounded: undecrypted bytes, fragments, requests in flight and unsent replies. A
+//! peer that violates the protocol gets one error and is disconnected.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};
@@ -18,7 +18,7 @@ use casemate_protocol::{Error, limits as wire};
 use mio::{Interest, Registry, Token};
 use prost::Message as _;
 
-use super::memory::{Held, Memory};
+use super::memory::{Memory, Reservation};
 use super::requests::{Client, ReplyRoute, drive};
 use super::worker::{Inbox, Parts};
 use super::{ConnectionLimits, Shared, wrong_protocol};
@@ -27,38 +27,37 @@ use crate::client_certificates::ClientPolicy;
 mod handshake;
 mod sending;
 
-/// Bytes of replies that may wait for a slow peer before its requests are no longer read.
+/// Reading pauses while more reply bytes than this are unsent.
 const UNSENT_MAX: usize = 4 << 20;
-/// Bytes of requests in flight, each within the limit of a message, from which on no more are read.
+/// Reading pauses while more request bytes than this are in flight.
 const IN_FLIGHT_BYTES_MAX: usize = wire::MESSAGE_BYTES_MAX;
-/// Requests that one connection is served before it is the next one's turn: less than a millisecond of short operations.
+/// Requests served before the worker moves to another connection: under a millisecond of short operations.
 const TURN: u32 = 64;
-/// Requests in flight on a connection without a log-in.
-const STRANGER_IN_FLIGHT: usize = 16;
-/// Milliseconds that a client beyond the limit of connections is told to wait.
+/// The limit of requests in flight before login.
+const ANONYMOUS_IN_FLIGHT: usize = 16;
+/// The retry delay for a client beyond the connection limit.
 const SURPLUS_MS: u64 = 250;
-/// Milliseconds that a client is told to wait for memory.
+/// The retry delay when the memory budget is exhausted.
 const MEMORY_MS: u64 = 100;
 
-/// How far a socket is read.
+/// When to stop reading a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reading {
-    /// Until a read does not fill its buffer: the next event comes with the next byte.
+    /// After a short read: any further byte raises a new event.
     UntilDrained,
-    /// Until there is nothing: the peer's end may have come with the last byte, and no other event tells of it.
+    /// After `WouldBlock` or the end of the stream: a close that arrived with the last byte raises no further event.
     ToTheEnd,
 }
 
 enum Stage {
-    /// TLS is not done, or no hello came yet.
+    /// Waiting for the TLS handshake or the hello.
     Greeting,
-    /// Requests.
+    /// Serving requests.
     Open(Box<Caller>),
-    /// What is written is sent, then it ends.
+    /// Flushing before it closes.
     Closing,
 }
 
-/// One connection.
 pub(crate) struct Connection {
     number: u64,
     stream: mio::net::TcpStream,
@@ -67,36 +66,35 @@ pub(crate) struct Connection {
     clients: ClientPolicy,
     stage: Stage,
     limits: ConnectionLimits,
-    /// Plaintext that is not a whole frame yet.
+    /// Decrypted bytes that are not processed yet.
     input: Vec<u8>,
-    /// Requests whose fragments are not all there.
-    fragments: BTreeMap<u64, (Vec<u8>, Held)>,
+    /// Incomplete fragmented requests, by sequence number.
+    fragments: BTreeMap<u64, (Vec<u8>, Reservation)>,
     fragment_bytes: usize,
     in_flight: usize,
-    /// Bytes of the large ones among them.
+    /// The total size of the large requests in flight.
     in_flight_bytes: usize,
-    /// The share of memory of replies that are not taken yet.
-    unsent_held: Held,
+    /// The memory reserved for unsent replies.
+    unsent_held: Reservation,
     memory: Memory,
-    /// Whether whole frames wait in `input` until there is room.
+    /// Whether `input` holds frames that a limit has deferred.
     backlog: bool,
-    /// Whether its first bytes were looked at.
+    /// Whether the first bytes were checked for HTTP.
     seen: bool,
     surplus: bool,
-    /// Bytes written since the peer last took all of them.
+    /// Bytes written since the last complete flush.
     unsent: usize,
     /// The index token that was sent last.
     token: Vec<u8>,
     opened: Instant,
     used: Instant,
-    /// Requests taken so far.
+    /// Requests handled so far.
     requests: u64,
-    /// Requests that are left of its turn.
+    /// Requests left in the current turn.
     turn: u32,
 }
 
 impl Connection {
-    /// Begins a connection.
     pub(crate) fn new(number: u64, parts: Parts, shared: &Shared) -> Self {
         let Parts { stream, peer, mut session, clients, surplus } = parts;
         session.set_buffer_limit(None);
@@ -114,7 +112,7 @@ impl Connection {
             fragment_bytes: 0,
             in_flight: 0,
             in_flight_bytes: 0,
-            unsent_held: Held::default(),
+            unsent_held: Reservation::default(),
             memory: shared.memory.clone(),
             backlog: false,
             seen: false,
@@ -128,12 +126,11 @@ impl Connection {
         }
     }
 
-    /// Returns how many requests were taken so far.
     pub(crate) const fn requests(&self) -> u64 {
         self.requests
     }
 
-    /// Whether its turn ended before it was served to the end: nothing else tells of what it still has.
+    /// Whether its turn ended with work left. No event will report that work.
     pub(crate) const fn has_more(&self) -> bool {
         self.turn == 0
     }
@@ -153,13 +150,13 @@ impl Connection {
         }
     }
 
-    /// Whether it is beyond the limit of connections.
+    /// Whether it is beyond the connection limit.
     pub(crate) const fn is_surplus(&self) -> bool {
         self.surplus
     }
 
-    /// Whether it idled or took too long to greet.
-    pub(crate) fn is_over(&self, now: Instant) -> bool {
+    /// Whether its handshake or idle timeout has expired.
+    pub(crate) fn has_timed_out(&self, now: Instant) -> bool {
         match self.stage {
             Stage::Greeting | Stage::Closing => {
                 now.duration_since(self.opened) > self.limits.handshake
@@ -170,21 +167,20 @@ impl Connection {
         }
     }
 
-    /// Reads, works and writes as far as it goes; returns whether the connection goes on.
+    /// Reads, handles and replies until it would block or its turn ends. Returns whether the connection stays open.
     ///
-    /// `room` is the worker's: what is received goes through it into TLS at once. `reading` says whether the next event tells of
-    /// what comes next.
+    /// `buffer` is the worker's scratch space for bytes on their way into TLS.
     pub(crate) fn serve(
         &mut self,
         shared: &Arc<Shared>,
         inbox: &Arc<Inbox>,
-        room: &mut [u8],
+        buffer: &mut [u8],
         reading: Reading,
     ) -> bool {
-        let room_bytes = room.len();
+        let buffer_bytes = buffer.len();
         self.turn = TURN;
         loop {
-            // A slow peer must take its replies before its requests are read on; the socket holds it back.
+            // Backpressure: a slow peer must accept its replies before more requests are read.
             if self.unsent > UNSENT_MAX && !self.flush() {
                 return false;
             }
@@ -198,24 +194,24 @@ impl Connection {
             if self.backlog || self.has_more() || self.is_full() {
                 return self.flush();
             }
-            let mut received = match self.stream.read(room) {
+            let mut received = match self.stream.read(buffer) {
                 Ok(0) => return false,
-                Ok(length) => room.get(..length).unwrap_or_default(),
+                Ok(length) => buffer.get(..length).unwrap_or_default(),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => &[],
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(_) => return false,
             };
-            if !self.seen && !self.look_at_first_bytes(shared, received) {
+            if !self.seen && !self.reject_http(shared, received) {
                 return false;
             }
             let drained = match reading {
                 Reading::ToTheEnd => received.is_empty(),
-                Reading::UntilDrained => received.len() < room_bytes,
+                Reading::UntilDrained => received.len() < buffer_bytes,
             };
             loop {
                 let open = self.decrypt(shared, &mut received);
                 if !self.take_frames(shared, inbox) || !open {
-                    // What says why goes out, as far as it goes.
+                    // Try to send the error.
                     self.flush();
                     return false;
                 }
@@ -232,7 +228,7 @@ impl Connection {
         }
     }
 
-    /// Takes what TLS has of what was received; returns whether the connection goes on.
+    /// Feeds received bytes to TLS. Returns whether the connection stays open.
     fn decrypt(&mut self, shared: &Shared, received: &mut &[u8]) -> bool {
         if !received.is_empty()
             && let Err(error) = self.session.read_tls(received)
@@ -249,12 +245,12 @@ impl Connection {
         }
     }
 
-    /// Whether no more requests are taken until some are answered and the answers are on their way.
+    /// Whether a limit on requests in flight or unsent replies is reached.
     fn is_full(&self) -> bool {
         let limit = match &self.stage {
             Stage::Open(caller) if caller.log_in.is_some() => self.limits.in_flight,
             Stage::Greeting | Stage::Open(_) | Stage::Closing => {
-                self.limits.in_flight.min(STRANGER_IN_FLIGHT)
+                self.limits.in_flight.min(ANONYMOUS_IN_FLIGHT)
             }
         };
         self.in_flight >= limit
@@ -262,12 +258,12 @@ impl Connection {
             || self.unsent > UNSENT_MAX
     }
 
-    /// Tells a peer that speaks HTTP where it is; returns whether the connection goes on.
+    /// Answers an HTTP request with an explanation. Returns whether the connection stays open.
     ///
-    /// What it asked was read, so that the answer is not lost with a reset.
-    fn look_at_first_bytes(&mut self, shared: &Shared, received: &[u8]) -> bool {
+    /// The request has been read, so closing does not send a reset that would discard the answer.
+    fn reject_http(&mut self, shared: &Shared, received: &[u8]) -> bool {
         self.seen = !received.is_empty();
-        // A byte at a time is no HTTP of a browser.
+        // An HTTP client sends more than three bytes at once.
         if !received.first_chunk().is_some_and(|first| wrong_protocol::is_http(*first)) {
             return true;
         }
@@ -277,10 +273,10 @@ impl Connection {
         false
     }
 
-    /// Takes so many bytes of plaintext: what TLS has, of which it lets no more gather than a few records.
+    /// Moves decrypted bytes out of TLS, which buffers only a few records.
     fn take_plaintext(&mut self, length: usize) -> bool {
         if length == 0 {
-            // The peer's end of the connection is told by a read of nothing.
+            // A read of zero bytes means that the peer has closed.
             return !matches!(self.session.reader().read(&mut [0; 1]), Ok(0));
         }
         let start = self.input.len();
@@ -292,43 +288,43 @@ impl Connection {
     fn take_frames(&mut self, shared: &Arc<Shared>, inbox: &Arc<Inbox>) -> bool {
         let input = std::mem::take(&mut self.input);
         let mut at = 0;
-        let mut goes_on = true;
+        let mut stays_open = true;
         self.backlog = false;
-        while goes_on {
+        while stays_open {
             if self.has_more() || self.is_full() {
-                // Frames that are whole wait here, and nothing is read on to them.
+                // Defer the remaining frames, and stop reading.
                 self.backlog = at < input.len();
                 break;
             }
             match frame::read(&input[at..]) {
                 Ok(None) => {
-                    // What is not whole yet is no larger than it may become.
+                    // Reject an incomplete frame as soon as it exceeds the limit.
                     let waits = input.len() - at;
                     if waits > self.message_bytes_max() + frame::HEADER_BYTES {
-                        goes_on = self.protest(shared, 0, Error::MessageTooLarge);
+                        stays_open = self.reject(shared, 0, Error::MessageTooLarge);
                     }
                     break;
                 }
                 Ok(Some(Frame { header, payload, taken })) => {
                     at += taken;
                     let message = self.assemble(shared, header.sequence, header.more, payload);
-                    goes_on = match message {
+                    stays_open = match message {
                         Ok(None) => true,
                         Ok(Some((message, held))) => {
                             self.message(shared, inbox, header.sequence, message, held)
                         }
-                        Err(error) => self.protest(shared, header.sequence, error),
+                        Err(error) => self.reject(shared, header.sequence, error),
                     };
                 }
-                Err(error) => goes_on = self.protest(shared, 0, error),
+                Err(error) => stays_open = self.reject(shared, 0, error),
             }
         }
         self.input = input;
         self.input.drain(..at);
-        goes_on
+        stays_open
     }
 
-    /// Returns how many bytes a message may have, by what is known of the peer.
+    /// Returns the message size limit, which rises with the hello and with login.
     fn message_bytes_max(&self) -> usize {
         match &self.stage {
             Stage::Open(caller) if caller.log_in.is_some() => wire::MESSAGE_BYTES_MAX,
@@ -337,14 +333,14 @@ impl Connection {
         }
     }
 
-    /// Puts fragments together: returns the message when it is whole.
+    /// Reassembles fragments. Returns the message once it is complete.
     fn assemble(
         &mut self,
         shared: &Shared,
         sequence: u64,
         more: bool,
         payload: &[u8],
-    ) -> Result<Option<(Bytes, Held)>, Error> {
+    ) -> Result<Option<(Bytes, Reservation)>, Error> {
         let waiting = self.fragments.remove(&sequence);
         let known = waiting.is_some();
         let (mut message, mut held) = waiting.unwrap_or_default();
@@ -375,7 +371,7 @@ impl Connection {
         inbox: &Arc<Inbox>,
         sequence: u64,
         message: Bytes,
-        held: Held,
+        held: Reservation,
     ) -> bool {
         if !self.follow_client_policy(shared) {
             return false;
@@ -415,13 +411,13 @@ impl Connection {
         true
     }
 
-    /// Takes an answer that came from elsewhere.
+    /// Sends a reply that another thread produced.
     pub(crate) fn answer(
         &mut self,
         shared: &Arc<Shared>,
         sequence: u64,
         answered: Answered,
-        held: &Held,
+        held: &Reservation,
     ) {
         self.in_flight = self.in_flight.saturating_sub(1);
         self.in_flight_bytes = self.in_flight_bytes.saturating_sub(held.bytes());
@@ -441,9 +437,9 @@ impl Connection {
             reply = Reply::error(Error::MajorityNeeded);
         }
         let token = shared.reader.index_token();
-        // The client's threads read their replies in any order: what shows the state says of which index it is, whatever went before.
-        let shows = !matches!(reply.answer, Some(Answer::Data(_)));
-        if shows || token != self.token {
+        // Client threads read replies in any order, so every reply that exposes state carries its index token.
+        let exposes_state = !matches!(reply.answer, Some(Answer::Data(_)));
+        if exposes_state || token != self.token {
             reply.index.clone_from(&token);
             self.token = token;
         }

@@ -1,4 +1,4 @@
-//! The way out: replies become frames, frames become records, and what the peer has not taken is counted.
+//! Framing, encrypting and flushing replies, within the memory budget.
 
 use std::io;
 
@@ -21,7 +21,7 @@ impl Connection {
         }
         let unsent = self.unsent.saturating_add(frames.len());
         if !self.unsent_held.resize(&self.memory, unsent) {
-            // The answer must not be lost, and memory is short: the client tries again.
+            // Over the memory budget: send a small error instead, so that the client retries.
             frames.clear();
             let busy = reply_error(Error::Busy(MEMORY_MS));
             if frame::write(&mut frames, sequence, &busy).is_err() {
@@ -34,7 +34,7 @@ impl Connection {
         }
     }
 
-    /// Sends what waits; returns whether the connection goes on.
+    /// Sends buffered data. Returns whether the connection stays open.
     pub(crate) fn flush(&mut self) -> bool {
         while self.session.wants_write() {
             match self.session.write_tls(&mut self.stream) {
@@ -46,13 +46,13 @@ impl Connection {
             }
         }
         self.unsent = 0;
-        // Nothing is always there to hold.
+        // Shrinking always succeeds.
         self.unsent_held.resize(&self.memory, 0);
         !matches!(self.stage, Stage::Closing)
     }
 
-    /// Ends it properly, as far as it goes without waiting.
-    pub(crate) fn say_goodbye(&mut self) {
+    /// Sends `close_notify`, without blocking.
+    pub(crate) fn send_close_notify(&mut self) {
         self.session.send_close_notify();
         self.flush();
     }
