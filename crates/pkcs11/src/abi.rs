@@ -1,11 +1,11 @@
-//! The border to C: pointers and lengths become slices here, once; panics and errors become codes.
+//! The FFI boundary: converts pointers and lengths to slices, and errors and panics to return codes.
 //!
-//! All functions rest on one promise of the caller (PKCS#11 3.2 §5.2): a pointer that is not NULL points at as many items as the length
-//! beside it says, for as long as the call takes, and nobody else writes there meanwhile. A NULL with a length, and lengths that no
-//! memory has, are refused; what else a caller gets wrong no library can see.
+//! Every function relies on the caller's contract (PKCS#11 3.2 §5.2): a non-NULL pointer is valid for its length for
+//! the whole call, and no other thread writes to it meanwhile. NULL with a nonzero length, and lengths beyond the
+//! address space, are rejected; other violations cannot be detected.
 //!
-//! Input and output may be the same memory (`C_Encrypt` in place), so outputs are written through raw pointers, after
-//! the input was copied.
+//! Input and output may overlap (`C_Encrypt` in place), so the input is copied first, and outputs are written through
+//! raw pointers.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -19,7 +19,7 @@ use crate::sessions::Session;
 use crate::token::Token;
 use crate::ulong::narrow;
 
-/// Runs a function: the library must be initialised, and no panic leaves it.
+/// Runs a function that needs the initialized library, and catches panics.
 pub(crate) fn enter(call: impl FnOnce(&Library) -> Result<()>) -> ck::CK_RV {
     enter_bare(|| call(&*process::library()?))
 }
@@ -43,9 +43,9 @@ pub(crate) fn enter_session(
     })
 }
 
-/// Runs a function that needs no library.
+/// Runs a function that works before `C_Initialize`, and catches panics.
 pub(crate) fn enter_bare(call: impl FnOnce() -> Result<()>) -> ck::CK_RV {
-    // The cryptographic library leaves a destructor with each thread; one that ends after `dlclose` would run into memory that is gone.
+    // The cryptographic library registers thread destructors, which would run unmapped code after `dlclose`.
     casemate_sdk::stay_mapped();
     match catch_unwind(AssertUnwindSafe(call)) {
         Ok(Ok(())) => ck::CKR_OK,
@@ -57,10 +57,7 @@ pub(crate) fn enter_bare(call: impl FnOnce() -> Result<()>) -> ck::CK_RV {
     }
 }
 
-/// Turns a length into one that memory can have.
-///
-/// # Errors
-/// `CKR_ARGUMENTS_BAD` for more bytes than an address space has.
+/// Converts an item count, or returns `CKR_ARGUMENTS_BAD` if it exceeds the address space.
 pub(crate) fn length_of<T>(length: ck::CK_ULONG) -> Result<usize> {
     let length = usize::try_from(length).map_err(|_error| Code::ARGUMENTS_BAD)?;
     let bytes = length.checked_mul(size_of::<T>());
@@ -70,10 +67,10 @@ pub(crate) fn length_of<T>(length: ck::CK_ULONG) -> Result<usize> {
     }
 }
 
-/// Turns a pointer and a length into a slice. NULL with length 0 is an empty one.
+/// Converts a pointer and a length to a slice. NULL with length 0 is empty.
 ///
 /// # Safety
-/// The caller's promise (see the module), for as long as the slice lives.
+/// The caller's contract (see the module), for the slice's lifetime.
 pub(crate) unsafe fn slice<'a, T>(pointer: *const T, length: ck::CK_ULONG) -> Result<&'a [T]> {
     let length = length_of::<T>(length)?;
     if length == 0 {
@@ -82,14 +79,14 @@ pub(crate) unsafe fn slice<'a, T>(pointer: *const T, length: ck::CK_ULONG) -> Re
     if pointer.is_null() || !pointer.is_aligned() {
         return Err(Code::ARGUMENTS_BAD);
     }
-    // SAFETY: not null, aligned, of a length that memory has; the rest is the caller's promise.
+    // SAFETY: not null, aligned and of a possible length; the rest is the caller's contract.
     Ok(unsafe { std::slice::from_raw_parts(pointer, length) })
 }
 
-/// The same for a slice that is written.
+/// Like [`slice`], for writing.
 ///
 /// # Safety
-/// The caller's promise, and nobody else looks at it meanwhile.
+/// The caller's contract, and no other access for the slice's lifetime.
 pub(crate) unsafe fn slice_mut<'a, T>(
     pointer: *mut T,
     length: ck::CK_ULONG,
@@ -101,36 +98,30 @@ pub(crate) unsafe fn slice_mut<'a, T>(
     if pointer.is_null() || !pointer.is_aligned() {
         return Err(Code::ARGUMENTS_BAD);
     }
-    // SAFETY: not null, aligned, of a length that memory has; the rest is the caller's promise.
+    // SAFETY: not null, aligned and of a possible length; the rest is the caller's contract.
     Ok(unsafe { std::slice::from_raw_parts_mut(pointer, length) })
 }
 
-/// Turns a pointer into a reference.
-///
-/// # Errors
-/// `CKR_ARGUMENTS_BAD` for NULL.
+/// Converts a pointer to a reference, or returns `CKR_ARGUMENTS_BAD` for NULL.
 ///
 /// # Safety
-/// The caller's promise, for as long as the reference lives.
+/// The caller's contract, for the reference's lifetime.
 pub(crate) unsafe fn reference<'a, T>(pointer: *const T) -> Result<&'a T> {
     if !pointer.is_aligned() {
         return Err(Code::ARGUMENTS_BAD);
     }
-    // SAFETY: aligned; not null is asked; the rest is the caller's promise.
+    // SAFETY: aligned, and `as_ref` handles NULL; the rest is the caller's contract.
     unsafe { pointer.as_ref() }.ok_or(Code::ARGUMENTS_BAD)
 }
 
-/// A place that gets one value.
+/// An output parameter for one value.
 pub(crate) struct Place<T>(*mut T);
 
 impl<T> Place<T> {
-    /// Checks a pointer before anything is done, so that nothing is done in vain.
-    ///
-    /// # Errors
-    /// `CKR_ARGUMENTS_BAD` for NULL.
+    /// Checks the pointer up front, so that a bad one has no side effects.
     ///
     /// # Safety
-    /// The caller's promise, until the value is written.
+    /// The caller's contract, until the value is written.
     pub(crate) unsafe fn new(pointer: *mut T) -> Result<Self> {
         if pointer.is_null() || !pointer.is_aligned() {
             return Err(Code::ARGUMENTS_BAD);
@@ -138,14 +129,13 @@ impl<T> Place<T> {
         Ok(Self(pointer))
     }
 
-    /// Writes the value.
     pub(crate) fn set(self, value: T) {
-        // SAFETY: not null and aligned; `new`'s caller promised that it may be written.
+        // SAFETY: `new` checked for NULL and alignment, and its caller guarantees that it is writable.
         unsafe { self.0.write(value) }
     }
 }
 
-/// A buffer for bytes whose length is told beside it: NULL asks how long it must be.
+/// An output buffer with its length parameter. A NULL buffer queries the length.
 pub(crate) struct Output {
     buffer: *mut u8,
     capacity: usize,
@@ -153,78 +143,69 @@ pub(crate) struct Output {
 }
 
 impl Output {
-    /// Checks the pointers.
-    ///
-    /// # Errors
-    /// `CKR_ARGUMENTS_BAD` if there is no place for the length.
+    /// Returns `CKR_ARGUMENTS_BAD` if `length` is NULL.
     ///
     /// # Safety
-    /// The caller's promise, until the output is written.
+    /// The caller's contract, until the output is written.
     pub(crate) unsafe fn new(buffer: *mut u8, length: *mut ck::CK_ULONG) -> Result<Self> {
-        // SAFETY: the caller's promise.
-        let said = *unsafe { reference(length.cast_const()) }?;
-        // Of a buffer that is longer than memory only the beginning will be used.
-        let capacity = usize::try_from(said).unwrap_or(usize::MAX).min(isize::MAX.unsigned_abs());
+        // SAFETY: the caller's contract.
+        let declared = *unsafe { reference(length.cast_const()) }?;
+        // An oversized capacity is harmless, because only the output's length is written.
+        let capacity =
+            usize::try_from(declared).unwrap_or(usize::MAX).min(isize::MAX.unsigned_abs());
         Ok(Self { buffer, capacity, length })
     }
 
-    /// Whether only the length is asked.
     pub(crate) const fn is_query(&self) -> bool {
         self.buffer.is_null()
     }
 
-    /// Whether so many bytes fit.
     pub(crate) const fn holds(&self, bytes: usize) -> bool {
         bytes <= self.capacity
     }
 
-    /// Says how long the output is.
-    pub(crate) fn say_length(&self, bytes: usize) {
-        // SAFETY: `new` saw that it is not null and aligned; the caller promised that it may be written.
+    pub(crate) fn set_length(&self, bytes: usize) {
+        // SAFETY: `new` checked for NULL and alignment, and its caller guarantees that it is writable.
         unsafe { self.length.write(narrow(bytes)) }
     }
 
     /// Answers a length query, but never with 0: PyKCS11 and other bindings would skip the real
     /// call, dropping input or the check of a tag. PKCS#11 3.2 §5.2 allows a small overestimate.
     fn answer_query(&self, bytes: usize) {
-        self.say_length(bytes.max(1));
+        self.set_length(bytes.max(1));
     }
 
-    /// Answers a question for the length, and refuses a buffer that is too small, without ending the operation.
-    ///
-    /// # Errors
-    /// `CKR_BUFFER_TOO_SMALL`; the length is said.
-    pub(crate) fn settle(&self, bytes: usize) -> Result<Settled> {
+    /// Answers a length query, or checks that `bytes` fit. `CKR_BUFFER_TOO_SMALL` reports the length and leaves the
+    /// operation active.
+    pub(crate) fn check_capacity(&self, bytes: usize) -> Result<Capacity> {
         if self.is_query() {
             self.answer_query(bytes);
-            return Ok(Settled::Asked);
+            return Ok(Capacity::Queried);
         }
         if !self.holds(bytes) {
-            self.say_length(bytes);
+            self.set_length(bytes);
             return Err(Code::BUFFER_TOO_SMALL);
         }
-        Ok(Settled::Fits)
+        Ok(Capacity::Fits)
     }
 
-    /// Writes the output.
-    ///
-    /// # Errors
-    /// `CKR_BUFFER_TOO_SMALL`; the length is said.
+    /// Writes the output, or its length if this is a query or the buffer is too small.
     pub(crate) fn write(&self, bytes: &[u8]) -> Result<()> {
-        if self.settle(bytes.len())? == Settled::Fits {
-            // SAFETY: the buffer is not null and has room, as its caller promised; `bytes` is memory of our own.
+        if self.check_capacity(bytes.len())? == Capacity::Fits {
+            // SAFETY: the buffer is not null and is large enough, by the caller's contract; `bytes` does not overlap
+            // it.
             unsafe { self.buffer.copy_from_nonoverlapping(bytes.as_ptr(), bytes.len()) };
-            self.say_length(bytes.len());
+            self.set_length(bytes.len());
         }
         Ok(())
     }
 }
 
-/// What became of the question whether a buffer suffices.
+/// The result of [`Output::check_capacity`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Settled {
-    /// Only the length was asked, and was told.
-    Asked,
-    /// There is room.
+pub(crate) enum Capacity {
+    /// The call was a length query, which has been answered.
+    Queried,
+    /// The buffer is large enough.
     Fits,
 }

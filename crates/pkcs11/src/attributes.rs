@@ -1,8 +1,7 @@
-//! Attributes between C and the wire.
+//! Converts attributes between C and the wire format.
 //!
-//! `CK_ULONG` and `CK_BBOOL` have the caller's size and order; on the wire a number is 8 bytes, big-endian, whatever the machine
-//! ([`ValueForm`]). Values of attributes that Casemate does not know go through as
-//! they are: the HSM says which it is that it does not know.
+//! In C, `CK_ULONG` has the platform's size and byte order; on the wire it is 8 bytes, big-endian ([`ValueForm`]).
+//! Unknown attributes pass through unchanged, so that the HSM's error can name them.
 
 use casemate_sdk::{AttributeType, Attributes, Buffer, Refusal, ValueForm, limits};
 use cryptoki_sys as ck;
@@ -11,7 +10,7 @@ use crate::abi;
 use crate::code::{Code, Result};
 use crate::ulong::{narrow, widen};
 
-/// Attributes in a template of a caller; a longer one is a wrong length, not a template.
+/// A larger attribute count is treated as a bad argument.
 const ENTRIES_MAX: ck::CK_ULONG = 4_096;
 const ULONG_BYTES: usize = size_of::<ck::CK_ULONG>();
 
@@ -22,10 +21,10 @@ fn form(number: ck::CK_ATTRIBUTE_TYPE) -> ValueForm {
 /// Reads a template.
 ///
 /// # Errors
-/// `CKR_ARGUMENTS_BAD` for a NULL or impossible template, `CKR_ATTRIBUTE_VALUE_INVALID` for such a value.
+/// `CKR_ARGUMENTS_BAD` for a bad template pointer or count, `CKR_ATTRIBUTE_VALUE_INVALID` for a bad value.
 ///
 /// # Safety
-/// The caller's promise ([`crate::abi`]), for the attributes and for the values that they point at.
+/// The caller's contract ([`crate::abi`]), for the attributes and their values.
 pub(crate) unsafe fn read(
     pointer: *const ck::CK_ATTRIBUTE,
     count: ck::CK_ULONG,
@@ -33,11 +32,11 @@ pub(crate) unsafe fn read(
     if count > ENTRIES_MAX {
         return Err(Code::ARGUMENTS_BAD);
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     let entries = unsafe { abi::slice(pointer, count) }?;
     let mut attributes = Attributes::new();
     for entry in entries {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let value = unsafe { read_value(entry) }?;
         attributes.push_encoded(widen(entry.type_), value);
     }
@@ -57,11 +56,11 @@ unsafe fn read_value(entry: &ck::CK_ATTRIBUTE) -> Result<Vec<u8>> {
         if count.saturating_mul(size) != entry.ulValueLen {
             return Err(invalid);
         }
-        // SAFETY: the caller's promise; a template holds templates one deep, which the wire's check sees to.
+        // SAFETY: the caller's contract. `read_inner` limits the nesting to one level.
         return unsafe { read_inner(inner, count) }.map(|inner| inner.to_bytes());
     }
     let bytes = entry.pValue.cast::<u8>().cast_const();
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     let bytes = unsafe { abi::slice(bytes, entry.ulValueLen) }
         .map_err(|code| code.instead_of(Code::ARGUMENTS_BAD, invalid.0))?;
     match form {
@@ -77,10 +76,10 @@ unsafe fn read_value(entry: &ck::CK_ATTRIBUTE) -> Result<Vec<u8>> {
     }
 }
 
-/// Reads a template inside a template, whose own values are no templates.
+/// Reads a nested template, which may not contain another.
 unsafe fn read_inner(pointer: *const ck::CK_ATTRIBUTE, count: ck::CK_ULONG) -> Result<Attributes> {
     let invalid = Code::ATTRIBUTE_VALUE_INVALID;
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     let entries = unsafe { abi::slice(pointer, count) }
         .map_err(|code| code.instead_of(Code::ARGUMENTS_BAD, invalid.0))?;
     let mut attributes = Attributes::new();
@@ -88,7 +87,7 @@ unsafe fn read_inner(pointer: *const ck::CK_ATTRIBUTE, count: ck::CK_ULONG) -> R
         if form(entry.type_) == ValueForm::Template {
             return Err(invalid);
         }
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let value = unsafe { read_value(entry) }?;
         attributes.push_encoded(widen(entry.type_), value);
     }
@@ -113,40 +112,33 @@ fn numbers_from_wire(bytes: &[u8]) -> Vec<u8> {
     bytes.chunks_exact(8).flat_map(number).collect()
 }
 
-/// A place that a caller gave for the value of an attribute.
+/// The template of `C_GetAttributeValue`: attribute types with output buffers.
 pub(crate) struct Wanted<'a>(&'a mut [ck::CK_ATTRIBUTE]);
 
 impl<'a> Wanted<'a> {
-    /// Takes the caller's template.
-    ///
-    /// # Errors
-    /// `CKR_ARGUMENTS_BAD`.
-    ///
     /// # Safety
-    /// The caller's promise, for the attributes and for the buffers that they point at.
+    /// The caller's contract, for the attributes and their buffers.
     pub(crate) unsafe fn new(pointer: *mut ck::CK_ATTRIBUTE, count: ck::CK_ULONG) -> Result<Self> {
         if count > ENTRIES_MAX {
             return Err(Code::ARGUMENTS_BAD);
         }
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         unsafe { abi::slice_mut(pointer, count) }.map(Self)
     }
 
-    /// Returns the numbers that are asked for.
+    /// Returns the requested attribute types.
     pub(crate) fn numbers(&self) -> Vec<u64> {
         self.0.iter().map(|entry| widen(entry.type_)).collect()
     }
 
-    /// Writes answers, which are in the order of the numbers.
-    ///
-    /// # Errors
-    /// Of all faults one, after every attribute was worked on (PKCS#11 3.2 §5.7.5).
+    /// Writes the values, in template order. All attributes are processed before the first error is returned (PKCS#11
+    /// 3.2 §5.7.5).
     pub(crate) fn write(self, answers: &[std::result::Result<Buffer, Refusal>]) -> Result<()> {
         let mut outcome = Ok(());
         for (entry, answer) in self.0.iter_mut().zip(answers) {
             let written = match answer {
                 Err(refusal) => Err(Code::from(*refusal)),
-                // SAFETY: `new`'s caller promised it for every buffer of the template.
+                // SAFETY: `new`'s caller guarantees every buffer of the template.
                 Ok(value) => unsafe { write_value(entry, value) },
             };
             if let Err(code) = written {
@@ -162,11 +154,11 @@ unsafe fn write_value(entry: &mut ck::CK_ATTRIBUTE, wire: &[u8]) -> Result<()> {
     match form(entry.type_) {
         ValueForm::Template => {
             let template = Attributes::from_bytes(wire)?;
-            // SAFETY: the caller's promise.
+            // SAFETY: the caller's contract.
             unsafe { write_template(entry, &template) }
         }
         ValueForm::Number | ValueForm::Mechanisms => {
-            // SAFETY: the caller's promise.
+            // SAFETY: the caller's contract.
             unsafe { write_bytes(entry, &numbers_from_wire(wire)) }
         }
         ValueForm::Flag
@@ -174,7 +166,7 @@ unsafe fn write_value(entry: &mut ck::CK_ATTRIBUTE, wire: &[u8]) -> Result<()> {
         | ValueForm::Text
         | ValueForm::Date
         | ValueForm::BigInteger => {
-            // SAFETY: the caller's promise.
+            // SAFETY: the caller's contract.
             unsafe { write_bytes(entry, wire) }
         }
     }
@@ -185,14 +177,14 @@ unsafe fn write_bytes(entry: &mut ck::CK_ATTRIBUTE, bytes: &[u8]) -> Result<()> 
         if entry.ulValueLen < narrow(bytes.len()) {
             return Err(Code::BUFFER_TOO_SMALL);
         }
-        // SAFETY: the buffer is not null and has room, as the caller promised; `bytes` is memory of our own.
+        // SAFETY: the buffer is not null and is large enough, by the caller's contract; `bytes` does not overlap it.
         unsafe { entry.pValue.cast::<u8>().copy_from_nonoverlapping(bytes.as_ptr(), bytes.len()) };
     }
     entry.ulValueLen = narrow(bytes.len());
     Ok(())
 }
 
-/// A template is an array of attributes, whose own buffers the caller gives in a second round.
+/// A template's value is an array of attributes, whose buffers the caller supplies in a second call.
 unsafe fn write_template(entry: &mut ck::CK_ATTRIBUTE, template: &Attributes) -> Result<()> {
     let size = size_of::<ck::CK_ATTRIBUTE>();
     let bytes = narrow(template.iter().len().saturating_mul(size));
@@ -201,11 +193,11 @@ unsafe fn write_template(entry: &mut ck::CK_ATTRIBUTE, template: &Attributes) ->
             return Err(Code::BUFFER_TOO_SMALL);
         }
         let count = narrow(template.iter().len());
-        // SAFETY: the buffer has room for so many attributes, as the caller promised.
+        // SAFETY: the buffer holds `count` attributes, by the caller's contract.
         let inner = unsafe { abi::slice_mut(entry.pValue.cast::<ck::CK_ATTRIBUTE>(), count) }?;
         for (place, (number, value)) in inner.iter_mut().zip(template.iter()) {
             place.type_ = narrow(number);
-            // SAFETY: the caller's promise.
+            // SAFETY: the caller's contract.
             unsafe { write_value(place, value) }?;
         }
     }

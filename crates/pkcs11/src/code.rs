@@ -1,15 +1,14 @@
-//! Return codes: one mapping from each error of the wire and of the client to a `CKR_*` number.
+//! Maps HSM and client errors to `CKR_*` return codes.
 
 use casemate_sdk::{Error, Refusal};
 use cryptoki_sys as ck;
 
 use crate::log;
 
-/// A `CKR_*` number that is not `CKR_OK`.
+/// A `CKR_*` code other than `CKR_OK`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Code(pub(crate) ck::CK_RV);
 
-/// What a function of the module comes to.
 pub(crate) type Result<T> = std::result::Result<T, Code>;
 
 impl Code {
@@ -31,7 +30,7 @@ impl Code {
     pub(crate) const SLOT_ID_INVALID: Self = Self(ck::CKR_SLOT_ID_INVALID);
     pub(crate) const USER_NOT_LOGGED_IN: Self = Self(ck::CKR_USER_NOT_LOGGED_IN);
 
-    /// Puts another code in the place of one, where a function names the same fault more exactly.
+    /// Replaces a general code with the more specific one that a function defines.
     pub(crate) fn instead_of(self, general: Self, exact: ck::CK_RV) -> Self {
         if self == general { Self(exact) } else { self }
     }

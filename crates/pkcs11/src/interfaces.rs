@@ -1,6 +1,6 @@
-//! The function lists and the interfaces by which an application finds them (PKCS#11 3.2 §5.4.4 to §5.4.6).
+//! The function lists, and the interfaces through which an application finds them (PKCS#11 3.2 §5.4.4 to §5.4.6).
 //!
-//! The newest list begins as the older ones do, so it is written once and the others take its fields.
+//! Each older list is a prefix of the 3.2 list, and copies its entries.
 
 use std::cell::UnsafeCell;
 use std::ffi::CStr;
@@ -293,13 +293,13 @@ static LIST_2_40: ck::CK_FUNCTION_LIST = ck::CK_FUNCTION_LIST {
 
 const NAME: &CStr = c"PKCS 11";
 
-/// The interfaces. The first is for who does not say which: 3.0, for programs of its time do not all know what to do with a newer
-/// one (OpenSC's spy lets it pass unseen), and who needs 3.2 asks for it.
+/// The interfaces. The first, 3.0, is the default, because some programs mishandle a newer one (OpenSC's spy does not
+/// intercept it). A program that needs 3.2 asks for it.
 ///
-/// They lie in memory that may be written: OpenSC's spy puts its own list there, as the pointer to non-constant allows it to.
+/// They are in writable memory, because OpenSC's spy stores its own list there, which the non-const pointer allows.
 struct Interfaces(UnsafeCell<[ck::CK_INTERFACE; 3]>);
 
-// SAFETY: this library writes nothing there, and a program that does answers for it.
+// SAFETY: this library never writes to them, and a program that does must synchronize itself.
 unsafe impl Sync for Interfaces {}
 
 static INTERFACES: Interfaces = Interfaces(UnsafeCell::new([
@@ -314,7 +314,7 @@ const fn interface(list: *const std::ffi::c_void) -> ck::CK_INTERFACE {
     ck::CK_INTERFACE {
         pInterfaceName: NAME.as_ptr().cast::<ck::CK_UTF8CHAR>().cast_mut(),
         pFunctionList: list.cast_mut(),
-        // Not `CKF_INTERFACE_FORK_SAFE`, which promises that a child keeps its sessions.
+        // Not `CKF_INTERFACE_FORK_SAFE`, which would guarantee that a child keeps its sessions.
         flags: 0,
     }
 }
@@ -322,10 +322,10 @@ const fn interface(list: *const std::ffi::c_void) -> ck::CK_INTERFACE {
 /// `C_GetFunctionList`
 ///
 /// # Safety
-/// The caller's promise ([`crate::abi`]).
+/// The caller's contract ([`crate::abi`]).
 pub(crate) unsafe extern "C" fn function_list(list: ck::CK_FUNCTION_LIST_PTR_PTR) -> ck::CK_RV {
     enter_bare(|| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         unsafe { Place::new(list) }?.set((&raw const LIST_2_40).cast_mut());
         Ok(())
     })
@@ -334,15 +334,15 @@ pub(crate) unsafe extern "C" fn function_list(list: ck::CK_FUNCTION_LIST_PTR_PTR
 /// `C_GetInterfaceList`
 ///
 /// # Safety
-/// The caller's promise.
+/// The caller's contract.
 pub(crate) unsafe extern "C" fn list(
     list: ck::CK_INTERFACE_PTR,
     count: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
     enter_bare(|| {
-        // SAFETY: they are there as long as the library is, and nobody of ours writes them.
+        // SAFETY: they are static, and this library never writes to them.
         let interfaces = unsafe { &*INTERFACES.0.get() };
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         unsafe { general::write_list(list, count, interfaces) }
     })
 }
@@ -350,7 +350,7 @@ pub(crate) unsafe extern "C" fn list(
 /// `C_GetInterface`
 ///
 /// # Safety
-/// The caller's promise; `name` ends with a NUL.
+/// The caller's contract; `name` ends with a NUL.
 pub(crate) unsafe extern "C" fn find(
     name: ck::CK_UTF8CHAR_PTR,
     version: ck::CK_VERSION_PTR,
@@ -358,14 +358,14 @@ pub(crate) unsafe extern "C" fn find(
     flags: ck::CK_FLAGS,
 ) -> ck::CK_RV {
     enter_bare(|| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let place = unsafe { Place::new(interface) }?;
-        // SAFETY: the caller's promise: not null, it ends with a NUL.
+        // SAFETY: by the caller's contract, a non-NULL name is NUL-terminated.
         let other = !name.is_null() && unsafe { CStr::from_ptr(name.cast()) } != NAME;
         let wanted = if version.is_null() {
             None
         } else {
-            // SAFETY: the caller's promise; it is not null.
+            // SAFETY: the caller's contract; it is not null.
             Some(unsafe { abi::reference(version.cast_const()) }?)
         };
         if other || flags != 0 {

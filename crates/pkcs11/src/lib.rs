@@ -1,15 +1,16 @@
-//! `libcasemate_pkcs11.so`: the PKCS#11 module of Casemate, interfaces 2.40, 3.0 and 3.2.
+//! `libcasemate_pkcs11.so`: Casemate's PKCS#11 module, with interfaces 2.40, 3.0 and 3.2.
 //!
 //! ```text
-//! application ─▶ entry::C_…  (pointers become slices, codes come out; all the unsafe code)
+//! application ─▶ entry::C_…  (pointers to slices, errors to return codes; the unsafe code)
 //!                   └▶ functions::…  (safe Rust: sessions, operations, objects)
 //!                          └▶ casemate_sdk::Client  (keys, streaming, login, failover)
 //! ```
 //!
-//! It is a guest in somebody's process: no threads but for the look-up of a name, no exit hooks, no state that outlives `C_Finalize` but
-//! one small record. One slot per cluster, its token always present even when every HSM is away. Handles of token objects are their
-//! numbers in the cluster, so they stay the same in every process; session objects live here, sealed. Sessions, handles and log-ins know
-//! nothing of connections: a restart of an HSM is not an error.
+//! It runs inside other programs, so it starts threads only for DNS lookups, installs no exit hooks, and keeps only one
+//! small record after `C_Finalize`. Each cluster has a slot, whose token is present even when every HSM is down. On
+//! 64-bit platforms a token object's handle is its reference in the cluster, and so is the same in every process.
+//! Session objects are held here, sealed. Sessions, handles and logins are independent of connections, so an HSM's
+//! restart causes no error.
 //!
 //! Source: PKCS#11 3.2 (OASIS), §5 for the functions.
 #![warn(
@@ -52,7 +53,7 @@ use cryptoki_sys::{
 /// `list` is NULL or may be written.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn C_GetFunctionList(list: CK_FUNCTION_LIST_PTR_PTR) -> CK_RV {
-    // SAFETY: the caller's promise is passed on.
+    // SAFETY: the caller's contract is passed on.
     unsafe { interfaces::function_list(list) }
 }
 
@@ -65,14 +66,14 @@ pub unsafe extern "C" fn C_GetInterfaceList(
     interfaces: CK_INTERFACE_PTR,
     count: CK_ULONG_PTR,
 ) -> CK_RV {
-    // SAFETY: the caller's promise is passed on.
+    // SAFETY: the caller's contract is passed on.
     unsafe { interfaces::list(interfaces, count) }
 }
 
-/// `C_GetInterface`: one interface by name, version and flags; 3.0 if they are not said.
+/// `C_GetInterface`: one interface by name, version and flags. The default is 3.0.
 ///
 /// # Safety
-/// `name` is NULL or ends with a NUL; `version` is NULL or may be read; `interface` is NULL or may be written.
+/// `name` is NULL or NUL-terminated; `version` is NULL or readable; `interface` is NULL or writable.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn C_GetInterface(
     name: CK_UTF8CHAR_PTR,
@@ -80,6 +81,6 @@ pub unsafe extern "C" fn C_GetInterface(
     interface: CK_INTERFACE_PTR_PTR,
     flags: CK_FLAGS,
 ) -> CK_RV {
-    // SAFETY: the caller's promise is passed on.
+    // SAFETY: the caller's contract is passed on.
     unsafe { interfaces::find(name, version, interface, flags) }
 }

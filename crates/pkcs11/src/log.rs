@@ -1,6 +1,6 @@
-//! The library's log, one line each: to the file that the configuration names; without one only warnings and errors, to standard error.
+//! The library's log: the configured file or, without one, warnings and errors on standard error.
 //!
-//! It belongs to this library alone: the application's own subscriber, if it is written in Rust too, is another copy.
+//! A Rust application's own `tracing` subscriber is separate, because the library has its own copy of that crate.
 
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -14,7 +14,7 @@ use tracing_subscriber::fmt;
 
 use crate::platform::standard_error;
 
-/// Opens the file for each line: there are few, the file may be moved away meanwhile, and no descriptor stays.
+/// Opens the file for each line. Lines are few, and this survives log rotation and holds no descriptor.
 fn open(path: &Path) -> Box<dyn Write> {
     match OpenOptions::new().create(true).append(true).open(path) {
         Ok(file) => Box::new(file),
@@ -22,8 +22,8 @@ fn open(path: &Path) -> Box<dyn Write> {
     }
 }
 
-/// Says why an HSM refused a call: a return code names the kind of a fault, this the fault itself. Once a second at most, for a program may ask
-/// for what it must not have again and again.
+/// Logs why an HSM rejected a call, in more detail than the return code. At most once a second, because programs may
+/// retry in a loop.
 pub(crate) fn refused(cause: &Refusal) {
     static LAST: AtomicU64 = AtomicU64::new(0);
     let second = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs());

@@ -1,6 +1,6 @@
-//! Object handles, and a cache that lets `C_SignInit` and its kin work without a round trip.
+//! Object handles, and a cache that lets the `Init` functions work without a round trip.
 //!
-//! A token object's handle stands for its reference in the cluster; a session object has an entry here.
+//! A token object's handle maps to its reference in the cluster. A session object is stored here.
 
 use std::collections::BTreeMap;
 use std::sync::{PoisonError, RwLock};

@@ -1,4 +1,4 @@
-//! Sessions: what an application has begun. They live here alone; no HSM knows of them, so none can lose one.
+//! Sessions. They exist only in this process, so an HSM's failure cannot lose one.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
@@ -9,10 +9,9 @@ use crate::code::{Code, Result};
 use crate::handles::Counter;
 use crate::operations::Active;
 
-/// Sessions of one application at one time: each costs a few hundred bytes.
+/// Each session takes a few hundred bytes.
 pub(crate) const SESSIONS_MAX: usize = 100_000;
 
-/// One session.
 pub(crate) struct Session {
     pub(crate) handle: ck::CK_SESSION_HANDLE,
     pub(crate) writes: bool,
@@ -20,16 +19,12 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Returns what is active. A session is one thread's at a time; another one that comes all the same, as to cancel, waits here until the call
-    /// has its answer.
+    /// Locks the active operations. A second thread, such as one that cancels, waits for the current call.
     pub(crate) fn active(&self) -> MutexGuard<'_, Active> {
         self.active.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Checks that objects of the token may be changed through this session.
-    ///
-    /// # Errors
-    /// `CKR_SESSION_READ_ONLY`.
+    /// Returns `CKR_SESSION_READ_ONLY` unless this session may modify token objects.
     pub(crate) const fn require_writes(&self) -> Result<()> {
         if self.writes { Ok(()) } else { Err(Code(ck::CKR_SESSION_READ_ONLY)) }
     }
@@ -46,10 +41,6 @@ impl Sessions {
         Self { open: RwLock::default(), counter: Counter::in_slot(slot) }
     }
 
-    /// Opens a session.
-    ///
-    /// # Errors
-    /// `CKR_SESSION_COUNT`.
     pub(crate) fn open(&self, writes: bool) -> Result<ck::CK_SESSION_HANDLE> {
         let mut open = self.open.write().unwrap_or_else(PoisonError::into_inner);
         if open.len() >= SESSIONS_MAX {
@@ -61,31 +52,23 @@ impl Sessions {
         Ok(handle)
     }
 
-    /// Returns a session.
-    ///
-    /// # Errors
-    /// `CKR_SESSION_HANDLE_INVALID`.
     pub(crate) fn get(&self, handle: ck::CK_SESSION_HANDLE) -> Result<Arc<Session>> {
         let open = self.open.read().unwrap_or_else(PoisonError::into_inner);
         open.get(&handle).map(Arc::clone).ok_or(Code::SESSION_HANDLE_INVALID)
     }
 
-    /// Closes a session; returns whether it was the last.
-    ///
-    /// # Errors
-    /// `CKR_SESSION_HANDLE_INVALID`.
+    /// Closes a session, and returns whether it was the last.
     pub(crate) fn close(&self, handle: ck::CK_SESSION_HANDLE) -> Result<bool> {
         let mut open = self.open.write().unwrap_or_else(PoisonError::into_inner);
         open.remove(&handle).map(drop).ok_or(Code::SESSION_HANDLE_INVALID)?;
         Ok(open.is_empty())
     }
 
-    /// Closes all sessions.
     pub(crate) fn close_all(&self) {
         self.open.write().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    /// Returns how many are open, and how many of them may write.
+    /// Returns the numbers of all sessions and of read-write sessions.
     pub(crate) fn count(&self) -> (usize, usize) {
         let open = self.open.read().unwrap_or_else(PoisonError::into_inner);
         (open.len(), open.values().filter(|session| session.writes).count())

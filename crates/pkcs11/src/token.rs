@@ -19,12 +19,12 @@ pub(crate) struct Token {
     pub(crate) sessions: Sessions,
     pub(crate) objects: Objects,
     pub(crate) ivs: IvPolicy,
-    /// The number of the log-in that was seen last.
+    /// The last login generation that was seen.
     log_in_seen: AtomicU64,
 }
 
 impl Token {
-    /// Connects to no HSM yet.
+    /// Does not connect yet.
     pub(crate) fn new(slot: ck::CK_SLOT_ID, file: ConfigFile, default_label: &str) -> Self {
         Self {
             slot,
@@ -37,10 +37,7 @@ impl Token {
         }
     }
 
-    /// Resolves a key handle; asks the cluster only the first time.
-    ///
-    /// # Errors
-    /// `CKR_KEY_HANDLE_INVALID`.
+    /// Resolves a key handle. Only the first call asks the cluster.
     pub(crate) fn key(&self, handle: ck::CK_OBJECT_HANDLE) -> Result<(Object, KeyInfo)> {
         let key = self.objects.get(handle, Code::KEY_HANDLE_INVALID)?;
         if let Some(info) = self.objects.cached(handle) {
@@ -73,17 +70,13 @@ impl Token {
         info.permits(usage).then_some((key, info)).ok_or(Code(ck::CKR_KEY_FUNCTION_NOT_PERMITTED))
     }
 
-    /// Returns a session.
-    ///
-    /// # Errors
-    /// `CKR_SESSION_HANDLE_INVALID`.
     pub(crate) fn session(&self, handle: ck::CK_SESSION_HANDLE) -> Result<Arc<Session>> {
-        self.notice_log_in();
+        self.follow_login();
         self.sessions.get(handle)
     }
 
-    /// Forgets what was bound to an earlier log-in, when there is another or none: it may have changed by itself, in the middle of a call.
-    fn notice_log_in(&self) {
+    /// Drops the objects of an earlier login. The client may log in again by itself during a call.
+    fn follow_login(&self) {
         let number = self.client.login_generation();
         if self.log_in_seen.load(Ordering::Relaxed) != number {
             self.log_in_seen.store(number, Ordering::Relaxed);
@@ -91,28 +84,24 @@ impl Token {
         }
     }
 
-    /// Whether somebody is logged in.
     pub(crate) fn is_logged_in(&self) -> bool {
         self.client.is_logged_in()
     }
 
-    /// Ends the log-in, and what depends on it.
-    ///
-    /// # Errors
-    /// `CKR_USER_NOT_LOGGED_IN`.
+    /// Logs out, and drops the session objects.
     pub(crate) fn log_out(&self) -> Result<()> {
         if !self.is_logged_in() {
             return Err(Code::USER_NOT_LOGGED_IN);
         }
         self.objects.forget_all();
         end_log_in(&self.client);
-        // What was under way meanwhile may have made more.
+        // Concurrent calls may have created more.
         self.objects.forget_all();
         Ok(())
     }
 }
 
-/// Ends a log-in, if there is one. A logout that does not reach the cluster is only logged.
+/// Logs out if logged in. A logout that does not reach the cluster is only logged.
 pub(crate) fn end_log_in(client: &Client) {
     if client.is_logged_in()
         && let Err(cause) = client.logout()

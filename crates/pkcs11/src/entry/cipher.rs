@@ -19,7 +19,7 @@ pub(crate) unsafe extern "C" fn C_EncryptInit(
         if mechanism.is_null() {
             return cancelled(session.active().encrypt.take());
         }
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let chosen = unsafe { mechanism::read(token, mechanism, Functions::ENCRYPT) }?;
         cipher::begin(token, session, Encrypt, chosen, key)
     })
@@ -33,7 +33,7 @@ pub(crate) unsafe extern "C" fn C_Encrypt(
     output_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let given = unsafe { copied_and_output((data, data_length), (output, output_length)) };
         cipher::whole(token, session, Encrypt, given)
     })
@@ -47,7 +47,7 @@ pub(crate) unsafe extern "C" fn C_EncryptUpdate(
     output_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let given = unsafe { copied_and_output((part, part_length), (output, output_length)) };
         cipher::part(token, session, Encrypt, given)
     })
@@ -59,7 +59,7 @@ pub(crate) unsafe extern "C" fn C_EncryptFinal(
     output_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         cipher::last(token, session, Encrypt, unsafe { Output::new(output, output_length) })
     })
 }
@@ -73,7 +73,7 @@ pub(crate) unsafe extern "C" fn C_DecryptInit(
         if mechanism.is_null() {
             return cancelled(session.active().decrypt.take());
         }
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let chosen = unsafe { mechanism::read(token, mechanism, Functions::DECRYPT) }?;
         cipher::begin(token, session, Decrypt, chosen, key)
     })
@@ -87,7 +87,7 @@ pub(crate) unsafe extern "C" fn C_Decrypt(
     output_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let given = unsafe { copied_and_output((data, data_length), (output, output_length)) };
         cipher::whole(token, session, Decrypt, given)
     })
@@ -101,7 +101,7 @@ pub(crate) unsafe extern "C" fn C_DecryptUpdate(
     output_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let given = unsafe { copied_and_output((part, part_length), (output, output_length)) };
         cipher::part(token, session, Decrypt, given)
     })
@@ -113,7 +113,7 @@ pub(crate) unsafe extern "C" fn C_DecryptFinal(
     output_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         cipher::last(token, session, Decrypt, unsafe { Output::new(output, output_length) })
     })
 }

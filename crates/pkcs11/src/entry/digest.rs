@@ -15,13 +15,13 @@ pub(crate) unsafe extern "C" fn C_DigestInit(
         if mechanism.is_null() {
             return cancelled(session.active().digest.take());
         }
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let row = unsafe { mechanism::row(mechanism, Functions::DIGEST) }?;
         digest::begin(session, row)
     })
 }
 
-/// NULL in the place of a mechanism cancels what is active (PKCS#11 3.2 §5.8.1).
+/// A NULL mechanism cancels the active operation (PKCS#11 3.2 §5.8.1).
 pub(super) fn cancelled<T>(active: Option<T>) -> crate::code::Result<()> {
     active.map(drop).ok_or(crate::code::Code::OPERATION_NOT_INITIALIZED)
 }
@@ -34,9 +34,9 @@ pub(crate) unsafe extern "C" fn C_Digest(
     digest_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
     enter_session(session, |_, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let given = unsafe { abi::slice(data, data_length) };
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let output = unsafe { Output::new(digest, digest_length) };
         digest::whole(session, given.and_then(|data| Ok((data, output?))))
     })
@@ -48,7 +48,7 @@ pub(crate) unsafe extern "C" fn C_DigestUpdate(
     data_length: ck::CK_ULONG,
 ) -> ck::CK_RV {
     enter_session(session, |_, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         digest::part(session, unsafe { abi::slice(data, data_length) })
     })
 }
@@ -66,7 +66,7 @@ pub(crate) unsafe extern "C" fn C_DigestFinal(
     digest_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
     enter_session(session, |_, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         digest::last(session, unsafe { Output::new(digest, digest_length) })
     })
 }

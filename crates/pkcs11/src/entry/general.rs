@@ -12,7 +12,7 @@ use crate::ulong::narrow;
 pub(crate) unsafe extern "C" fn C_Initialize(arguments: ck::CK_VOID_PTR) -> ck::CK_RV {
     enter_bare(|| {
         if !arguments.is_null() {
-            // SAFETY: the caller's promise: not null, so it is the structure that the standard says.
+            // SAFETY: by the caller's contract, a non-NULL argument is a `CK_C_INITIALIZE_ARGS`.
             let given = unsafe { abi::reference(arguments.cast::<ck::CK_C_INITIALIZE_ARGS>()) }?;
             check_arguments(given)?;
         }
@@ -20,7 +20,7 @@ pub(crate) unsafe extern "C" fn C_Initialize(arguments: ck::CK_VOID_PTR) -> ck::
     })
 }
 
-/// Mutexes of the caller's are accepted and not used: the library has its own, which the system provides.
+/// The caller's mutex functions are accepted but unused, because the library uses native locks.
 fn check_arguments(given: &ck::CK_C_INITIALIZE_ARGS) -> Result<()> {
     let mutexes = [
         { given.CreateMutex }.is_some(),
@@ -40,30 +40,30 @@ pub(crate) unsafe extern "C" fn C_Finalize(reserved: ck::CK_VOID_PTR) -> ck::CK_
 }
 
 pub(crate) unsafe extern "C" fn C_GetInfo(info: ck::CK_INFO_PTR) -> ck::CK_RV {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     enter(|_| unsafe { Place::new(info) }.map(|place| place.set(general::info())))
 }
 
-/// Writes a list: NULL asks for its length.
+/// Writes a list, or only its length if `list` is NULL.
 ///
 /// # Safety
-/// The caller's promise.
+/// The caller's contract.
 pub(crate) unsafe fn write_list<T: Copy>(
     list: *mut T,
     count: ck::CK_ULONG_PTR,
     items: &[T],
 ) -> Result<()> {
-    // SAFETY: the caller's promise.
-    let room = *unsafe { abi::reference(count.cast_const()) }?;
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
+    let capacity = *unsafe { abi::reference(count.cast_const()) }?;
+    // SAFETY: the caller's contract.
     unsafe { Place::new(count) }?.set(narrow(items.len()));
     if list.is_null() {
         return Ok(());
     }
-    if room < narrow(items.len()) {
+    if capacity < narrow(items.len()) {
         return Err(Code::BUFFER_TOO_SMALL);
     }
-    // SAFETY: the caller's promise, and there is room.
+    // SAFETY: the caller's contract, and the capacity was checked.
     unsafe { abi::slice_mut(list, narrow(items.len())) }?.copy_from_slice(items);
     Ok(())
 }
@@ -73,7 +73,7 @@ pub(crate) unsafe extern "C" fn C_GetSlotList(
     list: ck::CK_SLOT_ID_PTR,
     count: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     enter(|library| unsafe { write_list(list, count, &library.slots()) })
 }
 
@@ -82,7 +82,7 @@ pub(crate) unsafe extern "C" fn C_GetSlotInfo(
     info: ck::CK_SLOT_INFO_PTR,
 ) -> ck::CK_RV {
     enter_slot(slot, |_| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         unsafe { Place::new(info) }?.set(general::slot_info());
         Ok(())
     })
@@ -93,7 +93,7 @@ pub(crate) unsafe extern "C" fn C_GetTokenInfo(
     info: ck::CK_TOKEN_INFO_PTR,
 ) -> ck::CK_RV {
     enter_slot(slot, |token| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         unsafe { Place::new(info) }?.set(general::token_info(token));
         Ok(())
     })
@@ -105,7 +105,7 @@ pub(crate) unsafe extern "C" fn C_GetMechanismList(
     count: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
     enter_slot(slot, |_| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         unsafe { write_list(list, count, &general::mechanisms()) }
     })
 }
@@ -116,7 +116,7 @@ pub(crate) unsafe extern "C" fn C_GetMechanismInfo(
     info: ck::CK_MECHANISM_INFO_PTR,
 ) -> ck::CK_RV {
     enter_slot(slot, |_| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let place = unsafe { Place::new(info) }?;
         place.set(general::mechanism_info(mechanism)?);
         Ok(())
@@ -132,7 +132,7 @@ pub(crate) unsafe extern "C" fn C_WaitForSlotEvent(
         if slot.is_null() || !reserved.is_null() {
             return Err(Code::ARGUMENTS_BAD);
         }
-        // The token never comes nor goes: there is nothing to wait for.
+        // Tokens are never inserted or removed.
         if flags & ck::CKF_DONT_BLOCK != 0 {
             Err(Code(ck::CKR_NO_EVENT))
         } else {
@@ -147,7 +147,7 @@ pub(crate) unsafe extern "C" fn C_SeedRandom(
     length: ck::CK_ULONG,
 ) -> ck::CK_RV {
     enter_session(session, |_, _| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         unsafe { abi::slice(seed, length) }?;
         Err(Code(ck::CKR_RANDOM_SEED_NOT_SUPPORTED))
     })
@@ -159,7 +159,7 @@ pub(crate) unsafe extern "C" fn C_GenerateRandom(
     length: ck::CK_ULONG,
 ) -> ck::CK_RV {
     enter_session(session, |token, _| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let buffer = unsafe { abi::slice_mut(random, length) }?;
         Ok(token.client.fill_random(buffer)?)
     })

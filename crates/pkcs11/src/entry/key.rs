@@ -1,10 +1,10 @@
-//! Functions that make keys and move them.
+//! Key management functions.
 
 use casemate_sdk::Functions;
 use cryptoki_sys as ck;
 
 use super::copied;
-use crate::abi::{Output, Place, Settled, enter_session};
+use crate::abi::{Capacity, Output, Place, enter_session};
 use crate::attributes;
 use crate::code::{Code, Result};
 use crate::functions::key::{self, Wrapped};
@@ -18,7 +18,7 @@ pub(crate) unsafe extern "C" fn C_GenerateKey(
     handle: ck::CK_OBJECT_HANDLE_PTR,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let (chosen, template, place) = unsafe {
             let chosen = mechanism::read(token, mechanism, Functions::GENERATE)?;
             (chosen, attributes::read(template, count)?, Place::new(handle)?)
@@ -39,16 +39,16 @@ pub(crate) unsafe extern "C" fn C_GenerateKeyPair(
     private_handle: ck::CK_OBJECT_HANDLE_PTR,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let (chosen, public, private, places) = unsafe {
             let chosen = mechanism::read(token, mechanism, Functions::GENERATE_KEY_PAIR)?;
             let places = (Place::new(public_handle)?, Place::new(private_handle)?);
             let public = attributes::read(public, public_count)?;
             (chosen, public, attributes::read(private, private_count)?, places)
         };
-        let made = key::generate_pair(token, session, chosen, public, private)?;
-        places.0.set(made.0);
-        places.1.set(made.1);
+        let created = key::generate_pair(token, session, chosen, public, private)?;
+        places.0.set(created.0);
+        places.1.set(created.1);
         Ok(())
     })
 }
@@ -62,7 +62,7 @@ pub(crate) unsafe extern "C" fn C_WrapKey(
     wrapped_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
     enter_session(session, |token, _| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let (chosen, output) = unsafe {
             let chosen = mechanism::read(token, mechanism, Functions::WRAP)?;
             (chosen, Output::new(wrapped, wrapped_length)?)
@@ -71,7 +71,7 @@ pub(crate) unsafe extern "C" fn C_WrapKey(
     })
 }
 
-/// Reads what is wrapped: it must be there.
+/// Reads a wrapped key or a KEM ciphertext, which may not be NULL.
 unsafe fn wrapped(
     key: ck::CK_OBJECT_HANDLE,
     pointer: *const u8,
@@ -80,7 +80,7 @@ unsafe fn wrapped(
     if pointer.is_null() {
         return Err(Code::ARGUMENTS_BAD);
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     Ok(Wrapped { key, bytes: unsafe { copied(pointer, length) }? })
 }
 
@@ -95,7 +95,7 @@ pub(crate) unsafe extern "C" fn C_UnwrapKey(
     handle: ck::CK_OBJECT_HANDLE_PTR,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let (chosen, wrapped, template, place) = unsafe {
             let chosen = mechanism::read(token, mechanism, Functions::UNWRAP)?;
             let wrapped = wrapped(unwrapping_key, wrapped_key, wrapped_length)?;
@@ -115,7 +115,7 @@ pub(crate) unsafe extern "C" fn C_DeriveKey(
     handle: ck::CK_OBJECT_HANDLE_PTR,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let (chosen, template, place) = unsafe {
             let chosen = mechanism::read(token, mechanism, Functions::DERIVE)?;
             (chosen, attributes::read(template, count)?, Place::new(handle)?)
@@ -136,21 +136,21 @@ pub(crate) unsafe extern "C" fn C_EncapsulateKey(
     handle: ck::CK_OBJECT_HANDLE_PTR,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let (chosen, template, output) = unsafe {
             let chosen = mechanism::read(token, mechanism, Functions::ENCAPSULATE)?;
             let output = Output::new(ciphertext, ciphertext_length)?;
             (chosen, attributes::read(template, count)?, output)
         };
-        // A key that is made is one too many if its ciphertext has no place: so this is asked first.
-        if output.settle(key::ciphertext_bytes(token, public_key)?)? == Settled::Asked {
+        // Check the buffer first, so that a length query creates no key.
+        if output.check_capacity(key::ciphertext_bytes(token, public_key)?)? == Capacity::Queried {
             return Ok(());
         }
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let place = unsafe { Place::new(handle) }?;
-        let (ciphertext, made) = key::encapsulate(token, session, chosen, public_key, template)?;
+        let (ciphertext, created) = key::encapsulate(token, session, chosen, public_key, template)?;
         output.write(&ciphertext)?;
-        place.set(made);
+        place.set(created);
         Ok(())
     })
 }
@@ -166,7 +166,7 @@ pub(crate) unsafe extern "C" fn C_DecapsulateKey(
     handle: ck::CK_OBJECT_HANDLE_PTR,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let (chosen, wrapped, template, place) = unsafe {
             let chosen = mechanism::read(token, mechanism, Functions::DECAPSULATE)?;
             let wrapped = wrapped(private_key, ciphertext, ciphertext_length)?;

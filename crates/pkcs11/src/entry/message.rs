@@ -1,4 +1,4 @@
-//! Functions that encrypt and decrypt messages, each with an IV of its own: AES-GCM (PKCS#11 3.2 §6.13.4.4).
+//! Message-based encryption and decryption with AES-GCM (PKCS#11 3.2 §6.13.4.4).
 
 use casemate_sdk::{Functions, Mechanism, Parameters};
 use cryptoki_sys as ck;
@@ -23,7 +23,7 @@ pub(crate) unsafe extern "C" fn C_MessageEncryptInit(
         if mechanism.is_null() {
             return cancelled(session.active().message_encrypt.take());
         }
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let row = unsafe { mechanism::row(mechanism, Functions::ENCRYPT) }?;
         cipher::begin_messages(token, session, Encrypt, row, key)
     })
@@ -38,7 +38,7 @@ pub(crate) unsafe extern "C" fn C_MessageDecryptInit(
         if mechanism.is_null() {
             return cancelled(session.active().message_decrypt.take());
         }
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let row = unsafe { mechanism::row(mechanism, Functions::DECRYPT) }?;
         cipher::begin_messages(token, session, Decrypt, row, key)
     })
@@ -52,11 +52,11 @@ unsafe fn parameter<'a>(
     if usize::try_from(length) != Ok(size_of::<ck::CK_GCM_MESSAGE_PARAMS>()) {
         return Err(INVALID);
     }
-    // SAFETY: the caller's promise, of the right length.
+    // SAFETY: the caller's contract, and the length was checked.
     let parameter = unsafe { abi::reference(pointer.cast::<ck::CK_GCM_MESSAGE_PARAMS>()) }?;
-    let whole = parameter.ulTagBits % 8 == 0 && parameter.ulTagBits <= 128;
-    let placed = !parameter.pIv.is_null() && !parameter.pTag.is_null();
-    if whole && placed && (1..=256).contains(&{ parameter.ulIvLen }) {
+    let valid_tag = parameter.ulTagBits % 8 == 0 && parameter.ulTagBits <= 128;
+    let has_buffers = !parameter.pIv.is_null() && !parameter.pTag.is_null();
+    if valid_tag && has_buffers && (1..=256).contains(&{ parameter.ulIvLen }) {
         Ok(parameter)
     } else {
         Err(INVALID)
@@ -78,38 +78,38 @@ pub(crate) unsafe extern "C" fn C_EncryptMessage(
         if session.active().message_encrypt.is_none() {
             return Err(Code::OPERATION_NOT_INITIALIZED);
         }
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let parameter = unsafe { parameter(given, given_length) }?;
-        let made = match parameter.ivGenerator {
+        let generates_iv = match parameter.ivGenerator {
             ck::CKG_NO_GENERATE => false,
             // SP 800-38D §8.2.2: a random IV of 96 bits.
             ck::CKG_GENERATE | ck::CKG_GENERATE_RANDOM if parameter.ulIvFixedBits == 0 => true,
             _ => return Err(INVALID),
         };
-        if made && usize::try_from(parameter.ulIvLen) != Ok(Mechanism::GENERATED_IV_LEN) {
+        if generates_iv && usize::try_from(parameter.ulIvLen) != Ok(Mechanism::GENERATED_IV_LEN) {
             return Err(INVALID);
         }
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let (plaintext, aad, output) = unsafe {
             let plaintext = copied(plaintext, plaintext_length)?;
             (plaintext, copied(aad, aad_length)?, Output::new(output, output_length)?)
         };
-        if output.settle(plaintext.len())? == abi::Settled::Asked {
+        if output.check_capacity(plaintext.len())? == abi::Capacity::Queried {
             return Ok(());
         }
         let mut iv = Vec::new();
-        if !made {
-            // SAFETY: the caller's promise; not null by `parameter`.
+        if !generates_iv {
+            // SAFETY: the caller's contract; not null by `parameter`.
             iv = unsafe { abi::slice(parameter.pIv.cast_const(), parameter.ulIvLen) }?.to_vec();
         }
         let gcm = Parameters::Gcm { iv, aad: aad.to_vec(), tag_bits: widen(parameter.ulTagBits) };
         let length = plaintext.len();
         let sealed = cipher::encrypt_message(token, session, gcm, plaintext)?;
         let (ciphertext, tag) = sealed.data.split_at_checked(length).ok_or(Code::DEVICE_ERROR)?;
-        // SAFETY: the caller's promise; not null by `parameter`.
+        // SAFETY: the caller's contract; not null by `parameter`.
         unsafe {
-            // A caller's IV is only read: it may lie in constant memory.
-            if made {
+            // A supplied IV is never written, because it may be in read-only memory.
+            if generates_iv {
                 write(parameter.pIv, parameter.ulIvLen, &sealed.iv.unwrap_or_default())?;
             }
             write(parameter.pTag, parameter.ulTagBits / 8, tag)?;
@@ -118,9 +118,9 @@ pub(crate) unsafe extern "C" fn C_EncryptMessage(
     })
 }
 
-unsafe fn write(place: *mut u8, room: ck::CK_ULONG, bytes: &[u8]) -> Result<()> {
-    // SAFETY: the caller's promise.
-    let place = unsafe { abi::slice_mut(place, room) }?;
+unsafe fn write(place: *mut u8, capacity: ck::CK_ULONG, bytes: &[u8]) -> Result<()> {
+    // SAFETY: the caller's contract.
+    let place = unsafe { abi::slice_mut(place, capacity) }?;
     if place.len() != bytes.len() {
         return Err(INVALID);
     }
@@ -143,9 +143,9 @@ pub(crate) unsafe extern "C" fn C_DecryptMessage(
         if session.active().message_decrypt.is_none() {
             return Err(Code::OPERATION_NOT_INITIALIZED);
         }
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let parameter = unsafe { parameter(given, given_length) }?;
-        // SAFETY: the caller's promise; IV and tag are not null by `parameter`.
+        // SAFETY: the caller's contract; IV and tag are not null by `parameter`.
         let (mut sealed, tag, iv, aad, output) = unsafe {
             (
                 abi::slice(ciphertext, ciphertext_length)?.to_vec(),
@@ -155,7 +155,7 @@ pub(crate) unsafe extern "C" fn C_DecryptMessage(
                 Output::new(output, output_length)?,
             )
         };
-        if output.settle(sealed.len())? == abi::Settled::Asked {
+        if output.check_capacity(sealed.len())? == abi::Capacity::Queried {
             return Ok(());
         }
         sealed.extend_from_slice(&tag);

@@ -1,11 +1,11 @@
-//! The C functions, one per function of the standard: pointers become slices, the work is done by [`crate::functions`].
+//! The C entry points, which convert pointers to slices and call [`crate::functions`].
 //!
-//! Every function is `unsafe` for the one reason given in [`crate::abi`]: the caller promises that its pointers are good for their lengths.
-//! That promise is what each SAFETY comment of these files refers to.
+//! Each is `unsafe` for the reason given in [`crate::abi`]: the caller guarantees that its pointers are valid for their
+//! lengths. That is "the caller's contract" in the SAFETY comments.
 #![expect(non_snake_case, reason = "each is named as PKCS#11 names it")]
 #![expect(
     clippy::multiple_unsafe_ops_per_block,
-    reason = "the pointers of one call rest on one promise of its caller"
+    reason = "the pointers of one call share the caller's contract"
 )]
 
 pub(crate) mod cipher;
@@ -24,23 +24,23 @@ use cryptoki_sys as ck;
 use crate::abi::{self, Output};
 use crate::code::Result;
 
-/// Copies an input, so that an output may lie in the same memory. It may be secret.
+/// Copies a possibly secret input, so that the output may overlap it.
 ///
 /// # Safety
-/// The caller's promise.
+/// The caller's contract.
 unsafe fn copied(pointer: *const u8, length: ck::CK_ULONG) -> Result<Buffer> {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     unsafe { abi::slice(pointer, length) }.map(Buffer::from)
 }
 
-/// An input that is copied, and an output.
+/// Copies an input, and checks an output.
 ///
 /// # Safety
-/// The caller's promise.
+/// The caller's contract.
 unsafe fn copied_and_output(
     input: (*const u8, ck::CK_ULONG),
     output: (*mut u8, *mut ck::CK_ULONG),
 ) -> Result<(Buffer, Output)> {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     unsafe { Ok((copied(input.0, input.1)?, Output::new(output.0, output.1)?)) }
 }

@@ -15,7 +15,7 @@ pub(crate) unsafe extern "C" fn C_CreateObject(
     handle: ck::CK_OBJECT_HANDLE_PTR,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let (template, place) =
             unsafe { (attributes::read(template, count)?, Place::new(handle)?) };
         place.set(object::create(token, session, template)?);
@@ -31,7 +31,7 @@ pub(crate) unsafe extern "C" fn C_CopyObject(
     handle: ck::CK_OBJECT_HANDLE_PTR,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let (template, place) =
             unsafe { (attributes::read(template, count)?, Place::new(handle)?) };
         place.set(object::copy(token, session, object, template)?);
@@ -52,7 +52,7 @@ pub(crate) unsafe extern "C" fn C_GetObjectSize(
     size: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
     enter_session(session, |token, _| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let place = unsafe { Place::new(size) }?;
         place.set(object::size(token, object)?);
         Ok(())
@@ -66,7 +66,7 @@ pub(crate) unsafe extern "C" fn C_GetAttributeValue(
     count: ck::CK_ULONG,
 ) -> ck::CK_RV {
     enter_session(session, |token, _| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let wanted = unsafe { Wanted::new(template, count) }?;
         object::attributes(token, object, wanted)
     })
@@ -79,7 +79,7 @@ pub(crate) unsafe extern "C" fn C_SetAttributeValue(
     count: ck::CK_ULONG,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let template = unsafe { attributes::read(template, count) }?;
         object::set_attributes(token, session, object, template)
     })
@@ -91,7 +91,7 @@ pub(crate) unsafe extern "C" fn C_FindObjectsInit(
     count: ck::CK_ULONG,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let template = unsafe { attributes::read(template, count) }?;
         object::begin_find(token, session, template)
     })
@@ -107,10 +107,10 @@ pub(crate) unsafe extern "C" fn C_FindObjects(
         if session.active().find.is_none() {
             return Err(Code::OPERATION_NOT_INITIALIZED);
         }
-        // SAFETY: the caller's promise.
-        let (room, place) = unsafe { (abi::slice_mut(handles, most)?, Place::new(count)?) };
-        let found = object::find(token, session, room.len())?;
-        for (place, handle) in room.iter_mut().zip(&found) {
+        // SAFETY: the caller's contract.
+        let (buffer, place) = unsafe { (abi::slice_mut(handles, most)?, Place::new(count)?) };
+        let found = object::find(token, session, buffer.len())?;
+        for (place, handle) in buffer.iter_mut().zip(&found) {
             *place = *handle;
         }
         place.set(narrow(found.len()));

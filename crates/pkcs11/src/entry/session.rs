@@ -14,7 +14,7 @@ pub(crate) unsafe extern "C" fn C_OpenSession(
     handle: ck::CK_SESSION_HANDLE_PTR,
 ) -> ck::CK_RV {
     enter_slot(slot, |token| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let place = unsafe { Place::new(handle) }?;
         place.set(session::open(token, flags)?);
         Ok(())
@@ -34,18 +34,18 @@ pub(crate) unsafe extern "C" fn C_GetSessionInfo(
     info: ck::CK_SESSION_INFO_PTR,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         unsafe { Place::new(info) }?.set(session::info(token, session));
         Ok(())
     })
 }
 
-/// A PIN that is not there at all cannot be right: there is no other way to tell it.
+/// A NULL PIN is an error, because there is no protected authentication path.
 unsafe fn pin<'a>(pointer: *const u8, length: ck::CK_ULONG) -> Result<&'a [u8]> {
     if pointer.is_null() {
         return Err(Code::ARGUMENTS_BAD);
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     unsafe { abi::slice(pointer, length) }
 }
 
@@ -56,7 +56,7 @@ pub(crate) unsafe extern "C" fn C_Login(
     pin_length: ck::CK_ULONG,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let pin = unsafe { pin(pin_pointer, pin_length) }?;
         session::log_in(token, session, user_type, None, pin)
     })
@@ -71,7 +71,7 @@ pub(crate) unsafe extern "C" fn C_LoginUser(
     user_length: ck::CK_ULONG,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let (pin, user) = unsafe { (pin(pin_pointer, pin_length)?, pin(user, user_length)?) };
         session::log_in(token, session, user_type, Some(user), pin)
     })
@@ -89,7 +89,7 @@ pub(crate) unsafe extern "C" fn C_SetPIN(
     new_length: ck::CK_ULONG,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let (old, new) = unsafe { (pin(old, old_length)?, pin(new, new_length)?) };
         session::set_pin(token, session, old, new)
     })

@@ -18,7 +18,7 @@ pub(crate) unsafe extern "C" fn C_SignInit(
         if mechanism.is_null() {
             return cancelled(session.active().sign.take());
         }
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let chosen = unsafe { mechanism::read(token, mechanism, Functions::SIGN) }?;
         sign::begin_sign(token, session, chosen, key)
     })
@@ -32,9 +32,9 @@ pub(crate) unsafe extern "C" fn C_Sign(
     signature_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise. A signature is written when the data was hashed or copied.
+        // SAFETY: the caller's contract. The signature is written only after the data is hashed or copied.
         let given = unsafe { abi::slice(data, data_length) };
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let output = unsafe { Output::new(signature, signature_length) };
         sign::sign(token, session, given.and_then(|data| Ok((data, output?))))
     })
@@ -46,7 +46,7 @@ pub(crate) unsafe extern "C" fn C_SignUpdate(
     part_length: ck::CK_ULONG,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         sign::sign_part(token, session, unsafe { abi::slice(part, part_length) })
     })
 }
@@ -57,7 +57,7 @@ pub(crate) unsafe extern "C" fn C_SignFinal(
     signature_length: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         sign::sign_last(token, session, unsafe { Output::new(signature, signature_length) })
     })
 }
@@ -71,7 +71,7 @@ pub(crate) unsafe extern "C" fn C_VerifyInit(
         if mechanism.is_null() {
             return cancelled(session.active().verify.take());
         }
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let chosen = unsafe { mechanism::read(token, mechanism, Functions::VERIFY) }?;
         sign::begin_verify(token, session, chosen, key, None)
     })
@@ -85,9 +85,9 @@ pub(crate) unsafe extern "C" fn C_Verify(
     signature_length: ck::CK_ULONG,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let data = unsafe { abi::slice(data, data_length) };
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let signature = unsafe { abi::slice(signature, signature_length) };
         sign::verify(token, session, data.and_then(|data| Ok((data, signature?))))
     })
@@ -99,7 +99,7 @@ pub(crate) unsafe extern "C" fn C_VerifyUpdate(
     part_length: ck::CK_ULONG,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         sign::verify_part(token, session, unsafe { abi::slice(part, part_length) })
     })
 }
@@ -110,7 +110,7 @@ pub(crate) unsafe extern "C" fn C_VerifyFinal(
     signature_length: ck::CK_ULONG,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         sign::verify_last(token, session, unsafe { abi::slice(signature, signature_length) })
     })
 }
@@ -126,9 +126,9 @@ pub(crate) unsafe extern "C" fn C_VerifySignatureInit(
         if mechanism.is_null() {
             return cancelled(session.active().verify.take());
         }
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let chosen = unsafe { mechanism::read(token, mechanism, Functions::VERIFY) }?;
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let expected = unsafe { copied(signature, signature_length) }?;
         sign::begin_verify(token, session, chosen, key, Some(expected))
     })
@@ -140,8 +140,8 @@ pub(crate) unsafe extern "C" fn C_VerifySignature(
     data_length: ck::CK_ULONG,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
-        sign::verify_told(token, session, unsafe { abi::slice(data, data_length) })
+        // SAFETY: the caller's contract.
+        sign::verify_preset(token, session, unsafe { abi::slice(data, data_length) })
     })
 }
 
@@ -151,7 +151,7 @@ pub(crate) unsafe extern "C" fn C_VerifySignatureUpdate(
     part_length: ck::CK_ULONG,
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         sign::verify_part(token, session, unsafe { abi::slice(part, part_length) })
     })
 }
@@ -159,5 +159,5 @@ pub(crate) unsafe extern "C" fn C_VerifySignatureUpdate(
 pub(crate) unsafe extern "C" fn C_VerifySignatureFinal(
     session: ck::CK_SESSION_HANDLE,
 ) -> ck::CK_RV {
-    enter_session(session, sign::verify_told_last)
+    enter_session(session, sign::verify_preset_last)
 }

@@ -1,18 +1,18 @@
-//! What the library does not do, and why.
+//! Unsupported functions.
 //!
 //! | function | why |
 //! | --- | --- |
-//! | `C_InitToken`, `C_InitPIN` | users and clusters are made by admins, with the command `casemate` |
+//! | `C_InitToken`, `C_InitPIN` | admins create clusters and users with the `casemate` command |
 //! | `C_GetOperationState`, `C_SetOperationState` | an operation would carry secrets in the clear |
 //! | `C_SignRecover`, `C_VerifyRecover` and their `Init` | raw RSA by another name; `CKM_RSA_X_509` does it |
-//! | `C_DigestEncryptUpdate` and its kin | no program asks for them, and they save no round trip |
-//! | `C_EncryptMessageBegin`, `…Next`, `C_DecryptMessageBegin`, `…Next` | a message is authenticated as a whole before any of it is shown |
-//! | `C_MessageSign…`, `C_MessageVerify…` | no mechanism of ours has them |
+//! | `C_DigestEncryptUpdate` and the other dual functions | no known program needs them, and they save no round trip |
+//! | `C_EncryptMessageBegin`, `…Next`, `C_DecryptMessageBegin`, `…Next` | a message is authenticated as a whole before any of it is released |
+//! | `C_MessageSign…`, `C_MessageVerify…` | no supported mechanism has them |
 //! | `C_Async…`, `C_GetSessionValidationFlags` | sessions are synchronous, and no validation is claimed |
 //! | `C_WrapKeyAuthenticated`, `C_UnwrapKeyAuthenticated` | `CKM_AES_GCM` wraps with its AAD in the parameter |
 //! | `C_GetFunctionStatus`, `C_CancelFunction` | legacy functions, which must say so |
 //!
-//! One function per number of arguments serves them all: none looks at what it was given.
+//! They ignore their arguments, so one stub per arity serves them all.
 
 use cryptoki_sys as ck;
 

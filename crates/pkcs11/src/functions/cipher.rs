@@ -1,4 +1,4 @@
-//! Encryption and decryption, of messages too (PKCS#11 3.2 §5.8 to §5.11).
+//! Encryption and decryption, including the message-based forms (PKCS#11 3.2 §5.8 to §5.11).
 
 use casemate_sdk::{
     AttributeType, Buffer, Cipher, Ciphertext, Mechanism, MechanismRow, MechanismType, Parameters,
@@ -6,7 +6,7 @@ use casemate_sdk::{
 use cryptoki_sys as ck;
 
 use super::{arguments, check_free, end_on_error, reject_single_part};
-use crate::abi::{Output, Settled};
+use crate::abi::{Capacity, Output};
 use crate::code::{Code, Result};
 use crate::mechanism::Chosen;
 use crate::operations::{Active, Ciphering, Direction};
@@ -64,7 +64,7 @@ pub(crate) fn whole(
     if operation.multi_part {
         return reject_single_part(slot);
     }
-    let outcome = give(token, operation, direction, data, &output);
+    let outcome = deliver(token, operation, direction, data, &output);
     finish(slot, outcome)
 }
 
@@ -78,7 +78,7 @@ pub(crate) fn part(
     let mut active = session.active();
     let slot = slot(&mut active, direction);
     let (operation, (data, output)) = arguments(slot, given)?;
-    if output.settle(operation.cipher.update_len(data.len()))? == Settled::Asked {
+    if output.check_capacity(operation.cipher.update_len(data.len()))? == Capacity::Queried {
         return Ok(());
     }
     if operation.needs_login {
@@ -99,15 +99,15 @@ pub(crate) fn last(
     let mut active = session.active();
     let slot = slot(&mut active, direction);
     let (operation, output) = arguments(slot, given)?;
-    let outcome = give(token, operation, direction, Buffer::default(), &output);
+    let outcome = deliver(token, operation, direction, Buffer::default(), &output);
     finish(slot, outcome)
 }
 
-/// Whether an operation goes on.
+/// Whether an operation stays active.
 #[derive(PartialEq, Eq)]
 enum Then {
     Ends,
-    GoesOn,
+    Continues,
 }
 
 fn finish(slot: &mut Option<Ciphering>, outcome: Result<Then>) -> Result<()> {
@@ -117,9 +117,9 @@ fn finish(slot: &mut Option<Ciphering>, outcome: Result<Then>) -> Result<()> {
     end_on_error(slot, outcome).map(|_then| ())
 }
 
-/// Gives a result to the caller. One whose length is known only afterwards is kept when the buffer is too small: the caller
-/// comes again with a larger one, and no HSM works twice.
-fn give(
+/// Finishes an operation and writes its result. If the buffer turns out too small, the result is kept for the caller's
+/// retry, so that the HSM runs the operation only once.
+fn deliver(
     token: &Token,
     operation: &mut Ciphering,
     direction: Direction,
@@ -132,8 +132,8 @@ fn give(
     };
     // For decryption the length is an upper bound, so a smaller buffer may suffice.
     let exact = direction == Direction::Encrypt;
-    if (exact || output.is_query()) && output.settle(length)? == Settled::Asked {
-        return Ok(Then::GoesOn);
+    if (exact || output.is_query()) && output.check_capacity(length)? == Capacity::Queried {
+        return Ok(Then::Continues);
     }
     let result = match operation.ready.take() {
         Some(ready) => ready,

@@ -4,7 +4,7 @@ use casemate_sdk::{AttributeType, Buffer, Digest, MechanismRow};
 use cryptoki_sys as ck;
 
 use super::{arguments, check_free, end_on_error, reject_single_part};
-use crate::abi::{Output, Settled};
+use crate::abi::{Capacity, Output};
 use crate::code::{Code, Result};
 use crate::operations::Digesting;
 use crate::sessions::Session;
@@ -27,7 +27,7 @@ pub(crate) fn whole(session: &Session, given: Result<(&[u8], Output)>) -> Result
     if operation.multi_part {
         return reject_single_part(&mut active.digest);
     }
-    if output.settle(operation.length)? == Settled::Asked {
+    if output.check_capacity(operation.length)? == Capacity::Queried {
         return Ok(());
     }
     operation.digest.update(data);
@@ -48,7 +48,7 @@ pub(crate) fn part(session: &Session, given: Result<&[u8]>) -> Result<()> {
     Ok(())
 }
 
-/// `C_DigestKey`: of keys whose value may be seen; a digest of a short secret gives it away.
+/// `C_DigestKey`, only for keys with a readable value, because a digest reveals a short secret.
 pub(crate) fn key(token: &Token, session: &Session, key: ck::CK_OBJECT_HANDLE) -> Result<()> {
     let mut active = session.active();
     let (operation, ()) = arguments(&mut active.digest, Ok(()))?;
@@ -75,7 +75,7 @@ fn value(token: &Token, key: ck::CK_OBJECT_HANDLE) -> Result<Buffer> {
 pub(crate) fn last(session: &Session, given: Result<Output>) -> Result<()> {
     let mut active = session.active();
     let (operation, output) = arguments(&mut active.digest, given)?;
-    if output.settle(operation.length)? == Settled::Asked {
+    if output.check_capacity(operation.length)? == Capacity::Queried {
         return Ok(());
     }
     finish(&mut active.digest, &output)

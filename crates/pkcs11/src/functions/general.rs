@@ -1,4 +1,4 @@
-//! What the library, its slot, its token and its mechanisms are (PKCS#11 3.2 §5.4 and §5.5).
+//! Library, slot, token and mechanism information (PKCS#11 3.2 §5.4 and §5.5).
 
 use casemate_sdk::admin::Trust;
 use casemate_sdk::{Credentials, Functions, KeyType, MECHANISMS, MechanismType};
@@ -55,7 +55,7 @@ pub(crate) fn slot_info() -> ck::CK_SLOT_INFO {
     }
 }
 
-/// `C_GetTokenInfo`: all of it is known without a word to an HSM.
+/// `C_GetTokenInfo`, without contacting an HSM.
 pub(crate) fn token_info(token: &Token) -> ck::CK_TOKEN_INFO {
     let cluster = token.client.config().trust.as_ref().and_then(Trust::cluster_id);
     let cluster = cluster.map(|id| id.to_string());

@@ -4,7 +4,7 @@ use casemate_sdk::{Attributes, Buffer, Object};
 use cryptoki_sys as ck;
 
 use super::object::{adopt, check_writes};
-use crate::abi::{Output, Settled};
+use crate::abi::{Capacity, Output};
 use crate::code::{Code, Result};
 use crate::mechanism::Chosen;
 use crate::sessions::Session;
@@ -49,7 +49,7 @@ pub(crate) fn wrap(
     let key = token.objects.get(key, Code::KEY_HANDLE_INVALID)?;
     let (requested_iv, supplied_iv) = (chosen.request_iv(token)?, chosen.iv.take());
     let wrapped = token.client.wrap_key(&wrapping, chosen, &key)?;
-    if output.settle(wrapped.data.len())? == Settled::Asked {
+    if output.check_capacity(wrapped.data.len())? == Capacity::Queried {
         return Ok(());
     }
     if let Some(buffer) = requested_iv {
@@ -60,7 +60,7 @@ pub(crate) fn wrap(
     output.write(&wrapped.data)
 }
 
-/// What unwraps, and what.
+/// A wrapped key or KEM ciphertext, with the handle of the key that decrypts it.
 pub(crate) struct Wrapped {
     pub(crate) key: ck::CK_OBJECT_HANDLE,
     pub(crate) bytes: Buffer,
@@ -109,10 +109,7 @@ fn parent_key(
     if info.always_authenticate { Err(Code::USER_NOT_LOGGED_IN) } else { Ok(key) }
 }
 
-/// Returns how long a ciphertext of a KEM's public key is (FIPS 203, table 3).
-///
-/// # Errors
-/// `CKR_KEY_HANDLE_INVALID`, or `CKR_KEY_TYPE_INCONSISTENT` for a key of another kind.
+/// Returns the ciphertext length for an ML-KEM public key (FIPS 203, table 3).
 pub(crate) fn ciphertext_bytes(token: &Token, key: ck::CK_OBJECT_HANDLE) -> Result<usize> {
     token.key(key)?.1.encapsulation_len().ok_or(Code(ck::CKR_KEY_TYPE_INCONSISTENT))
 }

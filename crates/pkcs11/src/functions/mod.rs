@@ -1,4 +1,4 @@
-//! The functions of PKCS#11 in safe Rust: what [`crate::entry`] calls with slices in the place of pointers.
+//! The PKCS#11 functions in safe Rust, called by [`crate::entry`].
 
 pub(crate) mod cipher;
 pub(crate) mod digest;
@@ -10,10 +10,8 @@ pub(crate) mod sign;
 
 use crate::code::{Code, Result};
 
-/// Takes what an operation needs of its arguments: a wrong argument ends the operation (PKCS#11 3.2 §5.2).
-///
-/// # Errors
-/// `CKR_OPERATION_NOT_INITIALIZED` before anything else.
+/// Returns the active operation with its checked arguments. A bad argument ends the operation (PKCS#11 3.2 §5.2), and
+/// `CKR_OPERATION_NOT_INITIALIZED` takes precedence.
 fn arguments<T, A>(active: &mut Option<T>, arguments: Result<A>) -> Result<(&mut T, A)> {
     if active.is_none() {
         return Err(Code::OPERATION_NOT_INITIALIZED);
@@ -30,7 +28,7 @@ fn arguments<T, A>(active: &mut Option<T>, arguments: Result<A>) -> Result<(&mut
     }
 }
 
-/// Ends an operation unless its outcome is only that a buffer is too small.
+/// Ends the operation on any error other than `CKR_BUFFER_TOO_SMALL`.
 fn end_on_error<T, R>(active: &mut Option<T>, outcome: Result<R>) -> Result<R> {
     if let Err(code) = outcome
         && code != Code::BUFFER_TOO_SMALL
@@ -40,10 +38,7 @@ fn end_on_error<T, R>(active: &mut Option<T>, outcome: Result<R>) -> Result<R> {
     outcome
 }
 
-/// Checks that no operation of the kind is active.
-///
-/// # Errors
-/// `CKR_OPERATION_ACTIVE`.
+/// Returns `CKR_OPERATION_ACTIVE` if an operation of this kind is active.
 const fn check_free<T>(active: Option<&T>) -> Result<()> {
     if active.is_some() { Err(Code::OPERATION_ACTIVE) } else { Ok(()) }
 }

@@ -1,4 +1,4 @@
-//! Objects: made, copied, destroyed, read, changed, found (PKCS#11 3.2 §5.7).
+//! Object management (PKCS#11 3.2 §5.7).
 
 use casemate_sdk::{AttributeType, Attributes, Error, Object, Search};
 use cryptoki_sys as ck;
@@ -11,26 +11,20 @@ use crate::sessions::Session;
 use crate::token::Token;
 use crate::ulong::narrow;
 
-/// Checks that a session may make what a template says: objects of the token need one that writes.
-///
-/// # Errors
-/// `CKR_SESSION_READ_ONLY`.
+/// Returns `CKR_SESSION_READ_ONLY` if a read-only session tries to create a token object.
 pub(super) fn check_writes(session: &Session, template: &Attributes) -> Result<()> {
-    // A flag that is none is refused by the HSM, by name.
+    // The HSM rejects a malformed `CKA_TOKEN` by name.
     let is_token = template.flag(AttributeType::Token);
     if is_token == Some(true) { session.require_writes() } else { Ok(()) }
 }
 
-/// Gives a new object its handle, unless its session was closed meanwhile: then it has gone with it.
-///
-/// # Errors
-/// `CKR_SESSION_CLOSED`.
+/// Assigns a handle to a new object. Returns `CKR_SESSION_CLOSED` for a session object whose session closed meanwhile.
 pub(super) fn adopt(
     token: &Token,
     session: &Session,
     object: impl Into<Object>,
 ) -> Result<ck::CK_OBJECT_HANDLE> {
-    // Asked only now: the call that made it may have renewed the log-in.
+    // Read after the call, which may have renewed the login.
     let login = token.client.login_generation();
     let handle = token.objects.insert(session.handle, login, object.into());
     if Objects::is_session_object(handle) && token.sessions.get(session.handle).is_err() {

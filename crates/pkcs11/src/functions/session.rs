@@ -1,4 +1,4 @@
-//! Sessions and log-in (PKCS#11 3.2 §5.6).
+//! Sessions and login (PKCS#11 3.2 §5.6).
 
 use casemate_sdk::{Client, Credentials};
 use cryptoki_sys as ck;
@@ -19,22 +19,22 @@ pub(crate) fn open(token: &Token, flags: ck::CK_FLAGS) -> Result<ck::CK_SESSION_
     token.sessions.open(flags & ck::CKF_RW_SESSION != 0)
 }
 
-/// `C_CloseSession`: with the last session the log-in ends.
+/// `C_CloseSession`. Closing the last session logs out.
 pub(crate) fn close(token: &Token, session: ck::CK_SESSION_HANDLE) -> Result<()> {
     let last = token.sessions.close(session)?;
     token.objects.forget_session(session);
-    if last { log_out_if_in(token) } else { Ok(()) }
+    if last { log_out_if_logged_in(token) } else { Ok(()) }
 }
 
 /// `C_CloseAllSessions`
 pub(crate) fn close_all(token: &Token) -> Result<()> {
     token.sessions.close_all();
     token.objects.forget_all();
-    log_out_if_in(token)
+    log_out_if_logged_in(token)
 }
 
-/// Ends the log-in, if there is one: another thread may have been faster.
-fn log_out_if_in(token: &Token) -> Result<()> {
+/// Logs out, unless another thread already has.
+fn log_out_if_logged_in(token: &Token) -> Result<()> {
     match token.log_out() {
         Err(Code::USER_NOT_LOGGED_IN) => Ok(()),
         outcome => outcome,
@@ -54,7 +54,7 @@ pub(crate) fn info(token: &Token, session: &Session) -> ck::CK_SESSION_INFO {
     ck::CK_SESSION_INFO { slotID: token.slot, state, flags, ulDeviceError: 0 }
 }
 
-/// `C_Login`, and `C_LoginUser`, which tells the name apart.
+/// `C_Login`, and `C_LoginUser` with its separate user name.
 pub(crate) fn log_in(
     token: &Token,
     session: &Session,
@@ -83,18 +83,18 @@ pub(crate) fn log_in(
     Ok(token.client.login(&pin)?)
 }
 
-/// Confirms the next use of a key with `CKA_ALWAYS_AUTHENTICATE` (PKCS#11 3.2 §5.6.8). That the password is wrong is told here; the use
-/// itself carries the password, and the HSM checks it again.
+/// Authorizes the next use of a key with `CKA_ALWAYS_AUTHENTICATE` (PKCS#11 3.2 §5.6.8). A wrong password is reported
+/// here. The operation carries the password too, and the HSM checks it again.
 fn confirm(token: &Token, session: &Session, pin: &Credentials) -> Result<()> {
     let mut active = session.active();
     if let Some(signing) = active.sign.as_mut().filter(|it| it.needs_login) {
-        check_own(token, pin)?;
+        check_own_password(token, pin)?;
         signing.signer.set_password(pin.password());
         signing.needs_login = false;
     } else {
         let decrypting = active.decrypt.as_mut().filter(|it| it.needs_login);
         let decrypting = decrypting.ok_or(Code::OPERATION_NOT_INITIALIZED)?;
-        check_own(token, pin)?;
+        check_own_password(token, pin)?;
         decrypting.cipher.set_password(pin.password());
         decrypting.needs_login = false;
     }
@@ -102,7 +102,7 @@ fn confirm(token: &Token, session: &Session, pin: &Credentials) -> Result<()> {
 }
 
 /// Checks the password of the user who is logged in.
-fn check_own(token: &Token, pin: &Credentials) -> Result<()> {
+fn check_own_password(token: &Token, pin: &Credentials) -> Result<()> {
     if token.client.user().ok_or(Code::USER_NOT_LOGGED_IN)? != pin.user() {
         return Err(Code::PIN_INCORRECT);
     }

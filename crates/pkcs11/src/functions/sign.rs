@@ -4,7 +4,7 @@ use casemate_sdk::{AttributeType, Buffer, Mechanism, Signer, Verifier};
 use cryptoki_sys as ck;
 
 use super::{arguments, check_free, end_on_error, reject_single_part};
-use crate::abi::{Output, Settled};
+use crate::abi::{Capacity, Output};
 use crate::code::{Code, Result};
 use crate::mechanism::Chosen;
 use crate::operations::{Signing, Verifying};
@@ -60,7 +60,7 @@ fn finish_signing(
     given: Result<(&[u8], Output)>,
 ) -> Result<()> {
     let (signing, (last, output)) = arguments(slot, given)?;
-    if output.settle(signing.length)? == Settled::Asked {
+    if output.check_capacity(signing.length)? == Capacity::Queried {
         return Ok(());
     }
     let signing = slot.take().filter(|it| !it.needs_login).ok_or(Code::USER_NOT_LOGGED_IN)?;
@@ -113,7 +113,7 @@ pub(crate) fn verify_last(token: &Token, session: &Session, given: Result<&[u8]>
 }
 
 /// `C_VerifySignature`
-pub(crate) fn verify_told(token: &Token, session: &Session, given: Result<&[u8]>) -> Result<()> {
+pub(crate) fn verify_preset(token: &Token, session: &Session, given: Result<&[u8]>) -> Result<()> {
     let slot = &mut session.active().verify;
     let (verifying, data) = arguments(slot, given)?;
     if verifying.multi_part {
@@ -123,7 +123,7 @@ pub(crate) fn verify_told(token: &Token, session: &Session, given: Result<&[u8]>
 }
 
 /// `C_VerifySignatureFinal`
-pub(crate) fn verify_told_last(token: &Token, session: &Session) -> Result<()> {
+pub(crate) fn verify_preset_last(token: &Token, session: &Session) -> Result<()> {
     finish_verifying(token, &mut session.active().verify, &[], None)
 }
 

@@ -1,6 +1,6 @@
-//! Mechanisms between C and the SDK: the table's row, and the parameter in the form that the row says.
+//! Converts `CK_MECHANISM` to the SDK's types, using the parameter form in the mechanism table.
 //!
-//! What a mechanism without parameter is given as one is ignored, as other modules do. Sources: PKCS#11 3.2 §6, by mechanism.
+//! A parameter passed to a mechanism that takes none is ignored, as in other modules. Source: PKCS#11 3.2 §6.
 
 use casemate_sdk::{
     EcdhKdf, Functions, Hash, Hedge, KdfField, KeyType, Mechanism, MechanismRow, MechanismType,
@@ -16,7 +16,7 @@ use crate::ulong::widen;
 
 mod cloudhsm_kdf;
 
-/// A mechanism that a caller chose.
+/// A mechanism with its parsed parameters.
 pub(crate) struct Chosen {
     pub(crate) row: &'static MechanismRow,
     parameters: Parameters,
@@ -25,8 +25,8 @@ pub(crate) struct Chosen {
 }
 
 impl Chosen {
-    /// For encryption and wrapping: leaves the IV to the HSM if the caller asks for that, and
-    /// returns where it goes.
+    /// For encryption and wrapping: lets the HSM generate the IV if the caller asks for that, and returns the buffer
+    /// for it.
     pub(crate) fn request_iv(&mut self, token: &Token) -> Result<Option<IvBuffer>> {
         if let (Some(buffer), Parameters::Gcm { iv, .. }) = (&self.iv, &mut self.parameters)
             && token.ivs.generates(&token.client, buffer)?
@@ -44,25 +44,25 @@ impl From<Chosen> for Mechanism {
     }
 }
 
-/// Longer fields of parameters have no use, and are not worth a copy.
+/// The size limit of a variable-length field in a parameter.
 const FIELD_BYTES_MAX: ck::CK_ULONG = 1 << 20;
-/// Fields of an SP 800-108 input.
+/// The most fields in an SP 800-108 input.
 const KDF_FIELDS_MAX: ck::CK_ULONG = 64;
 
 const INVALID: Code = Code::MECHANISM_PARAM_INVALID;
 
-/// Returns the row of a mechanism for a function.
+/// Looks up a mechanism for a function.
 ///
 /// # Errors
-/// `CKR_ARGUMENTS_BAD` for NULL, `CKR_MECHANISM_INVALID` for one that is unknown or not for this function.
+/// `CKR_ARGUMENTS_BAD` for NULL, `CKR_MECHANISM_INVALID` if it is unknown or lacks this function.
 ///
 /// # Safety
-/// The caller's promise ([`crate::abi`]).
+/// The caller's contract ([`crate::abi`]).
 pub(crate) unsafe fn row(
     pointer: *const ck::CK_MECHANISM,
     function: Functions,
 ) -> Result<&'static MechanismRow> {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     let mechanism = unsafe { abi::reference(pointer) }?;
     let known =
         MechanismType::from_number(widen(mechanism.mechanism)).ok_or(Code::MECHANISM_INVALID)?;
@@ -76,18 +76,18 @@ pub(crate) unsafe fn row(
 /// As [`row`], and `CKR_MECHANISM_PARAM_INVALID`.
 ///
 /// # Safety
-/// The caller's promise, for the parameter and for what it points at.
+/// The caller's contract, for the parameter and for what it points at.
 pub(crate) unsafe fn read(
     token: &Token,
     pointer: *const ck::CK_MECHANISM,
     function: Functions,
 ) -> Result<Chosen> {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     let row = unsafe { row(pointer, function) }?;
-    // SAFETY: the caller's promise; `row` saw that it is not null.
+    // SAFETY: the caller's contract; `row` saw that it is not null.
     let mechanism = unsafe { abi::reference(pointer) }?;
     let raw = Raw { pointer: mechanism.pParameter, length: mechanism.ulParameterLen };
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     let parameters = unsafe { parameter(token, row, &raw) }?;
     let mut chosen = Chosen { row, parameters, iv: None };
     if let (MechanismType::AesGcm, Parameters::Gcm { iv, .. }) = (row.mechanism, &chosen.parameters)
@@ -100,7 +100,7 @@ pub(crate) unsafe fn read(
     Ok(chosen)
 }
 
-/// A parameter as it came.
+/// An unparsed mechanism parameter.
 struct Raw {
     pointer: *mut std::ffi::c_void,
     length: ck::CK_ULONG,
@@ -111,17 +111,17 @@ impl Raw {
         self.length == 0
     }
 
-    /// Reads it as a structure of exactly its size.
+    /// Reads the parameter as a `T`, whose size it must have.
     unsafe fn as_structure<T: Copy>(&self) -> Result<T> {
         if usize::try_from(self.length) != Ok(size_of::<T>()) || self.pointer.is_null() {
             return Err(INVALID);
         }
-        // SAFETY: not null and as long as `T`, as the caller promised; `T` is plain data of C.
+        // SAFETY: not null and, by the caller's contract, as long as `T`, which is plain C data.
         Ok(unsafe { self.pointer.cast::<T>().read_unaligned() })
     }
 
     unsafe fn bytes(&self) -> Result<Vec<u8>> {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         unsafe { field(self.pointer.cast(), self.length) }
     }
 }
@@ -131,20 +131,23 @@ unsafe fn field(pointer: *const u8, length: ck::CK_ULONG) -> Result<Vec<u8>> {
     if length > FIELD_BYTES_MAX {
         return Err(INVALID);
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     let bytes = unsafe { abi::slice(pointer, length) };
     bytes.map(<[u8]>::to_vec).map_err(|code| code.instead_of(Code::ARGUMENTS_BAD, INVALID.0))
 }
 
 unsafe fn parameter(token: &Token, row: &MechanismRow, raw: &Raw) -> Result<Parameters> {
     let absent = raw.is_absent();
-    #[expect(clippy::multiple_unsafe_ops_per_block, reason = "each arm passes the same promise on")]
-    // SAFETY: for every arm, the caller's promise is passed on.
+    #[expect(
+        clippy::multiple_unsafe_ops_per_block,
+        reason = "all arms share the caller's contract"
+    )]
+    // SAFETY: for every arm, the caller's contract is passed on.
     let parameter = unsafe {
         match row.parameter {
             ParameterForm::None => Parameters::None,
             ParameterForm::Eddsa | ParameterForm::MlDsa if absent => Parameters::None,
-            // Key wrap has an IV of its own.
+            // Key wrap has a default IV.
             ParameterForm::Iv if absent && key_wrap_iv_bytes(row).is_some() => Parameters::None,
             ParameterForm::Iv if usize::try_from(raw.length) != Ok(iv_bytes(row)) => {
                 return Err(INVALID);
@@ -243,10 +246,10 @@ struct OldGcm {
 
 unsafe fn gcm(raw: &Raw, iv_in_ciphertext: bool) -> Result<Parameters> {
     let old = if usize::try_from(raw.length) == Ok(size_of::<OldGcm>()) {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         unsafe { raw.as_structure::<OldGcm>() }?
     } else {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         let new = unsafe { raw.as_structure::<ck::CK_GCM_PARAMS>() }?;
         OldGcm {
             iv: new.pIv,
@@ -262,9 +265,9 @@ unsafe fn gcm(raw: &Raw, iv_in_ciphertext: bool) -> Result<Parameters> {
     }
     // Programs that pass no IV buffer may still state the IV's length.
     let iv_length = if iv_in_ciphertext && old.iv.is_null() { 0 } else { old.iv_length };
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     let iv = unsafe { field(old.iv, iv_length) }?;
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     let aad = unsafe { field(old.aad, old.aad_length) }?;
     Ok(Parameters::Gcm { iv, aad, tag_bits: widen(old.tag_bits) })
 }
@@ -275,7 +278,7 @@ unsafe fn oaep(parameter: &ck::CK_RSA_PKCS_OAEP_PARAMS) -> Result<Oaep> {
     if labelled && parameter.source != ck::CKZ_DATA_SPECIFIED {
         return Err(INVALID);
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     let label = unsafe { field(parameter.pSourceData.cast(), parameter.ulSourceDataLen) }?;
     Ok(Oaep { hash: hash(parameter.hashAlg)?, mgf: mgf(parameter.mgf)?, label })
 }
@@ -286,30 +289,30 @@ fn pss(parameter: &ck::CK_RSA_PKCS_PSS_PARAMS) -> Result<Parameters> {
 }
 
 unsafe fn rsa_aes(parameter: &ck::CK_RSA_AES_KEY_WRAP_PARAMS) -> Result<Parameters> {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     let inner = unsafe { abi::reference(parameter.pOAEPParams) }.map_err(|_code| INVALID)?;
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     let oaep = unsafe { oaep(inner) }?;
     Ok(Parameters::RsaAes { aes_bits: widen(parameter.ulAESKeyBits), oaep })
 }
 
 unsafe fn ecdh(parameter: &ck::CK_ECDH1_DERIVE_PARAMS) -> Result<Parameters> {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     let shared_data = unsafe { field(parameter.pSharedData, parameter.ulSharedDataLen) }?;
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     let public_key = unsafe { field(parameter.pPublicData, parameter.ulPublicDataLen) }?;
     let kdf = EcdhKdf::from_number(widen(parameter.kdf)).ok_or(INVALID)?;
     Ok(Parameters::Ecdh { kdf, shared_data, public_key })
 }
 
 unsafe fn eddsa(parameter: &ck::CK_EDDSA_PARAMS) -> Result<Parameters> {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     let context = unsafe { field(parameter.pContextData, parameter.ulContextDataLen) }?;
     Ok(Parameters::Eddsa { prehash: parameter.phFlag != ck::CK_FALSE, context })
 }
 
 unsafe fn ml_dsa(parameter: &ck::CK_SIGN_ADDITIONAL_CONTEXT) -> Result<Parameters> {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     let context = unsafe { field(parameter.pContext, parameter.ulContextLen) }?;
     let hedge = match parameter.hedgeVariant {
         ck::CKH_HEDGE_PREFERRED => Hedge::Preferred,
@@ -324,7 +327,7 @@ unsafe fn hkdf(token: &Token, parameter: &ck::CK_HKDF_PARAMS) -> Result<Paramete
     let salt = match parameter.ulSaltType {
         ck::CKF_HKDF_SALT_NULL => Salt::None,
         ck::CKF_HKDF_SALT_DATA => {
-            // SAFETY: the caller's promise.
+            // SAFETY: the caller's contract.
             Salt::Data(unsafe { field(parameter.pSalt, parameter.ulSaltLen) }?)
         }
         ck::CKF_HKDF_SALT_KEY => {
@@ -332,7 +335,7 @@ unsafe fn hkdf(token: &Token, parameter: &ck::CK_HKDF_PARAMS) -> Result<Paramete
         }
         _ => return Err(INVALID),
     };
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     let info = unsafe { field(parameter.pInfo, parameter.ulInfoLen) }?;
     let (extract, expand) = (parameter.bExtract != 0, parameter.bExpand != 0);
     Ok(Parameters::Hkdf { extract, expand, hash: hash(parameter.prfHashMechanism)?, salt, info })
@@ -351,9 +354,9 @@ unsafe fn pbkdf2(parameter: &ck::CK_PKCS5_PBKD2_PARAMS2) -> Result<Parameters> {
         _ => return Err(INVALID),
     };
     let salt = parameter.pSaltSourceData.cast();
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     let salt = unsafe { field(salt, parameter.ulSaltSourceDataLen) }?;
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     let password = unsafe { field(parameter.pPassword, parameter.ulPasswordLen) }?.into();
     Ok(Parameters::Pbkdf2 { hash, salt, iterations: widen(parameter.iterations), password })
 }
@@ -362,12 +365,12 @@ unsafe fn counter_kdf(parameter: &ck::CK_SP800_108_KDF_PARAMS) -> Result<Paramet
     if parameter.ulAdditionalDerivedKeys != 0 || parameter.ulNumberOfDataParams > KDF_FIELDS_MAX {
         return Err(INVALID);
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's contract.
     let given = unsafe { abi::slice(parameter.pDataParams, parameter.ulNumberOfDataParams) }
         .map_err(|_code| INVALID)?;
     let mut fields = Vec::with_capacity(given.len());
     for entry in given {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         fields.push(unsafe { counter_kdf_field(entry) }?);
     }
     Ok(Parameters::CounterKdf {
@@ -380,13 +383,13 @@ unsafe fn counter_kdf_field(entry: &ck::CK_PRF_DATA_PARAM) -> Result<KdfField> {
     let raw = Raw { pointer: entry.pValue, length: entry.ulValueLen };
     Ok(match entry.type_ {
         ck::CK_SP800_108_ITERATION_VARIABLE => {
-            // SAFETY: the caller's promise.
+            // SAFETY: the caller's contract.
             let counter = unsafe { raw.as_structure::<ck::CK_SP800_108_COUNTER_FORMAT>() }?;
             let little_endian = counter.bLittleEndian != ck::CK_FALSE;
             KdfField::Counter { bits: widen(counter.ulWidthInBits), little_endian }
         }
         ck::CK_SP800_108_DKM_LENGTH => {
-            // SAFETY: the caller's promise.
+            // SAFETY: the caller's contract.
             let length = unsafe { raw.as_structure::<ck::CK_SP800_108_DKM_LENGTH_FORMAT>() }?;
             KdfField::OutputLength {
                 bits: widen(length.ulWidthInBits),
@@ -394,7 +397,7 @@ unsafe fn counter_kdf_field(entry: &ck::CK_PRF_DATA_PARAM) -> Result<KdfField> {
                 whole_blocks: length.dkmLengthMethod == ck::CK_SP800_108_DKM_LENGTH_SUM_OF_SEGMENTS,
             }
         }
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller's contract.
         ck::CK_SP800_108_BYTE_ARRAY => KdfField::Bytes(unsafe { raw.bytes() }?),
         _ => return Err(INVALID),
     })

@@ -31,12 +31,12 @@ pub(crate) fn standard_error() -> impl Write {
     StandardError
 }
 
-/// Standard error without the lock of the standard library, which a child of `fork` might find taken.
+/// Standard error without the standard library's lock, which another thread may have held at `fork`.
 struct StandardError;
 
 impl Write for StandardError {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        // SAFETY: the pointer is good for the length; a file descriptor that is closed is an error.
+        // SAFETY: the pointer is valid for the length, and a closed descriptor only causes an error.
         let written =
             unsafe { libc::write(libc::STDERR_FILENO, bytes.as_ptr().cast(), bytes.len()) };
         usize::try_from(written).map_err(|_error| io::Error::last_os_error())
