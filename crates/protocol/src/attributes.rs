@@ -1,15 +1,14 @@
-//! The attributes of objects: number, name, form of the value, classes that have it, and when it may change.
+//! The table of object attributes: number, name, value form, classes and mutability.
 //!
-//! One row of one table says all of this; templates, searches, the C border and the command line ask
-//! it. What a role or the state of an object allows beyond that is decided in the module.
+//! Templates, searches, the PKCS#11 module and the command line all use it. Further rules by role or object state are
+//! in the `hsm` crate.
 //!
 //! Source: PKCS#11 3.2 §4.2 to §4.9 (attributes) and §4.1.1 (footnotes on when each may be set).
 
 use crate::objects::ObjectClass;
 
-/// The form of an attribute's value. On the wire a number is 8 bytes, big-endian, and a flag is one byte,
-/// 0 or 1; a list of mechanisms is such numbers one after the other; a template is an encoded
-/// [`crate::Template`].
+/// The form of an attribute's value. On the wire, a number is 8 bytes, big-endian; a flag is one byte, 0 or 1; a
+/// mechanism list is a sequence of numbers; and a template is an encoded [`crate::Template`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValueForm {
     /// `CK_BBOOL`
@@ -18,7 +17,7 @@ pub enum ValueForm {
     Number,
     /// A byte string.
     Bytes,
-    /// RFC 2279 (UTF-8) text; PKCS#11 does not check it, nor do we.
+    /// UTF-8 text. It is not validated, as in PKCS#11.
     Text,
     /// `CK_DATE`: empty, or the eight digits of year, month and day.
     Date,
@@ -33,9 +32,10 @@ pub enum ValueForm {
 /// When `C_SetAttributeValue` and `C_CopyObject` may change an attribute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// It is given at creation and stays.
+    /// Fixed at creation.
     Never,
-    /// The module computes it; no template may hold it, but for creation where the standard allows (`CKA_CHECK_VALUE`).
+    /// Computed by the HSM. A template may hold it only at creation, where the standard allows that
+    /// (`CKA_CHECK_VALUE`).
     Computed,
     /// At any time, either way.
     Free,
@@ -45,7 +45,7 @@ pub enum Change {
     ToFalse,
     /// In a copy only, either way.
     OnCopy,
-    /// In a copy only, as the copy's home.
+    /// In a copy only, from false to true.
     ToTrueOnCopy,
     /// In a copy only, from true to false.
     ToFalseOnCopy,
@@ -101,7 +101,7 @@ pub struct AttributeRow {
     pub form: ValueForm,
     /// When it may change after creation.
     pub change: Change,
-    /// The classes that have it.
+    /// The classes that have this attribute.
     pub classes: Classes,
 }
 
@@ -175,11 +175,11 @@ pub enum AttributeType {
     UnwrapTemplate = 0x40000212,
     DeriveTemplate = 0x40000213,
     AllowedMechanisms = 0x40000600,
-    /// Our own, `CKA_CASEMATE_NEEDS_MAJORITY`: `CKA_VENDOR_DEFINED`, the letters `CS`, and 1.
+    /// `CKA_CASEMATE_NEEDS_MAJORITY`. Casemate's numbers are `CKA_VENDOR_DEFINED`, the letters `CS`, and a counter.
     NeedsMajority = 0x80435301,
-    /// Our own, `CKA_CASEMATE_WAS_TRUSTED`: the next one.
+    /// `CKA_CASEMATE_WAS_TRUSTED`.
     WasTrusted = 0x80435302,
-    /// Our own, `CKA_CASEMATE_WITHOUT_MAJORITY`: the one behind it.
+    /// `CKA_CASEMATE_WITHOUT_MAJORITY`.
     WithoutMajority = 0x80435303,
     /// `CKA_CASEMATE_SHARED_USERS`: the crypto users who may use the object, separated by commas.
     SharedUsers = 0x80435304,
@@ -306,8 +306,8 @@ impl AttributeType {
         &ATTRIBUTES[found.unwrap_or(usize::MAX)]
     }
 
-    /// Whether the value is key material that `CKA_SENSITIVE` or the lack of `CKA_EXTRACTABLE` hides
-    /// (PKCS#11 3.2 §4.1.1, footnote 7). `CKA_VALUE` is, for secret and private keys.
+    /// Whether the value is key material, which is hidden if the key is sensitive or not extractable (PKCS#11 3.2
+    /// §4.1.1, footnote 7).
     #[must_use]
     #[expect(clippy::wildcard_enum_match_arm, reason = "all else is public by its nature")]
     pub const fn is_key_material(self, class: ObjectClass) -> bool {

@@ -1,9 +1,7 @@
-//! The one canonical encoder: length-prefixed fields, big-endian numbers.
+//! The canonical encoding: length-prefixed fields and big-endian numbers.
 //!
-//! Headers of sealed things, signed statements and digests are over these bytes, so two
-//! different lists of fields must never give the same bytes: each variable field carries its length
-//! (32 bits), and each fixed one its fixed width. There is one way to write a value, and the reader
-//! refuses what is left over.
+//! Sealed headers, signed statements and digests use it, so it must be injective: each variable field carries its
+//! length, each fixed field has a fixed width, each value has one encoding, and the reader rejects trailing bytes.
 
 /// Writes fields in order.
 pub struct Writer(Vec<u8>);
@@ -25,7 +23,7 @@ impl Writer {
 
     /// Writes a variable field: 32 bits of length, then the bytes.
     pub fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
-        // No field comes near 4 GiB (`limits`); a longer one would be cut by its length and not read back.
+        // `limits` keeps fields far below 4 GiB. A longer one would fail to read back.
         let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         self.0.extend_from_slice(&length.to_be_bytes());
         self.0.extend_from_slice(bytes);
@@ -53,7 +51,7 @@ impl Writer {
         self.fixed(&[value])
     }
 
-    /// Writes a number in as few bytes as it needs: 7 bits in each, the lowest first, and the highest bit says that more follow.
+    /// Writes a minimal unsigned LEB128 number.
     pub fn short_u64(&mut self, mut value: u64) -> &mut Self {
         while value > 0x7f {
             self.u8(value.to_le_bytes()[0] | 0x80);
@@ -76,7 +74,7 @@ impl Writer {
     }
 }
 
-/// Why bytes are not a canonical encoding.
+/// Why an encoding is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CanonicalError {
     /// A field goes beyond the end.
@@ -88,7 +86,7 @@ pub enum CanonicalError {
     /// It begins with another domain or version.
     #[error("the encoding has another purpose or version")]
     Domain,
-    /// A field has a value that its type does not have.
+    /// A field's value is out of range.
     #[error("a field has a value that does not exist")]
     Value,
 }
@@ -98,16 +96,16 @@ pub enum CanonicalError {
 pub struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
-    /// Starts to read, and checks the domain.
+    /// Starts reading, and checks the domain.
     ///
     /// # Errors
-    /// [`CanonicalError::Domain`] if another one is there.
+    /// [`CanonicalError::Domain`] if it differs.
     pub fn new(bytes: &'a [u8], domain: &str) -> Result<Self, CanonicalError> {
         let mut reader = Self(bytes);
         if reader.bytes()? == domain.as_bytes() { Ok(reader) } else { Err(CanonicalError::Domain) }
     }
 
-    /// Starts to read fields that have no domain before them, for they lie in something that has one.
+    /// Starts reading fields without a domain, nested in an encoding that has one.
     #[must_use]
     pub const fn behind(bytes: &'a [u8]) -> Self {
         Self(bytes)
@@ -163,10 +161,10 @@ impl<'a> Reader<'a> {
         self.fixed().map(|[byte]| byte)
     }
 
-    /// Reads a number that takes as few bytes as it needs.
+    /// Reads a minimal unsigned LEB128 number.
     ///
     /// # Errors
-    /// [`CanonicalError::Truncated`]; [`CanonicalError::Value`] for more bytes than that.
+    /// [`CanonicalError::Truncated`]; [`CanonicalError::Value`] if it is not minimal, or overflows.
     pub fn short_u64(&mut self) -> Result<u64, CanonicalError> {
         let mut value = 0;
         for shift in (0..u64::BITS).step_by(7) {
@@ -214,7 +212,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(first: Vec<u8>, second: Vec<u8>, number: u64, byte: u8) {
+        fn fields_round_trip(first: Vec<u8>, second: Vec<u8>, number: u64, byte: u8) {
             let written = Writer::new("d").bytes(&first).u64(number).bytes(&second).u8(byte).finish();
             let mut reader = Reader::new(&written, "d").unwrap();
             prop_assert_eq!(reader.bytes().unwrap(), &first[..]);
@@ -225,7 +223,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_written_short_is_read(bytes: Vec<u8>, number: u64, less in 0..64_u32) {
+        fn short_fields_round_trip(bytes: Vec<u8>, number: u64, less in 0..64_u32) {
             let number = number >> less;
             let written = Writer::default().short_u64(number).short_bytes(&bytes).finish();
             let mut reader = Reader::behind(&written);
@@ -253,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_named() {
+    fn each_kind_of_corruption_has_its_error() {
         let written = Writer::new("d").u64(7).finish();
         assert!(matches!(Reader::new(&written, "e"), Err(CanonicalError::Domain)));
         let mut reader = Reader::new(&written[..12], "d").unwrap();

@@ -1,25 +1,24 @@
-//! Errors on the wire: one variant per cause, a number that is never reused, and what a retry would do.
+//! Wire errors: one variant per cause, each with a permanent code and a retry class.
 //!
-//! A border maps each variant once: PKCS#11 to `CKR_*`, the command line to text. The text is made on
-//! the client's side; the wire carries number, argument and retry class only, so it leaks nothing
-//! else. The list for people is `docs/reference/errors.md`.
+//! Each interface maps the variants once, such as to `CKR_*` codes. The wire carries only the code, one argument and
+//! the retry class, so it leaks nothing else; the client formats the text. `docs/reference/errors.md` lists them.
 
 /// What the client may do after an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retry {
     /// The same request will fail again.
     Never,
-    /// With the same request id, at once: nothing is known about the first attempt.
+    /// Retry at once with the same request ID. The first attempt's outcome is unknown.
     SameId,
-    /// After a new log-in by ticket or password.
+    /// Retry after logging in again.
     AfterLogIn,
-    /// At another HSM, or at this one when it is well.
+    /// Retry on another HSM, or on this one once it is healthy.
     Elsewhere,
-    /// Here, after so many milliseconds.
+    /// Retry after this many milliseconds.
     AfterMs(u64),
 }
 
-/// The number of an error on the wire: the same for ever.
+/// An error's permanent number on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ErrorCode(pub u32);
 
@@ -403,7 +402,7 @@ pub enum Error {
     Unknown { code: u32, argument: u64, retry: u32 },
 }
 
-/// What the table says of one error.
+/// An error's code and retry class.
 struct Row {
     code: u32,
     class: Class,
@@ -665,8 +664,7 @@ impl Error {
         (self.row().code, self.argument(), retry)
     }
 
-    /// Reads the three numbers of the wire; what this version does not know stays usable as
-    /// [`Error::Unknown`], with its retry class.
+    /// Decodes the three numbers. An unknown code becomes [`Error::Unknown`], which keeps its retry class.
     #[must_use]
     #[rustfmt::skip]
     #[expect(clippy::too_many_lines, reason = "the table of errors is data: one line each")]
@@ -858,7 +856,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_name_what_they_speak_of() {
+    fn messages_name_the_attribute_or_mechanism() {
         assert_eq!(
             Error::AttributeReadOnly(0x103).to_string(),
             "the attribute sensitive cannot be set here, or not to this value"

@@ -1,4 +1,4 @@
-//! Frames: how messages travel on a connection.
+//! Message framing on a connection.
 //!
 //! ```text
 //!  0        4       5            13
@@ -7,9 +7,9 @@
 //! │ u32 BE │       │ u64 BE     │
 //! ```
 //!
-//! A message larger than [`limits::FRAME_BYTES_MAX`] is cut into fragments with one sequence number; all
-//! but the last carry [`MORE`]. The sequence number counts the requests of a client instance, and a
-//! reply has that of its request, so replies may come in any order. Sequence 0 is the hello of each side.
+//! A message larger than [`limits::FRAME_BYTES_MAX`] is split into fragments with the same sequence number, and all but
+//! the last carry [`MORE`]. The sequence number counts a client instance's requests. A reply repeats it, so replies may
+//! arrive in any order. Sequence 0 is each side's hello.
 
 use std::io;
 
@@ -18,15 +18,15 @@ use crate::limits;
 
 /// Bytes before the payload.
 pub const HEADER_BYTES: usize = 13;
-/// Flag: the message goes on in another frame.
+/// The flag of every fragment but the last.
 pub const MORE: u8 = 1;
 
-/// What stands before a payload.
+/// A frame's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Bytes of the payload.
+    /// The payload's length.
     pub length: usize,
-    /// Whether the message goes on in another frame.
+    /// Whether another fragment follows.
     pub more: bool,
     /// The request's number; 0 for the hello.
     pub sequence: u64,
@@ -95,15 +95,15 @@ pub fn write(out: &mut Vec<u8>, sequence: u64, message: &[u8]) -> Result<(), Err
 /// A frame at the start of some input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frame<'a> {
-    /// What stands before the payload.
+    /// The header.
     pub header: Header,
     /// The payload.
     pub payload: &'a [u8],
-    /// Bytes of the input that the frame takes.
+    /// The frame's total length.
     pub taken: usize,
 }
 
-/// Reads the first frame of `input`; `None` if it is not whole yet.
+/// Reads the first frame of `input`, or `None` if it is incomplete.
 ///
 /// # Errors
 /// As [`Header::decode`].
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_message_is_cut() {
+    fn a_large_message_is_fragmented() {
         let message = vec![7; limits::FRAME_BYTES_MAX * 2 + 5];
         let mut out = Vec::new();
         write(&mut out, 9, &message).unwrap();

@@ -1,7 +1,7 @@
-//! Identifiers, each a type of its own, so that one is never taken for another.
+//! Identifiers, each with its own type.
 //!
-//! Ids of clusters and HSMs print as AWS CloudHSM's do (`cluster-` or `hsm-` and 16 letters of
-//! RFC 4648 base32 in lower case); the others print as hexadecimal.
+//! Cluster and HSM IDs print like AWS CloudHSM's: `cluster-` or `hsm-`, and 16 characters of lowercase base32 (RFC
+//! 4648). The others print as hexadecimal.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,10 +9,10 @@ use std::str::FromStr;
 /// Why a text is not an identifier.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
-    /// The prefix or the length is another.
+    /// The prefix, length or alphabet is wrong.
     #[error("an id looks like {0}-aaaaaaaaaaaaaaaa: that prefix, then 16 of a-z and 2-7")]
     Form(&'static str),
-    /// The bytes have another length.
+    /// The number of bytes is wrong.
     #[error("an id of this kind has {0} bytes")]
     Length(usize),
 }
@@ -42,25 +42,25 @@ fn read_base32(text: &str) -> Option<[u8; 10]> {
     Some(bytes)
 }
 
-/// Names one cluster for ever; a restored cluster keeps it and differs in its [`Incarnation`]. It is the start of the SHA-256 of the cluster
-/// key's SubjectPublicKeyInfo; those that 0.1 made have random ones.
+/// A cluster's permanent ID: a prefix of the SHA-256 of its key's SubjectPublicKeyInfo, or random if 0.1 created it. A
+/// restored cluster keeps it, with a new [`Incarnation`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId([u8; 10]);
 
-/// Names one HSM of a cluster. It is the start of the SHA-256 of [`crate::statements::module`]; those that 0.1 made have random ones.
+/// An HSM's ID: a prefix of the SHA-256 of [`crate::statements::module`], or random if 0.1 created it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HsmId([u8; 10]);
 
 macro_rules! named_id {
     ($name:ident, $prefix:literal) => {
         impl $name {
-            /// Makes an id of its 10 bytes.
+            /// Creates an ID from its bytes.
             #[must_use]
             pub const fn from_bytes(bytes: [u8; 10]) -> Self {
                 Self(bytes)
             }
 
-            /// Makes the id that belongs to a key: the first 10 bytes of a SHA-256.
+            /// Derives an ID from the first 10 bytes of a SHA-256.
             #[must_use]
             pub const fn of_digest(sha256: &[u8; 32]) -> Self {
                 let [a, b, c, d, e, f, g, h, i, j, ..] = *sha256;
@@ -105,7 +105,7 @@ macro_rules! random_id {
         pub struct $name([u8; 16]);
 
         impl $name {
-            /// Makes an id of 16 random bytes.
+            /// Creates an ID from 16 random bytes.
             #[must_use]
             pub const fn from_bytes(bytes: [u8; 16]) -> Self {
                 Self(bytes)
@@ -136,15 +136,15 @@ macro_rules! random_id {
     };
 }
 random_id!(
-    /// One life of a cluster: new at initialisation and at each restore.
+    /// Distinguishes a cluster from its restored copies. New at initialization and at each restore.
     Incarnation
 );
 random_id!(
-    /// A user, never reused when a name is.
+    /// A user. Unlike the name, it is never reused.
     UserId
 );
 random_id!(
-    /// One log-in, from password to log-out; every ticket of it carries this.
+    /// One login, from password to logout. All its tickets carry this ID.
     LogInId
 );
 random_id!(
@@ -152,7 +152,7 @@ random_id!(
     ClientInstance
 );
 random_id!(
-    /// An object, random and never used again.
+    /// An object. Random, and never reused.
     ObjectId
 );
 random_id!(
@@ -178,16 +178,16 @@ counter!(
     LogIndex
 );
 counter!(
-    /// The number of a token object: given by `apply`, never used again, shown as `CKA_UNIQUE_ID`
-    /// and as the key reference of the command line.
+    /// A token object's number: assigned by `apply`, never reused, and shown as `CKA_UNIQUE_ID` and as the key
+    /// reference.
     ObjectNumber
 );
 counter!(
-    /// Counts the changes of one object; a sealed form of an older generation is void.
+    /// Counts an object's modifications. A sealed copy from an older generation is invalid.
     Generation
 );
 counter!(
-    /// Counts what voids a user's log-ins: password, factor, role, lock, deletion.
+    /// Counts the changes that invalidate a user's logins: password, second factor, role, lock and deletion.
     Epoch
 );
 counter!(

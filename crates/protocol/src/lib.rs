@@ -1,12 +1,10 @@
-//! The vocabulary that clients and HSMs share, and its wire form.
+//! The types that clients and HSMs share, and their wire format.
 //!
-//! Everything that both sides of the wall must name alike has its one home here: identifiers
-//! ([`identity`]), roles, object classes and key types ([`objects`]), [`attributes`], [`mechanisms`],
-//! requests and replies ([`messages`]), [`error`]s, limits, and the frames that carry them
-//! ([`frame`]). Numbers are those of PKCS#11 3.2 wherever PKCS#11 has one. There is no I/O, no
-//! cryptography and no policy in this crate: what a role may do is decided in the module alone.
+//! Identifiers ([`identity`]), roles, object classes and key types ([`objects`]), [`attributes`], [`mechanisms`],
+//! requests and replies ([`messages`]), [`error`]s, limits and framing ([`frame`]). Numbers follow PKCS#11 3.2 where it
+//! defines one. This crate has no I/O, cryptography or policy: only the HSM decides what a role may do.
 //!
-//! Field numbers of messages and error codes are for ever: they may be added to, never reused.
+//! Field numbers and error codes are permanent. New ones may be added, but none is reused.
 #![forbid(unsafe_code)]
 #![warn(
     clippy::indexing_slicing,

@@ -1,4 +1,4 @@
-//! Every limit of the wire, with its unit and its reason. Each is tested at the limit and one beyond.
+//! The limits of the wire protocol, with units and reasons. Each is tested at the limit and just beyond it.
 
 /// Bytes in one frame's payload. Larger requests travel as several fragments ([`crate::frame`]).
 pub const FRAME_BYTES_MAX: usize = 1 << 20;
@@ -47,8 +47,9 @@ pub const DEADLINE_MS_MAX: u64 = 300_000;
 /// Replies to writes kept per client for deduplication. A client starts at most this many writes after its oldest pending one.
 pub const RETRY_WINDOW_REPLIES: usize = 1_024;
 
-/// Returns how many vote where so many HSMs can, and perhaps a witness: an odd number, for one more would have to answer and no loss more would
-/// be survived. Two HSMs both do, for what one alone has is not durable; but one that is left needs no witness to go on.
+/// Returns the number of voters for a number of HSMs and an optional witness. It is odd, because one more voter would
+/// enlarge the majority without tolerating another failure. Two HSMs without a witness both vote, so that every write
+/// has two copies. A single HSM votes alone.
 #[must_use]
 pub const fn voters_among(hsms: usize, witness: bool) -> usize {
     match (hsms, witness) {

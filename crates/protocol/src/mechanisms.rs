@@ -1,10 +1,10 @@
-//! The mechanisms: number, name, key types, functions, sizes, hash, parameters and FIPS status.
+//! The table of mechanisms: number, name, key types, functions, sizes, hash, parameters and FIPS status.
 //!
-//! One row of one table says all of this; the module, the C border, the command line and the reference
-//! pages ask it. The code of an algorithm has its home elsewhere (`hsm::operations`).
+//! The HSM, the PKCS#11 module, the command line and the reference pages all use it. The algorithms are in
+//! `hsm::operations`.
 //!
-//! On the wire, the data of a mechanism that hashes (`row().hash` is there and it is not a MAC) is the
-//! digest: messages are hashed in the client. MACs, EdDSA and ML-DSA get the message itself.
+//! For a hash-and-sign mechanism the client hashes, and the wire carries the digest. MACs, EdDSA and ML-DSA receive the
+//! message itself.
 //!
 //! Source: PKCS#11 3.2 §6 (mechanisms); SP 800-131A rev. 2 and SP 800-140C rev. 2 for what is approved.
 
@@ -56,11 +56,11 @@ impl Functions {
 pub enum Approved {
     /// For every function of its row.
     Yes,
-    /// For verifying what exists, not for signing (SP 800-131A: SHA-1).
+    /// For verifying existing signatures only (SP 800-131A: SHA-1).
     VerifyOnly,
     /// For signing and verifying, not for encryption or key transport (PKCS#1 v1.5).
     SignOnly,
-    /// For all but wrapping: what authenticates nothing must not carry keys away (SP 800-38F §3.1), though old ones may come back.
+    /// For all but wrapping, which must be authenticated (SP 800-38F §3.1). Existing keys may still be unwrapped.
     UnlessWrapping,
     /// Not at all.
     No,
@@ -114,7 +114,7 @@ pub struct MechanismRow {
     pub mechanism: Mechanism,
     /// Its name in PKCS#11, with `CKM_`.
     pub name: &'static str,
-    /// The types of key that it works on, or makes.
+    /// The key types that it uses or generates.
     pub key_types: &'static [KeyType],
     /// What it can be used for.
     pub functions: Functions,
@@ -122,7 +122,7 @@ pub struct MechanismRow {
     pub key_size_min: u64,
     /// The largest key, in the same unit.
     pub key_size_max: u64,
-    /// The hash that is part of it.
+    /// Its built-in hash.
     pub hash: Option<Hash>,
     /// The form of its parameter.
     pub parameter: ParameterForm,
@@ -432,8 +432,7 @@ impl Mechanism {
         row.hash.is_some() && row.key_types.contains(&KeyType::GenericSecret)
     }
 
-    /// Returns the hash that the client computes before it sends the data: of mechanisms that hash
-    /// and sign, not of MACs or digests.
+    /// Returns the hash that the client applies before sending the data, for hash-and-sign mechanisms.
     #[must_use]
     pub fn client_hash(self) -> Option<Hash> {
         let row = self.row();

@@ -1,16 +1,15 @@
-//! Roles, object classes, key types, curves and hashes: small closed sets that both sides name alike.
+//! Roles, object classes, key types, curves and hashes.
 //!
-//! Numbers are PKCS#11's (`CKO_*`, `CKK_*`); object identifiers of curves are given as the DER that
-//! `CKA_EC_PARAMS` holds.
+//! Numbers follow PKCS#11 (`CKO_*`, `CKK_*`). Curves are identified by the DER in `CKA_EC_PARAMS`.
 
-/// Who a user is. What each may do is the module's table alone (`hsm::permissions`).
+/// A user's role. `hsm::permissions` defines what each may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
     /// The one user of a new cluster, until its password is set at activation.
     UnactivatedAdmin = 1,
     /// Manages users, quorum and policy; never uses a key. Also called CO.
     Admin = 2,
-    /// Makes and uses keys. Also called CU.
+    /// Creates and uses keys. Also called CU.
     CryptoUser = 3,
     /// The provider's: copies and backs up sealed state. Also called AU.
     ApplianceUser = 4,
@@ -156,7 +155,7 @@ impl KeyType {
         Self::ALL.into_iter().find(|key_type| key_type.number() == number)
     }
 
-    /// Whether keys of this type are one secret string of bytes.
+    /// Whether this is a type of secret key.
     #[must_use]
     pub const fn is_secret(self) -> bool {
         matches!(
@@ -305,7 +304,7 @@ impl Curve {
         }
     }
 
-    /// Returns the key type whose keys lie on it.
+    /// Returns the key type of keys on this curve.
     #[must_use]
     pub const fn key_type(self) -> KeyType {
         match self {

@@ -1,8 +1,8 @@
-//! Signed statements and proofs: what exactly is signed or proven, byte for byte.
+//! The exact bytes of every signed statement and proof.
 //!
-//! Each begins with `casemate/<purpose>/v1` and is built by the software of the one who signs, from
-//! fields that he can see; nobody signs a hash that another party names. So a signature for one
-//! purpose is never one for another.
+//! Each starts with `casemate/<purpose>/v1`. The signer's own software builds it from fields that the signer can
+//! inspect, and never signs a hash that another party supplies. A signature for one purpose is therefore never valid
+//! for another.
 
 use crate::canonical::Writer;
 use crate::identity::{ClusterId, HsmId, Incarnation};
@@ -29,7 +29,7 @@ pub fn activation(cluster: ClusterId, exporter: &[u8; 32], nonce: &[u8; 32]) -> 
         .finish()
 }
 
-/// What a module's identity key signs beside the CSR: that this cluster key was made inside it.
+/// What an HSM's identity key signs with the CSR, to state that it generated the cluster key.
 #[must_use]
 pub fn csr_evidence(cluster: ClusterId, hsm: HsmId, csr_der: &[u8]) -> Vec<u8> {
     Writer::new("casemate/csr/v1")
@@ -39,7 +39,7 @@ pub fn csr_evidence(cluster: ClusterId, hsm: HsmId, csr_der: &[u8]) -> Vec<u8> {
         .finish()
 }
 
-/// What a module's identity key signs to join: all that it says of itself.
+/// What an HSM's identity key signs to join: its whole self-description.
 #[must_use]
 pub fn join(request: &JoinRequest) -> Vec<u8> {
     let domain = if request.witness { "casemate/join-as-witness/v1" } else { "casemate/join/v1" };
@@ -54,14 +54,13 @@ pub fn join(request: &JoinRequest) -> Vec<u8> {
         .finish()
 }
 
-/// What a TPM's quote is bound to, as its SHA-256: all that the module says of itself, and what the cluster drew.
+/// The preimage of a TPM quote's qualifying data: the join request and the cluster's nonce.
 #[must_use]
 pub fn attestation(request: &JoinRequest, nonce: &[u8]) -> Vec<u8> {
     Writer::new("casemate/attestation/v1").bytes(&join(request)).bytes(nonce).finish()
 }
 
-/// What a key under the trust anchor signs to let a module in: this cluster in this incarnation, this module with these keys, until then
-/// (seconds since 1970).
+/// What a key under the trust anchor signs to admit an HSM. `ends` is the expiry, in seconds since 1970.
 #[must_use]
 pub fn admission(
     cluster: ClusterId,
@@ -113,7 +112,7 @@ pub fn escrow_rotation(cluster: ClusterId, incarnation: Incarnation, generation:
         .finish()
 }
 
-/// The context in which the cluster's secrets are sealed for a module that was let in: who gives, who takes, by which keys.
+/// The context for sealing the cluster's secrets to an admitted HSM: the sender, the recipient and its keys.
 #[must_use]
 pub fn handover(
     cluster: ClusterId,
@@ -131,7 +130,7 @@ pub fn handover(
         .finish()
 }
 
-/// What a key under the trust anchor signs to name who can open backups: in this cluster and incarnation, until then.
+/// What a key under the trust anchor signs to set the backup recipients.
 #[must_use]
 pub fn recipients(
     cluster: ClusterId,
@@ -147,8 +146,8 @@ pub fn recipients(
     writer.finish()
 }
 
-/// What a key under the trust anchor signs to say what an HSM must bring to be let in: in this cluster and incarnation, until then. The
-/// policy is a [`JoinPolicy`](crate::messages::JoinPolicy) number.
+/// What a key under the trust anchor signs to set the join policy, a [`JoinPolicy`](crate::messages::JoinPolicy)
+/// number.
 #[must_use]
 pub fn join_policy(
     cluster: ClusterId,
@@ -170,7 +169,7 @@ pub fn join_policy(
     writer.finish()
 }
 
-/// What a key under the trust anchor signs to back up what one HSM has, without a log-in and without a majority.
+/// What a key under the trust anchor signs to back up one HSM without a login or a majority.
 #[must_use]
 pub fn rescue(cluster: ClusterId, incarnation: Incarnation, ends: u64) -> Vec<u8> {
     Writer::new("casemate/rescue/v1")
@@ -198,7 +197,7 @@ pub fn certificate_renewal(
         .finish()
 }
 
-/// The context in which a backup's key is sealed for its recipients: which backup it is.
+/// The context for sealing a backup's key to its recipients, which identifies the backup.
 #[must_use]
 pub fn backup(header: &BackupHeader) -> Vec<u8> {
     Writer::new("casemate/backup/v1")
@@ -211,20 +210,20 @@ pub fn backup(header: &BackupHeader) -> Vec<u8> {
         .finish()
 }
 
-/// What a sealed piece of a backup is bound to: the digest of its header, and its place.
+/// The associated data of a backup's sealed piece: the header's digest, and the piece's position.
 #[must_use]
 pub fn backup_piece(header_sha256: &[u8; 32], piece: u64) -> Vec<u8> {
     Writer::new("casemate/backup-piece/v1").fixed(header_sha256).u64(piece).finish()
 }
 
-/// What the cluster's key signs at the end of a backup: how many pieces there are, and the chain over header and pieces. The chain
-/// begins with SHA-256 of the header; each piece makes it SHA-256 of what it was and the sealed piece.
+/// What the cluster key signs at the end of a backup: the piece count and a hash chain. The chain starts as the SHA-256
+/// of the header, and each sealed piece extends it to SHA-256(chain ‖ piece).
 #[must_use]
 pub fn backup_end(pieces: u64, chain: &[u8; 32]) -> Vec<u8> {
     Writer::new("casemate/backup-end/v1").u64(pieces).fixed(chain).finish()
 }
 
-/// What the head of an audit log is made of, by SHA-256: the head before (32 zeros at first), and the next entry.
+/// The preimage of an audit log's next head: the previous head (initially 32 zeros), and the entry.
 #[must_use]
 pub fn audit_entry(before: &[u8; 32], entry: &AuditEntry) -> Vec<u8> {
     let is_key_use = entry.is_key_use();
@@ -247,7 +246,8 @@ pub fn audit_entry(before: &[u8; 32], entry: &AuditEntry) -> Vec<u8> {
     writer.finish()
 }
 
-/// What the cluster's key signs to say where an audit log stands. It need not name the log: the entries of the two are hashed under different names.
+/// What the cluster key signs for an audit log's head. It does not name the log, because key uses are hashed under
+/// their own domain.
 #[must_use]
 pub fn audit_head(cluster: ClusterId, head: &AuditHead) -> Vec<u8> {
     Writer::new("casemate/audit-head/v1")
@@ -259,7 +259,7 @@ pub fn audit_head(cluster: ClusterId, head: &AuditHead) -> Vec<u8> {
         .finish()
 }
 
-/// What a module's id is made of, and the fingerprint of one without a cluster (SHA-256): its keys.
+/// An HSM's public keys, whose SHA-256 is its fingerprint and the source of its ID.
 #[must_use]
 pub fn module(request: &JoinRequest) -> Vec<u8> {
     Writer::new("casemate/module/v1")
@@ -268,7 +268,7 @@ pub fn module(request: &JoinRequest) -> Vec<u8> {
         .finish()
 }
 
-/// The context in which a backup's key is sealed for a module that restores it, or that only shows that it could.
+/// The context for sealing a backup's key to the HSM that restores or drills it.
 #[must_use]
 pub fn restore(header_sha256: &[u8; 32], request: &JoinRequest, drill: bool) -> Vec<u8> {
     Writer::new("casemate/restore/v1")
@@ -282,7 +282,7 @@ pub fn restore(header_sha256: &[u8; 32], request: &JoinRequest, drill: bool) -> 
 mod tests {
     use std::collections::BTreeSet;
 
-    /// Were two alike, a signature for one purpose could be shown for the other.
+    /// A shared prefix would make a signature for one purpose valid for another.
     #[test]
     fn each_statement_begins_with_a_purpose_of_its_own() {
         let text = include_str!("statements.rs");

@@ -1,7 +1,7 @@
-//! Templates: lists of attributes, as they come from callers and travel on the wire.
+//! Templates: lists of attributes, in their wire form.
 //!
-//! A template is a claim of somebody outside: nothing in it is checked before [`Template::check`] has
-//! run, which refuses repeated attributes, unknown ones and values of a wrong form or size, by name.
+//! A template is untrusted until [`Template::check`] has rejected repeated and unknown attributes, and values of the
+//! wrong form or size.
 
 use prost::Message;
 
@@ -24,19 +24,19 @@ pub struct Attribute {
 }
 
 impl Attribute {
-    /// Makes an attribute from a value in wire form.
+    /// Creates an attribute from a value in wire form.
     #[must_use]
     pub fn new(attribute: AttributeType, value: impl Into<Vec<u8>>) -> Self {
         Self { number: attribute.number(), value: value.into() }
     }
 
-    /// Makes a flag.
+    /// Creates a Boolean attribute.
     #[must_use]
     pub fn flag(attribute: AttributeType, value: bool) -> Self {
         Self::new(attribute, [u8::from(value)])
     }
 
-    /// Makes a number.
+    /// Creates a numeric attribute.
     #[must_use]
     pub fn number(attribute: AttributeType, value: u64) -> Self {
         Self::new(attribute, value.to_be_bytes())
@@ -69,7 +69,7 @@ impl Attribute {
     /// Reads a number.
     ///
     /// # Errors
-    /// [`Error::AttributeValueInvalid`] if it has not 8 bytes.
+    /// [`Error::AttributeValueInvalid`] unless it is 8 bytes long.
     pub fn as_number(&self) -> Result<u64, Error> {
         let bytes = <[u8; 8]>::try_from(self.value.as_slice());
         bytes
@@ -149,7 +149,7 @@ impl Template {
     /// Reads `CKA_CLASS`, if it is there.
     ///
     /// # Errors
-    /// [`Error::AttributeValueInvalid`] if no class of ours has the number.
+    /// [`Error::AttributeValueInvalid`] for an unsupported class.
     pub fn class(&self) -> Result<Option<ObjectClass>, Error> {
         let class = |number| {
             ObjectClass::from_number(number)
@@ -161,7 +161,7 @@ impl Template {
     /// Reads `CKA_KEY_TYPE`, if it is there.
     ///
     /// # Errors
-    /// [`Error::AttributeValueInvalid`] if no key type of ours has the number.
+    /// [`Error::AttributeValueInvalid`] for an unsupported key type.
     pub fn key_type(&self) -> Result<Option<KeyType>, Error> {
         let key_type = |number| {
             KeyType::from_number(number)
@@ -170,7 +170,7 @@ impl Template {
         self.number(AttributeType::KeyType)?.map(key_type).transpose()
     }
 
-    /// Puts `attribute` in, in place of an earlier value.
+    /// Sets an attribute, replacing any earlier value.
     pub fn set(&mut self, attribute: Attribute) {
         match self.attributes.iter_mut().find(|entry| entry.number == attribute.number) {
             Some(entry) => *entry = attribute,
@@ -207,7 +207,7 @@ impl Template {
         Ok(())
     }
 
-    /// Checks a template inside a template: it holds no third one.
+    /// Checks a nested template, which may not contain another.
     fn check_nested(&self) -> Result<(), Error> {
         let nested = |entry: &&Attribute| {
             entry.attribute().is_ok_and(|attribute| attribute.row().form == ValueForm::Template)
@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn faults_are_named() {
+    fn errors_name_the_attribute() {
         let label = |length: usize| Attribute::new(AttributeType::Label, vec![b'a'; length]);
         let check = |attributes: Vec<Attribute>| Template { attributes }.check();
         assert_eq!(check(vec![label(255)]), Ok(()));

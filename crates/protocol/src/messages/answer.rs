@@ -10,14 +10,14 @@ use super::{
     QuorumTokens, Restored, SelfTestReport, Settings, Status, User, Users, WireError, provider,
 };
 
-/// What a reply answers.
+/// The body of a reply.
 #[derive(Clone, PartialEq, Oneof)]
 #[prost(skip_debug)]
 pub enum Answer {
-    /// It failed.
+    /// The request failed.
     #[prost(message, tag = "2")]
     Error(WireError),
-    /// It is done.
+    /// The request succeeded, with no result.
     #[prost(message, tag = "3")]
     Done(Empty),
     /// See [`Ask::Status`].
@@ -35,7 +35,7 @@ pub enum Answer {
     /// All users.
     #[prost(message, tag = "14")]
     Users(Users),
-    /// A new object, or a session object's new form.
+    /// A new object, or a modified session object.
     #[prost(message, tag = "15")]
     Made(MadeObject),
     /// A new key pair.
@@ -50,7 +50,7 @@ pub enum Answer {
     /// A number.
     #[prost(uint64, tag = "19")]
     Number(u64),
-    /// Bytes that an operation gave.
+    /// An operation's output.
     #[prost(message, tag = "20")]
     Data(Data),
     /// See [`Ask::Encapsulate`].

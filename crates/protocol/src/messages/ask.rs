@@ -1,15 +1,15 @@
-//! What a request does and carries, for those who send it and those who answer it.
+//! Properties of requests that both clients and HSMs need.
 
 use super::{Ask, QuorumAsk, QuorumRequest};
 use crate::attributes::AttributeType;
 use crate::template::Template;
 
 impl Ask {
-    /// Whether it may leave something behind in the replicated state, so that an HSM must know it when it comes again. Session objects never
-    /// do: if one is made twice, one of the two is lost, and nobody had it.
+    /// Whether the request may change the replicated state, so that retries must be deduplicated. Creating a session
+    /// object never does: a duplicate is simply never received.
     ///
-    /// A token object that only the template of another key demands is known again all the same, when it is applied. A copy counts always,
-    /// for it wants the majority.
+    /// If only another key's template makes the result a token object, `apply` still deduplicates the request. A copy
+    /// always counts, because it needs the majority.
     #[must_use]
     #[expect(clippy::wildcard_enum_match_arm, reason = "all else reads, or uses a key")]
     pub fn changes_state(&self) -> bool {
@@ -47,13 +47,12 @@ impl Ask {
             Self::DeriveKey(key) | Self::Encapsulate(key) => [key.template.as_ref(), None],
             _ => return false,
         };
-        // Without a word it is a session object; a flag that is none is refused by name.
+        // The default is a session object. The HSM rejects a malformed `CKA_TOKEN` by name.
         let is_token = |made: &Template| made.flag(AttributeType::Token) == Ok(Some(true));
         made.into_iter().flatten().any(is_token)
     }
 
-    /// Takes a secret out that somebody brought, a password or the value of a new object, if there is one left, so that whoever sent it can
-    /// wipe it.
+    /// Removes the next secret, such as a password or an imported key's value, so that the caller can wipe it.
     #[must_use]
     #[expect(clippy::wildcard_enum_match_arm, reason = "few requests carry a secret")]
     pub fn take_secret(&mut self) -> Option<Vec<u8>> {
@@ -89,7 +88,7 @@ mod tests {
     use crate::template::Attribute;
 
     #[test]
-    fn what_makes_a_session_object_changes_nothing() {
+    fn creating_a_session_object_changes_no_state() {
         let flag = |value| Template::default().with(Attribute::flag(AttributeType::Token, value));
         let makes = |template: Option<Template>| {
             let unwrap = || UnwrapKey { template: template.clone(), ..UnwrapKey::default() };
@@ -114,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_taken_out_of_every_request_that_has_one() {
+    fn secrets_are_removed_from_every_request() {
         let password = || "a-planted-password".to_owned();
         let bytes = || Some(password().into_bytes());
         let user = || CreateUser { password: password(), ..CreateUser::default() };

@@ -1,33 +1,33 @@
-//! The audit logs: what was changed in a cluster and what its keys were used for, by whom, and the signed head of the chain over each.
+//! The audit logs of writes, logins and key use, each a hash chain with a signed head.
 
 use prost::Message;
 
-/// What an entry is about. Numbers are for ever.
+/// The operation that an entry records. The numbers are permanent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AuditOperation {
-    /// The cluster was made.
+    /// The cluster was created.
     CreateCluster = 1,
-    /// It got the customer's certificate.
+    /// The cluster received its certificate.
     InitializeCluster = 2,
-    /// It got its first admin.
+    /// The first admin was set.
     ActivateCluster = 3,
-    /// Settings.
+    /// Settings changed.
     ChangeSettings = 4,
-    /// The feature level.
+    /// The feature level was raised.
     RaiseFeatureLevel = 5,
-    /// Who can open backups.
+    /// The backup recipients were set.
     NameRecipients = 6,
-    /// An admin wants a new masking key.
+    /// An admin requested a new masking key.
     RotateMaskingKey = 7,
-    /// The HSMs have one.
+    /// The masking key was rotated.
     RenewMaskingKey = 8,
     /// The cluster certificate was renewed, perhaps under a new CA.
     RenewCertificate = 9,
-    /// An HSM was let in.
+    /// An HSM was added.
     AddHsm = 10,
-    /// An HSM was taken out.
+    /// An HSM was removed.
     RemoveHsm = 11,
-    /// An HSM has another address, zone or version.
+    /// An HSM's address, zone or version changed.
     UpdateHsm = 12,
     /// A quorum value, or the lifetime of quorum tokens, was set.
     SetQuorum = 13,
@@ -35,27 +35,28 @@ pub enum AuditOperation {
     GenerateQuorumToken = 14,
     /// Quorum tokens were deleted.
     DeleteQuorumTokens = 15,
-    /// A user.
+    /// A user was created.
     CreateUser = 20,
-    /// His password.
+    /// A password changed.
     ChangePassword = 21,
-    /// He is gone.
+    /// A user was deleted.
     DeleteUser = 22,
-    /// He was locked after wrong passwords.
+    /// A user was locked after failed logins.
     LockUser = 23,
-    /// The right password was given: a log-in, or one more proof for a key that asks for it.
+    /// A correct password was given, for a login or for a key that requires it.
     AcceptPassword = 24,
-    /// A wrong one was given, with a client certificate. Others are not in the log: anybody could fill it.
+    /// A wrong password was given with a client certificate. Other failures are not logged, because anyone could flood
+    /// the log.
     RefusePassword = 25,
-    /// A log-in was ended.
+    /// A user logged out.
     LogOut = 26,
     /// A user's second factor or approval key was registered or removed.
     ChangeUserKeys = 27,
-    /// A key, or another object that lasts.
+    /// A token object was created.
     CreateObject = 30,
-    /// Its attributes.
+    /// An object's attributes changed.
     ChangeObject = 31,
-    /// It is gone.
+    /// An object was destroyed.
     DeleteObject = 32,
     /// An object was shared with a user.
     ShareObject = 33,
@@ -63,31 +64,31 @@ pub enum AuditOperation {
     UnshareObject = 34,
     /// A key with a quorum was used.
     UseApprovedKey = 35,
-    /// A key signed. From here on: what keys are used for, which has a log of its own.
+    /// A key signed. This and the following operations up to `BackUp` are key uses.
     Sign = 40,
-    /// It verified.
+    /// A key verified a signature.
     Verify = 41,
-    /// It encrypted.
+    /// A key encrypted.
     Encrypt = 42,
-    /// It decrypted.
+    /// A key decrypted.
     Decrypt = 43,
-    /// It wrapped another key.
+    /// A key wrapped another.
     WrapKey = 44,
-    /// It unwrapped one.
+    /// A key unwrapped another.
     UnwrapKey = 45,
-    /// One was derived from it.
+    /// A key was the base of a derivation.
     DeriveKey = 46,
-    /// It encapsulated a secret.
+    /// A key encapsulated a secret.
     Encapsulate = 47,
-    /// It decapsulated one.
+    /// A key decapsulated a secret.
     Decapsulate = 48,
-    /// It left the HSM, wrapped by another.
+    /// A key was exported, wrapped by another.
     ExportKey = 50,
-    /// Its value was read in the clear.
+    /// A key's value was read in plaintext.
     ReadKey = 51,
-    /// It was copied.
+    /// A key was copied.
     CopyKey = 52,
-    /// All left in a backup.
+    /// All keys were exported in a backup.
     BackUp = 53,
     /// The provider pinned its installation CA and escrow key.
     BindProvider = 100,
@@ -103,7 +104,7 @@ pub enum AuditOperation {
     RotateEscrowKey = 105,
     /// A CA for client certificates was registered.
     RegisterTrustAnchor = 140,
-    /// It was removed.
+    /// A CA for client certificates was removed.
     DeregisterTrustAnchor = 141,
     /// Client certificates became required, or optional.
     SetMtlsEnforcement = 142,
@@ -122,7 +123,7 @@ pub enum AuditOperation {
 }
 
 impl AuditOperation {
-    /// All of them, with the names that people read.
+    /// All operations, with their display names.
     pub const ALL: [(Self, &'static str); 57] = [
         (Self::CreateCluster, "create-cluster"),
         (Self::InitializeCluster, "initialize-cluster"),
@@ -193,40 +194,40 @@ impl AuditOperation {
 /// One entry.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AuditEntry {
-    /// Its number: 1, 2 and so on, in all incarnations of the cluster.
+    /// Its sequence number, from 1. It continues across restores.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    /// When, by the cluster's time, milliseconds since 1970.
+    /// The cluster's time, in milliseconds since 1970.
     #[prost(uint64, tag = "2")]
     pub time_ms: u64,
-    /// The HSM that was asked (10 bytes).
+    /// The HSM that received the request (10 bytes).
     #[prost(bytes = "vec", tag = "3")]
     pub hsm: Vec<u8>,
-    /// Who asked; empty if nobody was logged in, or the HSM did it by itself.
+    /// The user. Empty without a login, and for internal commands.
     #[prost(string, tag = "4")]
     pub user: String,
-    /// A [`crate::Role`] number; 0 if nobody was logged in.
+    /// A [`crate::Role`] number; 0 without a login.
     #[prost(uint32, tag = "5")]
     pub role: u32,
     /// An [`AuditOperation`] number.
     #[prost(uint32, tag = "6")]
     pub operation: u32,
-    /// What it was done to, in words.
+    /// A description of the target.
     #[prost(string, tag = "7")]
     pub target: String,
-    /// From where: for passwords an address, or the SHA-256 of a client certificate; for the use of keys the client's address.
+    /// The client's address or, for a password check, the SHA-256 of its certificate if it had one.
     #[prost(string, tag = "8")]
     pub source: String,
-    /// The number of the error if it was refused; 0 if it was done.
+    /// The error code; 0 on success.
     #[prost(uint32, tag = "9")]
     pub error: u32,
-    /// How many uses of a key the entry stands for, which were all alike; 0 for a change.
+    /// The number of identical key uses that this entry aggregates; 0 for a write.
     #[prost(uint64, tag = "10")]
     pub uses: u64,
-    /// When the last of them was, milliseconds since 1970.
+    /// The time of the last of those uses, in milliseconds since 1970.
     #[prost(uint64, tag = "11")]
     pub until_ms: u64,
-    /// By which mechanism: a `CKM_*` number.
+    /// Their `CKM_*` number.
     #[prost(uint64, tag = "12")]
     pub mechanism: u64,
 }
@@ -240,23 +241,23 @@ impl AuditEntry {
             .contains(&self.operation)
     }
 
-    /// Whether it stands for uses of keys, and so belongs to the log of these; else it is a change.
+    /// Whether it belongs to the key use log.
     #[must_use]
     pub const fn is_key_use(&self) -> bool {
         self.uses > 0 && self.operation >= AuditOperation::Sign.number()
     }
 }
 
-/// Entries in a row, and the head of the chain behind the last of them.
+/// Consecutive entries, with the chain's head after the last.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AuditLog {
-    /// The head before the first of them (32 bytes).
+    /// The head before the first entry (32 bytes).
     #[prost(bytes = "vec", tag = "1")]
     pub before: Vec<u8>,
-    /// None if there are no newer ones.
+    /// Empty if there are no newer entries.
     #[prost(message, repeated, tag = "2")]
     pub entries: Vec<AuditEntry>,
-    /// Where the chain stands behind them.
+    /// The signed head after the last entry.
     #[prost(message, optional, tag = "3")]
     pub head: Option<AuditHead>,
 }
@@ -264,7 +265,7 @@ pub struct AuditLog {
 /// The head of the chain, signed by the cluster's key.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AuditHead {
-    /// The number of the last entry below it.
+    /// The number of the last entry that it covers.
     #[prost(uint64, tag = "1")]
     pub number: u64,
     /// The chain ([`crate::statements::audit_entry`]), 32 bytes.

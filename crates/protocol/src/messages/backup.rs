@@ -1,11 +1,11 @@
-//! Backups: who can open them, the pieces in which they travel, and what an empty HSM takes them with.
+//! Backups: recipients, file records, and restoring onto an empty HSM.
 
 use prost::Message;
 
-/// Who can open backups.
+/// A key that can decrypt backups.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Recipient {
-    /// What people call the key, 1 to 64 bytes of printable ASCII.
+    /// The key's display name, 1 to 64 bytes of printable ASCII.
     #[prost(string, tag = "1")]
     pub name: String,
     /// The public key: ML-KEM-768, then X25519.
@@ -13,13 +13,13 @@ pub struct Recipient {
     pub key: Vec<u8>,
 }
 
-/// A signature by a key under the trust anchor, which holds until a moment.
+/// A customer authorization: an expiring signature by a key under the trust anchor.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CustomersWord {
-    /// When it ends, seconds since 1970.
+    /// When it expires, in seconds since 1970.
     #[prost(uint64, tag = "1")]
     pub ends: u64,
-    /// The signature on the statement of what is wanted.
+    /// The signature on the operation's statement.
     #[prost(bytes = "vec", tag = "2")]
     pub signature: Vec<u8>,
     /// The certificate (PEM) of the key that signed: the trust anchor itself, or one that it issued.
@@ -27,27 +27,27 @@ pub struct CustomersWord {
     pub certificate: String,
 }
 
-/// Names who can open backups from now on, in the place of those before.
+/// Replaces the backup recipients.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct NameRecipients {
-    /// Each of them can do it alone.
+    /// Any one of them can decrypt a backup.
     #[prost(message, repeated, tag = "1")]
     pub recipients: Vec<Recipient>,
-    /// On [`crate::statements::recipients`].
+    /// Authorizes [`crate::statements::recipients`].
     #[prost(message, optional, tag = "2")]
     pub word: Option<CustomersWord>,
 }
 
-/// Asks for one piece of a backup.
+/// Requests one record of a backup.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct BackUp {
-    /// Which, as its first piece named it; empty to begin one.
+    /// The ID from the first record; empty to start a backup.
     #[prost(bytes = "vec", tag = "1")]
     pub backup: Vec<u8>,
     /// The number of the piece, from 0.
     #[prost(uint64, tag = "2")]
     pub piece: u64,
-    /// On [`crate::statements::rescue`]: for an HSM that lets nobody log in because no majority is left.
+    /// Authorizes [`crate::statements::rescue`], for an HSM that accepts no login because it has no majority.
     #[prost(message, optional, tag = "3")]
     pub word: Option<CustomersWord>,
     /// With the first piece: the header record of a chain's last link, to get an increment instead
@@ -59,7 +59,7 @@ pub struct BackUp {
 /// One record of a backup's file.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct BackupPiece {
-    /// Which backup it is (16 bytes).
+    /// The backup's ID (16 bytes).
     #[prost(bytes = "vec", tag = "1")]
     pub backup: Vec<u8>,
     /// The record: a [`BackupHeader`], a sealed piece, or a [`BackupEnd`].
@@ -70,28 +70,28 @@ pub struct BackupPiece {
     pub last: bool,
 }
 
-/// The newest form of a backup's file that this build knows.
+/// The newest backup format that this build reads.
 pub const BACKUP_FORMAT: u32 = 3;
 
-/// The first record of a backup's file: what may be seen of it.
+/// A backup's first record, which is not encrypted.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct BackupHeader {
-    /// The form of the file ([`BACKUP_FORMAT`]).
+    /// The file format ([`BACKUP_FORMAT`]).
     #[prost(uint32, tag = "1")]
     pub format: u32,
     /// The cluster (10 bytes).
     #[prost(bytes = "vec", tag = "2")]
     pub cluster: Vec<u8>,
-    /// The incarnation of which it is (16 bytes).
+    /// The incarnation (16 bytes).
     #[prost(bytes = "vec", tag = "3")]
     pub incarnation: Vec<u8>,
-    /// The last entry of the log that is in it.
+    /// The last log index that it covers.
     #[prost(uint64, tag = "4")]
     pub index: u64,
-    /// The head of the log's hash chain there (32 bytes).
+    /// The head of the log's hash chain at `index` (32 bytes).
     #[prost(bytes = "vec", tag = "5")]
     pub head: Vec<u8>,
-    /// When it was begun, milliseconds since 1970.
+    /// When it was started, in milliseconds since 1970.
     #[prost(uint64, tag = "6")]
     pub time_ms: u64,
     /// The HSM that made it (10 bytes).
@@ -103,16 +103,16 @@ pub struct BackupHeader {
     /// The cluster's certificate, DER.
     #[prost(bytes = "vec", tag = "9")]
     pub certificate: Vec<u8>,
-    /// Objects in it.
+    /// The number of objects.
     #[prost(uint64, tag = "10")]
     pub objects: u64,
-    /// Users in it.
+    /// The number of users.
     #[prost(uint64, tag = "11")]
     pub users: u64,
     /// The file's key, sealed for each recipient.
     #[prost(message, repeated, tag = "12")]
     pub keys: Vec<SealedKey>,
-    /// Where applications found the cluster: before it is restored elsewhere it must be stopped.
+    /// The cluster's client addresses, so that a restore can check that the original has stopped.
     #[prost(string, repeated, tag = "13")]
     pub addresses: Vec<String>,
     /// The link's position in its chain: 0 for a full backup. An increment has no `certificate`
@@ -136,10 +136,10 @@ pub struct BackupHeader {
 /// The file's key for one recipient.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SealedKey {
-    /// His name.
+    /// The recipient's name.
     #[prost(string, tag = "1")]
     pub recipient: String,
-    /// SHA-256 of his public key.
+    /// The SHA-256 of the recipient's public key.
     #[prost(bytes = "vec", tag = "2")]
     pub key_sha256: Vec<u8>,
     /// The key, sealed in the context of [`crate::statements::backup`].
@@ -150,7 +150,7 @@ pub struct SealedKey {
 /// The last record of a backup's file.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct BackupEnd {
-    /// How many sealed pieces lie between header and end.
+    /// The number of sealed pieces between the header and this record.
     #[prost(uint64, tag = "1")]
     pub pieces: u64,
     /// The signature (ECDSA P-256, SHA-256, DER) of the cluster's key on [`crate::statements::backup_end`].
@@ -158,10 +158,10 @@ pub struct BackupEnd {
     pub signature: Vec<u8>,
 }
 
-/// Hands one record of a backup's file to an HSM without a cluster.
+/// Sends one backup record to an empty HSM.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Restore {
-    /// Which restoration (16 random bytes of the client): the first record begins it.
+    /// The restore's ID, 16 random bytes chosen by the client. Record 0 starts it.
     #[prost(bytes = "vec", tag = "1")]
     pub restoration: Vec<u8>,
     /// The number of the record, from 0.
@@ -173,30 +173,30 @@ pub struct Restore {
     /// Whether it is the last. The records of increments follow those of the full backup.
     #[prost(bool, tag = "4")]
     pub last: bool,
-    /// With the first: the file's key, sealed for this module in the context of [`crate::statements::restore`].
+    /// With the first record: the file's key, sealed to this HSM in the context of [`crate::statements::restore`].
     #[prost(bytes = "vec", tag = "5")]
     pub key: Vec<u8>,
-    /// With the first: only to see whether it would work. Nothing is kept.
+    /// With the first record: only test the backup, and keep nothing.
     #[prost(bool, tag = "6")]
     pub drill: bool,
 }
 
-/// What came of a restoration, or of a drill.
+/// The result of a restore or a drill.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Restored {
     /// The new incarnation (16 bytes).
     #[prost(bytes = "vec", tag = "1")]
     pub incarnation: Vec<u8>,
-    /// Objects that are there.
+    /// The number of objects.
     #[prost(uint64, tag = "2")]
     pub objects: u64,
-    /// Users that are there.
+    /// The number of users.
     #[prost(uint64, tag = "3")]
     pub users: u64,
-    /// Keys that were used once inside, in a drill.
+    /// The number of keys that a drill tested.
     #[prost(uint64, tag = "4")]
     pub keys: u64,
-    /// The numbers of those that did not work, the first thousand.
+    /// The references of the first 1,000 keys that failed.
     #[prost(uint64, repeated, tag = "5")]
     pub faulty: Vec<u64>,
 }

@@ -1,4 +1,4 @@
-//! The life of a cluster: request and certificate, activation, status, settings.
+//! A cluster's lifecycle: CSR, initialization, activation, status and settings.
 
 use prost::Message;
 
@@ -7,7 +7,7 @@ use super::CustomersWord;
 /// The signed certificate of the cluster.
 #[derive(Clone, PartialEq, Message)]
 pub struct Initialize {
-    /// The customer's signature on the CSR, PEM.
+    /// The certificate that the customer issued for the CSR, PEM.
     #[prost(string, tag = "1")]
     pub certificate: String,
     /// The customer's CA, PEM, self-signed.
@@ -15,14 +15,14 @@ pub struct Initialize {
     pub trust_anchor: String,
 }
 
-/// The first admin's password, with the customer's word.
+/// The first admin's password, with the customer's authorization.
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub struct Activate {
     /// The password of the user `admin`.
     #[prost(string, tag = "1")]
     pub password: String,
-    /// The signature on [`crate::statements::activation`]; empty where activation is open.
+    /// The signature on [`crate::statements::activation`]; empty if the cluster requires none.
     #[prost(bytes = "vec", tag = "2")]
     pub signature: Vec<u8>,
     /// The certificate (PEM) of the key that signed: the trust anchor itself, or one that it issued.
@@ -30,7 +30,7 @@ pub struct Activate {
     pub certificate: String,
 }
 
-/// How an HSM and its cluster are.
+/// The status of a cluster, as one HSM sees it.
 #[derive(Clone, PartialEq, Message)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a field of the wire")]
 pub struct Status {
@@ -46,7 +46,7 @@ pub struct Status {
     /// Whether this HSM's cryptographic library is the validated one.
     #[prost(bool, tag = "4")]
     pub fips_library: bool,
-    /// How the module's secrets lie on disk: `file`, `passphrase`, `tpm`.
+    /// How this HSM's secrets are protected on disk: `file`, `passphrase` or `tpm`.
     #[prost(string, tag = "5")]
     pub protection: String,
     /// The HSMs of the cluster.
@@ -64,10 +64,10 @@ pub struct Status {
     /// Users in the cluster.
     #[prost(uint64, tag = "10")]
     pub users: u64,
-    /// Whether the cluster was made by `casemate dev`.
+    /// Whether `casemate dev` created the cluster.
     #[prost(bool, tag = "11")]
     pub dev: bool,
-    /// What is wrong, in words; empty if nothing is.
+    /// Descriptions of current problems.
     #[prost(string, repeated, tag = "12")]
     pub warnings: Vec<String>,
     /// The incarnation (16 bytes).
@@ -76,61 +76,61 @@ pub struct Status {
     /// SHA-256 of the cluster key's SubjectPublicKeyInfo.
     #[prost(bytes = "vec", tag = "14")]
     pub cluster_key_sha256: Vec<u8>,
-    /// When the cluster's certificate ends, seconds since 1970; 0 if there is none.
+    /// When the cluster's certificate expires, in seconds since 1970; 0 if there is none.
     #[prost(uint64, tag = "15")]
     pub cluster_certificate_end: u64,
-    /// When the certificate of the customer's CA ends, seconds since 1970; 0 if there is none.
+    /// When the trust anchor expires, in seconds since 1970; 0 if there is none.
     #[prost(uint64, tag = "16")]
     pub trust_anchor_end: u64,
     /// When the cluster was activated, milliseconds since 1970; 0 if it was not, or below feature level 1.
     #[prost(uint64, tag = "60")]
     pub activated_ms: u64,
-    /// SHA-256 of the certificate (DER) that stands for the activation; empty if none had to.
+    /// The SHA-256 of the certificate (DER) that authorized the activation; empty if none was required.
     #[prost(bytes = "vec", tag = "61")]
     pub activated_by: Vec<u8>,
-    /// Who can open backups, by name.
+    /// The names of the backup recipients.
     #[prost(string, repeated, tag = "40")]
     pub backup_recipients: Vec<String>,
-    /// The level of what the HSMs may say to each other: 0 is what the first version says.
+    /// The feature level, which determines the formats and commands in use. The first release has 0.
     #[prost(uint32, tag = "45")]
     pub feature_level: u32,
-    /// The level that all HSMs know: an admin may raise it to that.
+    /// The highest level that all HSMs support, to which an admin may raise it.
     #[prost(uint32, tag = "46")]
     pub possible_feature_level: u32,
-    /// The version of the masking key, since it was made anew for the first time; 0 before.
+    /// The masking key's version; 0 before its first rotation.
     #[prost(uint32, tag = "47")]
     pub masking_key_version: u32,
-    /// How many entries the audit log ever had.
+    /// The number of the audit log's newest entry.
     #[prost(uint64, tag = "51")]
     pub audit_entries: u64,
-    /// The head of its chain behind the last one (32 bytes).
+    /// The head of its hash chain (32 bytes).
     #[prost(bytes = "vec", tag = "52")]
     pub audit_head: Vec<u8>,
-    /// The same of the log of key use.
+    /// The number of the key use log's newest entry.
     #[prost(uint64, tag = "70")]
     pub key_use_entries: u64,
-    /// The head of its chain behind the last one (32 bytes).
+    /// The head of its hash chain (32 bytes).
     #[prost(bytes = "vec", tag = "71")]
     pub key_use_head: Vec<u8>,
     /// How full each audit log is; empty below feature level 2.
     #[prost(message, repeated, tag = "81")]
     pub audit_logs: Vec<super::audit::AuditLogStatus>,
-    /// The cluster's time, milliseconds since 1970: that of its last change at least, whatever clock said it.
+    /// The cluster's time, in milliseconds since 1970. It is never before the last write.
     #[prost(uint64, tag = "80")]
     pub time_ms: u64,
-    /// Whether it is being changed who votes: an HSM that was taken out may still count for the majority.
+    /// Whether the voters are changing. A removed HSM may then still count towards the majority.
     #[prost(bool, tag = "53")]
     pub voters_change: bool,
 }
 
-/// How one HSM is.
+/// One member's status. Several fields are set only for the HSM that answers.
 #[derive(Clone, PartialEq, Message)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a field of the wire")]
 pub struct HsmStatus {
     /// The HSM (10 bytes).
     #[prost(bytes = "vec", tag = "1")]
     pub hsm: Vec<u8>,
-    /// Its address, as its configuration has it.
+    /// Its configured client address.
     #[prost(string, tag = "2")]
     pub address: String,
     /// Its zone's label.
@@ -139,59 +139,59 @@ pub struct HsmStatus {
     /// The version of its software.
     #[prost(string, tag = "4")]
     pub version: String,
-    /// Health in one word: `ok`, `read-only` (no room on its disk), `failed` (its disk failed), `isolated` (it knows no leader), `away`
-    /// (it does not answer the one that says so), `refused` (the others keep it out).
+    /// `ok`, `read-only` (its disk is full), `failed` (its disk failed), `isolated` (it knows no leader), `away`
+    /// (unreachable from the HSM that answers) or `refused` (fenced).
     #[prost(string, tag = "5")]
     pub health: String,
-    /// Whether it leads.
+    /// Whether it is the leader.
     #[prost(bool, tag = "6")]
     pub leader: bool,
-    /// When its leaf certificate ends, seconds since 1970; 0 if another one answers.
+    /// When its leaf certificate expires, in seconds since 1970; 0 for other HSMs.
     #[prost(uint64, tag = "7")]
     pub certificate_end: u64,
-    /// Its number among the members.
+    /// Its Raft node ID.
     #[prost(uint64, tag = "8")]
     pub node: u64,
-    /// Its address for other HSMs.
+    /// Its peer address.
     #[prost(string, tag = "9")]
     pub peer_address: String,
-    /// Whether it answers this status.
+    /// Whether it is the HSM that answers.
     #[prost(bool, tag = "10")]
     pub this: bool,
-    /// The index applied; of others what the leader knows to be in their log, 0 if another one answers.
+    /// Its applied index. For other HSMs, the match index if the leader answers, and otherwise 0.
     #[prost(uint64, tag = "11")]
     pub index: u64,
-    /// Raft's term, as it knows it; 0 if another one answers.
+    /// Its Raft term; 0 for other HSMs.
     #[prost(uint64, tag = "12")]
     pub term: u64,
-    /// Why its health is not `ok`, in words.
+    /// Why its health is not `ok`.
     #[prost(string, tag = "13")]
     pub reason: String,
-    /// Bytes that are free on its disk for the one who writes there; 0 if another one answers.
+    /// Bytes available to the daemon on its disk; 0 for other HSMs.
     #[prost(uint64, tag = "14")]
     pub disk_free: u64,
-    /// Bytes of its disk; 0 if another one answers, or it cannot tell.
+    /// The size of its disk in bytes; 0 for other HSMs, or if unknown.
     #[prost(uint64, tag = "15")]
     pub disk_size: u64,
-    /// Whether it votes on changes.
+    /// Whether it is a voter.
     #[prost(bool, tag = "16")]
     pub votes: bool,
-    /// Connections of applications that are open; 0 if another one answers.
+    /// Open client connections; 0 for other HSMs.
     #[prost(uint64, tag = "17")]
     pub connections: u64,
-    /// Requests of applications that it took since its start; 0 if another one answers.
+    /// Client requests since it started; 0 for other HSMs.
     #[prost(uint64, tag = "18")]
     pub requests: u64,
-    /// How many times it made its log durable since its start; 0 if another one answers.
+    /// Log fsyncs since it started; 0 for other HSMs.
     #[prost(uint64, tag = "50")]
     pub syncs: u64,
-    /// Whether it is the witness: it votes, serves no application and holds no key.
+    /// Whether it is the witness, which votes but holds no keys.
     #[prost(bool, tag = "35")]
     pub witness: bool,
-    /// Whether it failed to lock its memory, so that secrets may be swapped out; false if another one answers.
+    /// Whether it failed to lock its memory, so that secrets may be swapped out; false for other HSMs.
     #[prost(bool, tag = "90")]
     pub memory_unlocked: bool,
-    /// Whether its secrets are stored unencrypted; false if another one answers.
+    /// Whether its secrets are stored unencrypted; false for other HSMs.
     #[prost(bool, tag = "91")]
     pub unsealed: bool,
 }
@@ -202,10 +202,10 @@ pub struct Csr {
     /// PKCS#10, PEM.
     #[prost(string, tag = "1")]
     pub csr: String,
-    /// The module's certificate (PEM), by the installation's CA; empty if the installation has none.
+    /// The HSM's certificate (PEM) from the installation CA; empty without one.
     #[prost(string, tag = "2")]
     pub module_certificate: String,
-    /// The module key's ECDSA P-256/SHA-256 signature (DER) on [`crate::statements::csr_evidence`].
+    /// The HSM identity key's ECDSA P-256/SHA-256 signature (DER) on [`crate::statements::csr_evidence`].
     #[prost(bytes = "vec", tag = "3")]
     pub evidence: Vec<u8>,
     /// The HSM that made it (10 bytes).
@@ -217,7 +217,7 @@ pub struct Csr {
 #[derive(Clone, PartialEq, Message)]
 #[expect(clippy::struct_excessive_bools, reason = "independent switches")]
 pub struct Settings {
-    /// Whether public objects are seen without a log-in.
+    /// Whether public objects are visible without a login.
     #[prost(bool, tag = "1")]
     pub public_objects: bool,
     /// Whether activation needs no signature.
@@ -232,7 +232,7 @@ pub struct Settings {
     /// Seconds for which an HSM serves without a majority.
     #[prost(uint64, tag = "26")]
     pub isolation_limit_seconds: u64,
-    /// Whether it is written down what keys are used for.
+    /// Whether key use is audited.
     #[prost(bool, tag = "28")]
     pub audit_key_use: bool,
     /// Whether users can be listed without a login.
@@ -240,13 +240,13 @@ pub struct Settings {
     pub public_users: bool,
 }
 
-/// Changes settings: what is not named stays.
+/// Changes the settings that are present.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ChangeSettings {
     /// A [`JoinPolicy`] number.
     #[prost(uint32, optional, tag = "1")]
     pub join_policy: Option<u32>,
-    /// What an HSM's machine must run, for [`JoinPolicy::Attested`].
+    /// The accepted PCR values, for [`JoinPolicy::Attested`].
     #[prost(message, optional, tag = "10")]
     pub measurements: Option<Measurements>,
     /// A [`Majority`] number.
@@ -255,10 +255,11 @@ pub struct ChangeSettings {
     /// Seconds for which an HSM serves without a majority.
     #[prost(uint64, optional, tag = "26")]
     pub isolation_limit_seconds: Option<u64>,
-    /// On [`crate::statements::join_policy`]: with `join_policy` or `measurements`, from feature level 1 on.
+    /// Authorizes [`crate::statements::join_policy`]. Required with `join_policy` or `measurements`, from feature level
+    /// 1.
     #[prost(message, optional, tag = "27")]
     pub word: Option<CustomersWord>,
-    /// Whether it is written down what keys are used for.
+    /// Whether key use is audited.
     #[prost(bool, optional, tag = "28")]
     pub audit_key_use: Option<bool>,
     /// Whether users can be listed without a login.
@@ -266,18 +267,18 @@ pub struct ChangeSettings {
     pub public_users: Option<bool>,
 }
 
-/// What machines may run, as their TPMs measure it.
+/// The TPM measurements that a joining HSM's machine must show.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Measurements {
-    /// The certificate of the authority that certifies attestation keys: the customer's choice, DER.
+    /// The customer's CA for attestation keys, DER.
     #[prost(bytes = "vec", tag = "1")]
     pub authority: Vec<u8>,
-    /// Each a machine that is good, such as one with this version and one with the next.
+    /// The accepted sets of values, such as those of this version and the next.
     #[prost(message, repeated, tag = "2")]
     pub good: Vec<Registers>,
 }
 
-/// Registers of a TPM (PCRs of the SHA-256 bank) and what they hold.
+/// Values of PCRs in the SHA-256 bank.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Registers {
     /// In ascending order.
@@ -285,24 +286,24 @@ pub struct Registers {
     pub registers: Vec<Register>,
 }
 
-/// One of them.
+/// One PCR.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Register {
     /// Its number, 0 to 23.
     #[prost(uint32, tag = "1")]
     pub index: u32,
-    /// What it holds (32 bytes).
+    /// Its value (32 bytes).
     #[prost(bytes = "vec", tag = "2")]
     pub value: Vec<u8>,
 }
 
-/// What becomes of keys at an HSM that has lost the majority. Changes are refused there in any case.
+/// Whether an HSM without a majority allows key use. It rejects writes either way.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Majority {
-    /// They are used on, by those who are logged in: also one that was taken away meanwhile.
+    /// Logged-in users keep using keys, including any that were revoked in the meantime.
     #[default]
     Available = 1,
-    /// They are used no more, until it is back.
+    /// Keys are unusable until it has a majority again.
     Strict = 2,
 }
 
@@ -323,15 +324,15 @@ impl Majority {
     }
 }
 
-/// What an HSM must bring to be let in.
+/// What admits a new HSM.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum JoinPolicy {
     /// An admin's request, signed by a key under the trust anchor.
     #[default]
     Approved = 1,
-    /// Nothing but that it reaches an HSM: for clusters that were made for development, on one machine.
+    /// Reaching a member is enough. For development clusters on one machine.
     Installation = 2,
-    /// A quote by the TPM of its machine that satisfies the measurements that the admins set.
+    /// A TPM quote that matches the measurements that the admins set.
     Attested = 3,
     /// The signature of the pinned installation CA. This is managed custody: backups are escrowed too.
     Managed = 4,

@@ -1,4 +1,4 @@
-//! The first frame of each side, and where a cluster stands in its life.
+//! Each side's first frame, and the cluster's lifecycle states.
 
 use prost::Message;
 
@@ -13,7 +13,7 @@ pub struct ClientHello {
     /// Newest protocol version it speaks.
     #[prost(uint32, tag = "2")]
     pub protocol_max: u32,
-    /// The cluster it means (10 bytes), empty if it does not know one yet.
+    /// The expected cluster (10 bytes); empty if not known yet.
     #[prost(bytes = "vec", tag = "3")]
     pub cluster: Vec<u8>,
     /// Its name and version, for the log.
@@ -24,7 +24,7 @@ pub struct ClientHello {
 /// First frame of the HSM (sequence 0).
 #[derive(Clone, PartialEq, Message)]
 pub struct ServerHello {
-    /// The protocol version to speak; 0 with `error`.
+    /// The negotiated protocol version; 0 with `error`.
     #[prost(uint32, tag = "1")]
     pub protocol: u32,
     /// The cluster (10 bytes).
@@ -51,12 +51,12 @@ pub struct ServerHello {
     /// Random bytes (32) for the activation statement and the like.
     #[prost(bytes = "vec", tag = "9")]
     pub nonce: Vec<u8>,
-    /// Why the connection will be closed, if it will.
+    /// Why the HSM is closing the connection.
     #[prost(message, optional, tag = "10")]
     pub error: Option<WireError>,
 }
 
-/// Where a cluster stands in its life.
+/// A cluster's lifecycle state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lifecycle {
     /// It has a key and a CSR, and waits for the customer's signature.

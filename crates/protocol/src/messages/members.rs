@@ -1,10 +1,10 @@
-//! HSMs that join a cluster, and leave it.
+//! Joining and leaving a cluster, and the peer port's hello.
 
 use prost::Message;
 
 use super::WireError;
 
-/// What a module says of itself when it asks to join: on the port between HSMs, and again when an admin lets it in.
+/// A joining HSM's self-description. It is sent to the peer port, and repeated in the admin's approval.
 #[derive(Clone, PartialEq, Message)]
 pub struct JoinRequest {
     /// The HSM (10 bytes).
@@ -13,13 +13,13 @@ pub struct JoinRequest {
     /// Its identity key: SubjectPublicKeyInfo, DER.
     #[prost(bytes = "vec", tag = "2")]
     pub identity: Vec<u8>,
-    /// What the cluster's secrets are sealed by for it (`casemate_crypto::hybrid`).
+    /// The public key to which the cluster's secrets are sealed (`casemate_crypto::hybrid`).
     #[prost(bytes = "vec", tag = "3")]
     pub receiving_key: Vec<u8>,
-    /// Where it listens for applications.
+    /// Its client address.
     #[prost(string, tag = "4")]
     pub address: String,
-    /// Where it listens for other HSMs.
+    /// Its peer address.
     #[prost(string, tag = "5")]
     pub peer_address: String,
     /// The label of its zone.
@@ -31,46 +31,46 @@ pub struct JoinRequest {
     /// By its identity key, over [`crate::statements::join`].
     #[prost(bytes = "vec", tag = "8")]
     pub signature: Vec<u8>,
-    /// What the machine runs, by its TPM, where the cluster asks for it.
+    /// A TPM quote, if the cluster requires one.
     #[prost(message, optional, tag = "10")]
     pub evidence: Option<Evidence>,
-    /// Whether it asks to be the witness: it has no `address` and no `receiving_key`, for it serves no application and gets no secrets.
+    /// Whether it joins as the witness, which has no `address` and no `receiving_key`.
     #[prost(bool, tag = "35")]
     pub witness: bool,
 }
 
-/// The HSMs of a cluster, as one of them knows them.
+/// A cluster's HSMs, as one of them knows them.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Members {
-    /// The index at which they are the members.
+    /// The log index of this list.
     #[prost(uint64, tag = "1")]
     pub index: u64,
-    /// All of them.
+    /// The HSMs.
     #[prost(message, repeated, tag = "2")]
     pub hsms: Vec<Member>,
-    /// Why the one that answers would refuse a change now, if it would.
+    /// Why the HSM that answers would reject a write now, if it would.
     #[prost(message, optional, tag = "3")]
     pub refuses: Option<WireError>,
-    /// Whether the one that answers leads: a change takes effect there first.
+    /// Whether the HSM that answers is the leader, which applies writes first.
     #[prost(bool, tag = "4")]
     pub leads: bool,
 }
 
-/// One of them.
+/// One HSM.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Member {
     /// The HSM (10 bytes).
     #[prost(bytes = "vec", tag = "1")]
     pub hsm: Vec<u8>,
-    /// Where it listens for applications.
+    /// Its client address.
     #[prost(string, tag = "2")]
     pub address: String,
 }
 
-/// A TPM's word on what its machine runs: a quote (TPM 2.0 Library, Part 3, 18.4), bound to the module that shows it.
+/// A TPM quote (TPM 2.0 Library, Part 3, 18.4), bound to the joining HSM.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Evidence {
-    /// What the cluster drew ([`Challenge::nonce`]).
+    /// The cluster's [`Challenge::nonce`].
     #[prost(bytes = "vec", tag = "1")]
     pub nonce: Vec<u8>,
     /// What was signed: a `TPMS_ATTEST` whose `extraData` is SHA-256 of [`crate::statements::attestation`].
@@ -84,13 +84,13 @@ pub struct Evidence {
     pub certificate: String,
 }
 
-/// What a module is to show before it is let in.
+/// A request for a TPM quote.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Challenge {
-    /// What its quote must hold, so that it is of now (32 bytes).
+    /// A nonce that proves the quote's freshness (32 bytes).
     #[prost(bytes = "vec", tag = "1")]
     pub nonce: Vec<u8>,
-    /// The registers to quote, of the SHA-256 bank.
+    /// The PCRs to quote, in the SHA-256 bank.
     #[prost(uint32, repeated, tag = "2")]
     pub registers: Vec<u32>,
 }
@@ -99,33 +99,33 @@ pub struct Challenge {
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub struct JoinAnswer {
-    /// How it stands.
+    /// The state of the request.
     #[prost(oneof = "Joining", tags = "1, 2, 3, 4, 35")]
     pub joining: Option<Joining>,
 }
 
-/// How a module that asked to join stands.
+/// The state of a join request.
 #[derive(Clone, PartialEq, prost::Oneof)]
 #[prost(skip_debug)]
 pub enum Joining {
-    /// An admin must let it in (`casemate cluster add-hsm`).
+    /// It awaits an admin's approval (`casemate cluster add-hsm`).
     #[prost(message, tag = "1")]
     Pending(super::Empty),
-    /// It will not be let in.
+    /// It is rejected.
     #[prost(message, tag = "2")]
     Refused(WireError),
-    /// The cluster's secrets, sealed for it.
+    /// It is admitted, and receives the cluster's secrets.
     #[prost(message, tag = "3")]
     Handover(Handover),
-    /// It must show what its machine runs, and ask again.
+    /// It must be repeated with a TPM quote.
     #[prost(message, tag = "4")]
     Challenge(Challenge),
-    /// The place of the witness, if it is one.
+    /// The witness is admitted.
     #[prost(message, tag = "35")]
     Seat(Seat),
 }
 
-/// The place of a witness that was let in: where it belongs, and who the members are. Nothing of it is secret.
+/// An admitted witness's membership. It holds no secrets.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Seat {
     /// The cluster (10 bytes).
@@ -134,7 +134,7 @@ pub struct Seat {
     /// The incarnation (16 bytes).
     #[prost(bytes = "vec", tag = "2")]
     pub incarnation: Vec<u8>,
-    /// Its number among the members.
+    /// The witness's node ID.
     #[prost(uint64, tag = "3")]
     pub node: u64,
     /// All members.
@@ -142,13 +142,13 @@ pub struct Seat {
     pub members: Vec<SeatedMember>,
 }
 
-/// A member, as the witness must know it.
+/// A member, as the witness needs to know it.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SeatedMember {
-    /// Its number.
+    /// Its node ID.
     #[prost(uint64, tag = "1")]
     pub node: u64,
-    /// Where it listens for other members.
+    /// Its peer address.
     #[prost(string, tag = "2")]
     pub peer_address: String,
     /// SHA-256 of its identity key's SubjectPublicKeyInfo.
@@ -156,7 +156,7 @@ pub struct SeatedMember {
     pub identity: Vec<u8>,
 }
 
-/// The cluster's secrets for one module that was let in.
+/// The cluster's secrets, sealed to one admitted HSM.
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub struct Handover {
@@ -166,29 +166,29 @@ pub struct Handover {
     /// The incarnation (16 bytes).
     #[prost(bytes = "vec", tag = "2")]
     pub incarnation: Vec<u8>,
-    /// The giver (10 bytes).
+    /// The sending HSM (10 bytes).
     #[prost(bytes = "vec", tag = "3")]
     pub giver: Vec<u8>,
-    /// The secrets, sealed by the receiving key in the context of [`crate::statements::handover`].
+    /// The secrets, sealed to the receiving key in the context of [`crate::statements::handover`].
     #[prost(bytes = "vec", tag = "4")]
     pub sealed: Vec<u8>,
 }
 
-/// Modules that asked this HSM to join.
+/// The join requests that this HSM has received.
 #[derive(Clone, PartialEq, Message)]
 pub struct JoinRequests {
-    /// What each says of itself.
+    /// The requests.
     #[prost(message, repeated, tag = "1")]
     pub requests: Vec<JoinRequest>,
 }
 
-/// Lets a module in.
+/// Admits an HSM.
 #[derive(Clone, PartialEq, Message)]
 pub struct AddHsm {
-    /// What it said of itself.
+    /// Its join request.
     #[prost(message, optional, tag = "1")]
     pub request: Option<JoinRequest>,
-    /// When the consent ends, seconds since 1970.
+    /// When the authorization expires, in seconds since 1970.
     #[prost(uint64, tag = "2")]
     pub ends: u64,
     /// By a key under the trust anchor, over [`crate::statements::admission`].
@@ -199,7 +199,7 @@ pub struct AddHsm {
     pub certificate: String,
 }
 
-/// Takes an HSM out.
+/// Removes an HSM.
 #[derive(Clone, PartialEq, Message)]
 pub struct RemoveHsm {
     /// The HSM (10 bytes).
@@ -207,10 +207,10 @@ pub struct RemoveHsm {
     pub hsm: Vec<u8>,
 }
 
-/// The first message of each side on the port between HSMs.
+/// Each side's first message on the peer port.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct PeerHello {
-    /// The version of what follows.
+    /// The peer protocol's version.
     #[prost(uint32, tag = "1")]
     pub protocol: u32,
     /// The cluster (10 bytes).
@@ -219,41 +219,41 @@ pub struct PeerHello {
     /// The incarnation (16 bytes).
     #[prost(bytes = "vec", tag = "3")]
     pub incarnation: Vec<u8>,
-    /// Its number among the members.
+    /// The sender's node ID.
     #[prost(uint64, tag = "4")]
     pub node: u64,
-    /// Where it stands; none if it is of a version that does not say it.
+    /// Its process ID and disk version. Older daemons omit it.
     #[prost(message, optional, tag = "30")]
     pub standing: Option<Standing>,
-    /// Why a member is kept out: a number of the daemon; 0 if it is not.
+    /// The daemon's code for why the recipient is fenced; 0 if it is not.
     #[prost(uint32, tag = "31")]
     pub kept_out: u32,
-    /// What an HSM has heard of the witness; none if there is none.
+    /// The witness's disk version, as the sending HSM last saw it.
     #[prost(message, optional, tag = "32")]
     pub witness: Option<WitnessHeard>,
 }
 
-/// How far the disk of a witness was when it was heard last: an HSM that was away meanwhile cannot know.
+/// A witness's last known disk version, relayed for HSMs that were down.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct WitnessHeard {
-    /// The witness's number among the members.
+    /// The witness's node ID.
     #[prost(uint64, tag = "1")]
     pub node: u64,
-    /// The version of what was durable on its disk.
+    /// Its durable disk version.
     #[prost(uint64, tag = "2")]
     pub version: u64,
 }
 
-/// Where an HSM stands, as it tells the others whenever it has changed: by it one that went back in time, or lives twice, is noticed.
+/// A member's process ID and disk version, sent after each change so that peers detect a rollback or a clone.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Standing {
-    /// Drawn anew with each start of its process (16 bytes).
+    /// A random ID of its process (16 bytes).
     #[prost(bytes = "vec", tag = "1")]
     pub start: Vec<u8>,
-    /// The version of what is durable on its disk: it grows with each write.
+    /// Its durable disk version, which increases with each write.
     #[prost(uint64, tag = "2")]
     pub version: u64,
-    /// Where it listens for other HSMs.
+    /// Its peer address.
     #[prost(string, tag = "3")]
     pub peer_address: String,
 }

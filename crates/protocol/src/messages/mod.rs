@@ -1,10 +1,10 @@
-//! Requests and replies: the schema of the application port, in protobuf.
+//! The protobuf schema of the client port.
 //!
-//! Field numbers are for ever. A request with a field that the HSM does not know is refused
-//! ([`decode_request`]), for it would be half understood; unknown fields of a reply are ignored. The
-//! one who asks is the connection's log-in, never a field of the request.
+//! Field numbers are permanent. A request with an unknown field is rejected ([`decode_request`]), because it would be
+//! only partly understood; unknown fields in a reply are ignored. The caller's identity comes from the connection's
+//! login, never from a request.
 //!
-//! Messages that carry passwords, tickets or key material have no `Debug`.
+//! Messages that carry passwords, tickets or key material do not implement `Debug`.
 
 use bytes::Bytes;
 use prost::{Message, Oneof};
@@ -77,21 +77,20 @@ pub const PROTOCOL_MAX: u32 = 1;
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub struct Request {
-    /// The index token of the newest state that the client has seen, when the HSM may not know that
-    /// it has been seen ([`Reply::index`]).
+    /// The index token of the newest state that the client has seen ([`Reply::index`]), if this HSM may be behind it.
     #[prost(bytes = "vec", tag = "1")]
     pub seen: Vec<u8>,
-    /// Milliseconds that the client will still wait; 0 if it does not say.
+    /// The client's remaining timeout in milliseconds; 0 if unspecified.
     #[prost(uint64, tag = "2")]
     pub wait_ms: u64,
-    /// Whether the request was sent before, to any HSM. If it is a change, a refusal is then written into the log, so that no earlier attempt
-    /// takes effect after it.
+    /// Whether this is a retry. The rejection of a retried write is itself logged, so that no earlier attempt can take
+    /// effect after it.
     #[prost(bool, tag = "3")]
     pub repeated: bool,
     /// Signed quorum tokens, or the second factor of a login. The HSM ignores those that it does not need.
     #[prost(message, repeated, tag = "4")]
     pub approvals: Vec<Approval>,
-    /// What is asked.
+    /// The operation.
     #[prost(
         oneof = "Ask",
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 26, 30, 31, 32, 33, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 62, 63, 64, 65, 67, 68, 69, 70, 80, 81, 82, 90, 91, 110, 111, 112, 113, 114, 115, 116"
@@ -99,11 +98,11 @@ pub struct Request {
     pub ask: Option<Ask>,
 }
 
-/// What a request asks.
+/// A request's operation.
 #[derive(Clone, PartialEq, Oneof)]
 #[prost(skip_debug)]
 pub enum Ask {
-    /// Does nothing: measures the way. Answered by [`Answer::Done`].
+    /// Does nothing, to measure latency. Answered by [`Answer::Done`].
     #[prost(message, tag = "10")]
     Ping(Empty),
     /// Answered by [`Answer::Status`]; needs no log-in.
@@ -112,7 +111,7 @@ pub enum Ask {
     /// Answered by [`Answer::Csr`]; needs no log-in.
     #[prost(message, tag = "12")]
     Csr(Empty),
-    /// Hands in the signed cluster certificate. Answered by [`Answer::Done`].
+    /// Installs the cluster certificate. Answered by [`Answer::Done`].
     #[prost(message, tag = "13")]
     Initialize(Initialize),
     /// Sets the first admin's password. Answered by [`Answer::Done`].
@@ -121,13 +120,13 @@ pub enum Ask {
     /// Answered by [`Answer::Settings`]; needs no log-in.
     #[prost(message, tag = "15")]
     Settings(Empty),
-    /// Modules that asked this HSM to join. Answered by [`Answer::JoinRequests`].
+    /// Lists this HSM's pending join requests. Answered by [`Answer::JoinRequests`].
     #[prost(message, tag = "16")]
     ListJoining(Empty),
-    /// Lets a module in. Answered by [`Answer::Done`].
+    /// Admits an HSM. Answered by [`Answer::Done`].
     #[prost(message, tag = "17")]
     AddHsm(AddHsm),
-    /// Takes an HSM out. Answered by [`Answer::Done`].
+    /// Removes an HSM. Answered by [`Answer::Done`].
     #[prost(message, tag = "18")]
     RemoveHsm(RemoveHsm),
     /// Answered by [`Answer::Settings`].
@@ -139,18 +138,18 @@ pub enum Ask {
     /// Logs in by ticket, or renews it. Answered by [`Answer::LoggedIn`].
     #[prost(message, tag = "21")]
     UseTicket(UseTicket),
-    /// Ends the log-in for good, with all its tickets and session keys. Answered by [`Answer::Done`].
+    /// Ends the login, and invalidates its tickets and session keys. Answered by [`Answer::Done`].
     #[prost(message, tag = "22")]
     LogOut(Empty),
-    /// Checks once more the password of the one who is logged in. Answered by [`Answer::Done`].
+    /// Checks the logged-in user's password. Answered by [`Answer::Done`].
     #[prost(string, tag = "23")]
     ConfirmPassword(String),
-    /// Which HSMs there are, and whether this one takes changes: answered at once, so that it also tells whether the HSM is there.
-    /// Answered by [`Answer::Members`]; needs no log-in.
+    /// Lists the HSMs, and says whether this one accepts writes. It never waits, so it doubles as a health check.
+    /// Answered by [`Answer::Members`]; needs no login.
     #[prost(message, tag = "24")]
     Members(Empty),
-    /// Waits until every HSM in contact has applied what this one has, for about a second at most. Answered by [`Answer::Done`], with
-    /// the others in [`Reply::unconfirmed`]; needs no log-in.
+    /// Waits up to about a second until every connected HSM has applied what this one has. Answered by
+    /// [`Answer::Done`], with the rest in [`Reply::unconfirmed`]; needs no login.
     #[prost(message, tag = "26")]
     Settle(Empty),
     /// Answered by [`Answer::User`].
@@ -165,13 +164,13 @@ pub enum Ask {
     /// Answered by [`Answer::User`].
     #[prost(message, tag = "33")]
     DeleteUser(NamedUser),
-    /// Makes a secret key. Answered by [`Answer::Made`].
+    /// Generates a secret key. Answered by [`Answer::Made`].
     #[prost(message, tag = "40")]
     GenerateKey(GenerateKey),
-    /// Makes a key pair. Answered by [`Answer::PairMade`].
+    /// Generates a key pair. Answered by [`Answer::PairMade`].
     #[prost(message, tag = "41")]
     GenerateKeyPair(GenerateKeyPair),
-    /// Makes an object from given values. Answered by [`Answer::Made`].
+    /// Creates an object from given values. Answered by [`Answer::Made`].
     #[prost(message, tag = "42")]
     CreateObject(Template),
     /// Answered by [`Answer::Made`].
@@ -189,7 +188,7 @@ pub enum Ask {
     /// Searches token objects. Answered by [`Answer::Found`].
     #[prost(message, tag = "47")]
     FindObjects(FindObjects),
-    /// Answered by [`Answer::Number`]: about how many bytes an object fills.
+    /// Answered by [`Answer::Number`]: an object's approximate size in bytes.
     #[prost(message, tag = "48")]
     ObjectSize(ObjectReference),
     /// Answered by [`Answer::Data`] (a signature or a state), [`Data::state`] between parts.
@@ -219,7 +218,7 @@ pub enum Ask {
     /// Answered by [`Answer::Made`].
     #[prost(message, tag = "58")]
     Decapsulate(UnwrapKey),
-    /// So many random bytes, at most [`crate::limits::RANDOM_BYTES_MAX`]. Answered by [`Answer::Data`].
+    /// Generates up to [`crate::limits::RANDOM_BYTES_MAX`] random bytes. Answered by [`Answer::Data`].
     #[prost(uint64, tag = "59")]
     Random(u64),
     /// Answered by [`Answer::BackupPiece`].
@@ -228,22 +227,22 @@ pub enum Ask {
     /// Answered by [`Answer::Done`].
     #[prost(message, tag = "63")]
     NameRecipients(NameRecipients),
-    /// Asks an HSM without a cluster what it says of itself. Answered by [`Answer::JoinRequests`], with one.
+    /// Asks an empty HSM for its identity. Answered by [`Answer::JoinRequests`], with one entry.
     #[prost(message, tag = "64")]
     Module(Empty),
     /// Answered by [`Answer::Done`], and at the end by [`Answer::Restored`].
     #[prost(message, tag = "65")]
     Restore(Restore),
-    /// Lets the cluster use what all its HSMs know by now. Answered by [`Answer::Done`].
+    /// Raises the feature level to the highest that all HSMs support. Answered by [`Answer::Done`].
     #[prost(message, tag = "67")]
     RaiseFeatureLevel(Empty),
-    /// Wants a new masking key, which the HSM that leads makes then. Answered by [`Answer::Done`].
+    /// Requests a new masking key, which the leader then generates. Answered by [`Answer::Done`].
     #[prost(message, tag = "68")]
     RotateMaskingKey(Empty),
-    /// The entries of the audit log behind this number, as many as fit. Answered by [`Answer::AuditLog`].
+    /// Reads a page of the audit log after this entry number. Answered by [`Answer::AuditLog`].
     #[prost(uint64, tag = "69")]
     ReadAuditLog(u64),
-    /// The same of the log of key use.
+    /// Like [`Ask::ReadAuditLog`], for the key use log.
     #[prost(uint64, tag = "70")]
     ReadKeyUse(u64),
     /// Answered by [`Answer::MtlsPolicy`]; needs no login.
@@ -292,16 +291,17 @@ pub struct Empty {}
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub struct Reply {
-    /// The index token of the state that it saw. [`Answer::Data`] has it only if it is newer than the last one on this connection.
+    /// The index token of the state that the request saw. With [`Answer::Data`], it is sent only if it has changed on
+    /// this connection.
     #[prost(bytes = "vec", tag = "1")]
     pub index: Vec<u8>,
-    /// The answer, or why there is none.
+    /// The result or the error.
     #[prost(
         oneof = "Answer",
         tags = "2, 3, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 38, 40, 41, 50, 51, 52, 60, 61, 62, 63, 100, 101, 102"
     )]
     pub answer: Option<Answer>,
-    /// The HSMs (10 bytes each) that may not know yet of what the request took away, for they are out of contact.
+    /// The unreachable HSMs (10 bytes each) that may not have applied this request's revocation yet.
     #[prost(bytes = "vec", repeated, tag = "25")]
     pub unconfirmed: Vec<Vec<u8>>,
     /// With a refusal for lack of approval: the token that would allow exactly this request.
@@ -336,13 +336,12 @@ impl From<WireError> for Error {
     }
 }
 
-/// Reads a request, and refuses one with unknown, repeated or wastefully written fields.
+/// Decodes a request, and rejects unknown, repeated or non-minimal fields.
 ///
-/// The canonical form of a message is its shortest: whatever was not understood, or was written twice or in more
-/// bytes than needed, makes the input longer than what was understood.
+/// Any such field makes the input longer than the decoded request's own encoding.
 ///
 /// # Errors
-/// [`Error::Malformed`], or [`Error::UnknownRequest`] if nothing known is asked.
+/// [`Error::Malformed`], or [`Error::UnknownRequest`] for an unknown operation.
 pub fn decode_request(bytes: Bytes) -> Result<Request, Error> {
     let length = bytes.len();
     let request = Request::decode(bytes).map_err(|_error: prost::DecodeError| Error::Malformed)?;
@@ -355,7 +354,7 @@ pub fn decode_request(bytes: Bytes) -> Result<Request, Error> {
 }
 
 impl Reply {
-    /// Makes a reply.
+    /// Creates a reply.
     #[must_use]
     pub const fn new(answer: Answer) -> Self {
         Self {
@@ -366,13 +365,13 @@ impl Reply {
         }
     }
 
-    /// Makes the reply that says that it is done.
+    /// Creates a reply that reports success.
     #[must_use]
     pub const fn done() -> Self {
         Self::new(Answer::Done(Empty {}))
     }
 
-    /// Makes the reply that says why not.
+    /// Creates an error reply.
     #[must_use]
     pub fn error(error: Error) -> Self {
         Self::new(Answer::Error(error.into()))
@@ -395,7 +394,7 @@ mod tests {
         Request { ask: Some(Ask::Sign(operation)), ..Request::default() }
     }
 
-    /// The list of tags and the variants must agree: a tag without a variant would be a fault that anybody can cause.
+    /// A listed tag without a variant would let any client cause a panic.
     #[test]
     fn every_tag_is_a_request_or_refused() {
         for tag in 1..=2_000_u32 {

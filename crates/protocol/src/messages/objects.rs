@@ -1,4 +1,4 @@
-//! Objects: making, finding, reading, changing.
+//! Creating, finding, reading and modifying objects.
 
 use bytes::Bytes;
 use prost::Message;
@@ -7,7 +7,7 @@ use super::WireError;
 use super::parameters::MechanismUse;
 use crate::template::Template;
 
-/// Which object.
+/// A token object or a session object.
 #[derive(Clone, PartialEq, Message)]
 pub struct ObjectReference {
     /// The number of a token object; 0 for a session object.
@@ -18,7 +18,7 @@ pub struct ObjectReference {
     pub session: Bytes,
 }
 
-/// A key to make.
+/// A key to generate.
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub struct GenerateKey {
@@ -30,7 +30,7 @@ pub struct GenerateKey {
     pub template: Option<Template>,
 }
 
-/// A key pair to make.
+/// A key pair to generate.
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub struct GenerateKeyPair {
@@ -63,7 +63,7 @@ pub struct GetAttributes {
     /// The object.
     #[prost(message, optional, tag = "1")]
     pub object: Option<ObjectReference>,
-    /// The `CKA_*` numbers; empty for all that may be seen.
+    /// The `CKA_*` numbers; empty for all readable attributes.
     #[prost(uint64, repeated, tag = "2")]
     pub attributes: Vec<u64>,
 }
@@ -72,13 +72,13 @@ pub struct GetAttributes {
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub struct FindObjects {
-    /// What they must have; empty for all.
+    /// The attributes to match; empty for all objects.
     #[prost(message, optional, tag = "1")]
     pub template: Option<Template>,
-    /// Only those with a larger number than this: the last of the page before.
+    /// The last object number of the previous page.
     #[prost(uint64, tag = "2")]
     pub after: u64,
-    /// How many at most; 0 for as many as a page holds.
+    /// The most results; 0 for a full page.
     #[prost(uint64, tag = "3")]
     pub limit: u64,
     /// The `CKA_*` numbers to return with each; empty for none.
@@ -93,7 +93,7 @@ pub struct MadeObject {
     /// The token object's number, or the session object's sealed form.
     #[prost(message, optional, tag = "1")]
     pub object: Option<ObjectReference>,
-    /// For a session object: all its attributes that may be seen, for searches in the client.
+    /// For a session object: its readable attributes, for searches in the client.
     #[prost(message, optional, tag = "2")]
     pub attributes: Option<Template>,
 }
@@ -125,7 +125,7 @@ pub struct AttributeAnswer {
     pub error: Option<WireError>,
 }
 
-/// Attributes that were asked for, in the order of the question.
+/// The requested attributes, in the order of the request.
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub struct Attributes {
@@ -141,7 +141,7 @@ pub struct FoundObject {
     /// Its number.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    /// The attributes asked for that it has and that may be seen.
+    /// Those requested attributes that it has and that are readable.
     #[prost(message, optional, tag = "2")]
     pub attributes: Option<Template>,
     /// The owner's name; only if attributes were asked for.

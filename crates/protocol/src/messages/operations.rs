@@ -1,4 +1,4 @@
-//! Use of keys: sign, encrypt, wrap, derive, and what they give.
+//! Cryptographic operations and their results.
 
 use bytes::Bytes;
 use prost::Message;
@@ -49,7 +49,7 @@ pub struct Operation {
     /// The sealed state that the last part returned ([`Data::state`]).
     #[prost(bytes = "bytes", tag = "5")]
     pub state: Bytes,
-    /// The user's password, for a key that wants it for each use (`CKA_ALWAYS_AUTHENTICATE`); else empty.
+    /// The user's password, for a key with `CKA_ALWAYS_AUTHENTICATE`; otherwise empty.
     #[prost(string, tag = "6")]
     pub password: String,
 }
@@ -114,14 +114,14 @@ pub struct DeriveKey {
     pub template: Option<Template>,
 }
 
-/// Bytes that an operation gave.
+/// An operation's output.
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub struct Data {
-    /// Signature, ciphertext (GCM: with its tag behind it), plaintext, wrapped key, digest or random bytes.
+    /// A signature, ciphertext (for GCM, followed by its tag), plaintext, wrapped key, digest or random bytes.
     #[prost(bytes = "bytes", tag = "1")]
     pub data: Bytes,
-    /// The IV, when the module made it.
+    /// The IV, if the HSM generated it.
     #[prost(bytes = "bytes", tag = "2")]
     pub iv: Bytes,
     /// The sealed state to send with the next part.

@@ -106,7 +106,7 @@ pub struct Envelope {
 /// AES-CTR.
 #[derive(Clone, PartialEq, Message)]
 pub struct Counter {
-    /// Bits of the block that count, 1 to 128.
+    /// The width of the counter in bits, 1 to 128.
     #[prost(uint64, tag = "1")]
     pub bits: u64,
     /// The first counter block, 16 bytes.
@@ -117,7 +117,8 @@ pub struct Counter {
 /// AES-GCM.
 #[derive(Clone, PartialEq, Message)]
 pub struct Gcm {
-    /// The IV. Empty on encryption: the module makes 12 bytes and returns them ([`Data::iv`](super::Data::iv)).
+    /// The IV. If it is empty for encryption, the HSM generates 12 bytes and returns them
+    /// ([`Data::iv`](super::Data::iv)).
     #[prost(bytes = "vec", tag = "1")]
     pub iv: Vec<u8>,
     /// Additional authenticated data.
@@ -159,7 +160,7 @@ pub struct Pss {
 /// RSA and AES key wrap together.
 #[derive(Clone, PartialEq, Message)]
 pub struct RsaAes {
-    /// Bits of the AES key that is made for it.
+    /// The size of the temporary AES key in bits.
     #[prost(uint64, tag = "1")]
     pub aes_bits: u64,
     /// How the AES key is wrapped.

@@ -217,7 +217,7 @@ pub struct BackUp {
     pub after: Vec<u8>,
 }
 
-/// How far a daemon has come.
+/// A daemon's startup stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub enum Stage {

@@ -1,4 +1,4 @@
-//! Users, log-ins by password and by ticket.
+//! Users, and login by password or ticket.
 
 use prost::Message;
 
@@ -50,7 +50,7 @@ pub struct CreateUser {
     pub password: String,
 }
 
-/// A user with another password.
+/// A password change.
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub struct ChangePassword {
@@ -63,7 +63,7 @@ pub struct ChangePassword {
     /// The new password.
     #[prost(string, tag = "3")]
     pub password: String,
-    /// The present one, if it is the asker's own: a log-in alone, which may be stolen, does not change it.
+    /// The current password, when users change their own: a stolen login is not enough.
     #[prost(string, tag = "4")]
     pub present: String,
 }
@@ -79,7 +79,7 @@ pub struct NamedUser {
     pub role: u32,
 }
 
-/// A log-in that holds.
+/// A successful login.
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub struct LoggedIn {
@@ -98,12 +98,12 @@ pub struct LoggedIn {
     /// The user's [`crate::Role`] number.
     #[prost(uint32, tag = "5")]
     pub role: u32,
-    /// Seconds until the ticket ends: renew it before.
+    /// Seconds until the ticket expires.
     #[prost(uint64, tag = "6")]
     pub seconds: u64,
 }
 
-/// A user, as others may see it.
+/// A user's public details.
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub struct User {
@@ -116,7 +116,7 @@ pub struct User {
     /// Whether it is locked.
     #[prost(bool, tag = "3")]
     pub locked: bool,
-    /// To who has changed its own password: the log-in, which goes on. Without it, it has ended.
+    /// After users change their own password: the continued login. If it is absent, the login has ended.
     #[prost(message, optional, tag = "4")]
     pub log_in: Option<LoggedIn>,
     /// In a list: whether the user has a second factor.
