@@ -28,10 +28,10 @@ final class SigningLoad {
         var pairs = KeyPairGenerator.getInstance("EC", provider);
         pairs.initialize(new ECGenParameterSpec("secp256r1"));
         var pair = pairs.generateKeyPair();
-        try (var diary = new PrintWriter(new FileWriter(arguments[1]), true)) {
+        try (var history = new PrintWriter(new FileWriter(arguments[1]), true)) {
             var threads = new ArrayList<Thread>();
             for (int thread = 0; thread < THREADS; thread++) {
-                threads.add(new Thread(() -> work(pair, provider, diary)));
+                threads.add(new Thread(() -> work(pair, provider, history)));
             }
             threads.forEach(Thread::start);
             waitForTheEnd();
@@ -48,7 +48,7 @@ final class SigningLoad {
         }
     }
 
-    private static void work(KeyPair pair, Provider provider, PrintWriter diary) {
+    private static void work(KeyPair pair, Provider provider, PrintWriter history) {
         while (!over) {
             double began = System.currentTimeMillis() / 1e3;
             long start = System.nanoTime();
@@ -59,7 +59,7 @@ final class SigningLoad {
                 outcome = String.valueOf(error).replace('\n', ' ');
             }
             double took = (System.nanoTime() - start) / 1e6;
-            diary.println(String.format(Locale.ROOT, "%.3f %.3f sign %s", began, took, outcome));
+            history.println(String.format(Locale.ROOT, "%.3f %.3f sign %s", began, took, outcome));
             try {
                 Thread.sleep(PAUSE_MS);
             } catch (InterruptedException interrupted) {
@@ -73,7 +73,7 @@ final class SigningLoad {
         signer.initSign(pair.getPrivate());
         signer.update(MESSAGE);
         byte[] signature = signer.sign();
-        // The JDK's own provider judges, not the module.
+        // The JDK's own provider verifies, not the module.
         var verifier = Signature.getInstance("SHA256withECDSA", "SunEC");
         verifier.initVerify(pair.getPublic());
         verifier.update(MESSAGE);

@@ -1,12 +1,12 @@
-//! The customer's applications: real ones, in the customer's namespace, which know nothing of the faults.
+//! Real applications that run in the customer's namespace, unaware of the faults.
 
 use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use crate::cluster::{Cluster, PIN};
-use crate::diary::{self, Call, JAVA, NGINX, PKCS11};
 use crate::error::{Error, run};
+use crate::history::{self, Call, JAVA, NGINX, PKCS11};
 use crate::network::Place;
 use crate::signer::{kept_label, pair_label};
 use crate::waiting::until;
@@ -18,45 +18,43 @@ const HANDSHAKES: &str = include_str!("../../tests/clients/nginx/load");
 const PKCS11_CFG: &str = include_str!("../../tests/clients/java/pkcs11.cfg");
 const SIGNING_LOAD: &str = include_str!("../SigningLoad.java");
 
-/// The key and the certificate of nginx, as docs/use/tls-offload.md makes them.
+/// Generates nginx's key and certificate, as in docs/use/tls-offload.md.
 const WEB_KEY: &str = r#"mkdir tmp
 pkcs11-tool --module "$MODULE" --login --pin "$PIN" --keypairgen --key-type EC:prime256v1 --id c0 --label www --usage-sign
 openssl req -new -x509 -sha256 -days 30 -subj /CN=localhost -addext "subjectAltName=DNS:localhost" -engine pkcs11 -keyform engine -key "pkcs11:object=www;type=private" -out www.crt"#;
 
-/// Threads that shake hands, and the seconds that each rests.
+/// The number of handshake threads, and each one's pause in seconds.
 const BROWSERS: &str = "2";
 const REST: &str = "0.03";
-/// Calls that each application has made when the first fault comes.
+/// Calls that each application makes before the first fault.
 const WARM: usize = 30;
 
-/// One that runs.
+/// A running application.
 #[derive(Debug)]
 struct Running {
     name: &'static str,
     child: Child,
-    /// What it writes of its calls; a server has none, its clients have.
-    diary: Option<PathBuf>,
+    /// Its call history. A server has none; its clients do.
+    history: Option<PathBuf>,
 }
 
-/// Those that run.
 #[derive(Debug)]
 pub(crate) struct Applications {
-    crowd: Crowd,
+    selection: Selection,
     directory: PathBuf,
     running: Vec<Running>,
 }
 
-/// Which applications.
+/// Which applications to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Crowd {
-    /// All of them.
+pub(crate) enum Selection {
     All,
-    /// The one over PKCS#11.
+    /// Only the PKCS#11 signer.
     One,
 }
 
-impl Crowd {
-    /// Returns the name of their folder and of their keys.
+impl Selection {
+    /// The name of their directory, and the prefix of their key labels.
     const fn name(self) -> &'static str {
         match self {
             Self::All => "customer",
@@ -66,19 +64,16 @@ impl Crowd {
 }
 
 impl Applications {
-    /// Starts them, and waits until each is at work.
-    ///
-    /// # Errors
-    /// [`Error`].
-    pub(crate) fn start(cluster: &Cluster, crowd: Crowd) -> Result<Self, Error> {
-        let directory = cluster.work.join(crowd.name());
+    /// Starts the applications, and waits until each is making calls.
+    pub(crate) fn start(cluster: &Cluster, selection: Selection) -> Result<Self, Error> {
+        let directory = cluster.work.join(selection.name());
         std::fs::create_dir(&directory).map_err(Error::io("the customer's folder"))?;
-        let mut applications = Self { crowd, directory, running: Vec::new() };
+        let mut applications = Self { selection, directory, running: Vec::new() };
         let (module, config) = (cluster.module(), cluster.config(None));
-        if crowd == Crowd::All {
+        if selection == Selection::All {
             applications.start_web_server(&module, &config)?;
             applications.start_java(&module, &config)?;
-            // Java reads the labels of all keys at its start, and would miss one that is deleted meanwhile.
+            // Java reads all key labels at startup, and would fail on a key deleted meanwhile.
             applications.wait_until_warm()?;
         }
         applications.start_signer(&module, &config)?;
@@ -86,12 +81,12 @@ impl Applications {
         Ok(applications)
     }
 
-    /// Returns where the makers of keys write what was acknowledged.
+    /// Returns the file of acknowledged writes.
     pub(crate) fn ledger(&self) -> PathBuf {
         self.directory.join("ledger")
     }
 
-    /// A command in the customer's namespace, with what docs/use/README.md assumes.
+    /// A command in the customer's namespace, with the environment of docs/use/README.md.
     fn command(
         &self,
         program: impl AsRef<std::ffi::OsStr>,
@@ -109,11 +104,11 @@ impl Applications {
         std::fs::write(self.directory.join(name), text).map_err(Error::io(name))
     }
 
-    /// Starts one; it ends when its standard input does.
+    /// Starts an application, which exits when its standard input closes.
     fn spawn(
         &mut self,
         name: &'static str,
-        diary: Option<&str>,
+        history: Option<&str>,
         command: &mut Command,
     ) -> Result<(), Error> {
         let log = self.directory.join(format!("{name}.log"));
@@ -121,40 +116,40 @@ impl Applications {
         let log = log.map_err(Error::io(name))?;
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log);
         let child = command.spawn().map_err(Error::io(format!("{name} cannot be started")))?;
-        let diary = diary.map(|diary| self.directory.join(diary));
-        self.running.push(Running { name, child, diary });
+        let history = history.map(|history| self.directory.join(history));
+        self.running.push(Running { name, child, history });
         Ok(())
     }
 
     fn start_signer(&mut self, module: &Path, config: &Path) -> Result<(), Error> {
         let program = std::env::current_exe().map_err(Error::io("this program"))?;
         let mut command = self.command(program, module, config);
-        command.arg("signer").arg(module).args([PIN, self.crowd.name(), "pkcs11.diary", "ledger"]);
-        self.spawn(PKCS11, Some("pkcs11.diary"), &mut command)
+        command.arg("signer").arg(module).args([
+            PIN,
+            self.selection.name(),
+            "pkcs11.history",
+            "ledger",
+        ]);
+        self.spawn(PKCS11, Some("pkcs11.history"), &mut command)
     }
 
-    /// Deletes a key that the ledger has, and the one that the threads sign with; returns the label of the first when they have seen it.
-    ///
-    /// # Errors
-    /// [`Error`].
-    pub(crate) fn steal(&self, cluster: &Cluster) -> Result<String, Error> {
+    /// Deletes one acknowledged key and the signing key. Returns the former's label once the signer has seen an error.
+    pub(crate) fn delete_keys(&self, cluster: &Cluster) -> Result<String, Error> {
         let program = std::env::current_exe().map_err(Error::io("this program"))?;
         let (module, config) = (cluster.module(), cluster.config(None));
-        let (lost, signing) = (kept_label(self.crowd.name()), pair_label(self.crowd.name()));
-        let mut thief = self.command(program, &module, &config);
-        run(thief.arg("thief").arg(&module).args([PIN, &lost, &signing]))?;
-        until("an error in the diary", || {
-            let calls = diary::read(PKCS11, &self.directory.join("pkcs11.diary"))?;
+        let (lost, signing) =
+            (kept_label(self.selection.name()), pair_label(self.selection.name()));
+        let mut deleter = self.command(program, &module, &config);
+        run(deleter.arg("delete-keys").arg(&module).args([PIN, &lost, &signing]))?;
+        until("an error in the history", || {
+            let calls = history::read(PKCS11, &self.directory.join("pkcs11.history"))?;
             let failed = calls.iter().any(|call| call.error.is_some());
             failed.then_some(()).ok_or_else(|| Error::Machine("all calls succeed".to_owned()))
         })?;
         Ok(lost)
     }
 
-    /// Lets many threads sign at once.
-    ///
-    /// # Errors
-    /// If a signature failed.
+    /// Signs from many threads at once.
     pub(crate) fn burst(&self, cluster: &Cluster) -> Result<(), Error> {
         let program = std::env::current_exe().map_err(Error::io("this program"))?;
         let (module, config) = (cluster.module(), cluster.config(None));
@@ -163,7 +158,7 @@ impl Applications {
     }
 
     fn start_web_server(&mut self, module: &Path, config: &Path) -> Result<(), Error> {
-        // It stays the process that was started, and its workers may read the customer's files.
+        // Keep nginx in the foreground, and let its workers read the customer's files.
         let text = NGINX_CONF.replace("daemon on;", "daemon off;\nuser root;");
         self.write("nginx.conf", &text)?;
         self.write("openssl.cnf", OPENSSL_CNF)?;
@@ -177,8 +172,8 @@ impl Applications {
             run(look.args(["-sS", "--cacert", "www.crt", "https://localhost:8443/"]))
         })?;
         let mut clients = self.command("/usr/bin/python3", module, config);
-        clients.args(["load", "8443", "www.crt", BROWSERS, "nginx.diary", REST]);
-        self.spawn(NGINX, Some("nginx.diary"), &mut clients)
+        clients.args(["load", "8443", "www.crt", BROWSERS, "nginx.history", REST]);
+        self.spawn(NGINX, Some("nginx.history"), &mut clients)
     }
 
     fn start_java(&mut self, module: &Path, config: &Path) -> Result<(), Error> {
@@ -189,8 +184,14 @@ impl Applications {
         self.write("pkcs11.cfg", &lines.collect::<Vec<_>>().join("\n"))?;
         self.write("SigningLoad.java", SIGNING_LOAD)?;
         let mut java = self.command("java", module, config);
-        java.args(["-Xmx128m", "-XX:+UseSerialGC", "SigningLoad.java", "pkcs11.cfg", "java.diary"]);
-        self.spawn(JAVA, Some("java.diary"), &mut java)
+        java.args([
+            "-Xmx128m",
+            "-XX:+UseSerialGC",
+            "SigningLoad.java",
+            "pkcs11.cfg",
+            "java.history",
+        ]);
+        self.spawn(JAVA, Some("java.history"), &mut java)
     }
 
     fn wait_until_warm(&mut self) -> Result<(), Error> {
@@ -199,8 +200,8 @@ impl Applications {
                 return Ok(Err(ended));
             }
             for running in &self.running {
-                let Some(diary) = &running.diary else { continue };
-                let lines = std::fs::read_to_string(diary).map_or(0, |text| text.lines().count());
+                let Some(history) = &running.history else { continue };
+                let lines = std::fs::read_to_string(history).map_or(0, |text| text.lines().count());
                 if lines < WARM {
                     return Err(Error::Machine(format!("{} made {lines} calls", running.name)));
                 }
@@ -209,10 +210,7 @@ impl Applications {
         })?
     }
 
-    /// Fails if one ended by itself.
-    ///
-    /// # Errors
-    /// [`Error::Program`] with its last words.
+    /// Fails if an application has exited, with its log.
     pub(crate) fn expect_alive(&mut self) -> Result<(), Error> {
         for running in &mut self.running {
             let ended = running.child.try_wait().map_err(Error::io(running.name))?;
@@ -226,16 +224,13 @@ impl Applications {
         Ok(())
     }
 
-    /// Ends them, and returns all their calls.
-    ///
-    /// # Errors
-    /// If one failed, or what it wrote cannot be read.
+    /// Stops the applications, and returns all their calls.
     pub(crate) fn end(mut self) -> Result<Vec<Call>, Error> {
         self.expect_alive()?;
         let mut calls = Vec::new();
-        // The clients of the web server before it.
+        // Stop the web server's clients before the server.
         for mut running in self.running.into_iter().rev() {
-            let Some(diary) = running.diary else {
+            let Some(history) = running.history else {
                 running
                     .child
                     .kill()
@@ -249,7 +244,7 @@ impl Applications {
                 let said = format!("ended with {status}");
                 return Err(Error::Program { command: running.name.to_owned(), said });
             }
-            calls.extend(diary::read(running.name, &diary)?);
+            calls.extend(history::read(running.name, &history)?);
         }
         calls.sort_by_key(|call| call.began);
         Ok(calls)

@@ -1,4 +1,4 @@
-//! Many threads that sign at once, as of a busy server: their work must reach every HSM. A process of its own.
+//! A process that signs from many threads, to check that the load reaches every HSM.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,6 @@ use crate::error::Error;
 use crate::ledger::MESSAGE;
 use crate::signer::{log_in, make_pair};
 
-/// What it is started with.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     /// The PKCS#11 module
@@ -20,10 +19,6 @@ pub(crate) struct Arguments {
 const THREADS: usize = 32;
 const SIGNATURES: usize = 1_000;
 
-/// Signs.
-///
-/// # Errors
-/// [`Error`].
 pub(crate) fn run(arguments: &Arguments) -> Result<(), Error> {
     let (module, mut session) = log_in(&arguments.module, &arguments.pin)?;
     let failed = |code: Code| Error::Machine(format!("a signature of many: {code}"));

@@ -1,5 +1,5 @@
-//! Holds the ledger against one HSM: every key must be found and give the answer that it gave, and none that was deleted may be back.
-//! A process of its own, from where no other HSM can be reached.
+//! A process that checks the ledger against one HSM, from a namespace that reaches no other. Every key must exist and
+//! give its earlier HMAC, and no deleted key may be back.
 
 use std::path::PathBuf;
 
@@ -9,7 +9,6 @@ use crate::error::Error;
 use crate::ledger::{self, Entry};
 use crate::signer::{authenticate, log_in};
 
-/// What it is started with.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     /// The PKCS#11 module
@@ -22,13 +21,10 @@ pub(crate) struct Arguments {
 
 const THREADS: usize = 4;
 
-/// What the last line begins with: without it the answer was cut.
+/// The prefix of the last line, which shows that the output is complete.
 pub(crate) const END: &str = "checked ";
 
-/// Prints a line for each key that is not as it was acknowledged, and at the end how many were looked at.
-///
-/// # Errors
-/// [`Error`].
+/// Prints each key that differs from the ledger, then the number checked.
 pub(crate) fn run(arguments: &Arguments) -> Result<(), Error> {
     let keys: Vec<(String, Entry)> = ledger::read(&arguments.ledger)?.into_iter().collect();
     let (module, _session) = log_in(&arguments.module, &arguments.pin)?;
@@ -58,7 +54,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Error> {
     Ok(())
 }
 
-/// What is wrong with the id that a key was given last.
+/// Describes a difference in a key's `CKA_ID`.
 fn fault_of_id(session: &mut Session, key: Handle, label: &str) -> Option<String> {
     match session.get(key, ck::CKA_ID) {
         Ok(id) if id == label.as_bytes() => None,
@@ -67,7 +63,7 @@ fn fault_of_id(session: &mut Session, key: Handle, label: &str) -> Option<String
     }
 }
 
-/// What is wrong with a key.
+/// Describes how a key differs from its ledger entry.
 fn fault(session: &mut Session, (label, entry): &(String, Entry)) -> Option<String> {
     let found = match session.find(&[Attribute::Bytes(ck::CKA_LABEL, label.as_bytes())]) {
         Ok(found) => found,

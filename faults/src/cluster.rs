@@ -1,4 +1,4 @@
-//! The cluster, made and kept as an operator does it: by the command line, a CA of OpenSSL, and patience.
+//! Creates and maintains the cluster as an operator would: with the command line and an OpenSSL CA.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -10,14 +10,14 @@ use casemate_client::{Client, Config};
 use casemate_protocol::messages::{Answer, Ask, Empty, HsmStatus};
 
 use crate::error::{Error, run};
-use crate::hsm::{Begins, Hsm};
+use crate::hsm::{Hsm, Origin};
 use crate::network::address;
 use crate::waiting::until;
 
 /// The PIN of the applications.
 pub(crate) const PIN: &str = "app:letmein-app";
 const ADMIN: &str = "admin:letmein-admin";
-/// The customer's consent to a new HSM.
+/// The options that authorize a new HSM.
 const CONSENT: &str = "--customer-key ca.key --customer-cert ca.crt";
 
 /// The customer's CA.
@@ -25,22 +25,19 @@ const AUTHORITY: &str = "openssl ecparam -name prime256v1 -genkey -noout | opens
 openssl req -x509 -key ca.key -subj '/CN=HSM customer CA' -days 30 -addext keyUsage=critical,keyCertSign,digitalSignature -out ca.crt
 openssl x509 -req -in cluster.csr -CA ca.crt -CAkey ca.key -days 30 -out cluster.crt";
 
-/// The HSMs, and what the customer has.
+/// The HSMs and the customer's files.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) work: PathBuf,
-    /// Where our programs are.
+    /// The directory of Casemate's programs.
     programs: PathBuf,
     pub(crate) hsms: Vec<Hsm>,
-    /// Modules that were let in; their requests may still be listed.
+    /// Admitted HSMs, whose join requests may still be listed.
     admitted: BTreeSet<String>,
 }
 
 impl Cluster {
-    /// Makes a cluster of so many HSMs, with the user of the applications.
-    ///
-    /// # Errors
-    /// [`Error`].
+    /// Creates a cluster of `count` HSMs, with the applications' user.
     pub(crate) fn make(work: &Path, programs: &Path, count: u8) -> Result<Self, Error> {
         let prepare = |number| Hsm::prepare(work, number, programs.join("casemate-hsmd"));
         let hsms = (1..=count).map(prepare).collect::<Result<_, _>>()?;
@@ -48,22 +45,18 @@ impl Cluster {
         let mut cluster = Self { work, programs, hsms, admitted: BTreeSet::new() };
         cluster.create()?;
         for number in 2..=count {
-            cluster.bring_in(number, (1..number).collect())?;
+            cluster.add_hsm(number, (1..number).collect())?;
         }
-        cluster.wait_until_well()?;
+        cluster.wait_until_healthy()?;
         Ok(cluster)
     }
 
-    /// Returns an HSM by its number.
-    ///
-    /// # Errors
-    /// If there is none.
     pub(crate) fn hsm(&mut self, number: u8) -> Result<&mut Hsm, Error> {
         let found = self.hsms.iter_mut().find(|hsm| hsm.number == number);
         found.ok_or_else(|| Error::Machine(format!("there is no HSM {number}")))
     }
 
-    /// Returns the client's configuration, for all HSMs or for one alone.
+    /// Returns the client configuration for all HSMs, or for one.
     pub(crate) fn config(&self, only: Option<u8>) -> PathBuf {
         let name = only.map_or_else(|| "casemate".to_owned(), |number| format!("only-{number}"));
         self.work.join(name).with_extension("toml")
@@ -83,7 +76,7 @@ impl Cluster {
 
     fn create(&mut self) -> Result<(), Error> {
         let hsm = self.hsm(1)?;
-        hsm.configure(&Begins::Creates)?;
+        hsm.configure(&Origin::Creates)?;
         hsm.start()?;
         let initialize = format!("cluster initialize --address {}:2223", address(1));
         until("the first HSM's request", || {
@@ -101,7 +94,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Names all HSMs in the configuration, and makes one for each alone.
+    /// Writes one configuration with all HSMs, and one for each.
     fn write_configs(&self) -> Result<(), Error> {
         let path = self.config(None);
         let text = std::fs::read_to_string(&path).map_err(Error::io("casemate.toml"))?;
@@ -119,10 +112,10 @@ impl Cluster {
             .try_for_each(|hsm| write(self.config(Some(hsm.number)), &shown(hsm.number)))
     }
 
-    /// Starts an HSM with an empty disk that asks the members, and returns the name of its module.
-    fn start_anew(&mut self, number: u8, members: Vec<u8>) -> Result<String, Error> {
+    /// Starts an empty HSM that asks `members` to join, and returns its ID.
+    fn start_empty(&mut self, number: u8, members: Vec<u8>) -> Result<String, Error> {
         let hsm = self.hsm(number)?;
-        hsm.configure(&Begins::Joins(members))?;
+        hsm.configure(&Origin::Joins(members))?;
         hsm.start()?;
         let module = until("the request of the new HSM", || {
             self.waiting(number)?.ok_or_else(|| Error::Machine("nobody asks".to_owned()))
@@ -131,34 +124,31 @@ impl Cluster {
         Ok(module)
     }
 
-    /// Lets a new HSM in.
-    fn bring_in(&mut self, number: u8, members: Vec<u8>) -> Result<(), Error> {
-        let module = self.start_anew(number, members)?;
+    /// Adds a new HSM.
+    fn add_hsm(&mut self, number: u8, members: Vec<u8>) -> Result<(), Error> {
+        let module = self.start_empty(number, members)?;
         let is_in = |hsms: &[Surveyed]| hsms.iter().any(|hsm| name(hsm) == module);
         self.change(&format!("add-hsm --hsm {module} {CONSENT}"), is_in)
     }
 
-    /// Lets a new HSM, with an empty disk, take the place of a dead one.
-    ///
-    /// # Errors
-    /// [`Error`].
+    /// Replaces a dead HSM with an empty one.
     pub(crate) fn replace(&mut self, number: u8, dead: &str) -> Result<(), Error> {
         let others = self.hsms.iter().map(|hsm| hsm.number).filter(|other| *other != number);
         let others = others.collect();
-        let module = self.start_anew(number, others)?;
+        let module = self.start_empty(number, others)?;
         let is_gone = |hsms: &[Surveyed]| hsms.iter().all(|hsm| name(hsm) != dead);
         self.change(&format!("replace-hsm --hsm {dead} --by {module} {CONSENT}"), is_gone)
     }
 
-    /// Changes who is a member, until it is so: an attempt may do it although its answer is lost.
-    fn change(&self, line: &str, is_so: impl Fn(&[Surveyed]) -> bool) -> Result<(), Error> {
+    /// Retries a membership change until `is_done`, because an attempt may succeed although its reply is lost.
+    fn change(&self, line: &str, is_done: impl Fn(&[Surveyed]) -> bool) -> Result<(), Error> {
         until(line, || {
             let done = self.casemate(&format!("cluster {line}"));
-            if done.is_err() && is_so(&self.survey()?.hsms) { Ok(()) } else { done.map(drop) }
+            if done.is_err() && is_done(&self.survey()?.hsms) { Ok(()) } else { done.map(drop) }
         })
     }
 
-    /// Returns the module that asks to join from an HSM's address.
+    /// Returns the ID of the HSM that asks to join from this number's address.
     fn waiting(&self, number: u8) -> Result<Option<String>, Error> {
         let said = self.casemate("--json cluster list-joining")?;
         let unreadable = || Error::Unreadable("list-joining".to_owned(), said.clone());
@@ -176,24 +166,21 @@ impl Cluster {
         Ok(found.map(|request| text(request, "hsm-id")))
     }
 
-    /// Asks every HSM how it is.
-    ///
-    /// # Errors
-    /// If none answers.
+    /// Queries every HSM's status.
     pub(crate) fn survey(&self) -> Result<Survey, Error> {
-        survey(&self.asking()?).map_err(|cause| Error::Machine(cause.to_string()))
+        survey(&self.status_config()?).map_err(|cause| Error::Machine(cause.to_string()))
     }
 
-    /// The configuration of a client that asks how HSMs are.
-    fn asking(&self) -> Result<Config, Error> {
+    /// The client configuration for status queries.
+    fn status_config(&self) -> Result<Config, Error> {
         let config = Config::load(&self.config(None));
         let config = config.map_err(|cause| Error::Machine(cause.to_string()))?;
         Ok(Config { deadline: Duration::from_secs(3), every_hsm: false, ..config })
     }
 
-    /// Fails unless an HSM reaches all others and knows the same leader: only then is one more fault the only one.
+    /// Fails unless an HSM reaches all others and agrees on the leader, so that the next fault is the only one.
     fn expect_agreement(&self, hsm: &HsmStatus, leader: u8) -> Result<(), Error> {
-        let client = Client::new(self.asking()?.only(hsm.address.clone()));
+        let client = Client::new(self.status_config()?.only(hsm.address.clone()));
         let status = match client.call(Ask::Status(Empty {})) {
             Ok(Answer::Status(status)) => status,
             Ok(_) => return Err(Error::Machine("no status".to_owned())),
@@ -210,22 +197,19 @@ impl Cluster {
         }
     }
 
-    /// Waits until an HSM is as it should be, by what is seen of it, and returns that.
-    ///
-    /// # Errors
-    /// [`Error::Late`].
+    /// Waits until an HSM's status meets a condition, and returns it.
     pub(crate) fn wait_for(
         &self,
         number: u8,
         what: &str,
-        is_so: impl Fn(&Surveyed) -> bool,
+        is_done: impl Fn(&Surveyed) -> bool,
     ) -> Result<Surveyed, Error> {
         until(what, || {
             let mut hsms = self.survey()?.hsms.into_iter();
             let found = hsms.find(|hsm| number_of(&hsm.said) == Some(number));
             let found =
                 found.ok_or_else(|| Error::Machine(format!("HSM {number} is no member")))?;
-            if is_so(&found) {
+            if is_done(&found) {
                 return Ok(found);
             }
             let (health, reason) = (&found.said.health, &found.said.reason);
@@ -233,11 +217,8 @@ impl Cluster {
         })
     }
 
-    /// Waits until every HSM serves and has what the others have, and returns the number of the one that leads.
-    ///
-    /// # Errors
-    /// [`Error::Late`], or that an HSM ended by itself.
-    pub(crate) fn wait_until_well(&mut self) -> Result<u8, Error> {
+    /// Waits until every HSM is healthy and current, and returns the leader's number.
+    pub(crate) fn wait_until_healthy(&mut self) -> Result<u8, Error> {
         self.hsms.iter_mut().try_for_each(Hsm::expect_alive)?;
         until("the recovery of the cluster", || {
             let found = self.survey()?;
@@ -254,10 +235,6 @@ impl Cluster {
         })
     }
 
-    /// Waits until an HSM leads.
-    ///
-    /// # Errors
-    /// [`Error::Late`].
     pub(crate) fn wait_for_leader(&self) -> Result<(), Error> {
         until("a leader", || {
             let led = self.survey()?.leader().map(drop);
@@ -265,12 +242,10 @@ impl Cluster {
         })
     }
 
-    /// Waits until no HSM has more to apply, and returns whether all hold the same state. States that once differ differ for ever.
-    ///
-    /// # Errors
-    /// [`Error::Late`] if they do not come to one index.
+    /// Waits until all HSMs are at the same index, and returns whether their state hashes are equal. Divergence is
+    /// permanent, so one check suffices.
     pub(crate) fn states_are_equal(&mut self) -> Result<bool, Error> {
-        self.wait_until_well()?;
+        self.wait_until_healthy()?;
         until("one index on all HSMs", || {
             let found = self.survey()?;
             let first = found.hsms.first().map(|hsm| hsm.said.index);
@@ -286,13 +261,13 @@ impl Cluster {
     }
 }
 
-/// Returns the number of an HSM, which is the end of its address.
+/// Returns an HSM's number: the last byte of its address.
 fn number_of(hsm: &HsmStatus) -> Option<u8> {
     let (host, _port) = hsm.address.rsplit_once(':')?;
     host.rsplit('.').next()?.parse().ok()
 }
 
-/// Returns the name of a module, `hsm-…`.
+/// Returns an HSM's ID, `hsm-…`.
 pub(crate) fn name(hsm: &Surveyed) -> String {
     let id: Result<[u8; 10], _> = hsm.said.hsm.as_slice().try_into();
     id.map_or_else(

@@ -1,41 +1,32 @@
-//! Why a run could not be made. That a promise was broken is no error but a finding.
+//! Errors that prevent a verdict. A violated guarantee is a finding instead.
 
 use std::io;
 use std::process::{Command, Output};
 
-/// What stopped the run, and what to do about it.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// The system refused.
+    /// A system call failed.
     #[error("{what}: {cause}")]
-    Io {
-        /// What was done.
-        what: String,
-        /// The system's answer.
-        cause: io::Error,
-    },
+    Io { what: String, cause: io::Error },
     /// A program failed, or cannot be started.
     #[error("`{command}`: {said}")]
     Program {
-        /// What was started.
         command: String,
-        /// How it ended, and what it wrote.
+        /// Its exit status and output.
         said: String,
     },
-    /// Something did not happen.
+    /// A wait timed out.
     #[error("{what} did not happen in {seconds} s: {last}")]
     Late {
-        /// What was waited for.
         what: String,
-        /// How long.
         seconds: u64,
-        /// What was seen last.
+        /// The last observation.
         last: String,
     },
-    /// This machine cannot do it.
+    /// The machine or the cluster is not in the expected state.
     #[error("{0}")]
     Machine(String),
-    /// What another part of the program wrote makes no sense.
+    /// Another part of this program wrote invalid output.
     #[error("{0} is invalid: `{1}`")]
     Unreadable(String, String),
     /// Ctrl-C.
@@ -56,10 +47,7 @@ fn shown(command: &Command) -> String {
     words.map(std::ffi::OsStr::to_string_lossy).collect::<Vec<_>>().join(" ")
 }
 
-/// Runs a program to its end and returns all that it wrote to its standard output.
-///
-/// # Errors
-/// [`Error::Program`] unless its exit code is 0.
+/// Runs a program and returns its standard output. A nonzero exit code is an error.
 pub(crate) fn run(command: &mut Command) -> Result<String, Error> {
     let ended = command.output();
     let failed = |said: &str| {
@@ -77,7 +65,7 @@ pub(crate) fn run(command: &mut Command) -> Result<String, Error> {
     }
 }
 
-/// Runs a program whose arguments are words.
+/// Runs a command line that is split at white space.
 pub(crate) fn run_words(line: &str) -> Result<String, Error> {
     let mut words = line.split_whitespace();
     run(Command::new(words.next().unwrap_or_default()).args(words))

@@ -1,38 +1,34 @@
-//! What a run leaves for the judge: the faults, every call, and every acknowledged key looked for on every HSM.
+//! The checker's input: the faults, every call, and each acknowledged key's state on each HSM.
 
 use std::path::Path;
 
 use crate::applications::Applications;
 use crate::check::END;
 use crate::cluster::{Cluster, PIN};
-use crate::diary::Call;
 use crate::error::{Error, run};
+use crate::history::Call;
 use crate::inject::Injected;
 use crate::ledger;
 use crate::network::{Network, Place};
 use crate::schedule::Kind;
 
-/// What was seen.
 #[derive(Debug)]
 pub(crate) struct Evidence {
     pub(crate) faults: Vec<Injected>,
-    /// Kinds that had to be among them, and were not.
+    /// Required kinds of fault that never ran.
     pub(crate) missing: Vec<Kind>,
-    /// By their beginning.
+    /// Sorted by start time.
     pub(crate) calls: Vec<Call>,
     /// Keys in the ledger.
     pub(crate) keys: usize,
-    /// What is wrong with them, through which HSM.
+    /// Differences from the ledger, each with its HSM.
     pub(crate) wrong: Vec<String>,
     /// Whether all HSMs held the same state at the end.
     pub(crate) equal: bool,
 }
 
 impl Evidence {
-    /// Ends the applications and looks what is there.
-    ///
-    /// # Errors
-    /// [`Error`], if it cannot be seen.
+    /// Stops the applications, and checks the cluster's final state.
     pub(crate) fn gather(
         cluster: &mut Cluster,
         applications: Applications,
@@ -48,7 +44,7 @@ impl Evidence {
     }
 }
 
-/// Holds the ledger against each HSM.
+/// Checks the ledger against each HSM.
 fn check(cluster: &Cluster, ledger: &Path, keys: usize) -> Result<Vec<String>, Error> {
     let found: Vec<Result<Vec<String>, Error>> = std::thread::scope(|scope| {
         let hsms = cluster.hsms.iter().map(|hsm| hsm.number);
@@ -62,7 +58,7 @@ fn check(cluster: &Cluster, ledger: &Path, keys: usize) -> Result<Vec<String>, E
     Ok(found.into_iter().flatten().collect())
 }
 
-/// Holds it against one, from a place where only that one can be reached.
+/// Checks the ledger against one HSM, from a namespace that reaches no other.
 fn check_through(
     number: u8,
     cluster: &Cluster,

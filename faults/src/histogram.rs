@@ -1,11 +1,11 @@
-//! How long calls took, as bars of text: whoever reads the page reads them.
+//! A latency histogram as text.
 
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use crate::diary::{Call, Class};
+use crate::history::{Call, Class};
 
-/// The upper ends of the bars, in milliseconds; the last bar has none.
+/// The buckets' upper bounds in milliseconds. The last bucket has none.
 const ENDS_MS: [u64; 12] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000];
 const BARS: usize = ENDS_MS.len() + 1;
 /// Characters of a bar for each factor of ten.
@@ -15,7 +15,6 @@ fn bar(took: Duration) -> usize {
     ENDS_MS.iter().position(|end| took < Duration::from_millis(*end)).unwrap_or(ENDS_MS.len())
 }
 
-/// Counts the calls of a class by how long they took.
 fn count(calls: &[Call], class: Class) -> [usize; BARS] {
     let mut counts = [0; BARS];
     for call in calls.iter().filter(|call| call.class() == class) {
@@ -34,14 +33,14 @@ fn label(bar: usize) -> String {
     }
 }
 
-/// A single call has a bar, too: one long stall must be seen.
+/// A single call gets a bar too, so that one long stall is visible.
 fn length(count: usize) -> usize {
     let decades = count.checked_ilog10().map_or(0, |decades| decades as usize);
     let rest = count / 10_usize.pow(u32::try_from(decades).unwrap_or(0));
     if count == 0 { 0 } else { 1 + decades * DECADE + rest.ilog2() as usize }
 }
 
-/// Draws how many calls took how long; each four characters more are ten times as many calls.
+/// Draws the histogram on a logarithmic scale.
 pub(crate) fn draw(calls: &[Call]) -> String {
     let mut text = format!("{:>12}  {:<34}{}\n", "", "use of keys", "changes");
     let (using, changing) = (count(calls, Class::Use), count(calls, Class::Change));

@@ -1,4 +1,4 @@
-//! One HSM: its disk, its configuration and its process, in a namespace of its own.
+//! One HSM's disk, configuration and process, in its own network namespace.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -15,12 +15,11 @@ use crate::error::{Error, run_words};
 use crate::network::{Place, address};
 use crate::waiting::until;
 
-/// The size of an HSM's disk: room for all keys of a long run, and quickly filled.
+/// Large enough for a long run's keys, and quick to fill.
 const DISK_BYTES: u64 = 512 << 20;
-/// What a full disk is filled with, from large pieces to small ones.
+/// Allocation sizes for filling the disk.
 const PIECES: [i64; 4] = [32 << 20, 1 << 20, 64 << 10, 4 << 10];
 
-/// One HSM.
 #[derive(Debug)]
 pub(crate) struct Hsm {
     pub(crate) number: u8,
@@ -30,20 +29,16 @@ pub(crate) struct Hsm {
     child: Option<Child>,
 }
 
-/// How an HSM comes to its cluster.
+/// How an HSM gets its cluster.
 #[derive(Clone, Debug)]
-pub(crate) enum Begins {
-    /// It makes one.
+pub(crate) enum Origin {
     Creates,
-    /// It asks the HSMs with these numbers.
+    /// It joins the HSMs with these numbers.
     Joins(Vec<u8>),
 }
 
 impl Hsm {
-    /// Gives it a disk; it does not run yet.
-    ///
-    /// # Errors
-    /// [`Error`].
+    /// Creates its disk, without starting it.
     pub(crate) fn prepare(work: &Path, number: u8, daemon: PathBuf) -> Result<Self, Error> {
         let directory = work.join(format!("hsm-{number}"));
         let disk = directory.join("disk");
@@ -62,16 +57,12 @@ impl Hsm {
         self.directory.join("disk/data")
     }
 
-    /// Returns what it logged.
     pub(crate) fn log(&self) -> String {
         std::fs::read_to_string(self.directory.join("log")).unwrap_or_default()
     }
 
-    /// Writes its configuration, for an empty data directory.
-    ///
-    /// # Errors
-    /// [`Error`].
-    pub(crate) fn configure(&self, begins: &Begins) -> Result<(), Error> {
+    /// Empties its data directory, and writes its configuration.
+    pub(crate) fn configure(&self, begins: &Origin) -> Result<(), Error> {
         let data = self.data();
         match std::fs::remove_dir_all(&data) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -80,14 +71,14 @@ impl Hsm {
             _ => {}
         }
         let begins = match begins {
-            Begins::Creates => "[create]\n".to_owned(),
-            Begins::Joins(hsms) => {
+            Origin::Creates => "[create]\n".to_owned(),
+            Origin::Joins(hsms) => {
                 let addresses = hsms.iter().map(|hsm| format!("\"{}:2224\"", address(*hsm)));
                 format!("[join]\naddresses = [{}]\n", addresses.collect::<Vec<_>>().join(", "))
             }
         };
         let (address, number, data) = (address(self.number), self.number, data.display());
-        // Snapshots often: who was away gets one, and the log is cut while all work.
+        // Frequent snapshots, so that lagging HSMs receive one and the log is compacted under load.
         let text = format!(
             "data_directory = \"{data}\"\nlisten = \"{address}:2223\"\npeer_listen = \"{address}:2224\"\nzone = \"{number}\"\n\n\
              {begins}\n[limits]\nsnapshot_every = 500\n"
@@ -95,13 +86,9 @@ impl Hsm {
         std::fs::write(self.directory.join("hsmd.toml"), text).map_err(Error::io("hsmd.toml"))
     }
 
-    /// Starts its process.
-    ///
-    /// # Errors
-    /// [`Error`].
     pub(crate) fn start(&mut self) -> Result<(), Error> {
         let log = OpenOptions::new().create(true).append(true).open(self.directory.join("log"));
-        // By `env`, so that the shim is in the daemon alone; each of the two becomes the next program, so the process is the daemon's.
+        // `env` preloads the shim into the daemon only. `ip` and `env` both `exec`, so the child's ID is the daemon's.
         let mut command = Place::Hsm(self.number).command("env");
         for (name, value) in self.shim.environment() {
             command.arg(format!("{name}={value}"));
@@ -113,10 +100,6 @@ impl Hsm {
         Ok(())
     }
 
-    /// Sends a signal.
-    ///
-    /// # Errors
-    /// If it does not run.
     pub(crate) fn signal(&self, signal: Signal) -> Result<(), Error> {
         let process = self.child.as_ref().map_or(0, Child::id).cast_signed();
         let sent =
@@ -124,10 +107,7 @@ impl Hsm {
         sent.map_err(|cause| Error::io(format!("{signal} to HSM {}", self.number))(cause.into()))
     }
 
-    /// Waits until its process has ended.
-    ///
-    /// # Errors
-    /// [`Error::Late`] if it does not end.
+    /// Waits for its process to exit.
     pub(crate) fn reap(&mut self) -> Result<(), Error> {
         let Some(child) = &mut self.child else { return Ok(()) };
         until("the end of an HSM", || match child.try_wait() {
@@ -139,10 +119,7 @@ impl Hsm {
         Ok(())
     }
 
-    /// Fails if it ended by itself.
-    ///
-    /// # Errors
-    /// [`Error::Program`] with its last words.
+    /// Fails if it has exited, with the end of its log.
     pub(crate) fn expect_alive(&mut self) -> Result<(), Error> {
         let Some(child) = &mut self.child else { return Ok(()) };
         let Some(status) = child.try_wait().map_err(Error::io("the HSM"))? else { return Ok(()) };
@@ -152,18 +129,12 @@ impl Hsm {
         Err(Error::Program { command: format!("HSM {}", self.number), said })
     }
 
-    /// Makes its fsync fail, or work again.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Makes its fsyncs fail, or succeed again.
     pub(crate) fn fail_syncs(&self, failing: bool) -> Result<(), Error> {
         self.shim.fail_syncs(failing).map_err(Error::io("the shim"))
     }
 
     /// Fills its disk to the last block.
-    ///
-    /// # Errors
-    /// If it cannot be filled.
     pub(crate) fn fill_disk(filler: &Path) -> Result<(), Error> {
         let failed = |error| Error::io("the disk cannot be filled")(error);
         let file = OpenOptions::new().create(true).append(true).open(filler).map_err(failed)?;
@@ -181,15 +152,11 @@ impl Hsm {
         Ok(())
     }
 
-    /// Makes room again.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
-    pub(crate) fn make_room(&self) -> Result<(), Error> {
+    pub(crate) fn free_disk(&self) -> Result<(), Error> {
         std::fs::remove_file(self.filler()).map_err(Error::io("the filler"))
     }
 
-    /// Returns the file that takes the room of the HSM's disk.
+    /// Returns the file that fills its disk.
     pub(crate) fn filler(&self) -> PathBuf {
         self.directory.join("disk/filler")
     }

@@ -1,4 +1,4 @@
-//! Carries out a fault, heals it, and waits until the cluster is well again.
+//! Injects a fault, heals it, and waits for the cluster to recover.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -6,31 +6,31 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 
 use crate::cluster::{Cluster, name};
-use crate::diary::now;
 use crate::error::Error;
+use crate::history::now;
 use crate::hsm::Hsm;
 use crate::network::{Drops, Network};
 use crate::schedule::{Kind, Planned, Target};
 use crate::writes;
 
-/// Milliseconds that a packet is late, and how many of a hundred are lost.
+/// Packet delay in milliseconds, and loss in percent.
 const SLOW: (u64, u64) = (15, 3);
 const DISTANT: (u64, u64) = (150, 0);
 /// How soon dropped flows must be replaced.
 const RECONNECT: Duration = Duration::from_secs(5);
-/// What an application may still feel of a fault when the cluster is well again.
+/// How long applications may still be affected after the cluster has recovered.
 const AFTERMATH: Duration = Duration::from_millis(500);
 
-/// Where the faults are.
+/// The network and the cluster under test.
 #[derive(Debug)]
-pub(crate) struct Scene {
+pub(crate) struct Testbed {
     pub(crate) network: Network,
     pub(crate) cluster: Cluster,
-    /// The program that makes packets late.
+    /// The program that delays packets.
     pub(crate) relay: PathBuf,
 }
 
-/// A fault as it was.
+/// The record of an injected fault.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Injected {
     pub(crate) kind: Kind,
@@ -38,21 +38,18 @@ pub(crate) struct Injected {
     pub(crate) hsm: u8,
     /// Since 1970.
     pub(crate) began: Duration,
-    /// When what was broken was mended.
+    /// When the fault was removed.
     pub(crate) healed: Duration,
-    /// When all HSMs served again.
+    /// When all HSMs were healthy again.
     pub(crate) well: Duration,
-    /// When an HSM led again: from then on a majority lived.
+    /// When there was a leader again, and so a majority.
     pub(crate) led: Duration,
 }
 
-impl Scene {
-    /// Makes it so, and undoes it.
-    ///
-    /// # Errors
-    /// [`Error`], also if the cluster does not recover.
+impl Testbed {
+    /// Injects and heals a fault. Fails if the cluster does not recover.
     pub(crate) fn inject(&mut self, planned: &Planned) -> Result<Injected, Error> {
-        let leader = self.cluster.wait_until_well()?;
+        let leader = self.cluster.wait_until_healthy()?;
         let followers = self.cluster.hsms.iter().map(|hsm| hsm.number);
         let followers: Vec<u8> = followers.filter(|number| *number != leader).collect();
         let hsm = match planned.target {
@@ -78,7 +75,7 @@ impl Scene {
         let healed = now();
         self.cluster.wait_for_leader()?;
         let led = now();
-        self.cluster.wait_until_well()?;
+        self.cluster.wait_until_healthy()?;
         let well = now();
         std::thread::sleep(AFTERMATH);
         Ok(Injected { kind, target, hsm, began, healed, well, led })
@@ -93,7 +90,7 @@ impl Scene {
         }
         let all = planned.kind == Kind::RestartOfAll;
         let dying = |number: u8| all || number == hsm;
-        // All first, so that none outlives another by more than a moment.
+        // Kill all before waiting for any, so that they die together.
         for hsm in self.cluster.hsms.iter().filter(|hsm| dying(hsm.number)) {
             hsm.signal(Signal::SIGKILL)?;
         }
@@ -110,7 +107,7 @@ impl Scene {
             Kind::SlowNetwork => {
                 self.network.slow(hsm, &self.relay, SLOW)?;
                 std::thread::sleep(planned.lasts);
-                return self.network.hasten(hsm);
+                return self.network.remove_relay(hsm);
             }
             Kind::Partition => {
                 Network::link(hsm, false)?;
@@ -137,7 +134,7 @@ impl Scene {
                 "{replaced} of {links} links reconnected in {RECONNECT:?}"
             )));
         }
-        self.cluster.wait_until_well()?;
+        self.cluster.wait_until_healthy()?;
         Network::unfilter(hsm)
     }
 
@@ -153,7 +150,7 @@ impl Scene {
     fn high_latency(&mut self, hsm: u8) -> Result<(), Error> {
         self.network.slow(hsm, &self.relay, DISTANT)?;
         writes::expect_progress(&self.cluster, 32)?;
-        self.network.hasten(hsm)
+        self.network.remove_relay(hsm)
     }
 
     fn disk(&mut self, planned: &Planned, number: u8) -> Result<(), Error> {
@@ -165,19 +162,19 @@ impl Scene {
         } else {
             hsm.fail_syncs(true)?;
         }
-        // A fault that the HSM did not feel would prove nothing.
+        // A fault that the HSM did not notice would prove nothing.
         self.cluster.wait_for(number, "the HSM's notice of its disk", |hsm| {
-            // A snapshot may have taken the place of a longer log: the room that this left is filled as well.
+            // Log compaction may have freed space, so fill it again.
             let _filled = full && Hsm::fill_disk(&filler).is_ok();
             ["failed", "read-only"].contains(&hsm.said.health.as_str())
         })?;
         std::thread::sleep(planned.lasts);
         let hsm = self.cluster.hsm(number)?;
         if full {
-            return hsm.make_room();
+            return hsm.free_disk();
         }
         hsm.fail_syncs(false)?;
-        // Nobody knows what became of what was written: only a start reads it.
+        // After a failed fsync, only a restart makes the disk writable again.
         hsm.signal(Signal::SIGTERM)?;
         hsm.reap()?;
         hsm.start()

@@ -1,44 +1,37 @@
-//! What was acknowledged: a key stands in the ledger before the next one is made, and is held against each HSM at the end.
+//! The ledger of acknowledged writes. Each is recorded before the next starts, and checked against every HSM at the
+//! end.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::diary::Diary;
 use crate::error::Error;
+use crate::history::History;
 
-/// What the ledger says of a key.
+/// A key's last acknowledged state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Entry {
-    /// It was made; its HMAC of [`MESSAGE`], if that was asked for.
+    /// Generated, with its HMAC of [`MESSAGE`] if that was computed.
     Made(Option<String>),
-    /// The same, and its `CKA_ID` became its label.
+    /// Also, its `CKA_ID` was set to its label.
     Changed(Option<String>),
-    /// Its deletion was asked for and not acknowledged: it may be there or not.
+    /// Its deletion was not acknowledged, so it may or may not exist.
     Deleting,
     /// Its deletion was acknowledged.
     Deleted,
 }
 
-/// What the keys authenticate: the same key gives the same answer, on every HSM.
+/// The HMAC input that identifies a key on every HSM.
 pub(crate) const MESSAGE: &[u8] = b"the same key gives the same answer";
 
-/// The ledger of the makers of keys.
 #[derive(Debug)]
-pub(crate) struct Ledger(Diary);
+pub(crate) struct Ledger(History);
 
 impl Ledger {
-    /// Begins it.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
     pub(crate) fn create(path: &Path) -> Result<Self, Error> {
-        Diary::create(path).map(Self)
+        History::create(path).map(Self)
     }
 
-    /// Notes what is now so of a key.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Records a key's new state.
     pub(crate) fn note(&self, label: &str, entry: &Entry) -> Result<(), Error> {
         let (what, mac) = match entry {
             Entry::Made(mac) => ("made", mac.as_deref()),
@@ -50,10 +43,7 @@ impl Ledger {
     }
 }
 
-/// Reads a ledger: of each key what was noted last.
-///
-/// # Errors
-/// [`Error::Unreadable`] for a line that is cut or makes no sense.
+/// Reads each key's last entry. A truncated or invalid line is an error.
 pub(crate) fn read(path: &Path) -> Result<BTreeMap<String, Entry>, Error> {
     let name = path.display().to_string();
     let text = std::fs::read_to_string(path).map_err(Error::io(name.clone()))?;
@@ -78,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_word_counts() {
+    fn a_keys_last_entry_wins() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("ledger");
         let ledger = Ledger::create(&path).unwrap();

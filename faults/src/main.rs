@@ -1,12 +1,11 @@
-//! Real faults: several HSMs as real processes, real applications, and everything that happens to machines and networks; at the end
-//! it is judged whether what the cluster promises was so.
+//! Injects real faults into HSM processes under real applications, and checks the cluster's guarantees.
 //!
 //! ```text
-//! enclosure ─▶ run ─▶ network, hsm, cluster      the scene
-//!                  ├▶ applications ─▶ signer     what must not notice; each call in a diary, each acknowledged key in a ledger
-//!                  ├▶ schedule ─▶ inject         what happens, by a seed
-//!                  ├▶ evidence, judge ─▶ report  what came of it
-//!                  └▶ control                    whether the judge sees what must be seen
+//! namespaces ─▶ run ─▶ network, hsm, cluster         the system under test
+//!                   ├▶ applications ─▶ signer        the load: calls go into a history, acknowledged writes into a ledger
+//!                   ├▶ schedule ─▶ inject            seeded faults
+//!                   ├▶ evidence, checker ─▶ report   the verdict
+//!                   └▶ control                       violations that the checker must detect
 //! ```
 #![forbid(unsafe_code)]
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "printing is its purpose")]
@@ -14,24 +13,24 @@
 mod applications;
 mod burst;
 mod check;
+mod checker;
 mod cluster;
 mod control;
-mod diary;
-mod enclosure;
+mod delete_keys;
 mod error;
 mod evidence;
 mod histogram;
+mod history;
 mod hsm;
 mod inject;
-mod judge;
 mod ledger;
+mod namespaces;
 mod network;
 mod pauses;
 mod report;
 mod run;
 mod schedule;
 mod signer;
-mod thief;
 mod waiting;
 mod writes;
 
@@ -46,7 +45,7 @@ use crate::schedule::Kind;
 #[derive(Debug, Parser)]
 #[command(name = "casemate-faults", version, args_conflicts_with_subcommands = true)]
 struct Arguments {
-    /// How long faults are injected; a short time is prolonged until each main kind came once
+    /// Minutes of faults; extended until each main kind has run once
     #[arg(long, default_value_t = 10.0)]
     minutes: f64,
     /// The seed of the schedule; random by default
@@ -70,7 +69,7 @@ struct Arguments {
     part: Option<Part>,
 }
 
-/// What the program starts itself as.
+/// The child processes that this program runs.
 #[derive(Debug, clap::Subcommand)]
 enum Part {
     /// An application: signs and makes keys until its standard input ends
@@ -82,12 +81,12 @@ enum Part {
     /// Creates and deletes objects from many threads
     #[command(hide = true)]
     Writes(writes::Arguments),
-    /// Holds the ledger against one HSM
+    /// Checks the ledger against one HSM
     #[command(hide = true)]
     Check(check::Arguments),
     /// Deletes keys that an application needs
     #[command(hide = true)]
-    Thief(thief::Arguments),
+    DeleteKeys(delete_keys::Arguments),
 }
 
 fn main() -> ExitCode {
@@ -98,9 +97,9 @@ fn main() -> ExitCode {
         (Some(Part::Burst(part)), _) => burst::run(part).map(done),
         (Some(Part::Writes(part)), _) => writes::run(part).map(done),
         (Some(Part::Check(part)), _) => check::run(part).map(done),
-        (Some(Part::Thief(part)), _) => thief::run(part).map(done),
-        (None, Some(work)) => enclosure::enter().and_then(|()| run::run(&arguments, work)),
-        (None, None) => enclosure::enclose(arguments.keep),
+        (Some(Part::DeleteKeys(part)), _) => delete_keys::run(part).map(done),
+        (None, Some(work)) => namespaces::enter().and_then(|()| run::run(&arguments, work)),
+        (None, None) => namespaces::enclose(arguments.keep),
     };
     outcome.unwrap_or_else(|error| {
         eprintln!("casemate-faults: {error}");

@@ -1,4 +1,4 @@
-//! One network namespace for each HSM and one for the customer, joined by a bridge; and what goes wrong on the way.
+//! A network namespace for each HSM and one for the customer, joined by a bridge, and the faults between them.
 //!
 //! ```text
 //! hsm-1 ─ eth0 ═ wire-1 ─┐
@@ -13,11 +13,11 @@ use std::process::{Child, Command, Stdio};
 
 use crate::error::{Error, run_words};
 
-/// The customer's place on the bridge.
+/// The last byte of the customer's address.
 const CUSTOMER: u8 = 9;
 const BRIDGE: u8 = 254;
 
-/// Who has a namespace.
+/// A network namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
     /// An HSM, by its number.
@@ -41,7 +41,7 @@ impl Place {
         }
     }
 
-    /// Returns the command that runs a program there.
+    /// Returns a command that runs in this namespace.
     pub(crate) fn command(self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.name()]).arg(program);
@@ -49,23 +49,20 @@ impl Place {
     }
 }
 
-/// What an HSM's firewall lets fall.
+/// The packets that an HSM's firewall drops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Drops {
-    /// All that it sends.
     Sent,
-    /// All that comes.
     Received,
-    /// All between it and the other HSMs; applications reach it.
+    /// Those to and from other HSMs. Applications still reach it.
     BetweenHsms,
 }
 
-/// Returns the address of a place.
 pub(crate) fn address(number: u8) -> String {
     format!("10.77.0.{number}")
 }
 
-/// The network. It ends with this program's namespace.
+/// The network, which disappears with this program's namespace.
 #[derive(Debug)]
 pub(crate) struct Network {
     hsms: u8,
@@ -73,17 +70,13 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// Makes it.
-    ///
-    /// # Errors
-    /// [`Error`].
     pub(crate) fn make(hsms: u8) -> Result<Self, Error> {
-        // `ip netns` keeps its names there: here they are ours alone.
+        // A private `/run` keeps the names of `ip netns` from colliding.
         run_words("mount -t tmpfs casemate /run")?;
         run_words("ip link set lo up")?;
         run_words("ip link add bridge type bridge")?;
         run_words(&format!("ip address add {}/24 dev bridge", address(BRIDGE)))?;
-        // This program answers for its address on the bridge only, not on a wire that the relay holds.
+        // Answer ARP only on the bridge, not on a link that the relay has taken over.
         std::fs::write("/proc/sys/net/ipv4/conf/all/arp_ignore", "1")
             .map_err(Error::io("arp_ignore"))?;
         for place in (1..=hsms).map(Place::Hsm).chain([Place::Customer]) {
@@ -95,17 +88,11 @@ impl Network {
     }
 
     /// Takes an HSM's link down or up.
-    ///
-    /// # Errors
-    /// [`Error`].
     pub(crate) fn link(hsm: u8, up: bool) -> Result<(), Error> {
         run_words(&format!("ip link set wire-{hsm} {}", if up { "up" } else { "down" })).map(drop)
     }
 
-    /// Lets packets fall at an HSM.
-    ///
-    /// # Errors
-    /// [`Error`].
+    /// Drops packets at an HSM.
     pub(crate) fn filter(&self, hsm: u8, drops: Drops) -> Result<(), Error> {
         let others: Vec<String> =
             (1..=self.hsms).filter(|other| *other != hsm).map(address).collect();
@@ -120,10 +107,7 @@ impl Network {
         load_rules(Place::Hsm(hsm), &received, &sent)
     }
 
-    /// Lets an HSM's namespace reach no other HSM's port for applications: who asks there, asks this one.
-    ///
-    /// # Errors
-    /// [`Error`].
+    /// Blocks the other HSMs' client ports from this HSM's namespace.
     pub(crate) fn confine(hsm: u8) -> Result<(), Error> {
         let own = address(hsm);
         load_rules(
@@ -133,10 +117,8 @@ impl Network {
         )
     }
 
-    /// Silently drops the peer connections that an HSM has now, in both directions. New connections pass.
-    ///
-    /// # Errors
-    /// [`Error`], also if there is no connection to drop.
+    /// Silently drops an HSM's current peer connections, in both directions. New connections pass. Fails if there are
+    /// none.
     pub(crate) fn drop_flows(hsm: u8) -> Result<(), Error> {
         let sockets = run_words(&format!("ip netns exec hsm-{hsm} ss -Htn state established"))?;
         let ports = |line: &str| {
@@ -149,10 +131,7 @@ impl Network {
         load_rules(Place::Hsm(hsm), &received, &format!("tcp sport . tcp dport {{ {flows} }} drop"))
     }
 
-    /// Limits what an HSM sends to 5 Mbit/s, or lifts the limit.
-    ///
-    /// # Errors
-    /// [`Error`].
+    /// Limits an HSM's outgoing traffic to 5 Mbit/s, or lifts the limit.
     pub(crate) fn throttle(hsm: u8, limited: bool) -> Result<(), Error> {
         let change = if limited {
             "add dev eth0 root tbf rate 5mbit burst 16k latency 100ms"
@@ -162,18 +141,12 @@ impl Network {
         run_words(&format!("ip netns exec hsm-{hsm} tc qdisc {change}")).map(drop)
     }
 
-    /// Lets all packets pass again.
-    ///
-    /// # Errors
-    /// [`Error`].
+    /// Removes an HSM's firewall rules.
     pub(crate) fn unfilter(hsm: u8) -> Result<(), Error> {
         run_words(&format!("ip netns exec hsm-{hsm} nft delete table inet faults")).map(drop)
     }
 
-    /// Puts a slow and lossy relay between an HSM and the bridge.
-    ///
-    /// # Errors
-    /// [`Error`].
+    /// Inserts a slow, lossy relay between an HSM and the bridge.
     pub(crate) fn slow(
         &mut self,
         hsm: u8,
@@ -190,7 +163,7 @@ impl Network {
         command.args([milliseconds, percent, u64::from(hsm)].map(|number| number.to_string()));
         let started = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
         let mut relay = started.map_err(Error::io("the relay cannot be started"))?;
-        // It holds both ends before the way is changed, so that little is lost by that.
+        // Reroute only once the relay has opened both ends, so that few packets are lost.
         let mut ready = String::new();
         if let Some(output) = relay.stdout.take() {
             BufReader::new(output).read_line(&mut ready).map_err(Error::io("the relay"))?;
@@ -200,11 +173,8 @@ impl Network {
         run_words("ip link set far master bridge").map(drop)
     }
 
-    /// Takes the relay away.
-    ///
-    /// # Errors
-    /// [`Error`], also if the relay ended by itself: then packets were not slow but lost.
-    pub(crate) fn hasten(&mut self, hsm: u8) -> Result<(), Error> {
+    /// Removes the relay. Fails if it had exited, because packets were then dropped instead of delayed.
+    pub(crate) fn remove_relay(&mut self, hsm: u8) -> Result<(), Error> {
         if let Some(mut relay) = self.relay.take() {
             if let Some(status) = relay.try_wait().map_err(Error::io("the relay"))? {
                 return Err(Error::Machine(format!("the relay ended by itself: {status}")));
@@ -216,7 +186,7 @@ impl Network {
     }
 }
 
-/// Makes a namespace and joins it to the bridge.
+/// Creates a namespace and connects it to the bridge.
 fn join(place: Place) -> Result<(), Error> {
     let (name, number) = (place.name(), place.number());
     let wire = format!("wire-{number}");
@@ -229,12 +199,12 @@ fn join(place: Place) -> Result<(), Error> {
     run_words(&format!("ip link set {wire} master bridge up")).map(drop)
 }
 
-/// Packets leave whole and with their checksum, as on a wire: the relay passes on what it sees.
+/// Disables checksum and segmentation offload, because the relay forwards raw frames.
 fn without_offload(ethtool: &str, interface: &str) -> Result<(), Error> {
     run_words(&format!("{ethtool} -K {interface} tx off")).map(drop)
 }
 
-/// Loads the one table that is ours; `received` and `sent` are its rules.
+/// Loads an nftables table with one input rule and one output rule.
 fn load_rules(place: Place, received: &str, sent: &str) -> Result<(), Error> {
     let mut rules = String::from("table inet faults {\n");
     for (chain, rule) in [("input", received), ("output", sent)] {

@@ -1,4 +1,4 @@
-//! The machine's own pauses: a thread that only sleeps sees how late it is woken. No program can be faster than that.
+//! Measures the machine's scheduling delay: how late a sleeping thread wakes.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -6,12 +6,11 @@ use std::time::{Duration, Instant};
 
 const SLEEP: Duration = Duration::from_millis(2);
 
-/// The longest pause so far, in microseconds. The thread ends with it.
+/// The longest delay so far, in microseconds. Dropping it ends the thread.
 #[derive(Debug)]
 pub(crate) struct Pauses(Arc<AtomicU64>);
 
 impl Pauses {
-    /// Begins to watch.
     pub(crate) fn watch() -> Self {
         let longest = Arc::new(AtomicU64::new(0));
         let seen = Arc::downgrade(&longest);
@@ -19,7 +18,6 @@ impl Pauses {
         Self(longest)
     }
 
-    /// Returns the longest pause.
     pub(crate) fn longest(&self) -> Duration {
         Duration::from_micros(self.0.load(Ordering::Relaxed))
     }

@@ -1,42 +1,42 @@
-//! The page that the program writes of its own run.
+//! Writes the run's report, docs/reliability.md.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::diary::OPERATIONS;
+use crate::checker::Stalls;
 use crate::error::Error;
 use crate::evidence::Evidence;
 use crate::histogram::draw;
-use crate::judge::Stalls;
+use crate::history::OPERATIONS;
 use crate::schedule::Kind;
 
 const PAGE: &str = "reliability.md";
 
-/// How the run was made.
+/// The conditions of the run.
 #[derive(Debug)]
 pub(crate) struct Circumstances {
     pub(crate) seed: u64,
     pub(crate) lasted: Duration,
-    /// The longest time that the machine let a thread wait.
+    /// The longest scheduling delay.
     pub(crate) pause: Duration,
     pub(crate) hsms: usize,
     /// Programs and their versions.
     pub(crate) versions: Vec<String>,
 }
 
-/// What the faults of one kind did, together.
+/// The combined results of one kind of fault.
 #[derive(Debug, Default)]
-struct Together {
+struct Summary {
     times: usize,
     stalls: Stalls,
-    /// The longest time from the mending until all HSMs served.
+    /// The longest time from healing until all HSMs were healthy.
     recovery: Duration,
 }
 
-fn together(evidence: &Evidence) -> BTreeMap<Kind, Together> {
-    let mut kinds: BTreeMap<Kind, Together> = BTreeMap::new();
+fn summarize(evidence: &Evidence) -> BTreeMap<Kind, Summary> {
+    let mut kinds: BTreeMap<Kind, Summary> = BTreeMap::new();
     for (fault, stalls) in evidence.faults.iter().zip(evidence.stalls()) {
         let kind = kinds.entry(fault.kind).or_default();
         kind.times += 1;
@@ -47,7 +47,7 @@ fn together(evidence: &Evidence) -> BTreeMap<Kind, Together> {
     kinds
 }
 
-/// A time as people read it, with two or three digits that mean something.
+/// Formats a duration with two or three significant digits.
 pub(crate) fn shown(time: Duration) -> String {
     let seconds = time.as_secs_f64();
     if seconds >= 1.0 {
@@ -59,20 +59,19 @@ pub(crate) fn shown(time: Duration) -> String {
     }
 }
 
-/// Returns the time that all but so many of ten thousand calls kept.
+/// Returns the percentile that `of_ten_thousand` calls in 10,000 exceed.
 fn all_but(sorted: &[Duration], of_ten_thousand: usize) -> Duration {
     let beyond = sorted.len() * of_ten_thousand / 10_000;
     sorted.iter().rev().nth(beyond).copied().unwrap_or_default()
 }
 
-/// Returns the table of faults.
 pub(crate) fn faults_table(evidence: &Evidence) -> String {
     let mut table = String::from(
         "| fault | count | longest key use | bound | longest write | bound | healthy after |\n\
          | --- | --- | --- | --- | --- | --- | --- |\n",
     );
-    for (kind, seen) in together(evidence) {
-        let promised = kind.promise().map(|promise| (promise.using, promise.changing));
+    for (kind, seen) in summarize(evidence) {
+        let promised = kind.bounds().map(|bounds| (bounds.using, bounds.changing));
         let below = |time: Duration| format!("< {} s", time.as_secs());
         let (using, changing) = promised.map_or_else(
             || ("–".to_owned(), "–".to_owned()),
@@ -89,7 +88,6 @@ pub(crate) fn faults_table(evidence: &Evidence) -> String {
     table
 }
 
-/// Returns the table of calls.
 pub(crate) fn calls_table(evidence: &Evidence) -> String {
     let mut table = String::from(
         "| call | count | errors | p50 | p99 | p99.9 | max |\n| --- | --- | --- | --- | --- | --- | --- |\n",
@@ -133,10 +131,6 @@ fn verdict(evidence: &Evidence, hsms: usize) -> String {
     text
 }
 
-/// Writes the page into a folder.
-///
-/// # Errors
-/// [`Error::Io`].
 pub(crate) fn write(folder: &Path, evidence: &Evidence, how: &Circumstances) -> Result<(), Error> {
     let Circumstances { seed, lasted, pause, hsms, versions } = how;
     let faults = evidence.faults.iter().filter(|fault| fault.kind != Kind::Calm).count();
@@ -189,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_have_digits_that_mean_something() {
+    fn durations_have_two_or_three_significant_digits() {
         for (us, text) in
             [(1_234, "1.2 ms"), (12_345, "12 ms"), (999_000, "999 ms"), (1_234_000, "1.23 s")]
         {

@@ -1,18 +1,18 @@
-//! A run from the first HSM to the verdict.
+//! A run, from the first HSM to the verdict.
 
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use crate::Arguments;
-use crate::applications::{Applications, Crowd};
+use crate::applications::{Applications, Selection};
+use crate::checker::{Finding, Stalls, is_latency_only};
 use crate::cluster::Cluster;
 use crate::control::control;
-use crate::diary::now;
 use crate::error::{Error, run as run_program};
 use crate::evidence::Evidence;
-use crate::inject::{Injected, Scene};
-use crate::judge::{Finding, Stalls, is_time_alone};
+use crate::history::now;
+use crate::inject::{Injected, Testbed};
 use crate::network::Network;
 use crate::pauses::Pauses;
 use crate::report::{self, Circumstances, calls_table, faults_table, shown};
@@ -23,15 +23,12 @@ const HSMS: u8 = 3;
 const RELAY: &str = include_str!("../../faults/relay");
 /// Lines of each HSM's log that are shown when the cluster does not recover.
 const LAST_LINES: usize = 12;
-/// The exit code of a run in which calls were slow and nothing else was wrong: it may be repeated.
+/// The exit code of a run that only missed latency bounds, and may be repeated.
 const SLOW: u8 = 3;
-/// How much longer a run may go on for the main faults, which take a minute on a machine that has nothing else to do.
+/// How long a run may be extended to cover the main faults, which take a minute on an idle machine.
 const OVERTIME: Duration = Duration::from_secs(180);
 
-/// Runs it in the namespaces that were made for it.
-///
-/// # Errors
-/// [`Error`] if there is no verdict.
+/// Runs inside the namespaces. An error means that there is no verdict.
 pub(crate) fn run(arguments: &Arguments, work: &Path) -> Result<ExitCode, Error> {
     let program = std::env::current_exe().map_err(Error::io("this program"))?;
     let programs = program.parent().unwrap_or_else(|| Path::new("."));
@@ -41,36 +38,36 @@ pub(crate) fn run(arguments: &Arguments, work: &Path) -> Result<ExitCode, Error>
     std::fs::write(&relay, RELAY).map_err(Error::io("the relay"))?;
     let network = Network::make(HSMS)?;
     let cluster = Cluster::make(work, programs, HSMS)?;
-    let mut scene = Scene { network, cluster, relay };
-    let outcome = observe(arguments, seed, programs, &mut scene);
-    outcome.inspect_err(|_error| show_logs(&scene.cluster))
+    let mut testbed = Testbed { network, cluster, relay };
+    let outcome = observe(arguments, seed, programs, &mut testbed);
+    outcome.inspect_err(|_error| show_logs(&testbed.cluster))
 }
 
-/// Lets the applications work and the faults happen, and judges.
+/// Runs the applications, injects the faults, and checks the results.
 fn observe(
     arguments: &Arguments,
     seed: u64,
     programs: &Path,
-    scene: &mut Scene,
+    testbed: &mut Testbed,
 ) -> Result<ExitCode, Error> {
-    let mut applications = Applications::start(&scene.cluster, Crowd::All)?;
+    let mut applications = Applications::start(&testbed.cluster, Selection::All)?;
     println!("{HSMS} HSMs and the applications are running");
-    expect_balance(&scene.cluster, &applications, arguments.busy)?;
+    expect_balance(&testbed.cluster, &applications, arguments.busy)?;
     let (start, pauses) = (Instant::now(), Pauses::watch());
-    let (faults, missing) = inject(arguments, seed, scene, &mut applications)?;
+    let (faults, missing) = inject(arguments, seed, testbed, &mut applications)?;
     let (lasted, pause) = (start.elapsed(), pauses.longest());
-    let evidence = Evidence::gather(&mut scene.cluster, applications, faults, missing)?;
+    let evidence = Evidence::gather(&mut testbed.cluster, applications, faults, missing)?;
     println!("\n{}\n{}", faults_table(&evidence), calls_table(&evidence));
     if let Some(folder) = &arguments.report {
         let (versions, hsms) = (versions(programs)?, usize::from(HSMS));
         report::write(folder, &evidence, &Circumstances { seed, lasted, pause, hsms, versions })?;
     }
     let allowed = if arguments.busy { evidence.own(pause) } else { Stalls::default() };
-    let broken = tell(&evidence, pause, allowed);
+    let broken = print_verdict(&evidence, pause, allowed);
     if !broken.is_empty() {
-        return Ok(if is_time_alone(&broken) { ExitCode::from(SLOW) } else { ExitCode::FAILURE });
+        return Ok(if is_latency_only(&broken) { ExitCode::from(SLOW) } else { ExitCode::FAILURE });
     }
-    let overlooked = control(scene, allowed)?;
+    let overlooked = control(testbed, allowed)?;
     if overlooked.is_empty() {
         println!("the checker detected the control");
         return Ok(ExitCode::SUCCESS);
@@ -79,8 +76,8 @@ fn observe(
     Ok(ExitCode::FAILURE)
 }
 
-/// Lets many threads sign, and fails unless each HSM got at least half of an even share. Nor may it cost the leader its place: Raft has threads
-/// of its own.
+/// Fails unless a burst of signatures gives each HSM at least half of an even share. It must not cause an election
+/// either, because Raft has its own threads.
 fn expect_balance(cluster: &Cluster, applications: &Applications, busy: bool) -> Result<(), Error> {
     let look = || {
         until("a leader", || {
@@ -100,24 +97,24 @@ fn expect_balance(cluster: &Cluster, applications: &Applications, busy: bool) ->
     if served.iter().any(|share| *share < least) {
         return Err(Error::Machine(format!("the load is not spread: {served:?}")));
     }
-    // Where others use the cores, too, it proves nothing.
+    // On a busy machine, an election proves nothing.
     if term_now != term && !busy {
         return Err(Error::Machine("the load made the HSMs elect another leader".to_owned()));
     }
     Ok(())
 }
 
-/// Whether no more faults are injected. The same kind comes last in each run of a seed: a slow machine would always leave it out.
+/// Whether to stop injecting. Without overtime, a slow machine would always skip a seed's last kind of fault.
 fn is_over(elapsed: Duration, time: Duration, missing: &[Kind]) -> bool {
     let overtime = if missing.is_empty() { Duration::ZERO } else { OVERTIME };
     elapsed >= time.saturating_add(overtime)
 }
 
-/// Injects one fault after the other until the time is over, and returns them and the main kinds that never came.
+/// Injects faults until the time is up. Returns them, and the main kinds that never ran.
 fn inject(
     arguments: &Arguments,
     seed: u64,
-    scene: &mut Scene,
+    testbed: &mut Testbed,
     applications: &mut Applications,
 ) -> Result<(Vec<Injected>, Vec<Kind>), Error> {
     let time = Duration::try_from_secs_f64(arguments.minutes * 60.0).unwrap_or_default();
@@ -129,7 +126,7 @@ fn inject(
         }
         let (target, text, lasts) = (planned.target, planned.kind.text(), planned.lasts);
         println!("{:6.1} s  {target}: {text}, for {lasts:.1?}", start.elapsed().as_secs_f64());
-        let injected = scene.inject(&planned)?;
+        let injected = testbed.inject(&planned)?;
         let recovery = injected.well.saturating_sub(injected.healed);
         println!("          it was HSM {}; healthy after {recovery:.1?}", injected.hsm);
         applications.expect_alive()?;
@@ -149,8 +146,8 @@ fn show_logs(cluster: &Cluster) {
     }
 }
 
-/// Says whether all was as promised, and returns what was not.
-fn tell(evidence: &Evidence, pause: Duration, allowed: Stalls) -> Vec<Finding> {
+/// Prints the verdict, and returns the violations.
+fn print_verdict(evidence: &Evidence, pause: Duration, allowed: Stalls) -> Vec<Finding> {
     let calm = evidence.calm();
     println!(
         "baseline: longest scheduling delay {}, key use {}, write {}",
@@ -183,13 +180,13 @@ fn tell(evidence: &Evidence, pause: Duration, allowed: Stalls) -> Vec<Finding> {
     broken
 }
 
-/// Returns the versions of all that took part, without names of this machine.
+/// Returns the versions of the programs and the kernel.
 fn versions(programs: &Path) -> Result<Vec<String>, Error> {
     let first = |said: String| said.lines().next().unwrap_or_default().trim().to_owned();
     let mut own = std::process::Command::new(programs.join("casemate-hsmd"));
     let own = first(run_program(own.arg("--version"))?);
     let java = first(run_program(std::process::Command::new("java").arg("--version"))?);
-    // nginx says it on its standard error.
+    // nginx prints its version on standard error.
     let nginx = first(run_program(std::process::Command::new("sh").args(["-c", "nginx -v 2>&1"]))?);
     let nginx = nginx.trim_start_matches("nginx version: ").to_owned();
     let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
@@ -202,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_goes_on_for_a_main_kind_but_not_for_ever() {
+    fn overtime_for_a_missing_kind_is_bounded() {
         let (time, moment) = (Duration::from_secs(60), Duration::from_millis(1));
         assert!(!is_over(time - moment, time, &[]));
         assert!(is_over(time, time, &[]));

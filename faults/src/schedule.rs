@@ -1,7 +1,7 @@
-//! Which faults, in which order: by a seed, which replays it.
+//! The seeded schedule of faults.
 //!
-//! All cards of a deck are dealt before it is shuffled again. It begins with a time without faults, the measure of the machine, and with one
-//! fault of each main kind, so that a short run, too, has something of everything.
+//! Each round runs every fault once, in shuffled order. It starts with a baseline period without faults, then one fault
+//! of each main kind, so that even a short run covers those.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,21 +9,21 @@ use std::time::Duration;
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub(crate) enum Kind {
-    /// Nothing: how long calls take on this machine by themselves.
+    /// No fault: the machine's baseline latency.
     Calm,
-    /// SIGKILL, then a start.
+    /// SIGKILL, then a restart.
     Kill,
-    /// SIGSTOP, then SIGCONT: it says nothing, and its connections stay.
+    /// SIGSTOP, then SIGCONT. Its connections stay open.
     Stop,
     /// Its link is down.
     Partition,
-    /// The other HSMs do not reach it, applications do.
+    /// Its peers cannot reach it, but applications can.
     Isolation,
-    /// It hears nobody, and is heard.
+    /// Its inbound packets are dropped.
     Deaf,
-    /// It hears everybody, and is not heard.
+    /// Its outbound packets are dropped.
     Mute,
-    /// Packets to and from it are late, out of order or lost.
+    /// Its packets are delayed, reordered or lost.
     SlowNetwork,
     /// A firewall drops its established peer connections; new ones work.
     DroppedFlows,
@@ -33,30 +33,30 @@ pub(crate) enum Kind {
     HighLatency,
     /// Its disk is full.
     FullDisk,
-    /// Its fsync fails; it must be started again.
+    /// Its fsyncs fail, and it must be restarted.
     FailingDisk,
-    /// It is dead for ever; a new one takes its place.
+    /// It is killed, and replaced by a new HSM.
     Replacement,
-    /// All are killed at once: the only fault that takes the majority.
+    /// All are killed at once: the only fault that loses the majority.
     RestartOfAll,
 }
 
-/// What is promised of the longest call while a fault lasts and behind it.
+/// The latency bounds during and after a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Promise {
-    /// For calls that use a key.
+pub(crate) struct LatencyBounds {
+    /// For key use.
     pub(crate) using: Duration,
-    /// For calls that change something.
+    /// For writes.
     pub(crate) changing: Duration,
 }
 
-const AFTER_A_DEATH: Promise =
-    Promise { using: Duration::from_secs(1), changing: Duration::from_secs(3) };
-const AFTER_A_SILENCE: Promise =
-    Promise { using: Duration::from_secs(3), changing: Duration::from_secs(6) };
+const AFTER_A_CRASH: LatencyBounds =
+    LatencyBounds { using: Duration::from_secs(1), changing: Duration::from_secs(3) };
+const AFTER_A_TIMEOUT: LatencyBounds =
+    LatencyBounds { using: Duration::from_secs(3), changing: Duration::from_secs(6) };
 
 impl Kind {
-    /// Returns what people read.
+    /// Returns its label in the report.
     pub(crate) const fn text(self) -> &'static str {
         match self {
             Self::Calm => "none",
@@ -77,10 +77,10 @@ impl Kind {
         }
     }
 
-    /// Returns what is promised; nothing while no majority lives, and the calm is what others are compared with.
-    pub(crate) const fn promise(self) -> Option<Promise> {
+    /// Returns the latency bounds. There are none without a majority, or for the baseline.
+    pub(crate) const fn bounds(self) -> Option<LatencyBounds> {
         match self {
-            Self::Kill | Self::Replacement => Some(AFTER_A_DEATH),
+            Self::Kill | Self::Replacement => Some(AFTER_A_CRASH),
             Self::Calm | Self::RestartOfAll => None,
             // No call may fail, but the link determines how long one takes.
             Self::LowBandwidth | Self::HighLatency => None,
@@ -92,17 +92,17 @@ impl Kind {
             | Self::DroppedFlows
             | Self::SlowNetwork
             | Self::FullDisk
-            | Self::FailingDisk => Some(AFTER_A_SILENCE),
+            | Self::FailingDisk => Some(AFTER_A_TIMEOUT),
         }
     }
 }
 
-/// Whom a fault hits.
+/// The HSM that a fault hits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Target {
-    /// The HSM that leads at that moment.
+    /// The current leader.
     Leader,
-    /// One of the others, by its place among them.
+    /// A follower, by its position among them.
     Follower(usize),
 }
 
@@ -112,16 +112,14 @@ impl fmt::Display for Target {
     }
 }
 
-/// The next fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Planned {
     pub(crate) kind: Kind,
     pub(crate) target: Target,
-    /// How long it lasts until it is healed.
     pub(crate) lasts: Duration,
 }
 
-/// One of each main kind, at the leader or not.
+/// One fault of each main kind, and whether it hits the leader.
 const MAIN: [(Kind, bool); 7] = [
     (Kind::Kill, true),
     (Kind::Stop, true),
@@ -132,7 +130,7 @@ const MAIN: [(Kind, bool); 7] = [
     (Kind::RestartOfAll, true),
 ];
 
-/// The other faults, and the same ones at the others.
+/// The other kinds, and the main ones with the other target.
 const REST: [(Kind, bool); 15] = [
     (Kind::DroppedFlows, true),
     (Kind::DroppedFlows, false),
@@ -153,28 +151,28 @@ const REST: [(Kind, bool); 15] = [
 
 const SHORTEST_MS: u64 = 1_000;
 const LONGEST_MS: u64 = 4_000;
-/// How long the leader is dead, silent or cannot write, beyond what a change may take: whoever just waited for the end of the fault would be late.
+/// How much longer than the write bound a leader's fault lasts, so that waiting it out would miss the bound.
 const BEYOND_MS: u64 = 2_000;
 const CALM: Duration = Duration::from_secs(5);
 
-/// Returns the main kinds among some, or all of them if none is named: a run without one of them says too little.
+/// Returns the main kinds among `kinds`, or all of them if it is empty. Every run must cover these.
 pub(crate) fn main_kinds(kinds: &[Kind]) -> Vec<Kind> {
     let main = MAIN.iter().map(|(kind, _)| *kind);
     main.filter(|kind| kinds.is_empty() || kinds.contains(kind)).collect()
 }
 
-/// The faults of a seed, without end.
+/// An endless, seeded sequence of faults.
 #[derive(Debug)]
 pub(crate) struct Schedule {
     random: u64,
     kinds: Vec<Kind>,
-    deck: Vec<(Kind, bool)>,
+    round: Vec<(Kind, bool)>,
 }
 
 impl Schedule {
-    /// Begins the schedule of a seed with some kinds, or with all if none is named.
+    /// An empty `kinds` selects all.
     pub(crate) fn new(seed: u64, kinds: &[Kind]) -> Self {
-        Self { random: seed, kinds: kinds.to_vec(), deck: Vec::new() }
+        Self { random: seed, kinds: kinds.to_vec(), round: Vec::new() }
     }
 
     /// `SplitMix64`
@@ -186,14 +184,14 @@ impl Schedule {
         (mixed ^ (mixed >> 31)) % limit.max(1)
     }
 
-    fn shuffled(&mut self, cards: &[(Kind, bool)]) -> Vec<(Kind, bool)> {
+    fn shuffled(&mut self, faults: &[(Kind, bool)]) -> Vec<(Kind, bool)> {
         let wanted = |kind| self.kinds.is_empty() || self.kinds.contains(kind);
-        let mut deck: Vec<_> = cards.iter().filter(|(kind, _)| wanted(kind)).copied().collect();
-        for last in (1..deck.len()).rev() {
+        let mut round: Vec<_> = faults.iter().filter(|(kind, _)| wanted(kind)).copied().collect();
+        for last in (1..round.len()).rev() {
             let other = self.below(last as u64 + 1);
-            deck.swap(last, usize::try_from(other).unwrap_or(0));
+            round.swap(last, usize::try_from(other).unwrap_or(0));
         }
-        deck
+        round
     }
 }
 
@@ -201,22 +199,22 @@ impl Iterator for Schedule {
     type Item = Planned;
 
     fn next(&mut self) -> Option<Planned> {
-        if self.deck.is_empty() {
-            // The last card is dealt first.
-            self.deck = self.shuffled(&REST);
+        if self.round.is_empty() {
+            // Faults are popped from the end.
+            self.round = self.shuffled(&REST);
             let main = self.shuffled(&MAIN);
-            self.deck.extend(main);
-            self.deck.push((Kind::Calm, true));
+            self.round.extend(main);
+            self.round.push((Kind::Calm, true));
         }
-        let (kind, leader) = self.deck.pop()?;
+        let (kind, leader) = self.round.pop()?;
         if kind == Kind::Calm {
             return Some(Planned { kind, target: Target::Leader, lasts: CALM });
         }
         let follower = usize::try_from(self.below(1 << 16)).unwrap_or(0);
         let target = if leader { Target::Leader } else { Target::Follower(follower) };
         let lasts = Duration::from_millis(SHORTEST_MS + self.below(LONGEST_MS - SHORTEST_MS));
-        let lasts = match kind.promise() {
-            Some(promise) if leader => promise.changing + Duration::from_millis(BEYOND_MS),
+        let lasts = match kind.bounds() {
+            Some(bounds) if leader => bounds.changing + Duration::from_millis(BEYOND_MS),
             _ => lasts,
         };
         Some(Planned { kind, target, lasts })
@@ -229,10 +227,9 @@ mod tests {
 
     use super::*;
 
-    /// Where people read what is promised.
     const MANUAL: &str = include_str!("../../docs/operate/several-hsms.md");
 
-    /// How the manual calls it.
+    /// The manual's word for a fault.
     const fn in_manual(kind: Kind) -> &'static str {
         match kind {
             Kind::Calm | Kind::RestartOfAll | Kind::LowBandwidth | Kind::HighLatency => "",
@@ -249,9 +246,9 @@ mod tests {
     }
 
     #[test]
-    fn the_manual_promises_the_same() {
+    fn the_manual_states_the_same_bounds() {
         for kind in Kind::value_variants() {
-            let Some(Promise { using, changing }) = kind.promise() else { continue };
+            let Some(LatencyBounds { using, changing }) = kind.bounds() else { continue };
             let times = format!("| {} s | {} s |", using.as_secs(), changing.as_secs());
             let mut rows = MANUAL.lines().filter(|line| line.ends_with(&times));
             assert!(rows.any(|row| row.contains(in_manual(*kind))), "{kind:?}");
@@ -259,14 +256,14 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_replays_its_faults_and_another_has_others() {
+    fn the_seed_determines_the_schedule() {
         let faults = |seed| Schedule::new(seed, &[]).take(40).collect::<Vec<_>>();
         assert_eq!(faults(7), faults(7));
         assert_ne!(faults(7), faults(8));
     }
 
     #[test]
-    fn each_deck_has_every_fault_once_and_the_main_ones_first() {
+    fn each_round_has_every_fault_once_and_the_main_ones_first() {
         let all = 1 + MAIN.len() + REST.len();
         let dealt: Vec<_> = Schedule::new(3, &[]).take(all).collect();
         assert_eq!(dealt[0].kind, Kind::Calm);
@@ -280,19 +277,19 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_until_the_leader_is_back_is_late() {
+    fn a_leaders_fault_outlasts_the_write_bound() {
         let all = 1 + MAIN.len() + REST.len();
         let faults = Schedule::new(5, &[]).take(all);
         let of_leaders = faults.filter(|fault| fault.target == Target::Leader);
         let promised =
-            of_leaders.filter_map(|fault| Some((fault.lasts, fault.kind.promise()?.changing)));
+            of_leaders.filter_map(|fault| Some((fault.lasts, fault.kind.bounds()?.changing)));
         let promised: Vec<_> = promised.collect();
         assert!(promised.len() >= 7);
         assert!(promised.iter().all(|(lasts, changing)| lasts > changing));
     }
 
     #[test]
-    fn only_what_was_asked_for_is_dealt() {
+    fn only_the_selected_kinds_are_scheduled() {
         let mut schedule = Schedule::new(3, &[Kind::Kill, Kind::Stop]);
         assert!(schedule.by_ref().take(20).all(|fault| fault.kind <= Kind::Stop));
         assert_eq!(main_kinds(&[Kind::Mute, Kind::Stop]), [Kind::Stop]);

@@ -1,4 +1,4 @@
-//! The application over `libcasemate_pkcs11.so`: threads that sign, and threads that make, use, change and delete keys. A process of its own.
+//! A PKCS#11 application process: threads that sign, and threads that generate, use, modify and delete keys.
 
 use std::collections::VecDeque;
 use std::io::Read as _;
@@ -8,31 +8,30 @@ use std::time::Duration;
 
 use casemate_module::{Attribute, Code, Handle, Mechanism, Module, Parameter, Session, ck};
 
-use crate::diary::Diary;
 use crate::error::Error;
+use crate::history::History;
 use crate::ledger::{Entry, Ledger, MESSAGE};
 
-/// What it is started with.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     /// The PKCS#11 module
     module: PathBuf,
     /// The PIN
     pin: String,
-    /// What the labels of its keys begin with
+    /// The prefix of its key labels
     name: String,
-    /// Where its diary is written
-    diary: PathBuf,
-    /// Where its ledger is written
+    /// Its call history
+    history: PathBuf,
+    /// Its ledger of acknowledged writes
     ledger: PathBuf,
 }
 
-/// Returns the label of the pair that all threads sign with.
+/// Returns the label of the shared signing key pair.
 pub(crate) fn pair_label(name: &str) -> String {
     format!("{name}-signing")
 }
 
-/// Returns the label of a key that no maker deletes.
+/// Returns the label of a key that is never deleted.
 pub(crate) fn kept_label(name: &str) -> String {
     key_label(name, 0, 1)
 }
@@ -43,20 +42,17 @@ fn key_label(name: &str, maker: usize, number: usize) -> String {
 
 const SIGNERS: usize = 4;
 const MAKERS: usize = 3;
-/// They rest behind each call: what is tried is whether all goes on, not how fast.
+/// A pause after each call, because this tests availability and not throughput.
 const SIGNER_PAUSE: Duration = Duration::from_millis(10);
 const MAKER_PAUSE: Duration = Duration::from_millis(60);
-/// Keys of a maker that stay as they are until they are old; then every fourth is deleted, and the others are changed.
+/// A thread leaves its newest keys alone. Of the older ones, it deletes every fourth and modifies the rest.
 const YOUNG: usize = 8;
 const DELETED: usize = 4;
 
-/// The curve P-256, as `CKA_EC_PARAMS` has it.
+/// P-256 as `CKA_EC_PARAMS`.
 const P256: &[u8] = &[0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
 
 /// Loads the module and logs in.
-///
-/// # Errors
-/// [`Error::Machine`] with what the module answered.
 pub(crate) fn log_in(module: &Path, pin: &str) -> Result<(Module, Session), Error> {
     let failed = |cause: String| Error::Machine(format!("the PKCS#11 module: {cause}"));
     let module = Module::load(module).map_err(|cause| failed(cause.to_string()))?;
@@ -64,44 +60,37 @@ pub(crate) fn log_in(module: &Path, pin: &str) -> Result<(Module, Session), Erro
     session.map(|session| (module, session)).map_err(|code| failed(code.to_string()))
 }
 
-/// Returns the HMAC of [`MESSAGE`] by a key, in hexadecimal digits.
-///
-/// # Errors
-/// What the module answered.
+/// Returns a key's HMAC of [`MESSAGE`] in hexadecimal.
 pub(crate) fn authenticate(session: &mut Session, key: Handle) -> Result<String, Code> {
     let mac = session.sign(Mechanism(ck::CKM_SHA256_HMAC, Parameter::None), key, MESSAGE)?;
     Ok(mac.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// What the threads share.
-struct Desk {
-    diary: Diary,
+struct Shared {
+    history: History,
     ledger: Ledger,
     over: AtomicBool,
 }
 
-/// Works until its standard input ends.
-///
-/// # Errors
-/// [`Error`], but not for a call that failed: that is written down.
+/// Runs until its standard input closes. A failed call is recorded, and is not an error.
 pub(crate) fn run(arguments: &Arguments) -> Result<(), Error> {
     let (module, mut session) = log_in(&arguments.module, &arguments.pin)?;
     let pair = make_pair(&mut session, &pair_label(&arguments.name))
         .map_err(|code| Error::Machine(format!("key pair generation failed: {code}")))?;
-    let desk = Desk {
-        diary: Diary::create(&arguments.diary)?,
+    let shared = Shared {
+        history: History::create(&arguments.history)?,
         ledger: Ledger::create(&arguments.ledger)?,
         over: AtomicBool::new(false),
     };
     std::thread::scope(|scope| {
-        let desk = &desk;
-        let signers = (0..SIGNERS).map(|_| scope.spawn(move || sign(open(module)?, pair, desk)));
+        let shared = &shared;
+        let signers = (0..SIGNERS).map(|_| scope.spawn(move || sign(open(module)?, pair, shared)));
         let label = |maker| move |number| key_label(&arguments.name, maker, number);
         let makers =
-            (0..MAKERS).map(|maker| scope.spawn(move || make(open(module)?, label(maker), desk)));
+            (0..MAKERS).map(|maker| scope.spawn(move || make(open(module)?, label(maker), shared)));
         let threads: Vec<_> = signers.chain(makers).collect();
         let read = std::io::stdin().read_to_end(&mut Vec::new());
-        desk.over.store(true, Ordering::Relaxed);
+        shared.over.store(true, Ordering::Relaxed);
         for thread in threads {
             let ended = thread.join();
             ended.map_err(|_panic| Error::Machine("a thread panicked".to_owned()))??;
@@ -114,10 +103,7 @@ fn open(module: Module) -> Result<Session, Error> {
     module.open().map_err(|code| Error::Machine(format!("C_OpenSession: {code}")))
 }
 
-/// Makes a pair of keys that stays.
-///
-/// # Errors
-/// What the module answered.
+/// Generates a token key pair.
 pub(crate) fn make_pair(session: &mut Session, label: &str) -> Result<(Handle, Handle), Code> {
     let label = Attribute::Bytes(ck::CKA_LABEL, label.as_bytes());
     let token = Attribute::Flag(ck::CKA_TOKEN, true);
@@ -135,13 +121,13 @@ pub(crate) fn make_pair(session: &mut Session, label: &str) -> Result<(Handle, H
 fn sign(
     mut session: Session,
     (public, private): (Handle, Handle),
-    Desk { diary, over, .. }: &Desk,
+    Shared { history, over, .. }: &Shared,
 ) -> Result<(), Error> {
     let mechanism = Mechanism(ck::CKM_ECDSA_SHA256, Parameter::None);
     while !over.load(Ordering::Relaxed) {
-        let signature = diary.call("sign", || session.sign(mechanism, private, MESSAGE))?;
+        let signature = history.call("sign", || session.sign(mechanism, private, MESSAGE))?;
         if let Some(signature) = signature {
-            diary.call("verify", || session.verify(mechanism, public, MESSAGE, &signature))?;
+            history.call("verify", || session.verify(mechanism, public, MESSAGE, &signature))?;
         }
         std::thread::sleep(SIGNER_PAUSE);
     }
@@ -151,7 +137,7 @@ fn sign(
 fn make(
     mut session: Session,
     label: impl Fn(usize) -> String,
-    Desk { diary, ledger, over }: &Desk,
+    Shared { history, ledger, over }: &Shared,
 ) -> Result<(), Error> {
     let mechanism = Mechanism(ck::CKM_GENERIC_SECRET_KEY_GEN, Parameter::None);
     let mut young = VecDeque::new();
@@ -166,10 +152,10 @@ fn make(
             Attribute::Number(ck::CKA_VALUE_LEN, 32),
             Attribute::Bytes(ck::CKA_LABEL, label.as_bytes()),
         ];
-        if let Some(key) = diary.call("make", || session.generate(mechanism, &template))? {
-            // Before anything else is asked: from here on it must be there.
+        if let Some(key) = history.call("make", || session.generate(mechanism, &template))? {
+            // Record the acknowledgement before any other call.
             ledger.note(&label, &Entry::Made(None))?;
-            let mac = diary.call("mac", || authenticate(&mut session, key))?;
+            let mac = history.call("mac", || authenticate(&mut session, key))?;
             ledger.note(&label, &Entry::Made(mac.clone()))?;
             young.push_back((label, key, mac));
         }
@@ -178,10 +164,10 @@ fn make(
         {
             if number.is_multiple_of(DELETED) {
                 ledger.note(&label, &Entry::Deleting)?;
-                if diary.call("delete", || session.destroy(key))?.is_some() {
+                if history.call("delete", || session.destroy(key))?.is_some() {
                     ledger.note(&label, &Entry::Deleted)?;
                 }
-            } else if diary
+            } else if history
                 .call("change", || {
                     session.set(key, &[Attribute::Bytes(ck::CKA_ID, label.as_bytes())])
                 })?

@@ -1,19 +1,16 @@
-//! Waiting for what comes by itself, as long as a patience lasts: a tool that finds no leader is asked again.
+//! Retries an operation until it succeeds or times out.
 
 use std::time::{Duration, Instant};
 
 use crate::error::Error;
 
-/// How long anything may take that heals by itself: far longer than it takes on a machine that is busy with other things.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
-const LOOK: Duration = Duration::from_millis(50);
-/// What takes longer is told, with what was in the way.
+/// Far longer than any recovery takes on a busy machine.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// A longer wait is printed, with the last error.
 const LONG: Duration = Duration::from_secs(5);
 
-/// Tries until it succeeds.
-///
-/// # Errors
-/// [`Error::Late`] with the last cause.
+/// Retries until success, or returns [`Error::Late`] with the last error.
 pub(crate) fn until<T>(
     what: &str,
     mut attempt: impl FnMut() -> Result<T, Error>,
@@ -30,9 +27,9 @@ pub(crate) fn until<T>(
             }
             Err(error) => last = error.to_string(),
         }
-        if start.elapsed() > PATIENCE {
-            return Err(Error::Late { what: what.to_owned(), seconds: PATIENCE.as_secs(), last });
+        if start.elapsed() > TIMEOUT {
+            return Err(Error::Late { what: what.to_owned(), seconds: TIMEOUT.as_secs(), last });
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(RETRY_INTERVAL);
     }
 }

@@ -1,7 +1,7 @@
-//! Namespaces of its own for the whole scene: network, mounts and processes.
+//! Runs the program in its own network, mount and PID namespaces.
 //!
-//! The program runs itself again inside them. So names, addresses and mounts collide with nobody, and the kernel removes all of it with
-//! the first process inside: at the end, after Ctrl-C, and when somebody kills this one. What is left is a folder, which goes last.
+//! Its names, addresses and mounts then collide with nothing, and the kernel removes them with the first process
+//! inside, however that ends. Only a directory is left to remove.
 
 use std::path::Path;
 use std::process::{Command, ExitCode, ExitStatus};
@@ -12,23 +12,19 @@ use nix::unistd::geteuid;
 
 use crate::error::{Error, run};
 
-/// Where the tools of an administrator are, also for a user whose path lacks them.
+/// Administration tools, which the user's `PATH` may lack.
 const TOOLS: &str = "/usr/local/sbin:/usr/sbin:/sbin";
-/// How long the processes inside may hold their files when they were killed.
+/// How long killed processes may keep their files open.
 const REMOVAL: Duration = Duration::from_secs(10);
 
-/// The kinds of namespaces.
 const NAMESPACES: [&str; 6] =
     ["--mount", "--net", "--pid", "--mount-proc", "--fork", "--kill-child"];
 
-/// Runs this program again, enclosed, with the same arguments and `--inside FOLDER`; returns its exit code.
-///
-/// # Errors
-/// [`Error::Machine`] if the machine has no namespaces for us; [`Error::Interrupted`].
+/// Runs this program again in the namespaces, with `--inside FOLDER` added, and returns its exit code.
 pub(crate) fn enclose(keep: bool) -> Result<ExitCode, Error> {
     expect_namespaces()?;
     let program = std::env::current_exe().map_err(Error::io("this program cannot be found"))?;
-    // Beside the build, for that is a real disk; the folder of temporary files may lie in memory.
+    // The build directory is on a real disk, whereas the temporary directory may be in memory.
     let beside = program.parent().unwrap_or_else(|| Path::new("."));
     let folder = tempfile::Builder::new().prefix("casemate-faults-").tempdir_in(beside);
     let folder = folder.map_err(Error::io("no folder can be made"))?.keep();
@@ -51,7 +47,7 @@ pub(crate) fn enclose(keep: bool) -> Result<ExitCode, Error> {
     Ok(code.map_or(ExitCode::FAILURE, ExitCode::from))
 }
 
-/// Says clearly what is wrong on a machine where this cannot run.
+/// Explains why this machine cannot create the namespaces.
 fn expect_namespaces() -> Result<(), Error> {
     if !geteuid().is_root() {
         let cause = "casemate-faults makes networks and file systems: run it as root";
@@ -78,7 +74,7 @@ fn wait(command: &mut Command, signals: &SigSet) -> Result<ExitStatus, Error> {
     }
 }
 
-/// Removes the folder; killed processes may still be ending, and write.
+/// Retries, because killed processes may still be writing.
 fn remove(folder: &Path) -> Result<(), Error> {
     let start = Instant::now();
     while let Err(cause) = std::fs::remove_dir_all(folder) {
@@ -90,10 +86,7 @@ fn remove(folder: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Inside: lets signals through again for all that is started here.
-///
-/// # Errors
-/// If the system refuses.
+/// Inside the namespaces: unblocks the signals that the parent blocked.
 pub(crate) fn enter() -> Result<(), Error> {
     SigSet::all().thread_unblock().map_err(|cause| Error::io("signals")(cause.into()))
 }

@@ -1,20 +1,20 @@
-//! Whether what the cluster promises was so.
+//! Checks a run against the cluster's guarantees.
 //!
-//! Losses, errors and different states are never allowed. How long a call takes is also the machine's doing: where others work on it, a call
-//! may take what is promised and, besides, what the machine does by itself.
+//! Lost writes, errors and diverged states are never allowed. Latency also depends on the machine, so on a busy one the
+//! bounds are extended by its measured delays.
 
 use std::time::Duration;
 
-use crate::diary::{Call, Class, OPERATIONS};
 use crate::evidence::Evidence;
+use crate::history::{Call, Class, OPERATIONS};
 use crate::inject::Injected;
 use crate::report::shown;
 use crate::schedule::Kind;
 
-/// What must not be.
+/// A kind of violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Flaw {
-    /// An acknowledged change is not there.
+pub(crate) enum Violation {
+    /// An acknowledged write is missing.
     Loss,
     /// The HSMs hold different states.
     Difference,
@@ -22,42 +22,39 @@ pub(crate) enum Flaw {
     Error,
     /// A call took too long.
     Stall,
-    /// A main kind of fault never happened: nothing is known of it.
+    /// A required kind of fault never ran.
     Gap,
 }
 
-/// A flaw that was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
-    pub(crate) flaw: Flaw,
-    /// What people read.
+    pub(crate) violation: Violation,
     pub(crate) text: String,
 }
 
-/// Whether calls were slow and nothing else was wrong. Only that may be otherwise in another run on the same machine.
-pub(crate) fn is_time_alone(findings: &[Finding]) -> bool {
-    findings.iter().all(|finding| finding.flaw == Flaw::Stall)
+/// Whether only latency bounds were missed, which a repeated run might meet.
+pub(crate) fn is_latency_only(findings: &[Finding]) -> bool {
+    findings.iter().all(|finding| finding.violation == Violation::Stall)
 }
 
-/// The longest calls that a fault made, from its beginning to that of the next one.
+/// The longest calls between the start of a fault and the start of the next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stalls {
     pub(crate) using: Duration,
     pub(crate) changing: Duration,
 }
 
-/// How many single findings of a flaw are told of; more are counted.
-const TOLD: usize = 8;
-/// A fail-over is several steps, one after the other: to notice, to elect, to connect, to log in, to ask again. Each may take what any call takes
-/// there without a fault.
+/// Findings of one kind beyond this number are only counted.
+const LISTED_MAX: usize = 8;
+/// A failover has sequential steps: detect, elect, connect, log in and retry. Each may take as long as any call does
+/// without a fault.
 const STEPS: u32 = 5;
-/// Longer is a stall on any machine.
-const OWN_MAX: Duration = Duration::from_secs(12);
+/// The most that a busy machine may add to a bound.
+const ALLOWANCE_MAX: Duration = Duration::from_secs(12);
 
 impl Evidence {
-    /// Returns the longest calls of each fault.
-    ///
-    /// A call belongs to the fault in whose time most of it lies: one that was begun just before a fault and waits because of it is its.
+    /// Returns each fault's longest calls. A call belongs to the fault that it overlaps most, even if it started just
+    /// before.
     pub(crate) fn stalls(&self) -> Vec<Stalls> {
         let mut stalls = vec![Stalls::default(); self.faults.len()];
         for call in &self.calls {
@@ -85,19 +82,19 @@ impl Evidence {
         touched.max_by_key(|(place, fault)| overlap(*place, fault)).map(|(place, _)| place)
     }
 
-    /// Whether a call was made while no majority lived.
+    /// Whether a call overlapped a time without a majority.
     fn is_excused(&self, call: &Call) -> bool {
         self.faults.iter().any(|fault| {
             fault.kind == Kind::RestartOfAll && call.began < fault.led && call.ended() > fault.began
         })
     }
 
-    /// Returns the calls that failed although a majority lived.
+    /// Returns the calls that failed although a majority was up.
     pub(crate) fn errors(&self) -> Vec<&Call> {
         self.calls.iter().filter(|call| call.error.is_some() && !self.is_excused(call)).collect()
     }
 
-    /// Returns the longest calls while nothing happened.
+    /// Returns the longest calls without a fault.
     pub(crate) fn calm(&self) -> Stalls {
         let stalls = self.faults.iter().zip(self.stalls());
         let calm = stalls.filter(|(fault, _)| fault.kind == Kind::Calm).map(|(_, stalls)| stalls);
@@ -107,39 +104,39 @@ impl Evidence {
         })
     }
 
-    /// Returns what the machine adds to a fail-over by itself, if it lets a thread wait so long that only sleeps.
+    /// Returns the machine's own contribution to a failover, given its longest scheduling delay.
     pub(crate) fn own(&self, pause: Duration) -> Stalls {
-        let own = |calm: Duration| ((calm + pause) * STEPS).min(OWN_MAX);
+        let own = |calm: Duration| ((calm + pause) * STEPS).min(ALLOWANCE_MAX);
         let Stalls { using, changing } = self.calm();
         Stalls { using: own(using), changing: own(changing) }
     }
 
-    /// Returns all that must not be; calls may take so much longer than promised.
+    /// Returns all violations. `allowed` extends the latency bounds.
     pub(crate) fn broken(&self, allowed: Stalls) -> Vec<Finding> {
         let mut broken = Vec::new();
-        let mut find = |flaw, texts: Vec<String>| {
-            let more = texts.len().saturating_sub(TOLD);
-            let told = texts.into_iter().take(TOLD);
+        let mut find = |violation, texts: Vec<String>| {
+            let more = texts.len().saturating_sub(LISTED_MAX);
+            let listed = texts.into_iter().take(LISTED_MAX);
             let more = (more > 0).then(|| format!("and {more} more like these"));
-            broken.extend(told.chain(more).map(|text| Finding { flaw, text }));
+            broken.extend(listed.chain(more).map(|text| Finding { violation, text }));
         };
-        find(Flaw::Loss, self.wrong.clone());
+        find(Violation::Loss, self.wrong.clone());
         let different = (!self.equal).then(|| "the HSMs hold different states".to_owned());
-        find(Flaw::Difference, different.into_iter().collect());
-        find(Flaw::Error, self.errors().into_iter().map(|call| self.told(call)).collect());
-        find(Flaw::Stall, self.late(allowed));
+        find(Violation::Difference, different.into_iter().collect());
+        find(Violation::Error, self.errors().into_iter().map(|call| self.describe(call)).collect());
+        find(Violation::Stall, self.late(allowed));
         let never = |kind: &Kind| format!("the run ended before this fault: {}", kind.text());
-        find(Flaw::Gap, self.missing.iter().map(never).collect());
+        find(Violation::Gap, self.missing.iter().map(never).collect());
         broken
     }
 
     fn late(&self, allowed: Stalls) -> Vec<String> {
         let mut late = Vec::new();
         for (fault, stalls) in self.faults.iter().zip(self.stalls()) {
-            let Some(promise) = fault.kind.promise() else { continue };
+            let Some(bounds) = fault.kind.bounds() else { continue };
             for (what, took, promised, allowed) in [
-                ("the use of a key", stalls.using, promise.using, allowed.using),
-                ("a write", stalls.changing, promise.changing, allowed.changing),
+                ("the use of a key", stalls.using, bounds.using, allowed.using),
+                ("a write", stalls.changing, bounds.changing, allowed.changing),
             ] {
                 if took >= promised + allowed {
                     late.push(format!(
@@ -155,7 +152,7 @@ impl Evidence {
         late
     }
 
-    fn told(&self, call: &Call) -> String {
+    fn describe(&self, call: &Call) -> String {
         let what = OPERATIONS.get(call.operation).map_or("", |operation| operation.text);
         let fault = self.fault_of(call).and_then(|fault| self.faults.get(fault));
         let when = fault
@@ -198,12 +195,12 @@ mod tests {
         Evidence { faults, missing: Vec::new(), calls, keys: 1, wrong: Vec::new(), equal: true }
     }
 
-    fn flaws(evidence: &Evidence, allowed: Stalls) -> Vec<Flaw> {
-        evidence.broken(allowed).iter().map(|finding| finding.flaw).collect()
+    fn flaws(evidence: &Evidence, allowed: Stalls) -> Vec<Violation> {
+        evidence.broken(allowed).iter().map(|finding| finding.violation).collect()
     }
 
     #[test]
-    fn a_stall_belongs_to_the_fault_that_made_it() {
+    fn a_stall_is_attributed_to_its_fault() {
         let calls = vec![
             call(SIGN, 5_000, 40),
             call(SIGN, 9_990, 700),
@@ -223,16 +220,22 @@ mod tests {
     #[test]
     fn each_flaw_is_found() {
         let mut evidence = seen(vec![call(SIGN, 10_100, 1_000), call(MAKE, 20_100, 6_000)]);
-        assert_eq!(flaws(&evidence, NOTHING), [Flaw::Stall; 2]);
-        assert!(is_time_alone(&evidence.broken(NOTHING)));
+        assert_eq!(flaws(&evidence, NOTHING), [Violation::Stall; 2]);
+        assert!(is_latency_only(&evidence.broken(NOTHING)));
         evidence.equal = false;
         evidence.wrong.push("key-1 was acknowledged and is lost".to_owned());
         evidence.calls.push(Call { error: Some("CKR".to_owned()), ..call(SIGN, 20_200, 1) });
-        let all = [Flaw::Loss, Flaw::Difference, Flaw::Error, Flaw::Stall, Flaw::Stall];
+        let all = [
+            Violation::Loss,
+            Violation::Difference,
+            Violation::Error,
+            Violation::Stall,
+            Violation::Stall,
+        ];
         assert_eq!(flaws(&evidence, NOTHING), all);
-        assert!(!is_time_alone(&evidence.broken(NOTHING)));
-        evidence.wrong = vec!["lost".to_owned(); TOLD + 2];
-        assert_eq!(evidence.broken(NOTHING)[TOLD].text, "and 2 more like these");
+        assert!(!is_latency_only(&evidence.broken(NOTHING)));
+        evidence.wrong = vec!["lost".to_owned(); LISTED_MAX + 2];
+        assert_eq!(evidence.broken(NOTHING)[LISTED_MAX].text, "and 2 more like these");
     }
 
     #[test]
@@ -240,27 +243,27 @@ mod tests {
         let mut evidence = seen(vec![call(SIGN, 10_100, 1_000)]);
         evidence.missing.push(Kind::FullDisk);
         let broken = evidence.broken(NOTHING);
-        assert_eq!(flaws(&evidence, NOTHING), [Flaw::Stall, Flaw::Gap]);
+        assert_eq!(flaws(&evidence, NOTHING), [Violation::Stall, Violation::Gap]);
         assert!(broken[1].text.ends_with("disk full"));
-        assert!(!is_time_alone(&broken));
+        assert!(!is_latency_only(&broken));
     }
 
     #[test]
-    fn a_slow_machine_is_no_stall_and_a_stall_is_one_on_a_slow_machine() {
+    fn a_busy_machine_extends_the_bounds_but_real_stalls_are_found() {
         let stalls = |took| vec![call(SIGN, 5_000, 180), call(SIGN, 10_100, took)];
         let own = seen(stalls(0)).own(ms(20));
         assert_eq!(own, Stalls { using: ms(1_000), changing: ms(100) });
         assert_eq!(flaws(&seen(stalls(1_999)), own), []);
-        assert_eq!(flaws(&seen(stalls(2_000)), own), [Flaw::Stall]);
-        assert_eq!(seen(stalls(0)).own(ms(60_000)).using, OWN_MAX);
+        assert_eq!(flaws(&seen(stalls(2_000)), own), [Violation::Stall]);
+        assert_eq!(seen(stalls(0)).own(ms(60_000)).using, ALLOWANCE_MAX);
     }
 
     #[test]
-    fn errors_count_but_while_all_are_away() {
+    fn errors_are_excused_only_while_all_hsms_are_down() {
         let failed = |began| Call { error: Some("CKR".to_owned()), ..call(SIGN, began, 50) };
         let evidence = seen(vec![failed(10_100), failed(30_100), failed(32_600)]);
         let began: Vec<_> = evidence.errors().iter().map(|call| call.began).collect();
         assert_eq!(began, [ms(10_100), ms(32_600)]);
-        assert_eq!(flaws(&evidence, NOTHING), [Flaw::Error; 2]);
+        assert_eq!(flaws(&evidence, NOTHING), [Violation::Error; 2]);
     }
 }

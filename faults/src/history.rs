@@ -1,6 +1,6 @@
-//! What the applications write down: each call, when it began, how long it took, and the error if there was one.
+//! The applications' call histories: each call's start, duration and error.
 //!
-//! One line each, the same of every application: `SECONDS MILLISECONDS WHAT ok`, or the error in place of `ok`.
+//! Every application writes one line per call: `SECONDS MILLISECONDS WHAT ok`, with any error in place of `ok`.
 
 use std::fmt::Display;
 use std::fs::{File, OpenOptions};
@@ -10,24 +10,23 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use crate::error::Error;
 
-/// Whether a call uses a key or changes the state of the cluster: the two have different promises.
+/// Key uses and writes have different latency bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
     /// Answered by one HSM.
     Use,
-    /// Acknowledged when it is on the disks of a majority.
+    /// Acknowledged once it is durable on a majority.
     Change,
 }
 
 /// A kind of call of an application.
 #[derive(Debug)]
 pub(crate) struct Operation {
-    /// Who makes it.
     pub(crate) application: &'static str,
-    /// Its name in the diary; empty for all that the application writes.
+    /// Its name in the history. Empty matches every call of the application.
     pub(crate) name: &'static str,
     pub(crate) class: Class,
-    /// What people read.
+    /// Its label in the report.
     pub(crate) text: &'static str,
 }
 
@@ -57,7 +56,7 @@ pub(crate) fn now() -> Duration {
 /// One call.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
-    /// Its place in [`OPERATIONS`].
+    /// An index into [`OPERATIONS`].
     pub(crate) operation: usize,
     /// Since 1970.
     pub(crate) began: Duration,
@@ -66,43 +65,31 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// Returns its end.
     pub(crate) fn ended(&self) -> Duration {
         self.began + self.took
     }
 
-    /// Returns its class.
     pub(crate) fn class(&self) -> Class {
         OPERATIONS.get(self.operation).map_or(Class::Use, |operation| operation.class)
     }
 }
 
-/// Where an application writes. Any number of threads may.
+/// A history file, which threads may share.
 #[derive(Debug)]
-pub(crate) struct Diary(File);
+pub(crate) struct History(File);
 
-impl Diary {
-    /// Begins one.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+impl History {
     pub(crate) fn create(path: &Path) -> Result<Self, Error> {
         let file = OpenOptions::new().create(true).append(true).open(path);
         file.map(Self).map_err(Error::io(path.display().to_string()))
     }
 
-    /// Writes one line, whole.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
+    /// Appends one line with a single write.
     pub(crate) fn write(&self, line: &str) -> Result<(), Error> {
-        (&self.0).write_all(format!("{line}\n").as_bytes()).map_err(Error::io("a diary"))
+        (&self.0).write_all(format!("{line}\n").as_bytes()).map_err(Error::io("a history"))
     }
 
-    /// Makes a call and writes down what came of it; returns the answer, if there was one.
-    ///
-    /// # Errors
-    /// [`Error::Io`] if it cannot be written down.
+    /// Makes a call, records it, and returns its result if it succeeded.
     pub(crate) fn call<T, E: Display>(
         &self,
         what: &str,
@@ -117,10 +104,7 @@ impl Diary {
     }
 }
 
-/// Reads what an application wrote.
-///
-/// # Errors
-/// [`Error::Unreadable`] for a line that is cut or makes no sense.
+/// Reads an application's history. A truncated or invalid line is an error.
 pub(crate) fn read(application: &str, path: &Path) -> Result<Vec<Call>, Error> {
     let name = path.display().to_string();
     let text = std::fs::read_to_string(path).map_err(Error::io(name.clone()))?;
@@ -148,17 +132,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_written_is_read() {
+    fn a_history_round_trips() {
         let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("diary");
-        let diary = Diary::create(&path).unwrap();
-        assert_eq!(diary.call("make", || Ok::<_, String>(7)).unwrap(), Some(7));
-        assert_eq!(diary.call("sign", || Err::<u8, _>("two words")).unwrap(), None);
+        let path = directory.path().join("history");
+        let history = History::create(&path).unwrap();
+        assert_eq!(history.call("make", || Ok::<_, String>(7)).unwrap(), Some(7));
+        assert_eq!(history.call("sign", || Err::<u8, _>("two words")).unwrap(), None);
         let calls = read(PKCS11, &path).unwrap();
         assert_eq!(calls.iter().map(Call::class).collect::<Vec<_>>(), [Class::Change, Class::Use]);
         assert_eq!(calls[1].error.as_deref(), Some("two words"));
         assert!(calls[0].error.is_none() && calls[0].ended() <= now());
-        diary.write("1766332800.5 3").unwrap();
+        history.write("1766332800.5 3").unwrap();
         assert!(read(PKCS11, &path).unwrap_err().to_string().contains("1766332800.5 3"));
     }
 

@@ -1,4 +1,4 @@
-//! Deletes keys behind the back of the application that has them: a loss that the control must find. A process of its own.
+//! A process that deletes an application's keys, as a loss that the control must detect.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,6 @@ use crate::error::Error;
 use crate::signer::log_in;
 use crate::waiting::until;
 
-/// What it is started with.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     /// The PKCS#11 module
@@ -19,15 +18,11 @@ pub(crate) struct Arguments {
     labels: Vec<String>,
 }
 
-/// Deletes them.
-///
-/// # Errors
-/// [`Error`].
 pub(crate) fn run(arguments: &Arguments) -> Result<(), Error> {
     let (_module, mut session) = log_in(&arguments.module, &arguments.pin)?;
     let failed = |code: Code| Error::Machine(format!("cannot inject the control: {code}"));
     for label in &arguments.labels {
-        // It may be about to be made.
+        // The application may not have generated it yet.
         let found = until(label, || {
             let found = session.find(&[Attribute::Bytes(ck::CKA_LABEL, label.as_bytes())]);
             let found = found.map_err(failed)?;
