@@ -1,5 +1,6 @@
-//! An application. The client's core that ships (`crates/client/src/core/`) decides whom to ask, when to doubt an HSM and when to come back to
-//! it; this does what it says on the simulated network, as `crates/client/src/calls/mod.rs` does by threads and sockets.
+//! A simulated application. The real client core (`crates/client/src/core/`) makes the routing and failover decisions;
+//! this module carries them out on the simulated network, as `crates/client/src/calls/mod.rs` does with threads and
+//! sockets.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,7 +14,7 @@ use crate::connections::{Connections, Failed};
 use crate::random::Random;
 use crate::world::World;
 
-/// Who logs in.
+/// A user's credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
     /// The name.
@@ -24,44 +25,42 @@ pub struct User {
     pub password: String,
 }
 
-/// Why there is no answer.
+/// Why a call has no result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoAnswer {
-    /// It was refused, and took no effect.
+    /// It was rejected, and had no effect.
     Refused(Error),
-    /// Nobody knows what became of it.
+    /// Its outcome is unknown.
     Unknown,
 }
 
-/// What comes from an HSM while a call waits: the end of an attempt, or else a word that it is there.
-type Came = (usize, Option<Result<Answer, Failed>>);
+/// An event from an HSM during a call: an attempt's result, or `None` for a successful health check.
+type Event = (usize, Option<Result<Answer, Failed>>);
 
 /// An application.
 pub struct Application {
     connections: Arc<Connections>,
-    /// Where it was last, after how many arrivals of HSMs.
+    /// The count of HSM arrivals at the last call, and the HSM that answered it.
     last: Option<(u32, usize)>,
 }
 
-/// How long a call may take.
 const DEADLINE: Duration = Duration::from_secs(12);
-/// Milliseconds that an HSM may need to catch up with what the application has seen, if there are others.
+/// How long a lagging HSM may take to catch up before another is tried.
 const CATCH_UP_MS: u64 = 100;
 
 impl Application {
-    /// Starts one on a host; it logs in before it first asks, if it is to.
+    /// Starts an application on a host. With a user, it logs in before its first call.
     #[must_use]
     pub fn new(world: &World, host: u64, user: Option<User>, random: Random) -> Self {
         Self { connections: Arc::new(Connections::new(world, host, user, random)), last: None }
     }
 
-    /// From now on it has seen what was there when it asks next, whoever made it: it logs in anew by its password, as another process
-    /// would that starts now.
-    pub fn look_again(&self) {
-        self.connections.log_in_anew();
+    /// Logs in again by password like a new process, so that the next call sees every acknowledged write.
+    pub fn log_in_again(&self) {
+        self.connections.reset_login();
     }
 
-    /// Asks until there is an answer, or it takes too long. The request keeps its number through all attempts.
+    /// Retries a request, under one sequence number, until it is answered or times out.
     ///
     /// # Errors
     /// [`NoAnswer`].
@@ -70,7 +69,7 @@ impl Application {
         let hsms = &connections.hsms;
         connections.find_hsms();
         if hsms.is_any_ready() {
-            connections.see_to_due();
+            connections.start_due_checks();
         }
         let kind = if ask.changes_state() { Kind::Change } else { Kind::Read };
         let here = self.last.filter(|(arrivals, _)| *arrivals == hsms.arrivals());
@@ -78,24 +77,24 @@ impl Application {
         let deadline = connections.now() + DEADLINE;
         let mut call = Call::new(hsms, kind, here, deadline);
         let sequence = connections.next_sequence();
-        let mut sight = CallWatermark::of(Some(&ask));
+        let mut watermark = CallWatermark::of(Some(&ask));
         let request = Request { ask: Some(ask), ..Request::default() };
-        let (came, mut coming) = mpsc::unbounded_channel();
+        let (events, mut received) = mpsc::unbounded_channel();
         let mut cause = NoAnswer::Unknown;
         loop {
             match call.next(connections.now()) {
                 Next::Ask(hsm) => {
-                    let seen = connections.seen_for(hsm, &mut sight);
+                    let seen = connections.seen_for(hsm, &mut watermark);
                     let waits = !seen.is_empty() && hsms.are_several_ready();
                     let wait_ms = if waits { CATCH_UP_MS } else { 0 };
                     let repeated = call.is_repeated();
                     let request = Request { seen, wait_ms, repeated, ..request.clone() };
-                    send(&connections, hsm, (sequence, request), &came);
+                    send(&connections, hsm, (sequence, request), &events);
                 }
-                Next::Look(hsm) => look(&connections, hsm, &came),
-                Next::Wait(until) => match wait(&connections, until, &mut coming).await {
-                    // One that was not connected to may be the one that helps.
-                    None => connections.see_to_due(),
+                Next::Look(hsm) => look(&connections, hsm, &events),
+                Next::Wait(until) => match wait(&connections, until, &mut received).await {
+                    // An HSM that is not connected yet may be the one that can answer.
+                    None => connections.start_due_checks(),
                     Some((hsm, None)) => call.heard(hsm, connections.now()),
                     Some((hsm, Some(Ok(answer)))) => {
                         call.answered(hsm, connections.now());
@@ -107,7 +106,7 @@ impl Application {
                             Failed::Lost => Failure::Broke,
                             Failed::Refused(error) => {
                                 cause = NoAnswer::Refused(error);
-                                sight.refused(error)
+                                watermark.refused(error)
                             }
                         };
                         call.failed(hsm, failure, connections.has_user(), connections.now());
@@ -121,14 +120,14 @@ impl Application {
         }
     }
 
-    /// Returns an HSM that can be asked, if there is one.
+    /// Returns a ready HSM, if there is one.
     pub async fn any_hsm(&self) -> Option<usize> {
         self.connections.find_hsms();
         self.connections.connect(self.connections.now() + DEADLINE).await;
         self.connections.any_ready()
     }
 
-    /// Asks this HSM and no other, once.
+    /// Sends a request once, to one HSM.
     ///
     /// # Errors
     /// [`NoAnswer`].
@@ -141,8 +140,8 @@ impl Application {
         })
     }
 
-    /// Deletes a key. From the answer on every HSM that it does not name must refuse the key, also to who logged in there before: returns one
-    /// that does not, if there is any.
+    /// Deletes a key. Afterwards every HSM not reported as unconfirmed must reject it, even for existing logins.
+    /// Returns one that does not.
     ///
     /// # Errors
     /// [`NoAnswer`].
@@ -153,10 +152,10 @@ impl Application {
         Ok(self.connections.world().who_uses(key, process, &named))
     }
 
-    /// Returns what an HSM says of itself.
+    /// Returns an HSM's hello.
     ///
     /// # Errors
-    /// [`NoAnswer::Unknown`] if there is none.
+    /// [`NoAnswer::Unknown`] if none is reachable.
     pub async fn hello(&self) -> Result<ServerHello, NoAnswer> {
         self.connections.find_hsms();
         self.connections.connect(self.connections.now() + DEADLINE).await;
@@ -164,27 +163,27 @@ impl Application {
     }
 }
 
-/// Sends a request to an HSM: the call hears what becomes of it.
+/// Sends a request, and reports its result to the call.
 fn send(
     connections: &Arc<Connections>,
     hsm: usize,
     (sequence, request): (u64, Request),
-    came: &mpsc::UnboundedSender<Came>,
+    events: &mpsc::UnboundedSender<Event>,
 ) {
-    let (connections, came) = (Arc::clone(connections), came.clone());
+    let (connections, events) = (Arc::clone(connections), events.clone());
     connections.world().clone().spawn(async move {
         let outcome = connections.ask(hsm, sequence, &request).await;
-        // The call may have its answer from another.
-        let _heard = came.send((hsm, Some(outcome))).is_ok();
+        // Another HSM may have answered already.
+        let _delivered = events.send((hsm, Some(outcome))).is_ok();
     });
 }
 
-/// Asks an HSM whether it is there.
-fn look(connections: &Arc<Connections>, hsm: usize, came: &mpsc::UnboundedSender<Came>) {
-    let (connections, came) = (Arc::clone(connections), came.clone());
+/// Sends a health check.
+fn look(connections: &Arc<Connections>, hsm: usize, events: &mpsc::UnboundedSender<Event>) {
+    let (connections, events) = (Arc::clone(connections), events.clone());
     connections.world().clone().spawn(async move {
         if connections.look(hsm).await.is_ok() {
-            let _heard = came.send((hsm, None)).is_ok();
+            let _delivered = events.send((hsm, None)).is_ok();
         }
     });
 }
@@ -192,12 +191,12 @@ fn look(connections: &Arc<Connections>, hsm: usize, came: &mpsc::UnboundedSender
 async fn wait(
     connections: &Connections,
     until: Instant,
-    coming: &mut mpsc::UnboundedReceiver<Came>,
-) -> Option<Came> {
+    received: &mut mpsc::UnboundedReceiver<Event>,
+) -> Option<Event> {
     let late = connections.sleep_until(until);
     tokio::select! {
         biased;
-        came = coming.recv() => came,
+        events = received.recv() => events,
         () = late => None,
     }
 }

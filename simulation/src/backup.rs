@@ -1,4 +1,4 @@
-//! Backups: one is read while everything breaks, and what it holds becomes another cluster when the first one is gone.
+//! Takes a backup during the faults, and restores it as a new cluster.
 
 use std::time::Duration;
 
@@ -18,20 +18,17 @@ use crate::network::KEEPER;
 use crate::random::Random;
 use crate::world::World;
 
-/// How long nobody tries again when an HSM did not go on with a backup.
+/// The pause before retrying an interrupted backup.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The records of a backup's file, and between which moments of the history it was begun.
+/// A backup's records, and the interval of the history in which it started.
 pub(crate) struct Backup {
     pub(crate) records: Vec<Vec<u8>>,
     pub(crate) begun: (u64, u64),
 }
 
 impl World {
-    /// Logs in, and makes a backup after that time: by then the HSM may be cut off from the others. It is begun anew as often as it takes.
-    ///
-    /// # Errors
-    /// What was refused in a way that nobody expects, in words.
+    /// Logs in, waits for `after`, by when the HSM may be partitioned, and retries until a backup completes.
     pub(crate) async fn back_up(
         &self,
         history: &History,
@@ -47,12 +44,12 @@ impl World {
                 return Ok(backup);
             }
             self.simulation.sleep(PAUSE).await;
-            admin.look_again();
+            admin.log_in_again();
         }
     }
 }
 
-/// Reads a backup from one HSM, piece by piece; nothing if that one does not go on.
+/// Reads a backup from one HSM, or returns `None` if that is interrupted.
 async fn read(admin: &Application, history: &History) -> Result<Option<Backup>, String> {
     let Some(hsm) = admin.any_hsm().await else { return Ok(None) };
     let (mut request, mut records) = (BackUp::default(), Vec::new());
@@ -60,7 +57,7 @@ async fn read(admin: &Application, history: &History) -> Result<Option<Backup>, 
     loop {
         let answer = match admin.ask_only(hsm, Ask::BackUp(request.clone())).await {
             Ok(answer) => answer,
-            // It began another life.
+            // The HSM may have restarted.
             Err(NoAnswer::Unknown | NoAnswer::Refused(Error::BackupUnknown)) => return Ok(None),
             Err(NoAnswer::Refused(error)) if error.retry() != Retry::Never => return Ok(None),
             Err(NoAnswer::Refused(error)) => return Err(format!("a backup is refused: {error}")),
@@ -79,7 +76,7 @@ async fn read(admin: &Application, history: &History) -> Result<Option<Backup>, 
     }
 }
 
-/// Makes a module without a cluster, whose word of itself has the usual length.
+/// Creates an empty HSM whose signature has the usual length.
 pub(crate) fn empty_module(
     this: &ThisHsm,
     random: &Random,
@@ -87,13 +84,13 @@ pub(crate) fn empty_module(
     let make = || {
         let ids = Box::new(Ids::new(random.clone()));
         let module = EmptyModule::new(this.clone(), ids).map_err(|error| error.to_string())?;
-        let (Answer::JoinRequests(said), _) = ask(&module, Ask::Module(Empty {}))? else {
+        let (Answer::JoinRequests(identity), _) = ask(&module, Ask::Module(Empty {}))? else {
             return Err("an empty module says nothing of itself".to_owned());
         };
-        let said = said.requests.into_iter().next().unwrap_or_default();
-        Ok((module, said))
+        let identity = identity.requests.into_iter().next().unwrap_or_default();
+        Ok((module, identity))
     };
-    of_usual_length(make, |(_, said)| said.signature.len())
+    of_usual_length(make, |(_, identity)| identity.signature.len())
 }
 
 fn ask(module: &EmptyModule, ask: Ask) -> Result<(Answer, Option<Restored>), String> {
@@ -109,17 +106,14 @@ fn ask(module: &EmptyModule, ask: Ask) -> Result<(Answer, Option<Restored>), Str
 }
 
 impl Customer {
-    /// Hands a backup to an empty module, and gets a cluster.
-    ///
-    /// # Errors
-    /// Why not, in words.
+    /// Restores a backup onto an empty HSM.
     pub(crate) fn restore(
         &self,
-        (module, said): (&EmptyModule, &JoinRequest),
+        (module, identity): (&EmptyModule, &JoinRequest),
         records: &[Vec<u8>],
     ) -> Result<Restored, String> {
         let header = records.first().map_or(&[][..], Vec::as_slice);
-        let key = self.open(header, said)?;
+        let key = self.open(header, identity)?;
         for (number, record) in records.iter().enumerate() {
             let part = Restore {
                 restoration: vec![7; 16],
@@ -136,15 +130,15 @@ impl Customer {
         Err("a whole backup gives no cluster".to_owned())
     }
 
-    /// Takes the key out of a file's header, and seals it for one module.
-    fn open(&self, header: &[u8], said: &JoinRequest) -> Result<Vec<u8>, String> {
+    /// Decrypts a backup's key, and seals it to one HSM.
+    fn open(&self, header: &[u8], identity: &JoinRequest) -> Result<Vec<u8>, String> {
         let read = BackupHeader::decode(header).map_err(|error| error.to_string())?;
         let context = statements::backup(&read);
         let mut keys = read.keys.iter();
         let opened = keys.find_map(|sealed| self.recipient().open(&context, &sealed.sealed).ok());
         let opened = opened.ok_or("the customer's key does not open the backup")?;
-        let bound = statements::restore(&digest::sha256(&[header]), said, false);
-        hybrid::seal(&said.receiving_key, &bound, opened.expose())
+        let bound = statements::restore(&digest::sha256(&[header]), identity, false);
+        hybrid::seal(&identity.receiving_key, &bound, opened.expose())
             .map_err(|error| error.to_string())
     }
 }

@@ -1,6 +1,6 @@
-//! A client of the cluster: does what the workload wants by what applications and admins ask, and reads the answers.
+//! A simulated client, which turns the workload's operations into requests.
 //!
-//! What is refused in a way that nobody expects here is wrong, whatever the history says: an application would see an error.
+//! An unexpected rejection is a violation whatever the history says, because an application would see an error.
 
 use std::collections::BTreeMap;
 
@@ -20,26 +20,26 @@ use crate::linearizability::models::{
 use crate::random::Random;
 use crate::world::World;
 
-/// Whose eyes an operation is done with.
+/// The consistency that an operation expects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Eyes {
-    /// It sees what this client has seen, and what it did.
+pub enum Consistency {
+    /// It sees this client's own earlier reads and writes.
     Own,
-    /// It sees what anybody was told before it began.
+    /// It sees every write acknowledged to any client before it started.
     Everybody,
 }
 
-/// What became of an operation that is not what it should be.
-enum Odd {
-    /// Nobody knows.
+/// Why an operation has no result.
+enum Failure {
+    /// Its outcome is unknown.
     Unknown,
-    /// What must not be.
+    /// A violation.
     Wrong(String),
 }
 
-type Result<T> = std::result::Result<T, Odd>;
+type Result<T> = std::result::Result<T, Failure>;
 
-/// The setting that clients write is the isolation limit, which has room for as many values as are written: from this one on, in seconds.
+/// Clients write the isolation limit as a register, offset by this many seconds.
 const SETTING_FIRST: u64 = 1_000_000;
 
 /// A client.
@@ -47,18 +47,16 @@ pub struct Client {
     world: World,
     host: u64,
     random: Random,
-    /// As the crypto user.
     keys: Application,
-    /// The same, for what nobody else uses: it logs in once, and from then on sees its own changes only by what it says that it has seen.
+    /// For objects that only this client uses. It logs in once, so it sees its own writes only through its index token.
     own_keys: Application,
-    eyes: Eyes,
-    /// As the admin.
+    consistency: Consistency,
     admin: Application,
-    /// The numbers of objects by their names, as handles that an application keeps.
+    /// Object numbers by name, cached like an application's handles.
     numbers: BTreeMap<u64, u64>,
 }
 
-impl From<NoAnswer> for Odd {
+impl From<NoAnswer> for Failure {
     fn from(cause: NoAnswer) -> Self {
         match cause {
             NoAnswer::Refused(error) => Self::Wrong(format!("is refused: {error}")),
@@ -67,7 +65,7 @@ impl From<NoAnswer> for Odd {
     }
 }
 
-/// Tells a refusal that is an answer from others.
+/// Maps the `expected` rejections to results, and any other to a violation.
 fn or_refused<T>(
     answer: std::result::Result<Reply, NoAnswer>,
     expected: &[(Error, T)],
@@ -89,7 +87,7 @@ const fn plain(mechanism: Mechanism) -> Option<MechanismUse> {
     Some(MechanismUse { mechanism: mechanism.number(), parameter: None })
 }
 
-/// What is asked of a key when it is used.
+/// A signing request.
 pub(crate) fn signing(key: ObjectReference) -> Use {
     Use {
         key: Some(key),
@@ -107,7 +105,7 @@ fn id(name: u64) -> Attribute {
     Attribute::new(AttributeType::Id, name.to_be_bytes())
 }
 
-/// The password of a number: always as long.
+/// A password of fixed length.
 fn password(number: u64) -> String {
     format!("password {number:08}")
 }
@@ -117,29 +115,33 @@ fn user_name(number: u64) -> String {
 }
 
 impl Client {
-    /// Makes a client on a host.
+    /// Creates a client on a host.
     #[must_use]
     pub fn new(world: &World, host: u64, mut random: Random) -> Self {
         let keys = Application::new(world, host, Some(World::crypto_user()), random.split());
         let own_keys = Application::new(world, host, Some(World::crypto_user()), random.split());
         let admin = Application::new(world, host, Some(World::admin()), random.split());
-        let (world, eyes, numbers) = (world.clone(), Eyes::Own, BTreeMap::new());
-        Self { world, host, random, keys, own_keys, eyes, admin, numbers }
+        let (world, consistency, numbers) = (world.clone(), Consistency::Own, BTreeMap::new());
+        Self { world, host, random, keys, own_keys, consistency, admin, numbers }
     }
 
     const fn keys(&mut self) -> &mut Application {
-        match self.eyes {
-            Eyes::Own => &mut self.own_keys,
-            Eyes::Everybody => &mut self.keys,
+        match self.consistency {
+            Consistency::Own => &mut self.own_keys,
+            Consistency::Everybody => &mut self.keys,
         }
     }
 
-    /// Does something; none if it is not known what became of it.
-    pub async fn perform(&mut self, operation: Operation, eyes: Eyes) -> Option<Answer> {
-        self.eyes = eyes;
-        if eyes == Eyes::Everybody {
-            self.keys.look_again();
-            self.admin.look_again();
+    /// Performs an operation. Returns `None` if its outcome is unknown.
+    pub async fn perform(
+        &mut self,
+        operation: Operation,
+        consistency: Consistency,
+    ) -> Option<Answer> {
+        self.consistency = consistency;
+        if consistency == Consistency::Everybody {
+            self.keys.log_in_again();
+            self.admin.log_in_again();
         }
         let answer = match operation {
             Operation::Object(name, operation) => {
@@ -152,8 +154,8 @@ impl Client {
         };
         match answer {
             Ok(answer) => Some(answer),
-            Err(Odd::Unknown) => None,
-            Err(Odd::Wrong(what)) => {
+            Err(Failure::Unknown) => None,
+            Err(Failure::Wrong(what)) => {
                 self.world.violated(format!("{operation:?} {what}"));
                 None
             }
@@ -188,7 +190,7 @@ impl Client {
                 match self.keys().destroy(&object).await {
                     Ok(None) => Ok(ObjectAnswer::Done),
                     Ok(Some(hsm)) => {
-                        Err(Odd::Wrong(format!("is done, and hsm {hsm} uses the key")))
+                        Err(Failure::Wrong(format!("is done, and hsm {hsm} uses the key")))
                     }
                     Err(NoAnswer::Refused(Error::ObjectNotFound)) => Ok(ObjectAnswer::NotThere),
                     Err(cause) => Err(cause.into()),
@@ -215,7 +217,7 @@ impl Client {
         let ask =
             Ask::GenerateKey(GenerateKey { mechanism: plain(Mechanism::AesKeyGen), template });
         let Reply::Made(made) = self.keys().call(ask).await? else {
-            return Err(Odd::Wrong("gets an unexpected response".to_owned()));
+            return Err(Failure::Wrong("gets an unexpected response".to_owned()));
         };
         self.numbers.insert(name, made.object.map_or(0, |object| object.number));
         Ok(ObjectAnswer::Done)
@@ -227,12 +229,14 @@ impl Client {
         let attributes = vec![AttributeType::Label.number()];
         let ask = Ask::FindObjects(FindObjects { template, attributes, ..FindObjects::default() });
         let Reply::Found(found) = self.keys().call(ask).await? else {
-            return Err(Odd::Wrong("gets an unexpected response".to_owned()));
+            return Err(Failure::Wrong("gets an unexpected response".to_owned()));
         };
         let [object] = found.objects.as_slice() else {
             return match found.objects.len() {
                 0 => Ok(None),
-                number => Err(Odd::Wrong(format!("finds {number} objects that were made once"))),
+                number => {
+                    Err(Failure::Wrong(format!("finds {number} objects that were made once")))
+                }
             };
         };
         let label = object.attributes.as_ref().and_then(|found| found.bytes(AttributeType::Label));
@@ -271,7 +275,7 @@ impl Client {
             .map_or_else(|answer| answer, |_done| UserAnswer::Done))
     }
 
-    /// Logs in as another application, which ends then.
+    /// Tries to log in from a temporary application.
     async fn try_password(&mut self, name: String, password: String) -> Result<UserAnswer> {
         let mut other = Application::new(&self.world, self.host, None, self.random.split());
         let mut client = vec![0; 16];
@@ -295,9 +299,9 @@ impl Client {
             SettingOperation::Read => {
                 let Reply::Settings(settings) = self.admin.call(Ask::Settings(Empty {})).await?
                 else {
-                    return Err(Odd::Wrong("gets an unexpected response".to_owned()));
+                    return Err(Failure::Wrong("gets an unexpected response".to_owned()));
                 };
-                // Below is what a new cluster has.
+                // A new cluster's default is below the offset, and reads as 0.
                 Ok(Some(settings.isolation_limit_seconds.saturating_sub(SETTING_FIRST)))
             }
         }

@@ -1,4 +1,4 @@
-//! An application's connections, one to each HSM: logged in by password once and then by ticket, beside the calls that use them.
+//! A simulated application's connections, one per HSM. It logs in once by password, and then by ticket.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -27,55 +27,52 @@ use crate::world::World;
 pub(crate) enum Failed {
     /// The HSM refused.
     Refused(Error),
-    /// The connection broke.
     Lost,
 }
 
 struct Connection {
     opened: Opened,
-    /// The log-in that it took up; 0 is none.
+    /// The login that it has adopted; 0 for none.
     log_in: u64,
-    /// What the HSM has told here.
-    told: Arc<HsmWatermark>,
+    /// The newest index that the HSM has reported on it.
+    watermark: Arc<HsmWatermark>,
 }
 
 struct State {
     random: Random,
     sequence: u64,
-    /// What a connection must have taken up before it carries anything. Grows when the application is to be another process.
+    /// The login that a connection must adopt before use. Incremented to simulate a new process.
     log_in: u64,
     ticket: Option<LoggedIn>,
-    /// Whether somebody logs in by password now: the others wait for the ticket.
+    /// Whether a password login is in progress. Other connections wait for its ticket.
     by_password: bool,
     connections: BTreeMap<usize, Connection>,
-    /// HSMs that are being seen to.
-    seeing: BTreeSet<usize>,
-    /// What the application has seen.
+    /// HSMs with a health check in progress.
+    checking: BTreeSet<usize>,
     seen: ClientWatermark,
-    /// HSMs that had not confirmed what was taken away, by their ids.
+    /// The IDs of HSMs that did not confirm a revocation.
     unconfirmed: BTreeSet<Vec<u8>>,
 }
 
-/// The connections of one application.
 pub(crate) struct Connections {
     world: World,
     host: u64,
     user: Option<User>,
     instance: [u8; 16],
-    /// The core counts by this clock, of which only differences matter.
+    /// An arbitrary origin for the `Instant`s that the core needs.
     start: Instant,
-    /// What the core knows of each HSM. Its numbers are those of the HSMs.
+    /// The core's state of each HSM, indexed by node ID.
     pub(crate) hsms: Hsms,
     state: Mutex<State>,
 }
 
-/// How long one HSM may take.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// When a new application connects to more than one HSM: many live for one call.
+/// The timeout of one attempt.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The delay before connecting to a second HSM, because many applications make only one call.
 const WARM_UP: Duration = Duration::from_millis(500);
-/// How long the next HSM is left alone while the first one that was tried does not answer.
-const HURRY_AFTER: Duration = Duration::from_millis(100);
-/// How many of a thousand calls come from another thread than the one before.
+/// How long to wait for the first HSM before trying the next.
+const PROBE_NEXT_AFTER: Duration = Duration::from_millis(100);
+/// How many calls in 1,000 come from a different thread than the last.
 const OTHER_THREAD_PER_MILLE: u64 = 300;
 const PAUSE: Duration = Duration::from_millis(2);
 
@@ -84,7 +81,7 @@ impl Connections {
         let mut instance = [0; 16];
         random.fill(&mut instance);
         let start = Instant::now();
-        // Clients begin at different HSMs.
+        // Spread clients over the HSMs.
         let spread = u32::try_from(random.below(32)).unwrap_or(0);
         let hsms = Hsms::new(spread, start + world.simulation.time());
         let state = Mutex::new(State {
@@ -94,7 +91,7 @@ impl Connections {
             ticket: None,
             by_password: false,
             connections: BTreeMap::new(),
-            seeing: BTreeSet::new(),
+            checking: BTreeSet::new(),
             seen: ClientWatermark::default(),
             unconfirmed: BTreeSet::new(),
         });
@@ -113,7 +110,6 @@ impl Connections {
         self.user.is_some()
     }
 
-    /// The time, as the core wants it.
     pub(crate) fn now(&self) -> Instant {
         self.start + self.world.simulation.time()
     }
@@ -128,19 +124,19 @@ impl Connections {
         state.sequence
     }
 
-    /// Returns where another thread of the application was, if it is that one which asks now.
+    /// Sometimes picks another HSM, as a different thread would.
     pub(crate) fn of_another_thread(&self) -> Option<usize> {
         let elsewhere = self.state().random.chance(OTHER_THREAD_PER_MILLE);
         if elsewhere { self.any_ready() } else { None }
     }
 
-    /// Returns one that can be asked.
+    /// Returns a random ready HSM.
     pub(crate) fn any_ready(&self) -> Option<usize> {
         let ready: Vec<usize> = (0..HSMS_MAX).filter(|hsm| self.hsms.is_ready(*hsm)).collect();
         self.state().random.pick(&ready).copied()
     }
 
-    /// Learns which HSMs there are, and forgets those whose machines are gone.
+    /// Learns new HSMs, and forgets those whose machines are gone.
     pub(crate) fn find_hsms(&self) {
         let (now, nodes) = (self.now(), self.world.hsms());
         let nodes: BTreeSet<usize> =
@@ -158,25 +154,25 @@ impl Connections {
         }
     }
 
-    /// Sees to all HSMs that are due, beside what else is done.
-    pub(crate) fn see_to_due(self: &Arc<Self>) {
+    /// Starts the health checks that are due.
+    pub(crate) fn start_due_checks(self: &Arc<Self>) {
         while let Some(hsm) = self.hsms.due(self.now()) {
-            if self.state().seeing.insert(hsm) {
+            if self.state().checking.insert(hsm) {
                 let connections = Arc::clone(self);
                 self.world.spawn(async move { connections.schedule_health_check(hsm).await });
             }
         }
     }
 
-    /// Connects to HSMs until one can be asked, or until then.
+    /// Connects until an HSM is ready or the deadline passes.
     pub(crate) async fn connect(self: &Arc<Self>, until: Instant) {
-        let mut hurried = self.now();
+        let mut probed = self.now();
         while !self.hsms.is_any_ready() && self.now() < until {
-            if self.now() >= hurried + HURRY_AFTER {
-                hurried = self.now();
-                self.hsms.probe_next(hurried);
+            if self.now() >= probed + PROBE_NEXT_AFTER {
+                probed = self.now();
+                self.hsms.probe_next(probed);
             }
-            self.see_to_due();
+            self.start_due_checks();
             self.world.simulation.sleep(PAUSE).await;
         }
     }
@@ -184,7 +180,7 @@ impl Connections {
     async fn schedule_health_check(&self, hsm: usize) {
         let prepared = self.prepare(hsm).await;
         let now = self.now();
-        self.state().seeing.remove(&hsm);
+        self.state().checking.remove(&hsm);
         if !self.hsms.is_known(hsm) {
             return;
         }
@@ -202,13 +198,13 @@ impl Connections {
             let node = u64::try_from(hsm).unwrap_or(u64::MAX);
             let to = (node, APPLICATIONS);
             let asked = Asked::Hello.encode();
-            let answer = self.world.network.ask(self.host, to, asked, PATIENCE).await;
+            let answer = self.world.network.ask(self.host, to, asked, ATTEMPT_TIMEOUT).await;
             let opened = answer.ok().and_then(|answer| Opened::decode(&answer));
             let opened = opened.ok_or(Failed::Lost)?;
-            let connection = Connection { opened, log_in: 0, told: Arc::default() };
+            let connection = Connection { opened, log_in: 0, watermark: Arc::default() };
             self.state().connections.insert(hsm, connection);
         }
-        // Meanwhile a newer log-in may be wanted.
+        // A newer login may have started meanwhile.
         while self.user.is_some() && !self.is_logged_in(hsm)? {
             self.log_in(hsm).await?;
         }
@@ -224,7 +220,7 @@ impl Connections {
         Ok(connection.log_in == state.log_in)
     }
 
-    /// Logs a connection in: by ticket if there is one.
+    /// Logs a connection in, by ticket if there is one.
     async fn log_in(&self, hsm: usize) -> Result<(), Failed> {
         let Some(user) = &self.user else { return Ok(()) };
         let (ask, log_in, by_password) = {
@@ -265,7 +261,7 @@ impl Connections {
         let mut state = self.state();
         state.by_password &= !by_password;
         if log_in != state.log_in {
-            // Meanwhile it is another process.
+            // The application has become a new process meanwhile.
             return Err(Failed::Lost);
         }
         match answer {
@@ -278,7 +274,7 @@ impl Connections {
             Ok(_) => Err(Failed::Refused(Error::Malformed)),
             Err(failed) => {
                 if failed == Failed::Refused(Error::TicketInvalid) {
-                    // By the password, on another connection.
+                    // The next attempt uses the password.
                     state.ticket = None;
                 }
                 Err(failed)
@@ -286,7 +282,7 @@ impl Connections {
         }
     }
 
-    /// Asks an HSM whether it is there, and whether it takes changes.
+    /// Checks that an HSM is up, and whether it accepts writes.
     pub(crate) async fn look(&self, hsm: usize) -> Result<(), Failed> {
         let request = Request { ask: Some(Ask::Members(Empty {})), ..Request::default() };
         match self.ask(hsm, self.next_sequence(), &request).await? {
@@ -299,35 +295,36 @@ impl Connections {
         }
     }
 
-    /// Returns the token for a request to an HSM that has not told as much; else nothing.
-    pub(crate) fn seen_for(&self, hsm: usize, sight: &mut CallWatermark) -> Vec<u8> {
+    /// Returns the index token to send, if this HSM may be behind it.
+    pub(crate) fn seen_for(&self, hsm: usize, call: &mut CallWatermark) -> Vec<u8> {
         let state = self.state();
         let connection = state.connections.get(&hsm);
-        let token = connection.map(|connection| sight.token(&state.seen, &connection.told));
+        let token = connection.map(|connection| call.token(&state.seen, &connection.watermark));
         token.filter(|_| !testing::has(Bug::SkipSession)).unwrap_or_default()
     }
 
-    /// Sends a request on the connection to an HSM, once.
+    /// Sends a request once.
     pub(crate) async fn ask(
         &self,
         hsm: usize,
         sequence: u64,
         request: &Request,
     ) -> Result<Answer, Failed> {
-        let (connection, told) = {
+        let (connection, watermark) = {
             let state = self.state();
             let connection = state.connections.get(&hsm).ok_or(Failed::Lost)?;
             let logs_in = matches!(request.ask, Some(Ask::LogIn(_) | Ask::UseTicket(_)));
-            let looks = matches!(request.ask, Some(Ask::Members(_)));
-            if self.has_user() && connection.log_in != state.log_in && !logs_in && !looks {
+            let is_check = matches!(request.ask, Some(Ask::Members(_)));
+            if self.has_user() && connection.log_in != state.log_in && !logs_in && !is_check {
                 return Err(Failed::Lost);
             }
-            (connection.opened.number, Arc::clone(&connection.told))
+            (connection.opened.number, Arc::clone(&connection.watermark))
         };
         let node = u64::try_from(hsm).unwrap_or(u64::MAX);
         let message = request.encode_to_vec();
         let asked = Asked::Request { connection, sequence, message: &message }.encode();
-        let answer = self.world.network.ask(self.host, (node, APPLICATIONS), asked, PATIENCE).await;
+        let answer =
+            self.world.network.ask(self.host, (node, APPLICATIONS), asked, ATTEMPT_TIMEOUT).await;
         let reply = answer.ok().filter(|answer| !answer.is_empty());
         let reply = reply.and_then(|reply| Reply::decode(reply.as_slice()).ok());
         let mut state = self.state();
@@ -341,13 +338,13 @@ impl Connections {
         };
         state.unconfirmed.extend(reply.unconfirmed.drain(..));
         let shows = request.ask.as_ref().map_or(ReplyVisibility::State, ReplyVisibility::by);
-        let answer = state.seen.read(reply, &told, shows).unwrap_or(Err(Error::Malformed));
+        let answer = state.seen.read(reply, &watermark, shows).unwrap_or(Err(Error::Malformed));
         answer.map_err(Failed::Refused)
     }
 
-    /// Forgets its log-in and its connections, as another process would have none. By password nobody logs in who cannot see what is there
-    /// now; by a ticket an HSM that is cut off would serve.
-    pub(crate) fn log_in_anew(&self) {
+    /// Drops the login and connections, like a new process. A password login needs a current HSM, whereas a partitioned
+    /// one would accept a ticket.
+    pub(crate) fn reset_login(&self) {
         if !self.has_user() {
             return;
         }
@@ -367,24 +364,24 @@ impl Connections {
         }
     }
 
-    /// Connects anew.
+    /// Drops all connections.
     pub(crate) fn drop_all(&self) {
         self.state().connections.clear();
         let now = self.now();
         (0..HSMS_MAX).for_each(|hsm| self.hsms.mark_suspect(hsm, now));
     }
 
-    /// Returns the HSMs that replies named since somebody asked: they had not confirmed what was taken away.
+    /// Takes the HSMs reported as unconfirmed since the last call.
     pub(crate) fn take_unconfirmed(&self) -> BTreeSet<Vec<u8>> {
         std::mem::take(&mut self.state().unconfirmed)
     }
 
-    /// Returns the process, as it names itself when it logs in.
+    /// Returns the client instance ID.
     pub(crate) const fn instance(&self) -> [u8; 16] {
         self.instance
     }
 
-    /// Returns what an HSM said of itself.
+    /// Returns a connected HSM's hello.
     pub(crate) fn hello(&self) -> Option<ServerHello> {
         let state = self.state();
         state.connections.values().next().map(|connection| connection.opened.hello.clone())

@@ -1,7 +1,7 @@
-//! The customer: signs the certificate of a new cluster, and lets HSMs in.
+//! The customer, who signs a new cluster's certificate and admits HSMs.
 //!
-//! One is enough for all seeds of a process. What it signs lies in the log, so each signature is made anew until it has the usual
-//! length: a seed must find the same bytes on its disks in every run.
+//! One is shared by all seeds of a process. Its signatures end up in the log, so each is regenerated until it has the
+//! usual length: a seed must produce the same file sizes in every run.
 
 use casemate_crypto::{Hash, ec, hybrid};
 use casemate_protocol::identity::{ClusterId, Incarnation};
@@ -14,10 +14,10 @@ use rcgen::{
     KeyPair,
 };
 
-/// Bytes of half of all ECDSA signatures over P-256 in DER; the others have one less or one more.
+/// The DER length of half of all P-256 ECDSA signatures.
 const SIGNATURE_BYTES: usize = 71;
-/// Seconds for which the customer's word holds.
-const WORD_SECONDS: u64 = 86_400;
+/// How long an authorization is valid.
+const AUTHORIZATION_SECONDS: u64 = 86_400;
 
 /// The customer.
 pub struct Customer {
@@ -25,25 +25,25 @@ pub struct Customer {
     parameters: CertificateParams,
     /// PEM.
     certificate: String,
-    /// What opens backups.
+    /// The recovery key for backups.
     recipient: hybrid::PrivateKey,
 }
 
 /// Why the customer cannot sign.
 #[derive(Debug, thiserror::Error)]
 pub enum SigningError {
-    /// The certificate cannot be made.
+    /// Generating a certificate failed.
     #[error("cannot generate a certificate")]
     Certificate(#[from] rcgen::Error),
-    /// The library does not sign.
+    /// Signing failed.
     #[error("a statement cannot be signed")]
     Statement(#[from] casemate_crypto::Error),
-    /// The module says nothing of its cluster.
+    /// The HSM's hello names no cluster.
     #[error("the HSM does not say which cluster it is of")]
     Hello,
 }
 
-/// Makes something that is signed until its signature has the usual length.
+/// Repeats `make` until its signature has the usual length.
 ///
 /// # Errors
 /// As `make`.
@@ -59,7 +59,7 @@ pub fn of_usual_length<T, E>(
     }
 }
 
-/// Returns which cluster an HSM says that it is of.
+/// Returns the cluster in a hello.
 fn cluster(hello: &ServerHello) -> Result<(ClusterId, Incarnation), SigningError> {
     let cluster = hello.cluster.as_slice().try_into().map(ClusterId::from_bytes);
     let cluster = cluster.map_err(|_length: std::array::TryFromSliceError| SigningError::Hello)?;
@@ -68,7 +68,7 @@ fn cluster(hello: &ServerHello) -> Result<(ClusterId, Incarnation), SigningError
     Ok((cluster, incarnation))
 }
 
-/// Returns the length of the signature with which a certificate ends: a bit string around a sequence.
+/// Returns the length of a certificate's trailing signature, a SEQUENCE in a BIT STRING.
 fn signature_bytes(certificate: &[u8]) -> usize {
     let is_there = |length: &usize| {
         let from = certificate.len().saturating_sub(length + 3);
@@ -79,7 +79,7 @@ fn signature_bytes(certificate: &[u8]) -> usize {
 }
 
 impl Customer {
-    /// Makes the customer's CA.
+    /// Generates the customer's CA.
     ///
     /// # Errors
     /// [`SigningError`].
@@ -109,7 +109,7 @@ impl Customer {
         Ok(Initialize { certificate, trust_anchor: self.certificate.clone() })
     }
 
-    /// Signs that a module may join, for a day from `now`, in seconds since 1970.
+    /// Authorizes an HSM to join, for a day from `now` (seconds since 1970).
     ///
     /// # Errors
     /// [`SigningError`].
@@ -120,13 +120,13 @@ impl Customer {
         now: u64,
     ) -> Result<AddHsm, SigningError> {
         let (cluster, incarnation) = cluster(hello)?;
-        let ends = now + WORD_SECONDS;
+        let ends = now + AUTHORIZATION_SECONDS;
         let signature = self.sign(&statements::admission(cluster, incarnation, &request, ends))?;
         let certificate = self.certificate.clone();
         Ok(AddHsm { request: Some(request), ends, signature, certificate })
     }
 
-    /// Signs that backups open for the customer, for a day from `now`, in seconds since 1970.
+    /// Authorizes the customer as the backup recipient, for a day from `now` (seconds since 1970).
     ///
     /// # Errors
     /// [`SigningError`].
@@ -138,14 +138,13 @@ impl Customer {
         let (cluster, incarnation) = cluster(hello)?;
         let key = self.recipient.public_key().to_vec();
         let recipients = vec![Recipient { name: "the safe".to_owned(), key }];
-        let ends = now + WORD_SECONDS;
+        let ends = now + AUTHORIZATION_SECONDS;
         let statement = statements::recipients(cluster, incarnation, &recipients, ends);
         let signature = self.sign(&statement)?;
         let word = CustomersWord { ends, signature, certificate: self.certificate.clone() };
         Ok(NameRecipients { recipients, word: Some(word) })
     }
 
-    /// Returns what opens backups.
     pub(crate) const fn recipient(&self) -> &hybrid::PrivateKey {
         &self.recipient
     }

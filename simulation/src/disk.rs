@@ -1,6 +1,6 @@
-//! An HSM's disk that can fail in the middle of anything: its power goes at the n-th thing that it is asked for.
+//! A disk that crashes its HSM at the n-th operation.
 //!
-//! The HSM goes on until it awaits something, on a disk that nobody will see again; what it would have told anybody dies with it.
+//! The HSM runs on until its next await, but the disk's state is already frozen and its messages are lost.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,34 +11,34 @@ use casemate_cluster::simulated_disk::SimulatedDisk;
 use crate::random::Random;
 use crate::scheduler::Simulation;
 
-/// How a life ends.
+/// How a process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// The process is killed: what it wrote is there, synced or not.
+    /// It is killed: all its writes survive, synced or not.
     Kill,
-    /// The power goes: what was not synced may be there, torn or lost.
+    /// Power is lost: unsynced writes may survive, tear or vanish.
     PowerLoss,
 }
 
 struct State {
     random: Random,
-    /// How the life ends, after how many more changes of the disk.
+    /// How many more operations until the crash, and its kind.
     fuse: Option<(u64, End)>,
-    /// What the next life finds.
+    /// The disk as the next process finds it.
     left: Option<SimulatedDisk>,
     spoilt: bool,
 }
 
-/// The disk of one life of an HSM.
-pub struct MortalDisk {
+/// The disk of one HSM process.
+pub struct CrashingDisk {
     disk: SimulatedDisk,
     simulation: Simulation,
     group: u64,
     state: Mutex<State>,
 }
 
-impl MortalDisk {
-    /// Makes the disk of a life from what the one before left.
+impl CrashingDisk {
+    /// Wraps the disk that the previous process left.
     #[must_use]
     pub fn new(
         disk: SimulatedDisk,
@@ -54,12 +54,12 @@ impl MortalDisk {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets the life end after so many more changes of the disk.
-    pub fn set_fuse(&self, changes: u64, end: End) {
+    /// Schedules a crash after `changes` more operations.
+    pub fn crash_after(&self, changes: u64, end: End) {
         self.state().fuse = Some((changes, end));
     }
 
-    /// Ends the life now, and returns what the next one finds. If it has ended before, that is what it was then.
+    /// Crashes now unless that has happened, and returns the disk for the next process.
     pub fn end(&self, end: End) -> SimulatedDisk {
         let mut state = self.state();
         let state = &mut *state;
@@ -73,30 +73,30 @@ impl MortalDisk {
         left.clone()
     }
 
-    /// Whether the life has ended.
+    /// Whether the process has crashed.
     #[must_use]
     pub fn has_ended(&self) -> bool {
         self.state().left.is_some()
     }
 
-    /// Notes that it may fail without losing its power: it excuses an HSM that does not start.
+    /// Marks the disk as faulty, which excuses an HSM that fails to start.
     pub fn spoil(&self) {
         self.state().spoilt = true;
     }
 
-    /// Whether it may.
+    /// Whether it is marked as faulty.
     #[must_use]
     pub fn is_spoilt(&self) -> bool {
         self.state().spoilt
     }
 
-    /// The disk itself, to fill it or to make it fail.
+    /// The underlying disk, for injecting faults.
     #[must_use]
     pub const fn faults(&self) -> &SimulatedDisk {
         &self.disk
     }
 
-    /// Before and after each change: the power may go here.
+    /// A crash point, before or after an operation.
     fn pass(&self) {
         let end = {
             let mut state = self.state();
@@ -114,7 +114,7 @@ impl MortalDisk {
     }
 }
 
-impl Disk for MortalDisk {
+impl Disk for CrashingDisk {
     fn list(&self) -> io::Result<Vec<String>> {
         self.disk.list()
     }

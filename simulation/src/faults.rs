@@ -1,11 +1,11 @@
-//! What is done to HSMs, disks and links, and when: chosen by the seed, until the seed heals.
+//! Seeded faults of HSMs, disks and links, injected until the healing phase.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::disk::End;
-use crate::network::{OUTSIDERS, Weather};
+use crate::network::{LinkConditions, OUTSIDERS};
 use crate::random::Random;
 use crate::scheduler::Pace;
 use crate::world::World;
@@ -13,45 +13,45 @@ use crate::world::World;
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// The HSMs are cut in two.
+    /// The members are split in two.
     Partition,
-    /// One HSM is partitioned from everything others; applications still reach it.
+    /// One HSM is partitioned from its peers. Applications still reach it.
     Isolation,
-    /// One HSM is partitioned from everything others and from everybody else.
+    /// One HSM is partitioned from its peers and from applications.
     Disappearance,
-    /// One link carries nothing in one direction.
+    /// One link is blocked in one direction.
     OneWay,
-    /// Messages are late, lost and repeated.
-    Storm,
+    /// Messages are delayed, lost and duplicated.
+    LossyNetwork,
     /// A process is killed.
     Kill,
-    /// A machine loses its power.
+    /// A machine loses power.
     PowerLoss,
-    /// A process is killed in the middle of using its disk.
+    /// A process is killed during a disk operation.
     KillAtDisk,
-    /// A machine loses its power in the middle of using its disk.
+    /// A machine loses power during a disk operation.
     PowerLossAtDisk,
-    /// A process is killed at any of its awaits.
+    /// A process is killed at a random await.
     KillAtAwait,
-    /// All of them lose their power.
+    /// All machines lose power.
     Blackout,
-    /// A process is stopped for a while, and goes on.
+    /// A process is paused.
     Stop,
-    /// An fsync takes long.
+    /// Fsyncs are slow.
     SlowDisk,
-    /// A disk has no more room.
+    /// A disk is full.
     FullDisk,
     /// An fsync fails.
     FailingDisk,
-    /// The clock that shows the date is wrong for a while.
+    /// A system clock is wrong for a while.
     Clock,
     /// A snapshot is taken now.
     Snapshot,
-    /// Another HSM is let in, or a witness.
+    /// An HSM or a witness is added.
     Join,
-    /// An HSM is taken out, or the witness.
+    /// An HSM or the witness is removed.
     Removal,
-    /// Another masking key is wanted.
+    /// The masking key is rotated.
     MaskingKey,
 }
 
@@ -60,7 +60,7 @@ const FAULTS: [(Fault, u64); 20] = [
     (Fault::Isolation, 10),
     (Fault::Disappearance, 10),
     (Fault::OneWay, 10),
-    (Fault::Storm, 10),
+    (Fault::LossyNetwork, 10),
     (Fault::Kill, 10),
     (Fault::PowerLoss, 10),
     (Fault::KillAtDisk, 6),
@@ -77,24 +77,24 @@ const FAULTS: [(Fault, u64); 20] = [
     (Fault::Removal, 6),
     (Fault::MaskingKey, 6),
 ];
-/// Fewer members are never left, and more never made, by faults.
+/// Faults keep the number of members within this range.
 const MEMBERS: (usize, usize) = (3, 6);
 
-/// How often it is looked whether an HSM has died.
-const LOOK: Duration = Duration::from_millis(50);
+/// How often to check whether an HSM has crashed.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What was done: how often each.
+/// The count of each injected fault.
 pub type Injected = BTreeMap<Fault, u64>;
 
 struct State {
     random: Random,
     injected: Injected,
     over: bool,
-    /// Whether HSMs are being let in or taken out.
+    /// Whether a membership change is in progress.
     changing: bool,
 }
 
-/// Does it. Clones are the same one.
+/// The fault injector. Clones share their state.
 #[derive(Clone)]
 pub struct Faults {
     world: World,
@@ -106,7 +106,7 @@ fn ms(ms: u64) -> Duration {
 }
 
 impl Faults {
-    /// Makes one that has done nothing yet.
+    /// Creates an injector.
     #[must_use]
     pub fn new(world: &World, random: &mut Random) -> Self {
         let state = State {
@@ -130,19 +130,19 @@ impl Faults {
         self.state().random.pick(of).copied()
     }
 
-    /// Returns what was done until now.
+    /// Returns the faults injected so far.
     #[must_use]
     pub fn injected(&self) -> Injected {
         self.state().injected.clone()
     }
 
-    /// Whether nothing is being done any more.
+    /// Whether no membership change is in progress.
     #[must_use]
     pub fn have_ended(&self) -> bool {
         !self.state().changing
     }
 
-    /// Does one thing after the other, until [`Self::heal`].
+    /// Injects faults until [`Self::heal`].
     pub async fn run(self) {
         loop {
             let pause = self.between(20, 900);
@@ -158,14 +158,13 @@ impl Faults {
                     draw = draw.saturating_sub(*weight);
                     found
                 });
-                drawn.map_or(Fault::Storm, |(fault, _)| *fault)
+                drawn.map_or(Fault::LossyNetwork, |(fault, _)| *fault)
             };
             self.inject(fault);
         }
     }
 
-    /// Whether an HSM can die.
-    fn lives(&self, node: u64) -> bool {
+    fn is_running(&self, node: u64) -> bool {
         self.world.disk(node).is_some_and(|disk| !disk.has_ended())
     }
 
@@ -189,20 +188,20 @@ impl Faults {
                 self.cut_for([(node, other)]);
                 format!("from hsm {node} to hsm {other}")
             }
-            Fault::Storm => self.storm(),
-            Fault::Kill | Fault::PowerLoss if !self.lives(node) => return,
+            Fault::LossyNetwork => self.degrade_network(),
+            Fault::Kill | Fault::PowerLoss if !self.is_running(node) => return,
             Fault::Kill | Fault::PowerLoss => {
                 let end = if fault == Fault::Kill { End::Kill } else { End::PowerLoss };
                 self.world.crash(node, end);
-                self.come_back(node);
+                self.restart_later(node);
                 format!("hsm {node}")
             }
             Fault::KillAtDisk | Fault::PowerLossAtDisk => {
                 let end = if fault == Fault::KillAtDisk { End::Kill } else { End::PowerLoss };
                 let changes = self.between(0, 24);
                 let Some(disk) = self.world.disk(node) else { return };
-                disk.set_fuse(changes, end);
-                self.come_back(node);
+                disk.crash_after(changes, end);
+                self.restart_later(node);
                 format!("hsm {node} after {changes} changes")
             }
             Fault::KillAtAwait => {
@@ -212,7 +211,7 @@ impl Faults {
             Fault::Blackout => {
                 for node in &nodes {
                     self.world.crash(*node, End::PowerLoss);
-                    self.come_back(*node);
+                    self.restart_later(*node);
                 }
                 String::new()
             }
@@ -223,7 +222,7 @@ impl Faults {
                 let Some(what) = self.change_members(fault) else { return };
                 what
             }
-            Fault::MaskingKey => self.want_masking_key(),
+            Fault::MaskingKey => self.request_rotation(),
             Fault::FullDisk | Fault::FailingDisk => {
                 let Some(what) = self.spoil_disk(node, fault) else { return };
                 what
@@ -254,13 +253,13 @@ impl Faults {
         });
     }
 
-    /// Starts an HSM again a while after this life of it has ended: a fuse in its disk may burn later.
-    fn come_back(&self, node: u64) {
+    /// Restarts an HSM some time after it crashes, which for a scheduled disk crash may be much later.
+    fn restart_later(&self, node: u64) {
         let (faults, time, disk) = (self.clone(), self.between(10, 4_000), self.world.disk(node));
         self.world.spawn(async move {
-            let lives = || disk.as_ref().is_some_and(|disk| !disk.has_ended());
-            while lives() && !faults.state().over {
-                faults.world.simulation.sleep(LOOK).await;
+            let is_running = || disk.as_ref().is_some_and(|disk| !disk.has_ended());
+            while is_running() && !faults.state().over {
+                faults.world.simulation.sleep(POLL_INTERVAL).await;
             }
             faults.world.simulation.sleep(ms(time)).await;
             faults.world.restart(node);
@@ -271,7 +270,7 @@ impl Faults {
         self.world.disk(node).filter(|disk| !disk.has_ended())?;
         let (steps, world) = (self.between(1, 400), self.world.clone());
         self.world.simulation.after_steps(node, steps, move || world.crash(node, End::Kill));
-        self.come_back(node);
+        self.restart_later(node);
         Some(format!("hsm {node} after {steps} steps"))
     }
 
@@ -280,7 +279,7 @@ impl Faults {
             self.world.network.cut(from, to);
         }
         let time = self.between(100, 4_000);
-        self.later(time, |world| world.network.mend());
+        self.later(time, |world| world.network.heal());
     }
 
     fn partition(&self, nodes: &[u64]) -> String {
@@ -294,24 +293,24 @@ impl Faults {
         format!("{one:?} from {other:?}")
     }
 
-    fn storm(&self) -> String {
-        let weather = {
+    fn degrade_network(&self) -> String {
+        let conditions = {
             let random = &mut self.state().random;
             let most = 2_000 << random.below(8);
-            Weather {
+            LinkConditions {
                 delay_us: (100, most),
                 lost_per_mille: random.below(200),
                 repeated_per_mille: random.below(200),
             }
         };
-        self.world.network.set_weather(weather);
+        self.world.network.set_conditions(conditions);
         let time = self.between(100, 3_000);
-        self.later(time, |world| world.network.set_weather(Weather::default()));
-        format!("{weather:?} for {time} ms")
+        self.later(time, |world| world.network.set_conditions(LinkConditions::default()));
+        format!("{conditions:?} for {time} ms")
     }
 
     fn wrong_clock(&self, node: u64) -> String {
-        // An HSM that is further off than this from the others makes no timed change.
+        // Stay within the skew at which an HSM still accepts time-dependent writes.
         let most: i64 = [1_000, 5_000, 14_000][self.state().random.index(3)];
         let ahead_ms = i64::try_from(self.between(0, 2 * most.unsigned_abs())).unwrap_or(0) - most;
         let pace = self.world.simulation.pace(node);
@@ -324,7 +323,7 @@ impl Faults {
         format!("hsm {node}: {ahead_ms} ms ahead for {time} ms")
     }
 
-    /// Lets an HSM in or takes one out; one such change at a time.
+    /// Adds or removes a member, one at a time.
     fn change_members(&self, fault: Fault) -> Option<String> {
         let members = self.world.members();
         let fits = if fault == Fault::Join {
@@ -337,34 +336,34 @@ impl Faults {
         }
         self.state().changing = true;
         let (faults, node) = (self.clone(), self.one(&members)?);
-        // It is of use beside an even number of HSMs.
+        // A witness helps only with an even number of HSMs.
         let witness = self.world.seated_witness().is_none() && members.len().is_multiple_of(2);
         let witness = witness && self.between(0, 1) == 1;
         self.world.spawn(async move {
             let world = &faults.world;
             let changed = match fault {
-                Fault::Join if witness => world.take_in_witness().await,
-                Fault::Join => world.take_in().await,
-                _ => world.take_out(node).await,
+                Fault::Join if witness => world.add_witness().await,
+                Fault::Join => world.add_hsm().await,
+                _ => world.remove_member(node).await,
             };
             if let Err(cause) = changed {
                 world.violated(format!("{fault:?}: {cause}"));
             }
             faults.state().changing = false;
-            // Its machine may run on for long, and does not know that it is no member any more.
+            // The removed machine may run on, unaware of its removal.
             if world.is_removed(node) && faults.between(0, 1) == 1 {
                 let time = faults.between(0, 3_000);
-                faults.later(time, move |world| world.take_away(node));
+                faults.later(time, move |world| world.destroy_machine(node));
             }
         });
         let removal = fault == Fault::Removal;
         Some(if removal { format!("of hsm {node}") } else { String::new() })
     }
 
-    fn want_masking_key(&self) -> String {
+    fn request_rotation(&self) -> String {
         let world = self.world.clone();
         self.world.spawn(async move {
-            if let Err(cause) = world.want_masking_key().await {
+            if let Err(cause) = world.request_rotation().await {
                 world.violated(format!("no new masking key: {cause}"));
             }
         });
@@ -395,7 +394,7 @@ impl Faults {
             Some(format!("hsm {node}: {room} bytes of room for {time} ms"))
         } else {
             disk.faults().fail_syncs(true);
-            // Nothing but a new start helps.
+            // Only a restart clears a failed fsync.
             self.later(time, move |world| {
                 if !disk.has_ended() {
                     world.crash(node, End::Kill);
@@ -406,12 +405,12 @@ impl Faults {
         }
     }
 
-    /// Does nothing more, and makes good what was done.
+    /// Stops injecting faults, and heals those in effect.
     pub fn heal(&self) {
         self.state().over = true;
         let world = &self.world;
-        world.network.mend();
-        world.network.set_weather(Weather::default());
+        world.network.heal();
+        world.network.set_conditions(LinkConditions::default());
         for node in world.nodes() {
             world.simulation.stop(node, false);
             let pace = world.simulation.pace(node);

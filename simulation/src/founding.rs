@@ -1,4 +1,4 @@
-//! How a simulated cluster comes into being and grows: by the requests that an admin and a new module send.
+//! Creates, restores and resizes a simulated cluster, with the requests that admins and new HSMs send.
 
 use std::time::Duration;
 
@@ -20,23 +20,22 @@ use crate::scheduler::WORLD;
 use crate::wire::Asked;
 use crate::world::{Kind, World};
 
-/// One, so that a log-in costs next to nothing.
+/// Makes logins cheap.
 const PASSWORD_ROUNDS: u32 = 1;
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const ATTEMPT: Duration = Duration::from_secs(1);
 
-/// Why a cluster is not made, in words.
 pub(crate) type Result<T> = std::result::Result<T, String>;
 
-pub(crate) fn words(error: impl std::fmt::Display) -> String {
+pub(crate) fn describe(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
 impl World {
-    /// Makes a cluster of one: initialised by the customer, activated, with its two users.
+    /// Creates, initializes and activates a one-HSM cluster with its two users.
     ///
     /// # Errors
-    /// Why not.
+    /// A description of the failure.
     pub async fn found(&self) -> Result<()> {
         let mut random = self.random();
         let this = this_hsm(self.next_machine(), &mut random);
@@ -48,18 +47,19 @@ impl World {
         };
         let ids = Ids::new(random.split());
         let now = Time(self.simulation.date_ms(WORLD).0);
-        let (secrets, entry) = casemate_hsm::create(&settings, &this, &ids, now).map_err(words)?;
-        let (node, member) = (secrets.node(), first_member(&secrets).map_err(words)?);
+        let (secrets, entry) =
+            casemate_hsm::create(&settings, &this, &ids, now).map_err(describe)?;
+        let (node, member) = (secrets.node(), first_member(&secrets).map_err(describe)?);
         self.add(node, Kind::Hsm(Machine::new(this, &secrets)));
         self.start(node, StartMode::Genesis { entry, member });
         while self.cluster(node).is_none() {
-            self.simulation.sleep(LOOK).await;
+            self.simulation.sleep(POLL_INTERVAL).await;
         }
         let mut operator = Application::new(self, OPERATOR, None, random.split());
         let Answer::Csr(csr) = ask(&mut operator, Ask::Csr(Empty {})).await? else {
             return Err("no certificate request".to_owned());
         };
-        let initialize = self.customer().initialize(&csr.csr).map_err(words)?;
+        let initialize = self.customer().initialize(&csr.csr).map_err(describe)?;
         ask(&mut operator, Ask::Initialize(initialize)).await?;
         let password = Self::admin().password;
         ask(&mut operator, Ask::Activate(Activate { password, ..Activate::default() })).await?;
@@ -68,72 +68,72 @@ impl World {
         let (role, password) = (user.role.number(), user.password);
         ask(&mut admin, Ask::CreateUser(CreateUser { user: user.name, role, password })).await?;
         let hello = admin.hello().await.map_err(|cause| format!("{cause:?}"))?;
-        let naming = self.customer().name_recipient(&hello, self.seconds()).map_err(words)?;
+        let naming = self.customer().name_recipient(&hello, self.seconds()).map_err(describe)?;
         ask(&mut admin, Ask::NameRecipients(naming)).await?;
         Ok(())
     }
 
-    /// Makes a cluster of one out of a backup of another.
+    /// Restores a backup as a one-HSM cluster.
     ///
     /// # Errors
-    /// Why not.
+    /// A description of the failure.
     pub async fn restore(&self, records: &[Vec<u8>]) -> Result<()> {
         let mut random = self.random();
         let this = this_hsm(self.next_machine(), &mut random);
-        let (module, said) = empty_module(&this, &random.split())?;
-        let restored = self.customer().restore((&module, &said), records)?;
+        let (module, identity) = empty_module(&this, &random.split())?;
+        let restored = self.customer().restore((&module, &identity), records)?;
         let node = restored.secrets().node();
-        let member = first_member(restored.secrets()).map_err(words)?;
+        let member = first_member(restored.secrets()).map_err(describe)?;
         self.add(node, Kind::Hsm(Machine::new(this, restored.secrets())));
         let (ids, now) = (Ids::new(random), Time(self.simulation.date_ms(WORLD).0));
         let (reader, applier, entry) = casemate_hsm::start_restored(restored, Box::new(ids), now);
         self.live(node, (reader, with_bugs(applier)), StartMode::Restored { entry, member });
         while self.cluster(node).is_none() {
-            self.simulation.sleep(LOOK).await;
+            self.simulation.sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    /// Returns the right time, in seconds since 1970.
+    /// Returns the true time, in seconds since 1970.
     fn seconds(&self) -> u64 {
         self.simulation.date_ms(WORLD).0 / 1_000
     }
 
-    /// Lets another HSM in and starts it, until it has its place or is taken out again.
+    /// Adds and starts an HSM, and waits until it has caught up or is removed.
     ///
     /// # Errors
-    /// Why not.
-    pub async fn take_in(&self) -> Result<()> {
+    /// A description of the failure.
+    pub async fn add_hsm(&self) -> Result<()> {
         let mut random = self.random();
         let this = this_hsm(self.next_machine(), &mut random);
-        let joiner = Joiner::new(this.clone()).map_err(words)?;
+        let joiner = Joiner::new(this.clone()).map_err(describe)?;
         let request = of_usual_length(|| joiner.request(), |request| request.signature.len());
-        let request = request.map_err(words)?;
+        let request = request.map_err(describe)?;
         let mut admin = Application::new(self, OPERATOR, Some(Self::admin()), random.split());
         let Joining::Handover(handover) = self.ask_to_join(&request, &mut admin).await? else {
             return Err("an HSM is let in without the cluster's secrets".to_owned());
         };
-        let (secrets, _) = joiner.take(&handover).map_err(words)?;
+        let (secrets, _) = joiner.take(&handover).map_err(describe)?;
         let node = secrets.node();
         self.add(node, Kind::Hsm(Machine::new(this, &secrets)));
         self.note(&format!("hsm {node} is admitted"));
         self.start(node, StartMode::Joining);
-        self.wait_for_place(node).await;
+        self.wait_until_caught_up(node).await;
         Ok(())
     }
 
-    /// Waits until a new member votes or may, or is taken out again.
-    pub(crate) async fn wait_for_place(&self, node: u64) {
-        while !self.has_its_place(node) && !self.is_removed(node) {
-            self.simulation.sleep(LOOK).await;
+    /// Waits until a new member is in Raft's membership, or is removed.
+    pub(crate) async fn wait_until_caught_up(&self, node: u64) {
+        while !self.is_caught_up(node) && !self.is_removed(node) {
+            self.simulation.sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Takes an HSM out of the cluster, or the witness.
+    /// Removes an HSM or the witness.
     ///
     /// # Errors
-    /// Why not.
-    pub async fn take_out(&self, node: u64) -> Result<()> {
+    /// A description of the failure.
+    pub async fn remove_member(&self, node: u64) -> Result<()> {
         let Some(hsm) = self.id(node) else { return Ok(()) };
         self.leaves(node);
         let masking_key = self.masking_key();
@@ -143,18 +143,18 @@ impl World {
             match admin.call(Ask::RemoveHsm(RemoveHsm { hsm: hsm.clone() })).await {
                 Ok(_) | Err(NoAnswer::Refused(Error::HsmNotFound)) => break,
                 Err(NoAnswer::Unknown) => {}
-                Err(NoAnswer::Refused(error)) => return Err(words(error)),
+                Err(NoAnswer::Refused(error)) => return Err(describe(error)),
             }
         }
         self.removed(node);
-        // A witness never had it.
+        // A witness never had the masking key.
         if self.witness(node).is_none() {
-            self.expect_masking_key_behind(masking_key);
+            self.expect_masking_key_after(masking_key);
         }
         Ok(())
     }
 
-    /// Asks all of them in turn, until an admin lets the new one in; returns what it is given.
+    /// Sends the join request to each member in turn, approving it when asked, until it is granted.
     pub(crate) async fn ask_to_join(
         &self,
         request: &JoinRequest,
@@ -168,12 +168,12 @@ impl World {
                 let answer =
                     answer.ok().and_then(|answer| JoinAnswer::decode(answer.as_slice()).ok());
                 match answer.and_then(|answer| answer.joining) {
-                    Some(Joining::Refused(error)) => return Err(words(Error::from(error))),
+                    Some(Joining::Refused(error)) => return Err(describe(Error::from(error))),
                     Some(Joining::Pending(_)) => self.admit(request, admin).await?,
                     Some(Joining::Challenge(_)) | None => {}
                     Some(given @ (Joining::Handover(_) | Joining::Seat(_))) => return Ok(given),
                 }
-                self.simulation.sleep(LOOK).await;
+                self.simulation.sleep(POLL_INTERVAL).await;
             }
         }
     }
@@ -181,11 +181,11 @@ impl World {
     async fn admit(&self, request: &JoinRequest, admin: &mut Application) -> Result<()> {
         let Ok(hello) = admin.hello().await else { return Ok(()) };
         let admission = self.customer().admit(&hello, request.clone(), self.seconds());
-        let admission = admission.map_err(words)?;
+        let admission = admission.map_err(describe)?;
         match admin.call(Ask::AddHsm(admission)).await {
-            // It was let in by what was asked before, or by the policy.
+            // An earlier attempt, or the join policy, may have admitted it.
             Ok(_) | Err(NoAnswer::Unknown | NoAnswer::Refused(Error::HsmKnown)) => Ok(()),
-            Err(NoAnswer::Refused(error)) => Err(words(error)),
+            Err(NoAnswer::Refused(error)) => Err(describe(error)),
         }
     }
 }

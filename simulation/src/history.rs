@@ -1,4 +1,4 @@
-//! What clients did and saw, cut by what it is about, and whether an order explains it.
+//! The clients' operation history, partitioned by object, and its linearizability check.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,25 +9,25 @@ use crate::linearizability::models::{
 };
 use crate::linearizability::{Entry, Model, NotLinearizable, check};
 
-/// What is done, and to what.
+/// An operation and its target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// To the object of this name.
+    /// On the object with this name.
     Object(u64, ObjectOperation),
-    /// To the user of this number.
+    /// On the user with this number.
     User(u64, UserOperation),
-    /// To the setting.
+    /// On the setting.
     Setting(SettingOperation),
 }
 
-/// What was answered.
+/// An operation's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// By an object.
+    /// Of an object operation.
     Object(ObjectAnswer),
-    /// By a user.
+    /// Of a user operation.
     User(UserAnswer),
-    /// By a setting.
+    /// Of a setting operation.
     Setting(Option<u64>),
 }
 
@@ -41,20 +41,20 @@ struct State {
     unknown: u64,
 }
 
-/// A history. Clones are the same one.
+/// An operation history. Clones share their state.
 #[derive(Clone, Default)]
 pub struct History(Arc<Mutex<State>>);
 
-/// Why a history is wrong.
+/// The part of a history that is not linearizable.
 #[derive(Debug, thiserror::Error)]
 pub enum Wrong {
-    /// In what was done to an object.
+    /// An object's operations.
     #[error("object {0}: {1}")]
     Object(u64, NotLinearizable),
-    /// In what was done to a user.
+    /// A user's operations.
     #[error("user {0}: {1}")]
     User(u64, NotLinearizable),
-    /// In what was done to the setting.
+    /// The setting's operations.
     #[error("the setting: {0}")]
     Setting(NotLinearizable),
 }
@@ -64,7 +64,7 @@ impl History {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that something is asked; returns when.
+    /// Records an invocation, and returns its logical time.
     #[must_use]
     pub fn call(&self) -> u64 {
         let mut state = self.state();
@@ -72,7 +72,7 @@ impl History {
         state.clock
     }
 
-    /// Notes what became of it. An answer that is not of its kind is none.
+    /// Records an operation's result. A result of the wrong kind counts as unknown.
     pub fn returned(&self, called: u64, operation: Operation, answer: Option<Answer>) {
         let mut state = self.state();
         state.clock += 1;
@@ -109,8 +109,8 @@ impl History {
         }
     }
 
-    /// Returns what a copy of everything has behind it that was taken between these moments. Whether what was under way then is in it nobody
-    /// knows; what came later is not.
+    /// Returns the history of a backup taken within this interval. Operations in flight then have an unknown outcome,
+    /// and later ones are dropped.
     #[must_use]
     pub fn as_of(&self, taken: (u64, u64)) -> Self {
         fn cut<M: Model + Clone>(entries: &[Entry<M>], taken: (u64, u64)) -> Vec<Entry<M>> {
@@ -134,17 +134,17 @@ impl History {
         })))
     }
 
-    /// Returns how many operations are known to be done, and how many are not.
+    /// Returns the numbers of operations with known and unknown outcomes.
     #[must_use]
     pub fn counts(&self) -> (u64, u64) {
         let state = self.state();
         (state.known, state.unknown)
     }
 
-    /// Looks for an order for each part.
+    /// Checks each partition for linearizability.
     ///
     /// # Errors
-    /// [`Wrong`] for the first part that has none.
+    /// [`Wrong`] for the first that fails.
     pub fn check(&self) -> Result<(), Wrong> {
         let state = self.state();
         for (name, entries) in &state.objects {

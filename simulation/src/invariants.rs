@@ -1,8 +1,9 @@
-//! What must hold after each step, whatever was done to whom.
+//! The invariants that are checked after every step.
 //!
-//! - No two HSMs apply another command at the same index (state machine safety: Ongaro, 2014, figure 3.2), and none skips or repeats one.
-//! - At one index all have the same head of the log's hash chain, and the same state.
-//! - An HSM that told another member of a term goes back behind it never, also not after a crash: its vote there is on its disk.
+//! - No two HSMs apply different commands at one index (state machine safety: Ongaro, 2014, figure 3.2), and none skips
+//!   or repeats an index.
+//! - At each index, all have the same hash chain head and the same state.
+//! - An HSM never returns to a term below one that it has announced, even after a crash.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -16,15 +17,15 @@ use crate::server::Server;
 
 #[derive(Default)]
 struct State {
-    /// What was applied at each index, by whoever was first.
+    /// A hash of the first command applied at each index.
     applied: BTreeMap<u64, u64>,
-    /// Head and state behind an index, of whoever was first.
+    /// The first head and state hash seen at each index.
     seen: BTreeMap<u64, (Vec<u8>, Option<Vec<u8>>)>,
     terms: BTreeMap<u64, u64>,
     violation: Option<String>,
 }
 
-/// The invariants of one seed. Clones are the same ones.
+/// One seed's invariants. Clones share their state.
 #[derive(Clone, Default)]
 pub struct Invariants(Arc<Mutex<State>>);
 
@@ -33,7 +34,7 @@ impl Invariants {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the first that does not hold; says it once.
+    /// Takes the first violation.
     #[must_use]
     pub fn violation(&self) -> Option<String> {
         self.state().violation.take()
@@ -69,14 +70,14 @@ impl Invariants {
         }
     }
 
-    /// An HSM has told another member of a term.
+    /// Records that an HSM announced a term to a peer.
     pub fn told(&self, node: u64, term: u64) {
         let mut state = self.state();
         let known = state.terms.entry(node).or_default();
         *known = term.max(*known);
     }
 
-    /// An HSM starts in the term that it found on its disk.
+    /// Checks the term with which an HSM restarts.
     pub fn begins(&self, node: u64, term: u64) {
         let mut state = self.state();
         let told = state.terms.get(&node).copied().unwrap_or(0);
@@ -88,7 +89,7 @@ impl Invariants {
     }
 }
 
-/// A module whose steps are watched.
+/// A replica that checks the invariants.
 pub struct Watched {
     applier: Applier,
     server: Arc<Server>,
@@ -97,7 +98,7 @@ pub struct Watched {
 }
 
 impl Watched {
-    /// Watches a module.
+    /// Wraps an HSM's applier.
     #[must_use]
     pub const fn new(
         applier: Applier,

@@ -1,17 +1,17 @@
-//! Several HSMs and their clients on a simulated network, disk and clock: one seed, one history, replayed exactly.
+//! A deterministic simulation of HSMs and clients, with a simulated network, disk and clock.
 //!
 //! ```text
-//!   seed ──▶ random ──▶ scheduler: which task runs next, when timers end, how long an fsync takes
-//!                 ├───▶ network: delay, loss, repetition, order, cuts, also one way
-//!                 ├───▶ disk: what a power loss leaves, where in a write it comes
-//!                 └───▶ faults: what is done to whom, and when
+//!   seed ──▶ random ──▶ scheduler: task order, timers, fsync latency
+//!                 ├───▶ network: delay, loss, duplication, reordering, partitions
+//!                 ├───▶ disk: crash points, and what a power loss leaves
+//!                 └───▶ faults: kind, target and time
 //!
-//!   clients ──▶ HSMs (the crates that ship) ──▶ history ──▶ linearizability
-//!                                   └─────────▶ invariants after each step
+//!   clients ──▶ HSMs (the real crates) ──▶ history ──▶ linearizability
+//!                                  └─────▶ invariants after each step
 //! ```
 //!
-//! Nothing here decides what is right by looking at the code under test: the models of `linearizability` say it in a few lines.
-//! docs/internals/simulation.md tells how to read a seed's log.
+//! Correctness is defined by the short models in `linearizability`, independently of the code under test.
+//! docs/internals/simulation.md explains how to read a seed's log.
 #![forbid(unsafe_code)]
 
 pub mod application;
@@ -20,17 +20,17 @@ pub mod client;
 mod connections;
 pub mod customer;
 pub mod disk;
-mod door;
 pub mod faults;
 mod founding;
 pub mod history;
 pub mod invariants;
 pub mod linearizability;
-mod looks;
 pub mod machine;
 mod masking;
 mod membership;
 pub mod network;
+mod observe;
+mod peers;
 #[cfg(feature = "planted")]
 pub mod planted;
 pub mod random;

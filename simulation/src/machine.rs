@@ -1,4 +1,4 @@
-//! What a machine keeps beside the log of its HSM: who the module is, and its secrets, which the daemon seals into a file of their own.
+//! What a machine stores besides its log: the HSM's identity and secrets.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -9,11 +9,11 @@ use casemate_hsm::{Applier, Entropy, Reader, Secrets, ThisHsm};
 
 use crate::random::Random;
 
-/// Ids and nonces by the seed. Keys and seals come from elsewhere, where no seed reaches.
+/// Seeded IDs and nonces. Keys and seals use the real RNG.
 pub struct Ids(Mutex<Random>);
 
 impl Ids {
-    /// Makes those of one life.
+    /// Creates the generator of one process.
     #[must_use]
     pub const fn new(random: Random) -> Self {
         Self(Mutex::new(random))
@@ -31,12 +31,12 @@ struct Kept {
     secrets: Secret,
 }
 
-/// A machine. Clones are the same one.
+/// A machine. Clones share their state.
 #[derive(Clone)]
 pub struct Machine(Arc<Mutex<Kept>>);
 
 impl Machine {
-    /// Makes the machine of a module that has its secrets.
+    /// Creates a machine with an HSM's secrets.
     #[must_use]
     pub fn new(this: ThisHsm, secrets: &Secrets) -> Self {
         let this = ThisHsm { id: secrets.hsm(), ..this };
@@ -47,27 +47,27 @@ impl Machine {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns which HSM it is.
+    /// Returns the HSM's description.
     #[must_use]
     pub fn this(&self) -> ThisHsm {
         self.kept().this.clone()
     }
 
-    /// Writes new secrets, durably: the file is there whole or not at all.
+    /// Replaces the secrets atomically.
     pub fn keep(&self, secrets: &Secret) {
         self.kept().secrets = Secret::from_slice(secrets.expose());
     }
 
-    /// Returns the secrets that it keeps.
+    /// Returns the stored secrets.
     #[must_use]
     pub fn secrets(&self) -> Secret {
         Secret::from_slice(self.kept().secrets.expose())
     }
 
-    /// Starts the module, without its state.
+    /// Starts the state machine, with an empty state.
     ///
     /// # Errors
-    /// Why it does not start, in words.
+    /// A description of the failure.
     pub fn start(&self, ids: Ids) -> Result<(Reader, Applier), String> {
         let kept = self.kept();
         let secrets = Secrets::import(kept.secrets.expose()).map_err(|error| error.to_string())?;
@@ -77,7 +77,7 @@ impl Machine {
     }
 }
 
-/// Returns a module as it is, or with the bug that is planted.
+/// Applies the injected bug, if there is one.
 #[must_use]
 pub fn with_bugs(applier: Applier) -> Applier {
     #[cfg(feature = "planted")]
@@ -89,7 +89,7 @@ pub fn with_bugs(applier: Applier) -> Applier {
     applier
 }
 
-/// Returns what an HSM says of itself: addresses by the number of the machine, which is never given twice.
+/// Describes a new HSM, with addresses derived from its unique machine number.
 #[must_use]
 pub fn this_hsm(machine: u64, random: &mut Random) -> ThisHsm {
     let mut id = [0; 10];

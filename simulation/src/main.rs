@@ -1,4 +1,4 @@
-//! `casemate-simulation`: plays seeds on all cores, says which failed, and replays one with its log.
+//! `casemate-simulation`: runs seeds on all cores and reports failures, or replays one seed with its log.
 #![forbid(unsafe_code)]
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "printing is its purpose")]
 
@@ -46,10 +46,9 @@ struct Arguments {
     write: Option<PathBuf>,
 }
 
-/// How many seeds may be added to a few.
+/// The least number of replacement seeds allowed.
 const SPARE_MIN: u64 = 10;
 
-/// Why nothing is shown.
 #[derive(Debug, thiserror::Error)]
 enum Error {
     #[error(transparent)]
@@ -70,7 +69,7 @@ fn range(text: &str) -> Result<Range<u64>, String> {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    // What a simulated HSM says when it panics is told with its seed.
+    // A simulated HSM's panic is reported with its seed.
     std::panic::set_hook(Box::new(|_| {}));
     #[cfg(feature = "planted")]
     if arguments.planted {
@@ -100,7 +99,7 @@ fn replay(seed: u64) -> Result<bool, Error> {
     Ok(report.violation.is_none())
 }
 
-/// Looks for each bug, and fails if one is not found.
+/// Fails unless some seed finds each injected bug.
 #[cfg(feature = "planted")]
 fn planted() -> ExitCode {
     use std::sync::atomic::{AtomicU64, Ordering};
@@ -127,13 +126,14 @@ fn planted() -> ExitCode {
     if missed.into_inner() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Returns how many seeds must count, and how many may be added to those that were asked for until they do.
+/// Returns how many seeds must count, and how many replacements may be added.
 const fn wanted(arguments: &Arguments) -> (u64, u64) {
     let asked = arguments.seeds.end - arguments.seeds.start;
     match (arguments.at_least, arguments.seconds) {
         (Some(least), _) => (least, 0),
         (None, Some(_)) => (1, 0),
-        // In some nobody comes to do anything while there are faults. If that is more than one of a hundred, the simulation is wrong.
+        // In some seeds no operation completes during the faults. More than 1% of those means that the simulation is
+        // broken.
         (None, None) => (asked, asked / 100 + SPARE_MIN),
     }
 }

@@ -1,4 +1,4 @@
-//! The masking key is made anew: an admin wants it now and then, and the HSMs by themselves when one of them was taken out.
+//! Masking key rotation, on an admin's request or after an HSM is removed.
 
 use casemate_protocol::messages::{Ask, Empty};
 
@@ -15,15 +15,15 @@ impl World {
         versions.max().unwrap_or(0)
     }
 
-    /// Wants another masking key, as the admin.
+    /// Requests a rotation as the admin.
     ///
     /// # Errors
-    /// Why not.
-    pub async fn want_masking_key(&self) -> Result<(), String> {
+    /// The text of the rejection.
+    pub async fn request_rotation(&self) -> Result<(), String> {
         let before = self.masking_key();
         let mut admin = Application::new(self, OPERATOR, Some(Self::admin()), self.random());
         match admin.call(Ask::RotateMaskingKey(Empty {})).await {
-            Ok(_) => self.expect_masking_key_behind(before),
+            Ok(_) => self.expect_masking_key_after(before),
             Err(NoAnswer::Unknown) => {}
             Err(NoAnswer::Refused(error)) => return Err(error.to_string()),
         }

@@ -1,5 +1,4 @@
-//! Raft's members follow the replicated state, and the masking key is made anew when it is wanted, as the daemon does it
-//! (`crates/hsmd/src/peers/membership.rs`).
+//! The membership loop and masking key rotation, modelled on `crates/hsmd/src/peers/membership.rs`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,12 +14,12 @@ use casemate_protocol::limits;
 use crate::server::Server;
 use crate::world::World;
 
-const LOOK: Duration = Duration::from_millis(100);
-/// Characters of a member's address and identity, as Raft writes them.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The combined length of a member's address and identity in JSON.
 const MEMBER_CHARACTERS: usize = 120;
 
-/// Returns a member as Raft knows it. That lies on the disks as text, and no seed reaches the identity: so the address has the characters that
-/// the numbers of its bytes lack.
+/// Builds a member whose JSON has a fixed length. Identities are not seeded, so the address is padded to keep file
+/// sizes reproducible.
 fn member(node: u64, identity: [u8; 32], witness: bool) -> Member {
     let digits: usize = identity.iter().map(|byte| byte.to_string().len()).sum();
     let (name, width) = (format!("hsm-{node}"), MEMBER_CHARACTERS - digits);
@@ -34,11 +33,11 @@ pub(crate) fn first_member(secrets: &Secrets) -> Result<Member, casemate_crypto:
     Ok(member(secrets.node(), identity, false))
 }
 
-/// Looks as long as the cluster is there: the leader takes in who was let in, and takes out who was taken out.
+/// Reconciles Raft's membership with the replicated state, until the cluster is dropped.
 pub(crate) async fn follow(world: World, node: u64, server: Arc<Server>, cluster: Weak<Cluster>) {
-    let under_way = Arc::new(AtomicBool::new(false));
+    let in_progress = Arc::new(AtomicBool::new(false));
     loop {
-        world.simulation.sleep(LOOK).await;
+        world.simulation.sleep(POLL_INTERVAL).await;
         let Some(cluster) = cluster.upgrade() else { return };
         let status = cluster.status();
         if let Some(index) = status.parted {
@@ -54,21 +53,22 @@ pub(crate) async fn follow(world: World, node: u64, server: Arc<Server>, cluster
         if status.members.iter().map(|one| one.node).eq(members) {
             renew_masking_key(&server, &cluster);
         }
-        if !under_way.swap(true, Ordering::Relaxed) {
-            let under_way = Arc::clone(&under_way);
-            cluster.reconfigure(wanted, move |_changed| under_way.store(false, Ordering::Relaxed));
+        if !in_progress.swap(true, Ordering::Relaxed) {
+            let in_progress = Arc::clone(&in_progress);
+            cluster
+                .reconfigure(wanted, move |_changed| in_progress.store(false, Ordering::Relaxed));
         }
     }
 }
 
-/// Makes the masking key anew, if an admin or the loss of an HSM wants it.
+/// Rotates the masking key if an admin requested it, or an HSM was lost.
 fn renew_masking_key(server: &Server, cluster: &Cluster) {
     if let Ok(Some(proposal)) = server.reader().new_masking_key(server.now()) {
         cluster.propose(proposal.entry, Box::new(|_committed| ()));
     }
 }
 
-/// Who Raft's members shall be. One that does not run is lost at once: the daemon waits a while.
+/// Returns the target membership. A stopped member counts as lost at once, whereas the daemon waits.
 fn wanted(world: &World, reader: &Reader, status: &Status) -> Wanted {
     let members = reader.members().into_iter();
     let members: BTreeMap<u64, Member> =
@@ -93,7 +93,7 @@ fn wanted(world: &World, reader: &Reader, status: &Status) -> Wanted {
     Wanted { voters: voters::choose(&candidates.collect(), limits::voters_among), members }
 }
 
-/// What the module cannot know of itself.
+/// The part of the status that the state machine cannot know.
 fn surroundings(status: &Status) -> DaemonStatus {
     let members = status.members.iter();
     DaemonStatus {

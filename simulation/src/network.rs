@@ -1,7 +1,6 @@
-//! The network: what is sent may be late, lost, repeated or overtaken, and any link may be cut, also one way.
+//! A network that delays, loses, duplicates and reorders messages, with one-way partitions.
 //!
-//! A message on its way belongs to nobody: it arrives although its sender has crashed, and is lost if its receiver has, or has been
-//! started anew in between.
+//! A message in transit survives its sender's crash, and is lost if its receiver has crashed or restarted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -15,61 +14,61 @@ use tokio::sync::oneshot;
 use crate::random::Random;
 use crate::scheduler::{Simulation, WORLD};
 
-/// The port on which HSMs talk to each other.
+/// The peer port.
 pub const PEERS: u16 = 2224;
-/// The port of applications.
+/// The client port.
 pub const APPLICATIONS: u16 = 2223;
 
-/// Where everybody is who is no HSM.
+/// The hosts that are not members.
 pub const OUTSIDERS: Range<u64> = 1_000..1_008;
-/// The operator of the cluster.
+/// The operator's host.
 pub const OPERATOR: u64 = OUTSIDERS.start;
-/// Whoever makes backups.
+/// The backup client's host.
 pub const KEEPER: u64 = OUTSIDERS.start + 1;
-/// The first application: the others are behind it.
+/// The first application's host. The others follow it.
 pub const FIRST_APPLICATION: u64 = OUTSIDERS.start + 2;
 
-/// How the links are.
+/// The quality of all links.
 #[derive(Clone, Copy, Debug)]
-pub struct Weather {
-    /// The least and the most that a message takes.
+pub struct LinkConditions {
+    /// The range of a message's delay.
     pub delay_us: (u64, u64),
-    /// How many of a thousand messages are lost.
+    /// Messages lost per thousand.
     pub lost_per_mille: u64,
-    /// How many of a thousand requests arrive twice.
+    /// Requests duplicated per thousand.
     pub repeated_per_mille: u64,
 }
 
-impl Default for Weather {
+impl Default for LinkConditions {
     fn default() -> Self {
         Self { delay_us: (100, 1_500), lost_per_mille: 0, repeated_per_mille: 0 }
     }
 }
 
-/// Who answers at an address: who asks, what is asked, and the answer later.
+/// A handler that takes the sender and the request.
 pub type Server = Arc<dyn Fn(u64, Vec<u8>) -> BoxFuture<Vec<u8>> + Send + Sync>;
 
-/// What happened to messages.
+/// Message counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Those that were sent.
+    /// Messages sent.
     pub sent: u64,
-    /// Those that were lost: by chance, by a cut link, or with their receiver.
+    /// Messages lost by chance, to a partition, or with their receiver.
     pub lost: u64,
-    /// Those that came twice.
+    /// Requests duplicated.
     pub repeated: u64,
 }
 
 struct State {
     random: Random,
-    weather: Weather,
-    /// From one host, to another.
+    conditions: LinkConditions,
+    /// Blocked links, as (from, to).
     cut: BTreeSet<(u64, u64)>,
     servers: BTreeMap<(u64, u16), Server>,
     counts: Counts,
 }
 
-/// The network. Clones are the same one.
+/// The network. Clones share their state.
 #[derive(Clone)]
 pub struct Network {
     simulation: Simulation,
@@ -77,12 +76,12 @@ pub struct Network {
 }
 
 impl Network {
-    /// Makes a network without anybody.
+    /// Creates an empty network.
     #[must_use]
     pub fn new(simulation: &Simulation, random: &mut Random) -> Self {
         let state = State {
             random: random.split(),
-            weather: Weather::default(),
+            conditions: LinkConditions::default(),
             cut: BTreeSet::new(),
             servers: BTreeMap::new(),
             counts: Counts::default(),
@@ -94,30 +93,30 @@ impl Network {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets how the links are.
-    pub fn set_weather(&self, weather: Weather) {
-        self.state().weather = weather;
+    /// Sets the quality of all links.
+    pub fn set_conditions(&self, conditions: LinkConditions) {
+        self.state().conditions = conditions;
     }
 
-    /// Cuts a link in one direction.
+    /// Blocks a link in one direction.
     pub fn cut(&self, from: u64, to: u64) {
         self.state().cut.insert((from, to));
     }
 
-    /// Mends all links.
-    pub fn mend(&self) {
+    /// Unblocks all links.
+    pub fn heal(&self) {
         self.state().cut.clear();
     }
 
-    /// Returns what happened until now.
+    /// Returns the counters.
     #[must_use]
     pub fn counts(&self) -> Counts {
         self.state().counts
     }
 
-    /// From now on this one answers there; nobody if it is none.
+    /// Sets or removes an address's handler.
     pub fn serve(&self, at: (u64, u16), server: Option<Server>) {
-        // The one before may end in the drop, and ask for the network.
+        // Drop the old handler outside the lock, because its destructor may use the network.
         let _before = {
             let mut state = self.state();
             match server {
@@ -133,11 +132,11 @@ impl Network {
         Arc::new(Wire { from, network: self.clone() })
     }
 
-    /// Sends a request and brings its reply back. Only what HSMs say to each other may come twice: applications ask on connections that
-    /// see to that, and repeat themselves.
+    /// Sends a request and returns the reply. Only peer requests are duplicated: client connections are ordered
+    /// streams, and clients retry by themselves.
     ///
     /// # Errors
-    /// [`TransportError`] if one of them is lost, or nobody is there.
+    /// [`TransportError`] if either message is lost, or nothing listens.
     pub async fn ask(
         &self,
         from: u64,
@@ -149,7 +148,7 @@ impl Network {
         let sender = Arc::new(Mutex::new(Some(sender)));
         let again = {
             let mut state = self.state();
-            let per_mille = state.weather.repeated_per_mille;
+            let per_mille = state.conditions.repeated_per_mille;
             let again = state.random.chance(per_mille) && to.1 == PEERS;
             state.counts.repeated += u64::from(again);
             again
@@ -165,8 +164,8 @@ impl Network {
                 };
                 let sender = sender.lock().unwrap_or_else(PoisonError::into_inner).take();
                 if let Some(sender) = sender {
-                    // Who asked may have given up.
-                    let _told = sender.send(reply).is_ok();
+                    // The caller may have timed out.
+                    let _delivered = sender.send(reply).is_ok();
                 }
             };
             self.simulation.spawn(WORLD, Box::pin(journey));
@@ -198,14 +197,14 @@ impl Network {
         if self.arrives(to.0, from).await { Journey::Back(reply) } else { Journey::Lost }
     }
 
-    /// Lets a message travel; returns whether it arrives.
+    /// Delays a message, and returns whether it arrives.
     async fn arrives(&self, from: u64, to: u64) -> bool {
         let (time, lost) = {
             let mut state = self.state();
-            let weather = state.weather;
+            let conditions = state.conditions;
             state.counts.sent += 1;
-            let (least, most) = weather.delay_us;
-            (state.random.between(least, most), state.random.chance(weather.lost_per_mille))
+            let (least, most) = conditions.delay_us;
+            (state.random.between(least, most), state.random.chance(conditions.lost_per_mille))
         };
         self.simulation.sleep(Duration::from_micros(time)).await;
         let mut state = self.state();
@@ -215,16 +214,16 @@ impl Network {
     }
 }
 
-/// How a request fared.
+/// A request's outcome.
 enum Journey {
     Back(Vec<u8>),
-    /// Nobody is told.
+    /// The sender only sees a timeout.
     Lost,
-    /// A connection that is refused or reset is told.
+    /// The sender sees a refused or reset connection at once.
     Refused,
 }
 
-/// One HSM's end.
+/// One member's transport.
 struct Wire {
     from: u64,
     network: Network,
@@ -273,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_overtake_each_other_and_one_seed_is_one_order() {
+    fn the_seed_determines_how_messages_are_reordered() {
         let (heard, counts) = meet(1, |_| {});
         assert_eq!((counts.sent, counts.lost, counts.repeated), (80, 0, 0));
         let mut sorted = heard.clone();
@@ -285,10 +284,13 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_lost_and_repeated_as_often_as_is_said() {
-        let weather =
-            Weather { lost_per_mille: 300, repeated_per_mille: 300, ..Weather::default() };
-        let (heard, counts) = meet(3, |network| network.set_weather(weather));
+    fn messages_are_lost_and_duplicated_as_configured() {
+        let conditions = LinkConditions {
+            lost_per_mille: 300,
+            repeated_per_mille: 300,
+            ..LinkConditions::default()
+        };
+        let (heard, counts) = meet(3, |network| network.set_conditions(conditions));
         assert!(counts.lost > 10 && counts.repeated > 5, "{counts:?}");
         let twice = (0..40).filter(|number| heard.iter().filter(|one| *one == number).count() == 2);
         assert!(twice.count() > 2, "{heard:?}");

@@ -1,4 +1,4 @@
-//! What somebody sees who looks at all HSMs at once, as only the simulation can.
+//! Global observations of all HSMs, which only a simulation can make.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use casemate_protocol::messages::ObjectReference;
 use crate::world::World;
 
 impl World {
-    /// Returns the one that says that it leads, in the highest term.
+    /// Returns the member that reports itself as the leader in the highest term.
     #[must_use]
     pub fn leader(&self) -> Option<(u64, Arc<Cluster>)> {
         let running = self.nodes().into_iter().filter_map(|node| Some((node, self.cluster(node)?)));
@@ -22,9 +22,9 @@ impl World {
         newest.map(|(_, node, cluster)| (node, cluster))
     }
 
-    /// Whether an HSM has its place, as the leader has it: it votes, or learns because enough others vote.
+    /// Whether the leader has a member as a voter, or as a learner while there are enough voters.
     #[must_use]
-    pub fn has_its_place(&self, node: u64) -> bool {
+    pub fn is_caught_up(&self, node: u64) -> bool {
         let Some((_, leader)) = self.leader() else { return false };
         let members = leader.status().members;
         let voters = members.iter().filter(|one| one.voter).count();
@@ -34,21 +34,22 @@ impl World {
         members.iter().any(|one| one.node == node && (one.voter || learns(one.matched)))
     }
 
-    /// Returns the numbers of all that were not taken out of the cluster.
+    /// Returns the node IDs of the members that were not removed.
     #[must_use]
     pub fn members(&self) -> Vec<u64> {
         self.nodes().into_iter().filter(|node| !self.is_removed(*node)).collect()
     }
 
-    /// Returns the numbers of those that may be asked for anything: all but the witness.
+    /// Returns the node IDs of the HSMs, without the witness.
     #[must_use]
     pub fn hsms(&self) -> Vec<u64> {
         self.nodes().into_iter().filter(|node| self.witness(*node).is_none()).collect()
     }
 
-    /// Whether all members run, at one index with one state, by the newest masking key that was wanted; and the witness has their log.
+    /// Whether all members run with the same index and state, the last requested masking key rotation is done, and the
+    /// witness has the log.
     #[must_use]
-    pub fn is_whole(&self) -> bool {
+    pub fn has_converged(&self) -> bool {
         let Some((_, leader)) = self.leader() else { return false };
         let applied = leader.status().applied;
         let state = |node| {
@@ -66,24 +67,24 @@ impl World {
         states.len() == 1
     }
 
-    /// Returns an HSM that would use a key for a process that is logged in there, if there is one but for these.
+    /// Returns an HSM, other than those in `except`, on which a logged-in process can still use a key.
     #[must_use]
     pub fn who_uses(
         &self,
         key: &ObjectReference,
         process: [u8; 16],
-        but_for: &BTreeSet<Vec<u8>>,
+        except: &BTreeSet<Vec<u8>>,
     ) -> Option<u64> {
         let counts = |node: &u64| {
             let id = self.machine(*node).map(|machine| machine.this().id.as_bytes().to_vec());
-            // One that is taken out is told nothing more, and no answer names it.
-            id.is_some_and(|id| !but_for.contains(&id)) && !self.is_leaving(*node)
+            // A member being removed receives no more writes, and is not reported as unconfirmed.
+            id.is_some_and(|id| !except.contains(&id)) && !self.is_leaving(*node)
         };
         let uses = |node: &u64| self.server(*node).is_some_and(|server| server.uses(key, process));
         self.nodes().into_iter().filter(counts).find(uses)
     }
 
-    /// Notes how each HSM is.
+    /// Logs each member's status.
     pub fn note_statuses(&self) {
         for node in self.nodes() {
             let Some(cluster) = self.cluster(node) else {

@@ -1,4 +1,4 @@
-//! Whom an HSM talks to, as the daemon's door has it (`crates/hsmd/src/peers/hsm_handler.rs`): members by its own state, in both directions.
+//! Which peers an HSM talks to, in both directions, modelled on `crates/hsmd/src/peers/hsm_handler.rs`.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,14 +7,14 @@ use std::time::Duration;
 use casemate_cluster::{BoxFuture, Member, Transport, TransportError};
 use casemate_hsm::{MemberAddress, Reader};
 
-/// Whether an HSM receives another, and calls it. One that was let in while this one was away is not in its state yet: numbers grow.
+/// Whether an HSM accepts and calls another. A higher node ID than it knows may have been admitted while it was down.
 pub(crate) fn receives(reader: &Reader, other: u64) -> bool {
     let members = reader.members();
     members.iter().any(|member| member.node == other)
         || members.iter().all(|member| member.node < other)
 }
 
-/// Who does not receive an HSM: they know that it was taken out.
+/// The peers that reject an HSM because they know of its removal.
 #[derive(Clone, Default)]
 pub(crate) struct Refusals(Arc<Mutex<BTreeSet<u64>>>);
 
@@ -23,8 +23,7 @@ impl Refusals {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether an HSM has to end: more than half of the others keep it out. It would ask the rest for their votes for ever. A witness has no
-    /// say.
+    /// Whether more than half of the other HSMs reject it. It must then exit, or it would campaign for ever.
     pub(crate) fn are_final(&self, reader: &Reader, node: u64) -> bool {
         let others = |member: &&MemberAddress| member.node != node && !member.witness;
         let others = reader.members().iter().filter(others).count();
@@ -32,10 +31,10 @@ impl Refusals {
     }
 }
 
-/// The transport of an HSM that calls nobody whom it would not receive.
+/// A transport that calls only accepted peers.
 pub(crate) struct Caller {
     pub(crate) reader: Reader,
-    pub(crate) way: Arc<dyn Transport>,
+    pub(crate) inner: Arc<dyn Transport>,
     pub(crate) refusals: Refusals,
 }
 
@@ -50,11 +49,12 @@ impl Transport for Caller {
         if !receives(&self.reader, to) {
             return Box::pin(async move { Err(TransportError(format!("hsm {to} is no member"))) });
         }
-        let (asked, refusals) = (self.way.call(to, member, request, within), self.refusals.clone());
-        let has_say = !member.witness;
+        let (asked, refusals) =
+            (self.inner.call(to, member, request, within), self.refusals.clone());
+        let can_fence = !member.witness;
         Box::pin(async move {
             let reply = asked.await?;
-            if reply.is_empty() && has_say {
+            if reply.is_empty() && can_fence {
                 refusals.known().insert(to);
             } else {
                 refusals.known().remove(&to);

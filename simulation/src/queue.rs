@@ -1,22 +1,21 @@
-//! Which seeds are played: those that were asked for, and behind them another one for each that showed nothing.
+//! The seeds to run: the requested range, plus a replacement for each seed that tested nothing.
 
 use std::ops::Range;
 
-/// The seeds that nobody has begun yet, in their order.
+/// The seeds that have not been started.
 #[derive(Debug)]
 pub(crate) struct Queue {
     left: Range<u64>,
-    /// How many may still be added, so that a simulation that never shows anything ends.
+    /// How many replacements remain, so that the run ends even if no seed counts.
     spare: u64,
 }
 
 impl Queue {
-    /// Begins with these seeds, to which so many may be added.
     pub(crate) const fn new(seeds: Range<u64>, spare: u64) -> Self {
         Self { left: seeds, spare }
     }
 
-    /// Adds the seed behind the last one, in the place of one that showed nothing.
+    /// Appends a replacement seed.
     pub(crate) const fn add_another(&mut self) {
         if let Some(spare) = self.spare.checked_sub(1) {
             self.spare = spare;
@@ -37,7 +36,7 @@ impl Iterator for Queue {
 mod tests {
     use super::*;
 
-    /// Plays until the end, where some seeds show nothing.
+    /// Drains the queue, replacing the seeds that `is_empty` selects.
     fn played(mut queue: Queue, is_empty: impl Fn(u64) -> bool) -> Vec<u64> {
         let mut played = Vec::new();
         while let Some(seed) = queue.next() {
@@ -50,14 +49,14 @@ mod tests {
     }
 
     #[test]
-    fn another_seed_is_played_for_each_that_showed_nothing() {
+    fn each_empty_seed_is_replaced() {
         assert_eq!(played(Queue::new(1..5, 9), |_| false), [1, 2, 3, 4]);
-        // The sixth takes the place of the second, and the seventh that of the sixth.
+        // Seed 6 replaces seed 2, and seed 7 replaces seed 6.
         assert_eq!(played(Queue::new(1..6, 9), |seed| [2, 6].contains(&seed)).last(), Some(&7));
     }
 
     #[test]
-    fn a_seed_is_added_also_when_somebody_found_none_left() {
+    fn a_seed_can_be_added_after_the_queue_ran_empty() {
         let mut queue = Queue::new(1..2, 9);
         assert_eq!((queue.next(), queue.next()), (Some(1), None));
         queue.add_another();
@@ -65,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn it_ends_when_no_seed_shows_anything() {
+    fn replacements_are_bounded() {
         assert_eq!(played(Queue::new(1..5, 2), |_| true), [1, 2, 3, 4, 5, 6]);
         assert_eq!(played(Queue::new(1..5, 0), |_| true), [1, 2, 3, 4]);
     }

@@ -1,13 +1,13 @@
-//! Random numbers by a seed: the same ones on every machine, for ever.
+//! A seeded RNG whose output is the same on every machine and in every version.
 //!
-//! SplitMix64, because a stream can be split off by one draw: what one part of the simulation draws does not move what another gets.
+//! It is SplitMix64, whose streams can be split, so that one component's draws do not shift another's.
 
 /// A stream of numbers.
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 
 impl Random {
-    /// Begins the stream of a seed.
+    /// Starts a seed's stream.
     #[must_use]
     pub const fn new(seed: u64) -> Self {
         Self(seed ^ 0x5851_f42d_4c95_7f2d)
@@ -39,12 +39,12 @@ impl Random {
         least + self.below(most.saturating_sub(least).saturating_add(1))
     }
 
-    /// Returns true so many times of a thousand.
+    /// Returns true with a probability of `per_mille` in 1,000.
     pub fn chance(&mut self, per_mille: u64) -> bool {
         self.below(1_000) < per_mille
     }
 
-    /// Returns an index of a list of so many; 0 if it is empty.
+    /// Returns an index below `length`; 0 if that is 0.
     pub fn index(&mut self, length: usize) -> usize {
         let length = u64::try_from(length).unwrap_or(u64::MAX);
         usize::try_from(self.below(length)).unwrap_or(0)
@@ -69,14 +69,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stream_is_the_same_for_ever() {
+    fn a_seeds_stream_never_changes() {
         let mut random = Random::new(1);
         let drawn: Vec<u64> = (0..4).map(|_| random.below(1_000)).collect();
-        assert_eq!(drawn, [756, 986, 889, 902], "a seed of yesterday must replay tomorrow");
+        assert_eq!(drawn, [756, 986, 889, 902], "recorded seeds must keep replaying");
     }
 
     #[test]
-    fn what_is_split_off_does_not_move_the_rest() {
+    fn a_split_stream_is_independent() {
         let (mut one, mut other) = (Random::new(7), Random::new(7));
         let (mut busy, _idle) = (one.split(), other.split());
         for _ in 0..100 {
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn every_number_of_a_range_comes() {
+    fn every_number_of_a_range_occurs() {
         let mut random = Random::new(3);
         let mut seen = [0; 5];
         for _ in 0..1_000 {

@@ -1,10 +1,11 @@
-//! One thread that runs everything: picks the next task by the seed, and lets time go on only when there is nothing else to do.
+//! A single-threaded scheduler that picks the next task by the seed, and advances time only when no task is ready.
 //!
-//! What may differ from run to run must not be seen. So the tasks that are ready are a set in the order of their numbers, and not a
-//! queue in the order of their wake-ups, which tokio's channels shuffle by a generator that no seed reaches. And timers end one by one,
-//! each followed by all that it makes ready: so a sleep and a message are never ready together, and `select!`, which would throw a
-//! die for them, has no choice. A task belongs to a group, which is one HSM or the world outside; a crash drops
-//! a group's tasks wherever they wait, a stop keeps them and their timers until it goes on.
+//! No nondeterminism may be observable. Ready tasks are therefore kept sorted by number, and not in wake-up order,
+//! which tokio's channels randomize. Timers fire one at a time, each followed by all the work that it enables, so
+//! `select!` never has to choose randomly between a timer and a message.
+//!
+//! Each task belongs to a group: one HSM, or the outside world. A crash drops a group's tasks; a stop pauses its tasks
+//! and timers.
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,17 +20,17 @@ use casemate_cluster::runtime::{Scheduler, Timer};
 
 use crate::random::Random;
 
-/// The group of what is no HSM: network, clients, faults.
+/// The group of the network, clients and faults.
 pub const WORLD: u64 = 0;
 
-/// How a group's clocks and disk are.
+/// A group's clock and disk characteristics.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
-    /// How much faster its clocks go than time, in millionths.
+    /// The clock's drift, in parts per million.
     pub drift_ppm: i64,
-    /// How far the clock that shows the date is ahead, in milliseconds.
+    /// The system clock's offset, in milliseconds.
     pub ahead_ms: i64,
-    /// The least and the most that an fsync takes.
+    /// The range of an fsync's latency.
     pub sync_us: (u64, u64),
 }
 
@@ -39,7 +40,7 @@ impl Default for Pace {
     }
 }
 
-/// The date at which every seed begins: January 2027, in milliseconds since 1970.
+/// Every seed starts in January 2027, in milliseconds since 1970.
 const BEGINNING_MS: u64 = 1_800_000_000_000;
 
 struct Slot {
@@ -51,33 +52,33 @@ struct Slot {
 struct State {
     now: Duration,
     random: Random,
-    /// What tasks draw for themselves.
-    luck: Random,
+    /// The RNG that tasks use.
+    task_random: Random,
     tasks: BTreeMap<u64, Slot>,
     next_task: u64,
-    timers: BTreeMap<(Duration, u64), Arc<Ringing>>,
+    timers: BTreeMap<(Duration, u64), Arc<TimerState>>,
     next_timer: u64,
     group: u64,
     paces: BTreeMap<u64, Pace>,
     stopped: BTreeSet<u64>,
     crashing: BTreeSet<u64>,
-    fuses: BTreeMap<u64, Fuse>,
+    countdowns: BTreeMap<u64, Countdown>,
     steps: u64,
     fingerprint: u64,
-    /// The first task that panicked: its group, and what it said.
+    /// The first panic: its group and message.
     panic: Option<(u64, String)>,
 }
 
-/// What is done after so many more steps of a group.
-struct Fuse {
+/// An action to run after a number of a group's steps.
+struct Countdown {
     steps: u64,
     act: Box<dyn FnOnce() + Send>,
 }
 
-/// Tasks that can go on; shared with their wakers, which may be called at any time.
+/// The ready tasks, shared with their wakers.
 type Ready = Arc<Mutex<BTreeSet<u64>>>;
 
-/// The scheduler. Clones are the same one.
+/// The scheduler. Clones share their state.
 #[derive(Clone)]
 pub struct Simulation {
     state: Arc<Mutex<State>>,
@@ -99,15 +100,15 @@ impl Wake for TaskWaker {
     }
 }
 
-/// A timer's end, and who waits for it.
-struct Ringing {
+/// A timer's state and waker.
+struct TimerState {
     group: u64,
-    rung: Mutex<(bool, Option<Waker>)>,
+    fired: Mutex<(bool, Option<Waker>)>,
 }
 
 struct Sleep {
     key: (Duration, u64),
-    ringing: Arc<Ringing>,
+    timer_state: Arc<TimerState>,
     state: Weak<Mutex<State>>,
 }
 
@@ -115,11 +116,11 @@ impl Future for Sleep {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let mut rung = lock(&self.ringing.rung);
-        if rung.0 {
+        let mut fired = lock(&self.timer_state.fired);
+        if fired.0 {
             return Poll::Ready(());
         }
-        rung.1 = Some(context.waker().clone());
+        fired.1 = Some(context.waker().clone());
         Poll::Pending
     }
 }
@@ -133,13 +134,13 @@ impl Drop for Sleep {
 }
 
 impl Simulation {
-    /// Makes the scheduler of a seed.
+    /// Creates a seed's scheduler.
     #[must_use]
     pub fn new(random: &mut Random) -> Self {
         let state = State {
             now: Duration::ZERO,
             random: random.split(),
-            luck: random.split(),
+            task_random: random.split(),
             tasks: BTreeMap::new(),
             next_task: 0,
             timers: BTreeMap::new(),
@@ -148,7 +149,7 @@ impl Simulation {
             paces: BTreeMap::new(),
             stopped: BTreeSet::new(),
             crashing: BTreeSet::new(),
-            fuses: BTreeMap::new(),
+            countdowns: BTreeMap::new(),
             steps: 0,
             fingerprint: 0xcbf2_9ce4_8422_2325,
             panic: None,
@@ -160,20 +161,20 @@ impl Simulation {
         lock(&self.state)
     }
 
-    /// Returns the time, by no HSM's clock.
+    /// Returns the true time.
     #[must_use]
     pub fn time(&self) -> Duration {
         self.state().now
     }
 
-    /// Returns how many times tasks were run, and a number that tells whether two runs did the same until here.
+    /// Returns the number of steps so far, and a fingerprint of them for comparing runs.
     #[must_use]
     pub fn trace(&self) -> (u64, u64) {
         let state = self.state();
         (state.steps, state.fingerprint)
     }
 
-    /// Waits so long, by no HSM's clock.
+    /// Sleeps by the true time.
     #[must_use]
     pub fn sleep(&self, time: Duration) -> Timer {
         let mut state = self.state();
@@ -181,7 +182,7 @@ impl Simulation {
         self.timer(&mut state, at, WORLD)
     }
 
-    /// Sets a group's clock and disk. Waits that are under way end as they would have.
+    /// Sets a group's clock and disk. Pending timers are unaffected.
     pub fn set_pace(&self, group: u64, pace: Pace) {
         self.state().paces.insert(group, pace);
     }
@@ -192,7 +193,7 @@ impl Simulation {
         self.state().paces.get(&group).copied().unwrap_or_default()
     }
 
-    /// Returns the date that a group's clock shows, in milliseconds since 1970, and for how many milliseconds it has gone.
+    /// Returns a group's system time in milliseconds since 1970, and its elapsed milliseconds.
     #[must_use]
     pub fn date_ms(&self, group: u64) -> (u64, u64) {
         let state = self.state();
@@ -202,7 +203,7 @@ impl Simulation {
         (BEGINNING_MS.saturating_add_signed(pace.ahead_ms).saturating_add(gone), gone)
     }
 
-    /// Stops a group's tasks, or lets them go on.
+    /// Pauses or resumes a group's tasks.
     pub fn stop(&self, group: u64, stopped: bool) {
         let mut state = self.state();
         if stopped {
@@ -212,36 +213,36 @@ impl Simulation {
         }
     }
 
-    /// Ends a group's tasks before another one runs: it may be asked for from inside one of them.
+    /// Drops a group's tasks before the next step. One of those tasks may call it.
     pub fn crash(&self, group: u64) {
         self.state().crashing.insert(group);
     }
 
-    /// Acts when a group has made so many more steps, each from one await to the next: before another task runs.
+    /// Runs `act` after a group has been polled `steps` more times.
     pub fn after_steps(&self, group: u64, steps: u64, act: impl FnOnce() + Send + 'static) {
-        self.state().fuses.insert(group, Fuse { steps, act: Box::new(act) });
+        self.state().countdowns.insert(group, Countdown { steps, act: Box::new(act) });
     }
 
     fn timer(&self, state: &mut State, at: Duration, group: u64) -> Timer {
         let key = (at, state.next_timer);
         state.next_timer += 1;
-        let ringing = Arc::new(Ringing { group, rung: Mutex::default() });
-        state.timers.insert(key, Arc::clone(&ringing));
-        Box::pin(Sleep { key, ringing, state: Arc::downgrade(&self.state) })
+        let timer_state = Arc::new(TimerState { group, fired: Mutex::default() });
+        state.timers.insert(key, Arc::clone(&timer_state));
+        Box::pin(Sleep { key, timer_state, state: Arc::downgrade(&self.state) })
     }
 
-    /// Runs until `over` says so, which is asked after each step, or nothing is left to do.
+    /// Runs until `over` returns true after a step, or nothing is left to do.
     pub fn run_until(&self, mut over: impl FnMut() -> bool) {
         loop {
-            // Before anybody can be born into the group of one who is still to be buried.
-            self.bury();
-            if over() || !(self.run_one() || self.ring_one()) {
+            // Before a new task can be spawned into a crashed group.
+            self.reap();
+            if over() || !(self.run_one() || self.fire_timer()) {
                 return;
             }
         }
     }
 
-    /// Runs one task that is ready; false if there is none.
+    /// Polls one ready task. Returns false if there is none.
     fn run_one(&self) -> bool {
         let (task, mut future) = {
             let mut state = self.state();
@@ -270,19 +271,19 @@ impl Simulation {
         let poll = AssertUnwindSafe(|| future.as_mut().poll(&mut context).is_ready());
         let polled = catch_unwind(poll);
         let done = *polled.as_ref().unwrap_or(&true);
-        let burnt = {
+        let expired = {
             let mut state = self.state();
             let group = state.group;
-            state.burn(group)
+            state.count_step(group)
         };
-        if let Some(fuse) = burnt {
-            (fuse.act)();
+        if let Some(countdown) = expired {
+            (countdown.act)();
         }
         {
             let mut state = self.state();
             if let Err(panic) = polled {
                 let group = state.group;
-                state.panic.get_or_insert_with(|| (group, words(panic.as_ref())));
+                state.panic.get_or_insert_with(|| (group, panic_message(panic.as_ref())));
             }
             state.group = WORLD;
             if done {
@@ -292,27 +293,27 @@ impl Simulation {
                 return true;
             }
         }
-        // What is over ends outside the lock: its parts may ask for it.
+        // Drop a finished task outside the lock, which its destructors may take.
         drop(future);
         true
     }
 
-    /// Lets the next timer end; false if there is none.
-    fn ring_one(&self) -> bool {
+    /// Fires the next timer. Returns false if there is none.
+    fn fire_timer(&self) -> bool {
         let mut state = self.state();
         let next = state.timers.iter().find(|(_, timer)| !state.stopped.contains(&timer.group));
-        let Some((key, ringing)) = next.map(|(key, timer)| (*key, Arc::clone(timer))) else {
+        let Some((key, timer_state)) = next.map(|(key, timer)| (*key, Arc::clone(timer))) else {
             return false;
         };
         state.timers.remove(&key);
         state.now = state.now.max(key.0);
-        let (now, group) = (state.now, ringing.group);
+        let (now, group) = (state.now, timer_state.group);
         state.note(u64::try_from(now.as_nanos()).unwrap_or(u64::MAX) ^ group);
         drop(state);
         let waker = {
-            let mut rung = lock(&ringing.rung);
-            rung.0 = true;
-            rung.1.take()
+            let mut fired = lock(&timer_state.fired);
+            fired.0 = true;
+            fired.1.take()
         };
         if let Some(waker) = waker {
             waker.wake();
@@ -320,23 +321,23 @@ impl Simulation {
         true
     }
 
-    /// Returns the group of the first task that panicked, and what it said; says it once.
+    /// Takes the first panic's group and message.
     #[must_use]
     pub fn panic(&self) -> Option<(u64, String)> {
         self.state().panic.take()
     }
 
-    /// Ends all tasks: what they hold is dropped.
+    /// Drops all tasks.
     pub fn end(&self) {
-        let (tasks, fuses) = {
+        let (tasks, countdowns) = {
             let mut state = self.state();
-            (std::mem::take(&mut state.tasks), std::mem::take(&mut state.fuses))
+            (std::mem::take(&mut state.tasks), std::mem::take(&mut state.countdowns))
         };
-        drop((tasks, fuses));
+        drop((tasks, countdowns));
     }
 
-    /// Drops what crashed.
-    fn bury(&self) {
+    /// Drops the tasks of crashed groups.
+    fn reap(&self) {
         let dead: Vec<Slot> = {
             let mut state = self.state();
             let crashing = std::mem::take(&mut state.crashing);
@@ -345,7 +346,7 @@ impl Simulation {
             }
             for group in &crashing {
                 state.stopped.remove(group);
-                state.fuses.remove(group);
+                state.countdowns.remove(group);
             }
             let dead = state.tasks.extract_if(.., |_, slot| crashing.contains(&slot.group));
             dead.map(|(_, slot)| slot).collect()
@@ -360,11 +361,11 @@ impl State {
             (self.fingerprint ^ what).wrapping_mul(0x0000_0100_0000_01b3).rotate_left(5);
     }
 
-    /// Counts a step of a group; returns its fuse if that was the last.
-    fn burn(&mut self, group: u64) -> Option<Fuse> {
-        let fuse = self.fuses.get_mut(&group)?;
-        fuse.steps = fuse.steps.saturating_sub(1);
-        if fuse.steps == 0 { self.fuses.remove(&group) } else { None }
+    /// Counts a group's step, and returns its countdown if that has reached zero.
+    fn count_step(&mut self, group: u64) -> Option<Countdown> {
+        let countdown = self.countdowns.get_mut(&group)?;
+        countdown.steps = countdown.steps.saturating_sub(1);
+        if countdown.steps == 0 { self.countdowns.remove(&group) } else { None }
     }
 
     fn pace(&self, group: u64) -> Pace {
@@ -372,8 +373,8 @@ impl State {
     }
 }
 
-/// What a panic said.
-pub(crate) fn words(panic: &(dyn Any + Send)) -> String {
+/// A panic's message.
+pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or_default().to_owned()
 }
@@ -407,20 +408,20 @@ impl Scheduler for Simulation {
         let mut state = self.state();
         let group = state.group;
         let at = scaled(at, MILLION, MILLION + i128::from(state.pace(group).drift_ppm));
-        // A clock that was divided and multiplied may be a nanosecond short of what it is asked for.
+        // Scaling may round the deadline down by a nanosecond.
         let at = at.max(state.now) + Duration::from_nanos(2);
         self.timer(&mut state, at, group)
     }
 
     fn random(&self) -> u64 {
-        self.state().luck.next()
+        self.state().task_random.next()
     }
 
     fn sync_time(&self) -> Timer {
         let mut state = self.state();
         let group = state.group;
         let (least, most) = state.pace(group).sync_us;
-        let at = state.now + Duration::from_micros(state.luck.between(least, most));
+        let at = state.now + Duration::from_micros(state.task_random.between(least, most));
         self.timer(&mut state, at, group)
     }
 }

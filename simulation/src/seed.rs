@@ -1,5 +1,5 @@
-//! One seed from its beginning to its end: a cluster is made, clients work while faults are injected, then all heals, and what was
-//! seen must have an explanation. In some seeds a backup is made meanwhile, and what it held then goes on as another cluster.
+//! Runs one seed: creates a cluster, runs clients during faults, heals, and checks the history. Some seeds also take a
+//! backup during the faults, and continue with a cluster restored from it.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -10,57 +10,57 @@ use std::time::Duration;
 use casemate_cluster::runtime;
 
 use crate::backup::Backup;
-use crate::client::{Client, Eyes};
+use crate::client::{Client, Consistency};
 use crate::customer::Customer;
 use crate::disk::End;
 use crate::faults::{Faults, Injected};
 use crate::history::History;
 use crate::network::FIRST_APPLICATION;
 use crate::random::Random;
-use crate::scheduler::words;
+use crate::scheduler::panic_message;
 use crate::workload::Workload;
 use crate::world::World;
 
 /// How long faults are injected.
-const TROUBLE: Duration = Duration::from_secs(8);
-/// How long that is in a restored cluster.
-const MORE_TROUBLE: Duration = Duration::from_secs(2);
-/// How many of a thousand seeds have two HSMs and a witness.
+const FAULT_PHASE: Duration = Duration::from_secs(8);
+/// The same, for a restored cluster.
+const RESTORED_FAULT_PHASE: Duration = Duration::from_secs(2);
+/// Seeds per thousand with two HSMs and a witness.
 const WITNESSED_PER_MILLE: u64 = 200;
-/// How many of a thousand seeds go on from a backup.
+/// Seeds per thousand that continue from a backup.
 const RESTORED_PER_MILLE: u64 = 250;
-/// How long a cluster may take until it is made, or whole again.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long creating or healing a cluster may take.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a violation says if time is all that is wrong.
+/// Marks a violation that is only a timeout.
 pub(crate) const LATE: &str = "takes longer than";
 
-/// What a seed showed.
+/// A seed's results.
 pub struct Report {
     /// The seed.
     pub seed: u64,
-    /// What was injected.
+    /// The injected faults.
     pub faults: Injected,
-    /// How many operations are known to be done, and were checked.
+    /// Operations with a known outcome.
     pub known: u64,
-    /// How many of them were done while there were faults.
+    /// Those of them that completed during the faults.
     pub in_trouble: u64,
-    /// How many have an unknown fate.
+    /// Operations with an unknown outcome.
     pub unknown: u64,
-    /// How many HSMs there were at first.
+    /// The initial number of HSMs.
     pub hsms: u64,
-    /// Whether there was a witness beside them.
+    /// Whether there was also a witness.
     pub witnessed: bool,
     /// Whether it continued from a backup.
     pub restored: bool,
     /// The log.
     pub log: String,
-    /// What is wrong.
+    /// The first violation.
     pub violation: Option<String>,
 }
 
 impl Report {
-    /// Whether it shows anything.
+    /// Whether any operation completed under faults.
     #[must_use]
     pub fn counts(&self) -> bool {
         !self.faults.is_empty() && self.in_trouble > 0
@@ -85,7 +85,7 @@ fn members(hsms: u64, witnessed: bool) -> String {
     format!("{hsms} HSMs{}", if witnessed { " and a witness" } else { "" })
 }
 
-/// Plays a seed.
+/// Runs a seed.
 #[must_use]
 pub fn play(seed: u64, customer: &Arc<Customer>) -> Report {
     let mut random = Random::new(seed);
@@ -108,38 +108,38 @@ pub fn play(seed: u64, customer: &Arc<Customer>) -> Report {
         violation: None,
     };
     let backs_up = random.chance(RESTORED_PER_MILLE);
-    let first = Life { hsms, witnessed, trouble: TROUBLE, backs_up, before: None };
+    let first = Run { hsms, witnessed, fault_phase: FAULT_PHASE, backs_up, before: None };
     let kept = first.play(customer, &mut random, &mut report);
     if report.violation.is_none() && kept.is_some() {
         report.restored = true;
-        let (hsms, trouble) = (hsms.min(3), MORE_TROUBLE);
-        let again = Life { hsms, witnessed, trouble, backs_up: false, before: kept };
+        let (hsms, fault_phase) = (hsms.min(3), RESTORED_FAULT_PHASE);
+        let again = Run { hsms, witnessed, fault_phase, backs_up: false, before: kept };
         again.play(customer, &mut random, &mut report);
     }
     report
 }
 
-/// What is left of a cluster whose machines are gone: a backup, and what clients know.
+/// What survives a cluster: its backup, and the clients' history.
 struct Kept {
     backup: Backup,
     history: History,
     workload: Workload,
 }
 
-/// A cluster from its making to its end.
-struct Life {
+/// One cluster's run.
+struct Run {
     hsms: u64,
-    /// Whether there is a witness beside them.
+    /// Whether there is also a witness.
     witnessed: bool,
     /// How long faults are injected.
-    trouble: Duration,
+    fault_phase: Duration,
     backs_up: bool,
-    /// Out of what it is made, if it is not new.
+    /// The backup to restore, if the cluster is not new.
     before: Option<Kept>,
 }
 
-impl Life {
-    /// Plays it, and adds to the report what came of it.
+impl Run {
+    /// Runs it, and adds its results to the report.
     fn play(
         self,
         customer: &Arc<Customer>,
@@ -148,7 +148,7 @@ impl Life {
     ) -> Option<Kept> {
         let world = World::new(Arc::clone(customer), random);
         let _entered = runtime::enter(Arc::new(world.simulation.clone()));
-        let (history, workload, records) = go_on(self.before, &world);
+        let (history, workload, records) = initial_state(self.before, &world);
         let faults = Faults::new(&world, random);
         let backup = Arc::new(Mutex::new(None));
         or_panics(&world, || {
@@ -156,8 +156,8 @@ impl Life {
             if self.backs_up {
                 back_up(&world, &history, &backup, random);
             }
-            trouble(&world, &workload, &faults, random, self.trouble);
-            // What is looked at afterwards proves nothing of the faults.
+            fault_phase(&world, &workload, &faults, random, self.fault_phase);
+            // Operations after healing do not test the faults.
             report.in_trouble += history.counts().0;
             heal(&world, &workload, &faults);
             if self.backs_up {
@@ -181,8 +181,8 @@ impl Life {
     }
 }
 
-/// What clients know at first, and what the cluster is made of if it is not new.
-fn go_on(before: Option<Kept>, world: &World) -> (History, Workload, Option<Vec<Vec<u8>>>) {
+/// Returns the initial history and workload, and any backup to restore.
+fn initial_state(before: Option<Kept>, world: &World) -> (History, Workload, Option<Vec<Vec<u8>>>) {
     let Some(Kept { backup, history, workload }) = before else {
         let history = History::default();
         let workload = Workload::new(world, &history);
@@ -198,7 +198,7 @@ fn end(world: &World) {
         world.crash(node, End::Kill);
     }
     world.simulation.end();
-    world.bury();
+    world.reap();
 }
 
 impl Report {
@@ -217,7 +217,7 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Makes a backup, beginning at a moment of the trouble.
+/// Starts a backup at a random time during the faults.
 fn back_up(
     world: &World,
     history: &History,
@@ -225,7 +225,7 @@ fn back_up(
     random: &mut Random,
 ) {
     let (copying, history, backup) = (world.clone(), history.clone(), Arc::clone(backup));
-    let most = u64::try_from(TROUBLE.as_millis()).unwrap_or(u64::MAX);
+    let most = u64::try_from(FAULT_PHASE.as_millis()).unwrap_or(u64::MAX);
     let after = Duration::from_millis(random.below(most));
     let random = random.split();
     world.spawn(async move {
@@ -236,16 +236,16 @@ fn back_up(
     });
 }
 
-/// A panic is a finding of this seed, wherever it comes: in a task the scheduler catches it, here what ends or drops one.
+/// Reports a panic outside a task, such as in a destructor, as a violation. The scheduler catches those in tasks.
 fn or_panics(world: &World, part: impl FnOnce()) {
     if let Err(panic) = catch_unwind(AssertUnwindSafe(part)) {
-        world.violated(format!("panics: {}", words(panic.as_ref())));
+        world.violated(format!("panics: {}", panic_message(panic.as_ref())));
     }
 }
 
-/// Runs until it is over; that it takes too long is wrong.
+/// Runs until `over`, and reports a timeout as a violation.
 fn within(world: &World, what: &str, mut over: impl FnMut() -> bool) {
-    let until = world.simulation.time() + PATIENCE;
+    let until = world.simulation.time() + TIMEOUT;
     let mut late = false;
     world.run_until(|| {
         late = world.simulation.time() > until;
@@ -253,11 +253,11 @@ fn within(world: &World, what: &str, mut over: impl FnMut() -> bool) {
     });
     if (late || !over()) && world.violation().is_none() {
         world.note_statuses();
-        world.violated(format!("{what} {LATE} {PATIENCE:?}"));
+        world.violated(format!("{what} {LATE} {TIMEOUT:?}"));
     }
 }
 
-/// Runs a task of the world outside to its end.
+/// Runs a task in the outside world to completion.
 fn finish(world: &World, what: &str, task: impl Future<Output = ()> + Send + 'static) {
     let done = Arc::new(AtomicBool::new(false));
     let told = Arc::clone(&done);
@@ -268,7 +268,7 @@ fn finish(world: &World, what: &str, task: impl Future<Output = ()> + Send + 'st
     within(world, what, || done.load(Ordering::Relaxed));
 }
 
-/// Makes a cluster: a new one, or out of a backup's records.
+/// Creates a cluster, or restores one from `records`.
 fn make(world: &World, (hsms, witnessed): (u64, bool), records: Option<Vec<Vec<u8>>>) {
     let making = world.clone();
     finish(world, "making the cluster", async move {
@@ -278,10 +278,10 @@ fn make(world: &World, (hsms, witnessed): (u64, bool), records: Option<Vec<Vec<u
                 Some(records) => making.restore(&records).await?,
             }
             for _ in 1..hsms {
-                making.take_in().await?;
+                making.add_hsm().await?;
             }
             if witnessed {
-                making.take_in_witness().await?;
+                making.add_witness().await?;
             }
             Ok::<_, String>(())
         };
@@ -295,7 +295,7 @@ fn client(world: &World, number: u64) -> Client {
     Client::new(world, FIRST_APPLICATION + number, world.random())
 }
 
-fn trouble(
+fn fault_phase(
     world: &World,
     workload: &Workload,
     faults: &Faults,
@@ -310,7 +310,7 @@ fn trouble(
     world.run_until(|| world.simulation.time() >= until);
 }
 
-/// Everybody comes back, holds the same, and answers.
+/// Heals all faults, then checks that the members answer and converge.
 fn heal(world: &World, workload: &Workload, faults: &Faults) {
     if world.violation().is_some() {
         return;
@@ -328,16 +328,16 @@ fn heal(world: &World, workload: &Workload, faults: &Faults) {
         }
     });
     within(world, "finishing pending operations", || workload.has_ended() && faults.have_ended());
-    // Whoever looks last sees what is there.
+    // A final client reads the whole state.
     let (looking, mut last) = (workload.clone(), client(world, 0));
     finish(world, "reading the final state", async move {
-        for operation in looking.looks() {
-            while !looking.perform(0, &mut last, operation, Eyes::Everybody).await {}
+        for operation in looking.final_reads() {
+            while !looking.perform(0, &mut last, operation, Consistency::Everybody).await {}
         }
     });
     let comparing = world.clone();
     finish(world, "converging", async move {
-        while !comparing.is_whole() {
+        while !comparing.has_converged() {
             comparing.simulation.sleep(Duration::from_millis(20)).await;
         }
     });

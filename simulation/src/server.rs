@@ -1,6 +1,6 @@
-//! An HSM's side of its connections: from a request to its reply, as the daemon goes (`crates/hsmd/src/server/requests.rs`).
+//! An HSM's request handling, modelled on `crates/hsmd/src/server/requests.rs`.
 //!
-//! The daemon's pools are waits here: a job takes a time that the seed chooses, and others go on meanwhile.
+//! A seeded delay stands in for the daemon's thread pools.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -25,13 +25,13 @@ use crate::scheduler::Simulation;
 use crate::wire::{Asked, Opened};
 
 struct State {
-    /// Who is on which.
+    /// Each connection's caller.
     connections: BTreeMap<u64, Caller>,
-    /// How far the module's clock is ahead: it never runs back, whatever the machine's does.
+    /// The offset that keeps the HSM's clock monotonic.
     ahead_ms: u64,
 }
 
-/// The server of one life of an HSM.
+/// The server of one HSM process.
 pub struct Server {
     node: u64,
     reader: Reader,
@@ -50,18 +50,18 @@ const fn wire_error(error: ProposeError) -> Error {
     }
 }
 
-/// Somebody who is called with a result, and somebody who waits for it.
-fn told<T: Send + 'static>() -> (impl FnOnce(T) + Send + 'static, oneshot::Receiver<T>) {
+/// A callback, and a receiver of its result.
+fn callback<T: Send + 'static>() -> (impl FnOnce(T) + Send + 'static, oneshot::Receiver<T>) {
     let (sender, receiver) = oneshot::channel();
     let tell = move |result| {
-        // Whoever waits may be gone.
-        let _told = sender.send(result).is_ok();
+        // The receiver may have crashed.
+        let _delivered = sender.send(result).is_ok();
     };
     (tell, receiver)
 }
 
 impl Server {
-    /// Makes the server of a module that starts.
+    /// Creates a starting HSM's server.
     #[must_use]
     pub fn new(node: u64, reader: Reader, machine: Machine, simulation: Simulation) -> Self {
         let state = Mutex::new(State { connections: BTreeMap::new(), ahead_ms: 0 });
@@ -72,13 +72,13 @@ impl Server {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the module.
+    /// Returns the state machine's reader.
     #[must_use]
     pub const fn reader(&self) -> &Reader {
         &self.reader
     }
 
-    /// The module's time.
+    /// The HSM's time.
     pub(crate) fn now(&self) -> Time {
         let (date, gone) = self.simulation.date_ms(self.node);
         let mut state = self.state();
@@ -86,13 +86,13 @@ impl Server {
         Time(state.ahead_ms.saturating_add(gone))
     }
 
-    /// Sees to it that the time is not before what was applied before this life.
+    /// Advances the clock to the last applied time.
     pub fn set_clock(&self) {
         let behind = self.reader.applied_time().ms_since(self.now());
         self.state().ahead_ms += behind;
     }
 
-    /// Answers what comes from outside; nothing on a connection that it does not know.
+    /// Answers a message. An unknown connection gets an empty reply.
     pub async fn answer(self: Arc<Self>, cluster: Arc<Cluster>, bytes: Vec<u8>) -> Vec<u8> {
         match Asked::decode(&bytes) {
             Some(Asked::Hello) => self.open(),
@@ -116,7 +116,7 @@ impl Server {
     fn open(&self) -> Vec<u8> {
         let (number, exporter, nonce) = (self.simulation.random(), self.draw(), self.draw());
         let hello = self.reader.hello(nonce);
-        // Each from an address of its own: what wrong passwords delay is their source, and here they are part of the work.
+        // A distinct address for each, because wrong passwords are part of the workload and would delay their source.
         let source = IpAddr::V4(Ipv4Addr::from_bits(u32::try_from(number >> 32).unwrap_or(0)));
         let caller = Caller { source, certificate: None, exporter, nonce, log_in: None };
         self.state().connections.insert(number, caller);
@@ -134,7 +134,7 @@ impl Server {
         let call = Call { sequence, request: request.into(), now: self.now() };
         let outcome = self.reader.handle(&caller, call);
         let answered = self.drive(cluster, outcome).await;
-        let answered = self.let_go(cluster, answered).await;
+        let answered = self.release(cluster, answered).await;
         let mut state = self.state();
         let caller = state.connections.get_mut(&connection)?;
         match answered.caller {
@@ -143,18 +143,18 @@ impl Server {
             CallerChange::LoggedOut => caller.log_in = None,
         }
         let mut reply = answered.reply;
-        // The daemon says so when it is new to the connection. Here replies overtake each other, so each must say it.
+        // The daemon sends the token only when it changes, but here replies can be reordered.
         reply.index = self.reader.index_token();
         Some(reply.encode_to_vec())
     }
 
-    /// Holds an answer back until it may leave.
-    async fn let_go(&self, cluster: &Cluster, mut answered: Answered) -> Answered {
+    /// Holds a reply until it may be sent.
+    async fn release(&self, cluster: &Cluster, mut answered: Answered) -> Answered {
         match answered.leaves {
             Leaves::AtOnce => {}
             Leaves::Settled if testing::has(Bug::SkipSettling) => {}
             Leaves::Settled => {
-                let (tell, settled) = told();
+                let (tell, settled) = callback();
                 cluster.await_propagation(self.reader.index().0, Box::new(tell));
                 let unconfirmed: Vec<u64> = settled.await.unwrap_or_default();
                 answered.reply.unconfirmed = self.reader.name_hsms(&unconfirmed);
@@ -186,7 +186,7 @@ impl Server {
                     job()
                 }
                 Outcome::ConfirmThen(job) => {
-                    let (tell, confirmed) = told();
+                    let (tell, confirmed) = callback();
                     cluster.confirm(Box::new(tell));
                     match confirmed.await.unwrap_or(Err(ProposeError::Stopping)) {
                         Ok(()) => job(),
@@ -194,7 +194,7 @@ impl Server {
                     }
                 }
                 Outcome::WaitFor(wait) => {
-                    let (tell, reached) = told();
+                    let (tell, reached) = callback();
                     let within = Duration::from_millis(wait.within_ms);
                     cluster.wait_for(wait.index, within, Box::new(tell));
                     if reached.await.unwrap_or(false) {
@@ -213,7 +213,7 @@ impl Server {
         if let Some(secrets) = &proposal.persist {
             self.machine.keep(secrets);
         }
-        let (tell, done) = told();
+        let (tell, done) = callback();
         cluster.propose(proposal.entry, Box::new(tell));
         match done.await.unwrap_or(Err(ProposeError::Stopping)) {
             Ok(committed) => (proposal.finish)(Ok(&committed.reply)),
@@ -224,18 +224,18 @@ impl Server {
     fn join(&self, cluster: &Cluster, request: &[u8]) -> Option<Vec<u8>> {
         let request = JoinRequest::decode(request).ok()?;
         let identity = digest::sha256(&[&request.identity]);
-        // Never so many ask at once that it matters where from.
+        // Join requests are too few to reach the per-source limit.
         let asker = (&identity, IpAddr::V4(Ipv4Addr::LOCALHOST));
         let considered = self.reader.consider(request, asker, self.now());
         if let Some(proposal) = considered.proposal {
-            // The module asks again, and is answered by what the state says then.
+            // The requester polls, and is then answered from the updated state.
             cluster.propose(proposal.entry, Box::new(|_committed| ()));
         }
         Some(considered.answer.encode_to_vec())
     }
 
-    /// Answers at once, as nobody could ask from outside.
-    fn look(&self, caller: &Caller, ask: Ask) -> Option<Answer> {
+    /// Answers a request synchronously, for the simulation's own checks.
+    fn query(&self, caller: &Caller, ask: Ask) -> Option<Answer> {
         let request = Request { ask: Some(ask), ..Request::default() }.encode_to_vec().into();
         let mut outcome = self.reader.handle(caller, Call { sequence: 1, request, now: Time(0) });
         while let Outcome::Offload(job) | Outcome::Report(job) = outcome {
@@ -244,7 +244,7 @@ impl Server {
         if let Outcome::Reply(answered) = outcome { answered.reply.answer } else { None }
     }
 
-    /// Whether the module would sign by a key on a connection that a process has logged in.
+    /// Whether this HSM would sign with a key on one of a process's logged-in connections.
     #[must_use]
     pub fn uses(&self, key: &ObjectReference, process: [u8; 16]) -> bool {
         let callers: Vec<Caller> = self.state().connections.values().cloned().collect();
@@ -252,31 +252,31 @@ impl Server {
             caller.log_in.as_ref().is_some_and(|log_in| *log_in.client().as_bytes() == process)
         };
         callers.iter().filter(is_its).any(|caller| {
-            let signed = self.look(caller, Ask::Sign(signing(key.clone())));
+            let signed = self.query(caller, Ask::Sign(signing(key.clone())));
             matches!(signed, Some(Answer::Data(_)))
         })
     }
 
-    fn look_as_anybody(&self, ask: Ask) -> Option<Answer> {
+    fn query_anonymously(&self, ask: Ask) -> Option<Answer> {
         let (source, none) = (IpAddr::V4(Ipv4Addr::LOCALHOST), [0; 32]);
         let caller =
             Caller { source, certificate: None, exporter: none, nonce: none, log_in: None };
-        self.look(&caller, ask)
+        self.query(&caller, ask)
     }
 
-    /// Returns what the module says of itself to anybody.
+    /// Returns the HSM's status.
     #[must_use]
     pub fn status(&self) -> Option<Status> {
-        match self.look_as_anybody(Ask::Status(Empty {})) {
+        match self.query_anonymously(Ask::Status(Empty {})) {
             Some(Answer::Status(status)) => Some(*status),
             _ => None,
         }
     }
 
-    /// Returns the ids of those whom applications are told to ask.
+    /// Returns the IDs of the HSMs that it advertises to clients.
     #[must_use]
     pub fn named_to_applications(&self) -> Vec<Vec<u8>> {
-        match self.look_as_anybody(Ask::Members(Empty {})) {
+        match self.query_anonymously(Ask::Members(Empty {})) {
             Some(Answer::Members(members)) => members.hsms.into_iter().map(|hsm| hsm.hsm).collect(),
             _ => Vec::new(),
         }

@@ -1,4 +1,4 @@
-//! What many seeds showed, in numbers.
+//! Totals over many seeds.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,7 +6,6 @@ use std::time::Duration;
 use casemate_simulation::faults::Injected;
 use casemate_simulation::seed::Report;
 
-/// The sum of seeds.
 #[derive(Default)]
 pub(crate) struct Tally {
     seeds: u64,
@@ -16,7 +15,7 @@ pub(crate) struct Tally {
     witnessed: u64,
     faults: Injected,
     failed: BTreeSet<u64>,
-    /// Those that had no fault or no operation: they show nothing.
+    /// Seeds without a fault or an operation, which do not count.
     empty: BTreeSet<u64>,
 }
 
@@ -40,7 +39,7 @@ impl Tally {
         true
     }
 
-    /// Returns how many there were that show anything.
+    /// Returns the number of seeds that count.
     pub(crate) fn counted(&self) -> u64 {
         self.seeds.saturating_sub(u64::try_from(self.empty.len()).unwrap_or(u64::MAX))
     }
@@ -50,7 +49,7 @@ impl Tally {
         &self.failed
     }
 
-    /// Returns the numbers as a page shows them.
+    /// Formats the totals as Markdown.
     pub(crate) fn describe(&self, first: u64, time: Duration) -> String {
         let Self { seeds, known, unknown, restored, witnessed, faults, failed, empty } = self;
         let passed = seeds - u64::try_from(failed.len() + empty.len()).unwrap_or(0);

@@ -1,28 +1,28 @@
-//! What applications and HSMs say to each other, in the place of TLS and frames.
+//! The simulation's stand-in for TLS and framing between applications and HSMs.
 
 use casemate_protocol::messages::ServerHello;
 use prost::Message as _;
 
-/// What comes to an HSM.
+/// A message to an HSM.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Asked<'a> {
-    /// Somebody connects.
+    /// A new connection.
     Hello,
-    /// A request on a connection, with its number.
+    /// A request on a connection.
     Request {
         /// The connection.
         connection: u64,
-        /// The number of the request.
+        /// The request's sequence number.
         sequence: u64,
         /// The request itself.
         message: &'a [u8],
     },
-    /// A module asks to join.
+    /// A join request.
     Join(&'a [u8]),
 }
 
 impl<'a> Asked<'a> {
-    /// Writes it.
+    /// Encodes it.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         match self {
@@ -53,18 +53,18 @@ impl<'a> Asked<'a> {
     }
 }
 
-/// A connection, as both sides know it.
+/// A connection's shared state.
 pub struct Opened {
-    /// Its number, which no other ever has.
+    /// Its unique number.
     pub number: u64,
-    /// What TLS would export on both sides.
+    /// The TLS exporter value.
     pub exporter: [u8; 32],
-    /// What the HSM said of itself.
+    /// The HSM's hello.
     pub hello: ServerHello,
 }
 
 impl Opened {
-    /// Writes it.
+    /// Encodes it.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let hello = self.hello.encode_to_vec();

@@ -1,4 +1,4 @@
-//! The witness: it is let in, stores the log and votes, as the daemon has it (`crates/hsmd/src/witness.rs`). What it has opens nothing.
+//! The simulated witness, modelled on `crates/hsmd/src/witness.rs`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,16 +12,16 @@ use prost::Message as _;
 
 use crate::application::Application;
 use crate::customer::of_usual_length;
-use crate::founding::{Result, words};
+use crate::founding::{Result, describe};
 use crate::machine::this_hsm;
 use crate::network::OPERATOR;
 use crate::world::{Kind, World};
 
-/// Bytes of a key: so many of an HSM's secrets are nowhere by chance.
+/// A match of this many bytes with an HSM's secrets cannot be chance.
 const KEY_BYTES: usize = 32;
 
-/// Whether a witness receives a member: by the log; until that has come, as it was told when it was let in. Of one that is newer the HSMs tell
-/// it: numbers grow.
+/// Whether a witness accepts a peer: by Raft's membership or, until the log arrives, by its initial list. A higher node
+/// ID stands for a discovered member.
 fn receives(cluster: &Cluster, seat: &Seat, other: u64) -> bool {
     let mut members: Vec<u64> = cluster.status().members.iter().map(|one| one.node).collect();
     if members.is_empty() {
@@ -31,32 +31,32 @@ fn receives(cluster: &Cluster, seat: &Seat, other: u64) -> bool {
 }
 
 impl World {
-    /// Lets a witness in and starts it, until it has its place or is taken out again.
+    /// Adds and starts a witness, and waits until it has caught up or is removed.
     ///
     /// # Errors
-    /// Why not.
-    pub async fn take_in_witness(&self) -> Result<()> {
+    /// A description of the failure.
+    pub async fn add_witness(&self) -> Result<()> {
         let mut random = self.random();
         let this = this_hsm(self.next_machine(), &mut random);
-        let mut witness = Witness::new().map_err(words)?;
+        let mut witness = Witness::new().map_err(describe)?;
         let request = of_usual_length(|| witness.request(&this), |request| request.signature.len());
         let mut admin = Application::new(self, OPERATOR, Some(Self::admin()), random.split());
-        let given = self.ask_to_join(&request.map_err(words)?, &mut admin).await?;
+        let given = self.ask_to_join(&request.map_err(describe)?, &mut admin).await?;
         let Joining::Seat(seat) = given else {
             return Err("a witness is given more than its place".to_owned());
         };
         let node = seat.node;
-        witness.set_seat(seat).map_err(words)?;
+        witness.set_seat(seat).map_err(describe)?;
         self.add(node, Kind::Witness(Arc::new(witness)));
         self.note(&format!("hsm {node} is admitted, as the witness"));
         self.start(node, StartMode::Joining);
-        self.wait_for_place(node).await;
+        self.wait_until_caught_up(node).await;
         Ok(())
     }
 
-    /// Runs the witness on its machine, where it does not run.
-    pub(crate) fn live_as_witness(&self, node: u64, witness: Arc<Witness>) {
-        self.begin_life(node, None);
+    /// Starts the witness's process.
+    pub(crate) fn run_witness(&self, node: u64, witness: Arc<Witness>) {
+        self.start_process(node, None);
         let (world, transport) = (self.clone(), self.network.transport(node));
         let living = async move {
             let replica = casemate_cluster::Witness::default();
@@ -73,14 +73,13 @@ impl World {
         self.simulation.spawn(node, Box::pin(living));
     }
 
-    /// Returns the number of the witness, if the cluster has one.
+    /// Returns the witness's node ID, if there is one.
     #[must_use]
     pub fn seated_witness(&self) -> Option<u64> {
         self.members().into_iter().find(|node| self.witness(*node).is_some())
     }
 
-    /// Checks that a witness has nothing that an HSM keeps secret, neither on its disk nor from when it was let in, and that no HSM sends an
-    /// application to it.
+    /// Checks that no HSM secret is on a witness's disk or in its admission, and that no HSM advertises it to clients.
     pub(crate) fn check_witnesses(&self) {
         let nodes = self.nodes();
         let machines = nodes.iter().filter_map(|node| self.machine(*node));

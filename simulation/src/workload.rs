@@ -1,26 +1,24 @@
-//! What clients do: they make, read, change, use and destroy objects, users and a setting that others use as well, and note what they see.
+//! The clients' workload: operations on shared objects, users and a setting, recorded in the history.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::client::{Client, Eyes};
+use crate::client::{Client, Consistency};
 use crate::history::{History, Operation};
 use crate::linearizability::models::{ObjectOperation, SettingOperation, UserOperation};
 use crate::random::Random;
 use crate::world::World;
 
-/// Names among which a client chooses: the newest ones.
+/// Clients choose among this many of the newest objects.
 const NAMES: u64 = 4;
-/// Users that come and go.
 const USERS: u64 = 3;
-/// The first name that a client has for itself: nobody else uses what it makes under it, so that it must see its own changes also
-/// where nobody looks at the leader.
+/// The size of each client's private range of names. These test read-your-writes without a read barrier.
 const OWN_NAMES: u64 = 1_000_000;
 
 #[derive(Clone)]
 struct State {
-    /// The newest name that anybody uses, and the newest of each client's own.
+    /// The newest name in the shared range and in each private one.
     names: BTreeMap<u64, u64>,
     /// The two newest passwords of each user.
     passwords: BTreeMap<u64, [u64; 2]>,
@@ -29,7 +27,7 @@ struct State {
     running: u64,
 }
 
-/// What all clients of a seed share. Clones are the same one.
+/// The state that a seed's clients share. Clones share it.
 #[derive(Clone)]
 pub struct Workload {
     world: World,
@@ -38,7 +36,7 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// Makes one that has no client yet.
+    /// Creates a workload without clients.
     #[must_use]
     pub fn new(world: &World, history: &History) -> Self {
         let state = State {
@@ -52,7 +50,7 @@ impl Workload {
         Self { world: world.clone(), history: history.clone(), state }
     }
 
-    /// Makes one for another cluster, where it goes on with the same names, users and passwords.
+    /// Continues on a restored cluster, with the same names, users and passwords.
     #[must_use]
     pub fn elsewhere(&self, world: &World, history: &History) -> Self {
         let state = State { over: false, running: 0, ..self.state().clone() };
@@ -64,7 +62,7 @@ impl Workload {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// No client begins anything more.
+    /// Stops starting operations.
     pub fn end(&self) {
         self.state().over = true;
     }
@@ -75,9 +73,9 @@ impl Workload {
         self.state().running == 0
     }
 
-    /// Returns a look at everything that may be there.
+    /// Returns the operations that read the whole state.
     #[must_use]
-    pub fn looks(&self) -> Vec<Operation> {
+    pub fn final_reads(&self) -> Vec<Operation> {
         let state = self.state();
         let names = state.names.iter().flat_map(|(first, newest)| first + 1..=*newest);
         let objects = names.map(|name| Operation::Object(name, ObjectOperation::Read));
@@ -88,38 +86,38 @@ impl Workload {
         objects.chain(users).chain([setting]).collect()
     }
 
-    /// Is a client until the end.
+    /// Runs one client until [`Self::end`].
     pub async fn run(self, number: u64, mut client: Client, mut random: Random) {
         self.state().running += 1;
         while !self.state().over {
-            let (operation, eyes) = self.choose(number, &mut random);
-            self.perform(number, &mut client, operation, eyes).await;
+            let (operation, consistency) = self.choose(number, &mut random);
+            self.perform(number, &mut client, operation, consistency).await;
             let pause = random.between(500, 60_000);
             self.world.simulation.sleep(Duration::from_micros(pause)).await;
         }
         self.state().running -= 1;
     }
 
-    /// Does one thing, and notes it. Returns whether it is known what became of it.
+    /// Performs and records an operation. Returns whether its outcome is known.
     pub async fn perform(
         &self,
         number: u64,
         client: &mut Client,
         operation: Operation,
-        eyes: Eyes,
+        consistency: Consistency,
     ) -> bool {
         let called = self.history.call();
-        let answer = client.perform(operation, eyes).await;
+        let answer = client.perform(operation, consistency).await;
         self.history.returned(called, operation, answer);
         self.world.note(&format!("client {number}: {operation:?} -> {answer:?}"));
         answer.is_some()
     }
 
-    fn choose(&self, number: u64, random: &mut Random) -> (Operation, Eyes) {
+    fn choose(&self, number: u64, random: &mut Random) -> (Operation, Consistency) {
         match random.below(20) {
-            0..=7 => (self.choose_object(0, random), Eyes::Everybody),
-            8..=13 => (self.choose_object(number * OWN_NAMES, random), Eyes::Own),
-            14..=17 => (self.choose_user(random), Eyes::Everybody),
+            0..=7 => (self.choose_object(0, random), Consistency::Everybody),
+            8..=13 => (self.choose_object(number * OWN_NAMES, random), Consistency::Own),
+            14..=17 => (self.choose_user(random), Consistency::Everybody),
             _ => {
                 let operation = if random.chance(500) {
                     let mut state = self.state();
@@ -128,7 +126,7 @@ impl Workload {
                 } else {
                     SettingOperation::Read
                 };
-                (Operation::Setting(operation), Eyes::Everybody)
+                (Operation::Setting(operation), Consistency::Everybody)
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The HSMs of one seed, and their witness: their lives and disks, how they are started, crash and come back.
+//! One seed's members and their disks: starting, crashing and restarting them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -12,12 +12,12 @@ use casemate_hsm::{Applier, Contact, Reader, Witness};
 use casemate_protocol::identity::HsmId;
 
 use crate::customer::Customer;
-use crate::disk::{End, MortalDisk};
-use crate::door::{Caller, Refusals, receives};
+use crate::disk::{CrashingDisk, End};
 use crate::invariants::{Invariants, Watched};
 use crate::machine::{Ids, Machine};
 use crate::membership::follow;
 use crate::network::{APPLICATIONS, Network, PEERS};
+use crate::peers::{Caller, Refusals, receives};
 use crate::random::Random;
 use crate::scheduler::{Pace, Simulation, WORLD};
 use crate::server::Server;
@@ -27,43 +27,43 @@ use crate::server::Server;
 pub enum Kind {
     /// An HSM.
     Hsm(Machine),
-    /// The witness, which has its place.
+    /// An admitted witness.
     Witness(Arc<Witness>),
 }
 
 /// An HSM, or the witness.
 struct Hsm {
     kind: Kind,
-    /// What its next life finds.
+    /// The disk as its next process finds it.
     left: SimulatedDisk,
-    /// Whether it has had the cluster's state.
+    /// Whether it has ever received the cluster's state.
     joined: bool,
-    life: Option<Living>,
+    process: Option<Process>,
 }
 
-struct Living {
-    disk: Arc<MortalDisk>,
-    /// None of the witness.
+struct Process {
+    disk: Arc<CrashingDisk>,
+    /// `None` for the witness.
     server: Option<Arc<Server>>,
-    /// None until it is open.
+    /// `None` until Raft has started.
     cluster: Option<Arc<Cluster>>,
 }
 
 struct State {
     random: Random,
     hsms: BTreeMap<u64, Hsm>,
-    /// Those that are to be taken out of the cluster, or were.
+    /// Members whose removal was requested.
     leaving: BTreeSet<u64>,
-    /// Those that were; their machines may still run.
+    /// Members that were removed. Their machines may still run.
     removed: BTreeSet<u64>,
     machines: u64,
-    /// The version behind which the masking key must come in the end.
+    /// The masking key version that the cluster must reach.
     masking_key: u32,
     log: String,
     violation: Option<String>,
 }
 
-/// What there is. Clones are the same one.
+/// The simulated world. Clones share their state.
 #[derive(Clone)]
 pub struct World {
     /// Time and tasks.
@@ -77,12 +77,12 @@ pub struct World {
 }
 
 impl World {
-    /// Makes a world without an HSM.
+    /// Creates a world without members.
     #[must_use]
     pub fn new(customer: Arc<Customer>, random: &mut Random) -> Self {
         let simulation = Simulation::new(random);
         let network = Network::new(&simulation, random);
-        // Small, so that all of it happens: snapshots, segments that go, entries that are read from the disk again.
+        // Small limits, so that snapshots, segment removal and reads from disk all occur.
         let config = Config {
             snapshot_every: random.between(10, 60),
             kept_bytes: random.between(0, 20_000),
@@ -114,13 +114,13 @@ impl World {
         &self.customer
     }
 
-    /// Splits off random numbers.
+    /// Splits off an RNG.
     #[must_use]
     pub fn random(&self) -> Random {
         self.state().random.split()
     }
 
-    /// Returns the number of a machine that was never used.
+    /// Returns an unused machine number.
     #[must_use]
     pub fn next_machine(&self) -> u64 {
         let mut state = self.state();
@@ -128,7 +128,7 @@ impl World {
         state.machines
     }
 
-    /// Notes something in the seed's log, with the time and how far the scheduler is.
+    /// Adds a line to the seed's log, with the time and the scheduler's fingerprint.
     pub fn note(&self, what: &str) {
         let (time, (steps, print)) = (self.simulation.time(), self.simulation.trace());
         let mut state = self.state();
@@ -143,40 +143,42 @@ impl World {
         self.state().log.clone()
     }
 
-    /// Notes that something is wrong: the first that is ends the seed.
+    /// Records a violation. The first one ends the seed.
     pub fn violated(&self, what: String) {
         self.note(&format!("VIOLATION {what}"));
         self.state().violation.get_or_insert(what);
     }
 
-    /// Returns what is wrong.
+    /// Returns the first violation.
     #[must_use]
     pub fn violation(&self) -> Option<String> {
         self.state().violation.clone()
     }
 
-    /// Puts a machine there, on which nothing is started yet.
+    /// Adds a machine, without starting it.
     pub fn add(&self, node: u64, kind: Kind) {
-        let hsm = Hsm { kind, left: SimulatedDisk::default(), joined: false, life: None };
+        let hsm = Hsm { kind, left: SimulatedDisk::default(), joined: false, process: None };
         self.state().hsms.insert(node, hsm);
     }
 
-    /// Starts an HSM that was there before.
+    /// Restarts a member.
     pub fn restart(&self, node: u64) {
         let joined = self.state().hsms.get(&node).is_some_and(|hsm| hsm.joined);
         self.start(node, if joined { StartMode::Existing } else { StartMode::Joining });
     }
 
-    /// Starts an HSM, if it does not run.
+    /// Starts a member unless it is running.
     pub fn start(&self, node: u64, begin: StartMode) {
         let (kind, ids) = {
             let mut state = self.state();
             let ids = Ids::new(state.random.split());
-            let Some(hsm) = state.hsms.get(&node).filter(|hsm| hsm.life.is_none()) else { return };
+            let Some(hsm) = state.hsms.get(&node).filter(|hsm| hsm.process.is_none()) else {
+                return;
+            };
             (hsm.kind.clone(), ids)
         };
         match kind {
-            Kind::Witness(witness) => self.live_as_witness(node, witness),
+            Kind::Witness(witness) => self.run_witness(node, witness),
             Kind::Hsm(machine) => match machine.start(ids) {
                 Ok(module) => self.live(node, module, begin),
                 Err(error) => self.violated(format!("the module {node} does not start: {error}")),
@@ -184,15 +186,15 @@ impl World {
         }
     }
 
-    /// Runs a module on its machine, where none runs.
+    /// Starts an HSM's process.
     pub(crate) fn live(&self, node: u64, (reader, applier): (Reader, Applier), begin: StartMode) {
         let Some(machine) = self.machine(node) else { return };
         let server = Arc::new(Server::new(node, reader.clone(), machine, self.simulation.clone()));
         let watched = Watched::new(applier, Arc::clone(&server), node, self.invariants.clone());
-        self.begin_life(node, Some(Arc::clone(&server)));
-        let (world, way, refusals) =
+        self.start_process(node, Some(Arc::clone(&server)));
+        let (world, inner, refusals) =
             (self.clone(), self.network.transport(node), Refusals::default());
-        let transport = Arc::new(Caller { reader, way, refusals: refusals.clone() });
+        let transport = Arc::new(Caller { reader, inner, refusals: refusals.clone() });
         let living = async move {
             if let Some(cluster) = world.open(node, watched, begin, transport).await {
                 world.serve(node, server, cluster, refusals).await;
@@ -201,23 +203,23 @@ impl World {
         self.simulation.spawn(node, Box::pin(living));
     }
 
-    /// Begins another life on what the one before left.
-    pub(crate) fn begin_life(&self, node: u64, server: Option<Arc<Server>>) {
+    /// Gives a new process the disk that the previous one left.
+    pub(crate) fn start_process(&self, node: u64, server: Option<Arc<Server>>) {
         {
             let mut state = self.state();
             let random = state.random.split();
             let drift_ppm = i64::try_from(state.random.below(2_001)).unwrap_or(0) - 1_000;
             let Some(hsm) = state.hsms.get_mut(&node) else { return };
-            // Another pace with each start; within a life it stays.
+            // Each process gets its own clock drift.
             let pace = self.simulation.pace(node);
             self.simulation.set_pace(node, Pace { drift_ppm, ..pace });
-            let disk = MortalDisk::new(hsm.left.clone(), &self.simulation, node, random);
-            hsm.life = Some(Living { disk, server, cluster: None });
+            let disk = CrashingDisk::new(hsm.left.clone(), &self.simulation, node, random);
+            hsm.process = Some(Process { disk, server, cluster: None });
         }
         self.note(&format!("hsm {node} starts"));
     }
 
-    /// Opens the cluster on the disk of this life; none if the life ends meanwhile.
+    /// Starts Raft on this process's disk. `None` if the process crashes meanwhile.
     pub(crate) async fn open<R: Replica + Sync>(
         &self,
         node: u64,
@@ -229,7 +231,7 @@ impl World {
         let disk = self.disk(node)?;
         let its_disk = Arc::clone(&disk);
         let opened = Cluster::open_simulated(config, its_disk, replica, begin, transport).await;
-        // What it found out before the power went is known to nobody.
+        // Results after the crash point are void.
         if disk.has_ended() {
             return None;
         }
@@ -244,12 +246,12 @@ impl World {
                 return None;
             }
         };
-        self.state().hsms.get_mut(&node)?.life.as_mut()?.cluster = Some(Arc::clone(&cluster));
+        self.state().hsms.get_mut(&node)?.process.as_mut()?.cluster = Some(Arc::clone(&cluster));
         self.invariants.begins(node, cluster.status().term);
         Some(cluster)
     }
 
-    /// Answers the other members, as far as this one receives them.
+    /// Serves the peers that `receives` accepts.
     pub(crate) fn serve_members(
         &self,
         node: u64,
@@ -271,7 +273,7 @@ impl World {
         self.network.serve((node, PEERS), Some(Arc::new(serve)));
     }
 
-    /// Serves members and applications, as an HSM does.
+    /// Serves peers and applications.
     async fn serve(
         &self,
         node: u64,
@@ -288,7 +290,7 @@ impl World {
         self.serve_members(node, &cluster, move |from| receives(&known, from));
         let following = follow(self.clone(), node, Arc::clone(&server), Arc::downgrade(&cluster));
         self.simulation.spawn(node, Box::pin(following));
-        let watching = self.clone().end_if_kept_out(node, reader.clone(), refusals);
+        let watching = self.clone().exit_when_fenced(node, reader.clone(), refusals);
         self.simulation.spawn(node, Box::pin(watching));
         while reader.lifecycle().is_none() {
             self.simulation.sleep(std::time::Duration::from_millis(10)).await;
@@ -308,112 +310,117 @@ impl World {
         self.note(&format!("hsm {node} runs"));
     }
 
-    /// An HSM that was taken out ends when it learns of it from the others.
-    async fn end_if_kept_out(self, node: u64, reader: Reader, refusals: Refusals) {
+    /// A removed HSM exits once its peers reject it.
+    async fn exit_when_fenced(self, node: u64, reader: Reader, refusals: Refusals) {
         while !refusals.are_final(&reader, node) {
             self.simulation.sleep(std::time::Duration::from_millis(100)).await;
         }
         let world = self.clone();
-        self.spawn(async move { world.take_away(node) });
+        self.spawn(async move { world.destroy_machine(node) });
     }
 
-    /// Runs something as a task of an HSM, so that it ends with it.
+    /// Runs work as one of an HSM's tasks, so that a crash cancels it.
     fn in_group(&self, node: u64, work: BoxFuture<Vec<u8>>) -> BoxFuture<Vec<u8>> {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let work = async move {
-            // Whoever waits may be gone.
-            let _told = sender.send(work.await).is_ok();
+            // The receiver may be gone.
+            let _delivered = sender.send(work.await).is_ok();
         };
         self.simulation.spawn(node, Box::pin(work));
         Box::pin(async move {
             match receiver.await {
                 Ok(reply) => reply,
-                // It crashed: its peer hears nothing.
+                // The HSM crashed, so no reply arrives.
                 Err(_gone) => std::future::pending().await,
             }
         })
     }
 
-    /// Ends an HSM's life now.
+    /// Crashes a member now.
     pub fn crash(&self, node: u64, end: End) {
         let Some(disk) = self.disk(node) else { return };
         drop(disk.end(end));
         self.simulation.crash(node);
     }
 
-    /// Notes that an HSM is to be taken out of the cluster: from now on nobody waits for it.
+    /// Records that a member's removal was requested, so that checks stop waiting for it.
     pub fn leaves(&self, node: u64) {
         self.state().leaving.insert(node);
     }
 
-    /// Whether somebody may have taken an HSM out of the cluster.
+    /// Whether a member's removal was requested.
     #[must_use]
     pub fn is_leaving(&self, node: u64) -> bool {
         self.state().leaving.contains(&node)
     }
 
-    /// Notes that an HSM was taken out of the cluster.
+    /// Records that a member was removed.
     pub fn removed(&self, node: u64) {
         self.note(&format!("hsm {node} is removed"));
         self.state().removed.insert(node);
     }
 
-    /// Whether an HSM was taken out of the cluster.
+    /// Whether a member was removed.
     #[must_use]
     pub fn is_removed(&self, node: u64) -> bool {
         self.state().removed.contains(&node)
     }
 
-    /// Takes a machine away for ever.
-    pub fn take_away(&self, node: u64) {
+    /// Destroys a machine.
+    pub fn destroy_machine(&self, node: u64) {
         self.note(&format!("the machine of hsm {node} is taken away"));
         self.crash(node, End::Kill);
-        self.bury();
+        self.reap();
         self.state().hsms.remove(&node);
     }
 
-    /// Buries those whose life has ended: asked after each step.
-    pub fn bury(&self) {
-        let ended: Vec<(u64, Living)> = {
+    /// Cleans up crashed processes. Called after each step.
+    pub fn reap(&self) {
+        let ended: Vec<(u64, Process)> = {
             let mut state = self.state();
             let ended = state.hsms.iter_mut().filter_map(|(node, hsm)| {
-                let life = hsm.life.take_if(|life| life.disk.has_ended())?;
-                // What it was when it ended; `end` says nothing new.
-                hsm.left = life.disk.end(End::Kill);
-                Some((*node, life))
+                let process = hsm.process.take_if(|process| process.disk.has_ended())?;
+                // Returns the disk as of the crash; the argument is ignored.
+                hsm.left = process.disk.end(End::Kill);
+                Some((*node, process))
             });
             ended.collect()
         };
-        for (node, life) in ended {
+        for (node, process) in ended {
             self.note(&format!("hsm {node} is dead"));
             self.network.serve((node, PEERS), None);
             self.network.serve((node, APPLICATIONS), None);
-            drop(life);
+            drop(process);
         }
     }
 
-    /// Notes that the masking key must be made anew in the end, for it was wanted behind this version.
-    pub(crate) fn expect_masking_key_behind(&self, version: u32) {
+    /// Records that the masking key must end up newer than `version`.
+    pub(crate) fn expect_masking_key_after(&self, version: u32) {
         let mut state = self.state();
         state.masking_key = state.masking_key.max(version + 1);
     }
 
-    /// Returns which version of the masking key there must be in the end, at least.
+    /// Returns the lowest masking key version that the cluster must reach.
     pub(crate) fn expected_masking_key(&self) -> u32 {
         self.state().masking_key
     }
 
-    /// Returns the numbers of all HSMs, and that of the witness.
+    /// Returns the node IDs of all machines.
     #[must_use]
     pub fn nodes(&self) -> Vec<u64> {
         self.state().hsms.keys().copied().collect()
     }
 
-    /// Returns the numbers of those that are dead.
+    /// Returns the node IDs of those that are not running.
     #[must_use]
     pub fn dead(&self) -> Vec<u64> {
         let state = self.state();
-        state.hsms.iter().filter(|(_, hsm)| hsm.life.is_none()).map(|(node, _)| *node).collect()
+        state
+            .hsms
+            .iter()
+            .filter(|(_, hsm)| hsm.process.is_none())
+            .map(|(node, _)| *node)
+            .collect()
     }
 
     /// Returns an HSM's machine.
@@ -425,7 +432,7 @@ impl World {
         }
     }
 
-    /// Returns the witness, if it has this number.
+    /// Returns the witness, if it has this node ID.
     #[must_use]
     pub fn witness(&self, node: u64) -> Option<Arc<Witness>> {
         match &self.state().hsms.get(&node)?.kind {
@@ -434,45 +441,45 @@ impl World {
         }
     }
 
-    /// Returns which HSM it is, or which witness.
+    /// Returns a member's ID.
     #[must_use]
     pub fn id(&self, node: u64) -> Option<HsmId> {
         let machine = self.machine(node).map(|machine| machine.this().id);
         machine.or_else(|| self.witness(node).map(|witness| witness.id()))
     }
 
-    /// Returns an HSM's disk, as long as it lives.
+    /// Returns a running member's disk.
     #[must_use]
-    pub fn disk(&self, node: u64) -> Option<Arc<MortalDisk>> {
-        self.state().hsms.get(&node)?.life.as_ref().map(|life| Arc::clone(&life.disk))
+    pub fn disk(&self, node: u64) -> Option<Arc<CrashingDisk>> {
+        self.state().hsms.get(&node)?.process.as_ref().map(|process| Arc::clone(&process.disk))
     }
 
-    /// Returns an HSM's server, as long as it lives.
+    /// Returns a running HSM's server.
     #[must_use]
     pub fn server(&self, node: u64) -> Option<Arc<Server>> {
-        self.state().hsms.get(&node)?.life.as_ref()?.server.clone()
+        self.state().hsms.get(&node)?.process.as_ref()?.server.clone()
     }
 
-    /// Returns an HSM's cluster, as long as it runs.
+    /// Returns a running member's Raft instance.
     #[must_use]
     pub fn cluster(&self, node: u64) -> Option<Arc<Cluster>> {
-        self.state().hsms.get(&node)?.life.as_ref()?.cluster.clone()
+        self.state().hsms.get(&node)?.process.as_ref()?.cluster.clone()
     }
 
-    /// Runs a task of the world outside.
+    /// Spawns a task in the outside world.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.simulation.spawn(WORLD, Box::pin(task));
     }
 
-    /// Runs until it is over or something is wrong.
+    /// Runs until `over` returns true, or a violation occurs.
     pub fn run_until(&self, mut over: impl FnMut() -> bool) {
         self.simulation.run_until(|| {
-            self.bury();
+            self.reap();
             if let Some(wrong) = self.invariants.violation() {
                 self.violated(wrong);
             }
-            if let Some((group, words)) = self.simulation.panic() {
-                self.violated(format!("hsm {group} panics: {words}"));
+            if let Some((group, message)) = self.simulation.panic() {
+                self.violated(format!("hsm {group} panics: {message}"));
             }
             over() || self.violation().is_some()
         });

@@ -1,4 +1,4 @@
-//! A seed is one history: played twice, its logs are equal to the byte.
+//! A seed that runs twice produces identical logs.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use casemate_simulation::seed::play;
 #[test]
 fn a_seed_replays_to_the_byte() {
     for seed in 1..=3 {
-        // Another customer signs with other keys, as in another process.
+        // A new customer has other keys, as in another process.
         let first = play(seed, &Arc::new(Customer::new().unwrap()));
         println!("{first}");
         let again = play(seed, &Arc::new(Customer::new().unwrap()));

@@ -1,34 +1,34 @@
-//! What keys, users and settings do, as a person would say it: the oracle of the simulation.
+//! Sequential models of objects, users and a setting: the simulation's oracle.
 
 use super::checker::Model;
 
-/// A key or another object, known by a name that is used once. What is read is its label.
+/// An object with a unique name. Its state is its label.
 #[derive(Clone, Copy, Debug)]
 pub enum Object {}
 
-/// What is asked of an object. Labels are numbers, so that each is written once.
+/// An operation on an object. Labels are numbers, each written once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ObjectOperation {
-    /// Make it, with this label.
+    /// Creates it with this label.
     Create(u64),
-    /// Find it and read its label.
+    /// Finds it and reads its label.
     Read,
-    /// Give it another label.
+    /// Sets its label.
     Set(u64),
-    /// Sign with it.
+    /// Signs with it.
     Use,
-    /// Destroy it.
+    /// Destroys it.
     Destroy,
 }
 
-/// What is answered.
+/// An object operation's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ObjectAnswer {
-    /// It is done.
+    /// Success.
     Done,
-    /// It has this label.
+    /// Its label.
     Label(u64),
-    /// There is none.
+    /// It does not exist.
     NotThere,
 }
 
@@ -53,33 +53,33 @@ impl Model for Object {
     }
 }
 
-/// A user, who is not there at first.
+/// A user, who does not exist at first.
 #[derive(Clone, Copy, Debug)]
 pub enum User {}
 
-/// What is asked of a user. Passwords are numbers.
+/// An operation on a user. Passwords are numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UserOperation {
-    /// Make one, with this password.
+    /// Creates the user with this password.
     Create(u64),
-    /// Log in with this password.
+    /// Logs in with this password.
     LogIn(u64),
-    /// Another password from now on.
+    /// Sets the password.
     ChangePassword(u64),
-    /// Delete.
+    /// Deletes the user.
     Delete,
 }
 
-/// What is answered.
+/// A user operation's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UserAnswer {
-    /// It is done.
+    /// Success.
     Done,
-    /// It is refused, and not said why.
+    /// The login is rejected.
     Denied,
     /// There is no such user.
     NotThere,
-    /// There is one already.
+    /// The user already exists.
     There,
 }
 
@@ -111,19 +111,19 @@ impl Model for User {
 #[derive(Clone, Copy, Debug)]
 pub enum Setting {}
 
-/// What is asked of a setting.
+/// An operation on the setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SettingOperation {
-    /// Set it.
+    /// Sets it.
     Write(u64),
-    /// Read it, after a log-in.
+    /// Reads it, after a login.
     Read,
 }
 
 impl Model for Setting {
     type State = u64;
     type Operation = SettingOperation;
-    /// What it was when it was read; none for a write that is done.
+    /// The value that was read, or `None` for a write.
     type Answer = Option<u64>;
 
     fn first() -> u64 {

@@ -1,49 +1,49 @@
-//! The search.
+//! The search for a linearization.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 
-/// What operations do, said as plainly as can be.
+/// A sequential specification.
 pub trait Model {
-    /// What there is.
+    /// The modelled state.
     type State: Clone + Ord;
-    /// What is asked.
+    /// An operation.
     type Operation: Clone + Debug;
-    /// What is answered.
+    /// An operation's result.
     type Answer: Clone + Debug + PartialEq;
 
-    /// Returns what there is at first.
+    /// Returns the initial state.
     fn first() -> Self::State;
-    /// Does an operation: what there is afterwards, and what is answered.
+    /// Applies an operation, and returns the next state and the result.
     fn run(state: &Self::State, operation: &Self::Operation) -> (Self::State, Self::Answer);
 }
 
-/// One operation of a history. Times are any numbers that grow.
+/// One operation of a history, with logical times.
 #[derive(Clone, Debug)]
 pub struct Entry<M: Model> {
     /// When it was called.
     pub called: u64,
-    /// When it returned, and what; none if nobody knows.
+    /// When it returned, and its result. `None` if its outcome is unknown.
     pub returned: Option<(u64, M::Answer)>,
-    /// What it was.
+    /// The operation.
     pub operation: M::Operation,
 }
 
-/// No order explains the history.
+/// The history has no linearization.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error(
     "no order explains this history; the longest that fits has {fits} of {of} operations:\n{story}"
 )]
 pub struct NotLinearizable {
-    /// How many operations the longest order holds that fits.
+    /// The length of the longest linearizable prefix that was found.
     pub fits: usize,
-    /// How many there are.
+    /// The number of operations.
     pub of: usize,
-    /// The history, a line each, with the place in that order.
+    /// The history, one operation per line, with its position in that prefix.
     pub story: String,
 }
 
-/// What was taken, as bits.
+/// A bit set of the linearized operations.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Taken(Vec<u64>);
 
@@ -59,7 +59,7 @@ impl Taken {
     }
 }
 
-/// Checks a history of one thing.
+/// Checks the history of one object.
 ///
 /// # Errors
 /// [`NotLinearizable`].
@@ -78,27 +78,27 @@ pub fn check<M: Model>(history: &[Entry<M>]) -> Result<(), NotLinearizable> {
 }
 
 struct Search<'a, M: Model> {
-    /// By their call.
+    /// Sorted by invocation.
     entries: Vec<&'a Entry<M>>,
     taken: Taken,
-    /// Known operations that are not taken yet.
+    /// Completed operations that are not linearized yet.
     left: usize,
-    /// What was taken and what there was then: it leads nowhere.
+    /// Configurations that were already explored.
     tried: BTreeSet<(Taken, M::State)>,
     order: Vec<usize>,
     longest: Vec<usize>,
 }
 
-/// A place in the search: what there is, and which entry is tried next.
-struct Place<S> {
+/// A search frame: the state, and the next entry to try.
+struct Frame<S> {
     state: S,
     next: usize,
 }
 
 impl<M: Model> Search<'_, M> {
-    /// Goes as deep as it can, and back; without recursion, for histories are long.
+    /// Depth-first search, without recursion because histories are long.
     fn run(&mut self) -> bool {
-        let mut path = vec![Place { state: M::first(), next: 0 }];
+        let mut path = vec![Frame { state: M::first(), next: 0 }];
         while let Some(place) = path.last_mut() {
             if self.left == 0 {
                 return true;
@@ -115,7 +115,7 @@ impl<M: Model> Search<'_, M> {
             if self.order.len() > self.longest.len() {
                 self.longest.clone_from(&self.order);
             }
-            path.push(Place { state, next: 0 });
+            path.push(Frame { state, next: 0 });
         }
         false
     }
@@ -124,11 +124,11 @@ impl<M: Model> Search<'_, M> {
         self.entries.get(index).is_some_and(|entry| entry.returned.is_some())
     }
 
-    /// Takes the next entry that may come first among the rest, and was not tried here.
-    fn step(&mut self, place: &mut Place<M::State>) -> Option<(usize, M::State)> {
+    /// Linearizes the next untried entry that no remaining one must precede.
+    fn step(&mut self, place: &mut Frame<M::State>) -> Option<(usize, M::State)> {
         let rest = (0..self.entries.len()).filter(|index| !self.taken.has(*index));
         let returns = rest.filter_map(|index| self.entries.get(index)?.returned.as_ref());
-        // Whatever was called after one of the rest had returned comes after it.
+        // An operation invoked after a remaining one returned must follow it.
         let bound = returns.map(|(at, _)| *at).min().unwrap_or(u64::MAX);
         while let Some(entry) = self.entries.get(place.next) {
             let index = place.next;
@@ -143,7 +143,7 @@ impl<M: Model> Search<'_, M> {
             let known = match &entry.returned {
                 Some((_, returned)) if *returned != answer => continue,
                 Some(_) => true,
-                // Nobody saw it: if it changes nothing either, it may as well not have been.
+                // An unknown operation without effect can be left out.
                 None if state == place.state => continue,
                 None => false,
             };

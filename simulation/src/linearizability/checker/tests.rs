@@ -23,7 +23,7 @@ fn read(called: u64, at: u64, value: u64) -> Entry<Setting> {
 }
 
 #[test]
-fn one_after_the_other_is_as_the_model_says() {
+fn sequential_histories_follow_the_model() {
     assert!(check::<Setting>(&[]).is_ok());
     assert!(check(&[write(1, 2, 7), read(3, 4, 7)]).is_ok());
     assert!(check(&[write(1, 2, 7), read(3, 4, 0)]).is_err(), "a stale read");
@@ -31,14 +31,14 @@ fn one_after_the_other_is_as_the_model_says() {
 }
 
 #[test]
-fn what_is_concurrent_may_come_in_either_order() {
+fn concurrent_operations_may_take_either_order() {
     for seen in [0, 7] {
         assert!(check(&[write(1, 9, 7), read(2, 3, seen)]).is_ok());
     }
     let both = |first, second| [write(1, 9, 7), read(2, 3, first), read(4, 5, second)];
     assert!(check(&both(0, 7)).is_ok());
     assert!(check(&both(7, 0)).is_err(), "what was seen is not unseen again");
-    // The two readers do not agree in which order the writes came.
+    // The two reads disagree about the order of the writes.
     let history = [write(1, 9, 1), write(1, 9, 2), read(10, 11, 1), read(12, 13, 2)];
     assert!(check(&history).is_err());
 }
@@ -50,7 +50,7 @@ fn a_call_at_the_moment_of_a_return_is_concurrent() {
 }
 
 #[test]
-fn what_is_unknown_comes_late_or_never() {
+fn an_unknown_operation_takes_effect_late_or_never() {
     let unknown = || unknown(1, SettingOperation::Write(7));
     assert!(check(&[unknown(), read(5, 6, 0)]).is_ok());
     assert!(check(&[unknown(), read(5, 6, 7)]).is_ok());
@@ -76,12 +76,12 @@ fn a_destroyed_object_stays_destroyed() {
     assert!(check(&gone).is_ok());
     gone.push(entry(10, 11, Read, Label(2)));
     assert!(check(&gone).is_err(), "it came back");
-    // A change that was lost.
+    // A lost write.
     assert!(check(&[begin[0].clone(), begin[1].clone(), entry(5, 6, Read, Label(1))]).is_err());
 }
 
 #[test]
-fn an_old_password_and_a_deleted_user_stay_out() {
+fn old_passwords_and_deleted_users_cannot_log_in() {
     use UserAnswer::{Denied, Done, NotThere, There};
     use UserOperation::{ChangePassword, Create, Delete, LogIn};
     let entry = known::<User>;
@@ -103,22 +103,22 @@ fn an_old_password_and_a_deleted_user_stay_out() {
 }
 
 #[test]
-fn a_refusal_tells_the_story() {
+fn a_failure_prints_the_history() {
     let refused = check(&[write(1, 2, 7), read(3, 4, 0)]).unwrap_err();
     assert_eq!((refused.fits, refused.of), (1, 2));
     let told = "   1  1: Write(7) -> None at 2\n   -  3: Read -> Some(0) at 4";
     assert_eq!(refused.story, told);
 }
 
-/// A history that did happen: each operation takes effect at one moment between its call and its return.
-fn happened() -> impl Strategy<Value = Vec<Entry<Setting>>> {
+/// A linearizable history: each operation takes effect at one point between its invocation and its return.
+fn linearizable_history() -> impl Strategy<Value = Vec<Entry<Setting>>> {
     let operation = (0..40_u64, 0..8_u64, 0..8_u64, any::<bool>(), any::<bool>());
     prop::collection::vec(operation, 0..24).prop_map(|mut operations| {
         operations.sort_by_key(|(moment, ..)| *moment);
         let mut state = 0;
         let mut history = Vec::new();
         for (number, (moment, before, after, reads, lost)) in operations.into_iter().enumerate() {
-            // Moments that are equal would hide an order.
+            // Distinct times make the order unique.
             let moment = moment * 1_000 + u64::try_from(number).unwrap();
             let value = u64::try_from(number).unwrap() + 1;
             let operation =
@@ -133,8 +133,8 @@ fn happened() -> impl Strategy<Value = Vec<Entry<Setting>>> {
     })
 }
 
-/// Tries every order: what the search must agree with.
-fn by_hand(history: &[Entry<Setting>], state: u64) -> bool {
+/// A brute-force oracle that tries every order.
+fn brute_force(history: &[Entry<Setting>], state: u64) -> bool {
     let known = history.iter().filter_map(|entry| entry.returned);
     let Some(bound) = known.map(|(at, _)| at).min() else { return true };
     (0..history.len()).any(|index| {
@@ -144,7 +144,7 @@ fn by_hand(history: &[Entry<Setting>], state: u64) -> bool {
             && entry.returned.as_ref().is_none_or(|(_, returned)| *returned == answer);
         let mut rest = history.to_vec();
         rest.remove(index);
-        fits && by_hand(&rest, next)
+        fits && brute_force(&rest, next)
     })
 }
 
@@ -163,12 +163,12 @@ fn anything() -> impl Strategy<Value = Vec<Entry<Setting>>> {
 
 proptest! {
     #[test]
-    fn what_happened_is_accepted(history in happened()) {
+    fn linearizable_histories_are_accepted(history in linearizable_history()) {
         prop_assert!(check(&history).is_ok());
     }
 
     #[test]
     fn the_search_agrees_with_trying_every_order(history in anything()) {
-        prop_assert_eq!(check(&history).is_ok(), by_hand(&history, 0));
+        prop_assert_eq!(check(&history).is_ok(), brute_force(&history, 0));
     }
 }
