@@ -4,6 +4,8 @@ use casemate_sdk::{
     AttributeType as A, Attributes, Buffer, Client, Curve, Error, KeyPair, KeyPairSpec, KeySpec,
     KeyType, Mechanism, MechanismType, MlKemParameterSet, Object, ObjectClass, Refusal, Result,
 };
+use der::asn1::{Any, AnyRef, BitStringRef, ObjectIdentifier};
+use der::{Encode, Tag, TagNumber};
 
 use crate::model::algorithms::{Spec, Usage};
 
@@ -124,11 +126,8 @@ pub(crate) fn generate_data_key_pair(
 ) -> Result<(Vec<u8>, Buffer)> {
     let pair = client.generate_key_pair(spec, Attributes::new(), readable())?;
     let private = if let KeyPairSpec::MlKem(set) = spec {
-        // The seed form of PKCS#8, which has a fixed length.
         let seed = client.attribute(&pair.private, A::Seed)?;
-        [&[0x30, 0x54, 2, 1, 0][..], &ml_kem_algorithm(set), &[4, 0x42, 0x80, 0x40], &seed]
-            .concat()
-            .into()
+        ml_kem_pkcs8(set, &seed).or(Err(Error::UnexpectedReply))?
     } else {
         // The HSM encodes PKCS#8 only when it wraps.
         let usage = Attributes::new().with_flag(A::Wrap, true).with_flag(A::Decrypt, true);
@@ -139,21 +138,44 @@ pub(crate) fn generate_data_key_pair(
     Ok((public_key_der(client, spec, &pair)?, private))
 }
 
-/// The DER AlgorithmIdentifier of 2.16.840.1.101.3.4.4.x.
-const fn ml_kem_algorithm(set: MlKemParameterSet) -> [u8; 13] {
-    [0x30, 11, 6, 9, 0x60, 0x86, 0x48, 1, 0x65, 3, 4, 4, set as u8]
+/// The AlgorithmIdentifier of a parameter set, which has no parameters.
+fn ml_kem_algorithm(set: MlKemParameterSet) -> der::Result<[ObjectIdentifier; 1]> {
+    const KEMS: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.101.3.4.4");
+    Ok([KEMS.push_arc(set as u32)?])
+}
+
+/// The seed form of PKCS#8, encoded without copying the seed into a buffer that is not wiped.
+fn ml_kem_pkcs8(set: MlKemParameterSet, seed: &[u8]) -> der::Result<Buffer> {
+    let tag = Tag::ContextSpecific { constructed: false, number: TagNumber(0) };
+    let key = Buffer::from(AnyRef::new(tag, seed)?.to_der()?);
+    let algorithm = Any::encode_from(&ml_kem_algorithm(set)?)?;
+    let version = AnyRef::new(Tag::Integer, &[0])?;
+    Ok([version, (&algorithm).into(), AnyRef::new(Tag::OctetString, &key)?].to_der()?.into())
 }
 
 fn public_key_der(client: &Client, spec: KeyPairSpec, pair: &KeyPair) -> Result<Vec<u8>> {
-    use der::asn1::{Any, BitStringRef};
-    use der::{Decode, Encode};
     let KeyPairSpec::MlKem(set) = spec else {
         return Ok(client.public_key_der(&pair.public)?.to_vec());
     };
     let value = client.attribute(&pair.public, A::Value)?;
     let encode = || {
         let bits = Any::encode_from(&BitStringRef::from_bytes(&value)?)?;
-        [Any::from_der(&ml_kem_algorithm(set))?, bits].to_der()
+        [Any::encode_from(&ml_kem_algorithm(set)?)?, bits].to_der()
     };
     encode().or(Err(Error::UnexpectedReply))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_ml_kem_seed_is_encoded_as_pkcs8() {
+        let algorithm = [0x30, 11, 6, 9, 0x60, 0x86, 0x48, 1, 0x65, 3, 4, 4, 2];
+        let expected = [&[0x30, 0x54, 2, 1, 0][..], &algorithm, &[4, 0x42, 0x80, 0x40], &[7; 64]];
+        assert_eq!(
+            *ml_kem_pkcs8(MlKemParameterSet::MlKem768, &[7; 64]).unwrap(),
+            expected.concat()
+        );
+    }
 }
