@@ -50,7 +50,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("bench", &["sdk", "client", "crypto", "protocol", "wire"]),
     ("faults", &["client", "module", "protocol", "tests"]),
     ("fuzz/calls", &["pkcs11"]),
-    ("fuzz/properties", &["iam", "aws-wire", "client", "cluster", "fuzz-calls", "hsm", "crypto", "protocol"]),
+    (
+        "fuzz/properties",
+        &["iam", "aws-wire", "client", "cluster", "fuzz-calls", "hsm", "crypto", "protocol"],
+    ),
     ("simulation", &["client", "cluster", "hsm", "crypto", "protocol"]),
     ("tests", &["sdk", "client", "crypto", "protocol"]),
     // It must not know our own types: what it tests is the ABI.

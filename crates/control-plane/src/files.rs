@@ -5,6 +5,8 @@ use std::io::{self, Read};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
+use casemate_keyfile::PendingFile;
+
 pub(crate) const PRIVATE: u32 = 0o600;
 pub(crate) const PUBLIC: u32 = 0o644;
 
@@ -23,16 +25,9 @@ pub(crate) fn write_from(path: &Path, mode: u32, mut content: impl Read) -> io::
         let path = std::path::absolute(path)?;
         let directory = path.parent().ok_or(io::ErrorKind::IsADirectory)?;
         fs::create_dir_all(directory)?;
-        let unfinished = path.with_added_extension("unfinished");
-        // Never write through a leftover: a daemon with its own uid could have made it a link.
-        if unfinished.symlink_metadata().is_ok() {
-            fs::remove_file(&unfinished)?;
-        }
-        let mut file = File::options().write(true).create_new(true).mode(mode).open(&unfinished)?;
+        let mut file = PendingFile::create(&path, mode)?;
         io::copy(&mut content, &mut file)?;
-        file.sync_all()?;
-        fs::rename(unfinished, &path)?;
-        File::open(directory)?.sync_all()
+        file.commit(&[])
     };
     write().map_err(at(path))
 }

@@ -5,13 +5,14 @@
 //! crash. A missing or corrupt file counts as isolation for ever, until there is contact. This bounds how long a
 //! forgotten, partitioned HSM serves. It does not stop someone who controls the machine's clock.
 
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use casemate_hsm::{Contact, Reader, Time, limits};
+use casemate_keyfile::PendingFile;
 use casemate_protocol::canonical::{CanonicalError, Reader as CanonicalReader, Writer};
 use casemate_protocol::messages::Lifecycle;
 
@@ -88,12 +89,7 @@ impl Isolation {
     }
 
     fn write(&self, last: Time) -> io::Result<()> {
-        let unfinished = self.note.with_extension("unfinished");
-        let mut file = std::fs::File::create(&unfinished)?;
-        file.write_all(&encode(&self.reader, last))?;
-        // The file must be valid after a power loss.
-        file.sync_all()?;
-        std::fs::rename(&unfinished, &self.note)
+        PendingFile::create(&self.note, 0o600)?.commit(&encode(&self.reader, last))
     }
 }
 

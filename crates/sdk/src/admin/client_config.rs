@@ -7,8 +7,8 @@ use toml::Value;
 use toml::de::DeTable;
 
 use super::error::AdminError;
+use super::files;
 use super::lifecycle::ClusterIdentity;
-use super::pending_file::PendingFile;
 use super::status::Member;
 
 /// The content of a new client configuration.
@@ -74,7 +74,7 @@ pub fn update_addresses(
     let updated =
         updated.ok_or_else(|| AdminError::invalid_file(path, "`cluster.addresses` is invalid"))?;
     if updated != text {
-        PendingFile::replace(path, updated.as_bytes())?;
+        files::replace(path, updated.as_bytes())?;
     }
     Ok(updated != text)
 }

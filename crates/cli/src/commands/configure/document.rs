@@ -1,9 +1,8 @@
 //! A configuration file that is being edited.
 
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use casemate_keyfile::read_text;
+use casemate_keyfile::{PendingFile, read_text};
 use casemate_sdk::Config;
 use toml::{Table, Value};
 
@@ -118,16 +117,13 @@ fn replace(path: &Path, content: &[u8]) -> std::io::Result<()> {
     std::fs::create_dir_all(std::path::absolute(path)?.with_file_name(""))?;
     let Ok(target) = path.canonicalize() else { return std::fs::write(path, content) };
     std::fs::copy(path, path.with_added_extension("bak"))?;
-    let pending = target.with_added_extension("new");
-    let (mut file, old) = (std::fs::File::create(&pending)?, target.metadata()?);
-    file.set_permissions(old.permissions())?;
+    let (pending, old) = (PendingFile::create(&target, 0o600)?, target.metadata()?);
+    pending.file().set_permissions(old.permissions())?;
     #[cfg(unix)]
     {
         use std::os::unix::fs::{MetadataExt as _, fchown};
         // Only root can keep another user's ownership.
-        let _kept = fchown(&file, Some(old.uid()), Some(old.gid())).is_ok();
+        let _kept = fchown(pending.file(), Some(old.uid()), Some(old.gid())).is_ok();
     }
-    file.write_all(content)?;
-    file.sync_all()?;
-    std::fs::rename(pending, target)
+    pending.commit(content)
 }

@@ -1,11 +1,11 @@
 //! Writes setup's files atomically and durably.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::fs::{self, DirBuilder, Permissions};
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::Path;
 
 use casemate_crypto::Secret;
+use casemate_keyfile::PendingFile;
 use zeroize::Zeroizing;
 
 use crate::error::{Result, file_error};
@@ -26,18 +26,10 @@ pub(super) fn create_directory(path: &Path, mode: u32) -> Result {
 
 /// Writes a file with exactly this mode, whatever the umask: services read some as other users.
 pub(super) fn write(path: &Path, content: impl AsRef<[u8]>, mode: u32) -> Result {
-    let temporary = path.with_added_extension("unfinished");
-    let write = || -> io::Result<()> {
-        if temporary.symlink_metadata().is_ok() {
-            fs::remove_file(&temporary)?;
-        }
-        let mut file =
-            OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
-        file.set_permissions(Permissions::from_mode(mode))?;
-        file.write_all(content.as_ref())?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)?;
-        File::open(path.with_file_name("."))?.sync_all()
+    let write = || {
+        let file = PendingFile::create(path, mode)?;
+        file.file().set_permissions(Permissions::from_mode(mode))?;
+        file.commit(content.as_ref())
     };
     write().map_err(|cause| file_error(path, cause))
 }

@@ -22,7 +22,7 @@
 //! peers.
 
 use std::collections::BTreeMap;
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -30,6 +30,7 @@ use std::time::{Duration, Instant};
 use casemate_cluster::runtime::since_boot;
 use casemate_hsm::limits::CLOCK_OFF_MS;
 use casemate_hsm::{MemberAddress, Reader};
+use casemate_keyfile::PendingFile;
 use casemate_protocol::messages::Standing;
 
 use crate::clock::Clock;
@@ -39,7 +40,6 @@ mod note;
 use note::{decode, encode};
 
 const FILE: &str = "members.noted";
-const UNFINISHED: &str = "members.unfinished";
 /// How many superseded processes are remembered per member.
 const STARTS_KEPT: usize = 8;
 /// How long after its last message a process may still be running. Members send one each second.
@@ -334,11 +334,7 @@ impl History {
     }
 
     fn write(&self, bytes: &[u8]) -> io::Result<()> {
-        let unfinished = self.directory.join(UNFINISHED);
-        let mut file = std::fs::File::create(&unfinished)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        std::fs::rename(unfinished, self.directory.join(FILE))
+        PendingFile::create(&self.directory.join(FILE), 0o600)?.commit(bytes)
     }
 }
 

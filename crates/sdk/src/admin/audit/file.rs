@@ -12,7 +12,7 @@ use casemate_protocol::messages::{Ask, AuditEntry, AuditExported, AuditLog, Audi
 
 use super::line::Line;
 use crate::admin::error::AdminError;
-use crate::admin::pending_file::with_mode;
+use crate::admin::files::with_mode;
 
 /// Which of the cluster's logs a file is of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

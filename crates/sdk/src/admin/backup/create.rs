@@ -14,7 +14,7 @@ use crate::Credentials;
 use crate::admin::connection::Admin;
 use crate::admin::customer::{CustomerKey, VALIDITY};
 use crate::admin::error::AdminError;
-use crate::admin::pending_file::PendingFile;
+use crate::admin::files;
 use crate::admin::status::cluster_id;
 use crate::admin::timestamp::now_of;
 use crate::backup_chain::Download;
@@ -143,10 +143,12 @@ impl Admin {
     }
 
     fn save(&self, word: Option<CustomersWord>, path: &Path) -> Result<usize, AdminError> {
-        let mut file = PendingFile::create(path)?;
-        let first = self.call(Ask::BackUp(BackUp { word: word.clone(), ..BackUp::default() }))?;
-        let bytes = file.copy(&mut self.download(first, word)?)?;
-        file.commit().map(|()| usize::try_from(bytes).unwrap_or(usize::MAX))
+        let bytes = files::save(path, || {
+            let first =
+                self.call(Ask::BackUp(BackUp { word: word.clone(), ..BackUp::default() }))?;
+            self.download(first, word)
+        })?;
+        Ok(usize::try_from(bytes).unwrap_or(usize::MAX))
     }
 
     /// Continues from the answer to a request for a backup's first piece.

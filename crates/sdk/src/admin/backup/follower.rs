@@ -15,7 +15,7 @@ use super::file::{Backup, list};
 use crate::Credentials;
 use crate::admin::connection::{Admin, trust_of};
 use crate::admin::error::AdminError;
-use crate::admin::pending_file::with_mode;
+use crate::admin::files::with_mode;
 use crate::backup_chain::{Link, Next};
 
 /// How long a chain grows before the next full backup.

@@ -15,7 +15,7 @@ use casemate_protocol::messages;
 
 use super::shares;
 use crate::admin::error::AdminError;
-use crate::admin::pending_file::{PendingFile, with_mode};
+use crate::admin::files::{self, with_mode};
 
 const PUBLIC: &str = "CASEMATE RECOVERY PUBLIC KEY";
 const PRIVATE: &str = "CASEMATE RECOVERY KEY";
@@ -204,10 +204,7 @@ impl KeyShare {
     /// # Errors
     /// If the file cannot be written.
     pub fn rewrite(&self, passphrase: &Passphrase) -> Result<(), AdminError> {
-        PendingFile::replace(
-            &self.path,
-            self.header.encode(&self.secret, Some(passphrase))?.expose(),
-        )
+        files::replace(&self.path, self.header.encode(&self.secret, Some(passphrase))?.expose())
     }
 }
 
