@@ -17,3 +17,4 @@ mod reach;
 mod size;
 mod tree;
 mod unsafe_code;
+mod vocabulary;

@@ -1,6 +1,4 @@
-//! The file of a backup, for whoever holds it: records, each with its length before it. All of it is checked before anybody sees a part.
-//!
-//! A file comes back from wherever it was kept, so it may hold anything.
+//! The backup file: length-prefixed records. The file is untrusted, and is verified completely before any part is used.
 
 use std::io::{self, Read};
 use std::time::Duration;
@@ -13,21 +11,20 @@ use prost::Message as _;
 use crate::config::Trust;
 use crate::trust::check_issued;
 
-/// How the file begins.
+/// The file's first bytes.
 pub const MAGIC: [u8; 8] = *b"CSMTBAK\n";
-/// Bytes of the largest record.
 const RECORD_BYTES_MAX: u32 = 8 << 20;
 
-/// Why a file is refused.
+/// Why a backup file is rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// It begins otherwise.
+    /// The magic is wrong.
     #[error("not a backup file")]
     Other,
-    /// A part is missing, or was changed.
+    /// A part is missing or altered.
     #[error("the backup is corrupted or truncated")]
     Damaged,
-    /// Its form is not known yet.
+    /// Its format is newer.
     #[error("the backup was created by a newer version: upgrade this program and the HSM")]
     Newer,
     /// Another cluster's key signed it.
@@ -39,7 +36,7 @@ pub enum BackupError {
 pub struct Records<R>(R);
 
 impl<R: Read> Records<R> {
-    /// Begins to read a file.
+    /// Starts reading a file.
     ///
     /// # Errors
     /// [`BackupError::Other`].
@@ -77,13 +74,13 @@ impl<R: Read> Iterator for Records<R> {
     }
 }
 
-/// A backup that is whole.
+/// A verified backup.
 pub struct Checked {
-    /// What may be seen of it.
+    /// Its decoded header.
     pub header: BackupHeader,
-    /// The same, as it is in the file.
+    /// The header's bytes in the file.
     pub header_record: Vec<u8>,
-    /// How many records there are.
+    /// The number of records.
     pub records: u64,
 }
 

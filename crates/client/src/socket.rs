@@ -1,10 +1,10 @@
-//! The socket to an HSM, as a guest in somebody's process may have one.
+//! A socket that is safe to use inside another program's process.
 //!
-//! - A write to a connection that has ended is an error and no signal: `SIGPIPE` ends a program that does not expect it. The standard library
-//!   sees to that when it writes one piece, and TLS writes several at once.
-//! - A child of `fork` has a copy, which holds the connection open when this process closes its own. So the process that made it shuts it
-//!   down, and no other: a child that leaves does not end what its parent uses.
-//! - Firewalls forget a connection that rests. The kernel reminds them, and finds out when the other side has gone.
+//! - A write to a closed connection returns an error instead of raising `SIGPIPE`. The standard library ensures that
+//!   for plain writes, but not for the vectored ones that TLS uses.
+//! - A forked child's copy would keep the connection open, so the creating process shuts it down explicitly. No other
+//!   process does, so a child cannot end its parent's connection.
+//! - TCP keepalives stop firewalls from dropping an idle connection, and detect a dead peer.
 
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -15,21 +15,21 @@ use socket2::{Domain, SockRef, TcpKeepalive, Type};
 
 use crate::platform::{self, PollFlags};
 
-/// How long a connection rests before the kernel asks whether it is there, and how often it asks on. Firewalls of clouds forget after four minutes.
-const REMIND_AFTER: Duration = Duration::from_secs(60);
+/// The keepalive idle time and interval. Cloud firewalls drop idle flows after four minutes.
+const KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// Creates an unconnected TCP socket for the given destination, for example in another network namespace.
 pub type SocketFactory = Arc<dyn Fn(SocketAddr) -> io::Result<TcpStream> + Send + Sync>;
 
-/// A socket that never blocks.
+/// A non-blocking socket.
 pub(crate) struct Socket {
     stream: TcpStream,
-    /// The process that made it.
+    /// The process that created it.
     process: u32,
 }
 
 impl Socket {
-    /// Begins to connect.
+    /// Starts connecting.
     pub(crate) fn connect(to: SocketAddr, factory: Option<&SocketFactory>) -> io::Result<Self> {
         let socket = match factory {
             Some(create) => create(to)?.into(),
@@ -38,7 +38,7 @@ impl Socket {
         socket.set_nonblocking(true)?;
         // Winsock rejects options while a socket is connecting.
         socket.set_tcp_nodelay(true)?;
-        let keepalive = TcpKeepalive::new().with_time(REMIND_AFTER).with_interval(REMIND_AFTER);
+        let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
         socket.set_tcp_keepalive(&keepalive)?;
         match socket.connect(&to.into()) {
             Err(error) if !platform::is_connecting(&error) => Err(error),
@@ -46,25 +46,24 @@ impl Socket {
         }
     }
 
-    /// Returns where it leads.
     pub(crate) fn peer(&self) -> Option<SocketAddr> {
         self.stream.peer_addr().ok()
     }
 
-    /// Returns what went wrong while it connected.
+    /// Returns the error of a failed connection attempt.
     pub(crate) fn take_error(&self) -> io::Result<Option<io::Error>> {
         self.stream.take_error()
     }
 
-    /// Waits until it can be read or written, as the flags say; returns whether it can.
+    /// Waits for the events in `flags`, and returns whether one occurred.
     pub(crate) fn ready(&self, flags: PollFlags, time: Duration) -> io::Result<bool> {
         platform::poll(&self.stream, flags, u16::try_from(time.as_millis()).unwrap_or(u16::MAX))
     }
 
-    /// Ends the connection for both sides, and wakes whoever waits for it, unless it belongs to another process.
+    /// Shuts the connection down and wakes its waiters, unless another process created it.
     pub(crate) fn shut_down(&self) {
         if self.process == std::process::id() {
-            // It may have ended by itself.
+            // It may already be closed.
             drop(self.stream.shutdown(Shutdown::Both));
         }
     }
@@ -113,7 +112,7 @@ mod tests {
 
     use super::*;
 
-    /// A connection, and its other side.
+    /// A connected pair of sockets.
     fn pair() -> (Socket, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let socket = Socket::connect(listener.local_addr().unwrap(), None).unwrap();
@@ -134,9 +133,9 @@ mod tests {
         }
     }
 
-    /// The signal goes to the thread that writes. Where it is blocked it stays for who asks, even if the process ignores it, as this one does.
+    /// A blocked signal stays pending on the writing thread, even though this process ignores it.
     #[test]
-    fn a_write_to_a_connection_that_ended_gives_no_signal() {
+    fn writing_to_a_closed_connection_raises_no_signal() {
         let mut signal = SigSet::empty();
         signal.add(Signal::SIGPIPE);
         signal.thread_block().unwrap();
@@ -145,7 +144,7 @@ mod tests {
         drop(other);
         assert_eq!(write_until_it_fails(&socket), io::ErrorKind::BrokenPipe);
         assert!(signals.read_signal().unwrap().is_none());
-        // The standard library's way gives one.
+        // The control: the standard library's vectored write raises it.
         assert_eq!(write_until_it_fails(&socket.stream), io::ErrorKind::BrokenPipe);
         assert!(signals.read_signal().unwrap().is_some());
     }

@@ -1,6 +1,6 @@
 //! Chooses the configuration file.
 //!
-//! The file decides where passwords are sent, and the working directory may belong to somebody else.
+//! The file decides where passwords are sent, and the working directory may belong to another user.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

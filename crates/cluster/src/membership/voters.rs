@@ -192,7 +192,7 @@ mod tests {
     }
 
     proptest! {
-        /// Each change of voters briefly delays writes, so the choice must not oscillate, whoever leads.
+        /// Each change of voters briefly delays writes, so the choice must not oscillate under any leader.
         #[test]
         fn the_choice_of_voters_is_stable(
             some in prop::collection::vec(any_member(), 1..28),

@@ -105,10 +105,10 @@ pub enum Ask {
     /// Does nothing, to measure latency. Answered by [`Answer::Done`].
     #[prost(message, tag = "10")]
     Ping(Empty),
-    /// Answered by [`Answer::Status`]; needs no log-in.
+    /// Answered by [`Answer::Status`]; needs no login.
     #[prost(message, tag = "11")]
     Status(Empty),
-    /// Answered by [`Answer::Csr`]; needs no log-in.
+    /// Answered by [`Answer::Csr`]; needs no login.
     #[prost(message, tag = "12")]
     Csr(Empty),
     /// Installs the cluster certificate. Answered by [`Answer::Done`].
@@ -117,7 +117,7 @@ pub enum Ask {
     /// Sets the first admin's password. Answered by [`Answer::Done`].
     #[prost(message, tag = "14")]
     Activate(Activate),
-    /// Answered by [`Answer::Settings`]; needs no log-in.
+    /// Answered by [`Answer::Settings`]; needs no login.
     #[prost(message, tag = "15")]
     Settings(Empty),
     /// Lists this HSM's pending join requests. Answered by [`Answer::JoinRequests`].

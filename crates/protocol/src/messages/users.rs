@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-/// A log-in by password.
+/// A login by password.
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub struct LogIn {
@@ -20,7 +20,7 @@ pub struct LogIn {
     pub client: Vec<u8>,
 }
 
-/// A log-in by ticket.
+/// A login by ticket.
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub struct UseTicket {
@@ -89,7 +89,7 @@ pub struct LoggedIn {
     /// The ticket's secret (32 bytes).
     #[prost(bytes = "vec", tag = "2")]
     pub secret: Vec<u8>,
-    /// The log-in (16 bytes).
+    /// The login (16 bytes).
     #[prost(bytes = "vec", tag = "3")]
     pub log_in: Vec<u8>,
     /// The user's name, folded.
