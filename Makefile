@@ -1,5 +1,5 @@
 # `make up` starts a local cluster and signs something; `make test` is what CI runs.
-.PHONY: up cloud java windows release dist check test test-all test-windows simulate bench faults fuzz fix install
+.PHONY: up cloud java windows release dist docs check test test-all test-windows simulate bench faults fuzz fix install
 
 up:
 	tests/system/up
@@ -27,6 +27,10 @@ release:
 # Writes Debian packages, RPMs, tarballs, the jars, an OCI image, an SBOM and checksums to target/dist.
 dist:
 	packaging/dist
+
+# Builds the manual into a searchable site in target/docs.
+docs:
+	packaging/site/build.py
 
 # Format, lints and unit tests.
 check:
