@@ -5,6 +5,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
+use casemate_keyfile::PendingFile;
 use nix::unistd::Pid;
 
 use crate::error::{Context as _, Exit, Result};
@@ -21,13 +22,9 @@ pub(crate) fn append(path: &Path, mode: u32) -> Result<File> {
 
 /// Replaces a file atomically.
 pub(crate) fn write(path: &Path, mode: u32, content: &str) -> Result<()> {
-    let temporary = path.with_added_extension("new");
-    let mut file = append(&temporary, mode)?;
-    file.set_len(0)
-        .and_then(|()| file.write_all(content.as_bytes()))
-        .and_then(|()| file.sync_all())
-        .and_then(|()| fs::rename(&temporary, path))
-        .context(path.display())
+    let directory = path.parent().map_or(Ok(()), fs::create_dir_all);
+    let file = directory.and_then(|()| PendingFile::create(path, mode));
+    file.and_then(|file| file.commit(content.as_bytes())).context(path.display())
 }
 
 /// Writes this process's id. The file is locked while it is open, so a stale id is never trusted.
