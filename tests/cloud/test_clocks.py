@@ -91,14 +91,19 @@ def test_a_slow_front_end_shortens_no_waiting_period():
     with Cloud() as cloud:
         account = cloud.create_account()
         key = create(account.kms)
+        cluster = account.create_cluster().bring_up()
+        cluster.delete()
+        backup = cluster.backups()[0]["BackupId"]
         stop(cloud)
         # Within the hour by which the HSMs backdate their certificates.
         start_with_clock(cloud, "-40m")
         run("aws", "kms", "schedule-key-deletion", "--key-id", key, "--pending-window-in-days", 7, env=account.environment | wrong_clock("-40m"))
+        run("aws", "cloudhsmv2", "delete-backup", "--backup-id", backup, env=account.environment | wrong_clock("-40m"))
         stop(cloud)
         cloud.front_end.start()
         earliest = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=7, minutes=-10)
         assert account.kms.describe_key(KeyId=key)["KeyMetadata"]["DeletionDate"] > earliest
+        assert [it["DeleteTimestamp"] > earliest for it in cluster.backups() if it["BackupId"] == backup] == [True]
 
 
 @pytest.mark.slow

@@ -126,9 +126,11 @@ impl CloudHsm {
 
     pub(super) async fn delete_backup(&self, call: &Call<'_>) -> Result<Output> {
         let Target { backup_id } = call.read()?;
+        // A slow clock must not shorten the waiting period.
+        let now = call.origin.time.0 + self.probes.clock_lag().await?;
         let change = |backup: &mut Backup| {
             backup.state = BackupState::PendingDeletion;
-            backup.delete_at = Some(call.origin.time.0 + PENDING_DELETION_MILLIS);
+            backup.delete_at = Some(now + PENDING_DELETION_MILLIS);
         };
         self.change_backup(call, &backup_id, BackupState::Ready, change).await
     }

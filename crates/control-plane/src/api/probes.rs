@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use casemate_aws_wire::{Error, Result};
 use casemate_sdk::provider::Health;
 
 use crate::deployment::monitor::own_status;
@@ -60,6 +61,13 @@ impl Probes {
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Observation>> {
         self.by_instance.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// By how many milliseconds this front end's clock is behind the HSMs'.
+    pub(super) async fn clock_lag(&self) -> Result<i64> {
+        let installation = Arc::clone(&self.installation);
+        let lag = tokio::task::spawn_blocking(move || installation.clock_lag()).await;
+        lag.map_err(Error::internal)?.map_err(Error::internal)
     }
 
     /// The latest observation of each instance.
