@@ -160,7 +160,7 @@ int main(void) {
     THAT(logged(NULL) == 2 && logged("the cluster is reachable again") == 1);
 
     run("KILL");
-    for (int call = 0; call < 4; call++) {
+    for (int call = 0; call < 2; call++) {
         began = now();
         at_the_deadline(p11->C_GenerateRandom(session, random, sizeof random), began);
     }

@@ -103,7 +103,8 @@ def test_a_slow_front_end_shortens_no_waiting_period():
         cloud.front_end.start()
         earliest = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=7, minutes=-10)
         assert account.kms.describe_key(KeyId=key)["KeyMetadata"]["DeletionDate"] > earliest
-        assert [it["DeleteTimestamp"] > earliest for it in cluster.backups() if it["BackupId"] == backup] == [True]
+        (pending,) = account.hsm.describe_backups(Filters={"backupIds": [backup]})["Backups"]
+        assert pending["DeleteTimestamp"] > earliest
 
 
 @pytest.mark.slow
