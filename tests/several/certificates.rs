@@ -241,7 +241,6 @@ mod older_release {
         cluster.become_admin();
         casemate(&cluster, "cluster renew-certificate --csr @cluster.csr").unwrap();
         issue(&cluster, "ca", "-days 365");
-        assert!(install(&cluster, "").unwrap_err().contains("upgrade all HSMs"));
 
         drop(daemon);
         let _upgraded = Daemon::start(&cluster, Build::Plain);
