@@ -72,7 +72,7 @@ fn has_new_snapshot(cluster: &Cluster, number: u8) -> bool {
         name.strip_prefix("snapshot-").is_some_and(|index| index.len() == 16)
     });
     snapshots
-        .any(|file| std::fs::read(file).is_ok_and(|bytes| bytes.get(8..12) == Some(&[0, 0, 0, 3])))
+        .any(|file| std::fs::read(file).is_ok_and(|bytes| bytes.get(8..12) == Some(&[0, 0, 0, 4])))
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn applications_see_no_error_while_each_hsm_gets_this_release() {
     let older = program(Build::Previous, "casemate-hsmd");
     let refused = cluster.dev(&["upgrade", "--daemon", &older.to_string_lossy()]).unwrap_err();
     let refused = refused.to_string();
-    assert!(refused.contains("format 3") && refused.contains("was rolled back"), "{refused}");
+    assert!(refused.contains("format 4") && refused.contains("was rolled back"), "{refused}");
     expect_equal(&cluster, &[1, 2, 3]);
 }
 
