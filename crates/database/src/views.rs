@@ -11,7 +11,7 @@ use crate::journal::feed::unseen;
 use crate::records::{BATCH_ROWS, Selection, decode, select, select_many};
 use crate::{Database, Record, Result, lock};
 
-/// A scope with more outstanding changes is loaded anew.
+/// A scope with more outstanding changes is reloaded.
 const MAX_CHANGED: usize = 10_000;
 const UPDATE_DEADLINE: Duration = Duration::from_secs(30);
 

@@ -3,7 +3,7 @@
 //! The state machine rejects a write whose time precedes the last applied one, so setting the system clock back would
 //! block writes. Instead, this clock continues at the pace of the boot clock, and follows the system clock again once
 //! that is ahead. While it is [`CLOCK_OFF_MS`] or more ahead of the system clock, it runs at half speed. Otherwise it
-//! would stay ahead for ever, and reject what clients sign with a correct expiry.
+//! would stay ahead forever, and reject what clients sign with a correct expiry.
 //!
 //! A time far in the future would stay in the log, so HSMs compare their clocks ([`crate::peers`]). One that is off the
 //! median by [`CLOCK_OFF_MS`] or more uses the median instead. Two HSMs that disagree both use the later time, so that

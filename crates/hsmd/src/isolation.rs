@@ -2,7 +2,7 @@
 //!
 //! **Invariant:** restarting never resets the isolation time. The system time of the last contact is stored in an
 //! authenticated file that only this HSM can write: when contact is lost, and once a minute before that in case of a
-//! crash. A missing or corrupt file counts as isolation for ever, until there is contact. This bounds how long a
+//! crash. A missing or corrupt file counts as isolation forever, until there is contact. This bounds how long a
 //! forgotten, partitioned HSM serves. It does not stop someone who controls the machine's clock.
 
 use std::io;
@@ -179,7 +179,7 @@ mod tests {
         assert!((3_605_000..3_900_000).contains(&ms), "{ms}");
     }
 
-    /// Otherwise deleting the file before each start would keep the HSM serving for ever.
+    /// Otherwise deleting the file before each start would keep the HSM serving forever.
     #[test]
     fn a_missing_or_forged_file_means_isolation_for_ever() {
         let directory = tempfile::tempdir().unwrap();

@@ -21,7 +21,7 @@ use crate::engine::{Connection, Engine, Purpose, Statement};
 use crate::locks::Exclude;
 use crate::{Database, Migration, Result, Schema};
 
-/// A front end that falls further behind empties its caches, and a backup starts anew.
+/// A front end that falls further behind empties its caches, and a backup starts over.
 const REVISIONS_KEPT: i64 = 10_000;
 const CHANGES_PER_REVISION: usize = 100;
 /// The `table` of a change to a blob.
