@@ -2,7 +2,7 @@
 .PHONY: up cloud java windows release dist docs check test test-all test-windows simulate bench faults fuzz fix install
 
 up:
-	tests/system/up
+	tests/support/up
 
 # Starts a local cloud that serves the cloudhsmv2 and KMS APIs.
 cloud: release
@@ -18,7 +18,7 @@ windows:
 
 # Tests them under Wine.
 test-windows:
-	tests/system/stages windows
+	tests/support/stages windows
 
 # The programs that are installed, optimized.
 release:
@@ -34,14 +34,14 @@ docs:
 
 # Format, lints and unit tests.
 check:
-	tests/system/stages check
+	tests/support/stages check
 
 test:
-	tests/system/stages test
+	tests/support/stages test
 
 # Adds the slow suites. To choose some: `make test-all PARTS='fips mixed-versions'`.
 test-all:
-	tests/system/stages $(or $(PARTS),all)
+	tests/support/stages $(or $(PARTS),all)
 
 # Runs ten thousand seeds of the simulation, or replays one: `make simulate SEED=7`.
 simulate:
@@ -53,7 +53,7 @@ bench:
 
 # Breaks three HSMs under real applications for ten minutes, or MINUTES, and writes docs/reliability.md. Needs root.
 faults:
-	tests/setup/install
+	tests/support/setup/install
 	cargo build --workspace --quiet
 	target/debug/casemate-faults --minutes $(or $(MINUTES),10) --report docs
 

@@ -50,7 +50,7 @@ pub(crate) enum Error {
     Cell(String),
     /// The disk that is to be slow is not: a lone key was durable too soon, in microseconds.
     #[error(
-        "a lone durable key took {took:.0} µs where each fsync must take {fsync:.0} µs: tests/harness/shim.c does not slow the daemons down"
+        "a lone durable key took {took:.0} µs where each fsync must take {fsync:.0} µs: tests/support/harness/shim.c does not slow the daemons down"
     )]
     NotSlow {
         /// What it took.

@@ -1,8 +1,8 @@
-//! What the scenarios ask on a bare connection ([`casemate_wire`]): for thousands of connections from one process, which the client
+//! What the scenarios ask on a bare connection ([`casemate_raw_client`]): for thousands of connections from one process, which the client
 //! library rightly avoids, and for the empty call without PKCS#11.
 
 use casemate_protocol::messages::{Answer, Ask, Empty, HsmStatus};
-use casemate_wire::Wire;
+use casemate_raw_client::Wire;
 
 use crate::error::Error;
 

@@ -12,10 +12,10 @@ use crate::signer::{kept_label, pair_label};
 use crate::waiting::until;
 
 /// The configurations that docs/use shows.
-const NGINX_CONF: &str = include_str!("../../tests/clients/nginx/nginx.conf");
-const OPENSSL_CNF: &str = include_str!("../../tests/clients/nginx/openssl.cnf");
-const HANDSHAKES: &str = include_str!("../../tests/clients/nginx/load");
-const PKCS11_CFG: &str = include_str!("../../tests/clients/java/pkcs11.cfg");
+const NGINX_CONF: &str = include_str!("../../tests/clients/guides/nginx/nginx.conf");
+const OPENSSL_CNF: &str = include_str!("../../tests/clients/guides/nginx/openssl.cnf");
+const HANDSHAKES: &str = include_str!("../../tests/clients/guides/nginx/load");
+const PKCS11_CFG: &str = include_str!("../../tests/clients/guides/java/pkcs11.cfg");
 const SIGNING_LOAD: &str = include_str!("../SigningLoad.java");
 
 /// Generates nginx's key and certificate, as in docs/use/tls-offload.md.

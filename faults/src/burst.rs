@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use casemate_module::{Code, Mechanism, Parameter, ck};
+use casemate_pkcs11_loader::{Code, Mechanism, Parameter, ck};
 
 use crate::error::Error;
 use crate::ledger::MESSAGE;

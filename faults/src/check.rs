@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use casemate_module::{Attribute, Handle, Session, ck};
+use casemate_pkcs11_loader::{Attribute, Handle, Session, ck};
 
 use crate::error::Error;
 use crate::ledger::{self, Entry};

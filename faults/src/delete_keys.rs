@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use casemate_module::{Attribute, Code, ck};
+use casemate_pkcs11_loader::{Attribute, Code, ck};
 
 use crate::error::Error;
 use crate::signer::log_in;

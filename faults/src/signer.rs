@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use casemate_module::{Attribute, Code, Handle, Mechanism, Module, Parameter, Session, ck};
+use casemate_pkcs11_loader::{Attribute, Code, Handle, Mechanism, Module, Parameter, Session, ck};
 
 use crate::error::Error;
 use crate::history::History;

@@ -7,7 +7,7 @@
     <version>0.4.0</version>
   </parent>
   <artifactId>casemate-jce-tests</artifactId>
-  <description>Integration tests of the packaged jars, which tests/java/run starts</description>
+  <description>Integration tests of the packaged jars, which tests/clients/java-provider/run starts</description>
   <dependencies>
     <dependency>
       <groupId>casemate</groupId>

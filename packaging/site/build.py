@@ -85,7 +85,7 @@ def broken_links() -> Iterator[str]:
 def main() -> None:
     mdbook = shutil.which("mdbook")
     if not mdbook:
-        prefix = subprocess.check_output([ROOT / "tests/setup/conda", "mdbook", "mdbook=0.5.2"], text=True)
+        prefix = subprocess.check_output([ROOT / "tests/support/setup/conda", "mdbook", "mdbook=0.5.2"], text=True)
         mdbook = f"{prefix.strip()}/bin/mdbook"
     with tempfile.TemporaryDirectory() as book:
         shutil.copy(Path(__file__).with_name("book.toml"), book)

@@ -33,7 +33,7 @@ def store_directory(cloud):
 @contextlib.contextmanager
 def s3_store():
     """Yields a `[backup]` table for a write-once bucket in SeaweedFS, and an S3 client."""
-    weed = run(ROOT / "tests/setup/conda", "kms-s3", "seaweedfs=4.18", timeout=1800).stdout.strip() + "/bin/weed"
+    weed = run(ROOT / "tests/support/setup/conda", "kms-s3", "seaweedfs=4.18", timeout=1800).stdout.strip() + "/bin/weed"
     with loopback_network() as network, tempfile.TemporaryDirectory(prefix="casemate-s3-") as directory:
         home, host, secret = Path(directory), f"127.{network}.1.1", os.urandom(20).hex()
         endpoint = f"http://{host}:8333"

@@ -20,7 +20,7 @@ def workspace(directory, account, configuration):
     """Initializes `directory` and returns a function that runs `tofu` in it."""
     prefix = Path(
         run(
-            ROOT / "tests/setup/conda", "opentofu", "opentofu=1.11.5", f"terraform-provider-aws={VERSION}", timeout=1800
+            ROOT / "tests/support/setup/conda", "opentofu", "opentofu=1.11.5", f"terraform-provider-aws={VERSION}", timeout=1800
         ).stdout.strip()
     )
     architecture = {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()]

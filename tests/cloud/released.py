@@ -16,7 +16,7 @@ from kms_keys import connect, create, create_store, encrypt, import_material
 from processes import BIN, ROOT, run, wait_for
 from tenant import policy
 
-FIXTURES = ROOT / "tests/compatibility/cloud"
+FIXTURES = ROOT / "tests/cluster/compatibility/cloud"
 # Stored data holds addresses, so fixtures have a network that no other test takes.
 NETWORK = 9
 CONTEXT = {"EncryptionContext": {"purpose": "fixture"}}

@@ -12,7 +12,7 @@ from tenant import REGION
 
 @pytest.fixture
 def mongo(sqlite_cloud, tmp_path):
-    prefix = run(ROOT / "tests/setup/conda", "mongodb", "mongodb=7.0.34", timeout=1800).stdout.strip()
+    prefix = run(ROOT / "tests/support/setup/conda", "mongodb", "mongodb=7.0.34", timeout=1800).stdout.strip()
     driver = Path(prefix, "pymongo-4.20.3")
     if not driver.exists():
         run(sys.executable, "-m", "pip", "install", "--quiet", "--target", driver, "pymongo[encryption]==4.20.3", timeout=1800)

@@ -13,7 +13,7 @@ from installation import Cloud
 from processes import ROOT, loopback_network, run, wait_for
 
 pytestmark = pytest.mark.slow
-# The same list as in tests/kubernetes/run, with which this shares the environment.
+# The same list as in tests/deployment/kubernetes/run, with which this shares the environment.
 PACKAGES = [*(f"kubernetes-{part}=1.34.3" for part in ["server", "client", "node"]), "etcd=3.4.16", "kubernetes-helm=4.2.0"]
 EXPORT_KEYS, *GIVE_ROLE = re.findall(r"```bash\n(.*?)```", (ROOT / "docs/cloud/workload-identity.md").read_text(), re.DOTALL)
 
@@ -33,7 +33,7 @@ def running(directory, program, *arguments):
 @pytest.fixture
 def issuer(tmp_path, monkeypatch):
     """Starts the API server, points kubectl at it, and yields its host and port."""
-    tools, token = Path(run(ROOT / "tests/setup/conda", "kubernetes", *PACKAGES, timeout=1800).stdout.strip()) / "bin", secrets.token_hex()
+    tools, token = Path(run(ROOT / "tests/support/setup/conda", "kubernetes", *PACKAGES, timeout=1800).stdout.strip()) / "bin", secrets.token_hex()
     monkeypatch.setenv("PATH", f"{os.environ['PATH']}:{tools}")
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setenv("KUBECONFIG", str(tmp_path / "kubeconfig"))

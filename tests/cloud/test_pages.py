@@ -22,7 +22,7 @@ def install(name):
         apt = [*(["sudo"] if os.getuid() else []), "env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-qq"]
         run(*apt, "update")
         run(*apt, "install", "--no-install-recommends", *missing, timeout=1800)
-    return run(ROOT / "tests/setup/conda", name, CONDA[name], timeout=1800).stdout.strip() + "/bin"
+    return run(ROOT / "tests/support/setup/conda", name, CONDA[name], timeout=1800).stdout.strip() + "/bin"
 
 
 def commands(page):

@@ -222,7 +222,7 @@ def test_writes_resume_after_the_packets_of_all_connections_are_lost(address):
 def test_a_front_end_of_the_previous_release_shares_the_database(engine):
     programs = Path(os.environ.get("CASEMATE_PREVIOUS_BIN", BIN / "previous"))
     if not (programs / "casemate-cloud").exists():
-        run(ROOT / "tests/system/previous", timeout=3600)
+        run(ROOT / "tests/support/build-previous-release", timeout=3600)
     with contextlib.ExitStack() as stack:
         settings = {"database": stack.enter_context(Postgres()).url} if engine == "postgres" else {}
         with mock.patch("installation.BIN", programs):

@@ -105,7 +105,7 @@ fn on_a_slow_disk(size: Size) -> Result<Goal, Error> {
 
 /// Builds the shim of the fault tests, and returns the environment in which a daemon's fsync takes [`SLOW`] longer.
 fn slow_fsync(directory: &Path) -> Result<Vec<(&'static str, String)>, Error> {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/harness/shim.c");
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/support/harness/shim.c");
     let library: PathBuf = directory.join("shim.so");
     let mut compiler = Command::new("cc");
     run_program(compiler.args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(source))?;

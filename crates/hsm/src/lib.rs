@@ -25,7 +25,7 @@
 //!
 //! # Layers
 //!
-//! Each layer uses only those below it; `tests/tidy/layers.rs` checks this.
+//! Each layer uses only those below it; `tests/repository/tidy/layers.rs` checks this.
 //!
 //! | layer | job |
 //! | --- | --- |

@@ -1,4 +1,4 @@
-//! The logic that needs neither Windows nor a cluster; `tests/windows` covers the rest.
+//! The logic that needs neither Windows nor a cluster; `tests/clients/windows` covers the rest.
 
 use std::sync::Arc;
 

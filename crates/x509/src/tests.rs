@@ -1,4 +1,4 @@
-//! Path constraints. `tests/several/certificates.rs` covers the algorithms, with OpenSSL as the CA.
+//! Path constraints. `tests/cluster/scenarios/certificates.rs` covers the algorithms, with OpenSSL as the CA.
 
 use casemate_protocol::identity::ClusterId;
 use rcgen::{

@@ -1,4 +1,4 @@
-//! The files that Wycheproof has, and why some of them do not run: also for the vectors through the C ABI (`tests/vectors`).
+//! The files that Wycheproof has, and why some of them do not run: also for the vectors through the C ABI (`tests/pkcs11/vectors`).
 
 use std::fmt::Debug;
 

@@ -1,4 +1,4 @@
-//! `CKM_CASEMATE_AES_ENVELOPE`. `tests/abi/cloudhsm.c` checks its format against OpenSSL.
+//! `CKM_CASEMATE_AES_ENVELOPE`. `tests/pkcs11/abi/cloudhsm.c` checks its format against OpenSSL.
 
 use casemate_crypto::aes::ENVELOPE_OVERHEAD_BYTES;
 use casemate_protocol::messages::{

@@ -41,7 +41,7 @@ import org.bouncycastle.cert.jcajce.JcaX509v3CertificateBuilder;
 import org.bouncycastle.jce.provider.BouncyCastleProvider;
 import org.bouncycastle.operator.jcajce.JcaContentSignerBuilder;
 
-/** The provider under test, on the cluster that tests/java/run started, and keys for it. */
+/** The provider under test, on the cluster that tests/clients/java-provider/run started, and keys for it. */
 final class Fixtures {
   static final CasemateProvider HSM = new CasemateProvider();
   static final Provider BC = new BouncyCastleProvider();

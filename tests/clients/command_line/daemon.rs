@@ -1,0 +1,290 @@
+//! `casemate-hsmd` as its operator starts it: the exit codes that scripts rely on.
+
+use std::os::unix::net::UnixDatagram;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use casemate_tests::{Build, Network, program};
+use nix::sys::signal::Signal;
+use nix::unistd::Pid;
+
+use crate::shell::{Said, Shell};
+
+/// Starts a daemon that must refuse to serve; one that serves would be stopped after half a minute.
+fn daemon(directory: &Path, configuration: &str) -> Said {
+    std::fs::write(directory.join("hsmd.toml"), configuration).unwrap();
+    let mut command = Command::new("timeout");
+    command
+        .arg("30")
+        .arg(program(Build::Plain, "casemate-hsmd"))
+        .args(["--config", "hsmd.toml"]);
+    command.current_dir(directory).output().unwrap().into()
+}
+
+#[test]
+fn a_wrong_configuration_is_2() {
+    let directory = tempfile::tempdir().unwrap();
+    let listen = "data_directory = 'data'\nlisten = '127.0.0.1:0'\n";
+    daemon(directory.path(), &format!("{listen}nonsense = 1\n")).ended(2, "nonsense");
+    daemon(directory.path(), listen).ended(2, "the configuration has no [create]");
+    let missing = Command::new(program(Build::Plain, "casemate-hsmd"))
+        .args(["--config", "/nowhere/x"])
+        .output();
+    Said::from(missing.unwrap()).ended(2, "/nowhere/x");
+    let usage = Command::new(program(Build::Plain, "casemate-hsmd")).arg("--colour").output();
+    Said::from(usage.unwrap()).ended(2, "usage: casemate-hsmd");
+}
+
+#[test]
+fn a_cluster_for_development_is_not_served_in_the_open() {
+    let directory = tempfile::tempdir().unwrap();
+    let open = "data_directory = 'data'\nlisten = '0.0.0.0:0'\n";
+    let create = daemon(directory.path(), &format!("{open}[create]\ndev = true\n"));
+    create.ended(2, "must be a loopback address, not 0.0.0.0:0");
+    assert!(!directory.path().join("data").exists());
+    // Nor when the configuration does not say any more what the cluster is.
+    let shell = Shell::start();
+    shell.cluster.dev(&["down"]).unwrap();
+    let data = shell.cluster.data().display().to_string();
+    let text = format!("data_directory = '{data}'\nlisten = '0.0.0.0:0'\n");
+    daemon(directory.path(), &text).ended(2, "must be a loopback address, not 0.0.0.0:0");
+}
+
+#[test]
+fn damaged_data_is_3() {
+    let shell = Shell::start();
+    shell.cluster.dev(&["down"]).unwrap();
+    let data = shell.cluster.data();
+    let entries = std::fs::read_dir(&data).unwrap().map(|entry| entry.unwrap().path());
+    let log = entries.filter(|path| path.display().to_string().contains("log-")).min().unwrap();
+    let mut bytes = std::fs::read(&log).unwrap();
+    bytes[200] ^= 0xff;
+    std::fs::write(&log, bytes).unwrap();
+    let text = format!("data_directory = '{}'\nlisten = '127.0.0.1:0'\n", data.display());
+    daemon(shell.cluster.work(), &text).ended(3, "is corrupt at byte");
+}
+
+#[test]
+fn a_directory_in_use_is_4() {
+    let shell = Shell::start();
+    let data = shell.cluster.data().display().to_string();
+    let text = format!("data_directory = '{data}'\nlisten = '127.0.0.1:0'\n");
+    daemon(shell.cluster.work(), &text).ended(4, "in use by another daemon");
+}
+
+#[test]
+fn the_service_manager_is_told() {
+    let directory = tempfile::tempdir().unwrap();
+    let network = Network::take().unwrap();
+    let text = format!(
+        "data_directory = 'data'\nlisten = '127.{}.1.1:2223'\n[create]\ndev = true\n",
+        network.number()
+    );
+    std::fs::write(directory.path().join("hsmd.toml"), text).unwrap();
+    let socket = directory.path().join("notify");
+    let manager = UnixDatagram::bind(&socket).unwrap();
+    manager.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    let said = || {
+        let mut bytes = [0; 64];
+        let length = manager.recv(&mut bytes).unwrap();
+        String::from_utf8_lossy(&bytes[..length]).into_owned()
+    };
+    let mut command = Command::new(program(Build::Plain, "casemate-hsmd"));
+    command.current_dir(directory.path()).args(["--config", "hsmd.toml"]);
+    let mut child = command.env("NOTIFY_SOCKET", &socket).stderr(Stdio::null()).spawn().unwrap();
+    assert_eq!(said(), "READY=1");
+    let pid = Pid::from_raw(i32::try_from(child.id()).unwrap());
+    nix::sys::signal::kill(pid, Signal::SIGTERM).unwrap();
+    assert_eq!(said(), "STOPPING=1");
+    assert_eq!(child.wait().unwrap().code(), Some(0));
+}
+
+#[test]
+fn help_is_no_error() {
+    let output =
+        Command::new(program(Build::Plain, "casemate-hsmd")).arg("--help").output().unwrap();
+    assert!(output.status.success());
+    assert!(String::from_utf8(output.stdout).unwrap().contains("--config FILE"));
+}
+
+#[test]
+fn an_invalid_setting_is_refused_by_name_before_anything_is_written() {
+    let directory = tempfile::tempdir().unwrap();
+    for (setting, key) in [
+        (r#"zone = "a\nb""#, "zone"),
+        ("zone = ' '", "zone"),
+        ("zone = 1", "zone"),
+        ("peer_listen = 'here'", "peer_listen"),
+        ("create.password_rounds = 0", "create.password_rounds"),
+        ("raft.heartbeat_ms = 0", "raft.heartbeat_ms"),
+        ("raft.heartbeat_ms = 150", "raft.election_timeout_ms"),
+        ("raft.link_timeout_ms = 5", "raft.link_timeout_ms"),
+        ("sealing = { provider = 'passphrase', file = 'absent' }", "sealing.file"),
+        ("client_certificates.ca = 'absent'", "client_certificates.ca"),
+        (
+            "provider = { listen = '127.0.0.1:0', ca = 'absent', certificate = 'a', key = 'b' }",
+            "provider.ca",
+        ),
+    ] {
+        let text = format!(
+            "data_directory = 'data'\nlisten = '127.0.0.1:0'\ncreate.dev = true\n{setting}"
+        );
+        daemon(directory.path(), &text).ended(2, &format!("`{key}`"));
+        assert!(!directory.path().join("data").exists(), "{setting}");
+    }
+}
+
+/// Starts a daemon as systemd does, waits until it reports readiness, and stops it.
+fn expect_ready(directory: &Path, settings: &str) {
+    std::fs::write(directory.join("hsmd.toml"), format!("data_directory = 'data'\n{settings}"))
+        .unwrap();
+    let socket = directory.join("notify");
+    let manager = UnixDatagram::bind(&socket).unwrap();
+    manager.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    let mut command = Command::new(program(Build::Plain, "casemate-hsmd"));
+    command
+        .current_dir(directory)
+        .args(["--config", "hsmd.toml"])
+        .env("NOTIFY_SOCKET", &socket);
+    let child = command.stderr(Stdio::piped()).spawn().unwrap();
+    let mut state = [0; 7];
+    let received = manager.recv(&mut state);
+    nix::sys::signal::kill(Pid::from_raw(child.id().cast_signed()), Signal::SIGTERM).unwrap();
+    let output = child.wait_with_output().unwrap();
+    assert!(received.is_ok() && &state == b"READY=1" && output.status.success(), "{output:?}");
+    std::fs::remove_file(socket).unwrap();
+}
+
+#[test]
+fn a_zone_may_contain_spaces_and_any_alphabet() {
+    let directory = tempfile::tempdir().unwrap();
+    for zone in ["north room", "Zürich 東"] {
+        expect_ready(
+            directory.path(),
+            &format!("listen = '127.0.0.1:0'\nzone = '{zone}'\n[create]"),
+        );
+    }
+}
+
+#[test]
+fn a_member_that_waits_to_join_is_ready_for_systemd() {
+    let network = Network::take().unwrap();
+    let host = format!("127.{}.1", network.number());
+    let join = format!("peer_listen = '{host}.1:2224'\njoin.addresses = ['{host}.2:2224']");
+    for role in [&format!("listen = '{host}.1:2223'"), "witness = true"] {
+        expect_ready(tempfile::tempdir().unwrap().path(), &format!("{role}\n{join}"));
+    }
+    let unit = std::fs::read_to_string(packaging().join("casemate-hsmd.service")).unwrap();
+    assert!(unit.contains("\nDeviceAllow=/dev/tpmrm0 rw\n") && !unit.contains("PrivateDevices"));
+}
+
+/// Installs the programs of a directory.
+fn install(programs: &Path, destination: &Path) -> Said {
+    let mut command = Command::new(packaging().join("install"));
+    command.arg(destination).env("CASEMATE_BIN", programs).output().unwrap().into()
+}
+
+#[test]
+fn a_package_has_every_file_and_keeps_what_an_operator_wrote() {
+    let directory = tempfile::tempdir().unwrap();
+    // Without the JNI library the installer ignores the jars, which another stage may be rebuilding.
+    let programs = directory.path().join("programs");
+    std::fs::create_dir(&programs).unwrap();
+    let executables = ["casemate", "casemate-hsmd", "casemate-cloud", "casemate-exporter"];
+    for name in executables.into_iter().chain(["libcasemate_pkcs11.so"]) {
+        std::os::unix::fs::symlink(program(Build::Plain, name), programs.join(name)).unwrap();
+    }
+    install(&programs, directory.path()).ended(0, "the jars are left out");
+    let path = |name: &str| directory.path().join(name);
+    let unit =
+        std::fs::read_to_string(path("usr/lib/systemd/system/casemate-hsmd.service")).unwrap();
+    let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/")).unwrap();
+    assert!(path(start).exists(), "{start}");
+    assert!(unit.contains("Type=notify") && unit.contains("RestartPreventExitStatus=2 3 4 5"));
+    for name in [
+        "usr/bin/casemate",
+        "usr/lib/casemate/libcasemate_pkcs11.so",
+        "usr/share/man/man1/casemate-key-list.1",
+        "usr/bin/casemate-exporter",
+        "usr/lib/systemd/system/casemate-exporter.service",
+        "usr/share/casemate/prometheus/casemate.rules.yml",
+        "usr/share/casemate/grafana/casemate.json",
+    ] {
+        assert!(path(name).exists(), "{name}");
+    }
+    // What is installed is a configuration that the daemon takes.
+    let configuration = path("etc/casemate/hsmd.toml");
+    let text = std::fs::read_to_string(path("usr/share/casemate/hsmd.toml")).unwrap();
+    let elsewhere = text.replace("/var/lib/casemate", "/dev/null/casemate");
+    daemon(directory.path(), &elsewhere).ended(1, "/dev/null/casemate");
+    std::fs::write(&configuration, "# mine").unwrap();
+    install(&programs, directory.path()).ended(0, "");
+    assert_eq!(std::fs::read_to_string(&configuration).unwrap(), "# mine");
+}
+
+fn packaging() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging")
+}
+
+#[test]
+fn systemd_takes_every_unit_as_it_is() {
+    let directory = tempfile::tempdir().unwrap();
+    // systemd looks for the programs, too.
+    let programs = program(Build::Plain, "casemate").parent().unwrap().display().to_string();
+    let mut analyze = Command::new("systemd-analyze");
+    analyze.args(["verify", "--man=no"]);
+    let mut units = 0;
+    for entry in std::fs::read_dir(packaging()).unwrap() {
+        let entry = entry.unwrap();
+        if entry.path().extension().is_some_and(|kind| kind == "service" || kind == "timer") {
+            let text = std::fs::read_to_string(entry.path()).unwrap();
+            let unit = directory.path().join(entry.file_name());
+            std::fs::write(&unit, text.replace("=/usr/bin/", &format!("={programs}/"))).unwrap();
+            analyze.arg(unit);
+            units += 1;
+        }
+    }
+    assert!(units >= 4, "{units} units");
+    // What it does not know it ignores, and only says so.
+    let said =
+        Said::from(analyze.output().expect("systemd is installed by tests/support/setup/install"));
+    assert_eq!((said.code, said.error.as_str()), (Some(0), ""));
+}
+
+/// The line that the timer has run every night, by the log-in that its page tells to make.
+#[test]
+fn what_the_timer_starts_makes_a_backup() {
+    let shell = Shell::start().admin();
+    let create = "user create --username nightly --role appliance-user --password letmein-nightly";
+    shell.run(create).done();
+    let unit = std::fs::read_to_string(packaging().join("casemate-backup.service")).unwrap();
+    let says = |key: &str| unit.lines().find_map(|line| line.strip_prefix(key)).unwrap();
+    let directory = shell.file("state").join(says("StateDirectory="));
+    std::fs::create_dir_all(&directory).unwrap();
+    let state = shell.file("state").display().to_string();
+    let line = says("ExecStart=/usr/bin/casemate ").replace("%S", &state);
+    shell.run_as("appliance-user", "nightly:letmein-nightly", &line).done();
+    let made = std::fs::read_dir(&directory).unwrap().map(|file| file.unwrap().path());
+    let made: Vec<PathBuf> = made.collect();
+    let [backup] = made.as_slice() else { panic!("{made:?}") };
+    assert!(backup.extension().is_some_and(|kind| kind == "backup"), "{made:?}");
+    assert!(std::fs::metadata(backup).unwrap().len() > 1_000, "{made:?}");
+}
+
+#[test]
+fn a_build_for_tests_is_not_packaged() {
+    let directory = tempfile::tempdir().unwrap();
+    let programs = tempfile::tempdir().unwrap();
+    let link = |name: &str, build: Build| {
+        std::os::unix::fs::symlink(program(build, name), programs.path().join(name)).unwrap();
+    };
+    link("casemate", Build::Testing);
+    link("casemate-hsmd", Build::Testing);
+    link("casemate-exporter", Build::Plain);
+    link("casemate-cloud", Build::Plain);
+    install(programs.path(), directory.path()).refused("has no libcasemate_pkcs11.so");
+    link("libcasemate_pkcs11.so", Build::Plain);
+    install(programs.path(), directory.path()).refused("is a build for tests");
+    assert!(!directory.path().join("usr").exists());
+}

@@ -1,0 +1,131 @@
+//! What a crate may use.
+
+use crate::tree::{Fault, File, Tree};
+
+/// Which of our crates a crate may use: arrows go one way.
+const ARROWS: &[(&str, &[&str])] = &[
+    ("crates/crypto", &[]),
+    ("crates/protocol", &[]),
+    ("crates/x509", &["crypto", "protocol"]),
+    ("crates/hsm", &["x509", "crypto", "protocol"]),
+    ("crates/cluster", &["hsm", "crypto", "protocol"]),
+    ("crates/hsmd", &["cluster", "hsm", "keyfile", "crypto", "protocol"]),
+    ("crates/keyfile", &["crypto"]),
+    ("crates/client", &["x509", "keyfile", "crypto", "protocol"]),
+    ("crates/sdk", &["client", "keyfile", "crypto", "protocol"]),
+    ("crates/local", &["sdk", "keyfile", "crypto"]),
+    ("crates/pkcs11", &["sdk"]),
+    ("crates/jni", &["sdk", "crypto"]),
+    ("crates/ksp", &["sdk", "crypto"]),
+    ("crates/cli", &["local", "ksp", "sdk", "client", "keyfile", "crypto", "protocol"]),
+    ("crates/exporter", &["sdk", "client", "protocol"]),
+    ("crates/aws-wire", &["crypto"]),
+    ("crates/database", &["aws-wire", "crypto"]),
+    ("crates/oidc", &["aws-wire", "keyfile", "crypto"]),
+    ("crates/iam", &["oidc", "database", "aws-wire", "crypto"]),
+    (
+        "crates/control-plane",
+        &["iam", "database", "aws-wire", "local", "sdk", "keyfile", "x509", "crypto"],
+    ),
+    ("crates/kms", &["iam", "database", "aws-wire", "sdk", "keyfile", "crypto"]),
+    ("crates/backup", &["database", "aws-wire", "sdk", "keyfile", "crypto"]),
+    ("crates/console", &["iam", "oidc", "database", "aws-wire", "crypto"]),
+    (
+        "crates/cloud",
+        &[
+            "backup",
+            "console",
+            "kms",
+            "control-plane",
+            "iam",
+            "oidc",
+            "database",
+            "aws-wire",
+            "local",
+            "sdk",
+            "keyfile",
+            "crypto",
+        ],
+    ),
+    ("bench", &["sdk", "client", "crypto", "protocol", "raw-client"]),
+    ("faults", &["client", "pkcs11-loader", "protocol", "tests"]),
+    ("fuzz/calls", &["pkcs11"]),
+    (
+        "fuzz/properties",
+        &["iam", "aws-wire", "client", "cluster", "fuzz-calls", "hsm", "crypto", "protocol"],
+    ),
+    ("simulation", &["client", "cluster", "hsm", "crypto", "protocol"]),
+    ("tests", &["sdk", "client", "crypto", "protocol"]),
+    // It must not know our own types: what it tests is the ABI.
+    ("tests/support/pkcs11-loader", &[]),
+    ("tests/support/raw-client", &["crypto", "protocol"]),
+];
+
+/// The lines of a section.
+fn section<'a>(manifest: &'a File, name: &str) -> Vec<(usize, &'a str)> {
+    let mut inside = false;
+    let lines = manifest.lines().filter(|(_, line)| {
+        if line.starts_with('[') {
+            inside = *line == format!("[{name}]");
+        }
+        inside && !line.starts_with('[')
+    });
+    lines.collect()
+}
+
+fn check(tree: &Tree) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    for manifest in tree.0.iter().filter(|file| file.name() == "Cargo.toml") {
+        let folder = manifest.folder();
+        let Some((_, may)) = ARROWS.iter().find(|(known, _)| *known == folder) else {
+            if !["", "fuzz"].contains(&folder) {
+                faults.push(manifest.fault(1, "is not in the table of arrows"));
+            }
+            continue;
+        };
+        for (number, line) in section(manifest, "dependencies") {
+            let ours =
+                line.strip_prefix("casemate-").and_then(|rest| rest.split(['.', ' ', '=']).next());
+            if let Some(name) = ours.filter(|name| !may.contains(name)) {
+                faults.push(manifest.fault(number, format!("{folder} must not use {name}")));
+            }
+        }
+        let package: Vec<_> = section(manifest, "package").iter().map(|(_, line)| *line).collect();
+        let version = "rust-version.workspace = true";
+        for line in [version, "license.workspace = true", "publish.workspace = true"] {
+            if !package.contains(&line) {
+                faults.push(manifest.fault(1, format!("[package] lacks `{line}`")));
+            }
+        }
+        if !section(manifest, "lints").iter().any(|(_, line)| *line == "workspace = true") {
+            faults.push(manifest.fault(1, "does not take the lints of the workspace"));
+        }
+    }
+    faults
+}
+
+#[test]
+fn crates_use_what_they_may() {
+    crate::tree::assert_none(&check(&Tree::ours()));
+}
+
+#[test]
+fn a_wrong_arrow_and_a_wrong_version_are_found() {
+    let lints = "[lints]\nworkspace = true\n";
+    let package = "[package]\nlicense.workspace = true\npublish.workspace = true\n";
+    let new = format!("{package}rust-version.workspace = true\n{lints}");
+    let old = format!("{package}rust-version = \"1.85\"\n{lints}");
+    let tree = Tree::planted(&[
+        ("Cargo.toml", "[workspace]"),
+        ("crates/protocol/Cargo.toml", &old),
+        ("crates/client/Cargo.toml", &new),
+        (
+            "crates/hsm/Cargo.toml",
+            &format!("{new}[dependencies]\ncasemate-client.workspace = true"),
+        ),
+        ("crates/cli/Cargo.toml", &new.replace(lints, "")),
+        ("crates/new/Cargo.toml", &new),
+    ]);
+    let wanted = ["lacks `rust-version", "must not use client", "lints", "table of arrows"];
+    crate::tree::assert_found(&check(&tree), &wanted);
+}

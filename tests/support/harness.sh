@@ -1,0 +1,165 @@
+# Sourced by tests/clients/guides/<program>/run: a fresh cluster of one HSM in a directory of its own, the page
+# docs/use/<program>.md as the script of the test, and the few words the tests are written in.
+#
+#   harness PROGRAM     starts the cluster; sets CASEMATE_CONFIG, MODULE, PIN, WORK (the current directory)
+#   page                splits the ```sh blocks of the page; done_page fails unless each of them ran
+#   step WHAT           runs the next block in this shell, its output in the file $OUT
+#   check WHAT COMMAND  the command must succeed;  refuse WHAT COMMAND  must fail
+#   finds WHAT REGEX [FILE]     the output of the last step (or FILE) must match
+#   contains, lacks             the same for a fixed string, and for a match that must not be
+#   wait_for WHAT COMMAND       until the command succeeds: for conditions, never for a time
+#
+# CASEMATE_BIN is the directory of the programs (default: the newest of target/debug and target/release).
+# CLUSTER_MODE is the mode of the cluster: fips or non-fips (default).
+# HSMS is the number of its HSMs (default: 1).
+# CASEMATE_TEST_CONTROL=softhsm runs a test against SoftHSM: a control which tells whether our module or
+# the test is at fault.
+
+here=$(cd "$(dirname "${BASH_SOURCE[1]}")" && pwd)
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+target=${CARGO_TARGET_DIR:-$root/target}
+checks=0 blocks=0 blocks_run=0
+
+die() { echo "FAILED: $*" >&2; exit 1; }
+
+# Kills what the test started and, after a failure, shows what the operator would look at.
+finish() {
+    local code=$?
+    trap - EXIT
+    set +e
+    # A step that fails leaves the shell with its own output still redirected.
+    exec 1>&"$CONSOLE" 2>&1
+    ((code == 0)) || echo "FAILED with exit code $code${LAST:+ in or after $LAST}"
+    ((code == 0)) || {
+        [[ -s ${OUT:-} ]] && { echo "--- output of the last step or check"; tail -n 40 "$OUT"; }
+        for log in "$WORK"/cluster/*/log; do
+            [[ -s $log ]] && { echo "--- ${log#"$WORK"/}"; tail -n 40 "$log"; }
+        done
+    }
+    declare -F cleanup >/dev/null && cleanup
+    [[ -n ${CONTROL:-} ]] || casemate dev down --dir "$WORK/cluster" >/dev/null 2>&1
+    if [[ -n ${KEEP_WORK:-} ]]; then echo "kept $WORK" >&2; else rm -rf "$WORK"; fi
+    exit "$code"
+}
+
+# Takes a network number M that no other test of this user holds: the ports are fixed, so the address must
+# differ. The lock lives as long as this shell or anything it started.
+take_network() {
+    local locks=${TMPDIR:-/tmp}/casemate-networks-$UID lock
+    mkdir -p -m 700 "$locks"
+    for NETWORK in $(shuf -i 10-250); do
+        exec {lock}>"$locks/$NETWORK"
+        if flock -n "$lock" && [[ -z $(ss -Hltn "src 127.$NETWORK.1.1") ]]; then return; fi
+        exec {lock}>&-
+    done
+    die "no free loopback network"
+}
+
+start_cluster() {
+    local bin=${CASEMATE_BIN:-}
+    [[ -n $bin ]] || bin=$(dirname "$(ls -t "$target"/{debug,release}/casemate 2>/dev/null | head -n 1)")
+    [[ -x $bin/casemate && -e $bin/libcasemate_pkcs11.so ]] || die "no programs in '$bin': build, or set CASEMATE_BIN"
+    export PATH=$bin:$PATH MODULE=$bin/libcasemate_pkcs11.so PIN=app:letmein-app CASEMATE_CONFIG=$WORK/cluster/casemate.toml
+    take_network
+    casemate dev up --hsms "${HSMS:-1}" --network "$NETWORK" --dir "$WORK/cluster" --mode "${CLUSTER_MODE:-non-fips}" \
+        --admin-password letmein-admin --user-password "${PIN#*:}" >"$OUT" 2>&1 || die "casemate dev up"
+}
+
+start_control() {
+    export CONTROL=softhsm
+    mkdir "$WORK/tokens"
+    echo "directories.tokendir = $WORK/tokens" >"$WORK/softhsm2.conf"
+    export SOFTHSM2_CONF=$WORK/softhsm2.conf MODULE=/usr/lib/softhsm/libsofthsm2.so PIN=app:letmein-app
+    softhsm2-util --init-token --free --label casemate --so-pin 12345678 --pin "$PIN" >"$OUT" || die "softhsm2-util"
+}
+
+harness() {
+    PROGRAM=$1
+    exec {CONSOLE}>&2
+    WORK=$(mktemp -d "${TMPDIR:-/tmp}/casemate-$PROGRAM.XXXXXX")
+    OUT=$WORK/.out
+    trap finish EXIT
+    trap 'exit 143' TERM INT
+    # Nothing of the caller's own set-up may decide a test.
+    export HOME=$WORK LC_ALL=C.UTF-8
+    unset DISPLAY SSH_AUTH_SOCK GNUPGHOME OPENSSL_CONF PKCS11_MODULE_PATH
+    if [[ ${CASEMATE_TEST_CONTROL:-} == softhsm ]]; then start_control; else start_cluster; fi
+    mkdir "$WORK/work"
+    cd "$WORK/work"
+    find "$here" -maxdepth 1 -type f ! -name run -exec cp {} . \;
+}
+
+# Reads the blocks of docs/use/NAME.md, by default the program's page. FROM and UNTIL are headings that limit them.
+#   page [NAME [FROM [UNTIL]]]
+page() {
+    PAGE=docs/use/${1:-$PROGRAM}.md
+    blocks=$(awk -v dir="$WORK" -v from="${2:-}" -v until="${3:-}" '
+        BEGIN { wanted = from == "" }
+        !inside && /^## / { if ($0 == "## " from) wanted = 1; if ($0 == "## " until) wanted = 0 }
+        /^```/ { if (inside) inside = 0; else if ($0 == "```sh" && wanted) { inside = 1; n++ } ; next }
+        inside { print > (dir "/.block-" n) }
+        END { print n + 0 }' "$root/$PAGE")
+    ((blocks > 0)) || die "no command in $PAGE"
+}
+
+step() {
+    blocks_run=$((blocks_run + 1))
+    ((blocks_run <= blocks)) || die "the page has only $blocks blocks"
+    LAST="block $blocks_run of $PAGE: $1"
+    if [[ -n ${CONTROL:-} ]]; then  # SoftHSM has no ECDSA with a hash
+        sed -i 's/--mechanism ECDSA-SHA256/--mechanism ECDSA/; s/SHA256 --mgf MGF1-SHA256/SHA-1 --mgf MGF1-SHA1/; s/_md:sha256/_md:sha1/g; s/--id 01 --input-file contract.txt/--id 01 --input-file <(openssl dgst -sha256 -binary contract.txt)/' "$WORK/.block-$blocks_run"
+    fi
+    # In this shell, as a reader would type it: what it exports stays. set -e ends it at the first failure.
+    { eval "$(cat "$WORK/.block-$blocks_run")"; } >"$OUT" 2>&1 </dev/null
+    echo "   ran $LAST"
+}
+
+done_page() {
+    ((blocks_run == blocks)) || die "ran $blocks_run of $blocks blocks of the page"
+    echo "$PROGRAM: $blocks_run blocks, $checks checks"
+}
+
+check() {
+    local what=$1
+    shift
+    "$@" >"$OUT" 2>&1 </dev/null || die "$what: $*"
+    checks=$((checks + 1))
+    echo "ok $what"
+}
+
+refuse() {
+    local what=$1
+    shift
+    if "$@" >"$OUT" 2>&1 </dev/null; then die "$what: succeeded: $*"; fi
+    checks=$((checks + 1))
+    echo "ok $what"
+}
+
+finds() {
+    grep -Eq -- "$2" "${3:-$OUT}" || die "$1: no match of '$2'"
+    checks=$((checks + 1))
+    echo "ok $1"
+}
+
+contains() {
+    grep -Fq -- "$2" "${3:-$OUT}" || die "$1: no '$2'"
+    checks=$((checks + 1))
+    echo "ok $1"
+}
+
+lacks() {
+    if grep -Eq -- "$2" "${3:-$OUT}"; then die "$1: there is a match of '$2'"; fi
+    checks=$((checks + 1))
+    echo "ok $1"
+}
+
+wait_for() {
+    local what=$1 tries=300
+    shift
+    until "$@" >/dev/null 2>&1; do
+        ((tries--)) || die "$what did not happen in 30 s"
+        sleep 0.1
+    done
+}
+
+free_port() { /usr/bin/python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])'; }
