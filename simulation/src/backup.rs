@@ -121,7 +121,7 @@ impl Customer {
                 record: record.clone(),
                 last: number + 1 == records.len(),
                 key: if number == 0 { key.clone() } else { Vec::new() },
-                drill: false,
+                ..Restore::default()
             };
             if let (_, Some(restored)) = ask(module, Ask::Restore(part))? {
                 return Ok(restored);

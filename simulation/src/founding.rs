@@ -170,7 +170,7 @@ impl World {
                 match answer.and_then(|answer| answer.joining) {
                     Some(Joining::Refused(error)) => return Err(describe(Error::from(error))),
                     Some(Joining::Pending(_)) => self.admit(request, admin).await?,
-                    Some(Joining::Challenge(_)) | None => {}
+                    Some(Joining::Challenge(_) | Joining::HostChallenge(_)) | None => {}
                     Some(given @ (Joining::Handover(_) | Joining::Seat(_))) => return Ok(given),
                 }
                 self.simulation.sleep(POLL_INTERVAL).await;

@@ -207,6 +207,8 @@ pub const fn action_of(ask: &Ask) -> Action {
         | Ask::Csr(_)
         | Ask::Settings(_)
         | Ask::Module(_)
+        | Ask::Attest(_)
+        | Ask::Custody(_)
         | Ask::Restore(_) => Action::ReadStatus,
         Ask::BackUp(request) if request.word.is_some() => Action::RescueSealedState,
         Ask::BackUp(_) => Action::CloneSealedState,
@@ -227,7 +229,9 @@ pub const fn action_of(ask: &Ask) -> Action {
         Ask::ListJoining(_) | Ask::AddHsm(_) | Ask::RemoveHsm(_) | Ask::RotateMaskingKey(_) => {
             Action::ManageHsms
         }
-        Ask::ChangeSettings(_) | Ask::RaiseFeatureLevel(_) => Action::ManageSettings,
+        Ask::ChangeSettings(_) | Ask::SetAcceptList(_) | Ask::RaiseFeatureLevel(_) => {
+            Action::ManageSettings
+        }
         Ask::LogIn(_) | Ask::UseTicket(_) => Action::LogIn,
         Ask::LogOut(_) => Action::LogOut,
         Ask::ListUsers(_) => Action::ListUsers,

@@ -373,6 +373,18 @@ pub enum Error {
     ProviderOnly,
     #[error("this HSM cannot continue the backup chain: take a full backup")]
     BackupChainEnded,
+    #[error(
+        "not allowed under attested custody, where only the customer's accept list admits a host"
+    )]
+    AttestedCustody,
+    #[error("the cluster is not under attested custody, which is chosen only at its creation")]
+    NotAttested,
+    #[error("this host is not measured, or the accept list lacks its image, firmware or hardware")]
+    HostNotAccepted,
+    #[error("the accept list is malformed, or not signed under the cluster's trust anchor")]
+    AcceptListInvalid,
+    #[error("the accept list must have the current list's name and a higher number")]
+    AcceptListStale,
     #[error("the backup is no longer in progress on this HSM: start it again")]
     BackupUnknown,
     #[error(
@@ -589,6 +601,11 @@ impl Error {
             Self::ClusterClosed => row(354, Class::Never),
             Self::ProviderOnly => row(355, Class::Never),
             Self::BackupChainEnded => row(356, Class::Never),
+            Self::AttestedCustody => row(390, Class::Never),
+            Self::NotAttested => row(391, Class::Never),
+            Self::HostNotAccepted => row(392, Class::Never),
+            Self::AcceptListInvalid => row(393, Class::Never),
+            Self::AcceptListStale => row(394, Class::Never),
             Self::Unknown { code, .. } => row(code, Class::Never),
         }
     }
@@ -816,6 +833,11 @@ impl Error {
             376 => Self::QuorumTokenUnbound,
             377 => Self::KeyOpeningInvalid,
             378 => Self::KeyOpeningLimit,
+            390 => Self::AttestedCustody,
+            391 => Self::NotAttested,
+            392 => Self::HostNotAccepted,
+            393 => Self::AcceptListInvalid,
+            394 => Self::AcceptListStale,
             350 => Self::ProviderMissing,
             351 => Self::ProviderSignatureInvalid,
             352 => Self::CustomerCustody,
@@ -846,7 +868,7 @@ mod tests {
             assert_eq!(Error::from_wire(code, argument, retry), error);
             assert!(!error.to_string().is_empty());
         }
-        assert_eq!(Error::every().count(), 153);
+        assert_eq!(Error::every().count(), 158);
     }
 
     #[test]

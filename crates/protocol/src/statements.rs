@@ -7,7 +7,8 @@
 use crate::canonical::Writer;
 use crate::identity::{ClusterId, HsmId, Incarnation};
 use crate::messages::{
-    AuditEntry, AuditHead, BackupHeader, JoinRequest, Measurements, Recipient, RenewCertificate,
+    AuditEntry, AuditHead, BackupHeader, Creation, JoinRequest, Joining, Measurements, Recipient,
+    RenewCertificate,
 };
 
 /// The label of the TLS exporter that binds a proof to its connection (RFC 9266 §2); 32 bytes, no context.
@@ -200,14 +201,20 @@ pub fn certificate_renewal(
 /// The context for sealing a backup's key to its recipients, which identifies the backup.
 #[must_use]
 pub fn backup(header: &BackupHeader) -> Vec<u8> {
-    Writer::new("casemate/backup/v1")
+    let domain =
+        if header.is_attested() { "casemate/attested-backup/v1" } else { "casemate/backup/v1" };
+    let mut writer = Writer::new(domain);
+    writer
         .u32(header.format)
         .bytes(&header.cluster)
         .bytes(&header.incarnation)
         .u64(header.index)
         .bytes(&header.head)
-        .u64(header.time_ms)
-        .finish()
+        .u64(header.time_ms);
+    if header.is_attested() {
+        writer.bytes(header.accept_list_name.as_bytes()).u64(header.accept_list_number);
+    }
+    writer.finish()
 }
 
 /// The associated data of a backup's sealed piece: the header's digest, and the piece's position.
@@ -276,6 +283,75 @@ pub fn restore(header_sha256: &[u8; 32], request: &JoinRequest, drill: bool) -> 
         .bytes(&module(request))
         .u8(u8::from(drill))
         .finish()
+}
+
+/// The context for sealing an attested backup's key to the HSM that restores it, with the list that it must adopt.
+#[must_use]
+pub fn attested_restore(
+    header_sha256: &[u8; 32],
+    request: &JoinRequest,
+    accept_list: &[u8],
+) -> Vec<u8> {
+    Writer::new("casemate/attested-restore/v1")
+        .fixed(header_sha256)
+        .bytes(&module(request))
+        .bytes(accept_list)
+        .finish()
+}
+
+/// What an HSM's identity key signs once, when it has just generated the key of an attested cluster.
+#[must_use]
+pub fn creation(creation: &Creation) -> Vec<u8> {
+    let Creation {
+        cluster_key,
+        trust_anchor,
+        accept_list_sha256,
+        fips_mode,
+        dev,
+        public_objects,
+        activation_open,
+        password_rounds,
+        signature: _,
+    } = creation;
+    Writer::new("casemate/creation/v1")
+        .bytes(cluster_key)
+        .bytes(trust_anchor)
+        .bytes(accept_list_sha256)
+        .fixed(&[*fips_mode, *dev, *public_objects, *activation_open].map(u8::from))
+        .u32(*password_rounds)
+        .finish()
+}
+
+/// The preimage of what the evidence of a cluster's first HSM binds.
+#[must_use]
+pub fn first_hsm(request: &JoinRequest, created: &Creation) -> Vec<u8> {
+    Writer::new("casemate/first-hsm/v1")
+        .bytes(&module(request))
+        .bytes(&creation(created))
+        .finish()
+}
+
+/// The preimage of what the evidence of an HSM that waits for a backup binds.
+#[must_use]
+pub fn empty_hsm(request: &JoinRequest) -> Vec<u8> {
+    Writer::new("casemate/empty-hsm/v1").bytes(&module(request)).finish()
+}
+
+/// The preimage of what a joining host's evidence binds: its request, and the only cluster key that it will obey.
+#[must_use]
+pub fn joining_host(request: &JoinRequest, cluster_key_sha256: &[u8; 32]) -> Vec<u8> {
+    Writer::new("casemate/joining-host/v1")
+        .bytes(&join(request))
+        .fixed(cluster_key_sha256)
+        .finish()
+}
+
+/// What the key of an attested cluster signs with a new member's handover or seat.
+#[must_use]
+pub fn admitted(request: &JoinRequest, answer: &Joining) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    answer.encode(&mut encoded);
+    Writer::new("casemate/admitted/v1").bytes(&module(request)).bytes(&encoded).finish()
 }
 
 #[cfg(test)]

@@ -76,6 +76,7 @@ impl Scene {
                 last: piece + 1 == u64::try_from(records.len()).unwrap(),
                 key: if piece == 0 { key.clone() } else { Vec::new() },
                 drill,
+                ..Restore::default()
             };
             match self.ask(Ask::Restore(part)) {
                 Answer::Done(_) => {}

@@ -174,6 +174,7 @@ impl Reader {
             Ask::Status(_) => Ok(status::handle(self, context.now)),
             Ask::Settings(_) => Ok(settings::show(context)),
             Ask::ChangeSettings(request) => settings::change(context, request),
+            Ask::Attest(_) | Ask::Custody(_) | Ask::SetAcceptList(_) => Err(Error::NotAttested),
             Ask::MtlsPolicy(_) => Ok(mtls::show(context)),
             Ask::ChangeMtls(request) => mtls::change(context, request),
             Ask::Zeroize(cluster) => lifecycle::zeroize(context, &cluster),

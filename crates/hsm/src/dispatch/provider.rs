@@ -95,6 +95,8 @@ fn health(context: &Context<'_>) -> Health {
         // The daemon knows the system clocks.
         clock_ms: 0,
         monotonic_ms: state.time.max(context.now).0,
+        protection: reader.this().protection.clone(),
+        ..Health::default()
     }
 }
 

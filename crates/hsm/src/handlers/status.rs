@@ -117,6 +117,8 @@ fn hsm_status(hsm: &Hsm, reader: &Reader, daemon_status: &DaemonStatus) -> HsmSt
         witness: hsm.descriptor.witness,
         memory_unlocked: this && daemon_status.memory_unlocked,
         unsealed: this && reader.this().protection == "file",
+        protection: if this { reader.this().protection.clone() } else { String::new() },
+        ..HsmStatus::default()
     }
 }
 
@@ -246,6 +248,7 @@ pub(crate) fn status(reader: &Reader, now: Time) -> Status {
             .into_iter()
             .map(|recipient| recipient.name)
             .collect(),
+        ..Status::default()
     }
 }
 

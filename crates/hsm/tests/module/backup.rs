@@ -171,6 +171,7 @@ fn upload(
             last: number + 1 == records.len(),
             key: if number == 0 { key.clone() } else { Vec::new() },
             drill,
+            ..Restore::default()
         };
         match ask(module, Ask::Restore(part)) {
             (Answer::Error(error), None) => return Err(error.into()),
@@ -487,7 +488,7 @@ fn a_piece_that_was_lost_is_sent_again() {
             record: record.clone(),
             last: number + 1 == records.len(),
             key: if number == 0 { key.clone() } else { Vec::new() },
-            drill: false,
+            ..Restore::default()
         };
         let (first, restored) = ask(&module, Ask::Restore(part.clone()));
         let (again, none) = ask(&module, Ask::Restore(part));

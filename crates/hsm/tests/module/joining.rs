@@ -27,8 +27,8 @@ fn expect_refused(joining: Joining, error: Error) {
 fn handed_over(hsm: &Hsm, request: &JoinRequest) -> Handover {
     match ask(hsm, request) {
         Joining::Handover(handover) => handover,
-        Joining::Pending(_) | Joining::Challenge(_) | Joining::Seat(_) => panic!("pending"),
         Joining::Refused(error) => panic!("{}", Error::from(error)),
+        _ => panic!("pending"),
     }
 }
 

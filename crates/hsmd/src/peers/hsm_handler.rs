@@ -331,7 +331,7 @@ impl Inbound for HsmHandler {
         // The requester has copied a member's keys, perhaps before the cluster was activated.
         if self.member(&who).is_some_and(|node| node == self.node || self.history.has_met(node)) {
             tracing::warn!("rejected a join request that uses the keys of an existing member");
-            let refused = JoinAnswer { joining: Some(Joining::Refused(Error::HsmKnown.into())) };
+            let refused = JoinAnswer::from(Joining::Refused(Error::HsmKnown.into()));
             return Box::pin(async move { refused.encode_to_vec() });
         }
         let (reader, cluster) = (self.reader.clone(), self.cluster.get().cloned());

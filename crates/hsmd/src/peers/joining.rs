@@ -83,7 +83,9 @@ pub(crate) fn join_as_witness(
             Ok(Joining::Seat(seat)) => return Ok(Some(seat)),
             Ok(Joining::Refused(error)) => refused(error.into())?,
             Ok(Joining::Pending(_)) => NEEDS_APPROVAL.to_owned(),
-            Ok(Joining::Handover(_) | Joining::Challenge(_)) => UNEXPECTED_RESPONSE.to_owned(),
+            Ok(Joining::Handover(_) | Joining::Challenge(_) | Joining::HostChallenge(_)) => {
+                UNEXPECTED_RESPONSE.to_owned()
+            }
             Err(cause) => cause,
         };
         if attempt % ATTEMPTS_PER_LOG_LINE == 0 {
@@ -122,7 +124,7 @@ pub(crate) fn join(
             },
             Ok(Joining::Refused(error)) => refused(error.into())?,
             Ok(Joining::Pending(_)) => waits_for.to_owned(),
-            Ok(Joining::Seat(_)) => UNEXPECTED_RESPONSE.to_owned(),
+            Ok(Joining::Seat(_) | Joining::HostChallenge(_)) => UNEXPECTED_RESPONSE.to_owned(),
             Ok(Joining::Challenge(_)) => {
                 "the cluster requires a TPM quote: add `[attestation]` to the configuration"
                     .to_owned()

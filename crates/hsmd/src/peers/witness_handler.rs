@@ -137,7 +137,7 @@ impl Inbound for WitnessHandler {
     }
 
     fn join(&self, _who: Identity, _address: IpAddr, _request: Vec<u8>) -> BoxFuture<Vec<u8>> {
-        let refused = JoinAnswer { joining: Some(Joining::Refused(Error::IsWitness.into())) };
+        let refused = JoinAnswer::from(Joining::Refused(Error::IsWitness.into()));
         Box::pin(async move { refused.encode_to_vec() })
     }
 }

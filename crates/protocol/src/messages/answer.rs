@@ -5,9 +5,10 @@ use prost::Oneof;
 #[cfg(doc)]
 use super::{Ask, QuorumAsk};
 use super::{
-    Attributes, AuditLog, BackupPiece, Csr, Data, Empty, Encapsulated, Found, JoinRequests,
-    KeyAttestation, LoggedIn, MadeObject, MadePair, Members, MtlsPolicy, QuorumSettings,
-    QuorumTokens, Restored, SelfTestReport, Settings, Status, User, Users, WireError, provider,
+    Attested, Attributes, AuditLog, BackupPiece, Csr, Custody, Data, Empty, Encapsulated, Found,
+    JoinRequests, KeyAttestation, LoggedIn, MadeObject, MadePair, Members, MtlsPolicy,
+    QuorumSettings, QuorumTokens, Restored, SelfTestReport, Settings, Status, User, Users,
+    WireError, provider,
 };
 
 /// The body of a reply.
@@ -83,6 +84,12 @@ pub enum Answer {
     /// See [`Ask::ExportReplica`].
     #[prost(bytes, tag = "63")]
     Replica(Vec<u8>),
+    /// See [`Ask::Attest`].
+    #[prost(message, boxed, tag = "70")]
+    Attested(Box<Attested>),
+    /// See [`Ask::Custody`].
+    #[prost(message, tag = "71")]
+    Custody(Custody),
     /// See [`provider::Operation::Health`].
     #[prost(message, boxed, tag = "100")]
     Health(Box<provider::Health>),

@@ -24,6 +24,7 @@ impl Ask {
             | Self::RenewCertificate(_)
             | Self::AuditExported(_)
             | Self::ChangeSettings(_)
+            | Self::SetAcceptList(_)
             | Self::LogOut(_)
             | Self::CreateUser(_)
             | Self::ChangePassword(_)

@@ -102,6 +102,8 @@ pub enum AuditOperation {
     RotateProviderRecipient = 104,
     /// A service cluster generated a new escrow key.
     RotateEscrowKey = 105,
+    /// The accept list of attested custody was replaced.
+    SetAcceptList = 110,
     /// A CA for client certificates was registered.
     RegisterTrustAnchor = 140,
     /// A CA for client certificates was removed.
@@ -124,7 +126,7 @@ pub enum AuditOperation {
 
 impl AuditOperation {
     /// All operations, with their display names.
-    pub const ALL: [(Self, &'static str); 57] = [
+    pub const ALL: [(Self, &'static str); 58] = [
         (Self::CreateCluster, "create-cluster"),
         (Self::InitializeCluster, "initialize-cluster"),
         (Self::ActivateCluster, "activate-cluster"),
@@ -149,6 +151,7 @@ impl AuditOperation {
         (Self::RewrapBackup, "rewrap-backup"),
         (Self::RotateProviderRecipient, "rotate-provider-recipient"),
         (Self::RotateEscrowKey, "rotate-escrow-key"),
+        (Self::SetAcceptList, "set-accept-list"),
         (Self::CreateUser, "create-user"),
         (Self::ChangePassword, "change-password"),
         (Self::DeleteUser, "delete-user"),

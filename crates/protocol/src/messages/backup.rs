@@ -131,6 +131,20 @@ pub struct BackupHeader {
     /// In a backup without a majority: how many entries up to `index` were not known to be committed.
     #[prost(uint64, tag = "18")]
     pub unconfirmed: u64,
+    /// The name of the accept list, under attested custody.
+    #[prost(string, tag = "19")]
+    pub accept_list_name: String,
+    /// Its number; 0 under any other custody.
+    #[prost(uint64, tag = "20")]
+    pub accept_list_number: u64,
+}
+
+impl BackupHeader {
+    /// Whether the cluster is under attested custody. If this is falsified, the backup's key does not decrypt.
+    #[must_use]
+    pub const fn is_attested(&self) -> bool {
+        self.accept_list_number > 0
+    }
 }
 
 /// The file's key for one recipient.
@@ -179,6 +193,10 @@ pub struct Restore {
     /// With the first record: only test the backup, and keep nothing.
     #[prost(bool, tag = "6")]
     pub drill: bool,
+    /// With the first record of an attested cluster: the customer's current accept list. The key's context is then
+    /// [`crate::statements::attested_restore`].
+    #[prost(bytes = "vec", tag = "7")]
+    pub accept_list: Vec<u8>,
 }
 
 /// The result of a restore or a drill.

@@ -46,7 +46,7 @@ pub struct Status {
     /// Whether this HSM's cryptographic library is the validated one.
     #[prost(bool, tag = "4")]
     pub fips_library: bool,
-    /// How this HSM's secrets are protected on disk: `file`, `passphrase` or `tpm`.
+    /// How this HSM's secrets are protected on disk: `file`, `passphrase`, `tpm`, `measured-tpm` or `measured-sev-snp`.
     #[prost(string, tag = "5")]
     pub protection: String,
     /// The HSMs of the cluster.
@@ -121,6 +121,12 @@ pub struct Status {
     /// Whether the voters are changing. A removed HSM may then still count towards the majority.
     #[prost(bool, tag = "53")]
     pub voters_change: bool,
+    /// The name of the accept list, under attested custody.
+    #[prost(string, tag = "100")]
+    pub accept_list_name: String,
+    /// Its number; 0 under any other custody.
+    #[prost(uint64, tag = "101")]
+    pub accept_list_number: u64,
 }
 
 /// One member's status. Several fields are set only for the HSM that answers.
@@ -194,6 +200,21 @@ pub struct HsmStatus {
     /// Whether its secrets are stored unencrypted; false for other HSMs.
     #[prost(bool, tag = "91")]
     pub unsealed: bool,
+    /// How its secrets are protected on disk. Set for other members only under attested custody.
+    #[prost(string, tag = "100")]
+    pub protection: String,
+    /// Its image's measurement, if its host is measured. Set for other members only under attested custody.
+    #[prost(bytes = "vec", tag = "101")]
+    pub measurement: Vec<u8>,
+    /// Its image's name in the last accept list that had it.
+    #[prost(string, tag = "102")]
+    pub image: String,
+    /// Its host's name in that list.
+    #[prost(string, tag = "103")]
+    pub host: String,
+    /// Whether the current accept list would no longer admit it.
+    #[prost(bool, tag = "104")]
+    pub unlisted: bool,
 }
 
 /// The cluster's certificate request.

@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use super::WireError;
+use super::{HostEvidence, WireError};
 
 /// A joining HSM's self-description. It is sent to the peer port, and repeated in the admin's approval.
 #[derive(Clone, PartialEq, Message)]
@@ -34,6 +34,9 @@ pub struct JoinRequest {
     /// A TPM quote, if the cluster requires one.
     #[prost(message, optional, tag = "10")]
     pub evidence: Option<Evidence>,
+    /// Present if it joins a cluster under attested custody. It binds [`crate::statements::joining_host`].
+    #[prost(message, optional, boxed, tag = "11")]
+    pub host: Option<Box<HostEvidence>>,
     /// Whether it joins as the witness, which has no `address` and no `receiving_key`.
     #[prost(bool, tag = "35")]
     pub witness: bool,
@@ -100,8 +103,23 @@ pub struct Challenge {
 #[prost(skip_debug)]
 pub struct JoinAnswer {
     /// The state of the request.
-    #[prost(oneof = "Joining", tags = "1, 2, 3, 4, 35")]
+    #[prost(oneof = "Joining", tags = "1, 2, 3, 4, 5, 35")]
     pub joining: Option<Joining>,
+    /// Under attested custody, with a handover or a seat: the cluster key's SubjectPublicKeyInfo.
+    #[prost(bytes = "vec", tag = "10")]
+    pub cluster_key: Vec<u8>,
+    /// By that key, over [`crate::statements::admitted`].
+    #[prost(bytes = "vec", tag = "11")]
+    pub signature: Vec<u8>,
+    /// Why the host's evidence was refused, for its log.
+    #[prost(string, tag = "12")]
+    pub cause: String,
+}
+
+impl From<Joining> for JoinAnswer {
+    fn from(joining: Joining) -> Self {
+        Self { joining: Some(joining), ..Self::default() }
+    }
 }
 
 /// The state of a join request.
@@ -120,6 +138,9 @@ pub enum Joining {
     /// It must be repeated with a TPM quote.
     #[prost(message, tag = "4")]
     Challenge(Challenge),
+    /// It must be repeated with the host's evidence for this challenge.
+    #[prost(bytes, tag = "5")]
+    HostChallenge(Vec<u8>),
     /// The witness is admitted.
     #[prost(message, tag = "35")]
     Seat(Seat),

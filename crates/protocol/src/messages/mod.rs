@@ -19,6 +19,7 @@ mod audit;
 mod backup;
 mod certificate;
 mod cluster;
+mod custody;
 mod hello;
 mod members;
 mod mtls;
@@ -44,6 +45,7 @@ pub use cluster::{
     Activate, ChangeSettings, Csr, HsmStatus, Initialize, JoinPolicy, Majority, Measurements,
     Register, Registers, Settings, Status,
 };
+pub use custody::{Attest, Attested, Creation, Custody, HostEvidence};
 pub use hello::{ClientHello, Lifecycle, ServerHello};
 pub use members::{
     AddHsm, Challenge, Evidence, Handover, JoinAnswer, JoinRequest, JoinRequests, Joining, Member,
@@ -93,7 +95,7 @@ pub struct Request {
     /// The operation.
     #[prost(
         oneof = "Ask",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 26, 30, 31, 32, 33, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 62, 63, 64, 65, 67, 68, 69, 70, 80, 81, 82, 90, 91, 110, 111, 112, 113, 114, 115, 116"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 26, 30, 31, 32, 33, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 62, 63, 64, 65, 67, 68, 69, 70, 80, 81, 82, 90, 91, 110, 111, 112, 113, 114, 115, 116, 120, 121, 122"
     )]
     pub ask: Option<Ask>,
 }
@@ -281,6 +283,15 @@ pub enum Ask {
     /// Answered by [`Answer::Done`].
     #[prost(message, tag = "91")]
     ShareObject(ShareObject),
+    /// Answered by [`Answer::Attested`]; needs no login.
+    #[prost(message, tag = "120")]
+    Attest(Attest),
+    /// Answered by [`Answer::Custody`]; needs no login.
+    #[prost(message, tag = "121")]
+    Custody(Empty),
+    /// Replaces the accept list with a newer signed one. Answered by [`Answer::Done`].
+    #[prost(bytes, tag = "122")]
+    SetAcceptList(Vec<u8>),
 }
 
 /// Nothing.
@@ -298,7 +309,7 @@ pub struct Reply {
     /// The result or the error.
     #[prost(
         oneof = "Answer",
-        tags = "2, 3, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 38, 40, 41, 50, 51, 52, 60, 61, 62, 63, 100, 101, 102"
+        tags = "2, 3, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 38, 40, 41, 50, 51, 52, 60, 61, 62, 63, 70, 71, 100, 101, 102"
     )]
     pub answer: Option<Answer>,
     /// The unreachable HSMs (10 bytes each) that may not have applied this request's revocation yet.

@@ -2,7 +2,7 @@
 
 use prost::{Message, Oneof};
 
-use super::{AddHsm, Empty, Initialize, JoinRequest, RemoveHsm, Restore, Status};
+use super::{AddHsm, Custody, Empty, Initialize, JoinRequest, RemoveHsm, Restore, Status};
 
 /// The name under which backups list the installation's escrow key.
 pub const ESCROW_RECIPIENT: &str = "provider escrow";
@@ -273,4 +273,13 @@ pub struct Health {
     /// The time that this HSM gives to writes. It never runs back, so it can be ahead of `clock_ms`.
     #[prost(uint64, tag = "13")]
     pub monotonic_ms: u64,
+    /// Present under attested custody.
+    #[prost(message, optional, tag = "14")]
+    pub custody: Option<Custody>,
+    /// How this daemon's secrets are protected on disk.
+    #[prost(string, tag = "15")]
+    pub protection: String,
+    /// Its image's measurement, unverified; empty if its host is not measured.
+    #[prost(bytes = "vec", tag = "16")]
+    pub measurement: Vec<u8>,
 }

@@ -37,6 +37,11 @@ impl EncryptedBackup {
         Ok(Link::read(self.0.as_slice())?.cluster())
     }
 
+    /// Whether the header says that the cluster is under attested custody.
+    pub fn is_attested(&self) -> Result<bool> {
+        Ok(Link::read(self.0.as_slice())?.fields.is_attested())
+    }
+
     /// Returns the header record, which holds the backup's key for each recipient.
     pub fn header(&self) -> Result<Vec<u8>> {
         Ok(Link::read(self.0.as_slice())?.header().to_vec())

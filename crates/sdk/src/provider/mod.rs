@@ -15,7 +15,7 @@ use casemate_protocol::messages::provider::{
     Change, Operation, RotateAuthority, RotateEscrowKey, RotateRecipient,
 };
 use casemate_protocol::messages::{AddHsm, Answer, Empty, Initialize, RemoveHsm};
-pub use casemate_protocol::messages::{HsmStatus, JoinRequest, Lifecycle, Status};
+pub use casemate_protocol::messages::{Custody, HsmStatus, JoinRequest, Lifecycle, Status};
 use casemate_protocol::statements;
 pub use connection::Connection;
 

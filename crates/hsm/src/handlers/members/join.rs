@@ -100,7 +100,7 @@ impl Reader {
             let first_rejection =
                 error == Error::EvidenceRefused && self.shared().joining.refuse(identity);
             Considered {
-                answer: JoinAnswer { joining: Some(Joining::Refused(error.into())) },
+                answer: Joining::Refused(error.into()).into(),
                 notice: first_rejection.then_some(Notice::EvidenceRefused),
                 proposal: None,
             }
@@ -123,7 +123,7 @@ impl Reader {
         }
         let pending = &self.shared().joining;
         let considered = |joining, first: bool, proposal| Considered {
-            answer: JoinAnswer { joining: Some(joining) },
+            answer: JoinAnswer::from(joining),
             notice: first.then_some(Notice::Waits),
             proposal,
         };
