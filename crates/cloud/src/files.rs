@@ -21,10 +21,10 @@ pub(crate) fn append(path: &Path, mode: u32) -> Result<File> {
 }
 
 /// Replaces a file atomically.
-pub(crate) fn write(path: &Path, mode: u32, content: &str) -> Result<()> {
+pub(crate) fn write(path: &Path, mode: u32, content: &(impl AsRef<[u8]> + ?Sized)) -> Result<()> {
     let directory = path.parent().map_or(Ok(()), fs::create_dir_all);
     let file = directory.and_then(|()| PendingFile::create(path, mode));
-    file.and_then(|file| file.commit(content.as_bytes())).context(path.display())
+    file.and_then(|file| file.commit(content.as_ref())).context(path.display())
 }
 
 /// Writes this process's id. The file is locked while it is open, so a stale id is never trusted.

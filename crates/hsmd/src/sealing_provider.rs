@@ -14,14 +14,13 @@
 //! replaced atomically and ends with a SHA-256 of its contents, so corruption is not mistaken for a wrong passphrase or
 //! for other keys.
 
-use std::fs::OpenOptions;
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use casemate_cluster::testing;
 use casemate_crypto::{Hash, Secret, aes, digest, kdf, random};
+use casemate_keyfile::PendingFile;
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 
 use crate::configuration::Sealing;
@@ -29,6 +28,7 @@ use crate::configuration::Sealing;
 const FILE: &str = "module.sealed";
 /// The secrets of a cluster whose creation has not finished. No client has seen it.
 const CREATING: &str = "module.creating";
+/// The temporary name of every file, so that the next write removes the secrets that a crash left.
 const UNFINISHED: &str = "module.unfinished";
 /// A joining HSM's keys, until it has the cluster's state.
 const JOINING: &str = "module.joining";
@@ -189,14 +189,10 @@ impl SealingProvider {
         let bytes = self.seal(secrets)?;
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let unfinished = self.directory.join(UNFINISHED);
-        let mut options = OpenOptions::new();
-        let mut file =
-            options.create(true).truncate(true).write(true).mode(0o600).open(&unfinished)?;
+        let mut file = PendingFile::create_as(unfinished, &self.directory.join(name), 0o600)?;
         file.write_all(bytes.expose())?;
-        file.sync_all()?;
         testing::pass("secrets-written");
-        std::fs::rename(&unfinished, self.directory.join(name))?;
-        std::fs::File::open(&self.directory)?.sync_all()?;
+        file.commit(&[])?;
         testing::pass("secrets-renamed");
         Ok(())
     }

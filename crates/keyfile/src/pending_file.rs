@@ -18,7 +18,16 @@ impl PendingFile {
     /// # Errors
     /// Any I/O error.
     pub fn create(path: &Path, mode: u32) -> io::Result<Self> {
-        let temporary = path.with_added_extension("unfinished");
+        Self::create_as(path.with_added_extension("unfinished"), path, mode)
+    }
+
+    /// Like [`PendingFile::create`], with a chosen temporary name in the directory of `path`.
+    ///
+    /// If writers take turns with one name, each removes what a crash left of the one before.
+    ///
+    /// # Errors
+    /// Any I/O error.
+    pub fn create_as(temporary: PathBuf, path: &Path, mode: u32) -> io::Result<Self> {
         // Never write through a leftover: another user could have made it a link.
         if temporary.symlink_metadata().is_ok() {
             fs::remove_file(&temporary)?;
@@ -88,5 +97,16 @@ mod tests {
         PendingFile::create(&path, 0o600).unwrap().commit(b"new").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"new");
         assert_eq!(fs::read(&other).unwrap(), b"other");
+    }
+
+    #[test]
+    fn a_shared_temporary_name_removes_the_leftover_of_another_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let [path, shared] = ["file", "shared"].map(|name| directory.path().join(name));
+        fs::write(&shared, "what a crash left").unwrap();
+
+        PendingFile::create_as(shared, &path, 0o600).unwrap().commit(b"new").unwrap();
+        assert_eq!(fs::read(&path).unwrap(), b"new");
+        assert_eq!(fs::read_dir(&directory).unwrap().count(), 1);
     }
 }

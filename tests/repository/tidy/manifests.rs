@@ -22,7 +22,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("crates/aws-wire", &["crypto"]),
     ("crates/database", &["aws-wire", "crypto"]),
     ("crates/oidc", &["aws-wire", "keyfile", "crypto"]),
-    ("crates/iam", &["oidc", "database", "aws-wire", "crypto"]),
+    ("crates/iam", &["oidc", "database", "aws-wire", "keyfile", "crypto"]),
     (
         "crates/control-plane",
         &["iam", "database", "aws-wire", "local", "sdk", "keyfile", "x509", "crypto"],

@@ -5,13 +5,12 @@ mod plan;
 mod walk;
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use casemate_crypto::hybrid;
 use casemate_database::Position;
+use casemate_keyfile::PendingFile;
 use casemate_sdk::admin::backup::RecoveryKey;
 use futures_util::{StreamExt as _, stream};
 pub use import::import_metadata;
@@ -261,12 +260,9 @@ impl Archive {
         path: &Path,
         advance: &mut dyn FnMut(&Object),
     ) -> crate::Result<()> {
-        let partial = path.with_added_extension("partial");
-        let mut file =
-            File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial)?;
+        let mut file = PendingFile::create(path, 0o600)?;
         if self.copy(objects, &mut file, advance)? {
-            file.sync_all()?;
-            fs::rename(&partial, path)?;
+            file.commit(&[])?;
         }
         Ok(())
     }

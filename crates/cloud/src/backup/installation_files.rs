@@ -1,7 +1,7 @@
 //! The files that a restore needs besides `cloud.toml`, and where the configuration puts them.
 
-use std::fs::{self, File};
-use std::io::{ErrorKind, Write as _};
+use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use casemate_backup::Files;
@@ -77,16 +77,7 @@ impl Locations {
         for (name, path) in self.0.iter().filter(|(_, path)| !path.exists()) {
             let Some(content) = backup.0.get(*name) else { continue };
             let mode = if name.ends_with(".crt") { files::PUBLIC } else { files::PRIVATE };
-            let temporary = path.with_added_extension("new");
-            let mut file = files::append(&temporary, mode)?;
-            file.set_len(0)
-                .and_then(|()| file.write_all(content))
-                .and_then(|()| file.sync_all())
-                .and_then(|()| fs::rename(&temporary, path))
-                .and_then(|()| {
-                    File::open(std::path::absolute(path)?.with_file_name(""))?.sync_all()
-                })
-                .context(path.display())?;
+            files::write(path, mode, content)?;
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Compresses closed segments, ships them and prunes them. Each step can be repeated after a crash.
 
 use std::fs::{self, File};
-use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::num::NonZeroU16;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
@@ -230,15 +230,7 @@ impl Archive {
         if space.size > 0 && space.free < space.reserve() / 2 + compressed.len() as u64 {
             return Err(disk::full());
         }
-        let temporary = self.folder(false).join("unfinished");
-        if temporary.exists() {
-            fs::remove_file(&temporary)?;
-        }
-        let mut file = disk::create_file(&temporary)?;
-        file.write_all(compressed)?;
-        file.sync_all()?;
-        fs::rename(&temporary, self.path(name, false))?;
-        File::open(self.folder(false))?.sync_all()
+        disk::write_file(&self.path(name, false), compressed)
     }
 
     fn ship(&self) -> io::Result<()> {

@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, lchown};
 use std::path::Path;
 
+use casemate_keyfile::PendingFile;
 use serde::{Deserialize, Serialize};
 
 const RESERVE_BYTES_MAX: u64 = 256 << 20;
@@ -58,6 +59,16 @@ pub(super) fn create_file(path: &Path) -> io::Result<File> {
     path.parent().map(create_directory).transpose()?;
     let file = File::options().append(true).create_new(true).mode(0o600).open(path)?;
     inherit_owner(path).map(|()| file)
+}
+
+/// Writes a file atomically and durably. A directory's files share one temporary name, so the
+/// caller must be its only writer.
+pub(super) fn write_file(path: &Path, content: &[u8]) -> io::Result<()> {
+    path.parent().map(create_directory).transpose()?;
+    let temporary = path.with_file_name("unfinished");
+    let file = PendingFile::create_as(temporary.clone(), path, 0o600)?;
+    inherit_owner(&temporary)?;
+    file.commit(content)
 }
 
 /// The files whose names end in `suffix`, sorted. Their names come without it.
