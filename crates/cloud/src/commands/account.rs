@@ -4,20 +4,12 @@ use casemate_aws_wire::{Timestamp, ids};
 use casemate_iam::{Activity, Credentials, Iam};
 use serde_json::{Value, json};
 
-use super::ConfigFile;
+use super::arguments::Configured;
 use crate::backend::{Backend, START_TIMEOUT};
 use crate::error::Result;
 
-#[derive(clap::Args)]
-pub(crate) struct Account {
-    #[command(flatten)]
-    config: ConfigFile,
-    #[command(subcommand)]
-    action: Action,
-}
-
 #[derive(clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Create an account and print its root credentials
     Create {
         /// A label for `account list`
@@ -46,7 +38,7 @@ enum Action {
     },
 }
 
-impl Account {
+impl Configured<Action> {
     pub(super) fn run(self) -> Result<()> {
         let backend = Backend::open(&self.config.path)?;
         if matches!(self.action, Action::Create { .. }) {

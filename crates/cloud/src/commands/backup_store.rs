@@ -1,27 +1,19 @@
 //! `backup-store`.
 
-use super::ConfigFile;
+use super::arguments::Configured;
 use crate::backend::Backend;
 use crate::backup::recovery_key;
 use crate::error::Result;
 
-#[derive(clap::Args)]
-pub(crate) struct BackupStore {
-    #[command(flatten)]
-    config: ConfigFile,
-    #[command(subcommand)]
-    action: Action,
-}
-
 #[derive(clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Print the fingerprint that `restore --signer` takes
     Signer,
     /// Start a new generation, with full backups, as the store's only writer
     Claim,
 }
 
-impl BackupStore {
+impl Configured<Action> {
     pub(super) fn run(self) -> Result<()> {
         let config = Backend::load_config(&self.config.path)?;
         match self.action {

@@ -1,19 +1,11 @@
 //! `deletions`.
 
-use super::ConfigFile;
+use super::arguments::Configured;
 use crate::backend::Backend;
 use crate::error::Result;
 
-#[derive(clap::Args)]
-pub(crate) struct Deletions {
-    #[command(flatten)]
-    config: ConfigFile,
-    #[command(subcommand)]
-    action: Action,
-}
-
 #[derive(clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Say whether scheduled deletions run, and why not
     Status,
     /// Hold back the deletion of keys, key material and backups
@@ -26,7 +18,7 @@ enum Action {
     Resume,
 }
 
-impl Deletions {
+impl Configured<Action> {
     pub(super) fn run(self) -> Result<()> {
         let backend = Backend::open(&self.config.path)?;
         let installation = &backend.installation;

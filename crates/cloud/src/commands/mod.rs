@@ -3,6 +3,7 @@
 
 mod account;
 mod adopt;
+mod arguments;
 mod audit;
 mod backup;
 mod backup_store;
@@ -18,9 +19,9 @@ mod rotate;
 mod serve;
 mod status;
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 
+use self::arguments::{ConfigFile, Configured};
 use crate::error::Result;
 
 /// Serves the AWS CloudHSM and KMS APIs over Casemate clusters
@@ -38,7 +39,7 @@ pub(crate) enum Command {
     /// Show the health of the installation, and what to do about it
     Status(status::Status),
     /// Manage tenants' accounts
-    Account(account::Account),
+    Account(Configured<account::Action>),
     /// Run a command in a customer's subnet, as an instance would
     Exec(exec::Exec),
     /// Replace the installation CA's key
@@ -56,7 +57,7 @@ pub(crate) enum Command {
     /// Destroy the HSMs and files of a drill that was killed
     RemoveDrill(restore::drill::RemoveDrill),
     /// Show the backup store's signer, or claim the store
-    BackupStore(backup_store::BackupStore),
+    BackupStore(Configured<backup_store::Action>),
     /// Back up all clusters; dump the database first
     Backup(backup::Backup),
     /// List KMS keys that only the database or only a cluster holds
@@ -66,21 +67,9 @@ pub(crate) enum Command {
     /// List or adopt the daemons that the database does not know
     Adopt(adopt::Adopt),
     /// Show, suspend or resume scheduled deletions
-    Deletions(deletions::Deletions),
+    Deletions(Configured<deletions::Action>),
     /// Stop all HSMs and keep their data; stop the front ends first
     StopHsms(ConfigFile),
-}
-
-#[derive(clap::Args)]
-pub(crate) struct ConfigFile {
-    /// The installation's configuration
-    #[arg(
-        long = "config",
-        global = true,
-        env = "CASEMATE_CLOUD_CONFIG",
-        default_value = "cloud.toml"
-    )]
-    path: PathBuf,
 }
 
 impl Command {
