@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::fields::{self, Fields};
-use crate::server::Request;
+use crate::request::Request;
 use crate::services::Services;
 
 pub(crate) const CLOUDHSM: &str = "cloudhsm";

@@ -2,10 +2,12 @@
 //! only by calling the services as the signed-in principal.
 //!
 //! ```text
-//! server, sign_in      one request: assets, session, CSRF check
+//! server               routes a request to an asset, the sign-in or a page
+//! sign_in              signing in with credentials or a link
 //! single_sign_on       signing in through an OpenID Connect issuer
 //! pages                one module per page, with its actions; the markup is in templates/
 //! action, context      an API call that a form asks for; the principal and input of a request
+//! request, response    the cookie and the CSRF check; headers and error statuses
 //! sessions             sign-ins, shared by all front ends through the database
 //! ```
 #![forbid(unsafe_code)]
@@ -17,10 +19,12 @@ mod context;
 mod fields;
 mod format;
 mod pages;
+mod request;
 mod response;
 mod server;
 mod services;
 mod sessions;
+mod shared;
 mod sign_in;
 mod single_sign_on;
 

@@ -47,6 +47,10 @@ pub(crate) fn html(status: u16, template: &impl Template) -> Result<Response> {
     Ok(new(status, "text/html; charset=utf-8", render(template)?))
 }
 
+pub(crate) fn rejected(message: &str) -> Error {
+    Error::new("FailedAuthentication", message).with_status(403)
+}
+
 pub(crate) fn not_found() -> Error {
     Error::new("NotFound", "There is no page at this address.")
 }

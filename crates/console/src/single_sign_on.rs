@@ -12,10 +12,10 @@ use casemate_iam::Caller;
 use casemate_oidc::Attempt;
 
 use crate::fields::{self, Fields};
-use crate::response::{self, Response};
-use crate::server::{Console, Request};
+use crate::request::{Request, destination};
+use crate::response::{self, Response, rejected};
 use crate::sessions::Token;
-use crate::sign_in::{destination, rejected};
+use crate::shared::Shared;
 
 const ATTEMPT_SECONDS: i64 = 15 * 60;
 
@@ -43,51 +43,45 @@ fn resume(request: &Request<'_>) -> Option<(Attempt, Fields)> {
     valid.then_some((attempt, wish))
 }
 
-impl Console {
-    /// Answers the sign-in form with a page that leads to the issuer.
-    pub(crate) async fn go_to_issuer(&self, request: &Request<'_>) -> Result<Response> {
-        self.sign_ins.admit(&request.origin.source_ip.to_string())?;
-        let issuer = self.services.federation().console_issuer();
-        let (issuer, browser) =
-            issuer.zip(request.token.as_ref()).ok_or_else(response::not_found)?;
-        let role = request.form.text("role");
-        if role.len() > 600
-            || !Arn::parse(role).is_some_and(|arn| arn.resource.starts_with("role/"))
-        {
-            return Err(Error::validation("Enter a role's ARN: arn:aws:iam::ACCOUNT:role/NAME."));
-        }
-        let until = (request.origin.time.seconds() + ATTEMPT_SECONDS).to_string();
-        let next = Some(destination(request.query.text("next"))).filter(|next| next.len() <= 300);
-        let wish = [
-            ("role", role),
-            ("next", next.unwrap_or_default()),
-            ("until", &until),
-            ("salt", &ids::base32("", 16)),
-        ];
-        let url = issuer.authorization_url(&attempt(browser, &fields::encode(wish))).await?;
-        // The content security policy forbids a form to redirect to another site.
-        let page = response::html(200, &ToIssuer { issuer: &issuer.label, url: &url })?;
-        Ok(response::with_header(page, "refresh", &format!("0; url={url}")))
+/// Answers the sign-in form with a page that leads to the issuer.
+pub(crate) async fn go_to_issuer(shared: &Shared, request: &Request<'_>) -> Result<Response> {
+    shared.sign_ins.admit(&request.origin.source_ip.to_string())?;
+    let issuer = shared.services.federation().console_issuer();
+    let (issuer, browser) = issuer.zip(request.token.as_ref()).ok_or_else(response::not_found)?;
+    let role = request.form.text("role");
+    if role.len() > 600 || !Arn::parse(role).is_some_and(|arn| arn.resource.starts_with("role/")) {
+        return Err(Error::validation("Enter a role's ARN: arn:aws:iam::ACCOUNT:role/NAME."));
     }
+    let until = (request.origin.time.seconds() + ATTEMPT_SECONDS).to_string();
+    let next = Some(destination(request.query.text("next"))).filter(|next| next.len() <= 300);
+    let wish = [
+        ("role", role),
+        ("next", next.unwrap_or_default()),
+        ("until", &until),
+        ("salt", &ids::base32("", 16)),
+    ];
+    let url = issuer.authorization_url(&attempt(browser, &fields::encode(wish))).await?;
+    // The content security policy forbids a form to redirect to another site.
+    let page = response::html(200, &ToIssuer { issuer: &issuer.label, url: &url })?;
+    Ok(response::with_header(page, "refresh", &format!("0; url={url}")))
+}
 
-    /// The role session of a visitor whom the issuer has sent back, and the page that they wanted.
-    pub(crate) async fn return_from_issuer(
-        &self,
-        request: &Request<'_>,
-    ) -> Result<(Arc<Caller>, String)> {
-        self.sign_ins.admit(&request.origin.source_ip.to_string())?;
-        let outdated = || {
-            rejected("This sign-in has expired, or began in another browser or at another address.")
-        };
-        let (attempt, wish) = resume(request).ok_or_else(outdated)?;
-        let Some(code) = request.query.optional("code") else {
-            let reason = request.query.text("error");
-            return Err(rejected(&format!(
-                "The identity provider refused the sign-in ({reason:.64})."
-            )));
-        };
-        let caller =
-            self.services.federation().sign_in(wish.text("role"), &attempt, code, &request.origin);
-        Ok((caller.await?, wish.text("next").into()))
-    }
+/// The role session of a visitor whom the issuer has sent back, and the page that they wanted.
+pub(crate) async fn return_from_issuer(
+    shared: &Shared,
+    request: &Request<'_>,
+) -> Result<(Arc<Caller>, String)> {
+    shared.sign_ins.admit(&request.origin.source_ip.to_string())?;
+    let outdated =
+        || rejected("This sign-in has expired, or began in another browser or at another address.");
+    let (attempt, wish) = resume(request).ok_or_else(outdated)?;
+    let Some(code) = request.query.optional("code") else {
+        let reason = request.query.text("error");
+        return Err(rejected(&format!(
+            "The identity provider refused the sign-in ({reason:.64})."
+        )));
+    };
+    let caller =
+        shared.services.federation().sign_in(wish.text("role"), &attempt, code, &request.origin);
+    Ok((caller.await?, wish.text("next").into()))
 }

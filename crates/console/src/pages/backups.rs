@@ -5,7 +5,7 @@ use casemate_aws_wire::Result;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::Content;
+use super::content::Content;
 use crate::action::{Action, unknown_action};
 use crate::context::{CLOUDHSM, Context, Pager};
 use crate::format::{State, Time};

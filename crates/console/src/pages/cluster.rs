@@ -7,8 +7,8 @@ use casemate_aws_wire::{Error, Result};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::Content;
 use super::clusters::{Cluster, Hsm};
+use super::content::Content;
 use crate::action::{Action, unknown_action};
 use crate::context::{CLOUDHSM, Context};
 use crate::format::{self, State, Time};

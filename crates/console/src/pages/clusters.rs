@@ -7,7 +7,7 @@ use casemate_aws_wire::{Error, Result};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::Content;
+use super::content::Content;
 use crate::action::{Action, unknown_action};
 use crate::context::{CLOUDHSM, Context, EC2, Pager};
 use crate::format::{State, Time};

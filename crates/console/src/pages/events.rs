@@ -5,7 +5,7 @@ use casemate_aws_wire::Result;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::Content;
+use super::content::Content;
 use crate::context::{Context, Pager};
 use crate::format;
 

@@ -7,8 +7,8 @@ use casemate_aws_wire::{Error, Result};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::Content;
-use super::key::Key;
+use super::content::Content;
+use super::key_metadata::Key;
 use crate::action::{Action, unknown_action};
 use crate::context::{Context, KMS, Pager};
 use crate::format::Time;

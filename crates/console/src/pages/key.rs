@@ -2,14 +2,14 @@
 
 use askama::Template;
 use casemate_aws_wire::Result;
-use serde::Deserialize;
 use serde_json::json;
 
 use super::aliases::{self, Aliases};
-use super::{Content, grants, keys, policy, rotation};
+use super::content::Content;
+use super::key_metadata::{Described, Key};
+use super::{grants, policy, rotation};
 use crate::action::{Action, unknown_action};
 use crate::context::{Context, KMS};
-use crate::format::{State, Time};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Tab {
@@ -25,48 +25,6 @@ const TABS: [(Tab, &str, &str); 4] = [
     (Tab::Grants, "/grants", "Grants"),
     (Tab::Rotation, "/rotation", "Rotation"),
 ];
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct Described {
-    pub(super) key_metadata: Key,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct Key {
-    pub(super) key_id: String,
-    pub(super) arn: String,
-    pub(super) description: String,
-    pub(super) key_state: State,
-    pub(super) key_spec: String,
-    pub(super) key_usage: String,
-    pub(super) key_manager: String,
-    pub(super) origin: String,
-    pub(super) multi_region: bool,
-    pub(super) custom_key_store_id: Option<String>,
-    pub(super) creation_date: Time,
-    pub(super) deletion_date: Option<Time>,
-}
-
-impl Key {
-    pub(super) fn usage(&self) -> &str {
-        keys::usage_title(&self.key_usage)
-    }
-
-    pub(super) fn is_symmetric(&self) -> bool {
-        self.key_spec == "SYMMETRIC_DEFAULT"
-    }
-
-    /// A service's managed key cannot be changed.
-    pub(super) fn is_own(&self) -> bool {
-        self.key_manager == "CUSTOMER"
-    }
-
-    fn is_deleting(&self) -> bool {
-        self.key_state.is("PendingDeletion") || self.key_state.is("PendingReplicaDeletion")
-    }
-}
 
 #[derive(Template)]
 #[template(path = "key.html")]

@@ -5,8 +5,8 @@ use casemate_aws_wire::Result;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::Content;
 use super::clusters::{Cluster, Clusters};
+use super::content::Content;
 use crate::action::{Action, unknown_action};
 use crate::context::{CLOUDHSM, Context, KMS, Pager};
 use crate::format::{State, Time};

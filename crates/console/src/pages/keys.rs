@@ -6,9 +6,10 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
 
-use super::key::{Described, Key};
+use super::aliases;
+use super::content::Content;
+use super::key_metadata::{Described, Key, TYPES};
 use super::key_stores::{self, Store};
-use super::{Content, aliases};
 use crate::action::Outcome;
 use crate::context::{Context, KMS, Pager};
 
@@ -19,24 +20,6 @@ const STATES: [(&str, &str); 5] = [
     ("PendingDeletion", "Pending deletion"),
     ("PendingImport", "Pending import"),
 ];
-
-/// Each `KeyUsage` with its title and the key specs that can have it.
-const TYPES: [(&str, &str, &str); 5] = [
-    ("ENCRYPT_DECRYPT", "Encrypt and decrypt", "SYMMETRIC_DEFAULT RSA_2048 RSA_3072 RSA_4096"),
-    (
-        "SIGN_VERIFY",
-        "Sign and verify",
-        "ECC_NIST_P256 ECC_NIST_P384 ECC_NIST_P521 ECC_SECG_P256K1 ECC_NIST_EDWARDS25519 \
-         RSA_2048 RSA_3072 RSA_4096 ML_DSA_44 ML_DSA_65 ML_DSA_87",
-    ),
-    ("GENERATE_VERIFY_MAC", "Generate and verify MACs", "HMAC_224 HMAC_256 HMAC_384 HMAC_512"),
-    ("KEY_AGREEMENT", "Agree on keys", "ECC_NIST_P256 ECC_NIST_P384 ECC_NIST_P521"),
-    ("ENCAPSULATE_DECAPSULATE", "Encapsulate keys", "ML_KEM_512 ML_KEM_768 ML_KEM_1024"),
-];
-
-pub(super) fn usage_title(usage: &str) -> &str {
-    TYPES.iter().find(|(known, ..)| *known == usage).map_or(usage, |(_, title, _)| title)
-}
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]

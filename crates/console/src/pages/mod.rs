@@ -4,9 +4,11 @@ mod aliases;
 mod backups;
 mod cluster;
 mod clusters;
+mod content;
 mod events;
 mod grants;
 mod key;
+mod key_metadata;
 mod key_stores;
 mod keys;
 mod policy;
@@ -15,10 +17,11 @@ mod rotation;
 use askama::Template;
 use casemate_aws_wire::{Error, Result};
 
+use self::content::Content;
 use self::key::Tab;
 use crate::action::{self, Confirmation, Outcome, unknown_action};
 use crate::context::Context;
-use crate::response::{self, Response, not_found, render};
+use crate::response::{self, Response, not_found};
 
 /// The navigation: each group with its sections' paths and titles.
 const NAVIGATION: [(&str, &[(&str, &str)]); 3] = [
@@ -33,24 +36,6 @@ pub(crate) fn section(path: &str) -> &'static str {
     paths.find(|known| *known == path).unwrap_or("clusters")
 }
 
-/// What goes inside the layout.
-struct Content {
-    title: String,
-    html: String,
-    status: u16,
-}
-
-impl Content {
-    fn new(title: &str, template: &impl Template) -> Result<Self> {
-        Ok(Self { title: title.into(), html: render(template)?, status: 200 })
-    }
-
-    fn failure(error: &Error) -> Result<Self> {
-        let content = Self::new(response::headline(error), &Failure { error })?;
-        Ok(Self { status: response::status_of(error), ..content })
-    }
-}
-
 #[derive(Template)]
 #[template(path = "layout.html")]
 struct Layout<'a> {
@@ -60,12 +45,6 @@ struct Layout<'a> {
     content: &'a Content,
     notice: Option<&'a str>,
     error: Option<&'a Error>,
-}
-
-#[derive(Template)]
-#[template(path = "unavailable.html")]
-struct Failure<'a> {
-    error: &'a Error,
 }
 
 #[derive(Template)]

@@ -5,8 +5,8 @@ use casemate_aws_wire::Result;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::Content;
-use super::key::Key;
+use super::content::Content;
+use super::key_metadata::Key;
 use crate::action::{Action, unknown_action};
 use crate::context::{Context, KMS};
 

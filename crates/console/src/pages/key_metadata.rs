@@ -1,0 +1,62 @@
+//! A KMS key as `DescribeKey` returns it.
+
+use serde::Deserialize;
+
+use crate::format::{State, Time};
+
+/// Each `KeyUsage` with its title and the key specs that can have it.
+pub(super) const TYPES: [(&str, &str, &str); 5] = [
+    ("ENCRYPT_DECRYPT", "Encrypt and decrypt", "SYMMETRIC_DEFAULT RSA_2048 RSA_3072 RSA_4096"),
+    (
+        "SIGN_VERIFY",
+        "Sign and verify",
+        "ECC_NIST_P256 ECC_NIST_P384 ECC_NIST_P521 ECC_SECG_P256K1 ECC_NIST_EDWARDS25519 \
+         RSA_2048 RSA_3072 RSA_4096 ML_DSA_44 ML_DSA_65 ML_DSA_87",
+    ),
+    ("GENERATE_VERIFY_MAC", "Generate and verify MACs", "HMAC_224 HMAC_256 HMAC_384 HMAC_512"),
+    ("KEY_AGREEMENT", "Agree on keys", "ECC_NIST_P256 ECC_NIST_P384 ECC_NIST_P521"),
+    ("ENCAPSULATE_DECAPSULATE", "Encapsulate keys", "ML_KEM_512 ML_KEM_768 ML_KEM_1024"),
+];
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Described {
+    pub(super) key_metadata: Key,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Key {
+    pub(super) key_id: String,
+    pub(super) arn: String,
+    pub(super) description: String,
+    pub(super) key_state: State,
+    pub(super) key_spec: String,
+    pub(super) key_usage: String,
+    pub(super) key_manager: String,
+    pub(super) origin: String,
+    pub(super) multi_region: bool,
+    pub(super) custom_key_store_id: Option<String>,
+    pub(super) creation_date: Time,
+    pub(super) deletion_date: Option<Time>,
+}
+
+impl Key {
+    pub(super) fn usage(&self) -> &str {
+        let known = TYPES.iter().find(|(usage, ..)| *usage == self.key_usage);
+        known.map_or(self.key_usage.as_str(), |(_, title, _)| title)
+    }
+
+    pub(super) fn is_symmetric(&self) -> bool {
+        self.key_spec == "SYMMETRIC_DEFAULT"
+    }
+
+    /// A service's managed key cannot be changed.
+    pub(super) fn is_own(&self) -> bool {
+        self.key_manager == "CUSTOMER"
+    }
+
+    pub(super) fn is_deleting(&self) -> bool {
+        self.key_state.is("PendingDeletion") || self.key_state.is("PendingReplicaDeletion")
+    }
+}

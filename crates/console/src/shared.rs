@@ -1,0 +1,15 @@
+//! What all requests share.
+
+use std::sync::Arc;
+
+use casemate_iam::RateLimiter;
+
+use crate::services::Services;
+use crate::sessions::Sessions;
+
+pub(crate) struct Shared {
+    pub(crate) services: Box<dyn Services>,
+    pub(crate) sessions: Arc<Sessions>,
+    /// Per client address.
+    pub(crate) sign_ins: RateLimiter,
+}
