@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 use casemate_crypto::Wiped;
 use casemate_protocol::frame;
 
-use super::{Link, lock};
+use super::state::Link;
 use crate::error::AttemptError;
 use crate::platform::READABLE;
+use crate::sync::lock;
 use crate::waiter::Waiter;
 
 /// How long a frame is left for another thread to write. Woken threads write within tens of microseconds, but one that

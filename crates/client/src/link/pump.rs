@@ -13,8 +13,10 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
-use super::{Link, Pending, lock};
+use super::pending::Pending;
+use super::state::Link;
 use crate::error::AttemptError;
+use crate::sync::lock;
 use crate::waiter::Waiter;
 
 /// A blocking call that is reading delivers all replies, but may return with bytes left unread.

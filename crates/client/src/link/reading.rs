@@ -1,45 +1,21 @@
 //! Receiving: one thread reads for all waiters, and wakes each whose reply arrived.
 
-use std::collections::BTreeMap;
 use std::io::{self, Read as _};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use casemate_crypto::Wiped;
 use casemate_protocol::frame::{self, Frame};
 use casemate_protocol::{Error, limits as wire};
 
-use super::{Link, lock};
+use super::state::{Link, Reading};
 use crate::platform::{READABLE, WRITABLE};
 use crate::received::{close_reason, decrypt};
+use crate::sync::lock;
 use crate::waiter::{Waiter, asking};
 
 /// The size of one socket read.
 const RECEIVED_BYTES: usize = 32 << 10;
-
-/// The reader's state.
-#[derive(Default)]
-pub(super) struct Reading {
-    /// Ciphertext: up to two TLS records.
-    received: Vec<u8>,
-    /// Plaintext that is not yet parsed. Secrets stay in its spare capacity until they are overwritten or the
-    /// connection ends.
-    input: Wiped,
-    fragments: BTreeMap<u64, Wiped>,
-    /// The waiters whose replies the last read completed.
-    delivered: Vec<Arc<Waiter>>,
-    /// One bit for each of the last 16 busy-polls: whether it found data.
-    poll_history: u16,
-    skipped: u8,
-}
-
-impl Reading {
-    /// Starts with the plaintext that followed the hello.
-    pub(super) fn new(input: Vec<u8>) -> Self {
-        Self { input: Wiped::from(input), ..Self::default() }
-    }
-}
 
 impl Link {
     /// Wakes another waiter to become the reader.

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use casemate_crypto::Wiped;
 use rustls::ClientConnection;
 
-use super::{Link, lock};
+use super::state::Link;
 use crate::platform::{PollFlags, READABLE, WRITABLE};
+use crate::sync::lock;
 use crate::waiter::Waiter;
 
 /// How often a thread that is blocked on writing checks whether it must become the reader.
