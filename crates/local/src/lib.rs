@@ -2,6 +2,7 @@
 //!
 //! A [`Daemon`] is one detached `casemate-hsmd` with its directory. A [`LocalCluster`] is a complete
 //! development cluster on loopback addresses. A [`TemporaryHsm`] lives for one restore drill.
+//! [`RootCa`] generates the CAs that such daemons need.
 #![forbid(unsafe_code)]
 
 mod ca;
@@ -11,7 +12,7 @@ mod daemon;
 mod error;
 mod temporary;
 
-pub use ca::DevCa;
+pub use ca::{DevCa, RootCa, ca_params, certificate_params};
 pub use cluster::{ClusterOptions, LocalCluster, Progress, Replaced, Upgraded};
 pub use config::{Bootstrap, DaemonConfig};
 pub use daemon::{Daemon, installed_daemon};

@@ -3,10 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
-use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose,
-};
+use casemate_local::{RootCa, certificate_params};
+use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, KeyPair};
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName};
 use rustls::server::ParsedCertificate;
@@ -124,25 +122,22 @@ fn names(config: &Config) -> Vec<String> {
     config.tls.names.iter().cloned().chain(own).collect()
 }
 
-fn parameters(common_name: &str, names: Vec<String>) -> Result<CertificateParams> {
-    let mut parameters = CertificateParams::new(names)?;
-    parameters.distinguished_name.push(DnType::CommonName, common_name);
-    parameters.not_before = OffsetDateTime::now_utc() - Duration::DAY;
-    parameters.not_after = parameters.not_before + Duration::days(3650);
-    Ok(parameters)
-}
-
 /// The CA's key is discarded, so trusting the CA means trusting this one certificate.
 fn generate(config: &Config, identity: &Path) -> Result<()> {
-    let (ca_key, key) = (KeyPair::generate()?, KeyPair::generate()?);
-    let mut ca = parameters("Casemate cloud API CA", Vec::new())?;
-    ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    ca.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-    files::write(&generated_ca(config), files::PUBLIC, &ca.self_signed(&ca_key)?.pem())?;
+    let start = OffsetDateTime::now_utc() - Duration::DAY;
+    let validity = start..start + Duration::days(3650);
+    let ca = RootCa::generate(
+        "Casemate cloud API CA",
+        validity.clone(),
+        BasicConstraints::Constrained(0),
+    )?;
+    files::write(&generated_ca(config), files::PUBLIC, ca.certificate())?;
 
-    let mut server = parameters("Casemate cloud API", names(config))?;
+    let (mut server, key) =
+        (certificate_params("Casemate cloud API", validity), KeyPair::generate()?);
+    server.subject_alt_names = CertificateParams::new(names(config))?.subject_alt_names;
     server.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     server.use_authority_key_identifier_extension = true;
-    let certificate = server.signed_by(&key, &Issuer::new(ca, ca_key))?;
+    let certificate = server.signed_by(&key, ca.issuer())?;
     files::write(identity, files::PRIVATE, &(certificate.pem() + &key.serialize_pem()))
 }

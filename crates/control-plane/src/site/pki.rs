@@ -1,11 +1,13 @@
 //! The installation's certificate authorities and what they issue.
 
 use std::net::SocketAddr;
+use std::ops::Range;
 
+use casemate_local::{RootCa, ca_params, certificate_params};
 use casemate_sdk::provider::{Authority, Connection};
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName,
-    DnType, ExtendedKeyUsagePurpose as Purpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
+    BasicConstraints, CertificateSigningRequestParams, ExtendedKeyUsagePurpose as Purpose, IsCa,
+    Issuer, KeyPair,
 };
 use serde::{Deserialize, Serialize};
 use time::{Duration, OffsetDateTime};
@@ -32,20 +34,9 @@ impl Drop for Ca {
     }
 }
 
-fn params(name: &str, validity: Duration) -> CertificateParams {
-    let (mut params, now) = (CertificateParams::default(), OffsetDateTime::now_utc());
-    params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, name);
+fn valid_for(duration: Duration) -> Range<OffsetDateTime> {
     // A fixed start, so that what a fast clock issued stays valid when the clock is corrected.
-    (params.not_before, params.not_after) = (rcgen::date_time_ymd(2020, 1, 1), now + validity);
-    params
-}
-
-fn ca_params(name: &str) -> CertificateParams {
-    let mut params = params(name, LONG_LIVED);
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
-    params
+    rcgen::date_time_ymd(2020, 1, 1)..OffsetDateTime::now_utc() + duration
 }
 
 fn dns_name(instance: &str) -> String {
@@ -55,7 +46,7 @@ fn dns_name(instance: &str) -> String {
 /// Certifies the key and subject of a CSR, and none of the extensions it may ask for.
 fn certify(csr: &str, issuer: &Issuer<'_, KeyPair>) -> Result<String> {
     let request = CertificateSigningRequestParams::from_pem(csr)?;
-    let mut params = params("", LONG_LIVED);
+    let mut params = certificate_params("", valid_for(LONG_LIVED));
     params.distinguished_name = request.params.distinguished_name;
     params.is_ca = IsCa::ExplicitNoCa;
     Ok(params.signed_by(&request.public_key, issuer)?.pem())
@@ -63,8 +54,8 @@ fn certify(csr: &str, issuer: &Issuer<'_, KeyPair>) -> Result<String> {
 
 impl Ca {
     pub(super) fn generate(name: &str) -> Result<Self> {
-        let key = KeyPair::generate()?;
-        Ok(Self { certificate: ca_params(name).self_signed(&key)?.pem(), key: key.serialize_pem() })
+        let ca = RootCa::generate(name, valid_for(LONG_LIVED), BasicConstraints::Unconstrained)?;
+        Ok(Self { certificate: ca.certificate().to_owned(), key: ca.key().to_string() })
     }
 
     fn issuer(&self) -> Result<Issuer<'static, KeyPair>> {
@@ -90,7 +81,8 @@ impl Ca {
         purpose: Purpose,
         validity: Duration,
     ) -> Result<TlsFiles> {
-        let (mut params, key) = (params(name, validity), KeyPair::generate()?);
+        let (mut params, key) =
+            (certificate_params(name, valid_for(validity)), KeyPair::generate()?);
         params.subject_alt_names = vec![rcgen::SanType::DnsName(dns_name(name).try_into()?)];
         params.extended_key_usages = vec![purpose];
         Ok(TlsFiles {
@@ -116,8 +108,8 @@ impl Ca {
 /// Issues the chains of AWS's verification procedure: the CSR's key under one hardware key, which
 /// both roots certify.
 pub(crate) fn attest(csr: String, hsm: &str, provider: &Ca, maker: &Ca) -> Result<Certificates> {
-    let (hardware, key) =
-        (ca_params(&format!("Casemate software HSM {hsm}")), KeyPair::generate()?);
+    let (name, key) = (format!("Casemate software HSM {hsm}"), KeyPair::generate()?);
+    let hardware = ca_params(&name, valid_for(LONG_LIVED), BasicConstraints::Unconstrained);
     Ok(Certificates {
         aws_hardware_certificate: Some(hardware.signed_by(&key, &provider.issuer()?)?.pem()),
         manufacturer_hardware_certificate: Some(hardware.signed_by(&key, &maker.issuer()?)?.pem()),

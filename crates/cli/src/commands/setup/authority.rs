@@ -1,16 +1,14 @@
 //! The customer's CA, which signs the cluster certificate and every authorization.
 
+use std::ops::Range;
 use std::path::Path;
 
 use casemate_keyfile::{Identity, Reader, certificates_to_pem, is_self_issued};
+use casemate_local::{RootCa, certificate_params};
 use casemate_sdk::ClusterId;
 use casemate_sdk::admin::{CertificateRequest, CustomerKey};
-use rcgen::{
-    BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName,
-    DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
-};
+use rcgen::{BasicConstraints, CertificateSigningRequestParams, Issuer, KeyPair};
 use time::{Duration, OffsetDateTime};
-use zeroize::Zeroizing;
 
 use super::files::{self, PUBLIC, SECRET};
 use crate::error::{CliError, Result, failed, file_error};
@@ -24,14 +22,10 @@ pub(super) struct Authority {
     pub(super) key: CustomerKey,
 }
 
-fn params(name: &str) -> CertificateParams {
-    let mut params = CertificateParams::default();
-    params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, name);
+fn validity() -> Range<OffsetDateTime> {
     // The HSM's clock may be behind this machine's.
-    params.not_before = OffsetDateTime::now_utc() - Duration::HOUR;
-    params.not_after = params.not_before + VALIDITY;
-    params
+    let start = OffsetDateTime::now_utc() - Duration::HOUR;
+    start..start + VALIDITY
 }
 
 fn signing_error(error: rcgen::Error) -> CliError {
@@ -41,12 +35,11 @@ fn signing_error(error: rcgen::Error) -> CliError {
 impl Authority {
     /// Writes a new P-256 CA.
     pub(super) fn generate(cluster: ClusterId, key_path: &Path, certificate: &Path) -> Result {
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(signing_error)?;
-        let mut params = params(&format!("Customer CA of {cluster}"));
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
-        files::write(certificate, params.self_signed(&key).map_err(signing_error)?.pem(), PUBLIC)?;
-        files::write(key_path, &*Zeroizing::new(key.serialize_pem()), SECRET)
+        let name = format!("Customer CA of {cluster}");
+        let ca = RootCa::generate(&name, validity(), BasicConstraints::Unconstrained)
+            .map_err(signing_error)?;
+        files::write(certificate, ca.certificate(), PUBLIC)?;
+        files::write(key_path, &*ca.key(), SECRET)
     }
 
     pub(super) fn read(reader: &mut Reader<'_>, key: &Path, certificate: &Path) -> Result<Self> {
@@ -74,7 +67,7 @@ impl Authority {
         request.verify(Some(cluster))?;
         let mut parsed =
             CertificateSigningRequestParams::from_pem(request.pem()).map_err(signing_error)?;
-        parsed.params = params(&cluster.to_string());
+        parsed.params = certificate_params(&cluster.to_string(), validity());
         Ok(parsed.signed_by(&self.issuer).map_err(signing_error)?.pem())
     }
 }
