@@ -69,7 +69,7 @@ fn requests() {
         let bytes = Request { ask: Some(ask), ..Request::default() }.encode_to_vec();
         write("request", name, &[&[1][..], &bytes].concat());
     };
-    // The keys of `OneHsm::with_keys`: secrets are 1 to 8, pairs from 9 on.
+    // The keys of `Fixture::with_keys`: secrets are 1 to 8, pairs from 9 on.
     for (at, row) in MECHANISMS.iter().enumerate() {
         let number = 1 + u64::try_from(at % 18).unwrap();
         let key = Some(ObjectReference { number, ..ObjectReference::default() });

@@ -13,7 +13,7 @@ use casemate_protocol::messages::{
 use casemate_protocol::statements;
 use prost::Message as _;
 
-use crate::one_hsm::{NOW, OneHsm, change};
+use crate::fixture::{Fixture, NOW, change};
 
 /// A backup, all that its owner knows of it, and a module that would take it.
 struct Scene {
@@ -35,7 +35,7 @@ fn file(records: &[Vec<u8>]) -> Vec<u8> {
 
 impl Scene {
     fn new() -> Self {
-        let mut hsm = OneHsm::with_keys();
+        let mut hsm = Fixture::with_keys();
         let owner = hybrid::PrivateKey::generate().unwrap();
         let records = hsm.back_up(owner.public_key());
         let header = BackupHeader::decode(records[0].as_slice()).unwrap();

@@ -65,7 +65,7 @@ pub fn configuration(input: &[u8]) {
 fn right() -> &'static (Trust, Vec<u8>, Vec<u8>) {
     static RIGHT: OnceLock<(Trust, Vec<u8>, Vec<u8>)> = OnceLock::new();
     RIGHT.get_or_init(|| {
-        let hsm = crate::one_hsm::OneHsm::active();
+        let hsm = crate::fixture::Fixture::active();
         let (leaf, cluster) = hsm.chain();
         let (trust, now) = (hsm.trust(), now());
         check_chain(&trust, &leaf, &[CertificateDer::from(cluster.clone())], now).unwrap();
@@ -74,7 +74,7 @@ fn right() -> &'static (Trust, Vec<u8>, Vec<u8>) {
 }
 
 fn now() -> UnixTime {
-    UnixTime::since_unix_epoch(Duration::from_millis(crate::one_hsm::NOW.0))
+    UnixTime::since_unix_epoch(Duration::from_millis(crate::fixture::NOW.0))
 }
 
 /// The part of a certificate that its signature is over; none if it is none, or has something behind its end.
@@ -95,8 +95,8 @@ pub fn chain(input: &[u8]) {
         1 => found_cluster = rest.to_vec(),
         2 => (found_leaf, found_cluster) = (rest.to_vec(), rest.to_vec()),
         255 => found_leaf.extend_from_slice(rest),
-        how if how % 2 == 1 => crate::one_hsm::change(&mut found_leaf, rest),
-        _ => crate::one_hsm::change(&mut found_cluster, rest),
+        how if how % 2 == 1 => crate::fixture::change(&mut found_leaf, rest),
+        _ => crate::fixture::change(&mut found_cluster, rest),
     }
     let same = found_leaf == *leaf && found_cluster == *cluster;
     // The tag of the whole and the form of the signature are not signed: they may be written in more than one way.

@@ -1,134 +1,81 @@
-//! One HSM in memory: jobs run in place, proposals are applied at once or forgotten.
+//! The states of an in-memory HSM that the properties start from.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::ops::{Deref, DerefMut};
 
-use bytes::Bytes;
 use casemate_client::Trust;
-use casemate_hsm::{
-    Applier, Call, Caller, CallerChange, EmptyModule, Outcome, Reader, Secrets, Settings,
-    SystemEntropy, ThisHsm, Time,
-};
-use casemate_protocol::identity::{ClusterId, HsmId, Incarnation};
+use casemate_hsm::{Applier, EmptyModule, Reader, Settings, SystemEntropy, Time};
 use casemate_protocol::messages::{
-    Activate, Answer, Ask, BackUp, CreateUser, CustomersWord, Empty, GenerateKey, GenerateKeyPair,
-    Initialize, LogIn, MechanismUse, NameRecipients, Recipient, Request,
+    Answer, Ask, BackUp, CreateUser, GenerateKey, GenerateKeyPair, MechanismUse, NameRecipients,
+    Recipient,
 };
 use casemate_protocol::{
     Attribute, AttributeType, Curve, Error, KeyType, Mechanism, Role, Template, statements,
 };
-use prost::Message as _;
-use rcgen::{
-    BasicConstraints, Certificate, CertificateParams, CertificateSigningRequestParams, DnType,
-    IsCa, Issuer, KeyPair, SigningKey as _,
-};
 
-/// The time of the HSM, which stands still.
+use crate::one_hsm::{Connection, Hsm, PASSWORD};
+
+/// The HSM's time, which does not advance.
 pub(crate) const NOW: Time = Time(1_800_000_000_000);
-const PASSWORD: &str = "correct horse";
-/// The value of a key that never leaves: no reply may hold it.
-pub(crate) const PLANTED: [u8; 32] = *b"a planted key that never leaves!";
+/// The value of a key that is not extractable. No reply may contain it.
+pub(crate) const CANARY: [u8; 32] = *b"a planted key that never leaves!";
 
-pub(crate) struct OneHsm {
-    pub(crate) reader: Reader,
-    pub(crate) applier: Applier,
-    /// Logged in as the crypto user, or nobody.
-    pub(crate) caller: Caller,
-    secrets: Vec<u8>,
-    this: ThisHsm,
-    pub(crate) log: Vec<Vec<u8>>,
-    ca: Certificate,
-    ca_key: KeyPair,
-    ca_params: CertificateParams,
+/// An HSM and one connection to it.
+pub(crate) struct Fixture {
+    hsm: Hsm,
+    connection: Connection,
+    /// The cluster certificate in PEM, which the HSM of [`Fixture::uninitialized`] would accept.
     certificate: String,
-    sequence: u64,
 }
 
-fn caller() -> Caller {
-    Caller {
-        source: IpAddr::V4(Ipv4Addr::LOCALHOST),
-        certificate: None,
-        exporter: [8; 32],
-        nonce: [9; 32],
-        log_in: None,
+impl Deref for Fixture {
+    type Target = Hsm;
+
+    fn deref(&self) -> &Hsm {
+        &self.hsm
     }
 }
 
-/// Changes bytes: two for each place, one for what is changed there.
+impl DerefMut for Fixture {
+    fn deref_mut(&mut self) -> &mut Hsm {
+        &mut self.hsm
+    }
+}
+
+/// Mutates `bytes`. Each three bytes of `changes` are a 16-bit offset and a mask to XOR there.
 pub(crate) fn change(bytes: &mut [u8], changes: &[u8]) {
     for change in changes.chunks_exact(3) {
-        let place = usize::from(u16::from_be_bytes([change[0], change[1]]));
+        let offset = usize::from(u16::from_be_bytes([change[0], change[1]]));
         let length = bytes.len().max(1);
-        if let Some(byte) = bytes.get_mut(place % length) {
+        if let Some(byte) = bytes.get_mut(offset % length) {
             *byte ^= change[2];
         }
     }
 }
 
-impl OneHsm {
-    /// Made, and nothing else.
-    pub(crate) fn made() -> Self {
-        let this = ThisHsm {
-            id: HsmId::from_bytes([1; 10]),
-            address: "127.0.0.1:2223".to_owned(),
-            peer_address: "127.0.0.1:2224".to_owned(),
-            zone: "1".to_owned(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            protection: "file".to_owned(),
-        };
+impl Fixture {
+    pub(crate) fn uninitialized() -> Self {
         let settings = Settings { password_rounds: 1, public_objects: true, ..Settings::default() };
-        let (secrets, genesis) =
-            casemate_hsm::create(&settings, &this, &SystemEntropy, NOW).unwrap();
-        let exported = secrets.export().expose().to_vec();
-        let (reader, applier) =
-            casemate_hsm::start(secrets, this.clone(), Box::new(SystemEntropy)).unwrap();
-        let ca_key = KeyPair::generate().unwrap();
-        let mut ca_params = CertificateParams::default();
-        ca_params.distinguished_name.push(DnType::CommonName, "customer");
-        ca_params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let ca = ca_params.self_signed(&ca_key).unwrap();
-        let mut hsm = Self {
-            reader,
-            applier,
-            caller: caller(),
-            secrets: exported,
-            this,
-            log: Vec::new(),
-            ca,
-            ca_key,
-            ca_params,
-            certificate: String::new(),
-            sequence: 0,
-        };
-        hsm.commit(genesis);
-        hsm.certificate = hsm.sign_csr();
-        hsm
+        let hsm = Hsm::with(settings);
+        assert_eq!(hsm.now.0, NOW.0);
+        Self { connection: hsm.connect(), certificate: hsm.certificate(), hsm }
     }
 
     pub(crate) fn initialized() -> Self {
-        let mut hsm = Self::made();
-        let (certificate, trust_anchor) = hsm.customer();
-        hsm.done(Ask::Initialize(Initialize { certificate, trust_anchor }));
-        hsm
+        let mut fixture = Self::uninitialized();
+        fixture.initialize();
+        fixture
     }
 
     /// Activated, with the crypto user `app` logged in.
     pub(crate) fn active() -> Self {
-        let mut hsm = Self::initialized();
-        let statement = statements::activation(hsm.cluster(), &[8; 32], &[9; 32]);
-        let signature = hsm.ca_key.sign(&statement).unwrap();
-        let certificate = hsm.ca.pem();
-        hsm.done(Ask::Activate(Activate { password: PASSWORD.to_owned(), signature, certificate }));
-        hsm.log_in("admin", Role::Admin);
-        hsm.done(Ask::CreateUser(CreateUser {
-            user: "app".to_owned(),
-            role: Role::CryptoUser.number(),
-            password: PASSWORD.to_owned(),
-        }));
-        hsm.log_in("app", Role::CryptoUser);
-        hsm
+        let mut fixture = Self::initialized();
+        fixture.activate();
+        fixture.create_user("app", Role::CryptoUser);
+        fixture.log_in("app", Role::CryptoUser);
+        fixture
     }
 
-    /// Active, with a token key of each kind; the first is [`PLANTED`].
+    /// Active, with a token key of each kind; the first is [`CANARY`].
     pub(crate) fn with_keys() -> Self {
         let mut hsm = Self::active();
         let token = || Template::default().with(Attribute::flag(AttributeType::Token, true));
@@ -138,7 +85,7 @@ impl OneHsm {
             let mut template = token()
                 .with(Attribute::number(AttributeType::Class, 4))
                 .with(Attribute::number(AttributeType::KeyType, kind.number()))
-                .with(Attribute::new(AttributeType::Value, PLANTED))
+                .with(Attribute::new(AttributeType::Value, CANARY))
                 .with(Attribute::flag(AttributeType::Derive, true));
             if kind == KeyType::Aes {
                 template.set(Attribute::flag(AttributeType::Wrap, true));
@@ -166,7 +113,7 @@ impl OneHsm {
         let des3 = token()
             .with(Attribute::number(AttributeType::Class, 4))
             .with(Attribute::number(AttributeType::KeyType, KeyType::Des3.number()))
-            .with(Attribute::new(AttributeType::Value, &PLANTED[..24]));
+            .with(Attribute::new(AttributeType::Value, &CANARY[..24]));
         hsm.done(Ask::CreateObject(des3));
         hsm
     }
@@ -177,33 +124,13 @@ impl OneHsm {
         }
     }
 
-    fn commit(&mut self, entry: Vec<u8>) -> Vec<u8> {
-        let reply = self.applier.apply(self.log.len() as u64 + 1, &entry);
-        self.applier.publish();
-        self.log.push(entry);
-        reply
-    }
-
-    /// Starts a second module on the same secrets, empty.
+    /// Starts a second instance with the same secrets and no state.
     pub(crate) fn another(&self) -> (Reader, Applier) {
-        let secrets = Secrets::import(&self.secrets).unwrap();
-        casemate_hsm::start(secrets, self.this.clone(), Box::new(SystemEntropy)).unwrap()
+        let this = self.reader.this().clone();
+        casemate_hsm::start(self.stored_secrets(), this, Box::new(SystemEntropy)).unwrap()
     }
 
-    fn cluster(&self) -> ClusterId {
-        ClusterId::from_bytes(self.reader.hello([0; 32]).cluster.try_into().unwrap())
-    }
-
-    fn sign_csr(&mut self) -> String {
-        let Answer::Csr(csr) = self.ask(Ask::Csr(Empty {})) else { panic!("no request") };
-        let mut request = CertificateSigningRequestParams::from_pem(&csr.csr).unwrap();
-        request.params.not_before = rcgen::date_time_ymd(2020, 1, 1);
-        request.params.not_after = rcgen::date_time_ymd(2040, 1, 1);
-        let issuer = Issuer::from_params(&self.ca_params, &self.ca_key);
-        request.signed_by(&issuer).unwrap().pem()
-    }
-
-    /// Returns the cluster's certificate and the trust anchor, PEM.
+    /// Returns the cluster certificate and the trust anchor, in PEM.
     pub(crate) fn customer(&self) -> (String, String) {
         (self.certificate.clone(), self.ca.pem())
     }
@@ -220,16 +147,14 @@ impl OneHsm {
         (certificates.next().unwrap(), certificates.next().unwrap())
     }
 
-    /// Makes a backup that the owner of this key opens; returns its records.
+    /// Returns the records of a backup for the recipient `key`.
     pub(crate) fn back_up(&mut self, key: &[u8]) -> Vec<Vec<u8>> {
         self.log_in("admin", Role::Admin);
         let recipients = vec![Recipient { name: "the safe".to_owned(), key: key.to_vec() }];
-        let incarnation = self.reader.hello([0; 32]).incarnation;
-        let incarnation = Incarnation::try_from(incarnation.as_slice()).unwrap();
         let ends = NOW.seconds() + 60;
-        let statement = statements::recipients(self.cluster(), incarnation, &recipients, ends);
-        let signature = self.ca_key.sign(&statement).unwrap();
-        let word = Some(CustomersWord { ends, signature, certificate: self.ca.pem() });
+        let statement =
+            statements::recipients(self.cluster(), self.incarnation(), &recipients, ends);
+        let word = Some(self.authorization(ends, &statement));
         self.done(Ask::NameRecipients(NameRecipients { recipients, word }));
         self.download(BackUp::default())
     }
@@ -264,65 +189,36 @@ impl OneHsm {
         }
     }
 
-    /// Makes a module without a cluster.
+    /// Returns an HSM that has no cluster, to restore into.
     pub(crate) fn empty_module(&self) -> EmptyModule {
-        EmptyModule::new(self.this.clone(), Box::new(SystemEntropy)).unwrap()
+        EmptyModule::new(self.reader.this().clone(), Box::new(SystemEntropy)).unwrap()
     }
 
     fn log_in(&mut self, user: &str, role: Role) {
-        self.caller = caller();
-        self.done(Ask::LogIn(LogIn {
-            user: user.to_owned(),
-            password: PASSWORD.to_owned(),
-            role: role.number(),
-            client: vec![7; 16],
-        }));
+        self.connection = self.hsm.log_in(user, role);
     }
 
-    /// Asks on a connection without a log-in.
-    pub(crate) fn stranger(&mut self, ask: Ask) -> Answer {
-        let kept = std::mem::replace(&mut self.caller, caller());
-        let answer = self.ask(ask);
-        self.caller = kept;
-        answer
+    pub(crate) const fn is_logged_in(&self) -> bool {
+        self.connection.caller.log_in.is_some()
+    }
+
+    /// Sends a request on a new connection, without a login.
+    pub(crate) fn ask_unauthenticated(&mut self, ask: Ask) -> Answer {
+        self.hsm.connect().ask(&mut self.hsm, ask)
     }
 
     pub(crate) fn ask(&mut self, ask: Ask) -> Answer {
-        self.sequence += 1;
-        let request = Request { ask: Some(ask), ..Request::default() }.encode_to_vec();
-        self.ask_raw(self.sequence, request.into())
+        self.connection.ask(&mut self.hsm, ask)
     }
 
-    pub(crate) fn ask_raw(&mut self, sequence: u64, request: Bytes) -> Answer {
-        let mut outcome = self.reader.handle(&self.caller, Call { sequence, request, now: NOW });
-        let answered = loop {
-            outcome = match outcome {
-                Outcome::Reply(answered) => break answered,
-                Outcome::Offload(job)
-                | Outcome::Stretch(job)
-                | Outcome::Report(job)
-                | Outcome::ConfirmThen(job) => job(),
-                Outcome::WaitFor(wait) => break wait.late(),
-                Outcome::Propose(proposal) => {
-                    if let Some(secrets) = proposal.persist {
-                        self.secrets = secrets.expose().to_vec();
-                    }
-                    let applied = self.commit(proposal.entry);
-                    break (proposal.finish)(Ok(&applied));
-                }
-            };
-        };
-        match answered.caller {
-            CallerChange::Same => {}
-            CallerChange::LoggedIn(log_in) => self.caller.log_in = Some(log_in),
-            CallerChange::LoggedOut => self.caller.log_in = None,
-        }
-        answered.reply.answer.unwrap()
+    pub(crate) fn ask_raw(&mut self, sequence: u64, request: Vec<u8>) -> Answer {
+        let begun = self.connection.send_encoded(&self.hsm, sequence, request);
+        self.connection.complete(&mut self.hsm, begun)
     }
 }
 
-/// Whether bytes hold the planted key, or a half of it.
-pub(crate) fn gives_away(bytes: &[u8]) -> bool {
-    let (first, second) = PLANTED.split_at(16);
+/// Whether `bytes` contain either half of [`CANARY`].
+pub(crate) fn leaks_canary(bytes: &[u8]) -> bool {
+    let (first, second) = CANARY.split_at(16);
     bytes.windows(16).any(|window| window == first || window == second)
 }

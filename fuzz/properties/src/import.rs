@@ -6,7 +6,7 @@ use casemate_protocol::messages::{Activate, Answer, Ask, Initialize};
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::prelude::FromDer as _;
 
-use crate::one_hsm::OneHsm;
+use crate::fixture::Fixture;
 
 /// Keys in DER, or in PEM: what is read writes back to the same key; what is weak or contradicts itself is not read.
 pub fn import(input: &[u8]) {
@@ -72,8 +72,8 @@ fn private(input: &[u8]) {
 }
 
 thread_local! {
-    static CLUSTERS: std::cell::RefCell<(OneHsm, OneHsm)> =
-        std::cell::RefCell::new((OneHsm::made(), OneHsm::initialized()));
+    static CLUSTERS: std::cell::RefCell<(Fixture, Fixture)> =
+        std::cell::RefCell::new((Fixture::uninitialized(), Fixture::initialized()));
 }
 
 /// What a customer hands in: a certificate with its anchor, a request, a certificate with the activation. The first byte cuts the
@@ -90,7 +90,7 @@ pub fn certificate(input: &[u8]) {
     }
     CLUSTERS.with_borrow_mut(|(made, initialized)| {
         let request = Initialize { certificate: text(first), trust_anchor: text(second) };
-        let error = refused(made.stranger(Ask::Initialize(request)));
+        let error = refused(made.ask_unauthenticated(Ask::Initialize(request)));
         assert!(
             matches!(
                 error,
@@ -101,15 +101,15 @@ pub fn certificate(input: &[u8]) {
         // The right certificate does not make a wrong anchor right, nor the other way round.
         let (right, anchor) = made.customer();
         let request = Initialize { certificate: right, trust_anchor: text(rest) };
-        refused(made.stranger(Ask::Initialize(request)));
+        refused(made.ask_unauthenticated(Ask::Initialize(request)));
         let request = Initialize { certificate: text(rest), trust_anchor: anchor };
-        refused(made.stranger(Ask::Initialize(request)));
+        refused(made.ask_unauthenticated(Ask::Initialize(request)));
         let request = Activate {
             password: "correct horse".to_owned(),
             signature: first.to_vec(),
             certificate: text(second),
         };
-        let error = refused(initialized.stranger(Ask::Activate(request)));
+        let error = refused(initialized.ask_unauthenticated(Ask::Activate(request)));
         assert!(matches!(error, Error::ActivationRefused | Error::CertificateExpired), "{error:?}");
     });
 }

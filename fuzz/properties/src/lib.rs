@@ -15,8 +15,11 @@
 mod aws;
 mod backup;
 mod client;
+mod fixture;
 mod import;
 mod module;
+#[path = "../../../crates/hsm/tests/module/one_hsm.rs"]
+#[expect(dead_code, reason = "the HSM's tests use the rest of it")]
 mod one_hsm;
 mod store;
 mod wire;

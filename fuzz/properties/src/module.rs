@@ -10,19 +10,19 @@ use casemate_protocol::messages::{
 use casemate_protocol::{Attribute, AttributeType, Error, Mechanism, Template};
 use prost::Message as _;
 
-use crate::one_hsm::{OneHsm, change, gives_away};
+use crate::fixture::{Fixture, change, leaks_canary};
 
 /// Entries of the log after which an HSM is made anew, so that an input does not depend on too many before it.
 const LIFE: usize = 400;
 
 thread_local! {
-    static HSM: RefCell<Option<OneHsm>> = const { RefCell::new(None) };
+    static HSM: RefCell<Option<Fixture>> = const { RefCell::new(None) };
 }
 
-fn with_hsm<T>(work: impl FnOnce(&mut OneHsm) -> T) -> T {
+fn with_hsm<T>(work: impl FnOnce(&mut Fixture) -> T) -> T {
     HSM.with_borrow_mut(|slot| {
-        if slot.as_ref().is_none_or(|hsm| hsm.log.len() > LIFE || hsm.caller.log_in.is_none()) {
-            *slot = Some(OneHsm::with_keys());
+        if slot.as_ref().is_none_or(|hsm| hsm.log.len() > LIFE || !hsm.is_logged_in()) {
+            *slot = Some(Fixture::with_keys());
         }
         work(slot.as_mut().unwrap())
     })
@@ -53,7 +53,7 @@ fn is_slow(ask: &Ask) -> bool {
 pub fn request(input: &[u8]) {
     let Some((&sequence, rest)) = input.split_first() else { return };
     let bytes = Bytes::copy_from_slice(rest);
-    let decoded = decode_request(bytes.clone());
+    let decoded = decode_request(bytes);
     if let Ok(request) = &decoded {
         assert_eq!(request.encoded_len(), rest.len());
         let again = request.encode_to_vec();
@@ -64,13 +64,13 @@ pub fn request(input: &[u8]) {
     }
     with_hsm(|hsm| {
         let sequence = hsm.log.len() as u64 * 1_000 + u64::from(sequence) + 1_000_000;
-        let answer = hsm.ask_raw(sequence, bytes);
+        let answer = hsm.ask_raw(sequence, rest.to_vec());
         if decoded.is_err() {
             assert!(matches!(answer, Answer::Error(_)));
         }
         no_fault(&answer);
         let reply = Reply::new(answer).encode_to_vec();
-        assert!(!gives_away(&reply) || gives_away(rest), "a key left");
+        assert!(!leaks_canary(&reply) || leaks_canary(rest), "a key left");
     });
 }
 
@@ -104,7 +104,7 @@ pub fn sealed(input: &[u8]) {
         let answer = match which % 4 {
             0 => {
                 let ask = UseTicket { ticket: found, nonce: vec![1; 32], proof: vec![2; 32] };
-                let answer = hsm.stranger(Ask::UseTicket(ask));
+                let answer = hsm.ask_unauthenticated(Ask::UseTicket(ask));
                 // The right ticket without its secret's proof is as good as none.
                 assert!(
                     matches!(answer, Answer::Error(error) if Error::from(error) == Error::TicketInvalid)
@@ -122,7 +122,7 @@ pub fn sealed(input: &[u8]) {
             _ => {
                 let ask = Ask::Ping(casemate_protocol::messages::Empty {});
                 let request = Request { seen: found, ask: Some(ask), ..Request::default() };
-                let answer = hsm.ask_raw(1, request.encode_to_vec().into());
+                let answer = hsm.ask_raw(1, request.encode_to_vec());
                 // A token that is not ours is ignored.
                 assert!(matches!(answer, Answer::Done(_)));
                 return;
@@ -137,21 +137,21 @@ pub fn sealed(input: &[u8]) {
     });
 }
 
-fn ticket(hsm: &mut OneHsm) -> Vec<u8> {
+fn ticket(hsm: &mut Fixture) -> Vec<u8> {
     let ask = casemate_protocol::messages::LogIn {
         user: "app".to_owned(),
         password: "correct horse".to_owned(),
         role: 3,
         client: vec![7; 16],
     };
-    match hsm.stranger(Ask::LogIn(ask)) {
+    match hsm.ask_unauthenticated(Ask::LogIn(ask)) {
         Answer::LoggedIn(logged_in) => logged_in.ticket,
         _ => panic!("no log-in"),
     }
 }
 
 /// The number of the AES token key.
-fn aes(hsm: &mut OneHsm) -> u64 {
+fn aes(hsm: &mut Fixture) -> u64 {
     let template = Template::default()
         .with(Attribute::number(AttributeType::KeyType, casemate_protocol::KeyType::Aes.number()))
         .with(Attribute::new(AttributeType::Label, ""));
@@ -164,7 +164,7 @@ fn aes(hsm: &mut OneHsm) -> u64 {
     }
 }
 
-fn session_key(hsm: &mut OneHsm) -> ObjectReference {
+fn session_key(hsm: &mut Fixture) -> ObjectReference {
     let generate = casemate_protocol::messages::GenerateKey {
         mechanism: Some(MechanismUse { mechanism: Mechanism::AesKeyGen.number(), parameter: None }),
         template: Some(Template::default().with(Attribute::number(AttributeType::ValueLen, 32))),
@@ -186,7 +186,7 @@ fn cmac(key: Option<ObjectReference>, part: u32, state: Bytes) -> Ask {
     })
 }
 
-fn cmac_state(hsm: &mut OneHsm) -> Vec<u8> {
+fn cmac_state(hsm: &mut Fixture) -> Vec<u8> {
     let key = ObjectReference { number: aes(hsm), session: Bytes::new() };
     match hsm.ask(cmac(Some(key), 1, Bytes::new())) {
         Answer::Data(data) => data.state.to_vec(),
@@ -200,7 +200,7 @@ fn cmac_state(hsm: &mut OneHsm) -> Vec<u8> {
 pub fn log_entry(input: &[u8]) {
     let Some((&which, changes)) = input.split_first() else { return };
     thread_local! {
-        static LOG: RefCell<OneHsm> = RefCell::new(OneHsm::with_keys());
+        static LOG: RefCell<Fixture> = RefCell::new(Fixture::with_keys());
     }
     LOG.with_borrow_mut(|hsm| {
         let entry = hsm.log[usize::from(which) % hsm.log.len()].clone();
@@ -223,8 +223,8 @@ pub fn log_entry(input: &[u8]) {
     });
 }
 
-fn counts(hsm: &mut OneHsm) -> (u64, u64, u32) {
-    match hsm.stranger(Ask::Status(casemate_protocol::messages::Empty {})) {
+fn counts(hsm: &mut Fixture) -> (u64, u64, u32) {
+    match hsm.ask_unauthenticated(Ask::Status(casemate_protocol::messages::Empty {})) {
         Answer::Status(status) => (status.objects, status.users, status.lifecycle),
         _ => panic!("no status"),
     }
@@ -234,11 +234,11 @@ fn counts(hsm: &mut OneHsm) -> (u64, u64, u32) {
 /// are a place and a change; a first byte from 128 on says what takes the place of the first chunk.
 pub fn snapshot(input: &[u8]) {
     thread_local! {
-        static SNAPSHOT: RefCell<Option<(OneHsm, Vec<Vec<u8>>)>> = const { RefCell::new(None) };
+        static SNAPSHOT: RefCell<Option<(Fixture, Vec<Vec<u8>>)>> = const { RefCell::new(None) };
     }
     SNAPSHOT.with_borrow_mut(|slot| {
         let (hsm, chunks) = slot.get_or_insert_with(|| {
-            let hsm = OneHsm::with_keys();
+            let hsm = Fixture::with_keys();
             let chunks = (hsm.applier.snapshot())().collect();
             (hsm, chunks)
         });

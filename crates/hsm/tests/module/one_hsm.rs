@@ -1,4 +1,6 @@
 //! An in-memory HSM for tests: proposals are applied immediately, jobs run inline, and the log is a list.
+//!
+//! The fuzz properties (`fuzz/properties`) include this file too.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -131,16 +133,20 @@ impl Hsm {
         self.secrets = secrets.to_vec();
     }
 
+    /// The secrets as the daemon would have stored them.
+    pub(crate) fn stored_secrets(&self) -> Secrets {
+        Secrets::import(&self.secrets).unwrap()
+    }
+
     /// Starts another instance with the same secrets, from the log or from a snapshot.
     pub(crate) fn restart(&self, snapshot: bool) -> Self {
-        let secrets = Secrets::import(&self.secrets).unwrap();
-        self.start_another(secrets, self.this.clone(), snapshot)
+        self.start_another(self.stored_secrets(), self.this.clone(), snapshot)
     }
 
     /// Restarts this HSM with another peer address.
     pub(crate) fn moved(&self, peer_address: &str) -> Self {
         let this = ThisHsm { peer_address: peer_address.to_owned(), ..self.this.clone() };
-        self.start_another(Secrets::import(&self.secrets).unwrap(), this, false)
+        self.start_another(self.stored_secrets(), this, false)
     }
 
     fn start_another(&self, secrets: Secrets, this: ThisHsm, snapshot: bool) -> Self {
@@ -365,7 +371,13 @@ impl Connection {
     }
 
     pub(crate) fn ask_as(&mut self, hsm: &mut Hsm, sequence: u64, ask: Ask) -> Answer {
-        let answered = match self.begin_as(hsm, sequence, ask) {
+        let begun = self.begin_as(hsm, sequence, ask);
+        self.complete(hsm, begun)
+    }
+
+    /// Commits the request's proposal, if it has one, and returns the answer.
+    pub(crate) fn complete(&mut self, hsm: &mut Hsm, begun: Begun) -> Answer {
+        let answered = match begun {
             Begun::Answered(answered) => answered,
             Begun::Proposed(proposal) => hsm.commit_proposal(proposal),
         };
@@ -386,11 +398,12 @@ impl Connection {
     /// Returns a request's first outcome, without running any job.
     pub(crate) fn outcome(&mut self, hsm: &Hsm, ask: Ask) -> Outcome {
         self.sequence += 1;
-        self.outcome_as(hsm, self.sequence, Request { ask: Some(ask), ..Request::default() })
+        let request = Request { ask: Some(ask), ..Request::default() };
+        self.outcome_as(hsm, self.sequence, request.encode_to_vec())
     }
 
-    fn outcome_as(&self, hsm: &Hsm, sequence: u64, request: Request) -> Outcome {
-        let call = Call { sequence, request: request.encode_to_vec().into(), now: hsm.now };
+    fn outcome_as(&self, hsm: &Hsm, sequence: u64, request: Vec<u8>) -> Outcome {
+        let call = Call { sequence, request: request.into(), now: hsm.now };
         hsm.reader.handle(&self.caller, call)
     }
 
@@ -404,6 +417,10 @@ impl Connection {
     }
 
     pub(crate) fn send(&self, hsm: &Hsm, sequence: u64, request: Request) -> Begun {
+        self.send_encoded(hsm, sequence, request.encode_to_vec())
+    }
+
+    pub(crate) fn send_encoded(&self, hsm: &Hsm, sequence: u64, request: Vec<u8>) -> Begun {
         let mut outcome = self.outcome_as(hsm, sequence, request);
         loop {
             outcome = match outcome {
