@@ -36,18 +36,18 @@ pub(crate) fn kept_label(name: &str) -> String {
     key_label(name, 0, 1)
 }
 
-fn key_label(name: &str, maker: usize, number: usize) -> String {
-    format!("{name}-{maker}-{number}")
+fn key_label(name: &str, writer: usize, number: usize) -> String {
+    format!("{name}-{writer}-{number}")
 }
 
 const SIGNERS: usize = 4;
-const MAKERS: usize = 3;
+const WRITERS: usize = 3;
 /// A pause after each call, because this tests availability and not throughput.
 const SIGNER_PAUSE: Duration = Duration::from_millis(10);
-const MAKER_PAUSE: Duration = Duration::from_millis(60);
+const WRITER_PAUSE: Duration = Duration::from_millis(60);
 /// A thread leaves its newest keys alone. Of the older ones, it deletes every fourth and modifies the rest.
-const YOUNG: usize = 8;
-const DELETED: usize = 4;
+const RECENT_KEYS: usize = 8;
+const DELETE_EVERY: usize = 4;
 
 /// P-256 as `CKA_EC_PARAMS`.
 const P256: &[u8] = &[0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
@@ -69,31 +69,31 @@ pub(crate) fn authenticate(session: &mut Session, key: Handle) -> Result<String,
 struct Shared {
     history: History,
     ledger: Ledger,
-    over: AtomicBool,
+    stop: AtomicBool,
 }
 
 /// Runs until its standard input closes. A failed call is recorded, and is not an error.
 pub(crate) fn run(arguments: &Arguments) -> Result<(), Error> {
     let (module, mut session) = log_in(&arguments.module, &arguments.pin)?;
-    let pair = make_pair(&mut session, &pair_label(&arguments.name))
+    let pair = generate_pair(&mut session, &pair_label(&arguments.name))
         .map_err(|code| Error::Machine(format!("key pair generation failed: {code}")))?;
     let shared = Shared {
         history: History::create(&arguments.history)?,
         ledger: Ledger::create(&arguments.ledger)?,
-        over: AtomicBool::new(false),
+        stop: AtomicBool::new(false),
     };
     std::thread::scope(|scope| {
         let shared = &shared;
         let signers = (0..SIGNERS).map(|_| scope.spawn(move || sign(open(module)?, pair, shared)));
-        let label = |maker| move |number| key_label(&arguments.name, maker, number);
-        let makers =
-            (0..MAKERS).map(|maker| scope.spawn(move || make(open(module)?, label(maker), shared)));
-        let threads: Vec<_> = signers.chain(makers).collect();
+        let label = |writer| move |number| key_label(&arguments.name, writer, number);
+        let writers = (0..WRITERS)
+            .map(|writer| scope.spawn(move || write_keys(open(module)?, label(writer), shared)));
+        let threads: Vec<_> = signers.chain(writers).collect();
         let read = std::io::stdin().read_to_end(&mut Vec::new());
-        shared.over.store(true, Ordering::Relaxed);
+        shared.stop.store(true, Ordering::Relaxed);
         for thread in threads {
-            let ended = thread.join();
-            ended.map_err(|_panic| Error::Machine("a thread panicked".to_owned()))??;
+            let result = thread.join();
+            result.map_err(|_panic| Error::Machine("a thread panicked".to_owned()))??;
         }
         read.map(drop).map_err(Error::io("the standard input"))
     })
@@ -104,7 +104,7 @@ fn open(module: Module) -> Result<Session, Error> {
 }
 
 /// Generates a token key pair.
-pub(crate) fn make_pair(session: &mut Session, label: &str) -> Result<(Handle, Handle), Code> {
+pub(crate) fn generate_pair(session: &mut Session, label: &str) -> Result<(Handle, Handle), Code> {
     let label = Attribute::Bytes(ck::CKA_LABEL, label.as_bytes());
     let token = Attribute::Flag(ck::CKA_TOKEN, true);
     let public = [
@@ -121,10 +121,10 @@ pub(crate) fn make_pair(session: &mut Session, label: &str) -> Result<(Handle, H
 fn sign(
     mut session: Session,
     (public, private): (Handle, Handle),
-    Shared { history, over, .. }: &Shared,
+    Shared { history, stop, .. }: &Shared,
 ) -> Result<(), Error> {
     let mechanism = Mechanism(ck::CKM_ECDSA_SHA256, Parameter::None);
-    while !over.load(Ordering::Relaxed) {
+    while !stop.load(Ordering::Relaxed) {
         let signature = history.call("sign", || session.sign(mechanism, private, MESSAGE))?;
         if let Some(signature) = signature {
             history.call("verify", || session.verify(mechanism, public, MESSAGE, &signature))?;
@@ -134,15 +134,15 @@ fn sign(
     Ok(())
 }
 
-fn make(
+fn write_keys(
     mut session: Session,
     label: impl Fn(usize) -> String,
-    Shared { history, ledger, over }: &Shared,
+    Shared { history, ledger, stop }: &Shared,
 ) -> Result<(), Error> {
     let mechanism = Mechanism(ck::CKM_GENERIC_SECRET_KEY_GEN, Parameter::None);
-    let mut young = VecDeque::new();
+    let mut recent = VecDeque::new();
     for number in 0_usize.. {
-        if over.load(Ordering::Relaxed) {
+        if stop.load(Ordering::Relaxed) {
             break;
         }
         let label = label(number);
@@ -157,12 +157,12 @@ fn make(
             ledger.note(&label, &Entry::Made(None))?;
             let mac = history.call("mac", || authenticate(&mut session, key))?;
             ledger.note(&label, &Entry::Made(mac.clone()))?;
-            young.push_back((label, key, mac));
+            recent.push_back((label, key, mac));
         }
-        if young.len() > YOUNG
-            && let Some((label, key, mac)) = young.pop_front()
+        if recent.len() > RECENT_KEYS
+            && let Some((label, key, mac)) = recent.pop_front()
         {
-            if number.is_multiple_of(DELETED) {
+            if number.is_multiple_of(DELETE_EVERY) {
                 ledger.note(&label, &Entry::Deleting)?;
                 if history.call("delete", || session.destroy(key))?.is_some() {
                     ledger.note(&label, &Entry::Deleted)?;
@@ -176,7 +176,7 @@ fn make(
                 ledger.note(&label, &Entry::Changed(mac))?;
             }
         }
-        std::thread::sleep(MAKER_PAUSE);
+        std::thread::sleep(WRITER_PAUSE);
     }
     Ok(())
 }

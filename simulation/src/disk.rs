@@ -26,7 +26,7 @@ struct State {
     fuse: Option<(u64, End)>,
     /// The disk as the next process finds it.
     left: Option<SimulatedDisk>,
-    spoilt: bool,
+    faulty: bool,
 }
 
 /// The disk of one HSM process.
@@ -46,7 +46,7 @@ impl CrashingDisk {
         group: u64,
         random: Random,
     ) -> Arc<Self> {
-        let state = Mutex::new(State { random, fuse: None, left: None, spoilt: false });
+        let state = Mutex::new(State { random, fuse: None, left: None, faulty: false });
         Arc::new(Self { disk, simulation: simulation.clone(), group, state })
     }
 
@@ -80,14 +80,14 @@ impl CrashingDisk {
     }
 
     /// Marks the disk as faulty, which excuses an HSM that fails to start.
-    pub fn spoil(&self) {
-        self.state().spoilt = true;
+    pub fn mark_faulty(&self) {
+        self.state().faulty = true;
     }
 
     /// Whether it is marked as faulty.
     #[must_use]
-    pub fn is_spoilt(&self) -> bool {
-        self.state().spoilt
+    pub fn is_faulty(&self) -> bool {
+        self.state().faulty
     }
 
     /// The underlying disk, for injecting faults.

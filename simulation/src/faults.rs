@@ -224,7 +224,7 @@ impl Faults {
             }
             Fault::MaskingKey => self.request_rotation(),
             Fault::FullDisk | Fault::FailingDisk => {
-                let Some(what) = self.spoil_disk(node, fault) else { return };
+                let Some(what) = self.inject_disk_fault(node, fault) else { return };
                 what
             }
             Fault::Snapshot => {
@@ -383,9 +383,9 @@ impl Faults {
         format!("hsm {node}: up to {most} us for {time} ms")
     }
 
-    fn spoil_disk(&self, node: u64, fault: Fault) -> Option<String> {
+    fn inject_disk_fault(&self, node: u64, fault: Fault) -> Option<String> {
         let disk = self.world.disk(node)?;
-        disk.spoil();
+        disk.mark_faulty();
         let time = self.between(100, 3_000);
         if fault == Fault::FullDisk {
             let room = self.between(0, 3_000);
@@ -415,7 +415,7 @@ impl Faults {
             world.simulation.stop(node, false);
             let pace = world.simulation.pace(node);
             world.simulation.set_pace(node, Pace { drift_ppm: pace.drift_ppm, ..Pace::default() });
-            if let Some(disk) = world.disk(node).filter(|disk| disk.is_spoilt()) {
+            if let Some(disk) = world.disk(node).filter(|disk| disk.is_faulty()) {
                 disk.faults().set_room(None);
                 world.crash(node, End::Kill);
             }

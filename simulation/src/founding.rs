@@ -87,7 +87,7 @@ impl World {
         self.add(node, Kind::Hsm(Machine::new(this, restored.secrets())));
         let (ids, now) = (Ids::new(random), Time(self.simulation.date_ms(WORLD).0));
         let (reader, applier, entry) = casemate_hsm::start_restored(restored, Box::new(ids), now);
-        self.live(node, (reader, with_bugs(applier)), StartMode::Restored { entry, member });
+        self.run_hsm(node, (reader, with_bugs(applier)), StartMode::Restored { entry, member });
         while self.cluster(node).is_none() {
             self.simulation.sleep(POLL_INTERVAL).await;
         }
@@ -111,7 +111,7 @@ impl World {
         let request = request.map_err(describe)?;
         let mut admin = Application::new(self, OPERATOR, Some(Self::admin()), random.split());
         let Joining::Handover(handover) = self.ask_to_join(&request, &mut admin).await? else {
-            return Err("an HSM is let in without the cluster's secrets".to_owned());
+            return Err("an HSM is admitted without the cluster's secrets".to_owned());
         };
         let (secrets, _) = joiner.take(&handover).map_err(describe)?;
         let node = secrets.node();

@@ -71,19 +71,19 @@ impl Invariants {
     }
 
     /// Records that an HSM announced a term to a peer.
-    pub fn told(&self, node: u64, term: u64) {
+    pub fn record_term(&self, node: u64, term: u64) {
         let mut state = self.state();
         let known = state.terms.entry(node).or_default();
         *known = term.max(*known);
     }
 
     /// Checks the term with which an HSM restarts.
-    pub fn begins(&self, node: u64, term: u64) {
+    pub fn check_restart_term(&self, node: u64, term: u64) {
         let mut state = self.state();
-        let told = state.terms.get(&node).copied().unwrap_or(0);
-        if term < told {
+        let announced = state.terms.get(&node).copied().unwrap_or(0);
+        if term < announced {
             let wrong =
-                format!("votes: hsm {node} restarts in term {term} after announcing {told}");
+                format!("votes: hsm {node} restarts in term {term} after announcing {announced}");
             state.violation.get_or_insert(wrong);
         }
     }

@@ -8,7 +8,7 @@ use casemate_cluster::{BoxFuture, Member, Transport, TransportError};
 use casemate_hsm::{MemberAddress, Reader};
 
 /// Whether an HSM accepts and calls another. A higher node ID than it knows may have been admitted while it was down.
-pub(crate) fn receives(reader: &Reader, other: u64) -> bool {
+pub(crate) fn accepts_peer(reader: &Reader, other: u64) -> bool {
     let members = reader.members();
     members.iter().any(|member| member.node == other)
         || members.iter().all(|member| member.node < other)
@@ -46,7 +46,7 @@ impl Transport for Caller {
         request: Vec<u8>,
         within: Duration,
     ) -> BoxFuture<Result<Vec<u8>, TransportError>> {
-        if !receives(&self.reader, to) {
+        if !accepts_peer(&self.reader, to) {
             return Box::pin(async move { Err(TransportError(format!("hsm {to} is no member"))) });
         }
         let (asked, refusals) =

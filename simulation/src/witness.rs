@@ -22,7 +22,7 @@ const KEY_BYTES: usize = 32;
 
 /// Whether a witness accepts a peer: by Raft's membership or, until the log arrives, by its initial list. A higher node
 /// ID stands for a discovered member.
-fn receives(cluster: &Cluster, seat: &Seat, other: u64) -> bool {
+fn accepts_peer(cluster: &Cluster, seat: &Seat, other: u64) -> bool {
     let mut members: Vec<u64> = cluster.status().members.iter().map(|one| one.node).collect();
     if members.is_empty() {
         members = seat.members.iter().map(|member| member.node).collect();
@@ -65,9 +65,9 @@ impl World {
                 return;
             };
             let known = Arc::clone(&cluster);
-            let receives =
-                move |other| witness.seat().is_some_and(|seat| receives(&known, seat, other));
-            world.serve_members(node, &cluster, receives);
+            let accepts_peer =
+                move |other| witness.seat().is_some_and(|seat| accepts_peer(&known, seat, other));
+            world.serve_members(node, &cluster, accepts_peer);
             world.note(&format!("hsm {node} runs, as the witness"));
         };
         self.simulation.spawn(node, Box::pin(living));

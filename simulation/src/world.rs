@@ -17,7 +17,7 @@ use crate::invariants::{Invariants, Watched};
 use crate::machine::{Ids, Machine};
 use crate::membership::follow;
 use crate::network::{APPLICATIONS, Network, PEERS};
-use crate::peers::{Caller, Refusals, receives};
+use crate::peers::{Caller, Refusals, accepts_peer};
 use crate::random::Random;
 use crate::scheduler::{Pace, Simulation, WORLD};
 use crate::server::Server;
@@ -34,8 +34,8 @@ pub enum Kind {
 /// An HSM, or the witness.
 struct Hsm {
     kind: Kind,
-    /// The disk as its next process finds it.
-    left: SimulatedDisk,
+    /// The disk's content as the next process will find it.
+    disk: SimulatedDisk,
     /// Whether it has ever received the cluster's state.
     joined: bool,
     process: Option<Process>,
@@ -130,9 +130,9 @@ impl World {
 
     /// Adds a line to the seed's log, with the time and the scheduler's fingerprint.
     pub fn note(&self, what: &str) {
-        let (time, (steps, print)) = (self.simulation.time(), self.simulation.trace());
+        let (time, (steps, fingerprint)) = (self.simulation.time(), self.simulation.trace());
         let mut state = self.state();
-        let line = format!("{:>12.6} {steps:>8} {print:016x} {what}", time.as_secs_f64());
+        let line = format!("{:>12.6} {steps:>8} {fingerprint:016x} {what}", time.as_secs_f64());
         // Writing to a string does not fail.
         let _written = writeln!(state.log, "{line}").is_ok();
     }
@@ -157,7 +157,7 @@ impl World {
 
     /// Adds a machine, without starting it.
     pub fn add(&self, node: u64, kind: Kind) {
-        let hsm = Hsm { kind, left: SimulatedDisk::default(), joined: false, process: None };
+        let hsm = Hsm { kind, disk: SimulatedDisk::default(), joined: false, process: None };
         self.state().hsms.insert(node, hsm);
     }
 
@@ -168,7 +168,7 @@ impl World {
     }
 
     /// Starts a member unless it is running.
-    pub fn start(&self, node: u64, begin: StartMode) {
+    pub fn start(&self, node: u64, mode: StartMode) {
         let (kind, ids) = {
             let mut state = self.state();
             let ids = Ids::new(state.random.split());
@@ -180,14 +180,15 @@ impl World {
         match kind {
             Kind::Witness(witness) => self.run_witness(node, witness),
             Kind::Hsm(machine) => match machine.start(ids) {
-                Ok(module) => self.live(node, module, begin),
-                Err(error) => self.violated(format!("the module {node} does not start: {error}")),
+                Ok(module) => self.run_hsm(node, module, mode),
+                Err(error) => self
+                    .violated(format!("the state machine of hsm {node} does not start: {error}")),
             },
         }
     }
 
     /// Starts an HSM's process.
-    pub(crate) fn live(&self, node: u64, (reader, applier): (Reader, Applier), begin: StartMode) {
+    pub(crate) fn run_hsm(&self, node: u64, (reader, applier): (Reader, Applier), mode: StartMode) {
         let Some(machine) = self.machine(node) else { return };
         let server = Arc::new(Server::new(node, reader.clone(), machine, self.simulation.clone()));
         let watched = Watched::new(applier, Arc::clone(&server), node, self.invariants.clone());
@@ -195,12 +196,12 @@ impl World {
         let (world, inner, refusals) =
             (self.clone(), self.network.transport(node), Refusals::default());
         let transport = Arc::new(Caller { reader, inner, refusals: refusals.clone() });
-        let living = async move {
-            if let Some(cluster) = world.open(node, watched, begin, transport).await {
+        let process = async move {
+            if let Some(cluster) = world.open(node, watched, mode, transport).await {
                 world.serve(node, server, cluster, refusals).await;
             }
         };
-        self.simulation.spawn(node, Box::pin(living));
+        self.simulation.spawn(node, Box::pin(process));
     }
 
     /// Gives a new process the disk that the previous one left.
@@ -213,7 +214,7 @@ impl World {
             // Each process gets its own clock drift.
             let pace = self.simulation.pace(node);
             self.simulation.set_pace(node, Pace { drift_ppm, ..pace });
-            let disk = CrashingDisk::new(hsm.left.clone(), &self.simulation, node, random);
+            let disk = CrashingDisk::new(hsm.disk.clone(), &self.simulation, node, random);
             hsm.process = Some(Process { disk, server, cluster: None });
         }
         self.note(&format!("hsm {node} starts"));
@@ -224,21 +225,21 @@ impl World {
         &self,
         node: u64,
         replica: R,
-        begin: StartMode,
+        mode: StartMode,
         transport: Arc<dyn Transport>,
     ) -> Option<Arc<Cluster>> {
         let config = Config { node, ..self.config };
         let disk = self.disk(node)?;
-        let its_disk = Arc::clone(&disk);
-        let opened = Cluster::open_simulated(config, its_disk, replica, begin, transport).await;
-        // Results after the crash point are void.
+        let raft_disk = Arc::clone(&disk);
+        let opened = Cluster::open_simulated(config, raft_disk, replica, mode, transport).await;
+        // Ignore the result if the process crashed meanwhile.
         if disk.has_ended() {
             return None;
         }
         let cluster = match opened {
             Ok(cluster) => Arc::new(cluster),
             Err(error) => {
-                if disk.is_spoilt() {
+                if disk.is_faulty() {
                     self.crash(node, End::Kill);
                 } else {
                     self.violated(format!("hsm {node} does not start: {error}"));
@@ -247,26 +248,26 @@ impl World {
             }
         };
         self.state().hsms.get_mut(&node)?.process.as_mut()?.cluster = Some(Arc::clone(&cluster));
-        self.invariants.begins(node, cluster.status().term);
+        self.invariants.check_restart_term(node, cluster.status().term);
         Some(cluster)
     }
 
-    /// Serves the peers that `receives` accepts.
+    /// Serves the peers for which `accepts_peer` is true.
     pub(crate) fn serve_members(
         &self,
         node: u64,
         cluster: &Arc<Cluster>,
-        receives: impl Fn(u64) -> bool + Send + Sync + 'static,
+        accepts_peer: impl Fn(u64) -> bool + Send + Sync + 'static,
     ) {
         let (world, cluster) = (self.clone(), Arc::clone(cluster));
         let serve = move |from, request| -> BoxFuture<Vec<u8>> {
-            if !receives(from) {
+            if !accepts_peer(from) {
                 return Box::pin(async { Vec::new() });
             }
             let (world, answer) = (world.clone(), cluster.serve_member(Some(from), request));
             Box::pin(async move {
                 let reply = answer.await;
-                world.invariants.told(node, told_term(&reply).unwrap_or(0));
+                world.invariants.record_term(node, told_term(&reply).unwrap_or(0));
                 reply
             })
         };
@@ -287,11 +288,11 @@ impl World {
             Some(lost) => Contact::Lost { ms: u64::try_from(lost.as_millis()).unwrap_or(u64::MAX) },
         });
         let known = reader.clone();
-        self.serve_members(node, &cluster, move |from| receives(&known, from));
-        let following = follow(self.clone(), node, Arc::clone(&server), Arc::downgrade(&cluster));
-        self.simulation.spawn(node, Box::pin(following));
-        let watching = self.clone().exit_when_fenced(node, reader.clone(), refusals);
-        self.simulation.spawn(node, Box::pin(watching));
+        self.serve_members(node, &cluster, move |from| accepts_peer(&known, from));
+        let membership = follow(self.clone(), node, Arc::clone(&server), Arc::downgrade(&cluster));
+        self.simulation.spawn(node, Box::pin(membership));
+        let fencing = self.clone().exit_when_fenced(node, reader.clone(), refusals);
+        self.simulation.spawn(node, Box::pin(fencing));
         while reader.lifecycle().is_none() {
             self.simulation.sleep(std::time::Duration::from_millis(10)).await;
         }
@@ -304,7 +305,7 @@ impl World {
             (node, APPLICATIONS),
             Some(Arc::new(move |_from, request| {
                 let answer = Arc::clone(&server).answer(Arc::clone(&cluster), request);
-                world.in_group(node, Box::pin(answer))
+                world.run_as_task_of(node, Box::pin(answer))
             })),
         );
         self.note(&format!("hsm {node} runs"));
@@ -320,7 +321,7 @@ impl World {
     }
 
     /// Runs work as one of an HSM's tasks, so that a crash cancels it.
-    fn in_group(&self, node: u64, work: BoxFuture<Vec<u8>>) -> BoxFuture<Vec<u8>> {
+    fn run_as_task_of(&self, node: u64, work: BoxFuture<Vec<u8>>) -> BoxFuture<Vec<u8>> {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let work = async move {
             // The receiver may be gone.
@@ -368,7 +369,7 @@ impl World {
 
     /// Destroys a machine.
     pub fn destroy_machine(&self, node: u64) {
-        self.note(&format!("the machine of hsm {node} is taken away"));
+        self.note(&format!("the machine of hsm {node} is destroyed"));
         self.crash(node, End::Kill);
         self.reap();
         self.state().hsms.remove(&node);
@@ -381,7 +382,7 @@ impl World {
             let ended = state.hsms.iter_mut().filter_map(|(node, hsm)| {
                 let process = hsm.process.take_if(|process| process.disk.has_ended())?;
                 // Returns the disk as of the crash; the argument is ignored.
-                hsm.left = process.disk.end(End::Kill);
+                hsm.disk = process.disk.end(End::Kill);
                 Some((*node, process))
             });
             ended.collect()
@@ -472,16 +473,16 @@ impl World {
     }
 
     /// Runs until `over` returns true, or a violation occurs.
-    pub fn run_until(&self, mut over: impl FnMut() -> bool) {
+    pub fn run_until(&self, mut is_done: impl FnMut() -> bool) {
         self.simulation.run_until(|| {
             self.reap();
-            if let Some(wrong) = self.invariants.violation() {
-                self.violated(wrong);
+            if let Some(violation) = self.invariants.violation() {
+                self.violated(violation);
             }
             if let Some((group, message)) = self.simulation.panic() {
                 self.violated(format!("hsm {group} panics: {message}"));
             }
-            over() || self.violation().is_some()
+            is_done() || self.violation().is_some()
         });
     }
 }

@@ -26,20 +26,18 @@ use crate::trust::Verifier;
 
 /// The connection timeout, divided among the addresses of a name.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// The smallest share of one address: three intercontinental round trips.
-const SHARE_MIN: Duration = Duration::from_secs(1);
+/// The shortest timeout for one address: three intercontinental round trips.
+const ADDRESS_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// The size of one socket read.
 const RECEIVED_BYTES: usize = 16 << 10;
 
 /// A connection being opened.
 pub(crate) struct Dialing {
     address: String,
-    /// The resolved addresses that have not been tried.
-    left: std::vec::IntoIter<SocketAddr>,
-    /// The timeout for each address.
-    share: Duration,
+    untried: std::vec::IntoIter<SocketAddr>,
+    timeout_per_address: Duration,
     /// The failure of the first address, which is the most promising and so the one to report.
-    first: Option<io::Error>,
+    first_error: Option<io::Error>,
     socket: Socket,
     sockets: Option<SocketFactory>,
     /// Whether the TCP connection is established.
@@ -48,7 +46,7 @@ pub(crate) struct Dialing {
     verifier: Arc<Verifier>,
     hello_sent: bool,
     input: Vec<u8>,
-    began: Instant,
+    started: Instant,
 }
 
 /// The result of a step.
@@ -61,17 +59,17 @@ pub(crate) enum Dialed {
 
 /// Starts connecting to the first address that does not fail at once.
 fn connect(
-    left: &mut std::vec::IntoIter<SocketAddr>,
+    untried: &mut std::vec::IntoIter<SocketAddr>,
     sockets: Option<&SocketFactory>,
 ) -> io::Result<Socket> {
-    let mut first = None;
-    for address in left {
+    let mut first_error = None;
+    for address in untried {
         match Socket::connect(address, sockets) {
             Ok(socket) => return Ok(socket),
-            Err(error) => first = first.or(Some(error)),
+            Err(error) => first_error = first_error.or(Some(error)),
         }
     }
-    Err(first.unwrap_or_else(|| io::ErrorKind::NotFound.into()))
+    Err(first_error.unwrap_or_else(|| io::ErrorKind::NotFound.into()))
 }
 
 /// Starts a TLS 1.3 session. The verifier keeps the reason for a rejected certificate.
@@ -121,29 +119,36 @@ impl Dialing {
         sockets: Option<SocketFactory>,
     ) -> Result<Box<Self>, AttemptError> {
         let count = u32::try_from(to.len()).unwrap_or(u32::MAX).max(1);
-        let share = (TIMEOUT / count).max(SHARE_MIN);
-        Self::begin_next(config, address.to_owned(), to.into_iter(), share, None, sockets)
+        let timeout_per_address = (TIMEOUT / count).max(ADDRESS_TIMEOUT_MIN);
+        Self::begin_next(
+            config,
+            address.to_owned(),
+            to.into_iter(),
+            timeout_per_address,
+            None,
+            sockets,
+        )
     }
 
     fn begin_next(
         config: &Config,
         address: String,
-        mut left: std::vec::IntoIter<SocketAddr>,
-        share: Duration,
-        first: Option<io::Error>,
+        mut untried: std::vec::IntoIter<SocketAddr>,
+        timeout_per_address: Duration,
+        first_error: Option<io::Error>,
         sockets: Option<SocketFactory>,
     ) -> Result<Box<Self>, AttemptError> {
-        let begun =
-            connect(&mut left, sockets.as_ref()).and_then(|socket| Ok((socket, session(config)?)));
+        let begun = connect(&mut untried, sockets.as_ref())
+            .and_then(|socket| Ok((socket, session(config)?)));
         let (socket, (tls, verifier)) = match begun {
             Ok(begun) => begun,
-            Err(error) => return Err(unreachable(&address, &first.unwrap_or(error))),
+            Err(error) => return Err(unreachable(&address, &first_error.unwrap_or(error))),
         };
         Ok(Box::new(Self {
             address,
-            left,
-            share,
-            first,
+            untried,
+            timeout_per_address,
+            first_error,
             socket,
             sockets,
             connected: false,
@@ -151,30 +156,34 @@ impl Dialing {
             verifier,
             hello_sent: false,
             input: Vec::new(),
-            began: Instant::now(),
+            started: Instant::now(),
         }))
     }
 
     /// Advances as far as possible without blocking.
     pub(crate) fn step(mut self: Box<Self>, config: &Config) -> Result<Dialed, AttemptError> {
         let cause = match self.advance(config) {
-            Ok(Some((hello, input))) => return self.greet(config, hello, input),
-            Ok(None) if self.began.elapsed() <= self.share => return Ok(Dialed::NotYet(self)),
+            Ok(Some((hello, input))) => return self.establish(config, hello, input),
+            Ok(None) if self.started.elapsed() <= self.timeout_per_address => {
+                return Ok(Dialed::NotYet(self));
+            }
             Ok(None) => io::ErrorKind::TimedOut.into(),
             Err(error) => error,
         };
-        let Self { address, left, share, first, verifier, sockets, .. } = *self;
+        let Self { address, untried, timeout_per_address, first_error, verifier, sockets, .. } =
+            *self;
         if let Some(cause) = verifier.refused() {
             return Err(AttemptError::Untrusted { address, cause });
         }
-        let first = first.unwrap_or(cause);
-        if left.len() == 0 {
-            return Err(unreachable(&address, &first));
+        let first_error = first_error.unwrap_or(cause);
+        if untried.len() == 0 {
+            return Err(unreachable(&address, &first_error));
         }
-        Self::begin_next(config, address, left, share, Some(first), sockets).map(Dialed::NotYet)
+        Self::begin_next(config, address, untried, timeout_per_address, Some(first_error), sockets)
+            .map(Dialed::NotYet)
     }
 
-    fn greet(
+    fn establish(
         self: Box<Self>,
         config: &Config,
         hello: ServerHello,
@@ -258,13 +267,13 @@ fn unreachable(address: &str, cause: &io::Error) -> AttemptError {
     let address = address.to_owned();
     match cause.kind() {
         io::ErrorKind::ConnectionRefused => AttemptError::Refuses { address },
-        // A caller whose own deadline passes first reports the same silence in these words.
+        // The same error as when the caller's own deadline passes first.
         io::ErrorKind::TimedOut => AttemptError::Late { address },
         _ => AttemptError::Unreachable { address, cause: explain(cause) },
     }
 }
 
-/// Words the TLS alerts by which an HSM rejects a client certificate.
+/// Describes an error, explaining the TLS alerts by which an HSM rejects a client certificate.
 fn explain(cause: &io::Error) -> String {
     let tls = cause.get_ref().and_then(|inner| inner.downcast_ref());
     let Some(rustls::Error::AlertReceived(alert)) = tls else { return cause.to_string() };
@@ -310,7 +319,7 @@ mod tests {
         let config = Config::uninitialized("");
         let to = vec![silent.local_addr().unwrap()];
         let mut dialing = Dialing::begin(&config, "a name", to, None).unwrap();
-        dialing.share = Duration::ZERO;
+        dialing.timeout_per_address = Duration::ZERO;
         let cause = dialing.step(&config).err().unwrap();
         assert_eq!(cause.to_string(), "a name does not answer");
     }

@@ -99,7 +99,7 @@ fn old_passwords_and_deleted_users_cannot_log_in() {
     gone.push(entry(9, 10, LogIn(1), Done));
     assert!(check(&gone).is_err(), "it came back");
     gone.insert(4, unknown(8, Create(1)));
-    assert!(check(&gone).is_ok(), "somebody may have made another one");
+    assert!(check(&gone).is_ok(), "another client may have created another one");
 }
 
 #[test]
