@@ -2,12 +2,12 @@
 //! library rightly avoids, and for the empty call without PKCS#11.
 
 use casemate_protocol::messages::{Answer, Ask, Empty, HsmStatus};
-use casemate_raw_client::Wire;
+use casemate_raw_client::RawClient;
 
 use crate::error::Error;
 
 /// A connection after both hellos.
-pub(crate) struct Connection(Wire);
+pub(crate) struct Connection(RawClient);
 
 /// What a log-in leaves to come back with.
 pub(crate) struct Ticket {
@@ -21,7 +21,7 @@ impl Connection {
     /// # Errors
     /// [`Error::Wire`] with what went wrong.
     pub(crate) fn open(address: &str) -> Result<Self, Error> {
-        let wire = Wire::open(address).map_err(failed)?;
+        let wire = RawClient::open(address).map_err(failed)?;
         match &wire.hello.error {
             None => Ok(Self(wire)),
             Some(error) => Err(failed(format!("refused with code {}", error.code))),

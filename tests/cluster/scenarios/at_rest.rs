@@ -16,7 +16,7 @@ const SEALED: &str = "casemate-passphrase";
 /// Seals a passphrase under what the registers hold now.
 fn seal(tpm: &Tpm, passphrase: &Path, options: &[&str]) {
     let passphrase = passphrase.display().to_string();
-    tpm.done("systemd-creds", &[&["encrypt"], options, &[&passphrase, SEALED]].concat());
+    tpm.run_checked("systemd-creds", &[&["encrypt"], options, &[&passphrase, SEALED]].concat());
 }
 
 /// Opens it into a directory, as systemd does before it starts the daemon; or says why not.
@@ -34,7 +34,7 @@ fn open(tpm: &Tpm, directory: &Path, options: &[&str]) -> Result<(), String> {
 /// A machine that started this firmware.
 fn machine(directory: &Path, firmware: u8) -> Tpm {
     let tpm = Tpm::start(directory);
-    tpm.measure(7, [firmware; 32]);
+    tpm.extend_pcr(7, [firmware; 32]);
     tpm
 }
 
@@ -68,7 +68,7 @@ fn an_hsm_starts_again_on_its_own_machine_alone() {
     // The machine starts again, with what it started before.
     cluster.dev(&["kill", "3"]).unwrap();
     let tpm = tpm.restart();
-    tpm.measure(7, [1; 32]);
+    tpm.extend_pcr(7, [1; 32]);
     open(&tpm, &credentials, &[]).unwrap();
     cluster.dev(&["start", "3"]).unwrap();
     let client = cluster.client().unwrap();
@@ -88,7 +88,7 @@ fn an_hsm_starts_again_on_its_own_machine_alone() {
     assert!(refused.contains("systemd provided no credential"), "{refused}");
 
     // Its own machine, which started something else. Whoever has the passphrase seals it anew.
-    tpm.measure(7, [2; 32]);
+    tpm.extend_pcr(7, [2; 32]);
     let why = open(&tpm, &credentials, &[]).unwrap_err();
     assert!(why.contains("Current policy digest does not match stored policy digest"), "{why}");
     seal(&tpm, &copy, &by_value);
@@ -100,7 +100,7 @@ fn an_hsm_starts_again_on_its_own_machine_alone() {
 fn start_kernel(tpm: &Tpm, kernel: &Path) {
     let image = fs::read(kernel).unwrap();
     for measured in [&b".linux\0"[..], &image, b"enter-initrd"] {
-        tpm.measure(11, sha256(&[measured]));
+        tpm.extend_pcr(11, sha256(&[measured]));
     }
 }
 
@@ -109,13 +109,14 @@ fn after_an_upgrade_it_opens_if_the_release_is_signed() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
     let mut tpm = machine(path, 1);
-    tpm.done("openssl", &["genrsa", "-out", "release.key", "2048"]);
-    tpm.done("openssl", &["rsa", "-in", "release.key", "-pubout", "-out", "release.pem"]);
+    tpm.run_checked("openssl", &["genrsa", "-out", "release.key", "2048"]);
+    tpm.run_checked("openssl", &["rsa", "-in", "release.key", "-pubout", "-out", "release.pem"]);
     let sign = |tpm: &Tpm, kernel: &str| {
         let kernel = format!("--linux={kernel}");
         let by = ["--private-key=release.key", "--public-key=release.pem", "--bank=sha256"];
         let sign = [&["sign", &kernel], &by[..]].concat();
-        fs::write(path.join("signature"), tpm.done("/lib/systemd/systemd-measure", &sign)).unwrap();
+        fs::write(path.join("signature"), tpm.run_checked("/lib/systemd/systemd-measure", &sign))
+            .unwrap();
     };
     let kernels = ["first", "second", "foreign"];
     for kernel in kernels {
@@ -125,7 +126,7 @@ fn after_an_upgrade_it_opens_if_the_release_is_signed() {
     seal(&tpm, &passphrase(path), &by_key);
     for kernel in kernels {
         tpm = tpm.restart();
-        tpm.measure(7, [1; 32]);
+        tpm.extend_pcr(7, [1; 32]);
         start_kernel(&tpm, &path.join(kernel));
         if kernel != "foreign" {
             sign(&tpm, kernel);

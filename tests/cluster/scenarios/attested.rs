@@ -35,17 +35,17 @@ impl Machine {
     fn new(cluster: &Cluster, name: &str) -> Self {
         let directory = cluster.work().join(name);
         let tpm = Tpm::start(&directory);
-        tpm.done("tpm2_createek", &["-Q", "-c", "ek.ctx", "-G", "ecc"]);
-        tpm.done(
+        tpm.run_checked("tpm2_createek", &["-Q", "-c", "ek.ctx", "-G", "ecc"]);
+        tpm.run_checked(
             "tpm2_createak",
             &[
                 "-Q", "-C", "ek.ctx", "-c", "ak.ctx", "-G", "ecc", "-g", "sha256", "-s", "ecdsa",
                 "-u", "ak.pem", "-f", "pem",
             ],
         );
-        tpm.done("tpm2_evictcontrol", &["-Q", "-c", "ak.ctx", KEY]);
+        tpm.run_checked("tpm2_evictcontrol", &["-Q", "-c", "ak.ctx", KEY]);
         // What the machine's firmware would measure.
-        tpm.measure(7, [0xab; 32]);
+        tpm.extend_pcr(7, [0xab; 32]);
         Self { directory, tpm }
     }
 
@@ -53,11 +53,11 @@ impl Machine {
     fn certify(&self, authority: &Path) {
         let (certificate, key) = (authority.join("ca.pem"), authority.join("ca.key"));
         let (certificate, key) = (certificate.to_string_lossy(), key.to_string_lossy());
-        self.tpm.done(
+        self.tpm.run_checked(
             "openssl",
             &["req", "-new", "-key", &key, "-subj", "/CN=attestation key", "-out", "ak.csr"],
         );
-        self.tpm.done(
+        self.tpm.run_checked(
             "openssl",
             &[
                 "x509",
@@ -81,7 +81,7 @@ impl Machine {
     /// What its registers hold, as the tool prints it.
     fn registers(&self) -> PathBuf {
         let path = self.directory.join("registers");
-        fs::write(&path, self.tpm.done("tpm2_pcrread", &["sha256:0,7"])).unwrap();
+        fs::write(&path, self.tpm.run_checked("tpm2_pcrread", &["sha256:0,7"])).unwrap();
         path
     }
 
@@ -151,7 +151,7 @@ fn a_machine_is_let_in_by_its_tpm_and_one_with_a_wrong_register_is_not() {
     set_policy(&mut cluster, &trusted, &machine.registers());
 
     // The machine starts other software: what its firmware measures is not what it was.
-    machine.tpm.measure(7, [0xcd; 32]);
+    machine.tpm.extend_pcr(7, [0xcd; 32]);
     expect_turned_away(&cluster, &machine);
     until("a line in the log", || cluster.log().contains("TPM attestation failed").then_some(()));
     // Another is as it should be, but its key is certified by somebody else.

@@ -143,7 +143,7 @@ fn an_hsm_whose_machine_slept_without_a_majority_does_not_serve_on() {
         cluster.dev(&["kill", number]).unwrap();
     }
     sign(&client, &key);
-    shim.sleep(1_200).unwrap();
+    shim.simulate_suspend(1_200).unwrap();
     until("a refusal", || {
         let refused = client.call_within(signing(&key), Duration::from_secs(1)).map(drop).err()?;
         refused.to_string().contains("than the isolation limit").then_some(())

@@ -7,7 +7,7 @@ use casemate_client::{Client, ClientError, Config};
 use casemate_protocol::identity::HsmId;
 use casemate_protocol::messages::{Answer, Ask, Empty, ObjectReference};
 use casemate_protocol::{Error, Role};
-use casemate_raw_client::{Wire, message};
+use casemate_raw_client::{RawClient, message};
 use casemate_tests::{Build, Cluster, USER_PASSWORD, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -191,7 +191,7 @@ fn a_strict_cluster_does_not_use_a_deleted_key_for_what_waited_at_a_stopped_hsm(
     let client = user(&cluster, led_by);
     let key = make(&client, "key");
     let address = cluster.address().replace(".1.1:", &format!(".{away}.1:"));
-    let mut before = Wire::open(&address).unwrap();
+    let mut before = RawClient::open(&address).unwrap();
     before.log_in("app", USER_PASSWORD, Role::CryptoUser.number()).unwrap();
     until("a signature", || {
         matches!(before.ask(signing(&key)).unwrap(), Answer::Data(_)).then_some(())

@@ -1,4 +1,4 @@
-//! Client certificates: without one, with one of another CA, with the right one; and what a ticket is worth with another.
+//! Client certificates: none, one from another CA, and a valid one.
 
 use casemate_client::{Client, Config};
 use casemate_protocol::Role;
@@ -21,20 +21,20 @@ impl Ca {
         self.params.self_signed(&self.key).unwrap().pem()
     }
 
-    /// Issues a certificate, and adds it to a copy of the cluster's configuration, whose path it returns.
+    /// Issues a client certificate, and returns a copy of the cluster's client configuration that uses it.
     fn configure(&self, cluster: &Cluster, name: &str) -> Config {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         let issuer = Issuer::new(self.params.clone(), &self.key);
         let certificate = params.signed_by(&key, &issuer).unwrap();
-        let place = |suffix: &str| cluster.path().join(format!("{name}.{suffix}"));
-        std::fs::write(place("crt"), certificate.pem()).unwrap();
-        std::fs::write(place("key"), key.serialize_pem()).unwrap();
+        let path = |suffix: &str| cluster.path().join(format!("{name}.{suffix}"));
+        std::fs::write(path("crt"), certificate.pem()).unwrap();
+        std::fs::write(path("key"), key.serialize_pem()).unwrap();
         let text = std::fs::read_to_string(cluster.config_path()).unwrap();
         let section = format!("\n[client]\ncertificate = \"{name}.crt\"\nkey = \"{name}.key\"\n");
-        std::fs::write(place("toml"), text + &section).unwrap();
-        let mut config = Config::load(&place("toml")).unwrap();
+        std::fs::write(path("toml"), text + &section).unwrap();
+        let mut config = Config::load(&path("toml")).unwrap();
         config.deadline = std::time::Duration::from_secs(3);
         config
     }
@@ -42,21 +42,21 @@ impl Ca {
 
 fn log_in(config: &Config) -> Result<(), String> {
     let client = Client::new(config.clone());
-    let done = client.log_in("app", USER_PASSWORD, Some(Role::CryptoUser));
-    done.map(drop).map_err(|error| error.to_string())
+    let result = client.log_in("app", USER_PASSWORD, Some(Role::CryptoUser));
+    result.map(drop).map_err(|error| error.to_string())
 }
 
 #[test]
-fn with_required_certificates_only_those_of_the_ca_are_let_in() {
+fn required_client_certificate_must_chain_to_the_ca() {
     let cluster = Cluster::start(Build::Plain).unwrap();
     let (ours, other) = (Ca::new(), Ca::new());
     std::fs::write(cluster.path().join("clientCA.crt"), ours.pem()).unwrap();
-    let right = ours.configure(&cluster, "right");
+    let valid = ours.configure(&cluster, "right");
     let foreign = other.configure(&cluster, "foreign");
     let mut without = Config::load(&cluster.config_path()).unwrap();
     without.deadline = std::time::Duration::from_secs(3);
-    // Before they are asked for, a certificate does no harm.
-    log_in(&right).unwrap();
+    // A certificate is harmless while the daemon does not request one.
+    log_in(&valid).unwrap();
     let daemon = cluster.path().join("hsm-1/hsmd.toml");
     let text = std::fs::read_to_string(&daemon).unwrap();
     let section = |required| {
@@ -68,29 +68,29 @@ fn with_required_certificates_only_those_of_the_ca_are_let_in() {
     let restart = |required: bool| {
         std::fs::write(&daemon, section(required)).unwrap();
         cluster.dev(&["kill", "1"]).unwrap();
-        // `dev start` waits for an answer by the configuration of the directory, which must have a certificate now.
+        // `dev start` polls the daemon with the cluster's own client configuration, which therefore needs a certificate.
         std::fs::copy(cluster.path().join("right.toml"), cluster.config_path()).unwrap();
         cluster.dev(&["start", "1"]).unwrap();
     };
     restart(false);
-    log_in(&right).unwrap();
+    log_in(&valid).unwrap();
     log_in(&without).unwrap();
     assert!(log_in(&foreign).is_err());
     restart(true);
-    log_in(&right).unwrap();
+    log_in(&valid).unwrap();
     let refused = log_in(&without).unwrap_err();
     assert!(refused.contains("requires a client certificate"), "{refused}");
     assert!(log_in(&foreign).is_err());
 }
 
 #[test]
-fn a_ca_that_cannot_be_read_is_named() {
+fn unreadable_client_ca_is_reported_with_its_path() {
     let cluster = Cluster::start(Build::Plain).unwrap();
     let daemon = cluster.path().join("hsm-1/hsmd.toml");
     let text = std::fs::read_to_string(&daemon).unwrap();
     std::fs::write(&daemon, format!("{text}\n[client_certificates]\nca = \"/nowhere.crt\"\n"))
         .unwrap();
     cluster.dev(&["kill", "1"]).unwrap();
-    let said = cluster.dev(&["start", "1"]).unwrap_err().to_string();
-    assert!(said.contains("/nowhere.crt"), "{said}");
+    let error = cluster.dev(&["start", "1"]).unwrap_err().to_string();
+    assert!(error.contains("/nowhere.crt"), "{error}");
 }

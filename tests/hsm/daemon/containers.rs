@@ -92,7 +92,7 @@ impl Site {
         Daemon::start(directory, &settings, self.command("casemate-hsmd"))
     }
 
-    /// Makes `address` the only one that clients are given.
+    /// Makes `address` the clients' only seed address.
     fn point_clients_at(&self, address: &str) {
         let mut config: Table = fs::read_to_string(self.0.config_path()).unwrap().parse().unwrap();
         config["cluster"]["addresses"] = vec![address].into();
@@ -176,7 +176,7 @@ fn a_cluster_with_host_names_recovers_when_all_its_addresses_change() {
     fs::create_dir(&directory).unwrap();
     let join = format!("data_directory = 'data-4'\nzone = '4'\njoin.addresses = ['{}']", peers[0]);
     let new = start(4, 2, &join);
-    let id = until("the new HSM to ask", || {
+    let id = until("the new HSM to request admission", || {
         let joining = site.casemate("cluster list-joining")?.to_string();
         Some(joining.split_once("\"hsm-id\":\"")?.1.split_once('"')?.0.to_owned())
     });
@@ -203,7 +203,7 @@ fn hints_reunite_a_cluster_without_names_whose_addresses_have_all_changed() {
     site.generate_key("moved");
 }
 
-/// Kilobytes of written, private memory that are not locked, or `None` if only root may know.
+/// Kilobytes of dirty private memory that are not locked, or `None` if reading that needs root.
 fn unlocked_kilobytes(pid: u32) -> Option<u64> {
     let smaps = fs::read_to_string(format!("/proc/{pid}/smaps")).ok()?;
     let (mut total, mut writable, mut written) = (0, false, 0);
@@ -228,7 +228,7 @@ fn unprivileged(work: &Path, memlock_bytes: u32) -> Command {
         assert!(owned.unwrap().success());
         command.args(["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]);
     }
-    // The build directory may be closed to that user.
+    // That user may have no access to the build directory.
     let mut install = Command::new("install");
     install.arg(program(Build::Plain, "casemate-hsmd")).arg(work);
     assert!(install.status().unwrap().success());
@@ -237,7 +237,7 @@ fn unprivileged(work: &Path, memlock_bytes: u32) -> Command {
 }
 
 #[test]
-fn an_unprivileged_daemon_locks_what_it_has_written_under_a_finite_limit() {
+fn unprivileged_daemon_locks_dirty_pages_under_a_memlock_limit() {
     let site = Site::new(&[]);
     let start = |limit| {
         let command = unprivileged(site.0.work(), limit);
@@ -246,18 +246,18 @@ fn an_unprivileged_daemon_locks_what_it_has_written_under_a_finite_limit() {
         site.generate_key(&format!("under-{limit}"));
         daemon
     };
-    let says_unlocked = || {
+    let reports_unlocked = || {
         let status = site.casemate("cluster status").unwrap();
         status.to_string().contains("memory is not locked")
     };
     let daemon = start(8 << 20);
     // The lowest page of the main stack stays unlocked.
     let is_locked = || unlocked_kilobytes(daemon.child.id()).is_none_or(|unlocked| unlocked <= 4);
-    until("all written pages to be locked", || (is_locked() && !says_unlocked()).then_some(()));
+    until("all written pages to be locked", || (is_locked() && !reports_unlocked()).then_some(()));
     drop(daemon);
 
     let daemon = start(64 << 10);
     assert!(daemon.log().contains("needs more than its limit of 65536 bytes"), "{}", daemon.log());
     assert!(unlocked_kilobytes(daemon.child.id()).is_none_or(|unlocked| unlocked > 64));
-    until("the status to say so", || says_unlocked().then_some(()));
+    until("the status to report unlocked memory", || reports_unlocked().then_some(()));
 }

@@ -1,4 +1,4 @@
-//! The daemon as an operator and an application see it.
+//! Features of one daemon, as operators and applications use them.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by a panic")]
 
 use casemate_protocol::messages::{Answer, Ask, Empty};
@@ -13,7 +13,7 @@ mod sdk;
 mod trust;
 
 #[test]
-fn a_cluster_of_one_serves() {
+fn single_hsm_cluster_serves_requests() {
     let cluster = Cluster::start(Build::Plain).unwrap();
     let client = cluster.user().unwrap();
     assert!(matches!(client.call(Ask::Ping(Empty {})).unwrap(), Answer::Done(_)));

@@ -1,4 +1,4 @@
-//! A log-in waits for no key: passwords have threads of their own.
+//! Password hashing has its own threads, so a login does not queue behind key generation.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -19,23 +19,23 @@ fn rsa_3072() -> Ask {
 }
 
 #[test]
-fn a_log_in_does_not_wait_for_keys_that_are_made() {
+fn login_does_not_wait_for_key_generation() {
     let cluster = Cluster::start(Build::Plain).unwrap();
     let client = cluster.user().unwrap();
-    let (begun, made) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let (started, generated) = (AtomicUsize::new(0), AtomicUsize::new(0));
     std::thread::scope(|scope| {
         for _ in 0..KEYS {
             scope.spawn(|| {
-                begun.fetch_add(1, Ordering::SeqCst);
+                started.fetch_add(1, Ordering::SeqCst);
                 assert!(matches!(client.call(rsa_3072()).unwrap(), Answer::PairMade(_)));
-                made.fetch_add(1, Ordering::SeqCst);
+                generated.fetch_add(1, Ordering::SeqCst);
             });
         }
-        while begun.load(Ordering::SeqCst) < KEYS {
+        while started.load(Ordering::SeqCst) < KEYS {
             std::thread::yield_now();
         }
         drop(cluster.user().unwrap());
-        let before = made.load(Ordering::SeqCst);
-        assert!(before < KEYS / 2, "{before} of {KEYS} keys were made before the log-in");
+        let before = generated.load(Ordering::SeqCst);
+        assert!(before < KEYS / 2, "{before} of {KEYS} keys were generated before the login");
     });
 }

@@ -17,7 +17,7 @@ use rcgen::{
     KeyPair,
 };
 
-/// One CA plays the installation's and the customer's.
+/// One CA serves as both the installation's and the customer's.
 struct Installation {
     ca: CertifiedIssuer<'static, KeyPair>,
     directory: tempfile::TempDir,
@@ -85,7 +85,7 @@ impl Installation {
         daemon
     }
 
-    /// Returns an active service cluster whose backups `recovery` opens.
+    /// Returns an active service cluster whose backups `recovery` decrypts.
     fn service_cluster(&self, recovery: &RecoveryKey) -> Daemon {
         let mut hsm = self.launch(1, "[create]\nactivation_open = true");
         let (authority, escrow_key) =
@@ -148,7 +148,7 @@ impl Read for Trickle<'_> {
     }
 }
 
-fn only_a_whole_chain_verifies(cluster_key: &[u8], [full, one, two]: [&Vec<u8>; 3]) {
+fn assert_only_an_intact_chain_verifies(cluster_key: &[u8], [full, one, two]: [&Vec<u8>; 3]) {
     let whole = [&full[..], one, two].concat();
     let verify =
         |bytes: &[u8], broken| Verifier::new(cluster_key).verify(Trickle { bytes, broken });
@@ -188,7 +188,7 @@ fn a_provider_follows_drills_and_restores_a_chain() {
     }
     let [(first, full), (_, one), (last, two)] = &chain[..] else { panic!() };
     let cluster_key = hsm.port.health().unwrap().cluster_key;
-    only_a_whole_chain_verifies(&cluster_key, [full, one, two]);
+    assert_only_an_intact_chain_verifies(&cluster_key, [full, one, two]);
 
     let mut empty = installation.launch(2, "restore = true");
     let key = recovery.rewrap(first.header(), &empty.identity()).unwrap();
@@ -223,7 +223,7 @@ fn a_provider_follows_drills_and_restores_a_chain() {
 }
 
 #[test]
-fn a_rotated_recovery_key_opens_no_newer_backup() {
+fn rotated_recovery_key_decrypts_no_newer_backup() {
     let installation = Installation::new();
     let [old, new] = [(); 2].map(|()| RecoveryKey::generate().unwrap());
     let mut hsm = installation.service_cluster(&old);

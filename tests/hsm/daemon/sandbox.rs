@@ -1,4 +1,4 @@
-//! What a live daemon gave up: it tries forbidden things itself and is refused each; without the sandbox the same things work.
+//! The sandbox. A testing build attempts forbidden operations itself: each must fail, and must succeed without the sandbox.
 
 use std::fs::Permissions;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -8,7 +8,7 @@ use casemate_protocol::messages::{Answer, Ask, Empty};
 use casemate_protocol::{Attribute, AttributeType, ObjectClass, Template};
 use casemate_tests::{Build, Cluster, TestError};
 
-/// What the daemon's probe tries.
+/// The operations, as the daemon logs them.
 const PROBES: [&str; 7] = [
     "start a program",
     "read another file",
@@ -19,25 +19,25 @@ const PROBES: [&str; 7] = [
     "become dumpable",
 ];
 
-/// Starts the daemon again, with more settings and in another environment.
+/// Restarts the daemon with extra settings, and with each variable in `environment` set to 1.
 fn restart(cluster: &mut Cluster, settings: &str, environment: &[&str]) -> Result<(), TestError> {
     cluster.dev(&["down"])?;
     let path = cluster.path().join("hsm-1/hsmd.toml");
     let text = std::fs::read_to_string(&path)?;
-    // Keys before the first table.
+    // Top-level TOML keys must precede the first table.
     std::fs::write(&path, format!("{settings}\n{text}"))?;
     environment.iter().for_each(|name| cluster.set_environment(name, "1"));
     cluster.dev(&["start", "1"]).map(drop)
 }
 
-/// Returns, for each probe, whether the daemon was refused.
-fn refused(cluster: &Cluster) -> Vec<(&'static str, bool)> {
+/// Returns, for each probe, whether the sandbox denied it.
+fn probe_results(cluster: &Cluster) -> Vec<(&'static str, bool)> {
     let log = cluster.log();
     let line = |probe: &str| log.lines().rfind(|line| line.contains(&format!("probe: {probe}")));
     PROBES
         .into_iter()
         .map(|probe| {
-            let line = line(probe).unwrap_or_else(|| panic!("no word of {probe}: {log}"));
+            let line = line(probe).unwrap_or_else(|| panic!("{probe} is not in the log: {log}"));
             (probe, line.contains("refused=true"))
         })
         .collect()
@@ -49,8 +49,8 @@ fn status(pid: i32, key: &str) -> String {
     line.split_whitespace().skip(1).collect::<Vec<_>>().join(" ")
 }
 
-/// It still reads and writes.
-fn serves(cluster: &Cluster) {
+/// Asserts that the daemon handles a ping and a write.
+fn assert_serves(cluster: &Cluster) {
     let client = cluster.user().unwrap();
     assert!(matches!(client.call(Ask::Ping(Empty {})).unwrap(), Answer::Done(_)));
     let object = Template::default()
@@ -60,27 +60,26 @@ fn serves(cluster: &Cluster) {
 }
 
 #[test]
-fn a_live_daemon_is_refused_programs_files_sockets_and_calls() {
+fn sandbox_denies_exec_files_sockets_and_system_calls() {
     let mut cluster = Cluster::start(Build::Testing).unwrap();
     restart(&mut cluster, "sandbox = \"required\"", &["CASEMATE_SANDBOX_PROBE"]).unwrap();
-    assert_eq!(refused(&cluster), PROBES.map(|probe| (probe, true)));
+    assert_eq!(probe_results(&cluster), PROBES.map(|probe| (probe, true)));
     assert!(!cluster.data().join("probe").exists());
-    serves(&cluster);
+    assert_serves(&cluster);
 }
 
-/// The control: without a sandbox the same probe says that each works.
+/// Control: the probes fail because of the sandbox, and for no other reason.
 #[test]
-fn without_the_sandbox_all_of_it_works() {
+fn every_probe_succeeds_without_the_sandbox() {
     let mut cluster = Cluster::start(Build::Testing).unwrap();
     let environment = ["CASEMATE_SANDBOX_PROBE", "CASEMATE_SANDBOX_SKIP"];
     restart(&mut cluster, "", &environment).unwrap();
-    assert_eq!(refused(&cluster), PROBES.map(|probe| (probe, false)));
-    serves(&cluster);
+    assert_eq!(probe_results(&cluster), PROBES.map(|probe| (probe, false)));
+    assert_serves(&cluster);
 }
 
-/// What customers get has neither the probe nor the way round the sandbox.
 #[test]
-fn the_plain_build_knows_neither_the_probe_nor_a_way_round() {
+fn shipped_build_has_no_probe_and_no_sandbox_bypass() {
     let mut cluster = Cluster::start(Build::Plain).unwrap();
     let environment = ["CASEMATE_SANDBOX_PROBE", "CASEMATE_SANDBOX_SKIP"];
     restart(&mut cluster, "sandbox = \"required\"", &environment).unwrap();
@@ -89,7 +88,7 @@ fn the_plain_build_knows_neither_the_probe_nor_a_way_round() {
 }
 
 #[test]
-fn the_process_has_no_core_dumps_no_new_rights_and_locked_memory() {
+fn daemon_disables_core_dumps_and_new_privileges_and_locks_memory() {
     let cluster = Cluster::start(Build::Plain).unwrap();
     let pid = cluster.pid().unwrap();
     let limits = std::fs::read_to_string(format!("/proc/{pid}/limits")).unwrap();
@@ -99,20 +98,20 @@ fn the_process_has_no_core_dumps_no_new_rights_and_locked_memory() {
     assert_eq!(status(pid, "NoNewPrivs"), "1");
     let locked = status(pid, "VmLck");
     let bytes: u64 = locked.split(' ').next().unwrap().parse().unwrap();
-    // A user with a small limit gets a warning instead.
+    // With a small memlock limit, the daemon logs a warning instead.
     let warned = cluster.log().contains("memory is not locked");
     assert!(bytes > 0 || warned, "{locked}");
 }
 
-fn open_to_others(path: &Path) {
+fn make_world_readable(path: &Path) {
     std::fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
 }
 
-/// Started by root it becomes another user, and even that user's other processes cannot look into it.
+/// Not being dumpable keeps other processes of the same user from reading the daemon's memory.
 #[test]
-fn started_by_root_it_runs_as_its_own_user_and_is_not_dumpable() {
+fn daemon_drops_root_and_is_not_dumpable() {
     let mut cluster = Cluster::start(Build::Plain).unwrap();
-    open_to_others(cluster.work());
+    make_world_readable(cluster.work());
     restart(&mut cluster, "user = \"nobody\"\nsandbox = \"required\"", &[]).unwrap();
     let pid = cluster.pid().unwrap();
     let ours = std::fs::metadata("/proc/self").unwrap().uid();
@@ -123,16 +122,16 @@ fn started_by_root_it_runs_as_its_own_user_and_is_not_dumpable() {
         assert_eq!(status(pid, "CapEff"), "0000000000000000");
         assert_eq!(std::fs::metadata(cluster.data()).unwrap().uid(), 65_534);
     }
-    // The files of a process that is not dumpable belong to root, whoever it runs as.
+    // The /proc files of a non-dumpable process belong to root, whichever user it runs as.
     assert_eq!(std::fs::metadata(format!("/proc/{pid}/mem")).unwrap().uid(), 0);
-    serves(&cluster);
+    assert_serves(&cluster);
 }
 
 #[test]
-fn a_user_that_does_not_exist_is_a_wrong_configuration() {
+fn unknown_user_is_a_configuration_error() {
     let mut cluster = Cluster::start(Build::Plain).unwrap();
     if std::fs::metadata("/proc/self").unwrap().uid() != 0 {
-        // Who is not root cannot become another user, and stays who he is.
+        // Only root can switch users, so the setting has no effect otherwise.
         return;
     }
     let refused = restart(&mut cluster, "user = \"nobody-of-this-name\"", &[]);

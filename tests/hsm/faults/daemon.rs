@@ -1,4 +1,4 @@
-//! One daemon, started directly on the directory of a cluster: fast, with an environment, and its end is seen.
+//! Runs a cluster's daemon as a direct child: that is fast, and lets a test set its environment and see its exit status.
 
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
@@ -11,19 +11,19 @@ use casemate_tests::{Build, Cluster, program};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// How long anything may take that is waited for.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// The limit on every wait.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Entries after which a snapshot is taken: the least that the configuration allows.
+/// Log entries between snapshots: the minimum that the configuration allows.
 pub(crate) const SNAPSHOT_EVERY: u64 = 100;
 
-/// A cluster of one whose daemon the test starts and ends itself.
-pub(crate) struct Prepared {
+/// A cluster of one HSM, whose daemon the test starts and stops.
+pub(crate) struct Fixture {
     pub(crate) cluster: Cluster,
 }
 
-impl Prepared {
-    /// Makes an active cluster, with frequent snapshots, and stops it.
+impl Fixture {
+    /// Creates an active cluster with frequent snapshots, and stops it.
     pub(crate) fn new() -> Self {
         let cluster = Cluster::start(Build::Plain).unwrap();
         cluster.dev(&["down"]).unwrap();
@@ -42,7 +42,7 @@ impl Prepared {
         self.cluster.data()
     }
 
-    /// Begins to start the daemon.
+    /// Starts the daemon without waiting for it.
     pub(crate) fn spawn(&self, build: Build, environment: &[(&str, &str)]) -> Daemon {
         Daemon::spawn(&self.directory(), build, environment)
     }
@@ -50,36 +50,35 @@ impl Prepared {
     /// Starts the daemon, and waits until it serves.
     pub(crate) fn start(&self, build: Build, environment: &[(&str, &str)]) -> Daemon {
         let mut daemon = self.spawn(build, environment);
-        self.wait(&mut daemon);
+        self.wait_until_serving(&mut daemon);
         daemon
     }
 
-    /// Waits until the daemon says that it is ready: for one that this machine's clients do not trust.
-    pub(crate) fn wait_until_ready(&self, daemon: &mut Daemon) {
+    /// For a daemon whose certificate clients reject, so that it cannot be pinged.
+    pub(crate) fn wait_for_ready_log(&self, daemon: &mut Daemon) {
         let start = Instant::now();
         while !daemon.log().contains("ready") {
-            assert!(daemon.ended().is_none(), "it ended: {}", daemon.log());
-            assert!(start.elapsed() < PATIENCE, "it is not ready: {}", daemon.log());
+            assert!(daemon.exit_status().is_none(), "the daemon exited: {}", daemon.log());
+            assert!(start.elapsed() < TIMEOUT, "the daemon is not ready: {}", daemon.log());
             std::thread::sleep(Duration::from_millis(2));
         }
     }
 
-    /// Waits until the daemon serves.
-    pub(crate) fn wait(&self, daemon: &mut Daemon) {
+    pub(crate) fn wait_until_serving(&self, daemon: &mut Daemon) {
         let client = self.cluster.client().unwrap();
         let start = Instant::now();
         while client.call_within(Ask::Ping(Empty {}), Duration::from_millis(500)).is_err() {
-            assert!(daemon.ended().is_none(), "it ended: {}", daemon.log());
-            assert!(start.elapsed() < PATIENCE, "it does not serve: {}", daemon.log());
+            assert!(daemon.exit_status().is_none(), "the daemon exited: {}", daemon.log());
+            assert!(start.elapsed() < TIMEOUT, "the daemon does not serve: {}", daemon.log());
         }
     }
 
-    /// Makes a client that is logged in as `app`, with a deadline for each call.
+    /// Returns a client logged in as `app`, with `deadline` for each call.
     pub(crate) fn user(&self, deadline: Duration) -> Client {
         self.user_at(None, deadline)
     }
 
-    /// The same over another address, such as a relay's.
+    /// Like [`Self::user`], optionally through another address such as a relay's.
     pub(crate) fn user_at(&self, address: Option<String>, deadline: Duration) -> Client {
         let mut config = Config::load(&self.cluster.config_path()).unwrap();
         config.deadline = deadline;
@@ -92,10 +91,10 @@ impl Prepared {
         client
     }
 
-    /// Starts the daemon on a data directory where it must refuse to; returns its exit code and what it said.
-    pub(crate) fn refusal(&self) -> (i32, String) {
+    /// Starts a daemon that must exit, and returns its exit code and log.
+    pub(crate) fn expect_startup_failure(&self) -> (i32, String) {
         let mut daemon = self.spawn(Build::Plain, &[]);
-        let status = daemon.wait_for_end();
+        let status = daemon.wait_for_exit();
         (status.code().unwrap_or(-1), daemon.log())
     }
 }
@@ -103,16 +102,16 @@ impl Prepared {
 /// A running daemon; killed when dropped.
 pub(crate) struct Daemon {
     child: Child,
-    ended: Option<ExitStatus>,
+    exit_status: Option<ExitStatus>,
     log: PathBuf,
     /// Where this daemon's part of the log begins.
-    log_from: usize,
+    log_offset: usize,
 }
 
 impl Daemon {
     pub(crate) fn spawn(directory: &Path, build: Build, environment: &[(&str, &str)]) -> Self {
         let log = directory.join("log");
-        let log_from = std::fs::read(&log).map_or(0, |bytes| bytes.len());
+        let log_offset = std::fs::read(&log).map_or(0, |bytes| bytes.len());
         let file = std::fs::OpenOptions::new().create(true).append(true).open(&log).unwrap();
         let child = Command::new(program(build, "casemate-hsmd"))
             .arg("--config")
@@ -124,46 +123,45 @@ impl Daemon {
             .process_group(0)
             .spawn()
             .unwrap();
-        Self { child, ended: None, log, log_from }
+        Self { child, exit_status: None, log, log_offset }
     }
 
-    /// Returns what it wrote to its log since it was started.
+    /// Returns the log since this daemon started.
     pub(crate) fn log(&self) -> String {
         let bytes = std::fs::read(&self.log).unwrap();
-        String::from_utf8_lossy(&bytes[self.log_from.min(bytes.len())..]).into_owned()
+        String::from_utf8_lossy(&bytes[self.log_offset.min(bytes.len())..]).into_owned()
     }
 
-    /// Returns how it ended, if it has.
-    pub(crate) fn ended(&mut self) -> Option<ExitStatus> {
-        if self.ended.is_none() {
-            self.ended = self.child.try_wait().unwrap();
+    /// `None` while the daemon runs.
+    pub(crate) fn exit_status(&mut self) -> Option<ExitStatus> {
+        if self.exit_status.is_none() {
+            self.exit_status = self.child.try_wait().unwrap();
         }
-        self.ended
+        self.exit_status
     }
 
     pub(crate) fn signal(&mut self, signal: Signal) {
-        if self.ended().is_none() {
+        if self.exit_status().is_none() {
             kill(Pid::from_raw(self.child.id().cast_signed()), signal).unwrap();
         }
     }
 
-    /// Waits until it ends, within patience.
-    pub(crate) fn wait_for_end(&mut self) -> ExitStatus {
+    pub(crate) fn wait_for_exit(&mut self) -> ExitStatus {
         let start = Instant::now();
         loop {
-            if let Some(status) = self.ended() {
+            if let Some(status) = self.exit_status() {
                 return status;
             }
-            assert!(start.elapsed() < PATIENCE, "it does not end: {}", self.log());
+            assert!(start.elapsed() < TIMEOUT, "the daemon did not exit: {}", self.log());
             std::thread::sleep(Duration::from_millis(1));
         }
     }
 
-    /// Whether it was killed by SIGKILL within a time.
+    /// Whether the daemon exits within `time`. Panics unless the cause is SIGKILL.
     pub(crate) fn was_killed_within(&mut self, time: Duration) -> bool {
         let start = Instant::now();
         while start.elapsed() < time {
-            if let Some(status) = self.ended() {
+            if let Some(status) = self.exit_status() {
                 assert_eq!(status.signal(), Some(9), "{}", self.log());
                 return true;
             }
@@ -172,24 +170,23 @@ impl Daemon {
         false
     }
 
-    /// Kills it at once.
     pub(crate) fn kill(&mut self) {
         self.signal(Signal::SIGKILL);
-        self.wait_for_end();
+        self.wait_for_exit();
     }
 
-    /// Stops it properly.
+    /// Sends SIGTERM and asserts a clean exit.
     pub(crate) fn stop(&mut self) {
         self.signal(Signal::SIGTERM);
-        let status = self.wait_for_end();
+        let status = self.wait_for_exit();
         assert_eq!(status.code(), Some(0), "{}", self.log());
     }
 }
 
 impl Drop for Daemon {
     fn drop(&mut self) {
-        if self.ended.is_none() {
-            // It may have ended by itself since.
+        if self.exit_status.is_none() {
+            // The daemon may have exited since the last check.
             drop(self.child.kill());
             drop(self.child.wait());
         }

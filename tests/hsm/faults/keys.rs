@@ -1,4 +1,4 @@
-//! What a test asks of keys: make, find, label, use, delete.
+//! Key operations for the fault tests.
 
 use casemate_client::{Client, ClientError};
 use casemate_protocol::messages::{
@@ -7,9 +7,8 @@ use casemate_protocol::messages::{
 };
 use casemate_protocol::{Attribute, AttributeType, Curve, Mechanism, Template};
 
-/// A token object as a search shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct ListedObject {
     pub(crate) number: u64,
     pub(crate) label: String,
 }
@@ -20,7 +19,7 @@ fn template(label: &str) -> Template {
         .with(Attribute::new(AttributeType::Label, label.as_bytes()))
 }
 
-fn plain(mechanism: Mechanism) -> Option<MechanismUse> {
+fn without_parameter(mechanism: Mechanism) -> Option<MechanismUse> {
     Some(MechanismUse { mechanism: mechanism.number(), parameter: None })
 }
 
@@ -32,22 +31,25 @@ fn reference(number: u64) -> Option<ObjectReference> {
     Some(ObjectReference { number, ..ObjectReference::default() })
 }
 
-/// Makes an AES key; returns its number.
-pub(crate) fn make(client: &Client, label: &str) -> Result<u64, ClientError> {
+/// Generates an AES token key and returns its object number.
+pub(crate) fn generate(client: &Client, label: &str) -> Result<u64, ClientError> {
     let template = template(label).with(Attribute::number(AttributeType::ValueLen, 32));
-    let ask = GenerateKey { mechanism: plain(Mechanism::AesKeyGen), template: Some(template) };
+    let ask = GenerateKey {
+        mechanism: without_parameter(Mechanism::AesKeyGen),
+        template: Some(template),
+    };
     match client.call(Ask::GenerateKey(ask))? {
         Answer::Made(made) => Ok(number(Some(made))),
         _ => Err(ClientError::Unexpected),
     }
 }
 
-/// Makes a P-256 pair; returns the numbers of its public and its private key.
-pub(crate) fn make_pair(client: &Client, label: &str) -> Result<(u64, u64), ClientError> {
+/// Generates a P-256 token key pair and returns the public and private object numbers.
+pub(crate) fn generate_pair(client: &Client, label: &str) -> Result<(u64, u64), ClientError> {
     let public =
         template(label).with(Attribute::new(AttributeType::EcParams, Curve::P256.ec_params()));
     let ask = GenerateKeyPair {
-        mechanism: plain(Mechanism::EcKeyPairGen),
+        mechanism: without_parameter(Mechanism::EcKeyPairGen),
         public: Some(public),
         private: Some(template(label)),
     };
@@ -57,23 +59,21 @@ pub(crate) fn make_pair(client: &Client, label: &str) -> Result<(u64, u64), Clie
     }
 }
 
-/// Gives an object another label.
-pub(crate) fn label(client: &Client, object: u64, label: &str) -> Result<(), ClientError> {
+pub(crate) fn set_label(client: &Client, object: u64, label: &str) -> Result<(), ClientError> {
     let template = Template::default().with(Attribute::new(AttributeType::Label, label.as_bytes()));
     let ask = ObjectAndTemplate { object: reference(object), template: Some(template) };
     client.call(Ask::SetAttributes(ask)).map(drop)
 }
 
-/// Deletes an object.
 pub(crate) fn delete(client: &Client, object: u64) -> Result<(), ClientError> {
     client
         .call(Ask::DestroyObject(ObjectReference { number: object, ..ObjectReference::default() }))
         .map(drop)
 }
 
-/// Returns all objects that there are.
-pub(crate) fn all(client: &Client) -> Result<Vec<Seen>, ClientError> {
-    let mut seen = Vec::new();
+/// Lists all token objects that the user can see.
+pub(crate) fn list(client: &Client) -> Result<Vec<ListedObject>, ClientError> {
+    let mut objects = Vec::new();
     let mut after = 0;
     loop {
         let ask = FindObjects {
@@ -90,10 +90,10 @@ pub(crate) fn all(client: &Client) -> Result<Vec<Seen>, ClientError> {
             let label = attributes.bytes(AttributeType::Label).unwrap_or_default();
             let label = String::from_utf8_lossy(label).into_owned();
             after = object.number;
-            seen.push(Seen { number: object.number, label });
+            objects.push(ListedObject { number: object.number, label });
         }
         if !found.more {
-            return Ok(seen);
+            return Ok(objects);
         }
     }
 }
@@ -101,7 +101,7 @@ pub(crate) fn all(client: &Client) -> Result<Vec<Seen>, ClientError> {
 fn operation(key: u64, mechanism: Mechanism, data: &[u8]) -> Operation {
     Operation {
         key: reference(key),
-        mechanism: plain(mechanism),
+        mechanism: without_parameter(mechanism),
         data: data.to_vec().into(),
         part: Part::Whole as u32,
         ..Operation::default()
@@ -119,7 +119,7 @@ pub(crate) fn sign(client: &Client, (public, private): (u64, u64)) -> Result<(),
     client.call(Ask::Verify(Verify { operation, signature: signature.data })).map(drop)
 }
 
-/// Uses an AES key.
+/// Encrypts one block, to show that an AES key is usable.
 pub(crate) fn encrypt(client: &Client, key: u64) -> Result<(), ClientError> {
     let ask = operation(key, Mechanism::AesEcb, &[0x5a; 16]);
     match client.call(Ask::Encrypt(ask))? {

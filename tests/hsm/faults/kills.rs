@@ -1,6 +1,6 @@
-//! SIGKILL: hundreds of times, at random moments and at every named point, under load.
+//! SIGKILL under load, at random times and at every crash point.
 //!
-//! `CASEMATE_KILLS` says how often at random moments (140), `CASEMATE_KILLS_PER_POINT` how often at each point (6).
+//! `CASEMATE_KILLS` sets the number of random kills (140), and `CASEMATE_KILLS_PER_POINT` the number at each crash point (6).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -9,23 +9,23 @@ use casemate_client::Client;
 use casemate_cluster::testing::{CREATION_POINTS, POINTS};
 use casemate_tests::{Build, Cluster};
 
-use crate::daemon::{PATIENCE, Prepared};
-use crate::ledger::{Checked, Ledger};
+use crate::daemon::{Fixture, TIMEOUT};
 use crate::relay::{Mode, Relay};
+use crate::workload::{CheckCounts, Workload};
 
 const THREADS: usize = 4;
 
-fn number(name: &str, otherwise: u64) -> u64 {
-    std::env::var(name).map_or(otherwise, |text| text.parse().unwrap())
+fn env_number(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().unwrap())
 }
 
-/// xorshift, seeded by the clock: the seed is printed.
+/// A xorshift generator. The seed comes from `CASEMATE_SEED` or the clock, and is printed.
 struct Random(u64);
 
 impl Random {
     fn new() -> Self {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
-        let seed = number("CASEMATE_SEED", u64::from(now.subsec_nanos()));
+        let seed = env_number("CASEMATE_SEED", u64::from(now.subsec_nanos()));
         println!("CASEMATE_SEED={seed}");
         Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
     }
@@ -39,83 +39,83 @@ impl Random {
 }
 
 struct Kills {
-    prepared: Prepared,
-    ledger: Ledger,
+    fixture: Fixture,
+    workload: Workload,
     checker: Client,
-    /// The way of the threads: closed while a check looks.
+    /// The workload's only route to the HSM, closed during a check.
     relay: Relay,
-    all: Checked,
+    totals: CheckCounts,
     checks: usize,
 }
 
 impl Kills {
-    fn begin() -> Self {
-        let prepared = Prepared::new();
-        let mut daemon = prepared.start(Build::Plain, &[]);
-        let relay = Relay::start(&prepared.cluster);
-        let load = prepared.user_at(Some(relay.address()), PATIENCE);
-        let ledger = Ledger::start("load", load, THREADS);
-        let checker = prepared.user(PATIENCE);
+    fn start() -> Self {
+        let fixture = Fixture::new();
+        let mut daemon = fixture.start(Build::Plain, &[]);
+        let relay = Relay::start(&fixture.cluster);
+        let load = fixture.user_at(Some(relay.address()), TIMEOUT);
+        let workload = Workload::start("load", load, THREADS);
+        let checker = fixture.user(TIMEOUT);
         daemon.kill();
-        Self { prepared, ledger, checker, relay, all: Checked::default(), checks: 0 }
+        Self { fixture, workload, checker, relay, totals: CheckCounts::default(), checks: 0 }
     }
 
-    /// Starts the daemon and holds the book against it, before the threads go on.
-    fn check(&mut self, what: &str) {
+    /// Starts the daemon and checks it against the history, before the workload can reach it.
+    fn check(&mut self, case: &str) {
         self.relay.set(Mode::Refuse);
-        let mut daemon = self.prepared.start(Build::Plain, &[]);
-        let checked = self.ledger.check(&self.checker);
-        let checked = checked.unwrap_or_else(|wrong| panic!("after {what}: {wrong:#?}"));
-        self.all.objects += checked.objects;
-        self.all.deleted += checked.deleted;
-        self.all.used += checked.used;
+        let mut daemon = self.fixture.start(Build::Plain, &[]);
+        let checked = self.workload.check(&self.checker);
+        let checked = checked.unwrap_or_else(|violations| panic!("after {case}: {violations:#?}"));
+        self.totals.objects += checked.objects;
+        self.totals.deleted += checked.deleted;
+        self.totals.used += checked.used;
         self.checks += 1;
         self.relay.set(Mode::Pass);
-        // The retries of what was in flight reach it, and then it dies, too.
-        let before = self.ledger.acknowledged();
+        // Let the retries of the in-flight writes complete, then kill this daemon too.
+        let before = self.workload.acknowledged();
         let start = Instant::now();
-        while self.ledger.acknowledged() < before + 4 {
+        while self.workload.acknowledged() < before + 4 {
             assert!(
-                start.elapsed() < PATIENCE,
-                "the load does not go on: {:?}",
-                self.ledger.failed()
+                start.elapsed() < TIMEOUT,
+                "the workload did not resume: {:?}",
+                self.workload.failed()
             );
             std::thread::sleep(Duration::from_millis(1));
         }
         daemon.kill();
     }
 
-    fn end(mut self) {
-        let _daemon = self.prepared.start(Build::Plain, &[]);
-        self.ledger.finish();
-        let failed = self.ledger.failed();
+    fn finish(mut self) {
+        let _daemon = self.fixture.start(Build::Plain, &[]);
+        self.workload.finish();
+        let failed = self.workload.failed();
         assert!(failed.is_empty(), "the application saw {failed:?}");
-        let last = self.ledger.check(&self.checker).unwrap();
+        let last = self.workload.check(&self.checker).unwrap();
         println!(
-            "{} changes were acknowledged; {} checks looked at {} keys, {} deletions and {} uses of keys; at the end {last:?}",
-            self.ledger.acknowledged(),
+            "{} writes were acknowledged; {} checks covered {} keys, {} deletions and {} uses of keys; at the end {last:?}",
+            self.workload.acknowledged(),
             self.checks,
-            self.all.objects,
-            self.all.deleted,
-            self.all.used
+            self.totals.objects,
+            self.totals.deleted,
+            self.totals.used
         );
         assert!(
-            self.ledger.acknowledged() > 200 && self.all.objects > 1_000,
+            self.workload.acknowledged() > 200 && self.totals.objects > 1_000,
             "the load was too small"
         );
     }
 }
 
 #[test]
-fn at_random_moments_nothing_acknowledged_is_lost() {
+fn kills_at_random_times_lose_no_acknowledged_write() {
     let mut random = Random::new();
-    let mut kills = Kills::begin();
-    let count = number("CASEMATE_KILLS", 140);
+    let mut kills = Kills::start();
+    let count = env_number("CASEMATE_KILLS", 140);
     for kill in 0..count {
-        // Some while it starts, most while it serves.
-        let mut daemon = kills.prepared.spawn(Build::Plain, &[]);
+        // A quarter of the kills may hit the startup; the rest hit a serving daemon.
+        let mut daemon = kills.fixture.spawn(Build::Plain, &[]);
         if kill % 4 != 0 {
-            kills.prepared.wait(&mut daemon);
+            kills.fixture.wait_until_serving(&mut daemon);
         }
         std::thread::sleep(Duration::from_micros(random.below(120_000)));
         daemon.kill();
@@ -124,90 +124,95 @@ fn at_random_moments_nothing_acknowledged_is_lost() {
         }
     }
     println!("{} kills at random moments", count + u64::try_from(kills.checks).unwrap());
-    kills.end();
+    kills.finish();
 }
 
 #[test]
-fn at_every_named_point_nothing_acknowledged_is_lost() {
+fn kills_at_every_crash_point_lose_no_acknowledged_write() {
     let mut random = Random::new();
-    let mut kills = Kills::begin();
+    let mut kills = Kills::start();
     let mut hits: BTreeMap<&str, u64> = POINTS.iter().map(|point| (*point, 0)).collect();
-    for round in 0..number("CASEMATE_KILLS_PER_POINT", 6) {
+    for round in 0..env_number("CASEMATE_KILLS_PER_POINT", 6) {
         for point in POINTS {
-            // The first pass of a point may be while the daemon starts; later ones are under load.
-            let often = !point.starts_with("se") && !point.starts_with("sn");
-            let pass = if often { 1 + random.below(60) } else { 1 + round % 2 };
-            let wanted = format!("{point}:{pass}");
+            // A point may first be reached during startup, and later under load. Segment and snapshot points are reached rarely.
+            let frequent = !point.starts_with("se") && !point.starts_with("sn");
+            let pass = if frequent { 1 + random.below(60) } else { 1 + round % 2 };
+            let kill_point = format!("{point}:{pass}");
             let mut daemon =
-                kills.prepared.spawn(Build::Testing, &[("CASEMATE_KILL_POINT", &wanted)]);
+                kills.fixture.spawn(Build::Testing, &[("CASEMATE_KILL_POINT", &kill_point)]);
             assert!(
-                daemon.was_killed_within(PATIENCE),
-                "{wanted} was not passed: {}",
+                daemon.was_killed_within(TIMEOUT),
+                "{kill_point} was not reached: {}",
                 daemon.log()
             );
             *hits.entry(point).or_default() += 1;
-            kills.check(&wanted);
+            kills.check(&kill_point);
         }
     }
     for (point, hit) in &hits {
         println!("{hit:3} kills at {point}");
     }
     assert!(hits.values().all(|hit| *hit > 0), "{hits:?}");
-    kills.end();
+    kills.finish();
 }
 
 #[test]
-fn while_a_cluster_is_made_it_is_made_or_begun_anew() {
+fn cluster_creation_that_is_killed_completes_or_restarts() {
     for point in CREATION_POINTS {
-        // `secrets-…` is passed again by the activation.
+        // Activation reaches the `secrets-…` points a second time.
         for pass in if point.starts_with("secrets") { 1..=2 } else { 1..=1 } {
-            let wanted = format!("{point}:{pass}");
+            let kill_point = format!("{point}:{pass}");
             let mut cluster = Cluster::empty(Build::Testing).unwrap();
-            cluster.set_environment("CASEMATE_KILL_POINT", &wanted);
+            cluster.set_environment("CASEMATE_KILL_POINT", &kill_point);
             let failed = cluster.up(&[]).unwrap_err().to_string();
             cluster.unset_environment("CASEMATE_KILL_POINT");
-            // What was made is found again by the same command: here by what it says, and by a daemon that serves.
+            // With the same configuration, the daemon must now become ready and leave no partial state.
             let start = Instant::now();
             let directory = cluster.path().join("hsm-1");
             let mut daemon = crate::daemon::Daemon::spawn(&directory, Build::Plain, &[]);
             while !daemon.log().contains("ready") {
-                assert!(daemon.ended().is_none(), "{wanted} ({failed}): {}", daemon.log());
-                assert!(start.elapsed() < PATIENCE, "{wanted}: {}", daemon.log());
+                assert!(
+                    daemon.exit_status().is_none(),
+                    "{kill_point} ({failed}): {}",
+                    daemon.log()
+                );
+                assert!(start.elapsed() < TIMEOUT, "{kill_point}: {}", daemon.log());
                 std::thread::sleep(Duration::from_millis(5));
             }
             daemon.stop();
-            assert!(cluster.data().join("module.sealed").exists(), "{wanted}");
-            assert!(!cluster.data().join("module.creating").exists(), "{wanted}");
+            assert!(cluster.data().join("module.sealed").exists(), "{kill_point}");
+            assert!(!cluster.data().join("module.creating").exists(), "{kill_point}");
         }
     }
 }
 
-/// The control: the same check finds a daemon that acknowledges before it writes.
+/// Control: the checker detects a daemon that acknowledges a write before it is on disk.
 #[test]
-fn a_daemon_that_acknowledges_early_is_found() {
-    let prepared = Prepared::new();
-    let relay = Relay::start(&prepared.cluster);
+fn checker_detects_early_acknowledgement() {
+    let fixture = Fixture::new();
+    let relay = Relay::start(&fixture.cluster);
     let mut random = Random::new();
     let mut found = Vec::new();
     for round in 1..=10 {
         let pass = format!("before-append:{}", 20 + random.below(20));
-        let planted = [("CASEMATE_ACKNOWLEDGE_EARLY", "1"), ("CASEMATE_KILL_POINT", pass.as_str())];
-        let mut daemon = prepared.start(Build::Testing, &planted);
-        let load = prepared.user_at(Some(relay.address()), PATIENCE);
-        let ledger = Ledger::start(&format!("round-{round}"), load, THREADS);
-        assert!(daemon.was_killed_within(PATIENCE), "{}", daemon.log());
+        let injected =
+            [("CASEMATE_ACKNOWLEDGE_EARLY", "1"), ("CASEMATE_KILL_POINT", pass.as_str())];
+        let mut daemon = fixture.start(Build::Testing, &injected);
+        let load = fixture.user_at(Some(relay.address()), TIMEOUT);
+        let workload = Workload::start(&format!("round-{round}"), load, THREADS);
+        assert!(daemon.was_killed_within(TIMEOUT), "{}", daemon.log());
         relay.set(Mode::Refuse);
-        let _daemon = prepared.start(Build::Plain, &[]);
-        let checked = ledger.check(&prepared.user(PATIENCE));
+        let _daemon = fixture.start(Build::Plain, &[]);
+        let checked = workload.check(&fixture.user(TIMEOUT));
         relay.set(Mode::Pass);
-        if let Err(wrong) = checked {
-            println!("found by kill {round}: {wrong:?}");
-            found = wrong;
+        if let Err(violations) = checked {
+            println!("found by kill {round}: {violations:?}");
+            found = violations;
             break;
         }
     }
     assert!(
-        found.iter().any(|wrong| wrong.contains("acknowledged")),
-        "the planted bug was not found: {found:?}"
+        found.iter().any(|violations| violations.contains("acknowledged")),
+        "the injected bug was not detected: {found:?}"
     );
 }

@@ -1,4 +1,4 @@
-//! A relay between a client and the HSM: it lets through, loses the answers, or keeps the client out.
+//! A TCP relay between a client and the HSM that can drop replies or refuse connections.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -7,37 +7,36 @@ use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 
 use casemate_tests::Cluster;
 
-/// What becomes of connections and answers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
     Pass,
-    /// Requests go through, answers do not.
-    Swallow,
-    /// New connections end at once.
+    /// Forwards requests but not replies.
+    DropReplies,
+    /// Closes new connections immediately.
     Refuse,
 }
 
-/// A relay; clones are the same one.
+/// Clones control the same relay.
 #[derive(Clone)]
 pub(crate) struct Relay {
     address: SocketAddr,
     mode: Arc<AtomicU8>,
-    swallowed: Arc<AtomicUsize>,
+    dropped_bytes: Arc<AtomicUsize>,
 }
 
 impl Relay {
-    /// Starts a relay to a cluster's HSM. It ends with the test's process.
+    /// Starts a relay to the cluster's HSM. It runs until the test process exits.
     pub(crate) fn start(cluster: &Cluster) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let relay = Self { address, mode: Arc::default(), swallowed: Arc::default() };
+        let relay = Self { address, mode: Arc::default(), dropped_bytes: Arc::default() };
         let (accepting, to) = (relay.clone(), cluster.address());
         std::thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
                 if !accepting.is(Mode::Refuse)
                     && let Ok(hsm) = TcpStream::connect(&to)
                 {
-                    accepting.join(client, hsm);
+                    accepting.forward(client, hsm);
                 }
             }
         });
@@ -56,12 +55,12 @@ impl Relay {
         self.mode.load(Ordering::SeqCst) == mode as u8
     }
 
-    /// Returns how many bytes of answers were lost.
-    pub(crate) fn swallowed(&self) -> usize {
-        self.swallowed.load(Ordering::SeqCst)
+    /// Returns how many bytes of replies were dropped.
+    pub(crate) fn dropped_bytes(&self) -> usize {
+        self.dropped_bytes.load(Ordering::SeqCst)
     }
 
-    fn join(&self, client: TcpStream, hsm: TcpStream) {
+    fn forward(&self, client: TcpStream, hsm: TcpStream) {
         client.set_nodelay(true).unwrap();
         hsm.set_nodelay(true).unwrap();
         let (from, into) = (hsm.try_clone().unwrap(), client.try_clone().unwrap());
@@ -69,15 +68,15 @@ impl Relay {
         let relay = self.clone();
         std::thread::spawn(move || {
             pump(from, into, |length| {
-                let swallows = relay.is(Mode::Swallow);
-                relay.swallowed.fetch_add(if swallows { length } else { 0 }, Ordering::SeqCst);
-                !swallows
+                let drops = relay.is(Mode::DropReplies);
+                relay.dropped_bytes.fetch_add(if drops { length } else { 0 }, Ordering::SeqCst);
+                !drops
             });
         });
     }
 }
 
-/// Moves bytes until either side ends; those that may not pass are dropped.
+/// Copies bytes until either side closes, dropping each chunk that `passes` rejects.
 fn pump(mut from: TcpStream, mut into: TcpStream, passes: impl Fn(usize) -> bool) {
     let mut buffer = [0; 16_384];
     while let Ok(length @ 1..) = from.read(&mut buffer) {
@@ -85,6 +84,6 @@ fn pump(mut from: TcpStream, mut into: TcpStream, passes: impl Fn(usize) -> bool
             break;
         }
     }
-    // The other side may have ended already.
+    // The other side may be closed already.
     drop(into.shutdown(Shutdown::Both));
 }

@@ -1,4 +1,4 @@
-//! A restore that is cut short leaves nothing half-done, and one by too few officers does not begin.
+//! An interrupted restore leaves no partial state, and a restore with too few key shares does not start.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -9,14 +9,14 @@ use casemate_tests::{Build, Cluster, USER_PASSWORD, program, until};
 
 use crate::keys;
 
-/// An HSM that waits for a backup, with what an attempt before may have left.
-struct Empty {
+/// An HSM that waits for a backup. Its directory may hold the remains of an earlier attempt.
+struct RestoreTarget {
     child: Child,
     address: String,
     fingerprint: String,
 }
 
-impl Empty {
+impl RestoreTarget {
     fn start(directory: &Path, address: &str, kill_point: &str) -> Self {
         let data = directory.join("data");
         let config = directory.join("hsmd.toml");
@@ -31,38 +31,39 @@ impl Empty {
         command.stdin(Stdio::piped());
         let child = command.stderr(std::fs::File::create(&log).unwrap()).spawn().unwrap();
         let fingerprint = until("an HSM that waits for a backup", || {
-            let said = std::fs::read_to_string(&log).unwrap();
-            let (whole, _) = said.rsplit_once('\n')?;
-            let word = whole.split_whitespace().find_map(|word| word.strip_prefix("module="))?;
+            let text = std::fs::read_to_string(&log).unwrap();
+            let (complete_lines, _) = text.rsplit_once('\n')?;
+            let word =
+                complete_lines.split_whitespace().find_map(|word| word.strip_prefix("module="))?;
             Some(word.to_owned())
         });
         Self { child, address: address.to_owned(), fingerprint }
     }
 }
 
-impl Drop for Empty {
+impl Drop for RestoreTarget {
     fn drop(&mut self) {
         drop(self.child.kill());
         drop(self.child.wait());
     }
 }
 
-/// A drill begins such an HSM, and may be killed.
+/// A restore drill starts such an HSM, which must not outlive the drill if that is killed.
 #[test]
-fn an_hsm_that_waits_ends_with_the_program_that_began_it() {
+fn restore_target_exits_when_its_input_closes() {
     let cluster = Cluster::start(Build::Testing).unwrap();
     let address = cluster.address().replace(".1.1:", ".9.1:");
-    let mut empty = Empty::start(cluster.work(), &address, "");
-    assert!(empty.child.try_wait().unwrap().is_none());
-    drop(empty.child.stdin.take());
-    let status = until("its end", || empty.child.try_wait().unwrap());
+    let mut target = RestoreTarget::start(cluster.work(), &address, "");
+    assert!(target.child.try_wait().unwrap().is_none());
+    drop(target.child.stdin.take());
+    let status = until("the daemon exits", || target.child.try_wait().unwrap());
     assert!(status.success(), "{status}");
 }
 
-/// It dies before and after its secrets, its first snapshot and its log are on the disk. Each time it waits for the backup again, and at
-/// last takes it.
+/// Kills the HSM at each step of writing its secrets, first snapshot and log. After each restart it waits for the backup again, and the
+/// last attempt succeeds.
 #[test]
-fn a_restore_that_was_cut_short_never_was() {
+fn interrupted_restore_can_be_repeated() {
     let mut cluster = Cluster::start(Build::Testing).unwrap();
     cluster.become_admin();
     let backup = cluster.work().join("backup").display().to_string();
@@ -70,48 +71,49 @@ fn a_restore_that_was_cut_short_never_was() {
     let key = cluster.path().join("recovery.key").display().to_string();
     let address = cluster.address().replace(".1.1:", ".9.1:");
     let restore = |point: &str, more: &[&str]| {
-        let empty = Empty::start(cluster.work(), &address, point);
-        let (address, module) = (&empty.address, &empty.fingerprint);
+        let target = RestoreTarget::start(cluster.work(), &address, point);
+        let (address, module) = (&target.address, &target.fingerprint);
         let command = ["cluster", "restore", &backup, "--key", &key];
-        let there = ["--address", address, "--module", module];
+        let destination = ["--address", address, "--module", module];
         cluster
-            .casemate(&[&command[..], &there, more].concat())
+            .casemate(&[&command[..], &destination, more].concat())
             .map_err(|error| error.to_string())
     };
     let refused = restore("", &[]).unwrap_err();
     assert!(refused.contains("the cluster is still running at"), "{refused}");
-    let beside = ["--force"];
+    let force = ["--force"];
     for point in ["secrets-written", "snapshot-written", "snapshot-renamed", "cluster-written"] {
-        let refused = restore(&format!("{point}:1"), &beside).unwrap_err();
+        let refused = restore(&format!("{point}:1"), &force).unwrap_err();
         assert!(refused.contains("exited during the restore"), "{point}: {refused}");
     }
-    let done = restore("", &beside).unwrap();
+    let done = restore("", &force).unwrap();
     assert!(done.contains("restored the cluster on"), "{done}");
 }
 
-/// Two of three officers bring the cluster back; one of them cannot, and neither can the key that opened the backups before.
+/// Two of three shares restore the cluster. One share cannot, and neither can the previous recovery key.
 #[test]
-fn officers_restore_a_backup_together_and_none_of_them_alone() {
+fn restore_needs_the_threshold_of_key_shares() {
     let mut cluster = Cluster::start(Build::Testing).unwrap();
     cluster.become_admin();
-    let pair = keys::make_pair(&cluster.user().unwrap(), "before").unwrap();
+    let pair = keys::generate_pair(&cluster.user().unwrap(), "before").unwrap();
     let run = |line: &str| {
         let arguments: Vec<&str> = line.split_whitespace().collect();
         cluster.casemate(&arguments).map_err(|error| error.to_string())
     };
-    let (work, made) = (cluster.work().display(), cluster.path());
-    let made = made.display();
+    let (work, directory) = (cluster.work().display(), cluster.path());
+    let directory = directory.display();
     run(&format!("cluster backup-key generate --output {work}/officer --shares 3 --threshold 2"))
         .unwrap();
-    let word =
-        format!("--customer-key {made}/customerCA.key --customer-cert {made}/customerCA.crt");
-    run(&format!("cluster name-recipients {work}/officer.pub {word}")).unwrap();
+    let authorization = format!(
+        "--customer-key {directory}/customerCA.key --customer-cert {directory}/customerCA.crt"
+    );
+    run(&format!("cluster name-recipients {work}/officer.pub {authorization}")).unwrap();
     run(&format!("cluster backup --output {work}/backup")).unwrap();
 
     let address = cluster.address().replace(".1.1:", ".9.1:");
-    let empty = Empty::start(cluster.work(), &address, "");
-    let there = format!("--address {address} --module {} --force", empty.fingerprint);
-    let restore = |keys: &str| run(&format!("cluster restore {work}/backup {there} {keys}"));
+    let target = RestoreTarget::start(cluster.work(), &address, "");
+    let destination = format!("--address {address} --module {} --force", target.fingerprint);
+    let restore = |keys: &str| run(&format!("cluster restore {work}/backup {destination} {keys}"));
     let officer = |number: u8| format!("--key {work}/officer-{number}.key");
     for (keys, cause) in [
         (officer(2), "2 different shares are needed, but only 1 given"),
@@ -119,7 +121,7 @@ fn officers_restore_a_backup_together_and_none_of_them_alone() {
             format!("{} {}", officer(2), officer(2)),
             "2 different shares are needed, but only 1 given",
         ),
-        (format!("--key {made}/recovery.key"), "encrypted for officer, not for this key"),
+        (format!("--key {directory}/recovery.key"), "encrypted for officer, not for this key"),
     ] {
         let refused = restore(&keys).unwrap_err();
         assert!(refused.contains(cause), "{keys}: {refused}");

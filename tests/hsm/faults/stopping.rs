@@ -1,4 +1,4 @@
-//! SIGTERM and retries: a restart is no error for who retries, and a change that is asked for again takes effect once.
+//! SIGTERM and retries: a retrying client sees no error from a restart, and a retried write is applied exactly once.
 
 use std::time::{Duration, Instant};
 
@@ -7,47 +7,47 @@ use casemate_protocol::{Attribute, AttributeType, Mechanism, Template};
 use casemate_tests::Build;
 use nix::sys::signal::Signal;
 
-use crate::daemon::{PATIENCE, Prepared, SNAPSHOT_EVERY};
+use crate::daemon::{Fixture, SNAPSHOT_EVERY, TIMEOUT};
 use crate::keys;
-use crate::ledger::Ledger;
 use crate::relay::{Mode, Relay};
+use crate::workload::Workload;
 
 #[test]
-fn restarts_under_load_are_no_error_and_double_nothing() {
-    let prepared = Prepared::new();
-    let mut daemon = prepared.start(Build::Plain, &[]);
-    let mut ledger = Ledger::start("load", prepared.user(PATIENCE), 6);
+fn restarts_under_load_cause_no_error_and_no_duplicate() {
+    let fixture = Fixture::new();
+    let mut daemon = fixture.start(Build::Plain, &[]);
+    let mut workload = Workload::start("load", fixture.user(TIMEOUT), 6);
     let mut longest = Duration::ZERO;
     for restart in 0..15 {
-        let before = ledger.acknowledged();
-        while ledger.acknowledged() < before + 20 {
+        let before = workload.acknowledged();
+        while workload.acknowledged() < before + 20 {
             std::thread::sleep(Duration::from_millis(1));
         }
         let start = Instant::now();
         daemon.stop();
         longest = longest.max(start.elapsed());
-        daemon = prepared.start(Build::Plain, &[]);
-        let checked = ledger.check(&prepared.user(PATIENCE));
-        checked.unwrap_or_else(|wrong| panic!("after restart {restart}: {wrong:#?}"));
+        daemon = fixture.start(Build::Plain, &[]);
+        let checked = workload.check(&fixture.user(TIMEOUT));
+        checked.unwrap_or_else(|violations| panic!("after restart {restart}: {violations:#?}"));
     }
-    ledger.finish();
-    assert!(ledger.failed().is_empty(), "the application saw {:?}", ledger.failed());
-    let last = ledger.check(&prepared.user(PATIENCE)).unwrap();
+    workload.finish();
+    assert!(workload.failed().is_empty(), "the application saw {:?}", workload.failed());
+    let last = workload.check(&fixture.user(TIMEOUT)).unwrap();
     println!(
-        "15 restarts, the longest stop {longest:?}, {} changes, {last:?}",
-        ledger.acknowledged()
+        "15 restarts, the longest stop {longest:?}, {} writes, {last:?}",
+        workload.acknowledged()
     );
-    // What is in flight takes milliseconds: nothing hung until the daemon's patience ended.
+    // In-flight requests take milliseconds, so a long stop means that something hung until the shutdown timeout.
     assert!(longest < Duration::from_secs(8), "{longest:?}");
     daemon.stop();
 }
 
 #[test]
-fn a_request_that_was_taken_is_answered_before_the_end() {
-    let prepared = Prepared::new();
-    let mut daemon = prepared.start(Build::Plain, &[]);
-    let user = prepared.user(PATIENCE);
-    let making = std::thread::spawn(move || {
+fn accepted_request_is_answered_before_shutdown() {
+    let fixture = Fixture::new();
+    let mut daemon = fixture.start(Build::Plain, &[]);
+    let user = fixture.user(TIMEOUT);
+    let writer = std::thread::spawn(move || {
         let template = || Template::default().with(Attribute::flag(AttributeType::Token, true));
         let public = template()
             .with(Attribute::number(AttributeType::ModulusBits, 4_096))
@@ -61,79 +61,79 @@ fn a_request_that_was_taken_is_answered_before_the_end() {
         };
         user.call(Ask::GenerateKeyPair(ask))
     });
-    // Long enough to be taken, and a tenth of what it takes at least.
+    // Long enough for the daemon to accept the request, and far shorter than generating the key.
     std::thread::sleep(Duration::from_millis(30));
     daemon.signal(Signal::SIGTERM);
-    let status = daemon.wait_for_end();
+    let status = daemon.wait_for_exit();
     assert_eq!(status.code(), Some(0), "{}", daemon.log());
-    // Nobody serves any more: the answer came before.
+    // No daemon runs now, so the call returns only if it was answered before the exit.
     let start = Instant::now();
-    while !making.is_finished() {
-        assert!(start.elapsed() < Duration::from_secs(2), "it was not answered");
+    while !writer.is_finished() {
+        assert!(start.elapsed() < Duration::from_secs(2), "the request was not answered");
         std::thread::sleep(Duration::from_millis(5));
     }
-    assert!(matches!(making.join().unwrap().unwrap(), Answer::PairMade(_)));
-    let mut daemon = prepared.start(Build::Plain, &[]);
-    assert_eq!(keys::all(&prepared.user(PATIENCE)).unwrap().len(), 2);
+    assert!(matches!(writer.join().unwrap().unwrap(), Answer::PairMade(_)));
+    let mut daemon = fixture.start(Build::Plain, &[]);
+    assert_eq!(keys::list(&fixture.user(TIMEOUT)).unwrap().len(), 2);
     daemon.stop();
 }
 
 #[test]
-fn a_change_that_is_asked_for_again_after_restart_and_snapshot_takes_effect_once() {
-    let prepared = Prepared::new();
-    let mut daemon = prepared.start(Build::Plain, &[]);
-    let relay = Relay::start(&prepared.cluster);
-    let slow = prepared.user_at(Some(relay.address()), PATIENCE);
-    let observer = prepared.user(PATIENCE);
+fn write_retried_after_a_restart_and_a_snapshot_is_applied_once() {
+    let fixture = Fixture::new();
+    let mut daemon = fixture.start(Build::Plain, &[]);
+    let relay = Relay::start(&fixture.cluster);
+    let slow = fixture.user_at(Some(relay.address()), TIMEOUT);
+    let observer = fixture.user(TIMEOUT);
     let answers = relay.clone();
-    let making = std::thread::spawn(move || {
-        let first = keys::make(&slow, "first").unwrap();
-        // The connection stands, and from here on its answers are lost.
-        answers.set(Mode::Swallow);
-        let made = keys::make_pair(&slow, "once");
+    let writer = std::thread::spawn(move || {
+        let first = keys::generate(&slow, "first").unwrap();
+        // The connection is established. Drop its replies from here on.
+        answers.set(Mode::DropReplies);
+        let made = keys::generate_pair(&slow, "once");
         let deleted = keys::delete(&slow, first);
         (made, deleted)
     });
     let find = |label: &str| {
-        let seen = keys::all(&observer).unwrap();
+        let seen = keys::list(&observer).unwrap();
         seen.into_iter()
             .filter(|seen| seen.label == label)
             .map(|seen| seen.number)
             .collect::<Vec<_>>()
     };
     let start = Instant::now();
-    while find("once").len() < 2 || relay.swallowed() == 0 {
-        assert!(start.elapsed() < PATIENCE, "the request did not come through");
+    while find("once").len() < 2 || relay.dropped_bytes() == 0 {
+        assert!(start.elapsed() < TIMEOUT, "the request was not applied");
         std::thread::sleep(Duration::from_millis(5));
     }
     relay.set(Mode::Refuse);
-    // The answer is lost, and the change is there. Now it goes into a snapshot, and the log behind it is left.
+    // The write is applied and its reply is lost. Get it into a snapshot, so that the restart does not replay it from the log.
     let snapshots = || {
-        let files = std::fs::read_dir(prepared.data()).unwrap();
+        let files = std::fs::read_dir(fixture.data()).unwrap();
         let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
         names.filter(|name| name.starts_with("snapshot-0")).max()
     };
     let before = snapshots();
     daemon.stop();
-    daemon = prepared.start(Build::Plain, &[]);
-    let object = keys::make(&observer, "other").unwrap();
-    // Twice as many as between two snapshots: the newest one was then begun after the change.
+    daemon = fixture.start(Build::Plain, &[]);
+    let object = keys::generate(&observer, "other").unwrap();
+    // After two snapshot intervals, the newest snapshot must have started after the write.
     for number in 0..SNAPSHOT_EVERY * 2 {
-        keys::label(&observer, object, &format!("other-{number}")).unwrap();
+        keys::set_label(&observer, object, &format!("other-{number}")).unwrap();
     }
     let start = Instant::now();
     while snapshots() == before {
-        assert!(start.elapsed() < PATIENCE, "no snapshot");
+        assert!(start.elapsed() < TIMEOUT, "no snapshot");
         std::thread::sleep(Duration::from_millis(5));
     }
     daemon.kill();
-    daemon = prepared.start(Build::Plain, &[]);
-    assert!(!making.is_finished());
+    daemon = fixture.start(Build::Plain, &[]);
+    assert!(!writer.is_finished());
     relay.set(Mode::Pass);
-    let (made, deleted) = making.join().unwrap();
+    let (made, deleted) = writer.join().unwrap();
     let (public, private) = made.unwrap();
     deleted.unwrap();
-    // The answer is the first one: it names the objects that were there, and there are no others.
+    // The retry returns the original result, and created no further objects.
     assert_eq!(find("once"), [public, private]);
     assert!(find("first").is_empty());
     daemon.stop();

@@ -1,8 +1,8 @@
-//! An application as a customer writes it: for the tests that look into its memory.
+//! A typical application, whose memory the leak tests scan.
 //!
-//! `application CONFIG plant|use|leak`. `plant` reads a file of keys from standard input and gives them to the HSM; `use` signs,
-//! encrypts and decrypts with them; `leak` keeps what it read in its memory, and prints it, on purpose. All but `plant` then say
-//! `ready` and wait for the end of standard input.
+//! `application CONFIG plant|use|leak`. `plant` imports the keys on standard input. `use` signs, encrypts and decrypts with them.
+//! `leak` deliberately keeps a secret in memory and prints it. `use` and `leak` then print `ready` and wait for standard input to
+//! close.
 
 use std::io::{self, Read as _, Write as _};
 use std::process::ExitCode;
@@ -25,7 +25,7 @@ enum ApplicationError {
     Client(#[from] ClientError),
     #[error("the keys cannot be read: {0}")]
     Keys(#[from] prost::DecodeError),
-    #[error("the HSM answered something else")]
+    #[error("unexpected answer from the HSM")]
     Unexpected,
 }
 
@@ -42,7 +42,7 @@ fn standard_input() -> Result<Vec<u8>, ApplicationError> {
     Ok(bytes)
 }
 
-fn plant(config: &str) -> Result<(), ApplicationError> {
+fn import_keys(config: &str) -> Result<(), ApplicationError> {
     let client = client(config)?;
     let keys = standard_input()?;
     let mut keys = keys.as_slice();
@@ -94,9 +94,9 @@ fn use_keys(client: &Client) -> Result<(), ApplicationError> {
     let ec = find(client, "planted-ec", ObjectClass::PrivateKey)?;
     let rsa = find(client, "planted-rsa", ObjectClass::PrivateKey)?;
     for round in 0..50_u8 {
-        let sealed = operate(client, Ask::Encrypt, &aes, Mechanism::AesEcb, vec![round; 64])?;
-        let opened = operate(client, Ask::Decrypt, &aes, Mechanism::AesEcb, sealed)?;
-        if opened != vec![round; 64] {
+        let ciphertext = operate(client, Ask::Encrypt, &aes, Mechanism::AesEcb, vec![round; 64])?;
+        let plaintext = operate(client, Ask::Decrypt, &aes, Mechanism::AesEcb, ciphertext)?;
+        if plaintext != vec![round; 64] {
             return Err(ApplicationError::Unexpected);
         }
         operate(client, Ask::Sign, &hmac, Mechanism::Sha256Hmac, vec![round; 64])?;
@@ -119,14 +119,14 @@ fn wait() -> Result<(), ApplicationError> {
     standard_input().map(drop)
 }
 
-#[expect(clippy::print_stderr, reason = "the leak on purpose, for the control")]
+#[expect(clippy::print_stderr, reason = "the deliberate leak of the control test")]
 fn run() -> Result<(), ApplicationError> {
     let mut arguments = std::env::args().skip(1);
-    let (Some(config), Some(what)) = (arguments.next(), arguments.next()) else {
+    let (Some(config), Some(mode)) = (arguments.next(), arguments.next()) else {
         return Err(ApplicationError::Usage);
     };
-    match what.as_str() {
-        "plant" => plant(&config),
+    match mode.as_str() {
+        "plant" => import_keys(&config),
         "use" => {
             let client = client(&config)?;
             use_keys(&client)?;
@@ -146,7 +146,7 @@ fn run() -> Result<(), ApplicationError> {
     }
 }
 
-#[expect(clippy::print_stderr, reason = "where a program says why it failed")]
+#[expect(clippy::print_stderr, reason = "error output")]
 fn main() -> ExitCode {
     match run() {
         Ok(()) => ExitCode::SUCCESS,

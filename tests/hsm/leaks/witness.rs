@@ -1,4 +1,4 @@
-//! The witness of a cluster holds nothing that opens anything: every secret that an HSM has is looked for on its disk and in its memory.
+//! A witness holds no secret: its disk and memory are scanned for every secret of the HSMs.
 
 use std::path::Path;
 
@@ -9,15 +9,15 @@ use casemate_protocol::{Attribute, AttributeType, KeyType, ObjectClass, Template
 use casemate_tests::{Build, Cluster};
 use nix::unistd::geteuid;
 
-use crate::NOTHING;
+use crate::NO_MATCHES;
+use crate::fixture::memory_of;
 use crate::scan::Scanner;
-use crate::scene::memory_of;
 
-/// What the module of an HSM keeps for itself: its file is in the clear in a cluster for development.
+/// Adds the secrets in an HSM's `module.sealed`, which a development cluster stores unencrypted.
 pub(crate) fn add_secrets_of(hsm: &Path, scanner: &mut Scanner) {
     let file = std::fs::read(hsm.join("data/module.sealed")).unwrap();
     let mut sealed = Reader::new(&file, "casemate/module-secrets/v1").unwrap();
-    assert_eq!(sealed.u8().unwrap(), 0, "in the clear");
+    assert_eq!(sealed.u8().unwrap(), 0, "the file must be unencrypted");
     let mut secrets = Reader::new(sealed.bytes().unwrap(), "casemate/secrets/v2").unwrap();
     let _cluster: [u8; 10] = secrets.fixed().unwrap();
     let _incarnation: [u8; 16] = secrets.fixed().unwrap();
@@ -33,8 +33,7 @@ pub(crate) fn add_secrets_of(hsm: &Path, scanner: &mut Scanner) {
     }
 }
 
-/// Hands in a key whose bytes the test knows.
-pub(crate) fn plant(cluster: &Cluster) -> Secret {
+pub(crate) fn import_known_key(cluster: &Cluster) -> Secret {
     let key = Secret::random(32);
     let template = Template::default()
         .with(Attribute::number(AttributeType::Class, ObjectClass::SecretKey.number()))
@@ -51,16 +50,16 @@ pub(crate) fn plant(cluster: &Cluster) -> Secret {
 fn the_witness_holds_no_secret_of_its_cluster() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "2", "--witness"]).unwrap();
     let mut secrets = Scanner::default();
-    secrets.add("a key", plant(&cluster).expose());
+    secrets.add("a key", import_known_key(&cluster).expose());
     for number in [1, 2] {
         add_secrets_of(&cluster.path().join(format!("hsm-{number}")), &mut secrets);
     }
-    let (found, files) = secrets.scan_folder(&cluster.path().join("hsm-3")).unwrap();
-    assert_eq!(found, NOTHING);
+    let (found, files) = secrets.scan_directory(&cluster.path().join("hsm-3")).unwrap();
+    assert_eq!(found, NO_MATCHES);
     let has = |name: &str| files.iter().any(|file| file.display().to_string().contains(name));
     assert!(has("data/log-") && has("witness.sealed") && !has("module."), "{files:?}");
-    let (found, _) = secrets.scan_folder(&cluster.path().join("hsm-2")).unwrap();
-    assert!(found.iter().any(|found| found.ends_with("masking key 2, as it is")), "{found:?}");
+    let (found, _) = secrets.scan_directory(&cluster.path().join("hsm-2")).unwrap();
+    assert!(found.iter().any(|found| found.ends_with("masking key 2, raw")), "{found:?}");
     let memory = |number| memory_of(u32::try_from(cluster.pid_of(number).unwrap()).unwrap());
     let hsm = match memory(2) {
         Ok(hsm) => hsm,
@@ -72,8 +71,8 @@ fn the_witness_holds_no_secret_of_its_cluster() {
     };
     let found = secrets.scan("the HSM", &hsm);
     for secret in ["masking key 2", "the incarnation's root"] {
-        let expected = format!("the HSM: {secret}, as it is");
-        assert!(found.contains(&expected), "the control: {found:?}");
+        let expected = format!("the HSM: {secret}, raw");
+        assert!(found.contains(&expected), "control: {found:?}");
     }
-    assert_eq!(secrets.scan("the witness", &memory(3).unwrap()), NOTHING);
+    assert_eq!(secrets.scan("the witness", &memory(3).unwrap()), NO_MATCHES);
 }

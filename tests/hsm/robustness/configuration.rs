@@ -1,14 +1,14 @@
-//! The files that operators and users write: `hsmd.toml` and `casemate.toml`.
+//! Errors in `hsmd.toml`, `casemate.toml` and the daemon's environment are reported with their cause.
 
 use std::path::Path;
 use std::process::Command;
 
 use casemate_tests::{Build, Network, program};
 
-use crate::daemon::ends;
+use crate::daemon::run_to_exit;
 
 #[test]
-fn a_daemon_says_what_its_configuration_lacks() {
+fn daemon_reports_the_cause_of_an_invalid_configuration() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
     let network = Network::take().unwrap();
@@ -17,9 +17,9 @@ fn a_daemon_says_what_its_configuration_lacks() {
     let data = format!("data_directory = '{}'\n", path.join("data").display());
     let both = format!("{data}{listen}");
     std::fs::create_dir(path.join("data")).unwrap();
-    let wrong: [(&str, String, i32, &str); 16] = [
+    let cases: [(&str, String, i32, &str); 16] = [
         ("empty", String::new(), 2, "data_directory"),
-        ("no TOML", "\u{0}\u{1}".to_owned(), 2, "line 1"),
+        ("not TOML", "\u{0}\u{1}".to_owned(), 2, "line 1"),
         ("an unknown key", format!("{both}color = 'red'\n"), 2, "line 3: unknown field `color`"),
         (
             "an unknown limit",
@@ -27,17 +27,12 @@ fn a_daemon_says_what_its_configuration_lacks() {
             2,
             "line 4: unknown field `speed`",
         ),
-        ("a key twice", format!("{both}{listen}"), 2, "line 3"),
+        ("a duplicate key", format!("{both}{listen}"), 2, "line 3"),
         ("no address", data.clone(), 2, "listen"),
-        ("an address that is none", format!("{data}listen = 'here'\n"), 2, "line 2"),
-        ("a number for a text", format!("{listen}data_directory = 5\n"), 2, "line 2"),
-        (
-            "a limit of nothing",
-            format!("{both}[limits]\nconnections = 0\n"),
-            2,
-            "limits.connections",
-        ),
-        ("a limit below nothing", format!("{both}[limits]\nidle_seconds = -1\n"), 2, "line 4"),
+        ("an invalid address", format!("{data}listen = 'here'\n"), 2, "line 2"),
+        ("a number for a string", format!("{listen}data_directory = 5\n"), 2, "line 2"),
+        ("a limit of zero", format!("{both}[limits]\nconnections = 0\n"), 2, "limits.connections"),
+        ("a negative limit", format!("{both}[limits]\nidle_seconds = -1\n"), 2, "line 4"),
         ("an unknown provider", format!("{both}[sealing]\nprovider = 'tpm9'\n"), 2, "tpm9"),
         (
             "an unknown user",
@@ -45,9 +40,9 @@ fn a_daemon_says_what_its_configuration_lacks() {
             2,
             "no-such-user-here",
         ),
-        ("nothing to start", both.clone(), 2, "[create]"),
+        ("neither [create] nor [join]", both.clone(), 2, "[create]"),
         (
-            "itself among those that it joins",
+            "its own address in join.addresses",
             format!(
                 "{both}peer_listen = '{peer}'\n[join]\naddresses = ['127.0.0.1:2224', '{peer}']\n"
             ),
@@ -55,13 +50,13 @@ fn a_daemon_says_what_its_configuration_lacks() {
             "`join.addresses` must be those of other HSMs",
         ),
         (
-            "an address for others that is everywhere",
+            "a wildcard peer address",
             format!("{both}peer_listen = '0.0.0.0:2224'\n[join]\naddresses = ['{peer}']\n"),
             2,
             "`peer_listen` must be the address at which the other HSMs reach this one",
         ),
         (
-            "a passphrase that is not there",
+            "a missing passphrase file",
             format!(
                 "{both}[create]\n[sealing]\nprovider = 'passphrase'\nfile = '/nowhere/phrase'\n"
             ),
@@ -69,30 +64,30 @@ fn a_daemon_says_what_its_configuration_lacks() {
             "/nowhere/phrase",
         ),
     ];
-    for (what, text, code, cause) in wrong {
-        let (ended, said) = ends(path, &text);
-        if what == "an unknown user" && !nix::unistd::geteuid().is_root() {
+    for (case, text, code, cause) in cases {
+        let (exit_code, stderr) = run_to_exit(path, &text);
+        if case == "an unknown user" && !nix::unistd::geteuid().is_root() {
             continue;
         }
-        assert_eq!(ended, Some(code), "{what}: {said}");
-        assert!(said.contains(cause), "{what}: {said}");
-        let last = said.lines().filter(|line| line.starts_with("casemate-hsmd: ")).count();
-        assert_eq!(last, 1, "{what}: one line of cause: {said}");
+        assert_eq!(exit_code, Some(code), "{case}: {stderr}");
+        assert!(stderr.contains(cause), "{case}: {stderr}");
+        let causes = stderr.lines().filter(|line| line.starts_with("casemate-hsmd: ")).count();
+        assert_eq!(causes, 1, "{case}: expected exactly one error line: {stderr}");
     }
-    for (what, named) in [("absent", path.join("absent.toml")), ("a directory", path.to_owned())] {
+    for (case, named) in [("absent", path.join("absent.toml")), ("a directory", path.to_owned())] {
         let output = Command::new(program(Build::Plain, "casemate-hsmd"))
             .arg("--config")
             .arg(&named)
             .output()
             .unwrap();
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(2), "{what}: {said}");
-        assert!(said.contains(&named.display().to_string()), "{what}: {said}");
+        let stderr = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(2), "{case}: {stderr}");
+        assert!(stderr.contains(&named.display().to_string()), "{case}: {stderr}");
     }
 }
 
 #[test]
-fn a_daemon_says_what_its_machine_lacks() {
+fn daemon_reports_an_unusable_port_or_data_directory() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
     let network = Network::take().unwrap();
@@ -107,26 +102,26 @@ fn a_daemon_says_what_its_machine_lacks() {
     std::fs::create_dir(&data).unwrap();
     {
         let _taken = std::net::TcpListener::bind(&address).unwrap();
-        let (code, said) = ends(path, &configuration(&data, ""));
-        assert_eq!(code, Some(1), "{said}");
-        assert!(said.contains(&address) && said.contains("in use"), "{said}");
+        let (code, stderr) = run_to_exit(path, &configuration(&data, ""));
+        assert_eq!(code, Some(1), "{stderr}");
+        assert!(stderr.contains(&address) && stderr.contains("in use"), "{stderr}");
     }
     let file = path.join("file");
     std::fs::write(&file, "a file").unwrap();
-    for (what, data) in [("a file", file.clone()), ("below a file", file.join("data"))] {
-        let (code, said) = ends(path, &configuration(&data, ""));
-        assert_eq!(code, Some(1), "{what}: {said}");
-        assert!(said.contains(&data.display().to_string()), "{what}: {said}");
+    for (case, data) in [("a file", file.clone()), ("below a file", file.join("data"))] {
+        let (code, stderr) = run_to_exit(path, &configuration(&data, ""));
+        assert_eq!(code, Some(1), "{case}: {stderr}");
+        assert!(stderr.contains(&data.display().to_string()), "{case}: {stderr}");
     }
-    // /proc takes no directories, not even root's.
-    let (code, said) = ends(path, &configuration(Path::new("/proc/casemate"), ""));
-    assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("/proc/casemate"), "{said}");
+    // Not even root can create a directory in /proc.
+    let (code, stderr) = run_to_exit(path, &configuration(Path::new("/proc/casemate"), ""));
+    assert_eq!(code, Some(1), "{stderr}");
+    assert!(stderr.contains("/proc/casemate"), "{stderr}");
     assert_eq!(std::fs::read_to_string(&file).unwrap(), "a file");
 }
 
 #[test]
-fn secrets_under_a_passphrase_open_by_that_passphrase_only() {
+fn sealed_secrets_open_only_with_their_passphrase() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
     let network = Network::take().unwrap();
@@ -139,13 +134,13 @@ fn secrets_under_a_passphrase_open_by_that_passphrase_only() {
             network.number()
         )
     };
-    let phrase = |name: &str, text: &str| {
+    let with_passphrase = |name: &str, text: &str| {
         let file = path.join(name);
         std::fs::write(&file, text).unwrap();
         configuration(&format!("[sealing]\nprovider = 'passphrase'\nfile = '{}'\n", file.display()))
     };
-    let right = phrase("right", "open sesame\n");
-    let daemon = |text: &str| {
+    let right = with_passphrase("right", "open sesame\n");
+    let start_and_stop = |text: &str| {
         let file = path.join("hsmd.toml");
         std::fs::write(&file, text).unwrap();
         let mut command = Command::new(program(Build::Plain, "casemate-hsmd"));
@@ -155,34 +150,34 @@ fn secrets_under_a_passphrase_open_by_that_passphrase_only() {
         let log = || std::fs::read_to_string(path.join("log")).unwrap();
         while !log().contains("ready") {
             assert!(child.try_wait().unwrap().is_none(), "{}", log());
-            assert!(start.elapsed() < crate::wire::PATIENCE, "{}", log());
+            assert!(start.elapsed() < crate::connection::TIMEOUT, "{}", log());
             std::thread::sleep(std::time::Duration::from_millis(10));
         }
         child.kill().unwrap();
         child.wait().unwrap();
     };
-    daemon(&right);
+    start_and_stop(&right);
     let sealed = std::fs::read(data.join("module.sealed")).unwrap();
-    for (what, text, cause) in [
-        ("a wrong passphrase", phrase("wrong", "open barley"), "passphrase is wrong"),
-        ("an empty passphrase", phrase("empty", "\n"), "empty"),
+    for (case, text, cause) in [
+        ("a wrong passphrase", with_passphrase("wrong", "open barley"), "passphrase is wrong"),
+        ("an empty passphrase", with_passphrase("empty", "\n"), "empty"),
         ("another provider", configuration(""), "`sealing.provider` differs"),
     ] {
-        let (code, said) = ends(path, &text);
-        assert_eq!(code, Some(2), "{what}: {said}");
-        assert!(said.contains(cause), "{what}: {said}");
-        assert_eq!(std::fs::read(data.join("module.sealed")).unwrap(), sealed, "{what}");
+        let (code, stderr) = run_to_exit(path, &text);
+        assert_eq!(code, Some(2), "{case}: {stderr}");
+        assert!(stderr.contains(cause), "{case}: {stderr}");
+        assert_eq!(std::fs::read(data.join("module.sealed")).unwrap(), sealed, "{case}");
     }
-    // Damaged, it is no other passphrase's.
+    // A truncated file is reported as corruption (exit code 3), not as a wrong passphrase.
     std::fs::write(data.join("module.sealed"), &sealed[..sealed.len() / 2]).unwrap();
-    let (code, said) = ends(path, &right);
-    assert_eq!(code, Some(3), "{said}");
+    let (code, stderr) = run_to_exit(path, &right);
+    assert_eq!(code, Some(3), "{stderr}");
     std::fs::write(data.join("module.sealed"), &sealed).unwrap();
-    daemon(&right);
+    start_and_stop(&right);
 }
 
 #[test]
-fn a_client_says_what_its_configuration_lacks() {
+fn client_reports_the_cause_of_an_invalid_configuration() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("casemate.toml");
     let run = |path: &Path| {
@@ -191,12 +186,16 @@ fn a_client_says_what_its_configuration_lacks() {
             .env("CASEMATE_CONFIG", path)
             .output()
             .unwrap();
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(1), "{said}");
+        let stderr = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(1), "{stderr}");
         assert!(output.stdout.is_empty());
-        assert!(said.starts_with("casemate: "), "{said}");
-        assert_eq!(said.lines().filter(|line| !line.starts_with("hint: ")).count(), 1, "{said}");
-        said
+        assert!(stderr.starts_with("casemate: "), "{stderr}");
+        assert_eq!(
+            stderr.lines().filter(|line| !line.starts_with("hint: ")).count(),
+            1,
+            "{stderr}"
+        );
+        stderr
     };
     for (text, cause) in [
         ("", "missing field `cluster`"),
@@ -219,14 +218,17 @@ fn a_client_says_what_its_configuration_lacks() {
         ("[cluster]\n[client]\ndeadline_ms = -1\n", "line"),
     ] {
         std::fs::write(&file, text).unwrap();
-        let said = run(&file);
-        assert!(said.contains(cause), "{text:?}: {said}");
-        assert!(said.contains("casemate.toml") || said.contains("absent.crt"), "{text:?}: {said}");
+        let stderr = run(&file);
+        assert!(stderr.contains(cause), "{text:?}: {stderr}");
+        assert!(
+            stderr.contains("casemate.toml") || stderr.contains("absent.crt"),
+            "{text:?}: {stderr}"
+        );
     }
     std::fs::write(&file, [0xff, 0xfe, 0x00]).unwrap();
     assert!(run(&file).contains("utf-8"));
     assert!(run(directory.path()).contains("directory"));
     assert!(run(&directory.path().join("absent.toml")).contains("absent.toml"));
-    // A file without an end is not read to its end.
+    // The size of the file is limited, so an endless one fails too.
     assert!(run(Path::new("/dev/zero")).contains("/dev/zero"));
 }

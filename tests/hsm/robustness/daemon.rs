@@ -1,4 +1,4 @@
-//! A daemon that no cluster was made of yet: for what is handed in before anybody can log in.
+//! A daemon with an uninitialized cluster, for the requests that precede the first login and for startup errors.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use casemate_tests::{Build, Network, program};
 
-use crate::wire::{PATIENCE, Wire};
+use crate::connection::{Connection, TIMEOUT};
 
 /// A running daemon, killed when dropped.
 pub(crate) struct Daemon {
@@ -16,7 +16,7 @@ pub(crate) struct Daemon {
 }
 
 impl Daemon {
-    /// Starts it with an empty data directory.
+    /// Starts a daemon with an empty data directory.
     pub(crate) fn start() -> Self {
         let (directory, network) = (tempfile::tempdir().unwrap(), Network::take().unwrap());
         let data = directory.path().join("data");
@@ -29,8 +29,8 @@ impl Daemon {
         let (child, _) = spawn(directory.path(), &text);
         let daemon = Self { directory, network, child };
         let start = Instant::now();
-        while Wire::try_open(&daemon.address()).is_err() {
-            assert!(start.elapsed() < PATIENCE, "{}", daemon.log());
+        while Connection::try_open(&daemon.address()).is_err() {
+            assert!(start.elapsed() < TIMEOUT, "{}", daemon.log());
             std::thread::sleep(Duration::from_millis(20));
         }
         daemon
@@ -44,16 +44,16 @@ impl Daemon {
         std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default()
     }
 
-    /// Checks that it is the same and met no fault.
-    pub(crate) fn alive(&mut self, what: &str) {
-        assert!(self.child.try_wait().unwrap().is_none(), "{what}: {}", self.log());
-        crate::watch::no_fault(&self.log(), what);
+    /// Asserts that the daemon is still running and has logged no error.
+    pub(crate) fn assert_alive(&mut self, case: &str) {
+        assert!(self.child.try_wait().unwrap().is_none(), "{case}: {}", self.log());
+        crate::fixture::assert_no_errors(&self.log(), case);
     }
 }
 
 impl Drop for Daemon {
     fn drop(&mut self) {
-        // It may have ended by itself, which the test has seen.
+        // The daemon may have exited already, which the test reports.
         let _killed = self.child.kill().is_ok();
         let _reaped = self.child.wait().is_ok();
     }
@@ -62,29 +62,29 @@ impl Drop for Daemon {
 fn spawn(directory: &Path, configuration: &str) -> (Child, PathBuf) {
     let (path, log) = (directory.join("hsmd.toml"), directory.join("log"));
     std::fs::write(&path, configuration).unwrap();
-    let errors = std::fs::File::create(&log).unwrap();
+    let stderr = std::fs::File::create(&log).unwrap();
     let mut command = Command::new(program(Build::Plain, "casemate-hsmd"));
     command
         .arg("--config")
         .arg(&path)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
-        .stderr(errors);
+        .stderr(stderr);
     (command.spawn().unwrap(), log)
 }
 
-/// Runs a daemon that must end by itself, and returns its exit code and what it said.
-pub(crate) fn ends(directory: &Path, configuration: &str) -> (Option<i32>, String) {
+/// Runs a daemon that must exit on its own, and returns its exit code and standard error.
+pub(crate) fn run_to_exit(directory: &Path, configuration: &str) -> (Option<i32>, String) {
     let (mut child, log) = spawn(directory, configuration);
     let start = Instant::now();
     let status = loop {
         if let Some(status) = child.try_wait().unwrap() {
             break status;
         }
-        if start.elapsed() > PATIENCE {
+        if start.elapsed() > TIMEOUT {
             child.kill().unwrap();
             child.wait().unwrap();
-            panic!("it runs: {}", std::fs::read_to_string(log).unwrap());
+            panic!("the daemon did not exit: {}", std::fs::read_to_string(log).unwrap());
         }
         std::thread::sleep(Duration::from_millis(10));
     };

@@ -1,4 +1,4 @@
-//! Frames and requests that are wrong: cut, too large, unknown, repeated, nested, endless, out of order, replayed.
+//! Invalid frames and requests: truncated, oversized, unknown, duplicated, nested, endless, out of order and replayed.
 
 use casemate_protocol::messages::{
     Answer, Ask, ClientHello, Empty, GenerateKey, LogIn, MechanismUse, ObjectReference,
@@ -7,14 +7,14 @@ use casemate_protocol::{Attribute, AttributeType, Error, Mechanism, Template, li
 use casemate_tests::USER_PASSWORD;
 use prost::Message as _;
 
-use crate::watch::Watch;
-use crate::wire::{Wire, hello_of, message};
+use crate::connection::{Connection, client_hello_for, message};
+use crate::fixture::Fixture;
 
 fn ping() -> Vec<u8> {
     message(Ask::Ping(Empty {}))
 }
 
-/// A request whose template holds a template that holds a template, and so on.
+/// A request with `CKA_WRAP_TEMPLATE` nested `depth` levels deep.
 fn nested(depth: usize) -> Vec<u8> {
     let mut template = Template::default().with(Attribute::flag(AttributeType::Sign, true));
     for _ in 0..depth {
@@ -27,14 +27,14 @@ fn nested(depth: usize) -> Vec<u8> {
 }
 
 #[test]
-fn frames_that_are_wrong_end_the_connection_with_the_cause() {
-    let watch = Watch::start("");
-    let address = watch.address();
+fn invalid_frame_closes_the_connection_with_its_cause() {
+    let fixture = Fixture::start("");
+    let address = fixture.address();
     let header = |length: u32, flags: u8, sequence: u64| {
         [&length.to_be_bytes()[..], &[flags], &sequence.to_be_bytes()].concat()
     };
     let one_more = u32::try_from(limits::FRAME_BYTES_MAX + 1).unwrap();
-    let wrong: [(&str, Vec<u8>, Error); 6] = [
+    let cases: [(&str, Vec<u8>, Error); 6] = [
         ("a frame of one byte more than 1 MiB", header(one_more, 0, 1), Error::FrameTooLarge),
         ("a frame of 4 GiB", header(u32::MAX, 0, 1), Error::FrameTooLarge),
         ("an unknown flag", [header(1, 2, 1), vec![0]].concat(), Error::Malformed),
@@ -42,119 +42,120 @@ fn frames_that_are_wrong_end_the_connection_with_the_cause() {
         ("an empty fragment", header(0, 1, 1), Error::Malformed),
         ("noise", vec![0xff; 64], Error::FrameTooLarge),
     ];
-    for (what, bytes, cause) in &wrong {
-        let mut wire = Wire::user(&address);
-        wire.raw(bytes).unwrap();
-        assert_eq!(wire.closed(), Some(*cause), "{what}");
-        let mut wire = Wire::tls(&address);
-        wire.raw(bytes).unwrap();
-        assert_eq!(wire.closed(), Some(*cause), "{what}, before the hello");
-        watch.alive(what);
+    for (case, bytes, cause) in &cases {
+        let mut connection = Connection::user(&address);
+        connection.raw(bytes).unwrap();
+        assert_eq!(connection.wait_for_close(), Some(*cause), "{case}");
+        let mut connection = Connection::tls(&address);
+        connection.raw(bytes).unwrap();
+        assert_eq!(connection.wait_for_close(), Some(*cause), "{case}, before the hello");
+        fixture.assert_alive(case);
     }
-    // Cut at each byte, then closed by the peer: nothing to answer.
+    // A frame truncated at any byte and followed by a close gets no reply.
     let whole = [header(u32::try_from(ping().len()).unwrap(), 0, 1), ping()].concat();
-    for cut in 0..whole.len() {
-        let mut wire = Wire::open(&address);
-        wire.raw(&whole[..cut]).unwrap();
-        wire.socket().shutdown(std::net::Shutdown::Write).unwrap();
-        assert_eq!(wire.closed(), None, "{cut}");
+    for length in 0..whole.len() {
+        let mut connection = Connection::open(&address);
+        connection.raw(&whole[..length]).unwrap();
+        connection.socket().shutdown(std::net::Shutdown::Write).unwrap();
+        assert_eq!(connection.wait_for_close(), None, "{length}");
     }
-    watch.unharmed("frames that are wrong");
+    fixture.assert_unharmed("invalid frames");
 }
 
 #[test]
-fn requests_that_are_wrong_are_refused_and_the_connection_goes_on() {
-    let watch = Watch::start("");
-    let mut wire = Wire::user(&watch.address());
+fn invalid_request_is_rejected_and_the_connection_stays_open() {
+    let fixture = Fixture::start("");
+    let mut connection = Connection::user(&fixture.address());
     let twice = [ping(), ping()].concat();
     let unknown_field = [ping(), vec![0x98, 0x06, 0x01]].concat();
     let unknown_ask = vec![0x9a, 0x06, 0x00];
     let two_asks = [ping(), message(Ask::Status(Empty {}))].concat();
-    let long_number = [vec![0x10, 0x80, 0x80, 0x00], ping()].concat();
-    let cut = message(Ask::Random(5))[..2].to_vec();
+    let overlong_varint = [vec![0x10, 0x80, 0x80, 0x00], ping()].concat();
+    let truncated = message(Ask::Random(5))[..2].to_vec();
     let group = vec![0x53, 0x53, 0x54, 0x54];
     let cases: [(&str, Vec<u8>, Error); 10] = [
-        ("nothing", vec![], Error::UnknownRequest),
+        ("an empty request", vec![], Error::UnknownRequest),
         ("one byte", vec![0xff], Error::Malformed),
         ("a request twice", twice, Error::Malformed),
         ("an unknown field", unknown_field, Error::Malformed),
         ("an unknown request", unknown_ask, Error::UnknownRequest),
         ("two requests in one", two_asks, Error::Malformed),
-        ("a number in more bytes than it needs", long_number, Error::Malformed),
-        ("a request cut off", cut, Error::Malformed),
-        ("groups of the first protobuf", group, Error::Malformed),
+        ("an overlong varint", overlong_varint, Error::Malformed),
+        ("a truncated request", truncated, Error::Malformed),
+        ("proto2 groups", group, Error::Malformed),
         ("a mebibyte of noise", vec![0xa5; limits::FRAME_BYTES_MAX], Error::Malformed),
     ];
-    for (number, (what, bytes, cause)) in (1_000..).zip(&cases) {
-        wire.send(number, bytes).unwrap();
-        let (sequence, answer) = wire.reply();
-        assert_eq!(sequence, number, "{what}");
-        let Answer::Error(error) = answer else { panic!("{what}: it was done") };
-        assert_eq!(Error::from(error), *cause, "{what}");
+    for (number, (case, bytes, cause)) in (1_000..).zip(&cases) {
+        connection.send(number, bytes).unwrap();
+        let (sequence, answer) = connection.reply();
+        assert_eq!(sequence, number, "{case}");
+        let Answer::Error(error) = answer else { panic!("{case}: the request succeeded") };
+        assert_eq!(Error::from(error), *cause, "{case}");
     }
     for depth in [2, 50, 200, 2_000] {
-        wire.send(9_000, &nested(depth)).unwrap();
-        let (_, answer) = wire.reply();
-        let Answer::Error(error) = answer else { panic!("nested {depth}: it was done") };
+        connection.send(9_000, &nested(depth)).unwrap();
+        let (_, answer) = connection.reply();
+        let Answer::Error(error) = answer else { panic!("nested {depth}: the request succeeded") };
         let error = Error::from(error);
         let wrap = Error::AttributeValueInvalid(AttributeType::WrapTemplate.number());
         assert!(error == wrap || error == Error::ObjectTooLarge, "nested {depth}: {error:?}");
     }
-    assert!(matches!(wire.ask(Ask::Ping(Empty {})), Answer::Done(_)));
-    watch.unharmed("requests that are wrong");
+    assert!(matches!(connection.ask(Ask::Ping(Empty {})), Answer::Done(_)));
+    fixture.assert_unharmed("invalid requests");
 }
 
 #[test]
-fn messages_too_large_or_without_end_are_cut_off() {
-    let watch = Watch::start("");
-    let address = watch.address();
-    let before = watch.resident();
+fn oversized_or_endless_message_closes_the_connection() {
+    let fixture = Fixture::start("");
+    let address = fixture.address();
+    let before = fixture.resident_bytes();
     let fragment = vec![0; limits::FRAME_BYTES_MAX];
-    // One message that does not end.
-    let mut wire = Wire::user(&address);
+    // One endless message.
+    let mut connection = Connection::user(&address);
     let mut sent = 0;
-    while sent <= 2 * limits::MESSAGE_BYTES_MAX && wire.frame(1_000, true, &fragment).is_ok() {
+    while sent <= 2 * limits::MESSAGE_BYTES_MAX && connection.frame(1_000, true, &fragment).is_ok()
+    {
         sent += fragment.len();
     }
-    assert_eq!(wire.closed(), Some(Error::MessageTooLarge));
-    assert!(sent <= limits::MESSAGE_BYTES_MAX + (16 << 20), "{sent} bytes were taken");
-    // Many messages at once, each begun and none ended.
-    let mut wire = Wire::user(&address);
-    let mut begun = 0_u64;
-    while begun < 100_000 && wire.frame(1_000 + begun, true, &[1]).is_ok() {
-        begun += 1;
+    assert_eq!(connection.wait_for_close(), Some(Error::MessageTooLarge));
+    assert!(sent <= limits::MESSAGE_BYTES_MAX + (16 << 20), "{sent} bytes were accepted");
+    // Many unfinished messages at once.
+    let mut connection = Connection::user(&address);
+    let mut started = 0_u64;
+    while started < 100_000 && connection.frame(1_000 + started, true, &[1]).is_ok() {
+        started += 1;
     }
-    assert!(begun < 100_000, "a hundred thousand messages were begun");
-    assert_eq!(wire.closed(), Some(Error::MessageTooLarge));
-    // Without a log-in no request is larger than a template.
-    let mut wire = Wire::open(&address);
+    assert!(started < 100_000, "unfinished messages are not limited");
+    assert_eq!(connection.wait_for_close(), Some(Error::MessageTooLarge));
+    // Before login, the size limit is that of a template.
+    let mut connection = Connection::open(&address);
     assert!(
-        wire.frame(1_000, true, &fragment).is_err()
-            || wire.closed() == Some(Error::MessageTooLarge)
+        connection.frame(1_000, true, &fragment).is_err()
+            || connection.wait_for_close() == Some(Error::MessageTooLarge)
     );
-    // Without a hello nothing is larger than a hello.
-    let mut wire = Wire::tls(&address);
+    // Before the hello, the size limit is that of a hello.
+    let mut connection = Connection::tls(&address);
     let header = [0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     assert!(
-        wire.raw(&header).and_then(|()| wire.raw(&fragment[..1 << 16])).is_err()
-            || wire.closed().is_some()
+        connection.raw(&header).and_then(|()| connection.raw(&fragment[..1 << 16])).is_err()
+            || connection.wait_for_close().is_some()
     );
-    watch.unharmed("endless messages");
-    let grown = watch.resident().saturating_sub(before);
+    fixture.assert_unharmed("endless messages");
+    let grown = fixture.resident_bytes().saturating_sub(before);
     assert!(grown < 300 << 20, "grown by {grown} bytes");
 }
 
 #[test]
-fn a_connection_begins_with_one_hello_of_a_version_and_cluster_that_both_know() {
-    let watch = Watch::start("");
-    let address = watch.address();
-    let known = Wire::open(&address).hello.clone();
-    let right = hello_of(&known);
-    let refused = |what: &str, hello: ClientHello| {
-        let mut wire = Wire::tls(&address);
-        wire.send(0, &hello.encode_to_vec()).unwrap();
-        let error = wire.closed();
-        watch.alive(what);
+fn connection_starts_with_one_hello_of_matching_version_and_cluster() {
+    let fixture = Fixture::start("");
+    let address = fixture.address();
+    let known = Connection::open(&address).hello.clone();
+    let right = client_hello_for(&known);
+    let refused = |case: &str, hello: ClientHello| {
+        let mut connection = Connection::tls(&address);
+        connection.send(0, &hello.encode_to_vec()).unwrap();
+        let error = connection.wait_for_close();
+        fixture.assert_alive(case);
         error
     };
     for (min, max) in [(2, 9), (0, 0), (u32::MAX, u32::MAX)] {
@@ -169,29 +170,29 @@ fn a_connection_begins_with_one_hello_of_a_version_and_cluster_that_both_know() 
             "a cluster id of {length} bytes"
         );
     }
-    // A range that has ours in it, as a newer client would say.
-    let mut wire = Wire::tls(&address);
+    // A newer client offers a range that includes this version.
+    let mut connection = Connection::tls(&address);
     let hello = ClientHello { protocol_min: 0, protocol_max: 77, ..right.clone() };
-    let answer = wire.greet(&hello).unwrap();
+    let answer = connection.exchange_hellos(&hello).unwrap();
     assert_eq!((answer.protocol, answer.error), (1, None));
-    // A second hello is a request like any other, and a wrong one.
-    wire.send(0, &right.encode_to_vec()).unwrap();
-    let (_, answer) = wire.reply();
-    let Answer::Error(error) = answer else { panic!("a second hello was taken") };
+    // A second hello is parsed as a request, and is malformed.
+    connection.send(0, &right.encode_to_vec()).unwrap();
+    let (_, answer) = connection.reply();
+    let Answer::Error(error) = answer else { panic!("a second hello was accepted") };
     assert_eq!(Error::from(error), Error::Malformed);
-    // A request before the hello, with the number of a request and with that of a hello.
+    // A request before the hello, with a hello's sequence number and with a request's.
     for sequence in [0, 1] {
-        let mut wire = Wire::tls(&address);
-        wire.send(sequence, &message(Ask::Random(8))).unwrap();
-        assert!(wire.closed().is_some(), "a request before the hello");
+        let mut connection = Connection::tls(&address);
+        connection.send(sequence, &message(Ask::Random(8))).unwrap();
+        assert!(connection.wait_for_close().is_some(), "a request before the hello");
     }
-    watch.unharmed("hellos");
+    fixture.assert_unharmed("hellos");
 }
 
 #[test]
-fn what_needs_a_log_in_is_refused_without_one() {
-    let watch = Watch::start("");
-    let mut wire = Wire::open(&watch.address());
+fn authenticated_requests_are_rejected_before_login() {
+    let fixture = Fixture::start("");
+    let mut connection = Connection::open(&fixture.address());
     let key = || ObjectReference { number: 1, ..ObjectReference::default() };
     let asks = [
         Ask::LogOut(Empty {}),
@@ -222,26 +223,29 @@ fn what_needs_a_log_in_is_refused_without_one() {
         Ask::Decapsulate(Default::default()),
     ];
     for (number, ask) in asks.into_iter().enumerate() {
-        assert_eq!(wire.refusal(&number.to_string(), ask), Error::LogInRequired, "{number}");
+        assert_eq!(
+            connection.expect_error(&number.to_string(), ask),
+            Error::LogInRequired,
+            "{number}"
+        );
     }
-    // What initialises and activates comes once.
+    // These need no login, but succeed only once.
     assert_eq!(
-        wire.refusal("initialize", Ask::Initialize(Default::default())),
+        connection.expect_error("initialize", Ask::Initialize(Default::default())),
         Error::AlreadyInitialized
     );
     assert_eq!(
-        wire.refusal("activate", Ask::Activate(Default::default())),
+        connection.expect_error("activate", Ask::Activate(Default::default())),
         Error::AlreadyActivated
     );
-    watch.unharmed("requests before a log-in");
+    fixture.assert_unharmed("requests before a login");
 }
 
 #[test]
-fn what_was_sent_before_is_not_done_again() {
-    let mut watch = Watch::start("");
-    let address = watch.address();
-    // The plaintext of a whole connection, sent again on another one.
-    let mut first = Wire::user(&address);
+fn replayed_request_is_not_applied_again() {
+    let mut fixture = Fixture::start("");
+    let address = fixture.address();
+    let mut first = Connection::user(&address);
     let generate = GenerateKey {
         mechanism: Some(MechanismUse { mechanism: Mechanism::AesKeyGen.number(), parameter: None }),
         template: Some(
@@ -251,38 +255,38 @@ fn what_was_sent_before_is_not_done_again() {
         ),
     };
     let Answer::Made(made) = first.ask_as(77, Ask::GenerateKey(generate.clone())) else { panic!() };
-    watch.accept_changes();
-    // The same request again, on the same connection: the first answer, and no second key.
+    fixture.accept_changes();
+    // A retry on the same connection returns the first result and generates no second key.
     let Answer::Made(again) = first.ask_as(77, Ask::GenerateKey(generate.clone())) else {
         panic!()
     };
     assert_eq!(made.object, again.object);
-    // The same number for another request.
+    // The same sequence number with a different request.
     let other = Ask::DestroyObject(made.object.clone().unwrap());
     first.send(77, &message(other)).unwrap();
     let (_, answer) = first.reply();
-    let Answer::Error(error) = answer else { panic!("another request under the same number") };
+    let Answer::Error(error) = answer else { panic!("a reused sequence number was accepted") };
     assert_eq!(Error::from(error), Error::RequestIdReused);
-    // On another connection of the same client: still one key.
-    let mut second = Wire::user(&address);
+    // A retry on another connection of the same client is also deduplicated.
+    let mut second = Connection::user(&address);
     let Answer::Made(again) = second.ask_as(77, Ask::GenerateKey(generate.clone())) else {
         panic!()
     };
     assert_eq!(made.object, again.object);
-    // By somebody who read the frames and has no log-in of his own.
-    let mut thief = Wire::open(&address);
-    thief.send(77, &message(Ask::GenerateKey(generate))).unwrap();
-    let (_, answer) = thief.reply();
-    let Answer::Error(error) = answer else { panic!("done without a log-in") };
+    // A replay by an eavesdropper who is not logged in.
+    let mut eavesdropper = Connection::open(&address);
+    eavesdropper.send(77, &message(Ask::GenerateKey(generate))).unwrap();
+    let (_, answer) = eavesdropper.reply();
+    let Answer::Error(error) = answer else { panic!("the request succeeded without a login") };
     assert_eq!(Error::from(error), Error::LogInRequired);
-    // A log-in that comes twice on one connection.
+    // A second login on one connection.
     let log_in = LogIn {
         user: "app".to_owned(),
         password: USER_PASSWORD.to_owned(),
         role: 3,
         client: vec![7; 16],
     };
-    let mut wire = Wire::user(&address);
-    assert_eq!(wire.refusal("twice", Ask::LogIn(log_in)), Error::AlreadyLoggedIn);
-    watch.unharmed("replays");
+    let mut connection = Connection::user(&address);
+    assert_eq!(connection.expect_error("twice", Ask::LogIn(log_in)), Error::AlreadyLoggedIn);
+    fixture.assert_unharmed("replays");
 }

@@ -1,20 +1,17 @@
-//! Bad input at every border of a running daemon but the C ABI's: each case ends with the same process, the same state, no fault
-//! in the log, and a client that is served.
+//! Invalid input and overload at every interface of a running daemon, except the C ABI. After each case the daemon must be the same
+//! process, with unchanged state and no error in its log, and must still serve a client.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by a panic")]
-#![expect(
-    clippy::too_many_lines,
-    reason = "the cases of a border are one table, one after the other"
-)]
+#![expect(clippy::too_many_lines, reason = "each test is a table of cases")]
 
 mod certificates;
 mod configuration;
+mod connection;
 mod daemon;
+mod fixture;
 mod frames;
 mod keys;
 mod load;
-mod log_in;
+mod login;
 mod mechanisms;
 mod objects;
 mod transport;
-mod watch;
-mod wire;

@@ -1,5 +1,5 @@
-//! Every mechanism with every form of parameter, right and wrong, for every function, with a key that fits it: never a fault,
-//! always an answer or the name of what is wrong.
+//! Every mechanism, with valid and invalid parameters of every form, in every function, with a key of a matching type. The result is
+//! success or a specific error, never an internal one.
 
 use bytes::Bytes;
 use casemate_protocol::mechanisms::{MECHANISMS, MechanismRow, ParameterForm};
@@ -10,11 +10,11 @@ use casemate_protocol::messages::{
 };
 use casemate_protocol::{Attribute, AttributeType, Curve, Error, KeyType, Mechanism, Template};
 
-use crate::objects::plain;
-use crate::watch::Watch;
-use crate::wire::Wire;
+use crate::connection::Connection;
+use crate::fixture::Fixture;
+use crate::objects::without_parameter;
 
-/// The parameters to try, each with its form: sizes of nothing, of too much, and numbers at both ends.
+/// The parameters to test, each with its form. They include empty, oversized and extreme values.
 fn parameters(other: &ObjectReference) -> Vec<(ParameterForm, Option<Parameter>)> {
     let mut all = vec![(ParameterForm::None, None)];
     let mut add = |form, parameter| all.push((form, Some(parameter)));
@@ -90,39 +90,40 @@ fn parameters(other: &ObjectReference) -> Vec<(ParameterForm, Option<Parameter>)
     all
 }
 
-/// Session keys of every type, with all rights that their class may have.
+/// Session keys of every type, with all the usage attributes that their class allows.
 struct Keys {
     secret: Vec<(KeyType, ObjectReference)>,
     public: Vec<(KeyType, ObjectReference)>,
     private: Vec<(KeyType, ObjectReference)>,
 }
 
-fn rights(of: &[AttributeType]) -> Template {
-    of.iter()
+fn usage(flags: &[AttributeType]) -> Template {
+    flags
+        .iter()
         .fold(Template::default(), |template, &flag| template.with(Attribute::flag(flag, true)))
 }
 
-fn pair(
-    wire: &mut Wire,
+fn generate_pair(
+    connection: &mut Connection,
     mechanism: Mechanism,
     public: Template,
 ) -> (ObjectReference, ObjectReference) {
     let kind = mechanism.row().key_types[0];
     let mut private = Template::default();
     if matches!(kind, KeyType::Ec | KeyType::EcMontgomery) {
-        private = rights(&[AttributeType::Derive]);
+        private = usage(&[AttributeType::Derive]);
     }
     let mut public = public;
     if kind == KeyType::Rsa {
         public.set(Attribute::flag(AttributeType::Wrap, true));
-        private = rights(&[AttributeType::Unwrap]);
+        private = usage(&[AttributeType::Unwrap]);
     }
     let ask = GenerateKeyPair {
-        mechanism: plain(mechanism),
+        mechanism: without_parameter(mechanism),
         public: Some(public),
         private: Some(private),
     };
-    match wire.ask(Ask::GenerateKeyPair(ask)) {
+    match connection.ask(Ask::GenerateKeyPair(ask)) {
         Answer::PairMade(pair) => {
             (pair.public.unwrap().object.unwrap(), pair.private.unwrap().object.unwrap())
         }
@@ -131,7 +132,7 @@ fn pair(
     }
 }
 
-fn keys(wire: &mut Wire) -> Keys {
+fn keys(connection: &mut Connection) -> Keys {
     let mut keys = Keys { secret: vec![], public: vec![], private: vec![] };
     for kind in KeyType::ALL.into_iter().filter(|kind| kind.is_secret()) {
         let value: Vec<u8> = (0..if kind == KeyType::Des3 { 24 } else { 32 }).collect();
@@ -145,7 +146,7 @@ fn keys(wire: &mut Wire) -> Keys {
                 .with(Attribute::flag(AttributeType::Wrap, true))
                 .with(Attribute::flag(AttributeType::Unwrap, true));
         }
-        match wire.ask(Ask::CreateObject(template)) {
+        match connection.ask(Ask::CreateObject(template)) {
             Answer::Made(made) => keys.secret.push((kind, made.object.unwrap())),
             Answer::Error(error) => panic!("{kind:?}: {}", Error::from(error)),
             _ => panic!("no key"),
@@ -164,7 +165,7 @@ fn keys(wire: &mut Wire) -> Keys {
         (Mechanism::MlDsaKeyPairGen, set.clone()),
         (Mechanism::MlKemKeyPairGen, set),
     ] {
-        let (public, private) = pair(wire, mechanism, public);
+        let (public, private) = generate_pair(connection, mechanism, public);
         let kind = mechanism.row().key_types[0];
         keys.public.push((kind, public));
         keys.private.push((kind, private));
@@ -172,8 +173,8 @@ fn keys(wire: &mut Wire) -> Keys {
     keys
 }
 
-/// All requests that use a mechanism with a key, by a name.
-fn uses(
+/// Every request that uses a mechanism, each with a name for failure messages.
+fn requests(
     key: &ObjectReference,
     mechanism: &MechanismUse,
     wrapped: &ObjectReference,
@@ -234,74 +235,81 @@ fn uses(
     ]
 }
 
-fn fits<'a>(keys: &'a Keys, row: &MechanismRow) -> impl Iterator<Item = &'a ObjectReference> {
+fn matching_keys<'a>(
+    keys: &'a Keys,
+    row: &MechanismRow,
+) -> impl Iterator<Item = &'a ObjectReference> {
     let kinds = row.key_types;
-    let of =
+    let matches =
         move |(kind, _): &&(KeyType, ObjectReference)| kinds.is_empty() || kinds.contains(kind);
-    let secret = keys.secret.iter().filter(of).take(1);
+    let secret = keys.secret.iter().filter(matches).take(1);
     secret
-        .chain(keys.public.iter().filter(of).take(1))
-        .chain(keys.private.iter().filter(of).take(1))
+        .chain(keys.public.iter().filter(matches).take(1))
+        .chain(keys.private.iter().filter(matches).take(1))
         .map(|(_, key)| key)
 }
 
 #[test]
 fn every_mechanism_with_every_parameter_for_every_function() {
-    let mut watch = Watch::start("");
-    let mut wire = Wire::user(&watch.address());
-    let keys = keys(&mut wire);
-    watch.accept_changes();
+    let mut fixture = Fixture::start("");
+    let mut connection = Connection::user(&fixture.address());
+    let keys = keys(&mut connection);
+    fixture.accept_changes();
     let other = keys.secret[0].1.clone();
-    let (mut asked, mut done) = (0_u32, 0_u32);
-    let mut wrong_form_done = Vec::new();
+    let (mut sent, mut succeeded) = (0_u32, 0_u32);
+    let mut wrong_form_accepted = Vec::new();
     for row in MECHANISMS {
-        let mut tried = std::collections::BTreeMap::new();
+        let mut counts = std::collections::BTreeMap::new();
         for (form, parameter) in parameters(&other) {
-            let right = form == row.parameter;
-            let tried = tried.entry(format!("{form:?}")).or_insert(0);
-            *tried += 1;
-            // Of a form that is another mechanism's a few are as good as all.
-            if !right && *tried % 24 != 1 {
+            let form_matches = form == row.parameter;
+            let counts = counts.entry(format!("{form:?}")).or_insert(0);
+            *counts += 1;
+            // For the parameter forms of other mechanisms, a sample is enough.
+            if !form_matches && *counts % 24 != 1 {
                 continue;
             }
             let mechanism = MechanismUse { mechanism: row.mechanism.number(), parameter };
-            for key in fits(&keys, row) {
-                for (what, ask) in uses(key, &mechanism, &other) {
-                    asked += 1;
-                    match wire.ask(ask) {
+            for key in matching_keys(&keys, row) {
+                for (case, ask) in requests(key, &mechanism, &other) {
+                    sent += 1;
+                    match connection.ask(ask) {
                         Answer::Error(error) => {
                             let error = Error::from(error);
                             let fault = matches!(
                                 error,
                                 Error::Internal | Error::SelfTestFailed | Error::Unknown { .. }
                             );
-                            assert!(!fault, "{} {what} {form:?}: {error:?}", row.name);
+                            assert!(!fault, "{} {case} {form:?}: {error:?}", row.name);
                         }
                         _ => {
-                            done += 1;
-                            if form != ParameterForm::None && !right {
-                                wrong_form_done.push(format!("{} {what} {form:?}", row.name));
+                            succeeded += 1;
+                            if form != ParameterForm::None && !form_matches {
+                                wrong_form_accepted.push(format!("{} {case} {form:?}", row.name));
                             }
                         }
                     }
                 }
             }
         }
-        watch.alive(row.name);
+        fixture.assert_alive(row.name);
     }
-    wrong_form_done.dedup();
+    wrong_form_accepted.dedup();
     assert!(
-        wrong_form_done.is_empty(),
-        "done with a parameter of another mechanism: {wrong_form_done:?}"
+        wrong_form_accepted.is_empty(),
+        "accepted a parameter of another mechanism: {wrong_form_accepted:?}"
     );
-    assert!(asked > 50_000 && done > 100, "{asked} asked, {done} done");
-    // Numbers that are no mechanism.
+    assert!(sent > 50_000 && succeeded > 100, "{sent} sent, {succeeded} succeeded");
+    // Unknown mechanism numbers.
     let key = &keys.secret[0].1;
     for number in [0x2, 0x4, 0x7fff_ffff, 0x8000_0002, u64::MAX] {
         let mechanism = MechanismUse { mechanism: number, parameter: None };
-        for (what, ask) in uses(key, &mechanism, &other) {
-            assert_eq!(wire.refusal(what, ask), Error::MechanismInvalid(number), "{what}");
+        for (case, ask) in requests(key, &mechanism, &other) {
+            assert_eq!(
+                connection.expect_error(case, ask),
+                Error::MechanismInvalid(number),
+                "{case}"
+            );
         }
     }
-    watch.unharmed("mechanisms");
+    fixture.assert_unharmed("mechanisms");
 }

@@ -1,4 +1,4 @@
-//! Objects that are not the asker's, and templates that cannot be.
+//! Access to other users' objects, and invalid templates.
 
 use casemate_protocol::messages::{
     Answer, Ask, CreateUser, FindObjects, GenerateKey, GetAttributes, MechanismUse,
@@ -9,63 +9,65 @@ use casemate_protocol::{
 };
 use prost::Message as _;
 
-use crate::watch::Watch;
-use crate::wire::Wire;
+use crate::connection::Connection;
+use crate::fixture::Fixture;
 
-pub(crate) fn plain(mechanism: Mechanism) -> Option<MechanismUse> {
+pub(crate) fn without_parameter(mechanism: Mechanism) -> Option<MechanismUse> {
     Some(MechanismUse { mechanism: mechanism.number(), parameter: None })
 }
 
-pub(crate) fn token() -> Template {
+pub(crate) fn token_template() -> Template {
     Template::default().with(Attribute::flag(AttributeType::Token, true))
 }
 
-pub(crate) fn aes(wire: &mut Wire, template: Template) -> ObjectReference {
+pub(crate) fn generate_aes_key(connection: &mut Connection, template: Template) -> ObjectReference {
     let template = template.with(Attribute::number(AttributeType::ValueLen, 32));
-    let ask = GenerateKey { mechanism: plain(Mechanism::AesKeyGen), template: Some(template) };
-    match wire.ask(Ask::GenerateKey(ask)) {
+    let ask = GenerateKey {
+        mechanism: without_parameter(Mechanism::AesKeyGen),
+        template: Some(template),
+    };
+    match connection.ask(Ask::GenerateKey(ask)) {
         Answer::Made(made) => made.object.unwrap(),
         _ => panic!("no key"),
     }
 }
 
-fn second_user(address: &str) -> Wire {
-    let mut admin = Wire::admin(address);
+fn second_user(address: &str) -> Connection {
+    let mut admin = Connection::admin(address);
     let user = CreateUser {
         user: "other".to_owned(),
         role: Role::CryptoUser.number(),
         password: "letmein-other".to_owned(),
     };
     assert!(matches!(admin.ask(Ask::CreateUser(user)), Answer::User(_)));
-    let mut wire = Wire::open(address);
-    wire.log_in("other", "letmein-other", Role::CryptoUser);
-    wire
+    let mut connection = Connection::open(address);
+    connection.log_in("other", "letmein-other", Role::CryptoUser);
+    connection
 }
 
 fn encrypt(key: ObjectReference) -> Ask {
     Ask::Encrypt(Operation {
         key: Some(key),
-        mechanism: plain(Mechanism::AesEcb),
+        mechanism: without_parameter(Mechanism::AesEcb),
         data: vec![0; 16].into(),
         ..Operation::default()
     })
 }
 
-/// Makes a request for an object.
-type MakeAsk = fn(ObjectReference) -> Ask;
+type ObjectRequest = fn(ObjectReference) -> Ask;
 
 #[test]
-fn a_key_of_another_user_is_as_absent_as_one_that_never_was() {
-    let mut watch = Watch::start("");
-    let address = watch.address();
-    let mut owner = Wire::user(&address);
-    let key = aes(&mut owner, token());
-    let session = aes(&mut owner, Template::default());
+fn key_of_another_user_is_indistinguishable_from_a_missing_one() {
+    let mut fixture = Fixture::start("");
+    let address = fixture.address();
+    let mut owner = Connection::user(&address);
+    let key = generate_aes_key(&mut owner, token_template());
+    let session = generate_aes_key(&mut owner, Template::default());
     assert!(matches!(owner.ask(encrypt(key.clone())), Answer::Data(_)));
     let mut other = second_user(&address);
-    watch.accept_changes();
+    fixture.accept_changes();
     let absent = ObjectReference { number: 999_999, ..ObjectReference::default() };
-    let asks: [(&str, MakeAsk); 6] = [
+    let asks: [(&str, ObjectRequest); 6] = [
         ("encrypt", encrypt),
         ("destroy", Ask::DestroyObject),
         ("size", Ask::ObjectSize),
@@ -77,27 +79,33 @@ fn a_key_of_another_user_is_as_absent_as_one_that_never_was() {
             Ask::SetAttributes(ObjectAndTemplate { object: Some(key), template: Some(template) })
         }),
         ("copy", |key| {
-            Ask::CopyObject(ObjectAndTemplate { object: Some(key), template: Some(token()) })
+            Ask::CopyObject(ObjectAndTemplate {
+                object: Some(key),
+                template: Some(token_template()),
+            })
         }),
     ];
-    for (what, ask) in asks {
-        let (theirs, none) =
-            (other.refusal(what, ask(key.clone())), other.refusal(what, ask(absent.clone())));
-        assert_eq!(theirs, none, "{what}: it shows that the key exists");
-        assert!(matches!(theirs, Error::ObjectNotFound | Error::KeyHandleInvalid), "{what}");
+    for (case, ask) in asks {
+        let (theirs, none) = (
+            other.expect_error(case, ask(key.clone())),
+            other.expect_error(case, ask(absent.clone())),
+        );
+        assert_eq!(theirs, none, "{case}: the error reveals that the key exists");
+        assert!(matches!(theirs, Error::ObjectNotFound | Error::KeyHandleInvalid), "{case}");
     }
     let find = FindObjects { template: Some(Template::default()), ..FindObjects::default() };
     let Answer::Found(found) = other.ask(Ask::FindObjects(find)) else { panic!("no search") };
     assert!(found.numbers.is_empty() && found.objects.is_empty());
-    // A session object belongs to its log-in, and is sealed: of others, changed, cut or with a number besides.
-    for (what, ask) in asks {
-        let error = other.refusal(what, ask(session.clone()));
+    // A session key is sealed and bound to its login. It fails for another user, when modified or truncated, and together with an
+    // object number.
+    for (case, ask) in asks {
+        let error = other.expect_error(case, ask(session.clone()));
         assert!(
             matches!(
                 error,
                 Error::SessionKeyVoid | Error::ObjectNotFound | Error::KeyHandleInvalid
             ),
-            "{what}: {error:?}"
+            "{case}: {error:?}"
         );
     }
     let blob = session.session.to_vec();
@@ -105,7 +113,7 @@ fn a_key_of_another_user_is_as_absent_as_one_that_never_was() {
         let mut changed = blob.clone();
         changed[at] ^= 0x10;
         let key = ObjectReference { number: 0, session: changed.into() };
-        let error = owner.refusal("a changed session key", encrypt(key));
+        let error = owner.expect_error("a modified session key", encrypt(key));
         assert!(
             matches!(error, Error::SessionKeyVoid | Error::KeyHandleInvalid),
             "{at}: {error:?}"
@@ -113,29 +121,29 @@ fn a_key_of_another_user_is_as_absent_as_one_that_never_was() {
     }
     for length in [1, 32, blob.len() - 1] {
         let key = ObjectReference { number: 0, session: blob[..length].to_vec().into() };
-        owner.refusal("a session key cut off", encrypt(key));
+        owner.expect_error("a truncated session key", encrypt(key));
     }
     let both = ObjectReference { number: key.number, session: blob.into() };
-    owner.refusal("a number and a session key at once", encrypt(both));
+    owner.expect_error("a number and a session key at once", encrypt(both));
     let nothing = ObjectReference::default();
-    owner.refusal("no key at all", encrypt(nothing));
+    owner.expect_error("no key at all", encrypt(nothing));
     assert!(matches!(owner.ask(encrypt(session)), Answer::Data(_)));
-    watch.unharmed("objects of others");
+    fixture.assert_unharmed("other users' objects");
 }
 
 #[test]
-fn templates_that_cannot_be_are_refused_by_name() {
-    let watch = Watch::start("");
-    let mut wire = Wire::user(&watch.address());
+fn invalid_template_is_rejected_with_a_specific_error() {
+    let fixture = Fixture::start("");
+    let mut connection = Connection::user(&fixture.address());
     let secret = || {
-        token()
+        token_template()
             .with(Attribute::number(AttributeType::Class, ObjectClass::SecretKey.number()))
             .with(Attribute::number(AttributeType::KeyType, KeyType::Aes.number()))
     };
-    let valued = || secret().with(Attribute::new(AttributeType::Value, [7; 32]));
+    let with_value = || secret().with(Attribute::new(AttributeType::Value, [7; 32]));
     let number = AttributeType::number;
     let repeated = {
-        let mut template = valued();
+        let mut template = with_value();
         template.attributes.push(Attribute::new(AttributeType::Label, "one"));
         template.attributes.push(Attribute::new(AttributeType::Label, "two"));
         template
@@ -145,25 +153,26 @@ fn templates_that_cannot_be_are_refused_by_name() {
             .map(|at| Attribute { number: 0x8000_0000 + at, value: vec![] })
             .collect(),
     };
-    let large = valued().with(Attribute::new(
+    let large = with_value().with(Attribute::new(
         AttributeType::Application,
         vec![0; limits::ATTRIBUTE_VALUE_BYTES_MAX + 1],
     ));
     let unknown = {
-        let mut template = valued();
+        let mut template = with_value();
         template.attributes.push(Attribute { number: 0xdead_beef, value: vec![1] });
         template
     };
     let with = |attribute: AttributeType, value: &[u8]| {
-        let mut template = valued();
+        let mut template = with_value();
         template.set(Attribute::new(attribute, value));
         template
     };
     let cases: Vec<(&str, Template, Error)> = vec![
-        ("no class", token(), Error::TemplateIncomplete(number(AttributeType::Class))),
+        ("no class", token_template(), Error::TemplateIncomplete(number(AttributeType::Class))),
         (
             "no key type",
-            token().with(Attribute::number(AttributeType::Class, ObjectClass::SecretKey.number())),
+            token_template()
+                .with(Attribute::number(AttributeType::Class, ObjectClass::SecretKey.number())),
             Error::TemplateIncomplete(number(AttributeType::KeyType)),
         ),
         ("no value", secret(), Error::TemplateIncomplete(number(AttributeType::Value))),
@@ -176,7 +185,7 @@ fn templates_that_cannot_be_are_refused_by_name() {
             Error::AttributeValueInvalid(number(AttributeType::Application)),
         ),
         (
-            "a flag of no byte",
+            "an empty flag",
             with(AttributeType::Sensitive, &[]),
             Error::AttributeValueInvalid(number(AttributeType::Sensitive)),
         ),
@@ -196,7 +205,7 @@ fn templates_that_cannot_be_are_refused_by_name() {
             Error::AttributeValueInvalid(number(AttributeType::ValueLen)),
         ),
         (
-            "a class that is none",
+            "an unknown class",
             with(AttributeType::Class, &u64::MAX.to_be_bytes()),
             Error::AttributeValueInvalid(number(AttributeType::Class)),
         ),
@@ -211,7 +220,7 @@ fn templates_that_cannot_be_are_refused_by_name() {
             Error::AttributeValueInvalid(number(AttributeType::Label)),
         ),
         (
-            "a length that the value has not",
+            "a length that contradicts the value",
             with(AttributeType::ValueLen, &16_u64.to_be_bytes()),
             Error::TemplateInconsistent(number(AttributeType::ValueLen)),
         ),
@@ -236,7 +245,7 @@ fn templates_that_cannot_be_are_refused_by_name() {
             Error::TemplateInconsistent(number(AttributeType::Modulus)),
         ),
         (
-            "a template in a template that is none",
+            "a malformed nested template",
             with(AttributeType::WrapTemplate, &[0xff; 9]),
             Error::AttributeValueInvalid(number(AttributeType::WrapTemplate)),
         ),
@@ -246,43 +255,48 @@ fn templates_that_cannot_be_are_refused_by_name() {
             Error::AttributeValueInvalid(number(AttributeType::AllowedMechanisms)),
         ),
     ];
-    for (what, template, error) in cases {
-        assert_eq!(wire.refusal(what, Ask::CreateObject(template)), error, "{what}");
+    for (case, template, error) in cases {
+        assert_eq!(connection.expect_error(case, Ask::CreateObject(template)), error, "{case}");
     }
     for length in [0, 1, 15, 17, 31, 33, 64, 1_024, 65_536] {
         let mut template = secret();
         template.set(Attribute::new(AttributeType::Value, vec![7; length]));
-        let error = wire.refusal("an AES key", Ask::CreateObject(template));
+        let error = connection.expect_error("an AES key", Ask::CreateObject(template));
         assert_eq!(error, Error::KeySizeRange, "an AES key of {length} bytes");
     }
     for bytes in [0, 1, 15, 17, 64, u64::MAX] {
-        let template = token().with(Attribute::number(AttributeType::ValueLen, bytes));
-        let ask = GenerateKey { mechanism: plain(Mechanism::AesKeyGen), template: Some(template) };
-        let error = wire.refusal("an AES key", Ask::GenerateKey(ask));
+        let template = token_template().with(Attribute::number(AttributeType::ValueLen, bytes));
+        let ask = GenerateKey {
+            mechanism: without_parameter(Mechanism::AesKeyGen),
+            template: Some(template),
+        };
+        let error = connection.expect_error("an AES key", Ask::GenerateKey(ask));
         assert_eq!(error, Error::KeySizeRange, "an AES key of {bytes} bytes");
     }
     for bytes in [0, 1_025, 1 << 40, u64::MAX] {
-        let template = token().with(Attribute::number(AttributeType::ValueLen, bytes));
-        let mechanism = plain(Mechanism::GenericSecretKeyGen);
+        let template = token_template().with(Attribute::number(AttributeType::ValueLen, bytes));
+        let mechanism = without_parameter(Mechanism::GenericSecretKeyGen);
         let ask = GenerateKey { mechanism, template: Some(template) };
-        let error = wire.refusal("a secret", Ask::GenerateKey(ask));
+        let error = connection.expect_error("a secret", Ask::GenerateKey(ask));
         assert_eq!(error, Error::KeySizeRange, "a secret of {bytes} bytes");
     }
-    // Searches are templates, too.
+    // Searches take templates too. Any reply will do, if the daemon is unharmed.
     let mut bad = Template::default();
     bad.attributes
         .push(Attribute { number: AttributeType::Token.number(), value: vec![9, 9] });
     let find = FindObjects { template: Some(bad), ..FindObjects::default() };
-    wire.send(9_999, &crate::wire::message(Ask::FindObjects(find.clone()))).unwrap();
-    wire.reply();
+    connection
+        .send(9_999, &crate::connection::message(Ask::FindObjects(find.clone())))
+        .unwrap();
+    connection.reply();
     let all = FindObjects {
         after: u64::MAX,
         limit: u64::MAX,
         attributes: vec![u64::MAX; 500],
         template: None,
     };
-    wire.send(10_000, &crate::wire::message(Ask::FindObjects(all))).unwrap();
-    wire.reply();
+    connection.send(10_000, &crate::connection::message(Ask::FindObjects(all))).unwrap();
+    connection.reply();
     assert!(!find.encode_to_vec().is_empty());
-    watch.unharmed("templates");
+    fixture.assert_unharmed("templates");
 }

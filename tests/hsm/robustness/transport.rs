@@ -1,4 +1,4 @@
-//! Below the frames: other protocols on the port, peers that say nothing, peers that take their time.
+//! The transport: other protocols on the port, TLS versions, and silent or slow peers.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use casemate_protocol::messages::{Answer, Ask, Empty};
 use casemate_tests::{Build, Cluster};
 
-use crate::watch::Watch;
-use crate::wire::{PATIENCE, Wire, read_to_end, tcp};
+use crate::connection::{Connection, TIMEOUT, read_to_end, tcp};
+use crate::fixture::Fixture;
 
 /// A fatal alert, protocol_version (70).
 const PROTOCOL_VERSION: [u8; 7] = [21, 3, 3, 0, 2, 2, 70];
 
-/// A ClientHello of TLS 1.2 without the extension that would offer 1.3.
+/// A TLS 1.2 ClientHello, without the `supported_versions` extension.
 fn hello_of_tls_1_2() -> Vec<u8> {
     let mut body = vec![0x03, 0x03];
     body.extend([7; 32]);
@@ -32,26 +32,26 @@ fn hello_of_tls_1_2() -> Vec<u8> {
 
 #[test]
 fn other_protocols_are_refused_at_once_and_logged() {
-    let watch = Watch::start("");
+    let fixture = Fixture::start("");
     let quick = Duration::from_secs(2);
     for request in [
         "GET / HTTP/1.1\r\nHost: hsm\r\n\r\n",
         "POST /x HTTP/1.0\r\n\r\n",
         "PRI * HTTP/2.0\r\n\r\n",
     ] {
-        let mut peer = tcp(&watch.address());
+        let mut peer = tcp(&fixture.address());
         peer.write_all(request.as_bytes()).unwrap();
         let start = Instant::now();
-        let said = String::from_utf8(read_to_end(&mut peer)).unwrap();
+        let response = String::from_utf8(read_to_end(&mut peer)).unwrap();
         assert!(start.elapsed() < quick, "{request}");
-        assert!(said.starts_with("HTTP/1.1 400 "), "{said}");
-        assert!(said.contains("TLS 1.3") && said.contains("casemate"), "{said}");
+        assert!(response.starts_with("HTTP/1.1 400 "), "{response}");
+        assert!(response.contains("TLS 1.3") && response.contains("casemate"), "{response}");
     }
-    watch.unharmed("HTTP");
-    assert!(watch.cluster.log().contains("speaks HTTP"), "{}", watch.cluster.log());
+    fixture.assert_unharmed("HTTP");
+    assert!(fixture.cluster.log().contains("speaks HTTP"), "{}", fixture.cluster.log());
     let mut noise = 0x9e37_79b9_7f4a_7c15_u64;
     for round in 0..32 {
-        let mut peer = tcp(&watch.address());
+        let mut peer = tcp(&fixture.address());
         let mut bytes = Vec::new();
         for _ in 0..64 {
             noise ^= noise << 13;
@@ -59,7 +59,7 @@ fn other_protocols_are_refused_at_once_and_logged() {
             noise ^= noise << 17;
             bytes.extend(noise.to_be_bytes());
         }
-        // Never the type of a record of a handshake, which would make it wait for more.
+        // Avoid the content type of a handshake record, for which the daemon would wait for more bytes.
         bytes[0] |= 0x80;
         peer.write_all(&bytes).unwrap();
         let start = Instant::now();
@@ -67,31 +67,30 @@ fn other_protocols_are_refused_at_once_and_logged() {
         assert!(read_to_end(&mut peer).len() <= 7, "{round}");
         assert!(start.elapsed() < quick, "{round}");
     }
-    watch.unharmed("random bytes");
-    assert!(watch.cluster.log().contains("not TLS"), "{}", watch.cluster.log());
+    fixture.assert_unharmed("random bytes");
+    assert!(fixture.cluster.log().contains("not TLS"), "{}", fixture.cluster.log());
     let start = Instant::now();
-    // The log has a few lines for each second, so one of many may be missing.
-    while !watch.cluster.log().contains("TLS 1.2") {
-        let mut peer = tcp(&watch.address());
+    // The log is rate-limited, so repeat until the line appears.
+    while !fixture.cluster.log().contains("TLS 1.2") {
+        let mut peer = tcp(&fixture.address());
         peer.write_all(&hello_of_tls_1_2()).unwrap();
         assert_eq!(read_to_end(&mut peer), PROTOCOL_VERSION);
-        assert!(start.elapsed() < PATIENCE, "{}", watch.cluster.log());
+        assert!(start.elapsed() < TIMEOUT, "{}", fixture.cluster.log());
         std::thread::sleep(Duration::from_millis(100));
     }
-    watch.unharmed("TLS 1.2");
+    fixture.assert_unharmed("TLS 1.2");
 }
 
-/// What is recorded today is not opened by a quantum computer of tomorrow.
+/// Protects recorded traffic against a future quantum computer.
 #[test]
-fn the_keys_of_a_connection_are_agreed_on_by_a_hybrid_of_ml_kem() {
-    let watch = Watch::start("");
-    let wire = Wire::tls(&watch.address());
-    assert_eq!(wire.key_exchange(), Some(rustls::NamedGroup::X25519MLKEM768));
+fn key_exchange_is_hybrid_ml_kem() {
+    let fixture = Fixture::start("");
+    let connection = Connection::tls(&fixture.address());
+    assert_eq!(connection.key_exchange(), Some(rustls::NamedGroup::X25519MLKEM768));
 }
 
-/// HSMs speak to each other by what they speak to applications.
 #[test]
-fn tls_1_2_is_refused_on_the_port_between_hsms() {
+fn tls_1_2_is_refused_on_the_peer_port() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "2"]).unwrap();
     let mut peer = tcp(&cluster.address().replace(":2223", ":2224"));
     peer.write_all(&hello_of_tls_1_2()).unwrap();
@@ -99,35 +98,35 @@ fn tls_1_2_is_refused_on_the_port_between_hsms() {
 }
 
 #[test]
-fn a_flood_of_refused_peers_is_no_flood_of_lines() {
-    let watch = Watch::start("");
-    let lines = || watch.cluster.log().lines().filter(|line| line.contains("refused")).count();
+fn log_of_refused_connections_is_rate_limited() {
+    let fixture = Fixture::start("");
+    let lines = || fixture.cluster.log().lines().filter(|line| line.contains("refused")).count();
     let start = Instant::now();
     for _ in 0..400 {
-        let mut peer = tcp(&watch.address());
+        let mut peer = tcp(&fixture.address());
         peer.write_all(b"\xff\xff\xff\xff\xff\xff\xff\xff").unwrap();
         read_to_end(&mut peer);
     }
     let seconds = usize::try_from(start.elapsed().as_secs()).unwrap() + 2;
-    assert!(lines() >= 5, "{}", watch.cluster.log());
+    assert!(lines() >= 5, "{}", fixture.cluster.log());
     assert!(lines() <= 5 * seconds, "{} lines in {seconds} s", lines());
-    watch.unharmed("a flood of refused peers");
+    fixture.assert_unharmed("a flood of refused peers");
 }
 
 #[test]
-fn peers_that_say_nothing_or_take_their_time_are_closed() {
-    let watch = Watch::start("[limits]\nhandshake_seconds = 1\nidle_seconds = 2");
-    let address = watch.address();
-    let closed_within = |least: u64, most: u64, start: Instant| {
+fn silent_slow_and_idle_connections_are_closed() {
+    let fixture = Fixture::start("[limits]\nhandshake_seconds = 1\nidle_seconds = 2");
+    let address = fixture.address();
+    let closed_within = |min_ms: u64, max_ms: u64, start: Instant| {
         let took = start.elapsed();
-        assert!(took >= Duration::from_millis(least), "closed too early: {took:?}");
-        assert!(took < Duration::from_millis(most), "closed too late: {took:?}");
+        assert!(took >= Duration::from_millis(min_ms), "closed too early: {took:?}");
+        assert!(took < Duration::from_millis(max_ms), "closed too late: {took:?}");
     };
-    // Connects and says nothing.
+    // TCP only.
     let start = Instant::now();
     read_to_end(&mut tcp(&address));
     closed_within(900, 4_000, start);
-    // Half a ClientHello, then one byte at a time.
+    // A ClientHello, one byte at a time.
     let start = Instant::now();
     let mut peer = tcp(&address);
     for byte in hello_of_tls_1_2().iter().cycle().take(400) {
@@ -140,13 +139,13 @@ fn peers_that_say_nothing_or_take_their_time_are_closed() {
         }
     }
     closed_within(900, 5_000, start);
-    // TLS, and no hello.
+    // TLS without a protocol hello.
     let start = Instant::now();
-    assert_eq!(Wire::tls(&address).closed(), None);
+    assert_eq!(Connection::tls(&address).wait_for_close(), None);
     closed_within(900, 4_000, start);
-    // A hello, byte by byte, that never ends.
+    // A protocol hello that arrives too slowly to complete.
     let start = Instant::now();
-    let mut slow = Wire::tls(&address);
+    let mut slow = Connection::tls(&address);
     let header = [0, 0, 0, 200, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     for byte in header.iter().chain(&[0; 200]) {
         if slow.raw(&[*byte]).is_err() || start.elapsed() > Duration::from_secs(6) {
@@ -155,17 +154,17 @@ fn peers_that_say_nothing_or_take_their_time_are_closed() {
         std::thread::sleep(Duration::from_millis(50));
     }
     closed_within(900, 5_000, start);
-    // Greeted, and idle.
+    // Idle after the hellos.
     let start = Instant::now();
-    let mut idle = Wire::open(&address);
-    assert_eq!(idle.closed(), None);
+    let mut idle = Connection::open(&address);
+    assert_eq!(idle.wait_for_close(), None);
     closed_within(1_900, 6_000, start);
-    // Greeted, and not idle.
+    // Control: an active connection stays open.
     let start = Instant::now();
-    let mut busy = Wire::open(&address);
+    let mut busy = Connection::open(&address);
     while start.elapsed() < Duration::from_millis(3_500) {
         assert!(matches!(busy.ask(Ask::Ping(Empty {})), Answer::Done(_)));
         std::thread::sleep(Duration::from_millis(200));
     }
-    watch.unharmed("half-open and idle peers");
+    fixture.assert_unharmed("half-open and idle peers");
 }

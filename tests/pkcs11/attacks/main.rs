@@ -1,18 +1,18 @@
-//! Attacks by way of the API: what Clulow, Tookan and others did to tokens, tried through the C ABI against a real cluster.
+//! API attacks in the style of Clulow and Tookan, through the C ABI against a real cluster.
 //!
-//! [`classics`] are the published attacks by name. [`search`] looks for those that nobody published: random sequences of the functions
-//! that touch keys, with keys whose values the test knows and the attacker must not come to know.
+//! [`published`] holds the known attacks. [`search`] looks for new ones, with random sequences of key management calls on keys whose
+//! values the test knows and the attacker must not learn.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by a panic")]
 
 use casemate_pkcs11_loader::{Module, Session};
 use casemate_tests::{Build, Cluster, USER_PASSWORD, is_application, program};
 
 mod attacker;
-mod classics;
+mod known_keys;
+mod published;
 mod search;
-mod secrets;
 
-/// Runs `work` in a process of its own that has loaded the module and is logged in.
+/// Runs `work` in a child process that has loaded the module and logged in.
 fn as_application(test: &str, work: impl FnOnce(Module)) {
     if !is_application() {
         let cluster = Cluster::start(Build::Plain).unwrap();
@@ -24,6 +24,6 @@ fn as_application(test: &str, work: impl FnOnce(Module)) {
     let mut first = module.open().unwrap();
     first.log_in(&format!("app:{USER_PASSWORD}")).unwrap();
     work(module);
-    // The log-in lasts as long as a session does.
+    // The login lasts only while a session is open.
     drop::<Session>(first);
 }

@@ -1,8 +1,7 @@
-//! Wycheproof's vectors through the C ABI: `libcasemate_pkcs11.so`, loaded as applications load it, against a real cluster.
+//! Wycheproof's vectors through the C ABI of `libcasemate_pkcs11.so`, against a real cluster.
 //!
-//! For each file it is printed how many vectors ran, by which codes those that are not valid were refused, and how many were skipped,
-//! with the reason. A file of which nothing runs, or a vector that is refused by a code which names no cause, is a failure; so is a
-//! file that nobody runs and no reason covers.
+//! Each file reports how many vectors ran, the codes that rejected the invalid ones, and how many were skipped and why. Besides a wrong
+//! result, the test fails on a catch-all error code, a job that ran no vector, and a file skipped without a reason.
 #![expect(clippy::unwrap_used, reason = "a test fails by a panic")]
 #![expect(clippy::print_stdout, reason = "each file reports what it ran")]
 
@@ -26,7 +25,7 @@ use tally::Tally;
 /// Runs one file.
 pub(crate) type Job = Box<dyn FnOnce(&mut Session) -> Tally + Send>;
 
-/// Files at a time, each in a session of its own: what keeps two cores busy.
+/// Files that run concurrently, each in its own session: enough to keep two cores busy.
 const THREADS: usize = 8;
 
 #[test]
@@ -53,7 +52,7 @@ fn run_all() {
                 loop {
                     let job = jobs.lock().unwrap().pop();
                     let Some(job) = job else { return };
-                    // A session for each file: with it go the keys that the file made.
+                    // Closing the session after each file destroys the keys that it imported.
                     let tally = job(&mut module.open().unwrap());
                     println!("{tally}");
                     tallies.lock().unwrap().push(tally);
@@ -62,9 +61,9 @@ fn run_all() {
         }
     });
     let tallies = tallies.into_inner().unwrap();
-    let mut faults: Vec<String> = tallies.iter().filter_map(Tally::fault).collect();
-    faults.extend(coverage::check(&tallies));
+    let mut failures: Vec<String> = tallies.iter().filter_map(Tally::failure).collect();
+    failures.extend(coverage::check(&tallies));
     let ran: usize = tallies.iter().map(|tally| tally.ran).sum();
     println!("{} files, {ran} vectors ran through the C ABI", tallies.len());
-    assert!(faults.is_empty(), "{}", faults.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

@@ -81,7 +81,8 @@ fn verify_all(session: &mut Session, name: mldsa_verify::TestName, set: ck::CK_U
     tally
 }
 
-/// Ours sign hedged: so a key from the seed signs, and the vector's public key verifies that and the vector's signature.
+/// Signing is hedged, so signatures cannot be compared. Instead, the vector's public key must verify both the module's signature and
+/// the vector's.
 fn sign_all(session: &mut Session, name: mldsa_sign::TestName, set: ck::CK_ULONG) -> Tally {
     let mut tally = Tally::new("mldsa_sign", name);
     for group in mldsa_sign::TestSet::load(name).unwrap().test_groups {
@@ -90,7 +91,7 @@ fn sign_all(session: &mut Session, name: mldsa_sign::TestName, set: ck::CK_ULONG
         let public = group.pubkey.as_ref().map(|value| public(session, ck::CKK_ML_DSA, set, value));
         for test in group.tests {
             let (Some(message), Some(public)) = (&test.msg, public) else {
-                tally.skip("an external mu or no public key: nothing to verify by", 1);
+                tally.skip("an external mu or no public key: nothing to verify with", 1);
                 continue;
             };
             let context = test.ctx.as_ref().map(|context| Parameter::Context(context));

@@ -1,4 +1,4 @@
-//! A cluster of one: `casemate dev up`, and what a test does to it.
+//! A test cluster, started with `casemate dev up`. It has one HSM unless `--hsms` is given.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -9,23 +9,23 @@ use casemate_protocol::Role;
 use crate::network::Network;
 use crate::programs::{Build, program};
 
-/// Why a test could not do what it meant to.
+/// A failure of the harness, or of a program that it ran.
 #[derive(Debug, thiserror::Error)]
 pub enum TestError {
-    /// The system refused.
+    /// An I/O error.
     #[error("{0}")]
     System(#[from] std::io::Error),
-    /// A program failed.
-    #[error("`casemate {arguments}` ended with {code:?}: {said}")]
+    /// `casemate` exited unsuccessfully.
+    #[error("`casemate {arguments}` exited with {code:?}: {output}")]
     Program {
-        /// What it was asked.
+        /// Its command line.
         arguments: String,
         /// Its exit code.
         code: Option<i32>,
-        /// What it wrote.
-        said: String,
+        /// Its standard output, then its standard error.
+        output: String,
     },
-    /// A call failed.
+    /// A request to the cluster failed.
     #[error("{0}")]
     Client(#[from] ClientError),
 }
@@ -71,7 +71,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Takes a directory and a network for a cluster that is not made yet.
+    /// Reserves a directory and a network without starting a cluster.
     ///
     /// # Errors
     /// [`TestError`].
@@ -87,7 +87,7 @@ impl Cluster {
     pub fn up(&self, arguments: &[&str]) -> Result<String, TestError> {
         let number = self.network.number().to_string();
         let mut all = vec!["up", "--network", &number];
-        // What is there has its members and its users.
+        // An existing cluster already has its members and users.
         if !self.config_path().exists() {
             if !arguments.contains(&"--hsms") {
                 all.extend(["--hsms", "1"]);
@@ -98,7 +98,7 @@ impl Cluster {
         self.dev(&all)
     }
 
-    /// Runs the programs of another build from now on; the HSMs go on with what they run.
+    /// Uses another build for later commands. Running daemons are not restarted.
     pub const fn use_build(&mut self, build: Build) {
         self.build = build;
     }
@@ -109,18 +109,18 @@ impl Cluster {
         self.environment.push((name.to_owned(), value.to_owned()));
     }
 
-    /// Takes a variable back.
+    /// Undoes [`Self::set_environment`].
     pub fn unset_environment(&mut self, name: &str) {
         self.environment.retain(|(known, _)| known != name);
     }
 
-    /// Whoever runs commands from now on has this role; `pin` is his name and password.
+    /// Runs later commands in this role; `pin` is `name:password`.
     pub fn become_user(&mut self, role: &str, pin: &str) {
         self.set_environment("CASEMATE_ROLE", role);
         self.set_environment("CASEMATE_PIN", pin);
     }
 
-    /// Whoever runs commands from now on is the admin.
+    /// Runs later commands as the admin.
     pub fn become_admin(&mut self) {
         self.become_user("admin", &format!("admin:{ADMIN_PASSWORD}"));
     }
@@ -137,22 +137,22 @@ impl Cluster {
         self.casemate(&all)
     }
 
-    /// Runs `casemate …` with this cluster's configuration and returns what it wrote.
+    /// Runs `casemate …` with this cluster's configuration and returns its standard output.
     ///
     /// # Errors
     /// [`TestError::Program`] unless it succeeds.
     pub fn casemate(&self, arguments: &[&str]) -> Result<String, TestError> {
         let output = self.run(arguments)?;
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
+        let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
         if output.status.success() {
-            return Ok(said);
+            return Ok(stdout);
         }
-        let said = format!("{said}{}", String::from_utf8_lossy(&output.stderr));
         let code = output.status.code();
-        Err(TestError::Program { arguments: arguments.join(" "), code, said })
+        let output = format!("{stdout}{}", String::from_utf8_lossy(&output.stderr));
+        Err(TestError::Program { arguments: arguments.join(" "), code, output })
     }
 
-    /// Runs `casemate …` with this cluster's configuration, whatever comes of it.
+    /// Runs `casemate …` with this cluster's configuration, without checking its exit status.
     ///
     /// # Errors
     /// [`TestError::System`] if it cannot be started.
@@ -163,8 +163,8 @@ impl Cluster {
         Ok(command.args(arguments).output()?)
     }
 
-    /// Returns the command that runs a test of this very program again, as an application with this cluster's configuration: a
-    /// module reads its environment when it is loaded, and that of a test's own process is not the test's to change.
+    /// Returns a command that reruns `test` in a child process, with this cluster's configuration. The PKCS#11 module reads
+    /// its environment when loaded, and a test must not change the environment that it shares with other tests.
     ///
     /// # Errors
     /// [`TestError::System`] if this program cannot be found.
@@ -175,7 +175,7 @@ impl Cluster {
         Ok(command)
     }
 
-    /// Returns the directory that `casemate dev up` made.
+    /// Returns the directory that `casemate dev up` created.
     #[must_use]
     pub fn path(&self) -> PathBuf {
         self.directory.path().join("cluster")
@@ -187,31 +187,31 @@ impl Cluster {
         self.directory.path()
     }
 
-    /// Returns the data directory of the HSM.
+    /// Returns the first HSM's data directory.
     #[must_use]
     pub fn data(&self) -> PathBuf {
         self.path().join("hsm-1/data")
     }
 
-    /// Returns the client's configuration.
+    /// Returns the path of the client's configuration file.
     #[must_use]
     pub fn config_path(&self) -> PathBuf {
         self.path().join("casemate.toml")
     }
 
-    /// Returns `host:port` of the HSM.
+    /// Returns `host:port` of the first HSM.
     #[must_use]
     pub fn address(&self) -> String {
         format!("127.{}.1.1:2223", self.network.number())
     }
 
-    /// Returns what the daemon logged.
+    /// Returns the first HSM's log.
     #[must_use]
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.path().join("hsm-1/log")).unwrap_or_default()
     }
 
-    /// Returns the process id in the daemon's pid file.
+    /// Returns the process id in the first HSM's pid file.
     #[must_use]
     pub fn pid(&self) -> Option<i32> {
         self.pid_of(1)
@@ -224,7 +224,7 @@ impl Cluster {
         std::fs::read_to_string(file).ok()?.trim().parse().ok()
     }
 
-    /// Makes a client that is not logged in.
+    /// Creates a client that is not logged in.
     ///
     /// # Errors
     /// [`TestError`].
@@ -232,7 +232,7 @@ impl Cluster {
         Ok(Client::new(Config::load(&self.config_path()).map_err(ClientError::from)?))
     }
 
-    /// Makes a client that is logged in as the crypto user `app`.
+    /// Creates a client that is logged in as the crypto user `app`.
     ///
     /// # Errors
     /// [`TestError`].

@@ -1,8 +1,8 @@
-//! What the whole-system tests share: a real cluster of one, in a directory and on a loopback network of its own.
+//! The harness of the system tests: a real cluster, with its own directory and loopback network.
 //!
-//! The programs are those of the build (`CASEMATE_BIN`, else beside the test's own target directory); those with the feature
-//! `testing` lie in its folder `testing`, where `tests/support/stages` puts them; those of the previous release in `previous`. A network is taken by a lock that the shell tests
-//! of `tests/clients/guides` honour too, so that all of them run side by side.
+//! Programs come from `CASEMATE_BIN`, or else from the test's own target directory. Its subdirectory `testing` holds the build
+//! with that feature (`tests/support/stages` puts it there), and `previous` holds the previous release. A network is reserved
+//! with a file lock that `tests/support/harness.sh` also uses, so Rust and shell tests can run in parallel.
 #![forbid(unsafe_code)]
 
 mod cluster;

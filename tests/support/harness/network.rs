@@ -1,4 +1,4 @@
-//! A loopback network of its own for each test: ports are fixed, so addresses must differ.
+//! A separate loopback network for each test: ports are fixed, so addresses must differ.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
@@ -7,7 +7,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 
 use nix::unistd::getuid;
 
-/// A network number that no other test of this user holds, until it is dropped.
+/// A network number, reserved among this user's tests until dropped.
 #[derive(Debug)]
 pub struct Network {
     number: u8,
@@ -15,14 +15,14 @@ pub struct Network {
 }
 
 impl Network {
-    /// Takes a free network.
+    /// Reserves a free network.
     ///
     /// # Errors
-    /// If none is free, or the folder of the locks cannot be made.
+    /// If none is free, or the lock directory cannot be created.
     pub fn take() -> io::Result<Self> {
         let locks = std::env::temp_dir().join(format!("casemate-networks-{}", getuid()));
         std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&locks)?;
-        // Each process begins elsewhere, so that they do not all knock at the same doors.
+        // Start at a per-process offset, to reduce contention for the locks.
         let first = u8::try_from(std::process::id() % 241).unwrap_or(0);
         for offset in 0..241_u8 {
             let number = 10 + (u16::from(first) + u16::from(offset)) % 241;

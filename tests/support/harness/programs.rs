@@ -1,13 +1,13 @@
-//! Where the programs of the build are.
+//! Locates the programs under test.
 
 use std::path::PathBuf;
 
 /// Which build of the programs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Build {
-    /// What a customer gets.
+    /// The default features, as shipped.
     Plain,
-    /// With the feature `testing`: named points at which the daemon kills itself, planted bugs, probes.
+    /// With the feature `testing`: crash points, injected bugs and sandbox probes.
     Testing,
     /// The previous release: `tests/support/build-previous-release` builds it.
     Previous,
@@ -16,11 +16,11 @@ pub enum Build {
 /// Returns the path of a program of the build.
 #[must_use]
 pub fn program(build: Build, name: &str) -> PathBuf {
-    let given = std::env::var_os("CASEMATE_BIN").map(PathBuf::from);
-    // A test lies in `target/debug/deps`.
-    let beside = std::env::current_exe().ok();
-    let beside = beside.and_then(|path| Some(path.parent()?.parent()?.to_owned()));
-    let directory = given.or(beside).unwrap_or_default();
+    let configured = std::env::var_os("CASEMATE_BIN").map(PathBuf::from);
+    // Test executables are in `target/debug/deps`.
+    let inferred = std::env::current_exe().ok();
+    let inferred = inferred.and_then(|path| Some(path.parent()?.parent()?.to_owned()));
+    let directory = configured.or(inferred).unwrap_or_default();
     match build {
         Build::Plain => directory.join(name),
         Build::Testing => directory.join("testing").join(name),

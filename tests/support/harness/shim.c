@@ -1,13 +1,12 @@
-/* Loaded before the C library (LD_PRELOAD): makes fsync fail or slow, files read-only and name servers silent, moves the wall clock of one process,
- * and lets its machine have slept. A file says what, which the test changes while the process runs; it is mapped before the sandbox closes. Numbers
- * are as the machine writes them.
+/* An LD_PRELOAD library that injects faults into one process. The test changes a control file while the process runs; the file is
+ * mapped at load time, before the sandbox would forbid it. Numbers are in native byte order.
  *
- * byte 0:         whether fsync fails
- * byte 1:         whether nothing is written, as on a disk that became read-only
- * byte 2:         whether no name server answers
- * bytes 4 to 7:   microseconds that fsync takes longer (uint32_t)
- * bytes 8 to 15:  seconds that the wall clock is ahead (int64_t)
- * bytes 16 to 23: seconds that the machine has slept (int64_t): the clock that stands still meanwhile shows nothing of it */
+ * byte 0:         whether fsync sync_fails
+ * byte 1:         whether writes to files fail with EROFS
+ * byte 2:         whether DNS lookups hang
+ * bytes 4 to 7:   extra fsync latency in microseconds (uint32_t)
+ * bytes 8 to 15:  wall clock offset in seconds (int64_t)
+ * bytes 16 to 23: seconds of simulated suspend (int64_t), which CLOCK_MONOTONIC does not count */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -35,14 +34,14 @@ __attribute__((constructor)) static void map_control(void) {
     close(file);
 }
 
-static int fails(void) {
+static int sync_fails(void) {
     if (control == NULL || control[0] == 0)
         return 0;
     errno = EIO;
     return 1;
 }
 
-static void take_longer(void) {
+static void delay_sync(void) {
     uint32_t microseconds = 0;
     if (control != NULL)
         memcpy(&microseconds, (const void *)(control + 4), sizeof microseconds);
@@ -53,16 +52,16 @@ static void take_longer(void) {
 }
 
 int fsync(int file) {
-    take_longer();
-    return fails() ? -1 : (int)syscall(SYS_fsync, file);
+    delay_sync();
+    return sync_fails() ? -1 : (int)syscall(SYS_fsync, file);
 }
 
 int fdatasync(int file) {
-    take_longer();
-    return fails() ? -1 : (int)syscall(SYS_fdatasync, file);
+    delay_sync();
+    return sync_fails() ? -1 : (int)syscall(SYS_fdatasync, file);
 }
 
-/* Files, but not what the process says: its output may be a file, too. */
+/* Standard output and error are exempt, because they may be redirected to files. */
 static int is_read_only(int file) {
     struct stat found;
     if (control == NULL || control[1] == 0 || file <= STDERR_FILENO || fstat(file, &found) != 0 || !S_ISREG(found.st_mode))
@@ -92,12 +91,12 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
     int result = (int)syscall(SYS_clock_gettime, clock, now);
     if (result != 0 || control == NULL)
         return result;
-    int64_t ahead, slept;
-    memcpy(&ahead, (const void *)(control + 8), sizeof ahead);
-    memcpy(&slept, (const void *)(control + 16), sizeof slept);
+    int64_t offset, suspended;
+    memcpy(&offset, (const void *)(control + 8), sizeof offset);
+    memcpy(&suspended, (const void *)(control + 16), sizeof suspended);
     if (clock == CLOCK_REALTIME)
-        now->tv_sec += ahead + slept;
+        now->tv_sec += offset + suspended;
     else if (clock == CLOCK_BOOTTIME)
-        now->tv_sec += slept;
+        now->tv_sec += suspended;
     return result;
 }

@@ -1,5 +1,5 @@
-//! `shim.c`, built, and its control: fsync that fails, a disk that becomes read-only, name servers that are silent, a clock that is moved, and a machine that
-//! slept, in a program that is otherwise the customer's.
+//! Builds and controls `shim.c`, which injects faults into an unmodified program: failing fsync, a read-only disk,
+//! unresponsive DNS, a shifted wall clock and system suspend.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -19,7 +19,7 @@ impl Shim {
     /// Builds the library into a directory.
     ///
     /// # Errors
-    /// If the compiler refuses, or the directory.
+    /// If compilation fails or the directory is not writable.
     pub fn build(directory: &Path) -> io::Result<Self> {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("support/harness/shim.c");
         let library = directory.join("shim.so");
@@ -47,7 +47,7 @@ impl Shim {
     /// Makes every fsync fail, or work again.
     ///
     /// # Errors
-    /// If the control cannot be written.
+    /// If the control file cannot be written.
     pub fn fail_syncs(&self, failing: bool) -> io::Result<()> {
         self.control.write_all_at(&[u8::from(failing)], 0)
     }
@@ -55,32 +55,32 @@ impl Shim {
     /// Makes every write to a file fail as on a read-only disk, or work again.
     ///
     /// # Errors
-    /// If the control cannot be written.
+    /// If the control file cannot be written.
     pub fn make_read_only(&self, read_only: bool) -> io::Result<()> {
         self.control.write_all_at(&[u8::from(read_only)], 1)
     }
 
-    /// Makes every look-up of a name go unanswered.
+    /// Makes every DNS lookup hang.
     ///
     /// # Errors
-    /// If the control cannot be written.
+    /// If the control file cannot be written.
     pub fn silence_name_servers(&self) -> io::Result<()> {
         self.control.write_all_at(&[1], 2)
     }
 
-    /// Moves the clock so many seconds ahead of the real one, or behind it.
+    /// Offsets the process's wall clock from the real time.
     ///
     /// # Errors
-    /// If the control cannot be written.
+    /// If the control file cannot be written.
     pub fn move_clock(&self, seconds: i64) -> io::Result<()> {
         self.control.write_all_at(&seconds.to_ne_bytes(), 8)
     }
 
-    /// Lets the machine have slept for so many seconds.
+    /// Simulates a suspend: the wall clock and `CLOCK_BOOTTIME` advance, and `CLOCK_MONOTONIC` does not.
     ///
     /// # Errors
-    /// If the control cannot be written.
-    pub fn sleep(&self, seconds: i64) -> io::Result<()> {
+    /// If the control file cannot be written.
+    pub fn simulate_suspend(&self, seconds: i64) -> io::Result<()> {
         self.control.write_all_at(&seconds.to_ne_bytes(), 16)
     }
 }

@@ -1,5 +1,5 @@
-//! A machine's TPM 2.0, as a process (swtpm), for the programs that an operator uses on it.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "what a test cannot do fails it")]
+//! An emulated TPM 2.0 (swtpm), and a way to run an operator's tools against it.
+#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::process::{Child, Command, Output, Stdio};
 
 use crate::waiting::until;
 
-/// A TPM that was just switched on: its registers are empty. What it keeps for ever lies in its directory.
+/// A TPM that was just powered on, so its PCRs are reset. Its persistent state is in its directory.
 #[derive(Debug)]
 pub struct Tpm {
     directory: PathBuf,
@@ -15,7 +15,7 @@ pub struct Tpm {
 }
 
 impl Tpm {
-    /// Switches it on; in an empty directory it is a new one.
+    /// Powers the TPM on. An empty directory yields a new TPM.
     ///
     /// # Panics
     /// If swtpm does not start.
@@ -25,7 +25,7 @@ impl Tpm {
         fs::create_dir_all(&state).unwrap();
         let sockets = [directory.join("tpm.sock"), directory.join("tpm.sock.ctrl")];
         let [server, control] = sockets.each_ref().map(|path| {
-            // Of the last start.
+            // Remove the socket of an earlier run.
             drop(fs::remove_file(path));
             format!("type=unixio,path={}", path.display())
         });
@@ -41,24 +41,24 @@ impl Tpm {
         Self { directory: directory.to_owned(), process }
     }
 
-    /// Switches the machine off in good order, and on again.
+    /// Simulates an orderly reboot.
     #[must_use]
     pub fn restart(self) -> Self {
-        // It counts losses of power, and after a few it opens nothing for a while.
-        self.done("tpm2_shutdown", &["--clear"]);
+        // Unorderly shutdowns count toward the TPM's dictionary-attack lockout.
+        self.run_checked("tpm2_shutdown", &["--clear"]);
         let directory = self.directory.clone();
         drop(self);
         Self::start(&directory)
     }
 
-    /// The variables by which tpm2-tools and systemd find it.
+    /// The environment variables that point tpm2-tools and systemd at this TPM.
     #[must_use]
     pub fn environment(&self) -> [(&'static str, String); 2] {
         let device = format!("swtpm:path={}", self.directory.join("tpm.sock").display());
         [("TPM2TOOLS_TCTI", device.clone()), ("SYSTEMD_TPM2_DEVICE", device)]
     }
 
-    /// Runs a program on its machine, in its directory, whatever comes of it.
+    /// Runs a program against this TPM, in its directory, without checking the exit status.
     ///
     /// # Panics
     /// If there is no such program.
@@ -70,37 +70,37 @@ impl Tpm {
             command.output().unwrap_or_else(|error| panic!("{program}: {error}"))
         };
         let output = start(program, arguments);
-        // The kernel would take back what a program leaves in the TPM.
+        // On real hardware, the kernel's resource manager flushes what a program leaves loaded.
         for kind in ["--transient-object", "--loaded-session"] {
-            let _left = start("tpm2_flushcontext", &[kind]);
+            let _ignored = start("tpm2_flushcontext", &[kind]);
         }
         output
     }
 
-    /// Runs a program that must succeed, and returns what it wrote.
+    /// Runs a program that must succeed, and returns its standard output.
     ///
     /// # Panics
     /// If it fails.
-    pub fn done(&self, program: &str, arguments: &[&str]) -> Vec<u8> {
+    pub fn run_checked(&self, program: &str, arguments: &[&str]) -> Vec<u8> {
         let output = self.run(program, arguments);
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{program} {arguments:?}: {said}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{program} {arguments:?}: {stderr}");
         output.stdout
     }
 
-    /// Measures something into a register, as firmware and kernel do.
+    /// Extends a SHA-256 PCR, as the firmware and kernel do during boot.
     ///
     /// # Panics
-    /// If it cannot.
-    pub fn measure(&self, register: u8, digest: [u8; 32]) {
+    /// If `tpm2_pcrextend` fails.
+    pub fn extend_pcr(&self, pcr: u8, digest: [u8; 32]) {
         let digest: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
-        self.done("tpm2_pcrextend", &[&format!("{register}:sha256={digest}")]);
+        self.run_checked("tpm2_pcrextend", &[&format!("{pcr}:sha256={digest}")]);
     }
 }
 
 impl Drop for Tpm {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // It may have exited already.
         drop(self.process.kill());
         drop(self.process.wait());
     }

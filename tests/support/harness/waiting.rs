@@ -1,22 +1,22 @@
-//! Waiting for what comes by itself: a condition is looked at until it holds, never a time slept.
+//! Tests poll for a condition instead of sleeping for a fixed time.
 
 use std::time::{Duration, Instant};
 
-/// How long is waited: longer than anything takes on a machine that is busy with other tests.
-const PATIENCE: Duration = Duration::from_secs(60);
-const LOOK: Duration = Duration::from_millis(20);
+/// Generous, because other tests load the machine.
+const TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Looks until something is found, and returns it.
+/// Polls until `poll` returns a value.
 ///
 /// # Panics
-/// With what was waited for, if it does not come.
-pub fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
+/// On timeout, with `what` as the message.
+pub fn until<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
-        if let Some(found) = found() {
-            return found;
+        if let Some(value) = poll() {
+            return value;
         }
-        assert!(start.elapsed() < PATIENCE, "{what}");
-        std::thread::sleep(LOOK);
+        assert!(start.elapsed() < TIMEOUT, "{what}");
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

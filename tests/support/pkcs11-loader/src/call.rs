@@ -1,11 +1,11 @@
-//! What every call needs: codes as results, lengths in C's type, and outputs of a length that only the module knows.
+//! Shared by all calls: `CK_RV` as a `Result`, `CK_ULONG` lengths and output buffers.
 
 use cryptoki_sys as ck;
 
 use crate::code::Code;
 
-/// More than any output is longer than its input: a signature, a ciphertext of ML-KEM, a wrapped key.
-const OUTPUT_ROOM: usize = 8 * 1024;
+/// An upper bound on how much longer an output is than its input: a signature, an ML-KEM ciphertext or a wrapped key.
+const OUTPUT_OVERHEAD_MAX: usize = 8 * 1024;
 
 pub(crate) const fn check(code: ck::CK_RV) -> Result<(), Code> {
     if code == ck::CKR_OK { Ok(()) } else { Err(Code(code)) }
@@ -23,12 +23,12 @@ macro_rules! function {
 }
 pub(crate) use function;
 
-/// Gives a call room for its output and returns what it wrote.
+/// Passes an output buffer to `call` and returns the bytes that it wrote.
 pub(crate) fn output(
     input: usize,
     call: impl FnOnce(*mut ck::CK_BYTE, *mut ck::CK_ULONG) -> ck::CK_RV,
 ) -> Result<Vec<u8>, Code> {
-    let mut buffer = vec![0; input.saturating_add(OUTPUT_ROOM)];
+    let mut buffer = vec![0; input.saturating_add(OUTPUT_OVERHEAD_MAX)];
     let mut length = ulong(buffer.len());
     check(call(buffer.as_mut_ptr(), &raw mut length))?;
     buffer.truncate(usize::try_from(length).unwrap_or(usize::MAX));

@@ -1,4 +1,4 @@
-//! Return codes with their names, so that a failed test reads as the standard does.
+//! Return codes with their names, for readable test failures.
 
 use std::fmt;
 
@@ -28,9 +28,9 @@ names! {
 }
 
 impl Code {
-    /// Whether it names a cause: not one of the codes that modules give when they do not know what to say.
+    /// False for the catch-all codes, which do not tell the caller what was wrong.
     #[must_use]
-    pub const fn names_a_cause(self) -> bool {
+    pub const fn is_specific(self) -> bool {
         !matches!(
             self.0,
             ck::CKR_GENERAL_ERROR

@@ -1,7 +1,7 @@
-//! A PKCS#11 module, loaded as applications load it, behind a safe face: what the tests of vectors and of attacks call.
+//! Loads a PKCS#11 module as an application does, for the vector, attack and fault tests. It uses `unsafe` to call C.
 //!
-//! It is `unsafe` inside, because it calls C. Nothing here knows Casemate's own types: what is tested is the ABI, by the structures of
-//! the standard, so that a fault in our own encoding cannot hide itself. The module is loaded once per process and stays.
+//! It uses only the standard's structures and none of Casemate's types, so that a bug in Casemate's encoding cannot cancel
+//! itself out. A module is loaded once per process and never unloaded.
 
 mod call;
 mod code;

@@ -1,4 +1,4 @@
-//! Mechanisms and their parameters in C's form.
+//! Mechanisms and their parameters as C structures.
 
 use std::ffi::c_void;
 use std::ptr;
@@ -16,7 +16,7 @@ pub struct Mechanism<'a>(pub ck::CK_MECHANISM_TYPE, pub Parameter<'a>);
 pub enum Parameter<'a> {
     /// NULL.
     None,
-    /// Bytes as they are: an IV.
+    /// Raw bytes, such as an IV.
     Bytes(&'a [u8]),
     /// A `CK_ULONG`: `CK_MAC_GENERAL_PARAMS`, or the handle of a key.
     Number(ck::CK_ULONG),
@@ -26,7 +26,7 @@ pub enum Parameter<'a> {
     Gcm {
         /// The caller's IV.
         iv: &'a [u8],
-        /// What is authenticated and not encrypted.
+        /// Additional authenticated data.
         aad: &'a [u8],
         /// The length of the tag.
         tag_bits: ck::CK_ULONG,
@@ -35,7 +35,7 @@ pub enum Parameter<'a> {
     Pss {
         /// The digest mechanism.
         hash: ck::CK_MECHANISM_TYPE,
-        /// The mask.
+        /// The mask generation function.
         mgf: ck::CK_RSA_PKCS_MGF_TYPE,
         /// The length of the salt.
         salt: ck::CK_ULONG,
@@ -44,14 +44,14 @@ pub enum Parameter<'a> {
     Oaep {
         /// The digest mechanism.
         hash: ck::CK_MECHANISM_TYPE,
-        /// The mask.
+        /// The mask generation function.
         mgf: ck::CK_RSA_PKCS_MGF_TYPE,
         /// The label.
         label: &'a [u8],
     },
     /// `CK_ECDH1_DERIVE_PARAMS` without a key derivation function.
     Ecdh {
-        /// The other side's public key.
+        /// The peer's public key.
         public: &'a [u8],
     },
     /// `CK_HKDF_PARAMS`, extract and expand.
@@ -69,7 +69,7 @@ pub enum Parameter<'a> {
         prf: ck::CK_ULONG,
         /// The salt.
         salt: &'a [u8],
-        /// The rounds.
+        /// The iteration count.
         rounds: ck::CK_ULONG,
         /// The password.
         password: &'a [u8],
@@ -79,20 +79,20 @@ pub enum Parameter<'a> {
 }
 
 impl Mechanism<'_> {
-    #[expect(clippy::too_many_lines, reason = "one structure of the standard after the other")]
-    /// Makes the C structures, which live while `call` runs. They point at bytes that are only read.
+    #[expect(clippy::too_many_lines, reason = "one match arm per parameter structure")]
+    /// Builds the C structures, which are valid while `call` runs. The module only reads the bytes that they point to.
     pub(crate) fn with<T>(&self, call: impl FnOnce(*mut ck::CK_MECHANISM) -> T) -> T {
         match self.1 {
-            Parameter::None => self.given(ptr::null(), 0, call),
-            Parameter::Bytes(bytes) => self.given(bytes.as_ptr().cast(), bytes.len(), call),
-            Parameter::Number(number) => self.structure(&number, call),
+            Parameter::None => self.with_pointer(ptr::null(), 0, call),
+            Parameter::Bytes(bytes) => self.with_pointer(bytes.as_ptr().cast(), bytes.len(), call),
+            Parameter::Number(number) => self.with_structure(&number, call),
             Parameter::Data(data) => {
-                let (data, length) = part(data);
+                let (data, length) = raw_parts(data);
                 let data = ck::CK_KEY_DERIVATION_STRING_DATA { pData: data, ulLen: length };
-                self.structure(&data, call)
+                self.with_structure(&data, call)
             }
             Parameter::Gcm { iv, aad, tag_bits } => {
-                let ((iv, iv_length), (aad, aad_length)) = (part(iv), part(aad));
+                let ((iv, iv_length), (aad, aad_length)) = (raw_parts(iv), raw_parts(aad));
                 let gcm = ck::CK_GCM_PARAMS {
                     pIv: iv,
                     ulIvLen: iv_length,
@@ -101,14 +101,14 @@ impl Mechanism<'_> {
                     ulAADLen: aad_length,
                     ulTagBits: tag_bits,
                 };
-                self.structure(&gcm, call)
+                self.with_structure(&gcm, call)
             }
             Parameter::Pss { hash, mgf, salt } => {
                 let pss = ck::CK_RSA_PKCS_PSS_PARAMS { hashAlg: hash, mgf, sLen: salt };
-                self.structure(&pss, call)
+                self.with_structure(&pss, call)
             }
             Parameter::Oaep { hash, mgf, label } => {
-                let (label, length) = part(label);
+                let (label, length) = raw_parts(label);
                 let oaep = ck::CK_RSA_PKCS_OAEP_PARAMS {
                     hashAlg: hash,
                     mgf,
@@ -116,10 +116,10 @@ impl Mechanism<'_> {
                     pSourceData: label.cast(),
                     ulSourceDataLen: length,
                 };
-                self.structure(&oaep, call)
+                self.with_structure(&oaep, call)
             }
             Parameter::Ecdh { public } => {
-                let (public, length) = part(public);
+                let (public, length) = raw_parts(public);
                 let ecdh = ck::CK_ECDH1_DERIVE_PARAMS {
                     kdf: ck::CKD_NULL,
                     ulSharedDataLen: 0,
@@ -127,11 +127,11 @@ impl Mechanism<'_> {
                     ulPublicDataLen: length,
                     pPublicData: public,
                 };
-                self.structure(&ecdh, call)
+                self.with_structure(&ecdh, call)
             }
             Parameter::Hkdf { hash, salt, info } => {
                 let null = salt.is_empty();
-                let ((salt, salt_length), (info, info_length)) = (part(salt), part(info));
+                let ((salt, salt_length), (info, info_length)) = (raw_parts(salt), raw_parts(info));
                 let hkdf = ck::CK_HKDF_PARAMS {
                     bExtract: ck::CK_TRUE,
                     bExpand: ck::CK_TRUE,
@@ -143,10 +143,11 @@ impl Mechanism<'_> {
                     pInfo: info,
                     ulInfoLen: info_length,
                 };
-                self.structure(&hkdf, call)
+                self.with_structure(&hkdf, call)
             }
             Parameter::Pbkdf2 { prf, salt, rounds, password } => {
-                let ((salt, salt_length), (password, length)) = (part(salt), part(password));
+                let ((salt, salt_length), (password, length)) =
+                    (raw_parts(salt), raw_parts(password));
                 let pbkdf2 = ck::CK_PKCS5_PBKD2_PARAMS2 {
                     saltSource: ck::CKZ_SALT_SPECIFIED,
                     pSaltSourceData: salt.cast(),
@@ -158,25 +159,29 @@ impl Mechanism<'_> {
                     pPassword: password,
                     ulPasswordLen: length,
                 };
-                self.structure(&pbkdf2, call)
+                self.with_structure(&pbkdf2, call)
             }
             Parameter::Context(context) => {
-                let (context, length) = part(context);
+                let (context, length) = raw_parts(context);
                 let context = ck::CK_SIGN_ADDITIONAL_CONTEXT {
                     hedgeVariant: ck::CKH_HEDGE_PREFERRED,
                     pContext: context,
                     ulContextLen: length,
                 };
-                self.structure(&context, call)
+                self.with_structure(&context, call)
             }
         }
     }
 
-    fn structure<S, T>(&self, structure: &S, call: impl FnOnce(*mut ck::CK_MECHANISM) -> T) -> T {
-        self.given(ptr::from_ref(structure).cast(), size_of::<S>(), call)
+    fn with_structure<S, T>(
+        &self,
+        structure: &S,
+        call: impl FnOnce(*mut ck::CK_MECHANISM) -> T,
+    ) -> T {
+        self.with_pointer(ptr::from_ref(structure).cast(), size_of::<S>(), call)
     }
 
-    fn given<T>(
+    fn with_pointer<T>(
         &self,
         parameter: *const c_void,
         length: usize,
@@ -191,7 +196,7 @@ impl Mechanism<'_> {
     }
 }
 
-/// Pointer and length of bytes, without the const that C's structures lack.
-fn part(bytes: &[u8]) -> (*mut ck::CK_BYTE, ck::CK_ULONG) {
+/// Pointer and length. The cast is needed because the C structures do not use `const`.
+fn raw_parts(bytes: &[u8]) -> (*mut ck::CK_BYTE, ck::CK_ULONG) {
     (bytes.as_ptr().cast_mut(), ulong(bytes.len()))
 }

@@ -1,4 +1,4 @@
-//! A session, and what applications do in one.
+//! A session and its operations.
 
 use cryptoki_sys as ck;
 
@@ -7,10 +7,10 @@ use crate::code::Code;
 use crate::parameter::Mechanism;
 use crate::template::{Attribute, entries};
 
-/// An object, as the module names it.
+/// An object handle.
 pub type Handle = ck::CK_OBJECT_HANDLE;
 
-/// A session; one thread uses it at a time, which `&mut self` asserts. It is closed when dropped.
+/// A session; one thread uses it at a time, which `&mut self` enforces. It is closed when dropped.
 #[derive(Debug)]
 pub struct Session {
     list: &'static ck::CK_FUNCTION_LIST_3_2,
@@ -35,7 +35,7 @@ impl Session {
     /// `C_Login` as the user.
     ///
     /// # Errors
-    /// What the module answered.
+    /// The module's return code.
     pub fn log_in(&mut self, pin: &str) -> Result<(), Code> {
         let log_in = function!(self.list, C_Login);
         let (pin, length) = bytes!(pin.as_bytes());
@@ -46,12 +46,12 @@ impl Session {
     /// `C_CreateObject`
     ///
     /// # Errors
-    /// What the module answered.
+    /// The module's return code.
     pub fn create(&mut self, template: &[Attribute<'_>]) -> Result<Handle, Code> {
         let create = function!(self.list, C_CreateObject);
         let (mut entries, mut object) = (entries(template), 0);
         let count = ulong(entries.len());
-        // SAFETY: the template and the handle live over the call.
+        // SAFETY: the template and the handle outlive the call.
         check(unsafe { create(self.handle, entries.as_mut_ptr(), count, &raw mut object) })?;
         Ok(object)
     }
@@ -59,59 +59,59 @@ impl Session {
     /// `C_CopyObject`
     ///
     /// # Errors
-    /// What the module answered.
+    /// The module's return code.
     pub fn copy(&mut self, object: Handle, template: &[Attribute<'_>]) -> Result<Handle, Code> {
         let copy = function!(self.list, C_CopyObject);
-        let (mut entries, mut made) = (entries(template), 0);
+        let (mut entries, mut copied) = (entries(template), 0);
         let count = ulong(entries.len());
-        // SAFETY: the template and the handle live over the call.
-        check(unsafe { copy(self.handle, object, entries.as_mut_ptr(), count, &raw mut made) })?;
-        Ok(made)
+        // SAFETY: the template and the handle outlive the call.
+        check(unsafe { copy(self.handle, object, entries.as_mut_ptr(), count, &raw mut copied) })?;
+        Ok(copied)
     }
 
     /// `C_DestroyObject`
     ///
     /// # Errors
-    /// What the module answered.
+    /// The module's return code.
     pub fn destroy(&mut self, object: Handle) -> Result<(), Code> {
         let destroy = function!(self.list, C_DestroyObject);
-        // SAFETY: two numbers.
+        // SAFETY: no pointers are passed.
         check(unsafe { destroy(self.handle, object) })
     }
 
     /// `C_FindObjectsInit`, `C_FindObjects` until there are no more, and `C_FindObjectsFinal`
     ///
     /// # Errors
-    /// What the module answered.
+    /// The module's return code.
     pub fn find(&mut self, template: &[Attribute<'_>]) -> Result<Vec<Handle>, Code> {
-        let begin = function!(self.list, C_FindObjectsInit);
+        let init = function!(self.list, C_FindObjectsInit);
         let next = function!(self.list, C_FindObjects);
-        let end = function!(self.list, C_FindObjectsFinal);
+        let finalize = function!(self.list, C_FindObjectsFinal);
         let mut entries = entries(template);
         let count = ulong(entries.len());
-        // SAFETY: the template lives over the call.
-        check(unsafe { begin(self.handle, entries.as_mut_ptr(), count) })?;
+        // SAFETY: the template outlives the call.
+        check(unsafe { init(self.handle, entries.as_mut_ptr(), count) })?;
         let mut found = Vec::new();
         let outcome = loop {
-            let (mut some, mut count) = ([0; 64], 0);
-            // SAFETY: there is room for as many handles as is said.
-            let code = unsafe { next(self.handle, some.as_mut_ptr(), 64, &raw mut count) };
+            let (mut batch, mut count) = ([0; 64], 0);
+            // SAFETY: the buffer holds the 64 handles requested.
+            let code = unsafe { next(self.handle, batch.as_mut_ptr(), 64, &raw mut count) };
             let count = usize::try_from(count).unwrap_or(0);
-            match (check(code), some.get(..count)) {
+            match (check(code), batch.get(..count)) {
                 (Ok(()), Some([])) => break Ok(found),
-                (Ok(()), Some(some)) => found.extend_from_slice(some),
+                (Ok(()), Some(batch)) => found.extend_from_slice(batch),
                 (Ok(()), None) => break Err(Code(ck::CKR_GENERAL_ERROR)),
                 (Err(code), _) => break Err(code),
             }
         };
-        // SAFETY: a number.
-        check(unsafe { end(self.handle) }).and(outcome)
+        // SAFETY: no pointers are passed.
+        check(unsafe { finalize(self.handle) }).and(outcome)
     }
 
     /// `C_GetAttributeValue` of one attribute, which may have up to 64 KiB.
     ///
     /// # Errors
-    /// What the module answered.
+    /// The module's return code.
     pub fn get(
         &mut self,
         object: Handle,
@@ -124,7 +124,7 @@ impl Session {
             pValue: value.as_mut_ptr().cast(),
             ulValueLen: ulong(value.len()),
         };
-        // SAFETY: the entry has room for as many bytes as it says.
+        // SAFETY: `pValue` is writable for `ulValueLen` bytes.
         check(unsafe { get(self.handle, object, &raw mut entry, 1) })?;
         value.truncate(usize::try_from(entry.ulValueLen).unwrap_or(0));
         Ok(value)
@@ -133,19 +133,19 @@ impl Session {
     /// `C_SetAttributeValue`
     ///
     /// # Errors
-    /// What the module answered.
+    /// The module's return code.
     pub fn set(&mut self, object: Handle, template: &[Attribute<'_>]) -> Result<(), Code> {
         let set = function!(self.list, C_SetAttributeValue);
         let mut entries = entries(template);
         let count = ulong(entries.len());
-        // SAFETY: the template lives over the call.
+        // SAFETY: the template outlives the call.
         check(unsafe { set(self.handle, object, entries.as_mut_ptr(), count) })
     }
 
     /// `C_GenerateKey`
     ///
     /// # Errors
-    /// What the module answered.
+    /// The module's return code.
     pub fn generate(
         &mut self,
         mechanism: Mechanism<'_>,
@@ -154,7 +154,7 @@ impl Session {
         let generate = function!(self.list, C_GenerateKey);
         let (mut entries, mut key) = (entries(template), 0);
         let (template, count) = (entries.as_mut_ptr(), ulong(entries.len()));
-        // SAFETY: mechanism, template and handle live over the call.
+        // SAFETY: mechanism, template and handle outlive the call.
         let code = mechanism
             .with(|it| unsafe { generate(self.handle, it, template, count, &raw mut key) });
         check(code).map(|()| key)
@@ -163,7 +163,7 @@ impl Session {
     /// `C_GenerateKeyPair`: the public and the private key.
     ///
     /// # Errors
-    /// What the module answered.
+    /// The module's return code.
     pub fn generate_pair(
         &mut self,
         mechanism: Mechanism<'_>,
@@ -172,8 +172,8 @@ impl Session {
     ) -> Result<(Handle, Handle), Code> {
         let generate = function!(self.list, C_GenerateKeyPair);
         let (mut public, mut private) = (entries(public), entries(private));
-        let (mut first, mut second) = (0, 0);
-        // SAFETY: mechanism, templates and handles live over the call.
+        let (mut public_key, mut private_key) = (0, 0);
+        // SAFETY: mechanism, templates and handles outlive the call.
         let code = mechanism.with(|it| unsafe {
             generate(
                 self.handle,
@@ -182,58 +182,59 @@ impl Session {
                 ulong(public.len()),
                 private.as_mut_ptr(),
                 ulong(private.len()),
-                &raw mut first,
-                &raw mut second,
+                &raw mut public_key,
+                &raw mut private_key,
             )
         });
-        check(code).map(|()| (first, second))
+        check(code).map(|()| (public_key, private_key))
     }
 
     /// `C_SignInit` and `C_Sign`
     ///
     /// # Errors
-    /// What the module answered.
+    /// The module's return code.
     pub fn sign(
         &mut self,
         mechanism: Mechanism<'_>,
         key: Handle,
         data: &[u8],
     ) -> Result<Vec<u8>, Code> {
-        let (begin, sign) = (function!(self.list, C_SignInit), function!(self.list, C_Sign));
-        // SAFETY: the mechanism lives over the call.
-        check(mechanism.with(|it| unsafe { begin(self.handle, it, key) }))?;
+        let (init, sign) = (function!(self.list, C_SignInit), function!(self.list, C_Sign));
+        // SAFETY: the mechanism outlives the call.
+        check(mechanism.with(|it| unsafe { init(self.handle, it, key) }))?;
         let (data, length) = bytes!(data);
-        // SAFETY: data and room are as long as is said.
-        output(0, |out, room| unsafe { sign(self.handle, data, length, out, room) })
+        // SAFETY: the input and output buffers are valid for their lengths.
+        output(0, |out, out_length| unsafe { sign(self.handle, data, length, out, out_length) })
     }
 
     /// `C_SignInit`, `C_SignUpdate` for each part, and `C_SignFinal`
     ///
     /// # Errors
-    /// What the module answered.
+    /// The module's return code.
     pub fn sign_parts<'a>(
         &mut self,
         mechanism: Mechanism<'_>,
         key: Handle,
         parts: impl IntoIterator<Item = &'a [u8]>,
     ) -> Result<Vec<u8>, Code> {
-        let begin = function!(self.list, C_SignInit);
-        let (update, end) = (function!(self.list, C_SignUpdate), function!(self.list, C_SignFinal));
-        // SAFETY: the mechanism lives over the call.
-        check(mechanism.with(|it| unsafe { begin(self.handle, it, key) }))?;
+        let init = function!(self.list, C_SignInit);
+        let (update, finalize) =
+            (function!(self.list, C_SignUpdate), function!(self.list, C_SignFinal));
+        // SAFETY: the mechanism outlives the call.
+        check(mechanism.with(|it| unsafe { init(self.handle, it, key) }))?;
         for part in parts {
             let (data, length) = bytes!(part);
-            // SAFETY: the data are as long as is said.
+            // SAFETY: the data is readable for its length.
             check(unsafe { update(self.handle, data, length) })?;
         }
-        // SAFETY: the room is as long as is said.
-        output(0, |out, room| unsafe { end(self.handle, out, room) })
+        // SAFETY: the output buffer is writable for its length.
+        output(0, |out, out_length| unsafe { finalize(self.handle, out, out_length) })
     }
 
     /// `C_VerifyInit` and `C_Verify`
     ///
     /// # Errors
-    /// What the module answered.
+    /// The module's return code.
     pub fn verify(
         &mut self,
         mechanism: Mechanism<'_>,
@@ -241,84 +242,90 @@ impl Session {
         data: &[u8],
         signature: &[u8],
     ) -> Result<(), Code> {
-        let (begin, verify) = (function!(self.list, C_VerifyInit), function!(self.list, C_Verify));
-        // SAFETY: the mechanism lives over the call.
-        check(mechanism.with(|it| unsafe { begin(self.handle, it, key) }))?;
-        let ((data, length), (signature, its_length)) = (bytes!(data), bytes!(signature));
-        // SAFETY: data and signature are as long as is said.
-        check(unsafe { verify(self.handle, data, length, signature, its_length) })
+        let (init, verify) = (function!(self.list, C_VerifyInit), function!(self.list, C_Verify));
+        // SAFETY: the mechanism outlives the call.
+        check(mechanism.with(|it| unsafe { init(self.handle, it, key) }))?;
+        let ((data, length), (signature, signature_length)) = (bytes!(data), bytes!(signature));
+        // SAFETY: the data and signature are readable for their lengths.
+        check(unsafe { verify(self.handle, data, length, signature, signature_length) })
     }
 
     /// `C_EncryptInit` and `C_Encrypt`
     ///
     /// # Errors
-    /// What the module answered.
+    /// The module's return code.
     pub fn encrypt(
         &mut self,
         mechanism: Mechanism<'_>,
         key: Handle,
         data: &[u8],
     ) -> Result<Vec<u8>, Code> {
-        let begin = function!(self.list, C_EncryptInit);
+        let init = function!(self.list, C_EncryptInit);
         let encrypt = function!(self.list, C_Encrypt);
-        // SAFETY: the mechanism lives over the call.
-        check(mechanism.with(|it| unsafe { begin(self.handle, it, key) }))?;
-        let (from, length) = bytes!(data);
-        // SAFETY: data and room are as long as is said.
-        output(data.len(), |out, room| unsafe { encrypt(self.handle, from, length, out, room) })
+        // SAFETY: the mechanism outlives the call.
+        check(mechanism.with(|it| unsafe { init(self.handle, it, key) }))?;
+        let (input, length) = bytes!(data);
+        // SAFETY: the input and output buffers are valid for their lengths.
+        output(data.len(), |out, out_length| unsafe {
+            encrypt(self.handle, input, length, out, out_length)
+        })
     }
 
     /// `C_EncryptInit`, `C_EncryptUpdate` for each part, and `C_EncryptFinal`
     ///
     /// # Errors
-    /// What the module answered.
+    /// The module's return code.
     pub fn encrypt_parts<'a>(
         &mut self,
         mechanism: Mechanism<'_>,
         key: Handle,
         parts: impl IntoIterator<Item = &'a [u8]>,
     ) -> Result<Vec<u8>, Code> {
-        let begin = function!(self.list, C_EncryptInit);
+        let init = function!(self.list, C_EncryptInit);
         let update = function!(self.list, C_EncryptUpdate);
-        let end = function!(self.list, C_EncryptFinal);
-        // SAFETY: the mechanism lives over the call.
-        check(mechanism.with(|it| unsafe { begin(self.handle, it, key) }))?;
+        let finalize = function!(self.list, C_EncryptFinal);
+        // SAFETY: the mechanism outlives the call.
+        check(mechanism.with(|it| unsafe { init(self.handle, it, key) }))?;
         let mut encrypted = Vec::new();
         for part in parts {
-            let (from, length) = bytes!(part);
-            // SAFETY: data and room are as long as is said.
-            encrypted.extend(output(part.len(), |out, room| unsafe {
-                update(self.handle, from, length, out, room)
+            let (input, length) = bytes!(part);
+            // SAFETY: the input and output buffers are valid for their lengths.
+            encrypted.extend(output(part.len(), |out, out_length| unsafe {
+                update(self.handle, input, length, out, out_length)
             })?);
         }
-        // SAFETY: the room is as long as is said.
-        encrypted.extend(output(0, |out, room| unsafe { end(self.handle, out, room) })?);
+        // SAFETY: the output buffer is writable for its length.
+        encrypted.extend(output(0, |out, out_length| unsafe {
+            finalize(self.handle, out, out_length)
+        })?);
         Ok(encrypted)
     }
 
     /// `C_DecryptInit` and `C_Decrypt`
     ///
     /// # Errors
-    /// What the module answered.
+    /// The module's return code.
     pub fn decrypt(
         &mut self,
         mechanism: Mechanism<'_>,
         key: Handle,
         data: &[u8],
     ) -> Result<Vec<u8>, Code> {
-        let begin = function!(self.list, C_DecryptInit);
+        let init = function!(self.list, C_DecryptInit);
         let decrypt = function!(self.list, C_Decrypt);
-        // SAFETY: the mechanism lives over the call.
-        check(mechanism.with(|it| unsafe { begin(self.handle, it, key) }))?;
-        let (from, length) = bytes!(data);
-        // SAFETY: data and room are as long as is said.
-        output(data.len(), |out, room| unsafe { decrypt(self.handle, from, length, out, room) })
+        // SAFETY: the mechanism outlives the call.
+        check(mechanism.with(|it| unsafe { init(self.handle, it, key) }))?;
+        let (input, length) = bytes!(data);
+        // SAFETY: the input and output buffers are valid for their lengths.
+        output(data.len(), |out, out_length| unsafe {
+            decrypt(self.handle, input, length, out, out_length)
+        })
     }
 
     /// `C_WrapKey`
     ///
     /// # Errors
-    /// What the module answered.
+    /// The module's return code.
     pub fn wrap(
         &mut self,
         mechanism: Mechanism<'_>,
@@ -327,15 +334,17 @@ impl Session {
     ) -> Result<Vec<u8>, Code> {
         let wrap = function!(self.list, C_WrapKey);
         mechanism.with(|it| {
-            // SAFETY: the mechanism lives over the call, and the room is as long as is said.
-            output(0, |out, room| unsafe { wrap(self.handle, it, wrapping, key, out, room) })
+            // SAFETY: the mechanism outlives the call, and the output buffer is writable for its length.
+            output(0, |out, out_length| unsafe {
+                wrap(self.handle, it, wrapping, key, out, out_length)
+            })
         })
     }
 
     /// `C_UnwrapKey`
     ///
     /// # Errors
-    /// What the module answered.
+    /// The module's return code.
     pub fn unwrap(
         &mut self,
         mechanism: Mechanism<'_>,
@@ -347,7 +356,7 @@ impl Session {
         let (mut entries, mut key) = (entries(template), 0);
         let (template, count) = (entries.as_mut_ptr(), ulong(entries.len()));
         let (wrapped, length) = bytes!(wrapped);
-        // SAFETY: all of it lives over the call and is as long as is said.
+        // SAFETY: all arguments outlive the call and are valid for their lengths.
         let code = mechanism.with(|it| unsafe {
             unwrap(self.handle, it, unwrapping, wrapped, length, template, count, &raw mut key)
         });
@@ -357,7 +366,7 @@ impl Session {
     /// `C_DeriveKey`
     ///
     /// # Errors
-    /// What the module answered.
+    /// The module's return code.
     pub fn derive(
         &mut self,
         mechanism: Mechanism<'_>,
@@ -367,7 +376,7 @@ impl Session {
         let derive = function!(self.list, C_DeriveKey);
         let (mut entries, mut key) = (entries(template), 0);
         let (template, count) = (entries.as_mut_ptr(), ulong(entries.len()));
-        // SAFETY: mechanism, template and handle live over the call.
+        // SAFETY: mechanism, template and handle outlive the call.
         let code = mechanism
             .with(|it| unsafe { derive(self.handle, it, base, template, count, &raw mut key) });
         check(code).map(|()| key)
@@ -376,7 +385,7 @@ impl Session {
     /// `C_EncapsulateKey`: the ciphertext and the secret key.
     ///
     /// # Errors
-    /// What the module answered.
+    /// The module's return code.
     pub fn encapsulate(
         &mut self,
         mechanism: Mechanism<'_>,
@@ -387,9 +396,9 @@ impl Session {
         let (mut entries, mut key) = (entries(template), 0);
         let (template, count) = (entries.as_mut_ptr(), ulong(entries.len()));
         let ciphertext = mechanism.with(|it| {
-            // SAFETY: all of it lives over the call, and the room is as long as is said.
-            output(0, |out, room| unsafe {
-                encapsulate(self.handle, it, public, template, count, out, room, &raw mut key)
+            // SAFETY: all arguments outlive the call, and the output buffer is writable for its length.
+            output(0, |out, out_length| unsafe {
+                encapsulate(self.handle, it, public, template, count, out, out_length, &raw mut key)
             })
         })?;
         Ok((ciphertext, key))
@@ -398,7 +407,7 @@ impl Session {
     /// `C_DecapsulateKey`
     ///
     /// # Errors
-    /// What the module answered.
+    /// The module's return code.
     pub fn decapsulate(
         &mut self,
         mechanism: Mechanism<'_>,
@@ -409,10 +418,10 @@ impl Session {
         let decapsulate = function!(self.list, C_DecapsulateKey);
         let (mut entries, mut key) = (entries(template), 0);
         let (template, count) = (entries.as_mut_ptr(), ulong(entries.len()));
-        let (from, length) = bytes!(ciphertext);
-        // SAFETY: all of it lives over the call and is as long as is said.
+        let (input, length) = bytes!(ciphertext);
+        // SAFETY: all arguments outlive the call and are valid for their lengths.
         let code = mechanism.with(|it| unsafe {
-            decapsulate(self.handle, it, private, template, count, from, length, &raw mut key)
+            decapsulate(self.handle, it, private, template, count, input, length, &raw mut key)
         });
         check(code).map(|()| key)
     }
@@ -421,7 +430,7 @@ impl Session {
 impl Drop for Session {
     fn drop(&mut self) {
         if let Some(close) = self.list.C_CloseSession {
-            // SAFETY: a number. A refusal here would be of no use to anybody.
+            // SAFETY: no pointers are passed. An error cannot be handled in `drop`.
             let _code: ck::CK_RV = unsafe { close(self.handle) };
         }
     }

@@ -1,4 +1,4 @@
-//! Templates in C's form.
+//! Templates as C structures.
 
 use std::ffi::c_void;
 use std::ptr;
@@ -35,6 +35,6 @@ fn entry(attribute: &Attribute<'_>) -> ck::CK_ATTRIBUTE {
         }
         Attribute::Bytes(type_, value) => (*type_, value.as_ptr().cast(), value.len()),
     };
-    // The structure has no const, but what a template brings is only read.
+    // `pValue` is not `const`, but the module only reads an input template.
     ck::CK_ATTRIBUTE { type_, pValue: value.cast_mut(), ulValueLen: ulong(length) }
 }

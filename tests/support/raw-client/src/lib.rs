@@ -1,8 +1,8 @@
-//! The application port by hand: TLS, frames and hellos. One thread, one connection, no retry.
+//! A low-level client for the application port: TLS, frames and hellos on one blocking connection, without retries.
 //!
-//! For what the client library rightly does not do: the tests send bytes that are wrong, and the benchmark opens thousands of connections
-//! from one process. It takes any certificate, for it speaks to a daemon that its caller started; the handshake's signature it checks,
-//! because that work belongs to the cost.
+//! It does what the client library must not: tests send invalid bytes, and the benchmark opens thousands of connections from
+//! one process. It accepts any certificate, because its caller started the daemon. It still verifies the handshake signature,
+//! so that benchmarks include that cost.
 #![forbid(unsafe_code)]
 
 use std::io::{self, Read as _, Write as _};
@@ -22,48 +22,48 @@ use rustls::client::WantsClientCert;
 use rustls::{ClientConfig, ClientConnection, ConfigBuilder, StreamOwned};
 use rustls_pki_types::ServerName;
 
-mod anybody;
 pub mod peer;
+mod verifier;
 
-/// How long it waits for what must come.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+/// The read and write timeout.
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 type Stream = StreamOwned<ClientConnection, TcpStream>;
 
-/// A connection.
-pub struct Wire {
+/// A TLS connection to the application port.
+pub struct RawClient {
     stream: Stream,
-    /// What the other side said of itself.
+    /// The server's hello, once [`Self::open`] has received it.
     pub hello: ServerHello,
-    greeted: bool,
+    hellos_exchanged: bool,
     sequence: u64,
 }
 
 /// Connects without TLS.
 ///
 /// # Errors
-/// As the system says.
+/// Any I/O error.
 pub fn tcp(address: &str) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address)?;
     stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
     Ok(stream)
 }
 
-/// Begins the configuration of one who takes any certificate: his own, or that he has none, is still to be said.
+/// A TLS configuration that accepts any server; the caller adds client authentication or declines it.
 fn configuration() -> io::Result<ConfigBuilder<ClientConfig, WantsClientCert>> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let configuration = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(io::Error::other)?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(anybody::Anybody(provider)));
+        .with_custom_certificate_verifier(Arc::new(verifier::AcceptAnyCertificate(provider)));
     Ok(configuration)
 }
 
-/// Connects, and ends the handshake of TLS.
-fn shake_hands(address: &str, config: ClientConfig) -> io::Result<Stream> {
+/// Connects and completes the TLS handshake.
+fn handshake(address: &str, config: ClientConfig) -> io::Result<Stream> {
     let name = ServerName::try_from("casemate").map_err(io::Error::other)?;
     let mut session = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
     let mut socket = tcp(address)?;
@@ -73,78 +73,78 @@ fn shake_hands(address: &str, config: ClientConfig) -> io::Result<Stream> {
     Ok(StreamOwned::new(session, socket))
 }
 
-/// Returns the bytes of a request.
+/// Encodes a request.
 #[must_use]
 pub fn message(ask: Ask) -> Vec<u8> {
     Request { ask: Some(ask), ..Request::default() }.encode_to_vec()
 }
 
-fn read<M: prost::Message + Default>(bytes: &[u8]) -> io::Result<M> {
+fn decode<M: prost::Message + Default>(bytes: &[u8]) -> io::Result<M> {
     M::decode(bytes).map_err(io::Error::other)
 }
 
-impl Wire {
-    /// Makes a TLS connection and says nothing on it.
+impl RawClient {
+    /// Completes the TLS handshake without sending a hello.
     ///
     /// # Errors
-    /// What TLS or the system says.
+    /// Any TLS or I/O error.
     pub fn tls(address: &str) -> io::Result<Self> {
         let mut config = configuration()?.with_no_client_auth();
         config.resumption = rustls::client::Resumption::disabled();
-        let stream = shake_hands(address, config)?;
-        Ok(Self { stream, hello: ServerHello::default(), greeted: false, sequence: 1 })
+        let stream = handshake(address, config)?;
+        Ok(Self { stream, hello: ServerHello::default(), hellos_exchanged: false, sequence: 1 })
     }
 
-    /// Returns by what both sides agreed on the keys of the connection.
+    /// Returns the negotiated key exchange group.
     #[must_use]
     pub fn key_exchange(&self) -> Option<rustls::NamedGroup> {
         self.stream.conn.negotiated_key_exchange_group().map(|group| group.name())
     }
 
-    /// Makes a connection and greets, without naming a cluster.
+    /// Connects and exchanges hellos, without naming a cluster.
     ///
     /// # Errors
-    /// As [`Self::tls`] and [`Self::greet`]; a refusal stands in the hello.
+    /// As [`Self::tls`] and [`Self::exchange_hellos`]; a rejection by the server is in `hello.error` instead.
     pub fn open(address: &str) -> io::Result<Self> {
-        let mut wire = Self::tls(address)?;
-        wire.hello = wire.greet(&ClientHello {
+        let mut client = Self::tls(address)?;
+        client.hello = client.exchange_hellos(&ClientHello {
             protocol_min: PROTOCOL_MIN,
             protocol_max: PROTOCOL_MAX,
             ..ClientHello::default()
         })?;
-        Ok(wire)
+        Ok(client)
     }
 
-    /// Says hello, and returns the answer.
+    /// Sends a client hello and returns the server's.
     ///
     /// # Errors
-    /// As [`Self::receive`]; `InvalidData` if the answer is none.
-    pub fn greet(&mut self, hello: &ClientHello) -> io::Result<ServerHello> {
+    /// As [`Self::receive`]; `InvalidData` if the reply is not a hello.
+    pub fn exchange_hellos(&mut self, hello: &ClientHello) -> io::Result<ServerHello> {
         self.send(0, &hello.encode_to_vec())?;
         let (sequence, bytes) = self.receive()?;
         if sequence != 0 {
             return Err(io::ErrorKind::InvalidData.into());
         }
-        self.greeted = true;
-        read(&bytes)
+        self.hellos_exchanged = true;
+        decode(&bytes)
     }
 
     /// Whether hellos were exchanged.
     #[must_use]
-    pub const fn is_greeted(&self) -> bool {
-        self.greeted
+    pub const fn hellos_exchanged(&self) -> bool {
+        self.hellos_exchanged
     }
 
-    /// Sends bytes as they are.
+    /// Sends bytes without framing.
     ///
     /// # Errors
-    /// What TLS or the system says.
+    /// Any TLS or I/O error.
     pub fn raw(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.stream.write_all(bytes)?;
         self.stream.flush()
     }
 
-    /// Sends a message as it should be.
+    /// Sends a correctly framed message.
     ///
     /// # Errors
     /// As [`Self::raw`].
@@ -164,7 +164,7 @@ impl Wire {
         self.raw(&[&header, payload].concat())
     }
 
-    /// Reads without writing first: what is not sent yet may wait for what is not read yet.
+    /// Reads without flushing pending writes, which would deadlock if the server is waiting for its replies to be read.
     fn read_exact(&mut self, buffer: &mut [u8]) -> io::Result<()> {
         let mut at = 0;
         while at < buffer.len() {
@@ -183,10 +183,10 @@ impl Wire {
         Ok(())
     }
 
-    /// Receives a message and its number.
+    /// Receives a message and its sequence number.
     ///
     /// # Errors
-    /// What TLS or the system says; `UnexpectedEof` if the other side closed.
+    /// Any TLS or I/O error; `UnexpectedEof` if the server closed the connection.
     pub fn receive(&mut self) -> io::Result<(u64, Vec<u8>)> {
         let mut message = Vec::new();
         loop {
@@ -202,17 +202,17 @@ impl Wire {
         }
     }
 
-    /// Receives an answer and the number of its request.
+    /// Receives an answer and the sequence number of its request.
     ///
     /// # Errors
     /// As [`Self::receive`]; `InvalidData` if there is no answer in it.
     pub fn reply(&mut self) -> io::Result<(u64, Answer)> {
         let (sequence, bytes) = self.receive()?;
-        let answer = read::<Reply>(&bytes)?.answer;
+        let answer = decode::<Reply>(&bytes)?.answer;
         Ok((sequence, answer.ok_or(io::ErrorKind::InvalidData)?))
     }
 
-    /// Asks, and returns the answer.
+    /// Sends a request with the next sequence number and waits for its answer.
     ///
     /// # Errors
     /// As [`Self::ask_as`].
@@ -221,7 +221,7 @@ impl Wire {
         self.ask_as(self.sequence, ask)
     }
 
-    /// Asks with a number, and returns the answer.
+    /// Sends a request with the given sequence number and waits for its answer.
     ///
     /// # Errors
     /// As [`Self::send`] and [`Self::reply`]; `InvalidData` if another request was answered.
@@ -240,7 +240,7 @@ impl Wire {
         self.ask(Ask::LogIn(LogIn { user, password, role, client: vec![7; 16] }))
     }
 
-    /// Uses a ticket as its holder does, bound to the connection with this exporter.
+    /// Logs in by ticket, with a proof bound to `exporter`.
     ///
     /// # Errors
     /// As [`Self::ask`].
@@ -257,17 +257,17 @@ impl Wire {
         self.ask(Ask::UseTicket(UseTicket { ticket, nonce, proof }))
     }
 
-    /// Returns what binds a proof to this connection.
+    /// Returns the TLS exporter value, which binds a proof to this connection.
     ///
     /// # Errors
-    /// What TLS says.
+    /// If the handshake is incomplete.
     pub fn exporter(&self) -> io::Result<[u8; 32]> {
         let label = statements::CHANNEL_BINDING_LABEL;
         let exported = self.stream.conn.export_keying_material([0; 32], label, None);
         exported.map_err(io::Error::other)
     }
 
-    /// Returns the socket below.
+    /// Returns the underlying socket.
     #[must_use]
     pub const fn socket(&self) -> &TcpStream {
         &self.stream.sock

@@ -1,14 +1,14 @@
-//! The port between HSMs by hand, for a test that has an HSM's keys and says what no HSM would say.
+//! A low-level client for the peer port, for tests that hold an HSM's keys and send what a correct HSM would not.
 
 use std::io::{self, Read as _, Write as _};
 
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::{Stream, configuration, shake_hands};
+use crate::{Stream, configuration, handshake};
 
 /// The kinds of messages, as `crates/hsmd/src/peers/wire.rs` numbers them.
 pub mod kind {
-    /// The first one, of each side.
+    /// The first message in each direction.
     pub const HELLO: u8 = 1;
     /// A request of a member.
     pub const REQUEST: u8 = 2;
@@ -22,10 +22,10 @@ pub mod kind {
 pub struct Peer(Stream);
 
 impl Peer {
-    /// Makes a TLS connection with an identity.
+    /// Connects with a TLS client certificate.
     ///
     /// # Errors
-    /// What TLS or the system says.
+    /// Any TLS or I/O error.
     pub fn connect(
         address: &str,
         certificate: &CertificateDer<'static>,
@@ -33,19 +33,19 @@ impl Peer {
     ) -> io::Result<Self> {
         let config = configuration()?;
         let config = config.with_client_auth_cert(vec![certificate.clone()], key.clone_key());
-        shake_hands(address, config.map_err(io::Error::other)?).map(Self)
+        handshake(address, config.map_err(io::Error::other)?).map(Self)
     }
 
-    /// Returns by what both sides agreed on the keys of the connection.
+    /// Returns the negotiated key exchange group.
     #[must_use]
     pub fn key_exchange(&self) -> Option<rustls::NamedGroup> {
         self.0.conn.negotiated_key_exchange_group().map(|group| group.name())
     }
 
-    /// Sends bytes as they are.
+    /// Sends bytes without framing.
     ///
     /// # Errors
-    /// As the system says.
+    /// Any I/O error.
     pub fn raw(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.0.write_all(bytes)?;
         self.0.flush()
@@ -54,14 +54,14 @@ impl Peer {
     /// Sends a message.
     ///
     /// # Errors
-    /// As the system says.
+    /// Any I/O error.
     pub fn send(&mut self, kind: u8, payload: &[u8]) -> io::Result<()> {
         let length = u32::try_from(payload.len()).map_err(io::Error::other)?;
         let header = [&length.to_be_bytes()[..], &[kind], &7_u64.to_be_bytes()].concat();
         self.raw(&[&header, payload].concat())
     }
 
-    /// Receives the next message of a kind; what comes before it is passed over.
+    /// Receives the next message of a kind; messages of other kinds are skipped.
     ///
     /// # Errors
     /// If the connection ends first.

@@ -1,4 +1,4 @@
-//! Whom the connection trusts: whoever answers.
+//! A TLS verifier that does not authenticate the server.
 
 use std::sync::Arc;
 
@@ -7,11 +7,11 @@ use rustls::crypto::CryptoProvider;
 use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
-/// Takes any certificate, and checks the signature of the handshake.
+/// Accepts any certificate, but verifies the handshake signature.
 #[derive(Debug)]
-pub(crate) struct Anybody(pub(crate) Arc<CryptoProvider>);
+pub(crate) struct AcceptAnyCertificate(pub(crate) Arc<CryptoProvider>);
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _end_entity: &CertificateDer<'_>,

@@ -1,4 +1,4 @@
-//! An HSM that asks to join holds nothing of the cluster until an admin lets it in with the customer's word; then it serves like the others.
+//! A joining HSM receives no secret of the cluster until an admin admits it with the customer's signed authorization.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -11,19 +11,19 @@ use casemate_protocol::{Mechanism, Role};
 use casemate_tests::{Build, Cluster, USER_PASSWORD, program, until};
 use serde_json::Value;
 
-use crate::NOTHING;
+use crate::NO_MATCHES;
+use crate::fixture::ChildGuard;
 use crate::scan::Scanner;
-use crate::scene::Running;
-use crate::witness::{add_secrets_of, plant};
+use crate::witness::{add_secrets_of, import_known_key};
 
-/// A further HSM, as an operator starts one: `docs/operate/several-hsms.md`.
-struct Newcomer {
-    _daemon: Running,
+/// An additional HSM, started as `docs/operate/several-hsms.md` describes.
+struct JoiningHsm {
+    _daemon: ChildGuard,
     directory: PathBuf,
     address: String,
 }
 
-impl Newcomer {
+impl JoiningHsm {
     fn start(cluster: &Cluster) -> Self {
         let directory = cluster.work().join("newcomer");
         std::fs::create_dir(&directory).unwrap();
@@ -40,23 +40,23 @@ impl Newcomer {
         let log = std::fs::File::create(directory.join("log")).unwrap();
         let mut daemon = Command::new(program(Build::Plain, "casemate-hsmd"));
         daemon.arg("--config").arg(directory.join("hsmd.toml")).stdin(Stdio::null()).stderr(log);
-        Self { _daemon: Running(daemon.spawn().unwrap()), directory, address }
+        Self { _daemon: ChildGuard(daemon.spawn().unwrap()), directory, address }
     }
 
     fn log(&self) -> String {
         std::fs::read_to_string(self.directory.join("log")).unwrap()
     }
 
-    /// What is found of these secrets on its disk, once it has a file of that name.
-    fn holds(&self, secrets: &Scanner, name: &str) -> Vec<String> {
-        let (found, files) = secrets.scan_folder(&self.directory).unwrap();
+    /// Scans the HSM's directory, which must contain the file `name`.
+    fn scan_disk(&self, secrets: &Scanner, name: &str) -> Vec<String> {
+        let (found, files) = secrets.scan_directory(&self.directory).unwrap();
         assert!(files.iter().any(|file| file.ends_with(name)), "{files:?}");
         found
     }
 }
 
-/// Somebody else's key and certificate.
-fn stranger(cluster: &Cluster) -> [String; 2] {
+/// Writes a key and certificate that do not chain to the trust anchor, and returns their paths.
+fn untrusted_signer(cluster: &Cluster) -> [String; 2] {
     let key = rcgen::KeyPair::generate().unwrap();
     let certificate = rcgen::CertificateParams::default().self_signed(&key).unwrap();
     let write = |name: &str, text: String| {
@@ -64,10 +64,10 @@ fn stranger(cluster: &Cluster) -> [String; 2] {
         std::fs::write(&path, text).unwrap();
         path.display().to_string()
     };
-    [write("stranger.key", key.serialize_pem()), write("stranger.crt", certificate.pem())]
+    [write("untrusted.key", key.serialize_pem()), write("untrusted.crt", certificate.pem())]
 }
 
-/// Uses the one key that there is.
+/// Computes a MAC with the cluster's only key.
 fn use_the_key(client: &Client) {
     let Answer::Found(found) = client.call(Ask::FindObjects(FindObjects::default())).unwrap()
     else {
@@ -81,53 +81,53 @@ fn use_the_key(client: &Client) {
 }
 
 #[test]
-fn an_hsm_has_no_secret_of_the_cluster_until_an_admin_lets_it_in() {
+fn joining_hsm_has_no_cluster_secret_until_it_is_admitted() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "2"]).unwrap();
     cluster.become_admin();
     cluster.casemate(&["cluster", "set-join-policy", "approved"]).unwrap();
-    plant(&cluster);
+    import_known_key(&cluster);
     let mut secrets = Scanner::default();
     add_secrets_of(&cluster.path().join("hsm-1"), &mut secrets);
 
     let application = cluster.user().unwrap();
     use_the_key(&application);
-    let newcomer = Newcomer::start(&cluster);
+    let joining = JoiningHsm::start(&cluster);
     until("a line in the log", || {
         // The second HSM's request may be in the log too.
-        let asks = |line: &str| {
+        let is_join_request = |line: &str| {
             line.contains("an HSM asks to join: approve it with")
-                && line.contains(&newcomer.address.replace(":2223", ":2224"))
+                && line.contains(&joining.address.replace(":2223", ":2224"))
         };
-        cluster.log().lines().any(asks).then_some(())
+        cluster.log().lines().any(is_join_request).then_some(())
     });
     let listed = cluster.casemate(&["--json", "cluster", "list-joining"]).unwrap();
     let listed: Value = serde_json::from_str(&listed).unwrap();
-    let [waits] = listed["data"].as_array().unwrap().as_slice() else { panic!("{listed}") };
-    assert_eq!(waits["address"], newcomer.address.as_str(), "{listed}");
-    let name = waits["hsm-id"].as_str().unwrap();
+    let [request] = listed["data"].as_array().unwrap().as_slice() else { panic!("{listed}") };
+    assert_eq!(request["address"], joining.address.as_str(), "{listed}");
+    let name = request["hsm-id"].as_str().unwrap();
     let add = |[key, certificate]: [String; 2]| {
         let add = ["cluster", "add-hsm", "--hsm", name, "--customer-key", &key];
         cluster.casemate(&[&add[..], &["--customer-cert", &certificate]].concat())
     };
     // An admin alone is not enough.
-    let refused = add(stranger(&cluster)).unwrap_err().to_string();
+    let refused = add(untrusted_signer(&cluster)).unwrap_err().to_string();
     assert!(refused.contains("not signed by a key under the trust anchor"), "{refused}");
-    assert_eq!(newcomer.holds(&secrets, "module.joining"), NOTHING);
-    assert!(!newcomer.log().contains("ready"), "{}", newcomer.log());
+    assert_eq!(joining.scan_disk(&secrets, "module.joining"), NO_MATCHES);
+    assert!(!joining.log().contains("ready"), "{}", joining.log());
 
     let customer = ["customerCA.key", "customerCA.crt"];
-    let said = add(customer.map(|name| cluster.path().join(name).display().to_string())).unwrap();
-    assert!(said.contains("was added"), "{said}");
-    until("the new HSM to be ready", || newcomer.log().contains("ready").then_some(()));
+    let stdout = add(customer.map(|name| cluster.path().join(name).display().to_string())).unwrap();
+    assert!(stdout.contains("was added"), "{stdout}");
+    until("the new HSM to be ready", || joining.log().contains("ready").then_some(()));
     let config = Config::load(&cluster.config_path()).unwrap();
-    let client = Client::new(config.only(newcomer.address.clone()));
+    let client = Client::new(config.only(joining.address.clone()));
     client.log_in("app", USER_PASSWORD, Some(Role::CryptoUser)).unwrap();
     use_the_key(&client);
-    // The control: now it has them, and they are found.
-    let found = newcomer.holds(&secrets, "module.sealed");
+    // Control: after admission, the scanner finds the secrets.
+    let found = joining.scan_disk(&secrets, "module.sealed");
     assert!(found.iter().any(|found| found.contains("masking key")), "{found:?}");
 
-    // An application that runs since before is connected to it as soon as the others tell of it, and needs none of them any more.
+    // An application that was already running discovers the new HSM from the others, and then works without them.
     let connected = || match client.call(Ask::Status(Empty {})).unwrap() {
         Answer::Status(status) => status.hsms.iter().any(|hsm| hsm.this && hsm.connections > 1),
         _ => panic!("no status"),

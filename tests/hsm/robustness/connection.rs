@@ -1,4 +1,4 @@
-//! A client without manners: [`casemate_raw_client`], with answers as the tests want them.
+//! Wraps [`casemate_raw_client`] so that I/O errors panic and error replies become [`Error`] values.
 
 use std::io;
 use std::net::TcpStream;
@@ -8,19 +8,18 @@ use casemate_protocol::messages::{Answer, Ask, ClientHello, LoggedIn, Reply, Ser
 use casemate_protocol::{Error, Role};
 use prost::Message as _;
 
-pub(crate) use casemate_raw_client::{PATIENCE, message};
+pub(crate) use casemate_raw_client::{TIMEOUT, message};
 
-/// A connection of the test's own.
-pub(crate) struct Wire(casemate_raw_client::Wire);
+pub(crate) struct Connection(casemate_raw_client::RawClient);
 
-impl Deref for Wire {
-    type Target = casemate_raw_client::Wire;
+impl Deref for Connection {
+    type Target = casemate_raw_client::RawClient;
     fn deref(&self) -> &Self::Target {
         &self.0
     }
 }
 
-impl DerefMut for Wire {
+impl DerefMut for Connection {
     fn deref_mut(&mut self) -> &mut Self::Target {
         &mut self.0
     }
@@ -31,7 +30,7 @@ pub(crate) fn tcp(address: &str) -> TcpStream {
     casemate_raw_client::tcp(address).unwrap()
 }
 
-/// Returns everything that the other side still sends until it closes; fails if it does not close in time.
+/// Reads until the server closes the connection. Panics on timeout.
 pub(crate) fn read_to_end(stream: &mut impl io::Read) -> Vec<u8> {
     let mut all = Vec::new();
     let mut buffer = [0; 4096];
@@ -40,7 +39,7 @@ pub(crate) fn read_to_end(stream: &mut impl io::Read) -> Vec<u8> {
             Ok(0) => return all,
             Ok(length) => all.extend_from_slice(&buffer[..length]),
             Err(error) if is_close(&error) => return all,
-            Err(error) => panic!("it was not closed: {error}"),
+            Err(error) => panic!("the connection stayed open: {error}"),
         }
     }
 }
@@ -52,12 +51,12 @@ fn is_close(error: &io::Error) -> bool {
     )
 }
 
-pub(crate) fn hello_of(hello: &ServerHello) -> ClientHello {
+pub(crate) fn client_hello_for(hello: &ServerHello) -> ClientHello {
     ClientHello {
         protocol_min: 1,
         protocol_max: 1,
         cluster: hello.cluster.clone(),
-        software: "borders".to_owned(),
+        software: "robustness".to_owned(),
     }
 }
 
@@ -65,31 +64,30 @@ fn logged_in(answer: Answer) -> Result<LoggedIn, Error> {
     match answer {
         Answer::LoggedIn(logged_in) => Ok(logged_in),
         Answer::Error(error) => Err(error.into()),
-        _ => panic!("another answer"),
+        _ => panic!("unexpected answer"),
     }
 }
 
-impl Wire {
-    /// Makes a TLS connection and says nothing on it.
+impl Connection {
+    /// Completes the TLS handshake without sending a hello.
     pub(crate) fn tls(address: &str) -> Self {
-        Self(casemate_raw_client::Wire::tls(address).unwrap())
+        Self(casemate_raw_client::RawClient::tls(address).unwrap())
     }
 
-    /// Makes a connection and greets, without naming a cluster.
+    /// Connects and exchanges hellos, without naming a cluster.
     pub(crate) fn open(address: &str) -> Self {
         Self::try_open(address).unwrap()
     }
 
     pub(crate) fn try_open(address: &str) -> io::Result<Self> {
-        casemate_raw_client::Wire::open(address).map(Self)
+        casemate_raw_client::RawClient::open(address).map(Self)
     }
 
-    /// Receives a reply and the number of its request.
+    /// Receives a reply, with the sequence number of its request.
     pub(crate) fn reply(&mut self) -> (u64, Answer) {
         self.0.reply().unwrap()
     }
 
-    /// Asks, and returns the answer.
     pub(crate) fn ask(&mut self, ask: Ask) -> Answer {
         self.0.ask(ask).unwrap()
     }
@@ -98,20 +96,20 @@ impl Wire {
         self.0.ask_as(sequence, ask).unwrap()
     }
 
-    /// Asks what must fail, and returns why it did.
-    pub(crate) fn refusal(&mut self, what: &str, ask: Ask) -> Error {
+    /// Sends a request that must fail, and returns its error.
+    pub(crate) fn expect_error(&mut self, case: &str, ask: Ask) -> Error {
         match self.ask(ask) {
             Answer::Error(error) => Error::from(error),
-            _ => panic!("{what}: it was done"),
+            _ => panic!("{case}: the request succeeded"),
         }
     }
 
-    /// Whether the other side closed the connection, and with which last error of a request.
-    pub(crate) fn closed(&mut self) -> Option<Error> {
+    /// Waits until the server closes the connection, and returns the last error that it sent.
+    pub(crate) fn wait_for_close(&mut self) -> Option<Error> {
         let mut last = None;
         loop {
             match self.receive() {
-                Ok((0, bytes)) if !self.is_greeted() => {
+                Ok((0, bytes)) if !self.hellos_exchanged() => {
                     let hello = ServerHello::decode(bytes.as_slice()).unwrap();
                     last = hello.error.map(Error::from).or(last);
                 }
@@ -122,7 +120,7 @@ impl Wire {
                     }
                 }
                 Err(error) if is_close(&error) => return last,
-                Err(error) => panic!("it was not closed: {error}"),
+                Err(error) => panic!("the connection stayed open: {error}"),
             }
         }
     }
@@ -136,17 +134,17 @@ impl Wire {
         logged_in(self.0.log_in(user, password, role).unwrap())
     }
 
-    /// Makes a connection and logs the crypto user `app` in.
+    /// Connects and logs in as the crypto user `app`.
     pub(crate) fn user(address: &str) -> Self {
-        let mut wire = Self::open(address);
-        wire.log_in("app", casemate_tests::USER_PASSWORD, Role::CryptoUser);
-        wire
+        let mut connection = Self::open(address);
+        connection.log_in("app", casemate_tests::USER_PASSWORD, Role::CryptoUser);
+        connection
     }
 
     pub(crate) fn admin(address: &str) -> Self {
-        let mut wire = Self::open(address);
-        wire.log_in("admin", casemate_tests::ADMIN_PASSWORD, Role::Admin);
-        wire
+        let mut connection = Self::open(address);
+        connection.log_in("admin", casemate_tests::ADMIN_PASSWORD, Role::Admin);
+        connection
     }
 
     pub(crate) fn log_in(&mut self, user: &str, password: &str, role: Role) -> LoggedIn {
@@ -157,7 +155,7 @@ impl Wire {
         self.0.exporter().unwrap()
     }
 
-    /// Uses a ticket as its holder does, bound to the connection with this exporter.
+    /// Logs in by ticket, with a proof bound to `exporter`.
     pub(crate) fn use_ticket(
         &mut self,
         ticket: &[u8],

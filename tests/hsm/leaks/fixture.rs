@@ -1,4 +1,4 @@
-//! A cluster with keys whose bytes the test knows, a daemon whose every word is kept, and a relay in front of it.
+//! A cluster with known keys, a daemon whose debug output is saved, and a capturing relay in front of it.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read as _, Seek as _, SeekFrom, Write as _};
@@ -16,10 +16,10 @@ use prost::Message as _;
 use crate::relay::Relay;
 use crate::scan::Scanner;
 
-/// A program that this test started; it is ended when dropped.
-pub(crate) struct Running(pub(crate) Child);
+/// Kills the process when dropped.
+pub(crate) struct ChildGuard(pub(crate) Child);
 
-impl Drop for Running {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         if self.0.kill().is_ok() {
             self.0.wait().unwrap();
@@ -27,18 +27,18 @@ impl Drop for Running {
     }
 }
 
-pub(crate) struct Scene {
-    // Ended before the cluster's folder goes.
-    daemon: Running,
+pub(crate) struct Fixture {
+    // Declared first, so that the daemon is killed before the cluster's directory is removed.
+    daemon: ChildGuard,
     pub(crate) cluster: Cluster,
     pub(crate) relay: Relay,
     /// The configuration of clients that go through the relay.
     pub(crate) config: PathBuf,
-    /// What the keys are.
+    /// A scanner for the imported keys.
     pub(crate) keys: Scanner,
 }
 
-fn named(label: &str, class: ObjectClass, key_type: KeyType) -> Template {
+fn key_template(label: &str, class: ObjectClass, key_type: KeyType) -> Template {
     let flags = [AttributeType::Token, AttributeType::Private, AttributeType::Sensitive];
     let mut template = Template::default()
         .with(Attribute::number(AttributeType::Class, class.number()))
@@ -50,7 +50,7 @@ fn named(label: &str, class: ObjectClass, key_type: KeyType) -> Template {
     template
 }
 
-/// Keys of four kinds as templates, and what the scanner has to know of them.
+/// Returns templates for four types of key, and adds their secret parts to `scanner`.
 fn known_keys(scanner: &mut Scanner) -> Vec<Template> {
     let (aes, hmac) = (Secret::random(32), Secret::random(64));
     scanner.add("the AES key", aes.expose());
@@ -69,19 +69,19 @@ fn known_keys(scanner: &mut Scanner) -> Vec<Template> {
         scanner.add(&format!("the RSA {name}"), number.expose());
     }
     let secret = ObjectClass::SecretKey;
-    let mut aes_template = named("planted-aes", secret, KeyType::Aes)
+    let mut aes_template = key_template("planted-aes", secret, KeyType::Aes)
         .with(Attribute::new(AttributeType::Value, aes.expose()));
     aes_template.set(Attribute::flag(AttributeType::Encrypt, true));
     aes_template.set(Attribute::flag(AttributeType::Decrypt, true));
     let private = ObjectClass::PrivateKey;
     vec![
         aes_template,
-        named("planted-hmac", secret, KeyType::HmacSha256)
+        key_template("planted-hmac", secret, KeyType::HmacSha256)
             .with(Attribute::new(AttributeType::Value, hmac.expose())),
-        named("planted-ec", private, KeyType::Ec)
+        key_template("planted-ec", private, KeyType::Ec)
             .with(Attribute::new(AttributeType::EcParams, Curve::P256.ec_params()))
             .with(Attribute::new(AttributeType::Value, ec.expose())),
-        named("planted-rsa", private, KeyType::Rsa)
+        key_template("planted-rsa", private, KeyType::Rsa)
             .with(Attribute::new(AttributeType::Modulus, rsa.modulus))
             .with(Attribute::new(AttributeType::PublicExponent, rsa.public_exponent))
             .with(Attribute::new(AttributeType::PrivateExponent, rsa.private_exponent.expose()))
@@ -93,7 +93,7 @@ fn known_keys(scanner: &mut Scanner) -> Vec<Template> {
     ]
 }
 
-impl Scene {
+impl Fixture {
     pub(crate) fn new() -> Self {
         let cluster = Cluster::start(Build::Plain).unwrap();
         cluster.dev(&["down"]).unwrap();
@@ -109,19 +109,19 @@ impl Scene {
             .stdout(output("stdout"))
             .stderr(output("stderr"))
             .spawn();
-        let daemon = Running(daemon.unwrap());
+        let daemon = ChildGuard(daemon.unwrap());
         let relay = Relay::start(cluster.address()).unwrap();
         let config = std::fs::read_to_string(cluster.config_path()).unwrap();
-        let through = config.replace(&cluster.address(), &relay.address.to_string());
-        assert_ne!(config, through);
+        let via_relay = config.replace(&cluster.address(), &relay.address.to_string());
+        assert_ne!(config, via_relay);
         let config = cluster.path().join("relay.toml");
-        std::fs::write(&config, through).unwrap();
+        std::fs::write(&config, via_relay).unwrap();
         let mut keys = Scanner::default();
         let templates = known_keys(&mut keys);
-        let scene = Self { daemon, cluster, relay, config, keys };
-        scene.wait_for_the_daemon();
-        scene.plant(&templates);
-        scene
+        let fixture = Self { daemon, cluster, relay, config, keys };
+        fixture.wait_for_the_daemon();
+        fixture.import_keys(&templates);
+        fixture
     }
 
     fn wait_for_the_daemon(&self) {
@@ -142,8 +142,8 @@ impl Scene {
         client
     }
 
-    /// A process of its own hands the keys in, and ends.
-    fn plant(&self, templates: &[Template]) {
+    /// Imports the keys from a separate process, so that the application under test never holds them.
+    fn import_keys(&self, templates: &[Template]) {
         let mut keys = Vec::new();
         templates.iter().for_each(|template| template.encode_length_delimited(&mut keys).unwrap());
         let mut application = self.application("plant");
@@ -151,26 +151,25 @@ impl Scene {
         assert!(application.0.wait().unwrap().success());
     }
 
-    /// Starts the application.
-    pub(crate) fn application(&self, what: &str) -> Running {
+    pub(crate) fn application(&self, mode: &str) -> ChildGuard {
         let error = File::create(self.cluster.work().join("application")).unwrap();
         let child = Command::new(env!("CARGO_BIN_EXE_application"))
-            .args([self.config.as_os_str(), what.as_ref()])
+            .args([self.config.as_os_str(), mode.as_ref()])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(error)
             .spawn();
-        Running(child.unwrap())
+        ChildGuard(child.unwrap())
     }
 
-    /// What the daemon said so far.
+    /// The daemon's standard output and error so far.
     pub(crate) fn output(&self) -> String {
         let read = |name| std::fs::read_to_string(self.cluster.path().join(name)).unwrap();
         format!("{}{}", read("stdout"), read("stderr"))
     }
 
-    /// Makes so many objects that the daemon writes snapshots.
-    pub(crate) fn make_snapshots(&self, client: &Client) {
+    /// Creates enough objects to trigger a snapshot.
+    pub(crate) fn force_snapshots(&self, client: &Client) {
         for number in 0..150_u32 {
             let template = Template::default()
                 .with(Attribute::number(AttributeType::Class, ObjectClass::Data.number()))
@@ -180,12 +179,11 @@ impl Scene {
         }
     }
 
-    /// Waits until an application says that it is ready.
-    pub(crate) fn wait_until_ready(&self, application: &mut Running) {
+    pub(crate) fn wait_until_ready(&self, application: &mut ChildGuard) {
         let mut line = String::new();
         BufReader::new(application.0.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
-        let said = std::fs::read_to_string(self.cluster.work().join("application")).unwrap();
-        assert_eq!(line, "ready\n", "{said}");
+        let stderr = std::fs::read_to_string(self.cluster.work().join("application")).unwrap();
+        assert_eq!(line, "ready\n", "{stderr}");
     }
 
     pub(crate) fn daemon_pid(&self) -> u32 {
@@ -193,7 +191,7 @@ impl Scene {
     }
 }
 
-/// Reads all memory of a process that it may read itself: what a core image holds, and more.
+/// Reads every readable mapping of a process, which is a superset of its core dump.
 pub(crate) fn memory_of(pid: u32) -> io::Result<Vec<u8>> {
     let process = Path::new("/proc").join(pid.to_string());
     let maps = std::fs::read_to_string(process.join("maps"))?;
@@ -201,14 +199,15 @@ pub(crate) fn memory_of(pid: u32) -> io::Result<Vec<u8>> {
     let mut all = Vec::new();
     for line in maps.lines().filter(|line| !line.contains("[v")) {
         let mut words = line.split(' ');
-        let (range, rights) = (words.next().unwrap_or(""), words.next().unwrap_or(""));
-        let Some((from, to)) = range.split_once('-').filter(|_| rights.starts_with('r')) else {
+        let (range, permissions) = (words.next().unwrap_or(""), words.next().unwrap_or(""));
+        let Some((from, to)) = range.split_once('-').filter(|_| permissions.starts_with('r'))
+        else {
             continue;
         };
         let number = |text| u64::from_str_radix(text, 16).unwrap();
         let mut part = vec![0; usize::try_from(number(to) - number(from)).unwrap()];
         memory.seek(SeekFrom::Start(number(from)))?;
-        // Pages of a file behind its end cannot be read.
+        // Mapped pages beyond the end of a file cannot be read.
         if memory.read_exact(&mut part).is_ok() {
             all.extend_from_slice(&part);
         }

@@ -1,4 +1,4 @@
-//! Keys whose values the test knows, and what gives one away.
+//! Keys whose values the test knows, and the detection of those values in an output.
 
 use casemate_client::{Client, Config};
 use casemate_pkcs11_loader::{Attribute, Handle, Mechanism, Parameter, Session, ck};
@@ -6,7 +6,7 @@ use casemate_protocol::messages::{Ask, ObjectAndTemplate, ObjectReference};
 use casemate_protocol::{AttributeType, Role, Template};
 use casemate_tests::ADMIN_PASSWORD;
 
-/// Of a value, this many bytes in a row are no accident.
+/// This many consecutive bytes of a key do not match by accident.
 const WINDOW: usize = 6;
 
 /// `CKA_EC_PARAMS` of P-256.
@@ -15,17 +15,16 @@ pub(crate) const P256: &[u8] = b"\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
 /// What the attacker XORs with, so that the test can undo it.
 pub(crate) const MASK: u8 = 0x5c;
 
-/// A value that must not be seen, and the name of its key.
 #[derive(Clone)]
-pub(crate) struct Planted {
+pub(crate) struct KnownKey {
     pub(crate) name: &'static str,
     pub(crate) key: Handle,
     value: [u8; 32],
 }
 
-impl Planted {
-    /// Whether some of the value is in `bytes`, as it is or masked.
-    pub(crate) fn is_seen_in(&self, bytes: &[u8]) -> bool {
+impl KnownKey {
+    /// Whether `bytes` contains part of the value, plain or XORed with [`MASK`].
+    pub(crate) fn appears_in(&self, bytes: &[u8]) -> bool {
         bytes.windows(WINDOW).any(|seen| {
             self.value
                 .windows(WINDOW)
@@ -34,14 +33,14 @@ impl Planted {
     }
 }
 
-/// What is said of a planted key beside its value.
-pub(crate) fn plant(
+/// Imports `value` as a session key that can derive, and wrap and unwrap if it is an AES key. `flags` adds further attributes.
+pub(crate) fn import_known_key(
     session: &mut Session,
     name: &'static str,
     key_type: ck::CK_KEY_TYPE,
     value: [u8; 32],
     flags: &[(ck::CK_ATTRIBUTE_TYPE, bool)],
-) -> Planted {
+) -> KnownKey {
     let private = key_type == ck::CKK_EC;
     let class = if private { ck::CKO_PRIVATE_KEY } else { ck::CKO_SECRET_KEY };
     let mut template = vec![
@@ -59,11 +58,11 @@ pub(crate) fn plant(
         template.push(Attribute::Flag(ck::CKA_UNWRAP, true));
     }
     template.extend(flags.iter().map(|(flag, value)| Attribute::Flag(*flag, *value)));
-    Planted { name, key: session.create(&template).unwrap(), value }
+    KnownKey { name, key: session.create(&template).unwrap(), value }
 }
 
-/// Makes a wrapping key and has an admin trust it.
-pub(crate) fn trusted(session: &mut Session) -> Handle {
+/// Generates a wrapping key, and sets its `CKA_TRUSTED` as the admin.
+pub(crate) fn generate_trusted_key(session: &mut Session) -> Handle {
     let on = [ck::CKA_TOKEN, ck::CKA_WRAP, ck::CKA_UNWRAP].map(|flag| Attribute::Flag(flag, true));
     let off = [ck::CKA_ENCRYPT, ck::CKA_DECRYPT].map(|flag| Attribute::Flag(flag, false));
     let length = [Attribute::Number(ck::CKA_VALUE_LEN, 32)];
