@@ -72,6 +72,7 @@ pub(crate) fn sandbox(
     mode: Sandbox,
     data: &Path,
     peer_ports: &[u16],
+    standby: bool,
 ) -> Result<(), HardeningError> {
     // The sandbox test's control, which shows that the probed operations otherwise succeed.
     #[cfg(feature = "testing")]
@@ -80,7 +81,8 @@ pub(crate) fn sandbox(
         return Ok(());
     }
     let restricted = restrict(data, peer_ports).map_err(|error| error.to_string());
-    let filtered = seccomp::restrict(!peer_ports.is_empty()).map_err(|error| error.to_string());
+    let filtered =
+        seccomp::restrict(!peer_ports.is_empty(), standby).map_err(|error| error.to_string());
     for (part, result) in [("landlock", restricted), ("seccomp", filtered)] {
         match (result, mode) {
             (Ok(()), _) => {}

@@ -29,6 +29,7 @@ mod sandboxing;
 mod sealing_provider;
 mod seccomp;
 mod server;
+mod standby;
 mod start;
 mod tls;
 mod tpm;
@@ -144,8 +145,12 @@ fn main() -> ExitCode {
         return ExitCode::from(u8::from(!passed));
     }
     log::start(&configuration);
-    let run = if configuration.witness { witness::run } else { start::run };
-    match run(&configuration) {
+    let outcome = match (&configuration.standby, configuration.witness) {
+        (Some(_), _) => standby::run(configuration),
+        (None, true) => witness::run(&configuration),
+        (None, false) => start::run(&configuration),
+    };
+    match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let chain = log::chain(&error);

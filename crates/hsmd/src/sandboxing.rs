@@ -30,10 +30,15 @@ impl<'a> Unconfined<'a> {
 
     /// Drops privileges and enters the sandbox. Must run before any other thread starts.
     pub(crate) fn confine(self) -> Result<(), StartError> {
-        let Configuration { data_directory, sandbox, .. } = self.configuration;
+        let Configuration { data_directory, sandbox, standby, .. } = self.configuration;
         let probes = self.bind_probe_socket()?;
         hardening::become_user(self.user, data_directory)?;
-        hardening::sandbox(*sandbox, data_directory, &self.configuration.peer_ports())?;
+        hardening::sandbox(
+            *sandbox,
+            data_directory,
+            &self.configuration.peer_ports(),
+            standby.is_some(),
+        )?;
         self.resolver.map(Resolver::connect).transpose().map_err(StartError::Thread)?;
         probes.map_or(Ok(()), probe::serve).map_err(StartError::Thread)
     }

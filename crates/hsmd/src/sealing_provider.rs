@@ -94,6 +94,11 @@ impl SealingProvider {
         Ok(Self { directory: directory.to_owned(), name, passphrase, writing: Mutex::default() })
     }
 
+    /// Seals under a passphrase that arrived after the start.
+    pub(crate) fn with_passphrase(self, passphrase: Secret) -> Self {
+        Self { name: "passphrase", passphrase: Some(passphrase), ..self }
+    }
+
     /// Returns the name that the status shows.
     pub(crate) const fn name(&self) -> &'static str {
         self.name

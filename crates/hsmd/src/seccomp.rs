@@ -152,7 +152,7 @@ fn stream(family: u64) -> Result<SeccompRule, FilterError> {
     ])?)
 }
 
-fn rules(peers: bool) -> Result<BTreeMap<c_long, Vec<SeccompRule>>, FilterError> {
+fn rules(peers: bool, standby: bool) -> Result<BTreeMap<c_long, Vec<SeccompRule>>, FilterError> {
     let all = [ALLOWED, ALLOWED_LEGACY, ALLOWED_TO_TESTS].concat();
     let mut rules: BTreeMap<_, _> = all.into_iter().map(|call| (call, Vec::new())).collect();
     let local = u64::from(libc::AF_UNIX.unsigned_abs());
@@ -164,6 +164,10 @@ fn rules(peers: bool) -> Result<BTreeMap<c_long, Vec<SeccompRule>>, FilterError>
         for family in [libc::AF_INET, libc::AF_INET6] {
             sockets.push(stream(u64::from(family.unsigned_abs()))?);
         }
+    }
+    if standby {
+        // The client and peer ports open only after a claim.
+        rules.insert(libc::SYS_listen, Vec::new());
     }
     rules.insert(libc::SYS_socket, sockets);
     let executable = u64::from(libc::PROT_EXEC.unsigned_abs());
@@ -178,10 +182,11 @@ fn rules(peers: bool) -> Result<BTreeMap<c_long, Vec<SeccompRule>>, FilterError>
 }
 
 /// Installs the filter permanently, on all threads.
-pub(crate) fn restrict(peers: bool) -> Result<(), FilterError> {
+pub(crate) fn restrict(peers: bool, standby: bool) -> Result<(), FilterError> {
     let refused = SeccompAction::Errno(libc::EPERM.unsigned_abs());
     let architecture = std::env::consts::ARCH.try_into()?;
-    let filter = SeccompFilter::new(rules(peers)?, refused, SeccompAction::Allow, architecture)?;
+    let filter =
+        SeccompFilter::new(rules(peers, standby)?, refused, SeccompAction::Allow, architecture)?;
     let program: BpfProgram = filter.try_into()?;
     Ok(seccompiler::apply_filter_all_threads(&program)?)
 }
@@ -192,7 +197,7 @@ mod tests {
 
     #[test]
     fn calls_that_could_escape_the_sandbox_are_denied() {
-        let rules = rules(false).unwrap();
+        let rules = rules(false, false).unwrap();
         for call in [
             libc::SYS_connect,
             libc::SYS_bind,

@@ -11,6 +11,7 @@ use casemate_cluster::{Alone, Cluster, StartMode, StoreError, Transport};
 use casemate_hsm::Restored;
 use nix::sys::signal::{SigSet, Signal};
 
+use crate::client_certificates::ConfiguredCa;
 use crate::clock::Clock;
 use crate::configuration::Configuration;
 use crate::hardening::HardeningError;
@@ -21,7 +22,7 @@ use crate::peers::{
     FenceReason, History, HsmHandler, JoinError, Limits, Links, PeerTransport, compare_clocks,
     discover_members, follow, listen,
 };
-use crate::provider_port::{Phase, ProviderPort, ProviderPortError};
+use crate::provider_port::{Phase, Progress, ProviderPort, ProviderPortError};
 use crate::sandboxing::Unconfined;
 use crate::sealing_provider::{SealingError, SealingProvider};
 use crate::server::{Running, Server, ServerError};
@@ -92,6 +93,9 @@ pub(crate) enum StartError {
     Waiting(#[source] io::Error),
     #[error("the disk failed: the witness cannot store entries or vote until it restarts")]
     WitnessDisk,
+    /// A failure of a pool host's claim. The host itself must be started again.
+    #[error(transparent)]
+    Claimed(Box<Self>),
 }
 
 /// Why the daemon stops.
@@ -161,6 +165,7 @@ impl StartError {
             | Self::Join(_)
             | Self::Tpm(_)
             | Self::Waiting(_)
+            | Self::Claimed(_)
             | Self::WitnessDisk => 1,
         }
     }
@@ -211,8 +216,7 @@ pub(crate) fn run(configuration: &Configuration) -> Result<(), StartError> {
         let path = configuration.data_directory.display().to_string();
         return Err(StartError::HoldsAWitness { path });
     }
-    let server = Server::bind(configuration)?;
-    let peers = configuration.peer_listen.map(bind).transpose()?;
+    let ports = Ports::bind(configuration)?;
     let provider_port = configuration.provider.as_ref().map(ProviderPort::bind).transpose()?;
     // The TPM is used only to join.
     let joins = configuration.join.is_some() && !casemate_cluster::has_log(&disk)?;
@@ -220,9 +224,41 @@ pub(crate) fn run(configuration: &Configuration) -> Result<(), StartError> {
     let tpm = attestation.map(Tpm::open).transpose()?;
     let disk: Arc<dyn Disk> = Arc::new(disk);
     process.confine()?;
-    let (stop_sender, stop) = wait_for_signals(signals)?;
-    let progress = ProviderPort::start(provider_port, &configuration.data_directory)
+    let stop = wait_for_signals(signals)?;
+    let progress = ProviderPort::start(provider_port, &configuration.data_directory, None)
         .map_err(StartError::Thread)?;
+    serve(configuration, Confined { provider, clients, disk, tpm, progress }, ports, stop)
+}
+
+/// What was opened before the sandbox closed.
+pub(crate) struct Confined {
+    pub(crate) provider: SealingProvider,
+    pub(crate) clients: ConfiguredCa,
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) tpm: Option<Tpm>,
+    pub(crate) progress: Progress,
+}
+
+/// The client port and the peer port.
+pub(crate) struct Ports {
+    server: Server,
+    peers: Option<TcpListener>,
+}
+
+impl Ports {
+    pub(crate) fn bind(configuration: &Configuration) -> Result<Self, StartError> {
+        let server = Server::bind(configuration)?;
+        Ok(Self { server, peers: configuration.peer_listen.map(bind).transpose()? })
+    }
+}
+
+/// The part of [`run`] inside the sandbox.
+pub(crate) fn serve(
+    configuration: &Configuration,
+    Confined { provider, clients, disk, tpm, progress }: Confined,
+    Ports { server, peers }: Ports,
+    (stop_sender, stop): (Sender<StopReason>, Receiver<StopReason>),
+) -> Result<(), StartError> {
     let mut restored = None;
     if restore::is_wanted(configuration, disk.as_ref(), &provider)? {
         match restore::wait(configuration, &provider, server.listener(), &stop, &progress)? {

@@ -2,6 +2,7 @@
 //!
 //! It runs only Raft and the peer port, and never receives the cluster's secrets.
 
+use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
@@ -19,7 +20,7 @@ use crate::peers::{
     JoinError, Limits, Links, PeerTls, PeerTransport, WitnessHandler, discover_members,
     join_as_witness, listen, send_keepalives,
 };
-use crate::provider_port::{Phase, ProviderPort};
+use crate::provider_port::{Phase, Progress, ProviderPort};
 use crate::sandboxing::Unconfined;
 use crate::sealing_provider::{SealingError, SealingProvider};
 use crate::start::{
@@ -45,13 +46,26 @@ pub(crate) fn run(configuration: &Configuration) -> Result<(), StartError> {
     let provider_port = configuration.provider.as_ref().map(ProviderPort::bind).transpose()?;
     process.confine()?;
     let (_sender, signals) = wait_for_signals(signals)?;
-    let progress = ProviderPort::start(provider_port, directory).map_err(StartError::Thread)?;
-    let mut witness = load_or_create(configuration, &disk, &provider)?;
+    let progress =
+        ProviderPort::start(provider_port, directory, None).map_err(StartError::Thread)?;
+    serve(configuration, &provider, disk, listener, &progress, &signals)
+}
+
+/// The part of [`run`] inside the sandbox.
+pub(crate) fn serve(
+    configuration: &Configuration,
+    provider: &SealingProvider,
+    disk: Arc<dyn Disk>,
+    listener: TcpListener,
+    progress: &Progress,
+    signals: &Receiver<Signal>,
+) -> Result<(), StartError> {
+    let mut witness = load_or_create(configuration, &disk, provider)?;
     let (tls, _) = peer_tls(witness.id(), witness.identity(), configuration.peer_socket().ip())?;
     memory_lock::start().map_err(StartError::Thread)?;
-    let identity = witness.request(&this(configuration, &provider))?;
+    let identity = witness.request(&this(configuration, provider))?;
     progress.enter(Phase::Joining(identity.clone()));
-    let Some(seat) = load_or_join(configuration, &provider, &mut witness, &tls, &signals)? else {
+    let Some(seat) = load_or_join(configuration, provider, &mut witness, &tls, signals)? else {
         tracing::info!("stopping before the witness was admitted");
         return Ok(());
     };

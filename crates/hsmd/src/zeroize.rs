@@ -5,6 +5,11 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+/// The file in which a pool host keeps its claim.
+pub(crate) const CLAIM_FILE: &str = "claim";
+/// That file's name from the start of a zeroization until the next process has completed it.
+const ZEROIZED_CLAIM: &str = "claim.zeroized";
+
 /// How long an HSM of a zeroized cluster keeps replicating, so that its peers learn of it too.
 const GRACE: Duration = Duration::from_secs(5);
 
@@ -21,7 +26,23 @@ pub(crate) fn with_cluster(directory: &Path) -> ! {
     std::process::exit(0)
 }
 
+/// Completes the zeroization of a pool host, which is then free. Returns whether one had begun.
+pub(crate) fn release_claim(directory: &Path) -> io::Result<bool> {
+    let marker = directory.join(ZEROIZED_CLAIM);
+    if !fs::exists(&marker)? {
+        return Ok(false);
+    }
+    erase(directory)?;
+    fs::remove_file(marker)?;
+    File::open(directory)?.sync_all().map(|()| true)
+}
+
 pub(crate) fn erase(directory: &Path) -> io::Result<()> {
+    let claim = directory.join(CLAIM_FILE);
+    if fs::exists(&claim)? {
+        fs::rename(claim, directory.join(ZEROIZED_CLAIM))?;
+        File::open(directory)?.sync_all()?;
+    }
     overwrite_secrets(directory)?;
     files(directory)?.iter().try_for_each(fs::remove_file)?;
     File::open(directory)?.sync_all()
@@ -41,6 +62,6 @@ fn overwrite_secrets(directory: &Path) -> io::Result<()> {
 fn files(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let entries = fs::read_dir(directory)?.map(|entry| Ok(entry?.path()));
     let mut paths = entries.collect::<io::Result<Vec<_>>>()?;
-    paths.retain(|path| path.is_file());
+    paths.retain(|path| path.is_file() && !path.ends_with(ZEROIZED_CLAIM));
     Ok(paths)
 }

@@ -385,6 +385,16 @@ pub enum Error {
     AcceptListInvalid,
     #[error("the accept list must have the current list's name and a higher number")]
     AcceptListStale,
+    #[error("the host has another claim: it is free again after zeroization")]
+    HostClaimed,
+    #[error("the host does not hold the claim that the request names")]
+    ClaimMismatch,
+    #[error("the claim's daemon is not running: repeat the claim")]
+    ClaimStopped,
+    #[error("the claim has an invalid name, zone or peer address, or is too large")]
+    ClaimInvalid,
+    #[error("the host does not accept this claim's custody or way of sealing")]
+    ClaimUnsuitable,
     #[error("the backup is no longer in progress on this HSM: start it again")]
     BackupUnknown,
     #[error(
@@ -606,6 +616,11 @@ impl Error {
             Self::HostNotAccepted => row(392, Class::Never),
             Self::AcceptListInvalid => row(393, Class::Never),
             Self::AcceptListStale => row(394, Class::Never),
+            Self::HostClaimed => row(360, Class::Never),
+            Self::ClaimMismatch => row(361, Class::Never),
+            Self::ClaimStopped => row(362, Class::Elsewhere),
+            Self::ClaimInvalid => row(363, Class::Never),
+            Self::ClaimUnsuitable => row(364, Class::Never),
             Self::Unknown { code, .. } => row(code, Class::Never),
         }
     }
@@ -845,6 +860,11 @@ impl Error {
             354 => Self::ClusterClosed,
             355 => Self::ProviderOnly,
             356 => Self::BackupChainEnded,
+            360 => Self::HostClaimed,
+            361 => Self::ClaimMismatch,
+            362 => Self::ClaimStopped,
+            363 => Self::ClaimInvalid,
+            364 => Self::ClaimUnsuitable,
             _ => Self::Unknown { code, argument, retry },
         }
     }
@@ -868,7 +888,7 @@ mod tests {
             assert_eq!(Error::from_wire(code, argument, retry), error);
             assert!(!error.to_string().is_empty());
         }
-        assert_eq!(Error::every().count(), 158);
+        assert_eq!(Error::every().count(), 163);
     }
 
     #[test]

@@ -41,6 +41,9 @@ pub(crate) struct Configuration {
     /// The provider port (2225).
     #[serde(default)]
     pub(crate) provider: Option<ProviderConfig>,
+    /// Makes this a pool host, whose cluster and role the provider assigns.
+    #[serde(default)]
+    pub(crate) standby: Option<Standby>,
     /// Whether this daemon is a witness instead of an HSM.
     #[serde(default)]
     pub(crate) witness: bool,
@@ -111,6 +114,15 @@ impl Default for Sealing {
     }
 }
 
+/// Settings of a pool host.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Standby {
+    /// Whether it serves attested clusters, and no others.
+    #[serde(default)]
+    pub(crate) attested: bool,
+}
+
 /// The cluster to join.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -143,7 +155,7 @@ pub(crate) struct ClientCertificates {
 }
 
 /// Settings of a new cluster.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a key of the file")]
 pub(crate) struct Create {
@@ -296,6 +308,11 @@ impl Configuration {
         self.listen.unwrap_or(SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0)))
     }
 
+    /// Gives up the client port.
+    pub(crate) fn become_witness(&mut self) {
+        (self.witness, self.listen, self.advertise) = (true, None, None);
+    }
+
     fn check(&self, path: &Path) -> Result<(), ConfigurationError> {
         let is_wildcard = self.peer_address().ip().is_some_and(|ip| ip.is_unspecified());
         let checks = [
@@ -353,12 +370,27 @@ impl Configuration {
                 "different from `listen`",
             ),
         ];
-        match checks.into_iter().chain(self.ranges()).find(|(_, valid, _)| !valid) {
+        match [self.standby_rule()]
+            .into_iter()
+            .chain(checks)
+            .chain(self.ranges())
+            .find(|(_, valid, _)| !valid)
+        {
             None => Ok(()),
             Some((key, _, range)) => {
                 Err(ConfigurationError::OutOfRange { path: path.to_owned(), key, range })
             }
         }
+    }
+
+    const fn standby_rule(&self) -> (&'static str, bool, &'static str) {
+        let has_role = self.witness || self.restore || self.create.is_some() || self.join.is_some();
+        let is_reachable = self.provider.is_some() && self.peer_listen.is_some();
+        (
+            "standby",
+            self.standby.is_none() || is_reachable && !has_role,
+            "set with `provider` and `peer_listen`, and without `create`, `join`, `restore` and `witness`",
+        )
     }
 
     /// Each numeric key, whether it is in range, and the range.

@@ -37,6 +37,19 @@ fn errors_name_the_key_and_line() {
     assert!(absent.contains("/nowhere/hsmd.toml"), "{absent}");
 }
 
+#[test]
+fn a_pool_host_gets_its_role_from_the_provider() {
+    let provider =
+        "provider = { listen = '127.0.0.1:2225', ca = 'a', certificate = 'b', key = '-----c' }";
+    let host = format!("{MINIMAL}peer_listen = '127.0.0.1:2224'\nstandby = {{}}\n");
+    assert!(!format!("{:?}", load(&format!("{host}{provider}")).unwrap()).contains("-----c"));
+    for role in ["restore = true", "witness = true", "create = {}", "join.addresses = ['a:1']"] {
+        let refusal = load(&format!("{host}{provider}\n{role}")).unwrap_err().to_string();
+        assert!(refusal.contains("`standby` must be"), "{refusal}");
+    }
+    load(&host).unwrap_err();
+}
+
 /// The manual's keys, with their defaults.
 fn manual() -> Vec<(String, Option<String>)> {
     const MANUAL: &str = include_str!("../../../../docs/operate/configuration.md");

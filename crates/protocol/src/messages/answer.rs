@@ -8,7 +8,7 @@ use super::{
     Attested, Attributes, AuditLog, BackupPiece, Csr, Custody, Data, Empty, Encapsulated, Found,
     JoinRequests, KeyAttestation, LoggedIn, MadeObject, MadePair, Members, MtlsPolicy,
     QuorumSettings, QuorumTokens, Restored, SelfTestReport, Settings, Status, User, Users,
-    WireError, provider,
+    WireError, host, provider,
 };
 
 /// The body of a reply.
@@ -99,6 +99,9 @@ pub enum Answer {
     /// See [`provider::Operation::ListDrilled`].
     #[prost(message, tag = "102")]
     DrilledKeys(provider::DrilledKeys),
+    /// See [`host::Operation::Describe`].
+    #[prost(message, boxed, tag = "110")]
+    Host(Box<host::Host>),
     /// See [`Ask::ReadAuditLog`] and [`Ask::ReadKeyUse`].
     #[prost(message, tag = "41")]
     AuditLog(AuditLog),

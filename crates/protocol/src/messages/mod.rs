@@ -21,6 +21,7 @@ mod certificate;
 mod cluster;
 mod custody;
 mod hello;
+pub mod host;
 mod members;
 mod mtls;
 mod objects;
@@ -309,7 +310,7 @@ pub struct Reply {
     /// The result or the error.
     #[prost(
         oneof = "Answer",
-        tags = "2, 3, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 38, 40, 41, 50, 51, 52, 60, 61, 62, 63, 70, 71, 100, 101, 102"
+        tags = "2, 3, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 38, 40, 41, 50, 51, 52, 60, 61, 62, 63, 70, 71, 100, 101, 102, 110"
     )]
     pub answer: Option<Answer>,
     /// The unreachable HSMs (10 bytes each) that may not have applied this request's revocation yet.

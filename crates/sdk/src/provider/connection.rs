@@ -5,9 +5,10 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
+use casemate_crypto::Secret;
 use casemate_protocol::frame;
 use casemate_protocol::messages::provider::{Change, MESSAGE_BYTES_MAX, Operation, Request, Write};
-use casemate_protocol::messages::{Answer, Reply};
+use casemate_protocol::messages::{Answer, Reply, host};
 use prost::Message as _;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -27,6 +28,7 @@ pub struct Connection {
     address: SocketAddr,
     name: ServerName<'static>,
     tls: Arc<ClientConfig>,
+    claim: String,
     stream: Option<Stream>,
 }
 
@@ -59,7 +61,14 @@ impl Connection {
             .with_client_auth_cert(vec![parse(certificate)?], key)
             .map_err(unusable)?;
         let name = ServerName::try_from(name.to_owned()).map_err(unusable)?;
-        Ok(Self { address, name, tls: Arc::new(tls), stream: None })
+        Ok(Self { address, name, tls: Arc::new(tls), claim: String::new(), stream: None })
+    }
+
+    /// Addresses the daemon of one claim on a pool host. The host refuses every request once it has
+    /// another claim.
+    #[must_use]
+    pub fn for_claim(self, name: &str) -> Self {
+        Self { claim: name.to_owned(), ..self }
     }
 
     pub(super) fn write(&mut self, change: Change) -> Result<Answer> {
@@ -67,8 +76,27 @@ impl Connection {
     }
 
     pub(super) fn call(&mut self, operation: Operation) -> Result<Answer> {
+        let quick = matches!(operation, Operation::Health(_));
+        self.ask(Some(operation), None, quick)
+    }
+
+    pub(super) fn call_host(&mut self, operation: host::Operation) -> Result<Answer> {
+        let quick = matches!(operation, host::Operation::Describe(_));
+        self.ask(None, Some(operation), quick)
+    }
+
+    fn ask(
+        &mut self,
+        operation: Option<Operation>,
+        of_host: Option<host::Operation>,
+        quick: bool,
+    ) -> Result<Answer> {
+        let mut frame = Request { operation }.encode_to_vec();
+        frame.extend(
+            host::Request { claim: self.claim.clone(), operation: of_host }.encode_to_vec(),
+        );
         let reply = self
-            .exchange(operation)
+            .exchange(Secret::from_vec(frame).expose(), quick)
             .map_err(|cause| ProviderError::Unreachable { address: self.address, cause })?;
         match Reply::decode(reply.as_slice()).ok().and_then(|reply| reply.answer) {
             Some(Answer::Error(error)) => Err(ProviderError::Refused(error.into())),
@@ -77,14 +105,12 @@ impl Connection {
         }
     }
 
-    fn exchange(&mut self, operation: Operation) -> io::Result<Vec<u8>> {
+    fn exchange(&mut self, request: &[u8], quick: bool) -> io::Result<Vec<u8>> {
         let mut stream = self.stream.take().map_or_else(|| self.open(), Ok)?;
-        let quick = matches!(operation, Operation::Health(_));
         let timeout = Some(if quick { SHORT_TIMEOUT } else { LONG_TIMEOUT });
         stream.sock.set_read_timeout(timeout)?;
         stream.sock.set_write_timeout(timeout)?;
-        let request = Request { operation: Some(operation) };
-        frame::write_message(&mut stream, 1, &request.encode_to_vec())?;
+        frame::write_message(&mut stream, 1, request)?;
         let (_, reply) = frame::read_message(&mut stream, MESSAGE_BYTES_MAX)?;
         self.stream = Some(stream);
         Ok(reply)

@@ -4,12 +4,14 @@
 mod authority;
 mod backup;
 mod connection;
+mod host;
 mod restore;
 
 pub use authority::Authority;
 pub use backup::{EncryptedBackup, Source};
 use casemate_protocol::identity::Incarnation;
 use casemate_protocol::identity::{ClusterId, HsmId};
+pub use casemate_protocol::messages::host::{self as claims, Claim, Host};
 pub use casemate_protocol::messages::provider::{Bind, DrilledKey, Health, Stage};
 use casemate_protocol::messages::provider::{
     Change, Operation, RotateAuthority, RotateEscrowKey, RotateRecipient,

@@ -1,0 +1,178 @@
+//! Holds a host's claim, and answers the requests that concern it.
+
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::Sender;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use casemate_protocol::Error;
+use casemate_protocol::messages::host::{self, Claim, Operation, Request, UNIDENTIFIED};
+use casemate_protocol::messages::{Answer, Reply, provider};
+use nix::sys::signal::Signal;
+use prost::Message as _;
+
+use super::policy::{self, Policy};
+use super::record::Record;
+use crate::provider_port::Gate;
+
+/// What the main thread waits for.
+pub(super) enum Event {
+    Signal(Signal),
+    Start(Box<Claim>),
+}
+
+impl From<Signal> for Event {
+    fn from(signal: Signal) -> Self {
+        Self::Signal(signal)
+    }
+}
+
+/// A process runs at most one daemon, so this only moves forward.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Daemon {
+    NotStarted,
+    Running,
+    Stopping,
+}
+
+struct State {
+    /// `None` in standby.
+    record: Option<Record>,
+    daemon: Daemon,
+}
+
+pub(super) struct Host {
+    directory: PathBuf,
+    policy: Policy,
+    events: Sender<Event>,
+    state: Mutex<State>,
+}
+
+impl Host {
+    /// Loads the claim, and resumes it if that needs nothing from the provider. `has_data` tells
+    /// whether the directory holds anything of a member.
+    pub(super) fn open(
+        directory: &Path,
+        has_data: bool,
+        policy: Policy,
+        events: Sender<Event>,
+    ) -> Self {
+        let record = match Record::read(directory) {
+            Ok(None) if has_data => Some(unidentified("the data directory has data but no claim")),
+            Ok(record) => record,
+            Err(error) => Some(unidentified(&format!("the claim cannot be read: {error}"))),
+        };
+        let state = Mutex::new(State { record: record.clone(), daemon: Daemon::NotStarted });
+        let host = Self { directory: directory.to_owned(), policy, events, state };
+        match record {
+            None => tracing::info!("in standby: waiting for a claim"),
+            Some(Record { claim, stopped: false, .. }) if policy::check(policy, &claim).is_ok() => {
+                host.start(&mut host.state(), claim);
+            }
+            Some(Record { claim, failure, .. }) => {
+                tracing::info!(claim = claim.name, failure, "waiting for the claim to be repeated");
+            }
+        }
+        host
+    }
+
+    /// Keeps the next process from failing in the same way, so that the provider can reach it.
+    pub(super) fn record_failure(&self, failure: String) {
+        let stored = self.mark_stopped(&mut self.state(), failure);
+        if let Err(error) = stored {
+            tracing::warn!(%error, "cannot record the failure");
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn start(&self, state: &mut State, claim: Claim) {
+        tracing::info!(claim = claim.name, cluster = claim.cluster, "starting the claimed daemon");
+        state.daemon = Daemon::Running;
+        drop(self.events.send(Event::Start(Box::new(claim))));
+    }
+
+    fn store(&self, state: &mut State, record: Record) -> Result<(), Error> {
+        record.write(&self.directory).map_err(|error| {
+            tracing::error!(%error, "cannot store the claim");
+            Error::WritesRefusedDiskFailed
+        })?;
+        state.record = Some(record);
+        Ok(())
+    }
+
+    fn mark_stopped(&self, state: &mut State, failure: String) -> Result<(), Error> {
+        if let Some(record) = state.record.clone().filter(|it| it.claim.name != UNIDENTIFIED) {
+            self.store(state, Record { stopped: true, failure, ..record })?;
+        }
+        if state.daemon == Daemon::Running {
+            state.daemon = Daemon::Stopping;
+        }
+        Ok(())
+    }
+
+    fn claim(&self, state: &mut State, claim: Claim) -> Result<(), Error> {
+        policy::check(self.policy, &claim)?;
+        match (&state.record, state.daemon) {
+            (Some(held), _) if !policy::is_repeated(&held.claim, &claim) => Err(Error::HostClaimed),
+            // A member whose disk is gone must join again under a new name.
+            (None, _) if claim.start.is_none() => Err(Error::ClaimMismatch),
+            (_, Daemon::Running) => Ok(()),
+            (_, Daemon::Stopping) => Err(Error::ShuttingDown),
+            (_, Daemon::NotStarted) => {
+                self.store(state, Record::of(&claim))?;
+                self.start(state, claim);
+                Ok(())
+            }
+        }
+    }
+
+    fn describe(&self, state: &State) -> host::Host {
+        host::Host {
+            claim: state.record.as_ref().map(|record| record.claim.clone()),
+            running: state.daemon != Daemon::NotStarted,
+            has_keys: std::fs::exists(self.directory.join("module.sealed")).unwrap_or(true),
+            failure: state.record.as_ref().map(|it| it.failure.clone()).unwrap_or_default(),
+            attested: self.policy.attested,
+            needs_passphrase: self.policy.needs_passphrase,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+        }
+    }
+}
+
+/// Data that the provider can only zeroize, and only by asking for exactly that.
+fn unidentified(failure: &str) -> Record {
+    let claim = Claim { name: UNIDENTIFIED.to_owned(), ..Claim::default() };
+    Record { claim, stopped: true, failure: failure.to_owned() }
+}
+
+impl Gate for Host {
+    fn screen(&self, frame: &[u8], operation: Option<&provider::Operation>) -> Option<Reply> {
+        let Ok(request) = Request::decode(frame) else {
+            return Some(Reply::error(Error::Malformed));
+        };
+        let state = &mut *self.state();
+        let is_ours = state.record.as_ref().is_some_and(|it| it.claim.name == request.claim);
+        let result = match (request.operation, operation) {
+            (Some(_), Some(_)) => Err(Error::Malformed),
+            (Some(Operation::Describe(_)), _) => {
+                return Some(Reply::new(Answer::Host(Box::new(self.describe(state)))));
+            }
+            (Some(Operation::Claim(claim)), _) => self.claim(state, *claim),
+            (Some(Operation::Check(claim)), _) => policy::check(self.policy, &claim),
+            _ if !is_ours => Err(Error::ClaimMismatch),
+            (Some(Operation::Stop(_)), _) => self.mark_stopped(state, String::new()),
+            (None, Some(provider::Operation::Zeroize(_))) => return None,
+            (None, _) if state.daemon == Daemon::Running => return None,
+            (None, _) => Err(Error::ClaimStopped),
+        };
+        Some(result.map_or_else(Reply::error, |()| Reply::done()))
+    }
+
+    fn replied(&self) {
+        if self.state().daemon == Daemon::Stopping {
+            drop(self.events.send(Signal::SIGTERM.into()));
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! What the provider port of a pool host adds to [`provider`](super::provider).
+//!
+//! A frame to such a host is a [`provider::Request`](super::provider::Request) followed by a
+//! [`Request`]. Their field numbers are disjoint, so each is decoded from the whole frame.
+
+use prost::{Message, Oneof};
+
+use super::{Custody, Empty};
+
+/// The name under which a host reports data whose claim is missing or corrupt.
+pub const UNIDENTIFIED: &str = "unidentified";
+
+/// Bytes of the largest claim.
+pub const CLAIM_BYTES_MAX: usize = 256 << 10;
+
+/// The part of a frame that concerns the host.
+#[derive(Clone, PartialEq, Message)]
+pub struct Request {
+    /// The name of the claim that the frame is meant for, so that a late request cannot reach the
+    /// host's next cluster. Of the host's operations, only [`Operation::Stop`] needs it.
+    #[prost(string, tag = "100")]
+    pub claim: String,
+    /// Absent if the frame has a provider's operation.
+    #[prost(oneof = "Operation", tags = "101, 102, 103, 104")]
+    pub operation: Option<Operation>,
+}
+
+/// What a provider can ask of a host.
+#[derive(Clone, PartialEq, Oneof)]
+pub enum Operation {
+    /// Answered by [`Host`].
+    #[prost(message, tag = "101")]
+    Describe(Empty),
+    /// Claims a free host, or starts the daemon of the same claim.
+    #[prost(message, boxed, tag = "102")]
+    Claim(Box<Claim>),
+    /// Stops the daemon until the claim is repeated. Its data is kept.
+    #[prost(message, tag = "103")]
+    Stop(Empty),
+    /// Refused if the host would refuse this claim while it is free. It changes nothing.
+    #[prost(message, boxed, tag = "104")]
+    Check(Box<Claim>),
+}
+
+/// Assigns a host to a cluster, until it is zeroized.
+#[derive(Clone, PartialEq, Message)]
+#[prost(skip_debug)]
+pub struct Claim {
+    /// A DNS label that is never reused.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The provider's id of the cluster, also a DNS label.
+    #[prost(string, tag = "2")]
+    pub cluster: String,
+    /// The owning account; empty for a service cluster.
+    #[prost(string, tag = "3")]
+    pub account: String,
+    /// The failure domain.
+    #[prost(string, tag = "4")]
+    pub zone: String,
+    /// Whether the daemon is a witness.
+    #[prost(bool, tag = "5")]
+    pub witness: bool,
+    /// Seals the secrets at rest, and is never stored. Empty for a host that seals them itself.
+    #[prost(bytes = "vec", tag = "6")]
+    pub passphrase: Vec<u8>,
+    /// What the daemon does without data. A free host requires it.
+    #[prost(oneof = "Start", tags = "7, 8, 9")]
+    pub start: Option<Start>,
+    /// Present for a cluster under attested custody.
+    #[prost(message, optional, tag = "20")]
+    pub custody: Option<Custody>,
+}
+
+impl std::fmt::Debug for Claim {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "Claim({:?} of {:?})", self.name, self.cluster)
+    }
+}
+
+/// How a daemon gets its cluster.
+#[derive(Clone, PartialEq, Eq, Oneof)]
+pub enum Start {
+    /// It creates one.
+    #[prost(message, tag = "7")]
+    Create(Create),
+    /// It asks the members to admit it.
+    #[prost(message, tag = "8")]
+    Join(Join),
+    /// It waits for a backup.
+    #[prost(message, tag = "9")]
+    Restore(Empty),
+}
+
+/// The settings of a new cluster.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Create {
+    /// Whether only approved mechanisms are allowed.
+    #[prost(bool, tag = "1")]
+    pub fips_mode: bool,
+    /// Whether activation needs no signature by the customer.
+    #[prost(bool, tag = "2")]
+    pub activation_open: bool,
+}
+
+/// The cluster to join.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Join {
+    /// The peer addresses of its HSMs.
+    #[prost(string, repeated, tag = "1")]
+    pub addresses: Vec<String>,
+}
+
+/// What a host reports about itself.
+#[derive(Clone, PartialEq, Message)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a field of the message")]
+pub struct Host {
+    /// Its claim, without the passphrase; absent in standby.
+    #[prost(message, optional, tag = "1")]
+    pub claim: Option<Claim>,
+    /// Whether the claim's daemon runs.
+    #[prost(bool, tag = "2")]
+    pub running: bool,
+    /// Whether its disk holds a cluster's secrets.
+    #[prost(bool, tag = "3")]
+    pub has_keys: bool,
+    /// Why the claim's daemon failed; empty if it did not.
+    #[prost(string, tag = "4")]
+    pub failure: String,
+    /// Whether it serves attested clusters, and no others.
+    #[prost(bool, tag = "5")]
+    pub attested: bool,
+    /// Whether claims must bring a passphrase. If not, they must bring none.
+    #[prost(bool, tag = "6")]
+    pub needs_passphrase: bool,
+    /// The daemon's release.
+    #[prost(string, tag = "7")]
+    pub version: String,
+}
