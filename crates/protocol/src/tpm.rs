@@ -6,6 +6,8 @@ pub const GENERATED: u32 = 0xff54_4347;
 pub const ATTEST_QUOTE: u16 = 0x8018;
 /// `TPM_ALG_SHA256`.
 pub const SHA256: u16 = 0x000b;
+/// `TPM_ALG_NULL`.
+pub const NULL: u16 = 0x0010;
 /// `TPM_ALG_ECDSA`.
 pub const ECDSA: u16 = 0x0018;
 

@@ -7,6 +7,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("crates/crypto", &[]),
     ("crates/protocol", &[]),
     ("crates/x509", &["crypto", "protocol"]),
+    ("crates/evidence", &["x509", "crypto", "protocol"]),
+    ("crates/platform", &["evidence", "crypto", "protocol"]),
     ("crates/hsm", &["x509", "crypto", "protocol"]),
     ("crates/cluster", &["hsm", "crypto", "protocol"]),
     ("crates/hsmd", &["cluster", "hsm", "keyfile", "crypto", "protocol"]),

@@ -3,8 +3,9 @@
 use crate::tree::{Fault, Tree, code, has_word};
 
 /// Where `unsafe` may be, and why.
-const BORDERS: [(&str, &str); 7] = [
+const BORDERS: [(&str, &str); 8] = [
     ("crates/crypto/", "calls AWS-LC"),
+    ("crates/platform/", "calls the SEV guest driver"),
     ("crates/pkcs11/", "is called by C"),
     ("crates/jni/src/lib.rs", "is called by the JVM"),
     ("crates/ksp/", "is called by Windows"),

@@ -54,7 +54,7 @@ impl Tpm {
     /// The environment variables that point tpm2-tools and systemd at this TPM.
     #[must_use]
     pub fn environment(&self) -> [(&'static str, String); 2] {
-        let device = format!("swtpm:path={}", self.directory.join("tpm.sock").display());
+        let device = format!("swtpm:path={}", self.socket().display());
         [("TPM2TOOLS_TCTI", device.clone()), ("SYSTEMD_TPM2_DEVICE", device)]
     }
 
@@ -86,6 +86,25 @@ impl Tpm {
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{program} {arguments:?}: {stderr}");
         output.stdout
+    }
+
+    /// The socket, which serves one connection at a time.
+    #[must_use]
+    pub fn socket(&self) -> PathBuf {
+        self.directory.join("tpm.sock")
+    }
+
+    /// Extends the PCRs as a measured boot of the image with this number would.
+    ///
+    /// # Panics
+    /// If `tpm2_pcrextend` fails.
+    pub fn boot(&self, image: u8) {
+        let extension = |(index, byte): (u8, u8)| {
+            format!("{index}:sha256={}", format!("{byte:02x}").repeat(32))
+        };
+        let extensions =
+            [(0, 0), (2, 2), (7, 7), (4, image), (9, image), (11, image)].map(extension);
+        self.run_checked("tpm2_pcrextend", &extensions.each_ref().map(String::as_str));
     }
 
     /// Extends a SHA-256 PCR, as the firmware and kernel do during boot.
