@@ -16,6 +16,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("crates/client", &["x509", "keyfile", "crypto", "protocol"]),
     ("crates/sdk", &["client", "keyfile", "crypto", "protocol"]),
     ("crates/local", &["sdk", "keyfile", "crypto"]),
+    ("crates/kmip", &["sdk", "crypto"]),
     ("crates/pkcs11", &["sdk"]),
     ("crates/jni", &["sdk", "crypto"]),
     ("crates/ksp", &["sdk", "crypto"]),

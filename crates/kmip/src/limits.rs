@@ -1,0 +1,22 @@
+//! The fixed limits of KMIP. `docs/reference/limits.md` is generated from this file.
+
+/// Bytes of a request, header included. A longer one is refused from its header.
+pub const MESSAGE_BYTES_MAX: usize = 256 << 10;
+/// Bytes of a response: about 340,000 located objects. A client may ask for less.
+pub const RESPONSE_BYTES_MAX: usize = 16 << 20;
+/// Levels of nested structures in a request.
+pub const DEPTH_MAX: usize = 16;
+/// Operations in one batch.
+pub const BATCH_ITEMS_MAX: usize = 64;
+/// Attributes of one object, and in one request.
+pub const ATTRIBUTES_MAX: usize = 256;
+/// Bytes of all encoded attributes of one object.
+pub const ATTRIBUTES_BYTES_MAX: usize = 32 << 10;
+/// Names, alternative names, groups and application-specific entries of one object. Each is an index entry.
+pub const INDEXED_ATTRIBUTES_MAX: usize = 32;
+/// Bytes of a revocation message.
+pub const REVOCATION_MESSAGE_BYTES_MAX: usize = 4 << 10;
+/// Seconds of a lease, after which a client that honors leases asks again whether it may use a key.
+pub const LEASE_SECONDS: u32 = 3_600;
+/// Attempts at a write that competes with others for the same object or name.
+pub const ATTEMPTS_MAX: u32 = 64;

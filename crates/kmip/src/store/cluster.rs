@@ -1,0 +1,172 @@
+//! The few calls that the store makes to a cluster. Tests interrupt and interleave them.
+
+use casemate_sdk::{
+    AttributeType, Attributes, Client, Found, Object, ObjectClass, Refusal, Search,
+};
+
+use super::uid::Uid;
+use crate::error::Result;
+
+/// What a token object is to KMIP.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// A key that is being created or destroyed. It is destroyable.
+    PendingKey,
+    /// A key that clients can reach. It is not destroyable.
+    Key,
+    Record,
+    Entry,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Selector<'a> {
+    Label(&'a str),
+    Role(Role),
+}
+
+/// One of the user's own token objects. The value of a key is empty.
+pub(crate) struct Stored<'a> {
+    pub(crate) number: u64,
+    pub(crate) role: Role,
+    pub(crate) label: &'a str,
+    pub(crate) value: &'a [u8],
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Removal {
+    Destroyed,
+    Missing,
+    NotDestroyable,
+}
+
+/// Objects are numbered in the order of their creation, and a caller sees its own writes and all
+/// earlier ones. Every write except `create` reaches all HSMs in contact before it returns.
+pub(crate) trait Cluster {
+    fn user(&self) -> Result<String>;
+    /// Visits objects in the order of their numbers.
+    fn find(
+        &self,
+        selector: Selector<'_>,
+        visit: impl FnMut(Stored<'_>) -> Result<()>,
+    ) -> Result<()>;
+    fn exists(&self, number: u64) -> Result<bool>;
+    fn create(&self, role: Role, label: &str, value: &[u8]) -> Result<u64>;
+    /// Writes a key again, with a new role if one is given. Returns whether the key exists.
+    fn rewrite(&self, key: u64, role: Option<Role>) -> Result<bool>;
+    fn destroy(&self, number: u64) -> Result<Removal>;
+}
+
+impl Role {
+    const ALL: [Self; 4] = [Self::PendingKey, Self::Key, Self::Record, Self::Entry];
+
+    /// The attribute that tells the role. These values are part of the stored format.
+    const fn marker(self) -> (AttributeType, &'static str) {
+        match self {
+            Self::PendingKey => (AttributeType::Id, "kmip-pending"),
+            Self::Key => (AttributeType::Id, "kmip"),
+            Self::Record => (AttributeType::Application, "kmip-record"),
+            Self::Entry => (AttributeType::Application, "kmip-index"),
+        }
+    }
+
+    fn attributes(self) -> Attributes {
+        let (attribute, value) = self.marker();
+        Attributes::new().with_bytes(attribute, value)
+    }
+}
+
+/// The template of a new key, before the store commits it.
+pub(crate) fn pending_key(uid: &Uid) -> Attributes {
+    Role::PendingKey
+        .attributes()
+        .label(&uid.label())
+        .token(true)
+        .with_flag(AttributeType::Private, true)
+        .with_flag(AttributeType::Copyable, false)
+}
+
+/// A real cluster.
+pub(crate) struct Hsms<'a>(&'a Client);
+
+impl<'a> Hsms<'a> {
+    pub(crate) const fn new(client: &'a Client) -> Self {
+        Self(client)
+    }
+}
+
+fn stored(found: &Found) -> Option<Stored<'_>> {
+    let has =
+        |(attribute, value): (_, &str)| found.attributes.bytes(attribute) == Some(value.as_bytes());
+    Some(Stored {
+        number: found.object.reference()?,
+        role: Role::ALL.into_iter().find(|role| has(role.marker()))?,
+        label: str::from_utf8(found.attributes.bytes(AttributeType::Label)?).ok()?,
+        value: found.attributes.bytes(AttributeType::Value).unwrap_or_default(),
+    })
+}
+
+fn found<T>(result: casemate_sdk::Result<T>) -> Result<bool> {
+    match result {
+        Ok(_) => Ok(true),
+        Err(error) if error.refusal() == Some(Refusal::ObjectNotFound) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+impl Cluster for Hsms<'_> {
+    fn user(&self) -> Result<String> {
+        let user = self.0.user().ok_or(casemate_sdk::Error::Refused(Refusal::LogInRequired))?;
+        Ok(user.to_ascii_lowercase())
+    }
+
+    fn find(
+        &self,
+        selector: Selector<'_>,
+        mut visit: impl FnMut(Stored<'_>) -> Result<()>,
+    ) -> Result<()> {
+        use AttributeType::{Application, Id, Label, Value};
+        let user = self.user()?;
+        let filter = match selector {
+            Selector::Label(label) => Attributes::new().label(label),
+            Selector::Role(role @ (Role::PendingKey | Role::Key)) => role.attributes(),
+            Selector::Role(role) => role.attributes().class(ObjectClass::Data),
+        };
+        let mut search = Search::new(filter).with_attributes(&[Label, Id, Application, Value]);
+        while !search.is_done() {
+            let page = search.next_page(self.0, usize::MAX)?;
+            // A search also finds what other users have shared or made public.
+            page.iter()
+                .filter(|it| it.owner == user)
+                .filter_map(stored)
+                .try_for_each(&mut visit)?;
+        }
+        // Without a login, a search succeeds and finds nothing.
+        self.user().map(drop)
+    }
+
+    fn exists(&self, number: u64) -> Result<bool> {
+        found(self.0.object_size(&Object::from_reference(number)))
+    }
+
+    fn create(&self, role: Role, label: &str, value: &[u8]) -> Result<u64> {
+        let object =
+            self.0.create_data_object(value, role.attributes().label(label).token(true))?;
+        Ok(object.reference().ok_or(casemate_sdk::Error::UnexpectedReply)?)
+    }
+
+    fn rewrite(&self, key: u64, role: Option<Role>) -> Result<bool> {
+        let attributes = role.map_or_else(Attributes::new, |role| {
+            role.attributes().with_flag(AttributeType::Destroyable, role != Role::Key)
+        });
+        found(self.0.set_attributes(&mut Object::from_reference(key), attributes))
+    }
+
+    fn destroy(&self, number: u64) -> Result<Removal> {
+        match self.0.destroy(&Object::from_reference(number)) {
+            Err(error) if error.refusal() == Some(Refusal::ActionProhibited) => {
+                Ok(Removal::NotDestroyable)
+            }
+            result => Ok(if found(result)? { Removal::Destroyed } else { Removal::Missing }),
+        }
+    }
+}
