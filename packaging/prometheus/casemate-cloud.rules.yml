@@ -95,6 +95,20 @@ groups:
         annotations:
           summary: The database does not know some HSMs
           description: Restore a newer database, or run `casemate-cloud adopt`.
+      - alert: CasemateCloudHostUnusable
+        expr: casemate_cloud_pool_hosts{state="unusable"} > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: A host of the pool cannot be used
+          description: "`casemate-cloud pool list` names the host and the cause."
+      - alert: CasemateCloudNoSpareHost
+        expr: sum without (zone) (casemate_cloud_pool_free_hosts) == 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: The pool has no free host
+          description: No HSM can be created or replaced. Add a host to `pool.hosts`.
       - alert: CasemateCloudNoBackupStore
         expr: casemate_cloud_backup_configured == 0
         for: 1h

@@ -79,11 +79,12 @@ systemd-sysusers casemate.conf
 %{if_systemd} systemctl daemon-reload || :
 
 %preun hsmd
-[ "$1" != 0 ] || %{if_systemd} systemctl disable --now casemate-hsmd.service casemate-exporter.service || :
+[ "$1" != 0 ] || %{if_systemd} systemctl disable --now casemate-hsmd.service casemate-standby.service casemate-exporter.service || :
 
 %files hsmd
 %{units}/casemate-exporter.service
 %{units}/casemate-hsmd.service
+%{units}/casemate-standby.service
 /usr/bin/casemate-exporter
 /usr/bin/casemate-hsmd
 /usr/lib/sysusers.d/casemate.conf

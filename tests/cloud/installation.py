@@ -119,13 +119,16 @@ class Cloud(contextlib.ExitStack):
 
     def __enter__(self):
         try:
-            self.command("init", "--recovery-key", self.recovery_key)
+            self.initialize()
             for front_end in self.front_ends:
                 front_end.start()
         except BaseException:
             self.close()
             raise
         return self
+
+    def initialize(self):
+        self.command("init", "--recovery-key", self.recovery_key)
 
     def stop(self):
         for front_end in self.front_ends:

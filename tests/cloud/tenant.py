@@ -132,10 +132,13 @@ class Cluster:
     def backups(self):
         return self.account.hsm.describe_backups(Filters={"clusterIds": [self.id], "states": ["READY"]})["Backups"]
 
-    def sign(self, csr):
+    def create_ca(self):
         if not self.ca.exists():
             key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", self.ca_key]
             run("openssl", "req", "-x509", *key, "-subj", "/CN=Customer CA", "-days", 3650, "-out", self.ca)
+
+    def sign(self, csr):
+        self.create_ca()
         return run("openssl", "x509", "-req", "-CA", self.ca, "-CAkey", self.ca_key, "-days", 3650, input=csr).stdout
 
     def csr(self):

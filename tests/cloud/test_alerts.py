@@ -31,6 +31,8 @@ CASES = {
     "ClockAlarm": ("clock_alarm", 0, 1),
     "DeletionsSuspended": ("deletions_suspended", 0, 1),
     "UnknownHsms": ("unknown_daemons", 0, 1),
+    "HostUnusable": ('pool_hosts{state="unusable"}', 0, 1),
+    "NoSpareHost": ('pool_free_hosts{zone="a"}', 1, 0),
     "NoBackupStore": ("backup_configured", 1, 0),
     "BackupBehind": ('backup_lag_seconds{stream="metadata"}', 300, 301),
     "CustomerBackupBehind": ('backup_lag_seconds{stream="customers"}', 3600, 3601),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use casemate_control_plane::driver::{
     Driver, Fabric, KubernetesDriver, NetnsDriver, ProcessDriver,
 };
+use casemate_control_plane::pool::{Hosts, PoolDriver};
 use casemate_control_plane::{HostingError, Installation, Reconciler, model};
 use casemate_database::{Database, Secrets};
 use casemate_iam::Iam;
@@ -62,6 +63,10 @@ impl Backend {
             DriverKind::Kubernetes => {
                 let (config, database) = (config.kubernetes()?, database.clone());
                 (Arc::new(KubernetesDriver::new(config, database, handle.clone())?), None)
+            }
+            DriverKind::Pool => {
+                let hosts = Hosts::new(config.pool()?, &config.hsms).exit(Exit::Configuration)?;
+                (Arc::new(PoolDriver::new(hosts, database.clone(), handle.clone())), None)
             }
             DriverKind::Netns => {
                 let fabric = Arc::new(Fabric::new(&config.hsms, database.clone(), handle.clone())?);

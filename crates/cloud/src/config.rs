@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use casemate_backup::StoreConfig;
 use casemate_control_plane::driver::KubernetesConfig;
+use casemate_control_plane::pool::PoolConfig;
 use casemate_control_plane::{ApiSettings, HostingConfig, Quotas};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
@@ -41,6 +42,7 @@ pub(crate) struct Config {
     pub(crate) kms: casemate_kms::Quotas,
     pub(crate) hsms: HostingConfig,
     kubernetes: Option<KubernetesConfig>,
+    pool: Option<PoolConfig>,
     pub(crate) backup: Option<StoreConfig>,
     #[serde(default)]
     pub(crate) oidc_issuers: Vec<casemate_oidc::IssuerConfig>,
@@ -53,6 +55,7 @@ pub(crate) enum DriverKind {
     Process,
     Netns,
     Kubernetes,
+    Pool,
 }
 
 #[derive(Default, Deserialize)]
@@ -123,6 +126,9 @@ impl Config {
             backup.check().context(path.display())?;
         }
         config.check().context(path.display())?;
+        if let Some(pool) = &config.pool {
+            pool.check(config.hsms.network).context(path.display())?;
+        }
         Ok(config)
     }
 
@@ -150,6 +156,14 @@ impl Config {
             "`[kubernetes]` and `driver = \"kubernetes\"` must be set together",
         )?;
         require(
+            self.pool.is_some() == (self.driver == DriverKind::Pool),
+            "`[pool]` and `driver = \"pool\"` must be set together",
+        )?;
+        // The hosts' addresses are the operator's choice.
+        if self.driver == DriverKind::Pool {
+            return Ok(());
+        }
+        require(
             (16..=26).contains(&network.prefix_len()),
             "`hsms.network` must be a /16 to a /26",
         )?;
@@ -174,6 +188,10 @@ impl Config {
 
     pub(crate) fn kubernetes(&self) -> Result<KubernetesConfig> {
         Ok(self.kubernetes.clone().ok_or("there is no `[kubernetes]` table")?)
+    }
+
+    pub(crate) fn pool(&self) -> Result<PoolConfig> {
+        Ok(self.pool.clone().ok_or("there is no `[pool]` table")?)
     }
 
     pub(crate) fn events_directory(&self) -> PathBuf {

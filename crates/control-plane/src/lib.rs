@@ -13,6 +13,7 @@ mod installation;
 mod limits;
 pub mod model;
 pub mod network;
+pub mod pool;
 mod reconciler;
 mod settings;
 mod site;

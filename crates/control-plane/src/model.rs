@@ -163,7 +163,7 @@ pub struct Hsm {
     pub zone: String,
     /// The subnet of the network interface.
     pub subnet_id: String,
-    /// The network interface.
+    /// The network interface; empty on a pool of hosts, which has none.
     pub eni_id: String,
     /// The address at which applications reach the HSM.
     pub eni_ip: Ipv4Addr,
@@ -173,6 +173,14 @@ pub struct Hsm {
     pub state_message: String,
     /// When the HSM was requested.
     pub created: i64,
+}
+
+impl Hsm {
+    /// Its network interface, unless it has a host's own address.
+    #[must_use]
+    pub fn interface_id(&self) -> Option<&str> {
+        Some(self.eni_id.as_str()).filter(|id| !id.is_empty())
+    }
 }
 
 /// An HSM's `State`. A deleted HSM leaves its cluster's list.

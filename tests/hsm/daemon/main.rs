@@ -10,6 +10,7 @@ mod passwords;
 mod provider;
 mod sandbox;
 mod sdk;
+mod standby;
 mod trust;
 
 #[test]

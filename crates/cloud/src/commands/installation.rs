@@ -7,7 +7,7 @@ use casemate_control_plane::{Installation, driver};
 use super::ConfigFile;
 use crate::backend::{Backend, START_TIMEOUT};
 use crate::backup::recovery_key;
-use crate::config::Config;
+use crate::config::{Config, DriverKind};
 use crate::error::{Context as _, Result};
 use crate::server::listener::Listener;
 use crate::server::tls;
@@ -26,9 +26,17 @@ impl Init {
         let config = Config::load(&self.config.path)?;
         recovery_key::init(&config.hsms, &self.recovery_key)?;
         println!("Wrote the recovery key to {}. Move it offline.", self.recovery_key.display());
-        self.create_service_cluster()
-            .context("the service cluster is not ready; fix this and run `casemate-cloud serve`")?;
-        println!("The service cluster is ready.");
+        if config.driver == DriverKind::Pool {
+            tls::acceptor(&config).context("cannot set up the API's certificate")?;
+            println!(
+                "Give each host its `pool host-config`. `serve` then creates the service cluster."
+            );
+        } else {
+            self.create_service_cluster().context(
+                "the service cluster is not ready; fix this and run `casemate-cloud serve`",
+            )?;
+            println!("The service cluster is ready.");
+        }
         if config.tls.certificate.is_none() {
             println!("Clients must trust {}.", tls::generated_ca(&config).display());
         }

@@ -13,6 +13,7 @@ mod deletions;
 mod dev;
 mod exec;
 mod installation;
+mod pool;
 mod recover;
 mod restore;
 mod rotate;
@@ -40,6 +41,8 @@ pub(crate) enum Command {
     Status(status::Status),
     /// Manage tenants' accounts
     Account(Configured<account::Action>),
+    /// List, configure and release the hosts of the pool driver
+    Pool(Configured<pool::Action>),
     /// Run a command in a customer's subnet, as an instance would
     Exec(exec::Exec),
     /// Replace the installation CA's key
@@ -95,6 +98,7 @@ impl Command {
             Self::Serve(serve) => serve.run()?,
             Self::Status(status) => return status.run(),
             Self::Account(account) => account.run()?,
+            Self::Pool(pool) => pool.run()?,
             Self::Exec(exec) => return exec.run(),
             Self::RotateCa(config) => installation::rotate_ca(&config.path)?,
             Self::RotateRecoveryKey(rotate) => rotate.run()?,

@@ -2,6 +2,7 @@
 //!
 //! The thresholds are those of `packaging/prometheus/casemate-cloud.rules.yml`.
 
+use casemate_control_plane::driver::{HostReport, HostState};
 use serde::Serialize;
 
 use super::observation::{Observation, Phase, is_customers};
@@ -56,7 +57,9 @@ impl Findings {
 /// The most severe come first.
 pub(crate) fn of(seen: &Observation) -> Vec<Finding> {
     let mut found = Findings::default();
-    for judge in [front_end, database, service_clusters, reconciler, backup, events, resources] {
+    for judge in
+        [front_end, database, service_clusters, reconciler, pool, backup, events, resources]
+    {
         judge(seen, &mut found);
     }
     found.0.sort_by_key(|finding| finding.severity);
@@ -169,6 +172,27 @@ fn reconciler(seen: &Observation, found: &mut Findings) {
             ("The database does not know some HSMs.", reconciler.unknown_daemons.join(", "));
         let action = "Restore a newer database, or run `casemate-cloud adopt`.";
         found.add(Severity::Warning, summary, Some(&names), action);
+    }
+}
+
+fn pool(seen: &Observation, found: &mut Findings) {
+    let Some(hosts) = &seen.hosts else { return };
+    for HostReport { address, fault, .. } in hosts.iter().filter(|host| host.fault.is_some()) {
+        let action = "Repair it. If it is gone for good, take it out of `pool.hosts`.";
+        found.add(
+            Severity::Warning,
+            format!("The host {address} has a fault."),
+            fault.as_ref(),
+            action,
+        );
+    }
+    for (attested, kind) in [(false, "host"), (true, "attested host")] {
+        let of_kind = || hosts.iter().filter(|host| host.attested == attested);
+        if of_kind().next().is_some() && of_kind().all(|host| host.state != HostState::Free) {
+            let summary =
+                format!("The pool has no free {kind}, so none that fails can be replaced.");
+            found.add(Severity::Warning, summary, None, "Add one to `pool.hosts`.");
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Result;
 use std::sync::Arc;
 
+use casemate_control_plane::driver::HostState;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
@@ -25,7 +26,7 @@ impl std::fmt::Debug for Gauges {
 impl Collector for Gauges {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result {
         let (seen, out) = (&self.0.observe(), &mut Output(encoder));
-        [front_end, database, service_clusters, reconciler, backup, events]
+        [front_end, database, service_clusters, reconciler, pool, backup, events]
             .into_iter()
             .try_for_each(|part| part(seen, out))
     }
@@ -114,6 +115,24 @@ fn reconciler(seen: &Observation, out: &mut Output<'_>) -> Result {
     let suspended = state.deletions_suspended.is_some();
     out.gauge("deletions_suspended", "Whether scheduled deletions wait", suspended)?;
     out.gauge("unknown_daemons", "HSMs that the database lacks", state.unknown_daemons.len())
+}
+
+fn pool(seen: &Observation, out: &mut Output<'_>) -> Result {
+    let Some(hosts) = &seen.hosts else { return Ok(()) };
+    let count =
+        |state: HostState| (state.name(), hosts.iter().filter(|it| it.state == state).count());
+    out.family(("pool_hosts", "state"), "The pool's hosts by state", HostState::ALL.map(count))?;
+    let mut free = BTreeMap::new();
+    for host in hosts {
+        let labels = (host.zone.to_string(), host.attested.to_string());
+        *free.entry(labels).or_default() += i64::from(host.state == HostState::Free);
+    }
+    let (name, help) = ("pool_free_hosts", "The hosts that a new HSM can take");
+    let mut family = out.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
+    free.into_iter().try_for_each(|((zone, attested), free): (_, i64)| {
+        ConstGauge::new(free)
+            .encode(family.encode_family(&[("zone", zone), ("attested", attested)])?)
+    })
 }
 
 fn backup(seen: &Observation, out: &mut Output<'_>) -> Result {

@@ -211,10 +211,11 @@ impl Monitor {
 
 type Poll = fn(&Monitor, &Sources) -> Result<()>;
 
-const POLLS: [(Poll, Duration); 5] = [
+const POLLS: [(Poll, Duration); 6] = [
     (poll_service_clusters, POLL_PAUSE),
     (poll_reconciler, POLL_PAUSE),
     (poll_records, POLL_PAUSE),
+    (poll_hosts, POLL_PAUSE),
     (poll_backup, PROBE_PAUSE),
     (poll_daemons, DAEMONS_PAUSE),
 ];
@@ -263,6 +264,12 @@ fn poll_reconciler(monitor: &Monitor, sources: &Sources) -> Result<()> {
 fn poll_daemons(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let unknown = sources.installation.unknown_daemons()?;
     monitor.update(|seen| seen.reconciler.get_or_insert_default().unknown_daemons = unknown);
+    Ok(())
+}
+
+fn poll_hosts(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let hosts = sources.installation.hosts()?;
+    monitor.update(|seen| seen.hosts = hosts);
     Ok(())
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use casemate_control_plane::driver::HostReport;
 use casemate_iam::{ArchiveState, DiskSpace, EventLogState};
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +17,9 @@ pub(crate) struct Observation {
     pub(crate) database: Database,
     pub(crate) service_clusters: BTreeMap<String, ServiceCluster>,
     pub(crate) reconciler: Option<Reconciler>,
+    /// Absent unless the driver is `pool`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) hosts: Option<Vec<HostReport>>,
     /// Absent without `[backup]`.
     pub(crate) backup: Option<Backup>,
     pub(crate) events: Option<Events>,

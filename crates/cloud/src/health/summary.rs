@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use casemate_control_plane::driver::HostState;
+
 use super::findings::{Finding, Severity};
 use super::observation::{Backup, Observation, Phase, Stream};
 
@@ -56,6 +58,13 @@ fn rows(seen: &Observation) -> Vec<(String, String)> {
         let counts = seen.clusters.iter().map(|(state, count)| format!("{count} {state}"));
         let counts = counts.reduce(|all, next| format!("{all}, {next}"));
         row("customers' clusters", counts.unwrap_or_else(|| "none".into()));
+    }
+    if let Some(hosts) = &seen.hosts {
+        let counts = HostState::ALL.into_iter().filter_map(|state| {
+            let count = hosts.iter().filter(|host| host.state == state).count();
+            (count > 0 || state == HostState::Free).then(|| format!("{count} {}", state.name()))
+        });
+        row("pool", counts.collect::<Vec<_>>().join(", "));
     }
     let lag = |backup: &Backup| backup.streams.values().map(Stream::lag).fold(0.0, f64::max);
     row("backup", seen.backup.as_ref().map(lag).map_or_else(|| "not configured".into(), behind));

@@ -1,5 +1,8 @@
 //! Adding and deleting HSMs.
 
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
 use casemate_aws_wire::{Error, Output, Result, ids};
 use casemate_database::Transaction;
 use casemate_iam::Call;
@@ -9,9 +12,11 @@ use super::access::{NO_TAGS, begin_authorized, modify, owned, scope};
 use super::clusters::require_not_deleted;
 use super::input::{check_quota, invalid, not_found};
 use super::{CloudHsm, output};
+use crate::driver::Vacancy;
 use crate::limits::HSMS_PER_CLUSTER;
 use crate::model::{Cluster, ClusterState, Hsm, HsmState};
 use crate::network::{self, InterfaceRequest, NetworkInterface, Subnet};
+use crate::site::error::HostingError;
 
 casemate_aws_wire::input! {
     struct Create {
@@ -27,10 +32,36 @@ casemate_aws_wire::input! {
     }
 }
 
+/// Sets a host aside for the HSM `id`.
+async fn reserve_host(
+    transaction: &mut Transaction,
+    id: &str,
+    vacancies: &[Vacancy],
+    zone: &str,
+    wanted: Option<Ipv4Addr>,
+) -> Result<Ipv4Addr> {
+    let taken = network::lock_allocations(transaction, network::PROVIDER_POOL).await?;
+    let host = vacancies.iter().find(|host| {
+        zone.ends_with(host.zone)
+            && wanted.is_none_or(|wanted| wanted == host.address)
+            && taken.values().all(|address| *address != host.address)
+    });
+    let host = host.ok_or_else(|| match wanted {
+        Some(address) => invalid(format!("{address} is not a free host in {zone}.")),
+        None => Error::new(
+            "CloudHsmServiceException",
+            HostingError::NoCapacity(zone.into()).to_string(),
+        ),
+    })?;
+    network::reserve_address(transaction, network::PROVIDER_POOL, id, host.address).await?;
+    Ok(host.address)
+}
+
 impl CloudHsm {
     pub(super) async fn create_hsm(&self, call: &Call<'_>) -> Result<Output> {
         let request: Create = call.read()?;
         let id = &request.cluster_id;
+        let vacancies = self.vacancies(call, id).await?;
         let mut transaction =
             begin_authorized::<Cluster>(&self.database, call, id, NO_TAGS).await?;
         let mut cluster: Cluster = owned(call, id, transaction.get(id).await?, NO_TAGS)?;
@@ -39,13 +70,30 @@ impl CloudHsm {
         let clusters = transaction.list::<Cluster>(&scope(call)).await?;
         let used = clusters.iter().map(|cluster| cluster.hsms.len()).sum();
         check_quota("HSMs per account and region", used, self.settings.quotas.hsms)?;
-        let interface = self.create_interface(&mut transaction, &cluster, &request).await?;
+        let zone = &request.availability_zone;
+        let subnet = cluster.subnets.get(zone);
+        let subnet =
+            subnet.ok_or_else(|| invalid(format!("{} has no subnet in {zone}.", cluster.id)))?;
+        let subnet: Subnet = transaction.get(subnet).await?.ok_or_else(|| not_found(subnet))?;
+        let address = request.ip_address.as_deref().map(str::parse).transpose();
+        let address = address.map_err(|error| Error::validation(format!("IpAddress: {error}")))?;
+        let id = ids::base32("hsm-", 11);
+        let (eni_id, eni_ip) = match vacancies {
+            Some(hosts) => {
+                (String::new(), reserve_host(&mut transaction, &id, &hosts, zone, address).await?)
+            }
+            None => {
+                let interface =
+                    self.create_interface(&mut transaction, &cluster, &subnet, address).await?;
+                (interface.id, interface.address)
+            }
+        };
         let hsm = Hsm {
-            id: ids::base32("hsm-", 11),
-            zone: interface.zone,
-            subnet_id: interface.subnet_id,
-            eni_id: interface.id,
-            eni_ip: interface.address,
+            id,
+            zone: subnet.zone,
+            subnet_id: subnet.id,
+            eni_id,
+            eni_ip,
             state: HsmState::CreateInProgress,
             state_message: String::new(),
             created: call.origin.time.0,
@@ -57,25 +105,31 @@ impl CloudHsm {
         call.reply(&output::hsm(&cluster, &hsm).named("Hsm"))
     }
 
+    /// The free hosts, if there is a pool. They are asked outside a transaction, because that takes time.
+    async fn vacancies(&self, call: &Call<'_>, cluster: &str) -> Result<Option<Vec<Vacancy>>> {
+        let driver = Arc::clone(&self.driver);
+        if driver.inventory().is_none() {
+            return Ok(None);
+        }
+        owned::<Cluster>(call, cluster, self.database.get(cluster).await?, NO_TAGS)?;
+        let ask = move || driver.inventory().map(|pool| pool.vacancies());
+        tokio::task::spawn_blocking(ask).await.map_err(Error::internal)
+    }
+
     async fn create_interface(
         &self,
         transaction: &mut Transaction,
         cluster: &Cluster,
-        request: &Create,
+        subnet: &Subnet,
+        address: Option<Ipv4Addr>,
     ) -> Result<NetworkInterface> {
-        let zone = &request.availability_zone;
-        let id = cluster.subnets.get(zone);
-        let id = id.ok_or_else(|| invalid(format!("{} has no subnet in {zone}.", cluster.id)))?;
-        let subnet: Subnet = transaction.get(id).await?.ok_or_else(|| not_found(id))?;
-        let address = request.ip_address.as_deref().map(str::parse).transpose();
-        let address = address.map_err(|error| Error::validation(format!("IpAddress: {error}")))?;
         let shared_network =
             (!self.settings.private_networks).then_some(self.settings.provider_network);
         if shared_network.is_some() {
             transaction.lock(network::PROVIDER_POOL).await?;
         }
         let wanted = InterfaceRequest {
-            subnet: &subnet,
+            subnet,
             groups: vec![cluster.security_group.clone()],
             description: format!("CloudHSM managed interface for {}", cluster.id),
             address,
@@ -101,7 +155,8 @@ impl CloudHsm {
             if cluster.state == ClusterState::InitializeInProgress {
                 return Err(invalid("The cluster is being initialized. Try again afterwards."));
             }
-            let hsm = cluster.hsms.iter_mut().find(|hsm| field(hsm) == wanted);
+            let hsm =
+                cluster.hsms.iter_mut().find(|hsm| !wanted.is_empty() && field(hsm) == wanted);
             let hsm = hsm.ok_or_else(|| not_found(&wanted))?;
             hsm.state = HsmState::DeleteInProgress;
             deleted.clone_from(&hsm.id);

@@ -19,6 +19,7 @@ use casemate_database::{Database, Sorted, Views};
 use casemate_iam::{Call, Reply, Service, ServiceInfo};
 
 use self::probes::Probes;
+use crate::driver::Driver;
 use crate::installation::Installation;
 use crate::model::Backup;
 use crate::settings::ApiSettings;
@@ -29,6 +30,7 @@ const SCOPES_CACHED: usize = 10_000;
 pub struct CloudHsm {
     database: Database,
     settings: ApiSettings,
+    driver: Arc<dyn Driver>,
     probes: Probes,
     backups: Views<Sorted<Backup>>,
 }
@@ -41,6 +43,7 @@ impl CloudHsm {
             backups: Views::new(&database, SCOPES_CACHED),
             database,
             settings,
+            driver: Arc::clone(&installation.site.driver),
             probes: Probes::new(installation),
         }
     }

@@ -86,7 +86,7 @@ pub(super) fn hsm(cluster: &Cluster, hsm: &Hsm) -> Shape {
     Shape::new(json!({
         "AvailabilityZone": hsm.zone,
         "ClusterId": cluster.id,
-        "EniId": hsm.eni_id,
+        "EniId": hsm.interface_id(),
         "EniIp": hsm.eni_ip,
         "HsmId": hsm.id,
         "HsmType": cluster.hsm_type,

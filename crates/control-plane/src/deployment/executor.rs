@@ -5,7 +5,6 @@ use std::io::{self, BufReader, Seek as _};
 use std::path::Path;
 
 use casemate_aws_wire::now_millis;
-use casemate_database::Transaction;
 use casemate_iam::Activity;
 use casemate_sdk::Refusal;
 use casemate_sdk::admin::backup::RestoreTarget;
@@ -15,12 +14,12 @@ use serde_json::json;
 
 use super::monitor::Monitor;
 use super::observation::{Observation, View};
+use super::placement::claim_addresses;
 use super::plan::{ClusterKind, Custodian, Plan};
 use super::record::{Deployment, Instance, LastBackup, Phase};
 use super::step::{Action, Step};
 use crate::driver::{Bootstrap, CLIENT_PORT, Launch, PEER_PORT};
 use crate::files;
-use crate::network::{PROVIDER_POOL, allocate_address, release_address, reserve_address};
 use crate::site::Site;
 use crate::site::error::{HostingError, Result, invalid, waiting};
 
@@ -134,6 +133,9 @@ impl<'a> Executor<'a> {
     fn save(&mut self, mut next: Deployment) -> Result<()> {
         let (site, before) = (self.site, &self.record);
         next.revision = before.revision + 1;
+        let needs_host = next.instances.iter().any(|it| it.provider_ip.is_unspecified());
+        let pool = site.driver.inventory().filter(|_| needs_host);
+        let vacancies = pool.map(|pool| pool.vacancies()).unwrap_or_default();
         site.runtime.block_on(async {
             let mut transaction = site.database.begin().await?;
             // A restored database can repeat a revision, so the whole record is compared.
@@ -141,7 +143,7 @@ impl<'a> Executor<'a> {
             if stored.map_or(before.revision != 0, |stored| stored != *before) {
                 return Err(HostingError::Superseded);
             }
-            claim_addresses(site, &mut transaction, before, &mut next).await?;
+            claim_addresses(site, &mut transaction, (before, &mut next), &vacancies).await?;
             transaction.put(&next).await?;
             Ok(transaction.commit().await?)
         })?;
@@ -183,7 +185,10 @@ impl<'a> Executor<'a> {
                 Err(error) => tracing::warn!(instance = %name, %error, "cannot zeroize"),
             }
         }
-        self.site.driver.destroy(name)?;
+        // A pool host deletes its data itself, and is now restarting.
+        if !zeroized || self.site.driver.inventory().is_none() {
+            self.site.driver.destroy(name)?;
+        }
         let details = json!({ "hsmId": instance.slot.id, "zeroized": zeroized });
         self.record_event("DestroyHsmData", instance, details);
         Ok(())
@@ -266,34 +271,6 @@ fn bootstrap(plan: &Plan, instance: &Instance) -> Bootstrap {
         // A member that lost its disk must not create another cluster or restore an old state.
         _ => Bootstrap::Existing,
     }
-}
-
-/// Makes the provider's address pool follow a change of a record, and fills in unspecified addresses.
-pub(crate) async fn claim_addresses(
-    site: &Site,
-    transaction: &mut Transaction,
-    before: &Deployment,
-    next: &mut Deployment,
-) -> Result<()> {
-    let network = site.config.network;
-    for old in &before.instances {
-        if next.instances.iter().all(|it| it.slot.id != old.slot.id) {
-            release_address(transaction, PROVIDER_POOL, &old.slot.id).await?;
-        }
-    }
-    let is_new = |it: &&mut Instance| before.instances.iter().all(|old| old.name != it.name);
-    for instance in next.instances.iter_mut().filter(is_new) {
-        let owner = &instance.slot.id;
-        if instance.provider_ip.is_unspecified() {
-            release_address(transaction, PROVIDER_POOL, owner).await?;
-            let address = allocate_address(transaction, PROVIDER_POOL, network, owner).await?;
-            instance.provider_ip =
-                address.ok_or_else(|| invalid(format!("{network} has no free address")))?;
-        } else {
-            reserve_address(transaction, PROVIDER_POOL, owner, instance.provider_ip).await?;
-        }
-    }
-    Ok(())
 }
 
 /// The view to take a backup from. Survivors with the same index can differ in the writes that they

@@ -15,6 +15,7 @@
 mod executor;
 pub(crate) mod monitor;
 pub(crate) mod observation;
+mod placement;
 pub(crate) mod plan;
 mod planner;
 pub(crate) mod record;
@@ -26,9 +27,10 @@ mod step;
 use std::time::Duration;
 
 use casemate_aws_wire::{ids, now_millis};
-pub(crate) use executor::{claim_addresses, most_advanced, take_backup};
+pub(crate) use executor::{most_advanced, take_backup};
 use monitor::Monitor;
 use observation::Observation;
+pub(crate) use placement::claim_addresses;
 use plan::{Custodian, Plan};
 use planner::{RULES, Setting, Situation};
 use record::{Deployment, Phase};
@@ -81,6 +83,7 @@ fn setting(site: &Site, custodian: &dyn Custodian, seen: &Observation) -> Result
         generation: site.credentials.generation(),
         authority: site.credentials.newest_authority()?.public_key().to_vec(),
         network: site.config.network,
+        on_hosts: site.driver.inventory().is_some(),
         grace: Duration::from_secs(site.config.grace_seconds),
         now: now_millis(),
         agreed_time: may_raise.then(|| custodian.agreed_time()).flatten(),

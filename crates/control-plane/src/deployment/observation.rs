@@ -249,6 +249,10 @@ impl Observation {
         self.has_lasted(Condition::Unhealthy(instance.name.clone()), limit)
     }
 
+    pub(super) fn silent_for(&self, instance: &Instance, limit: Duration) -> bool {
+        self.has_lasted(Condition::Silent(instance.name.clone()), limit)
+    }
+
     /// For a member that is none of the recorded daemons.
     pub(super) fn lost_for(&self, member: &HsmStatus, limit: Duration) -> bool {
         self.has_lasted(Condition::Lost(member_id(&member.hsm)), limit)
@@ -273,6 +277,7 @@ fn is_lost(member: &HsmStatus) -> bool {
 enum Condition {
     NoMajority,
     Unhealthy(String),
+    Silent(String),
     Dead(String),
     Lost(String),
 }
@@ -314,6 +319,9 @@ impl History {
                 holding.push(Condition::Unhealthy(instance.name.clone()));
             } else if let Some(backoff) = self.starts.get_mut(&instance.name) {
                 backoff.delay = Duration::ZERO;
+            }
+            if seen.health(instance).is_none() {
+                holding.push(Condition::Silent(instance.name.clone()));
             }
             if majority.is_some_and(|view| seen.is_dead(instance, view)) {
                 holding.push(Condition::Dead(instance.name.clone()));

@@ -111,7 +111,7 @@ impl From<&Hsm> for Slot {
         Self {
             id: hsm.id.clone(),
             zone: hsm.zone.clone(),
-            interface: Some(Interface { id: hsm.eni_id.clone(), ip: hsm.eni_ip }),
+            interface: hsm.interface_id().map(|id| Interface { id: id.to_owned(), ip: hsm.eni_ip }),
             witness: false,
         }
     }

@@ -6,7 +6,7 @@ use casemate_database::Record;
 use casemate_sdk::provider::Connection;
 use serde::{Deserialize, Serialize};
 
-use crate::driver::{Interface, PROVIDER_PORT};
+use crate::driver::Interface;
 use crate::site::Site;
 use crate::site::error::Result;
 
@@ -158,7 +158,6 @@ impl Instance {
     }
 
     pub(crate) fn connect(&self, site: &Site) -> Result<Connection> {
-        let address = (self.provider_ip, PROVIDER_PORT).into();
-        site.credentials.ca(self.authority)?.connect(&self.name, address)
+        site.connect(&self.name, self.provider_ip, self.authority)
     }
 }

@@ -1,6 +1,7 @@
 //! The outcome of a pass, in terms that a customer can be shown.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use super::observation::View;
@@ -47,6 +48,8 @@ pub(crate) struct Report {
     pub(crate) overall: Overall,
     /// The slots that have a daemon, by id.
     pub(crate) slots: BTreeMap<String, Condition>,
+    /// Where applications reach each of those slots.
+    pub(crate) addresses: BTreeMap<String, Ipv4Addr>,
     pub(crate) backup: Option<LastBackup>,
     /// What the customer should do or know.
     pub(crate) advice: Option<String>,
@@ -57,24 +60,35 @@ pub(crate) struct Report {
 }
 
 impl Report {
+    /// Whether a daemon waits for a free host.
+    pub(crate) fn lacks_capacity(&self) -> bool {
+        self.problem.as_ref().is_some_and(|it| matches!(it.error, HostingError::NoCapacity(_)))
+    }
+
     pub(super) fn of(situation: &Situation<'_>, acted: bool, problem: Option<Problem>) -> Self {
         let instances = &situation.record.instances;
         let overall = overall(situation, acted);
         let stuck = problem.is_some() || overall == Overall::NoMajority;
         let (waiting, problem) = match problem {
             Some(Problem { error: HostingError::Waiting(message), .. }) => (Some(message), None),
+            Some(problem @ Problem { error: HostingError::NoCapacity(_), .. }) => {
+                (Some(problem.error.to_string()), Some(problem))
+            }
             problem => (None, problem),
         };
         let unprotected =
             situation.working_view().filter(|it| it.status.backup_recipients.is_empty());
-        // While a daemon is being replaced, its slot shows the new one.
-        let (old, current): (Vec<_>, Vec<_>) =
-            instances.iter().partition(|it| it.phase == Phase::Destroying);
-        let slots = old
-            .into_iter()
-            .chain(current)
+        // While a daemon is being replaced, its slot shows the new one, unless only the old one serves.
+        let mut shown: Vec<_> = instances.iter().collect();
+        shown.sort_by_key(|it| {
+            let serves = it.phase == Phase::Member && situation.seen.is_healthy(it);
+            (serves, it.phase != Phase::Destroying)
+        });
+        let slots = shown
+            .iter()
             .map(|it| (it.slot.id.clone(), condition(situation, it, waiting.as_deref())))
             .collect();
+        let addresses = shown.iter().map(|it| (it.slot.id.clone(), it.client_ip())).collect();
         let advice = waiting
             .or_else(|| instances.iter().find_map(|instance| approval(situation, instance)))
             .or_else(|| unprotected.map(|_| NEEDS_RECIPIENT.to_owned()));
@@ -85,7 +99,16 @@ impl Report {
             (false, false) => BUSY_PAUSE,
         };
         let backup = situation.record.backup.clone();
-        Self { view: situation.view.cloned(), overall, slots, backup, advice, problem, pause }
+        Self {
+            view: situation.view.cloned(),
+            overall,
+            slots,
+            addresses,
+            backup,
+            advice,
+            problem,
+            pause,
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Drivers start, stop and find daemons. They know nothing about the state of clusters.
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
+mod inventory;
 mod kubernetes;
 mod netns;
 mod process;
@@ -9,6 +10,7 @@ use std::io;
 use std::net::Ipv4Addr;
 
 pub use casemate_local::Bootstrap;
+pub use inventory::{HostReport, HostState, Inventory, Vacancy};
 pub use kubernetes::{KubernetesConfig, KubernetesDriver};
 pub use netns::{Endpoint, Fabric, NetnsDriver};
 pub use process::ProcessDriver;
@@ -55,6 +57,10 @@ pub trait Driver: Send + Sync {
     /// Keeps a daemon's log within its size limit, unless the platform does.
     fn rotate_log(&self, _name: &str) -> io::Result<()> {
         Ok(())
+    }
+    /// The hosts, if daemons run only on those that the operator lists.
+    fn inventory(&self) -> Option<&dyn Inventory> {
+        None
     }
 }
 

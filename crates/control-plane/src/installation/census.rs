@@ -7,7 +7,7 @@ use super::Installation;
 use crate::deployment::monitor::reading;
 use crate::deployment::observation::Unknown;
 use crate::deployment::record::Deployment;
-use crate::driver::{Addresses, PROVIDER_PORT};
+use crate::driver::Addresses;
 use crate::network::reserve_for_unknown_daemons;
 use crate::site::error::Result;
 
@@ -67,11 +67,11 @@ impl Installation {
 
     pub(crate) fn examine(&self, UnknownDaemon { name, addresses, .. }: UnknownDaemon) -> Unknown {
         let credentials = &self.site.credentials;
-        let address = (addresses.provider_ip, PROVIDER_PORT).into();
         let silent = reading(&self.site, &name, None);
         let mut generations = (0..=credentials.generation()).rev().filter(|_| silent.may_run());
         let answer = generations.find_map(|generation| {
-            let mut connection = credentials.ca(generation).ok()?.connect(&name, address).ok()?;
+            let mut connection =
+                self.site.connect(&name, addresses.provider_ip, generation).ok()?;
             Some((generation, reading(&self.site, &name, Some(Ok(connection.health().ok()?)))))
         });
         drop(generations);

@@ -5,6 +5,7 @@ pub(crate) mod census;
 pub(crate) mod deletions;
 pub(crate) mod health;
 pub(crate) mod hosted;
+mod hosts;
 mod kms_identity;
 mod secrets_key;
 pub(crate) mod service_access;

@@ -71,6 +71,27 @@ pub async fn claim_address(
     Ok(free)
 }
 
+/// The allocated addresses, by owner.
+pub(crate) async fn allocations(
+    database: &Database,
+    pool: &str,
+) -> Result<BTreeMap<String, Ipv4Addr>> {
+    Ok(by_owner(database.list(pool).await?))
+}
+
+/// Like [`allocations`], and keeps other transactions from allocating until this one ends.
+pub(crate) async fn lock_allocations(
+    transaction: &mut Transaction,
+    pool: &str,
+) -> Result<BTreeMap<String, Ipv4Addr>> {
+    transaction.lock(pool).await?;
+    Ok(by_owner(transaction.list(pool).await?))
+}
+
+fn by_owner(allocations: Vec<Allocation>) -> BTreeMap<String, Ipv4Addr> {
+    allocations.into_iter().map(|it| (it.owner, it.address)).collect()
+}
+
 /// Records an address that `owner` already uses, even if a stale record claims it too.
 pub(crate) async fn reserve_address(
     transaction: &mut Transaction,

@@ -60,7 +60,7 @@ impl Installation {
                     next.with(Instance::adopted(daemon, slot, site.driver.release(), now_millis()));
                 next.abandoned.retain(|name| *name != daemon.name);
             }
-            claim_addresses(site, &mut transaction, &old, &mut next).await?;
+            claim_addresses(site, &mut transaction, (&old, &mut next), &[]).await?;
             transaction.put(&next).await?;
             transaction.commit().await?;
             Ok::<_, HostingError>(old)
@@ -198,7 +198,7 @@ pub(super) fn enlist(site: &Site, cluster: &str, daemon: &Unknown) -> Result<()>
     })
 }
 
-/// The HSM keeps its id and address, and gets a new network interface.
+/// The HSM keeps its id and address, and gets a new network interface unless it has a pool host.
 async fn add_hsm(
     site: &Site,
     transaction: &mut Transaction,
@@ -235,9 +235,12 @@ async fn add_hsm(
         description: format!("CloudHSM managed interface for {}", cluster.id),
         tags: Tags::new(),
     };
-    let pool = if is_shared { PROVIDER_POOL } else { &interface.subnet_id };
-    network::reserve_address(transaction, pool, &interface.id, address).await?;
-    transaction.put(&interface).await?;
+    let has_interface = site.driver.inventory().is_none();
+    if has_interface {
+        let pool = if is_shared { PROVIDER_POOL } else { &interface.subnet_id };
+        network::reserve_address(transaction, pool, &interface.id, address).await?;
+        transaction.put(&interface).await?;
+    }
     // An HSM whose address was given to this one must have been deleted.
     for older in cluster.hsms.iter_mut().filter(|hsm| hsm.eni_ip == address) {
         older.state = HsmState::DeleteInProgress;
@@ -246,7 +249,7 @@ async fn add_hsm(
         id: daemon.slot_id().to_owned(),
         zone: interface.zone,
         subnet_id: interface.subnet_id,
-        eni_id: interface.id,
+        eni_id: if has_interface { interface.id } else { String::new() },
         eni_ip: address,
         state: HsmState::Degraded,
         state_message: String::new(),

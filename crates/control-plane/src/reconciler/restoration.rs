@@ -212,7 +212,7 @@ impl Installation {
         }
         site.runtime.block_on(async {
             let mut transaction = site.database.begin().await?;
-            claim_addresses(site, &mut transaction, &old, &mut next).await?;
+            claim_addresses(site, &mut transaction, (&old, &mut next), &[]).await?;
             transaction.put(&next).await?;
             Ok::<_, crate::HostingError>(transaction.commit().await?)
         })?;
@@ -238,6 +238,7 @@ impl Installation {
             _ if report.slots.is_empty() && !report.pause.is_zero() && report.problem.is_none() => {
                 Some(RestoreOutcome::Restored)
             }
+            _ if report.lacks_capacity() => None,
             Some(_) => Some(RestoreOutcome::WaitsForCustomer),
             None => None,
         };

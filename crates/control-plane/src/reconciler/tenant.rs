@@ -17,6 +17,7 @@ use crate::deployment::record::{Deployment, LastBackup, Slot};
 use crate::deployment::report::{Condition, Report};
 use crate::installation::Installation;
 use crate::model::{Backup, Cluster, ClusterState, Custody, HsmState, Mode};
+use crate::network::PROVIDER_POOL;
 use crate::site::error::{Result, invalid};
 use crate::site::{Site, pki};
 use crate::{deployment, network};
@@ -93,7 +94,11 @@ async fn publish(site: &Site, before: &Cluster, next: &Cluster) -> casemate_data
         return Ok(());
     }
     for deleted in before.hsms.iter().filter(|hsm| next.hsms.iter().all(|it| it.id != hsm.id)) {
-        network::delete_interface(&mut transaction, &deleted.eni_id).await?;
+        match deleted.interface_id() {
+            Some(id) => network::delete_interface(&mut transaction, id).await?,
+            // It may never have taken the host that was reserved for it.
+            None => network::release_address(&mut transaction, PROVIDER_POOL, &deleted.id).await?,
+        }
     }
     if next.state == ClusterState::Deleted {
         network::delete_cluster_group(&mut transaction, next).await?;

@@ -42,7 +42,10 @@ pub(super) fn apply(cluster: &mut Cluster, report: &Report) {
     }
     cluster.state = state;
     for hsm in &mut cluster.hsms {
-        update_hsm(hsm, report.slots.get(&hsm.id), &cluster.state_message);
+        if let (None, Some(address)) = (hsm.interface_id(), report.addresses.get(&hsm.id)) {
+            hsm.eni_ip = *address;
+        }
+        update_hsm(hsm, report.slots.get(&hsm.id), &cluster.state_message, report.lacks_capacity());
     }
 }
 
@@ -66,7 +69,12 @@ fn cluster_state(current: ClusterState, report: &Report) -> ClusterState {
     }
 }
 
-fn update_hsm(hsm: &mut Hsm, condition: Option<&Condition>, cluster_message: &str) {
+fn update_hsm(
+    hsm: &mut Hsm,
+    condition: Option<&Condition>,
+    cluster_message: &str,
+    lacks_capacity: bool,
+) {
     let (state, message) = match (hsm.state, condition) {
         (HsmState::DeleteInProgress, _) => (hsm.state, cluster_message),
         (_, Some(Condition::Settling)) => return,
@@ -75,6 +83,7 @@ fn update_hsm(hsm: &mut Hsm, condition: Option<&Condition>, cluster_message: &st
             (hsm.state, why.as_str())
         }
         (_, Some(Condition::OutOfService(why))) => (HsmState::Degraded, why.as_str()),
+        (_, None) if lacks_capacity => (hsm.state, cluster_message),
         (_, None) => (hsm.state, "Joins when the cluster is active."),
     };
     (hsm.state, hsm.state_message) = (state, message.to_owned());

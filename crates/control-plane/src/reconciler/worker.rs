@@ -141,7 +141,9 @@ fn take_census(shared: &Shared, before: Option<Vec<Unknown>>) -> Result<Outcome>
     let rotations =
         records.iter().flat_map(|it| &it.instances).map(|it| site.driver.rotate_log(&it.name));
     let failure = rotations.fold(None, |first, result| first.or_else(|| result.err()));
-    Ok((CENSUS_PAUSE, failure.map(|error| Problem { step: "rotate-log", error: error.into() })))
+    let failure = failure.map(|error| Problem { step: "rotate-log", error: error.into() });
+    let hosts = shared.installation.catch_up_on_hosts().map_err(Problem::in_step("catch-up"));
+    Ok((CENSUS_PAUSE, hosts.err().or(failure)))
 }
 
 pub(super) struct Worker(JoinHandle<()>);

@@ -18,6 +18,9 @@ pub enum HostingError {
     /// A step cannot proceed yet. The text is shown to the customer.
     #[error("{0}")]
     Waiting(String),
+    /// No host of the pool is free in this zone. The text is shown to the customer too.
+    #[error("We currently do not have sufficient HSM capacity in the Availability Zone {0}.")]
+    NoCapacity(String),
     /// Another reconciler has changed the cluster's record.
     #[error("another front end has taken over maintenance")]
     Superseded,

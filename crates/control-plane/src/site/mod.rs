@@ -5,13 +5,15 @@ pub(crate) mod error;
 pub(crate) mod pki;
 mod suspension;
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use casemate_database::Database;
+use casemate_sdk::provider::Connection;
 use tokio::runtime::Handle;
 
 use crate::config::HostingConfig;
-use crate::driver::Driver;
+use crate::driver::{Driver, PROVIDER_PORT};
 
 pub(crate) struct Site {
     pub(crate) config: HostingConfig,
@@ -22,6 +24,19 @@ pub(crate) struct Site {
 }
 
 impl Site {
+    /// Prepares a connection to a daemon that was started under a generation of the installation CA.
+    pub(crate) fn connect(
+        &self,
+        name: &str,
+        address: Ipv4Addr,
+        generation: usize,
+    ) -> error::Result<Connection> {
+        match self.driver.inventory() {
+            Some(pool) => Ok(pool.connect(name, address)?),
+            None => self.credentials.ca(generation)?.connect(name, (address, PROVIDER_PORT).into()),
+        }
+    }
+
     /// Runs database work from a blocking thread.
     pub(crate) fn run<T>(
         &self,

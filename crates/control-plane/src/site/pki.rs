@@ -97,6 +97,11 @@ impl Ca {
         self.issue(instance, Purpose::ServerAuth, DAEMON_VALIDITY)
     }
 
+    /// A pool host's identity on port 2225. Only the operator can replace it.
+    pub(crate) fn host_identity(&self, host: &str) -> Result<TlsFiles> {
+        self.issue(host, Purpose::ServerAuth, LONG_LIVED)
+    }
+
     /// The client's key exists only in this connection's memory. Its certificate is valid for long,
     /// so that the front end can reach, and then report, a daemon whose clock is wrong.
     pub(crate) fn connect(&self, instance: &str, address: SocketAddr) -> Result<Connection> {

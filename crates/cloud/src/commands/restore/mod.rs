@@ -11,9 +11,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use casemate_backup::{Plan, import_metadata};
-use casemate_control_plane::RestoreOutcome;
 use casemate_control_plane::driver::{Driver as _, KubernetesDriver, ProcessDriver};
 use casemate_control_plane::model::{Cluster, ClusterState};
+use casemate_control_plane::pool::Hosts;
+use casemate_control_plane::{HostingConfig, RestoreOutcome};
 use casemate_database::{Database, Error as DatabaseError, Import};
 use casemate_kms::Inventory;
 use casemate_sdk::admin::backup::RecoveryKey;
@@ -60,9 +61,18 @@ impl Restore {
         let (config, runtime) = (Config::load(&self.config.path)?, Runtime::new()?);
         // Only the downloads are private: daemons with other users pass through the parent.
         fs::create_dir_all(&config.hsms.directory).context(config.hsms.directory.display())?;
-        self.check_no_hsms(&config, &runtime)?;
+        // A pool's hosts answer only to the credentials, which the store has.
+        let is_pool = config.driver == DriverKind::Pool;
         let downloads = config.hsms.directory.join("restore");
+        if !is_pool {
+            self.check_no_hsms(&config, &runtime, &downloads)?;
+        }
         let plan = self.source.download(config.backup.as_ref(), &runtime, &downloads)?;
+        if is_pool {
+            let written = Locations::inside(&downloads).write(&plan.files);
+            let checked = written.and_then(|()| self.check_no_hsms(&config, &runtime, &downloads));
+            checked.inspect_err(|_| remove(&downloads))?;
+        }
         let import = begin(&config, &runtime, &plan).inspect_err(|_| remove(&downloads))?;
         let (backend, import) = load(config, runtime, import, &plan)?;
         backend.installation.suspend_deletions("the installation was restored")?;
@@ -94,13 +104,17 @@ impl Restore {
     }
 
     /// The only daemons allowed are those that an interrupted restore has started.
-    fn check_no_hsms(&self, config: &Config, runtime: &Runtime) -> Result<()> {
+    fn check_no_hsms(&self, config: &Config, runtime: &Runtime, downloads: &Path) -> Result<()> {
         let database = match runtime.block_on(Database::open(&config.prepare_database_url()?)) {
             Err(DatabaseError::ImportUnfinished(_)) => return Ok(()),
             opened => opened?,
         };
         let daemons = match config.driver {
             DriverKind::Process | DriverKind::Netns => ProcessDriver::new(&config.hsms)?.list()?,
+            DriverKind::Pool => {
+                Hosts::new(config.pool()?, &HostingConfig::new(downloads, config.hsms.network))?
+                    .daemons()
+            }
             DriverKind::Kubernetes => {
                 let handle = runtime.handle().clone();
                 KubernetesDriver::new(config.kubernetes()?, database, handle)?.list()?

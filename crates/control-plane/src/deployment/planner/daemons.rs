@@ -87,6 +87,10 @@ pub(super) fn start(situation: &Situation<'_>) -> Decision {
     let mut obstacle = Ok(None);
     for instance in instances.iter().filter(|it| it.phase != Phase::Destroying) {
         let (reading, name) = (situation.seen.reading(instance), &instance.name);
+        // The status names a host that is down, and the customer should learn what holds up its replacement.
+        if situation.is_host_down(instance) || situation.awaits_predecessor(instance) {
+            continue;
+        }
         if reading.health.is_none() && reading.presence.is_none() {
             obstacle = Err(invalid(format!("the driver cannot tell whether {name} is running")));
             continue;
@@ -131,7 +135,8 @@ pub(super) fn in_the_way(unknown: &str, of: &str) -> crate::HostingError {
     ))
 }
 
-/// Zeroizes a daemon. If its slot is still wanted, a successor inherits its addresses.
+/// Zeroizes a daemon. If its slot is still wanted, a successor inherits its addresses,
+/// except on a pool of hosts, where `provision` finds it one that is free.
 pub(super) fn destroy(situation: &Situation<'_>) -> Decision {
     let goes_on = situation.find(|it| it.phase != Phase::Destroying).is_some();
     for instance in situation.record.instances.iter().filter(|it| it.phase == Phase::Destroying) {
@@ -148,7 +153,7 @@ pub(super) fn destroy(situation: &Situation<'_>) -> Decision {
         let mut next = situation.draft().without(name);
         let is_vacant = next.instances.iter().all(|it| it.slot.id != slot.id);
         let has_members = situation.find(|it| it.phase == Phase::Member).is_some();
-        if situation.plan.wants(slot) && is_vacant && has_members {
+        if situation.plan.wants(slot) && is_vacant && has_members && !situation.setting.on_hosts {
             let is_taken = situation.rival_of(instance).is_some_and(|it| !situation.is_related(it))
                 || next.instances.iter().any(|it| it.uses(instance.provider_ip));
             let address = if is_taken { Ipv4Addr::UNSPECIFIED } else { instance.provider_ip };

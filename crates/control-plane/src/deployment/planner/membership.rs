@@ -112,10 +112,19 @@ pub(super) fn retire(situation: &Situation<'_>) -> Decision {
             && !is_unidentified
             && has_survivor(situation, it)
     };
-    let dead = |it: &Instance| !it.upgrading && seen.dead_for(it, situation.setting.grace);
+    let grace = situation.setting.grace;
+    let dead = |it: &Instance| match it.phase {
+        Phase::Joining if situation.setting.on_hosts && seen.silent_for(it, grace) => true,
+        Phase::Member if situation.is_host_down(it) && plan.wants(&it.slot) => {
+            seen.dead_for(it, grace) && situation.successor_of(it).is_some()
+        }
+        _ => !it.upgrading && seen.dead_for(it, grace),
+    };
     // A witness stays until the HSM that makes it redundant has joined.
     let hsm_joins = situation.find(|it| it.phase == Phase::Joining && !it.slot.witness).is_some();
-    let unwanted = |it: &Instance| !(plan.wants(&it.slot) || it.slot.witness && hsm_joins);
+    let unwanted = |it: &Instance| {
+        !(plan.wants(&it.slot) || it.slot.witness && hsm_joins) || situation.is_superseded(it)
+    };
     // Removing a healthy member while another is down could cost the majority.
     let one_is_down = situation.find(|it| it.phase == Phase::Member && !seen.is_healthy(it));
     let safe = |it: &Instance| one_is_down.is_none() || !seen.is_healthy(it);

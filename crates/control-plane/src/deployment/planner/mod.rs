@@ -10,6 +10,7 @@ mod backups;
 mod daemons;
 mod dissolution;
 mod membership;
+mod succession;
 mod upgrade;
 
 use std::net::Ipv4Addr;
@@ -29,7 +30,7 @@ type Decision = Result<Option<Step>>;
 type Rule = fn(&Situation<'_>) -> Decision;
 
 /// In order of urgency.
-pub(super) const RULES: [(&str, Rule); 18] = [
+pub(super) const RULES: [(&str, Rule); 19] = [
     ("fence", daemons::fence),
     ("set-aside", adoption::set_aside),
     ("record-progress", daemons::record_progress),
@@ -38,6 +39,7 @@ pub(super) const RULES: [(&str, Rule); 18] = [
     ("destroy", daemons::destroy),
     ("dissolve", dissolution::dissolve),
     ("provision", membership::provision),
+    ("succeed", succession::succeed),
     ("bind", membership::bind),
     ("restore", backups::restore),
     ("expel", membership::expel),
@@ -58,6 +60,8 @@ pub(super) struct Setting {
     pub(super) generation: usize,
     pub(super) authority: Vec<u8>,
     pub(super) network: Ipv4Net,
+    /// Whether each daemon needs a host from the pool.
+    pub(super) on_hosts: bool,
     pub(super) grace: Duration,
     /// This process's wall clock, which may be wrong. Nothing irreversible depends on it.
     pub(super) now: i64,

@@ -158,6 +158,7 @@ impl World {
             generation: 0,
             authority: AUTHORITY.to_vec(),
             network: "10.0.0.0/24".parse().unwrap(),
+            on_hosts: false,
             grace: GRACE,
             now: clock,
             agreed_time: (clock == now).then_some(now),

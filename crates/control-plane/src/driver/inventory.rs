@@ -1,0 +1,85 @@
+//! What a driver adds when its daemons run on a fixed set of hosts.
+
+use std::io;
+use std::net::Ipv4Addr;
+
+use casemate_sdk::provider::Connection;
+use serde::{Deserialize, Serialize};
+
+/// Hosts that each run at most one daemon, at an address that the operator chose.
+pub trait Inventory {
+    /// Prepares a connection that reaches only the daemon `name`.
+    fn connect(&self, name: &str, address: Ipv4Addr) -> io::Result<Connection>;
+    /// The hosts that are in standby and could serve a cluster. Some may be reserved.
+    fn vacancies(&self) -> Vec<Vacancy>;
+    /// The state of every host.
+    fn hosts(&self) -> io::Result<Vec<HostReport>>;
+    /// Stops and zeroizes the daemons whose hosts did not answer when that was due. `is_safe` tells
+    /// whether a cluster can still do without such a copy.
+    fn catch_up(&self, is_safe: &dyn Fn(&str) -> bool) -> io::Result<()>;
+}
+
+/// A host in standby.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Vacancy {
+    /// Its address.
+    pub address: Ipv4Addr,
+    /// The letter of its availability zone.
+    pub zone: char,
+}
+
+/// What a host is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HostState {
+    /// In standby.
+    Free,
+    /// In standby, and set aside for an HSM.
+    Reserved,
+    /// It runs a daemon.
+    Running,
+    /// It has a daemon that does not run.
+    Stopped,
+    /// It has a daemon that is to be zeroized.
+    Retired,
+    /// It does not answer, or contradicts its entry in the inventory.
+    Unusable,
+}
+
+impl HostState {
+    /// Every state.
+    pub const ALL: [Self; 6] =
+        [Self::Free, Self::Reserved, Self::Running, Self::Stopped, Self::Retired, Self::Unusable];
+
+    /// Its name in the status and the metrics.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Free => "free",
+            Self::Reserved => "reserved",
+            Self::Running => "running",
+            Self::Stopped => "stopped",
+            Self::Retired => "retired",
+            Self::Unusable => "unusable",
+        }
+    }
+}
+
+/// One host, for the operator.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct HostReport {
+    /// Its address.
+    pub address: Ipv4Addr,
+    /// The letter of its availability zone.
+    pub zone: char,
+    /// Whether it serves attested clusters.
+    pub attested: bool,
+    /// What it is doing.
+    pub state: HostState,
+    /// The name of its daemon.
+    pub daemon: Option<String>,
+    /// Its release.
+    pub version: Option<String>,
+    /// What the operator should fix.
+    pub fault: Option<String>,
+}

@@ -1,0 +1,159 @@
+//! Starts, finds, stops and destroys daemons through their hosts' claims.
+
+use std::io;
+use std::net::Ipv4Addr;
+use std::time::{Duration, Instant};
+
+use casemate_sdk::provider::Claim;
+use casemate_sdk::provider::claims::{Create, Join, Start, UNIDENTIFIED};
+
+use super::PoolDriver;
+use super::hosts::claim_named;
+use super::orders::{Order, Task};
+use crate::driver::{Addresses, Bootstrap, Driver, Inventory, Launch, Presence};
+use crate::network::{PROVIDER_POOL, allocations};
+
+/// A daemon finishes its requests, and its service manager starts the next process.
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
+const STOP_POLL: Duration = Duration::from_millis(100);
+
+fn start_of(bootstrap: &Bootstrap) -> Option<Start> {
+    Some(match bootstrap {
+        Bootstrap::Create(settings) => {
+            let is_set = |key| settings.get(key).and_then(toml::Value::as_bool).unwrap_or_default();
+            let (fips_mode, activation_open) = (is_set("fips_mode"), is_set("activation_open"));
+            Start::Create(Create { fips_mode, activation_open })
+        }
+        Bootstrap::Join(addresses) => Start::Join(Join { addresses: addresses.clone() }),
+        Bootstrap::Restore => Start::Restore(Default::default()),
+        Bootstrap::Existing => return None,
+    })
+}
+
+impl PoolDriver {
+    /// The host that was allocated to a daemon, or else the one that says it has it. A host that the
+    /// operator has taken out of the inventory is gone, with its data.
+    fn locate(&self, name: &str) -> io::Result<Option<Ipv4Addr>> {
+        let allocated = self.run(allocations(&self.database, PROVIDER_POOL))?.remove(name);
+        let address = allocated.or_else(|| {
+            let survey = self.hosts.survey();
+            let mut answers =
+                survey.iter().filter_map(|(it, host)| Some((it, host.as_ref().ok()?)));
+            answers.find(|(_, host)| claim_named(host, name).is_some()).map(|(it, _)| it.address)
+        });
+        Ok(address.filter(|it| self.hosts.config.entry(*it).is_some()))
+    }
+
+    /// Succeeds also if the host no longer has the daemon.
+    pub(super) fn carry_out(&self, order: &Order) -> io::Result<()> {
+        let host = self.hosts.describe(order.address)?;
+        let mut port = self.hosts.connect(order.address, &order.daemon)?;
+        match (claim_named(&host, &order.daemon), order.task) {
+            (None, _) => Ok(()),
+            (Some(_), Task::Stop) => port.stop().map_err(io::Error::other),
+            (Some(_), Task::Zeroize) => port.zeroize().map_err(io::Error::other),
+        }
+    }
+
+    /// Returns the host's address if it has obeyed. If not, [`Inventory::catch_up`] tries again.
+    fn order(&self, task: Task, name: &str) -> io::Result<Option<Ipv4Addr>> {
+        let Some(address) = self.locate(name)? else { return Ok(None) };
+        let order = Order { task, daemon: name.to_owned(), address };
+        let Err(error) = self.carry_out(&order) else { return Ok(Some(address)) };
+        tracing::warn!(instance = name, %error, "its host will be told when it is back");
+        self.run(order.store(&self.database)).map(|()| None)
+    }
+}
+
+impl Driver for PoolDriver {
+    fn isolation(&self) -> &'static str {
+        "a host for each HSM; the operator's network decides who reaches it"
+    }
+
+    /// The operator installs the hosts' software. A new front end restarts them in turn.
+    fn release(&self) -> &str {
+        env!("CARGO_PKG_VERSION")
+    }
+
+    fn start(&self, launch: &Launch) -> io::Result<()> {
+        let address = launch.provider_ip;
+        let entry = self.hosts.entry(address).map_err(io::Error::other)?;
+        let stop = Order { task: Task::Stop, daemon: launch.name.clone(), address };
+        self.run(stop.delete(&self.database))?;
+        let needs_passphrase = self.hosts.describe(address)?.needs_passphrase;
+        // A witness or a service HSM may have got a host in another zone.
+        let region = launch.zone.strip_suffix(char::is_alphabetic).unwrap_or(&launch.zone);
+        let claim = Claim {
+            name: launch.name.clone(),
+            cluster: launch.cluster.clone(),
+            account: launch.account.clone().unwrap_or_default(),
+            zone: format!("{region}{}", entry.zone),
+            witness: launch.witness,
+            passphrase: if needs_passphrase { launch.passphrase.as_bytes().into() } else { vec![] },
+            start: start_of(&launch.bootstrap),
+            custody: None,
+        };
+        let claimed = self.hosts.connect(address, &launch.name)?.claim(claim);
+        claimed.map_err(|error| io::Error::other(format!("cannot claim {address}: {error}")))
+    }
+
+    fn find(&self, name: &str) -> io::Result<Presence> {
+        let absent = Presence { running: false, has_keys: false, last_error: None };
+        let Some(address) = self.locate(name)? else { return Ok(absent) };
+        let host = self.hosts.describe(address)?;
+        if claim_named(&host, UNIDENTIFIED).is_some() {
+            return Err(io::Error::other(format!("{address}: {}", host.failure)));
+        }
+        Ok(claim_named(&host, name).map_or(absent, |_| Presence {
+            running: host.running,
+            has_keys: host.has_keys,
+            last_error: Some(host.failure.clone()).filter(|it| !it.is_empty()),
+        }))
+    }
+
+    fn stop(&self, name: &str) -> io::Result<()> {
+        let Some(address) = self.order(Task::Stop, name)? else { return Ok(()) };
+        // The stop is durable already. Waiting lets a `start` follow at once.
+        let start = Instant::now();
+        while start.elapsed() < STOP_TIMEOUT
+            && !self
+                .hosts
+                .describe(address)
+                .is_ok_and(|it| !it.running || claim_named(&it, name).is_none())
+        {
+            std::thread::sleep(STOP_POLL);
+        }
+        Ok(())
+    }
+
+    fn destroy(&self, name: &str) -> io::Result<()> {
+        self.order(Task::Zeroize, name).map(drop)
+    }
+
+    /// A silent host's daemon is missing here, and so is one that only awaits its zeroization.
+    fn list(&self) -> io::Result<Vec<String>> {
+        let mut names = self.hosts.daemons();
+        let orders = self.run(Order::all(&self.database))?;
+        names.retain(|name| {
+            let is_retired = orders.iter().any(|it| it.task == Task::Zeroize && it.daemon == *name);
+            !is_retired && name != UNIDENTIFIED
+        });
+        Ok(names)
+    }
+
+    fn address(&self, name: &str) -> io::Result<Option<Addresses>> {
+        let Some(address) = self.locate(name)? else { return Ok(None) };
+        let claim = self.hosts.describe(address).ok().and_then(|host| host.claim);
+        Ok(claim.filter(|claim| claim.name == name).map(|claim| Addresses {
+            provider_ip: address,
+            client_ip: (!claim.witness).then_some(address),
+            zone: claim.zone,
+            cluster: Some(claim.cluster),
+            account: Some(claim.account).filter(|account| !account.is_empty()),
+        }))
+    }
+
+    fn inventory(&self) -> Option<&dyn Inventory> {
+        Some(self)
+    }
+}

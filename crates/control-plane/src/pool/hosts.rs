@@ -1,0 +1,161 @@
+//! Reaches the hosts of the inventory. It needs the credentials, but no database.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::Ipv4Addr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use casemate_sdk::provider::{Claim, Connection, Host, ProviderError};
+use zeroize::Zeroizing;
+
+use super::config::{HostEntry, PoolConfig};
+use crate::config::HostingConfig;
+use crate::driver::{CLIENT_PORT, PEER_PORT, PROVIDER_PORT, TlsFiles};
+use crate::site::credentials::Credentials;
+use crate::site::error::{Result, invalid};
+
+/// However many callers need them, the hosts are asked at most this often.
+const SURVEY_AGE_MAX: Duration = Duration::from_millis(500);
+const DATA_DIRECTORY: &str = "/var/lib/casemate-standby";
+
+/// What each host said, or why it said nothing.
+pub(super) type Survey = Vec<(HostEntry, std::result::Result<Host, String>)>;
+
+/// The hosts of a pool.
+pub struct Hosts {
+    pub(super) config: PoolConfig,
+    credentials: Credentials,
+    /// By host, the generation of the installation CA under which it last answered.
+    generations: Mutex<BTreeMap<Ipv4Addr, usize>>,
+    survey: Mutex<Option<(Instant, Arc<Survey>)>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn certificate_name(address: Ipv4Addr) -> String {
+    format!("host-{address}").replace('.', "-")
+}
+
+/// The claim of a host, if it is `name`.
+pub(super) fn claim_named<'a>(host: &'a Host, name: &str) -> Option<&'a Claim> {
+    host.claim.as_ref().filter(|claim| claim.name == name)
+}
+
+impl Hosts {
+    /// Reads the credentials. It contacts no host.
+    pub fn new(config: PoolConfig, hosting: &HostingConfig) -> Result<Self> {
+        let credentials = Credentials::read(&hosting.credentials_file())?;
+        Ok(Self { config, credentials, generations: Mutex::default(), survey: Mutex::default() })
+    }
+
+    /// The configuration of a host, with a new key for its provider port. An appliance gets only
+    /// the part that it takes from its provider.
+    pub fn configuration(&self, address: Ipv4Addr) -> Result<Zeroizing<String>> {
+        let entry = self.entry(address)?;
+        let authority = self.credentials.ca(self.credentials.generation())?;
+        let TlsFiles { ca, certificate, key } =
+            authority.host_identity(&certificate_name(address))?;
+        let head = if entry.attested {
+            "[provider]\n".to_owned()
+        } else {
+            format!(
+                "data_directory = \"{DATA_DIRECTORY}\"\nlisten = \"{address}:{CLIENT_PORT}\"\n\
+                 peer_listen = \"{address}:{PEER_PORT}\"\n\n[standby]\n\n\
+                 [provider]\nlisten = \"{address}:{PROVIDER_PORT}\"\n"
+            )
+        };
+        let parts =
+            ["ca = '''\n", &ca, "'''\ncertificate = '''\n", &certificate, "'''\nkey = '''\n"];
+        Ok(Zeroizing::new([&[head.as_str()][..], &parts, &[&key, "'''\n"]].concat().concat()))
+    }
+
+    /// Names the daemons of the hosts that answer.
+    #[must_use]
+    pub fn daemons(&self) -> Vec<String> {
+        let survey = self.survey();
+        let claims = survey.iter().filter_map(|(_, host)| host.as_ref().ok()?.claim.as_ref());
+        claims.map(|claim| claim.name.clone()).collect()
+    }
+
+    pub(super) fn entry(&self, address: Ipv4Addr) -> Result<&HostEntry> {
+        self.config
+            .entry(address)
+            .ok_or_else(|| invalid(format!("{address} is not in `pool.hosts`")))
+    }
+
+    fn open(&self, address: Ipv4Addr, generation: usize) -> io::Result<Connection> {
+        let (name, port) = (certificate_name(address), (address, PROVIDER_PORT).into());
+        self.credentials
+            .ca(generation)
+            .and_then(|ca| ca.connect(&name, port))
+            .map_err(io::Error::other)
+    }
+
+    fn generation(&self, address: Ipv4Addr) -> Option<usize> {
+        lock(&self.generations).get(&address).copied()
+    }
+
+    /// Whether a host's configuration dates from before a rotation of the installation CA.
+    pub(super) fn is_outdated(&self, address: Ipv4Addr) -> bool {
+        self.generation(address).is_some_and(|it| it < self.credentials.generation())
+    }
+
+    /// Prepares a connection for the claim `name`.
+    pub(super) fn connect(&self, address: Ipv4Addr, name: &str) -> io::Result<Connection> {
+        if self.credentials.generation() > 0 && self.generation(address).is_none() {
+            drop(self.describe(address));
+        }
+        let generation = self.generation(address).unwrap_or_else(|| self.credentials.generation());
+        Ok(self.open(address, generation)?.for_claim(name))
+    }
+
+    /// Asks one host now. A host that has been seen under a CA is never trusted under an older one.
+    pub(super) fn describe(&self, address: Ipv4Addr) -> io::Result<Host> {
+        let mut failure = None;
+        let oldest = self.generation(address).unwrap_or_default();
+        for generation in (oldest..=self.credentials.generation()).rev() {
+            let error = match self.open(address, generation)?.describe_host() {
+                Ok(host) => {
+                    lock(&self.generations).insert(address, generation);
+                    return Ok(host);
+                }
+                Err(error) => error,
+            };
+            let is_tls = matches!(&error, ProviderError::Unreachable { cause, .. } if cause.kind() == io::ErrorKind::InvalidData);
+            failure.get_or_insert(error);
+            if !is_tls {
+                break;
+            }
+        }
+        Err(failure.map_or_else(|| io::ErrorKind::NotFound.into(), io::Error::other))
+    }
+
+    /// Asks all hosts at once, so that silent ones cost one timeout together.
+    pub(super) fn survey(&self) -> Arc<Survey> {
+        let mut last = lock(&self.survey);
+        if let Some((_, survey)) = last.as_ref().filter(|(at, _)| at.elapsed() < SURVEY_AGE_MAX) {
+            return Arc::clone(survey);
+        }
+        let survey = std::thread::scope(|scope| {
+            let mut threads = Vec::new();
+            for &entry in &self.config.hosts {
+                let thread = std::thread::Builder::new().name("survey".into());
+                threads.push((
+                    entry,
+                    thread.spawn_scoped(scope, move || self.describe(entry.address)),
+                ));
+            }
+            let answers = threads.into_iter().map(|(entry, thread)| {
+                let panicked = |_| Err(io::Error::other("the survey panicked"));
+                let answer = thread.and_then(|it| it.join().unwrap_or_else(panicked));
+                (entry, answer.map_err(|error| error.to_string()))
+            });
+            Arc::new(answers.collect::<Survey>())
+        });
+        *last = Some((Instant::now(), Arc::clone(&survey)));
+        survey
+    }
+}

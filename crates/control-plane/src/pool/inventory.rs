@@ -1,0 +1,106 @@
+//! The state of the pool as a whole.
+
+use std::io;
+use std::net::Ipv4Addr;
+
+use casemate_iam::Activity;
+use casemate_sdk::provider::{Connection, Host};
+use serde_json::json;
+
+use super::PoolDriver;
+use super::config::HostEntry;
+use super::hosts::claim_named;
+use super::orders::{Order, Task};
+use crate::driver::{HostReport, HostState, Inventory, Vacancy};
+use crate::network::{PROVIDER_POOL, allocations};
+
+impl PoolDriver {
+    /// Why a host that answers gets no new claim.
+    fn objection(&self, entry: &HostEntry, host: &Host) -> Option<&'static str> {
+        if host.attested != entry.attested {
+            Some("its entry in `pool.hosts` has the wrong `attested`")
+        } else if self.hosts.is_outdated(entry.address) {
+            Some("it trusts a former installation CA: give it a new `pool host-config`")
+        } else {
+            None
+        }
+    }
+
+    /// Returns whether the order is settled.
+    fn follow_up(&self, order: &Order, is_safe: &dyn Fn(&str) -> bool) -> io::Result<bool> {
+        let survey = self.hosts.survey();
+        let host = match survey.iter().find(|(entry, _)| entry.address == order.address) {
+            None => return Ok(true),
+            Some((_, Err(_))) => return Ok(false),
+            Some((_, Ok(host))) => host,
+        };
+        let Some(claim) = claim_named(host, &order.daemon) else { return Ok(true) };
+        if order.task == Task::Zeroize && !is_safe(&claim.cluster) {
+            return Ok(false);
+        }
+        self.carry_out(order)?;
+        if order.task == Task::Zeroize {
+            tracing::info!(cluster = %claim.cluster, instance = %claim.name, step = %"zeroize", "maintenance");
+            let details = json!({ "clusterId": claim.cluster, "host": order.address });
+            Activity::service("casemate", "ZeroizeHost").details(details).record();
+        }
+        Ok(true)
+    }
+}
+
+impl Inventory for PoolDriver {
+    fn connect(&self, name: &str, address: Ipv4Addr) -> io::Result<Connection> {
+        self.hosts.connect(address, name)
+    }
+
+    fn vacancies(&self) -> Vec<Vacancy> {
+        let survey = self.hosts.survey();
+        let free = survey.iter().filter(|(entry, host)| {
+            host.as_ref().is_ok_and(|it| it.claim.is_none() && self.objection(entry, it).is_none())
+        });
+        let suitable = free.filter(|(entry, _)| !entry.attested);
+        suitable.map(|(it, _)| Vacancy { address: it.address, zone: it.zone }).collect()
+    }
+
+    fn hosts(&self) -> io::Result<Vec<HostReport>> {
+        let survey = self.hosts.survey();
+        let allocated = self.run(allocations(&self.database, PROVIDER_POOL))?;
+        let orders = self.run(Order::all(&self.database))?;
+        let is_retired =
+            |name: &str| orders.iter().any(|it| it.task == Task::Zeroize && it.daemon == name);
+        let report = |(entry, answer): &(HostEntry, Result<Host, String>)| {
+            let HostEntry { address, zone, attested } = *entry;
+            let host = answer.as_ref().ok();
+            let daemon = host.and_then(|it| Some(it.claim.as_ref()?.name.clone()));
+            let fault = match answer {
+                Ok(host) if host.failure.is_empty() => {
+                    self.objection(entry, host).map(str::to_owned)
+                }
+                Ok(Host { failure: cause, .. }) | Err(cause) => Some(cause.clone()),
+            };
+            let state = match &daemon {
+                Some(name) if is_retired(name) => HostState::Retired,
+                Some(_) if host.is_some_and(|it| it.running) => HostState::Running,
+                Some(_) => HostState::Stopped,
+                None if fault.is_some() => HostState::Unusable,
+                None if allocated.values().any(|it| *it == address) => HostState::Reserved,
+                None => HostState::Free,
+            };
+            let version = host.map(|it| it.version.clone());
+            HostReport { address, zone, attested, state, daemon, version, fault }
+        };
+        Ok(survey.iter().map(report).collect())
+    }
+
+    fn catch_up(&self, is_safe: &dyn Fn(&str) -> bool) -> io::Result<()> {
+        let mut result = Ok(());
+        for order in self.run(Order::all(&self.database))? {
+            match self.follow_up(&order, is_safe) {
+                Ok(true) => self.run(order.delete(&self.database))?,
+                Ok(false) => {}
+                Err(error) => result = Err(error),
+            }
+        }
+        result
+    }
+}
