@@ -281,7 +281,8 @@ fn witness_status<'a>(mut statuses: impl Iterator<Item = &'a Status>) -> Option<
 
 fn alive(own: &HsmStatus, status: &Status) -> Surveyed {
     // Release 0.2 reports only `protection`.
-    let said = HsmStatus { unsealed: status.protection == "file", ..own.clone() };
+    let protection = status.protection.clone();
+    let said = HsmStatus { unsealed: protection == "file", protection, ..own.clone() };
     Surveyed { said, state_hash: Some(status.state_hash.clone()), lag: Some(0) }
 }
 

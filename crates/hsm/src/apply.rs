@@ -279,6 +279,7 @@ impl Applier {
             }
             Change::AuditExported(export) => audit_export::apply(&mut self.state, author, export),
             Change::Quorum(change) => change.apply(&mut self.state, author),
+            Change::Custody(change) => change.apply(&mut self.state, author),
             Change::Refused(error) => Err(error),
             Change::UsageCounters(counters) => counters.apply(&mut self.state, author, proposer),
             Change::LogOut { log_in, until } => {

@@ -1,5 +1,8 @@
 //! Startup errors.
 
+use casemate_evidence::{ListError, Refusal};
+use casemate_protocol::Error;
+
 /// Why the module cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -14,4 +17,34 @@ pub enum StartError {
     /// The current time cannot be represented in a certificate.
     #[error("the clock is outside the range of X.509 times: correct it")]
     Clock,
+    /// A cluster cannot be created under attested custody.
+    #[error("cannot create the cluster under attested custody")]
+    Custody(#[from] CustodyError),
+}
+
+/// Why this HSM cannot serve under attested custody.
+#[derive(Debug, thiserror::Error)]
+pub enum CustodyError {
+    /// The accept list is malformed or not the customer's.
+    #[error(transparent)]
+    List(#[from] ListError),
+    /// The accept list does not cover this host.
+    #[error(transparent)]
+    Host(#[from] Refusal),
+    /// The TPM or the confidential VM gave no evidence.
+    #[error("{0}")]
+    Device(String),
+    /// A setting or a request is not allowed.
+    #[error(transparent)]
+    Refused(#[from] Error),
+}
+
+impl From<CustodyError> for Error {
+    fn from(error: CustodyError) -> Self {
+        match error {
+            CustodyError::List(_) => Self::AcceptListInvalid,
+            CustodyError::Host(_) | CustodyError::Device(_) => Self::HostNotAccepted,
+            CustodyError::Refused(error) => error,
+        }
+    }
 }

@@ -13,6 +13,7 @@ use crate::commands::{Change, Command};
 use crate::entropy::{Entropy, Time, random_bytes};
 use crate::error::StartError;
 use crate::handlers::backup::empty_module::Restored;
+use crate::handlers::custody::creation::FirstTerms;
 use crate::handlers::tls_identity;
 use crate::runtime::identity::{self, ThisHsm};
 use crate::runtime::reader::Reader;
@@ -52,6 +53,29 @@ pub fn create(
     entropy: &dyn Entropy,
     now: Time,
 ) -> Result<(Secrets, Vec<u8>), StartError> {
+    create_cluster(settings, None, this, entropy, now)
+}
+
+/// Like [`create`], under attested custody.
+///
+/// # Errors
+/// [`StartError::Custody`] if the accept list does not cover this host.
+pub fn create_attested(
+    terms: &FirstTerms<'_>,
+    this: &ThisHsm,
+    entropy: &dyn Entropy,
+    now: Time,
+) -> Result<(Secrets, Vec<u8>), StartError> {
+    create_cluster(&terms.settings, Some(terms), this, entropy, now)
+}
+
+fn create_cluster(
+    settings: &Settings,
+    terms: Option<&FirstTerms<'_>>,
+    this: &ThisHsm,
+    entropy: &dyn Entropy,
+    now: Time,
+) -> Result<(Secrets, Vec<u8>), StartError> {
     let own = HsmKeys::generate()?;
     let this = &identity::with_derived_id(this.clone(), &own)?;
     let first = identity::request(this, &own)?;
@@ -61,6 +85,7 @@ pub fn create(
     // The id is a digest of the key, so a customer who checks it before signing the CSR detects a substituted key.
     let cluster = ClusterId::of_digest(&digest::sha256(&[&spki]));
     let csr = tls_identity::request(cluster, this, &key, own.identity())?;
+    let custody = terms.map(|terms| terms.sign(&spki, (&first, &own))).transpose()?;
     let secrets = Secrets::generate(cluster, incarnation, this.id, own);
     let keyring = Keyring::new(&secrets);
     let fields = Writer::new("casemate/cluster-key/v1").fixed(cluster.as_bytes()).finish();
@@ -72,6 +97,7 @@ pub fn create(
         spki,
         csr,
         first: Box::new(first),
+        custody: custody.map(Arc::new),
     };
     let command = Command {
         id: casemate_protocol::identity::CommandId::from_bytes(random_bytes(entropy)),

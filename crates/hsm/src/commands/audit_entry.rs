@@ -117,8 +117,9 @@ pub(super) fn describe(change: &Change, state: &State) -> Option<(Operation, Str
                 (Operation::RefusePassword, name(user))
             }
         },
-        Change::Provider(change) => provider::describe(change),
+        Change::Provider(change) => provider::describe(change, state),
         Change::Quorum(change) => change.describe(state),
+        Change::Custody(change) => change.describe(state),
         Change::LogOut { .. } => (Operation::LogOut, String::new()),
         Change::Objects(command) => match command {
             ObjectCommand::Create(_) | ObjectCommand::CreatePair(..) => {

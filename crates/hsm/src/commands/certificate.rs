@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use casemate_protocol::identity::Incarnation;
 use casemate_protocol::limits::CERTIFICATE_BYTES_MAX;
-use casemate_protocol::messages::{Answer, Empty, RenewCertificate};
+use casemate_protocol::messages::{Answer, Empty, Lifecycle, RenewCertificate};
 use casemate_protocol::{Error, statements};
 use casemate_x509::{
     Algorithms, CERTIFICATES_MAX, Certificate, PathError, PathValidator, Validity, parse_all,
@@ -50,6 +50,11 @@ pub(crate) fn validate(
         PathError::Untrusted => Error::CertificateInvalid,
         PathError::Validity(_) => Error::CertificateExpired,
     })?;
+    // Under a CA of its own, the provider could activate the cluster and take the cluster key in a backup.
+    let custody = state.custody.as_ref().filter(|_| cluster.lifecycle == Lifecycle::Uninitialized);
+    if custody.is_some_and(|custody| custody.creation.trust_anchor != path.anchor.der()) {
+        return Err(Error::CertificateInvalid);
+    }
     // During an overlap, clients must be able to take two chains.
     if path.chain.len() > CERTIFICATES_MAX / 2 {
         return Err(Error::CertificateInvalid);

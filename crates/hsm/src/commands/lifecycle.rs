@@ -12,6 +12,7 @@ use super::author::Author;
 use super::{certificate, feature_level, join_request, settings};
 use crate::sealing::keyring::Keyring;
 use crate::state::cluster::{ActivatedBy, Activation, ClusterState, decode_csr, encode_csr};
+use crate::state::custody::Custody;
 use crate::state::settings::Settings;
 use crate::state::users::User;
 use crate::state::users::guesses::Guesses;
@@ -30,6 +31,7 @@ pub(crate) enum LifecycleChange {
         csr: Csr,
         /// The first HSM.
         first: Box<JoinRequest>,
+        custody: Option<Arc<Custody>>,
     },
     /// The customer's certificate (DER) and trust anchor (DER).
     Initialize { certificate: Vec<u8>, trust_anchor: Vec<u8> },
@@ -44,8 +46,9 @@ pub(crate) enum LifecycleChange {
 impl LifecycleChange {
     pub(crate) fn encode(&self, writer: &mut Writer) {
         match self {
-            Self::Create { level, id, settings, sealed_key, spki, csr, first } => {
+            Self::Create { level, id, settings, sealed_key, spki, csr, first, custody } => {
                 match level {
+                    level if custody.is_some() => writer.u8(7).u32(*level),
                     0 => writer.u8(1),
                     level => writer.u8(5).u32(*level),
                 };
@@ -54,6 +57,9 @@ impl LifecycleChange {
                 writer.bytes(sealed_key).bytes(spki);
                 encode_csr(csr, writer);
                 writer.bytes(&first.encode_to_vec());
+                if let Some(custody) = custody {
+                    custody.encode(writer);
+                }
             }
             Self::Initialize { certificate, trust_anchor } => {
                 writer.u8(2).bytes(certificate).bytes(trust_anchor);
@@ -77,7 +83,7 @@ impl LifecycleChange {
 
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         match reader.u8()? {
-            kind @ (1 | 5) => Ok(Self::Create {
+            kind @ (1 | 5 | 7) => Ok(Self::Create {
                 level: if kind == 1 { 0 } else { read_level(reader.u32()?)? },
                 id: ClusterId::from_bytes(reader.fixed()?),
                 settings: Settings::decode(reader)?,
@@ -87,6 +93,7 @@ impl LifecycleChange {
                 first: JoinRequest::decode(reader.bytes()?)
                     .map(Box::new)
                     .map_err(|_error: prost::DecodeError| CanonicalError::Value)?,
+                custody: (kind == 7).then(|| Custody::decode(reader).map(Arc::new)).transpose()?,
             }),
             2 => {
                 let certificate = reader.bytes()?.to_vec();
@@ -118,7 +125,7 @@ impl LifecycleChange {
         author: Option<&Author>,
     ) -> Result<Answer, Error> {
         match self {
-            Self::Create { level, id, settings, sealed_key, spki, csr, first } => {
+            Self::Create { level, id, settings, sealed_key, spki, csr, first, custody } => {
                 if state.cluster.is_some() {
                     return Err(Error::AlreadyInitialized);
                 }
@@ -140,6 +147,7 @@ impl LifecycleChange {
                 state.members.put(join_request::hsm_of(&first)?, *first);
                 state.cluster = Some(Arc::new(cluster));
                 state.level = level;
+                state.custody = custody;
             }
             Self::Initialize { certificate, trust_anchor } => {
                 initialize(state, certificate, trust_anchor)?;

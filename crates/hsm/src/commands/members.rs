@@ -112,6 +112,9 @@ pub(crate) fn remove_member(state: &mut State, id: HsmId) -> Result<(), Error> {
         return Err(Error::LastHsm);
     }
     state.members.remove(&hsm);
+    if let Some(custody) = &mut state.custody {
+        Arc::make_mut(custody).hosts.remove(&hsm.node);
+    }
     // A witness never had the masking key, so removing it needs no rotation.
     state.masking.wanted |= state.supports(Feature::NewMaskingKey) && !hsm.descriptor.witness;
     Ok(())
@@ -142,16 +145,15 @@ pub(crate) fn check_admission(
     now: Time,
 ) -> Result<HsmId, Error> {
     let id = check_authorization(state, admission, incarnation, now)?;
-    if state.members.len() < limits::HSMS_MAX { Ok(id) } else { Err(Error::HsmLimit) }
+    check_capacity(state).map(|()| id)
 }
 
-fn check_authorization(
-    state: &State,
-    admission: &AddHsm,
-    incarnation: Incarnation,
-    now: Time,
-) -> Result<HsmId, Error> {
-    let request = admission.request.as_ref().ok_or(Error::Malformed)?;
+pub(crate) fn check_capacity(state: &State) -> Result<(), Error> {
+    if state.members.len() < limits::HSMS_MAX { Ok(()) } else { Err(Error::HsmLimit) }
+}
+
+/// Checks that a request could be admitted if it were authorized, and returns its id.
+pub(crate) fn check_candidate(state: &State, request: &JoinRequest) -> Result<HsmId, Error> {
     check_request(request)?;
     check_level(state, request)?;
     let id = hsm_of(request)?;
@@ -168,7 +170,21 @@ fn check_authorization(
             return Err(Error::WitnessKnown);
         }
     }
-    check_compatible(state, request)?;
+    check_compatible(state, request).map(|()| id)
+}
+
+fn check_authorization(
+    state: &State,
+    admission: &AddHsm,
+    incarnation: Incarnation,
+    now: Time,
+) -> Result<HsmId, Error> {
+    if state.custody.is_some() {
+        return Err(Error::AttestedCustody);
+    }
+    let request = admission.request.as_ref().ok_or(Error::Malformed)?;
+    let id = check_candidate(state, request)?;
+    let cluster = state.cluster.as_ref().ok_or(Error::NotInitialized)?;
     match (policy_for(request, cluster.settings.join_policy), &cluster.settings.good_machines) {
         (JoinPolicy::Installation, _) => return Ok(id),
         (JoinPolicy::Attested, Some(good)) => return good.check(request, now).map(|()| id),

@@ -9,6 +9,7 @@ pub(crate) mod audit_export;
 pub(crate) mod author;
 pub(crate) mod authorization;
 pub(crate) mod certificate;
+pub(crate) mod custody;
 pub(crate) mod feature_level;
 pub(crate) mod join_request;
 pub(crate) mod lifecycle;
@@ -36,6 +37,7 @@ use casemate_protocol::{Error, Role};
 use prost::Message as _;
 
 use self::author::Author;
+use self::custody::CustodyChange;
 use self::lifecycle::LifecycleChange;
 use self::masking::MaskingChange;
 use self::members::MemberChange;
@@ -114,6 +116,8 @@ pub(crate) enum Change {
     Quorum(Box<QuorumChange>),
     /// A write by the provider that hosts the cluster.
     Provider(Box<ProviderChange>),
+    /// An admission or an accept list, under attested custody.
+    Custody(Box<CustodyChange>),
 }
 
 impl Command {
@@ -216,6 +220,7 @@ impl Change {
                     | ObjectCommand::SessionFloor { .. }
             ),
             Self::Quorum(change) => change.revokes(),
+            Self::Custody(change) => matches!(**change, CustodyChange::SetList(_)),
             Self::Lifecycle(change) => matches!(change, LifecycleChange::Settings(_)),
             // A removed HSM serves no more requests, so there is nothing to wait for.
             Self::Member(_) | Self::Masking(_) | Self::Provider(_) => false,
@@ -278,6 +283,7 @@ impl Change {
                 counters.encode(writer);
             }
             Self::Quorum(change) => change.encode(writer.u8(54)),
+            Self::Custody(change) => change.encode(writer.u8(110)),
         }
     }
 
@@ -310,6 +316,7 @@ impl Change {
             52 => Ok(Self::Refused(Error::from_wire(reader.u32()?, reader.u64()?, reader.u32()?))),
             53 => UsageCounters::decode(reader).map(Self::UsageCounters),
             54 => QuorumChange::decode(reader).map(Box::new).map(Self::Quorum),
+            110 => CustodyChange::decode(reader).map(Box::new).map(Self::Custody),
             100 => Write::decode(reader.bytes()?)
                 .ok()
                 .and_then(|write| Some(Self::Provider(Box::new(write.change?))))

@@ -32,6 +32,9 @@ pub(crate) fn apply(
         }
         (ProviderChange::Bind(_), _) => return Err(Error::AlreadyInitialized),
         (_, None) => return Err(Error::ProviderMissing),
+        (ProviderChange::AddHsm(_), _) if state.custody.is_some() => {
+            return Err(Error::AttestedCustody);
+        }
         (ProviderChange::RotateAuthority(next), Some(binding)) => {
             check_authority(&next.authority)?;
             let statement = statements::authority_rotation(id, incarnation, &next.authority);
@@ -76,6 +79,9 @@ pub(crate) fn apply(
 
 fn bind(state: &mut State, request: Bind) -> Result<(), Error> {
     let Bind { authority, escrow_key, managed, service } = request;
+    if state.custody.is_some() && (managed || service) {
+        return Err(Error::AttestedCustody);
+    }
     check_authority(&authority)?;
     check_recipient(&escrow_key)?;
     if let Some(cluster) = state.cluster.as_mut().filter(|_| managed) {
@@ -136,14 +142,18 @@ pub(crate) fn expect_open(state: &State, change: &Change, by_user: bool) -> Resu
 }
 
 /// The operation and target of a write's audit entry.
-pub(crate) fn describe(change: &ProviderChange) -> (AuditOperation, String) {
+pub(crate) fn describe(change: &ProviderChange, state: &State) -> (AuditOperation, String) {
     let name = |id: &[u8]| hsm_id(id).map(|id| id.to_string()).unwrap_or_default();
     let member = |request: Option<&JoinRequest>| {
         request.map(|it| format!("{}, zone {}", name(&it.hsm), it.zone)).unwrap_or_default()
     };
     match change {
         ProviderChange::Bind(request) => {
-            let custody = if request.managed { "managed" } else { "customer" };
+            let custody = match &state.custody {
+                _ if request.managed => "managed",
+                Some(_) => "attested",
+                None => "customer",
+            };
             (AuditOperation::BindProvider, format!("{custody} custody"))
         }
         ProviderChange::RotateAuthority(_) => (AuditOperation::RotateProviderCa, String::new()),

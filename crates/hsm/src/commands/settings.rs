@@ -24,10 +24,13 @@ pub(crate) fn check_authorization(
     now: Time,
 ) -> Result<(), Error> {
     let cluster = state.cluster.as_ref().ok_or(Error::NotInitialized)?;
+    let changes_join_policy = change.join_policy.is_some() || change.measurements.is_some();
+    if changes_join_policy && state.custody.is_some() {
+        return Err(Error::AttestedCustody);
+    }
     if change.join_policy == Some(JoinPolicy::Managed as u32) && state.provider.is_none() {
         return Err(Error::ProviderMissing);
     }
-    let changes_join_policy = change.join_policy.is_some() || change.measurements.is_some();
     if !changes_join_policy || cluster.settings.dev || !state.supports(Feature::SignedPolicy) {
         return Ok(());
     }

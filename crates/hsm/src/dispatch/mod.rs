@@ -17,8 +17,8 @@ use crate::handlers::key_use::PendingKeyUse;
 use crate::handlers::login::{log_out, password, ticket};
 use crate::handlers::operations::derive::reveals_base_key;
 use crate::handlers::{
-    audit, certificate, feature_level, key_attestation, lifecycle, masking, members, mtls, quorum,
-    replica, settings, status, users,
+    audit, certificate, custody, feature_level, key_attestation, lifecycle, masking, members, mtls,
+    quorum, replica, settings, status, users,
 };
 use crate::limits;
 use crate::permissions::{Action, Asker, action_of, permits};
@@ -58,6 +58,11 @@ fn replicate_rejection(author: Authority, outcome: Outcome) -> Outcome {
             None => Outcome::Reply(answered),
         }
     })
+}
+
+/// A lagging HSM must first catch up, to know which writes have to propagate.
+fn settle() -> Outcome {
+    Outcome::ConfirmThen(Box::new(|| Outcome::Reply(Answered::new(Reply::done()).settled())))
 }
 
 impl Reader {
@@ -167,14 +172,13 @@ impl Reader {
         match ask {
             Ask::Ping(_) => Ok(Outcome::answer(Answer::Done(Empty {}))),
             Ask::Members(_) => Ok(status::members(context)),
-            // A lagging HSM must first catch up, to know which writes have to propagate.
-            Ask::Settle(_) => Ok(Outcome::ConfirmThen(Box::new(|| {
-                Outcome::Reply(Answered::new(Reply::done()).settled())
-            }))),
+            Ask::Settle(_) => Ok(settle()),
             Ask::Status(_) => Ok(status::handle(self, context.now)),
             Ask::Settings(_) => Ok(settings::show(context)),
             Ask::ChangeSettings(request) => settings::change(context, request),
-            Ask::Attest(_) | Ask::Custody(_) | Ask::SetAcceptList(_) => Err(Error::NotAttested),
+            Ask::Attest(request) => custody::attest(context, request),
+            Ask::Custody(_) => custody::show(context),
+            Ask::SetAcceptList(list) => custody::set_list(context, &list),
             Ask::MtlsPolicy(_) => Ok(mtls::show(context)),
             Ask::ChangeMtls(request) => mtls::change(context, request),
             Ask::Zeroize(cluster) => lifecycle::zeroize(context, &cluster),

@@ -12,7 +12,7 @@ use crate::commands::Change;
 use crate::commands::provider::hsm_id;
 use crate::entropy::Time;
 use crate::handlers::backup::{create, escrow};
-use crate::handlers::{key_use, lifecycle, members, status};
+use crate::handlers::{custody, key_use, lifecycle, members, status};
 use crate::runtime::context::{Caller, Context};
 use crate::runtime::outcome::{Answered, Outcome};
 use crate::runtime::reader::Reader;
@@ -96,7 +96,8 @@ fn health(context: &Context<'_>) -> Health {
         clock_ms: 0,
         monotonic_ms: state.time.max(context.now).0,
         protection: reader.this().protection.clone(),
-        ..Health::default()
+        measurement: reader.measurement(),
+        custody: custody::terms(state),
     }
 }
 

@@ -1,9 +1,10 @@
 //! Status, membership and self-test requests. They need no login, so nothing here is secret.
 
+use casemate_evidence::AcceptList;
 use casemate_protocol::Error;
 use casemate_protocol::messages::{Answer, HsmStatus, Member, Members, Status};
 
-use super::{audit, certificate};
+use super::{audit, certificate, custody};
 use crate::entropy::Time;
 use crate::runtime::context::Context;
 use crate::runtime::daemon_status::{DaemonStatus, Writes};
@@ -118,6 +119,7 @@ fn hsm_status(hsm: &Hsm, reader: &Reader, daemon_status: &DaemonStatus) -> HsmSt
         memory_unlocked: this && daemon_status.memory_unlocked,
         unsealed: this && reader.this().protection == "file",
         protection: if this { reader.this().protection.clone() } else { String::new() },
+        measurement: if this { reader.measurement() } else { Vec::new() },
         ..HsmStatus::default()
     }
 }
@@ -199,9 +201,11 @@ pub(crate) fn status(reader: &Reader, now: Time) -> Status {
     let this = reader.this();
     let daemon_status = reader.daemon_status();
     let is_member = |node: &u64| state.members.iter().any(|hsm| hsm.node == *node);
-    let hsms: Vec<_> =
-        state.members.iter().map(|hsm| hsm_status(hsm, reader, &daemon_status)).collect();
+    let hsms = state.members.iter().map(|hsm| hsm_status(hsm, reader, &daemon_status));
+    let hsms: Vec<_> = hsms.map(|hsm| custody::with_host(&state, hsm)).collect();
+    let list = state.custody.as_ref().map(|custody| custody.list());
     let mut warnings = warnings(&hsms);
+    warnings.extend(custody::warning(&hsms));
     warnings.extend(clock_warnings(&hsms, &daemon_status.clocks));
     warnings.extend(masking_warning(secrets.masking_keys_left()));
     warnings.extend(state.cluster.iter().flat_map(|cluster| certificate::warnings(cluster, now)));
@@ -248,7 +252,8 @@ pub(crate) fn status(reader: &Reader, now: Time) -> Status {
             .into_iter()
             .map(|recipient| recipient.name)
             .collect(),
-        ..Status::default()
+        accept_list_name: list.map(|list| list.name().to_owned()).unwrap_or_default(),
+        accept_list_number: list.map_or(0, AcceptList::number),
     }
 }
 

@@ -5,6 +5,7 @@
 //! incarnation's root, so no earlier backup can unseal it.
 
 use casemate_crypto::{Secret, digest, hybrid};
+use casemate_evidence::AcceptList;
 use casemate_protocol::canonical::{Reader, Writer};
 use casemate_protocol::messages::{BACKUP_FORMAT, BackupHeader, SealedKey};
 use casemate_protocol::{Error, statements};
@@ -94,6 +95,7 @@ impl NewLink {
 /// The header fields that every link has.
 fn describe(this: &ThisHsm, published: &Published, now: Time) -> BackupHeader {
     let (state, secrets) = (&published.state, &published.secrets);
+    let list = state.custody.as_ref().map(|custody| custody.list());
     let count = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
     BackupHeader {
         // An older release then reports a backup as too new instead of corrupt.
@@ -108,6 +110,8 @@ fn describe(this: &ThisHsm, published: &Published, now: Time) -> BackupHeader {
         objects: count(state.objects.len()),
         users: count(state.users.len()),
         addresses: state.members.hsms().map(|hsm| hsm.descriptor.address.clone()).collect(),
+        accept_list_name: list.map(|list| list.name().to_owned()).unwrap_or_default(),
+        accept_list_number: list.map_or(0, AcceptList::number),
         ..BackupHeader::default()
     }
 }
@@ -119,6 +123,10 @@ fn invariants(published: &Published) -> [u8; 32] {
     let mut writer = Writer::default();
     writer.u32(state.level).u32(published.secrets.masking_version());
     recipients::encode(&backup_recipients(state), writer.bytes(&certificates.unwrap_or_default()));
+    // The customer unlocks a chain by its first header, which must show the newest list.
+    if let Some(custody) = &state.custody {
+        writer.u64(custody.list().number());
+    }
     digest::sha256(&[&writer.finish()])
 }
 

@@ -1,6 +1,7 @@
 //! What one running HSM holds besides the replicated state, and the context and outcome of a request.
 
 pub(crate) mod activity;
+pub(crate) mod attester;
 pub(crate) mod authority;
 pub(crate) mod backup_link;
 pub(crate) mod backups;

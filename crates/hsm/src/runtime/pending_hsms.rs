@@ -67,10 +67,14 @@ impl Pending {
         pending.get_mut(identity).is_some_and(|it| !std::mem::replace(&mut it.refused, true))
     }
 
+    /// Returns the unexpired nonce of a pending request.
+    pub(crate) fn nonce(&self, identity: &[u8; 32], now: Time) -> Option<[u8; NONCE_BYTES]> {
+        self.unexpired(now).get(identity).and_then(|waiting| waiting.fresh_nonce(now))
+    }
+
     /// Whether a request carries evidence for the unexpired nonce that this HSM issued to it.
     pub(crate) fn expects(&self, identity: &[u8; 32], request: &JoinRequest, now: Time) -> bool {
-        let pending = self.unexpired(now);
-        let issued = pending.get(identity).and_then(|waiting| waiting.fresh_nonce(now));
+        let issued = self.nonce(identity, now);
         let presented = request.evidence.as_ref().map(|evidence| evidence.nonce.as_slice());
         presented.is_some() && presented == issued.as_ref().map(<[u8; NONCE_BYTES]>::as_slice)
     }

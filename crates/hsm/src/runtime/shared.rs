@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::{ArcSwap, ArcSwapOption};
 
 use super::activity::Activity;
+use super::attester::Attester;
 use super::backups::BackupStreams;
 use super::contact::AskContact;
 use super::daemon_status::DaemonStatus;
@@ -48,6 +49,7 @@ pub(crate) struct Shared {
     pub(crate) self_tests: SelfTests,
     pub(crate) contact: OnceLock<Box<AskContact>>,
     pub(crate) log_end: OnceLock<Box<StateAtLogEnd>>,
+    pub(crate) attester: OnceLock<Arc<dyn Attester>>,
 }
 
 /// Returns the state after all entries in this HSM's log, and how many of them are not applied yet.
@@ -86,6 +88,7 @@ impl Shared {
             self_tests: SelfTests::default(),
             contact: OnceLock::new(),
             log_end: OnceLock::new(),
+            attester: OnceLock::new(),
         })
     }
 

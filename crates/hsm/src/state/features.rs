@@ -81,6 +81,8 @@ pub(crate) enum Feature {
     IncrementalBackups,
     /// The provider can rotate its backup recipient and the escrow key.
     ProviderKeyRotation,
+    /// A cluster can be created under attested custody.
+    AttestedCustody,
 }
 
 impl Feature {
@@ -110,7 +112,7 @@ impl Feature {
             Self::NoVeto | Self::Permits => 3,
             Self::CertificateChains | Self::AuditRetention => 2,
             Self::FreeFormZones | Self::TripleDes | Self::MutableData => 2,
-            Self::IncrementalBackups | Self::ProviderKeyRotation => 3,
+            Self::IncrementalBackups | Self::ProviderKeyRotation | Self::AttestedCustody => 3,
         }
     }
 }

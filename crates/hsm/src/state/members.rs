@@ -160,6 +160,8 @@ impl Members {
     pub(crate) fn put(&mut self, id: HsmId, descriptor: JoinRequest) {
         self.last_node = self.last_node.saturating_add(1);
         let node = self.last_node;
+        // Releases before 0.4 do not store this field.
+        let descriptor = JoinRequest { host: None, ..descriptor };
         self.by_node.insert_cow(node, Arc::new(Hsm { node, id, descriptor }));
     }
 

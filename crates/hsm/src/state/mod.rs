@@ -6,6 +6,7 @@
 pub(crate) mod attestation;
 pub(crate) mod audit;
 pub(crate) mod cluster;
+pub(crate) mod custody;
 pub(crate) mod features;
 pub(crate) mod increment;
 pub(crate) mod internal_commands;
@@ -34,6 +35,7 @@ use immutable_chunkmap::set::SetM;
 
 use self::audit::AuditLog;
 use self::cluster::ClusterState;
+use self::custody::Custody;
 use self::internal_commands::InternalCommands;
 use self::login::delays::Delays;
 use self::login::kept::KeptLogIns;
@@ -69,6 +71,8 @@ pub(crate) struct State {
     pub(crate) public_users: Option<bool>,
     /// The installation that hosts the cluster, if one does.
     pub(crate) provider: Option<Arc<Binding>>,
+    /// Present under attested custody.
+    pub(crate) custody: Option<Arc<Custody>>,
     pub(crate) objects: Objects,
     pub(crate) window: RetryWindow,
     pub(crate) internal_commands: InternalCommands,
@@ -114,10 +118,12 @@ impl State {
         self.cluster.as_ref().is_some_and(|cluster| cluster.settings.public_objects)
     }
 
-    /// Whether users can be listed without a login. Hosted clusters allow it by default, as AWS does.
+    /// Whether users can be listed without a login. Hosted clusters allow it by default, as AWS does, except under
+    /// attested custody.
     pub(crate) fn has_public_users(&self) -> bool {
         let hosted = self.provider.as_ref().is_some_and(|binding| !binding.service);
-        self.public_users.unwrap_or_else(|| hosted || self.settings().dev)
+        self.public_users
+            .unwrap_or_else(|| hosted && self.custody.is_none() || self.settings().dev)
     }
 
     /// Returns the settings as clients see them.

@@ -15,6 +15,7 @@ use prost::Message as _;
 
 use super::audit::AuditLog;
 use super::cluster::Activation;
+use super::custody::Custody;
 use super::internal_commands::InternalCommands;
 use super::login::delays::Delays;
 use super::login::kept::KeptLogIns;
@@ -47,6 +48,7 @@ mod number {
     /// Written after the logs to which it refers.
     pub(crate) const AUDIT_EXPORTS: u32 = 82;
     pub(super) const PROVIDER: u32 = 100;
+    pub(super) const CUSTODY: u32 = 110;
     pub(super) const MTLS: u32 = 130;
     pub(super) const PUBLIC_USERS: u32 = 131;
 }
@@ -71,6 +73,7 @@ impl State {
         part(number::GCM_USAGE, &|writer| self.objects.gcm_usage.encode(writer));
         part(number::KEPT_LOG_INS, &|writer| self.kept_log_ins.encode(writer));
         part(number::PROVIDER, &|writer| self.provider.iter().for_each(|it| it.encode(writer)));
+        part(number::CUSTODY, &|writer| self.custody.iter().for_each(|it| it.encode(writer)));
         part(number::DELAYS, &|writer| self.delays.encode(writer));
         part(number::QUORUM, &|writer| self.quorum.encode(writer));
         part(number::PERMITS, &|writer| self.quorum.permits.encode(writer));
@@ -134,6 +137,7 @@ impl State {
                 (number::PROVIDER, _) => {
                     self.provider = Some(Arc::new(Binding::decode(&mut part)?));
                 }
+                (number::CUSTODY, _) => self.custody = Some(Arc::new(Custody::decode(&mut part)?)),
                 (number::PREVIOUS_CERTIFICATE, Some(cluster)) => {
                     Arc::make_mut(cluster).previous_certificate = part.bytes()?.to_vec();
                 }

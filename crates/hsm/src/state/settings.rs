@@ -152,7 +152,7 @@ impl Settings {
             next.isolation_limit_seconds = seconds;
         }
         next.audit_key_use = change.audit_key_use.unwrap_or(next.audit_key_use);
-        if next.join_policy == JoinPolicy::Attested && next.good_machines.is_none() {
+        if change.join_policy == Some(JoinPolicy::Attested as u32) && next.good_machines.is_none() {
             return Err(Error::SettingInvalid);
         }
         Ok(next)

@@ -66,6 +66,7 @@ fn covered_by(change: &Change) -> &'static [Kind] {
         | Change::Recipients(_)
         | Change::Certificate(_)
         | Change::Provider(_)
+        | Change::Custody(_)
         | Change::AuditExported(_)
         | Change::Quorum(_)
         | Change::Mtls(_)

@@ -5,6 +5,7 @@ mod attested;
 mod backup;
 mod backup_chain;
 mod contact;
+mod custody;
 mod envelope;
 mod fips_mode;
 mod joining;

@@ -63,6 +63,15 @@ impl Hsm {
     }
 
     pub(crate) fn with(settings: Settings) -> Self {
+        Self::created_by(|this, _, _, now| {
+            casemate_hsm::create(&settings, this, &SystemEntropy, now).unwrap()
+        })
+    }
+
+    /// `create` also gets the customer's CA and its key.
+    pub(crate) fn created_by(
+        create: impl FnOnce(&ThisHsm, &Certificate, &KeyPair, Time) -> (Secrets, Vec<u8>),
+    ) -> Self {
         let this = ThisHsm {
             id: HsmId::from_bytes([1; 10]),
             address: "127.0.0.1:2223".to_owned(),
@@ -72,16 +81,15 @@ impl Hsm {
             protection: "file".to_owned(),
         };
         let now = Time(1_800_000_000_000);
-        let (secrets, genesis) =
-            casemate_hsm::create(&settings, &this, &SystemEntropy, now).unwrap();
-        let exported = secrets.export().expose().to_vec();
-        let (reader, applier) =
-            casemate_hsm::start(secrets, this.clone(), Box::new(SystemEntropy)).unwrap();
         let ca_key = KeyPair::generate().unwrap();
         let mut ca_params = CertificateParams::default();
         ca_params.distinguished_name.push(DnType::CommonName, "customer");
         ca_params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let ca = ca_params.self_signed(&ca_key).unwrap();
+        let (secrets, genesis) = create(&this, &ca, &ca_key, now);
+        let exported = secrets.export().expose().to_vec();
+        let (reader, applier) =
+            casemate_hsm::start(secrets, this.clone(), Box::new(SystemEntropy)).unwrap();
         let mut hsm = Self {
             reader,
             applier,
@@ -149,7 +157,7 @@ impl Hsm {
         self.start_another(self.stored_secrets(), this, false)
     }
 
-    fn start_another(&self, secrets: Secrets, this: ThisHsm, snapshot: bool) -> Self {
+    pub(crate) fn start_another(&self, secrets: Secrets, this: ThisHsm, snapshot: bool) -> Self {
         let exported = secrets.export().expose().to_vec();
         let (reader, mut applier) =
             casemate_hsm::start(secrets, this.clone(), Box::new(SystemEntropy)).unwrap();

@@ -34,7 +34,7 @@ impl Ca {
         Bind { authority: self.spki(), escrow_key, managed, service: false }
     }
 
-    fn admission(&self, hsm: &Hsm, request: &JoinRequest) -> Change {
+    pub(crate) fn admission(&self, hsm: &Hsm, request: &JoinRequest) -> Change {
         let ends = hsm.now.seconds() + 60;
         let statement = statements::admission(hsm.cluster(), hsm.incarnation(), request, ends);
         let (request, signature) = (Some(request.clone()), self.sign(&statement));
@@ -87,7 +87,7 @@ pub(crate) fn hosted(binding: Bind) -> Hsm {
     hsm
 }
 
-fn back_up(hsm: &mut Hsm) -> Vec<Vec<u8>> {
+pub(crate) fn back_up(hsm: &mut Hsm) -> Vec<Vec<u8>> {
     let (mut request, mut records) = (BackUp::default(), Vec::new());
     loop {
         let answer = ask(hsm, Operation::BackUp(request.clone()));

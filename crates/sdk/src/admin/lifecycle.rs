@@ -25,7 +25,8 @@ const ROTATION_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct CertificateRequest {
     pem: String,
     cluster: ClusterId,
-    derived_from_key: ClusterId,
+    /// The SubjectPublicKeyInfo, DER.
+    key: Vec<u8>,
 }
 
 fn invalid_request(cause: &str) -> AdminError {
@@ -52,7 +53,7 @@ impl CertificateRequest {
             pem: pem.to_owned(),
             cluster: named_cluster(&info.subject)
                 .ok_or_else(|| invalid_request("names no cluster"))?,
-            derived_from_key: ClusterId::of_digest(&digest::sha256(&[info.subject_pki.raw])),
+            key: info.subject_pki.raw.to_vec(),
         })
     }
 
@@ -68,6 +69,10 @@ impl CertificateRequest {
         self.cluster
     }
 
+    pub(super) fn key(&self) -> &[u8] {
+        &self.key
+    }
+
     /// Checks that the cluster id is derived from the request's key, and is the expected one.
     ///
     /// The request arrives unauthenticated, so take `expected` from the HSM's own log.
@@ -75,7 +80,8 @@ impl CertificateRequest {
     /// # Errors
     /// If either check fails.
     pub fn verify(&self, expected: Option<ClusterId>) -> Result<ClusterId, AdminError> {
-        let Self { cluster, derived_from_key, .. } = *self;
+        let cluster = self.cluster;
+        let derived_from_key = ClusterId::of_digest(&digest::sha256(&[&self.key]));
         if cluster != derived_from_key {
             return Err(invalid_request(&format!(
                 "names {cluster}, but its key belongs to {derived_from_key}: it was replaced in transit, or comes from a version 0.1 HSM, whose cluster must be created again with this version"

@@ -18,6 +18,7 @@ mod bundle;
 mod certificate;
 mod client_config;
 mod connection;
+pub mod custody;
 mod customer;
 mod error;
 mod files;

@@ -25,7 +25,7 @@ pub struct ClusterStatus {
     pub fips_library: bool,
     /// Whether this is a development cluster.
     pub dev: bool,
-    /// How secrets are protected at rest: `file`, `passphrase` or `tpm`.
+    /// How secrets are protected at rest: `file`, `passphrase`, `tpm`, `measured-tpm` or `measured-sev-snp`.
     pub protection: String,
     /// The HSMs and the witness.
     pub members: Vec<Member>,
@@ -67,6 +67,8 @@ pub struct ClusterStatus {
     pub audit_retention: Vec<LogRetention>,
     /// The cluster's clock, in milliseconds since 1970.
     pub time_ms: u64,
+    /// Under attested custody: the name and the number of the accept list.
+    pub accept_list: Option<(String, u64)>,
 }
 
 /// How close the unexported entries of an audit log are to being overwritten.
@@ -96,6 +98,7 @@ pub struct LogHead {
 /// An HSM or the witness. Counters and sizes are 0 unless the HSM itself answered.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Member {
     /// The member's id.
     pub id: HsmId,
@@ -137,6 +140,16 @@ pub struct Member {
     pub connections: u64,
     /// Client requests since it started.
     pub requests: u64,
+    /// How its secrets are protected at rest; empty if unknown.
+    pub protection: String,
+    /// Its image's measurement; empty if its host is not measured. It was verified only under attested custody.
+    pub measurement: Vec<u8>,
+    /// Under attested custody: its image's name in the last accept list that had it.
+    pub image: String,
+    /// Under attested custody: its host's name in that list.
+    pub host: String,
+    /// Whether the current accept list would no longer admit it.
+    pub unlisted: bool,
 }
 
 /// The health of one member.
@@ -300,6 +313,8 @@ impl ClusterStatus {
             fips_library: status.fips_library,
             dev: status.dev,
             time_ms: status.time_ms,
+            accept_list: Some((status.accept_list_name, status.accept_list_number))
+                .filter(|(_, number)| *number > 0),
             protection: status.protection,
             members: status.hsms.into_iter().map(Member::decode).collect::<Result<_, _>>()?,
             voters_changing: status.voters_change,
@@ -362,6 +377,11 @@ impl Member {
             certificate_expiry: hsm.certificate_end,
             connections: hsm.connections,
             requests: hsm.requests,
+            protection: hsm.protection,
+            measurement: hsm.measurement,
+            image: hsm.image,
+            host: hsm.host,
+            unlisted: hsm.unlisted,
         })
     }
 }

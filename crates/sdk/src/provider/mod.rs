@@ -4,6 +4,7 @@
 mod authority;
 mod backup;
 mod connection;
+mod custody;
 mod host;
 mod restore;
 
@@ -20,6 +21,7 @@ use casemate_protocol::messages::{AddHsm, Answer, Empty, Initialize, RemoveHsm};
 pub use casemate_protocol::messages::{Custody, HsmStatus, JoinRequest, Lifecycle, Status};
 use casemate_protocol::statements;
 pub use connection::Connection;
+pub use custody::{first_custody, is_accept_list};
 
 use crate::Refusal;
 use crate::backup_chain::{ChainError, Fault};

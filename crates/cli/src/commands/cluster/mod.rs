@@ -1,5 +1,6 @@
 //! `casemate cluster`.
 
+mod accept_list;
 mod activate;
 mod backup;
 mod backup_key;
@@ -15,6 +16,7 @@ mod self_test;
 mod settings;
 mod status;
 mod unlock_backup;
+mod verify_hsm;
 mod zeroize;
 
 use clap::Subcommand;
@@ -32,6 +34,11 @@ pub(crate) enum Command {
     Initialize(initialize::Initialize),
     /// Verify a certificate request before signing it
     VerifyCsr(initialize::VerifyCsr),
+    /// Verify the first HSM of a cluster under attested custody before signing its certificate request
+    VerifyHsm(verify_hsm::VerifyHsm),
+    /// Manage the signed list of images and hosts for attested custody
+    #[command(subcommand)]
+    AcceptList(accept_list::Command),
     /// Set the first admin's password; needs the customer key unless activation is open
     Activate(activate::Activate),
     /// Renew the cluster certificate, before or after it expires, or replace the customer CA
@@ -63,7 +70,7 @@ pub(crate) enum Command {
     Backup(backup::Backup),
     /// Restore a cluster from a backup onto an empty HSM
     Restore(restore::Restore),
-    /// Let a provider's empty HSM restore a backup under customer custody
+    /// Let a provider's empty HSM restore a backup under customer or attested custody
     UnlockBackup(unlock_backup::UnlockBackup),
     /// Test that a backup restores and that each of its keys works, without affecting the cluster
     Drill(restore::Drill),
@@ -83,6 +90,8 @@ impl Command {
             Self::HsmInfo => hsm_info::run(context),
             Self::Initialize(command) => command.run(context),
             Self::VerifyCsr(command) => command.run(context),
+            Self::VerifyHsm(command) => command.run(context),
+            Self::AcceptList(command) => command.run(context),
             Self::Activate(command) => command.run(context),
             Self::RenewCertificate(command) => command.run(context),
             Self::ListJoining => members::list_joining(context),

@@ -1,8 +1,10 @@
 //! `casemate cluster restore` and `drill`.
 
+use std::path::PathBuf;
 use std::time::Instant;
 
 use casemate_sdk::admin::backup::{RestoreReport, RestoreTarget};
+use casemate_sdk::admin::custody::SignedAcceptList;
 use clap::Args;
 use serde_json::json;
 
@@ -20,8 +22,11 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "HOST:PORT")]
     address: String,
     /// Fingerprint from that HSM's log, which authenticates it
-    #[arg(long, value_name = "FINGERPRINT")]
-    module: String,
+    #[arg(long, value_name = "FINGERPRINT", required_unless_present = "accept_list")]
+    module: Option<String>,
+    /// Under attested custody: your current signed list, against which that HSM is verified
+    #[arg(long, value_name = "FILE", conflicts_with = "module")]
+    accept_list: Option<PathBuf>,
     /// Restore even if the original cluster may be running; the two then diverge under one id
     #[arg(long, alias = "although-it-runs")]
     force: bool,
@@ -30,18 +35,23 @@ pub(crate) struct Restore {
 impl Restore {
     pub(super) fn run(self, context: &Context) -> Result {
         let (config, output) = (&context.config_file()?.config, &context.output);
+        let list = self.accept_list.as_deref().map(SignedAcceptList::read).transpose()?;
         output.progress("verifying the backup");
         let (_, backup) = self.backup.open(config)?;
         let (time, increments) = (backup.time(), backup.increments());
         let backup = self.recovery.unlock(backup, output)?;
-        let target = RestoreTarget { address: self.address, fingerprint: self.module };
+        let target =
+            RestoreTarget { address: self.address, fingerprint: self.module.unwrap_or_default() };
         if !self.force {
             backup
                 .ensure_stopped(&target, config)
                 .map_err(|error| failed(format!("{error}; to restore anyway, pass --force")))?;
         }
         output.progress("restoring the backup");
-        let RestoreReport { incarnation, objects, users, .. } = backup.restore(&target, config)?;
+        let RestoreReport { incarnation, objects, users, .. } = match &list {
+            Some(list) => backup.restore_attested(&target.address, list, config)?,
+            None => backup.restore(&target, config)?,
+        };
         let address = target.address;
         let mut text = format!(
             "restored the cluster on {address}: {objects} keys and objects, {users} users\n\

@@ -109,12 +109,34 @@ fn row(hsm: &Member) -> [String; 9] {
     ]
 }
 
-fn table(members: &[Member]) -> Vec<String> {
-    let rows: Vec<_> =
-        [HEADINGS.map(str::to_owned)].into_iter().chain(members.iter().map(row)).collect();
+const HOST_HEADINGS: [&str; 5] = ["HSM", "PROTECTION", "HOST", "IMAGE", "MEASUREMENT"];
+
+fn host_row(hsm: &Member) -> [String; 5] {
+    let image = if hsm.unlisted { format!("{} (unlisted)", hsm.image) } else { hsm.image.clone() };
+    [
+        hsm.id.to_string(),
+        hsm.protection.clone(),
+        hsm.host.clone(),
+        image,
+        hex::encode(&hsm.measurement),
+    ]
+    .map(|cell| if cell.is_empty() { "-".to_owned() } else { cell })
+}
+
+/// Whether the line `secrets at rest` says too little about some member.
+fn has_host_details(cluster: &ClusterStatus) -> bool {
+    let differs = |hsm: &Member| !hsm.protection.is_empty() && hsm.protection != cluster.protection;
+    cluster.members.iter().any(|hsm| differs(hsm) || !hsm.measurement.is_empty())
+}
+
+fn table<const N: usize>(
+    headings: [&str; N],
+    rows: impl Iterator<Item = [String; N]>,
+) -> Vec<String> {
+    let rows: Vec<_> = [headings.map(str::to_owned)].into_iter().chain(rows).collect();
     let width =
         |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let line = |row: &[String; 9]| {
+    let line = |row: &[String; N]| {
         let cells =
             row.iter().enumerate().map(|(column, cell)| format!("{cell:<0$}  ", width(column)));
         cells.collect::<String>().trim_end().to_owned()
@@ -149,8 +171,15 @@ fn text(survey: &Survey) -> String {
     if !unexported.is_empty() {
         lines.push(format!("audit unexported  {}", unexported.join(", ")));
     }
+    if let Some((name, number)) = &cluster.accept_list {
+        lines.push(format!("custody           attested, by accept list {name}, number {number}"));
+    }
     lines.push(String::new());
-    lines.extend(table(&cluster.members));
+    lines.extend(table(HEADINGS, cluster.members.iter().map(row)));
+    if has_host_details(cluster) {
+        lines.push(String::new());
+        lines.extend(table(HOST_HEADINGS, cluster.members.iter().map(host_row)));
+    }
     let unhealthy = cluster.members.iter().filter(|hsm| !hsm.reason.is_empty());
     lines.extend(
         unhealthy.map(|hsm| format!("zone {}: {}, {}", hsm.zone, hsm.health.name(), hsm.reason)),
@@ -171,6 +200,8 @@ fn member_data(hsm: &Member) -> Value {
         "disk-free-bytes": hsm.disk_free, "disk-size-bytes": hsm.disk_size,
         "certificate-end": hsm.certificate_expiry,
         "connections": hsm.connections, "requests": hsm.requests,
+        "protection": hsm.protection, "measurement": hex::encode(&hsm.measurement),
+        "image": hsm.image, "host": hsm.host, "unlisted": hsm.unlisted,
     })
 }
 
@@ -184,6 +215,10 @@ fn data(survey: &Survey) -> Value {
         })
     });
     let incarnation = cluster.incarnation.map(|id| id.to_string()).unwrap_or_default();
+    let accept_list = cluster
+        .accept_list
+        .as_ref()
+        .map(|(name, number)| json!({ "name": name, "number": number }));
     json!({
         "cluster-id": cluster.id.to_string(), "state": state(cluster), "mode": mode(cluster),
         "health": health.name(), "healthy": *health == Health::Ok, "reason": reason,
@@ -203,7 +238,7 @@ fn data(survey: &Survey) -> Value {
         "cluster-certificate-end": cluster.certificate_expiry,
         "trust-anchor-end": cluster.trust_anchor_expiry,
         "hsms": hsms, "warnings": cluster.warnings, "notes": notes,
-        "backup-recipients": cluster.backup_recipients,
+        "backup-recipients": cluster.backup_recipients, "accept-list": accept_list,
         "activated": cluster.activated_at, "activated-by": hex::encode(&cluster.activated_by),
     })
 }

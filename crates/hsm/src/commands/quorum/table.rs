@@ -11,6 +11,7 @@ use casemate_protocol::quorum::Service;
 use super::{QuorumChange, approvers, replacement};
 use crate::commands::Change;
 use crate::commands::author::Author;
+use crate::commands::custody::CustodyChange;
 use crate::commands::lifecycle::LifecycleChange;
 use crate::commands::members::MemberChange;
 use crate::commands::objects::ObjectCommand;
@@ -110,6 +111,10 @@ pub(super) fn rule(change: &Change, author: Option<&Author>, state: &State) -> O
             ReplicaChange::ImportUser(replica) => Some(for_role(replica.user.role)),
         },
         Change::Recipients(_) => Some(Rule::KeyRoute),
+        Change::Custody(change) => match **change {
+            CustodyChange::SetList(_) => Some(Rule::KeyRoute),
+            CustodyChange::Admit(..) => None,
+        },
         // Renewal under the same CA must work without a login, and keeps the cluster's key.
         Change::Certificate(request) => {
             (!request.trust_anchor.is_empty()).then_some(Rule::KeyRoute)

@@ -74,7 +74,10 @@ pub(super) fn of_change(change: &Change, state: &State) -> String {
             }
             _ => format!("{operation} {target}"),
         },
-        Change::User(_) | Change::Certificate(_) | Change::Member(MemberChange::Remove(_)) => {
+        Change::User(_)
+        | Change::Certificate(_)
+        | Change::Custody(_)
+        | Change::Member(MemberChange::Remove(_)) => {
             format!("{operation} {target}")
         }
         Change::Member(MemberChange::Admit(admission)) => {

@@ -10,7 +10,7 @@
 //!
 //! A drill does the same, but tests each key once and discards everything at the end.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use casemate_crypto::{Secret, digest};
@@ -26,6 +26,8 @@ use super::drill::Tested;
 use super::restoration::Restoration;
 use crate::entropy::Entropy;
 use crate::error::StartError;
+use crate::handlers::custody::restore::{self, CurrentList};
+use crate::runtime::attester::Attester;
 use crate::runtime::identity::{self, ThisHsm};
 use crate::sealing::secrets::{HsmKeys, Secrets};
 use crate::state::State;
@@ -40,12 +42,15 @@ pub struct EmptyModule {
     progress: Mutex<Progress>,
     /// On a provider's HSM: the header of the only backup that the application port may unlock.
     offer: Option<Mutex<Vec<u8>>>,
+    attester: Option<Arc<dyn Attester>>,
 }
 
 /// Only one restore runs at a time: starting another abandons it.
 #[derive(Default)]
 struct Progress {
     restoration: Option<Restoration>,
+    /// Present if the customer unlocked it under attested custody.
+    list: Option<CurrentList>,
     /// The id and report of the last finished restore, in case the reply was lost.
     ended: Option<(Vec<u8>, Report)>,
     /// Its keys, if it was the drill of a managed cluster, which the provider may list.
@@ -92,13 +97,31 @@ impl EmptyModule {
         let own = HsmKeys::generate()?;
         let this = identity::with_derived_id(this, &own)?;
         let request = identity::request(&this, &own)?;
-        Ok(Self { this, own, request, entropy, progress: Mutex::default(), offer: None })
+        Ok(Self {
+            this,
+            own,
+            request,
+            entropy,
+            progress: Mutex::default(),
+            offer: None,
+            attester: None,
+        })
     }
 
     /// Leaves the choice of the backup to the provider.
     #[must_use]
     pub fn hosted(self) -> Self {
         Self { offer: Some(Mutex::default()), ..self }
+    }
+
+    /// Registers the measured host that this HSM runs on, which an attested cluster's backup needs.
+    #[must_use]
+    pub fn with_attester(self, attester: Option<Arc<dyn Attester>>) -> Self {
+        Self { attester, ..self }
+    }
+
+    fn attester(&self) -> Result<&dyn Attester, Error> {
+        self.attester.as_deref().ok_or(Error::HostNotAccepted)
     }
 
     /// Answers a request from the provider port.
@@ -108,6 +131,11 @@ impl EmptyModule {
             (Operation::Health(_), _) => Reply::new(Answer::Health(Box::new(Health {
                 stage: Stage::Empty.into(),
                 identity: Some(self.request.clone()),
+                protection: self.this.protection.clone(),
+                measurement: self
+                    .attester()
+                    .map(|it| it.measurement().to_vec())
+                    .unwrap_or_default(),
                 ..Health::default()
             }))),
             (Operation::OfferBackup(header), Some(offer)) => {
@@ -178,6 +206,9 @@ impl EmptyModule {
                 let requests = vec![self.request.clone()];
                 answered(Answer::JoinRequests(JoinRequests { requests }))
             }
+            Ask::Attest(request) => {
+                answered(restore::attest(self.attester()?, &self.request, &request)?)
+            }
             Ask::BackUp(_) => answered(Answer::BackupPiece(self.offered()?)),
             Ask::Restore(part) if self.offer.is_some() => {
                 let unlocks_offer =
@@ -205,8 +236,7 @@ impl EmptyModule {
             return Ok(EmptyModuleReply { reply, restored: None });
         }
         if part.piece == 0 && !part.last {
-            let restoration = Some(self.begin(part, drill_key)?);
-            *progress = Progress { restoration, ..Progress::default() };
+            *progress = self.begin(part, drill_key)?;
             return done();
         }
         // One bad record aborts the restore: it is put back only if the record was valid.
@@ -231,6 +261,10 @@ impl EmptyModule {
         }
         let drill = restoration.drill;
         let completed = restoration.finish(self, &part.record)?;
+        let list = progress.list.take();
+        if !drill {
+            CurrentList::check(list.as_ref(), &completed.state)?;
+        }
         progress.ended = Some((part.restoration, completed.report.clone()));
         if drill && is_managed(&completed.state) {
             progress.tested =
@@ -238,21 +272,36 @@ impl EmptyModule {
         }
         drop(progress);
         let reply = Reply::new(Answer::Restored(completed.report));
-        let restored =
-            (!drill).then(|| Box::new(self.become_member(completed.secrets, completed.state)));
+        let restored = (!drill)
+            .then(|| Box::new(self.become_member(completed.secrets, completed.state, list)));
         Ok(EmptyModuleReply { reply, restored })
     }
 
-    fn begin(&self, part: Restore, drill_key: bool) -> Result<Restoration, Error> {
-        let bound = statements::restore(&digest::sha256(&[&part.record]), &self.request, drill_key);
+    fn begin(&self, part: Restore, drill_key: bool) -> Result<Progress, Error> {
+        let header = digest::sha256(&[&part.record]);
+        let list = Some(part.accept_list.as_slice()).filter(|list| !list.is_empty());
+        let bound = match list {
+            Some(list) => statements::attested_restore(&header, &self.request, list),
+            None => statements::restore(&header, &self.request, drill_key),
+        };
         let key = self.own.receiving_key().and_then(|key| key.open(&bound, &part.key));
         let key = key.map_err(|_error: casemate_crypto::Error| Error::BackupDamaged)?;
-        Restoration::new(part.restoration, part.drill, &part.record, key)
+        let list = list.map(|list| CurrentList::new(self.attester()?, &self.request, list));
+        let restoration = Some(Restoration::new(part.restoration, part.drill, &part.record, key)?);
+        Ok(Progress { restoration, list: list.transpose()?, ..Progress::default() })
     }
 
     /// Makes this HSM the only member. Former members can rejoin only as new HSMs.
-    fn become_member(&self, secrets: Secrets, mut state: State) -> Restored {
+    fn become_member(
+        &self,
+        secrets: Secrets,
+        mut state: State,
+        list: Option<CurrentList>,
+    ) -> Restored {
         let node = state.members.reset_to(self.this.id, self.request.clone());
+        if let Some(list) = list {
+            list.adopt(&mut state, node);
+        }
         let (this, descriptor) = (self.this.clone(), self.request.clone());
         Restored { secrets: secrets.at_node(node), state, this, descriptor }
     }

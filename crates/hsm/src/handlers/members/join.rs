@@ -19,6 +19,8 @@ use crate::commands::join_request::{
 use crate::commands::members::{self, MemberChange};
 use crate::entropy::Time;
 use crate::error::StartError;
+use crate::handlers::custody::admission;
+use crate::handlers::custody::applicant::ExpectedCluster;
 use crate::runtime::identity::{ThisHsm, request, with_derived_id};
 use crate::runtime::outcome::Proposal;
 use crate::runtime::reader::Reader;
@@ -111,11 +113,18 @@ impl Reader {
     /// masking key.
     pub(crate) fn decide(
         &self,
-        Published { state, secrets, .. }: &Published,
-        request: JoinRequest,
+        published: &Published,
+        mut request: JoinRequest,
         (identity, from): (&[u8; 32], Prefix),
         now: Time,
     ) -> Result<Considered, Error> {
+        let Published { state, secrets, .. } = published;
+        let host = request.host.take();
+        match (&host, &state.custody) {
+            (Some(_), None) if state.cluster.is_some() => return Err(Error::NotAttested),
+            (None, Some(_)) => return Err(Error::AttestedCustody),
+            _ => {}
+        }
         check_request(&request)?;
         check_level(state, &request).or(Err(Error::FeatureLevel))?;
         if digest::sha256(&[&request.identity]) != *identity {
@@ -130,12 +139,13 @@ impl Reader {
         if let Some(hsm) = state.members.iter().find(|hsm| hsm.is(&request)) {
             pending.forget(identity);
             let addresses: Vec<_> = state.members.iter().map(|hsm| hsm.address()).collect();
-            if hsm.descriptor.witness {
-                let here = (secrets.cluster(), secrets.incarnation());
-                return Ok(considered(Joining::Seat(seat(here, hsm, &addresses)), false, None));
-            }
-            let handover = self.hand_over(secrets, &request, hsm.node, &addresses)?;
-            return Ok(considered(Joining::Handover(handover), false, None));
+            let given = if hsm.descriptor.witness {
+                Joining::Seat(seat((secrets.cluster(), secrets.incarnation()), hsm, &addresses))
+            } else {
+                Joining::Handover(self.hand_over(secrets, &request, hsm.node, &addresses)?)
+            };
+            let answer = admission::welcome(published, (hsm.node, &request), given)?;
+            return Ok(Considered { answer, notice: None, proposal: None });
         }
         if !state.members.is_new(&request) {
             return Err(Error::HsmKnown);
@@ -147,6 +157,9 @@ impl Reader {
         }
         if request.witness && state.members.has_witness() {
             return Err(Error::WitnessKnown);
+        }
+        if let Some(host) = host {
+            return admission::consider(self, state, (request, *host), (identity, from), now);
         }
         let settings = state.settings();
         let policy = policy_for(&request, settings.join_policy);
@@ -236,6 +249,7 @@ impl Reader {
 pub struct Joiner {
     this: ThisHsm,
     own: HsmKeys,
+    expected: Option<ExpectedCluster>,
 }
 
 impl Joiner {
@@ -245,7 +259,21 @@ impl Joiner {
     /// [`StartError::Cryptography`].
     pub fn new(this: ThisHsm) -> Result<Self, StartError> {
         let own = HsmKeys::generate()?;
-        Ok(Self { this: with_derived_id(this, &own)?, own })
+        Ok(Self { this: with_derived_id(this, &own)?, own, expected: None })
+    }
+
+    /// Like [`Joiner::new`], for the attested cluster whose key has this digest.
+    ///
+    /// # Errors
+    /// [`StartError::Cryptography`].
+    pub fn attested(this: ThisHsm, cluster_key_sha256: [u8; 32]) -> Result<Self, StartError> {
+        Ok(Self { expected: Some(ExpectedCluster::new(cluster_key_sha256)), ..Self::new(this)? })
+    }
+
+    /// Returns the attested cluster that its keys were generated for. Every request must then go through it.
+    #[must_use]
+    pub const fn expected_cluster(&self) -> Option<ExpectedCluster> {
+        self.expected
     }
 
     /// Returns the form that the daemon seals and stores until the module has joined.
@@ -254,6 +282,7 @@ impl Joiner {
         let mut writer = Writer::new(DOMAIN);
         writer.fixed(self.this.id.as_bytes());
         self.own.encode(&mut writer);
+        ExpectedCluster::encode(self.expected, &mut writer);
         Secret::from_vec(writer.finish())
     }
 
@@ -265,8 +294,9 @@ impl Joiner {
         let mut reader = CanonicalReader::new(bytes, DOMAIN)?;
         let id = HsmId::from_bytes(reader.fixed()?);
         let own = HsmKeys::decode(&mut reader)?;
+        let expected = ExpectedCluster::decode(&mut reader)?;
         reader.finish()?;
-        Ok(Self { this: ThisHsm { id, ..this }, own })
+        Ok(Self { this: ThisHsm { id, ..this }, own, expected })
     }
 
     /// Returns the HSM's id.

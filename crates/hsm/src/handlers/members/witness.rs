@@ -2,7 +2,7 @@
 //!
 //! It learns the membership and nothing else. No secret is ever encrypted for it, and it proposes no commands. A
 //! cluster admits at most one, with the same authorization as an HSM. Under the `attested` policy an admin approves it
-//! instead, because it receives no secrets.
+//! instead, because it receives no secrets; under attested custody it shows evidence, as an HSM does.
 
 use casemate_crypto::{Hash, Secret, ec};
 use casemate_protocol::canonical::{CanonicalError, Reader as CanonicalReader, Writer};
@@ -13,6 +13,7 @@ use prost::Message as _;
 
 use crate::commands::join_request::id_of_keys;
 use crate::error::StartError;
+use crate::handlers::custody::applicant::ExpectedCluster;
 use crate::runtime::identity::ThisHsm;
 use crate::state::members::{Hsm, MemberAddress};
 
@@ -43,6 +44,7 @@ pub struct Witness {
     /// The identity key (P-256, PKCS#8), which authenticates it to peers.
     identity: Secret,
     seat: Option<Seat>,
+    expected: Option<ExpectedCluster>,
 }
 
 impl Witness {
@@ -54,7 +56,26 @@ impl Witness {
         let key = ec::PrivateKey::generate(ec::Curve::P256)?;
         let descriptor =
             JoinRequest { identity: key.public_key()?.to_spki()?, ..JoinRequest::default() };
-        Ok(Self { id: id_of_keys(&descriptor), identity: key.to_pkcs8()?, seat: None })
+        Ok(Self {
+            id: id_of_keys(&descriptor),
+            identity: key.to_pkcs8()?,
+            seat: None,
+            expected: None,
+        })
+    }
+
+    /// Like [`Witness::new`], for the attested cluster whose key has this digest.
+    ///
+    /// # Errors
+    /// [`StartError::Cryptography`].
+    pub fn attested(cluster_key_sha256: [u8; 32]) -> Result<Self, StartError> {
+        Ok(Self { expected: Some(ExpectedCluster::new(cluster_key_sha256)), ..Self::new()? })
+    }
+
+    /// Returns the attested cluster that its key was generated for. Every request must then go through it.
+    #[must_use]
+    pub const fn expected_cluster(&self) -> Option<ExpectedCluster> {
+        self.expected
     }
 
     /// Returns the same witness claiming another id.
@@ -69,6 +90,7 @@ impl Witness {
         let mut writer = Writer::new(DOMAIN);
         let seat = self.seat.as_ref().map(Seat::encode_to_vec).unwrap_or_default();
         writer.fixed(self.id.as_bytes()).bytes(self.identity.expose()).bytes(&seat);
+        ExpectedCluster::encode(self.expected, &mut writer);
         Secret::from_vec(writer.finish())
     }
 
@@ -81,9 +103,10 @@ impl Witness {
         let id = HsmId::from_bytes(reader.fixed()?);
         let identity = Secret::from_slice(reader.bytes()?);
         let seat = Some(reader.bytes()?).filter(|seat| !seat.is_empty()).map(Seat::decode);
+        let expected = ExpectedCluster::decode(&mut reader)?;
         reader.finish()?;
         let seat = seat.transpose().map_err(|_error: prost::DecodeError| CanonicalError::Value)?;
-        Ok(Self { id, identity, seat })
+        Ok(Self { id, identity, seat, expected })
     }
 
     /// Returns the witness's id.

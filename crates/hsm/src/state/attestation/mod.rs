@@ -5,14 +5,12 @@
 //! quote again when it applies the admission, so a compromised member cannot admit an unapproved machine. Only
 //! freshness rests on the member that generated the nonce.
 
-pub(crate) mod quote;
-
 use casemate_crypto::digest;
+use casemate_evidence::tpm::Quote;
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 use casemate_protocol::messages::{Evidence, JoinRequest, Measurements, Register, Registers};
 use casemate_protocol::{Error, statements};
 
-use self::quote::Quote;
 use crate::entropy::Time;
 use crate::x509;
 

@@ -9,9 +9,11 @@ mod key;
 mod offered;
 mod restore;
 mod shares;
+mod target;
 
 pub use create::{Authorization, Created, Destination, create};
 pub use file::{Backup, Until, list};
 pub use follower::{BackupFollower, Step};
 pub use key::{KeyShare, Recipient, RecoveryKey};
-pub use restore::{RestoreReport, RestoreTarget, UnlockedBackup};
+pub use restore::{RestoreReport, UnlockedBackup};
+pub use target::RestoreTarget;

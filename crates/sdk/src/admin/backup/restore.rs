@@ -3,21 +3,22 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::ErrorKind;
-use std::net::TcpStream;
+use std::mem::take;
+use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use casemate_client::{Client, ClientError, Config, allow_expired_certificate};
-use casemate_crypto::{Secret, digest, hybrid};
+use casemate_crypto::{Secret, hybrid};
 use casemate_protocol::identity::Incarnation;
-use casemate_protocol::messages::{
-    Answer, Ask, BackupHeader, Empty, JoinRequest, Restore, Restored,
-};
+use casemate_protocol::messages::{Answer, Ask, BackupHeader, Empty, Restore, Restored};
 use casemate_protocol::statements;
 
 use super::file::Backup;
 use super::key::RecoveryKey;
+use super::target::{RestoreTarget, expect_unattested, seal_for_attested};
 use crate::admin::client_config::same_endpoint;
 use crate::admin::connection::Admin;
+use crate::admin::custody::SignedAcceptList;
 use crate::admin::error::AdminError;
 use crate::backup_chain::for_each_record;
 
@@ -31,15 +32,6 @@ const LIVENESS_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct UnlockedBackup {
     backup: Backup,
     key: Secret,
-}
-
-/// An empty HSM that waits for a backup.
-#[derive(Clone, Debug)]
-pub struct RestoreTarget {
-    /// Its client address.
-    pub address: String,
-    /// The fingerprint from its log, which authenticates it.
-    pub fingerprint: String,
 }
 
 /// The outcome of a restore or a drill.
@@ -95,29 +87,6 @@ impl RecoveryKey {
     }
 }
 
-impl RestoreTarget {
-    /// The fingerprint of an HSM with these keys.
-    #[must_use]
-    pub fn fingerprint_of(module: &JoinRequest) -> String {
-        hex::encode(&digest::sha256(&[&statements::module(module)])[..16])
-    }
-
-    pub(super) fn authenticate(&self, client: &Client) -> Result<JoinRequest, AdminError> {
-        let Answer::JoinRequests(answer) = client.call(Ask::Module(Empty {}))? else {
-            return Err(AdminError::UNEXPECTED);
-        };
-        let module = answer.requests.into_iter().next().ok_or(AdminError::UNEXPECTED)?;
-        let found = Self::fingerprint_of(&module);
-        let Self { address, fingerprint } = self;
-        if found.eq_ignore_ascii_case(fingerprint.trim()) {
-            return Ok(module);
-        }
-        Err(AdminError::Conflict(format!(
-            "the HSM at {address} has the fingerprint {found}, not {fingerprint}: nothing was sent to it"
-        )))
-    }
-}
-
 impl UnlockedBackup {
     /// Returns the backup.
     #[must_use]
@@ -128,8 +97,15 @@ impl UnlockedBackup {
     /// Has the target load the backup, test each key and discard everything.
     ///
     /// # Errors
-    /// If the target has another fingerprint or rejects the backup.
+    /// If the target has another fingerprint or rejects the backup. An attested cluster's backup is drilled only on
+    /// this machine.
     pub fn drill(&self, target: &RestoreTarget) -> Result<RestoreReport, AdminError> {
+        let is_local = target.address.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback());
+        if self.backup.first.fields.is_attested() && !is_local {
+            return Err(AdminError::Conflict(
+                "the backup is under attested custody: drill it on this machine, without an address".to_owned(),
+            ));
+        }
         self.send(target, true)
     }
 
@@ -142,9 +118,33 @@ impl UnlockedBackup {
         target: &RestoreTarget,
         config: &Config,
     ) -> Result<RestoreReport, AdminError> {
-        let report = self.send(target, false)?;
-        let address = &target.address;
-        let config = Config { deadline: POLL_TIMEOUT, ..config.only(address.clone()) };
+        expect_unattested(&self.backup.first.fields)?;
+        Self::wait_until_serving(&target.address, config, self.send(target, false)?)
+    }
+
+    /// Like [`Self::restore`] under attested custody: the HSM at `address` must show evidence that `list` accepts, and
+    /// the restored cluster has that list.
+    ///
+    /// # Errors
+    /// If the list is older than the backup's or not signed under the CA of `config`, or the evidence is refused.
+    pub fn restore_attested(
+        &self,
+        address: &str,
+        list: &SignedAcceptList,
+        config: &Config,
+    ) -> Result<RestoreReport, AdminError> {
+        let (client, first) = (Client::new(Config::uninitialized(address)), &self.backup.first);
+        let backup = (&first.fields, &first.digest(), &self.key);
+        let (start, _) = seal_for_attested(&client, backup, list, config)?;
+        Self::wait_until_serving(address, config, self.upload(&client, start)?)
+    }
+
+    fn wait_until_serving(
+        address: &str,
+        config: &Config,
+        report: RestoreReport,
+    ) -> Result<RestoreReport, AdminError> {
+        let config = Config { deadline: POLL_TIMEOUT, ..config.only(address.to_owned()) };
         let start = Instant::now();
         loop {
             // The daemon listens for as long as it runs, however busy it is.
@@ -210,14 +210,21 @@ impl UnlockedBackup {
     fn send(&self, target: &RestoreTarget, drill: bool) -> Result<RestoreReport, AdminError> {
         let client = Client::new(Config::uninitialized(&target.address));
         let module = target.authenticate(&client)?;
-        let Backup { path, first, last } = &self.backup;
-        let context = statements::restore(&first.digest(), &module, drill);
-        let mut key = hybrid::seal(&module.receiving_key, &context, self.key.expose())?;
+        let context = statements::restore(&self.backup.first.digest(), &module, drill);
+        let key = hybrid::seal(&module.receiving_key, &context, self.key.expose())?;
+        self.upload(&client, Restore { key, drill, ..Restore::default() })
+    }
+
+    /// Sends the records. `start` has the fields that the first one needs.
+    fn upload(&self, client: &Client, start: Restore) -> Result<RestoreReport, AdminError> {
+        let Backup { path, last, .. } = &self.backup;
+        let Restore { mut key, mut accept_list, drill, .. } = start;
         let restoration = Secret::random(16).expose().to_vec();
         let mut report = None;
         for_each_record([File::open(path)], Some(last.sequence()), |_, part| {
-            let (restoration, key) = (restoration.clone(), std::mem::take(&mut key));
-            let part = Restore { restoration, key, drill, ..part };
+            let (restoration, key) = (restoration.clone(), take(&mut key));
+            let accept_list = take(&mut accept_list);
+            let part = Restore { restoration, key, drill, accept_list, ..part };
             match client.call_within(Ask::Restore(part), RECORD_TIMEOUT)? {
                 Answer::Done(Empty {}) => {}
                 Answer::Restored(restored) => report = Some(RestoreReport::new(restored)),
