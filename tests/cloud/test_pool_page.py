@@ -59,7 +59,7 @@ class Machine:
     def boot(self):
         mounts = "mount --bind etc /etc; mount --bind lib /var/lib; mount -t tmpfs none /run; mount -t tmpfs none /dev/shm"
         self.process = subprocess.Popen(
-            ["unshare", "--net", "--pid", "--mount-proc", "--kill-child", "sh", "-ec", f"{mounts}; echo; exec sleep infinity"],
+            ["unshare", "--net", "--pid", "--mount", "--kill-child", "sh", "-ec", f"{mounts}; echo; exec sleep infinity"],
             cwd=self.directory,
             stdout=subprocess.PIPE,
         )
@@ -100,7 +100,9 @@ def follow_page(machines, database):
     # Only to keep the test short.
     first = first.replace("hsms = { ", "limits.requests_per_second = 0\nkms.writes_per_second = 0\nhsms = { grace_seconds = 3, ")
     (machines[0].directory / "page.sh").write_text(first.replace("--retry ", "--retry-connrefused --retry ") + spare)
-    output = machines[0].run(f"DATABASE='{database}' bash -eux -o pipefail page.sh")
+    # Outside the host's PID namespace, from which `ssh` could not enter the others.
+    shell = ["nsenter", "--target", machines[0].init, "--net", "--mount", "--wd", "bash", "-eux", "-o", "pipefail"]
+    output = run(*shell, "page.sh", env={"DATABASE": database}).stdout
     credentials = json.loads(re.search(r"\{[^{}]*AccessKeyId[^{}]*\}", output)[0])
     return Account(SimpleNamespace(ca=machines[0].directory / "lib/casemate-cloud/api-ca.crt"), credentials["Account"], credentials)
 
