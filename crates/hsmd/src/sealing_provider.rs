@@ -1,13 +1,15 @@
-//! The HSM's secrets at rest: a file in the data directory, in plaintext or encrypted under a passphrase.
+//! The HSM's secrets at rest: a file in the data directory, in plaintext or encrypted.
 //!
 //! | provider | stolen disk | root on the stopped host | another program on the host |
 //! | --- | --- | --- | --- |
 //! | `file` | reveals them | can read them | only as the daemon's user or root |
 //! | `passphrase` | does not | if the passphrase is stored there too | likewise |
 //! | `tpm` | does not | only by booting it with the same PCR values | likewise |
+//! | `measured` | does not | only by booting the same image | if it may open the TPM or the SEV guest device |
 //!
 //! `tpm` uses a passphrase too, which systemd unseals and passes as a credential (docs/operate/tpm.md). The daemon
-//! therefore needs no access to the TPM, and the file format is the same.
+//! therefore needs no access to the TPM, and the file format is the same. `measured` uses a key that no one else
+//! knows, so a file that opens was also written by this image on this host (docs/internals/evidence.md).
 //!
 //! **Invariant:** a directory with only one of `module.sealed` and a log has lost the other; it is never a cluster in
 //! the making. A new cluster's secrets stay in `module.creating` until its first log entry is durable. Each file is
@@ -16,11 +18,13 @@
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use casemate_cluster::testing;
 use casemate_crypto::{Hash, Secret, aes, digest, kdf, random};
+use casemate_evidence::Kind;
 use casemate_keyfile::PendingFile;
+use casemate_platform::{Platform, PlatformError};
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 
 use crate::configuration::Sealing;
@@ -41,6 +45,7 @@ const DOMAIN: &str = "casemate/module-secrets/v1";
 const ROUNDS: u32 = 600_000;
 const PLAIN: u8 = 0;
 const PASSPHRASE: u8 = 1;
+const MEASURED: u8 = 2;
 
 /// Why the secrets cannot be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -61,6 +66,12 @@ pub(crate) enum SealingError {
         "systemd provided no credential `casemate-passphrase`: seal one to the TPM and load it in the unit"
     )]
     NoCredential,
+    #[error("`sealing.device`: {0}")]
+    Platform(PlatformError),
+    #[error(
+        "the HSM's secrets were not sealed by this image on this host: boot the earlier image and firmware, or replace the HSM; nothing was changed"
+    )]
+    OtherMeasurement,
 }
 
 impl From<CanonicalError> for SealingError {
@@ -69,34 +80,62 @@ impl From<CanonicalError> for SealingError {
     }
 }
 
+/// Where the key of the files comes from.
+enum Protection {
+    Plain,
+    Passphrase(Secret),
+    Measured(Arc<Platform>),
+}
+
 /// Reads and writes the secrets.
 pub(crate) struct SealingProvider {
     directory: PathBuf,
     name: &'static str,
-    passphrase: Option<Secret>,
+    protection: Protection,
     /// Serializes writes, which share one temporary file.
     writing: Mutex<()>,
 }
 
 impl SealingProvider {
-    /// Reads the passphrase now, because the sandbox later blocks its file.
+    /// Reads the passphrase or opens the device now, because the sandbox later blocks both.
     pub(crate) fn new(directory: &Path, sealing: &Sealing) -> Result<Self, SealingError> {
-        let (name, passphrase) = match sealing {
-            Sealing::File {} => ("file", None),
-            Sealing::Passphrase { file } => ("passphrase", Some(read_passphrase(file)?)),
+        let (name, protection) = match sealing {
+            Sealing::File {} => ("file", Protection::Plain),
+            Sealing::Passphrase { file } => {
+                ("passphrase", Protection::Passphrase(read_passphrase(file)?))
+            }
             Sealing::Tpm {} => {
                 let credentials = std::env::var_os("CREDENTIALS_DIRECTORY");
                 let file = credentials.map(|directory| Path::new(&directory).join(CREDENTIAL));
                 let file = file.filter(|file| file.exists()).ok_or(SealingError::NoCredential)?;
-                ("tpm", Some(read_passphrase(&file)?))
+                ("tpm", Protection::Passphrase(read_passphrase(&file)?))
+            }
+            Sealing::Measured { device } => {
+                let platform = Platform::open(device.as_deref()).map_err(SealingError::Platform)?;
+                let name = match platform.kind() {
+                    Kind::Tpm => "measured-tpm",
+                    Kind::Snp => "measured-sev-snp",
+                };
+                (name, Protection::Measured(Arc::new(platform)))
             }
         };
-        Ok(Self { directory: directory.to_owned(), name, passphrase, writing: Mutex::default() })
+        Ok(Self { directory: directory.to_owned(), name, protection, writing: Mutex::default() })
     }
 
-    /// Seals under a passphrase that arrived after the start.
+    /// Seals under a passphrase that arrived after the start. It never replaces the measured key.
     pub(crate) fn with_passphrase(self, passphrase: Secret) -> Self {
-        Self { name: "passphrase", passphrase: Some(passphrase), ..self }
+        if self.platform().is_some() {
+            return self;
+        }
+        Self { name: "passphrase", protection: Protection::Passphrase(passphrase), ..self }
+    }
+
+    /// Returns the source of evidence. There is one only if the same device seals the secrets.
+    pub(crate) const fn platform(&self) -> Option<&Arc<Platform>> {
+        match &self.protection {
+            Protection::Measured(platform) => Some(platform),
+            Protection::Plain | Protection::Passphrase(_) => None,
+        }
     }
 
     /// Returns the name that the status shows.
@@ -150,16 +189,21 @@ impl SealingProvider {
             return Err(SealingError::Damaged);
         }
         let mut reader = Reader::new(content, DOMAIN)?;
-        let secrets = match (reader.u8()?, &self.passphrase) {
-            (PLAIN, None) => Secret::from_slice(reader.bytes()?),
-            (PASSPHRASE, Some(passphrase)) => {
+        let secrets = match (reader.u8()?, &self.protection) {
+            (PLAIN, Protection::Plain) => Secret::from_slice(reader.bytes()?),
+            (PASSPHRASE, Protection::Passphrase(passphrase)) => {
                 let salt: [u8; 32] = reader.fixed()?;
                 let rounds = reader.u32()?;
                 let key = derive(passphrase, &salt, rounds)?;
                 let opened = aes::open_gcm_once(key.expose(), DOMAIN.as_bytes(), reader.bytes()?);
                 opened.map_err(|_error: casemate_crypto::Error| SealingError::WrongPassphrase)?
             }
-            (PLAIN | PASSPHRASE, _) => return Err(SealingError::OtherProvider),
+            (MEASURED, Protection::Measured(platform)) => {
+                let key = platform.sealing_key(DOMAIN);
+                let opened = aes::open_gcm_once(key.expose(), DOMAIN.as_bytes(), reader.bytes()?);
+                opened.map_err(|_error: casemate_crypto::Error| SealingError::OtherMeasurement)?
+            }
+            (PLAIN | PASSPHRASE | MEASURED, _) => return Err(SealingError::OtherProvider),
             _ => return Err(SealingError::Damaged),
         };
         reader.finish()?;
@@ -204,18 +248,18 @@ impl SealingProvider {
 
     fn seal(&self, secrets: &Secret) -> Result<Secret, SealingError> {
         let mut writer = Writer::new(DOMAIN);
-        match &self.passphrase {
-            None => {
+        match &self.protection {
+            Protection::Plain => {
                 writer.u8(PLAIN).bytes(secrets.expose());
             }
-            Some(passphrase) => {
+            Protection::Passphrase(passphrase) => {
                 let mut salt = [0; 32];
                 random::fill(&mut salt);
-                let key = derive(passphrase, &salt, ROUNDS)?;
-                let mut sealed = Vec::new();
-                aes::seal_gcm_once(key.expose(), DOMAIN.as_bytes(), secrets.expose(), &mut sealed)
-                    .map_err(|_error: casemate_crypto::Error| SealingError::Damaged)?;
+                let sealed = encrypt(&derive(passphrase, &salt, ROUNDS)?, secrets)?;
                 writer.u8(PASSPHRASE).fixed(&salt).u32(ROUNDS).bytes(&sealed);
+            }
+            Protection::Measured(platform) => {
+                writer.u8(MEASURED).bytes(&encrypt(&platform.sealing_key(DOMAIN), secrets)?);
             }
         }
         let content = Secret::from_vec(writer.finish());
@@ -226,6 +270,13 @@ impl SealingProvider {
         bytes.extend_from_slice(&digest);
         Ok(Secret::from_vec(bytes))
     }
+}
+
+fn encrypt(key: &Secret, secrets: &Secret) -> Result<Vec<u8>, SealingError> {
+    let mut sealed = Vec::new();
+    aes::seal_gcm_once(key.expose(), DOMAIN.as_bytes(), secrets.expose(), &mut sealed)
+        .map_err(|_error: casemate_crypto::Error| SealingError::Damaged)?;
+    Ok(sealed)
 }
 
 fn read_passphrase(file: &Path) -> Result<Secret, SealingError> {

@@ -150,7 +150,9 @@ impl StartError {
                 SealingError::OtherProvider
                 | SealingError::NoPassphrase { .. }
                 | SealingError::NoCredential
-                | SealingError::WrongPassphrase,
+                | SealingError::OtherMeasurement
+                | SealingError::WrongPassphrase
+                | SealingError::Platform(_),
             ) => 2,
             Self::Directory { .. }
             | Self::Store(_)

@@ -1,6 +1,7 @@
 //! Evidence and measured sealing on swtpm, with tpm2-tools as an independent implementation.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by a panic")]
 
+mod daemon;
 mod evidence;
 mod sealing_key;
 

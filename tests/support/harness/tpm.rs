@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::fs;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
@@ -37,7 +38,10 @@ impl Tpm {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        until("the TPM", || sockets.iter().all(|path| path.exists()).then_some(()));
+        // A socket exists before it listens.
+        until("the TPM", || {
+            sockets.iter().all(|path| UnixStream::connect(path).is_ok()).then_some(())
+        });
         Self { directory: directory.to_owned(), process }
     }
 

@@ -106,6 +106,8 @@ pub(crate) enum Sealing {
     Passphrase { file: PathBuf },
     /// Encrypted under a passphrase that systemd unseals with the TPM, if the PCR values match.
     Tpm {},
+    /// Encrypted under a key that the TPM or the SEV-SNP processor derives from the measured boot.
+    Measured { device: Option<PathBuf> },
 }
 
 impl Default for Sealing {
