@@ -8,9 +8,9 @@ use casemate_backup::StoreConfig;
 use casemate_control_plane::driver::KubernetesConfig;
 use casemate_control_plane::pool::PoolConfig;
 use casemate_control_plane::{ApiSettings, HostingConfig, Quotas};
+pub(crate) use casemate_service::files::parse;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 
 use crate::error::{Context as _, Exit, Result};
 use crate::files;
@@ -87,16 +87,6 @@ impl Default for Limits {
             cache_staleness_seconds: const { NonZeroU32::new(30).unwrap() },
         }
     }
-}
-
-pub(crate) fn parse<T: DeserializeOwned>(path: &Path) -> Result<T> {
-    let text = casemate_keyfile::read_text(path)?;
-    // The parser's own rendering quotes the line, which may hold the database's password.
-    let parsed = toml::from_str(&text).map_err(|error| {
-        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-        format!("line {}: {}", before.split('\n').count(), error.message())
-    });
-    parsed.context(path.display())
 }
 
 impl Config {

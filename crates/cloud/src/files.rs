@@ -1,31 +1,13 @@
 //! Files that the commands write.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{File, TryLockError};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-use casemate_keyfile::PendingFile;
+pub(crate) use casemate_service::files::{PRIVATE, PUBLIC, append, write};
 use nix::unistd::Pid;
 
 use crate::error::{Context as _, Exit, Result};
-
-pub(crate) const PRIVATE: u32 = 0o600;
-pub(crate) const PUBLIC: u32 = 0o644;
-
-/// Opens a file for appending, and creates it and its directory if necessary.
-pub(crate) fn append(path: &Path, mode: u32) -> Result<File> {
-    let directory = path.parent().map_or(Ok(()), fs::create_dir_all);
-    let open = |()| File::options().create(true).append(true).mode(mode).open(path);
-    directory.and_then(open).context(path.display())
-}
-
-/// Replaces a file atomically.
-pub(crate) fn write(path: &Path, mode: u32, content: &(impl AsRef<[u8]> + ?Sized)) -> Result<()> {
-    let directory = path.parent().map_or(Ok(()), fs::create_dir_all);
-    let file = directory.and_then(|()| PendingFile::create(path, mode));
-    file.and_then(|file| file.commit(content.as_ref())).context(path.display())
-}
 
 /// Writes this process's id. The file is locked while it is open, so a stale id is never trusted.
 pub(crate) fn hold_pid_file(path: &Path) -> Result<File> {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use casemate_backup::Shipper;
 use casemate_database::Database;
+use casemate_service::http::DRAIN_TIMEOUT;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
@@ -19,7 +20,7 @@ use crate::events::Events;
 use crate::health::monitor::Monitor;
 use crate::health::observation::Phase;
 use crate::health::socket;
-use crate::server::listener::{DRAIN_TIMEOUT, Listener};
+use crate::server::listener::Listener;
 use crate::server::router::Router;
 use crate::server::tls::Certificate;
 use crate::services::{self, Services};

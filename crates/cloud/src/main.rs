@@ -11,24 +11,24 @@ mod files;
 mod front_end;
 mod health;
 mod kms_clusters;
-mod log;
 mod server;
 mod services;
-mod signals;
 mod store_interface;
 mod tagging;
 
 use std::process::ExitCode;
 
+use casemate_service::{Log, signals};
 use clap::Parser as _;
 
-use crate::error::Exit;
+const LOG: Log = Log { program: "casemate-cloud", variable: "CASEMATE_CLOUD_LOG" };
 
 fn main() -> ExitCode {
     let command = commands::Command::parse();
-    log::start(command.is_server()).and_then(|()| command.run()).unwrap_or_else(|error| {
-        let exit = Exit::of(&error);
-        log::fatal(&error, exit);
+    let filter = if command.is_server() { "info,sqlx=error" } else { "warn,sqlx=error" };
+    LOG.start(filter).and_then(|()| command.run()).unwrap_or_else(|error| {
+        let exit = error::exit_of(&error);
+        LOG.fatal(&error, exit);
         ExitCode::from(exit as u8)
     })
 }

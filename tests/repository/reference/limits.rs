@@ -79,6 +79,13 @@ fn page() -> String {
         "\nThe cloud's rates and quotas are keys of [cloud.toml](../cloud/installation.md#cloudtoml) \
          and of its [`[kms]` table](../cloud/kms.md#quotas).\n",
     );
+    page.push_str("\n## Gateway\n\n");
+    table("crates/gateway/src/limits.rs", &mut page);
+    page.push_str(
+        "\nIts connection limits and idle times are keys of [gateway.toml](../gateway/README.md#gatewaytoml).\n\
+         \n## XKS proxy\n\n",
+    );
+    table("crates/xks/src/limits.rs", &mut page);
     page
 }
 

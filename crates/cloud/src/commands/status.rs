@@ -45,7 +45,7 @@ impl Status {
                 monitor.poll_once(&backend);
                 Some(backend)
             }
-            Err(error) if matches!(Exit::of(&error), Exit::Failed) => {
+            Err(error) if matches!(crate::error::exit_of(&error), Exit::Failed) => {
                 monitor.update(|seen| seen.database.failure = Some(error.to_string()));
                 None
             }

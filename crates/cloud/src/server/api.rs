@@ -11,10 +11,9 @@ use casemate_aws_wire::sigv4::Signature;
 use casemate_aws_wire::{Error, Input, Output, Protocol, Result};
 use casemate_control_plane::ApiSettings;
 use casemate_iam::{Call, Federation, Gateway, Iam, Origin, RateLimiter, ServiceInfo};
+use casemate_service::http::read_body;
 use http::HeaderValue;
 use http::request::Parts;
-use http_body_util::{BodyExt as _, LengthLimitError, Limited};
-use hyper::body::{Body as _, Incoming};
 use tracing::Instrument as _;
 
 use super::metrics::Metrics;
@@ -112,21 +111,6 @@ impl<'a> Route<'a> {
     }
 }
 
-pub(super) async fn read_body(body: Incoming) -> Result<Bytes> {
-    let too_large = || {
-        let message = format!("The request body is larger than {BODY_BYTES} bytes.");
-        Error::new("RequestEntityTooLargeException", message).with_status(413)
-    };
-    if body.size_hint().lower() > BODY_BYTES as u64 {
-        return Err(too_large());
-    }
-    match Limited::new(body, BODY_BYTES).collect().await {
-        Ok(collected) => Ok(collected.to_bytes()),
-        Err(error) if error.is::<LengthLimitError>() => Err(too_large()),
-        Err(error) => Err(Error::serialization(error.to_string())),
-    }
-}
-
 /// Refuses a request that cannot be passed to a service.
 pub(super) fn unavailable(request: Request, message: &str) -> Response {
     let request = &request.into_parts().0;
@@ -149,7 +133,7 @@ impl Api {
 
     pub(super) async fn handle(&self, request: Request, peer: IpAddr, secure: bool) -> Response {
         let (request, body) = request.into_parts();
-        let (body, started) = (read_body(body).await, Instant::now());
+        let (body, started) = (read_body(body, BODY_BYTES).await, Instant::now());
         let origin = Origin::new(peer, header(&request, "user-agent").unwrap_or_default(), secure);
         let (referer, source_arn) =
             (header(&request, "referer"), header(&request, "x-amz-source-arn"));

@@ -5,14 +5,16 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use casemate_aws_wire::Result;
+use casemate_aws_wire::limits::BODY_BYTES;
 use casemate_console::{Console, Services, Sessions};
 use casemate_control_plane::ApiSettings;
 use casemate_iam::{Call, EventLog, Federation, Gateway, Origin, Reply};
+use casemate_service::http::read_body;
 use http::header::{ACCEPT, AUTHORIZATION, HeaderValue, LOCATION};
 use http_body_util::Full;
 use tracing::Instrument as _;
 
-use super::api::{header, read_body};
+use super::api::header;
 use super::metrics::Metrics;
 use super::{Request, Response, request_span, response};
 use crate::backend::Backend;
@@ -86,7 +88,7 @@ pub(super) async fn handle(
     secure: bool,
 ) -> Response {
     let (request, body) = request.into_parts();
-    let body = read_body(body).await;
+    let body = read_body(body, BODY_BYTES).await;
     let origin = Origin::new(peer, header(&request, "user-agent").unwrap_or_default(), secure);
     let span = request_span(&origin);
     console.handle(&request, body.as_deref(), origin).instrument(span).await.map(Full::from)

@@ -11,8 +11,6 @@ use prometheus_client::registry::Registry;
 use crate::health::gauges::Gauges;
 use crate::health::monitor::Monitor;
 
-pub(super) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-
 type Label = (&'static str, &'static str);
 
 pub(super) struct Metrics {

@@ -1,9 +1,10 @@
 //! `/livez`, `/readyz`, `/healthz` and `/metrics`. They need no credentials, and wait for nothing.
 
+use casemate_service::http::OPEN_METRICS;
 use http::Method;
 use serde_json::{Value, json};
 
-use super::metrics::{self, Metrics};
+use super::metrics::Metrics;
 use super::{Request, Response, response};
 use crate::health::findings::{self, Severity};
 use crate::health::monitor::Monitor;
@@ -34,7 +35,7 @@ pub(super) fn answer(request: &Request, monitor: &Monitor, metrics: &Metrics) ->
             reply(passed, &json!({ "status": status, "isolation": seen.isolation }))
         }
         "/metrics" => match metrics.render() {
-            Ok(text) => response(200, metrics::CONTENT_TYPE, text),
+            Ok(text) => response(200, OPEN_METRICS, text),
             Err(error) => response(500, "text/plain", error.to_string()),
         },
         _ => return None,

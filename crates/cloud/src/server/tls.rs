@@ -3,12 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
-use casemate_local::{RootCa, certificate_params};
-use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, KeyPair};
+use casemate_service::tls::{self, PrivateCa};
+use rcgen::ExtendedKeyUsagePurpose::ServerAuth;
 use rustls::client::verify_server_name;
-use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName};
-use rustls::server::ParsedCertificate;
-use time::{Duration, OffsetDateTime};
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use tokio_rustls::TlsAcceptor;
 
 use crate::config::Config;
@@ -76,14 +75,8 @@ impl Certificate {
 
 fn read(key_file: &Path, chain_file: &Path) -> Result<Loaded> {
     let identity = casemate_keyfile::Reader::default().identity(key_file, chain_file)?;
-    let key = PrivatePkcs8KeyDer::from(identity.key.pkcs8().to_vec());
-    let leaf = identity.chain.first().map(Vec::as_slice).unwrap_or_default();
-    let expiry = x509_parser::parse_x509_certificate(leaf)?.1.validity().not_after.timestamp();
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let mut server = rustls::ServerConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
-        .with_no_client_auth()
-        .with_single_cert(identity.chain.iter().cloned().map(Into::into).collect(), key.into())?;
+    let expiry = tls::expiry(&identity)?;
+    let mut server = tls::server(&identity, WebPkiClientVerifier::no_client_auth())?;
     server.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(Loaded { acceptor: Arc::new(server).into(), chain: identity.chain, expiry })
 }
@@ -124,20 +117,8 @@ fn names(config: &Config) -> Vec<String> {
 
 /// The CA's key is discarded, so trusting the CA means trusting this one certificate.
 fn generate(config: &Config, identity: &Path) -> Result<()> {
-    let start = OffsetDateTime::now_utc() - Duration::DAY;
-    let validity = start..start + Duration::days(3650);
-    let ca = RootCa::generate(
-        "Casemate cloud API CA",
-        validity.clone(),
-        BasicConstraints::Constrained(0),
-    )?;
+    let ca = PrivateCa::generate("Casemate cloud API CA")?;
     files::write(&generated_ca(config), files::PUBLIC, ca.certificate())?;
-
-    let (mut server, key) =
-        (certificate_params("Casemate cloud API", validity), KeyPair::generate()?);
-    server.subject_alt_names = CertificateParams::new(names(config))?.subject_alt_names;
-    server.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    server.use_authority_key_identifier_extension = true;
-    let certificate = server.signed_by(&key, ca.issuer())?;
-    files::write(identity, files::PRIVATE, &(certificate.pem() + &key.serialize_pem()))
+    let (certificate, key) = ca.issue("Casemate cloud API", names(config), ServerAuth)?;
+    files::write(identity, files::PRIVATE, &(certificate + &key))
 }

@@ -12,12 +12,12 @@ fn handled() -> SigSet {
 }
 
 /// Threads inherit the mask, so this must be called before there are any.
-pub(crate) fn block() -> nix::Result<()> {
+pub fn block() -> nix::Result<()> {
     handled().thread_block()
 }
 
 /// Calls `reload` for each SIGHUP. The receiver changes when the server must stop.
-pub(crate) fn follow(reload: impl Fn() + Send + 'static) -> io::Result<watch::Receiver<bool>> {
+pub fn follow(reload: impl Fn() + Send + 'static) -> io::Result<watch::Receiver<bool>> {
     let (sender, receiver) = watch::channel(false);
     std::thread::Builder::new().name("signals".into()).spawn(move || {
         while let Ok(signal) = handled().wait() {
@@ -33,7 +33,7 @@ pub(crate) fn follow(reload: impl Fn() + Send + 'static) -> io::Result<watch::Re
 }
 
 /// Sends a message of systemd's notification protocol, if there is a service manager.
-pub(crate) fn notify(state: &str) {
+pub fn notify(state: &str) {
     let Ok(path) = std::env::var("NOTIFY_SOCKET") else { return };
     let address = match path.strip_prefix('@') {
         Some(name) => SocketAddr::from_abstract_name(name),

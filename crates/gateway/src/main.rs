@@ -1,0 +1,74 @@
+//! `casemate-gateway`: serves a cluster to KMIP clients, and to AWS KMS as an XKS proxy.
+#![forbid(unsafe_code)]
+
+mod access_log;
+mod client_names;
+mod config;
+mod dev;
+mod gateway;
+mod health;
+mod kmip;
+mod limits;
+mod listener;
+mod metrics;
+mod monitoring;
+mod server;
+mod settings;
+mod tls;
+mod user;
+mod verifier;
+mod xks;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use casemate_service::{Context as _, Exit, Log, Result, signals};
+use clap::Parser;
+
+use crate::config::Config;
+use crate::server::Server;
+
+const LOG: Log = Log { program: "casemate-gateway", variable: "CASEMATE_GATEWAY_LOG" };
+
+/// Serves a Casemate cluster to KMIP clients, and to AWS KMS as an external key store (XKS) proxy
+#[derive(Parser)]
+#[command(name = "casemate-gateway", version)]
+enum Command {
+    /// Serve until SIGTERM; SIGHUP reloads the configuration
+    Serve {
+        /// The configuration
+        #[arg(long, value_name = "FILE", default_value = "/etc/casemate/gateway.toml")]
+        config: PathBuf,
+    },
+    /// Serve KMIP with generated certificates, for the cluster in CASEMATE_CONFIG and the crypto
+    /// user in CASEMATE_PIN
+    Dev(dev::Options),
+}
+
+impl Command {
+    fn run(self) -> Result<()> {
+        signals::block()?;
+        // Keys and plaintext pass through this process, so it leaves no core dump.
+        nix::sys::prctl::set_dumpable(false)?;
+        match self {
+            Self::Serve { config } => {
+                let load = move || Config::load(&config);
+                Server::bind(load().exit(Exit::Configuration)?)?.run(load, || ())
+            }
+            Self::Dev(options) => options.run(),
+        }
+    }
+}
+
+fn main() -> ExitCode {
+    let command = Command::parse();
+    let done = LOG.start("info,rustls=off").and_then(|()| command.run());
+    done.map_or_else(
+        |error| {
+            let exit = Exit::of(&error);
+            LOG.fatal(&error, exit);
+            ExitCode::from(exit as u8)
+        },
+        |()| ExitCode::SUCCESS,
+    )
+}

@@ -1,0 +1,139 @@
+//! Verifies client certificates: as the web PKI does, and also those of X.509 version 1, which
+//! plain `openssl x509 -req` issues.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use casemate_service::{Context as _, tls};
+use casemate_x509::{Algorithms, Certificate, PathError, PathValidator, Validity, ValidityError};
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
+    SignatureScheme,
+};
+
+use crate::client_names::{ClientNames, Pattern};
+
+#[derive(Debug)]
+pub(crate) struct Verifier {
+    web_pki: Arc<dyn ClientCertVerifier>,
+    /// The CAs without name constraints, which [`PathValidator`] does not apply.
+    unconstrained: Vec<Vec<u8>>,
+    algorithms: WebPkiSupportedAlgorithms,
+    only: Option<Vec<Pattern>>,
+}
+
+fn version_1<'a>(der: &'a CertificateDer<'_>) -> Option<Certificate<'a>> {
+    Certificate::parse(der).filter(Certificate::is_version_1)
+}
+
+fn parse_each(all: &[impl AsRef<[u8]>]) -> Vec<Certificate<'_>> {
+    all.iter().filter_map(|der| Certificate::parse(der.as_ref())).collect()
+}
+
+impl Verifier {
+    /// With `only`, a certificate must also match one of the patterns.
+    pub(crate) fn load(ca_file: &Path, only: Option<&[Pattern]>) -> casemate_service::Result<Self> {
+        let (mut roots, mut unconstrained) = (RootCertStore::empty(), Vec::new());
+        for der in casemate_keyfile::read_certificates(ca_file)? {
+            roots.add(der.as_slice().into()).context(ca_file.display())?;
+            if roots.roots.last().is_some_and(|root| root.name_constraints.is_none()) {
+                unconstrained.push(der);
+            }
+        }
+        let provider = tls::provider();
+        Ok(Self {
+            algorithms: provider.signature_verification_algorithms,
+            web_pki: WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build()?,
+            unconstrained,
+            only: only.map(<[_]>::to_vec),
+        })
+    }
+
+    fn verify_version_1(
+        &self,
+        leaf: &Certificate<'_>,
+        issuers: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, CertificateError> {
+        let (anchors, mut intermediates) = (parse_each(&self.unconstrained), parse_each(issuers));
+        intermediates.retain(Certificate::permits_client_authentication);
+        let validator = PathValidator {
+            anchors: &anchors,
+            intermediates: &intermediates,
+            algorithms: Algorithms::All,
+        };
+        match validator.validate(leaf, Validity::at(now.as_secs())) {
+            Ok(_path) => Ok(ClientCertVerified::assertion()),
+            Err(PathError::Untrusted) => Err(CertificateError::UnknownIssuer),
+            Err(PathError::Validity(ValidityError::Expired(_))) => Err(CertificateError::Expired),
+            Err(PathError::Validity(ValidityError::NotYetValid(_))) => {
+                Err(CertificateError::NotValidYet)
+            }
+        }
+    }
+}
+
+impl ClientCertVerifier for Verifier {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.web_pki.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        issuers: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let verified = match version_1(leaf) {
+            Some(leaf) => self.verify_version_1(&leaf, issuers, now)?,
+            None => self.web_pki.verify_client_cert(leaf, issuers, now)?,
+        };
+        let listed = self.only.as_ref().is_none_or(|patterns| {
+            let names = ClientNames::of(leaf);
+            patterns.iter().any(|pattern| pattern.matches(&names))
+        });
+        listed.then_some(verified).ok_or_else(|| CertificateError::NotValidForName.into())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let Some(leaf) = version_1(leaf) else {
+            return self.web_pki.verify_tls12_signature(message, leaf, signed);
+        };
+        let spki = SubjectPublicKeyInfoDer::from(leaf.spki());
+        let key =
+            webpki::RawPublicKeyEntity::try_from(&spki).or(Err(CertificateError::BadEncoding))?;
+        // In TLS 1.2 a scheme does not name the curve, and so stands for several algorithms.
+        let schemes = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+        let mut algorithms = schemes.flat_map(|(_, algorithms)| *algorithms);
+        if algorithms.any(|it| key.verify_signature(*it, message, signed.signature()).is_ok()) {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
+        Err(CertificateError::BadSignature.into())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let Some(leaf) = version_1(leaf) else {
+            return self.web_pki.verify_tls13_signature(message, leaf, signed);
+        };
+        verify_tls13_signature_with_raw_key(message, &leaf.spki().into(), signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.web_pki.supported_verify_schemes()
+    }
+}

@@ -1,0 +1,40 @@
+//! Configuration files, and the files that commands write.
+
+use std::fs::{self, File};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+
+use casemate_keyfile::PendingFile;
+use serde::de::DeserializeOwned;
+
+use crate::{Context as _, Result};
+
+/// The mode of a file that only its owner reads.
+pub const PRIVATE: u32 = 0o600;
+/// The mode of a file that everyone reads.
+pub const PUBLIC: u32 = 0o644;
+
+/// Reads a TOML file.
+pub fn parse<T: DeserializeOwned>(path: &Path) -> Result<T> {
+    let text = casemate_keyfile::read_text(path)?;
+    // The parser's own rendering quotes the line, which may hold a password.
+    let parsed = toml::from_str(&text).map_err(|error| {
+        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+        format!("line {}: {}", before.split('\n').count(), error.message())
+    });
+    parsed.context(path.display())
+}
+
+/// Opens a file for appending, and creates it and its directory if necessary.
+pub fn append(path: &Path, mode: u32) -> Result<File> {
+    let directory = path.parent().map_or(Ok(()), fs::create_dir_all);
+    let open = |()| File::options().create(true).append(true).mode(mode).open(path);
+    directory.and_then(open).context(path.display())
+}
+
+/// Replaces a file atomically.
+pub fn write(path: &Path, mode: u32, content: &(impl AsRef<[u8]> + ?Sized)) -> Result<()> {
+    let directory = path.parent().map_or(Ok(()), fs::create_dir_all);
+    let file = directory.and_then(|()| PendingFile::create(path, mode));
+    file.and_then(|file| file.commit(content.as_ref())).context(path.display())
+}

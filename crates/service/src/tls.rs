@@ -1,0 +1,72 @@
+//! A server's TLS configuration, and a private CA for certificates that nobody configured.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use casemate_keyfile::Identity;
+use casemate_local::{RootCa, certificate_params};
+use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, KeyPair};
+use rustls::ServerConfig;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::PrivatePkcs8KeyDer;
+use rustls::server::danger::ClientCertVerifier;
+use time::{Duration, OffsetDateTime};
+
+use crate::Result;
+
+/// The cryptography of TLS.
+#[must_use]
+pub fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
+}
+
+/// TLS 1.2 and 1.3 with one certificate.
+pub fn server(identity: &Identity, clients: Arc<dyn ClientCertVerifier>) -> Result<ServerConfig> {
+    let key = PrivatePkcs8KeyDer::from(identity.key.pkcs8().to_vec());
+    Ok(ServerConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()?
+        .with_client_cert_verifier(clients)
+        .with_single_cert(identity.chain.iter().cloned().map(Into::into).collect(), key.into())?)
+}
+
+/// When the leaf certificate expires, in Unix seconds.
+pub fn expiry(identity: &Identity) -> Result<i64> {
+    let leaf = identity.chain.first().map(Vec::as_slice).unwrap_or_default();
+    Ok(x509_parser::parse_x509_certificate(leaf)?.1.validity().not_after.timestamp())
+}
+
+/// A CA whose key is never stored, so trusting it means trusting only what this value issued.
+/// Its certificates are valid for ten years.
+pub struct PrivateCa(RootCa);
+
+fn validity() -> Range<OffsetDateTime> {
+    let start = OffsetDateTime::now_utc() - Duration::DAY;
+    start..start + Duration::days(3650)
+}
+
+impl PrivateCa {
+    /// Generates a CA.
+    pub fn generate(common_name: &str) -> Result<Self> {
+        Ok(Self(RootCa::generate(common_name, validity(), BasicConstraints::Constrained(0))?))
+    }
+
+    /// The CA's certificate in PEM.
+    #[must_use]
+    pub fn certificate(&self) -> &str {
+        self.0.certificate()
+    }
+
+    /// Generates a key, and returns its certificate and the key, both in PEM.
+    pub fn issue(
+        &self,
+        common_name: &str,
+        names: Vec<String>,
+        usage: ExtendedKeyUsagePurpose,
+    ) -> Result<(String, String)> {
+        let (key, mut leaf) = (KeyPair::generate()?, certificate_params(common_name, validity()));
+        leaf.subject_alt_names = CertificateParams::new(names)?.subject_alt_names;
+        leaf.extended_key_usages = vec![usage];
+        leaf.use_authority_key_identifier_extension = true;
+        Ok((leaf.signed_by(&key, self.0.issuer())?.pem(), key.serialize_pem()))
+    }
+}
