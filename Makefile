@@ -22,7 +22,7 @@ test-windows:
 
 # The programs that are installed, optimized.
 release:
-	cargo build --release $(addprefix --package casemate-,cli hsmd pkcs11 exporter cloud)
+	cargo build --release $(addprefix --package casemate-,cli hsmd pkcs11 exporter cloud gateway)
 
 # Writes Debian packages, RPMs, tarballs, the jars, an OCI image, an SBOM and checksums to target/dist.
 dist:

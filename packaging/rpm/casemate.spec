@@ -112,4 +112,27 @@ systemd-sysusers casemate-cloud.conf
 /usr/bin/casemate-cloud
 /usr/lib/sysusers.d/casemate-cloud.conf
 /usr/share/casemate-cloud
+
+%package gateway
+Summary: Open cloud HSM - KMIP server and XKS proxy
+Requires: casemate-client = %{version}-%{release}
+Requires(post): systemd
+
+%description gateway
+Serves a cluster's keys to KMIP clients, and to AWS KMS as an external key
+store.
+
+%post gateway
+systemd-sysusers casemate-gateway.conf
+%{if_systemd} systemctl daemon-reload || :
+[ "$1" = 1 ] || %{if_systemd} systemctl try-restart --no-block casemate-gateway.service || :
+
+%preun gateway
+[ "$1" != 0 ] || %{if_systemd} systemctl disable --now casemate-gateway.service || :
+
+%files gateway
+%{units}/casemate-gateway.service
+/usr/bin/casemate-gateway
+/usr/lib/sysusers.d/casemate-gateway.conf
+/usr/share/casemate-gateway
 %endif

@@ -191,7 +191,8 @@ fn a_package_has_every_file_and_keeps_what_an_operator_wrote() {
     // Without the JNI library the installer ignores the jars, which another stage may be rebuilding.
     let programs = directory.path().join("programs");
     std::fs::create_dir(&programs).unwrap();
-    let executables = ["casemate", "casemate-hsmd", "casemate-cloud", "casemate-exporter"];
+    let executables =
+        ["casemate", "casemate-hsmd", "casemate-cloud", "casemate-exporter", "casemate-gateway"];
     for name in executables.into_iter().chain(["libcasemate_pkcs11.so"]) {
         std::os::unix::fs::symlink(program(Build::Plain, name), programs.join(name)).unwrap();
     }
@@ -208,6 +209,8 @@ fn a_package_has_every_file_and_keeps_what_an_operator_wrote() {
         "usr/share/man/man1/casemate-key-list.1",
         "usr/bin/casemate-exporter",
         "usr/lib/systemd/system/casemate-exporter.service",
+        "usr/bin/casemate-gateway",
+        "usr/lib/systemd/system/casemate-gateway.service",
         "usr/share/casemate/prometheus/casemate.rules.yml",
         "usr/share/casemate/grafana/casemate.json",
     ] {
@@ -283,6 +286,7 @@ fn a_build_for_tests_is_not_packaged() {
     link("casemate-hsmd", Build::Testing);
     link("casemate-exporter", Build::Plain);
     link("casemate-cloud", Build::Plain);
+    link("casemate-gateway", Build::Plain);
     install(programs.path(), directory.path()).refused("has no libcasemate_pkcs11.so");
     link("libcasemate_pkcs11.so", Build::Plain);
     install(programs.path(), directory.path()).refused("is a build for tests");
