@@ -11,6 +11,7 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+mod attester;
 mod client_certificates;
 mod clock;
 mod configuration;

@@ -8,15 +8,17 @@ use casemate_cluster::disk::Disk;
 use casemate_cluster::{Member, StartMode};
 use casemate_crypto::Secret;
 use casemate_hsm::{
-    Applier, Joiner, MemberAddress, Reader, Restored, Secrets, Settings, SystemEntropy, ThisHsm,
+    Applier, FirstTerms, Joiner, MemberAddress, Reader, Restored, Secrets, Settings, SystemEntropy,
+    ThisHsm,
 };
 use casemate_protocol::Error;
 use casemate_protocol::identity::HsmId;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
+use crate::attester::{self, Unmeasured};
 use crate::clock::Clock;
-use crate::configuration::{Configuration, Create, Join};
-use crate::peers::{Identity, JoinError, PeerTls, identity, join};
+use crate::configuration::{Configuration, Create, CustodyTerms, Join};
+use crate::peers::{Applicant, Identity, JoinError, PeerTls, identity, join};
 use crate::provider_port::{Phase, Progress};
 use crate::sealing_provider::{SealingError, SealingProvider};
 use crate::start::{StartError, StopReason};
@@ -94,6 +96,7 @@ pub(crate) fn begin(
     let this = this(configuration, provider);
     let source = configuration.peer_socket().ip();
     let joining = provider.read_joining()?;
+    let custody = configuration.custody.as_ref();
     let (secrets, kind) = match (provider.read()?, has_log, &configuration.create) {
         // A joining HSM repeats its request at each start until it has the cluster's state.
         (secrets, ..)
@@ -101,7 +104,7 @@ pub(crate) fn begin(
         {
             let join = configuration.join.as_ref().ok_or(StartError::Empty { path: path() })?;
             let known = (joining.as_ref(), secrets.as_ref());
-            join_cluster((&this, source), known, provider, (join, stop), tpm, progress)?
+            join_cluster((&this, source), known, provider, (join, custody, stop), tpm, progress)?
         }
         (Some(secrets), true, _) => {
             let secrets =
@@ -112,7 +115,7 @@ pub(crate) fn begin(
         (None, true, _) if !provider.was_creating() => return Err(StartError::SecretsMissing),
         (None, _, None) => return Err(StartError::Empty { path: path() }),
         // An interrupted creation is repeated, which is safe because no client has seen it.
-        (None, _, Some(create)) => create_cluster(&this, provider, create)?,
+        (None, _, Some(create)) => create_cluster(&this, provider, create, custody)?,
     };
     // Admins compare these IDs, which cannot be altered over the network, with the ones they are shown.
     tracing::info!(hsm = %secrets.hsm(), cluster = %secrets.cluster(), "this HSM has its keys");
@@ -155,6 +158,7 @@ fn create_cluster(
     this: &ThisHsm,
     provider: &SealingProvider,
     create: &Create,
+    custody: Option<&CustodyTerms>,
 ) -> Result<(Secrets, Kind), StartError> {
     let default = Settings::default();
     let settings = Settings {
@@ -165,7 +169,16 @@ fn create_cluster(
         password_rounds: create.password_rounds.unwrap_or(default.password_rounds),
         ..default
     };
-    let (secrets, entry) = casemate_hsm::create(&settings, this, &SystemEntropy, Clock::machine())?;
+    let now = Clock::machine();
+    let (secrets, entry) = match custody {
+        Some(CustodyTerms(terms)) => {
+            let attester = attester::of(provider).ok_or(Unmeasured)?;
+            let terms = FirstTerms::new(terms, &settings, attester.as_ref(), now);
+            let terms = terms.map_err(casemate_hsm::StartError::Custody)?;
+            casemate_hsm::create_attested(&terms, this, &SystemEntropy, now)?
+        }
+        None => casemate_hsm::create(&settings, this, &SystemEntropy, now)?,
+    };
     provider.create(&secrets.export())?;
     Ok((secrets, Kind::New { entry }))
 }
@@ -174,7 +187,7 @@ fn join_cluster(
     (this, source): (&ThisHsm, IpAddr),
     (joining, stored): (Option<&Secret>, Option<&Secret>),
     provider: &SealingProvider,
-    (settings, stop): (&Join, &Receiver<StopReason>),
+    (settings, custody, stop): (&Join, Option<&CustodyTerms>, &Receiver<StopReason>),
     tpm: Option<Tpm>,
     progress: &Progress,
 ) -> Result<(Secrets, Kind), StartError> {
@@ -183,14 +196,19 @@ fn join_cluster(
             Joiner::import(keys.expose(), this.clone()).map_err(|_error| SealingError::Damaged)?
         }
         None => {
-            let joiner = Joiner::new(this.clone())?;
+            let joiner = match custody.and_then(CustodyTerms::cluster_key_sha256) {
+                Some(cluster_key) => Joiner::attested(this.clone(), cluster_key)?,
+                None => Joiner::new(this.clone())?,
+            };
             provider.write_joining(&joiner.export())?;
             joiner
         }
     };
     progress.enter(Phase::Joining(joiner.request()?));
     let (tls, _) = peer_tls(joiner.id(), joiner.identity(), source)?;
-    let (secrets, told) = match (join(&joiner, &tls, &settings.addresses, tpm, stop), stored) {
+    let applicant = Applicant::new(&tls, joiner.expected_cluster(), provider)?;
+    let (secrets, told) = match (join(&joiner, &applicant, &settings.addresses, tpm, stop), stored)
+    {
         // The peers have already met this HSM and do not repeat the handover, so use the stored secrets.
         (Err(JoinError::Refused(Error::HsmKnown)), Some(stored)) => {
             let stored =

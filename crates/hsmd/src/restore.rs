@@ -22,11 +22,11 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use crate::configuration::Configuration;
-use crate::module;
 use crate::notify::notify;
 use crate::provider_port::{Phase, Progress};
 use crate::sealing_provider::SealingProvider;
 use crate::start::{StartError, StopReason};
+use crate::{attester, module};
 
 /// The largest backup record: a snapshot chunk plus the largest object, or all users and members.
 const RECORD_BYTES_MAX: usize = 8 << 20;
@@ -55,7 +55,8 @@ pub(crate) fn wait(
 ) -> Result<Result<Restored, StopReason>, StartError> {
     let address = listener.local_addr().map_err(StartError::Waiting)?;
     let this = module::new_hsm(configuration, provider, address);
-    let empty = EmptyModule::new(this, Box::new(SystemEntropy))?;
+    let empty =
+        EmptyModule::new(this, Box::new(SystemEntropy))?.with_attester(attester::of(provider));
     let empty = Arc::new(if configuration.provider.is_some() { empty.hosted() } else { empty });
     let certificate = CertificateDer::from(identity_certificate(empty.id(), empty.identity())?);
     let key = PrivatePkcs8KeyDer::from(empty.identity().expose().to_vec());

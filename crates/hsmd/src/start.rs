@@ -11,6 +11,7 @@ use casemate_cluster::{Alone, Cluster, StartMode, StoreError, Transport};
 use casemate_hsm::Restored;
 use nix::sys::signal::{SigSet, Signal};
 
+use crate::attester::{self, Unmeasured};
 use crate::client_certificates::ConfiguredCa;
 use crate::clock::Clock;
 use crate::configuration::Configuration;
@@ -82,6 +83,8 @@ pub(crate) enum StartError {
     #[error(transparent)]
     Tpm(#[from] TpmError),
     #[error(transparent)]
+    Unmeasured(#[from] Unmeasured),
+    #[error(transparent)]
     ProviderPort(#[from] ProviderPortError),
     #[error(
         "this member is fenced because {0}: add it as a new member, with an empty data directory and [join]"
@@ -140,6 +143,8 @@ impl StartError {
             Self::Empty { .. }
             | Self::HoldsAnHsm { .. }
             | Self::HoldsAWitness { .. }
+            | Self::Unmeasured(_)
+            | Self::Module(casemate_hsm::StartError::Custody(_))
             | Self::Tpm(TpmError::Device { .. } | TpmError::Certificate { .. })
             | Self::ProviderPort(_)
             | Self::ProbeSocket { .. }
@@ -282,6 +287,9 @@ pub(crate) fn serve(
         };
     memory_lock::start().map_err(StartError::Thread)?;
     let (reader, joins) = (module.reader.clone(), matches!(module.begin, StartMode::Joining));
+    if let Some(attester) = attester::of(&provider) {
+        reader.use_attester(attester);
+    }
     let clock = Arc::new(Clock::start());
     let cluster =
         open_cluster(configuration, disk, module, peers, (&provider, &clock, stop_sender))?;

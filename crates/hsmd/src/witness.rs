@@ -13,11 +13,11 @@ use casemate_hsm::Witness;
 use casemate_protocol::messages::Seat;
 use nix::sys::signal::Signal;
 
-use crate::configuration::Configuration;
+use crate::configuration::{Configuration, CustodyTerms};
 use crate::module::{peer_tls, this};
 use crate::notify::notify;
 use crate::peers::{
-    JoinError, Limits, Links, PeerTls, PeerTransport, WitnessHandler, discover_members,
+    Applicant, JoinError, Limits, Links, PeerTls, PeerTransport, WitnessHandler, discover_members,
     join_as_witness, listen, send_keepalives,
 };
 use crate::provider_port::{Phase, Progress, ProviderPort};
@@ -134,7 +134,10 @@ fn load_or_create(
         let path = configuration.data_directory.display().to_string();
         return Err(StartError::HoldsAnHsm { path });
     }
-    let witness = Witness::new()?;
+    let witness = match configuration.custody.as_ref().and_then(CustodyTerms::cluster_key_sha256) {
+        Some(cluster_key) => Witness::attested(cluster_key)?,
+        None => Witness::new()?,
+    };
     provider.write_witness(&witness.export())?;
     Ok(witness)
 }
@@ -154,7 +157,8 @@ fn load_or_join(
     let join = configuration.join.as_ref().ok_or_else(|| StartError::Empty { path: path() })?;
     let request = witness.request(&this(configuration, provider))?;
     let asks = (witness.id(), &request);
-    let Some(seat) = join_as_witness(asks, tls, &join.addresses, signals)? else {
+    let applicant = Applicant::new(tls, witness.expected_cluster(), provider)?;
+    let Some(seat) = join_as_witness(asks, &applicant, &join.addresses, signals)? else {
         return Ok(None);
     };
     witness.set_seat(seat.clone()).map_err(JoinError::Refused)?;

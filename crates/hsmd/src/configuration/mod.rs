@@ -1,6 +1,7 @@
 //! `hsmd.toml`: parsing and validation. Unknown keys are rejected by name and line.
 
 mod address;
+mod custody;
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::{Path, PathBuf};
@@ -10,6 +11,7 @@ use casemate_cluster::{Config, Timers};
 use serde::Deserialize;
 
 pub(crate) use self::address::Address;
+pub(crate) use self::custody::CustodyTerms;
 use crate::provider_port::ProviderConfig;
 
 /// Why the configuration cannot be used.
@@ -71,6 +73,9 @@ pub(crate) struct Configuration {
     /// The TPM for remote attestation, if the cluster requires it.
     #[serde(default)]
     pub(crate) attestation: Option<Attestation>,
+    /// The terms of attested custody, for `create` or `join`.
+    #[serde(default)]
+    pub(crate) custody: Option<CustodyTerms>,
     /// The label of this HSM's zone.
     #[serde(default = "default_zone")]
     pub(crate) zone: String,
@@ -372,7 +377,7 @@ impl Configuration {
                 "different from `listen`",
             ),
         ];
-        match [self.standby_rule()]
+        match [self.standby_rule(), custody::rule(self)]
             .into_iter()
             .chain(checks)
             .chain(self.ranges())

@@ -350,6 +350,15 @@ impl Inbound for HsmHandler {
                     zone,
                     "an HSM asks to join: approve it with `casemate cluster add-hsm`"
                 ),
+                Some(Notice::EvidenceRefused) if !considered.answer.cause.is_empty() => {
+                    let cause = &considered.answer.cause;
+                    tracing::warn!(
+                        address,
+                        zone,
+                        cause,
+                        "rejected a join request: host not accepted"
+                    );
+                }
                 Some(Notice::EvidenceRefused) => {
                     tracing::warn!(
                         address,

@@ -1,9 +1,10 @@
-//! Joining a cluster: repeats the join request until an admin approves it.
+//! Joining a cluster: repeats the join request until a member admits it.
 
+use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-use casemate_hsm::{Joiner, MemberAddress, Secrets};
+use casemate_hsm::{Attester, ExpectedCluster, Joiner, MemberAddress, Secrets};
 use casemate_protocol::identity::HsmId;
 use casemate_protocol::messages::{Challenge, JoinAnswer, JoinRequest, Joining, Seat};
 use casemate_protocol::{Error, Retry};
@@ -13,8 +14,10 @@ use tokio::runtime::Runtime;
 
 use super::link::ask_to_join;
 use super::tls::PeerTls;
+use crate::attester::{self, Unmeasured};
 use crate::configuration::Address;
 use crate::notify::notify;
+use crate::sealing_provider::SealingProvider;
 use crate::start::StopReason;
 use crate::tpm::{Tpm, TpmError};
 
@@ -25,6 +28,8 @@ pub(crate) enum JoinError {
     Request(#[from] casemate_hsm::StartError),
     #[error("the cluster rejected the join request: {0}")]
     Refused(Error),
+    #[error("the cluster's accept list does not cover this host: {0}")]
+    NotAccepted(String),
     #[error("failed to send the join request")]
     Io(#[from] std::io::Error),
     #[error(transparent)]
@@ -39,28 +44,68 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Attempts between two log lines.
 const ATTEMPTS_PER_LOG_LINE: usize = 150;
 
-/// Sends the request to one address. The error is a text for the log.
-fn ask(
-    runtime: &Runtime,
-    tls: &PeerTls,
-    address: &Address,
-    request: &JoinRequest,
-) -> Result<Joining, String> {
-    let asked = runtime.block_on(ask_to_join(tls, address.as_str(), request.encode_to_vec()));
-    let (_, answer) = asked.map_err(|error| error.to_string())?;
-    let answer = JoinAnswer::decode(answer.as_slice()).ok().and_then(|answer| answer.joining);
-    answer.ok_or_else(|| "invalid response".to_owned())
+/// How a new member reaches the cluster and, under attested custody, proves itself to it.
+pub(crate) struct Applicant<'a> {
+    tls: &'a PeerTls,
+    attested: Option<(ExpectedCluster, Arc<dyn Attester>)>,
 }
 
-/// A rejection is final, unless another member might accept the request.
-fn refused(error: Error) -> Result<String, JoinError> {
-    if error.retry() == Retry::Elsewhere {
-        Ok(error.to_string())
-    } else {
-        Err(JoinError::Refused(error))
+impl<'a> Applicant<'a> {
+    /// `expected` is that of the member's keys, whatever the configuration says now.
+    pub(crate) fn new(
+        tls: &'a PeerTls,
+        expected: Option<ExpectedCluster>,
+        provider: &SealingProvider,
+    ) -> Result<Self, Unmeasured> {
+        let attested = expected.map(|it| Ok((it, attester::of(provider).ok_or(Unmeasured)?)));
+        Ok(Self { tls, attested: attested.transpose()? })
+    }
+
+    /// Sends the request to one address. The inner error is a text for the log, and the outer one is final.
+    fn ask(
+        &self,
+        runtime: &Runtime,
+        address: &Address,
+        request: &JoinRequest,
+    ) -> Result<Result<Joining, String>, JoinError> {
+        let send = |request: &JoinRequest| {
+            let asked = ask_to_join(self.tls, address.as_str(), request.encode_to_vec());
+            let (_, answer) = runtime.block_on(asked).map_err(|error| error.to_string())?;
+            JoinAnswer::decode(answer.as_slice()).map_err(|_error| INVALID_RESPONSE.to_owned())
+        };
+        let answer = match &self.attested {
+            Some((cluster, attester)) => cluster.exchange(request, attester.as_ref(), send),
+            None => send(request),
+        };
+        match answer {
+            Ok(JoinAnswer { joining: Some(Joining::Refused(error)), cause, .. }) => {
+                refused(error.into(), &cause).map(Err)
+            }
+            Ok(answer) => Ok(answer.joining.ok_or_else(|| INVALID_RESPONSE.to_owned())),
+            Err(cause) => Ok(Err(cause)),
+        }
+    }
+
+    const fn waits_for(&self) -> &'static str {
+        if self.attested.is_some() { "the cluster has not admitted it yet" } else { NEEDS_APPROVAL }
     }
 }
 
+/// A rejection is final, unless another member might accept the request.
+fn refused(error: Error, cause: &str) -> Result<String, JoinError> {
+    match error {
+        _ if error.retry() == Retry::Elsewhere => Ok(error.to_string()),
+        // The peer is not authenticated, and its text goes into the log.
+        Error::HostNotAccepted if !cause.is_empty() => {
+            let printable = cause.chars().filter(|letter| !letter.is_control());
+            Err(JoinError::NotAccepted(printable.take(CAUSE_CHARACTERS_MAX).collect()))
+        }
+        _ => Err(JoinError::Refused(error)),
+    }
+}
+
+const CAUSE_CHARACTERS_MAX: usize = 1_000;
+const INVALID_RESPONSE: &str = "invalid response";
 const NEEDS_APPROVAL: &str =
     "an admin must approve the id in this line: `casemate cluster add-hsm`";
 const UNEXPECTED_RESPONSE: &str = "unexpected response for this kind of member";
@@ -72,20 +117,17 @@ fn runtime() -> std::io::Result<Runtime> {
 /// Tries the addresses in turn until the witness is admitted. Returns `None` if a signal arrives first.
 pub(crate) fn join_as_witness(
     (hsm, request): (HsmId, &JoinRequest),
-    tls: &PeerTls,
+    applicant: &Applicant<'_>,
     addresses: &[Address],
     signals: &Receiver<Signal>,
 ) -> Result<Option<Seat>, JoinError> {
     let runtime = runtime()?;
     notify(WAITING);
     for (attempt, address) in addresses.iter().cycle().enumerate() {
-        let cause = match ask(&runtime, tls, address, request) {
+        let cause = match applicant.ask(&runtime, address, request)? {
             Ok(Joining::Seat(seat)) => return Ok(Some(seat)),
-            Ok(Joining::Refused(error)) => refused(error.into())?,
-            Ok(Joining::Pending(_)) => NEEDS_APPROVAL.to_owned(),
-            Ok(Joining::Handover(_) | Joining::Challenge(_) | Joining::HostChallenge(_)) => {
-                UNEXPECTED_RESPONSE.to_owned()
-            }
+            Ok(Joining::Pending(_)) => applicant.waits_for().to_owned(),
+            Ok(_) => UNEXPECTED_RESPONSE.to_owned(),
             Err(cause) => cause,
         };
         if attempt % ATTEMPTS_PER_LOG_LINE == 0 {
@@ -101,20 +143,20 @@ pub(crate) fn join_as_witness(
 /// Tries the addresses in turn until one hands over the cluster's secrets, or the daemon must stop.
 pub(crate) fn join(
     joiner: &Joiner,
-    tls: &PeerTls,
+    applicant: &Applicant<'_>,
     addresses: &[Address],
     mut tpm: Option<Tpm>,
     stop: &Receiver<StopReason>,
 ) -> Result<(Secrets, Vec<MemberAddress>), JoinError> {
     let runtime = runtime()?;
     notify(WAITING);
-    let ask = |address, request: &JoinRequest| ask(&runtime, tls, address, request);
+    let ask = |address, request: &JoinRequest| applicant.ask(&runtime, address, request);
     for (attempt, address) in addresses.iter().cycle().enumerate() {
-        let mut answer = ask(address, &joiner.request()?);
-        let mut waits_for = NEEDS_APPROVAL;
+        let mut answer = ask(address, &joiner.request()?)?;
+        let mut waits_for = applicant.waits_for();
         if let (Ok(Joining::Challenge(challenge)), Some(tpm)) = (&answer, &mut tpm) {
             // Only the HSM that generated the nonce can verify it.
-            answer = ask(address, &attested(joiner, tpm, challenge)?);
+            answer = ask(address, &attested(joiner, tpm, challenge)?)?;
             waits_for = "attestation submitted";
         }
         let cause = match answer {
@@ -122,13 +164,12 @@ pub(crate) fn join(
                 Ok(joined) => return Ok(joined),
                 Err(error) => error.to_string(),
             },
-            Ok(Joining::Refused(error)) => refused(error.into())?,
             Ok(Joining::Pending(_)) => waits_for.to_owned(),
-            Ok(Joining::Seat(_) | Joining::HostChallenge(_)) => UNEXPECTED_RESPONSE.to_owned(),
             Ok(Joining::Challenge(_)) => {
                 "the cluster requires a TPM quote: add `[attestation]` to the configuration"
                     .to_owned()
             }
+            Ok(_) => UNEXPECTED_RESPONSE.to_owned(),
             Err(cause) => cause,
         };
         if attempt % ATTEMPTS_PER_LOG_LINE == 0 {

@@ -33,7 +33,7 @@ pub(crate) use clocks::compare_clocks;
 pub(crate) use discovery::discover_members;
 pub(crate) use history::{FenceReason, History};
 pub(crate) use hsm_handler::{HsmHandler, PeerTransport};
-pub(crate) use joining::{JoinError, join, join_as_witness};
+pub(crate) use joining::{Applicant, JoinError, join, join_as_witness};
 pub(crate) use link::Links;
 pub(crate) use listener::{Limits, listen};
 pub(crate) use membership::follow;

@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::Sender;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use casemate_hsm::Attester;
 use casemate_protocol::Error;
 use casemate_protocol::messages::host::{self, Claim, Operation, Request, UNIDENTIFIED};
 use casemate_protocol::messages::{Answer, Reply, provider};
@@ -43,6 +44,7 @@ struct State {
 pub(super) struct Host {
     directory: PathBuf,
     policy: Policy,
+    attester: Option<Arc<dyn Attester>>,
     events: Sender<Event>,
     state: Mutex<State>,
 }
@@ -54,6 +56,7 @@ impl Host {
         directory: &Path,
         has_data: bool,
         policy: Policy,
+        attester: Option<Arc<dyn Attester>>,
         events: Sender<Event>,
     ) -> Self {
         let record = match Record::read(directory) {
@@ -62,7 +65,7 @@ impl Host {
             Err(error) => Some(unidentified(&format!("the claim cannot be read: {error}"))),
         };
         let state = Mutex::new(State { record: record.clone(), daemon: Daemon::NotStarted });
-        let host = Self { directory: directory.to_owned(), policy, events, state };
+        let host = Self { directory: directory.to_owned(), policy, attester, events, state };
         match record {
             None => tracing::info!("in standby: waiting for a claim"),
             Some(Record { claim, stopped: false, .. }) if policy::check(policy, &claim).is_ok() => {
@@ -112,8 +115,26 @@ impl Host {
         Ok(())
     }
 
+    /// Checks a claim for a free host. The members or the customer decide again, so this only spares a failed attempt.
+    fn check_new(&self, claim: &Claim) -> Result<(), Error> {
+        policy::check(self.policy, claim)?;
+        let Some(custody) = &claim.custody else { return Ok(()) };
+        let attester = self.attester.as_deref().ok_or(Error::HostNotAccepted)?;
+        if custody.accept_list.is_empty() {
+            return Ok(());
+        }
+        casemate_hsm::check_host(attester, &custody.accept_list).map_err(|cause| {
+            tracing::info!(cluster = claim.cluster, %cause, "declined a claim");
+            cause.into()
+        })
+    }
+
     fn claim(&self, state: &mut State, claim: Claim) -> Result<(), Error> {
-        policy::check(self.policy, &claim)?;
+        // A member that a newer list has dropped must still start.
+        match state.record {
+            Some(_) => policy::check(self.policy, &claim)?,
+            None => self.check_new(&claim)?,
+        }
         match (&state.record, state.daemon) {
             (Some(held), _) if !policy::is_repeated(&held.claim, &claim) => Err(Error::HostClaimed),
             // A member whose disk is gone must join again under a new name.
@@ -160,7 +181,7 @@ impl Gate for Host {
                 return Some(Reply::new(Answer::Host(Box::new(self.describe(state)))));
             }
             (Some(Operation::Claim(claim)), _) => self.claim(state, *claim),
-            (Some(Operation::Check(claim)), _) => policy::check(self.policy, &claim),
+            (Some(Operation::Check(claim)), _) => self.check_new(&claim),
             _ if !is_ours => Err(Error::ClaimMismatch),
             (Some(Operation::Stop(_)), _) => self.mark_stopped(state, String::new()),
             (None, Some(provider::Operation::Zeroize(_))) => return None,

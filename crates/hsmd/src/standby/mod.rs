@@ -24,7 +24,7 @@ use nix::sys::signal::Signal;
 
 use self::host::{Event, Host};
 use self::policy::Policy;
-use crate::configuration::{Address, Configuration, Create, Join, Sealing};
+use crate::configuration::{Address, Configuration, Create, CustodyTerms, Join, Sealing};
 use crate::notify::notify;
 use crate::provider_port::{Gate, ProviderPort};
 use crate::sandboxing::Unconfined;
@@ -32,7 +32,7 @@ use crate::sealing_provider::SealingProvider;
 use crate::start::{self, Confined, Ports, StartError};
 use crate::tls::client_verifier;
 use crate::tpm::Tpm;
-use crate::{log, witness, zeroize};
+use crate::{attester, log, witness, zeroize};
 
 /// Waits for a claim, and runs its daemon until that stops.
 pub(crate) fn run(configuration: Configuration) -> Result<(), StartError> {
@@ -53,7 +53,7 @@ pub(crate) fn run(configuration: Configuration) -> Result<(), StartError> {
         needs_passphrase: matches!(configuration.sealing, Sealing::File {}),
     };
     let has_data = provider.has_module() || casemate_cluster::has_log(disk.as_ref())?;
-    let host = Arc::new(Host::open(directory, has_data, policy, sender));
+    let host = Arc::new(Host::open(directory, has_data, policy, attester::of(&provider), sender));
     let gate: Arc<dyn Gate> = Arc::<Host>::clone(&host);
     let progress = ProviderPort::start(port, directory, Some(gate)).map_err(StartError::Thread)?;
     notify("READY=1");
@@ -86,6 +86,7 @@ fn open_disk(configuration: &Configuration) -> Result<RealDisk, StartError> {
 /// The configuration that the daemon of an accepted claim would have on a host of its own.
 fn configure(mut configuration: Configuration, claim: &Claim) -> Configuration {
     configuration.zone.clone_from(&claim.zone);
+    configuration.custody = claim.custody.clone().map(CustodyTerms);
     if claim.witness {
         configuration.become_witness();
     }

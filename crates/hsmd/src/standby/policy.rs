@@ -1,6 +1,7 @@
 //! Decides which claims a host accepts.
 
 use casemate_protocol::Error;
+use casemate_protocol::messages::Custody;
 use casemate_protocol::messages::host::{CLAIM_BYTES_MAX, Claim, Start, UNIDENTIFIED};
 use prost::Message as _;
 
@@ -22,10 +23,27 @@ pub(super) fn check(policy: Policy, claim: &Claim) -> Result<(), Error> {
         return Err(Error::ClaimInvalid);
     }
     let has_passphrase = !claim.passphrase.is_empty();
-    if policy.attested || claim.custody.is_some() || has_passphrase != policy.needs_passphrase {
+    let suits_custody = match &claim.custody {
+        Some(custody) => policy.attested && !has_passphrase && has_terms(claim, custody),
+        None => !policy.attested,
+    };
+    if !suits_custody || has_passphrase != policy.needs_passphrase {
         return Err(Error::ClaimUnsuitable);
     }
     Ok(())
+}
+
+/// Whether an attested claim has what its start needs.
+const fn has_terms(claim: &Claim, custody: &Custody) -> bool {
+    match &claim.start {
+        Some(Start::Create(create)) => {
+            !create.activation_open
+                && !custody.trust_anchor.is_empty()
+                && !custody.accept_list.is_empty()
+        }
+        Some(Start::Join(_)) => custody.cluster_key_sha256.len() == 32,
+        Some(Start::Restore(_)) | None => true,
+    }
 }
 
 /// Whether `next` continues the claim `held`. Its way to start may differ, as the peers change.
@@ -58,7 +76,6 @@ fn is_well_formed(claim: &Claim) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use casemate_protocol::messages::Custody;
     use casemate_protocol::messages::host::{Create, Join};
 
     use super::*;

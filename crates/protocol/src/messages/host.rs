@@ -67,7 +67,8 @@ pub struct Claim {
     /// What the daemon does without data. A free host requires it.
     #[prost(oneof = "Start", tags = "7, 8, 9")]
     pub start: Option<Start>,
-    /// Present for a cluster under attested custody.
+    /// Present for a cluster under attested custody. A free host refuses a list that lacks it; the list may be empty
+    /// except with [`Start::Create`].
     #[prost(message, optional, tag = "20")]
     pub custody: Option<Custody>,
 }
