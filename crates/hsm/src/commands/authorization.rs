@@ -32,11 +32,19 @@ pub(crate) fn check_authorization(
 
 /// Rejects certificates that the customer's CA issued for another purpose. In particular, every
 /// HSM holds the key of its cluster certificate, even after it is removed.
-fn check_purpose(cluster: &ClusterState, certificate_pem: &str) -> Result<(), Error> {
+///
+/// Under attested custody only a CA may sign. The provider hands the customer certificate requests,
+/// so it may hold the key of an ordinary certificate, and could activate the cluster with it.
+fn check_purpose(
+    state: &State,
+    cluster: &ClusterState,
+    certificate_pem: &str,
+) -> Result<(), Error> {
     let der = read_pem(certificate_pem).ok_or(Error::ActivationRefused)?;
     let signer = Certificate::parse(&der).ok_or(Error::ActivationRefused)?;
     let is_cluster = signer.names_a_cluster() || signer.spki() == cluster.spki();
-    let accepted = der == cluster.trust_anchor() || signer.is_general_purpose() && !is_cluster;
+    let may_sign = signer.is_general_purpose() && (state.custody.is_none() || signer.is_ca());
+    let accepted = der == cluster.trust_anchor() || may_sign && !is_cluster;
     if accepted { Ok(()) } else { Err(Error::ActivationRefused) }
 }
 
@@ -49,7 +57,7 @@ pub(crate) fn check_customers_signature(
     now: Time,
 ) -> Result<(), Error> {
     let cluster = state.cluster.as_ref().ok_or(Error::NotInitialized)?;
-    check_purpose(cluster, certificate_pem)?;
+    check_purpose(state, cluster, certificate_pem)?;
     let issuers = Issuers {
         trust_anchor: cluster.trust_anchor(),
         intermediates: cluster.certificate(),

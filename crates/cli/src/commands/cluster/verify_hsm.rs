@@ -52,22 +52,27 @@ impl VerifyHsm {
         let list = SignedAcceptList::read(&self.accept_list)?;
         let anchors = read_certificates(&self.trust_anchor)?;
         let verify = || verify_first_hsm(&self.address, &request, &list, &anchors);
-        let FirstHsm { cluster, host, fips_mode, public_objects, .. } =
+        let FirstHsm { cluster, key_sha256, host, fips_mode, public_objects, .. } =
             context.output.waiting("waiting for the HSM", verify)?;
         let (evidence, mut data) = describe(&host);
+        let key = hex::encode(key_sha256);
         let mode = if fips_mode { "FIPS" } else { "NON_FIPS" };
         let text = format!(
             "{cluster} is under attested custody: sign {}\n\
              {evidence}\n\
              accept list     {}, number {}\n\
              mode            {mode}\n\
-             public objects  {}",
+             public objects  {}\n\
+             In every client's casemate.toml, check:\n\
+             id = \"{cluster}\"\n\
+             cluster_key_sha256 = \"{key}\"",
             self.csr.display(),
             list.name(),
             list.number(),
             if public_objects { "yes" } else { "no" },
         );
         data["cluster-id"] = json!(cluster.to_string());
+        data["cluster-key-sha256"] = json!(key);
         data["mode"] = json!(mode);
         data["public-objects"] = json!(public_objects);
         context.output.result(&text, data);

@@ -6,6 +6,7 @@ use casemate_hsm::{CustodyError, StartError};
 use casemate_protocol::messages::provider::{BackUp, Bind};
 use casemate_protocol::messages::{Activate, Attest, Attested, ChangeSettings, JoinPolicy};
 use casemate_protocol::statements;
+use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer};
 
 use super::*;
 use crate::one_hsm::{PASSWORD, expect_error};
@@ -138,6 +139,27 @@ fn the_provider_cannot_activate_the_cluster_or_take_its_key() {
     hsm.activate();
     expect_error(provider::ask(&mut hsm, back_up()), Error::RecipientsMissing);
     expect_error(hsm.connect().ask(&mut hsm, Ask::ListUsers(Empty {})), Error::LogInRequired);
+}
+
+/// The provider could get one by passing its own request off as that of another cluster.
+#[test]
+fn an_ordinary_certificate_under_the_customers_ca_activates_nothing() {
+    let host = Host::running(1);
+    let mut hsm = created(&host, list(1, &[&host]));
+    hsm.initialize();
+    let mut activate = |is_ca| {
+        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        params.is_ca = is_ca;
+        let issuer = Issuer::from_params(&hsm.ca_params, &hsm.ca_key);
+        let certificate = params.signed_by(&key, &issuer).unwrap().pem();
+        let mut connection = hsm.connect();
+        let caller = &connection.caller;
+        let statement = statements::activation(hsm.cluster(), &caller.exporter, &caller.nonce);
+        let (password, signature) = (PASSWORD.to_owned(), key.sign(&statement).unwrap());
+        connection.ask(&mut hsm, Ask::Activate(Activate { password, signature, certificate }))
+    };
+    expect_error(activate(IsCa::NoCa), Error::ActivationRefused);
+    expect_done(activate(IsCa::Ca(BasicConstraints::Unconstrained)));
 }
 
 #[test]

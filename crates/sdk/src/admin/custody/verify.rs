@@ -33,6 +33,8 @@ pub struct VerifiedHost {
 pub struct FirstHsm {
     /// The cluster.
     pub cluster: ClusterId,
+    /// SHA-256 of the cluster key's SubjectPublicKeyInfo, which clients should pin.
+    pub key_sha256: [u8; 32],
     /// What its evidence showed.
     pub host: VerifiedHost,
     /// Whether the cluster is in FIPS mode.
@@ -139,7 +141,8 @@ pub fn verify_first_hsm(
     let host = response.verify(list, &statement).map_err(refused)?;
     check_creation(creation, &response.module.identity, &expected).map_err(refused)?;
     let Creation { fips_mode, public_objects, .. } = *creation;
-    Ok(FirstHsm { cluster, host, fips_mode, public_objects })
+    let key_sha256 = digest::sha256(&[request.key()]);
+    Ok(FirstHsm { cluster, key_sha256, host, fips_mode, public_objects })
 }
 
 /// Verifies an HSM that waits for a backup, and returns its keys.
