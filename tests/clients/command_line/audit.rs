@@ -1,4 +1,4 @@
-//! `casemate audit …`: what was changed is in the file, and no other file is believed.
+//! `casemate audit …`: an export contains every write, and a modified export does not verify.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ fn lines(file: &Path) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-/// Operation, who asked, what it was done to, and the error.
+/// The operation, user, target and error code of each entry.
 fn entries(file: &Path) -> Vec<(String, String, String, u64)> {
     let text = |line: &Value, name: &str| line[name].as_str().unwrap_or_default().to_owned();
     let entries = lines(file).into_iter().filter(|line| line.get("number").is_some());
@@ -24,7 +24,7 @@ fn entries(file: &Path) -> Vec<(String, String, String, u64)> {
 }
 
 #[test]
-fn every_change_has_an_entry_and_an_export_adds_what_is_new() {
+fn every_write_is_logged_and_exports_are_incremental() {
     let shell = Shell::start().admin();
     let file = shell.cluster.work().join("audit.jsonl");
     let first = shell.json("audit export audit.jsonl");
@@ -35,8 +35,8 @@ fn every_change_has_an_entry_and_an_export_adds_what_is_new() {
         .run("user create --username second --role crypto-user --password secondpassword")
         .done();
     let app = |line: &str| shell.run_as("crypto-user", "app:letmein-app", line).done();
-    let made = app("key generate-symmetric aes --label payroll --key-length-bytes 32");
-    let key = made.trim().strip_prefix("generated key ").unwrap().to_owned();
+    let generated = app("key generate-symmetric aes --label payroll --key-length-bytes 32");
+    let key = generated.trim().strip_prefix("generated key ").unwrap().to_owned();
     app(&format!("key delete --filter key-reference={key}"));
     shell
         .run("login --username app --role crypto-user --password letmein-wrong")
@@ -70,12 +70,12 @@ fn every_change_has_an_entry_and_an_export_adds_what_is_new() {
 }
 
 #[test]
-fn a_file_that_was_changed_or_is_of_another_cluster_is_refused() {
+fn modified_or_foreign_export_is_refused() {
     let shell = Shell::start().admin();
     let work = shell.cluster.work();
     shell.run("audit export audit.jsonl").done();
-    let right = std::fs::read_to_string(work.join("audit.jsonl")).unwrap();
-    let lines: Vec<&str> = right.lines().collect();
+    let original = std::fs::read_to_string(work.join("audit.jsonl")).unwrap();
+    let lines: Vec<&str> = original.lines().collect();
     let verify = |name: &str, lines: &[&str], cause: &str| {
         std::fs::write(work.join(name), format!("{}\n", lines.join("\n"))).unwrap();
         shell.run(&format!("audit verify {name}")).refused(cause);
@@ -84,13 +84,13 @@ fn a_file_that_was_changed_or_is_of_another_cluster_is_refused() {
     verify("left-out", &[&lines[..2], &lines[3..]].concat(), "entry 3 is missing");
     verify("without-head", &lines[..head], "the content after entry");
     verify("no-log", &["{}"], "line 1 is not an audit log record");
-    let altered = right.replacen("crypto-user:app", "crypto-user:eve", 1);
+    let altered = original.replacen("crypto-user:app", "crypto-user:eve", 1);
     verify("altered", &altered.lines().collect::<Vec<_>>(), "one was changed");
     let later = lines[1].replace("T", "t");
     verify("another-time", &[lines[0], &later], "line 2 is not an audit log record");
 
-    // A rest without a head, as a crash leaves it, is written anew.
-    std::fs::write(work.join("cut"), &right[..right.len() - 20]).unwrap();
+    // A crash can leave entries without their signed head. The next export rewrites them.
+    std::fs::write(work.join("cut"), &original[..original.len() - 20]).unwrap();
     shell.run("audit verify cut").refused("is not signed");
     shell.run("audit export cut").done();
     shell.run("audit verify cut").done();
@@ -99,11 +99,15 @@ fn a_file_that_was_changed_or_is_of_another_cluster_is_refused() {
     let path = work.join("audit.jsonl").display().to_string();
     other.run(&format!("audit verify {path}")).refused("not signed by this cluster");
     other.run(&format!("audit export {path}")).refused("not signed by this cluster");
-    assert_eq!(std::fs::read_to_string(&path).unwrap(), right, "the file is as it was");
+    assert_eq!(
+        std::fs::read_to_string(&path).unwrap(),
+        original,
+        "a refused export must not change the file"
+    );
 }
 
 #[test]
-fn what_keys_are_used_for_is_in_a_log_of_its_own() {
+fn key_use_has_its_own_log() {
     let shell = Shell::start();
     let admin = |line: &str| shell.run_as("admin", &format!("admin:{ADMIN_PASSWORD}"), line);
     assert!(admin("audit export --key-use uses.jsonl").done().contains("no entries, 0 new"));
@@ -114,7 +118,7 @@ fn what_keys_are_used_for_is_in_a_log_of_its_own() {
     for _ in 0..3 {
         shell.run("crypto sign ecdsa --key-filter attr.label=ca --data-path message").done();
     }
-    // An HSM that is stopped enters what it has counted.
+    // A graceful shutdown logs the uses that the HSM has counted.
     shell.cluster.dev(&["down"]).unwrap();
     shell.cluster.up(&[]).unwrap();
     admin("audit export --key-use uses.jsonl").done();
@@ -124,13 +128,13 @@ fn what_keys_are_used_for_is_in_a_log_of_its_own() {
     let uses = signatures.iter().map(|line| line["uses"].as_u64().unwrap());
     assert_eq!(uses.sum::<u64>(), 3, "{lines:?}");
     for line in signatures {
-        let said = [&line["user"], &line["mechanism"], &line["source"]];
-        assert_eq!(said, ["app", "CKM_ECDSA_SHA256", "127.0.0.1"], "{line}");
+        let fields = [&line["user"], &line["mechanism"], &line["source"]];
+        assert_eq!(fields, ["app", "CKM_ECDSA_SHA256", "127.0.0.1"], "{line}");
         assert!(line["target"].as_str().unwrap().ends_with(" ca"), "{line}");
     }
     admin("audit export uses.jsonl").refused("export changes to a separate file");
-    let more = std::fs::read_to_string(shell.file("uses.jsonl")).unwrap();
-    shell.write("more.jsonl", more.replacen("\"uses\":", "\"uses\":9", 1).as_bytes());
+    let text = std::fs::read_to_string(shell.file("uses.jsonl")).unwrap();
+    shell.write("more.jsonl", text.replacen("\"uses\":", "\"uses\":9", 1).as_bytes());
     admin("audit verify more.jsonl").refused("one was changed");
 }
 

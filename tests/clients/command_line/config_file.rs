@@ -5,7 +5,7 @@ use std::process::Command;
 
 use casemate_tests::{Build, program};
 
-use crate::shell::{Said, Shell, casemate};
+use crate::shell::{Outcome, Shell, casemate};
 
 #[test]
 fn the_configuration_is_found_safely_and_read_as_users_save_it() {
@@ -30,10 +30,10 @@ fn the_configuration_is_found_safely_and_read_as_users_save_it() {
     run(&[("CASEMATE_PROFILE", "aws")]).refused("expected `standard` or `cloudhsm`");
 
     fs::write(home.join("casemate.toml"), &text).unwrap();
-    run(&[]).ended(0, &format!("./casemate.toml shadows {}", installed.display()));
+    run(&[]).exited(0, &format!("./casemate.toml shadows {}", installed.display()));
     fs::write(home.join("casemate.toml"), "not even parsed").unwrap();
     fs::write(&installed, format!("search_working_directory = false\n{text}")).unwrap();
-    run(&[]).ended(0, "./casemate.toml is ignored");
+    run(&[]).exited(0, "./casemate.toml is ignored");
 
     // Only root can start a program with differing real and effective ids.
     if nix::unistd::geteuid().is_root() && !fs::exists("/etc/casemate/casemate.toml").unwrap() {
@@ -43,6 +43,6 @@ fn the_configuration_is_found_safely_and_read_as_users_save_it() {
             .arg(program(Build::Plain, "casemate"))
             .args(["cluster", "settings"]);
         setgid.current_dir(&home).env("HOME", &home).env("CASEMATE_CONFIG", &installed);
-        Said::from(setgid.output().unwrap()).refused("one of /etc/casemate/casemate.toml\n");
+        Outcome::from(setgid.output().unwrap()).refused("one of /etc/casemate/casemate.toml\n");
     }
 }

@@ -153,7 +153,7 @@ fn listing_users_without_a_login_is_a_setting() {
         || casemate(shell.cluster.work(), &[("CASEMATE_CONFIG", &config)], &["user", "list"]);
     assert!(list().done().contains("app (crypto-user"));
     assert_eq!(shell.json("cluster settings --public-users off")["public-users"], false);
-    list().ended(2, "needs a login");
+    list().exited(2, "needs a login");
     assert!(shell.run("user list").done().contains("app (crypto-user"));
 }
 

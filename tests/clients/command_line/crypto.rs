@@ -1,4 +1,4 @@
-//! `casemate crypto …`: sign and verify, judged by OpenSSL where it knows the algorithm.
+//! `casemate crypto …`: signing and verification, cross-checked with OpenSSL.
 
 use crate::shell::Shell;
 
@@ -49,7 +49,7 @@ fn every_algorithm_signs_and_verifies() {
 }
 
 #[test]
-fn data_and_signature_travel_in_base64_too() {
+fn data_and_signatures_can_be_given_in_base64() {
     let shell = with_keys();
     // "a message", and its SHA-256.
     let raw = "--data YSBtZXNzYWdl";
@@ -82,22 +82,22 @@ fn openssl_verifies_what_was_signed() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused() {
+fn invalid_arguments_are_refused() {
     let shell = with_keys();
     let sign = |line: &str| shell.run(&format!("crypto sign {line}"));
-    sign("ecdsa --key-filter attr.label=ec").ended(2, "--data");
-    sign("ecdsa --key-filter attr.label=ec --data ?").ended(2, "not base64");
+    sign("ecdsa --key-filter attr.label=ec").exited(2, "--data");
+    sign("ecdsa --key-filter attr.label=ec --data ?").exited(2, "not base64");
     sign("ecdsa --key-filter attr.label=ec --data YQ== --data-type digest")
         .refused("the digest has 1 bytes, not 32");
-    sign("ecdsa --key-filter attr.label=ec --data YQ== --mgf mgf1-sha1").ended(2, "rsa-pkcs-pss");
+    sign("ecdsa --key-filter attr.label=ec --data YQ== --mgf mgf1-sha1").exited(2, "rsa-pkcs-pss");
     sign("ecdsa --key-filter attr.label=ec --data YQ== --hash-function shake256")
-        .ended(2, "ml-dsa");
-    sign("ed25519 --key-filter attr.label=ed --data YQ== --data-type digest").ended(2, "messages");
-    sign("ed25519 --key-filter attr.label=ed --data YQ== --hash-function sha1").ended(2, "fixed");
+        .exited(2, "ml-dsa");
+    sign("ed25519 --key-filter attr.label=ed --data YQ== --data-type digest").exited(2, "messages");
+    sign("ed25519 --key-filter attr.label=ed --data YQ== --hash-function sha1").exited(2, "fixed");
     sign("ecdsa --key-filter attr.label=rsa --data YQ==").refused("key's type does not fit");
     sign("ecdsa --key-filter attr.label=none --data YQ==").refused("matched no key");
     sign("ecdsa --key-filter attr.label=ec --data-path nowhere").refused("nowhere: No such file");
     let verify = "crypto verify ecdsa --key-filter attr.label=ec --data YQ==";
-    shell.run(verify).ended(2, "--signature");
+    shell.run(verify).exited(2, "--signature");
     shell.run(&format!("{verify} --signature YQ==")).refused("length is invalid");
 }

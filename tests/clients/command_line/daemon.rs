@@ -1,4 +1,4 @@
-//! `casemate-hsmd` as its operator starts it: the exit codes that scripts rely on.
+//! `casemate-hsmd` as an operator runs it: exit codes, systemd units and installation.
 
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
@@ -9,10 +9,10 @@ use casemate_tests::{Build, Network, program};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 
-use crate::shell::{Said, Shell};
+use crate::shell::{Outcome, Shell};
 
-/// Starts a daemon that must refuse to serve; one that serves would be stopped after half a minute.
-fn daemon(directory: &Path, configuration: &str) -> Said {
+/// Runs a daemon that must refuse to start. One that starts anyway is stopped after 30 seconds.
+fn daemon(directory: &Path, configuration: &str) -> Outcome {
     std::fs::write(directory.join("hsmd.toml"), configuration).unwrap();
     let mut command = Command::new("timeout");
     command
@@ -23,36 +23,36 @@ fn daemon(directory: &Path, configuration: &str) -> Said {
 }
 
 #[test]
-fn a_wrong_configuration_is_2() {
+fn invalid_configuration_exits_with_2() {
     let directory = tempfile::tempdir().unwrap();
     let listen = "data_directory = 'data'\nlisten = '127.0.0.1:0'\n";
-    daemon(directory.path(), &format!("{listen}nonsense = 1\n")).ended(2, "nonsense");
-    daemon(directory.path(), listen).ended(2, "the configuration has no [create]");
+    daemon(directory.path(), &format!("{listen}nonsense = 1\n")).exited(2, "nonsense");
+    daemon(directory.path(), listen).exited(2, "the configuration has no [create]");
     let missing = Command::new(program(Build::Plain, "casemate-hsmd"))
         .args(["--config", "/nowhere/x"])
         .output();
-    Said::from(missing.unwrap()).ended(2, "/nowhere/x");
+    Outcome::from(missing.unwrap()).exited(2, "/nowhere/x");
     let usage = Command::new(program(Build::Plain, "casemate-hsmd")).arg("--colour").output();
-    Said::from(usage.unwrap()).ended(2, "usage: casemate-hsmd");
+    Outcome::from(usage.unwrap()).exited(2, "usage: casemate-hsmd");
 }
 
 #[test]
-fn a_cluster_for_development_is_not_served_in_the_open() {
+fn development_cluster_listens_only_on_loopback() {
     let directory = tempfile::tempdir().unwrap();
-    let open = "data_directory = 'data'\nlisten = '0.0.0.0:0'\n";
-    let create = daemon(directory.path(), &format!("{open}[create]\ndev = true\n"));
-    create.ended(2, "must be a loopback address, not 0.0.0.0:0");
+    let exposed = "data_directory = 'data'\nlisten = '0.0.0.0:0'\n";
+    let create = daemon(directory.path(), &format!("{exposed}[create]\ndev = true\n"));
+    create.exited(2, "must be a loopback address, not 0.0.0.0:0");
     assert!(!directory.path().join("data").exists());
-    // Nor when the configuration does not say any more what the cluster is.
+    // This also holds when only the stored data says that it is a development cluster.
     let shell = Shell::start();
     shell.cluster.dev(&["down"]).unwrap();
     let data = shell.cluster.data().display().to_string();
     let text = format!("data_directory = '{data}'\nlisten = '0.0.0.0:0'\n");
-    daemon(directory.path(), &text).ended(2, "must be a loopback address, not 0.0.0.0:0");
+    daemon(directory.path(), &text).exited(2, "must be a loopback address, not 0.0.0.0:0");
 }
 
 #[test]
-fn damaged_data_is_3() {
+fn corrupt_data_exits_with_3() {
     let shell = Shell::start();
     shell.cluster.dev(&["down"]).unwrap();
     let data = shell.cluster.data();
@@ -62,19 +62,19 @@ fn damaged_data_is_3() {
     bytes[200] ^= 0xff;
     std::fs::write(&log, bytes).unwrap();
     let text = format!("data_directory = '{}'\nlisten = '127.0.0.1:0'\n", data.display());
-    daemon(shell.cluster.work(), &text).ended(3, "is corrupt at byte");
+    daemon(shell.cluster.work(), &text).exited(3, "is corrupt at byte");
 }
 
 #[test]
-fn a_directory_in_use_is_4() {
+fn data_directory_in_use_exits_with_4() {
     let shell = Shell::start();
     let data = shell.cluster.data().display().to_string();
     let text = format!("data_directory = '{data}'\nlisten = '127.0.0.1:0'\n");
-    daemon(shell.cluster.work(), &text).ended(4, "in use by another daemon");
+    daemon(shell.cluster.work(), &text).exited(4, "in use by another daemon");
 }
 
 #[test]
-fn the_service_manager_is_told() {
+fn service_manager_is_notified_of_start_and_stop() {
     let directory = tempfile::tempdir().unwrap();
     let network = Network::take().unwrap();
     let text = format!(
@@ -85,7 +85,7 @@ fn the_service_manager_is_told() {
     let socket = directory.path().join("notify");
     let manager = UnixDatagram::bind(&socket).unwrap();
     manager.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-    let said = || {
+    let notification = || {
         let mut bytes = [0; 64];
         let length = manager.recv(&mut bytes).unwrap();
         String::from_utf8_lossy(&bytes[..length]).into_owned()
@@ -93,15 +93,15 @@ fn the_service_manager_is_told() {
     let mut command = Command::new(program(Build::Plain, "casemate-hsmd"));
     command.current_dir(directory.path()).args(["--config", "hsmd.toml"]);
     let mut child = command.env("NOTIFY_SOCKET", &socket).stderr(Stdio::null()).spawn().unwrap();
-    assert_eq!(said(), "READY=1");
+    assert_eq!(notification(), "READY=1");
     let pid = Pid::from_raw(i32::try_from(child.id()).unwrap());
     nix::sys::signal::kill(pid, Signal::SIGTERM).unwrap();
-    assert_eq!(said(), "STOPPING=1");
+    assert_eq!(notification(), "STOPPING=1");
     assert_eq!(child.wait().unwrap().code(), Some(0));
 }
 
 #[test]
-fn help_is_no_error() {
+fn help_exits_with_0() {
     let output =
         Command::new(program(Build::Plain, "casemate-hsmd")).arg("--help").output().unwrap();
     assert!(output.status.success());
@@ -130,7 +130,7 @@ fn an_invalid_setting_is_refused_by_name_before_anything_is_written() {
         let text = format!(
             "data_directory = 'data'\nlisten = '127.0.0.1:0'\ncreate.dev = true\n{setting}"
         );
-        daemon(directory.path(), &text).ended(2, &format!("`{key}`"));
+        daemon(directory.path(), &text).exited(2, &format!("`{key}`"));
         assert!(!directory.path().join("data").exists(), "{setting}");
     }
 }
@@ -179,14 +179,14 @@ fn a_member_that_waits_to_join_is_ready_for_systemd() {
     assert!(unit.contains("\nDeviceAllow=/dev/tpmrm0 rw\n") && !unit.contains("PrivateDevices"));
 }
 
-/// Installs the programs of a directory.
-fn install(programs: &Path, destination: &Path) -> Said {
+/// Runs the installer with the programs in a directory.
+fn install(programs: &Path, destination: &Path) -> Outcome {
     let mut command = Command::new(packaging().join("install"));
     command.arg(destination).env("CASEMATE_BIN", programs).output().unwrap().into()
 }
 
 #[test]
-fn a_package_has_every_file_and_keeps_what_an_operator_wrote() {
+fn installer_installs_every_file_and_keeps_the_operators_configuration() {
     let directory = tempfile::tempdir().unwrap();
     // Without the JNI library the installer ignores the jars, which another stage may be rebuilding.
     let programs = directory.path().join("programs");
@@ -196,7 +196,7 @@ fn a_package_has_every_file_and_keeps_what_an_operator_wrote() {
     for name in executables.into_iter().chain(["libcasemate_pkcs11.so"]) {
         std::os::unix::fs::symlink(program(Build::Plain, name), programs.join(name)).unwrap();
     }
-    install(&programs, directory.path()).ended(0, "the jars are left out");
+    install(&programs, directory.path()).exited(0, "the jars are left out");
     let path = |name: &str| directory.path().join(name);
     let unit =
         std::fs::read_to_string(path("usr/lib/systemd/system/casemate-hsmd.service")).unwrap();
@@ -216,13 +216,13 @@ fn a_package_has_every_file_and_keeps_what_an_operator_wrote() {
     ] {
         assert!(path(name).exists(), "{name}");
     }
-    // What is installed is a configuration that the daemon takes.
+    // The daemon accepts the installed example configuration, and fails only at its data directory.
     let configuration = path("etc/casemate/hsmd.toml");
     let text = std::fs::read_to_string(path("usr/share/casemate/hsmd.toml")).unwrap();
     let elsewhere = text.replace("/var/lib/casemate", "/dev/null/casemate");
-    daemon(directory.path(), &elsewhere).ended(1, "/dev/null/casemate");
+    daemon(directory.path(), &elsewhere).exited(1, "/dev/null/casemate");
     std::fs::write(&configuration, "# mine").unwrap();
-    install(&programs, directory.path()).ended(0, "");
+    install(&programs, directory.path()).exited(0, "");
     assert_eq!(std::fs::read_to_string(&configuration).unwrap(), "# mine");
 }
 
@@ -231,9 +231,9 @@ fn packaging() -> PathBuf {
 }
 
 #[test]
-fn systemd_takes_every_unit_as_it_is() {
+fn systemd_accepts_every_unit() {
     let directory = tempfile::tempdir().unwrap();
-    // systemd looks for the programs, too.
+    // systemd also checks that the programs exist.
     let programs = program(Build::Plain, "casemate").parent().unwrap().display().to_string();
     let mut analyze = Command::new("systemd-analyze");
     analyze.args(["verify", "--man=no"]);
@@ -249,34 +249,35 @@ fn systemd_takes_every_unit_as_it_is() {
         }
     }
     assert!(units >= 4, "{units} units");
-    // What it does not know it ignores, and only says so.
-    let said =
-        Said::from(analyze.output().expect("systemd is installed by tests/support/setup/install"));
-    assert_eq!((said.code, said.error.as_str()), (Some(0), ""));
+    // systemd only warns about unknown keys, so its error output must be empty too.
+    let outcome = Outcome::from(
+        analyze.output().expect("systemd is installed by tests/support/setup/install"),
+    );
+    assert_eq!((outcome.code, outcome.error.as_str()), (Some(0), ""));
 }
 
-/// The line that the timer has run every night, by the log-in that its page tells to make.
+/// Runs the command line of the nightly timer's unit, as the appliance user that the manual describes.
 #[test]
-fn what_the_timer_starts_makes_a_backup() {
+fn backup_unit_writes_a_backup() {
     let shell = Shell::start().admin();
     let create = "user create --username nightly --role appliance-user --password letmein-nightly";
     shell.run(create).done();
     let unit = std::fs::read_to_string(packaging().join("casemate-backup.service")).unwrap();
-    let says = |key: &str| unit.lines().find_map(|line| line.strip_prefix(key)).unwrap();
-    let directory = shell.file("state").join(says("StateDirectory="));
+    let setting = |key: &str| unit.lines().find_map(|line| line.strip_prefix(key)).unwrap();
+    let directory = shell.file("state").join(setting("StateDirectory="));
     std::fs::create_dir_all(&directory).unwrap();
     let state = shell.file("state").display().to_string();
-    let line = says("ExecStart=/usr/bin/casemate ").replace("%S", &state);
+    let line = setting("ExecStart=/usr/bin/casemate ").replace("%S", &state);
     shell.run_as("appliance-user", "nightly:letmein-nightly", &line).done();
-    let made = std::fs::read_dir(&directory).unwrap().map(|file| file.unwrap().path());
-    let made: Vec<PathBuf> = made.collect();
-    let [backup] = made.as_slice() else { panic!("{made:?}") };
-    assert!(backup.extension().is_some_and(|kind| kind == "backup"), "{made:?}");
-    assert!(std::fs::metadata(backup).unwrap().len() > 1_000, "{made:?}");
+    let files = std::fs::read_dir(&directory).unwrap().map(|file| file.unwrap().path());
+    let files: Vec<PathBuf> = files.collect();
+    let [backup] = files.as_slice() else { panic!("{files:?}") };
+    assert!(backup.extension().is_some_and(|kind| kind == "backup"), "{files:?}");
+    assert!(std::fs::metadata(backup).unwrap().len() > 1_000, "{files:?}");
 }
 
 #[test]
-fn a_build_for_tests_is_not_packaged() {
+fn installer_refuses_a_build_with_fault_hooks() {
     let directory = tempfile::tempdir().unwrap();
     let programs = tempfile::tempdir().unwrap();
     let link = |name: &str, build: Build| {

@@ -4,27 +4,27 @@ use std::path::Path;
 
 use casemate_tests::{Network, program};
 
-use crate::shell::{Said, Shell, casemate};
+use crate::shell::{Outcome, Shell, casemate};
 
-/// A directory of its own with a network of its own, and no cluster yet.
-struct Place {
+/// A directory and a loopback network of its own, with no cluster yet.
+struct Sandbox {
     directory: tempfile::TempDir,
     network: Network,
 }
 
-impl Place {
+impl Sandbox {
     fn new() -> Self {
         Self { directory: tempfile::tempdir().unwrap(), network: Network::take().unwrap() }
     }
 
-    fn dev(&self, line: &str) -> Said {
+    fn dev(&self, line: &str) -> Outcome {
         let arguments: Vec<_> = ["dev"].into_iter().chain(line.split_whitespace()).collect();
         casemate(self.path(), &[], &arguments)
     }
 
-    /// One HSM: several add nothing to most of these tests.
-    fn up(&self, more: &str) -> Said {
-        self.dev(&format!("up --hsms 1 --network {} {more}", self.network.number()))
+    /// Starts one HSM, which is enough for most of these tests.
+    fn up(&self, options: &str) -> Outcome {
+        self.dev(&format!("up --hsms 1 --network {} {options}", self.network.number()))
     }
 
     fn path(&self) -> &Path {
@@ -32,95 +32,100 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Sandbox {
     fn drop(&mut self) {
         drop(self.dev("wipe"));
     }
 }
 
-/// Nobody goes on with another cluster than the one that he asked for.
+/// Otherwise the user would continue with a different cluster than they asked for.
 #[test]
-fn up_takes_no_other_cluster_for_the_one_that_is_asked_for() {
-    let place = Place::new();
-    place.up("--admin-password letmein-admin --user-password letmein-app").done();
-    place.up("--admin-password letmein-admin --mode non-fips").done();
-    for (more, cause) in [
+fn up_refuses_options_that_conflict_with_the_existing_cluster() {
+    let sandbox = Sandbox::new();
+    sandbox.up("--admin-password letmein-admin --user-password letmein-app").done();
+    sandbox.up("--admin-password letmein-admin --mode non-fips").done();
+    for (options, cause) in [
         ("--witness", "a cluster already exists with one HSM: "),
         ("--mode fips", "in the other mode"),
         ("--user-password letmein-other", "a different password for `app`"),
     ] {
-        place.up(more).refused(cause);
+        sandbox.up(options).refused(cause);
     }
-    place.dev("up --hsms 3").refused("with one HSM: ");
+    sandbox.dev("up --hsms 3").refused("with one HSM: ");
 }
 
 #[test]
-fn up_says_what_to_try_next_and_it_works() {
-    let place = Place::new();
-    let said = place.up("").done();
-    assert!(said.contains("one HSM, without redundancy"), "{said}");
-    let line = said.lines().find(|line| line.contains("CASEMATE_PIN=app:")).unwrap();
+fn commands_that_up_suggests_work() {
+    let sandbox = Sandbox::new();
+    let printed = sandbox.up("").done();
+    assert!(printed.contains("one HSM, without redundancy"), "{printed}");
+    let line = printed.lines().find(|line| line.contains("CASEMATE_PIN=app:")).unwrap();
     let pin = line.split("CASEMATE_PIN=").nth(1).unwrap();
-    let config = said.lines().find_map(|line| line.trim().strip_prefix("export CASEMATE_CONFIG="));
+    let config =
+        printed.lines().find_map(|line| line.trim().strip_prefix("export CASEMATE_CONFIG="));
     let environment = [
         ("CASEMATE_CONFIG", config.unwrap()),
         ("CASEMATE_ROLE", "crypto-user"),
         ("CASEMATE_PIN", pin),
     ];
-    let mut tried = 0;
-    for line in said.lines().filter_map(|line| line.trim().strip_prefix("casemate ")) {
-        casemate(place.path(), &environment, &line.split_whitespace().collect::<Vec<_>>()).done();
-        tried += 1;
+    let mut commands_run = 0;
+    for line in printed.lines().filter_map(|line| line.trim().strip_prefix("casemate ")) {
+        casemate(sandbox.path(), &environment, &line.split_whitespace().collect::<Vec<_>>()).done();
+        commands_run += 1;
     }
-    assert_eq!(tried, 2);
-    // The second time it starts what is there.
-    place.dev("down").done();
-    assert!(place.dev("status").done().contains("stopped"));
-    assert!(place.up("").done().contains("the cluster is running"));
-    assert!(place.up("").done().contains("the cluster is running"));
-    let keys = casemate(place.path(), &environment, &["key", "list"]).done();
+    assert_eq!(commands_run, 2);
+    // A second `up` starts the existing cluster.
+    sandbox.dev("down").done();
+    assert!(sandbox.dev("status").done().contains("stopped"));
+    assert!(sandbox.up("").done().contains("the cluster is running"));
+    assert!(sandbox.up("").done().contains("the cluster is running"));
+    let keys = casemate(sandbox.path(), &environment, &["key", "list"]).done();
     assert!(keys.contains("demo"), "{keys}");
 }
 
 #[test]
-fn a_cluster_has_three_hsms_unless_told_otherwise() {
-    let place = Place::new();
-    let said = place.dev(&format!("up --network {}", place.network.number())).done();
-    assert!(said.contains("3 HSMs, each in its own zone"), "{said}");
-    assert_eq!(place.dev("status").done().matches("running").count(), 3);
+fn cluster_has_three_hsms_by_default() {
+    let sandbox = Sandbox::new();
+    let printed = sandbox.dev(&format!("up --network {}", sandbox.network.number())).done();
+    assert!(printed.contains("3 HSMs, each in its own zone"), "{printed}");
+    assert_eq!(sandbox.dev("status").done().matches("running").count(), 3);
 }
 
 #[test]
 fn up_takes_mode_and_passwords() {
-    let place = Place::new();
-    let said = place.up("--mode fips --admin-password adminpassword --user-password userpassword");
-    assert!(said.done().contains("admin:adminpassword"));
-    let config = place.path().join(".casemate/casemate.toml").display().to_string();
+    let sandbox = Sandbox::new();
+    let printed =
+        sandbox.up("--mode fips --admin-password adminpassword --user-password userpassword");
+    assert!(printed.done().contains("admin:adminpassword"));
+    let config = sandbox.path().join(".casemate/casemate.toml").display().to_string();
     let environment = [("CASEMATE_CONFIG", config.as_str())];
-    let status = casemate(place.path(), &environment, &["cluster", "status"]).done();
+    let status = casemate(sandbox.path(), &environment, &["cluster", "status"]).done();
     assert!(status.contains("ACTIVE") && status.contains("FIPS"), "{status}");
     assert!(status.contains("not the validated library"), "{status}");
     for (user, role, password) in
         [("admin", "admin", "adminpassword"), ("app", "crypto-user", "userpassword")]
     {
         let login = ["login", "--username", user, "--role", role, "--password", password];
-        casemate(place.path(), &environment, &login).done();
+        casemate(sandbox.path(), &environment, &login).done();
     }
 }
 
 #[test]
-fn a_cluster_that_was_never_finished_is_made_anew() {
-    let place = Place::new();
-    // The password is refused at activation, late in the making.
-    place.up("--admin-password short").refused("8 to 128 bytes");
-    assert!(place.dev("status").done().contains("stopped"), "a failed `up` leaves nothing running");
-    let said = place.up("--admin-password adminpassword").done();
-    assert!(said.contains("is ready"), "{said}");
+fn unfinished_cluster_is_created_again() {
+    let sandbox = Sandbox::new();
+    // The password is refused at activation, late in the cluster's creation.
+    sandbox.up("--admin-password short").refused("8 to 128 bytes");
+    assert!(
+        sandbox.dev("status").done().contains("stopped"),
+        "a failed `up` leaves nothing running"
+    );
+    let printed = sandbox.up("--admin-password adminpassword").done();
+    assert!(printed.contains("is ready"), "{printed}");
 }
 
 #[test]
-fn an_address_that_is_taken_is_named() {
-    let (first, second) = (Place::new(), Place::new());
+fn address_in_use_is_reported() {
+    let (first, second) = (Sandbox::new(), Sandbox::new());
     first.up("").done();
     let taken = second.dev(&format!("up --hsms 1 --network {}", first.network.number()));
     taken.refused("is in use, perhaps by another cluster: choose another --network");
@@ -129,21 +134,21 @@ fn an_address_that_is_taken_is_named() {
 
 #[test]
 fn wipe_removes_its_own_files_only() {
-    let place = Place::new();
-    std::fs::write(place.path().join("letter.txt"), "dear").unwrap();
-    place.dev("wipe --dir .").refused("there is no cluster in .: create one");
-    place.up("--dir .").done();
-    place.dev("wipe --dir .").done();
+    let sandbox = Sandbox::new();
+    std::fs::write(sandbox.path().join("letter.txt"), "dear").unwrap();
+    sandbox.dev("wipe --dir .").refused("there is no cluster in .: create one");
+    sandbox.up("--dir .").done();
+    sandbox.dev("wipe --dir .").done();
     let left: Vec<_> =
-        std::fs::read_dir(place.path()).unwrap().map(|e| e.unwrap().file_name()).collect();
+        std::fs::read_dir(sandbox.path()).unwrap().map(|e| e.unwrap().file_name()).collect();
     assert_eq!(left, ["letter.txt"]);
-    place.up("").done();
-    place.dev("wipe").done();
-    assert!(!place.path().join(".casemate").exists());
+    sandbox.up("").done();
+    sandbox.dev("wipe").done();
+    assert!(!sandbox.path().join(".casemate").exists());
 }
 
 #[test]
-fn an_hsm_is_killed_and_started_and_nothing_is_lost() {
+fn killed_hsm_restarts_with_its_state() {
     let shell = Shell::start();
     shell.run("key generate-symmetric aes --label kept --key-length-bytes 32").done();
     let before = shell.json("cluster status")["state-hash"].clone();
@@ -158,15 +163,15 @@ fn an_hsm_is_killed_and_started_and_nothing_is_lost() {
 }
 
 #[test]
-fn a_daemon_that_cannot_start_says_why() {
-    let place = Place::new();
-    place.up("").done();
-    place.dev("down").done();
-    let toml = place.path().join(".casemate/hsm-1/hsmd.toml");
+fn daemons_startup_error_is_shown() {
+    let sandbox = Sandbox::new();
+    sandbox.up("").done();
+    sandbox.dev("down").done();
+    let toml = sandbox.path().join(".casemate/hsm-1/hsmd.toml");
     let text = std::fs::read_to_string(&toml).unwrap();
     std::fs::write(&toml, format!("colour = 1\n{text}")).unwrap();
-    place.dev("start 1").refused("colour");
+    sandbox.dev("start 1").refused("colour");
     std::fs::write(&toml, text).unwrap();
-    place.dev("start 1").done();
+    sandbox.dev("start 1").done();
     assert!(program(casemate_tests::Build::Plain, "casemate-hsmd").exists());
 }

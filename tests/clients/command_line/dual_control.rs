@@ -3,7 +3,7 @@
 use casemate_tests::{ADMIN_PASSWORD, USER_PASSWORD};
 
 use crate::controls::{add_cluster, start_clone};
-use crate::shell::{Said, Shell, casemate};
+use crate::shell::{Outcome, Shell, casemate};
 
 const PASSWORD: &str = "an-approver";
 
@@ -15,7 +15,7 @@ fn approver(shell: &Shell, name: &str, role: &str) {
     register(shell, name, role, PASSWORD, "change-quorum token-sign register").done();
 }
 
-fn register(shell: &Shell, name: &str, role: &str, password: &str, command: &str) -> Said {
+fn register(shell: &Shell, name: &str, role: &str, password: &str, command: &str) -> Outcome {
     let run = |line: &str| shell.run_as(role, &format!("{name}:{password}"), line);
     shell.openssl(&format!("genpkey -algorithm ED25519 -out {name}.key"));
     shell.openssl(&format!("pkey -in {name}.key -pubout -out {name}.pub"));
@@ -60,9 +60,9 @@ fn replication_takes_one_bound_approval_in_each_cluster() {
         .done();
     for cluster in ["source", "clone"] {
         let set = "quorum token-sign set-quorum-value --service user --value 2 --cluster-id";
-        let said = shell.run(&format!("{set} {cluster}"));
-        assert!(said.error.contains("each has a veto"), "{said:?}");
-        said.ended(0, "backups made until now lack this quorum");
+        let outcome = shell.run(&format!("{set} {cluster}"));
+        assert!(outcome.error.contains("each has a veto"), "{outcome:?}");
+        outcome.exited(0, "backups made until now lack this quorum");
     }
     let config = shell.cluster.config_path().display().to_string();
     let pin = format!("admin:{ADMIN_PASSWORD}");

@@ -3,7 +3,7 @@
 use crate::shell::Shell;
 
 #[test]
-fn keys_are_made_listed_and_deleted() {
+fn keys_are_generated_listed_and_deleted() {
     let shell = Shell::start();
     let aes = shell.json("key generate-symmetric aes --label aes --key-length-bytes 32");
     let attributes = &aes["key"]["attributes"];
@@ -29,13 +29,13 @@ fn keys_are_made_listed_and_deleted() {
     let found = shell.json("key list --verbose --filter attr.label=aes");
     assert_eq!(found["matched_keys"][0]["attributes"]["wrap"], true);
     set("--name trusted --value true").refused("cannot be set here");
-    set("--name color --value red").ended(2, "unknown attribute color");
+    set("--name color --value red").exited(2, "unknown attribute color");
     shell.run("key delete --filter attr.label=aes").done();
     shell.run("key delete --filter attr.label=aes").refused("matched no key");
 }
 
 #[test]
-fn pairs_of_every_kind_are_made() {
+fn key_pairs_of_every_type_are_generated() {
     let shell = Shell::start();
     let pair = |kind: &str, label: &str| {
         let line = format!(
@@ -46,23 +46,23 @@ fn pairs_of_every_kind_are_made() {
     for curve in
         ["prime256v1", "secp224r1", "secp384r1", "secp521r1", "secp256k1", "ed25519", "x25519"]
     {
-        let made = pair(&format!("ec --curve {curve}"), curve);
-        assert_eq!(made["public_key"]["attributes"]["curve"], curve);
-        assert_eq!(made["private_key"]["attributes"]["class"], "private-key");
+        let generated = pair(&format!("ec --curve {curve}"), curve);
+        assert_eq!(generated["public_key"]["attributes"]["curve"], curve);
+        assert_eq!(generated["private_key"]["attributes"]["class"], "private-key");
     }
-    let made = pair("ec --curve secp256r1", "aws");
-    assert_eq!(made["public_key"]["attributes"]["curve"], "prime256v1");
-    let made = pair("rsa --modulus-size-bits 2048", "rsa");
-    assert_eq!(made["public_key"]["attributes"]["public-exponent"], "0x010001");
+    let generated = pair("ec --curve secp256r1", "aws");
+    assert_eq!(generated["public_key"]["attributes"]["curve"], "prime256v1");
+    let generated = pair("rsa --modulus-size-bits 2048", "rsa");
+    assert_eq!(generated["public_key"]["attributes"]["public-exponent"], "0x010001");
     pair("ml-dsa --mldsa-algorithm ML-DSA-44", "ml");
-    let twice = shell.run("key delete --filter attr.label=rsa");
-    twice.refused("Key selection criteria matched 2 keys. Refine selection criteria");
+    let ambiguous = shell.run("key delete --filter attr.label=rsa");
+    ambiguous.refused("Key selection criteria matched 2 keys. Refine selection criteria");
     let line = "key generate-asymmetric-pair ec --curve nist --public-label x --private-label x";
-    shell.run(line).ended(2, "unknown curve nist");
+    shell.run(line).exited(2, "unknown curve nist");
 }
 
 #[test]
-fn a_list_goes_on_where_its_page_ended() {
+fn key_list_is_paginated() {
     let shell = Shell::start();
     for number in 0..5 {
         let line =
@@ -104,7 +104,7 @@ fn public_keys_are_imported() {
     shell.openssl("req -x509 -newkey ed25519 -nodes -keyout ed.key -subj /CN=x -out ed.crt");
     let certified = shell.json("key import pem --path ed.crt --label ed");
     assert_eq!(certified["key"]["attributes"]["curve"], "ed25519");
-    // What was signed outside verifies inside.
+    // A signature by OpenSSL verifies with the imported key.
     shell.write("message", b"a message");
     shell.openssl("dgst -sha256 -sign rsa.pem -out signature message");
     let verify = "crypto verify rsa-pkcs --key-filter attr.label=rsa --data-path message --signature-path signature";
@@ -115,12 +115,12 @@ fn public_keys_are_imported() {
 fn filters_and_attributes_are_checked() {
     let shell = Shell::start();
     let aes = "key generate-symmetric aes --label x --key-length-bytes 16 --attributes";
-    shell.run(&format!("{aes} colour=red")).ended(2, "unknown attribute colour");
+    shell.run(&format!("{aes} colour=red")).exited(2, "unknown attribute colour");
     shell
         .run(&format!("{aes} extractable=maybe"))
-        .ended(2, "maybe is not a valid value for extractable");
-    shell.run(&format!("{aes} extractable")).ended(2, "is not NAME=VALUE");
-    shell.run("key list --filter label=x").ended(2, "is not attr.NAME=VALUE");
-    shell.run("key list --filter key-reference=zz").ended(2, "zz is not a key reference");
-    shell.run("key delete").ended(2, "--filter");
+        .exited(2, "maybe is not a valid value for extractable");
+    shell.run(&format!("{aes} extractable")).exited(2, "is not NAME=VALUE");
+    shell.run("key list --filter label=x").exited(2, "is not attr.NAME=VALUE");
+    shell.run("key list --filter key-reference=zz").exited(2, "zz is not a key reference");
+    shell.run("key delete").exited(2, "--filter");
 }

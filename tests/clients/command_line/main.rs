@@ -1,9 +1,8 @@
-//! The command line against real clusters: every command, its output for people and for programs, its refusals.
+//! The CLI against real clusters: every command, its text and JSON output, and its errors.
 #![forbid(unsafe_code)]
-#![expect(clippy::expect_used, clippy::unwrap_used, reason = "what a test cannot do fails it")]
+#![expect(clippy::expect_used, clippy::unwrap_used, reason = "a test fails by a panic")]
 
 mod audit;
-mod by_hand;
 mod config_file;
 mod controls;
 mod crypto;
@@ -11,6 +10,7 @@ mod daemon;
 mod dev;
 mod dual_control;
 mod keys;
+mod manual_setup;
 mod passphrases;
 mod shell;
 mod usage;

@@ -18,7 +18,7 @@ fn a_lossily_encrypted_key_opens_with_a_warning_until_it_is_re_encrypted() {
     shell.run("cluster backup --output backup").done();
 
     re_encrypt("--new-passphrase-file as-0.2").done();
-    drill("right").ended(0, "run `casemate cluster backup-key re-encrypt");
+    drill("right").exited(0, "run `casemate cluster backup-key re-encrypt");
     re_encrypt("--passphrase-file right --new-passphrase-file right").done();
     drill("right").done();
     drill("other").refused("recovery.key: the passphrase is wrong");

@@ -1,4 +1,4 @@
-//! A person at a shell: a cluster, its configuration, and who is logged in.
+//! Runs the CLI as a user would, with a cluster's configuration and a login.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -6,53 +6,57 @@ use std::process::{Command, Output};
 use casemate_tests::{ADMIN_PASSWORD, Build, Cluster, USER_PASSWORD, program};
 use serde_json::Value;
 
-/// A shell in the directory of a cluster of its own.
+/// A development cluster of its own, and the login that commands use.
 pub(crate) struct Shell {
     pub(crate) cluster: Cluster,
     role: &'static str,
     pin: String,
 }
 
-/// What a program said, and how it ended.
+/// A program's exit code, standard output and standard error.
 #[derive(Debug)]
-pub(crate) struct Said {
+pub(crate) struct Outcome {
     pub(crate) code: Option<i32>,
     pub(crate) out: String,
     pub(crate) error: String,
 }
 
-impl From<Output> for Said {
+impl From<Output> for Outcome {
     fn from(output: Output) -> Self {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         Self { code: output.status.code(), out: text(&output.stdout), error: text(&output.stderr) }
     }
 }
 
-impl Said {
-    /// The output of a command that must have succeeded.
+impl Outcome {
+    /// Asserts that the command succeeded, and returns its output.
     #[track_caller]
     pub(crate) fn done(self) -> String {
         assert_eq!(self.code, Some(0), "{self:?}");
-        assert_eq!(self.error, "", "a command that succeeds says nothing on standard error");
+        assert_eq!(self.error, "", "a successful command must not write to standard error");
         self.out
     }
 
-    /// A command that must have been refused with exit code 1 and this cause.
+    /// Asserts exit code 1, with this cause on standard error.
     #[track_caller]
     pub(crate) fn refused(self, cause: &str) {
-        self.ended(1, cause);
+        self.exited(1, cause);
     }
 
-    /// A command that must have ended so, with this cause on standard error.
+    /// Asserts this exit code, with this cause on standard error.
     #[track_caller]
-    pub(crate) fn ended(self, code: i32, cause: &str) {
+    pub(crate) fn exited(self, code: i32, cause: &str) {
         assert_eq!(self.code, Some(code), "{self:?}");
         assert!(self.error.contains(cause), "{self:?}");
     }
 }
 
-/// Runs `casemate` with nothing of the caller's own set-up.
-pub(crate) fn casemate(directory: &Path, environment: &[(&str, &str)], arguments: &[&str]) -> Said {
+/// Runs `casemate`, isolated from the configuration and login of the user who runs the tests.
+pub(crate) fn casemate(
+    directory: &Path,
+    environment: &[(&str, &str)],
+    arguments: &[&str],
+) -> Outcome {
     let mut command = Command::new(program(Build::Plain, "casemate"));
     command.current_dir(directory).env("HOME", directory);
     for name in ["CASEMATE_CONFIG", "CASEMATE_ROLE", "CASEMATE_PIN"] {
@@ -63,24 +67,24 @@ pub(crate) fn casemate(directory: &Path, environment: &[(&str, &str)], arguments
 }
 
 impl Shell {
-    /// Starts a cluster; the crypto user is logged in.
+    /// Starts a cluster. Commands log in as the crypto user.
     pub(crate) fn start() -> Self {
         let cluster = Cluster::start(Build::Plain).unwrap();
         Self { cluster, role: "crypto-user", pin: format!("app:{USER_PASSWORD}") }
     }
 
-    /// Is the admin from now on.
+    /// Makes commands log in as the admin.
     pub(crate) fn admin(mut self) -> Self {
         self.role = "admin";
         self.pin = format!("admin:{ADMIN_PASSWORD}");
         self
     }
 
-    pub(crate) fn run(&self, line: &str) -> Said {
+    pub(crate) fn run(&self, line: &str) -> Outcome {
         self.run_as(self.role, &self.pin, line)
     }
 
-    pub(crate) fn run_as(&self, role: &str, pin: &str, line: &str) -> Said {
+    pub(crate) fn run_as(&self, role: &str, pin: &str, line: &str) -> Outcome {
         let config = self.cluster.config_path().display().to_string();
         let environment =
             [("CASEMATE_CONFIG", config.as_str()), ("CASEMATE_ROLE", role), ("CASEMATE_PIN", pin)];

@@ -1,4 +1,4 @@
-//! What holds for every command: help, exit codes, JSON, completion, manual pages.
+//! What all commands share: help, exit codes, JSON, completion and manual pages.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -7,38 +7,38 @@ use casemate_tests::Shim;
 
 use crate::shell::{Shell, casemate};
 
-fn run(line: &str) -> crate::shell::Said {
+fn run(line: &str) -> crate::shell::Outcome {
     let directory = tempfile::tempdir().unwrap();
     let arguments: Vec<_> = line.split_whitespace().collect();
     casemate(directory.path(), &[], &arguments)
 }
 
 #[test]
-fn wrong_usage_is_told_from_failure() {
-    run("key").ended(2, "Usage");
-    run("no-such-command").ended(2, "unrecognized");
-    run("cluster status --colour").ended(2, "--colour");
-    run("dev up --hsms 28 --witness").ended(2, "a cluster has 1 to 28 HSMs, and a witness");
-    let said = run("cluster status");
-    assert_eq!(said.code, Some(1));
-    let mut lines = said.error.lines();
+fn usage_errors_exit_with_2_and_failures_with_1() {
+    run("key").exited(2, "Usage");
+    run("no-such-command").exited(2, "unrecognized");
+    run("cluster status --colour").exited(2, "--colour");
+    run("dev up --hsms 28 --witness").exited(2, "a cluster has 1 to 28 HSMs, and a witness");
+    let outcome = run("cluster status");
+    assert_eq!(outcome.code, Some(1));
+    let mut lines = outcome.error.lines();
     assert!(lines.next().unwrap().starts_with("casemate: no configuration: set CASEMATE_CONFIG"));
     assert!(lines.next().unwrap().starts_with("hint: `casemate dev up`"));
     assert_eq!(lines.next(), None);
 }
 
 #[test]
-fn an_error_is_json_for_programs() {
-    let said = run("--json cluster status");
-    assert_eq!(said.code, Some(1));
-    assert!(said.out.starts_with("{\"error_code\":1,\"data\":\""), "{}", said.out);
-    let value: serde_json::Value = serde_json::from_str(&said.out).unwrap();
+fn errors_are_json_with_the_json_option() {
+    let outcome = run("--json cluster status");
+    assert_eq!(outcome.code, Some(1));
+    assert!(outcome.out.starts_with("{\"error_code\":1,\"data\":\""), "{}", outcome.out);
+    let value: serde_json::Value = serde_json::from_str(&outcome.out).unwrap();
     assert_eq!(value["error_code"], 1);
     assert!(value["data"].as_str().unwrap().contains("no configuration"));
 }
 
 #[test]
-fn another_cluster_than_is_meant_is_refused() {
+fn cluster_id_must_match_the_configuration() {
     let shell = Shell::start();
     let id = shell.json("cluster status")["cluster-id"].as_str().unwrap().to_owned();
     shell.run(&format!("--cluster-id {id} key list")).done();
@@ -47,9 +47,9 @@ fn another_cluster_than_is_meant_is_refused() {
     other.refused(&format!("the configuration is for {id}, not for cluster-aaaaaaaaaaaaaaaa"));
 }
 
-/// A look-up takes a minute then, and nobody can cut it short.
+/// A DNS lookup then blocks for a minute, and cannot be cancelled.
 #[test]
-fn a_silent_name_server_holds_no_command_past_its_deadline() {
+fn unresponsive_dns_server_delays_no_command_past_its_deadline() {
     let shell = Shell::start();
     let config = std::fs::read_to_string(shell.cluster.config_path()).unwrap();
     let named = shell.cluster.config_path().with_file_name("named.toml");
@@ -58,10 +58,10 @@ fn a_silent_name_server_holds_no_command_past_its_deadline() {
     shim.silence_name_servers().unwrap();
     let named = named.display().to_string();
     let environment = [&shim.environment()[..], &[("CASEMATE_CONFIG", named.as_str())]].concat();
-    let begun = Instant::now();
-    let said = casemate(shell.cluster.work(), &environment, &["cluster", "status"]);
-    said.refused("hsm.invalid:2223 cannot be reached: no name server answers");
-    assert!(begun.elapsed() < Duration::from_secs(15), "{:?}", begun.elapsed());
+    let start = Instant::now();
+    let outcome = casemate(shell.cluster.work(), &environment, &["cluster", "status"]);
+    outcome.refused("hsm.invalid:2223 cannot be reached: no name server answers");
+    assert!(start.elapsed() < Duration::from_secs(15), "{:?}", start.elapsed());
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn help_explains_every_argument() {
         let text = run(&line.join(" ")).done();
         *commands += 1;
         let mut section = "";
-        let mut inner = Vec::new();
+        let mut subcommands = Vec::new();
         let lines: Vec<_> = text.lines().collect();
         for (number, line) in lines.iter().enumerate() {
             if !line.starts_with(' ') {
@@ -110,7 +110,7 @@ fn help_explains_every_argument() {
                 let name = line.split_whitespace().next().unwrap_or("help");
                 let named = line.starts_with("  ") && !line.starts_with("   ");
                 if named && name != "help" {
-                    inner.push(name.to_owned());
+                    subcommands.push(name.to_owned());
                     assert!(
                         line.split_whitespace().count() > 1,
                         "{path:?}: {name} is not explained"
@@ -122,7 +122,7 @@ fn help_explains_every_argument() {
                 assert!(explained, "{path:?}: `{}` is not explained", line.trim());
             }
         }
-        for name in inner {
+        for name in subcommands {
             path.push(name);
             walk(path, commands);
             path.pop();

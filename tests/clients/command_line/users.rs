@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 use casemate_tests::{Build, program};
 use serde_json::{Value, json};
 
-use crate::shell::{Said, Shell};
+use crate::shell::{Outcome, Shell};
 
 #[test]
-fn users_come_and_go() {
+fn users_are_created_changed_and_deleted() {
     let shell = Shell::start().admin();
     let second = "--username second --role crypto-user";
-    let made = shell.json(&format!("user create {second} --password secondpassword"));
-    assert_eq!(made, serde_json::json!({ "username": "second", "role": "crypto-user" }));
+    let created = shell.json(&format!("user create {second} --password secondpassword"));
+    assert_eq!(created, serde_json::json!({ "username": "second", "role": "crypto-user" }));
     let users = shell.json("user list");
     let user = users["users"].as_array().unwrap().iter().find(|user| user["username"] == "second");
     assert_eq!(user.unwrap()["locked"], "false");
@@ -32,7 +32,7 @@ fn users_come_and_go() {
 }
 
 #[test]
-fn refusals_of_users_name_the_cause() {
+fn user_errors_name_their_cause() {
     let shell = Shell::start().admin();
     shell.run("user delete --username admin --role admin").refused("the last admin");
     let short = shell.run("user create --username third --role crypto-user --password short");
@@ -50,10 +50,10 @@ fn refusals_of_users_name_the_cause() {
 }
 
 #[test]
-fn who_logs_in_is_named_or_asked_for() {
+fn invalid_or_missing_login_variables_are_reported() {
     let shell = Shell::start();
-    shell.run_as("nobody", "app:letmein-app", "key list").ended(2, "CASEMATE_ROLE is nobody");
-    shell.run_as("crypto-user", "letmein-app", "key list").ended(2, "user:password");
+    shell.run_as("nobody", "app:letmein-app", "key list").exited(2, "CASEMATE_ROLE is nobody");
+    shell.run_as("crypto-user", "letmein-app", "key list").exited(2, "user:password");
     shell.run_as("admin", "app:letmein-app", "user list").refused("is wrong");
     let config = shell.cluster.config_path().display().to_string();
     let environment = [("CASEMATE_CONFIG", config.as_str())];
@@ -61,13 +61,13 @@ fn who_logs_in_is_named_or_asked_for() {
         let arguments: Vec<_> = line.split_whitespace().collect();
         crate::shell::casemate(shell.cluster.work(), &environment, &arguments)
     };
-    run("key list").ended(2, "CASEMATE_ROLE is not set");
+    run("key list").exited(2, "CASEMATE_ROLE is not set");
 }
 
-/// Waits until the terminal of the program below `script` shows no more what is typed.
-fn wait_until_silent(script: u32) {
+/// Waits until the program under `script` has turned off its terminal's echo.
+fn wait_until_echo_is_off(script: u32) {
     let start = Instant::now();
-    let silent = || {
+    let echo_is_off = || {
         let children = std::fs::read_to_string(format!("/proc/{script}/task/{script}/children"));
         let child = children.ok()?.split_whitespace().next()?.to_owned();
         let terminal = std::fs::read_link(format!("/proc/{child}/fd/0")).ok()?;
@@ -75,12 +75,12 @@ fn wait_until_silent(script: u32) {
         let words = String::from_utf8(stty.stdout).ok()?;
         words.split_whitespace().any(|word| word == "-echo").then_some(())
     };
-    while silent().is_none() {
-        assert!(start.elapsed() < Duration::from_secs(30), "the terminal goes silent");
+    while echo_is_off().is_none() {
+        assert!(start.elapsed() < Duration::from_secs(30), "the terminal still echoes");
     }
 }
 
-/// Runs `casemate` on a terminal, and types each line when it is asked for a password.
+/// Runs `casemate` on a terminal, and answers each password prompt with the next line of `typed`.
 fn on_a_terminal(shell: &Shell, line: &str, typed: &[&str]) -> (Option<i32>, String) {
     let casemate = program(Build::Plain, "casemate");
     let command = format!("{} {line}", casemate.display());
@@ -90,48 +90,48 @@ fn on_a_terminal(shell: &Shell, line: &str, typed: &[&str]) -> (Option<i32>, Str
     script.envs([("CASEMATE_ROLE", "admin"), ("CASEMATE_PIN", "admin:letmein-admin")]);
     let mut child = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let (mut input, mut output) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
-    let mut said = String::new();
+    let mut outcome = String::new();
     for answer in typed {
-        let asked = said.matches("password:").count();
-        while said.matches("password:").count() == asked {
+        let prompts = outcome.matches("password:").count();
+        while outcome.matches("password:").count() == prompts {
             let mut byte = [0];
-            assert_eq!(output.read(&mut byte).unwrap(), 1, "asks for a password: {said}");
-            said.push(char::from(byte[0]));
+            assert_eq!(output.read(&mut byte).unwrap(), 1, "no password prompt: {outcome}");
+            outcome.push(char::from(byte[0]));
         }
-        wait_until_silent(child.id());
+        wait_until_echo_is_off(child.id());
         writeln!(input, "{answer}").unwrap();
     }
-    output.read_to_string(&mut said).unwrap();
-    (child.wait().unwrap().code(), said)
+    output.read_to_string(&mut outcome).unwrap();
+    (child.wait().unwrap().code(), outcome)
 }
 
 #[test]
-fn a_password_is_asked_for_and_not_shown() {
+fn password_prompt_does_not_echo() {
     let shell = Shell::start();
     let login = "login --username app --role crypto-user";
-    let (code, said) = on_a_terminal(&shell, login, &["letmein-app"]);
-    assert_eq!(code, Some(0), "{said}");
-    assert!(said.contains("Enter password:") && !said.contains("letmein-app"), "{said}");
+    let (code, outcome) = on_a_terminal(&shell, login, &["letmein-app"]);
+    assert_eq!(code, Some(0), "{outcome}");
+    assert!(outcome.contains("Enter password:") && !outcome.contains("letmein-app"), "{outcome}");
     let create = "user create --username typed --role crypto-user";
-    let (code, said) = on_a_terminal(&shell, create, &["letmein-one", "letmein-two"]);
-    assert!(code == Some(1) && said.contains("the two passwords differ"), "{said}");
-    let (code, said) = on_a_terminal(&shell, create, &["letmein-one", "letmein-one"]);
-    assert!(code == Some(0) && said.contains("created: typed"), "{said}");
+    let (code, outcome) = on_a_terminal(&shell, create, &["letmein-one", "letmein-two"]);
+    assert!(code == Some(1) && outcome.contains("the two passwords differ"), "{outcome}");
+    let (code, outcome) = on_a_terminal(&shell, create, &["letmein-one", "letmein-one"]);
+    assert!(code == Some(0) && outcome.contains("created: typed"), "{outcome}");
 }
 
 #[test]
-fn who_waits_is_told_for_what() {
+fn waiting_for_the_cluster_is_shown_only_on_a_terminal() {
     let shell = Shell::start();
     shell.cluster.dev(&["kill", "1"]).unwrap();
     let config = shell.cluster.config_path();
     let mut text = std::fs::read_to_string(&config).unwrap();
     text.push_str("[client]\ndeadline_ms = 1500\n");
     std::fs::write(&config, text).unwrap();
-    let (code, said) = on_a_terminal(&shell, "user list", &[]);
-    assert!(code == Some(1) && said.contains("waiting for the cluster"), "{said}");
-    // A program is not told.
-    let said = shell.run("user list");
-    assert!(said.code == Some(1) && !said.error.contains("waiting"), "{said:?}");
+    let (code, outcome) = on_a_terminal(&shell, "user list", &[]);
+    assert!(code == Some(1) && outcome.contains("waiting for the cluster"), "{outcome}");
+    // Without a terminal there is no progress message.
+    let outcome = shell.run("user list");
+    assert!(outcome.code == Some(1) && !outcome.error.contains("waiting"), "{outcome:?}");
 }
 
 fn read_json(shell: &Shell, name: &str) -> Value {
@@ -156,7 +156,7 @@ fn sign_own_token(shell: &Shell, key: &str, name: &str) {
 }
 
 /// Runs a command that writes `token.json`, and answers its prompt with the signed file.
-fn signing_when_prompted(shell: &Shell, key: &str, line: &str, further_input: &str) -> Said {
+fn signing_when_prompted(shell: &Shell, key: &str, line: &str, further_input: &str) -> Outcome {
     let mut command = Command::new(program(Build::Plain, "casemate"));
     command.args(line.split_whitespace()).current_dir(shell.cluster.work());
     command.env("CASEMATE_CONFIG", shell.cluster.config_path());
@@ -218,7 +218,7 @@ fn tokens_signed_by_openssl_approve_commands_and_logins() {
     assert_eq!(shell.json("quorum token-sign list-timeouts")["generated"], 3600);
     shell
         .run("quorum token-sign set-quorum-value --service user --value 3")
-        .ended(0, "backups");
+        .exited(0, "backups");
     let values = shell.json("quorum token-sign list-quorum-values");
     assert_eq!(values, json!({ "user": 3, "quorum": 1, "cluster": 1 }));
     let delete = "user delete --username app --role crypto-user";

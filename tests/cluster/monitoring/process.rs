@@ -1,4 +1,4 @@
-//! The exporter and Prometheus as processes on addresses of the cluster's network, and a plain HTTP request.
+//! Runs the exporter and Prometheus in the cluster's loopback network, and queries them over HTTP.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use casemate_tests::{Build, Cluster, program};
 
-/// A process that ends with the test.
+/// A process that is killed when the test ends.
 pub(crate) struct Process {
     child: Child,
     address: String,
@@ -27,13 +27,13 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended by itself; then the test has failed already.
+        // If it has exited already, the test has failed for that reason.
         drop(self.child.kill());
         drop(self.child.wait());
     }
 }
 
-/// An address of the cluster's own network that no HSM has.
+/// An address in the cluster's network that no HSM uses.
 fn address(cluster: &Cluster, port: u16) -> String {
     let first = cluster.address();
     let network = first.split('.').nth(1).unwrap();
@@ -49,7 +49,7 @@ pub(crate) fn exporter(cluster: &Cluster) -> Process {
     Process::start(&mut command, address)
 }
 
-/// A Prometheus with the shipped configuration, but for where the exporter is and how often it is asked.
+/// Starts Prometheus with the shipped configuration, except for the exporter's address and shorter intervals.
 pub(crate) fn prometheus(cluster: &Cluster, exporter: &str, root: &Path) -> Process {
     let directory = cluster.work().join("prometheus");
     std::fs::create_dir_all(&directory).unwrap();
@@ -71,13 +71,13 @@ pub(crate) fn prometheus(cluster: &Cluster, exporter: &str, root: &Path) -> Proc
     Process::start(&mut command, address)
 }
 
-/// The body of what is answered with 200, if somebody answers.
+/// The body of a 200 response, or `None` on any failure.
 pub(crate) fn get(address: &str, path: &str) -> Option<String> {
     let mut stream = TcpStream::connect(address).ok()?;
     stream.set_read_timeout(Some(Duration::from_secs(10))).ok()?;
     write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    let (head, body) = answer.split_once("\r\n\r\n")?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    let (head, body) = response.split_once("\r\n\r\n")?;
     head.lines().next()?.contains(" 200 ").then(|| body.to_owned())
 }

@@ -1,4 +1,4 @@
-//! Machines that join by what their TPM says: a real daemon, and swtpm as the TPM.
+//! Joining by remote attestation, with a real daemon and swtpm.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,18 +6,18 @@ use std::process::{Child, Command};
 
 use casemate_tests::{Build, Cluster, Tpm, program, until};
 
-use crate::{expect_equal, make, status};
+use crate::{generate_key, status, wait_for_convergence};
 
 fn run_plain(program: &str, arguments: &[&str]) {
     assert!(Command::new(program).args(arguments).status().unwrap().success(), "{program}");
 }
 
-/// A process that ends with the test.
+/// A process that is killed when the test ends.
 struct Process(Child);
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // It may have exited already.
         drop(self.0.kill());
         drop(self.0.wait());
     }
@@ -25,7 +25,7 @@ impl Drop for Process {
 
 const KEY: &str = "0x81010002";
 
-/// A machine with a TPM, whose attestation key the customer's authority certified.
+/// A machine with a TPM and an attestation key.
 struct Machine {
     directory: PathBuf,
     tpm: Tpm,
@@ -44,12 +44,12 @@ impl Machine {
             ],
         );
         tpm.run_checked("tpm2_evictcontrol", &["-Q", "-c", "ak.ctx", KEY]);
-        // What the machine's firmware would measure.
+        // Stands in for the firmware's measurement.
         tpm.extend_pcr(7, [0xab; 32]);
         Self { directory, tpm }
     }
 
-    /// The authority certifies the attestation key.
+    /// Has the CA in `authority` certify the attestation key.
     fn certify(&self, authority: &Path) {
         let (certificate, key) = (authority.join("ca.pem"), authority.join("ca.key"));
         let (certificate, key) = (certificate.to_string_lossy(), key.to_string_lossy());
@@ -78,14 +78,14 @@ impl Machine {
         );
     }
 
-    /// What its registers hold, as the tool prints it.
-    fn registers(&self) -> PathBuf {
+    /// Writes its PCR values to a file, as `tpm2_pcrread` prints them.
+    fn pcrs(&self) -> PathBuf {
         let path = self.directory.join("registers");
         fs::write(&path, self.tpm.run_checked("tpm2_pcrread", &["sha256:0,7"])).unwrap();
         path
     }
 
-    /// Starts a daemon on it that asks to join.
+    /// Starts a daemon that asks to join.
     fn join(&self, cluster: &Cluster, zone: u8) -> (Process, PathBuf) {
         let first = cluster.address();
         let network = first.split('.').nth(1).unwrap();
@@ -112,13 +112,14 @@ fn log_of(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }
 
-/// An authority for attestation keys; all have one name.
+/// Generates a CA for attestation keys. All have the same subject, so only their keys differ.
 fn authority(cluster: &Cluster, name: &str) -> PathBuf {
     let directory = cluster.work().join(name);
     fs::create_dir_all(&directory).unwrap();
     let (key, certificate) = (directory.join("ca.key"), directory.join("ca.pem"));
-    let of = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 30 -subj";
-    let mut arguments: Vec<&str> = of.split(' ').collect();
+    let command_line =
+        "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 30 -subj";
+    let mut arguments: Vec<&str> = command_line.split(' ').collect();
     let (key, certificate) = (key.to_string_lossy(), certificate.to_string_lossy());
     arguments.extend(["/CN=authority", "-keyout", &key, "-out", &certificate]);
     run_plain("openssl", &arguments);
@@ -130,45 +131,46 @@ fn set_policy(cluster: &mut Cluster, authority: &Path, good: &Path) {
     let authority = authority.join("ca.pem");
     let (authority, good) = (authority.to_string_lossy(), good.to_string_lossy());
     let policy = ["cluster", "set-join-policy", "attested", "--attestation-authority"];
-    let said = cluster.casemate(&[&policy[..], &[&authority, "--good", &good]].concat()).unwrap();
-    assert!(said.contains("the join policy is attested"), "{said}");
+    let printed =
+        cluster.casemate(&[&policy[..], &[&authority, "--good", &good]].concat()).unwrap();
+    assert!(printed.contains("the join policy is attested"), "{printed}");
 }
 
-fn expect_turned_away(cluster: &Cluster, machine: &Machine) {
+fn expect_rejection(cluster: &Cluster, machine: &Machine) {
     let (mut daemon, log) = machine.join(cluster, 3);
-    let ended = until("the daemon to end", || daemon.0.try_wait().unwrap());
-    assert_eq!(ended.code(), Some(1), "{}", log_of(&log));
+    let exit = until("the daemon exits", || daemon.0.try_wait().unwrap());
+    assert_eq!(exit.code(), Some(1), "{}", log_of(&log));
     assert!(log_of(&log).contains("attestation failed"), "{}", log_of(&log));
 }
 
 #[test]
-fn a_machine_is_let_in_by_its_tpm_and_one_with_a_wrong_register_is_not() {
+fn attested_join_needs_the_listed_pcrs_and_a_trusted_attestation_key() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "2"]).unwrap();
-    make(&cluster.user().unwrap(), "before");
+    generate_key(&cluster.user().unwrap(), "before");
     let trusted = authority(&cluster, "trusted");
     let machine = Machine::new(&cluster, "machine");
     machine.certify(&trusted);
-    set_policy(&mut cluster, &trusted, &machine.registers());
+    set_policy(&mut cluster, &trusted, &machine.pcrs());
 
-    // The machine starts other software: what its firmware measures is not what it was.
+    // The machine boots other software, which changes a PCR.
     machine.tpm.extend_pcr(7, [0xcd; 32]);
-    expect_turned_away(&cluster, &machine);
+    expect_rejection(&cluster, &machine);
     until("a line in the log", || cluster.log().contains("TPM attestation failed").then_some(()));
-    // Another is as it should be, but its key is certified by somebody else.
+    // Another machine has the right PCR values, but an attestation key from an untrusted CA.
     let other = Machine::new(&cluster, "other");
     other.certify(&authority(&cluster, "foreign"));
-    expect_turned_away(&cluster, &other);
+    expect_rejection(&cluster, &other);
     let client = cluster.client().unwrap();
     assert_eq!(status(&client).hsms.len(), 2);
 
-    // The control: the same machine with the right certificate joins by itself.
+    // Control: with the right certificate, that machine joins without an admin.
     other.certify(&trusted);
     let (mut daemon, log) = other.join(&cluster, 3);
     until("three HSMs", || {
         assert_eq!(daemon.0.try_wait().unwrap(), None, "{}", log_of(&log));
         (status(&client).hsms.len() == 3).then_some(())
     });
-    until("the state", || log_of(&log).contains("ready").then_some(()));
-    make(&cluster.user().unwrap(), "after");
-    expect_equal(&cluster, &[1, 2]);
+    until("the new HSM is ready", || log_of(&log).contains("ready").then_some(()));
+    generate_key(&cluster.user().unwrap(), "after");
+    wait_for_convergence(&cluster, &[1, 2]);
 }

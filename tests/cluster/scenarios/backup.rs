@@ -1,4 +1,4 @@
-//! All HSMs are lost, or most of them for good: what a backup brings back.
+//! Restoring a cluster that has permanently lost all of its HSMs, or its majority.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -14,29 +14,31 @@ use nix::unistd::Pid;
 use serde_json::Value;
 
 use crate::load::Load;
-use crate::{expect_equal, labels, make, only, sign, status, with_one_address};
+use crate::{
+    client_for, count_labeled, generate_key, sign, status, wait_for_convergence, with_one_address,
+};
 
 fn json(cluster: &Cluster, arguments: &[&str]) -> Value {
-    let said = cluster.casemate(&[&["--json"], arguments].concat()).unwrap();
-    serde_json::from_str::<Value>(&said).unwrap()["data"].clone()
+    let printed = cluster.casemate(&[&["--json"], arguments].concat()).unwrap();
+    serde_json::from_str::<Value>(&printed).unwrap()["data"].clone()
 }
 
-/// The cluster of that backup, with new HSMs in the place of all.
+/// Replaces all HSMs with new ones, restored from `backup`.
 fn restore(cluster: &mut Cluster, backup: &Path) {
     cluster.become_admin();
-    let said = cluster.dev(&["restore", &backup.display().to_string()]).unwrap();
-    assert!(said.contains("restored: "), "{said}");
-    expect_equal(cluster, &[1, 2, 3]);
+    let printed = cluster.dev(&["restore", &backup.display().to_string()]).unwrap();
+    assert!(printed.contains("restored: "), "{printed}");
+    wait_for_convergence(cluster, &[1, 2, 3]);
 }
 
 #[test]
-fn a_backup_made_under_load_brings_back_a_cluster_whose_hsms_are_all_lost() {
+fn backup_under_load_restores_a_cluster_that_lost_all_hsms() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let user = cluster.user().unwrap();
-    let key = make(&user, "before");
+    let key = generate_key(&user, "before");
     let tag = sign(&user, &key);
     let before = status(&user);
-    // A log-in that can do nothing else.
+    // The appliance user can take backups, and nothing else.
     cluster.become_admin();
     let create = ["user", "create", "--username", "nightly", "--role", "appliance-user"];
     cluster.casemate(&[&create[..], &["--password", "letmein-nightly"]].concat()).unwrap();
@@ -48,10 +50,10 @@ fn a_backup_made_under_load_brings_back_a_cluster_whose_hsms_are_all_lost() {
     };
     let (backups, temporary) = (folder("backups"), folder("temporary"));
     let load = Load::start(&cluster);
-    load.goes_on();
+    load.wait_for_progress();
     let written = json(&cluster, &["cluster", "backup", "--directory", &backups, "--keep", "3"]);
-    load.goes_on();
-    load.end(&cluster);
+    load.wait_for_progress();
+    load.finish(&cluster);
     let backup = PathBuf::from(written["path"].as_str().unwrap());
 
     cluster.set_environment("TMPDIR", &temporary);
@@ -59,20 +61,20 @@ fn a_backup_made_under_load_brings_back_a_cluster_whose_hsms_are_all_lost() {
     let drill = json(&cluster, &["cluster", "drill", &backups, "--key", &recovery]);
     assert!(drill["keys"].as_u64() >= Some(2) && drill["faulty-keys"] == Value::Array(vec![]));
     assert!(drill["changes-since"].as_u64() > Some(0), "{drill}");
-    assert_eq!(fs::read_dir(&temporary).unwrap().count(), 0, "the drill left something");
+    assert_eq!(fs::read_dir(&temporary).unwrap().count(), 0, "the drill left files behind");
 
-    // Nobody restores over a cluster that lives.
+    // A restore onto an HSM of a running cluster is refused.
     let (path, address) = (backup.display().to_string(), cluster.address());
     let over = ["cluster", "restore", &path, "--key", &recovery, "--address", &address];
     let refused = cluster.casemate(&[&over[..], &["--module", &"0".repeat(64)]].concat());
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains("this HSM already has a cluster"), "{refused}");
-    make(&user, "all the same");
-    // Nor beside it, though the configuration names only the HSM that was lost.
-    let place = address.replace(".1.1:", ".9.1:");
-    let config = with_one_address(&cluster, &place);
+    generate_key(&user, "after the refused restore");
+    // So is a restore beside it, even if the configuration names only the lost HSM's address.
+    let lost = address.replace(".1.1:", ".9.1:");
+    let config = with_one_address(&cluster, &lost);
     cluster.set_environment("CASEMATE_CONFIG", &config);
-    let beside = ["cluster", "restore", &path, "--key", &recovery, "--address", &place];
+    let beside = ["cluster", "restore", &path, "--key", &recovery, "--address", &lost];
     let refused = cluster.casemate(&[&beside[..], &["--module", &"0".repeat(64)]].concat());
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains("the cluster is still running at"), "{refused}");
@@ -83,14 +85,14 @@ fn a_backup_made_under_load_brings_back_a_cluster_whose_hsms_are_all_lost() {
         fs::remove_dir_all(cluster.path().join(format!("hsm-{number}/data"))).unwrap();
     }
     restore(&mut cluster, &backup);
-    // A program that outlived it is told, once; then it goes on.
+    // A client that outlived the restore gets one error, and then continues.
     let template = Some(Template::default().with(Attribute::flag(AttributeType::Token, true)));
     let refused = user.call(Ask::FindObjects(FindObjects { template, ..FindObjects::default() }));
     assert_eq!(refused.map(drop).unwrap_err().refusal(), Some(Error::ClusterRestored));
     user.log_in("app", USER_PASSWORD, None).unwrap();
     assert_eq!(sign(&user, &key), tag);
-    assert_eq!(labels(&user, "before"), 1);
-    make(&user, "after");
+    assert_eq!(count_labeled(&user, "before"), 1);
+    generate_key(&user, "after");
     let after = status(&user);
     assert_eq!(
         (after.cluster, after.cluster_key_sha256),
@@ -100,39 +102,40 @@ fn a_backup_made_under_load_brings_back_a_cluster_whose_hsms_are_all_lost() {
     assert_eq!(after.hsms.len(), 3);
 }
 
-/// Two of three are gone for good: nobody can log in, and yet nothing that was acknowledged is lost.
+/// With two of three HSMs lost, no login is possible. The customer's key authorizes the backup instead, and no
+/// acknowledged write is lost.
 #[test]
-fn what_one_survivor_has_becomes_the_cluster_again() {
+fn backup_from_the_only_survivor_restores_the_cluster() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let user = cluster.user().unwrap();
-    let key = make(&user, "before");
+    let key = generate_key(&user, "before");
     let tag = sign(&user, &key);
-    expect_equal(&cluster, &[1, 2, 3]);
+    wait_for_convergence(&cluster, &[1, 2, 3]);
     for number in [1, 3] {
         cluster.dev(&["kill", &number.to_string()]).unwrap();
         fs::remove_dir_all(cluster.path().join(format!("hsm-{number}/data"))).unwrap();
     }
-    let place = |name: &str| cluster.path().join(name).display().to_string();
-    let (ca_key, ca) = (place("customerCA.key"), place("customerCA.crt"));
+    let path_of = |name: &str| cluster.path().join(name).display().to_string();
+    let (ca_key, ca) = (path_of("customerCA.key"), path_of("customerCA.crt"));
     let backup = cluster.work().join("rescued");
     let output = backup.display().to_string();
-    let word = ["--customer-key", &ca_key, "--customer-cert", &ca];
+    let authorization = ["--customer-key", &ca_key, "--customer-cert", &ca];
     cluster
-        .casemate(&[&["cluster", "backup", "--output", &output], &word[..]].concat())
+        .casemate(&[&["cluster", "backup", "--output", &output], &authorization[..]].concat())
         .unwrap();
     restore(&mut cluster, &backup);
     let user = cluster.client().unwrap();
     user.log_in("app", USER_PASSWORD, None).unwrap();
     assert_eq!(sign(&user, &key), tag);
-    make(&user, "after");
+    generate_key(&user, "after");
 }
 
-/// Each of the two says anew how the first HSM begins, and meets what the other said.
+/// Replacement and restore both rewrite how the first HSM bootstraps, so each must cope with what the other left.
 #[test]
-fn the_first_hsm_is_replaced_before_a_restore_and_after_it() {
+fn first_hsm_can_be_replaced_before_and_after_a_restore() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let user = cluster.user().unwrap();
-    let key = make(&user, "kept");
+    let key = generate_key(&user, "kept");
     let tag = sign(&user, &key);
     cluster.become_admin();
     cluster.dev(&["replace", "1"]).unwrap();
@@ -142,15 +145,15 @@ fn the_first_hsm_is_replaced_before_a_restore_and_after_it() {
         .unwrap();
     restore(&mut cluster, &backup);
     cluster.dev(&["replace", "1"]).unwrap();
-    expect_equal(&cluster, &[1, 2, 3]);
-    let first = only(&cluster, 1);
+    wait_for_convergence(&cluster, &[1, 2, 3]);
+    let first = client_for(&cluster, 1);
     first.log_in("app", USER_PASSWORD, None).unwrap();
-    assert_eq!((labels(&first, "kept"), sign(&first, &key)), (1, tag));
+    assert_eq!((count_labeled(&first, "kept"), sign(&first, &key)), (1, tag));
 }
 
-/// A place with the command line and a daemon that waits for a backup, and never says so: a drill with them is still busy when it is
-/// interrupted.
-fn endless_drill(directory: &Path) -> PathBuf {
+/// Copies the CLI beside a daemon wrapper that hides the daemon's log. A drill never sees that daemon become ready, so
+/// it is still running when it is interrupted.
+fn stalling_drill(directory: &Path) -> PathBuf {
     let (casemate, daemon) = (directory.join("casemate"), directory.join("casemate-hsmd"));
     fs::copy(program(Build::Plain, "casemate"), &casemate).unwrap();
     let real = program(Build::Plain, "casemate-hsmd").display().to_string();
@@ -162,7 +165,7 @@ fn endless_drill(directory: &Path) -> PathBuf {
 }
 
 #[test]
-fn a_drill_that_is_interrupted_leaves_nothing_behind() {
+fn interrupted_drill_leaves_no_process_or_file() {
     let mut cluster = Cluster::start(Build::Plain).unwrap();
     cluster.become_admin();
     let work = cluster.work();
@@ -170,7 +173,7 @@ fn a_drill_that_is_interrupted_leaves_nothing_behind() {
     cluster
         .casemate(&["cluster", "backup", "--output", &backup.display().to_string()])
         .unwrap();
-    let casemate = endless_drill(work);
+    let casemate = stalling_drill(work);
     let temporary = work.join("temporary");
     fs::create_dir(&temporary).unwrap();
     for signal in [Signal::SIGINT, Signal::SIGTERM] {
@@ -185,13 +188,13 @@ fn a_drill_that_is_interrupted_leaves_nothing_behind() {
             .spawn()
             .unwrap();
         until("its HSM waits for the backup", || {
-            let said = fs::read_to_string(work.join("pid.log")).ok()?;
-            said.contains("waiting for a backup").then_some(())
+            let printed = fs::read_to_string(work.join("pid.log")).ok()?;
+            printed.contains("waiting for a backup").then_some(())
         });
         let hsm = fs::read_to_string(work.join("pid")).unwrap().trim().parse().unwrap();
         assert_eq!(fs::read_dir(&temporary).unwrap().count(), 1);
         kill(Pid::from_raw(drill.id().try_into().unwrap()), signal).unwrap();
-        // A shell makes 130 of the first.
+        // It dies of the signal, which a shell reports as 130 for SIGINT.
         assert_eq!(drill.wait().unwrap().signal(), Some(signal as i32));
         assert!(kill(Pid::from_raw(hsm), None).is_err(), "its HSM still runs");
         assert_eq!(fs::read_dir(&temporary).unwrap().count(), 0);

@@ -8,7 +8,7 @@ use casemate_protocol::messages::Ask;
 use casemate_tests::{Build, Cluster, program, until};
 use serde_json::Value;
 
-use crate::{labels, make, sign};
+use crate::{count_labeled, generate_key, sign};
 
 struct Follower {
     child: Child,
@@ -32,13 +32,13 @@ impl Follower {
         Self { child, output }
     }
 
-    fn said(&self) -> String {
+    fn printed(&self) -> String {
         fs::read_to_string(&self.output).unwrap()
     }
 
     fn failure(mut self) -> String {
         assert!(!until("the follower exits", || self.child.try_wait().unwrap()).success());
-        self.said()
+        self.printed()
     }
 }
 
@@ -62,8 +62,8 @@ fn links(file: &[u8]) -> Vec<(usize, casemate_sdk::backup_chain::Link)> {
         .collect()
 }
 
-/// Waits until the directory has one chain, which ends with so many objects.
-fn followed(directory: &Path, objects: u64) -> PathBuf {
+/// Waits until the directory holds one chain, whose last link has this many objects.
+fn wait_for_chain(directory: &Path, objects: u64) -> PathBuf {
     until("the follower catches up", || {
         let [path] = backups(directory).try_into().ok()?;
         (links(&fs::read(&path).ok()?).last()?.1.objects() == objects).then_some(path)
@@ -73,11 +73,12 @@ fn followed(directory: &Path, objects: u64) -> PathBuf {
 fn drill(cluster: &Cluster, backup: &Path, more: &[&str]) -> Result<Value, String> {
     let (backup, key) = (backup.to_str().unwrap(), cluster.path().join("recovery.key"));
     let command = ["--json", "cluster", "drill", backup, "--key", key.to_str().unwrap()];
-    let said = cluster.casemate(&[&command, more].concat()).map_err(|error| error.to_string())?;
-    Ok(serde_json::from_str::<Value>(&said).unwrap()["data"].clone())
+    let printed =
+        cluster.casemate(&[&command, more].concat()).map_err(|error| error.to_string())?;
+    Ok(serde_json::from_str::<Value>(&printed).unwrap()["data"].clone())
 }
 
-fn damaged_chains_are_named(cluster: &Cluster, chain: &Path) {
+fn expect_corrupt_links_are_named(cluster: &Cluster, chain: &Path) {
     let whole = fs::read(chain).unwrap();
     let links = links(&whole);
     let [one, two, three] = [1, 2, 3].map(|link| links[link].0);
@@ -103,7 +104,7 @@ fn damaged_chains_are_named(cluster: &Cluster, chain: &Path) {
 }
 
 #[test]
-fn a_followed_cluster_loses_no_key_with_all_its_hsms() {
+fn continuous_backup_loses_no_key_when_all_hsms_are_lost() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     cluster.become_admin();
     let create = ["user", "create", "--username", "nightly", "--role", "appliance-user"];
@@ -114,48 +115,50 @@ fn a_followed_cluster_loses_no_key_with_all_its_hsms() {
     assert!(refused.contains("password"), "{refused}");
 
     let user = cluster.user().unwrap();
-    let deleted = make(&user, "deleted");
+    let deleted = generate_key(&user, "deleted");
     let follower = Follower::start(&cluster, &directory, "letmein-nightly");
-    let chain = followed(&directory, 1);
+    let chain = wait_for_chain(&directory, 1);
     let second = Follower::start(&cluster, &directory, "letmein-nightly").failure();
     assert!(second.contains("another process already follows"), "{second}");
-    make(&user, "first");
-    assert_eq!(followed(&directory, 2), chain);
+    generate_key(&user, "first");
+    assert_eq!(wait_for_chain(&directory, 2), chain);
 
-    // The chain outlasts the HSM that served it, and the follower.
+    // The chain continues after the loss of the HSM that served it, and after a restart of the follower.
     let serving = links(&fs::read(&chain).unwrap()).pop().unwrap().1;
     let serving =
         <casemate_protocol::messages::BackupHeader as prost::Message>::decode(serving.header());
     let serving = serving.unwrap().hsm;
     let zone = crate::status(&user).hsms.into_iter().find(|hsm| hsm.hsm == serving).unwrap().zone;
     cluster.dev(&["kill", &zone]).unwrap();
-    make(&user, "second");
-    assert_eq!(followed(&directory, 3), chain);
+    generate_key(&user, "second");
+    assert_eq!(wait_for_chain(&directory, 3), chain);
     drop(follower);
     cluster.dev(&["start", &zone]).unwrap();
-    make(&user, "third");
+    generate_key(&user, "third");
     let follower = Follower::start(&cluster, &directory, "letmein-nightly");
-    assert_eq!(followed(&directory, 4), chain);
+    assert_eq!(wait_for_chain(&directory, 4), chain);
     assert_eq!(drill(&cluster, &directory, &[]).unwrap()["keys"], 4);
-    damaged_chains_are_named(&cluster, &chain);
+    expect_corrupt_links_are_named(&cluster, &chain);
 
     cluster.casemate(&["cluster", "rotate-masking-key"]).unwrap();
     until("a new chain replaces the old", || (!chain.exists()).then_some(()));
-    let last = make(&user, "last");
+    let last = generate_key(&user, "last");
     let tag = sign(&user, &last);
-    followed(&directory, 5);
+    wait_for_chain(&directory, 5);
     user.call(Ask::DestroyObject(deleted)).unwrap();
-    followed(&directory, 4);
+    wait_for_chain(&directory, 4);
 
     for number in 1..=3 {
         cluster.dev(&["kill", &number.to_string()]).unwrap();
         fs::remove_dir_all(cluster.path().join(format!("hsm-{number}/data"))).unwrap();
     }
-    until("a warning", || follower.said().contains("the backup is falling behind").then_some(()));
+    until("a warning", || {
+        follower.printed().contains("the backup is falling behind").then_some(())
+    });
     drop(follower);
     cluster.dev(&["restore", directory.to_str().unwrap()]).unwrap();
     let user = cluster.user().unwrap();
     assert_eq!(sign(&user, &last), tag);
-    let found = ["deleted", "first", "second", "third"].map(|label| labels(&user, label));
+    let found = ["deleted", "first", "second", "third"].map(|label| count_labeled(&user, label));
     assert_eq!(found, [0, 1, 1, 1]);
 }

@@ -9,7 +9,7 @@ use casemate_tests::{ADMIN_PASSWORD, Build, Cluster, program, until};
 use rcgen::{CertificateSigningRequestParams, Issuer, KeyPair};
 
 use crate::load::Load;
-use crate::{expect_equal, make, only, sign};
+use crate::{client_for, generate_key, sign, wait_for_convergence};
 
 const P256: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
 const SIGNED: &str = "--customer-key @ca.key --customer-cert @ca.crt";
@@ -85,9 +85,9 @@ fn dev_cluster(hsms: &str) -> Cluster {
 
 /// Configures the clients' CAs, and returns how many HSMs they then accept.
 fn accepted_with(cluster: &Cluster, files: &str) -> usize {
-    expect_equal(cluster, &[1, 2, 3]);
+    wait_for_convergence(cluster, &[1, 2, 3]);
     shell(cluster, &format!(r#"cat {files} >"$DEV/customerCA.crt""#));
-    (1..=3).filter(|hsm| only(cluster, *hsm).call(Ask::Ping(Empty {})).is_ok()).count()
+    (1..=3).filter(|hsm| client_for(cluster, *hsm).call(Ask::Ping(Empty {})).is_ok()).count()
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn applications_see_no_error_during_renewal_and_ca_replacement() {
     assert!(install(&cluster, "").unwrap_err().contains("name a new root with --trust-anchor"));
     cluster.become_admin();
     install(&cluster, "--trust-anchor @new.crt").unwrap();
-    load.end(&cluster);
+    load.finish(&cluster);
     assert_eq!(accepted_with(&cluster, "ca.crt"), 3);
     assert_eq!(accepted_with(&cluster, "new.crt"), 3);
 
@@ -122,7 +122,7 @@ fn an_expired_cluster_is_restored_from_its_backup_and_renewed() {
     let mut cluster = dev_cluster("1");
     cluster.become_admin();
     let user = cluster.user().unwrap();
-    let key = make(&user, "kept");
+    let key = generate_key(&user, "kept");
     let signature = sign(&user, &key);
     drop(user);
     let (backup, expiry) = before_expiry(|seconds| {

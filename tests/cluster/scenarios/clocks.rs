@@ -1,4 +1,4 @@
-//! An HSM whose clock is an hour off: applications do not notice, whoever leads, and the status says it.
+//! Clock skew between HSMs: applications see no error, whichever HSM leads, and the status reports it.
 
 use std::time::Duration;
 
@@ -6,12 +6,12 @@ use casemate_sdk::backup_chain::Link;
 use casemate_tests::{Build, Cluster, Shim, USER_PASSWORD, until};
 
 use crate::load::Load;
-use crate::{expect_equal, leader, make, only};
+use crate::{client_for, generate_key, leader, wait_for_convergence};
 
 const HOUR: i64 = 3_600;
 
-/// Starts the third HSM again, with a clock that the shim can move.
-pub(crate) fn restart_with(shim: &Shim, cluster: &mut Cluster) {
+/// Restarts the third HSM with a clock that the shim can move.
+pub(crate) fn restart_third_with(shim: &Shim, cluster: &mut Cluster) {
     cluster.dev(&["kill", "3"]).unwrap();
     for (name, value) in shim.environment() {
         cluster.set_environment(name, value);
@@ -22,16 +22,16 @@ pub(crate) fn restart_with(shim: &Shim, cluster: &mut Cluster) {
     }
 }
 
-fn let_the_third_lead(cluster: &Cluster) {
+fn elect_third_hsm(cluster: &Cluster) {
     for _ in 0..60 {
-        let leads = leader(cluster);
-        if leads == 3 {
+        let leader_number = leader(cluster);
+        if leader_number == 3 {
             return;
         }
-        cluster.dev(&["kill", &leads.to_string()]).unwrap();
-        // A leader that is back before the election timeout would simply go on leading.
-        until("another leader", || (leader(cluster) != leads).then_some(()));
-        cluster.dev(&["start", &leads.to_string()]).unwrap();
+        cluster.dev(&["kill", &leader_number.to_string()]).unwrap();
+        // A leader that is back before the election timeout would remain the leader.
+        until("another leader", || (leader(cluster) != leader_number).then_some(()));
+        cluster.dev(&["start", &leader_number.to_string()]).unwrap();
     }
     panic!("the third HSM won none of 60 elections");
 }
@@ -41,52 +41,54 @@ fn applications_see_no_error_while_clocks_are_an_hour_apart() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let shim = Shim::build(cluster.work()).unwrap();
     shim.move_clock(HOUR).unwrap();
-    restart_with(&shim, &mut cluster);
+    restart_third_with(&shim, &mut cluster);
     let load = Load::start(&cluster);
-    let warns = |direction: &str| {
+    let wait_for_warning = |direction: &str| {
         until(direction, || {
-            let told = cluster.casemate(&["cluster", "status"]).unwrap();
-            let (_, of_the_third) = told.split_once("the clock of the HSM of zone 3 is ")?;
-            of_the_third.contains(direction).then_some(())
+            let report = cluster.casemate(&["cluster", "status"]).unwrap();
+            let (_, rest) = report.split_once("the clock of the HSM of zone 3 is ")?;
+            rest.contains(direction).then_some(())
         });
     };
-    warns("s ahead of the others");
-    load.goes_on();
-    // Of the two that are left one is wrong, and the other does not go by it: what the lost one's clock showed still counts.
+    wait_for_warning("s ahead of the others");
+    load.wait_for_progress();
+    // One of the two remaining clocks is wrong. The correct HSM does not follow it, because the lost HSM's last reading
+    // still counts.
     cluster.dev(&["kill", "2"]).unwrap();
-    load.goes_on();
+    load.wait_for_progress();
     std::thread::sleep(Duration::from_secs(4));
-    warns("s ahead of the others");
+    wait_for_warning("s ahead of the others");
     let log = std::fs::read_to_string(cluster.path().join("hsm-1/log")).unwrap();
     assert!(!log.contains("clock skew detected"), "{log}");
     cluster.dev(&["start", "2"]).unwrap();
-    let_the_third_lead(&cluster);
-    load.goes_on();
-    // Moved while it runs and leads.
+    elect_third_hsm(&cluster);
+    load.wait_for_progress();
+    // The clock jumps while its HSM is the leader.
     shim.move_clock(-HOUR).unwrap();
-    warns("s behind the others");
-    load.goes_on();
-    // Every key is on each of them, and their states are the same.
-    load.end(&cluster);
+    wait_for_warning("s behind the others");
+    load.wait_for_progress();
+    // Checks that every HSM has every key, and the same state.
+    load.finish(&cluster);
 }
 
-/// What the HSM that leads writes by itself has no time of its own either: it would stay in the log for ever.
+/// The leader's internal commands must not use its own clock either, because a wrong time would stay in the log
+/// forever.
 #[test]
-fn a_new_masking_key_brings_no_wrong_time() {
+fn masking_key_rotation_does_not_record_a_skewed_leaders_time() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     cluster.become_admin();
     let shim = Shim::build(cluster.work()).unwrap();
     shim.move_clock(0).unwrap();
-    restart_with(&shim, &mut cluster);
-    let_the_third_lead(&cluster);
+    restart_third_with(&shim, &mut cluster);
+    elect_third_hsm(&cluster);
     shim.move_clock(HOUR).unwrap();
-    until("the others to notice", || {
-        let told = cluster.casemate(&["cluster", "status"]).unwrap();
-        told.contains("s ahead of the others").then_some(())
+    until("the other HSMs notice the skew", || {
+        let report = cluster.casemate(&["cluster", "status"]).unwrap();
+        report.contains("s ahead of the others").then_some(())
     });
     cluster.casemate(&["cluster", "rotate-masking-key"]).unwrap();
     assert_eq!(leader(&cluster), 3);
-    // One that starts says how far its clock is behind the last change.
+    // At startup, an HSM logs how far its clock is behind the last write.
     cluster.dev(&["kill", "1"]).unwrap();
     cluster.dev(&["start", "1"]).unwrap();
     let log = std::fs::read_to_string(cluster.path().join("hsm-1/log")).unwrap();
@@ -95,7 +97,7 @@ fn a_new_masking_key_brings_no_wrong_time() {
 }
 
 #[test]
-fn a_cluster_whose_clocks_were_all_three_days_fast_heals() {
+fn cluster_recovers_after_all_clocks_were_three_days_fast() {
     let mut cluster = Cluster::empty(Build::Plain).unwrap();
     let shim = Shim::build(cluster.work()).unwrap();
     for (name, value) in shim.environment() {
@@ -107,30 +109,30 @@ fn a_cluster_whose_clocks_were_all_three_days_fast_heals() {
     let back_up = || cluster.casemate(&["cluster", "backup", "--directory", &backups]).unwrap();
     let ahead_ms = || {
         let now = u64::try_from(std::time::UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
-        let said = cluster.casemate(&[
+        let printed = cluster.casemate(&[
             "--json",
             "cluster",
             "backup",
             "--output",
             &format!("{backups}/probe"),
         ]);
-        said.unwrap();
+        printed.unwrap();
         let probe = std::fs::File::open(format!("{backups}/probe")).unwrap();
         Link::read(probe).unwrap().time_ms().saturating_sub(now)
     };
     shim.move_clock(72 * HOUR).unwrap();
-    until("the HSMs go by their clocks", || (ahead_ms() > 71 * 3_600_000).then_some(()));
+    until("the cluster's time follows the clocks", || (ahead_ms() > 71 * 3_600_000).then_some(()));
     back_up();
 
     shim.move_clock(0).unwrap();
     cluster.dev(&["kill", "2"]).unwrap();
     cluster.dev(&["start", "2"]).unwrap();
     for number in 1..=3 {
-        let client = only(&cluster, number);
+        let client = client_for(&cluster, number);
         client.log_in("app", USER_PASSWORD, None).unwrap();
-        make(&client, &format!("through {number}"));
+        generate_key(&client, &format!("through {number}"));
     }
-    expect_equal(&cluster, &[1, 2, 3]);
+    wait_for_convergence(&cluster, &[1, 2, 3]);
     let newest = back_up();
     let key = cluster.path().join("recovery.key").display().to_string();
     let drill = cluster.casemate(&["cluster", "drill", &backups, "--key", &key]).unwrap();

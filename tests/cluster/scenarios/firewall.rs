@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use casemate_tests::{Build, Cluster, until};
 use nix::sys::socket;
 
-use crate::{expect_equal, leader, make, only, status};
+use crate::{client_for, generate_key, leader, status, wait_for_convergence};
 
 /// The same for all three, because the sandbox lets an HSM connect only to ports that its configuration names.
 const PORT: u16 = 2299;
@@ -99,7 +99,7 @@ fn cluster_behind_firewalls() -> (Cluster, [Firewall; 3]) {
     });
     cluster.up(&[]).unwrap();
     for number in 1..=3 {
-        let client = only(&cluster, number);
+        let client = client_for(&cluster, number);
         until("the advertised addresses", || {
             let hsms = status(&client).hsms;
             hsms.iter().all(|hsm| hsm.peer_address.ends_with(&format!(":{PORT}"))).then_some(())
@@ -112,24 +112,24 @@ fn cluster_behind_firewalls() -> (Cluster, [Firewall; 3]) {
 fn after_established_flows_are_dropped_writes_resume_and_a_new_leader_can_be_elected() {
     let (cluster, firewalls) = cluster_behind_firewalls();
     let client = cluster.user().unwrap();
-    make(&client, "before");
+    generate_key(&client, "before");
     for firewall in &firewalls {
         firewall.drop_flows();
     }
-    make(&client, "after the flows were dropped");
-    expect_equal(&cluster, &[1, 2, 3]);
+    generate_key(&client, "after the flows were dropped");
+    wait_for_convergence(&cluster, &[1, 2, 3]);
     let killed = leader(&cluster);
     cluster.dev(&["kill", &killed.to_string()]).unwrap();
-    make(&client, "without the leader");
-    expect_equal(&cluster, &[killed % 3 + 1, (killed + 1) % 3 + 1]);
+    generate_key(&client, "without the leader");
+    wait_for_convergence(&cluster, &[killed % 3 + 1, (killed + 1) % 3 + 1]);
 }
 
 #[test]
 fn status_reports_a_broken_peer_link_until_it_recovers() {
     let (cluster, firewalls) = cluster_behind_firewalls();
     // Both followers still hear the leader, so each is healthy.
-    let leads = usize::from(leader(&cluster));
-    let [from, to] = [leads % 3, (leads + 1) % 3];
+    let leader_number = usize::from(leader(&cluster));
+    let [from, to] = [leader_number % 3, (leader_number + 1) % 3];
     let firewall = &firewalls[to];
     let report = || cluster.casemate(&["cluster", "status"]).unwrap();
     firewall.block(Some(firewalls[from].address().ip()));
@@ -144,6 +144,6 @@ fn status_reports_a_broken_peer_link_until_it_recovers() {
     });
     firewall.block(None);
     until("no warning", || (!report().contains("warning")).then_some(()));
-    make(&cluster.user().unwrap(), "after the link recovered");
-    expect_equal(&cluster, &[1, 2, 3]);
+    generate_key(&cluster.user().unwrap(), "after the link recovered");
+    wait_for_convergence(&cluster, &[1, 2, 3]);
 }

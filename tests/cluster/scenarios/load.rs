@@ -1,4 +1,4 @@
-//! Applications at work: threads that use a key and threads that make keys, none of which may see an error.
+//! Background load: threads that sign and threads that generate keys, none of which may see an error.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -9,83 +9,84 @@ use casemate_client::Client;
 use casemate_protocol::Role;
 use casemate_tests::{Cluster, USER_PASSWORD, until};
 
-use crate::{expect_equal, labels, make, only, sign};
+use crate::{client_for, count_labeled, generate_key, sign, wait_for_convergence};
 
 const THREADS: usize = 4;
 
-/// What a thread did: the keys it made, and its longest call.
-type Done = (Vec<String>, Duration);
+/// A thread's result: the labels of its keys, and its slowest call.
+type ThreadResult = (Vec<String>, Duration);
 
-/// Threads at work, until the end.
+/// The running threads.
 pub(crate) struct Load {
-    over: Arc<AtomicBool>,
-    /// Keys made so far.
+    stop: Arc<AtomicBool>,
+    /// The number of keys generated so far.
     count: Arc<AtomicUsize>,
-    threads: Vec<JoinHandle<Done>>,
+    threads: Vec<JoinHandle<ThreadResult>>,
 }
 
 impl Load {
-    /// Threads of one client of all the cluster's HSMs: every second signs, the others make keys.
+    /// The threads share one client of all HSMs. Half of them sign, and half generate keys.
     pub(crate) fn start(cluster: &Cluster) -> Self {
-        let (over, count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+        let (stop, count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
         let client = Arc::new(cluster.user().unwrap());
-        let signing = make(&client, "signing");
-        let signature = sign(&client, &signing);
+        let key = generate_key(&client, "signing");
+        let signature = sign(&client, &key);
         let thread = |thread: usize| {
-            let (over, client) = (Arc::clone(&over), Arc::clone(&client));
+            let (stop, client) = (Arc::clone(&stop), Arc::clone(&client));
             let count = Arc::clone(&count);
-            let (signing, signature) = (signing.clone(), signature.clone());
+            let (key, signature) = (key.clone(), signature.clone());
             std::thread::spawn(move || {
-                let (mut made, mut longest) = (Vec::new(), Duration::ZERO);
-                while !over.load(Ordering::SeqCst) {
+                let (mut generated, mut longest) = (Vec::new(), Duration::ZERO);
+                while !stop.load(Ordering::SeqCst) {
                     let start = Instant::now();
                     if thread.is_multiple_of(2) {
-                        assert_eq!(sign(&client, &signing), signature);
+                        assert_eq!(sign(&client, &key), signature);
                     } else {
-                        let label = format!("key-{thread}-{}", made.len());
-                        make(&client, &label);
-                        made.push(label);
+                        let label = format!("key-{thread}-{}", generated.len());
+                        generate_key(&client, &label);
+                        generated.push(label);
                         count.fetch_add(1, Ordering::SeqCst);
                     }
                     longest = longest.max(start.elapsed());
                 }
-                (made, longest)
+                (generated, longest)
             })
         };
-        Self { threads: (0..THREADS).map(thread).collect(), over, count }
+        Self { threads: (0..THREADS).map(thread).collect(), stop, count }
     }
 
-    /// Waits until it has made many more keys.
-    pub(crate) fn goes_on(&self) {
+    /// Waits until 60 more keys have been generated.
+    pub(crate) fn wait_for_progress(&self) {
         let (start, before) = (Instant::now(), self.count.load(Ordering::SeqCst));
         while self.count.load(Ordering::SeqCst) < before + 60 {
-            assert!(start.elapsed() < Duration::from_secs(60), "no keys are made any more");
+            assert!(start.elapsed() < Duration::from_secs(60), "key generation has stalled");
             std::thread::sleep(Duration::from_millis(5));
         }
     }
 
-    /// Ends it, and expects every key on each of the three HSMs; returns how long the longest call took.
-    pub(crate) fn end(self, cluster: &Cluster) -> Duration {
-        self.end_on(cluster, &[1, 2, 3])
+    /// Stops the load, checks that HSMs 1 to 3 have every key, and returns the duration of the slowest call.
+    pub(crate) fn finish(self, cluster: &Cluster) -> Duration {
+        self.finish_on(cluster, &[1, 2, 3])
     }
 
-    /// The same of these HSMs.
-    pub(crate) fn end_on(self, cluster: &Cluster, hsms: &[u8]) -> Duration {
+    /// Like [`Load::finish`], for the given HSMs.
+    pub(crate) fn finish_on(self, cluster: &Cluster, hsms: &[u8]) -> Duration {
         until("100 keys", || (self.count.load(Ordering::SeqCst) > 100).then_some(()));
-        self.over.store(true, Ordering::SeqCst);
-        let done: Vec<Done> =
+        self.stop.store(true, Ordering::SeqCst);
+        let results: Vec<ThreadResult> =
             self.threads.into_iter().map(|thread| thread.join().unwrap()).collect();
-        expect_equal(cluster, hsms);
-        let made: Vec<&String> = done.iter().flat_map(|(made, _longest)| made).collect();
+        wait_for_convergence(cluster, hsms);
+        let generated: Vec<&String> =
+            results.iter().flat_map(|(generated, _longest)| generated).collect();
         for number in hsms {
-            let client: Client = only(cluster, *number);
+            let client: Client = client_for(cluster, *number);
             client.log_in("app", USER_PASSWORD, Some(Role::CryptoUser)).unwrap();
-            for label in &made {
-                assert_eq!(labels(&client, label), 1, "{label} on HSM {number}");
+            for label in &generated {
+                assert_eq!(count_labeled(&client, label), 1, "{label} on HSM {number}");
             }
         }
-        let longest = done.iter().map(|(_made, longest)| *longest).max().unwrap();
-        println!("{} keys made, the longest call took {longest:?}", made.len());
+        let longest = results.iter().map(|(_generated, longest)| *longest).max().unwrap();
+        println!("{} keys generated, the longest call took {longest:?}", generated.len());
         longest
     }
 }

@@ -1,30 +1,30 @@
-//! Several HSMs as one cluster: real daemons, a real client.
+//! Scenarios with several real daemons in one cluster, and a real client.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by a panic")]
-#![expect(clippy::print_stdout, reason = "what was measured is shown")]
+#![expect(clippy::print_stdout, reason = "tests print their measurements")]
 
 mod async_client;
-mod at_rest;
 mod attested;
 mod backup;
 mod backup_chain;
 mod certificates;
 mod clocks;
+mod compromised_witness;
 mod failover;
-mod false_witness;
+mod fencing;
 mod firewall;
-mod intruder;
 mod key_use;
 mod load;
 mod login_burst;
 mod majority;
 mod members;
 mod older_release;
-mod past;
 mod quorum;
-mod renewals;
 mod revocation;
 mod rotation;
+mod rotation_crashes;
 mod status;
+mod stolen_identity;
+mod tpm_sealing;
 mod upgrade;
 mod witness;
 
@@ -38,15 +38,15 @@ use casemate_protocol::messages::{
 use casemate_protocol::{Attribute, AttributeType, Mechanism, Role, Template};
 use casemate_tests::{Build, Cluster, USER_PASSWORD, until};
 
-/// A client that asks one HSM alone.
-fn only(cluster: &Cluster, number: u8) -> Client {
+/// A client that connects to one HSM only.
+fn client_for(cluster: &Cluster, number: u8) -> Client {
     let config = Config::load(&cluster.config_path()).unwrap();
-    let place = format!(".{number}.1:2223");
-    let address = config.addresses.iter().find(|address| address.ends_with(&place));
+    let suffix = format!(".{number}.1:2223");
+    let address = config.addresses.iter().find(|address| address.ends_with(&suffix));
     Client::new(config.only(address.unwrap().clone()))
 }
 
-/// Writes a configuration that names one HSM alone: whoever has it finds the others by that one.
+/// Writes a configuration with a single address, from which a client must discover the other HSMs.
 fn with_one_address(cluster: &Cluster, address: &str) -> String {
     let text = std::fs::read_to_string(cluster.config_path()).unwrap();
     let mut config: toml::Table = text.parse().unwrap();
@@ -63,7 +63,7 @@ fn status(client: &Client) -> Status {
     }
 }
 
-/// The HSM that leads, by its number in the cluster's directory, which is its zone.
+/// The leader's number in the development cluster, which is also its zone.
 fn leader(cluster: &Cluster) -> u8 {
     let client = cluster.client().unwrap();
     until("a leader", || {
@@ -72,11 +72,11 @@ fn leader(cluster: &Cluster) -> u8 {
     })
 }
 
-fn generating(label: &str) -> Ask {
-    generating_object(label, true)
+fn generate_request(label: &str) -> Ask {
+    generate_object_request(label, true)
 }
 
-fn generating_object(label: &str, token: bool) -> Ask {
+fn generate_object_request(label: &str, token: bool) -> Ask {
     let template = Template::default()
         .with(Attribute::flag(AttributeType::Token, token))
         .with(Attribute::flag(AttributeType::Sign, true))
@@ -87,12 +87,12 @@ fn generating_object(label: &str, token: bool) -> Ask {
     Ask::GenerateKey(GenerateKey { mechanism: Some(mechanism), template: Some(template) })
 }
 
-fn make(client: &Client, label: &str) -> ObjectReference {
-    make_object(client, label, true)
+fn generate_key(client: &Client, label: &str) -> ObjectReference {
+    generate_object(client, label, true)
 }
 
-fn make_object(client: &Client, label: &str, token: bool) -> ObjectReference {
-    match client.call(generating_object(label, token)) {
+fn generate_object(client: &Client, label: &str, token: bool) -> ObjectReference {
+    match client.call(generate_object_request(label, token)) {
         Ok(Answer::Made(made)) => made.object.unwrap(),
         Ok(_) => panic!("no key"),
         Err(error) => panic!("{label}: {error}"),
@@ -103,7 +103,7 @@ fn sign(client: &Client, key: &ObjectReference) -> Vec<u8> {
     try_sign(client, key).unwrap_or_else(|error| panic!("{error}"))
 }
 
-fn signing(key: &ObjectReference) -> Ask {
+fn sign_request(key: &ObjectReference) -> Ask {
     let mechanism = MechanismUse { mechanism: Mechanism::Sha256Hmac.number(), parameter: None };
     let operation = Operation {
         key: Some(key.clone()),
@@ -115,25 +115,25 @@ fn signing(key: &ObjectReference) -> Ask {
 }
 
 fn try_sign(client: &Client, key: &ObjectReference) -> Result<Vec<u8>, ClientError> {
-    match client.call(signing(key))? {
+    match client.call(sign_request(key))? {
         Answer::Data(data) => Ok(data.data.to_vec()),
         _ => panic!("no signature"),
     }
 }
 
-fn labels(client: &Client, label: &str) -> usize {
+fn count_labeled(client: &Client, label: &str) -> usize {
     let label = Attribute::new(AttributeType::Label, label.as_bytes().to_vec());
     let template = Some(Template::default().with(label));
     let ask = FindObjects { template, ..FindObjects::default() };
     match client.call(Ask::FindObjects(ask)).unwrap() {
         Answer::Found(found) => found.numbers.len(),
-        _ => panic!("no answer"),
+        _ => panic!("unexpected answer"),
     }
 }
 
-/// Waits until each of them says the same of its state.
-fn expect_equal(cluster: &Cluster, numbers: &[u8]) {
-    let clients: Vec<Client> = numbers.iter().map(|number| only(cluster, *number)).collect();
+/// Waits until these HSMs report the same log index and state hash.
+fn wait_for_convergence(cluster: &Cluster, numbers: &[u8]) {
+    let clients: Vec<Client> = numbers.iter().map(|number| client_for(cluster, *number)).collect();
     until("equal states", || {
         let all: Vec<_> = clients.iter().map(status).map(|s| (s.index, s.state_hash)).collect();
         all.windows(2).all(|pair| pair[0] == pair[1]).then_some(())
@@ -141,31 +141,31 @@ fn expect_equal(cluster: &Cluster, numbers: &[u8]) {
 }
 
 #[test]
-fn a_key_that_one_of_three_made_is_on_all_of_them() {
+fn key_generated_through_one_hsm_is_usable_on_all() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
-    let made = cluster.user().unwrap();
-    let key = make(&made, "shared");
-    let signature = sign(&made, &key);
+    let user = cluster.user().unwrap();
+    let key = generate_key(&user, "shared");
+    let signature = sign(&user, &key);
     for number in 1..=3 {
-        // At once: whoever logs in waits until the HSM knows what was there then.
-        let client = only(&cluster, number);
+        // No wait is needed, because a login waits until the HSM has applied everything committed before it.
+        let client = client_for(&cluster, number);
         client.log_in("app", USER_PASSWORD, Some(Role::CryptoUser)).unwrap();
-        assert_eq!(labels(&client, "shared"), 1, "HSM {number}");
+        assert_eq!(count_labeled(&client, "shared"), 1, "HSM {number}");
         assert_eq!(sign(&client, &key), signature, "HSM {number}");
-        // Any of them takes changes.
-        make(&client, &format!("by {number}"));
+        // Every HSM accepts writes.
+        generate_key(&client, &format!("by {number}"));
     }
-    expect_equal(&cluster, &[1, 2, 3]);
+    wait_for_convergence(&cluster, &[1, 2, 3]);
     let status = status(&cluster.client().unwrap());
     assert_eq!((status.hsms.len(), status.warnings.len()), (3, 0), "{:?}", status.warnings);
 }
 
 #[test]
-fn without_a_majority_keys_are_used_and_changes_refused_with_the_cause() {
+fn without_a_majority_keys_work_and_writes_fail_with_the_cause() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
-    let client = only(&cluster, 1);
+    let client = client_for(&cluster, 1);
     client.log_in("app", USER_PASSWORD, Some(Role::CryptoUser)).unwrap();
-    let key = make(&client, "before");
+    let key = generate_key(&client, "before");
     let signature = sign(&client, &key);
     for number in ["2", "3"] {
         cluster.dev(&["kill", number]).unwrap();
@@ -180,54 +180,54 @@ fn without_a_majority_keys_are_used_and_changes_refused_with_the_cause() {
     assert!(refused.contains("no majority"), "{refused}");
     assert_eq!(sign(&client, &key), signature);
     cluster.dev(&["start", "2"]).unwrap();
-    make(&client, "with two of three");
+    generate_key(&client, "with two of three");
 }
 
 #[test]
-fn an_hsm_that_was_taken_out_gets_nothing_more() {
+fn removed_hsm_leaves_the_membership_and_exits() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = cluster.user().unwrap();
-    make(&client, "before");
-    let out = status(&client).hsms.into_iter().find(|hsm| hsm.zone == "3").unwrap();
-    let name = casemate_protocol::identity::HsmId::from_bytes(out.hsm.try_into().unwrap());
+    generate_key(&client, "before");
+    let removed = status(&client).hsms.into_iter().find(|hsm| hsm.zone == "3").unwrap();
+    let name = casemate_protocol::identity::HsmId::from_bytes(removed.hsm.try_into().unwrap());
     cluster.become_admin();
     cluster.casemate(&["cluster", "remove-hsm", "--hsm", &name.to_string()]).unwrap();
     let again = cluster.casemate(&["cluster", "remove-hsm", "--hsm", &name.to_string()]);
     assert!(again.unwrap_err().to_string().contains("no such HSM"));
-    let two = only(&cluster, 1);
-    assert_eq!(status(&two).hsms.len(), 2);
-    make(&two_logged_in(&cluster), "after");
-    expect_equal(&cluster, &[1, 2]);
+    let remaining = client_for(&cluster, 1);
+    assert_eq!(status(&remaining).hsms.len(), 2);
+    generate_key(&user_of_second_hsm(&cluster), "after");
+    wait_for_convergence(&cluster, &[1, 2]);
     let waiting = cluster.casemate(&["cluster", "list-joining"]).unwrap();
     assert!(waiting.contains("no HSM is waiting"), "{waiting}");
     let log = || std::fs::read_to_string(cluster.path().join("hsm-3/log")).unwrap();
-    until("the one that was taken out ends", || {
+    until("the removed HSM exits", || {
         log().contains("it was removed from the cluster").then_some(())
     });
 }
 
-fn two_logged_in(cluster: &Cluster) -> Client {
-    let client = only(cluster, 2);
+fn user_of_second_hsm(cluster: &Cluster) -> Client {
+    let client = client_for(cluster, 2);
     client.log_in("app", USER_PASSWORD, Some(Role::CryptoUser)).unwrap();
     client
 }
 
-/// What an application made is there for it at once, also through an HSM that was away meanwhile and does not know of it yet.
+/// A client reads its own writes, even through an HSM that was down when they were committed and has not caught up.
 #[test]
-fn a_key_is_found_through_an_hsm_that_does_not_know_of_it_yet() {
+fn client_reads_its_own_write_through_a_lagging_hsm() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let mut config = Config::load(&cluster.config_path()).unwrap();
     config.addresses.retain(|address| !address.ends_with(".3.1:2223"));
     config.every_hsm = false;
     let client = Client::new(config);
     client.log_in("app", USER_PASSWORD, Some(Role::CryptoUser)).unwrap();
-    let before = make(&client, "before");
-    expect_equal(&cluster, &[1, 2, 3]);
+    let before = generate_key(&client, "before");
+    wait_for_convergence(&cluster, &[1, 2, 3]);
     cluster.dev(&["kill", "2"]).unwrap();
-    let key = make(&client, "made meanwhile");
+    let key = generate_key(&client, "during the outage");
     cluster.dev(&["kill", "1"]).unwrap();
     cluster.dev(&["start", "2"]).unwrap();
     sign(&client, &before);
-    assert_eq!(labels(&client, "made meanwhile"), 1);
+    assert_eq!(count_labeled(&client, "during the outage"), 1);
     sign(&client, &key);
 }

@@ -1,4 +1,4 @@
-//! Without a majority: what goes on by default, and what stops where the key or the cluster is strict.
+//! Without a majority, keys keep working by default, and stop if the key or the cluster is strict.
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use casemate_protocol::messages::{Answer, Ask, GenerateKey, MechanismUse, Object
 use casemate_protocol::{Attribute, AttributeType, Mechanism, Template};
 use casemate_tests::{Build, Cluster, Shim, until};
 
-use crate::clocks::restart_with;
+use crate::clocks::restart_third_with;
 use crate::revocation::user;
-use crate::{expect_equal, leader, make, sign, signing};
+use crate::{generate_key, leader, sign, sign_request, wait_for_convergence};
 
-/// Makes a key that is used only in contact with the majority.
-fn make_strict(client: &Client) -> ObjectReference {
+/// Generates a key that works only while its HSM is in contact with a majority.
+fn generate_strict_key(client: &Client) -> ObjectReference {
     let template = Template::default()
         .with(Attribute::flag(AttributeType::Token, true))
         .with(Attribute::flag(AttributeType::NeedsMajority, true))
@@ -25,36 +25,37 @@ fn make_strict(client: &Client) -> ObjectReference {
     made.object.unwrap()
 }
 
-/// Uses a key until that is refused with the cause: less than a second after the majority was lost.
+/// Signs until the HSM refuses for lack of a majority, which it does within a second of losing it.
 fn expect_refused(client: &Client, key: &ObjectReference) {
     until("a refusal", || {
-        let refused = client.call_within(signing(key), Duration::from_secs(3)).map(drop).err()?;
+        let refused =
+            client.call_within(sign_request(key), Duration::from_secs(3)).map(drop).err()?;
         refused.to_string().contains("cannot reach a majority").then_some(())
     });
 }
 
 #[test]
-fn without_a_majority_keys_go_on_unless_they_or_the_cluster_are_strict() {
+fn without_a_majority_only_strict_keys_and_clusters_stop() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = user(&cluster, 1);
-    let (strict, plain) = (make_strict(&client), make(&client, "plain"));
+    let (strict, plain) = (generate_strict_key(&client), generate_key(&client, "plain"));
     let signature = sign(&client, &plain);
     for number in ["2", "3"] {
         cluster.dev(&["kill", number]).unwrap();
     }
     assert_eq!(sign(&client, &plain), signature);
     expect_refused(&client, &strict);
-    // Also if the one that is left led until now.
-    until("the status says it", || {
-        let told = cluster.casemate(&["cluster", "status"]).unwrap();
-        (told.contains("read-only") && told.contains("zone 1: isolated")).then_some(())
+    // The status reports this even if the survivor was the leader.
+    until("the status reports the isolation", || {
+        let report = cluster.casemate(&["cluster", "status"]).unwrap();
+        (report.contains("read-only") && report.contains("zone 1: isolated")).then_some(())
     });
     cluster.dev(&["start", "2"]).unwrap();
     sign(&client, &strict);
 
     cluster.become_admin();
-    let told = cluster.casemate(&["cluster", "settings", "--majority", "strict"]).unwrap();
-    assert!(told.contains("majority:         strict"), "{told}");
+    let report = cluster.casemate(&["cluster", "settings", "--majority", "strict"]).unwrap();
+    assert!(report.contains("majority:         strict"), "{report}");
     assert_eq!(sign(&client, &plain), signature);
     cluster.dev(&["kill", "2"]).unwrap();
     expect_refused(&client, &plain);
@@ -62,12 +63,12 @@ fn without_a_majority_keys_go_on_unless_they_or_the_cluster_are_strict() {
     assert_eq!(sign(&client, &plain), signature);
 }
 
-/// A change that cannot be is refused by the one that is left, and its word counts more than the silence of the others.
+/// The client reports the survivor's refusal of a write, rather than the other HSMs' unreachability.
 #[test]
-fn a_change_without_a_majority_names_that_cause_soon() {
+fn write_without_a_majority_fails_early_with_that_cause() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = cluster.user().unwrap();
-    let key = make(&client, "before");
+    let key = generate_key(&client, "before");
     for number in [leader(&cluster) % 3 + 1, leader(&cluster)] {
         cluster.dev(&["kill", &number.to_string()]).unwrap();
     }
@@ -80,9 +81,10 @@ fn a_change_without_a_majority_names_that_cause_soon() {
     sign(&client, &key);
 }
 
-/// A change waits for a majority, and its number must not be forgotten meanwhile; but session keys, which no HSM remembers, do not wait for it.
+/// A pending write must stay in the retry window. Session keys, which no HSM stores, do not use that window and so do
+/// not wait for it.
 #[test]
-fn session_keys_are_made_while_a_change_waits_for_a_majority() {
+fn session_keys_are_generated_while_a_write_waits_for_a_majority() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = user(&cluster, 1);
     for number in ["2", "3"] {
@@ -97,22 +99,22 @@ fn session_keys_are_made_while_a_change_waits_for_a_majority() {
         Ask::GenerateKey(GenerateKey { mechanism: Some(mechanism), template: Some(template) })
     };
     std::thread::scope(|scope| {
-        let change = scope.spawn(|| client.call(key(true)).map(drop));
-        // The other thread may begin a little later.
+        let write = scope.spawn(|| client.call(key(true)).map(drop));
+        // Twice the window, because the other thread may start late.
         for _ in 0..2 * RETRY_WINDOW_REPLIES {
             client.call_within(key(false), Duration::from_secs(5)).unwrap();
         }
-        assert!(!change.is_finished());
+        assert!(!write.is_finished());
         cluster.dev(&["start", "2"]).unwrap();
-        change.join().unwrap().unwrap();
+        write.join().unwrap().unwrap();
     });
 }
 
 #[test]
-fn an_hsm_without_a_majority_serves_no_longer_than_the_cluster_says() {
+fn isolated_hsm_stops_serving_at_the_isolation_limit() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = user(&cluster, 1);
-    let key = make(&client, "key");
+    let key = generate_key(&client, "key");
     cluster.become_admin();
     cluster.casemate(&["cluster", "settings", "--isolation-limit", "4"]).unwrap();
     for number in ["2", "3"] {
@@ -120,7 +122,7 @@ fn an_hsm_without_a_majority_serves_no_longer_than_the_cluster_says() {
     }
     sign(&client, &key);
     let refused = || {
-        let refused = client.call_within(signing(&key), Duration::from_secs(1)).map(drop);
+        let refused = client.call_within(sign_request(&key), Duration::from_secs(1)).map(drop);
         refused.err().filter(|error| error.to_string().contains("than the isolation limit"))
     };
     until("the limit", refused);
@@ -128,24 +130,25 @@ fn an_hsm_without_a_majority_serves_no_longer_than_the_cluster_says() {
     sign(&client, &key);
 }
 
-/// Its machine was suspended behind the partition: the time that it slept counts, although its process saw nothing of it.
+/// The time that a partitioned machine is suspended counts toward the limit, although its process did not run.
 #[test]
-fn an_hsm_whose_machine_slept_without_a_majority_does_not_serve_on() {
+fn suspension_counts_toward_the_isolation_limit() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let shim = Shim::build(cluster.work()).unwrap();
-    restart_with(&shim, &mut cluster);
+    restart_third_with(&shim, &mut cluster);
     let client = user(&cluster, 3);
-    let key = make(&client, "key");
+    let key = generate_key(&client, "key");
     cluster.become_admin();
     cluster.casemate(&["cluster", "settings", "--isolation-limit", "600"]).unwrap();
-    expect_equal(&cluster, &[1, 2, 3]);
+    wait_for_convergence(&cluster, &[1, 2, 3]);
     for number in ["1", "2"] {
         cluster.dev(&["kill", number]).unwrap();
     }
     sign(&client, &key);
     shim.simulate_suspend(1_200).unwrap();
     until("a refusal", || {
-        let refused = client.call_within(signing(&key), Duration::from_secs(1)).map(drop).err()?;
+        let refused =
+            client.call_within(sign_request(&key), Duration::from_secs(1)).map(drop).err()?;
         refused.to_string().contains("than the isolation limit").then_some(())
     });
     cluster.dev(&["start", "2"]).unwrap();

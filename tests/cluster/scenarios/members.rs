@@ -1,4 +1,4 @@
-//! HSMs that come, go, move and are replaced.
+//! Membership changes: HSMs are added, removed, replaced and moved to other addresses.
 
 use casemate_client::{Client, Config};
 use casemate_protocol::Role;
@@ -7,7 +7,9 @@ use casemate_protocol::messages::HsmStatus;
 use casemate_tests::{Build, Cluster, USER_PASSWORD, until};
 
 use crate::load::Load;
-use crate::{expect_equal, labels, leader, make, only, status, with_one_address};
+use crate::{
+    client_for, count_labeled, generate_key, leader, status, wait_for_convergence, with_one_address,
+};
 
 pub(crate) fn name(hsm: &HsmStatus) -> String {
     HsmId::from_bytes(hsm.hsm.as_slice().try_into().unwrap()).to_string()
@@ -19,7 +21,7 @@ pub(crate) fn of_zone(client: &Client, zone: u8) -> HsmStatus {
 
 /// Waits until a daemon whose data was removed asks to join, and returns its new id.
 pub(crate) fn successor(cluster: &Cluster, number: u8, old: &str) -> String {
-    until("the new one says who it is", || {
+    until("the new HSM logs its id", || {
         let log =
             std::fs::read_to_string(cluster.path().join(format!("hsm-{number}/log"))).unwrap();
         let waits = |line: &&str| line.contains("waiting to join") && line.contains("cause=");
@@ -35,101 +37,102 @@ fn voters(client: &Client) -> usize {
 }
 
 #[test]
-fn of_nine_hsms_seven_vote_and_a_learner_takes_the_place_of_one_that_is_taken_out() {
+fn seven_of_nine_hsms_vote_and_a_learner_replaces_a_removed_voter() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "9"]).unwrap();
-    let first = only(&cluster, 1);
+    let first = client_for(&cluster, 1);
     assert_eq!((status(&first).hsms.len(), voters(&first)), (9, 7));
     let learner = status(&first).hsms.into_iter().find(|hsm| !hsm.votes).unwrap();
     let learner: u8 = learner.zone.parse().unwrap();
-    let client = only(&cluster, learner);
+    let client = client_for(&cluster, learner);
     client.log_in("app", USER_PASSWORD, Some(Role::CryptoUser)).unwrap();
-    make(&client, "by a learner");
-    expect_equal(&cluster, &[1, 2, 3, 4, 5, 6, 7, 8, 9]);
+    generate_key(&client, "by a learner");
+    wait_for_convergence(&cluster, &[1, 2, 3, 4, 5, 6, 7, 8, 9]);
     cluster.become_admin();
-    let out = status(&first).hsms.into_iter().find(|hsm| hsm.votes && !hsm.leader).unwrap();
-    cluster.casemate(&["cluster", "remove-hsm", "--hsm", &name(&out)]).unwrap();
-    let stays = if out.zone == "1" { only(&cluster, learner) } else { first };
+    let removed = status(&first).hsms.into_iter().find(|hsm| hsm.votes && !hsm.leader).unwrap();
+    cluster.casemate(&["cluster", "remove-hsm", "--hsm", &name(&removed)]).unwrap();
+    let survivor = if removed.zone == "1" { client_for(&cluster, learner) } else { first };
     until("seven of eight vote", || {
-        (status(&stays).hsms.len() == 8 && voters(&stays) == 7).then_some(())
+        (status(&survivor).hsms.len() == 8 && voters(&survivor) == 7).then_some(())
     });
 }
 
 #[test]
-fn a_dead_hsm_and_the_leader_are_replaced_and_every_key_is_there() {
+fn replacing_a_dead_hsm_and_the_leader_loses_no_key() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = cluster.user().unwrap();
-    make(&client, "before");
+    generate_key(&client, "before");
     cluster.become_admin();
     let before: Vec<String> = status(&client).hsms.iter().map(name).collect();
     let dead = if leader(&cluster) == 3 { 2 } else { 3 };
     cluster.dev(&["kill", &dead.to_string()]).unwrap();
-    let said = cluster.dev(&["replace", &dead.to_string()]).unwrap();
-    assert!(said.contains(" replaced "), "{said}");
-    let leads = leader(&cluster);
-    cluster.dev(&["replace", &leads.to_string()]).unwrap();
-    // A new one knows the others also when it starts again, whatever its state says of them.
-    cluster.dev(&["kill", &leads.to_string()]).unwrap();
-    cluster.dev(&["start", &leads.to_string()]).unwrap();
-    expect_equal(&cluster, &[1, 2, 3]);
+    let printed = cluster.dev(&["replace", &dead.to_string()]).unwrap();
+    assert!(printed.contains(" replaced "), "{printed}");
+    let leader_number = leader(&cluster);
+    cluster.dev(&["replace", &leader_number.to_string()]).unwrap();
+    // A new HSM still knows its peers after a restart, whatever its replicated state records about them.
+    cluster.dev(&["kill", &leader_number.to_string()]).unwrap();
+    cluster.dev(&["start", &leader_number.to_string()]).unwrap();
+    wait_for_convergence(&cluster, &[1, 2, 3]);
     for number in 1..=3 {
-        let one = only(&cluster, number);
+        let one = client_for(&cluster, number);
         one.log_in("app", USER_PASSWORD, Some(Role::CryptoUser)).unwrap();
-        assert_eq!(labels(&one, "before"), 1, "HSM {number}");
-        make(&one, &format!("by {number}"));
+        assert_eq!(count_labeled(&one, "before"), 1, "HSM {number}");
+        generate_key(&one, &format!("by {number}"));
     }
     let now: Vec<String> = status(&client).hsms.iter().map(name).collect();
     let stayed = now.iter().filter(|hsm| before.contains(hsm)).count();
     assert_eq!((now.len(), stayed, voters(&client)), (3, 1, 3));
 }
 
-/// As on many machines: a new HSM waits until an admin names it and the one that it replaces.
+/// The procedure for separate machines: a new HSM waits until an admin names it and the HSM that it replaces.
 #[test]
-fn a_new_hsm_that_is_named_takes_the_place_of_a_dead_one() {
+fn admin_replaces_a_dead_hsm_with_a_waiting_one() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = cluster.user().unwrap();
-    make(&client, "before");
+    generate_key(&client, "before");
     cluster.become_admin();
     let old = name(&of_zone(&client, 3));
     cluster.dev(&["kill", "3"]).unwrap();
-    let place = |name: &str| cluster.path().join(name).display().to_string();
-    std::fs::remove_dir_all(place("hsm-3/data")).unwrap();
+    let path_of = |name: &str| cluster.path().join(name).display().to_string();
+    std::fs::remove_dir_all(path_of("hsm-3/data")).unwrap();
     std::thread::scope(|scope| {
         let starting = scope.spawn(|| cluster.dev(&["start", "3"]));
         let new = successor(&cluster, 3, &old);
-        let (key, certificate) = (place("customerCA.key"), place("customerCA.crt"));
-        let consent = ["--customer-key", &key, "--customer-cert", &certificate];
+        let (key, certificate) = (path_of("customerCA.key"), path_of("customerCA.crt"));
+        let authorization = ["--customer-key", &key, "--customer-cert", &certificate];
         let replace = ["cluster", "replace-hsm", "--hsm", &old, "--by", &new];
-        let said = cluster.casemate(&[&replace[..], &consent[..]].concat()).unwrap();
-        assert!(said.contains(&format!("{new} replaced {old}\n")), "{said}");
+        let printed = cluster.casemate(&[&replace[..], &authorization[..]].concat()).unwrap();
+        assert!(printed.contains(&format!("{new} replaced {old}\n")), "{printed}");
         // Both took part in the change, so neither may report the old voters.
-        assert_eq!([1, 2].map(|number| voters(&only(&cluster, number))), [3, 3]);
+        assert_eq!([1, 2].map(|number| voters(&client_for(&cluster, number))), [3, 3]);
         starting.join().unwrap().unwrap();
         assert_eq!(name(&of_zone(&client, 3)), new);
     });
-    expect_equal(&cluster, &[1, 2, 3]);
+    wait_for_convergence(&cluster, &[1, 2, 3]);
     assert_eq!((status(&client).hsms.len(), voters(&client)), (3, 3));
 }
 
-/// With four voters, of whom the old one is gone, changes would stop.
+/// If the replaced HSM still counted as a fourth voter, one more loss would stop writes.
 #[test]
-fn right_after_a_replacement_any_hsm_may_die() {
+fn any_hsm_may_fail_right_after_a_replacement() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = cluster.user().unwrap();
     cluster.become_admin();
     cluster.dev(&["replace", "2"]).unwrap();
     cluster.dev(&["kill", "2"]).unwrap();
-    make(&client, "without the new one");
+    generate_key(&client, "without the new HSM");
     cluster.dev(&["start", "2"]).unwrap();
-    expect_equal(&cluster, &[1, 2, 3]);
+    wait_for_convergence(&cluster, &[1, 2, 3]);
     cluster.dev(&["replace", "3"]).unwrap();
     cluster.dev(&["kill", "2"]).unwrap();
-    make(&client, "without one that stayed");
+    generate_key(&client, "without an HSM that was not just replaced");
     assert_eq!(voters(&client), 3);
 }
 
-/// Three of the four vote, and one after the other two of them die: the second loss is survived, for the fourth votes by then.
+/// Three of four HSMs vote, and two voters die in turn. The cluster survives the second loss, because the learner has
+/// been promoted by then.
 #[test]
-fn a_learner_votes_in_the_place_of_an_hsm_that_stays_away() {
+fn learner_is_promoted_when_a_voter_stays_unreachable() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "4"]).unwrap();
     let client = cluster.user().unwrap();
     let votes = |zone: &str| {
@@ -143,7 +146,7 @@ fn a_learner_votes_in_the_place_of_an_hsm_that_stays_away() {
     let lost = others.next().unwrap();
     cluster.dev(&["kill", lost]).unwrap();
     for zone in zones.into_iter().filter(|zone| *zone != lost) {
-        let hsm = only(&cluster, zone.parse().unwrap());
+        let hsm = client_for(&cluster, zone.parse().unwrap());
         until("the learner replaces the lost voter", || {
             let status = status(&hsm);
             let voters = status.hsms.iter().filter(|hsm| hsm.votes).map(|hsm| hsm.zone.as_str());
@@ -153,45 +156,45 @@ fn a_learner_votes_in_the_place_of_an_hsm_that_stays_away() {
         });
     }
     cluster.dev(&["kill", others.next().unwrap()]).unwrap();
-    make(&client, "with two of four");
+    generate_key(&client, "with two of four");
     cluster.dev(&["start", lost]).unwrap();
-    make(&client, "and it learns");
+    generate_key(&client, "after the lost voter returned");
 }
 
-/// The command must learn from the others how it went on.
+/// The command must learn the outcome from the other HSMs.
 #[test]
-fn the_one_hsm_that_the_configuration_names_is_taken_out() {
+fn only_configured_hsm_can_be_removed() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
-    let goes = if leader(&cluster) == 3 { 2 } else { 3 };
-    let goes = of_zone(&cluster.client().unwrap(), goes);
+    let removed = if leader(&cluster) == 3 { 2 } else { 3 };
+    let removed = of_zone(&cluster.client().unwrap(), removed);
     cluster.become_admin();
-    let config = with_one_address(&cluster, &goes.address);
+    let config = with_one_address(&cluster, &removed.address);
     cluster.set_environment("CASEMATE_CONFIG", &config);
-    cluster.casemate(&["cluster", "remove-hsm", "--hsm", &name(&goes)]).unwrap();
+    cluster.casemate(&["cluster", "remove-hsm", "--hsm", &name(&removed)]).unwrap();
 }
 
-/// What it had begun goes on at the next leader, and it ends by itself.
+/// The next leader completes the removal, and the removed HSM exits.
 #[test]
-fn the_leader_is_taken_out_while_applications_work() {
+fn leader_is_removed_under_load() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "4"]).unwrap();
     let load = Load::start(&cluster);
-    load.goes_on();
+    load.wait_for_progress();
     cluster.become_admin();
-    let leads = leader(&cluster);
-    let out = name(&of_zone(&cluster.client().unwrap(), leads));
-    cluster.casemate(&["cluster", "remove-hsm", "--hsm", &out]).unwrap();
-    load.goes_on();
-    let stay: Vec<u8> = (1..=4).filter(|number| *number != leads).collect();
-    load.end_on(&cluster, &stay);
-    let log = cluster.path().join(format!("hsm-{leads}/log"));
-    until("the old one ends, and says why", || {
-        let said = std::fs::read_to_string(&log).unwrap();
-        said.contains("it was removed from the cluster: add it as a new member").then_some(())
+    let leader_number = leader(&cluster);
+    let removed = name(&of_zone(&cluster.client().unwrap(), leader_number));
+    cluster.casemate(&["cluster", "remove-hsm", "--hsm", &removed]).unwrap();
+    load.wait_for_progress();
+    let survivors: Vec<u8> = (1..=4).filter(|number| *number != leader_number).collect();
+    load.finish_on(&cluster, &survivors);
+    let log = cluster.path().join(format!("hsm-{leader_number}/log"));
+    until("the removed HSM exits and logs the cause", || {
+        let printed = std::fs::read_to_string(&log).unwrap();
+        printed.contains("it was removed from the cluster: add it as a new member").then_some(())
     });
 }
 
 #[test]
-fn what_makes_no_sense_of_the_members_is_refused_with_its_cause() {
+fn invalid_membership_changes_are_refused_with_their_cause() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     cluster.become_admin();
     let client = cluster.client().unwrap();
@@ -199,25 +202,27 @@ fn what_makes_no_sense_of_the_members_is_refused_with_its_cause() {
     let directory = cluster.path().display().to_string();
     let (key, certificate) =
         (format!("{directory}/customerCA.key"), format!("{directory}/customerCA.crt"));
-    let consent = ["--customer-key", key.as_str(), "--customer-cert", certificate.as_str()];
+    let authorization = ["--customer-key", key.as_str(), "--customer-cert", certificate.as_str()];
     let refused = |arguments: &[&str], cause: &str| {
-        let said = cluster.casemate(&[&["cluster"], arguments].concat()).unwrap_err().to_string();
-        assert!(said.contains(cause), "{arguments:?}: {said}");
+        let printed =
+            cluster.casemate(&[&["cluster"], arguments].concat()).unwrap_err().to_string();
+        assert!(printed.contains(cause), "{arguments:?}: {printed}");
     };
-    let add = |hsm| [&["add-hsm", "--hsm", hsm], &consent[..]].concat();
-    let replace = |old, new| [&["replace-hsm", "--hsm", old, "--by", new], &consent[..]].concat();
-    let nobody = "hsm-aaaaaaaaaaaaaaaa";
+    let add = |hsm| [&["add-hsm", "--hsm", hsm], &authorization[..]].concat();
+    let replace =
+        |old, new| [&["replace-hsm", "--hsm", old, "--by", new], &authorization[..]].concat();
+    let unknown = "hsm-aaaaaaaaaaaaaaaa";
     refused(&add(&two), "is already a member");
-    refused(&add(nobody), "has not asked to join");
-    refused(&replace(&one, nobody), "has not asked to join");
-    refused(&replace(nobody, &two), "is not a member");
+    refused(&add(unknown), "has not asked to join");
+    refused(&replace(&one, unknown), "has not asked to join");
+    refused(&replace(unknown, &two), "is not a member");
     refused(&replace(&two, &two), "cannot replace itself");
-    refused(&["remove-hsm", "--hsm", nobody], "no such HSM");
-    // Two of three must answer: one that does not is no help for one that is taken out.
+    refused(&["remove-hsm", "--hsm", unknown], "no such HSM");
+    // An unreachable HSM does not count toward the majority that must remain after a removal.
     cluster.dev(&["kill", "3"]).unwrap();
     until("the cause", || {
-        let said = cluster.casemate(&["cluster", "status"]).unwrap();
-        said.contains("zone 3: unreachable").then_some(())
+        let printed = cluster.casemate(&["cluster", "status"]).unwrap();
+        printed.contains("zone 3: unreachable").then_some(())
     });
     let other = if leader(&cluster) == 1 { &two } else { &one };
     until("a refusal", || {
@@ -225,11 +230,11 @@ fn what_makes_no_sense_of_the_members_is_refused_with_its_cause() {
         refused.to_string().contains("would lose its majority").then_some(())
     });
     cluster.casemate(&["cluster", "remove-hsm", "--hsm", &three]).unwrap();
-    make(&cluster.user().unwrap(), "with the two that are left");
+    generate_key(&cluster.user().unwrap(), "with the remaining two");
 }
 
-/// Replaces all but the first and the fifth, of whom the fifth is away; then one of the new ones leads.
-pub(crate) fn let_new_ones_lead(cluster: &mut Cluster) {
+/// Kills member 5, replaces HSMs 2 to 4, and makes sure that one of the replacements is the leader.
+pub(crate) fn elect_a_new_member(cluster: &mut Cluster) {
     cluster.become_admin();
     cluster.dev(&["kill", "5"]).unwrap();
     for number in ["2", "3", "4"] {
@@ -244,38 +249,38 @@ pub(crate) fn let_new_ones_lead(cluster: &mut Cluster) {
     }
 }
 
-/// Its log says nothing of the new ones, and would come from nobody else.
+/// The returning HSM's log names none of the new members, and only the leader can update that log.
 #[test]
-fn an_hsm_that_was_away_follows_one_that_was_let_in_meanwhile() {
+fn returning_hsm_follows_a_leader_admitted_during_its_absence() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "5"]).unwrap();
-    let_new_ones_lead(&mut cluster);
-    let leads = leader(&cluster);
+    elect_a_new_member(&mut cluster);
+    let leader_number = leader(&cluster);
     cluster.dev(&["start", "5"]).unwrap();
-    expect_equal(&cluster, &[1, 2, 3, 4, 5]);
-    assert_eq!(leader(&cluster), leads);
+    wait_for_convergence(&cluster, &[1, 2, 3, 4, 5]);
+    assert_eq!(leader(&cluster), leader_number);
 }
 
-/// It is started with another address, and the others know only the old one: its own connections tell them.
+/// Its peers know only the old address, and learn the new one from its own connections.
 #[test]
-fn an_hsm_that_moved_is_found_again() {
+fn hsm_is_found_at_its_new_address() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
-    let moves = if leader(&cluster) == 2 { 3 } else { 2 };
-    cluster.dev(&["kill", &moves.to_string()]).unwrap();
-    make(&cluster.user().unwrap(), "meanwhile");
-    let path = cluster.path().join(format!("hsm-{moves}/hsmd.toml"));
+    let moving = if leader(&cluster) == 2 { 3 } else { 2 };
+    cluster.dev(&["kill", &moving.to_string()]).unwrap();
+    generate_key(&cluster.user().unwrap(), "meanwhile");
+    let path = cluster.path().join(format!("hsm-{moving}/hsmd.toml"));
     let text = std::fs::read_to_string(&path).unwrap();
-    let (old, new) = (format!(".{moves}.1:"), format!(".4{moves}.1:"));
+    let (old, new) = (format!(".{moving}.1:"), format!(".4{moving}.1:"));
     std::fs::write(&path, text.replace(&old, &new)).unwrap();
-    cluster.dev(&["start", &moves.to_string()]).unwrap();
+    cluster.dev(&["start", &moving.to_string()]).unwrap();
     let config = Config::load(&cluster.config_path()).unwrap();
     let moved = Client::new(config.only(cluster.address().replace(".1.1:", &new)));
-    let stays = only(&cluster, if leader(&cluster) == 1 { 1 } else { leader(&cluster) });
-    until("the others know where it is", || {
-        let hsm = of_zone(&stays, moves);
+    let survivor = client_for(&cluster, if leader(&cluster) == 1 { 1 } else { leader(&cluster) });
+    until("its peers know the new address", || {
+        let hsm = of_zone(&survivor, moving);
         (hsm.address.contains(&new) && hsm.health == "ok").then_some(())
     });
-    until("it has what they have", || {
-        let (one, other) = (status(&moved), status(&stays));
+    until("the moved HSM has caught up", || {
+        let (one, other) = (status(&moved), status(&survivor));
         ((one.index, one.state_hash) == (other.index, other.state_hash)).then_some(())
     });
 }

@@ -1,4 +1,4 @@
-//! The previous release beside this one in a cluster, and an upgrade from the one to the other while applications work.
+//! Clusters that mix the previous release with this one, and upgrades under load.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use casemate_tests::{Build, Cluster, USER_PASSWORD, program, until};
 
 use crate::load::Load;
 use crate::revocation::Stopped;
-use crate::{expect_equal, leader, make, only, sign, status};
+use crate::{client_for, generate_key, leader, sign, status, wait_for_convergence};
 
 const NEW: &str = env!("CARGO_PKG_VERSION");
 
-/// A cluster that the previous release made, and the command line of this one.
+/// A cluster created by the previous release, and driven by this release's CLI.
 fn older_cluster() -> Cluster {
     let release = program(Build::Previous, "casemate");
     assert!(
@@ -27,27 +27,27 @@ fn older_cluster() -> Cluster {
     cluster
 }
 
-/// What an HSM says of itself.
+/// The version that an HSM reports for itself.
 fn version(cluster: &Cluster, number: u8) -> String {
-    let hsms = status(&only(cluster, number)).hsms;
+    let hsms = status(&client_for(cluster, number)).hsms;
     hsms.into_iter().find(|hsm| hsm.this).unwrap().version
 }
 
 fn user_of(cluster: &Cluster, number: u8) -> Client {
-    let client = only(cluster, number);
+    let client = client_for(cluster, number);
     client.log_in("app", USER_PASSWORD, Some(Role::CryptoUser)).unwrap();
     client
 }
 
-/// Starts an HSM again: with the daemon beside the command line that does it.
+/// Restarts an HSM. It runs the daemon of the CLI's release afterwards.
 fn restart(cluster: &Cluster, number: u8) {
     cluster.dev(&["kill", &number.to_string()]).unwrap();
     cluster.dev(&["start", &number.to_string()]).unwrap();
 }
 
-/// Waits until one of the older HSMs leads, and has led while 50 changes went through the new one.
+/// Waits until an HSM of the previous release has stayed the leader during 50 writes through the HSM `new`.
 fn older_leader(cluster: &Cluster, new: u8) -> u8 {
-    let changing = user_of(cluster, new);
+    let writer = user_of(cluster, new);
     let mut changes = 0;
     until("an older HSM that leads", || {
         let before = leader(cluster);
@@ -57,13 +57,13 @@ fn older_leader(cluster: &Cluster, new: u8) -> u8 {
         }
         for _ in 0..50 {
             changes += 1;
-            make(&changing, &format!("change {changes}"));
+            generate_key(&writer, &format!("change {changes}"));
         }
         (leader(cluster) == before).then_some(before)
     })
 }
 
-/// Whether a snapshot of the raised level lies on the disk of an HSM: behind the magic is the version.
+/// Whether an HSM has stored a snapshot in the new feature level's format. The version follows the magic.
 fn has_new_snapshot(cluster: &Cluster, number: u8) -> bool {
     let data = cluster.path().join(format!("hsm-{number}/data"));
     let files = std::fs::read_dir(data).unwrap().map(|file| file.unwrap().path());
@@ -76,23 +76,23 @@ fn has_new_snapshot(cluster: &Cluster, number: u8) -> bool {
 }
 
 #[test]
-fn the_previous_release_and_this_one_are_one_cluster() {
+fn previous_and_current_release_form_one_cluster() {
     let cluster = older_cluster();
     let old = version(&cluster, 1);
     assert_ne!(old, NEW);
-    let first = make(&cluster.user().unwrap(), "made before");
+    let first = generate_key(&cluster.user().unwrap(), "before");
     let signature = sign(&cluster.user().unwrap(), &first);
     let new = if leader(&cluster) == 3 { 2 } else { 3 };
     restart(&cluster, new);
     assert_eq!(version(&cluster, new), NEW);
-    let leads = older_leader(&cluster, new);
-    assert_eq!(version(&cluster, leads), old);
-    // What either makes, both use.
-    let (by_old, by_new) = (user_of(&cluster, leads), user_of(&cluster, new));
-    for (maker, label) in [(&by_old, "by the old one"), (&by_new, "by the new one")] {
-        let key = make(maker, label);
-        // The other one is another application, which does not know what this one has seen.
-        expect_equal(&cluster, &[1, 2, 3]);
+    let leader_number = older_leader(&cluster, new);
+    assert_eq!(version(&cluster, leader_number), old);
+    // Both releases can use a key that either generates.
+    let (by_old, by_new) = (user_of(&cluster, leader_number), user_of(&cluster, new));
+    for (user, label) in [(&by_old, "by the old one"), (&by_new, "by the new one")] {
+        let key = generate_key(user, label);
+        // The other client has not seen this write, so it could still read older state.
+        wait_for_convergence(&cluster, &[1, 2, 3]);
         assert_eq!(sign(&by_old, &key), sign(&by_new, &key), "{label}");
         assert_eq!(sign(&by_new, &first), signature);
     }
@@ -108,65 +108,65 @@ fn the_previous_release_and_this_one_are_one_cluster() {
             "letmein-eve",
         ])
         .unwrap();
-    expect_equal(&cluster, &[1, 2, 3]);
+    wait_for_convergence(&cluster, &[1, 2, 3]);
     let early = cluster.casemate(&["cluster", "raise-feature-level"]).unwrap_err().to_string();
     assert!(early.contains(&old) && early.contains("upgrade all of them first"), "{early}");
-    expect_equal(&cluster, &[1, 2, 3]);
+    wait_for_convergence(&cluster, &[1, 2, 3]);
 }
 
-/// An election in the middle of an upgrade may make the new one lead.
+/// An election during an upgrade can make an upgraded HSM the leader.
 #[test]
-fn this_release_leads_the_previous_one() {
+fn current_release_leads_the_previous_one() {
     let cluster = older_cluster();
     let old = version(&cluster, 1);
     // The highest node id wins a tie.
     restart(&cluster, 3);
     assert_eq!(version(&cluster, 3), NEW);
-    let let_it_lead = || {
-        until("the new one leads", || {
-            let leads = leader(&cluster);
-            if leads == 3 {
+    let elect_upgraded_hsm = || {
+        until("the upgraded HSM is the leader", || {
+            let leader_number = leader(&cluster);
+            if leader_number == 3 {
                 return Some(());
             }
-            // An HSM draws its election timeout at start, and one with the longest never wins.
+            // An HSM picks a random election timeout at startup, and never wins with the longest.
             restart(&cluster, 3);
-            let _stopped = Stopped::stop(&cluster, leads);
+            let _stopped = Stopped::stop(&cluster, leader_number);
             std::thread::sleep(Duration::from_millis(1_500));
             None
         });
     };
-    let_it_lead();
+    elect_upgraded_hsm();
     let users = [1, 2, 3].map(|number| user_of(&cluster, number));
     let mut rounds = 0;
     until("keys while it leads", || {
         rounds += 1;
-        users.iter().for_each(|user| drop(make(user, &format!("round {rounds}"))));
-        let leads = leader(&cluster) == 3;
-        if !leads {
-            // One that hung may have taken over again.
-            let_it_lead();
+        users.iter().for_each(|user| drop(generate_key(user, &format!("round {rounds}"))));
+        let is_leader = leader(&cluster) == 3;
+        if !is_leader {
+            // An HSM that was frozen may have become the leader again.
+            elect_upgraded_hsm();
         }
-        leads.then_some(())
+        is_leader.then_some(())
     });
-    expect_equal(&cluster, &[1, 2, 3]);
+    wait_for_convergence(&cluster, &[1, 2, 3]);
     assert_eq!((version(&cluster, 1), version(&cluster, 2)), (old.clone(), old));
 }
 
 #[test]
-fn applications_see_no_error_while_each_hsm_gets_this_release() {
+fn applications_see_no_error_during_an_upgrade_from_the_previous_release() {
     let cluster = older_cluster();
-    let first = make(&cluster.user().unwrap(), "made before");
+    let first = generate_key(&cluster.user().unwrap(), "before");
     let signature = sign(&cluster.user().unwrap(), &first);
     let load = Load::start(&cluster);
     cluster.dev(&["upgrade"]).unwrap();
-    let longest = load.end(&cluster);
+    let longest = load.finish(&cluster);
     assert!(longest < Duration::from_secs(15), "{longest:?}");
     for number in 1..=3 {
         assert_eq!(version(&cluster, number), NEW, "HSM {number}");
     }
-    let all_know = |found: Status| found.possible_feature_level > found.feature_level;
-    until("all HSMs to say that they know more", || {
-        all_know(status(&cluster.client().unwrap())).then_some(())
+    let can_raise = |found: Status| found.possible_feature_level > found.feature_level;
+    until("all HSMs support a higher feature level", || {
+        can_raise(status(&cluster.client().unwrap())).then_some(())
     });
     let [changes, logins] =
         ["changes", "logins"].map(|name| cluster.work().join(name).display().to_string());
@@ -177,9 +177,9 @@ fn applications_see_no_error_while_each_hsm_gets_this_release() {
     cluster.casemate(&["cluster", "rotate-masking-key"]).unwrap();
     cluster.casemate(&["audit", "export", &changes]).unwrap();
     cluster.casemate(&["audit", "export", "--logins", &logins]).unwrap();
-    expect_equal(&cluster, &[1, 2, 3]);
+    wait_for_convergence(&cluster, &[1, 2, 3]);
     assert_eq!(sign(&cluster.user().unwrap(), &first), signature);
-    // From now on there is no way back, and the older daemon says so instead of reading what it does not understand.
+    // A downgrade is now impossible: the older daemon refuses the data instead of misreading it.
     until("snapshots that older daemons refuse", || {
         (1..=3).all(|number| has_new_snapshot(&cluster, number)).then_some(())
     });
@@ -187,7 +187,7 @@ fn applications_see_no_error_while_each_hsm_gets_this_release() {
     let refused = cluster.dev(&["upgrade", "--daemon", &older.to_string_lossy()]).unwrap_err();
     let refused = refused.to_string();
     assert!(refused.contains("format 4") && refused.contains("was rolled back"), "{refused}");
-    expect_equal(&cluster, &[1, 2, 3]);
+    wait_for_convergence(&cluster, &[1, 2, 3]);
 }
 
 #[test]
@@ -198,5 +198,5 @@ fn a_cluster_with_a_witness_reaches_the_new_feature_level() {
     cluster.dev(&["upgrade"]).unwrap();
     let raised = until("the raise", || cluster.casemate(&["cluster", "raise-feature-level"]).ok());
     assert!(raised.contains("the feature level is 3"), "{raised}");
-    expect_equal(&cluster, &[1, 2]);
+    wait_for_convergence(&cluster, &[1, 2]);
 }

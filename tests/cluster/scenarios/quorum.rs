@@ -9,7 +9,7 @@ use casemate_sdk::{
 use casemate_tests::{ADMIN_PASSWORD, Build, Cluster};
 
 use crate::members::{name, of_zone, successor};
-use crate::{expect_equal, leader, only};
+use crate::{client_for, leader, wait_for_convergence};
 
 const PASSWORD: &str = "an approver's password";
 
@@ -131,7 +131,7 @@ fn one_admin_cannot_reach_a_key_and_tokens_survive_the_leader() {
     assert_eq!(refusal(create("replayed")), Some(Refusal::QuorumTokenUsed));
 
     cluster.dev(&["start", &lost.to_string()]).unwrap();
-    expect_equal(&cluster, &[1, 2, 3]);
+    wait_for_convergence(&cluster, &[1, 2, 3]);
 
     an_opening_is_counted_across_the_hsms(&cluster, &guarded, [&owner, &colleague]);
     one_approval_replaces_an_hsm(&mut cluster, [&mallory, &trent]);
@@ -140,7 +140,7 @@ fn one_admin_cannot_reach_a_key_and_tokens_survive_the_leader() {
 fn an_opening_is_counted_across_the_hsms(cluster: &Cluster, key: &Object, users: [&Approver; 2]) {
     let [owner, colleague] = users;
     let clients = [1, 2, 3].map(|number| {
-        let client = Client::new(only(cluster, number).config().clone());
+        let client = Client::new(client_for(cluster, number).config().clone());
         client.login(&colleague.credentials).unwrap();
         client
     });
@@ -166,19 +166,19 @@ fn an_opening_is_counted_across_the_hsms(cluster: &Cluster, key: &Object, users:
 fn one_approval_replaces_an_hsm(cluster: &mut Cluster, approvers: [&Approver; 2]) {
     cluster.become_admin();
     let cluster = &*cluster;
-    let old = name(&of_zone(&only(cluster, 1), 3));
-    let place = |name: &str| cluster.path().join(name).display().to_string();
+    let old = name(&of_zone(&client_for(cluster, 1), 3));
+    let path_of = |name: &str| cluster.path().join(name).display().to_string();
     cluster.dev(&["kill", "3"]).unwrap();
-    std::fs::remove_dir_all(place("hsm-3/data")).unwrap();
+    std::fs::remove_dir_all(path_of("hsm-3/data")).unwrap();
     std::thread::scope(|scope| {
         let starting = scope.spawn(|| cluster.dev(&["start", "3"]));
         let new = successor(cluster, 3, &old);
-        let (key, certificate) = (place("customerCA.key"), place("customerCA.crt"));
-        let file = place("token.json");
+        let (key, certificate) = (path_of("customerCA.key"), path_of("customerCA.crt"));
+        let file = path_of("token.json");
         let replace = |option| {
             let hsms = ["cluster", "replace-hsm", "--hsm", &old, "--by", &new, option, &file];
-            let consent = ["--customer-key", &key, "--customer-cert", &certificate];
-            cluster.casemate(&[&hsms[..], &consent[..]].concat())
+            let authorization = ["--customer-key", &key, "--customer-cert", &certificate];
+            cluster.casemate(&[&hsms[..], &authorization[..]].concat())
         };
         replace("--request-approval").unwrap_err();
         let mut token = Token::read(file.as_ref()).unwrap();
@@ -188,5 +188,5 @@ fn one_approval_replaces_an_hsm(cluster: &mut Cluster, approvers: [&Approver; 2]
         assert!(replace("--approval").unwrap().contains(&format!("{new} replaced {old}")));
         starting.join().unwrap().unwrap();
     });
-    expect_equal(cluster, &[1, 2, 3]);
+    wait_for_convergence(cluster, &[1, 2, 3]);
 }

@@ -1,4 +1,5 @@
-//! What is taken away while an HSM is out of contact: the answer comes soon and names it, and it learns of it when it is back.
+//! Revocation while an HSM is unreachable: the reply comes promptly and names that HSM, which applies the revocation
+//! when it returns.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -12,16 +13,18 @@ use casemate_tests::{Build, Cluster, USER_PASSWORD, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::{leader, make, make_object, only, sign, signing, status, try_sign};
+use crate::{
+    client_for, generate_key, generate_object, leader, sign, sign_request, status, try_sign,
+};
 
-/// An HSM whose process is stopped: it goes on when this is dropped.
+/// An HSM stopped by SIGSTOP. It resumes when this is dropped.
 pub(crate) struct Stopped(Pid);
 
 impl Stopped {
     pub(crate) fn stop(cluster: &Cluster, number: u8) -> Self {
         let pid = Pid::from_raw(cluster.pid_of(number).unwrap());
         kill(pid, Signal::SIGSTOP).unwrap();
-        // Its threads go on until each has learnt of it.
+        // Its threads keep running until each has received the signal.
         until("all threads to stop", || {
             let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
             let stat = |thread: std::io::Result<std::fs::DirEntry>| {
@@ -35,13 +38,13 @@ impl Stopped {
 
 impl Drop for Stopped {
     fn drop(&mut self) {
-        // A test that killed it has nothing to wake.
-        let _goes_on = kill(self.0, Signal::SIGCONT).is_ok();
+        // This fails if the test has killed the process.
+        let _resumed = kill(self.0, Signal::SIGCONT).is_ok();
     }
 }
 
 pub(crate) fn user(cluster: &Cluster, number: u8) -> Client {
-    let client = only(cluster, number);
+    let client = client_for(cluster, number);
     client.log_in("app", USER_PASSWORD, Some(Role::CryptoUser)).unwrap();
     client
 }
@@ -52,7 +55,7 @@ fn hsm_of_zone(cluster: &Cluster, number: u8) -> HsmId {
     HsmId::from_bytes(hsm.hsm.try_into().unwrap())
 }
 
-/// Deletes a key; returns the HSMs that have not confirmed, and how long it took.
+/// Deletes a key. Returns the HSMs that have not confirmed the deletion, and the call's duration.
 fn delete(client: &Client, key: &ObjectReference) -> (Vec<HsmId>, Duration) {
     let start = Instant::now();
     client.call(Ask::DestroyObject(key.clone())).unwrap();
@@ -60,20 +63,21 @@ fn delete(client: &Client, key: &ObjectReference) -> (Vec<HsmId>, Duration) {
 }
 
 #[test]
-fn a_deletion_names_the_hsm_that_is_stopped_and_reaches_it_when_it_goes_on() {
+fn deletion_names_a_stopped_hsm_which_applies_it_on_resuming() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
-    let led_by = leader(&cluster);
-    let away = if led_by == 3 { 2 } else { 3 };
-    let (client, at_away) = (user(&cluster, led_by), user(&cluster, away));
-    let keys: Vec<_> = (0..9).map(|number| make(&client, &format!("key-{number}"))).collect();
-    until("nobody is named", || {
+    let leader_number = leader(&cluster);
+    let follower = if leader_number == 3 { 2 } else { 3 };
+    let (client, follower_client) = (user(&cluster, leader_number), user(&cluster, follower));
+    let keys: Vec<_> =
+        (0..9).map(|number| generate_key(&client, &format!("key-{number}"))).collect();
+    until("all HSMs have confirmed", || {
         client.call(Ask::Settle(Empty {})).unwrap();
         client.take_unconfirmed().is_empty().then_some(())
     });
-    sign(&at_away, &keys[0]);
-    let named = hsm_of_zone(&cluster, away);
+    sign(&follower_client, &keys[0]);
+    let named = hsm_of_zone(&cluster, follower);
 
-    let stopped = Stopped::stop(&cluster, away);
+    let stopped = Stopped::stop(&cluster, follower);
     let (unconfirmed, first) = delete(&client, &keys[0]);
     assert_eq!(unconfirmed, [named]);
     let later: Vec<_> = keys[1..7].iter().map(|key| delete(&client, key)).collect();
@@ -82,63 +86,68 @@ fn a_deletion_names_the_hsm_that_is_stopped_and_reaches_it_when_it_goes_on() {
     println!("the first deletion took {first:?}, a later one {best:?}");
 
     cluster.become_user("crypto-user", &format!("app:{USER_PASSWORD}"));
-    let told = cluster.casemate(&["key", "delete", "--filter", "attr.label=key-7"]).unwrap();
-    assert!(told.contains(&format!("not yet confirmed by the HSM in zone {away}")), "{told}");
+    let report = cluster.casemate(&["key", "delete", "--filter", "attr.label=key-7"]).unwrap();
+    assert!(
+        report.contains(&format!("not yet confirmed by the HSM in zone {follower}")),
+        "{report}"
+    );
 
     drop(stopped);
-    let told = cluster.casemate(&["key", "delete", "--wait", "--filter", "attr.label=key-8"]);
-    assert!(!told.as_ref().unwrap().contains("not yet confirmed"), "{told:?}");
-    // What it has confirmed it holds: also on the connection that was open all the time.
-    let refused = try_sign(&at_away, &keys[0]).unwrap_err();
+    let report = cluster.casemate(&["key", "delete", "--wait", "--filter", "attr.label=key-8"]);
+    assert!(!report.as_ref().unwrap().contains("not yet confirmed"), "{report:?}");
+    // Once the HSM has confirmed, it enforces the deletion, even on a connection that stayed open.
+    let refused = try_sign(&follower_client, &keys[0]).unwrap_err();
     assert_eq!(refused.refusal(), Some(Error::KeyHandleInvalid), "{refused}");
 }
 
-/// Tries to log in at one HSM, which must not let anybody in.
-fn refused(cluster: &Cluster, number: u8, password: &str) -> ClientError {
-    let config = only(cluster, number).config().clone();
+/// Attempts a login at one HSM, which must fail.
+fn failed_login(cluster: &Cluster, number: u8, password: &str) -> ClientError {
+    let config = client_for(cluster, number).config().clone();
     let client = Client::new(Config { deadline: Duration::from_secs(4), ..config });
     client.log_in("app", password, Some(Role::CryptoUser)).unwrap_err()
 }
 
-/// An HSM that was away when a password was changed knows only the old one, and lets nobody in by it: a log-in needs the majority's word.
+/// An HSM that missed a password change knows only the old password. It must not accept it, so a login needs
+/// confirmation by a majority.
 #[test]
-fn an_isolated_hsm_lets_nobody_in_by_an_old_password() {
-    const NEW: &str = "letmein-anew";
+fn isolated_hsm_does_not_accept_an_old_password() {
+    const NEW: &str = "letmein-new";
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let before = user(&cluster, 3);
-    let key = make(&before, "key");
+    let key = generate_key(&before, "key");
     cluster.dev(&["kill", "3"]).unwrap();
     cluster.become_admin();
     let change = ["user", "change-password", "--username", "app", "--role", "crypto-user"];
-    let told = cluster.casemate(&[&change[..], &["--password", NEW]].concat()).unwrap();
-    assert!(told.contains("not yet confirmed by the HSM in zone 3"), "{told}");
+    let report = cluster.casemate(&[&change[..], &["--password", NEW]].concat()).unwrap();
+    assert!(report.contains("not yet confirmed by the HSM in zone 3"), "{report}");
     for number in ["1", "2"] {
         cluster.dev(&["kill", number]).unwrap();
     }
     cluster.dev(&["start", "3"]).unwrap();
     for password in [USER_PASSWORD, NEW] {
         until("the cause", || {
-            let refused = refused(&cluster, 3, password).to_string();
+            let refused = failed_login(&cluster, 3, password).to_string();
             refused.contains("no majority").then_some(())
         });
     }
     cluster.dev(&["start", "1"]).unwrap();
     until("the old password is wrong", || {
-        let refused = refused(&cluster, 3, USER_PASSWORD).refusal();
+        let refused = failed_login(&cluster, 3, USER_PASSWORD).refusal();
         (refused == Some(Error::PasswordIncorrect)).then_some(())
     });
     try_sign(&before, &key).unwrap_err();
-    let again = only(&cluster, 3);
+    let again = client_for(&cluster, 3);
     again.log_in("app", NEW, Some(Role::CryptoUser)).unwrap();
     sign(&again, &key);
 }
 
-/// Three HSMs give no more guesses than one.
+/// Three HSMs allow no more guesses than one.
 #[test]
-fn who_guesses_at_one_hsm_waits_at_the_others_too() {
+fn failed_logins_at_one_hsm_delay_logins_at_all() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let mut wrong = 0;
-    let guess = |number, wrong| refused(&cluster, number, &format!("letmein-{wrong}")).refusal();
+    let guess =
+        |number, wrong| failed_login(&cluster, number, &format!("letmein-{wrong}")).refusal();
     while wrong < 6 {
         match guess(1, wrong) {
             Some(Error::PasswordIncorrect) => wrong += 1,
@@ -146,63 +155,66 @@ fn who_guesses_at_one_hsm_waits_at_the_others_too() {
             other => panic!("{other:?}"),
         }
     }
-    // For eight seconds.
+    // The delay is now eight seconds.
     for number in [2, 3] {
         assert!(matches!(guess(number, wrong), Some(Error::LogInDelayed(_))), "HSM {number}");
     }
 }
 
-/// What a deletion costs beside a change that takes nothing away is printed; what it promises is tried at each HSM, by who logged in before.
+/// Checks the guarantee at every HSM, with sessions that logged in earlier. Also prints the latency of a deletion
+/// beside that of an ordinary write.
 #[test]
-fn a_deleted_key_is_refused_by_every_hsm_that_the_answer_does_not_name() {
+fn deleted_key_is_refused_by_every_hsm_that_confirmed() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let everywhere =
         [1, 2, 3].map(|number| (hsm_of_zone(&cluster, number), user(&cluster, number)));
     for through in [leader(&cluster), leader(&cluster) % 3 + 1] {
         let client = user(&cluster, through);
-        let (mut made, mut deleted) = (Vec::new(), Vec::new());
+        let (mut generations, mut deletions) = (Vec::new(), Vec::new());
         for number in 0..40 {
             let start = Instant::now();
-            let key = make(&client, &format!("key-{number}"));
-            made.push(start.elapsed());
+            let key = generate_key(&client, &format!("key-{number}"));
+            generations.push(start.elapsed());
             let (unconfirmed, time) = delete(&client, &key);
-            deleted.push(time);
+            deletions.push(time);
             for (hsm, user) in everywhere.iter().filter(|(hsm, _)| !unconfirmed.contains(hsm)) {
                 let refused = try_sign(user, &key).unwrap_err();
                 assert_eq!(refused.refusal(), Some(Error::KeyHandleInvalid), "{hsm}: {refused}");
             }
         }
-        made.sort();
-        deleted.sort();
-        let (making, deleting) = (made[20], deleted[20]);
-        println!("through HSM {through}: a key is made in {making:?} and deleted in {deleting:?}");
+        generations.sort();
+        deletions.sort();
+        let (generation, deletion) = (generations[20], deletions[20]);
+        println!(
+            "through HSM {through}: a key is generated in {generation:?} and deleted in {deletion:?}"
+        );
     }
 }
 
-/// The HSM hangs while the key is deleted, and in its socket lie requests of somebody who logged in long before.
+/// The HSM is stopped during the deletion, while requests of an earlier login wait in its socket.
 #[test]
-fn a_strict_cluster_does_not_use_a_deleted_key_for_what_waited_at_a_stopped_hsm() {
+fn strict_cluster_refuses_queued_requests_for_a_deleted_key() {
     const REQUESTS: u64 = 200;
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     cluster.become_admin();
     cluster.casemate(&["cluster", "settings", "--majority", "strict"]).unwrap();
-    let led_by = leader(&cluster);
-    let away = if led_by == 3 { 2 } else { 3 };
-    let client = user(&cluster, led_by);
-    let key = make(&client, "key");
-    let address = cluster.address().replace(".1.1:", &format!(".{away}.1:"));
+    let leader_number = leader(&cluster);
+    let follower = if leader_number == 3 { 2 } else { 3 };
+    let client = user(&cluster, leader_number);
+    let key = generate_key(&client, "key");
+    let address = cluster.address().replace(".1.1:", &format!(".{follower}.1:"));
     let mut before = RawClient::open(&address).unwrap();
     before.log_in("app", USER_PASSWORD, Role::CryptoUser.number()).unwrap();
     until("a signature", || {
-        matches!(before.ask(signing(&key)).unwrap(), Answer::Data(_)).then_some(())
+        matches!(before.ask(sign_request(&key)).unwrap(), Answer::Data(_)).then_some(())
     });
 
-    let stopped = Stopped::stop(&cluster, away);
+    let stopped = Stopped::stop(&cluster, follower);
     for number in 0..REQUESTS {
-        before.send(1_000_000 + number, &message(signing(&key))).unwrap();
+        before.send(1_000_000 + number, &message(sign_request(&key))).unwrap();
     }
     let (unconfirmed, _) = delete(&client, &key);
-    assert_eq!(unconfirmed, [hsm_of_zone(&cluster, away)]);
+    assert_eq!(unconfirmed, [hsm_of_zone(&cluster, follower)]);
     drop(stopped);
     for _ in 0..REQUESTS {
         let (_, answer) = before.reply().unwrap();
@@ -210,12 +222,12 @@ fn a_strict_cluster_does_not_use_a_deleted_key_for_what_waited_at_a_stopped_hsm(
     }
 }
 
-/// Its other threads have log-ins of before on all HSMs, and a session object that is bound to them.
+/// The application's other threads use the earlier login on all HSMs, and a session object that is bound to it.
 #[test]
-fn an_application_works_on_while_it_changes_its_password() {
+fn application_keeps_working_while_it_changes_its_password() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = cluster.user().unwrap();
-    let key = make_object(&client, "of the session", false);
+    let key = generate_object(&client, "session key", false);
     let signature = sign(&client, &key);
     let passwords = [USER_PASSWORD, "another password", "a third password", USER_PASSWORD];
     let done = AtomicBool::new(false);
@@ -234,7 +246,7 @@ fn an_application_works_on_while_it_changes_its_password() {
         changed.unwrap();
     });
     assert_eq!(sign(&client, &key), signature);
-    // A stop of all ends every connection: the ticket of the last change takes up the log-in.
+    // Stopping all HSMs closes every connection. The ticket from the last password change resumes the login.
     cluster.dev(&["down"]).unwrap();
     cluster.up(&[]).unwrap();
     assert_eq!(sign(&client, &key), signature);

@@ -1,4 +1,4 @@
-//! `casemate cluster status` of several HSMs: who is how, who is away, and that each says it.
+//! `casemate cluster status` with several HSMs, some of them unreachable.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
@@ -8,9 +8,9 @@ use casemate_tests::{Build, Cluster, program, until};
 use serde_json::Value;
 
 use crate::revocation::Stopped;
-use crate::{leader, make};
+use crate::{generate_key, leader};
 
-fn told(cluster: &Cluster) -> Value {
+fn json_status(cluster: &Cluster) -> Value {
     let text = cluster.casemate(&["--json", "cluster", "status"]).unwrap();
     serde_json::from_str::<Value>(&text).unwrap()["data"].take()
 }
@@ -21,66 +21,69 @@ fn of_zone<'a>(status: &'a Value, zone: &str) -> &'a Value {
 }
 
 #[test]
-fn it_names_each_hsm_and_who_is_away() {
+fn status_lists_every_hsm_and_marks_unreachable_ones() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
-    make(&cluster.user().unwrap(), "key");
-    let well = until("all well", || Some(told(&cluster)).filter(|all| all["health"] == "ok"));
-    let (index, hash) = (&well["index"], &well["state-hash"]);
-    assert!(index.as_u64().unwrap() > 0 && hash.as_str().unwrap().len() == 64, "{well}");
-    let leaders = well["hsms"].as_array().unwrap().iter().filter(|hsm| hsm["leader"] == true);
-    assert_eq!(leaders.count(), 1, "{well}");
+    generate_key(&cluster.user().unwrap(), "key");
+    let healthy = until("a healthy cluster", || {
+        Some(json_status(&cluster)).filter(|all| all["health"] == "ok")
+    });
+    let (index, hash) = (&healthy["index"], &healthy["state-hash"]);
+    assert!(index.as_u64().unwrap() > 0 && hash.as_str().unwrap().len() == 64, "{healthy}");
+    let leaders = healthy["hsms"].as_array().unwrap().iter().filter(|hsm| hsm["leader"] == true);
+    assert_eq!(leaders.count(), 1, "{healthy}");
     for zone in ["1", "2", "3"] {
-        let hsm = of_zone(&well, zone);
+        let hsm = of_zone(&healthy, zone);
         assert_eq!(
             (&hsm["index"], &hsm["state-hash"], &hsm["lag"]),
             (index, hash, &0.into()),
-            "{well}"
+            "{healthy}"
         );
-        assert_eq!(hsm["term"], well["term"], "{well}");
-        assert!(hsm["disk-free-bytes"].as_u64().unwrap() > 0, "{well}");
-        assert!(hsm["certificate-end"].as_u64().unwrap() > 1_700_000_000, "{well}");
+        assert_eq!(hsm["term"], healthy["term"], "{healthy}");
+        assert!(hsm["disk-free-bytes"].as_u64().unwrap() > 0, "{healthy}");
+        assert!(hsm["certificate-end"].as_u64().unwrap() > 1_700_000_000, "{healthy}");
     }
-    let away = leader(&cluster);
-    cluster.dev(&["kill", &away.to_string()]).unwrap();
-    let ill = until("degraded", || {
-        Some(told(&cluster)).filter(|all| all["health"] == "degraded" && !all["leader"].is_null())
+    let killed = leader(&cluster);
+    cluster.dev(&["kill", &killed.to_string()]).unwrap();
+    let degraded = until("degraded", || {
+        Some(json_status(&cluster))
+            .filter(|all| all["health"] == "degraded" && !all["leader"].is_null())
     });
-    let hsm = of_zone(&ill, &away.to_string());
-    assert_eq!(hsm["health"], "away", "{ill}");
-    assert!(hsm["index"].is_null() && hsm["lag"].is_null(), "{ill}");
+    let hsm = of_zone(&degraded, &killed.to_string());
+    assert_eq!(hsm["health"], "away", "{degraded}");
+    assert!(hsm["index"].is_null() && hsm["lag"].is_null(), "{degraded}");
     let text = cluster.casemate(&["cluster", "status"]).unwrap();
-    assert!(text.contains(&format!("zone {away}: unreachable")), "{text}");
-    assert!(text.contains(&format!("the HSM of zone {away} is unreachable")), "{text}");
+    assert!(text.contains(&format!("zone {killed}: unreachable")), "{text}");
+    assert!(text.contains(&format!("the HSM of zone {killed} is unreachable")), "{text}");
 }
 
-/// A call waits half a minute for an HSM; nobody waits so long to be told that none is there.
+/// An application's call waits half a minute for an HSM, but an interactive command must fail sooner.
 #[test]
-fn where_nobody_answers_it_says_so_soon_and_of_each_why() {
+fn commands_fail_early_with_each_hsms_cause_if_none_answers() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     cluster.become_admin();
-    let says = |line: &str, why: &str| {
-        let begun = Instant::now();
+    let expect_failure = |line: &str, cause: &str| {
+        let start = Instant::now();
         let words: Vec<&str> = line.split(' ').collect();
         let refused = cluster.casemate(&words).unwrap_err().to_string();
-        assert!(begun.elapsed() < Duration::from_secs(15), "{line}: {:?}", begun.elapsed());
+        assert!(start.elapsed() < Duration::from_secs(15), "{line}: {:?}", start.elapsed());
         for zone in 1..=3 {
-            assert!(refused.contains(&format!(".{zone}.1:2223 {why}")), "{line}: {refused}");
+            assert!(refused.contains(&format!(".{zone}.1:2223 {cause}")), "{line}: {refused}");
         }
     };
     let stopped = [1, 2, 3].map(|number| Stopped::stop(&cluster, number));
-    says("cluster status", "does not answer");
+    expect_failure("cluster status", "does not answer");
     drop(stopped);
     cluster.dev(&["down"]).unwrap();
-    says("cluster status", "refuses the connection");
-    says("user list", "refuses the connection");
+    expect_failure("cluster status", "refuses the connection");
+    expect_failure("user list", "refuses the connection");
 }
 
 #[test]
-fn whoever_watches_sees_an_hsm_go_and_come_back() {
+fn watch_shows_an_hsm_failing_and_recovering() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
-    let watch = |form: &[&str]| {
+    let watch = |options: &[&str]| {
         let mut watching = Command::new(program(Build::Plain, "casemate"))
-            .args(form)
+            .args(options)
             .args(["cluster", "status", "--watch", "--interval", "1"])
             .env("CASEMATE_CONFIG", cluster.config_path())
             .stdout(Stdio::piped())
@@ -90,9 +93,9 @@ fn whoever_watches_sees_an_hsm_go_and_come_back() {
         (watching, lines)
     };
     let (watching, mut lines) = watch(&["--json"]);
-    let (reading, mut table) = watch(&[]);
-    // The row of the HSM in zone 2, as a person sees it.
-    let mut second_is = |health: &str| {
+    let (watching_table, mut table) = watch(&[]);
+    // Waits for the health in zone 2's row of the human-readable table.
+    let mut wait_for_row = |health: &str| {
         until(health, || {
             let line = table.next().unwrap().unwrap();
             let row: Vec<&str> = line.split_whitespace().collect();
@@ -107,21 +110,21 @@ fn whoever_watches_sees_an_hsm_go_and_come_back() {
         })
     };
     next("ok");
-    second_is("ok");
+    wait_for_row("ok");
     cluster.dev(&["kill", "2"]).unwrap();
-    second_is("unreachable");
-    let ill = next("degraded");
-    assert_eq!(of_zone(&ill["data"], "2")["health"], "away", "{ill}");
+    wait_for_row("unreachable");
+    let degraded = next("degraded");
+    assert_eq!(of_zone(&degraded["data"], "2")["health"], "away", "{degraded}");
     cluster.dev(&["start", "2"]).unwrap();
     next("ok");
-    for mut watching in [watching, reading] {
+    for mut watching in [watching, watching_table] {
         watching.kill().unwrap();
         watching.wait().unwrap();
     }
 }
 
 #[test]
-fn it_names_unsealed_hsms_and_shows_zones_as_configured() {
+fn status_names_unsealed_hsms_and_shows_zones_as_configured() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "2"]).unwrap();
     let path = cluster.path().join("hsm-2/hsmd.toml");
     let text = std::fs::read_to_string(&path).unwrap();
@@ -131,6 +134,6 @@ fn it_names_unsealed_hsms_and_shows_zones_as_configured() {
     until("a note that names both", || {
         let parts = ["not sealed at rest", "(zone 1)", "(zone north room)"];
         let names_both = |note: &Value| parts.iter().all(|part| note.to_string().contains(part));
-        told(&cluster)["notes"].as_array()?.iter().any(names_both).then_some(())
+        json_status(&cluster)["notes"].as_array()?.iter().any(names_both).then_some(())
     });
 }

@@ -1,4 +1,4 @@
-//! Two HSMs and a witness: real daemons, and the loss of either HSM.
+//! Two HSMs and a witness survive the loss of either HSM.
 
 use std::process::Command;
 use std::time::Duration;
@@ -8,8 +8,8 @@ use casemate_protocol::identity::HsmId;
 use casemate_tests::{Build, Cluster, USER_PASSWORD, program, until};
 
 use crate::load::Load;
-use crate::members::let_new_ones_lead;
-use crate::{labels, make, only, sign, status};
+use crate::members::elect_a_new_member;
+use crate::{client_for, count_labeled, generate_key, sign, status};
 
 pub(crate) const TWO_AND_A_WITNESS: [&str; 3] = ["--hsms", "2", "--witness"];
 
@@ -21,39 +21,43 @@ fn applications_see_no_error_while_either_of_two_hsms_is_killed() {
     let load = Load::start(&cluster);
     for number in ["1", "2"] {
         cluster.dev(&["kill", number]).unwrap();
-        load.goes_on();
+        load.wait_for_progress();
         cluster.dev(&["start", number]).unwrap();
-        load.goes_on();
+        load.wait_for_progress();
     }
-    let longest = load.end_on(&cluster, &[1, 2]);
+    let longest = load.finish_on(&cluster, &[1, 2]);
     assert!(longest < Duration::from_secs(10), "{longest:?}");
 }
 
-/// What one HSM and the witness acknowledged is not lost with that HSM: the other one, which was away, has it from the witness.
+/// A write that only one HSM and the witness acknowledged survives that HSM's loss, because the other HSM gets it from
+/// the witness.
 #[test]
-fn an_hsm_that_was_away_gets_from_the_witness_what_the_lost_one_acknowledged() {
+fn returning_hsm_gets_acknowledged_writes_from_the_witness() {
     let cluster = Cluster::start_with(Build::Plain, &TWO_AND_A_WITNESS).unwrap();
     let client = cluster.user().unwrap();
     cluster.dev(&["kill", "2"]).unwrap();
-    let key = make(&client, "made meanwhile");
+    let key = generate_key(&client, "during the outage");
     let signature = sign(&client, &key);
     cluster.dev(&["kill", "1"]).unwrap();
     cluster.dev(&["start", "2"]).unwrap();
-    let survivor = only(&cluster, 2);
+    let survivor = client_for(&cluster, 2);
     survivor.log_in("app", USER_PASSWORD, Some(Role::CryptoUser)).unwrap();
-    assert_eq!((labels(&survivor, "made meanwhile"), sign(&survivor, &key)), (1, signature));
-    make(&survivor, "made afterwards");
+    assert_eq!(
+        (count_labeled(&survivor, "during the outage"), sign(&survivor, &key)),
+        (1, signature)
+    );
+    generate_key(&survivor, "after the outage");
     let status = cluster.casemate(&["cluster", "status"]).unwrap();
     assert!(status.contains("zone 1: unreachable"), "{status}");
 }
 
-/// Its log says nothing of the new ones, and would come from nobody else.
+/// The returning witness's log names none of the new members, and only the leader can update that log.
 #[test]
-fn a_witness_that_was_away_follows_an_hsm_that_was_let_in_meanwhile() {
+fn returning_witness_follows_a_leader_admitted_during_its_absence() {
     let four = ["--hsms", "4", "--witness"];
     let mut cluster = Cluster::start_with(Build::Plain, &four).unwrap();
-    let_new_ones_lead(&mut cluster);
-    let new_hsms = [2, 3, 4].map(|number| only(&cluster, number));
+    elect_a_new_member(&mut cluster);
+    let new_hsms = [2, 3, 4].map(|number| client_for(&cluster, number));
     cluster.dev(&["start", "5"]).unwrap();
     until("the witness to have the log of a new HSM", || {
         let mut views = new_hsms.iter().map(|hsm| status(hsm).hsms);
@@ -62,23 +66,23 @@ fn a_witness_that_was_away_follows_an_hsm_that_was_let_in_meanwhile() {
     });
 }
 
-/// The witness has no say in who belongs to the cluster, so the one HSM that is left must be enough.
+/// A witness's claim about membership does not count, so the one remaining HSM must suffice to make the removed one exit.
 #[test]
-fn an_hsm_that_is_taken_out_ends_although_a_witness_and_one_hsm_are_left() {
+fn removed_hsm_exits_when_only_a_witness_and_one_hsm_remain() {
     let mut cluster = Cluster::start_with(Build::Plain, &TWO_AND_A_WITNESS).unwrap();
     cluster.become_admin();
-    let hsms = status(&only(&cluster, 1)).hsms;
+    let hsms = status(&client_for(&cluster, 1)).hsms;
     let second = hsms.into_iter().find(|hsm| hsm.zone == "2").unwrap();
     let name = HsmId::from_bytes(second.hsm.try_into().unwrap()).to_string();
     cluster.casemate(&["cluster", "remove-hsm", "--hsm", &name]).unwrap();
     let log = cluster.path().join("hsm-2/log");
-    until("it ends, and says why", || {
+    until("the removed HSM exits and logs the cause", || {
         std::fs::read_to_string(&log).unwrap().contains("add it as a new member").then_some(())
     });
-    make(&cluster.user().unwrap(), "with the one that is left");
+    generate_key(&cluster.user().unwrap(), "with the remaining HSM");
 }
 
-/// Starts a daemon that does not start; returns what it said.
+/// Runs a daemon that must refuse to start, and returns its error output.
 fn refusal(arguments: &[&str], config: &std::path::Path) -> String {
     let mut daemon = Command::new(program(Build::Plain, "casemate-hsmd"));
     let output = daemon.arg("--config").arg(config).args(arguments).output().unwrap();
@@ -87,7 +91,7 @@ fn refusal(arguments: &[&str], config: &std::path::Path) -> String {
 }
 
 #[test]
-fn a_witness_and_an_hsm_do_not_take_each_others_place() {
+fn witness_and_hsm_refuse_each_others_data_directory() {
     let cluster = Cluster::start_with(Build::Plain, &TWO_AND_A_WITNESS).unwrap();
     cluster.dev(&["down"]).unwrap();
     let hsm = cluster.path().join("hsm-2/hsmd.toml");

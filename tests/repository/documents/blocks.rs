@@ -1,6 +1,6 @@
-//! The blocks of a page.
+//! Parses a page's fenced blocks into commands and their expected output.
 
-/// One command with what it must print.
+/// One command with its expected output.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Command {
     pub(crate) line: usize,
@@ -14,19 +14,19 @@ pub(crate) struct Block {
     pub(crate) commands: Vec<Command>,
 }
 
-/// Whether a line of a command goes on in the next one.
-fn goes_on(command: &Command) -> bool {
-    let ends = command.text.ends_with('\\');
-    // A here-document goes on to its end.
+/// Whether the command continues on the next line.
+fn continues(command: &Command) -> bool {
+    let backslash = command.text.ends_with('\\');
+    // A here-document continues until its delimiter.
     let here = command.text.split("<<").nth(1).and_then(|rest| rest.split_whitespace().next());
     let end = here.map(|word| word.trim_matches(['\'', '"', '-']));
-    ends || end.is_some_and(|end| !command.text.lines().skip(1).any(|line| line == end))
+    backslash || end.is_some_and(|end| !command.text.lines().skip(1).any(|line| line == end))
 }
 
 fn read_block(kind: &str, lines: &[(usize, &str)]) -> Result<Block, String> {
     let mut commands: Vec<Command> = Vec::new();
     for &(line, text) in lines {
-        if let Some(last) = commands.last_mut().filter(|last| goes_on(last)) {
+        if let Some(last) = commands.last_mut().filter(|last| continues(last)) {
             last.text = format!("{}\n{text}", last.text);
             continue;
         }
@@ -43,7 +43,7 @@ fn read_block(kind: &str, lines: &[(usize, &str)]) -> Result<Block, String> {
     Ok(Block { commands })
 }
 
-/// Reads the blocks of a page, and refuses commands in a fence that is not run.
+/// Parses a page's blocks. Commands in a kind of fence that is not run are an error.
 pub(crate) fn read_blocks(page: &str) -> Result<Vec<Block>, String> {
     let mut blocks = Vec::new();
     let mut open: Option<(&str, Vec<(usize, &str)>)> = None;
@@ -76,7 +76,7 @@ pub(crate) fn read_blocks(page: &str) -> Result<Vec<Block>, String> {
     }
 }
 
-/// Whether a line is as expected, `…` standing for anything.
+/// Whether a line matches the expected one, in which `…` is a wildcard.
 pub(crate) fn matches(expected: &str, line: &str) -> bool {
     let mut rest = line;
     let parts: Vec<_> = expected.trim_end().split('…').collect();
@@ -110,7 +110,7 @@ fn blocks_are_read() {
 }
 
 #[test]
-fn an_ellipsis_stands_for_anything() {
+fn ellipsis_is_a_wildcard() {
     assert!(matches("key … made", "key 0x12 made") && matches("…", "") && matches("a", "a"));
     assert!(!matches("a", "ab") && !matches("a…b", "ac") && !matches("…b", "ba"));
 }

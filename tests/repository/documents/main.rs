@@ -1,11 +1,11 @@
-//! Every command that a document shows is run, in the order of its page, against real programs.
+//! Runs every command that the manual shows, in the order of its page, against the real programs.
 //!
-//! A page is one shell in a directory of its own that looks like the checkout; whatever it exports stays for the blocks behind. A
-//! block is fenced as `sh`, or as `console` with `$ ` before its commands and what they print behind them: that is compared, `…`
-//! standing for anything. The pages of `docs/use/<program>.md` are the scripts of `tests/clients/guides/<program>/run`, which counts the
-//! blocks that it ran.
+//! Each page runs in one shell, in a directory that mirrors the checkout, so later blocks see what earlier ones export.
+//! A block is fenced as `sh`, or as `console` with `$ ` before each command and the expected output after it, where `…`
+//! is a wildcard. A guide, `docs/use/<program>.md`, is run by `tests/clients/guides/<program>/run` instead, which
+//! counts the blocks that it ran.
 #![forbid(unsafe_code)]
-#![expect(clippy::unwrap_used, reason = "what a test cannot do fails it")]
+#![expect(clippy::unwrap_used, reason = "a test fails by a panic")]
 
 mod blocks;
 mod page;
@@ -22,7 +22,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
 }
 
-/// Every page below a folder, and those of the root itself.
+/// The pages in the repository's root and under `docs/`.
 fn pages() -> Vec<PathBuf> {
     fn walk(folder: &Path, pages: &mut Vec<PathBuf>) {
         for entry in std::fs::read_dir(folder).unwrap() {
@@ -42,7 +42,7 @@ fn pages() -> Vec<PathBuf> {
     pages
 }
 
-/// The program whose test runs a page, for a page that is such a script.
+/// The program that a page is the guide for, if it is one.
 fn program_of(page: &Path) -> Option<String> {
     let name = page.file_stem()?.to_str()?;
     // These have no shell blocks, apart from the index.
@@ -57,7 +57,7 @@ fn name(page: &Path) -> String {
 
 fn blocks_of(page: &Path) -> Vec<Block> {
     let text = std::fs::read_to_string(page).unwrap();
-    read_blocks(&text).map_err(|fault| format!("{}: {fault}", name(page))).unwrap()
+    read_blocks(&text).map_err(|failure| format!("{}: {failure}", name(page))).unwrap()
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn every_block_is_run() {
     let mut pages: Vec<_> = pages().into_iter().filter(|page| program_of(page).is_none()).collect();
     // tests/cloud runs these.
     pages.retain(|page| !name(page).starts_with("docs/cloud/"));
-    // While one writes a page: `CASEMATE_PAGE=docs/start cargo test …` runs those alone.
+    // `CASEMATE_PAGE=docs/start` runs only the pages whose paths contain that text.
     let wanted = std::env::var("CASEMATE_PAGE").ok();
     pages.retain(|page| wanted.as_ref().is_none_or(|wanted| name(page).contains(wanted)));
     let queue = Mutex::new(pages.iter());
@@ -79,17 +79,17 @@ fn every_block_is_run() {
         let workers = [(); CONCURRENT_PAGES].map(worker);
         workers.into_iter().flat_map(|worker| worker.join().unwrap()).collect()
     });
-    let (mut found, mut ran, mut faults) = (0, 0, Vec::new());
+    let (mut found, mut ran, mut failures) = (0, 0, Vec::new());
     for (page, blocks, outcome) in outcomes {
         found += blocks;
         ran += outcome.ran;
         if blocks > 0 {
             println!("{page}: {blocks} blocks found, {} run", outcome.ran);
         }
-        faults.extend(outcome.fault.map(|fault| format!("{page}: {fault}")));
+        failures.extend(outcome.failure.map(|failure| format!("{page}: {failure}")));
     }
     println!("{found} blocks found, {ran} run");
-    assert!(faults.is_empty(), "{}", faults.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert_eq!(found, ran);
     assert!(
         found >= 10 || wanted.is_some(),
@@ -98,7 +98,7 @@ fn every_block_is_run() {
 }
 
 #[test]
-fn every_page_about_a_program_has_a_test_that_runs_it() {
+fn every_guide_has_a_test_that_runs_it() {
     let mut found = 0;
     for page in pages() {
         let Some(program) = program_of(&page) else { continue };
@@ -112,38 +112,38 @@ fn every_page_about_a_program_has_a_test_that_runs_it() {
             _ => format!("tests/clients/guides/{program}/run"),
         };
         let test = root().join(test);
-        let mut script = std::fs::read_to_string(&test).expect("a page about a program has a test");
+        let mut script = std::fs::read_to_string(&test).expect("every guide has a test");
         // The page's last section has its own test.
         if program == "jce" {
             script +=
                 &std::fs::read_to_string(root().join("tests/clients/guides/java/run")).unwrap();
         }
         let ends = script.lines().any(|line| line == "done_page");
-        assert!(ends, "{} compares the blocks that it ran with those of the page", test.display());
+        assert!(ends, "{} must call done_page", test.display());
         let steps = script.lines().filter(|line| line.trim_start().starts_with("step ")).count();
         // This script runs its steps in a loop, so only `done_page` can count them.
         if program != "tls-offload" {
-            assert_eq!(steps, blocks, "{}: steps of its test, and blocks", name(&page));
+            assert_eq!(steps, blocks, "{}: its test must have one step per block", name(&page));
         }
         println!("{}: {blocks} blocks, run by {}", name(&page), test.display());
         found += blocks;
     }
-    println!("{found} blocks in pages about programs");
+    println!("{found} blocks in guides");
     assert!(found > 50);
 }
 
 #[test]
-fn a_block_that_fails_is_found() {
+fn failing_block_is_found() {
     let run = |text: &str| run_page(&root(), &read_blocks(text).unwrap());
     let good = run(
         "```sh\nword=kept\n```\n```console\n$ echo \"$word\"\nkept\n$ echo one two; echo three\none …\n…ee\n```",
     );
-    assert_eq!((good.ran, good.fault), (2, None));
+    assert_eq!((good.ran, good.failure), (2, None));
     let fails = run("```sh\ntrue\n```\n```sh\ntrue\nfalse\n```\n```sh\ntrue\n```");
     assert_eq!(fails.ran, 1);
-    assert!(fails.fault.unwrap().contains("line 6: `false` failed"));
+    assert!(fails.failure.unwrap().contains("line 6: `false` failed"));
     let differs = run("```console\n$ echo one\ntwo\n```");
-    assert!(differs.fault.unwrap().contains("line 2: `echo one` did not print `two`"));
-    let command = run("```sh\ncasemate-nowhere --version\n```").fault.unwrap();
+    assert!(differs.failure.unwrap().contains("line 2: `echo one` did not print `two`"));
+    let command = run("```sh\ncasemate-nowhere --version\n```").failure.unwrap();
     assert!(command.contains("not found"), "{command}");
 }

@@ -13,7 +13,7 @@ fn help(path: &[String]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-fn inner(help: &str) -> Vec<String> {
+fn subcommands(help: &str) -> Vec<String> {
     let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1);
     let lines = lines.take_while(|line| !line.is_empty());
     let names = lines.filter(|line| line.starts_with("  ") && !line.starts_with("   "));
@@ -26,14 +26,14 @@ fn walk(path: &[String], page: &mut String) {
     let trimmed: Vec<_> = text.lines().map(str::trim_end).collect();
     let title = ["casemate".to_owned()].iter().chain(path).cloned().collect::<Vec<_>>().join(" ");
     write!(page, "\n## {title}\n\n```text\n{}\n```\n", trimmed.join("\n").trim_end()).unwrap();
-    for name in inner(&text) {
+    for name in subcommands(&text) {
         let path: Vec<_> = path.iter().cloned().chain([name]).collect();
         walk(&path, page);
     }
 }
 
 #[test]
-fn commands_are_those_of_the_program() {
+fn command_line_page_is_current() {
     let mut page = String::from(
         "# Command line\n\nThe help of every command. Exit codes are in [their own page](../operate/exit-codes.md); `casemate man --directory DIR`\nwrites the same as manual pages, `casemate completions SHELL` a completion script.\n",
     );

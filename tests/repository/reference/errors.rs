@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use casemate_protocol::{Error, Retry};
 
-/// An argument that no text has by itself.
+/// A placeholder for an error's argument, which occurs in no message by itself.
 const ARGUMENT: u64 = 0x8765_4321_0fed;
 
 fn page() -> String {
@@ -34,6 +34,6 @@ fn page() -> String {
 }
 
 #[test]
-fn errors_are_those_of_the_table() {
+fn errors_page_is_current() {
     crate::check("errors.md", &page());
 }

@@ -1,12 +1,12 @@
-//! The limits of the wire and of the module, with their reasons.
+//! Each crate's limits, with their doc comments.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-/// The limits before, by their names.
+/// The limits read so far, by name.
 type Known = BTreeMap<String, u64>;
 
-/// The value of an expression of numbers, limits before it, `<<`, `+` and `*`.
+/// Evaluates an expression of numbers, earlier limits, `<<`, `+` and `*`.
 fn value(expression: &str, known: &Known) -> u64 {
     let factor = |text: &str| {
         let text = text.trim();
@@ -90,12 +90,12 @@ fn page() -> String {
 }
 
 #[test]
-fn limits_are_those_of_the_code() {
+fn limits_page_is_current() {
     crate::check("limits.md", &page());
 }
 
 #[test]
-fn expressions_have_values() {
+fn expressions_are_evaluated() {
     let known = Known::from([("DAY".to_owned(), 86_400)]);
     assert_eq!(value(" 65 << 20", &known), 68_157_440);
     assert_eq!(value("30 * 24 * 3_600_000", &known), 2_592_000_000);

@@ -1,8 +1,8 @@
-//! The pages of `docs/reference` are printed from the tables that the code asks: a page that differs fails.
+//! The pages of `docs/reference` are generated from the code's own tables. A page that differs fails its test.
 //!
 //! `UPDATE=1 cargo test -p casemate-tests --test reference` writes them.
 #![forbid(unsafe_code)]
-#![expect(clippy::expect_used, clippy::unwrap_used, reason = "what a test cannot do fails it")]
+#![expect(clippy::expect_used, clippy::unwrap_used, reason = "a test fails by a panic")]
 
 mod command_line;
 mod errors;
@@ -16,23 +16,23 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
 }
 
-/// Reads a file of ours.
+/// Reads a file of the repository.
 fn source(path: &str) -> String {
-    std::fs::read_to_string(root().join(path)).expect("the source is where it was")
+    std::fs::read_to_string(root().join(path)).expect("the source file exists")
 }
 
-/// Compares a page with what is printed now, or writes it.
+/// Compares a page with its generated content, or writes it if `UPDATE` is set.
 #[track_caller]
-fn check(name: &str, printed: &str) {
+fn check(name: &str, generated: &str) {
     let path = root().join("docs/reference").join(name);
     if std::env::var_os("UPDATE").is_some() {
-        std::fs::write(&path, printed).unwrap();
+        std::fs::write(&path, generated).unwrap();
     }
     let page = std::fs::read_to_string(&path).unwrap_or_default();
-    let differs = page.lines().zip(printed.lines()).position(|(old, new)| old != new);
-    let line = differs.unwrap_or_else(|| page.lines().count().min(printed.lines().count())) + 1;
+    let differs = page.lines().zip(generated.lines()).position(|(old, new)| old != new);
+    let line = differs.unwrap_or_else(|| page.lines().count().min(generated.lines().count())) + 1;
     assert!(
-        page == printed,
+        page == generated,
         "docs/reference/{name} differs from line {line} on: run `UPDATE=1 cargo test -p casemate-tests --test reference`"
     );
 }

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 const GROUPS: [(&str, &str); 8] = [
     ("general", "The library, slots, mechanisms, random"),
-    ("session", "Sessions and log-in"),
+    ("session", "Sessions and login"),
     ("object", "Objects"),
     ("key", "Keys"),
     ("digest", "Digests"),
@@ -13,7 +13,7 @@ const GROUPS: [(&str, &str); 8] = [
     ("message", "Messages (AES-GCM by message)"),
 ];
 
-/// The functions of the newest list, with the module that serves each.
+/// The functions of the 3.2 function list, each with the module that implements it.
 fn functions() -> Vec<(String, String)> {
     let list = crate::source("crates/pkcs11/src/interfaces.rs");
     let lines = list.lines().skip_while(|line| !line.contains("static LIST_3_2")).skip(1);
@@ -29,10 +29,10 @@ fn page() -> String {
     let functions = functions();
     let mut page = format!(
         "# PKCS#11\n\n\
-         `libcasemate_pkcs11.so` has the interfaces 2.40, 3.0 and 3.2 with {} functions. One slot per cluster, its token always there;\n\
+         `libcasemate_pkcs11.so` has the interfaces 2.40, 3.0 and 3.2 with {} functions. Each cluster is a slot whose token is always present;\n\
          the PIN is `user:password` of a crypto user (`CU:user:password` where a role must be named). Handles are the same in every process, and a\n\
-         restart of an HSM is not an error. What it can do: [mechanisms](mechanisms.md), [attributes](attributes.md), [limits](limits.md).\n\
-         Session objects end with the log-in; `C_SetPIN` ends neither.\n\n\
+         restart of an HSM is not an error. See also [mechanisms](mechanisms.md), [attributes](attributes.md), [limits](limits.md).\n\
+         Session objects end with the login; `C_SetPIN` ends neither.\n\n\
          ## Functions\n\n| group | functions |\n| --- | --- |\n",
         functions.len()
     );
@@ -48,7 +48,7 @@ fn page() -> String {
     let refused = functions.iter().filter(|(_, module)| module == "unsupported").count();
     assert_eq!(shown + refused, functions.len(), "every function is in a group");
     page.push_str(
-        "\n## Functions that are refused\n\nWith `CKR_FUNCTION_NOT_SUPPORTED`, or as the standard has it for legacy functions:\n\n",
+        "\n## Functions that are refused\n\nWith `CKR_FUNCTION_NOT_SUPPORTED`, or with the code that the standard prescribes for legacy functions:\n\n",
     );
     let source = crate::source("crates/pkcs11/src/entry/unsupported.rs");
     for row in source.lines().filter_map(|line| line.strip_prefix("//! |")) {
@@ -58,6 +58,6 @@ fn page() -> String {
 }
 
 #[test]
-fn functions_are_those_of_the_list() {
+fn pkcs11_page_is_current() {
     crate::check("pkcs11.md", &page());
 }

@@ -40,8 +40,8 @@ fn mechanisms() -> String {
         let kinds: Vec<_> = row.key_types.iter().map(|kind| kind.name()).collect();
         let sizes = match (row.key_size_min, row.key_size_max) {
             (0, 0) => String::new(),
-            (least, most) if least == most => least.to_string(),
-            (least, most) => format!("{least} to {most}"),
+            (min, max) if min == max => min.to_string(),
+            (min, max) => format!("{min} to {max}"),
         };
         let approved = match row.approved {
             Approved::Yes => "yes",
@@ -80,7 +80,7 @@ const CLASSES: [(ObjectClass, &str); 5] = [
     (ObjectClass::SecretKey, "secret key"),
 ];
 
-/// From here on numbers, and so names, are a vendor's own: `CKA_VENDOR_DEFINED`.
+/// `CKA_VENDOR_DEFINED`: attributes from this number on are vendor-defined.
 const VENDOR_DEFINED: u64 = 0x8000_0000;
 
 fn attributes() -> String {
@@ -116,10 +116,10 @@ fn attributes() -> String {
             Change::ToFalseOnCopy => "to false, in a copy",
             Change::AdminOnly => "by an admin",
         };
-        let ours = if row.attribute.number() >= VENDOR_DEFINED { "Casemate" } else { "" };
+        let vendor = if row.attribute.number() >= VENDOR_DEFINED { "Casemate" } else { "" };
         writeln!(
             page,
-            "| `{}` | `CKA_{ours}{:?}` `{:#x}` | {value} | {classes} | {change} |",
+            "| `{}` | `CKA_{vendor}{:?}` `{:#x}` | {value} | {classes} | {change} |",
             row.name,
             row.attribute,
             row.attribute.number()
@@ -129,7 +129,7 @@ fn attributes() -> String {
     page
 }
 
-/// `UniqueId` as PKCS#11 writes it: `UNIQUE_ID`.
+/// Spells the names after `CKA_` as PKCS#11 does: `UniqueId` becomes `UNIQUE_ID`.
 fn as_constant(page: &str) -> String {
     let mut text = String::new();
     for part in page.split_inclusive("`CKA_") {
@@ -146,12 +146,12 @@ fn as_constant(page: &str) -> String {
 }
 
 #[test]
-fn mechanisms_are_those_of_the_table() {
+fn mechanisms_page_is_current() {
     crate::check("mechanisms.md", &mechanisms());
 }
 
 #[test]
-fn attributes_are_those_of_the_table() {
+fn attributes_page_is_current() {
     crate::check("attributes.md", &as_constant(&attributes()));
 }
 

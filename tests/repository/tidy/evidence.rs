@@ -1,7 +1,7 @@
-//! The tests that the security pages name exist, and each row of their tables names one or says that there is nothing to test.
+//! Every test that a security page cites exists, and each row of its tables cites one or says `not built`.
 
 use crate::markdown::{cells, code_spans, prose};
-use crate::tree::{Fault, File, Tree};
+use crate::tree::{File, Tree, Violation};
 
 /// Splits `path/to/file::name`.
 fn reference(span: &str) -> Option<(&str, &str)> {
@@ -13,7 +13,7 @@ fn exists(tree: &Tree, path: &str, name: &str) -> bool {
     let Some(file) = tree.find(path) else { return false };
     if file.is_rust() {
         let last = name.rsplit("::").next().unwrap_or(name);
-        // A function, or a case that a macro makes one of.
+        // A test function, or a case from which a macro generates one.
         return file.text.contains(&format!("fn {last}("))
             || file.text.contains(&format!("{last}:"));
     }
@@ -24,23 +24,23 @@ fn pages(tree: &Tree) -> impl Iterator<Item = &File> {
     tree.0.iter().filter(|file| file.is_page() && file.path.starts_with("docs/security/"))
 }
 
-fn check_tests(tree: &Tree) -> Vec<Fault> {
-    let mut faults = Vec::new();
+fn check_tests(tree: &Tree) -> Vec<Violation> {
+    let mut violations = Vec::new();
     for page in pages(tree) {
         for (number, span) in code_spans(page) {
             if let Some((path, name)) = reference(&span)
                 && !exists(tree, path, name)
             {
-                faults.push(page.fault(number, format!("there is no test {span}")));
+                violations.push(page.violation(number, format!("there is no test {span}")));
             }
         }
     }
-    faults
+    violations
 }
 
-/// In a table whose last column is headed `test`, each row names a test, or says that this is not built.
-fn check_rows(tree: &Tree) -> Vec<Fault> {
-    let mut faults = Vec::new();
+/// Checks the tables whose last column is headed `test`.
+fn check_rows(tree: &Tree) -> Vec<Violation> {
+    let mut violations = Vec::new();
     for page in pages(tree) {
         let mut inside = false;
         for (number, line) in prose(page) {
@@ -54,43 +54,45 @@ fn check_rows(tree: &Tree) -> Vec<Fault> {
             } else if inside && !last.starts_with("---") {
                 let named =
                     last.split('`').skip(1).step_by(2).any(|span| reference(span).is_some());
-                // An issue that is done would stay there, and what it brought would seem to lack.
+                // An issue number would outlive the issue, and make a finished feature look missing.
                 if last.contains("issue ") || (!named && last != "not built") {
-                    faults.push(page.fault(number, "names no test, and does not say `not built`"));
+                    violations.push(
+                        page.violation(number, "names no test, and does not say `not built`"),
+                    );
                 }
             }
         }
     }
-    faults
+    violations
 }
 
 #[test]
-fn every_test_that_is_named_exists() {
-    crate::tree::assert_none(&check_tests(&Tree::ours()));
+fn every_cited_test_exists() {
+    crate::tree::assert_none(&check_tests(&Tree::repository()));
 }
 
 #[test]
-fn every_row_names_its_test() {
-    crate::tree::assert_none(&check_rows(&Tree::ours()));
+fn every_row_cites_a_test() {
+    crate::tree::assert_none(&check_rows(&Tree::repository()));
 }
 
 #[test]
 fn missing_tests_are_found() {
     let page = "# T\n`crates/a/src/b.rs::tests::is_there` `crates/a/src/b.rs::is_gone` `x::y`\n\
                 `tests/run::some words` `tests/run::other words` `tests/none::a`";
-    let tree = Tree::planted(&[
+    let tree = Tree::with_files(&[
         ("docs/security/t.md", page),
         ("crates/a/src/b.rs", "fn is_there() {}"),
         ("tests/run", "check 'some words'"),
     ]);
-    let wanted = ["b.rs::is_gone", "tests/run::other words", "tests/none::a"];
-    crate::tree::assert_found(&check_tests(&tree), &wanted);
+    let expected = ["b.rs::is_gone", "tests/run::other words", "tests/none::a"];
+    crate::tree::assert_found(&check_tests(&tree), &expected);
 }
 
 #[test]
 fn rows_without_a_test_are_found() {
     let page = "# T\n| what | test |\n| --- | --- |\n| a | `a/b.rs::c` |\n| b | later |\n| c | not built |\n| d | `a/b.rs::c`; more HSMs: issue 6 |\n\n\
                 | x | y |\n| --- | --- |\n| no | test |\n";
-    let tree = Tree::planted(&[("docs/security/t.md", page)]);
+    let tree = Tree::with_files(&[("docs/security/t.md", page)]);
     crate::tree::assert_found(&check_rows(&tree), &["t.md:5", "t.md:7"]);
 }

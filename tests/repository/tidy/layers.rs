@@ -1,6 +1,6 @@
 //! Dependencies inside `crates/hsm` point one way.
 
-use crate::tree::{Fault, Tree, code, has_word};
+use crate::tree::{Tree, Violation, code, has_word};
 
 const ROOT: &str = "crates/hsm/src/";
 
@@ -8,16 +8,16 @@ const ROOT: &str = "crates/hsm/src/";
 const LAYERS: &str = "error entropy limits permissions x509 sealing state commands runtime handlers \
                       dispatch validator apply start deprecated";
 
-fn check(tree: &Tree) -> Vec<Fault> {
+fn check(tree: &Tree) -> Vec<Violation> {
     let layers: Vec<_> = LAYERS.split(' ').collect();
-    let mut faults = Vec::new();
+    let mut violations = Vec::new();
     for file in tree.0.iter().filter(|file| !file.is_test()) {
         let Some(path) = file.path.strip_prefix(ROOT).filter(|path| *path != "lib.rs") else {
             continue;
         };
         let module = path.split(['/', '.']).next().unwrap_or_default();
         let Some(rank) = layers.iter().position(|layer| *layer == module) else {
-            faults.push(file.fault(0, "belongs to no layer"));
+            violations.push(file.violation(0, "belongs to no layer"));
             continue;
         };
         for (number, line) in file.lines().take_while(|(_, line)| *line != "mod tests {") {
@@ -30,21 +30,23 @@ fn check(tree: &Tree) -> Vec<Fault> {
                 None => is_lower(used),
             };
             if !code(line).split("crate::").skip(1).all(is_allowed) {
-                faults.push(file.fault(number, "uses a higher layer, or a re-export of lib.rs"));
+                violations
+                    .push(file.violation(number, "uses a higher layer, or a re-export of lib.rs"));
             }
         }
     }
-    faults
+    violations
 }
 
 #[test]
 fn layers_depend_only_on_lower_layers() {
-    crate::tree::assert_none(&check(&Tree::ours()));
+    crate::tree::assert_none(&check(&Tree::repository()));
 }
 
 #[test]
 fn an_upward_dependency_is_found() {
     let text = "use crate::sealing::A;\nuse crate::handlers::B;\nuse crate::{apply, limits};\nuse crate::Reader;";
-    let tree = Tree::planted(&[("crates/hsm/src/state/a.rs", text), ("crates/hsm/src/b.rs", "")]);
+    let tree =
+        Tree::with_files(&[("crates/hsm/src/state/a.rs", text), ("crates/hsm/src/b.rs", "")]);
     crate::tree::assert_found(&check(&tree), &["a.rs:2", "a.rs:3", "a.rs:4", "no layer"]);
 }

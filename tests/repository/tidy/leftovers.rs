@@ -1,102 +1,107 @@
-//! Nothing is left over: no unfinished business without an issue, no path of somebody's machine, no silenced lint,
-//! no test that does not run.
+//! No leftovers: to-do markers without an issue, paths of a developer's machine, silenced lints or ignored tests.
 
-use crate::tree::{Fault, Tree, code, has_word};
+use crate::tree::{Tree, Violation, code, has_word};
 
-/// Marks of unfinished business; written in two parts, so that this file has none.
-const MARKS: [&str; 4] =
+/// To-do markers, each split in two so that this file contains none.
+const MARKERS: [&str; 4] =
     [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("X", "XX"), concat!("HA", "CK")];
 
-/// Where people and machines of ours keep their things.
-const PLACES: [&str; 4] =
+/// Path prefixes that exist only on developers' machines.
+const LOCAL_PATHS: [&str; 4] =
     [concat!("/wo", "rk/"), concat!("/ro", "ot/"), concat!("/ho", "me/"), concat!("/tm", "p/w/")];
 
-fn marks(tree: &Tree) -> Vec<Fault> {
-    let mut faults = Vec::new();
+fn markers(tree: &Tree) -> Vec<Violation> {
+    let mut violations = Vec::new();
     for file in &tree.0 {
         for (number, line) in file.lines() {
             let issue = line
                 .split("issue ")
                 .nth(1)
                 .is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()));
-            if let Some(mark) = MARKS.iter().find(|mark| has_word(line, mark) && !issue) {
-                faults.push(file.fault(number, format!("{mark} without `issue N`")));
+            if let Some(marker) = MARKERS.iter().find(|marker| has_word(line, marker) && !issue) {
+                violations.push(file.violation(number, format!("{marker} without `issue N`")));
             }
         }
     }
-    faults
+    violations
 }
 
-fn places(tree: &Tree) -> Vec<Fault> {
-    let mut faults = Vec::new();
+fn local_paths(tree: &Tree) -> Vec<Violation> {
+    let mut violations = Vec::new();
     for file in &tree.0 {
         for (number, line) in file.lines() {
-            let from_root = |(start, _): (usize, &str)| {
+            let is_absolute = |(start, _): (usize, &str)| {
                 let before = line.get(..start).and_then(|before| before.chars().next_back());
                 !before.is_some_and(|letter| letter.is_alphanumeric() || "_}.-$~".contains(letter))
             };
-            if let Some(place) =
-                PLACES.iter().find(|place| line.match_indices(**place).any(from_root))
+            if let Some(prefix) =
+                LOCAL_PATHS.iter().find(|prefix| line.match_indices(**prefix).any(is_absolute))
             {
-                faults.push(file.fault(number, format!("{place} exists on one machine only")));
+                violations
+                    .push(file.violation(number, format!("{prefix} exists on one machine only")));
             }
         }
     }
-    faults
+    violations
 }
 
-fn silenced(tree: &Tree) -> Vec<Fault> {
-    let mut faults = Vec::new();
+fn silenced(tree: &Tree) -> Vec<Violation> {
+    let mut violations = Vec::new();
     for file in tree.0.iter().filter(|file| file.is_rust()) {
         for (number, line) in file.lines() {
             let attribute: String = code(line).split_whitespace().collect();
             if attribute.contains("#[allow(") || attribute.contains("#![allow(") {
-                faults.push(file.fault(number, "`expect` with a reason, not `allow`"));
+                violations.push(file.violation(number, "use `expect` with a reason, not `allow`"));
             }
             if attribute.contains("#[ignore") {
-                faults.push(file.fault(number, "a test that does not run is no test"));
+                violations
+                    .push(file.violation(number, "ignored test: fix it, or make it a slow test"));
             }
         }
     }
-    faults
+    violations
 }
 
 #[test]
-fn unfinished_business_names_its_issue() {
-    crate::tree::assert_none(&marks(&Tree::ours()));
+fn every_marker_names_an_issue() {
+    crate::tree::assert_none(&markers(&Tree::repository()));
 }
 
 #[test]
-fn no_path_of_a_machine_is_named() {
-    crate::tree::assert_none(&places(&Tree::ours()));
+fn no_local_path_is_committed() {
+    crate::tree::assert_none(&local_paths(&Tree::repository()));
 }
 
 #[test]
 fn no_lint_and_no_test_is_silenced() {
-    crate::tree::assert_none(&silenced(&Tree::ours()));
+    crate::tree::assert_none(&silenced(&Tree::repository()));
 }
 
 #[test]
-fn leftovers_are_found() {
-    let mark = MARKS[0];
-    let text =
-        format!("// {mark}: mend\n// {mark} (issue 7)\n// {mark}S are fine\n# {}\n", MARKS[1]);
-    let tree = Tree::planted(&[("a.rs", &text)]);
-    crate::tree::assert_found(&marks(&tree), &["a.rs:1", "a.rs:4"]);
+fn markers_without_an_issue_are_found() {
+    let marker = MARKERS[0];
+    let text = format!(
+        "// {marker}: fix\n// {marker} (issue 7)\n// {marker}S are fine\n# {}\n",
+        MARKERS[1]
+    );
+    let tree = Tree::with_files(&[("a.rs", &text)]);
+    crate::tree::assert_found(&markers(&tree), &["a.rs:1", "a.rs:4"]);
 }
 
 #[test]
-fn paths_of_a_machine_are_found() {
-    let text =
-        format!("see {}x\nnet{}x\n\"{}me\"\n${{x}}{}", PLACES[0], PLACES[0], PLACES[2], PLACES[1]);
-    let tree = Tree::planted(&[("a.md", &text)]);
-    crate::tree::assert_found(&places(&tree), &["a.md:1", "a.md:3"]);
+fn local_paths_are_found() {
+    let text = format!(
+        "see {}x\nnet{}x\n\"{}me\"\n${{x}}{}",
+        LOCAL_PATHS[0], LOCAL_PATHS[0], LOCAL_PATHS[2], LOCAL_PATHS[1]
+    );
+    let tree = Tree::with_files(&[("a.md", &text)]);
+    crate::tree::assert_found(&local_paths(&tree), &["a.md:1", "a.md:3"]);
 }
 
 #[test]
 fn silenced_lints_and_tests_are_found() {
     let text =
         "#[allow(dead_code)]\n#![allow(x)]\n#[ignore = \"slow\"]\n// #[allow(x)]\n#[expect(x)]";
-    let tree = Tree::planted(&[("a.rs", text), ("a.md", text)]);
+    let tree = Tree::with_files(&[("a.rs", text), ("a.md", text)]);
     crate::tree::assert_found(&silenced(&tree), &["a.rs:1", "a.rs:2", "a.rs:3"]);
 }

@@ -1,7 +1,7 @@
-//! The rules of the house, each as a test: a rule that no machine checks is a wish.
+//! The repository's rules, enforced as tests.
 //!
-//! Each module is one kind of rule. A rule is a function from the tree of files to the faults in it; two tests go
-//! with it: our own tree has none, and a planted one is found.
+//! A rule is a function from a tree of files to its violations. Each has two tests: the repository has no violation,
+//! and a tree with deliberate ones is caught.
 #![forbid(unsafe_code)]
 #![expect(clippy::expect_used, reason = "a tree that cannot be read fails the test")]
 
@@ -15,6 +15,7 @@ mod messages;
 mod names;
 mod reach;
 mod size;
+mod slow_tests;
 mod tree;
 mod unsafe_code;
 mod vocabulary;

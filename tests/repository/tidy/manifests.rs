@@ -1,9 +1,9 @@
-//! What a crate may use.
+//! The dependencies between our crates, and what every manifest must inherit from the workspace.
 
-use crate::tree::{Fault, File, Tree};
+use crate::tree::{File, Tree, Violation};
 
-/// Which of our crates a crate may use: arrows go one way.
-const ARROWS: &[(&str, &[&str])] = &[
+/// The workspace crates that each crate may depend on.
+const ALLOWED: &[(&str, &[&str])] = &[
     ("crates/crypto", &[]),
     ("crates/protocol", &[]),
     ("crates/x509", &["crypto", "protocol"]),
@@ -73,12 +73,12 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("simulation", &["client", "cluster", "hsm", "crypto", "protocol"]),
     ("tests", &["sdk", "client", "crypto", "protocol"]),
-    // It must not know our own types: what it tests is the ABI.
+    // It tests the C ABI, so it must not share our types.
     ("tests/support/pkcs11-loader", &[]),
     ("tests/support/raw-client", &["crypto", "protocol"]),
 ];
 
-/// The lines of a section.
+/// The lines of a TOML table, without its header.
 fn section<'a>(manifest: &'a File, name: &str) -> Vec<(usize, &'a str)> {
     let mut inside = false;
     let lines = manifest.lines().filter(|(_, line)| {
@@ -90,49 +90,51 @@ fn section<'a>(manifest: &'a File, name: &str) -> Vec<(usize, &'a str)> {
     lines.collect()
 }
 
-fn check(tree: &Tree) -> Vec<Fault> {
-    let mut faults = Vec::new();
+fn check(tree: &Tree) -> Vec<Violation> {
+    let mut violations = Vec::new();
     for manifest in tree.0.iter().filter(|file| file.name() == "Cargo.toml") {
         let folder = manifest.folder();
-        let Some((_, may)) = ARROWS.iter().find(|(known, _)| *known == folder) else {
+        let Some((_, allowed)) = ALLOWED.iter().find(|(known, _)| *known == folder) else {
             if !["", "fuzz"].contains(&folder) {
-                faults.push(manifest.fault(1, "is not in the table of arrows"));
+                violations
+                    .push(manifest.violation(1, "is not in the table of allowed dependencies"));
             }
             continue;
         };
         for (number, line) in section(manifest, "dependencies") {
             let ours =
                 line.strip_prefix("casemate-").and_then(|rest| rest.split(['.', ' ', '=']).next());
-            if let Some(name) = ours.filter(|name| !may.contains(name)) {
-                faults.push(manifest.fault(number, format!("{folder} must not use {name}")));
+            if let Some(name) = ours.filter(|name| !allowed.contains(name)) {
+                violations
+                    .push(manifest.violation(number, format!("{folder} must not use {name}")));
             }
         }
         let package: Vec<_> = section(manifest, "package").iter().map(|(_, line)| *line).collect();
         let version = "rust-version.workspace = true";
         for line in [version, "license.workspace = true", "publish.workspace = true"] {
             if !package.contains(&line) {
-                faults.push(manifest.fault(1, format!("[package] lacks `{line}`")));
+                violations.push(manifest.violation(1, format!("[package] lacks `{line}`")));
             }
         }
         if !section(manifest, "lints").iter().any(|(_, line)| *line == "workspace = true") {
-            faults.push(manifest.fault(1, "does not take the lints of the workspace"));
+            violations.push(manifest.violation(1, "does not inherit the workspace's lints"));
         }
     }
-    faults
+    violations
 }
 
 #[test]
-fn crates_use_what_they_may() {
-    crate::tree::assert_none(&check(&Tree::ours()));
+fn crates_have_only_allowed_dependencies() {
+    crate::tree::assert_none(&check(&Tree::repository()));
 }
 
 #[test]
-fn a_wrong_arrow_and_a_wrong_version_are_found() {
+fn forbidden_dependency_and_missing_workspace_keys_are_found() {
     let lints = "[lints]\nworkspace = true\n";
     let package = "[package]\nlicense.workspace = true\npublish.workspace = true\n";
     let new = format!("{package}rust-version.workspace = true\n{lints}");
     let old = format!("{package}rust-version = \"1.85\"\n{lints}");
-    let tree = Tree::planted(&[
+    let tree = Tree::with_files(&[
         ("Cargo.toml", "[workspace]"),
         ("crates/protocol/Cargo.toml", &old),
         ("crates/client/Cargo.toml", &new),
@@ -143,6 +145,6 @@ fn a_wrong_arrow_and_a_wrong_version_are_found() {
         ("crates/cli/Cargo.toml", &new.replace(lints, "")),
         ("crates/new/Cargo.toml", &new),
     ]);
-    let wanted = ["lacks `rust-version", "must not use client", "lints", "table of arrows"];
-    crate::tree::assert_found(&check(&tree), &wanted);
+    let expected = ["lacks `rust-version", "must not use client", "lints", "table of allowed"];
+    crate::tree::assert_found(&check(&tree), &expected);
 }

@@ -1,8 +1,8 @@
-//! As much of Markdown as the rules need: headings, links, tables; never what stands in a fence.
+//! The parts of Markdown that the rules need: headings, links and tables, outside code blocks.
 
 use crate::tree::File;
 
-/// The lines outside fences, counted from 1.
+/// The lines outside fenced code blocks, numbered from 1.
 pub(crate) fn prose(page: &File) -> impl Iterator<Item = (usize, &str)> {
     let mut fenced = false;
     page.lines().filter(move |(_, line)| {
@@ -12,7 +12,7 @@ pub(crate) fn prose(page: &File) -> impl Iterator<Item = (usize, &str)> {
     })
 }
 
-/// Headings with their level.
+/// Each heading's line number, level and text.
 pub(crate) fn headings(page: &File) -> Vec<(usize, usize, String)> {
     prose(page)
         .filter_map(|(number, line)| {
@@ -23,15 +23,15 @@ pub(crate) fn headings(page: &File) -> Vec<(usize, usize, String)> {
         .collect()
 }
 
-/// The anchors of the headings, as forges make them.
+/// The headings' anchors, as Git hosts generate them.
 pub(crate) fn anchors(page: &File) -> Vec<String> {
     let mut anchors: Vec<String> = Vec::new();
     for (_, _, text) in headings(page) {
         let kept = |letter: &char| letter.is_alphanumeric() || " -_".contains(*letter);
         let slug: String = text.to_lowercase().chars().filter(kept).collect();
         let slug = slug.replace(' ', "-");
-        let again = anchors.iter().filter(|known| **known == slug).count();
-        anchors.push(if again == 0 { slug } else { format!("{slug}-{again}") });
+        let repeats = anchors.iter().filter(|known| **known == slug).count();
+        anchors.push(if repeats == 0 { slug } else { format!("{slug}-{repeats}") });
     }
     anchors
 }
@@ -41,7 +41,7 @@ fn without_code(line: &str) -> String {
     line.split('`').step_by(2).collect::<Vec<_>>().join("`")
 }
 
-/// The targets of the links, with their lines.
+/// Each link's line number and target.
 pub(crate) fn links(page: &File) -> Vec<(usize, String)> {
     let mut links = Vec::new();
     for (number, line) in prose(page) {
@@ -54,7 +54,7 @@ pub(crate) fn links(page: &File) -> Vec<(usize, String)> {
     links
 }
 
-/// The code spans, with their lines.
+/// Each code span's line number and text.
 pub(crate) fn code_spans(page: &File) -> Vec<(usize, String)> {
     prose(page)
         .flat_map(|(number, line)| {
@@ -63,13 +63,13 @@ pub(crate) fn code_spans(page: &File) -> Vec<(usize, String)> {
         .collect()
 }
 
-/// The cells of a row of a table.
+/// The cells of a table row.
 pub(crate) fn cells(line: &str) -> Option<Vec<String>> {
     let inner = line.trim().strip_prefix('|')?.strip_suffix('|')?;
     Some(inner.split('|').map(|cell| cell.trim().to_owned()).collect())
 }
 
-/// The path that a link means, from the page's folder; `None` for one that leaves our tree.
+/// Resolves a link against the page's folder. Returns `None` for an external link.
 pub(crate) fn resolve(page: &File, target: &str) -> Option<String> {
     if target.contains("://") || target.starts_with("mailto:") {
         return None;

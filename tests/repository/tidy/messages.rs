@@ -1,41 +1,41 @@
-//! The page of log messages names those that the programs write.
+//! Every log message that the manual explains exists in the code.
 
 use crate::markdown::{cells, prose};
-use crate::tree::{Fault, File, Tree};
+use crate::tree::{File, Tree, Violation};
 
 const PAGE: &str = "docs/operate/logs.md";
 const LEVELS: [&str; 4] = ["error", "warn", "info", "debug"];
 
-/// What stands between quotes in a cell; `…` is what follows from the moment.
-fn named(cell: &str) -> impl Iterator<Item = &str> {
+/// The code spans of a cell, without a trailing `…`, which stands for the message's variable part.
+fn messages(cell: &str) -> impl Iterator<Item = &str> {
     cell.split('`').skip(1).step_by(2).map(|span| span.trim_end_matches('…').trim_end())
 }
 
-fn check(tree: &Tree) -> Vec<Fault> {
+fn check(tree: &Tree) -> Vec<Violation> {
     let page = tree.find(PAGE).expect("the page of log messages");
     let programs: Vec<&File> =
         tree.0.iter().filter(|file| file.is_rust() && !file.is_test()).collect();
     let rows = prose(page).filter_map(|(number, line)| Some((number, cells(line)?)));
     let rows = rows.filter(|(_, cells)| LEVELS.contains(&cells.first().map_or("", String::as_str)));
-    let mut faults = Vec::new();
+    let mut violations = Vec::new();
     for (number, cells) in rows {
-        for message in cells.get(1).into_iter().flat_map(|cell| named(cell)) {
+        for message in cells.get(1).into_iter().flat_map(|cell| messages(cell)) {
             if !programs.iter().any(|file| file.text.contains(&format!("\"{message}"))) {
-                faults.push(page.fault(number, format!("no program writes `{message}`")));
+                violations.push(page.violation(number, format!("no program writes `{message}`")));
             }
         }
     }
-    faults
+    violations
 }
 
 #[test]
-fn messages_that_are_explained_are_written() {
-    crate::tree::assert_none(&check(&Tree::ours()));
+fn documented_messages_exist() {
+    crate::tree::assert_none(&check(&Tree::repository()));
 }
 
 #[test]
-fn messages_that_nobody_writes_are_found() {
-    let tree = Tree::planted(&[
+fn undefined_messages_are_found() {
+    let tree = Tree::with_files(&[
         (
             PAGE,
             "| level | message |\n| --- | --- |\n| warn | `gone`, `here: …` |\n| info | `there` |",

@@ -1,11 +1,11 @@
-//! Nothing is dead: every Rust file belongs to a crate, every script is started by something, every page is linked.
+//! No dead files: every Rust file belongs to a crate, every script has a caller, and every page is linked.
 
 use std::collections::BTreeSet;
 
 use crate::markdown::{links, resolve};
-use crate::tree::{Fault, File, Tree, code, has_word};
+use crate::tree::{File, Tree, Violation, code, has_word};
 
-/// The files in which a crate, a program or a test begins.
+/// The crate roots of all libraries, programs and tests.
 fn roots(tree: &Tree) -> Vec<String> {
     let mut roots = Vec::new();
     for manifest in tree.0.iter().filter(|file| file.name() == "Cargo.toml") {
@@ -24,10 +24,10 @@ fn roots(tree: &Tree) -> Vec<String> {
         }
         for kind in ["tests", "benches", "examples", "src/bin"].map(inside) {
             for file in tree.0.iter().filter(|file| file.is_rust()) {
-                let grown = file.folder().strip_prefix(&kind);
+                let subfolder = file.folder().strip_prefix(&kind);
                 let main = file.name() == "main.rs"
-                    && grown.is_some_and(|rest| rest.matches('/').count() == 1);
-                if grown == Some("") || main {
+                    && subfolder.is_some_and(|rest| rest.matches('/').count() == 1);
+                if subfolder == Some("") || main {
                     roots.push(file.path.clone());
                 }
             }
@@ -36,7 +36,7 @@ fn roots(tree: &Tree) -> Vec<String> {
     roots
 }
 
-/// The files that a file's `mod x;` may mean.
+/// The paths to which a file's `mod x;` declarations can refer.
 fn modules(file: &File, is_root: bool) -> Vec<String> {
     let stem = file.name().trim_end_matches(".rs");
     let folder = file.folder();
@@ -63,27 +63,27 @@ fn modules(file: &File, is_root: bool) -> Vec<String> {
     found
 }
 
-fn check_rust(tree: &Tree) -> Vec<Fault> {
+fn check_rust(tree: &Tree) -> Vec<Violation> {
     let roots = roots(tree);
-    let mut waiting = roots.clone();
+    let mut pending = roots.clone();
     let mut reached = BTreeSet::new();
-    while let Some(path) = waiting.pop() {
+    while let Some(path) = pending.pop() {
         if let Some(file) = tree.find(&path).filter(|_| reached.insert(path.clone())) {
-            waiting.extend(modules(file, roots.contains(&path)));
+            pending.extend(modules(file, roots.contains(&path)));
         }
     }
     let dead = tree.0.iter().filter(|file| file.is_rust() && !reached.contains(&file.path));
-    dead.map(|file| file.fault(1, "no crate has this module")).collect()
+    dead.map(|file| file.violation(1, "no crate has this module")).collect()
 }
 
-fn check_scripts(tree: &Tree) -> Vec<Fault> {
-    let starts = |file: &File, script: &File| {
+fn check_scripts(tree: &Tree) -> Vec<Violation> {
+    let calls = |file: &File, script: &File| {
         let folder = script.folder().rsplit('/').next().unwrap_or_default();
         let called = file.text.contains(&script.path)
             || file.text.contains(&format!("/{folder}/{}", script.name()))
             || file.text.contains(&format!("\"{folder}/{}", script.name()))
             || (file.folder() == script.folder() && has_word(&file.text, script.name()));
-        // One script runs the tests of all programs, by their names.
+        // `run-all` calls each guide's script by its folder's name.
         let by_name = file.path == "tests/clients/guides/run-all"
             && script.path == format!("tests/clients/guides/{folder}/run")
             && file.lines().any(|(_, line)| line.contains("programs=(") && line.contains(folder));
@@ -92,43 +92,43 @@ fn check_scripts(tree: &Tree) -> Vec<Fault> {
     let scripts = tree.0.iter().filter(|file| file.is_script() && file.path != ".ci/run");
     let dead = scripts.filter(|script| {
         let others = tree.0.iter().filter(|file| file.path != script.path && !file.is_page());
-        !others.into_iter().any(|file| starts(file, script))
+        !others.into_iter().any(|file| calls(file, script))
     });
-    dead.map(|script| script.fault(1, "nothing starts this script")).collect()
+    dead.map(|script| script.violation(1, "nothing calls this script")).collect()
 }
 
-fn check_pages(tree: &Tree) -> Vec<Fault> {
-    let mut waiting = vec!["README.md".to_owned()];
+fn check_pages(tree: &Tree) -> Vec<Violation> {
+    let mut pending = vec!["README.md".to_owned()];
     let mut reached = BTreeSet::new();
-    while let Some(path) = waiting.pop() {
+    while let Some(path) = pending.pop() {
         if let Some(page) = tree.find(&path).filter(|file| file.is_page())
             && reached.insert(path)
         {
-            waiting.extend(links(page).iter().filter_map(|(_, target)| resolve(page, target)));
+            pending.extend(links(page).iter().filter_map(|(_, target)| resolve(page, target)));
         }
     }
     let dead = tree.0.iter().filter(|file| file.is_page() && !reached.contains(&file.path));
-    dead.map(|page| page.fault(1, "no link leads here from README.md")).collect()
+    dead.map(|page| page.violation(1, "no link leads here from README.md")).collect()
 }
 
 #[test]
 fn every_rust_file_belongs_to_a_crate() {
-    crate::tree::assert_none(&check_rust(&Tree::ours()));
+    crate::tree::assert_none(&check_rust(&Tree::repository()));
 }
 
 #[test]
-fn every_script_is_started() {
-    crate::tree::assert_none(&check_scripts(&Tree::ours()));
+fn every_script_has_a_caller() {
+    crate::tree::assert_none(&check_scripts(&Tree::repository()));
 }
 
 #[test]
 fn every_page_is_linked() {
-    crate::tree::assert_none(&check_pages(&Tree::ours()));
+    crate::tree::assert_none(&check_pages(&Tree::repository()));
 }
 
 #[test]
 fn dead_rust_files_are_found() {
-    let tree = Tree::planted(&[
+    let tree = Tree::with_files(&[
         ("crates/a/Cargo.toml", "[package]"),
         (
             "crates/a/src/lib.rs",
@@ -153,7 +153,7 @@ fn dead_rust_files_are_found() {
 #[test]
 fn dead_scripts_are_found() {
     let script = "#!/bin/sh\n";
-    let tree = Tree::planted(&[
+    let tree = Tree::with_files(&[
         (".ci/run", "#!/bin/sh\nmake test"),
         ("Makefile", "test:\n\ttests/support/stages"),
         ("tests/support/stages", "#!/bin/sh\n\"$here/abi/run\" tests/clients/guides/run-all"),
@@ -169,7 +169,7 @@ fn dead_scripts_are_found() {
 
 #[test]
 fn dead_pages_are_found() {
-    let tree = Tree::planted(&[
+    let tree = Tree::with_files(&[
         ("README.md", "# R\n[docs](docs/README.md)"),
         ("docs/README.md", "# D\n[a](a.md)"),
         ("docs/a.md", "# A"),

@@ -1,47 +1,47 @@
-//! The files that are ours: everything that git knows or would add.
+//! The repository's files: those that Git tracks, and the untracked ones that it does not ignore.
 
 use std::fmt;
 use std::path::Path;
 use std::process::Command;
 
-/// One file; `text` is empty for what is not text.
+/// One file. `text` is empty if it is not UTF-8.
 #[derive(Clone, Debug)]
 pub(crate) struct File {
     pub(crate) path: String,
     pub(crate) text: String,
 }
 
-/// What a rule found.
+/// A place that breaks a rule.
 #[derive(Debug)]
-pub(crate) struct Fault {
+pub(crate) struct Violation {
     path: String,
     line: usize,
-    what: String,
+    message: String,
 }
 
-impl fmt::Display for Fault {
+impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}: {}", self.path, self.line, self.what)
+        write!(f, "{}:{}: {}", self.path, self.line, self.message)
     }
 }
 
 impl File {
-    /// A fault on a line, counted from 1; 0 means the whole file.
-    pub(crate) fn fault(&self, line: usize, what: impl Into<String>) -> Fault {
-        Fault { path: self.path.clone(), line, what: what.into() }
+    /// A violation on a line, numbered from 1. Line 0 means the whole file.
+    pub(crate) fn violation(&self, line: usize, message: impl Into<String>) -> Violation {
+        Violation { path: self.path.clone(), line, message: message.into() }
     }
 
-    /// The lines, counted from 1.
+    /// The lines, numbered from 1.
     pub(crate) fn lines(&self) -> impl Iterator<Item = (usize, &str)> {
         self.text.lines().enumerate().map(|(index, line)| (index + 1, line))
     }
 
-    /// The file's own name.
+    /// The last component of the path.
     pub(crate) fn name(&self) -> &str {
         self.path.rsplit('/').next().unwrap_or(&self.path)
     }
 
-    /// The folder, without a slash at its end; empty for the root.
+    /// The parent folder, without a trailing slash. It is empty for the root.
     pub(crate) fn folder(&self) -> &str {
         self.path.rsplit_once('/').map_or("", |(folder, _)| folder)
     }
@@ -54,12 +54,12 @@ impl File {
         self.path.ends_with(".md")
     }
 
-    /// Whether a person starts it: a text with an interpreter line.
+    /// Whether it begins with an interpreter line.
     pub(crate) fn is_script(&self) -> bool {
         self.text.starts_with("#!") && !self.is_rust()
     }
 
-    /// Whether it is a test, or holds tests only.
+    /// Whether it contains only tests.
     pub(crate) fn is_test(&self) -> bool {
         self.path.starts_with("tests/")
             || self.path.contains("/tests/")
@@ -72,8 +72,8 @@ impl File {
 pub(crate) struct Tree(pub(crate) Vec<File>);
 
 impl Tree {
-    /// Reads our own tree.
-    pub(crate) fn ours() -> Self {
+    /// Reads the repository.
+    pub(crate) fn repository() -> Self {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let arguments = ["ls-files", "-z", "--cached", "--others", "--exclude-standard"];
         let listed = Command::new("git").args(arguments).current_dir(&root).output();
@@ -90,8 +90,8 @@ impl Tree {
         tree
     }
 
-    /// Makes a tree to plant faults in.
-    pub(crate) fn planted(files: &[(&str, &str)]) -> Self {
+    /// Builds a tree from paths and contents, to test a rule.
+    pub(crate) fn with_files(files: &[(&str, &str)]) -> Self {
         let file =
             |&(path, text): &(&str, &str)| File { path: path.to_owned(), text: text.to_owned() };
         Self(files.iter().map(file).collect())
@@ -102,24 +102,24 @@ impl Tree {
     }
 }
 
-/// Fails with one line for each fault.
+/// Fails with one line for each violation.
 #[track_caller]
-pub(crate) fn assert_none(faults: &[Fault]) {
-    let lines: Vec<_> = faults.iter().map(ToString::to_string).collect();
-    assert!(faults.is_empty(), "{} faults:\n{}", lines.len(), lines.join("\n"));
+pub(crate) fn assert_none(violations: &[Violation]) {
+    let lines: Vec<_> = violations.iter().map(ToString::to_string).collect();
+    assert!(violations.is_empty(), "{} violations:\n{}", lines.len(), lines.join("\n"));
 }
 
-/// Fails unless the rule found exactly these faults, each named by a part of its line.
+/// Fails unless there are exactly these violations, each given as a substring of its message.
 #[track_caller]
-pub(crate) fn assert_found(faults: &[Fault], wanted: &[&str]) {
-    let lines: Vec<_> = faults.iter().map(ToString::to_string).collect();
-    assert_eq!(lines.len(), wanted.len(), "{lines:#?}");
-    for (line, wanted) in lines.iter().zip(wanted) {
-        assert!(line.contains(wanted), "`{wanted}` is not in `{line}`");
+pub(crate) fn assert_found(violations: &[Violation], expected: &[&str]) {
+    let lines: Vec<_> = violations.iter().map(ToString::to_string).collect();
+    assert_eq!(lines.len(), expected.len(), "{lines:#?}");
+    for (line, expected) in lines.iter().zip(expected) {
+        assert!(line.contains(expected), "`{expected}` is not in `{line}`");
     }
 }
 
-/// Whether a text has the word at a place where no letter, digit or underscore touches it.
+/// Whether `text` contains `word` with no letter, digit or underscore next to it.
 pub(crate) fn has_word(text: &str, word: &str) -> bool {
     let touches =
         |byte: Option<&u8>| byte.is_some_and(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
@@ -130,7 +130,7 @@ pub(crate) fn has_word(text: &str, word: &str) -> bool {
     })
 }
 
-/// The code of a line of Rust: without its comment and the inside of its strings.
+/// A line of Rust without its comment and string literals.
 pub(crate) fn code(line: &str) -> String {
     let mut code = String::new();
     let mut inside = false;
@@ -150,7 +150,7 @@ pub(crate) fn code(line: &str) -> String {
 }
 
 #[test]
-fn code_is_told_from_comments_and_strings() {
+fn code_omits_comments_and_strings() {
     let line = format!("let a = \"{0} // \\\" x\"; // {0}", "word");
     assert_eq!(code(&line), "let a = ; ");
     assert!(has_word("a word here", "word") && !has_word("word_code", "word"));

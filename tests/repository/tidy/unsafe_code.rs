@@ -1,9 +1,9 @@
-//! `unsafe` only at the C borders; every other crate forbids it, and those say why they cannot.
+//! `unsafe` appears only at FFI boundaries, whose crates say why. Every other crate forbids it.
 
-use crate::tree::{Fault, Tree, code, has_word};
+use crate::tree::{Tree, Violation, code, has_word};
 
-/// Where `unsafe` may be, and why.
-const BORDERS: [(&str, &str); 8] = [
+/// Where `unsafe` is allowed, and why.
+const BOUNDARIES: [(&str, &str); 8] = [
     ("crates/crypto/", "calls AWS-LC"),
     ("crates/platform/", "calls the SEV guest driver"),
     ("crates/pkcs11/", "is called by C"),
@@ -14,45 +14,47 @@ const BORDERS: [(&str, &str); 8] = [
     ("tests/support/pkcs11-loader/", "calls a PKCS#11 module"),
 ];
 
-fn at_border(path: &str) -> bool {
-    BORDERS.iter().any(|(border, _)| path.starts_with(border))
+fn at_boundary(path: &str) -> bool {
+    BOUNDARIES.iter().any(|(boundary, _)| path.starts_with(boundary))
 }
 
-fn check(tree: &Tree) -> Vec<Fault> {
-    let mut faults = Vec::new();
+fn check(tree: &Tree) -> Vec<Violation> {
+    let mut violations = Vec::new();
     for file in tree.0.iter().filter(|file| file.is_rust()) {
         for (number, line) in file.lines() {
-            if has_word(&code(line), "unsafe") && !at_border(&file.path) {
-                faults.push(file.fault(number, "`unsafe` belongs at a C border"));
+            if has_word(&code(line), "unsafe") && !at_boundary(&file.path) {
+                violations.push(file.violation(number, "`unsafe` belongs at an FFI boundary"));
             }
         }
         let root = file.path.ends_with("src/lib.rs") || file.path.ends_with("src/main.rs");
         let forbids = file.text.contains("#![forbid(unsafe_code)]");
-        let says_why =
+        let justified =
             file.lines().any(|(_, line)| line.starts_with("//!") && line.contains("unsafe"));
-        if root && !forbids && !(at_border(&file.path) && says_why) {
-            faults
-                .push(file.fault(1, "a crate forbids unsafe code, or its first lines say why not"));
+        if root && !forbids && !(at_boundary(&file.path) && justified) {
+            violations.push(
+                file.violation(1, "forbid unsafe code, or say why not in the crate's doc comment"),
+            );
         }
     }
-    faults
+    violations
 }
 
 #[test]
-fn code_is_safe_but_at_the_borders() {
-    crate::tree::assert_none(&check(&Tree::ours()));
+fn unsafe_code_is_only_at_ffi_boundaries() {
+    crate::tree::assert_none(&check(&Tree::repository()));
 }
 
 #[test]
 fn unsafe_code_is_found() {
     let forbids = "#![forbid(unsafe_code)]\n";
-    let tree = Tree::planted(&[
+    let tree = Tree::with_files(&[
         ("crates/hsm/src/lib.rs", "fn f() {}"),
         ("crates/hsm/src/a.rs", "// unsafe\nlet a = unsafe { b() };"),
         ("crates/cli/src/main.rs", forbids),
         ("crates/crypto/src/lib.rs", "//! Why unsafe: FFI."),
         ("crates/pkcs11/src/lib.rs", "unsafe extern \"C\" {}"),
     ]);
-    let wanted = ["crates/hsm/src/lib.rs:1", "crates/hsm/src/a.rs:2", "crates/pkcs11/src/lib.rs:1"];
-    crate::tree::assert_found(&check(&tree), &wanted);
+    let expected =
+        ["crates/hsm/src/lib.rs:1", "crates/hsm/src/a.rs:2", "crates/pkcs11/src/lib.rs:1"];
+    crate::tree::assert_found(&check(&tree), &expected);
 }

@@ -1,8 +1,8 @@
-//! Comments in the core use the terms of Raft, TLS and PKCS#11 (docs/internals/style.md).
+//! Comments and function names in the core and its tests use the terms of Raft, TLS and PKCS#11 (docs/internals/style.md).
 
-use crate::tree::{Fault, Tree};
+use crate::tree::{Tree, Violation};
 
-const CORE: [&str; 8] = [
+const CORE: [&str; 9] = [
     "crates/client/",
     "crates/cluster/",
     "crates/hsm/",
@@ -11,6 +11,7 @@ const CORE: [&str; 8] = [
     "crates/protocol/",
     "faults/",
     "simulation/",
+    "tests/",
 ];
 
 /// Each phrase with the term to use instead.
@@ -34,30 +35,42 @@ const PHRASES: [(&str, &str); 17] = [
     ("whoever", "the subject's name"),
 ];
 
-fn check(tree: &Tree) -> Vec<Fault> {
-    let mut faults = Vec::new();
+/// The words of a comment line or of a private function's name, each between spaces.
+fn words(line: &str) -> Option<String> {
+    let line = line.trim_start();
+    let text = match line.strip_prefix("fn ") {
+        Some(signature) => signature.split(['(', '<']).next()?.replace('_', " "),
+        None => line.strip_prefix("//")?.to_lowercase(),
+    };
+    Some(format!(" {} ", text.replace([',', '.', ':', ';', '(', ')'], " ")))
+}
+
+fn check(tree: &Tree) -> Vec<Violation> {
+    let mut violations = Vec::new();
     let core = tree.0.iter().filter(|file| CORE.iter().any(|part| file.path.starts_with(part)));
     for file in core.filter(|file| file.is_rust()) {
-        for (number, line) in file.lines().filter(|(_, line)| line.trim_start().starts_with("//")) {
-            let words = line.to_lowercase().replace([',', '.', ':', ';', '(', ')'], " ") + " ";
+        for (number, line) in file.lines() {
+            let Some(words) = words(line) else { continue };
             for (phrase, term) in PHRASES {
                 if words.contains(&format!(" {phrase} ")) {
-                    faults.push(file.fault(number, format!("`{phrase}`: write {term}")));
+                    violations.push(file.violation(number, format!("`{phrase}`: write {term}")));
                 }
             }
         }
     }
-    faults
+    violations
 }
 
 #[test]
-fn comments_use_standard_terms() {
-    crate::tree::assert_none(&check(&Tree::ours()));
+fn comments_and_names_use_standard_terms() {
+    crate::tree::assert_none(&check(&Tree::repository()));
 }
 
 #[test]
 fn a_nonstandard_phrase_is_found() {
-    let tree =
-        Tree::planted(&[("crates/hsm/src/a.rs", "/// It was taken out.\n// An outlet in use.")]);
-    crate::tree::assert_found(&check(&tree), &["taken out"]);
+    let tree = Tree::with_files(&[
+        ("crates/hsm/src/a.rs", "/// It was taken out.\n// An outlet in use."),
+        ("tests/a/b.rs", "fn a_stranger_is_refused(whoever: u8) {}"),
+    ]);
+    crate::tree::assert_found(&check(&tree), &["taken out", "stranger"]);
 }

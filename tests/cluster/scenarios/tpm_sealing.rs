@@ -1,5 +1,5 @@
-//! Secrets at rest that only the HSM's own machine opens: a real daemon, swtpm as the TPM, and of systemd the program that opens credentials
-//! as the service manager does.
+//! Secrets sealed to the HSM's own TPM, with a real daemon and swtpm. `systemd-creds` unseals the credential as the
+//! service manager would.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,19 +8,19 @@ use std::process::Command;
 use casemate_crypto::digest::sha256;
 use casemate_tests::{Build, Cluster, Tpm, until};
 
-use crate::{make, status};
+use crate::{generate_key, status};
 
-/// The credential, by the name that the daemon knows.
+/// The credential's name, which the daemon expects.
 const SEALED: &str = "casemate-passphrase";
 
-/// Seals a passphrase under what the registers hold now.
+/// Seals a passphrase to the current PCR values.
 fn seal(tpm: &Tpm, passphrase: &Path, options: &[&str]) {
     let passphrase = passphrase.display().to_string();
     tpm.run_checked("systemd-creds", &[&["encrypt"], options, &[&passphrase, SEALED]].concat());
 }
 
-/// Opens it into a directory, as systemd does before it starts the daemon; or says why not.
-fn open(tpm: &Tpm, directory: &Path, options: &[&str]) -> Result<(), String> {
+/// Unseals the passphrase into a directory, as systemd does before it starts the daemon.
+fn unseal(tpm: &Tpm, directory: &Path, options: &[&str]) -> Result<(), String> {
     drop(fs::remove_dir_all(directory));
     fs::create_dir(directory).unwrap();
     let to = directory.join(SEALED).display().to_string();
@@ -31,7 +31,7 @@ fn open(tpm: &Tpm, directory: &Path, options: &[&str]) -> Result<(), String> {
     })
 }
 
-/// A machine that started this firmware.
+/// The TPM of a machine that booted this firmware.
 fn machine(directory: &Path, firmware: u8) -> Tpm {
     let tpm = Tpm::start(directory);
     tpm.extend_pcr(7, [firmware; 32]);
@@ -45,16 +45,16 @@ fn passphrase(directory: &Path) -> PathBuf {
 }
 
 #[test]
-fn an_hsm_starts_again_on_its_own_machine_alone() {
+fn sealed_hsm_restarts_only_on_its_own_machine() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let copy = passphrase(cluster.work());
-    let by_value = ["--with-key=tpm2", "--tpm2-pcrs=7"];
+    let pcr_policy = ["--with-key=tpm2", "--tpm2-pcrs=7"];
     let tpm = machine(&cluster.work().join("own"), 1);
-    seal(&tpm, &copy, &by_value);
+    seal(&tpm, &copy, &pcr_policy);
     let credentials = cluster.work().join("credentials");
-    open(&tpm, &credentials, &[]).unwrap();
+    unseal(&tpm, &credentials, &[]).unwrap();
 
-    // A new HSM on this machine takes the place of the third.
+    // Replace the third HSM with one that is sealed to this TPM.
     let configuration = cluster.path().join("hsm-3/hsmd.toml");
     let text = fs::read_to_string(&configuration).unwrap();
     let text = text.replacen("\n[", "sealing = { provider = \"tpm\" }\n\n[", 1);
@@ -62,42 +62,42 @@ fn an_hsm_starts_again_on_its_own_machine_alone() {
     cluster.set_environment("CREDENTIALS_DIRECTORY", &credentials.display().to_string());
     cluster.become_admin();
     cluster.dev(&["replace", "3"]).unwrap();
-    let said = cluster.casemate(&["cluster", "status"]).unwrap();
-    assert!(said.contains("secrets at rest   file, tpm\n"), "{said}");
+    let printed = cluster.casemate(&["cluster", "status"]).unwrap();
+    assert!(printed.contains("secrets at rest   file, tpm\n"), "{printed}");
 
-    // The machine starts again, with what it started before.
+    // A reboot into the same firmware unseals.
     cluster.dev(&["kill", "3"]).unwrap();
     let tpm = tpm.restart();
     tpm.extend_pcr(7, [1; 32]);
-    open(&tpm, &credentials, &[]).unwrap();
+    unseal(&tpm, &credentials, &[]).unwrap();
     cluster.dev(&["start", "3"]).unwrap();
     let client = cluster.client().unwrap();
-    until("all are well", || {
+    until("all HSMs are healthy", || {
         status(&client).hsms.iter().all(|hsm| hsm.health == "ok").then_some(())
     });
-    make(&cluster.user().unwrap(), "after the restart");
+    generate_key(&cluster.user().unwrap(), "after the restart");
 
-    // Its disk in another machine, which started the same.
+    // Another machine with the same firmware cannot unseal the disk.
     cluster.dev(&["kill", "3"]).unwrap();
     let other = machine(&cluster.work().join("other"), 1);
     fs::copy(cluster.work().join("own").join(SEALED), cluster.work().join("other").join(SEALED))
         .unwrap();
-    let why = open(&other, &credentials, &[]).unwrap_err();
-    assert!(why.contains("integrity check failed"), "{why}");
+    let error = unseal(&other, &credentials, &[]).unwrap_err();
+    assert!(error.contains("integrity check failed"), "{error}");
     let refused = cluster.dev(&["start", "3"]).unwrap_err().to_string();
     assert!(refused.contains("systemd provided no credential"), "{refused}");
 
-    // Its own machine, which started something else. Whoever has the passphrase seals it anew.
+    // The same machine cannot unseal after a firmware change, until the passphrase is sealed again.
     tpm.extend_pcr(7, [2; 32]);
-    let why = open(&tpm, &credentials, &[]).unwrap_err();
-    assert!(why.contains("Current policy digest does not match stored policy digest"), "{why}");
-    seal(&tpm, &copy, &by_value);
-    open(&tpm, &credentials, &[]).unwrap();
+    let error = unseal(&tpm, &credentials, &[]).unwrap_err();
+    assert!(error.contains("Current policy digest does not match stored policy digest"), "{error}");
+    seal(&tpm, &copy, &pcr_policy);
+    unseal(&tpm, &credentials, &[]).unwrap();
     cluster.dev(&["start", "3"]).unwrap();
 }
 
-/// What systemd's boot stub and services measure of a kernel, until the initrd runs.
-fn start_kernel(tpm: &Tpm, kernel: &Path) {
+/// Extends PCR 11 as systemd's boot stub and services do, up to the start of the initrd.
+fn measure_kernel(tpm: &Tpm, kernel: &Path) {
     let image = fs::read(kernel).unwrap();
     for measured in [&b".linux\0"[..], &image, b"enter-initrd"] {
         tpm.extend_pcr(11, sha256(&[measured]));
@@ -105,7 +105,7 @@ fn start_kernel(tpm: &Tpm, kernel: &Path) {
 }
 
 #[test]
-fn after_an_upgrade_it_opens_if_the_release_is_signed() {
+fn signed_policy_unseals_after_an_upgrade_to_a_signed_release() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
     let mut tpm = machine(path, 1);
@@ -122,39 +122,39 @@ fn after_an_upgrade_it_opens_if_the_release_is_signed() {
     for kernel in kernels {
         fs::write(path.join(kernel), kernel).unwrap();
     }
-    let by_key = ["--with-key=tpm2-with-public-key", "--tpm2-public-key=release.pem"];
-    seal(&tpm, &passphrase(path), &by_key);
+    let signed_policy = ["--with-key=tpm2-with-public-key", "--tpm2-public-key=release.pem"];
+    seal(&tpm, &passphrase(path), &signed_policy);
     for kernel in kernels {
         tpm = tpm.restart();
         tpm.extend_pcr(7, [1; 32]);
-        start_kernel(&tpm, &path.join(kernel));
+        measure_kernel(&tpm, &path.join(kernel));
         if kernel != "foreign" {
             sign(&tpm, kernel);
         }
-        let opened = open(&tpm, &path.join("credentials"), &["--tpm2-signature=signature"]);
-        match opened {
+        let unsealed = unseal(&tpm, &path.join("credentials"), &["--tpm2-signature=signature"]);
+        match unsealed {
             Ok(()) => assert_ne!(kernel, "foreign"),
-            Err(why) => {
-                assert!(why.contains("Couldn't find signature"), "{kernel}: {why}");
+            Err(error) => {
+                assert!(error.contains("Couldn't find signature"), "{kernel}: {error}");
                 assert_eq!(kernel, "foreign");
             }
         }
     }
 }
 
-/// The daemon is not even started then: the unit says what to do.
+/// systemd does not start the daemon in that case, so the advice must come from the unit.
 #[test]
-fn the_unit_says_what_to_do_if_the_tpm_refuses() {
+fn unit_prints_advice_if_unsealing_fails() {
     let unit = Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging/casemate-hsmd.service");
     let unit = fs::read_to_string(unit).unwrap();
     let line = unit.lines().find_map(|line| line.strip_prefix("ExecStopPost=/bin/sh -c ")).unwrap();
     let script = line.trim_matches('\'').replace("$$", "$");
-    let said = |status: &str| {
+    let printed = |status: &str| {
         let output = Command::new("sh").args(["-c", &script]).env("EXIT_STATUS", status).output();
         let output = output.unwrap();
         assert!(output.status.success());
         String::from_utf8(output.stderr).unwrap()
     };
-    assert!(said("243").contains("casemate cluster replace-hsm"));
-    assert_eq!(said("0"), "");
+    assert!(printed("243").contains("casemate cluster replace-hsm"));
+    assert_eq!(printed("0"), "");
 }

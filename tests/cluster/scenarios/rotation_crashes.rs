@@ -1,4 +1,4 @@
-//! The masking key is made anew, and HSMs die in the midst of it: at each named point, whoever leads and one that follows.
+//! The leader or a follower is killed at each crash point of a masking key rotation.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -11,23 +11,23 @@ use casemate_protocol::messages::{Answer, Ask, Empty, ObjectReference};
 use casemate_tests::{ADMIN_PASSWORD, Build, Cluster, until};
 
 use crate::revocation::user;
-use crate::{expect_equal, generating, leader, make, sign};
+use crate::{generate_key, generate_request, leader, sign, wait_for_convergence};
 
 const ALL: [u8; 3] = [1, 2, 3];
-const SOON: Duration = Duration::from_secs(1);
-/// Changes after which a snapshot is taken: the least that the configuration allows.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// The number of writes between snapshots: the smallest that the configuration allows.
 const SNAPSHOT_EVERY: usize = 100;
 
-struct Scene {
+struct Fixture {
     cluster: Cluster,
     admin: Client,
-    /// One of each HSM.
+    /// A client of each HSM.
     users: [Client; 3],
-    /// All keys, and what each of them signs.
+    /// Every key, with its expected signature.
     keys: Vec<(ObjectReference, Vec<u8>)>,
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
         let cluster = Cluster::start_with(Build::Testing, &["--hsms", "3"]).unwrap();
         for number in ALL {
@@ -38,14 +38,14 @@ impl Scene {
         let admin = cluster.client().unwrap();
         admin.log_in("admin", ADMIN_PASSWORD, Some(Role::Admin)).unwrap();
         let users = ALL.map(|number| user(&cluster, number));
-        let key = make(&users[0], "made before");
+        let key = generate_key(&users[0], "before");
         let signature = sign(&users[0], &key);
-        let mut scene = Self { cluster, admin, users, keys: vec![(key, signature)] };
-        scene.restart(&ALL, "");
-        scene
+        let mut fixture = Self { cluster, admin, users, keys: vec![(key, signature)] };
+        fixture.restart(&ALL, "");
+        fixture
     }
 
-    /// Starts HSMs anew that will die at a point.
+    /// Restarts HSMs so that they will die at the crash point.
     fn restart(&mut self, numbers: &[u8], point: &str) {
         for number in numbers {
             self.cluster.dev(&["kill", &number.to_string()]).unwrap();
@@ -57,10 +57,10 @@ impl Scene {
         self.cluster.unset_environment("CASEMATE_KILL_POINT");
     }
 
-    /// Starts those that have died, to live on; returns whether there were any.
-    fn revive(&self) -> bool {
-        let told = self.cluster.dev(&["status"]).unwrap();
-        let dead = ALL.iter().zip(told.lines()).filter(|(_, line)| line.ends_with("stopped"));
+    /// Starts the HSMs that have died, without a crash point. Returns whether there were any.
+    fn restart_dead(&self) -> bool {
+        let report = self.cluster.dev(&["status"]).unwrap();
+        let dead = ALL.iter().zip(report.lines()).filter(|(_, line)| line.ends_with("stopped"));
         let dead: Vec<&u8> = dead.map(|(number, _)| number).collect();
         for number in &dead {
             self.cluster.dev(&["start", &number.to_string()]).unwrap();
@@ -68,9 +68,9 @@ impl Scene {
         !dead.is_empty()
     }
 
-    /// The version of the masking key, if all HSMs say the same.
+    /// The masking key's version, if all HSMs agree on it.
     fn version(&self) -> Option<u32> {
-        let version = |user: &Client| match user.call_within(Ask::Status(Empty {}), SOON) {
+        let version = |user: &Client| match user.call_within(Ask::Status(Empty {}), TIMEOUT) {
             Ok(Answer::Status(status)) => Some(status.masking_key_version),
             _ => None,
         };
@@ -78,14 +78,15 @@ impl Scene {
         versions[0].filter(|_| versions.iter().all(|version| *version == versions[0]))
     }
 
-    /// Makes keys until there is another snapshot, or an HSM that died holds it up.
-    fn bring_on_a_snapshot(&self) {
-        let made = |_| self.users[0].call_within(generating("filling"), SOON).is_ok();
-        let _went_on = (0..SNAPSHOT_EVERY).all(made);
+    /// Generates enough keys for another snapshot, or stops when a dead HSM blocks writes.
+    fn trigger_snapshot(&self) {
+        let generate = |_| self.users[0].call_within(generate_request("filling"), TIMEOUT).is_ok();
+        let _completed = (0..SNAPSHOT_EVERY).all(generate);
     }
 
-    /// Brings the renewals that an HSM has seen behind its snapshot: else it would see them again when it starts, and die then.
-    fn leave_renewals_behind(&self, number: u8) {
+    /// Waits until an HSM's snapshot covers the earlier rotations. Otherwise it would replay them at startup, and hit
+    /// the crash point there.
+    fn snapshot_past_rotations(&self, number: u8) {
         let data = self.cluster.path().join(format!("hsm-{number}/data"));
         let newest = || {
             let names = std::fs::read_dir(&data).unwrap().map(|file| file.unwrap().file_name());
@@ -94,32 +95,32 @@ impl Scene {
         };
         let before = newest();
         until("another snapshot", || {
-            self.bring_on_a_snapshot();
+            self.trigger_snapshot();
             (newest() != before).then_some(())
         });
     }
 
-    /// Has the masking key made anew while these HSMs die at a point, and expects that nothing is lost by it.
-    fn renew(&mut self, dying: &[u8], point: &str) {
+    /// Rotates the masking key while these HSMs die at the crash point, and checks that no key is lost.
+    fn rotate(&mut self, dying: &[u8], point: &str) {
         let before = until("one version", || self.version());
         self.restart(dying, point);
         self.admin.call(Ask::RotateMaskingKey(Empty {})).unwrap();
         let mut died = false;
         until(point, || {
-            died |= self.revive();
+            died |= self.restart_dead();
             if point.contains("snapshot") {
-                self.bring_on_a_snapshot();
+                self.trigger_snapshot();
             }
             (died && self.version()? > before).then_some(())
         });
-        expect_equal(&self.cluster, &ALL);
-        // A change that is sealed by the old key is refused: so each of them has the new one.
+        wait_for_convergence(&self.cluster, &ALL);
+        // A command sealed with the old key is refused, so a write through each HSM proves that it has the new one.
         for user in &self.users {
-            let key = make(user, point);
+            let key = generate_key(user, point);
             let signature = sign(user, &key);
             self.keys.push((key, signature));
         }
-        expect_equal(&self.cluster, &ALL);
+        wait_for_convergence(&self.cluster, &ALL);
         for user in &self.users {
             for (key, signature) in &self.keys {
                 assert_eq!(sign(user, key), *signature, "{point}");
@@ -128,26 +129,26 @@ impl Scene {
     }
 }
 
-/// Whoever leads next makes another one, and dies as well, until one has lived on.
+/// Each new leader starts the rotation again and dies too, until one that was restarted completes it.
 #[test]
-fn a_leader_that_dies_while_it_renews_the_masking_key_loses_nothing() {
-    let mut scene = Scene::new();
-    scene.renew(&ALL, "masking-key-made:1");
+fn leader_crash_during_masking_key_rotation_loses_nothing() {
+    let mut fixture = Fixture::new();
+    fixture.rotate(&ALL, "masking-key-made:1");
     for point in RENEWAL_POINTS {
-        scene.renew(&ALL, &format!("masking-key-made>{point}:1"));
+        fixture.rotate(&ALL, &format!("masking-key-made>{point}:1"));
     }
 }
 
 #[test]
-fn a_follower_that_dies_while_the_masking_key_is_renewed_loses_nothing() {
-    let mut scene = Scene::new();
-    let mut renew = |point: &str| {
-        let follower = if leader(&scene.cluster) == 3 { 2 } else { 3 };
-        scene.leave_renewals_behind(follower);
-        scene.renew(&[follower], point);
+fn follower_crash_during_masking_key_rotation_loses_nothing() {
+    let mut fixture = Fixture::new();
+    let mut rotate = |point: &str| {
+        let follower = if leader(&fixture.cluster) == 3 { 2 } else { 3 };
+        fixture.snapshot_past_rotations(follower);
+        fixture.rotate(&[follower], point);
     };
-    renew("masking-key-wanted:1");
+    rotate("masking-key-wanted:1");
     for point in RENEWAL_POINTS {
-        renew(&format!("masking-key-wanted>{point}:1"));
+        rotate(&format!("masking-key-wanted>{point}:1"));
     }
 }

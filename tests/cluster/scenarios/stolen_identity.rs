@@ -1,4 +1,4 @@
-//! Somebody has the keys of an HSM, and talks to the others by them: what no HSM would say harms none.
+//! An attacker with an HSM's keys sends its peers messages that no correct HSM would send. The peers must be unharmed.
 
 use std::fs;
 use std::net::TcpStream;
@@ -16,11 +16,11 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use serde_json::{Value, json};
 
 use crate::load::Load;
-use crate::{labels, leader, make, only, status};
+use crate::{client_for, count_labeled, generate_key, leader, status};
 
-/// What was found on the disk of an HSM.
-pub(crate) struct Intruder {
-    /// The member that he says he is.
+/// The peer identity from a member's disk.
+pub(crate) struct StolenIdentity {
+    /// The Raft node id that the attacker claims.
     pub(crate) node: u64,
     cluster: Vec<u8>,
     incarnation: Vec<u8>,
@@ -28,29 +28,29 @@ pub(crate) struct Intruder {
     key: PrivateKeyDer<'static>,
 }
 
-/// What a module keeps in a file, in the clear.
-fn kept(cluster: &Cluster, number: u8, file: &str) -> Vec<u8> {
+/// Reads the secrets from a file of the `file` sealing provider, which does not encrypt them.
+fn read_secrets(cluster: &Cluster, number: u8, file: &str) -> Vec<u8> {
     let path = cluster.path().join(format!("hsm-{number}/data/{file}"));
     let bytes = fs::read(path).unwrap();
     let (content, _digest) = bytes.split_last_chunk::<32>().unwrap();
     let mut reader = Reader::new(content, "casemate/module-secrets/v1").unwrap();
-    assert_eq!(reader.u8().unwrap(), 0, "in the clear");
+    assert_eq!(reader.u8().unwrap(), 0, "the secrets are encrypted");
     reader.bytes().unwrap().to_vec()
 }
 
-impl Intruder {
-    fn with_the_keys_of(cluster: &Cluster, number: u8) -> Self {
-        let secrets = Secrets::import(&kept(cluster, number, "module.sealed")).unwrap();
+impl StolenIdentity {
+    fn of_hsm(cluster: &Cluster, number: u8) -> Self {
+        let secrets = Secrets::import(&read_secrets(cluster, number, "module.sealed")).unwrap();
         let cluster = secrets.cluster().as_bytes().to_vec();
-        let belongs = (cluster, secrets.incarnation().as_bytes().to_vec(), secrets.node());
-        Self::new((secrets.hsm(), secrets.identity()), belongs)
+        let membership = (cluster, secrets.incarnation().as_bytes().to_vec(), secrets.node());
+        Self::new((secrets.hsm(), secrets.identity()), membership)
     }
 
-    pub(crate) fn with_the_keys_of_the_witness(cluster: &Cluster, number: u8) -> Self {
-        let witness = Witness::import(&kept(cluster, number, "witness.sealed")).unwrap();
+    pub(crate) fn of_witness(cluster: &Cluster, number: u8) -> Self {
+        let witness = Witness::import(&read_secrets(cluster, number, "witness.sealed")).unwrap();
         let seat = witness.seat().unwrap().clone();
-        let belongs = (seat.cluster, seat.incarnation, seat.node);
-        Self::new((witness.id(), witness.identity()), belongs)
+        let membership = (seat.cluster, seat.incarnation, seat.node);
+        Self::new((witness.id(), witness.identity()), membership)
     }
 
     fn new(
@@ -66,7 +66,7 @@ impl Intruder {
         Peer::connect(address, &self.certificate, &self.key).unwrap()
     }
 
-    /// What the HSM would say first.
+    /// The hello that the real member would send.
     fn hello(&self) -> PeerHello {
         let standing =
             Standing { start: vec![7; 16], version: u64::MAX >> 1, ..Standing::default() };
@@ -80,20 +80,20 @@ impl Intruder {
         }
     }
 
-    /// Greets as the HSM would; none if he is not received.
-    pub(crate) fn greet(&self, address: &str) -> Option<Peer> {
+    /// Exchanges hellos as the real member would. Returns `None` if the peer rejects it.
+    pub(crate) fn handshake(&self, address: &str) -> Option<Peer> {
         let mut peer = self.connect(address);
         peer.send(kind::HELLO, &self.hello().encode_to_vec()).unwrap();
         let hello = peer.receive(kind::HELLO).unwrap();
         (!hello.is_empty()).then_some(peer)
     }
 
-    fn enter(&self, address: &str) -> Peer {
-        self.greet(address).unwrap()
+    fn session(&self, address: &str) -> Peer {
+        self.handshake(address).unwrap()
     }
 
-    /// First messages that are not received, each with what the log says of it.
-    fn unfit(&self) -> [(Vec<u8>, &'static str); 4] {
+    /// Invalid hellos, each with the cause that the peer logs.
+    fn invalid_hellos(&self) -> [(Vec<u8>, &'static str); 4] {
         let hello = self.hello();
         let other = PeerHello { cluster: vec![1; 10], ..hello.clone() };
         let restored = PeerHello { incarnation: vec![1; 16], ..hello.clone() };
@@ -107,23 +107,23 @@ impl Intruder {
     }
 }
 
-/// Somebody with a key of his own.
-fn stranger() -> (CertificateDer<'static>, PrivateKeyDer<'static>) {
+/// An identity that belongs to no cluster.
+fn unknown_identity() -> (CertificateDer<'static>, PrivateKeyDer<'static>) {
     let key = rcgen::KeyPair::generate().unwrap();
     let certificate = rcgen::CertificateParams::default().self_signed(&key).unwrap();
     let key = PrivatePkcs8KeyDer::from(key.serialize_der());
     (certificate.der().clone(), PrivateKeyDer::Pkcs8(key))
 }
 
-/// An HSM of another cluster, or of another incarnation of this one, and somebody of none: each is turned away, and the log says why.
+/// Covers an HSM of another cluster, an HSM of another incarnation of this one, and an unknown key.
 #[test]
-fn whoever_belongs_elsewhere_is_turned_away_with_the_cause_in_the_log() {
+fn foreign_peers_are_rejected_and_the_cause_is_logged() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     cluster.dev(&["kill", "3"]).unwrap();
-    let intruder = Intruder::with_the_keys_of(&cluster, 3);
+    let attacker = StolenIdentity::of_hsm(&cluster, 3);
     let address = cluster.address().replace(":2223", ":2224");
     let log = || fs::read_to_string(cluster.path().join("hsm-1/log")).unwrap();
-    // Of many refusals in one second not all are logged.
+    // The log is rate-limited, so retry until the cause appears.
     let expect_refusal = |connect: &dyn Fn() -> Peer, hello: &[u8], cause: &str| {
         until(cause, || {
             let mut peer = connect();
@@ -132,22 +132,22 @@ fn whoever_belongs_elsewhere_is_turned_away_with_the_cause_in_the_log() {
             log().contains(cause).then_some(())
         });
     };
-    for (hello, cause) in intruder.unfit() {
-        expect_refusal(&|| intruder.connect(&address), &hello, cause);
+    for (hello, cause) in attacker.invalid_hellos() {
+        expect_refusal(&|| attacker.connect(&address), &hello, cause);
     }
-    let (certificate, key) = stranger();
+    let (certificate, key) = unknown_identity();
     let connect = || Peer::connect(&address, &certificate, &key).unwrap();
-    let hello = intruder.hello().encode_to_vec();
+    let hello = attacker.hello().encode_to_vec();
     expect_refusal(&connect, &hello, "this key belongs to no HSM of the cluster");
-    make(&cluster.user().unwrap(), "by the two that are there");
+    generate_key(&cluster.user().unwrap(), "with two of three");
 }
 
-/// A message as members write it (`crates/cluster/src/transport/message.rs`).
-pub(crate) fn message(front: &Value, parts: &[Vec<u8>]) -> Vec<u8> {
-    let front = serde_json::to_vec(front).unwrap();
+/// Encodes a peer message (`crates/cluster/src/transport/message.rs`).
+pub(crate) fn message(header: &Value, parts: &[Vec<u8>]) -> Vec<u8> {
+    let header = serde_json::to_vec(header).unwrap();
     let mut bytes = vec![1];
     bytes.extend(u32::try_from(parts.len() + 1).unwrap().to_be_bytes());
-    for part in std::iter::once(&front).chain(parts) {
+    for part in std::iter::once(&header).chain(parts) {
         bytes.extend(u32::try_from(part.len()).unwrap().to_be_bytes());
         bytes.extend(part);
     }
@@ -162,23 +162,23 @@ pub(crate) fn vote(term: u64, node: u64, committed: bool) -> Value {
     json!({ "leader_id": { "term": term, "node_id": node }, "committed": committed })
 }
 
-/// An entry of the log: its form, then the commands that it has.
-pub(crate) fn entry(log_id: &Value, form: &Value, commands: &[&[u8]]) -> Vec<u8> {
-    let front = serde_json::to_vec(&json!([log_id, form])).unwrap();
-    let parts = std::iter::once(front.as_slice()).chain(commands.iter().copied());
+/// Encodes a log entry: its id and kind, and then its commands.
+pub(crate) fn entry(log_id: &Value, kind: &Value, commands: &[&[u8]]) -> Vec<u8> {
+    let header = serde_json::to_vec(&json!([log_id, kind])).unwrap();
+    let parts = std::iter::once(header.as_slice()).chain(commands.iter().copied());
     parts
         .flat_map(|part| [&u32::try_from(part.len()).unwrap().to_be_bytes()[..], part].concat())
         .collect()
 }
 
-/// Messages of Raft by the member `me`, each with what the log says of it.
-fn lies(me: u64, other: u64) -> Vec<(Vec<u8>, &'static str)> {
+/// Invalid Raft messages from the member `me`, each with the cause that the peer logs.
+fn invalid_messages(me: u64, other: u64) -> Vec<(Vec<u8>, &'static str)> {
     let append = |vote: Value, prev: Value, entries: &[Vec<u8>]| {
         message(&json!({ "Append": { "vote": vote, "prev": prev, "commit": null } }), entries)
     };
-    let nobody = json!({ "Membership": { "configs": [[]], "nodes": {} } });
+    let no_members = json!({ "Membership": { "configs": [[]], "nodes": {} } });
     let far = id(1, 1, 1 << 40);
-    let next = entry(&id(1, 1, (1 << 40) + 1), &nobody, &[]);
+    let next = entry(&id(1, 1, (1 << 40) + 1), &no_members, &[]);
     let meta = json!({ "last_log_id": id(1, 1, 1 << 40), "snapshot_id": "x",
         "last_membership": { "log_id": null, "membership": { "configs": [], "nodes": {} } } });
     let piece =
@@ -209,58 +209,79 @@ fn memory_kib(process: i32) -> u64 {
     line.trim().trim_end_matches(" kB").parse().unwrap()
 }
 
+/// Sends malformed join requests between many silent connections, and returns those connections.
+fn flood(attacker: &StolenIdentity, address: &str) -> Vec<TcpStream> {
+    let mut silent: Vec<TcpStream> = Vec::new();
+    for round in 0..300 {
+        silent.extend(TcpStream::connect(address));
+        if round % 10 == 0 {
+            let mut peer = attacker.connect(address);
+            // A newer connection may already have evicted this one.
+            let _sent = peer.send(kind::JOIN, b"malformed").is_ok();
+        }
+    }
+    silent
+}
+
 #[test]
-fn the_keys_of_an_hsm_do_not_bring_down_the_others() {
+fn stolen_identity_cannot_bring_down_the_other_hsms() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = cluster.user().unwrap();
-    make(&client, "before");
-    let leads = leader(&cluster);
-    let taken = if leads == 3 { 2 } else { 3 };
-    cluster.dev(&["kill", &taken.to_string()]).unwrap();
-    let intruder = Intruder::with_the_keys_of(&cluster, taken);
-    let (me, address) =
-        (intruder.node, cluster.address().replace(".1.1:2223", &format!(".{leads}.1:2224")));
-    let log = || fs::read_to_string(cluster.path().join(format!("hsm-{leads}/log"))).unwrap();
+    generate_key(&client, "before");
+    let leader_number = leader(&cluster);
+    let stolen = if leader_number == 3 { 2 } else { 3 };
+    cluster.dev(&["kill", &stolen.to_string()]).unwrap();
+    let attacker = StolenIdentity::of_hsm(&cluster, stolen);
+    let (me, address) = (
+        attacker.node,
+        cluster.address().replace(".1.1:2223", &format!(".{leader_number}.1:2224")),
+    );
+    let log =
+        || fs::read_to_string(cluster.path().join(format!("hsm-{leader_number}/log"))).unwrap();
 
-    let other =
-        status(&only(&cluster, leads)).hsms.into_iter().find(|hsm| hsm.leader).unwrap().node;
-    // All the while applications work.
+    let other = status(&client_for(&cluster, leader_number))
+        .hsms
+        .into_iter()
+        .find(|hsm| hsm.leader)
+        .unwrap()
+        .node;
+    // Applications keep running throughout.
     let load = Load::start(&cluster);
-    let mut peer = intruder.enter(&address);
+    let mut peer = attacker.session(&address);
     assert_eq!(peer.key_exchange(), Some(rustls::NamedGroup::X25519MLKEM768));
-    for (lie, cause) in lies(me, other) {
-        peer.send(kind::REQUEST, &lie).unwrap();
+    for (invalid, cause) in invalid_messages(me, other) {
+        peer.send(kind::REQUEST, &invalid).unwrap();
         let reply = peer.receive(kind::REPLY).unwrap();
         assert!(String::from_utf8_lossy(&reply).contains("Unable"), "{cause}");
         assert!(log().contains(cause), "{cause}: {}", log());
     }
-    // It would end an HSM that has another history than the one that leads: this one does not lead.
-    let index = status(&only(&cluster, leads)).index;
+    // From the leader, a diverging history hash would make an HSM exit. This sender is not the leader.
+    let index = status(&client_for(&cluster, leader_number)).index;
     let head = message(&json!({ "Head": { "index": index, "hash": vec![0; 32] } }), &[]);
     peer.send(kind::REQUEST, &head).unwrap();
     peer.receive(kind::REPLY).unwrap();
-    make(&client, "after what no HSM says");
+    generate_key(&client, "after the invalid messages");
 
-    // He has all secrets that the HSM had when it was copied, and would like those of today.
-    let mut peer = intruder.connect(&address);
-    peer.send(kind::JOIN, b"let me in").unwrap();
+    // The attacker has the secrets as of the copy, and asks to join in order to get the current ones.
+    let mut peer = attacker.connect(&address);
+    peer.send(kind::JOIN, b"malformed").unwrap();
     let answer = JoinAnswer::decode(peer.receive(kind::JOIN).unwrap().as_slice()).unwrap();
-    let Some(Joining::Refused(error)) = answer.joining else { panic!("he is let in") };
+    let Some(Joining::Refused(error)) = answer.joining else { panic!("the attacker was admitted") };
     assert_eq!(Error::from(error), Error::HsmKnown);
 
-    // Frames: unknown, without an end, cut, and many large ones whose answers nobody reads.
+    // Frames that are of an unknown kind or oversized, and then many large ones whose replies are never read.
     for frame in [&[0, 0, 0, 1, 99, 0, 0, 0, 0, 0, 0, 0, 0, 1][..], &[0xff; 64]] {
-        let mut peer = intruder.enter(&address);
+        let mut peer = attacker.session(&address);
         peer.raw(frame).unwrap();
         assert!(peer.receive(kind::REPLY).is_err());
     }
-    let process = cluster.pid_of(leads).unwrap();
+    let process = cluster.pid_of(leader_number).unwrap();
     let before = memory_kib(process);
     let mut many = Vec::new();
     for _ in 0..6 {
-        let mut peer = intruder.enter(&address);
+        let mut peer = attacker.session(&address);
         for _ in 0..4 {
-            // The connection may be given up for the next one.
+            // The HSM may have closed this connection in favour of the next.
             let _sent = peer.send(kind::REQUEST, &vec![0; 12 << 20]).is_ok();
         }
         many.push(peer);
@@ -268,24 +289,15 @@ fn the_keys_of_an_hsm_do_not_bring_down_the_others() {
     let grown = memory_kib(process).saturating_sub(before);
     assert!(grown < 400 << 10, "{grown} KiB");
 
-    // Connections without an end that say nothing, and requests to join that are none.
-    let mut silent: Vec<TcpStream> = Vec::new();
-    for round in 0..300 {
-        silent.extend(TcpStream::connect(&address));
-        if round % 10 == 0 {
-            let mut peer = intruder.connect(&address);
-            // Another may have taken its place already.
-            let _sent = peer.send(kind::JOIN, b"let me in").is_ok();
-        }
-    }
-    make(&client, "while strangers knock");
-    assert_eq!(cluster.pid_of(leads), Some(process));
-    until("the others are well", || {
-        let hsms = status(&only(&cluster, leads)).hsms;
+    let _silent = flood(&attacker, &address);
+    generate_key(&client, "during the flood");
+    assert_eq!(cluster.pid_of(leader_number), Some(process));
+    until("the other HSMs are healthy", || {
+        let hsms = status(&client_for(&cluster, leader_number)).hsms;
         (hsms.iter().filter(|hsm| hsm.health == "ok").count() == 2).then_some(())
     });
     assert!(!log().contains("panicked"), "{}", log());
-    let others: Vec<u8> = (1..=3).filter(|number| *number != taken).collect();
-    load.end_on(&cluster, &others);
-    assert_eq!(labels(&client, "before"), 1);
+    let others: Vec<u8> = (1..=3).filter(|number| *number != stolen).collect();
+    load.finish_on(&cluster, &others);
+    assert_eq!(count_labeled(&client, "before"), 1);
 }

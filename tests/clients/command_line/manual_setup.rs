@@ -1,4 +1,5 @@
-//! A cluster without `dev`: the customer signs with his own CA, checks what he signs, and activates.
+//! Manual setup, without `casemate dev`: the customer verifies the CSR, signs it with their own CA, and activates the
+//! cluster.
 
 use std::path::Path;
 use std::process::{Child, Command};
@@ -6,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use casemate_tests::{Build, Network, program, until};
 
-use crate::shell::{Said, casemate, openssl};
+use crate::shell::{Outcome, casemate, openssl};
 
-/// A daemon that its operator started.
+/// A daemon started as an operator would start it.
 struct Daemon {
     directory: tempfile::TempDir,
     network: Network,
@@ -42,26 +43,26 @@ impl Daemon {
         format!("127.{}.1.1:2223", self.network.number())
     }
 
-    fn casemate(&self, line: &str) -> Said {
+    fn casemate(&self, line: &str) -> Outcome {
         let config = self.path().join("casemate.toml").display().to_string();
         let arguments: Vec<_> = line.split_whitespace().collect();
         casemate(self.path(), &[("CASEMATE_CONFIG", &config)], &arguments)
     }
 
-    fn initialize(&self, line: &str) -> Said {
+    fn initialize(&self, line: &str) -> Outcome {
         self.casemate(&format!("cluster initialize --address {} {line}", self.address()))
     }
 
     fn fetch_csr(&self) {
         let start = Instant::now();
         while std::net::TcpStream::connect(self.address()).is_err() {
-            assert!(start.elapsed() < Duration::from_secs(30), "the daemon listens");
+            assert!(start.elapsed() < Duration::from_secs(30), "the daemon does not listen");
             std::thread::sleep(Duration::from_millis(10));
         }
         self.initialize("--csr cluster.csr").done();
     }
 
-    /// A CA of that name signs the request.
+    /// Generates a CA with this name, and signs the CSR with it.
     fn sign(&self, name: &str) {
         let path = self.path();
         openssl(path, &format!("ecparam -name prime256v1 -genkey -noout -out {name}.sec1"));
@@ -89,7 +90,7 @@ impl Drop for Daemon {
 }
 
 #[test]
-fn the_customer_signs_checks_and_activates() {
+fn customer_verifies_signs_and_activates() {
     let daemon = Daemon::start("");
     daemon.fetch_csr();
     let id = daemon.casemate("--json cluster verify-csr cluster.csr").done();
@@ -98,7 +99,7 @@ fn the_customer_signs_checks_and_activates() {
         .unwrap()
         .to_owned();
     daemon.casemate(&format!("cluster verify-csr cluster.csr --cluster-id {id}")).done();
-    // What the customer compares.
+    // The customer compares the id with the daemon's log.
     let log = std::fs::read_to_string(daemon.path().join("log")).unwrap();
     assert!(log.contains(&format!("cluster={id}\n")), "{log}");
     let other =
@@ -106,15 +107,15 @@ fn the_customer_signs_checks_and_activates() {
     other.refused(&format!("is for {id}, not for cluster-aaaaaaaaaaaaaaaa"));
     daemon.sign("mine");
     daemon.sign("foreign");
-    let hand_in = |certificate: &str, anchor: &str| {
+    let submit = |certificate: &str, anchor: &str| {
         let line =
             format!("--certificate {certificate} --trust-anchor {anchor} --config casemate.toml");
         daemon.initialize(&line)
     };
-    hand_in("cluster-by-foreign.crt", "mine.crt").refused("does not chain to the trust anchor");
-    hand_in("mine.crt", "mine.crt").refused("is not for this cluster's key");
-    hand_in("cluster-by-mine.crt", "mine.crt").done();
-    hand_in("cluster-by-mine.crt", "mine.crt").refused("already initialized");
+    submit("cluster-by-foreign.crt", "mine.crt").refused("does not chain to the trust anchor");
+    submit("mine.crt", "mine.crt").refused("is not for this cluster's key");
+    submit("cluster-by-mine.crt", "mine.crt").done();
+    submit("cluster-by-mine.crt", "mine.crt").refused("already initialized");
     let activate = "cluster activate --password adminpassword";
     daemon.casemate(activate).refused("not signed by a key under the trust anchor");
     daemon.casemate("cluster backup-key generate --output recovery").done();
@@ -132,19 +133,18 @@ fn the_customer_signs_checks_and_activates() {
     daemon.casemate("login --username admin --role admin --password adminpassword").done();
 }
 
-/// An admin alone would let in a machine of his own.
+/// Otherwise an admin alone could admit a machine of their own.
 #[test]
-fn the_customer_signs_which_machines_come_in() {
+fn join_policy_needs_the_customers_signature() {
     let daemon = Daemon::start("");
     daemon.fetch_csr();
     daemon.sign("mine");
-    let hand_in =
-        "--certificate cluster-by-mine.crt --trust-anchor mine.crt --config casemate.toml";
-    daemon.initialize(hand_in).done();
+    let submit = "--certificate cluster-by-mine.crt --trust-anchor mine.crt --config casemate.toml";
+    daemon.initialize(submit).done();
     let by = "--customer-cert mine.crt --customer-key mine.key";
     daemon.casemate(&format!("cluster activate --password adminpassword {by}")).done();
-    let registers = format!("sha256:\n  0 : 0x{}\n", "00".repeat(32));
-    std::fs::write(daemon.path().join("good.txt"), registers).unwrap();
+    let pcrs = format!("sha256:\n  0 : 0x{}\n", "00".repeat(32));
+    std::fs::write(daemon.path().join("good.txt"), pcrs).unwrap();
     let config = daemon.path().join("casemate.toml").display().to_string();
     let set = |line: &str| {
         let admin = [("CASEMATE_ROLE", "admin"), ("CASEMATE_PIN", "admin:adminpassword")];
@@ -152,42 +152,42 @@ fn the_customer_signs_which_machines_come_in() {
         let line = format!("cluster set-join-policy {line}");
         casemate(daemon.path(), &environment, &line.split_whitespace().collect::<Vec<_>>())
     };
-    let machines = "attested --attestation-authority mine.crt --good good.txt";
+    let attested = "attested --attestation-authority mine.crt --good good.txt";
     let signed = "--customer-key mine.key --customer-cert mine.crt";
-    set(machines).ended(2, "pass --customer-key and --customer-cert");
-    set(&format!("attested {signed}")).ended(2, "pass --attestation-authority and --good");
-    assert!(set(&format!("{machines} {signed}")).done().contains("the join policy is attested"));
-    set("approved").ended(2, "pass --customer-key and --customer-cert");
+    set(attested).exited(2, "pass --customer-key and --customer-cert");
+    set(&format!("attested {signed}")).exited(2, "pass --attestation-authority and --good");
+    assert!(set(&format!("{attested} {signed}")).done().contains("the join policy is attested"));
+    set("approved").exited(2, "pass --customer-key and --customer-cert");
     assert!(set(&format!("approved {signed}")).done().contains("the join policy is approved"));
 }
 
 #[test]
-fn a_request_that_was_changed_is_found() {
+fn modified_or_substituted_csr_is_detected() {
     let daemon = Daemon::start("");
     daemon.fetch_csr();
     openssl(daemon.path(), "req -in cluster.csr -outform DER -out cluster.der");
     let mut der = std::fs::read(daemon.path().join("cluster.der")).unwrap();
-    let place = der.windows(8).position(|window| window == b"cluster-").unwrap() + 10;
-    der[place] = if der[place] == b'a' { b'b' } else { b'a' };
+    let offset = der.windows(8).position(|window| window == b"cluster-").unwrap() + 10;
+    der[offset] = if der[offset] == b'a' { b'b' } else { b'a' };
     std::fs::write(daemon.path().join("changed.der"), der).unwrap();
     openssl(daemon.path(), "req -inform DER -in changed.der -out changed.csr");
     let changed = daemon.casemate("cluster verify-csr changed.csr");
     changed.refused("has an invalid signature");
-    // Somebody in between puts his own key under the name that the customer expects.
+    // An attacker in the path substitutes their own key under the expected cluster id.
     let id = daemon.casemate("--json cluster verify-csr cluster.csr").done();
     let id: serde_json::Value = serde_json::from_str(&id).unwrap();
     let id = id["data"]["cluster-id"].as_str().unwrap();
-    openssl(daemon.path(), "ecparam -name prime256v1 -genkey -noout -out thief.key");
-    let exchanged = format!("req -new -key thief.key -subj /CN={id} -out exchanged.csr");
-    openssl(daemon.path(), &exchanged);
-    let exchanged = daemon.casemate("cluster verify-csr exchanged.csr");
-    exchanged.refused("it was replaced in transit");
+    openssl(daemon.path(), "ecparam -name prime256v1 -genkey -noout -out attacker.key");
+    let substituted = format!("req -new -key attacker.key -subj /CN={id} -out exchanged.csr");
+    openssl(daemon.path(), &substituted);
+    let substituted = daemon.casemate("cluster verify-csr exchanged.csr");
+    substituted.refused("it was replaced in transit");
     std::fs::write(daemon.path().join("empty.csr"), "").unwrap();
     daemon.casemate("cluster verify-csr empty.csr").refused("found an empty file");
 }
 
 #[test]
-fn activation_without_a_signature_where_it_is_open() {
+fn open_activation_needs_no_signature() {
     let daemon = Daemon::start("activation_open = true\n");
     daemon.fetch_csr();
     daemon.sign("mine");
@@ -223,7 +223,7 @@ fn activate_with_a_corporate_pki(first: &Daemon) {
     first
         .casemate(&format!("{activate} hsmd.toml"))
         .refused("root.key: the passphrase is wrong");
-    first.casemate(&format!("{activate} pass")).ended(2, "pass --customer-cert");
+    first.casemate(&format!("{activate} pass")).exited(2, "pass --customer-cert");
     first.casemate(&format!("{activate} pass --customer-cert pki/root.crt")).done();
 }
 
