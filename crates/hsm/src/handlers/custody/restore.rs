@@ -23,8 +23,8 @@ pub(crate) fn attest(
 
 /// The list that came with a backup's key, and this host by that list.
 ///
-/// Its signature is not checked, because the backup may predate the current trust anchor. Whoever sealed the key
-/// together with the list could read the backup anyway.
+/// Its signature is not checked, because the backup may predate the current trust anchor. The party that sealed the
+/// key together with the list could read the backup anyway.
 pub(crate) struct CurrentList {
     list: SignedList,
     host: Host,
