@@ -4,9 +4,9 @@
 up:
 	tests/support/up
 
-# Starts a local cloud that serves the cloudhsmv2 and KMS APIs.
-cloud: release
-	$(or $(CARGO_TARGET_DIR),target)/release/casemate-cloud dev up
+# Starts a local cloud that serves the cloudhsmv2 and KMS APIs. CASEMATE_BIN names programs that are already built.
+cloud: $(if $(CASEMATE_BIN),,release)
+	$(or $(CASEMATE_BIN),$(or $(CARGO_TARGET_DIR),target)/release)/casemate-cloud dev up
 
 # Writes the JCE provider's jars to java/target.
 java:

@@ -23,7 +23,7 @@ fn output(directory: &Path, block: usize, command: usize) -> PathBuf {
 /// The page as a script. Each command writes its output to a file, and creates a marker file if it succeeds.
 fn script(blocks: &[Block], marks: &Path) -> String {
     let mut script = String::from(
-        "set -e\ntrap 'kill $(jobs -p) 2>/dev/null || true; casemate dev wipe >/dev/null 2>&1 || true' EXIT\n",
+        "set -e\ntrap 'kill $(jobs -p) 2>/dev/null || true; casemate dev wipe >/dev/null 2>&1 || true; [ ! -d .casemate-cloud ] || casemate-cloud dev wipe >/dev/null 2>&1 || true' EXIT\n",
     );
     // The kernel's resource manager would flush the sessions that a program leaves in the TPM. Nothing does that for
     // swtpm.
@@ -46,7 +46,10 @@ fn mirror_checkout(root: &Path, programs: &Path) -> tempfile::TempDir {
     for entry in std::fs::read_dir(root).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_owned();
-        if ![".git", ".casemate", "target"].iter().any(|skipped| name == *skipped) {
+        if ![".git", ".casemate", ".casemate-cloud", "target"]
+            .iter()
+            .any(|skipped| name == *skipped)
+        {
             std::os::unix::fs::symlink(&path, directory.path().join(name)).unwrap();
         }
     }
@@ -64,7 +67,14 @@ pub(crate) fn run_page(root: &Path, blocks: &[Block]) -> Outcome {
     let network = Network::take().unwrap();
     let programs = program(Build::Plain, "casemate").parent().unwrap().to_owned();
     let (checkout, marks) = (mirror_checkout(root, &programs), tempfile::tempdir().unwrap());
-    let path = std::env::var("PATH").unwrap_or_default();
+    let mut path = std::env::var("PATH").unwrap_or_default();
+    let uses = |name: &str| {
+        blocks.iter().flat_map(|block| &block.commands).any(|command| command.text.contains(name))
+    };
+    if uses("aws ") {
+        // `tests/support/setup/install` puts the AWS CLI there.
+        path = format!("{}:{path}", programs.with_file_name("venv/bin").display());
+    }
     let home = checkout.path().join("home");
     std::fs::create_dir(&home).unwrap();
     let mut command = Command::new("bash");
@@ -73,6 +83,7 @@ pub(crate) fn run_page(root: &Path, blocks: &[Block]) -> Outcome {
         command.env_remove(name);
     }
     command.env("PATH", format!("{}:{path}", programs.display())).env("HOME", home);
+    command.env("AWS_EC2_METADATA_DISABLED", "true").env_remove("AWS_PROFILE");
     command.env("CASEMATE_NETWORK", network.number().to_string());
     // Pages that install or package use this build.
     command.env("CASEMATE_BIN", &programs);
@@ -81,9 +92,7 @@ pub(crate) fn run_page(root: &Path, blocks: &[Block]) -> Outcome {
     command.env("ADDRESS", format!("127.{}.1.1:2223", network.number()));
     command.env("NEW_ADDRESS", format!("127.{}.9.1:2223", network.number()));
     command.env("EXPORTER", format!("127.{}.0.1:9817", network.number()));
-    let mut commands = blocks.iter().flat_map(|block| &block.commands);
-    let tpm = commands.any(|command| command.text.contains("systemd-creds"));
-    let tpm = tpm.then(|| Tpm::start(&checkout.path().join("tpm")));
+    let tpm = uses("systemd-creds").then(|| Tpm::start(&checkout.path().join("tpm")));
     command.envs(tpm.iter().flat_map(Tpm::environment));
     let shell = command.stdin(Stdio::null()).output().unwrap();
     let mut ran = 0;
