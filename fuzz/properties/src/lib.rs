@@ -15,6 +15,7 @@
 mod aws;
 mod backup;
 mod client;
+mod evidence;
 mod fixture;
 mod import;
 mod module;
@@ -28,6 +29,7 @@ pub use aws::{cbor_body, json_body, policy, query_body, sigv4};
 pub use backup::backup;
 pub use casemate_fuzz_calls::abi_calls;
 pub use client::{chain, configuration, reply};
+pub use evidence::{accept_list, evidence};
 pub use import::{certificate, import};
 pub use module::{log_entry, request, sealed, snapshot};
 pub use store::store;
@@ -37,13 +39,15 @@ pub use wire::{frame, template};
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
-pub const TARGETS: [Target; 19] = [
+pub const TARGETS: [Target; 21] = [
     ("abi_calls", abi_calls),
+    ("accept_list", accept_list),
     ("backup", backup),
     ("cbor_body", cbor_body),
     ("certificate", certificate),
     ("chain", chain),
     ("configuration", configuration),
+    ("evidence", evidence),
     ("frame", frame),
     ("import", import),
     ("json_body", json_body),

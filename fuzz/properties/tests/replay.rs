@@ -55,11 +55,13 @@ macro_rules! targets {
 
 targets!(
     abi_calls,
+    accept_list,
     backup,
     cbor_body,
     certificate,
     chain,
     configuration,
+    evidence,
     frame,
     import,
     json_body,
@@ -91,9 +93,10 @@ fn mutate(corpus: &[Vec<u8>], below: &mut impl FnMut(usize) -> usize) -> Vec<u8>
 }
 
 #[test]
-fn the_clouds_parsers_withstand_seeded_mutations() {
+fn parsers_withstand_seeded_mutations() {
     let rounds = std::env::var("MUTATIONS").map_or(2000, |count| count.parse().unwrap());
-    let names = ["cbor_body", "json_body", "policy", "query_body", "sigv4"];
+    let names =
+        ["accept_list", "evidence", "cbor_body", "json_body", "policy", "query_body", "sigv4"];
     for (name, property) in TARGETS.into_iter().filter(|(name, _)| names.contains(name)) {
         let mut corpus: Vec<_> = inputs("corpus", name).into_iter().map(|(_, it)| it).collect();
         corpus.sort();
