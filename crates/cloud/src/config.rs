@@ -195,6 +195,7 @@ impl Config {
             provider_network: self.hsms.network,
             private_networks: self.driver == DriverKind::Netns,
             network_policies: self.kubernetes.as_ref().is_some_and(|it| it.security_groups),
+            attested_hosts: self.pool.iter().flat_map(|it| &it.hosts).any(|it| it.attested),
         }
     }
 }

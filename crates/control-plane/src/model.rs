@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use casemate_aws_wire::{Tags, ids, now_millis};
 use casemate_database::{Migration, Record, Schema};
 use casemate_iam::policy::PrincipalIds;
+use casemate_sdk::provider;
 use serde::{Deserialize, Serialize};
 
 /// The tables of clusters, backups and networks.
@@ -70,6 +71,9 @@ pub struct Cluster {
     pub mode: Mode,
     /// Who admits HSMs and restores backups.
     pub custody: Custody,
+    /// The last known terms, under attested custody.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attestation: Option<Attestation>,
     /// The VPC of the subnets.
     pub vpc_id: String,
     /// Subnet ids by availability zone.
@@ -136,6 +140,41 @@ pub enum Custody {
     Managed,
     /// The customer.
     Customer,
+    /// The HSMs themselves, by evidence that the customer's accept list admits a host.
+    Attested,
+}
+
+/// The public terms of an attested cluster, each in hexadecimal. They only guide the choice of hosts:
+/// the HSMs and the customer verify their own copies.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attestation {
+    trust_anchor: String,
+    accept_list: String,
+    cluster_key_sha256: String,
+}
+
+impl From<&provider::Custody> for Attestation {
+    fn from(terms: &provider::Custody) -> Self {
+        Self {
+            trust_anchor: hex::encode(&terms.trust_anchor),
+            accept_list: hex::encode(&terms.accept_list),
+            cluster_key_sha256: hex::encode(&terms.cluster_key_sha256),
+        }
+    }
+}
+
+impl Cluster {
+    /// What its hosts must satisfy. `None` unless it is under attested custody.
+    #[must_use]
+    pub fn attested_terms(&self) -> Option<provider::Custody> {
+        let stored = self.attestation.clone().unwrap_or_default();
+        let bytes = |text| hex::decode(text).unwrap_or_default();
+        (self.custody == Custody::Attested).then(|| provider::Custody {
+            trust_anchor: bytes(stored.trust_anchor),
+            accept_list: bytes(stored.accept_list),
+            cluster_key_sha256: bytes(stored.cluster_key_sha256),
+        })
+    }
 }
 
 /// A cluster's `Certificates`, each in PEM.
@@ -218,6 +257,9 @@ pub struct Backup {
     pub mode: Mode,
     /// The cluster's custody at the time of the backup.
     pub custody: Custody,
+    /// The last known terms, under attested custody.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attestation: Option<Attestation>,
     /// The cluster's certificates.
     pub certificates: Certificates,
     /// The cluster's trust anchor in PEM.
@@ -256,6 +298,7 @@ impl Backup {
             hsm_type: cluster.hsm_type.clone(),
             mode: cluster.mode,
             custody: cluster.custody,
+            attestation: cluster.attestation.clone(),
             certificates: cluster.certificates.clone(),
             trust_anchor: cluster.trust_anchor.clone(),
             retention_days: cluster.retention_days,

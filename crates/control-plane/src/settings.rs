@@ -38,6 +38,8 @@ pub struct ApiSettings {
     pub private_networks: bool,
     /// Whether security groups become Kubernetes NetworkPolicies.
     pub network_policies: bool,
+    /// Whether the pool has hosts for attested custody.
+    pub attested_hosts: bool,
 }
 
 impl ApiSettings {

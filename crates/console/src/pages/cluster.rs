@@ -24,6 +24,7 @@ const EXPIRY_WARNING_DAYS: i64 = 30;
 struct Health {
     cluster: Cluster,
     custody: String,
+    has_accept_list: bool,
     certificate_expiry: Option<Time>,
     members: Vec<Member>,
 }
@@ -41,6 +42,10 @@ struct Member {
     request_rates: Vec<f64>,
     version: Option<String>,
     start_timestamp: Option<Time>,
+    protection: Option<String>,
+    measurement: Option<String>,
+    image: Option<String>,
+    unlisted: bool,
 }
 
 fn rate_text(rate: Option<f64>) -> String {
@@ -120,6 +125,16 @@ impl Page<'_> {
             std::cmp::Ordering::Greater => "open",
         };
         STEPS.into_iter().enumerate().map(|(index, title)| (title, class(index))).collect()
+    }
+
+    fn is_attested(&self) -> bool {
+        self.health.custody == "attested"
+    }
+
+    /// The address of the HSM that generated the cluster's key.
+    fn first_address(&self) -> &str {
+        let first = self.cluster.hsms.iter().find(|hsm| hsm.state.is("ACTIVE"));
+        first.map_or("ADDRESS", |hsm| &hsm.eni_ip)
     }
 
     fn member(&self, hsm: &Hsm) -> Option<&Member> {

@@ -57,7 +57,10 @@ fn requested_custody(tags: &Tags) -> Result<Option<Custody>> {
         None => Ok(None),
         Some("managed") => Ok(Some(Custody::Managed)),
         Some("customer") => Ok(Some(Custody::Customer)),
-        Some(_) => Err(invalid(format!("The tag {CUSTODY_TAG} must be managed or customer."))),
+        Some("attested") => Ok(Some(Custody::Attested)),
+        Some(_) => {
+            Err(invalid(format!("The tag {CUSTODY_TAG} must be managed, customer or attested.")))
+        }
     }
 }
 
@@ -91,8 +94,16 @@ fn inherit(cluster: Cluster, backup: Backup, mode: Option<Mode>) -> Result<Clust
     if requested_custody(&cluster.tags)?.is_some_and(|custody| custody != backup.custody) {
         return Err(invalid(format!("The backup has {} custody.", wire_name(backup.custody))));
     }
-    let Backup { id, mode, custody, certificates, trust_anchor, .. } = backup;
-    Ok(Cluster { source_backup: Some(id), mode, custody, certificates, trust_anchor, ..cluster })
+    let Backup { id, mode, custody, attestation, certificates, trust_anchor, .. } = backup;
+    Ok(Cluster {
+        source_backup: Some(id),
+        mode,
+        custody,
+        attestation,
+        certificates,
+        trust_anchor,
+        ..cluster
+    })
 }
 
 impl CloudHsm {
@@ -120,6 +131,7 @@ impl CloudHsm {
             hsm_type: request.hsm_type,
             mode: request.mode.unwrap_or(Mode::Fips),
             custody: requested_custody(&tags)?.unwrap_or(Custody::Managed),
+            attestation: None,
             vpc_id: vpc.id,
             subnets,
             security_group: group.id.clone(),
@@ -137,6 +149,9 @@ impl CloudHsm {
             cluster = inherit(cluster, backup, request.mode)?;
         }
         check_hsm_type(&cluster.hsm_type, cluster.mode)?;
+        if cluster.custody == Custody::Attested && !self.settings.attested_hosts {
+            return Err(invalid("This installation has no hosts for attested custody."));
+        }
         let existing = transaction.list::<Cluster>(&scope(call)).await?;
         let used = existing.iter().filter(|other| other.deleted.is_none()).count();
         input::check_quota("clusters per account and region", used, self.settings.quotas.clusters)?;

@@ -4,7 +4,7 @@
 use casemate_aws_wire::{Output, Result, Timestamp};
 use casemate_database::Record as _;
 use casemate_iam::Call;
-use casemate_sdk::provider::Stage;
+use casemate_sdk::provider::{Stage, Status};
 use casemate_x509::{from_pem, parse_all};
 use serde_json::{Value, json};
 
@@ -13,6 +13,7 @@ use super::input::not_found;
 use super::output::{self, Shape};
 use super::{CloudHsm, probes::Observation};
 use crate::deployment::monitor::own_status;
+use crate::deployment::observation::member_id;
 use crate::deployment::record::{Deployment, Instance, Phase};
 use crate::model::Cluster;
 
@@ -55,10 +56,20 @@ fn condition(instance: &Instance, observation: &Observation) -> &'static str {
     }
 }
 
-fn member(instance: &Instance, observation: &Observation) -> Value {
+/// `status` is the cluster's newest, which under attested custody has what the members verified.
+fn member(instance: &Instance, observation: &Observation, status: Option<&Status>) -> Value {
     let health = observation.health.as_ref();
     let own = health.and_then(own_status);
+    let mut members = status.into_iter().flat_map(|status| &status.hsms);
+    let listed = members.find(|it| Some(member_id(&it.hsm)) == instance.member_id);
+    let verified = listed.map(|it| (&it.protection, &it.measurement));
+    let reported = health.map(|it| (&it.protection, &it.measurement));
+    let host = verified.into_iter().chain(reported).find(|(protection, _)| !protection.is_empty());
     json!({
+        "Protection": host.map(|(protection, _)| protection),
+        "Measurement": host.map(|(_, it)| hex::encode(it)).filter(|it| !it.is_empty()),
+        "Image": listed.map(|it| &it.image).filter(|it| !it.is_empty()),
+        "Unlisted": listed.is_some_and(|it| it.unlisted),
         "HsmId": (!instance.slot.witness).then_some(&instance.slot.id),
         "AvailabilityZone": instance.slot.zone,
         "Health": condition(instance, observation),
@@ -83,15 +94,17 @@ impl CloudHsm {
         instances.sort_by_key(|it| (it.slot.id.clone(), is_leaving(it)));
         instances.dedup_by(|one, other| one.slot.id == other.slot.id);
         let observations = self.probes.observe(&instances).await;
-        let members = instances.iter().zip(&observations).map(|(it, seen)| member(it, seen));
         let statuses = observations.iter().filter_map(|it| it.health.as_ref()?.status.as_ref());
         let newest = statuses.max_by_key(|status| status.index);
+        let members =
+            instances.iter().zip(&observations).map(|(it, seen)| member(it, seen, newest));
         // The customer renews the certificate on the HSMs, without the control plane.
         let renewed = newest.and_then(|it| i64::try_from(it.cluster_certificate_end).ok());
         let renewed = renewed.filter(|seconds| *seconds > 0);
         let installed = || expiry(cluster.certificates.cluster_certificate.as_deref());
         let result = Shape::new(json!({
             "Custody": cluster.custody,
+            "HasAcceptList": cluster.attestation.is_some(),
             "CertificateExpiry":
                 renewed.map(|seconds| Timestamp(seconds.saturating_mul(1000))).or_else(installed),
             "Members": members.collect::<Value>(),

@@ -111,8 +111,15 @@ impl CloudHsm {
         if driver.inventory().is_none() {
             return Ok(None);
         }
-        owned::<Cluster>(call, cluster, self.database.get(cluster).await?, NO_TAGS)?;
-        let ask = move || driver.inventory().map(|pool| pool.vacancies());
+        let cluster: Cluster = owned(call, cluster, self.database.get(cluster).await?, NO_TAGS)?;
+        let terms = cluster.attested_terms();
+        if terms.is_some() && cluster.attestation.is_none() {
+            return Err(invalid(
+                "An attested cluster first needs its accept list: call InitializeCluster with the \
+                 signed list as SignedCert.",
+            ));
+        }
+        let ask = move || driver.inventory().map(|pool| pool.vacancies(terms.as_ref()));
         tokio::task::spawn_blocking(ask).await.map_err(Error::internal)
     }
 

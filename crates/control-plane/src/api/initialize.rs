@@ -1,15 +1,20 @@
 //! `InitializeCluster`. The HSM checks the certificates again; checking here lets the call fail.
+//!
+//! Under attested custody it is called twice. The first call brings the trust anchor and the accept
+//! list, which the first HSM needs before it generates the cluster key.
 
 use casemate_aws_wire::{Error, Hidden, Output, Result, validate};
 use casemate_iam::Call;
+use casemate_sdk::provider::{first_custody, is_accept_list};
 use casemate_x509::{Algorithms, CERTIFICATES_MAX, PathValidator, Validity, from_pem, parse_all};
 use serde_json::json;
 use x509_parser::prelude::{FromDer as _, X509CertificationRequest, parse_x509_pem};
 
 use super::CloudHsm;
 use super::access::{NO_TAGS, modify, owned};
+use super::clusters::require_not_deleted;
 use super::input::{invalid, require_state};
-use crate::model::{Cluster, ClusterState, HsmState};
+use crate::model::{Cluster, ClusterState, Custody, HsmState};
 
 // The PEM members stay out of the event: a customer may paste a file with the CA's key.
 casemate_aws_wire::input! {
@@ -18,6 +23,31 @@ casemate_aws_wire::input! {
         signed_cert: Hidden<String>,
         trust_anchor: Hidden<String>,
     }
+}
+
+/// Characters of a signed accept list in PEM.
+const ACCEPT_LIST_MAX: usize = 100_000;
+
+/// For a cluster with a backup, the list only selects the host that the backup is offered on.
+fn set_first_list(cluster: &mut Cluster, request: &Initialize) -> Result<()> {
+    require_not_deleted(cluster)?;
+    if cluster.custody != Custody::Attested {
+        return Err(invalid(
+            "SignedCert is an accept list, but the cluster is not under attested custody.",
+        ));
+    }
+    if !cluster.hsms.is_empty() {
+        return Err(invalid(
+            "A cluster with HSMs takes a new list from `casemate cluster accept-list set`.",
+        ));
+    }
+    validate::length("SignedCert", request.signed_cert.0.len(), 0..=ACCEPT_LIST_MAX)?;
+    bundle("TrustAnchor", &request.trust_anchor.0)?;
+    let terms = first_custody(&request.signed_cert.0, &request.trust_anchor.0);
+    let terms =
+        terms.map_err(|cause| invalid(format!("The accept list cannot be used: {cause}.")))?;
+    cluster.attestation = Some((&terms).into());
+    Ok(())
 }
 
 fn pending_csr(cluster: &Cluster) -> Result<&str> {
@@ -73,9 +103,18 @@ impl CloudHsm {
     pub(super) async fn initialize_cluster(&self, call: &Call<'_>) -> Result<Output> {
         let request: Initialize = call.read()?;
         let id = &request.cluster_id;
+        if is_accept_list(&request.signed_cert.0) {
+            let change = |cluster: &mut Cluster| set_first_list(cluster, &request);
+            let cluster = modify(&self.database, call, id, NO_TAGS, change).await?;
+            let message = "The accept list is stored. Create the first HSM.";
+            return call.reply(&json!({ "State": cluster.state, "StateMessage": message }));
+        }
         let checked: Cluster = owned(call, id, self.database.get(id).await?, NO_TAGS)?;
         let now = Validity::at(call.origin.time.seconds().unsigned_abs());
         let (chain, anchor) = verify(&request, pending_csr(&checked)?, now)?;
+        if checked.attested_terms().is_some_and(|it| Some(it.trust_anchor) != from_pem(&anchor)) {
+            return Err(invalid("TrustAnchor must be the one that came with the accept list."));
+        }
         let change = |cluster: &mut Cluster| {
             if pending_csr(cluster)? != pending_csr(&checked)? {
                 return Err(invalid("The cluster's CSR has changed. Sign the new one."));

@@ -9,8 +9,11 @@ use casemate_iam::Activity;
 use casemate_sdk::Refusal;
 use casemate_sdk::admin::backup::RestoreTarget;
 use casemate_sdk::backup_chain::{Link, Verifier};
-use casemate_sdk::provider::{Bind, Connection, Health, JoinRequest, ProviderError, Source};
+use casemate_sdk::provider::{
+    Bind, Connection, Custody, Health, JoinRequest, ProviderError, Source,
+};
 use serde_json::json;
+use zeroize::Zeroizing;
 
 use super::monitor::Monitor;
 use super::observation::{Observation, View};
@@ -110,6 +113,12 @@ impl<'a> Executor<'a> {
         self.seen.view.as_ref().ok_or_else(|| invalid("no HSM answers"))
     }
 
+    /// The terms of an attested cluster. Its HSMs may have a newer list than the plan.
+    fn terms(&self) -> Option<Custody> {
+        let current = self.seen.view.as_ref().and_then(|view| view.health.custody.as_ref());
+        current.or(self.plan.attested.as_ref()).cloned()
+    }
+
     fn pinned(&self) -> Result<casemate_sdk::provider::Authority> {
         self.site.credentials.pinned_authority(&self.view()?.health.authority)
     }
@@ -135,7 +144,7 @@ impl<'a> Executor<'a> {
         next.revision = before.revision + 1;
         let needs_host = next.instances.iter().any(|it| it.provider_ip.is_unspecified());
         let pool = site.driver.inventory().filter(|_| needs_host);
-        let vacancies = pool.map(|pool| pool.vacancies()).unwrap_or_default();
+        let vacancies = pool.map(|pool| pool.vacancies(self.terms().as_ref())).unwrap_or_default();
         site.runtime.block_on(async {
             let mut transaction = site.database.begin().await?;
             // A restored database can repeat a revision, so the whole record is compared.
@@ -158,6 +167,15 @@ impl<'a> Executor<'a> {
             tracing::info!(instance = %instance.name, cause, "a daemon is not running");
         }
         let ca = self.site.credentials.ca(instance.authority)?;
+        let mut attested = self.terms();
+        if let Some(terms) = attested.as_mut().filter(|_| instance.phase == Phase::Creating) {
+            // An earlier first HSM was deleted before activation.
+            terms.cluster_key_sha256.clear();
+        }
+        let passphrase = match attested {
+            Some(_) => Zeroizing::default(),
+            None => self.custodian.passphrase(&instance.name)?,
+        };
         Ok(self.site.driver.start(&Launch {
             name: instance.name.clone(),
             cluster: self.plan.id.clone(),
@@ -168,7 +186,8 @@ impl<'a> Executor<'a> {
             witness: instance.slot.witness,
             bootstrap: bootstrap(self.plan, instance),
             tls: ca.daemon_identity(&instance.name)?,
-            passphrase: self.custodian.passphrase(&instance.name)?,
+            passphrase,
+            attested,
         })?)
     }
 
@@ -243,11 +262,14 @@ impl<'a> Executor<'a> {
         let needs_customer = key.is_none();
         match self.connection(target)?.restore_chain([Ok(BufReader::new(file))], key) {
             Err(ProviderError::Refused(Refusal::BackupUnknown)) if needs_customer => {
+                let proof = match self.plan.attested {
+                    Some(_) => "--accept-list FILE".to_owned(),
+                    None => format!("--module {}", RestoreTarget::fingerprint_of(identity)),
+                };
                 Err(waiting(format!(
                     "Waiting for your recovery key: casemate cluster unlock-backup \
-                     --address {}:{CLIENT_PORT} --module {} --key FILE",
+                     --address {}:{CLIENT_PORT} {proof} --key FILE",
                     target.client_ip(),
-                    RestoreTarget::fingerprint_of(identity)
                 )))
             }
             result => Ok(result.map(drop)?),

@@ -126,6 +126,11 @@ impl View {
         self.lifecycle() == Some(Lifecycle::Active)
     }
 
+    /// Whether a new member waits for the customer.
+    pub(super) const fn needs_approval(&self) -> bool {
+        !self.health.managed && self.health.custody.is_none()
+    }
+
     pub(crate) fn incarnation(&self) -> String {
         hex::encode(&self.status.incarnation)
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use casemate_sdk::backup_chain::Link;
 use casemate_sdk::limits::voters_among;
-use casemate_sdk::provider::{Health, JoinRequest};
+use casemate_sdk::provider::{Custody, Health, JoinRequest};
 use zeroize::Zeroizing;
 
 use super::observation::Unknown;
@@ -56,6 +56,8 @@ pub(crate) struct Plan {
     /// The cluster's API id, or a service cluster's name.
     pub(crate) id: String,
     pub(crate) kind: ClusterKind,
+    /// The last known terms, under attested custody.
+    pub(crate) attested: Option<Custody>,
     pub(crate) recipient: Recipient,
     /// Whether the cluster is being deleted.
     pub(crate) ending: bool,

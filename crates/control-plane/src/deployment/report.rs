@@ -13,6 +13,8 @@ use crate::site::error::HostingError;
 const TOLERANCE: Duration = Duration::from_secs(3);
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) const IDLE_PAUSE: Duration = Duration::from_secs(1);
+const UNLISTED: &str =
+    "A member is not on the accept list, and serves until a listed host is free. ";
 
 #[derive(PartialEq, Eq)]
 pub(crate) enum Condition {
@@ -72,7 +74,8 @@ impl Report {
         let (waiting, problem) = match problem {
             Some(Problem { error: HostingError::Waiting(message), .. }) => (Some(message), None),
             Some(problem @ Problem { error: HostingError::NoCapacity(_), .. }) => {
-                (Some(problem.error.to_string()), Some(problem))
+                let unlisted = situation.find(|it| situation.is_unlisted(it)).map(|_| UNLISTED);
+                (Some(format!("{}{}", unlisted.unwrap_or_default(), problem.error)), Some(problem))
             }
             problem => (None, problem),
         };
@@ -117,9 +120,13 @@ fn overall(situation: &Situation<'_>, acted: bool) -> Overall {
         situation.find(|it| it.phase == Phase::Member && situation.is_outdated(it)).is_some();
     let complete = situation.record.instances.len() == situation.plan.slots.len()
         && situation.view.is_some_and(|view| situation.is_steady(view));
+    let is_changing = acted || situation.record.instances.len() > situation.plan.slots.len();
+    let follows_list = is_changing && situation.find(|it| situation.is_unlisted(it)).is_some();
     if situation.seen.lacks_majority_for(TOLERANCE) {
         Overall::NoMajority
-    } else if outdated && situation.plan.may_upgrade || situation.find(|it| it.upgrading).is_some()
+    } else if follows_list
+        || outdated && situation.plan.may_upgrade
+        || situation.find(|it| it.upgrading).is_some()
     {
         Overall::Upgrading
     } else if complete && !acted && !outdated {
@@ -131,7 +138,7 @@ fn overall(situation: &Situation<'_>, acted: bool) -> Overall {
 
 /// The command that admits a daemon under customer custody.
 fn approval(situation: &Situation<'_>, instance: &Instance) -> Option<String> {
-    let view = situation.view.filter(|view| !view.health.managed)?;
+    let view = situation.view.filter(|view| view.needs_approval())?;
     let waits = instance.phase == Phase::Joining && view.member(instance).is_none();
     let id = instance.member_id.as_ref().filter(|_| waits)?;
     let what = if instance.slot.witness { "The witness" } else { &instance.slot.id };
@@ -171,7 +178,7 @@ fn is_redundant(situation: &Situation<'_>) -> bool {
         let wants_witness = situation.plan.slots.iter().any(|slot| slot.witness);
         let has_witness = view.status.hsms.iter().any(|member| member.witness && member.votes);
         let is_pair = view.status.hsms.iter().filter(|member| !member.witness).count() == 2;
-        let awaits_witness = view.health.managed && is_pair && wants_witness && !has_witness;
+        let awaits_witness = !view.needs_approval() && is_pair && wants_witness && !has_witness;
         !view.health.authority.is_empty() && view.has_all_voters() && !awaits_witness
     })
 }

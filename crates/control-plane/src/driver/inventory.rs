@@ -3,15 +3,16 @@
 use std::io;
 use std::net::Ipv4Addr;
 
-use casemate_sdk::provider::Connection;
+use casemate_sdk::provider::{Connection, Custody};
 use serde::{Deserialize, Serialize};
 
 /// Hosts that each run at most one daemon, at an address that the operator chose.
 pub trait Inventory {
     /// Prepares a connection that reaches only the daemon `name`.
     fn connect(&self, name: &str, address: Ipv4Addr) -> io::Result<Connection>;
-    /// The hosts that are in standby and could serve a cluster. Some may be reserved.
-    fn vacancies(&self) -> Vec<Vacancy>;
+    /// The hosts that are in standby and could serve an attested cluster with these terms, or
+    /// without terms any other cluster. Some may be reserved.
+    fn vacancies(&self, terms: Option<&Custody>) -> Vec<Vacancy>;
     /// The state of every host.
     fn hosts(&self) -> io::Result<Vec<HostReport>>;
     /// Stops and zeroizes the daemons whose hosts did not answer when that was due. `is_safe` tells

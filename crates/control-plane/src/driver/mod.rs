@@ -10,6 +10,7 @@ use std::io;
 use std::net::Ipv4Addr;
 
 pub use casemate_local::Bootstrap;
+use casemate_sdk::provider::Custody;
 pub use inventory::{HostReport, HostState, Inventory, Vacancy};
 pub use kubernetes::{KubernetesConfig, KubernetesDriver};
 pub use netns::{Endpoint, Fabric, NetnsDriver};
@@ -112,6 +113,8 @@ pub struct Launch {
     pub tls: TlsFiles,
     /// Seals its secrets at rest. It must not be stored with them.
     pub passphrase: Zeroizing<String>,
+    /// The terms of an attested cluster, which has no passphrase and runs only on a pool of hosts.
+    pub attested: Option<Custody>,
 }
 
 impl Launch {

@@ -80,7 +80,10 @@ impl Driver for PoolDriver {
         let entry = self.hosts.entry(address).map_err(io::Error::other)?;
         let stop = Order { task: Task::Stop, daemon: launch.name.clone(), address };
         self.run(stop.delete(&self.database))?;
-        let needs_passphrase = self.hosts.describe(address)?.needs_passphrase;
+        let host = self.hosts.describe(address)?;
+        let needs_passphrase = host.needs_passphrase;
+        // The record of an adopted cluster lacks its terms until an HSM runs.
+        let held = || claim_named(&host, &launch.name)?.custody.clone();
         // A witness or a service HSM may have got a host in another zone.
         let region = launch.zone.strip_suffix(char::is_alphabetic).unwrap_or(&launch.zone);
         let claim = Claim {
@@ -91,7 +94,7 @@ impl Driver for PoolDriver {
             witness: launch.witness,
             passphrase: if needs_passphrase { launch.passphrase.as_bytes().into() } else { vec![] },
             start: start_of(&launch.bootstrap),
-            custody: None,
+            custody: launch.attested.clone().or_else(held),
         };
         let claimed = self.hosts.connect(address, &launch.name)?.claim(claim);
         claimed.map_err(|error| io::Error::other(format!("cannot claim {address}: {error}")))

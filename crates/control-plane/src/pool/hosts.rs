@@ -44,6 +44,26 @@ pub(super) fn claim_named<'a>(host: &'a Host, name: &str) -> Option<&'a Claim> {
     host.claim.as_ref().filter(|claim| claim.name == name)
 }
 
+/// Asks the hosts at once, so that silent ones cost one timeout together.
+pub(super) fn ask_each<T: Send>(
+    hosts: &[HostEntry],
+    ask: impl Fn(Ipv4Addr) -> io::Result<T> + Sync,
+) -> Vec<(HostEntry, std::result::Result<T, String>)> {
+    std::thread::scope(|scope| {
+        let (mut threads, ask) = (Vec::new(), &ask);
+        for &entry in hosts {
+            let thread = std::thread::Builder::new().name("survey".into());
+            threads.push((entry, thread.spawn_scoped(scope, move || ask(entry.address))));
+        }
+        let answers = threads.into_iter().map(|(entry, thread)| {
+            let panicked = |_| Err(io::Error::other("the survey panicked"));
+            let answer = thread.and_then(|it| it.join().unwrap_or_else(panicked));
+            (entry, answer.map_err(|error| error.to_string()))
+        });
+        answers.collect()
+    })
+}
+
 impl Hosts {
     /// Reads the credentials. It contacts no host.
     pub fn new(config: PoolConfig, hosting: &HostingConfig) -> Result<Self> {
@@ -133,28 +153,13 @@ impl Hosts {
         Err(failure.map_or_else(|| io::ErrorKind::NotFound.into(), io::Error::other))
     }
 
-    /// Asks all hosts at once, so that silent ones cost one timeout together.
+    /// Describes every host.
     pub(super) fn survey(&self) -> Arc<Survey> {
         let mut last = lock(&self.survey);
         if let Some((_, survey)) = last.as_ref().filter(|(at, _)| at.elapsed() < SURVEY_AGE_MAX) {
             return Arc::clone(survey);
         }
-        let survey = std::thread::scope(|scope| {
-            let mut threads = Vec::new();
-            for &entry in &self.config.hosts {
-                let thread = std::thread::Builder::new().name("survey".into());
-                threads.push((
-                    entry,
-                    thread.spawn_scoped(scope, move || self.describe(entry.address)),
-                ));
-            }
-            let answers = threads.into_iter().map(|(entry, thread)| {
-                let panicked = |_| Err(io::Error::other("the survey panicked"));
-                let answer = thread.and_then(|it| it.join().unwrap_or_else(panicked));
-                (entry, answer.map_err(|error| error.to_string()))
-            });
-            Arc::new(answers.collect::<Survey>())
-        });
+        let survey = Arc::new(ask_each(&self.config.hosts, |address| self.describe(address)));
         *last = Some((Instant::now(), Arc::clone(&survey)));
         survey
     }

@@ -4,12 +4,12 @@ use std::io;
 use std::net::Ipv4Addr;
 
 use casemate_iam::Activity;
-use casemate_sdk::provider::{Connection, Host};
+use casemate_sdk::provider::{Claim, Connection, Custody, Host};
 use serde_json::json;
 
 use super::PoolDriver;
 use super::config::HostEntry;
-use super::hosts::claim_named;
+use super::hosts::{ask_each, claim_named};
 use super::orders::{Order, Task};
 use crate::driver::{HostReport, HostState, Inventory, Vacancy};
 use crate::network::{PROVIDER_POOL, allocations};
@@ -24,6 +24,13 @@ impl PoolDriver {
         } else {
             None
         }
+    }
+
+    /// Has a host compare itself with an accept list. The cluster's members verify it later.
+    fn check(&self, address: Ipv4Addr, terms: &Custody) -> io::Result<()> {
+        let [name, cluster, zone] = ["check"; 3].map(str::to_owned);
+        let claim = Claim { name, cluster, zone, custody: Some(terms.clone()), ..Claim::default() };
+        self.hosts.connect(address, "")?.check_claim(claim).map_err(io::Error::other)
     }
 
     /// Returns whether the order is settled.
@@ -53,13 +60,19 @@ impl Inventory for PoolDriver {
         self.hosts.connect(address, name)
     }
 
-    fn vacancies(&self) -> Vec<Vacancy> {
+    fn vacancies(&self, terms: Option<&Custody>) -> Vec<Vacancy> {
         let survey = self.hosts.survey();
         let free = survey.iter().filter(|(entry, host)| {
-            host.as_ref().is_ok_and(|it| it.claim.is_none() && self.objection(entry, it).is_none())
+            let is_free = |it: &Host| it.claim.is_none() && self.objection(entry, it).is_none();
+            entry.attested == terms.is_some() && host.as_ref().is_ok_and(is_free)
         });
-        let suitable = free.filter(|(entry, _)| !entry.attested);
-        suitable.map(|(it, _)| Vacancy { address: it.address, zone: it.zone }).collect()
+        let mut free: Vec<_> = free.map(|(entry, _)| *entry).collect();
+        if let Some(terms) = terms {
+            let answers = ask_each(&free, |address| self.check(address, terms));
+            free =
+                answers.into_iter().filter(|(_, it)| it.is_ok()).map(|(entry, _)| entry).collect();
+        }
+        free.into_iter().map(|it| Vacancy { address: it.address, zone: it.zone }).collect()
     }
 
     fn hosts(&self) -> io::Result<Vec<HostReport>> {

@@ -172,6 +172,7 @@ async fn new_cluster(
         hsm_type: "hsm2m.medium".into(),
         mode: Mode::Fips,
         custody: Custody::Customer,
+        attestation: None,
         vpc_id: vpc.id,
         subnets: subnets.into_iter().map(|it| (it.zone, it.id)).collect::<BTreeMap<_, _>>(),
         security_group: group.id,

@@ -235,7 +235,10 @@ impl Installation {
                 "it has no backup, and starts again as an uninitialized cluster".into(),
             )),
             _ if report.overall == Overall::Converged => Some(RestoreOutcome::Restored),
-            _ if report.slots.is_empty() && !report.pause.is_zero() && report.problem.is_none() => {
+            None if report.slots.is_empty()
+                && !report.pause.is_zero()
+                && report.problem.is_none() =>
+            {
                 Some(RestoreOutcome::Restored)
             }
             _ if report.lacks_capacity() => None,

@@ -79,6 +79,7 @@ impl Service<'_> {
             id: self.name.to_owned(),
             kind: ClusterKind::Service,
             recipient: self.installation.recovery_recipient()?,
+            attested: None,
             ending: false,
             account: None,
             fips: false,

@@ -120,6 +120,7 @@ impl Tenant<'_> {
         let zones = ["a", "b", "c"].map(|letter| format!("{}{letter}", cluster.region));
         Plan {
             id: cluster.id.clone(),
+            attested: cluster.attested_terms(),
             recipient,
             ending: cluster.state == ClusterState::DeleteInProgress,
             kind: if cluster.custody == Custody::Managed {
@@ -180,7 +181,8 @@ impl Custodian for Tenant<'_> {
     }
 
     fn store_backup(&self, backup: File, _link: &Link, source: &Health) -> Result<String> {
-        let record = Backup { custody: custody(source), ..Backup::of(&self.cluster) };
+        let attestation = source.custody.as_ref().map(Into::into);
+        let record = Backup { custody: custody(source), attestation, ..Backup::of(&self.cluster) };
         tenant_backups::store_newest(self.installation, record, backup)
     }
 
@@ -197,6 +199,9 @@ impl Custodian for Tenant<'_> {
     }
 
     fn unlock_backup(&self, header: &[u8], target: &JoinRequest) -> Result<Option<Vec<u8>>> {
+        if self.cluster.custody == Custody::Attested {
+            return Ok(None);
+        }
         let (mut service, health) = self.installation.escrow_holder()?;
         let authority = self.installation.site.credentials.pinned_authority(&health.authority)?;
         match service.rewrap(header, target, &authority) {

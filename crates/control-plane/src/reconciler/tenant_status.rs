@@ -10,7 +10,11 @@ const NO_MAJORITY: &str = "No majority of the HSMs is reachable, so writes are r
     Nothing is replaced or rolled back automatically.";
 
 pub(super) const fn custody(health: &Health) -> Custody {
-    if health.managed { Custody::Managed } else { Custody::Customer }
+    match (health.managed, &health.custody) {
+        (true, _) => Custody::Managed,
+        (false, None) => Custody::Customer,
+        (false, Some(_)) => Custody::Attested,
+    }
 }
 
 /// Discards the customer's certificate, so that `InitializeCluster` can be called again.
@@ -27,6 +31,7 @@ pub(super) fn apply(cluster: &mut Cluster, report: &Report) {
     });
     if let Some(view) = report.view.as_ref().filter(|view| !view.health.authority.is_empty()) {
         cluster.custody = custody(&view.health);
+        cluster.attestation = view.health.custody.as_ref().map(Into::into);
         cluster.mode = if view.status.fips_mode { Mode::Fips } else { Mode::NonFips };
     }
     let state = cluster_state(cluster.state, report);

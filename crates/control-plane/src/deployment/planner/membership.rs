@@ -9,6 +9,7 @@ use super::{Decision, Situation};
 use crate::deployment::observation::{member_id, peer_ip};
 use crate::deployment::record::{Deployment, Instance, Phase};
 use crate::deployment::step::{Action, Step};
+use crate::site::error::waiting;
 
 /// Records a daemon for an empty slot. Only the first can start before activation.
 pub(super) fn provision(situation: &Situation<'_>) -> Decision {
@@ -25,6 +26,9 @@ pub(super) fn provision(situation: &Situation<'_>) -> Decision {
     let Some(slot) = slots.find(|slot| situation.find(|it| it.slot.id == slot.id).is_none()) else {
         return Ok(None);
     };
+    if situation.plan.attested.is_some() && !situation.setting.on_hosts {
+        return Err(waiting("An attested cluster runs only on a pool of attested hosts."));
+    }
     if let Some(daemon) = situation.unknown_copy().filter(|_| phase != Phase::Joining) {
         return Err(in_the_way(&daemon.name, &slot.id));
     }

@@ -16,6 +16,11 @@ impl<'a> Situation<'a> {
         self.setting.on_hosts && reading.health.is_none() && reading.presence.is_none()
     }
 
+    /// Whether the accept list would no longer admit a member.
+    pub(in crate::deployment) fn is_unlisted(&self, instance: &Instance) -> bool {
+        self.view.and_then(|view| view.member(instance)).is_some_and(|member| member.unlisted)
+    }
+
     /// The daemon that is to take over the slot of `instance`.
     pub(super) fn successor_of(&self, instance: &Instance) -> Option<&'a Instance> {
         let mut later =
@@ -45,17 +50,20 @@ impl<'a> Situation<'a> {
     }
 }
 
-/// Records a successor for a member whose host is down.
+/// Records a successor for a member whose host is down or, one at a time, for a member that the
+/// accept list has dropped.
 pub(super) fn succeed(situation: &Situation<'_>) -> Decision {
-    let instances = &situation.record.instances;
-    if situation.working_view().is_none() {
-        return Ok(None);
-    }
+    let (instances, plan) = (&situation.record.instances, situation.plan);
+    let Some(view) = situation.working_view() else { return Ok(None) };
+    let is_settled = instances.len() <= plan.slots.len()
+        && instances.iter().all(|it| it.phase == Phase::Member)
+        && situation.is_steady(view);
     let is_due = |it: &&Instance| {
         let is_alone = instances.iter().filter(|other| other.slot.id == it.slot.id).count() == 1;
         let is_lost =
             situation.is_host_down(it) && situation.seen.dead_for(it, situation.setting.grace);
-        it.phase == Phase::Member && situation.plan.wants(&it.slot) && is_alone && is_lost
+        let must_go = is_lost || is_settled && situation.is_unlisted(it);
+        it.phase == Phase::Member && plan.wants(&it.slot) && is_alone && must_go
     };
     let due: Vec<_> = instances.iter().filter(is_due).collect();
     // In a random order, so that a zone without a free host does not hold up the others.

@@ -22,7 +22,7 @@ impl Situation<'_> {
             Some(member) => {
                 it.phase == Phase::Member && member.health == "ok" && self.seen.is_healthy(it)
             }
-            None => it.phase == Phase::Joining && !view.health.managed,
+            None => it.phase == Phase::Joining && view.needs_approval(),
         };
         view.has_all_voters()
             && view.unrecorded(self.record).all(|member| member.health == "ok")

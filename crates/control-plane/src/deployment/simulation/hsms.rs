@@ -63,6 +63,10 @@ pub(super) struct Hsms {
     /// The log of each incarnation.
     logs: Vec<Vec<State>>,
     next_id: u64,
+    /// Whether each daemon has a pool host. A partition then hides it from the driver too.
+    pub(super) on_hosts: bool,
+    /// The accept list has dropped the members up to this id.
+    unlisted_up_to: u64,
 }
 
 fn id_bytes(id: u64) -> Vec<u8> {
@@ -72,6 +76,20 @@ fn id_bytes(id: u64) -> Vec<u8> {
 impl Hsms {
     pub(super) fn state(&self, at: Position) -> &State {
         &self.logs[at.incarnation][at.index]
+    }
+
+    pub(super) const fn drop_all_from_list(&mut self) {
+        self.unlisted_up_to = self.next_id;
+    }
+
+    pub(super) fn is_hidden(&self, name: &str) -> bool {
+        self.on_hosts && self.daemons.get(name).is_some_and(|it| !it.reachable)
+    }
+
+    /// Whether a daemon that is not on the accept list still serves.
+    pub(super) fn has_unlisted_member(&self, instances: &[Instance]) -> bool {
+        let daemons = instances.iter().filter_map(|it| self.daemons.get(&it.name));
+        daemons.filter_map(|it| it.id).any(|id| id <= self.unlisted_up_to)
     }
 
     fn head(&self, incarnation: usize) -> Position {
@@ -157,6 +175,10 @@ impl Hsms {
                 || it.instance.client_ip() == instance.client_ip()
         };
         let is_taken = self.daemons.values().any(|it| it.running && clashes(it));
+        let holds_host = |(name, it): (&String, &Daemon)| *name != instance.name && clashes(it);
+        if self.on_hosts && self.daemons.iter().any(holds_host) {
+            return;
+        }
         let (disk, id) =
             self.daemons.get(&instance.name).map_or((None, None), |it| (it.disk, it.id));
         let is_new = matches!(instance.phase, Phase::Creating | Phase::Restoring | Phase::Joining);
@@ -191,11 +213,14 @@ impl Hsms {
             self.daemons.values().find(|it| it.id.map(id_bytes).as_ref() == Some(&identity.hsm));
         let Some(Daemon { instance, id: Some(id), .. }) = joiner else { return false };
         let member = Member { id: *id, instance: instance.clone(), caught_up: false };
+        let on_hosts = self.on_hosts;
         self.write(via, |state| {
             let is_taken = state
                 .members
                 .iter()
                 .any(|it| it.instance.provider_ip == member.instance.provider_ip);
+            let has_witness = state.members.iter().any(|it| it.instance.slot.witness);
+            let is_taken = is_taken || on_hosts && has_witness && member.instance.slot.witness;
             state.members.push(member);
             !is_taken
         })
@@ -217,6 +242,9 @@ impl Hsms {
 
     /// What a front end sees whose clock shows `clock`, at the true time `now`.
     pub(super) fn read(&self, name: &str, clock: i64, now: i64) -> Reading {
+        if self.is_hidden(name) {
+            return Reading::default();
+        }
         let daemon = self.daemons.get(name);
         let is_trusted = |it: &Daemon| (-DAY..730 * DAY).contains(&(clock - it.certified));
         let listening = daemon.filter(|it| it.running && it.reachable);
@@ -256,6 +284,7 @@ impl Hsms {
                 this: Some(*id) == daemon.id,
                 votes: voters.iter().any(|it| it.id == *id),
                 witness: instance.slot.witness,
+                unlisted: *id <= self.unlisted_up_to,
                 ..HsmStatus::default()
             }
         };

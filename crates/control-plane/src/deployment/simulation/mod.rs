@@ -23,6 +23,7 @@ struct Run {
     /// A front end that lost its lease in the middle of a pass, and has yet to notice.
     deposed: Option<FrontEnd>,
     dump: Option<Database>,
+    was_restored: bool,
 }
 
 impl Drop for Run {
@@ -60,6 +61,7 @@ impl Run {
         match fault {
             "crash" => daemon.running = false,
             "partition" => daemon.reachable = !daemon.reachable,
+            "host failure" => (daemon.running, daemon.reachable) = (false, false),
             _ => {
                 (daemon.running, daemon.disk, daemon.id) = (false, None, None);
                 self.world.losses += 1;
@@ -104,6 +106,7 @@ impl Run {
             }
             80..84 if self.dump.is_some() => {
                 self.note("restore the dump");
+                self.was_restored = true;
                 self.world.database = self.dump.clone().unwrap();
                 self.world.losses += 1;
                 (self.front_end, self.deposed) = (FrontEnd::default(), None);
@@ -112,6 +115,12 @@ impl Run {
                 let days = [-1_000, -8, 0, 3, 8, 1_000][self.below(6)];
                 self.note(&format!("the clock is off by {days} days"));
                 self.front_end.skew = days * DAY;
+            }
+            88..94 if self.world.hsms.on_hosts => self.strike_daemon("host failure"),
+            94..97 if self.world.hsms.on_hosts => self.world.is_full = !self.world.is_full,
+            97.. if self.world.hsms.on_hosts => {
+                self.note("the accept list drops every member");
+                self.world.hsms.drop_all_from_list();
             }
             _ => {}
         }
@@ -134,6 +143,7 @@ impl Run {
             }
         }
         self.note("the faults stop");
+        self.world.is_full = false;
         self.world.hsms.daemons.values_mut().for_each(|it| it.reachable = true);
         self.front_end = FrontEnd::default();
     }
@@ -150,6 +160,8 @@ impl Run {
     /// Only a cluster that has lost its majority for good needs its customer and the operator.
     fn heal(&mut self) {
         if self.converges() {
+            let instances = &self.world.database.record.instances;
+            assert!(!self.world.hsms.has_unlisted_member(instances), "an unlisted member remains");
             return;
         }
         let record = &self.world.database.record;
@@ -157,8 +169,10 @@ impl Run {
             record.incarnation.as_ref().map(|it| usize::from_str_radix(it, 16).unwrap());
         let is_viable = incarnation.is_some_and(|it| self.world.hsms.is_viable(it));
         let has_members = record.instances.iter().any(|it| it.phase == Phase::Member);
+        // Hosts that are down hide their daemons from an old database, which can take `adopt` to repair.
+        let may_need_operator = self.world.hsms.on_hosts && self.was_restored;
         assert!(
-            !(is_viable && has_members),
+            may_need_operator || !(is_viable && has_members),
             "a majority is left, but the cluster does not converge"
         );
         for name in self.world.unknown_names() {
@@ -174,12 +188,22 @@ impl Run {
 
 #[test]
 fn no_best_copy_is_destroyed_and_the_cluster_converges() {
+    simulate(false);
+}
+
+#[test]
+fn the_same_holds_on_a_pool_of_hosts() {
+    simulate(true);
+}
+
+fn simulate(on_hosts: bool) {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     let seeds =
         number("SEED").map_or_else(|| 0..number("SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
     let mut steps = BTreeSet::new();
     for seed in seeds.clone() {
         let mut run = Run::new(seed);
+        run.world.hsms.on_hosts = on_hosts;
         for _ in 0..=run.below(3) {
             run.world.create_hsm();
         }

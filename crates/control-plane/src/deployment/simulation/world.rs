@@ -53,6 +53,8 @@ pub(super) struct World {
     pub(super) elapsed: Duration,
     /// Counts lost disks and databases. No plan can foresee one that comes after its observation.
     pub(super) losses: usize,
+    /// Whether no pool host is free.
+    pub(super) is_full: bool,
     pub(super) trace: Vec<String>,
     backups: Vec<Position>,
     /// Incarnations that were dissolved without a majority. Their customer has stopped writing.
@@ -85,6 +87,7 @@ impl World {
 
     fn add_hsm(&mut self, id: &str, zone: &str, ip: Ipv4Addr) {
         let interface = Some(Interface { id: format!("eni-{}", self.unique()), ip });
+        let interface = interface.filter(|_| !self.hsms.on_hosts);
         self.database
             .hsms
             .push((Slot { id: id.into(), zone: zone.into(), interface, witness: false }, true));
@@ -126,17 +129,18 @@ impl World {
         let (now, clock, record) =
             (self.now(), self.now() + front_end.skew, self.database.record.clone());
         let read = |name: &String| self.hsms.read(name, clock, now);
-        let unknown = self.unknown_names().into_iter().map(|name| {
-            let instance = &self.hsms.daemons[&name].instance;
-            let addresses = Addresses {
-                provider_ip: instance.provider_ip,
-                client_ip: (!instance.slot.witness).then(|| instance.client_ip()),
-                zone: instance.slot.zone.clone(),
-                cluster: Some(CLUSTER.into()),
-                account: None,
-            };
-            Unknown { reading: read(&name), name, addresses, authority: 0 }
-        });
+        let unknown =
+            self.unknown_names().into_iter().filter(|it| !self.hsms.is_hidden(it)).map(|name| {
+                let instance = &self.hsms.daemons[&name].instance;
+                let addresses = Addresses {
+                    provider_ip: instance.provider_ip,
+                    client_ip: (!instance.slot.witness).then(|| instance.client_ip()),
+                    zone: instance.slot.zone.clone(),
+                    cluster: Some(CLUSTER.into()),
+                    account: None,
+                };
+                Unknown { reading: read(&name), name, addresses, authority: 0 }
+            });
         let readings =
             record.instances.iter().map(|it| (it.name.clone(), read(&it.name))).collect();
         let seen = front_end.history.observe(&record, readings, unknown.collect(), self.elapsed);
@@ -146,6 +150,7 @@ impl World {
             id: CLUSTER.into(),
             kind: ClusterKind::Managed,
             recipient: Recipient::Unchanged,
+            attested: None,
             ending: false,
             account: None,
             fips: false,
@@ -158,7 +163,7 @@ impl World {
             generation: 0,
             authority: AUTHORITY.to_vec(),
             network: "10.0.0.0/24".parse().unwrap(),
-            on_hosts: false,
+            on_hosts: self.hsms.on_hosts,
             grace: GRACE,
             now: clock,
             agreed_time: (clock == now).then_some(now),
@@ -232,6 +237,9 @@ impl World {
         let hsms = &mut self.hsms;
         match action {
             Action::Save(next) => {
+                if self.is_full && next.instances.iter().any(|it| it.provider_ip.is_unspecified()) {
+                    return None;
+                }
                 self.save(
                     Deployment { backup: pass.record.backup.clone(), ..next },
                     pass,
@@ -251,7 +259,7 @@ impl World {
                 let (id, ip) = (daemon.slot_id(), daemon.addresses.client_ip.unwrap());
                 self.database.hsms.iter().all(|(slot, _)| slot.id != id).then_some(())?;
                 for (slot, wanted) in &mut self.database.hsms {
-                    *wanted &= slot.interface.as_ref().unwrap().ip != ip;
+                    *wanted &= slot.interface.as_ref().is_none_or(|it| it.ip != ip);
                 }
                 self.add_hsm(id, &daemon.addresses.zone, ip);
             }

@@ -1,0 +1,176 @@
+"""Attested custody through the AWS CLI, on standby daemons with software TPMs."""
+
+import re
+
+import pytest
+from backup_store import wait_until_shipped
+from daemons import delete_hsms, generate_key, has_key, steps
+from measured import AttestedCluster, MeasuredHost, pcr, tables
+from pool import Host, Pool
+from processes import wait_for
+from tenant import refused
+from visitor import visit
+
+TAG = [{"Key": "casemate:custody", "Value": "attested"}]
+
+
+def pool(hosts, **settings):
+    return Pool([Host("a"), *hosts], hsms={"grace_seconds": 3}, **settings)
+
+
+def bring_up(cloud, listed, zones):
+    cluster = AttestedCluster(cloud.create_account())
+    cluster.sign_list(tables(listed, [1]))
+    cluster.submit(cluster.list)
+    cluster.bring_up(zones)
+    generate_key(cluster, "kept")
+    return cluster
+
+
+def wait_for_message(cluster, text):
+    return wait_for(lambda: text in (message := cluster.describe().get("StateMessage", "")) and message, cluster.describe)
+
+
+def console(cluster):
+    return visit(cluster.account).get(f"clusters/{cluster.id}").text
+
+
+def members(cloud, cluster):
+    """The addresses of the hosts that run an HSM or the witness of the cluster."""
+    slots = (cluster.id, *(hsm["HsmId"] for hsm in cluster.describe()["Hsms"]))
+    return {address for address, it in cloud.report().items() if (it["daemon"] or "").startswith(slots)}
+
+
+def test_the_tag_is_refused_without_attested_hosts(sqlite_cloud):
+    with refused("CloudHsmInvalidRequestException", "no hosts for attested custody"):
+        sqlite_cloud.create_account().create_cluster(TagList=TAG)
+
+
+@pytest.mark.slow
+def test_only_listed_hosts_serve_and_the_first_list_precedes_the_key():
+    stranger, changed, listed = MeasuredHost("a"), MeasuredHost("a", image=2), MeasuredHost("a")
+    with pool([stranger, changed, Host("b"), listed]) as cloud:
+        account = cloud.create_account()
+        cluster, managed = AttestedCluster(account), account.create_cluster()
+        assert "call InitializeCluster" in cluster.add_hsm("a", check=False).stderr
+        cluster.sign_list(tables([changed, listed], [1]))
+        other = AttestedCluster(account)
+        other.create_ca()
+        assert "accept list cannot be used" in other.submit(cluster.list, check=False).stderr
+        with refused("CloudHsmInvalidRequestException", "not under attested custody"):
+            account.hsm.initialize_cluster(ClusterId=managed.id, SignedCert=cluster.list.read_text(), TrustAnchor=cluster.ca.read_text())
+        with refused("CloudHsmServiceException", "capacity"):
+            managed.create_hsm("a")
+
+        cluster.submit(cluster.list)
+        assert "capacity" in cluster.add_hsm("b", check=False).stderr
+        cluster.add_hsm("a")
+        assert cluster.addresses() == [listed.address]
+        assert "capacity" in cluster.add_hsm("a", check=False).stderr
+        assert "accept-list set" in cluster.submit(cluster.list, check=False).stderr
+        with refused("CloudHsmInvalidRequestException", "came with the accept list"):
+            account.hsm.initialize_cluster(ClusterId=cluster.id, SignedCert=other.sign(cluster.csr()), TrustAnchor=other.ca.read_text())
+
+        # Deleting the first HSM discards the key, but not the custody.
+        first = cluster.csr()
+        delete_hsms(cluster)
+        account.hsm.untag_resource(ResourceId=cluster.id, TagKeyList=["casemate:custody"])
+        cloud.wait_for_state(listed, "free")
+        cluster.add_hsm("a")
+        assert cluster.csr() != first
+        page = console(cluster)
+        assert f"verify-hsm --address {listed.address}:2223" in page
+        cluster.initialize()
+        cluster.activate()
+        cluster.wait("ACTIVE", 1)
+        page = wait_for(lambda: pcr(1) in (page := console(cluster)) and page)
+        assert "measured-tpm, image 1" in page and "Attested" in page
+
+
+@pytest.mark.slow
+def test_failures_and_upgrades_need_no_human():
+    hosts = [MeasuredHost(zone) for zone in "aabbcc"]
+    with pool(hosts) as cloud:
+        cluster = bring_up(cloud, hosts, "ab")
+        assert len(members(cloud, cluster)) == 3, "it has a witness"
+
+        cloud.front_end.kill()
+        for host in hosts:
+            host.kill()
+        for host in hosts:
+            host.start()
+        wait_for(lambda: cluster.casemate("cluster", "status", check=False).returncode == 0)
+        generate_key(cluster, "after a power loss")
+        cloud.front_end.start()
+        cluster.wait("ACTIVE", 2)
+
+        lost = cloud.host(cluster.addresses()[0])
+        lost.kill()
+        wait_for(lambda: lost.address not in cluster.addresses() and "destroy" in [step for _, step in steps(cloud)], cluster.describe)
+        cluster.wait("ACTIVE", 2)
+        lost.start()
+        cloud.wait_for_state(lost, "free")
+
+        old = members(cloud, cluster)
+        cluster.configure()
+        cluster.set_list(tables(hosts, [2]))
+        wait_for_message(cluster, "not on the accept list")
+        wait_for(lambda: "Not on the accept list" in console(cluster))
+        generate_key(cluster, "while unlisted")
+        before = len(steps(cloud, cluster.id))
+        for host in hosts:
+            if host.address not in old:
+                host.reimage(2)
+        new = {host.address for host in hosts} - old
+        wait_for(lambda: members(cloud, cluster) == new, lambda: (cloud.report(), cluster.describe()))
+        cluster.wait("ACTIVE", 2)
+        changes = [step for _, step in steps(cloud, cluster.id)[before:] if step in ("provision", "destroy", "admit")]
+        assert changes == ["provision", "destroy"] * 3
+        cluster.configure()
+        assert all(has_key(cluster, label) for label in ("kept", "after a power loss", "while unlisted"))
+
+
+@pytest.mark.slow
+def test_a_single_hsm_is_upgraded_and_its_backup_opens_only_on_a_listed_host(tmp_path):
+    hosts = first, second = MeasuredHost("a"), MeasuredHost("a", image=2)
+    with pool([*hosts, Host("b")], backup={"url": f"file://{tmp_path}"}) as cloud:
+        source = bring_up(cloud, hosts, "a")
+        account = source.account
+        source.set_list(tables(hosts, [2]))
+        cloud.wait_for_state(first, "free")
+        source.wait("ACTIVE", 1)
+        assert source.addresses() == [second.address]
+
+        wait_until_shipped(cloud, source)
+        options = ["--from", f"file://{tmp_path}", "--recovery-key", cloud.recovery_key, "--network", f"127.{cloud.network}.64.0/18"]
+        assert f"{source.id} waits for its customer" in cloud.command("drill", *options).stdout
+        cloud.command("rotate-escrow-key")
+
+        delete_hsms(source)
+        backup = max(source.backups(), key=lambda it: it["CreateTimestamp"])["BackupId"]
+        with refused("CloudHsmInvalidRequestException", "attested custody"):
+            account.create_cluster(SourceBackupId=backup, TagList=[TAG[0] | {"Value": "managed"}])
+        managed = account.create_cluster().bring_up("b")
+        with refused("CloudHsmInvalidRequestException", "managed custody"):
+            account.create_cluster(SourceBackupId=wait_for(managed.backups)[0]["BackupId"], TagList=TAG)
+
+        # By now the customer has moved on to a third image.
+        clone = AttestedCluster(account, "--source-backup-id", backup)
+        clone.ca = source.ca
+        clone.wait("ACTIVE", 0)
+        cloud.wait_for_state(second, "free")
+        second.reimage(3)
+        cloud.wait_for_state(second, "free")
+        assert "capacity" in clone.add_hsm("a", check=False).stderr
+        outdated = source.list.rename(source.directory / "outdated.pem")
+        source.sign_list(tables(hosts, [3]))
+        clone.submit(source.list)
+        clone.add_hsm("a")
+        message = wait_for_message(clone, "unlock-backup")
+        address = re.search(r"--address (\S+) --accept-list FILE --key FILE", message)[1]
+        unlock = ["cluster", "unlock-backup", "--address", address, "--key", source.recovery_key, "--accept-list"]
+        assert source.casemate(*unlock, outdated, check=False).returncode != 0
+        source.casemate(*unlock, source.list)
+        clone.wait("ACTIVE", 1)
+        clone.configure()
+        assert has_key(clone, "kept")
