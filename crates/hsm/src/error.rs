@@ -17,9 +17,24 @@ pub enum StartError {
     /// The current time cannot be represented in a certificate.
     #[error("the clock is outside the range of X.509 times: correct it")]
     Clock,
-    /// A cluster cannot be created under attested custody.
+}
+
+/// Why a cluster cannot be created under attested custody.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum CreateError {
+    /// A cause that any cluster's creation can have.
+    #[error(transparent)]
+    Start(#[from] StartError),
+    /// The custody's terms are not met.
     #[error("cannot create the cluster under attested custody")]
     Custody(#[from] CustodyError),
+}
+
+impl From<casemate_crypto::Error> for CreateError {
+    fn from(error: casemate_crypto::Error) -> Self {
+        Self::Start(error.into())
+    }
 }
 
 /// Why this HSM cannot serve under attested custody.

@@ -71,7 +71,7 @@ pub use apply::Applier;
 pub use commands::join_request::{ADDRESS_BYTES_MAX, is_valid_address, is_valid_zone};
 pub use deprecated::*;
 pub use entropy::{Entropy, SystemEntropy, Time};
-pub use error::{CustodyError, StartError};
+pub use error::{CreateError, CustodyError, StartError};
 pub use handlers::backup::empty_module::{EmptyModule, EmptyModuleReply, Restored};
 pub use handlers::custody::applicant::ExpectedCluster;
 pub use handlers::custody::creation::{FirstTerms, check_host};

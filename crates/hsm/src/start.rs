@@ -5,13 +5,14 @@ use std::sync::Arc;
 use casemate_crypto::{digest, ec};
 use casemate_protocol::canonical::Writer;
 use casemate_protocol::identity::{ClusterId, Incarnation};
+use casemate_protocol::messages::JoinRequest;
 
 use crate::apply::Applier;
 use crate::commands::lifecycle::LifecycleChange;
 use crate::commands::members::MemberChange;
 use crate::commands::{Change, Command};
 use crate::entropy::{Entropy, Time, random_bytes};
-use crate::error::StartError;
+use crate::error::{CreateError, StartError};
 use crate::handlers::backup::empty_module::Restored;
 use crate::handlers::custody::creation::FirstTerms;
 use crate::handlers::tls_identity;
@@ -21,6 +22,7 @@ use crate::runtime::shared::Shared;
 use crate::sealing::keyring::Keyring;
 use crate::sealing::purpose::Purpose;
 use crate::sealing::secrets::{HsmKeys, Secrets};
+use crate::state::custody::Custody;
 use crate::state::features;
 use crate::state::settings::Settings;
 
@@ -53,29 +55,32 @@ pub fn create(
     entropy: &dyn Entropy,
     now: Time,
 ) -> Result<(Secrets, Vec<u8>), StartError> {
-    create_cluster(settings, None, this, entropy, now)
+    create_cluster(settings, this, entropy, now, |_, _| Ok(None))
 }
 
 /// Like [`create`], under attested custody.
 ///
 /// # Errors
-/// [`StartError::Custody`] if the accept list does not cover this host.
+/// [`CreateError::Custody`] if the accept list does not cover this host.
 pub fn create_attested(
     terms: &FirstTerms<'_>,
     this: &ThisHsm,
     entropy: &dyn Entropy,
     now: Time,
-) -> Result<(Secrets, Vec<u8>), StartError> {
-    create_cluster(&terms.settings, Some(terms), this, entropy, now)
+) -> Result<(Secrets, Vec<u8>), CreateError> {
+    create_cluster(&terms.settings, this, entropy, now, |key, first| {
+        terms.sign(key, first).map(Some)
+    })
 }
 
-fn create_cluster(
+/// `sign_terms` gets the new cluster key and the first HSM, and returns the attested custody, if any.
+fn create_cluster<E: From<StartError> + From<casemate_crypto::Error>>(
     settings: &Settings,
-    terms: Option<&FirstTerms<'_>>,
     this: &ThisHsm,
     entropy: &dyn Entropy,
     now: Time,
-) -> Result<(Secrets, Vec<u8>), StartError> {
+    sign_terms: impl FnOnce(&[u8], (&JoinRequest, &HsmKeys)) -> Result<Option<Custody>, E>,
+) -> Result<(Secrets, Vec<u8>), E> {
     let own = HsmKeys::generate()?;
     let this = &identity::with_derived_id(this.clone(), &own)?;
     let first = identity::request(this, &own)?;
@@ -85,7 +90,7 @@ fn create_cluster(
     // The id is a digest of the key, so a customer who checks it before signing the CSR detects a substituted key.
     let cluster = ClusterId::of_digest(&digest::sha256(&[&spki]));
     let csr = tls_identity::request(cluster, this, &key, own.identity())?;
-    let custody = terms.map(|terms| terms.sign(&spki, (&first, &own))).transpose()?;
+    let custody = sign_terms(&spki, (&first, &own))?;
     let secrets = Secrets::generate(cluster, incarnation, this.id, own);
     let keyring = Keyring::new(&secrets);
     let fields = Writer::new("casemate/cluster-key/v1").fixed(cluster.as_bytes()).finish();

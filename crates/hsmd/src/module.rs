@@ -174,7 +174,7 @@ fn create_cluster(
         Some(CustodyTerms(terms)) => {
             let attester = attester::of(provider).ok_or(Unmeasured)?;
             let terms = FirstTerms::new(terms, &settings, attester.as_ref(), now);
-            let terms = terms.map_err(casemate_hsm::StartError::Custody)?;
+            let terms = terms.map_err(casemate_hsm::CreateError::Custody)?;
             casemate_hsm::create_attested(&terms, this, &SystemEntropy, now)?
         }
         None => casemate_hsm::create(&settings, this, &SystemEntropy, now)?,

@@ -67,6 +67,8 @@ pub(crate) enum StartError {
     #[error(transparent)]
     Module(#[from] casemate_hsm::StartError),
     #[error(transparent)]
+    Create(#[from] casemate_hsm::CreateError),
+    #[error(transparent)]
     Hardening(#[from] HardeningError),
     #[error(transparent)]
     Tls(#[from] TlsError),
@@ -144,7 +146,7 @@ impl StartError {
             | Self::HoldsAnHsm { .. }
             | Self::HoldsAWitness { .. }
             | Self::Unmeasured(_)
-            | Self::Module(casemate_hsm::StartError::Custody(_))
+            | Self::Create(casemate_hsm::CreateError::Custody(_))
             | Self::Tpm(TpmError::Device { .. } | TpmError::Certificate { .. })
             | Self::ProviderPort(_)
             | Self::ProbeSocket { .. }
@@ -163,6 +165,7 @@ impl StartError {
             | Self::Store(_)
             | Self::Sealing(SealingError::Io(_))
             | Self::Module(_)
+            | Self::Create(_)
             | Self::Hardening(_)
             | Self::Tls(_)
             | Self::Server(_)

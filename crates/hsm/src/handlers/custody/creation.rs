@@ -8,7 +8,7 @@ use casemate_protocol::messages::{Creation, Custody as Terms, JoinPolicy, JoinRe
 use casemate_protocol::{Error, statements};
 
 use crate::entropy::Time;
-use crate::error::{CustodyError, StartError};
+use crate::error::{CreateError, CustodyError};
 use crate::limits;
 use crate::runtime::attester::{Attester, own_host};
 use crate::sealing::secrets::{FIRST_NODE, HsmKeys};
@@ -61,7 +61,7 @@ impl<'a> FirstTerms<'a> {
         &self,
         cluster_key: &[u8],
         (first, own): (&JoinRequest, &HsmKeys),
-    ) -> Result<Custody, StartError> {
+    ) -> Result<Custody, CreateError> {
         let Settings { fips_mode, dev, public_objects, activation_open, password_rounds, .. } =
             self.settings;
         let mut creation = Creation {

@@ -2,7 +2,7 @@
 
 use casemate_crypto::{Hash, verify_spki};
 use casemate_evidence::{ChallengeSecret, Refusal};
-use casemate_hsm::{CustodyError, StartError};
+use casemate_hsm::{CreateError, CustodyError};
 use casemate_protocol::messages::provider::{BackUp, Bind};
 use casemate_protocol::messages::{Activate, Attest, Attested, ChangeSettings, JoinPolicy};
 use casemate_protocol::statements;
@@ -102,7 +102,7 @@ fn weak_settings_foreign_lists_and_unlisted_hosts_create_nothing() {
         casemate_hsm::create_attested(&terms, customer.reader.this(), &SystemEntropy, customer.now);
     assert!(matches!(
         created,
-        Err(StartError::Custody(CustodyError::Host(Refusal::UnlistedImage { .. })))
+        Err(CreateError::Custody(CustodyError::Host(Refusal::UnlistedImage { .. })))
     ));
     assert!(casemate_hsm::check_host(&changed, &good.accept_list).is_err());
     assert!(casemate_hsm::check_host(&*host, &good.accept_list).is_ok());
