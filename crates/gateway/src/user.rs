@@ -10,7 +10,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::limits::LOGIN_SECONDS;
 
-const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+const PING_INTERVAL: Duration = Duration::from_millis(200);
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The result of the latest login.
@@ -83,17 +84,23 @@ impl User {
     /// Runs until the user is dropped or rejected.
     pub(crate) async fn stay_logged_in(user: Weak<Self>) {
         while let Some(user) = user.upgrade() {
-            if user.is_logged_in() {
-                drop(user);
-                sleep(CHECK_INTERVAL).await;
-                continue;
-            }
-            match tokio::task::spawn_blocking(move || user.log_in()).await {
+            let pause = match tokio::task::spawn_blocking(move || user.maintain()).await {
                 Ok(Login::Rejected(_)) => return,
-                Ok(Login::Succeeded) => {}
-                _ => sleep(RETRY_INTERVAL).await,
-            }
+                Ok(Login::Succeeded) => PING_INTERVAL,
+                _ => RETRY_INTERVAL,
+            };
+            sleep(pause).await;
         }
+    }
+
+    /// The SDK connects to further HSMs only during calls. Without pings, a quiet gateway would
+    /// have to log in to another HSM after a failure, which waits for the election.
+    fn maintain(&self) -> Login {
+        if !self.is_logged_in() {
+            return self.log_in();
+        }
+        drop(self.client.blocking().admin(self.credentials.clone()).ping(PING_TIMEOUT));
+        Login::Succeeded
     }
 
     fn log_in(&self) -> Login {
