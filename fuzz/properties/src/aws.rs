@@ -20,7 +20,7 @@ const NOW: Timestamp = Timestamp(1_440_938_160_000);
 const ACCOUNT: &str = "111111111111";
 
 /// Reads `METHOD URI`, header lines, an empty line and a body.
-fn http_request(input: &[u8]) -> Option<(Parts, &[u8])> {
+pub(crate) fn http_request(input: &[u8]) -> Option<(Parts, &[u8])> {
     let mut rest = input;
     let mut line = || {
         let end = rest.iter().position(|byte| *byte == b'\n').unwrap_or(rest.len());

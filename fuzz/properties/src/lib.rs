@@ -24,6 +24,7 @@ mod module;
 mod one_hsm;
 mod store;
 mod wire;
+mod xks;
 
 pub use aws::{cbor_body, json_body, policy, query_body, sigv4};
 pub use backup::backup;
@@ -34,12 +35,13 @@ pub use import::{certificate, import};
 pub use module::{log_entry, request, sealed, snapshot};
 pub use store::store;
 pub use wire::{frame, template};
+pub use xks::xks_request;
 
 /// A target: its name, which is that of its folders and of its file in `fuzz_targets`, and its property.
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
-pub const TARGETS: [Target; 21] = [
+pub const TARGETS: [Target; 22] = [
     ("abi_calls", abi_calls),
     ("accept_list", accept_list),
     ("backup", backup),
@@ -61,4 +63,5 @@ pub const TARGETS: [Target; 21] = [
     ("snapshot", snapshot),
     ("store", store),
     ("template", template),
+    ("xks_request", xks_request),
 ];

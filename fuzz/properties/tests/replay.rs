@@ -74,7 +74,8 @@ targets!(
     sigv4,
     snapshot,
     store,
-    template
+    template,
+    xks_request
 );
 
 /// Replaces a few short ranges of `input` with random bytes, or with parts of other inputs.
@@ -95,8 +96,16 @@ fn mutate(corpus: &[Vec<u8>], below: &mut impl FnMut(usize) -> usize) -> Vec<u8>
 #[test]
 fn parsers_withstand_seeded_mutations() {
     let rounds = std::env::var("MUTATIONS").map_or(2000, |count| count.parse().unwrap());
-    let names =
-        ["accept_list", "evidence", "cbor_body", "json_body", "policy", "query_body", "sigv4"];
+    let names = [
+        "accept_list",
+        "evidence",
+        "cbor_body",
+        "json_body",
+        "policy",
+        "query_body",
+        "sigv4",
+        "xks_request",
+    ];
     for (name, property) in TARGETS.into_iter().filter(|(name, _)| names.contains(name)) {
         let mut corpus: Vec<_> = inputs("corpus", name).into_iter().map(|(_, it)| it).collect();
         corpus.sort();

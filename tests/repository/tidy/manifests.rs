@@ -61,6 +61,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "fuzz/properties",
         &[
             "iam",
+            "xks",
             "aws-wire",
             "client",
             "cluster",
