@@ -1,7 +1,8 @@
 //! Create, Create Key Pair and Register.
 
 use super::{Context, about};
-use crate::attributes::{Attribute, AttributeList, rules};
+use crate::attributes::rules::{self, Access};
+use crate::attributes::{Attribute, AttributeList};
 use crate::enumerations::{LinkType, ObjectType, usage};
 use crate::error::{Failure, Reason, Result};
 use crate::keys::{self, import::Import};
@@ -28,20 +29,13 @@ pub(super) fn create(context: &mut Context<'_>, payload: &Structure) -> Result<S
 }
 
 pub(super) fn create_key_pair(context: &mut Context<'_>, payload: &Structure) -> Result<Structure> {
-    let common = template(payload, Tag::COMMON_TEMPLATE_ATTRIBUTE)?;
-    let half = |kind, tag| {
-        let mut given = template(payload, tag)?;
-        let is_overridden = |it: &Attribute| {
-            let is_multiple =
-                rules::rule(&it.name).is_some_and(|rule| rule.access == rules::Access::Multiple);
-            given.iter().any(|own| own.name == it.name && (!is_multiple || own.value == it.value))
-        };
-        let inherited: Vec<_> = common.iter().filter(|it| !is_overridden(it)).cloned().collect();
-        given.extend(inherited);
-        generated(context, kind, given)
-    };
-    let private = half(ObjectType::PrivateKey, Tag::PRIVATE_KEY_TEMPLATE_ATTRIBUTE)?;
-    let public = half(ObjectType::PublicKey, Tag::PUBLIC_KEY_TEMPLATE_ATTRIBUTE)?;
+    let mut common = template(payload, Tag::COMMON_TEMPLATE_ATTRIBUTE)?;
+    let private = inherit(template(payload, Tag::PRIVATE_KEY_TEMPLATE_ATTRIBUTE)?, &common);
+    // A pair whose public key could not be fetched would be useless.
+    common.retain(|it| ![rules::SENSITIVE, rules::EXTRACTABLE].contains(&it.name.as_str()));
+    let public = inherit(template(payload, Tag::PUBLIC_KEY_TEMPLATE_ATTRIBUTE)?, &common);
+    let private = generated(context, ObjectType::PrivateKey, private)?;
+    let public = generated(context, ObjectType::PublicKey, public)?;
     let uid = context.store.create(|uid| {
         context.store.check_names(&private)?;
         context.store.check_names(&public)?;
@@ -85,6 +79,17 @@ fn template(payload: &Structure, tag: Tag) -> Result<Vec<Attribute>> {
         return Err(Failure::new(Reason::ItemNotFound, message));
     }
     Attribute::read_all(template)
+}
+
+/// A half's own attribute replaces a common one, unless the attribute can have several instances.
+fn inherit(mut own: Vec<Attribute>, common: &[Attribute]) -> Vec<Attribute> {
+    let is_replaced = |it: &Attribute| {
+        let is_multiple = rules::rule(&it.name).is_some_and(|rule| rule.access == Access::Multiple);
+        own.iter().any(|own| own.name == it.name && (!is_multiple || own.value == it.value))
+    };
+    let mut inherited = common.iter().filter(|it| !is_replaced(it)).cloned().collect();
+    own.append(&mut inherited);
+    own
 }
 
 /// The attributes of a registered object, whose key has been outside the HSM.

@@ -264,11 +264,11 @@ fn a_rival_between_any_two_calls_acts_before_or_after() {
             let succeeded = action.run(&gateway, &uids).is_ok();
             let Some(rival_succeeded) = rival_succeeded.get() else { break };
             let outcome = (vec![succeeded, rival_succeeded], view(&model));
-            // Whoever races with Destroy may learn of either order: the object is gone in both.
-            let both_destroy = [action, rival].contains(&Action::Destroy)
-                && outcome.1 == serially(&[Action::Destroy]).1
-                && outcome.0[usize::from(action != Action::Destroy)];
-            let is_serial = outcome == first || outcome == second || both_destroy;
+            // If a rival has destroyed the object, a writer cannot learn whether it came first.
+            let is_gone = matches!(rival, Action::Destroy | Action::DestroyNew)
+                && rival_succeeded
+                && (outcome.1 == first.1 || outcome.1 == second.1);
+            let is_serial = outcome == first || outcome == second || is_gone;
             assert!(is_serial, "{rival:?} at call {at} of {action:?}: {outcome:?}");
             model.assert_sweeps_clean();
         }
