@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use super::cluster::{Cluster, Removal, Role, Selector};
-use super::write::retry;
 use super::{Revision, Snapshot, Store, Uid};
 use crate::attributes::rules;
 use crate::enumerations::ObjectType;
@@ -44,7 +43,7 @@ impl<C: Cluster> Store<C> {
             // A public half that is still pending depends on this key.
             self.current(&uid.public_half())?;
         }
-        retry(|| {
+        self.retry(|| {
             let is_gone = !self.cluster.rewrite(object.key, Some(Role::PendingKey))?
                 || self.cluster.destroy(object.key)? != Removal::NotDestroyable;
             Ok(is_gone.then_some(()))

@@ -1,5 +1,7 @@
 //! The few calls that the store makes to a cluster. Tests interrupt and interleave them.
 
+use std::time::Duration;
+
 use casemate_sdk::{
     AttributeType, Attributes, Client, Found, Object, ObjectClass, Refusal, Search,
 };
@@ -54,6 +56,8 @@ pub(crate) trait Cluster {
     /// Writes a key again, with a new role if one is given. Returns whether the key exists.
     fn rewrite(&self, key: u64, role: Option<Role>) -> Result<bool>;
     fn destroy(&self, number: u64) -> Result<Removal>;
+    /// Lets other writers proceed. Correctness does not depend on it.
+    fn pause(&self, duration: Duration);
 }
 
 impl Role {
@@ -168,5 +172,9 @@ impl Cluster for Hsms<'_> {
             }
             result => Ok(if found(result)? { Removal::Destroyed } else { Removal::Missing }),
         }
+    }
+
+    fn pause(&self, duration: Duration) {
+        std::thread::sleep(duration);
     }
 }

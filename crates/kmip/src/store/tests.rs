@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::cluster::{Cluster, Removal, Role, Selector, Stored};
 use super::format::{Entry, Record, index_label};
@@ -90,6 +91,8 @@ impl Cluster for Link<'_> {
         }
         Ok(objects.remove(&number).map_or(Removal::Missing, |_| Removal::Destroyed))
     }
+
+    fn pause(&self, _: Duration) {}
 }
 
 impl Model {
@@ -281,7 +284,10 @@ fn a_rival_that_dies_does_not_harm_a_creation_or_a_change() {
         for rival in [Action::Create, Action::RenameOther, Action::Sweep] {
             let orders: [&[_]; 3] = [&[action], &[action, rival], &[rival, action]];
             let views = orders.map(|order| serially(order).1);
-            for (at, last) in (0..12).flat_map(|at| (0..16).map(move |last| (at, last))) {
+            // The rival's calls in between only wait for the other writer.
+            for (at, last) in
+                (0..12).flat_map(|at| (0..16).chain(42..56).map(move |last| (at, last)))
+            {
                 let (model, uids) = populated();
                 let gateway = model.gateway_with(|call| {
                     if call == at {
@@ -296,6 +302,20 @@ fn a_rival_that_dies_does_not_harm_a_creation_or_a_change() {
             }
         }
     }
+}
+
+#[test]
+fn a_later_claim_to_a_name_lets_a_live_writer_finish() {
+    let (model, _) = populated();
+    let direct = model.gateway();
+    // The first writer has done everything but its commit, which it makes while the second waits.
+    let first = create(&direct, &["new"]).unwrap();
+    let key = direct.load(&first, NOW).unwrap().key;
+    direct.cluster.rewrite(key, Some(Role::PendingKey)).unwrap();
+    let second = model
+        .gateway_with(|call| call != 20 || direct.cluster.rewrite(key, Some(Role::Key)).unwrap());
+    assert_eq!(create(&second, &["new"]).unwrap_err().reason, Reason::InvalidField);
+    assert!(model.visible().contains_key(&first));
 }
 
 #[test]

@@ -18,19 +18,9 @@ use crate::ttlv::Date;
 /// How many later revisions may be written before a writer has checked whether its own won.
 const ANCESTORS_MAX: usize = 64;
 
-/// Repeats an attempt that returns `None`, after a random pause.
-pub(super) fn retry<T>(mut attempt: impl FnMut() -> Result<Option<T>>) -> Result<T> {
-    for failures in 0..ATTEMPTS_MAX {
-        if let Some(output) = attempt()? {
-            return Ok(output);
-        }
-        let mut fraction = [0];
-        random::fill(&mut fraction);
-        std::thread::sleep(Duration::from_micros((u64::from(fraction[0]) * 4) << failures.min(8)));
-    }
-    let message = "too many requests compete for this object or name: nothing was changed";
-    Err(Failure::new(Reason::GeneralFailure, message))
-}
+/// How often, and at which interval, a writer looks whether an earlier claim to a name is decided.
+const CLAIM_POLLS: u32 = 40;
+const CLAIM_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 fn name_taken(reason: Reason) -> Failure {
     Failure::new(reason, "another object already has this Name")
@@ -47,12 +37,27 @@ impl Revision {
 }
 
 impl<C: Cluster> Store<C> {
+    /// Repeats an attempt that returns `None`, after a random pause.
+    pub(super) fn retry<T>(&self, attempt: impl Fn() -> Result<Option<T>>) -> Result<T> {
+        for failures in 0..ATTEMPTS_MAX {
+            if let Some(output) = attempt()? {
+                return Ok(output);
+            }
+            let mut fraction = [0];
+            random::fill(&mut fraction);
+            self.cluster
+                .pause(Duration::from_micros((u64::from(fraction[0]) * 4) << failures.min(8)));
+        }
+        let message = "too many requests compete for this object or name: try again";
+        Err(Failure::new(Reason::GeneralFailure, message))
+    }
+
     /// Creates an object, or both halves of a pair, and returns the identifier of the first.
     ///
     /// `make` creates pending keys under the identifier that it gets and, for a pair, under its
     /// [public half](Uid::public_half). It is called again if a rival or a sweep aborts the attempt.
     pub(crate) fn create(&self, make: impl Fn(&Uid) -> Result<Vec<Managed>>) -> Result<Uid> {
-        retry(|| {
+        self.retry(|| {
             let uid = Uid::random();
             let outcome = make(&uid).and_then(|objects| self.commit(&uid, objects));
             if outcome != Ok(true) {
@@ -106,7 +111,7 @@ impl<C: Cluster> Store<C> {
         now: Date,
         change: impl Fn(&mut AttributeList) -> Result<T>,
     ) -> Result<T> {
-        retry(|| {
+        self.retry(|| {
             let head = self.current(uid)?.ok_or_else(Failure::no_object)?;
             let mut next = head.successor();
             let attributes = &mut next.object.attributes;
@@ -157,17 +162,35 @@ impl<C: Cluster> Store<C> {
     /// Of two entries for a name, the later one's writer sees the earlier, and resolves it.
     fn claim(&self, uid: &Uid, label: &str, own: u64) -> Result<bool> {
         for (number, entry) in self.entries(Selector::Label(label))? {
-            if number < own && !entry.uid.belongs_to(uid) && self.resolve(number, &entry)? {
-                return Ok(false);
+            if number < own && !entry.uid.belongs_to(uid) {
+                self.wait_for_writer(&entry)?;
+                if self.resolve(number, &entry)? {
+                    return Ok(false);
+                }
             }
         }
         Ok(true)
     }
 
+    /// Gives an entry's writer time to finish. Otherwise racing writers would keep aborting each other.
+    fn wait_for_writer(&self, entry: &Entry) -> Result<()> {
+        for _ in 0..CLAIM_POLLS {
+            let is_undecided = match self.read(&entry.uid)? {
+                Snapshot { key: Some((_, Role::PendingKey)), .. } => true,
+                Snapshot { head, .. } => head.is_some_and(|it| it.record.sequence < entry.sequence),
+            };
+            if !is_undecided {
+                break;
+            }
+            self.cluster.pause(CLAIM_POLL_INTERVAL);
+        }
+        Ok(())
+    }
+
     /// Returns whether an entry is part of an object. Otherwise makes sure that it never will be,
     /// which forces its writer to start again, and destroys it.
     pub(super) fn resolve(&self, number: u64, entry: &Entry) -> Result<bool> {
-        let is_held = retry(|| match self.read(&entry.uid)? {
+        let is_held = self.retry(|| match self.read(&entry.uid)? {
             Snapshot { key: Some((_, Role::PendingKey)), .. } => {
                 self.abort(&entry.uid).map(|()| None)
             }
