@@ -18,6 +18,7 @@ mod client;
 mod evidence;
 mod fixture;
 mod import;
+mod kmip;
 mod module;
 #[path = "../../../crates/hsm/tests/module/one_hsm.rs"]
 #[expect(dead_code, reason = "the HSM's tests use the rest of it")]
@@ -32,6 +33,7 @@ pub use casemate_fuzz_calls::abi_calls;
 pub use client::{chain, configuration, reply};
 pub use evidence::{accept_list, evidence};
 pub use import::{certificate, import};
+pub use kmip::ttlv;
 pub use module::{log_entry, request, sealed, snapshot};
 pub use store::store;
 pub use wire::{frame, template};
@@ -41,7 +43,7 @@ pub use xks::xks_request;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
-pub const TARGETS: [Target; 22] = [
+pub const TARGETS: [Target; 23] = [
     ("abi_calls", abi_calls),
     ("accept_list", accept_list),
     ("backup", backup),
@@ -63,5 +65,6 @@ pub const TARGETS: [Target; 22] = [
     ("snapshot", snapshot),
     ("store", store),
     ("template", template),
+    ("ttlv", ttlv),
     ("xks_request", xks_request),
 ];

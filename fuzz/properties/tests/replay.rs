@@ -75,6 +75,7 @@ targets!(
     snapshot,
     store,
     template,
+    ttlv,
     xks_request
 );
 
@@ -104,6 +105,7 @@ fn parsers_withstand_seeded_mutations() {
         "policy",
         "query_body",
         "sigv4",
+        "ttlv",
         "xks_request",
     ];
     for (name, property) in TARGETS.into_iter().filter(|(name, _)| names.contains(name)) {

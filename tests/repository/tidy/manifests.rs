@@ -66,6 +66,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "client",
             "cluster",
             "fuzz-calls",
+            "kmip",
             "hsm",
             "evidence",
             "crypto",
