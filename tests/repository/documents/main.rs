@@ -65,6 +65,8 @@ fn every_block_is_run() {
     let mut pages: Vec<_> = pages().into_iter().filter(|page| program_of(page).is_none()).collect();
     // tests/cloud runs these.
     pages.retain(|page| !name(page).starts_with("docs/cloud/"));
+    // tests/gateway runs these.
+    pages.retain(|page| !name(page).starts_with("docs/gateway/kmip"));
     // `CASEMATE_PAGE=docs/start` runs only the pages whose paths contain that text.
     let wanted = std::env::var("CASEMATE_PAGE").ok();
     pages.retain(|page| wanted.as_ref().is_none_or(|wanted| name(page).contains(wanted)));

@@ -83,8 +83,10 @@ fn page() -> String {
     table("crates/gateway/src/limits.rs", &mut page);
     page.push_str(
         "\nIts connection limits and idle times are keys of [gateway.toml](../gateway/README.md#gatewaytoml).\n\
-         \n## XKS proxy\n\n",
+         \n## KMIP\n\n",
     );
+    table("crates/kmip/src/limits.rs", &mut page);
+    page.push_str("\n## XKS proxy\n\n");
     table("crates/xks/src/limits.rs", &mut page);
     page
 }

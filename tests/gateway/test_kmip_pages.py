@@ -1,0 +1,61 @@
+"""Runs the manual's pages about KMIP clients, and the OASIS test cases, against three HSMs."""
+
+import os
+import re
+import sys
+from pathlib import Path
+
+import pytest
+from processes import BIN, ROOT, run
+
+PAGES = ROOT / "docs/gateway"
+
+
+def blocks(page):
+    return "".join(re.findall(r"```sh\n(.*?)```", (PAGES / f"{page}.md").read_text(), re.DOTALL))
+
+
+def run_page(page, cluster, directory, **environment):
+    """Each page continues kmip.md, on an address of its own."""
+    script = "trap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT\n" + blocks("kmip") + blocks(page)
+    (directory / "page.sh").write_text(script.replace("127.0.0.1", f"127.{cluster.network}.100.{next(cluster.gateway_numbers)}"))
+    environment = {"PATH": f"{BIN}:{os.environ['PATH']}"} | cluster.environment("app") | environment
+    return run("timeout", 900, "bash", "-eux", "-o", "pipefail", "page.sh", cwd=directory, env=environment, timeout=1000).stdout
+
+
+def test_every_page_is_run():
+    assert {page.stem for page in PAGES.glob("kmip-*.md")} == {"kmip-pykmip", "kmip-mongodb", "kmip-go"}
+
+
+def test_pykmip(cluster, tmp_path):
+    assert "b'a secret'" in run_page("kmip-pykmip", cluster, tmp_path)
+
+
+@pytest.mark.slow
+def test_mongodb(cluster, tmp_path):
+    prefix = run(ROOT / "tests/support/setup/conda", "mongodb", "mongodb=7.0.34", timeout=1800).stdout.strip()
+    driver = Path(prefix, "pymongo-4.20.3")
+    if not driver.exists():
+        run(sys.executable, "-m", "pip", "install", "--quiet", "--target", driver, "pymongo[encryption]==4.20.3", timeout=1800)
+    output = run_page("kmip-mongodb", cluster, tmp_path, PATH=f"{BIN}:{os.environ['PATH']}:{prefix}/bin", PYTHONPATH=str(driver))
+    assert "delegated=False: 4111" in output and "delegated=True: 4111" in output
+    operations = re.findall(r'"operation": ?"(\w+)"', (tmp_path / "kmip/access.log").read_text())
+    assert {"Register", "Get", "Create", "Activate", "Encrypt", "Decrypt"} <= set(operations)
+
+
+@pytest.mark.slow
+def test_go(cluster, tmp_path):
+    assert "a secret" in run_page("kmip-go", cluster, tmp_path)
+
+
+@pytest.mark.slow
+def test_the_mandatory_oasis_cases(gateway):
+    certificate, key = gateway.identity("bob")
+    environment = {
+        "KMIP_ADDRESS": "{}:{}".format(*gateway.kmip),
+        "KMIP_CA": str(gateway.ca),
+        "KMIP_CERTIFICATE": str(certificate),
+        "KMIP_KEY": str(key),
+    }
+    output = run("go", "test", "-count=1", "-v", cwd=Path(__file__).with_name("kmip_oasis"), env=environment, timeout=900).stdout
+    assert output.count("--- PASS: TestMandatoryCases/") == 115, output
