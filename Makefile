@@ -1,5 +1,5 @@
 # `make up` starts a local cluster and signs something; `make test` is what CI runs.
-.PHONY: up cloud java windows release dist docs check test test-all test-windows simulate bench faults fuzz fix install
+.PHONY: up cloud java windows release dist appliance docs check test test-all test-windows simulate bench faults fuzz fix install
 
 up:
 	tests/support/up
@@ -27,6 +27,10 @@ release:
 # Writes Debian packages, RPMs, tarballs, the jars, an OCI image, an SBOM and checksums to target/dist.
 dist:
 	packaging/dist
+
+# Writes the unified kernel image, a boot disk and the expected measurements to target/dist.
+appliance:
+	PYTHONDONTWRITEBYTECODE=1 packaging/appliance/assemble.py
 
 # Builds the manual into a searchable site in target/docs.
 docs:

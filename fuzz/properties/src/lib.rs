@@ -12,6 +12,7 @@
     reason = "a property fails by a panic"
 )]
 
+mod appliance;
 mod aws;
 mod backup;
 mod client;
@@ -27,6 +28,7 @@ mod store;
 mod wire;
 mod xks;
 
+pub use appliance::appliance;
 pub use aws::{cbor_body, json_body, policy, query_body, sigv4};
 pub use backup::backup;
 pub use casemate_fuzz_calls::abi_calls;
@@ -43,9 +45,10 @@ pub use xks::xks_request;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
-pub const TARGETS: [Target; 23] = [
+pub const TARGETS: [Target; 24] = [
     ("abi_calls", abi_calls),
     ("accept_list", accept_list),
+    ("appliance", appliance),
     ("backup", backup),
     ("cbor_body", cbor_body),
     ("certificate", certificate),

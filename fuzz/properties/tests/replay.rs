@@ -56,6 +56,7 @@ macro_rules! targets {
 targets!(
     abi_calls,
     accept_list,
+    appliance,
     backup,
     cbor_body,
     certificate,

@@ -12,6 +12,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("crates/hsm", &["evidence", "x509", "crypto", "protocol"]),
     ("crates/cluster", &["hsm", "crypto", "protocol"]),
     ("crates/hsmd", &["cluster", "hsm", "platform", "evidence", "keyfile", "crypto", "protocol"]),
+    ("crates/appliance", &["platform", "keyfile", "crypto"]),
     ("crates/keyfile", &["crypto"]),
     ("crates/client", &["x509", "keyfile", "crypto", "protocol"]),
     ("crates/sdk", &["client", "evidence", "keyfile", "crypto", "protocol"]),
@@ -60,6 +61,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "fuzz/properties",
         &[
+            "appliance",
             "iam",
             "xks",
             "aws-wire",

@@ -3,9 +3,10 @@
 use crate::tree::{Tree, Violation, code, has_word};
 
 /// Where `unsafe` is allowed, and why.
-const BOUNDARIES: [(&str, &str); 8] = [
+const BOUNDARIES: [(&str, &str); 9] = [
     ("crates/crypto/", "calls AWS-LC"),
     ("crates/platform/", "calls the SEV guest driver"),
+    ("crates/appliance/", "mounts file systems and loads kernel modules"),
     ("crates/pkcs11/", "is called by C"),
     ("crates/jni/src/lib.rs", "is called by the JVM"),
     ("crates/ksp/", "is called by Windows"),
