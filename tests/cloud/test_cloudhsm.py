@@ -181,7 +181,7 @@ def test_all_operations_in_the_life_of_a_cluster(cloud, account, other_account):
         ({"BackupRetentionPolicy": {"Type": "DAYS", "Value": "6"}}, INVALID, "between 7 and 379"),
         ({"SourceBackupId": "x"}, "ValidationException", "backupId"),
         ({"TagList": [{"Key": "aws:x", "Value": ""}]}, "CloudHsmTagException", "reserved"),
-        ({"TagList": [{"Key": "casemate:custody", "Value": "me"}]}, INVALID, "managed or customer"),
+        ({"TagList": [{"Key": "casemate:custody", "Value": "me"}]}, INVALID, "managed, customer or attested"),
     ],
 )
 def test_an_invalid_cluster_is_not_created(other_account, members, code, reason):

@@ -198,3 +198,27 @@ def test_an_installation_is_restored_onto_its_emptied_hosts(tmp_path):
         assert account.kms.decrypt(CiphertextBlob=sealed)["Plaintext"] == b"pebble"
         cluster.wait("ACTIVE", 1)
         assert has_key(cluster, "kept")
+
+
+@pytest.mark.slow
+def test_hosts_that_are_gone_for_good_are_given_up():
+    with Pool([Host(zone) for zone in "abcd"], hsms={"grace_seconds": 2, "service_hsms": 3}) as cloud:
+        survivor, *lost, spare = cloud.hosts
+        account = cloud.create_account()
+        key = account.kms.create_key()["KeyMetadata"]["KeyId"]
+        sealed = account.kms.encrypt(KeyId=key, Plaintext=b"pebble")["CiphertextBlob"]
+        cloud.front_end.kill()
+        for host in lost:
+            host.kill()
+        entries = cloud.settings["pool"]["hosts"]
+        cloud.settings["pool"]["hosts"] = [entries[0], entries[3]]
+        cloud.settings["hsms"]["service_hsms"] = 1
+        cloud.front_end.configure()
+
+        cloud.command("recover", "--recovery-key", cloud.recovery_key)
+        cloud.front_end.start()
+        assert account.kms.decrypt(CiphertextBlob=sealed)["Plaintext"] == b"pebble"
+        assert spare.has_keys() and survivor.has_keys()
+        set_aside = cloud.wait_for_state(survivor, "stopped")["daemon"]
+        cloud.command("pool", "release", survivor.address, "--daemon", set_aside)
+        cloud.wait_for_state(survivor, "free")
