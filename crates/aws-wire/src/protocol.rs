@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use crate::{Error, Member, Node, Params, Path, Result, limits, validate, xml};
@@ -42,27 +42,36 @@ impl Protocol {
         result: &impl Serialize,
     ) -> Result<Output> {
         let mut body = Output::new(Vec::with_capacity(512));
-        let tree = || serde_json::to_value(result).map_err(Error::internal);
         match self {
             Self::Json => serde_json::to_writer(&mut *body, result).map_err(Error::internal)?,
             Self::Cbor => ciborium::into_writer(result, &mut *body).map_err(Error::internal)?,
-            Self::Query(namespace) => {
-                let content = json!({
-                    format!("{operation}Result"): tree()?,
-                    "ResponseMetadata": { "RequestId": request_id },
-                });
-                *body =
-                    xml::document(&format!("{operation}Response"), namespace, "member", &content);
-            }
-            Self::Ec2(namespace) => {
-                let mut content = tree()?;
-                if let Some(members) = content.as_object_mut() {
-                    members.insert("requestId".into(), request_id.into());
-                }
-                *body = xml::document(&format!("{operation}Response"), namespace, "item", &content);
+            Self::Query(_) | Self::Ec2(_) => {
+                let tree = serde_json::to_value(result).map_err(Error::internal)?;
+                return self.encode_tree(operation, request_id, tree);
             }
         }
         Ok(body)
+    }
+
+    /// Like [`Self::encode`], without copying the tree.
+    pub fn encode_tree(self, operation: &str, request_id: &str, mut tree: Value) -> Result<Output> {
+        let root = format!("{operation}Response");
+        match self {
+            Self::Json | Self::Cbor => self.encode(operation, request_id, &tree),
+            Self::Query(namespace) => {
+                let content = Value::from_iter([
+                    (format!("{operation}Result"), tree),
+                    ("ResponseMetadata".into(), json!({ "RequestId": request_id })),
+                ]);
+                Ok(xml::document(&root, namespace, "member", &content).into())
+            }
+            Self::Ec2(namespace) => {
+                if let Some(members) = tree.as_object_mut() {
+                    members.insert("requestId".into(), request_id.into());
+                }
+                Ok(xml::document(&root, namespace, "item", &tree).into())
+            }
+        }
     }
 
     /// Encodes an error. `message_member` is `message` or `Message`, as the service's model has it.

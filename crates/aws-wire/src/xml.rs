@@ -10,6 +10,13 @@ pub(crate) fn document(root: &str, namespace: &str, item: &str, content: &Value)
     out.into_bytes()
 }
 
+/// Printable ASCII that needs no escaping. It has no early exit, so that it compiles to vector code.
+fn is_plain(text: &str) -> bool {
+    text.bytes().fold(true, |plain, byte| {
+        plain & matches!(byte, b' '..=b'~') & !matches!(byte, b'<' | b'>' | b'&' | b'\'' | b'"')
+    })
+}
+
 fn write_content(out: &mut String, item: &str, value: &Value) {
     match value {
         Value::Object(members) => {
@@ -18,6 +25,7 @@ fn write_content(out: &mut String, item: &str, value: &Value) {
         Value::Array(values) => {
             values.iter().for_each(|value| write_element(out, item, item, value));
         }
+        Value::String(text) if is_plain(text) => out.push_str(text),
         Value::String(text) => {
             // XML 1.0 cannot carry these characters, even escaped.
             let forbidden = |c| matches!(c, '\0'..='\x08' | '\x0b' | '\x0c' | '\x0e'..='\x1f' | '\u{fffe}' | '\u{ffff}');

@@ -18,4 +18,4 @@ pub(crate) const RULES_PER_DIRECTION: usize = 60;
 pub(crate) const TAGGED_BYTES: usize = 2 * 1024 * 1024;
 /// Members that one EC2 `Describe` call examines, with long texts counting more. A page of large
 /// resources has fewer than `MaxResults`, or none, and a `NextToken`.
-pub(crate) const DESCRIBED_MEMBERS: usize = 30_000;
+pub(crate) const DESCRIBED_MEMBERS: usize = 20_000;

@@ -123,6 +123,11 @@ impl<'a> Call<'a> {
         self.input.protocol.encode(self.operation, &self.origin.request_id, result)
     }
 
+    /// Like [`Self::reply`], without copying a large result.
+    pub fn reply_tree(&self, result: serde_json::Value) -> Result<Output> {
+        self.input.protocol.encode_tree(self.operation, &self.origin.request_id, result)
+    }
+
     /// What the call may still spend on policies.
     #[must_use]
     pub fn budget(&self) -> &Budget {

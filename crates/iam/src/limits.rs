@@ -24,7 +24,7 @@ pub const SESSIONS_PER_PRINCIPAL: usize = 25_000;
 pub const SESSIONS_PER_ACCOUNT: usize = 100_000;
 /// Bytes of the users, groups, roles or policies on one page of a list, approximately. A page of
 /// large ones has fewer items than `MaxItems`.
-pub const PAGE_BYTES: usize = 1024 * 1024;
+pub const PAGE_BYTES: usize = 768 * 1024;
 /// Microseconds of a front end's CPU time that a call may use without being charged against its
 /// account's share, `limits.cpu_percent`.
 pub const CPU_ALLOWANCE_MICROS: u64 = 250;

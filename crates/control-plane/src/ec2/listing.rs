@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use casemate_aws_wire::{Error, PageRequest, Params, Result, validate};
 use casemate_iam::policy::{Budget, Wildcard};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::limits::DESCRIBED_MEMBERS;
 
@@ -192,6 +192,7 @@ impl Listing {
         let last =
             items[..examined].last().filter(|_| examined < items.len()).map(|item| item.key());
         let token = last.map(|(outer, inner)| PageRequest::token(&format!("{outer}/{inner}")));
-        Ok(json!({ self.member: views, "nextToken": token }))
+        // `json!` would copy the views.
+        Ok(Value::from_iter([(self.member, Value::from(views)), ("nextToken", token.into())]))
     }
 }

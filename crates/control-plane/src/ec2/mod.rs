@@ -81,7 +81,7 @@ impl Service for Ec2 {
             if call.operation.starts_with("Describe") {
                 let result = self.describe(&request).await?;
                 request.stop_if_dry_run()?;
-                return call.reply(&result);
+                return call.reply_tree(result);
             }
             self.write(&request, &mut self.database.rehearse().await?).await?;
             let mut transaction = self.database.begin_for(&call.caller.account).await?;

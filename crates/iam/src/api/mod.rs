@@ -130,7 +130,7 @@ impl Service for Iam {
                     "Credentials from GetSessionToken cannot call IAM.",
                 ));
             }
-            call.reply(&match call.operation {
+            call.reply_tree(match call.operation {
                 "CreateAccessKey" => self.create_access_key(call).await?,
                 "ListAccessKeys" => self.list_access_keys(call).await?,
                 "UpdateAccessKey" | "DeleteAccessKey" => self.change_access_key(call).await?,

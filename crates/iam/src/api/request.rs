@@ -196,7 +196,7 @@ impl<'a> Request<'a> {
         page.limit = fitting.count().clamp(1, page.limit);
         let (entities, marker) = page.select(entities, |entity| entity.id());
         let items = Vec::from_iter(entities.into_iter().map(|entity| view::entity(self, entity)));
-        Ok(json!({ member: items, "IsTruncated": marker.is_some(), "Marker": marker }))
+        Ok(page_of(member, items, marker))
     }
 
     /// One page of `(sort key, item)` pairs as the list `member`.
@@ -207,6 +207,13 @@ impl<'a> Request<'a> {
     ) -> Result<Value> {
         let (items, marker) = self.page_request()?.select(items, |(key, _)| key.clone());
         let items: Vec<_> = items.into_iter().map(|(_, item)| item).collect();
-        Ok(json!({ member: items, "IsTruncated": marker.is_some(), "Marker": marker }))
+        Ok(page_of(member, items, marker))
     }
+}
+
+fn page_of(member: &str, items: Vec<Value>, marker: Option<String>) -> Value {
+    let mut page = json!({ "IsTruncated": marker.is_some(), "Marker": marker });
+    // `json!` would copy the items.
+    page[member] = items.into();
+    page
 }
