@@ -109,7 +109,8 @@ class Cloud(contextlib.ExitStack):
         self.directory = Path(self.enter_context(tempfile.TemporaryDirectory(prefix="casemate-cloud-")))
         self.ca = self.directory / "api-ca.crt"
         self.recovery_key = self.directory / "recovery.key"
-        hsms = {"directory": ".", "network": f"127.{self.network}.128.0/17", "service_hsms": 1} | (hsms or {})
+        defaults = {"directory": ".", "network": f"127.{self.network}.128.0/17", "service_hsms": 1, "service_password_rounds": 1000}
+        hsms = defaults | (hsms or {})
         kms = {"writes_per_second": 0, "rsa_generations_per_second": 0}
         self.settings = {"hsms": hsms, "kms": kms, "limits": {"requests_per_second": 0}} | settings
         self.front_ends = [FrontEnd(self, index) for index in range(front_ends)]

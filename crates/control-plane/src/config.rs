@@ -23,6 +23,8 @@ pub struct HostingConfig {
     /// The number of service clusters. Lowering it deletes none.
     #[serde(default = "defaults::service_clusters")]
     pub service_clusters: u8,
+    /// PBKDF2 iterations for a new service cluster's passwords, instead of the daemon's default.
+    pub service_password_rounds: Option<u32>,
     /// How long an HSM may be down before it is replaced.
     #[serde(default = "defaults::grace_seconds")]
     pub grace_seconds: u64,
@@ -57,6 +59,7 @@ impl HostingConfig {
             program: None,
             service_hsms: defaults::service_hsms(),
             service_clusters: defaults::service_clusters(),
+            service_password_rounds: None,
             grace_seconds: defaults::grace_seconds(),
             backup_interval_seconds: defaults::backup_interval_seconds(),
         }
@@ -72,6 +75,11 @@ impl HostingConfig {
         let limits = [
             ("service_hsms", u64::from(self.service_hsms), 28),
             ("service_clusters", u64::from(self.service_clusters), 255),
+            (
+                "service_password_rounds",
+                self.service_password_rounds.map_or(1, u64::from),
+                100_000_000,
+            ),
             ("grace_seconds", self.grace_seconds, 604_800),
             ("backup_interval_seconds", self.backup_interval_seconds, 86_400),
         ];

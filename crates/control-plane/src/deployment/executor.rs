@@ -21,6 +21,7 @@ use super::placement::claim_addresses;
 use super::plan::{ClusterKind, Custodian, Plan};
 use super::record::{Deployment, Instance, LastBackup, Phase};
 use super::step::{Action, Step};
+use crate::config::HostingConfig;
 use crate::driver::{Bootstrap, CLIENT_PORT, Launch, PEER_PORT};
 use crate::files;
 use crate::site::Site;
@@ -184,7 +185,7 @@ impl<'a> Executor<'a> {
             provider_ip: instance.provider_ip,
             interface: instance.slot.interface.clone(),
             witness: instance.slot.witness,
-            bootstrap: bootstrap(self.plan, instance),
+            bootstrap: bootstrap(&self.site.config, self.plan, instance),
             tls: ca.daemon_identity(&instance.name)?,
             passphrase,
             attested,
@@ -277,14 +278,20 @@ impl<'a> Executor<'a> {
     }
 }
 
-fn bootstrap(plan: &Plan, instance: &Instance) -> Bootstrap {
+fn bootstrap(config: &HostingConfig, plan: &Plan, instance: &Instance) -> Bootstrap {
     match instance.phase {
         Phase::Creating => {
             let (fips, open) = (plan.fips, plan.kind != ClusterKind::CustomerCustody);
-            Bootstrap::Create(toml::toml! {
+            let mut settings = toml::toml! {
                 fips_mode = fips
                 activation_open = open
-            })
+            };
+            if let (ClusterKind::Service, Some(rounds)) =
+                (plan.kind, config.service_password_rounds)
+            {
+                settings.insert("password_rounds".into(), rounds.into());
+            }
+            Bootstrap::Create(settings)
         }
         Phase::Restoring => Bootstrap::Restore,
         Phase::Joining => {
