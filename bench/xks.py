@@ -9,6 +9,7 @@ from aws_kms import AwsKms, body
 from gateways import Cluster, Gateway
 from installation import Cloud
 from kms import Load, kms_loads, post
+from processes import wait_for
 from xks_load import durations_around_kill
 
 KMS, PLAIN, CHECKED = "KMS Encrypt", "XKS encrypt", "XKS encrypt with an integrity value"
@@ -37,6 +38,7 @@ def compare(gateway: Gateway, key: str, rounds: int) -> dict[str, Load]:
 def kill_leaders(gateway: Gateway, key: str, rounds: int) -> list[float]:
     durations = [first_call_after_kill(gateway.cluster, key)]
     for _ in range(rounds):
+        wait_for(lambda: gateway.cluster.cli("cluster status")["healthy"])
         leader = gateway.cluster.leader()
         durations += durations_around_kill(gateway, key, leader, seconds=6)
         gateway.cluster.start(leader)

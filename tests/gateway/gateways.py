@@ -65,7 +65,7 @@ class Cluster(contextlib.ExitStack):
         return [int(file.read_text()) for file in sorted(self.config.parent.glob("hsm-*/pid"))]
 
     def leader(self):
-        return next(int(hsm["zone"]) for hsm in self.cli("cluster status")["hsms"] if hsm["leader"])
+        return wait_for(lambda: next((int(hsm["zone"]) for hsm in self.cli("cluster status")["hsms"] if hsm["leader"]), None))
 
     def kill(self, number):
         self.dev("kill", number)
