@@ -6,6 +6,7 @@ use casemate_tests::{Build, Cluster};
 
 mod client_certificates;
 mod containers;
+mod custody;
 mod passwords;
 mod provider;
 mod sandbox;

@@ -38,6 +38,28 @@ fn errors_name_the_key_and_line() {
 }
 
 #[test]
+fn custody_is_refused_where_it_would_be_ignored() {
+    let custody = format!("custody.cluster_key_sha256 = '{}'", "ab".repeat(32));
+    let (measured, join) = ("sealing.provider = 'measured'", "join.addresses = ['a:1']");
+    let loaded = |lines: &[&str]| {
+        load(&format!("{MINIMAL}peer_listen = '127.0.0.1:2224'\n{}", lines.join("\n")))
+    };
+    let terms = loaded(&[&custody, measured, join]).unwrap().custody.unwrap();
+    assert_eq!(terms.cluster_key_sha256(), Some([0xab; 32]));
+    for lines in [
+        &[custody.as_str(), join][..],
+        &[&custody, measured, "create = {}"],
+        &[&custody, measured, "restore = true"],
+        &["custody.cluster_key_sha256 = 'ab'", measured, join],
+    ] {
+        let refusal = loaded(lines).unwrap_err().to_string();
+        assert!(refusal.contains("`custody` must be"), "{refusal}");
+    }
+    let missing = loaded(&["custody.accept_list = '/nowhere'"]).unwrap_err().to_string();
+    assert!(missing.contains("`accept_list`") && missing.contains("/nowhere"), "{missing}");
+}
+
+#[test]
 fn a_pool_host_gets_its_role_from_the_provider() {
     let provider =
         "provider = { listen = '127.0.0.1:2225', ca = 'a', certificate = 'b', key = '-----c' }";

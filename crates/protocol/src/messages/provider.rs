@@ -276,7 +276,7 @@ pub struct Health {
     /// Present under attested custody.
     #[prost(message, optional, tag = "14")]
     pub custody: Option<Custody>,
-    /// How this daemon's secrets are protected on disk.
+    /// How its secrets are protected on disk; empty for a witness, and while it starts or joins.
     #[prost(string, tag = "15")]
     pub protection: String,
     /// Its image's measurement, unverified; empty if its host is not measured.

@@ -148,6 +148,13 @@ impl Fixture {
     }
 }
 
+/// An active cluster, and requests for two different lists with the next number.
+pub(crate) fn with_newer_lists() -> (Hsm, [Ask; 2]) {
+    let Fixture { hsm, first, spare, .. } = Fixture::new();
+    let asks = [first, spare].map(|host| Ask::SetAcceptList(signed(&hsm, list(6, &[&host]))));
+    (hsm, asks)
+}
+
 fn sha256(statement: &[u8]) -> [u8; 32] {
     digest::sha256(&[statement])
 }

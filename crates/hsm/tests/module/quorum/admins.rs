@@ -92,6 +92,17 @@ fn a_token_bound_to_an_hsm_outlasts_the_customers_signature() {
 }
 
 #[test]
+fn an_accept_list_needs_the_highest_quorum_for_exactly_that_list() {
+    let (mut hsm, [right, wrong]) = crate::custody::with_newer_lists();
+    hsm.create_user("app", Role::CryptoUser);
+    let mut fixture = Fixture::on(hsm);
+    fixture.done("admin", set_value(Service::User, 2), &[]);
+    let approval = fixture.bound("admin", right.clone(), &TWO);
+    fixture.refused("admin", wrong, &[&approval], Error::QuorumTokenBound);
+    fixture.done("admin", right, &[&approval]);
+}
+
+#[test]
 fn each_invalid_token_is_refused_with_its_cause() {
     let mut fixture = Fixture::two_of_three();
     let valid = fixture.approval("admin", Service::User, 0, &TWO);

@@ -92,7 +92,11 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let mut hsm = Hsm::active();
+        Self::on(Hsm::active())
+    }
+
+    /// `hsm` has the crypto user `app`.
+    fn on(mut hsm: Hsm) -> Self {
         for user in ["second", "third", "bob", "carol"] {
             hsm.create_user(user, role_of(user));
         }
