@@ -172,3 +172,14 @@ def test_no_request_fails_when_one_of_three_hsms_is_killed():
         for worker in workers:
             worker.result()
         assert assert_consistent(gateway, lives)
+
+
+def test_keys_are_served_without_a_majority():
+    key, name = os.urandom(32), named(unique())
+    with Cluster() as cluster, Gateway(cluster) as gateway, Kmip(gateway.kmip_socket("alice")) as alice:
+        alice.register_aes(key, name)
+        fresh = alice.create()
+        cluster.kill(1)
+        cluster.kill(2)
+        assert [alice.get(it) for it in alice.locate(name)] == [key]
+        assert len(alice.get(fresh)) == 32

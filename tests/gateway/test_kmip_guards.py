@@ -133,6 +133,7 @@ def test_depth_and_size_are_refused_at_once(alice):
         payload_of(*alice.send(bytes.fromhex("42007801 00040000")))
 
 
+@pytest.mark.slow
 def test_a_full_object_can_still_be_revoked_and_destroyed(alice):
     target = uid(alice.create(ACTIVE, *[attribute("Object Group", unique()) for _ in range(32)], attribute("x-long", "a" * 28_000)))
     alice.call("REVOKE", target, revocation("KEY_COMPROMISE", ("REVOCATION_MESSAGE", "a" * 4096)))

@@ -279,32 +279,6 @@ fn a_rival_between_any_two_calls_acts_before_or_after() {
 }
 
 #[test]
-fn a_rival_that_dies_does_not_harm_a_creation_or_a_change() {
-    for action in [Action::CreatePair, Action::Rename] {
-        for rival in [Action::Create, Action::RenameOther, Action::Sweep] {
-            let orders: [&[_]; 3] = [&[action], &[action, rival], &[rival, action]];
-            let views = orders.map(|order| serially(order).1);
-            // The rival's calls in between only wait for the other writer.
-            for (at, last) in
-                (0..12).flat_map(|at| (0..16).chain(42..56).map(move |last| (at, last)))
-            {
-                let (model, uids) = populated();
-                let gateway = model.gateway_with(|call| {
-                    if call == at {
-                        drop(rival.run(&model.gateway_with(|call| call < last), &uids));
-                    }
-                    true
-                });
-                let succeeded = action.run(&gateway, &uids).is_ok();
-                let expected = if succeeded { &views[..2] } else { &views[2..] };
-                assert!(expected.contains(&view(&model)), "{action:?} {at}, {rival:?} {last}");
-                model.assert_sweeps_clean();
-            }
-        }
-    }
-}
-
-#[test]
 fn a_later_claim_to_a_name_lets_a_live_writer_finish() {
     let (model, _) = populated();
     let direct = model.gateway();
@@ -382,4 +356,34 @@ fn the_stored_form_is_fixed() {
     assert_eq!(Record::decode(&stored(Role::Record, &record_bytes)).unwrap(), record);
     assert_eq!(Entry::decode(&stored(Role::Entry, &entry_bytes)).unwrap(), entry);
     assert_eq!((record.encode(), entry.encode()), (record_bytes, entry_bytes));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_rival_that_dies_does_not_harm_a_creation_or_a_change() {
+        for action in [Action::CreatePair, Action::Rename] {
+            for rival in [Action::Create, Action::RenameOther, Action::Sweep] {
+                let orders: [&[_]; 3] = [&[action], &[action, rival], &[rival, action]];
+                let views = orders.map(|order| serially(order).1);
+                // The rival's calls in between only wait for the other writer.
+                for (at, last) in
+                    (0..12).flat_map(|at| (0..16).chain(42..56).map(move |last| (at, last)))
+                {
+                    let (model, uids) = populated();
+                    let gateway = model.gateway_with(|call| {
+                        if call == at {
+                            drop(rival.run(&model.gateway_with(|call| call < last), &uids));
+                        }
+                        true
+                    });
+                    let succeeded = action.run(&gateway, &uids).is_ok();
+                    let expected = if succeeded { &views[..2] } else { &views[2..] };
+                    assert!(expected.contains(&view(&model)), "{action:?} {at}, {rival:?} {last}");
+                    model.assert_sweeps_clean();
+                }
+            }
+        }
+    }
 }
