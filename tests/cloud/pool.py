@@ -44,6 +44,8 @@ class Host:
 
     attested = False
     address = None
+    # A command that ends by executing its arguments.
+    wrapper = ()
 
     def __init__(self, zone):
         self.zone, self.directory, self.supervisor = zone, None, None
@@ -53,7 +55,7 @@ class Host:
         (self.directory / "hsmd.toml").write_text(text.replace("/var/lib/casemate-standby", str(self.directory / "data")))
 
     def start(self):
-        self.supervisor = Supervisor([BIN / "casemate-hsmd", "--config", self.directory / "hsmd.toml"], self.directory / "log")
+        self.supervisor = Supervisor([*self.wrapper, BIN / "casemate-hsmd", "--config", self.directory / "hsmd.toml"], self.directory / "log")
 
     def kill(self):
         """Cuts the power."""

@@ -3,7 +3,7 @@
 import pytest
 from backup_store import wait_until_shipped
 from daemons import delete_hsms, generate_key, has_key, steps
-from disasters import dump_database, restore_database
+from disasters import dump_database, restore_database, wrong_clock
 from pool import Host, Pool
 from processes import BIN, run, wait_for
 from tenant import refused
@@ -222,3 +222,16 @@ def test_hosts_that_are_gone_for_good_are_given_up():
         set_aside = cloud.wait_for_state(survivor, "stopped")["daemon"]
         cloud.command("pool", "release", survivor.address, "--daemon", set_aside)
         cloud.wait_for_state(survivor, "free")
+
+
+@pytest.mark.slow
+def test_a_host_whose_clock_lags_accepts_a_new_certificate():
+    hosts = [Host("a"), Host("b")]
+    hosts[1].wrapper = ["env", *(f"{name}={value}" for name, value in wrong_clock("-8").items())]
+    with Pool(hosts) as cloud:
+        cluster = cloud.create_account().create_cluster()
+        cluster.create_hsm("b")
+        certificate = cluster.sign(cluster.csr())
+        cluster.account.hsm.initialize_cluster(ClusterId=cluster.id, SignedCert=certificate, TrustAnchor=cluster.ca.read_text())
+        wait_for(lambda: cluster.describe()["State"] != "INITIALIZE_IN_PROGRESS", cluster.describe)
+        assert cluster.describe()["State"] == "INITIALIZED", cluster.describe()["StateMessage"]

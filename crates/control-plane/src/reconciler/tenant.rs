@@ -3,9 +3,11 @@
 use std::fs::File;
 use std::time::Duration;
 
+use casemate_aws_wire::Timestamp;
 use casemate_sdk::Refusal;
 use casemate_sdk::backup_chain::Link;
 use casemate_sdk::provider::{Health, JoinRequest, Lifecycle, ProviderError};
+use casemate_x509::{Validity, from_pem, parse_all};
 use zeroize::Zeroizing;
 
 use super::tenant_status::{self, custody};
@@ -24,6 +26,8 @@ use crate::{deployment, network};
 
 /// Activation happens on the HSM, and scripts expect the API to show it promptly.
 const ACTIVATION_POLL: Duration = Duration::from_millis(200);
+/// How far behind the front end a host's clock may be when it checks a new certificate.
+const CLOCK_LAG_SECONDS_MAX: u64 = 300;
 
 /// Runs one pass; returns `None` once the cluster is deleted.
 pub(super) fn reconcile(
@@ -108,6 +112,17 @@ async fn publish(site: &Site, before: &Cluster, next: &Cluster) -> casemate_data
     transaction.commit().await
 }
 
+/// Whether a certificate in `pem` became valid so recently that an HSM's clock may not be there yet.
+fn is_recent(pem: &str) -> bool {
+    let now = Timestamp::now().seconds().unsigned_abs();
+    let earlier = Validity::at(now.saturating_sub(CLOCK_LAG_SECONDS_MAX));
+    let bundle = from_pem(pem).unwrap_or_default();
+    let certificates = parse_all(&bundle).unwrap_or_default();
+    certificates.iter().any(|it| {
+        it.check_validity(Validity::at(now)).is_ok() && it.check_validity(earlier).is_err()
+    })
+}
+
 struct Tenant<'a> {
     installation: &'a Installation,
     cluster: Cluster,
@@ -161,6 +176,11 @@ impl Tenant<'_> {
         };
         match hsm.initialize(certificate, anchor) {
             Ok(()) | Err(ProviderError::Refused(Refusal::AlreadyInitialized)) => {}
+            Err(ProviderError::Refused(Refusal::CertificateExpired))
+                if is_recent(certificate) || is_recent(anchor) =>
+            {
+                return Ok(false);
+            }
             Err(error) if error.is_permanent() => {
                 tenant_status::uninitialize(next, &format!("Initialization failed: {error}."));
             }
