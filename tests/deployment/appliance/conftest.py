@@ -27,6 +27,12 @@ def image():
 
 
 @pytest.fixture(scope="session")
+def default_image(image, tmp_path_factory):
+    """With all drivers, which make it slower to boot."""
+    return image.rebuild(tmp_path_factory.mktemp("default"), APPLIANCE_DRIVERS="")
+
+
+@pytest.fixture(scope="session")
 def second_image(image, tmp_path_factory):
     """A later release, with one more driver."""
     return image.rebuild(tmp_path_factory.mktemp("second"), APPLIANCE_DRIVERS=os.environ["APPLIANCE_DRIVERS"] + " virtio_rng")

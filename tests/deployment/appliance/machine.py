@@ -54,7 +54,7 @@ class Machine:
         file.write_bytes(content.encode() if isinstance(content, str) else content.read_bytes())
         run("mcopy", "-s", "-i", self.boot_partition, file.parents[1], "::")
 
-    def power_on(self, *options):
+    def power_on(self, *options, iommu=True):
         assert not self.processes
         self.log.write_text("")
         shutil.copyfile(OVMF.format("VARS"), self.directory / "variables.fd")
@@ -62,7 +62,7 @@ class Machine:
         self.start(["swtpm", "socket", "--tpm2", "--tpmstate", "dir=.", "--ctrl", "type=unixio,path=tpm.sock"])
         wait_for((self.directory / "tpm.sock").exists)
         command = f"""qemu-system-x86_64 -nodefaults -display none -no-reboot -machine q35,smm=off -accel tcg -m 512 -smp 1
-            -cpu Westmere,+rdrand,+pclmulqdq -device intel-iommu,intremap=off
+            -cpu Westmere,+rdrand,+pclmulqdq {"-device intel-iommu,intremap=off" if iommu else ""}
             -drive if=pflash,format=raw,readonly=on,file={OVMF.format("CODE")} -drive if=pflash,format=raw,file=variables.fd
             -chardev socket,id=tpm,path=tpm.sock -tpmdev emulator,id=tpm,chardev=tpm -device tpm-crb,tpmdev=tpm
             -drive if=none,id=boot,format=raw,file=boot.img -device virtio-blk-pci,drive=boot,bootindex=1

@@ -71,11 +71,17 @@ def test_a_configuration_cannot_choose_the_sealing(host, image, provider):
     assert not any(host.data_disk.read_bytes()[:4096])
 
 
-def test_smbios_and_add_ons_are_ignored_and_a_foreign_file_system_is_never_mounted(host, image):
+def test_a_host_without_an_iommu_starts_nothing(host):
+    assert "no IOMMU is active" in host.power_on(iommu=False).outcome()
+
+
+def test_the_default_image_ignores_smbios_add_ons_and_a_disk_with_a_file_system(host, default_image, provider):
+    host.install(default_image, provider)
+    host.add_boot_file("loader/addons/shell.addon.efi", default_image.efi)
     run("mke2fs", "-q", "-t", "ext4", host.data_disk)
     before = digest(host.data_disk)
-    host.add_boot_file("loader/addons/shell.addon.efi", image.efi)
-    host.power_on("-smbios", "type=11,value=io.systemd.stub.kernel-cmdline-extra=init=/bin/sh")
-    assert "no data disk" in host.outcome()
-    assert host.measured["pcr9"] == image.expected["pcr9"] and host.measured["pcr4"] in image.expected["pcr4"]
-    assert digest(host.data_disk) == before
+    run("truncate", "--size=256M", host.directory / "nvme.img")
+    nvme = ["-drive", "if=none,id=nvme,format=raw,file=nvme.img", "-device", "nvme,drive=nvme,serial=1"]
+    host.power_on(*nvme, "-smbios", "type=11,value=io.systemd.stub.kernel-cmdline-extra=init=/bin/sh").wait_for_daemon()
+    assert host.measured["pcr9"] == default_image.expected["pcr9"] and host.measured["pcr4"] in default_image.expected["pcr4"]
+    assert "creating the data volume on /dev/nvme0n1" in host.console and digest(host.data_disk) == before

@@ -19,9 +19,8 @@ def test_the_root_holds_three_programs_and_nothing_writable(image, tmp_path):
     assert {name for name, mode in modes.items() if mode == "-r-xr-xr-x" and ".so" not in name} == {"init", "bin/casemate-hsmd", "bin/mke2fs"}
 
 
-def test_the_default_drivers_exist_and_change_the_measurements(image, tmp_path):
-    default = image.rebuild(tmp_path, APPLIANCE_DRIVERS="")
-    assert all(default.expected[pcr] != image.expected[pcr] for pcr in ("pcr4", "pcr9", "pcr11"))
+def test_other_drivers_change_the_measurements(image, default_image):
+    assert all(default_image.expected[pcr] != image.expected[pcr] for pcr in ("pcr4", "pcr9", "pcr11"))
 
 
 def test_an_unknown_driver_is_named(image, tmp_path):
