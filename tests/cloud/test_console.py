@@ -255,7 +255,8 @@ def test_the_history_is_filtered_and_paged(root):
     first, page = history(visitor, kind="all", q=f'"encrypt" {key}')
     second, page = history(visitor, path=page.next)
     assert [event["requestID"] for event in first + second] == sent[::-1]
-    assert [event["eventName"] for event in history(visitor)[0]] == ["ConsoleLogin", "CreateKey", "CreateAccount"]
+    # An operator's command reaches the history when a front end has collected its file.
+    wait_for(lambda: [event["eventName"] for event in history(visitor)[0]] == ["ConsoleLogin", "CreateKey", "CreateAccount"])
     assert history(visitor, until="2020-01-01")[0] == history(visitor, kind="failed")[0] == []
     for wrong in [{"until": "yesterday"}, {"after": "../events_0"}, {"kind": "other"}]:
         assert unthrottled(lambda wrong=wrong: visitor.get("events", **wrong)).status == 400
