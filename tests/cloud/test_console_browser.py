@@ -110,7 +110,8 @@ def check_guided_path(browser, account, downloads, custody):
     return cluster
 
 
-@pytest.mark.parametrize("custody", ["managed", pytest.param("customer", marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("custody", ["managed", "customer"])
 def test_a_new_user_gets_a_key_and_a_working_cluster(sqlite_cloud, tmp_path, custody):
     account = sqlite_cloud.create_account()
     with Browser(sqlite_cloud.front_end, tmp_path) as browser:

@@ -96,7 +96,8 @@ def test_a_crash_at_every_step_leaves_no_orphan_and_loses_no_key():
         assert expected <= {step for _, step in crashes.seen}
 
 
-@pytest.mark.parametrize(("service_hsms", "zones"), [(1, "a"), pytest.param(3, "ab", marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize(("service_hsms", "zones"), [(1, "a"), (3, "ab")])
 def test_everything_comes_back_after_a_power_loss(service_hsms, zones):
     with Cloud(hsms={"service_hsms": service_hsms}) as cloud:
         cluster = cloud.create_account().create_cluster().bring_up(zones)

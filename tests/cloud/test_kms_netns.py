@@ -27,6 +27,7 @@ exec "${0%/*}/casemate-hsmd" "$@"
 """
 
 
+@pytest.mark.slow
 def test_a_custom_key_store_has_its_own_interface_and_certificate():
     unshare = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
     if run(*unshare, "true", check=False).returncode != 0:

@@ -2,6 +2,7 @@
 
 import json
 
+import pytest
 from kms_keys import assert_decrypts, connect, create, create_store, encrypt, make_due, state
 from processes import run, wait_for
 from tenant import ADMIN, refused
@@ -69,6 +70,7 @@ def test_the_life_of_a_custom_key_store(sqlite_cloud):
     cluster.delete()
 
 
+@pytest.mark.slow
 def test_a_store_connects_to_a_cluster_with_quorum_and_enforced_mtls(sqlite_cloud):
     account = sqlite_cloud.create_account()
     kms, cluster = account.kms, account.create_cluster().bring_up("ab")

@@ -121,7 +121,8 @@ def test_the_documented_role_connects_and_a_given_ca_is_verified(address):
         cloud.front_end.configure()
 
 
-@pytest.mark.parametrize(("mode", "pool_size"), [("transaction", 6), pytest.param("session", 25, marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize(("mode", "pool_size"), [("transaction", 6), ("session", 25)])
 def test_front_ends_work_through_pgbouncer(address, mode, pool_size):
     with (
         Postgres() as server,

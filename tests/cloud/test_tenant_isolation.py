@@ -7,6 +7,7 @@ import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from kms_keys import create, encrypt
 from processes import run
 from tenant import policy, refused
@@ -94,6 +95,7 @@ def test_sessions_are_capped_for_each_principal_and_account(sqlite_cloud):
         run("sqlite3", "-cmd", ".timeout 60000", sqlite_cloud.directory / "metadata.sqlite", "DELETE FROM iam_session_expiries WHERE body = ''")
 
 
+@pytest.mark.slow
 def test_pages_of_large_resources_are_short_and_omit_nothing(sqlite_cloud):
     account = sqlite_cloud.create_account()
     trust = policy({"Principal": {"AWS": account.id}, "Action": "sts:AssumeRole"}) + " " * 30_000
