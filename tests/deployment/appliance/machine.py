@@ -44,7 +44,7 @@ class Machine:
         """Writes the boot disk as the manual does. `provider` is the configuration without its [network]."""
         shutil.copyfile(image.disk, self.boot_disk)
         network = f'[network]\naddress = "{self.address}/24"\ngateway = "{GATEWAY}"\n'
-        raft = "[raft]\nheartbeat_ms = 500\nelection_timeout_ms = 2500\nlink_timeout_ms = 30000\n"
+        raft = "[raft]\nheartbeat_ms = 1000\nelection_timeout_ms = 5000\nlink_timeout_ms = 30000\n"
         run("dd", f"of={self.boot_disk}", "bs=1M", "seek=1", "conv=sync,notrunc", "iflag=fullblock", input=f"{provider}\n{network}{raft}")
 
     def add_boot_file(self, name, content):

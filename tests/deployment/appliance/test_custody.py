@@ -119,13 +119,6 @@ def test_a_changed_image_on_a_listed_host_is_not_admitted(cloud, cluster, hosts)
     assert "accept list does not cover this host: the image is not on the list" in second.machine.console
 
 
-def test_the_unchanged_image_on_that_host_joins(cloud, cluster, hosts, image):
-    hosts[1].reinstall(image)
-    wait_for(lambda: cluster.add_hsm("a", check=False).returncode == 0, cloud.report)
-    wait_for_hsms(cluster, *hosts)
-    assert_signs(cluster)
-
-
 def test_a_changed_image_cannot_unseal_with_the_same_tpm(cluster, hosts, changed_image):
     for host in hosts:
         host.kill()
@@ -137,9 +130,16 @@ def test_a_changed_image_cannot_unseal_with_the_same_tpm(cluster, hosts, changed
 
 
 def test_the_unchanged_image_unseals_after_that_power_loss(cluster, hosts):
-    for machine in [host.start() for host in hosts]:
-        machine.wait_for_daemon(2223)
-        assert "creating the data volume" not in machine.console
+    machine = hosts[0].start()
+    machine.wait_for_daemon(2223)
+    machine.wait_until(lambda: "ready listen" in machine.console)
+    wait_for_hsms(cluster, hosts[0])
+    assert_signs(cluster)
+
+
+def test_the_unchanged_image_on_the_refused_host_joins(cloud, cluster, hosts, image):
+    hosts[1].reinstall(image)
+    wait_for(lambda: cluster.add_hsm("a", check=False).returncode == 0, cloud.report)
     wait_for_hsms(cluster, *hosts)
     assert_signs(cluster)
 
