@@ -1,4 +1,4 @@
-//! The SEV-SNP verifier on reports that real processors signed (tests/data/README.md).
+//! The SEV-SNP verifier on reports that real processors signed (tests/data/NOTICE).
 
 use crate::snp::{ChipCertificate, Report, SnpEvidence, report};
 use crate::{AcceptList, ChallengeSecret, Evidence, Refusal};
