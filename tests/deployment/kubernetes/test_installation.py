@@ -228,13 +228,14 @@ def test_front_ends_stay_reachable_without_a_service_cluster_and_the_job_recover
     account = cluster.account
     key = account.kms.create_key()["KeyMetadata"]["KeyId"]
     blob = account.kms.encrypt(KeyId=key, Plaintext=b"a secret")["CiphertextBlob"]
-    saved = cloud.command("backup", "--output", "/var/lib/casemate/backups")
+    written = cloud.command("backup", "--output", "/var/lib/casemate/backups").stdout.splitlines()
+    (saved,) = [Path(line).name for line in written if Path(line).name.startswith("service-1.")]
     lose_volumes(ready_pods(SERVICE_SLOTS))
     cloud.reports("nothing to start")
     cloud.upgrade("hsms.graceSeconds=300")
     eventually(lambda: cloud.health() == 503, cloud.health)
     assert [pod.container["restartCount"] for pod in cloud.front_ends()] == [0, 0]
-    cloud.run_page("Recover a service cluster from a file", BACKUP=Path(saved.stdout.strip()).name)
+    cloud.run_page("Recover a service cluster from a file", BACKUP=saved)
     eventually(lambda: cloud.health() == 200, cloud.health)
     assert account.client("kms").decrypt(CiphertextBlob=blob)["Plaintext"] == b"a secret"
 
