@@ -1,7 +1,7 @@
 //! Discovers members that were admitted while this one was down.
 //!
 //! Such a member may be the leader by now. Only the log proves its membership, and only the leader sends the log, so
-//! this member would reject it for ever. After rejecting an unknown peer, it therefore asks the HSMs that it knows for
+//! this member would reject it forever. After rejecting an unknown peer, it therefore asks the HSMs that it knows for
 //! their member lists.
 //!
 //! An HSM that was removed in the meantime may answer falsely. Answers therefore count only for node IDs above the

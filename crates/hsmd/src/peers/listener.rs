@@ -58,7 +58,7 @@ struct Port<H> {
     rejections: RejectionLog,
 }
 
-/// Accepts connections for ever.
+/// Accepts connections forever.
 pub(crate) async fn listen<H: Inbound>(
     listener: std::net::TcpListener,
     tls: Arc<PeerTls>,
