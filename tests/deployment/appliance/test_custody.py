@@ -1,4 +1,4 @@
-"""The life of an attested cluster on two appliances, and the provider's attempts on it. Each test continues the one before."""
+"""The life of an attested cluster on three appliances, and the provider's attempts on it. Each test continues the one before."""
 
 import os
 import tomllib
@@ -20,9 +20,10 @@ KEY = ec.generate_private_key(ec.SECP256R1())
 class Appliance:
     """A host of the pool."""
 
-    attested, zone = True, "a"
+    attested = True
 
-    def __init__(self, machine, image):
+    def __init__(self, machine, image, zone="a"):
+        self.zone = zone
         self.machine, self.image, self.address, self.provider = machine, image, machine.address, None
 
     def configure(self, text):
@@ -77,8 +78,8 @@ def status(cluster):
 @pytest.fixture(scope="module")
 def hosts(tmp_path_factory, image, changed_image):
     directory = tmp_path_factory.mktemp("hosts")
-    with Machine(directory, 11) as first, Machine(directory, 12) as second:
-        yield Appliance(first, image), Appliance(second, changed_image)
+    with Machine(directory, 11) as first, Machine(directory, 12) as second, Machine(directory, 13) as witness:
+        yield Appliance(first, image), Appliance(second, changed_image), Appliance(witness, image, "b")
 
 
 @pytest.fixture(scope="module")
@@ -110,7 +111,7 @@ def test_the_customer_verifies_the_first_hsm_and_it_signs(cluster, hosts, image)
 
 
 def test_a_changed_image_on_a_listed_host_is_not_admitted(cloud, cluster, hosts):
-    first, second = hosts
+    first, second, _ = hosts
     cloud.wait_for_state(second, "free")
     assert "capacity" in cluster.add_hsm("a", check=False).stderr
     pin = tomllib.loads(cluster.config.read_text())["cluster"]["cluster_key_sha256"]
@@ -137,15 +138,18 @@ def test_the_unchanged_image_unseals_after_that_power_loss(cluster, hosts):
     assert_signs(cluster)
 
 
-def test_the_unchanged_image_on_the_refused_host_joins(cloud, cluster, hosts, image):
-    hosts[1].reinstall(image)
+def test_the_unchanged_image_on_the_refused_host_joins_with_a_witness(cloud, cluster, hosts, image):
+    first, second, witness = hosts
+    witness.start()
+    second.reinstall(image)
     wait_for(lambda: cluster.add_hsm("a", check=False).returncode == 0, cloud.report)
-    wait_for_hsms(cluster, *hosts)
+    wait_for_hsms(cluster, first, second)
+    assert "witness" in cloud.report()[witness.address]["daemon"]
     assert_signs(cluster)
 
 
 def test_a_newer_list_moves_the_cluster_to_a_second_image(cloud, cluster, hosts, image, second_image):
-    first, second = hosts
+    first, second, _ = hosts
     cluster.aws("delete-hsm", "--cluster-id", cluster.id, "--eni-ip", second.address)
     cloud.wait_for_state(second, "free", SLOW_SECONDS)
     second.reinstall(second_image)
