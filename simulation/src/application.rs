@@ -73,7 +73,11 @@ impl Application {
         }
         let kind = if ask.changes_state() { Kind::Change } else { Kind::Read };
         let here = self.last.filter(|(arrivals, _)| *arrivals == hsms.arrivals());
-        let here = connections.of_another_thread().or_else(|| here.map(|(_, hsm)| hsm));
+        let here = match ask {
+            Ask::Sign(_) => hsms.in_turn(connections.now()),
+            _ => here.map(|(_, hsm)| hsm),
+        };
+        let here = connections.of_another_thread().or(here);
         let deadline = connections.now() + DEADLINE;
         let mut call = Call::new(hsms, kind, here, deadline);
         let sequence = connections.next_sequence();

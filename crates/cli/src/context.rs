@@ -1,6 +1,6 @@
 //! What every command starts from: the global options, the configuration and the login.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 
 use casemate_sdk::admin::Admin;
@@ -21,14 +21,15 @@ pub(crate) struct Context {
     cluster_id: Option<String>,
     file: OnceCell<ConfigFile>,
     variables: Variables,
+    spreads: Cell<bool>,
     /// Present in interactive mode, which ignores the credentials in the environment.
     sessions: Option<Rc<Sessions>>,
 }
 
 impl Context {
     pub(crate) fn new(output: Output, cluster_id: Option<String>) -> Self {
-        let variables = Variables::own();
-        Self { output, cluster_id, file: OnceCell::new(), variables, sessions: None }
+        let (variables, spreads) = (Variables::own(), Cell::new(false));
+        Self { output, cluster_id, file: OnceCell::new(), variables, spreads, sessions: None }
     }
 
     pub(crate) fn with_sessions(self, sessions: Rc<Sessions>) -> Self {
@@ -87,7 +88,17 @@ impl Context {
     }
 
     pub(crate) fn config(&self) -> Result<Config> {
-        Ok(self.config_file()?.config.clone().for_command())
+        let mut config = self.config_file()?.config.clone().for_command();
+        if self.spreads.get() {
+            let start = config.random_start();
+            config.addresses.rotate_left(start);
+        }
+        Ok(config)
+    }
+
+    /// Starts at a random HSM, for a command that scripts run in bulk.
+    pub(crate) fn spread_load(&self) {
+        self.spreads.set(true);
     }
 
     /// The session of interactive mode; `None` outside it.

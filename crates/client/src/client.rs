@@ -79,9 +79,10 @@ impl Client {
             hsms.share_cores();
         }
         let endpoints: Box<[Endpoint]> = (0..HSMS_MAX).map(|_| Endpoint::default()).collect();
+        let first = if config.every_hsm { config.random_start() } else { 0 };
         for (hsm, (endpoint, address)) in endpoints.iter().zip(&config.addresses).enumerate() {
             endpoint.take(address, true);
-            hsms.schedule_health_check(hsm, if hsm == 0 { now } else { now + WARM_UP });
+            hsms.schedule_health_check(hsm, if hsm == first { now } else { now + WARM_UP });
         }
         Self {
             config,

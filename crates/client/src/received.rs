@@ -1,6 +1,6 @@
 //! Decrypts what an HSM sends.
 
-use std::io::{self, Read as _};
+use std::io::{self, BufRead as _, Read as _};
 
 use casemate_protocol::Error;
 use casemate_protocol::messages::{Answer, Reply};
@@ -34,7 +34,12 @@ fn take(tls: &mut ClientConnection, input: &mut Vec<u8>, length: usize) -> io::R
             Ok(_) | Err(_) => Ok(()),
         };
     }
-    let start = input.len();
-    input.resize(start + length, 0);
-    tls.reader().read_exact(&mut input[start..])
+    input.reserve(length);
+    let mut reader = tls.reader();
+    while let Ok(chunk @ [_, ..]) = reader.fill_buf() {
+        let taken = chunk.len();
+        input.extend_from_slice(chunk);
+        reader.consume(taken);
+    }
+    Ok(())
 }

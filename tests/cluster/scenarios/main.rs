@@ -6,6 +6,7 @@ mod async_client;
 mod attested;
 mod backup;
 mod backup_chain;
+mod balancing;
 mod certificates;
 mod clocks;
 mod compromised_witness;

@@ -95,6 +95,7 @@ pub(crate) struct Input {
 
 impl Command {
     pub(super) fn run(self, context: &Context) -> Result {
+        context.spread_load();
         context.with_keys(|keys| match self {
             Self::Sign { sign: arguments, approval } => {
                 sign(keys, &arguments, &approval, &context.output)

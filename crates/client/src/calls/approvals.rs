@@ -33,7 +33,7 @@ impl Client {
     }
 }
 
-/// Whether a request is a write when it has approvals, because it may use a token up.
+/// Any HSM can answer such a request. With approvals it is a write, because it may use a token up.
 pub(super) const fn uses_key(ask: &Ask) -> bool {
     matches!(
         ask,

@@ -61,7 +61,8 @@ impl AsyncDriver {
         let (sequence, within) = (client.next_sequence(), client.config.deadline);
         let mut calling = Calling::new(client, &mut request.0, Kind::Read, sequence, now + within);
         let outcome = self.run(&mut calling, now).await;
-        client.conclude(outcome, within).map(|answered| answered.answer)
+        drop(calling);
+        client.conclude(&request.0, outcome, within).map(|answered| answered.answer)
     }
 
     fn client(&self) -> &Client {

@@ -83,7 +83,8 @@ impl Drop for WriteGuard<'_> {
 }
 
 thread_local! {
-    /// This thread's affinity: the client's number, its count of arrivals, and the HSM last used.
+    /// This thread's affinity: the client's number, its count of arrivals, and the HSM last used. It keeps a sequence
+    /// of calls, such as a backup's, on one HSM. The use of keys neither follows nor changes it.
     static AFFINITY: Cell<(u64, u32, usize)> = const { Cell::new((0, 0, 0)) };
 }
 
@@ -108,11 +109,12 @@ impl Client {
         let mut request = Request { ask: Some(ask), approvals, ..Request::default() };
         let outcome = self.number_and_send(&mut request, begun + within);
         wipe_password(&mut request);
-        self.conclude(outcome, within)
+        self.conclude(&request, outcome, within)
     }
 
     fn conclude(
         &self,
+        request: &Request,
         outcome: Result<Answered, End>,
         within: Duration,
     ) -> Result<Answered, ClientError> {
@@ -120,9 +122,11 @@ impl Client {
             Ok(answered) => {
                 self.report_recovery();
                 self.log_in.record_success(&answered.link);
-                let here = (self.number, self.hsms.arrivals(), answered.hsm);
-                // Fails only while the thread exits.
-                let _stored = AFFINITY.try_with(|last| last.set(here)).is_ok();
+                if !self.takes_turns(request) {
+                    let here = (self.number, self.hsms.arrivals(), answered.hsm);
+                    // Fails only while the thread exits.
+                    let _stored = AFFINITY.try_with(|last| last.set(here)).is_ok();
+                }
                 Ok(answered)
             }
             Err(End::Final(cause)) => Err(final_error(cause, within)),
@@ -132,6 +136,18 @@ impl Client {
                 Err(ClientError::DeadlineExceeded { deadline_ms, cause })
             }
         }
+    }
+
+    fn takes_turns(&self, request: &Request) -> bool {
+        self.config.every_hsm && request.ask.as_ref().is_some_and(approvals::uses_key)
+    }
+
+    fn preferred_hsm(&self, request: &Request) -> Option<usize> {
+        if self.takes_turns(request) {
+            return self.hsms.in_turn(Instant::now());
+        }
+        let (client, arrivals, hsm) = AFFINITY.try_with(Cell::get).unwrap_or_default();
+        ((client, arrivals) == (self.number, self.hsms.arrivals())).then_some(hsm)
     }
 
     fn number_and_send(&self, request: &mut Request, deadline: Instant) -> Result<Answered, End> {
@@ -187,9 +203,7 @@ impl<'a> Calling<'a> {
         sequence: u64,
         deadline: Instant,
     ) -> Self {
-        let last = AFFINITY.try_with(Cell::get).unwrap_or_default();
-        let is_here = (last.0, last.1) == (client.number, client.hsms.arrivals());
-        let call = Call::new(&client.hsms, kind, is_here.then_some(last.2), deadline);
+        let call = Call::new(&client.hsms, kind, client.preferred_hsm(request), deadline);
         let required = CallWatermark::of(request.ask.as_ref());
         let attempts = [const { None }; ATTEMPTS_MAX];
         Self { client, call, kind, required, request, sequence, attempts, cause: None }

@@ -9,6 +9,8 @@ use casemate_protocol::identity::ClusterId;
 use casemate_protocol::limits;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
+use crate::core::HSMS_MAX;
+
 /// The client's certificate and key for mutual TLS.
 pub struct ClientIdentity {
     /// The certificate, followed by its intermediates.
@@ -110,6 +112,17 @@ impl Config {
     #[must_use]
     pub fn only(&self, address: String) -> Self {
         Self { addresses: vec![address], every_hsm: false, ..self.clone() }
+    }
+
+    /// Returns the index of a random address, so that short-lived processes spread over the HSMs. If any cluster is
+    /// accepted it is 0, because the addresses could belong to different ones.
+    #[must_use]
+    pub fn random_start(&self) -> usize {
+        let mut random = [0; 2];
+        casemate_crypto::random::fill(&mut random);
+        let is_pinned = self.trust.as_ref().is_some_and(|trust| trust.cluster_id().is_some());
+        let choices = if is_pinned { self.addresses.len().clamp(1, HSMS_MAX) } else { 1 };
+        usize::from(u16::from_le_bytes(random)) % choices
     }
 
     /// Adapts the configuration to an interactive command: it uses the first HSM that answers, and fails early if none

@@ -91,10 +91,21 @@ impl Authority {
         Config {
             addresses: addresses.iter().map(|address| (*address).to_owned()).collect(),
             every_hsm: true,
-            trust: Some(Trust { cluster: CLUSTER, ca: self.ca.to_vec(), key_sha256: None }),
+            // This makes the client start at the first address.
+            trust: Some(Trust {
+                cluster: Trust::ANY_CLUSTER,
+                ca: self.ca.to_vec(),
+                key_sha256: None,
+            }),
             deadline: Duration::from_secs(60),
             ..Config::uninitialized("")
         }
+    }
+
+    pub(crate) fn pinned_client(&self, addresses: &[&str]) -> Client {
+        let config = self.config(addresses);
+        let trust = config.trust.clone().map(|trust| Trust { cluster: CLUSTER, ..trust });
+        Client::new(Config { trust, ..config })
     }
 
     pub(crate) fn client(&self, addresses: &[&str]) -> Client {

@@ -113,6 +113,16 @@ fn one_address_is_enough_to_discover_the_others() {
 }
 
 #[test]
+fn short_lived_clients_start_at_every_hsm() {
+    let authority = Authority::new();
+    let all: [Hsm; 3] = [1, 2, 3].map(|number| authority.hsm(number, Manner::Honest));
+    let addresses = all.each_ref().map(|hsm| hsm.member.address.as_str());
+    // All of them miss one HSM with a probability below 1e-10.
+    (0..60).for_each(|_| ask(&authority.pinned_client(&addresses)));
+    assert!(all.iter().all(|hsm| hsm.asked() > 0), "{:?}", all.each_ref().map(Hsm::asked));
+}
+
+#[test]
 fn a_moved_hsm_is_found_at_its_new_address() {
     let authority = Authority::new();
     let [stays, before, after] = [1, 2, 2].map(|number| authority.hsm(number, Manner::Honest));

@@ -85,6 +85,7 @@ impl Failure {
 /// An attempt in flight.
 struct Attempt {
     hsm: usize,
+    sent: Instant,
     /// When the HSM was last heard from.
     heard: Instant,
     /// How long the HSM may be silent before a health check.
@@ -106,6 +107,7 @@ impl Attempt {
     const fn new(hsm: usize, repeated: bool, now: Instant) -> Self {
         Self {
             hsm,
+            sent: now,
             heard: now,
             silence_max: HEALTH_CHECK_AFTER,
             checked: None,
@@ -145,7 +147,7 @@ pub struct Call<'a> {
     hsms: &'a Hsms,
     kind: Kind,
     deadline: Instant,
-    /// The HSM that this thread used last.
+    /// The preferred HSM.
     last: Option<usize>,
     attempts: [Option<Attempt>; ATTEMPTS_MAX],
     /// Attempts that took effect, or still may.
@@ -161,7 +163,8 @@ pub struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    /// Starts a call. Pass the thread's previous HSM as `last`, unless [`Hsms::arrivals`] has changed since.
+    /// Starts a call. Pass the thread's previous HSM as `last`, unless [`Hsms::arrivals`] has changed since. To
+    /// use a key, pass [`Hsms::in_turn`].
     #[must_use]
     pub const fn new(hsms: &'a Hsms, kind: Kind, last: Option<usize>, deadline: Instant) -> Self {
         Self {
@@ -218,10 +221,10 @@ impl<'a> Call<'a> {
         let excluded = busy | self.refused;
         let leader = if self.kind == Kind::Change { self.hsms.leader(excluded) } else { None };
         let mut chosen =
-            leader.or_else(|| self.hsms.choose(self.last, excluded, self.kind != Kind::Read));
+            leader.or_else(|| self.hsms.choose(self.last, excluded, self.kind != Kind::Read, now));
         if chosen.is_none() && busy == 0 {
             // All refuse writes, as during an election. The chosen HSM holds the write until there is a leader.
-            chosen = self.hsms.choose(self.last, excluded, false);
+            chosen = self.hsms.choose(self.last, excluded, false, now);
         }
         let free = self.attempts.iter_mut().find(|attempt| attempt.is_none());
         if let (Some(hsm), Some(free)) = (chosen, free) {
@@ -319,6 +322,10 @@ impl<'a> Call<'a> {
 
     /// Records the answer that ends the call.
     pub fn answered(&mut self, hsm: usize, now: Instant) {
+        let attempt = self.attempts.iter().flatten().find(|attempt| attempt.hsm == hsm);
+        if let Some(attempt) = attempt.filter(|_| self.kind == Kind::Read) {
+            self.hsms.record_latency(now.saturating_duration_since(attempt.sent), now);
+        }
         self.end(hsm);
         self.hsms.answered(hsm);
         if !self.hsms.is_ready(hsm) {

@@ -9,7 +9,14 @@ pub const HSMS_MAX: usize = 32;
 /// A thread stays with its HSM until this many requests are in flight there, or one per worker if that is more.
 const AFFINITY_QUEUE_MAX: u32 = 4;
 /// When all HSMs are busy, a thread moves only to a queue that is shorter by this factor: batched requests cost less.
-const REBALANCE_FACTOR: u32 = 4;
+const REBALANCE_FACTOR: u32 = 2;
+/// How long a client prefers one HSM for the use of keys.
+const ROTATION_MS: u64 = 250;
+/// A reply this late shows that the HSM, and not the waking of threads, limits the rate.
+const SLOW_REPLY: Duration = Duration::from_millis(5);
+/// HSMs on one machine are balanced for this multiple of a slow reply's time, which spans the period of a CPU quota.
+const BALANCING_FACTOR: u32 = 4;
+const BALANCING_MAX: Duration = Duration::from_secs(1);
 /// How often a healthy HSM is checked, which refreshes the membership and renews the login.
 const HEALTHY_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How often an HSM that refuses writes is checked.
@@ -49,6 +56,8 @@ pub struct Hsms {
     leading: AtomicU32,
     /// Whether all HSMs share the cores of one machine.
     shares_cores: AtomicBool,
+    /// Until then, even such HSMs are balanced.
+    balanced_until_ms: AtomicU64,
     arrivals: AtomicU32,
     /// No health check is due before this time.
     quiet_until_ms: AtomicU64,
@@ -84,6 +93,7 @@ impl Hsms {
             refusing: AtomicU32::new(0),
             leading: AtomicU32::new(0),
             shares_cores: AtomicBool::new(false),
+            balanced_until_ms: AtomicU64::new(0),
             arrivals: AtomicU32::new(0),
             quiet_until_ms: AtomicU64::new(0),
             known: std::array::from_fn(|_| HsmState {
@@ -274,8 +284,8 @@ impl Hsms {
         members(self.leading.load(Relaxed) & self.ready.load(Relaxed) & !excluded).next()
     }
 
-    /// Turns load balancing off because all HSMs share one machine, as under `casemate dev`. Spreading short requests
-    /// would cost a quarter of the rate, because each HSM would wake for smaller batches.
+    /// Uses one HSM at a time while replies are quick, because all share one machine, as under `casemate dev`. Spreading
+    /// short requests would cost a quarter of the rate, because each HSM would wake for smaller batches.
     pub fn share_cores(&self) {
         self.shares_cores.store(true, Relaxed);
     }
@@ -286,6 +296,26 @@ impl Hsms {
         self.refusing.load(Relaxed) & bit(hsm) != 0
     }
 
+    /// Returns the HSM whose turn it is to use keys. Each gets the same share of a client's time, so even a single thread
+    /// uses all of them, and a slow one gets fewer requests.
+    #[must_use]
+    pub fn in_turn(&self, now: Instant) -> Option<usize> {
+        let ready = self.ready.load(Relaxed);
+        let turn = u64::from(self.spread) + self.ms(now) / ROTATION_MS;
+        members(ready).nth(usize::try_from(turn.checked_rem(ready.count_ones().into())?).ok()?)
+    }
+
+    pub(super) fn record_latency(&self, latency: Duration, now: Instant) {
+        if latency >= SLOW_REPLY {
+            let until = now + latency.saturating_mul(BALANCING_FACTOR).min(BALANCING_MAX);
+            self.balanced_until_ms.fetch_max(self.ms(until), Relaxed);
+        }
+    }
+
+    fn is_balancing(&self, now: Instant) -> bool {
+        !self.shares_cores.load(Relaxed) || self.ms(now) < self.balanced_until_ms.load(Relaxed)
+    }
+
     /// Chooses an HSM outside the bit set `excluded`: the thread's `last` one, unless another has idle workers or a
     /// much shorter queue. `writable` also excludes those that refuse writes.
     pub(super) fn choose(
@@ -293,6 +323,7 @@ impl Hsms {
         last: Option<usize>,
         excluded: u32,
         writable: bool,
+        now: Instant,
     ) -> Option<usize> {
         let refusing = if writable { self.refusing.load(Relaxed) } else { 0 };
         let ready = self.ready.load(Relaxed) & !excluded & !refusing;
@@ -302,7 +333,7 @@ impl Hsms {
             None => members(ready).nth((self.spread % ready.count_ones().max(1)) as usize)?,
         };
         let waits = self.waiting(stay);
-        if waits < self.workers(stay).max(AFFINITY_QUEUE_MAX) || self.shares_cores.load(Relaxed) {
+        if waits < self.workers(stay).max(AFFINITY_QUEUE_MAX) || !self.is_balancing(now) {
             return Some(stay);
         }
         let least = members(ready).min_by_key(|hsm| self.waiting(*hsm))?;
@@ -327,149 +358,4 @@ impl Hsms {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn three(now: Instant) -> Hsms {
-        let hsms = Hsms::new(0, now);
-        (0..3).for_each(|hsm| hsms.mark_ready(hsm, now));
-        hsms
-    }
-
-    #[test]
-    fn one_thread_keeps_its_hsm_and_many_threads_spread() {
-        let hsms = three(Instant::now());
-        for _ in 0..AFFINITY_QUEUE_MAX {
-            assert_eq!(hsms.choose(Some(1), 0, false), Some(1));
-            hsms.request_started(1);
-        }
-        // 30 threads that all used the second HSM: the others get enough to stay busy.
-        for _ in AFFINITY_QUEUE_MAX..30 {
-            let chosen = hsms.choose(Some(1), 0, false).unwrap();
-            hsms.request_started(chosen);
-        }
-        let waiting: Vec<u32> = (0..3).map(|hsm| hsms.waiting(hsm)).collect();
-        assert_eq!(waiting, [5, 21, 4]);
-        // With more workers, they take more.
-        (0..3).for_each(|hsm| hsms.set_workers(hsm, 16));
-        for _ in 30..48 {
-            let chosen = hsms.choose(Some(1), 0, false).unwrap();
-            hsms.request_started(chosen);
-        }
-        let waiting: Vec<u32> = (0..3).map(|hsm| hsms.waiting(hsm)).collect();
-        assert_eq!(waiting, [14, 21, 13]);
-    }
-
-    #[test]
-    fn clients_begin_at_different_hsms() {
-        let now = Instant::now();
-        let begins = |spread| {
-            let hsms = Hsms::new(spread, now);
-            (0..3).for_each(|hsm| hsms.mark_ready(hsm, now));
-            hsms.choose(None, 0, false)
-        };
-        assert_eq!([0, 1, 2, 3].map(begins), [Some(0), Some(1), Some(2), Some(0)]);
-    }
-
-    #[test]
-    fn an_unreachable_hsm_is_retried_with_exponential_backoff() {
-        let now = Instant::now();
-        let hsms = three(now);
-        assert_eq!(hsms.due(now), None);
-        hsms.mark_suspect(2, now);
-        assert_eq!(hsms.due(now), Some(2));
-        assert!(!hsms.is_ready(2));
-        let mut at = now;
-        for pause_ms in [5, 10, 20, 40, 80, 160, 320, 500, 500] {
-            hsms.failed(2, at);
-            assert_eq!(hsms.due(at + Duration::from_millis(pause_ms - 1)), None);
-            at += Duration::from_millis(pause_ms);
-            assert_eq!(hsms.due(at), Some(2), "{pause_ms}");
-        }
-        let arrivals = hsms.arrivals();
-        hsms.mark_ready(2, at);
-        assert_eq!((hsms.due(at), hsms.is_ready(2), hsms.arrivals()), (None, true, arrivals + 1));
-        hsms.failed(2, at);
-        assert_eq!(hsms.due(at + Duration::from_millis(5)), Some(2));
-    }
-
-    #[test]
-    fn an_hsm_that_connects_but_never_answers_is_backed_off() {
-        let hsms = three(Instant::now());
-        let mut at = hsms.start;
-        for pause_ms in [0, 5, 10, 20, 40, 80, 160, 320, 500, 500] {
-            hsms.mark_suspect(2, at);
-            if pause_ms > 0 {
-                assert_eq!(hsms.due(at + Duration::from_millis(pause_ms - 1)), None);
-            }
-            at += Duration::from_millis(pause_ms);
-            assert_eq!(hsms.due(at), Some(2), "{pause_ms}");
-            hsms.mark_ready(2, at);
-        }
-        hsms.answered(2);
-        hsms.mark_suspect(2, at);
-        assert_eq!(hsms.due(at), Some(2));
-        // A suspended HSM is not suspect.
-        hsms.answered(2);
-        hsms.mark_ready(2, at);
-        hsms.suspend(2, at);
-        assert!(!hsms.is_suspect(2) && !hsms.is_ready(2));
-    }
-
-    #[test]
-    fn untried_hsms_are_probed_when_none_is_ready() {
-        let now = Instant::now();
-        let hsms = Hsms::new(0, now);
-        hsms.schedule_health_check(0, now);
-        (1..3).for_each(|hsm| hsms.schedule_health_check(hsm, now + Duration::from_secs(1)));
-        assert_eq!(hsms.due(now), Some(0));
-        hsms.failed(0, now);
-        assert_eq!(hsms.due(now), Some(1));
-        hsms.mark_ready(1, now);
-        hsms.mark_suspect(1, now + Duration::from_secs(9));
-        // The first HSM's backoff does not delay the third.
-        hsms.probe_next(now);
-        assert_eq!(hsms.due(now), Some(2));
-        hsms.forget(2);
-        assert_eq!(hsms.due(now), None);
-        assert_eq!(hsms.due(now + Duration::from_secs(3_600)), Some(0));
-    }
-
-    #[test]
-    fn hsms_on_one_machine_are_not_balanced() {
-        let hsms = three(Instant::now());
-        hsms.share_cores();
-        for _ in 0..100 {
-            assert_eq!(hsms.choose(Some(1), 0, false), Some(1));
-            hsms.request_started(1);
-        }
-        assert_eq!(hsms.choose(Some(1), bit(1), false), Some(0), "the last HSM is excluded");
-    }
-
-    #[test]
-    fn the_latest_claim_of_leadership_wins() {
-        let now = Instant::now();
-        let hsms = three(now);
-        assert_eq!(hsms.leader(0), None);
-        hsms.set_leader(0, true);
-        hsms.set_leader(2, true);
-        assert_eq!((hsms.leader(0), hsms.leader(bit(2))), (Some(2), None));
-        hsms.set_leader(0, false);
-        assert_eq!(hsms.leader(0), Some(2));
-        hsms.mark_suspect(2, now);
-        assert_eq!(hsms.leader(0), None, "the leader is not ready");
-    }
-
-    #[test]
-    fn writes_avoid_an_hsm_that_refuses_them() {
-        let now = Instant::now();
-        let hsms = three(now);
-        hsms.set_refusing_writes(0, true, now);
-        assert_eq!(hsms.choose(Some(0), 0, false), Some(0));
-        assert_eq!(hsms.choose(Some(0), 0, true), Some(1));
-        assert_eq!(hsms.due(now + REFUSING_CHECK_INTERVAL), Some(0));
-        hsms.set_refusing_writes(0, false, now);
-        assert_eq!(hsms.choose(Some(0), 0, true), Some(0));
-        assert_eq!(hsms.choose(Some(0), u32::MAX, true), None);
-    }
-}
+mod tests;
