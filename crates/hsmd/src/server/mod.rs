@@ -30,6 +30,7 @@ mod memory;
 mod pool;
 mod rejection_log;
 mod requests;
+mod streak;
 mod worker;
 mod write_queue;
 mod wrong_protocol;

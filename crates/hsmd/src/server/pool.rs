@@ -3,9 +3,13 @@
 //! The threads run at normal priority, so the kernel shares the cores between long and short operations and neither class starves,
 //! whatever else runs on the host. Clients are served round-robin ([`super::fair_queue`]); a client that exceeds its share of the queue
 //! is answered "busy".
+//!
+//! The kernel shares a core in slices of milliseconds, which a single caller on this machine would often wait for. While there is one,
+//! the pool leaves it a core.
 
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use super::fair_queue::FairQueue;
 use super::requests::{Client, ReplyRoute, advance};
@@ -17,11 +21,14 @@ type Job = (casemate_hsm::Job, ReplyRoute);
 const BATCH_THRESHOLD: usize = 4;
 /// Bounds the CPU that a flood of logins can take.
 pub(crate) const PASSWORD_THREADS: usize = 2;
+const RESERVATION: Duration = Duration::from_millis(10);
 
 #[derive(Default)]
 struct Queue {
     jobs: Mutex<FairQueue<Client, Job>>,
     not_empty: Condvar,
+    /// One thread takes no further job before this time.
+    reserved_until: Mutex<Option<Instant>>,
 }
 
 pub(crate) struct Pool(Arc<Queue>);
@@ -32,9 +39,14 @@ impl Pool {
         for number in 0..threads {
             let queue = Arc::clone(&queue);
             let thread = std::thread::Builder::new().name(format!("casemate-{name}-{number}"));
-            thread.spawn(move || queue.work())?;
+            thread.spawn(move || queue.work(number == 1))?;
         }
         Ok(Self(queue))
+    }
+
+    /// Leaves a core to short requests for a moment, unless the pool has only one thread.
+    pub(crate) fn reserve_a_core(&self, now: Instant) {
+        *self.0.reserved_until() = Some(now + RESERVATION);
     }
 
     /// Queues a job, or returns it if its client has too many queued.
@@ -51,6 +63,14 @@ impl Queue {
         self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn reserved_until(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.reserved_until.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn reservation_left(&self) -> Option<Duration> {
+        self.reserved_until().and_then(|until| until.checked_duration_since(Instant::now()))
+    }
+
     fn next(&self) -> Job {
         let mut jobs = self.lock();
         loop {
@@ -61,8 +81,11 @@ impl Queue {
         }
     }
 
-    fn work(&self) {
+    fn work(&self, gives_way: bool) {
         loop {
+            while gives_way && let Some(left) = self.reservation_left() {
+                std::thread::sleep(left);
+            }
             let (job, route) = self.next();
             let outcome = job();
             let more = self.lock().len() >= BATCH_THRESHOLD;

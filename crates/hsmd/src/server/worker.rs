@@ -16,6 +16,7 @@ use mio::{Events, Interest, Poll, Token, Waker};
 use super::Shared;
 use super::connection::{Connection, Reading};
 use super::memory::Reservation;
+use super::streak::Streak;
 
 /// What a new connection is built from.
 pub(crate) struct Parts {
@@ -143,6 +144,7 @@ pub(crate) struct Worker {
     unserved: BTreeSet<u64>,
     next: u64,
     polling: Polling,
+    streak: Streak,
     /// When the inbox was last emptied.
     inbox_read: Instant,
     /// Scratch space for bytes on their way into TLS.
@@ -163,6 +165,7 @@ impl Worker {
             unserved: BTreeSet::new(),
             next: 0,
             polling: Polling::default(),
+            streak: Streak::default(),
             inbox_read: Instant::now(),
             received: vec![0; RECEIVED_BYTES],
         })
@@ -178,7 +181,7 @@ impl Worker {
         let mut swept = Instant::now();
         let mut taken = 0;
         loop {
-            if let Err(error) = self.wait(&mut events, taken == 1)
+            if let Err(error) = self.wait(&mut events, taken == 1 && self.streak.has_one_caller())
                 && error.kind() != io::ErrorKind::Interrupted
             {
                 tracing::error!(%error, "a worker cannot wait for events");
@@ -207,15 +210,15 @@ impl Worker {
         }
     }
 
-    /// Waits for events. Busy-polls only after a lone request, because under load other threads need the cores.
+    /// Waits for events. Busy-polls only for a single caller, because under load other threads need the cores.
     fn wait(&mut self, events: &mut Events, lone: bool) -> io::Result<()> {
         if !self.unserved.is_empty() {
             return self.poll.poll(events, Some(Duration::ZERO));
         }
         let bound = self.shared.limits.polling;
-        // Polling would take a core from the pool whose replies it awaits.
-        let awaiting = self.inbox.is_awaiting();
-        if lone && !awaiting && !bound.is_zero() && self.polling.worth_a_try() {
+        // Polling would take a core from the pool.
+        let is_pool_idle = || self.shared.unanswered.load(Ordering::Relaxed) == 0;
+        if lone && is_pool_idle() && !bound.is_zero() && self.polling.worth_a_try() {
             let start = Instant::now();
             loop {
                 self.poll.poll(events, Some(Duration::ZERO))?;
@@ -230,7 +233,7 @@ impl Worker {
                 std::hint::spin_loop();
             }
         }
-        self.poll.poll(events, Some(if awaiting { BATCH_DELAY } else { SWEEP }))
+        self.poll.poll(events, Some(if self.inbox.is_awaiting() { BATCH_DELAY } else { SWEEP }))
     }
 
     /// Serves a connection, and returns the number of requests handled.
@@ -247,6 +250,10 @@ impl Worker {
         let taken = connection.requests() - before;
         if taken > 0 {
             self.shared.reader.activity().took(taken);
+            let now = Instant::now();
+            if self.streak.record(number, taken, now) {
+                self.shared.pool.reserve_a_core(now);
+            }
         }
         taken
     }

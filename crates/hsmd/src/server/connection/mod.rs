@@ -4,7 +4,7 @@
 //! peer that violates the protocol gets one error and is disconnected.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read as _};
+use std::io::{self, BufRead as _, Read as _};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,7 +16,6 @@ use casemate_protocol::frame::{self, Frame};
 use casemate_protocol::messages::{Answer, Reply};
 use casemate_protocol::{Error, limits as wire};
 use mio::{Interest, Registry, Token};
-use prost::Message as _;
 
 use super::memory::{Memory, Reservation};
 use super::requests::{Client, ReplyRoute, drive};
@@ -279,10 +278,15 @@ impl Connection {
             // A read of zero bytes means that the peer has closed.
             return !matches!(self.session.reader().read(&mut [0; 1]), Ok(0));
         }
-        let start = self.input.len();
-        self.input.resize(start + length, 0);
         self.used = Instant::now();
-        self.session.reader().read_exact(&mut self.input[start..]).is_ok()
+        self.input.reserve(length);
+        let mut reader = self.session.reader();
+        while let Ok(chunk @ [_, ..]) = reader.fill_buf() {
+            let taken = chunk.len();
+            self.input.extend_from_slice(chunk);
+            reader.consume(taken);
+        }
+        true
     }
 
     fn take_frames(&mut self, shared: &Arc<Shared>, inbox: &Arc<Inbox>) -> bool {
@@ -443,6 +447,6 @@ impl Connection {
             reply.index.clone_from(&token);
             self.token = token;
         }
-        self.write(sequence, &reply.encode_to_vec());
+        self.write_reply(sequence, &reply);
     }
 }

@@ -8,10 +8,25 @@ use prost::Message as _;
 
 use super::{Connection, MEMORY_MS, Stage};
 
+fn reply_error(error: Error) -> Vec<u8> {
+    Reply::error(error).encode_to_vec()
+}
+
 impl Connection {
+    /// Encodes a reply that fits one frame in place.
+    pub(super) fn write_reply(&mut self, sequence: u64, reply: &Reply) {
+        let length = reply.encoded_len();
+        let Ok(header) = (frame::Header { length, more: false, sequence }).encode() else {
+            return self.write(sequence, &reply.encode_to_vec());
+        };
+        let mut frame = Vec::with_capacity(header.len() + length);
+        frame.extend_from_slice(&header);
+        reply.encode_raw(&mut frame);
+        self.write_frames(sequence, frame);
+    }
+
     pub(super) fn write(&mut self, sequence: u64, message: &[u8]) {
         let mut frames = Vec::with_capacity(message.len() + frame::HEADER_BYTES);
-        let reply_error = |error| Reply::error(error).encode_to_vec();
         let written = frame::write(&mut frames, sequence, message);
         let written =
             written.or_else(|error| frame::write(&mut frames, sequence, &reply_error(error)));
@@ -19,6 +34,10 @@ impl Connection {
             tracing::error!(%error, "a reply cannot be framed");
             return;
         }
+        self.write_frames(sequence, frames);
+    }
+
+    fn write_frames(&mut self, sequence: u64, mut frames: Vec<u8>) {
         let unsent = self.unsent.saturating_add(frames.len());
         if !self.unsent_held.resize(&self.memory, unsent) {
             // Over the memory budget: send a small error instead, so that the client retries.
