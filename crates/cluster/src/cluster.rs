@@ -9,7 +9,9 @@ use tokio::sync::{Mutex, Semaphore, mpsc, oneshot};
 
 use crate::config::{Config, StartMode};
 use crate::member::Member;
-use crate::membership::reconfiguration::{Changed, MembershipError, Wanted, reconfigure};
+use crate::membership::reconfiguration::{
+    Changed, MembershipError, Wanted, is_reached, reconfigure,
+};
 use crate::raft::elections::Elections;
 use crate::raft::log_storage::LogStorage;
 use crate::raft::metrics::{is_alone, leader, others, voters};
@@ -394,6 +396,9 @@ impl Cluster {
         wanted: Wanted,
         done: impl FnOnce(Result<Option<Changed>, MembershipError>) + Send + 'static,
     ) {
+        if is_reached(&self.shared.raft, &wanted) {
+            return done(Ok(None));
+        }
         let raft = self.shared.raft.clone();
         self.spawn(async move { done(reconfigure(&raft, &wanted).await) });
     }

@@ -192,6 +192,14 @@ pub(crate) async fn sleep(time: Duration) {
     Sleep::until(Instant::now() + time).await;
 }
 
+/// Sleeps until the next multiple of `period` since boot, which is at most one period away. Periodic tasks then share
+/// their wake-ups, which are most of what an idle HSM costs.
+pub fn tick(period: Duration) -> impl Future<Output = ()> + Send {
+    let past = since_boot().as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
+    let past = Duration::from_nanos(u64::try_from(past).unwrap_or(0));
+    Sleep::until(Instant::now() + period.saturating_sub(past))
+}
+
 /// A timeout expired.
 #[derive(Debug)]
 pub(crate) struct Elapsed;

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nix::sys::mman::{MlockAllFlags, mlockall};
-use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
+use nix::sys::resource::{RLIM_INFINITY, Resource, UsageWho, getrlimit, getrusage, setrlimit};
 use nix::unistd::geteuid;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -67,8 +67,13 @@ fn lock_all() -> io::Result<()> {
 /// loaded, so that the HSM's own secrets are locked even if the state does not fit.
 pub(crate) fn start() -> io::Result<()> {
     let Some(pages) = PAGES.get() else { return Ok(()) };
-    let mut warned = false;
+    let (mut warned, mut swept_at) = (false, None);
     let mut sweep = move || {
+        // The first write to a page is a fault.
+        let faults = page_faults();
+        if std::mem::replace(&mut swept_at, faults) == faults && faults.is_some() && is_locked() {
+            return;
+        }
         let result = (1..ATTEMPTS).fold(pages.lock(), |result, _| result.or_else(|_| pages.lock()));
         LOCKED.store(result.is_ok(), Ordering::Relaxed);
         if let Err(error) = result
@@ -86,6 +91,11 @@ pub(crate) fn start() -> io::Result<()> {
         }
     };
     thread.spawn(repeat).map(drop)
+}
+
+fn page_faults() -> Option<libc::c_long> {
+    let usage = getrusage(UsageWho::RUSAGE_SELF).ok()?;
+    Some(usage.minor_page_faults().wrapping_add(usage.major_page_faults()))
 }
 
 /// The kernel's view of this process, opened before the sandbox closes.

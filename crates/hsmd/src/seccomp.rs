@@ -103,6 +103,7 @@ const ALLOWED: &[c_long] = &[
     libc::SYS_getgid,
     libc::SYS_getegid,
     libc::SYS_getrandom,
+    libc::SYS_getrusage,
     libc::SYS_sysinfo,
     libc::SYS_uname,
     // To read resource limits. The unprivileged process cannot raise its hard limits.

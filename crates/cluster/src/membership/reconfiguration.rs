@@ -93,6 +93,10 @@ fn next_step(now: &Membership<u64, Member>, wanted: &Wanted) -> Option<(Change, 
     (!others.is_empty()).then_some((ChangeMembers::RemoveNodes(others), false, changed))
 }
 
+pub(crate) fn is_reached(raft: &Raft<TypeConfig>, wanted: &Wanted) -> bool {
+    next_step(raft.metrics().borrow().membership_config.membership(), wanted).is_none()
+}
+
 pub(crate) async fn reconfigure(
     raft: &Raft<TypeConfig>,
     wanted: &Wanted,

@@ -89,7 +89,7 @@ impl StateHashes {
     /// Sends the newest head to all HSMs while this member is the leader.
     pub(crate) async fn tell(self, me: u64, raft: Raft<TypeConfig>, transport: Arc<dyn Transport>) {
         loop {
-            runtime::sleep(BROADCAST_INTERVAL).await;
+            runtime::tick(BROADCAST_INTERVAL).await;
             let metrics = raft.metrics().borrow().clone();
             let newest = self.known().own.back().copied();
             let Some(head) = newest.filter(|_| metrics.current_leader == Some(me)) else {

@@ -87,7 +87,7 @@ impl LogStorage {
     pub(crate) async fn note_commits(self, raft: Raft<TypeConfig>) {
         let mut before = None;
         loop {
-            runtime::sleep(IDLE_INTERVAL).await;
+            runtime::tick(IDLE_INTERVAL).await;
             let waiting = self.contents().unwritten_committed;
             // A sole voter commits its whole log at the next start.
             let due = waiting.is_some() && waiting == before && !is_alone(&raft, self.node);
@@ -106,7 +106,7 @@ impl LogStorage {
         let (mut applied, mut covered) = (0, None);
         let mut due = config.due(0);
         loop {
-            runtime::sleep(IDLE_INTERVAL).await;
+            runtime::tick(IDLE_INTERVAL).await;
             self.contents().entries.leave_to_disk(applied, config.held_bytes);
             let metrics = raft.metrics().borrow().clone();
             applied = metrics.last_applied.map_or(0, |id| id.index);

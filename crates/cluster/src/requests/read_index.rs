@@ -63,7 +63,7 @@ impl Confirmer {
     /// Renews the lease as long as this member runs.
     pub(crate) async fn keep_lease(self) {
         loop {
-            let next = runtime::Instant::now() + RENEWAL;
+            let next = runtime::tick(RENEWAL);
             let alone = is_alone(&self.raft, self.me);
             self.lease.set_alone(alone);
             if !alone {
@@ -77,7 +77,7 @@ impl Confirmer {
                     return;
                 }
             }
-            runtime::sleep(next - runtime::Instant::now()).await;
+            next.await;
         }
     }
 

@@ -34,7 +34,7 @@ pub(crate) async fn compare_clocks(reader: Reader, links: Arc<Links<HsmHandler>>
         }
         compare(&reader, &links).await;
         links.greeting().clock().adjust(reader.applied_time());
-        tokio::time::sleep(PAUSE).await;
+        casemate_cluster::runtime::tick(PAUSE).await;
     }
 }
 

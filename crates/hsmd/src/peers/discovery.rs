@@ -23,7 +23,7 @@ use super::{Began, Identity};
 /// The request's only byte. [`super::clocks`] uses the same scheme.
 const QUERY: u8 = 26;
 const TIMEOUT: Duration = Duration::from_secs(1);
-const PAUSE: Duration = Duration::from_millis(500);
+const PAUSE: Duration = Duration::from_millis(400);
 /// How long an answer is valid.
 const VALIDITY: Duration = Duration::from_secs(10);
 
@@ -90,7 +90,7 @@ pub(super) fn answer(
 /// Queries the known HSMs after each unknown peer. Never returns.
 pub(crate) async fn discover_members<G: Discovering>(links: Arc<Links<G>>) {
     loop {
-        tokio::time::sleep(PAUSE).await;
+        casemate_cluster::runtime::tick(PAUSE).await;
         let handler = links.greeting();
         if !handler.discovery().query_due.swap(false, Ordering::Relaxed) {
             continue;

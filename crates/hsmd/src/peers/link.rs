@@ -52,7 +52,7 @@ pub(crate) enum LinkError {
 }
 
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
-const SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The backoff after a failed connection attempt.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
@@ -452,7 +452,7 @@ async fn next_request(
 /// Completes when a reply is owed and the peer has been silent for too long.
 async fn silence(pending: &Mutex<Pending>) {
     loop {
-        tokio::time::sleep(SILENCE_CHECK_INTERVAL).await;
+        casemate_cluster::runtime::tick(SILENCE_CHECK_INTERVAL).await;
         let pending = lock(pending);
         if pending.owed > 0 && pending.heard.elapsed() >= pending.silence_max {
             return;
