@@ -1,5 +1,7 @@
 //! Reading records.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -68,20 +70,25 @@ pub(crate) async fn select_many(
     table: &'static str,
     ids: &[String],
 ) -> Result<Vec<Row>> {
-    select_column(connection, "body", table, ids).await
+    look_up(connection, &format!("body FROM {table} WHERE id = column1"), ids).await
 }
 
-async fn select_column(
-    connection: &mut Connection,
-    column: &str,
-    table: &'static str,
-    ids: &[String],
-) -> Result<Vec<Row>> {
-    let sql = format!("SELECT {column} FROM {table} WHERE id IN {}", placeholders(1, ids.len()));
-    let select = if ids.len() <= 2 { Statement::new(sql) } else { Statement::uncached(sql) };
-    connection
-        .fetch(select.texts(ids.iter().map(|id| if id.contains('\0') { "\u{fffd}" } else { id })))
-        .await
+/// Runs `SELECT {query}`, which yields at most one value, with each key as `column1`.
+///
+/// Unlike an IN list, the subquery gets the plan of a single look-up, which stays good when the
+/// table grows. The keys are padded to one of a few lengths, so that few statements are prepared.
+async fn look_up(connection: &mut Connection, query: &str, keys: &[String]) -> Result<Vec<Row>> {
+    const ABSENT: &str = "\u{fffd}";
+    let length = keys.len().next_power_of_two().min(BATCH_ROWS).max(keys.len());
+    // The limit keeps the subquery from being evaluated again for the condition.
+    let sql = format!(
+        "SELECT value FROM (SELECT (SELECT {query}) AS value FROM (VALUES {}) AS wanted \
+         LIMIT {length}) AS found WHERE value IS NOT NULL",
+        placeholders(length, 1)
+    );
+    let keys = keys.iter().map(|key| if key.contains('\0') { ABSENT } else { key });
+    let padded = keys.chain(std::iter::repeat(ABSENT)).take(length);
+    connection.fetch(Statement::new(sql).texts(padded)).await
 }
 
 pub(crate) async fn count(
@@ -123,6 +130,18 @@ impl Database {
         Ok(records)
     }
 
+    /// Those of these scopes that have a record.
+    pub async fn occupied_scopes<R: Record>(&self, scopes: &[String]) -> Result<BTreeSet<String>> {
+        let mut occupied = BTreeSet::new();
+        let query = format!("scope FROM {} WHERE scope = column1 ORDER BY id LIMIT 1", R::TABLE);
+        for scopes in scopes.chunks(BATCH_ROWS) {
+            for row in look_up(&mut self.shared.pool.acquire().await?, &query, scopes).await? {
+                occupied.insert(row.text(0)?.to_owned());
+            }
+        }
+        Ok(occupied)
+    }
+
     /// Like [`Self::get_many`], for a type that has only the members before `member`. The rest of
     /// a record is not read, unless those members take more than 1,024 characters. None of them
     /// may contain an object.
@@ -134,8 +153,8 @@ impl Database {
         };
         for ids in ids.chunks(BATCH_ROWS) {
             let mut connection = self.shared.pool.acquire().await?;
-            let rows =
-                select_column(&mut connection, "substr(body, 1, 1024)", R::TABLE, ids).await?;
+            let query = format!("substr(body, 1, 1024) FROM {} WHERE id = column1", R::TABLE);
+            let rows = look_up(&mut connection, &query, ids).await?;
             match rows.iter().map(head).collect::<Option<Vec<R>>>() {
                 Some(heads) => records.extend(heads),
                 None => records.extend(decode(select_many(&mut connection, R::TABLE, ids).await?)?),

@@ -1,9 +1,9 @@
 //! Writing records.
 
-use crate::engine::{Engine, Purpose, Statement};
+use crate::engine::{Engine, Purpose, Row, Statement};
 use crate::journal::{self, Change};
 use crate::locks::{Exclude, Writer, advisory_lock};
-use crate::records::{Selection, count, decode, select};
+use crate::records::{BATCH_ROWS, Selection, count, decode, placeholders, select, select_many};
 use crate::{Database, Record, Result};
 
 impl Database {
@@ -98,6 +98,10 @@ enum Mode {
 impl Transaction {
     async fn select<R: Record>(&mut self, selection: Selection<'_>) -> Result<Vec<R>> {
         let rows = select(&mut self.writer.connection, R::TABLE, selection).await?;
+        self.decode(rows)
+    }
+
+    fn decode<R: Record>(&mut self, rows: Vec<Row>) -> Result<Vec<R>> {
         self.bytes += rows.iter().flat_map(|row| row.text(0)).map(str::len).sum::<usize>();
         decode(rows)
     }
@@ -111,6 +115,16 @@ impl Transaction {
     /// The record with this id.
     pub async fn get<R: Record>(&mut self, id: &str) -> Result<Option<R>> {
         Ok(self.select(Selection::Id(id)).await?.pop())
+    }
+
+    /// See [`Database::get_many`].
+    pub async fn get_many<R: Record>(&mut self, ids: &[String]) -> Result<Vec<R>> {
+        let mut records = Vec::new();
+        for ids in ids.chunks(BATCH_ROWS) {
+            let rows = select_many(&mut self.writer.connection, R::TABLE, ids).await?;
+            records.extend(self.decode(rows)?);
+        }
+        Ok(records)
     }
 
     /// The records of a scope, in id order.
@@ -175,24 +189,45 @@ impl Transaction {
 
     /// Inserts or replaces a record. Storing an unchanged record notifies nobody.
     pub async fn put<R: Record>(&mut self, record: &R) -> Result<()> {
-        let change = Change { table: R::TABLE.into(), id: record.id(), scope: record.scope() };
-        self.upsert(change, serde_json::to_string(record)?).await
+        self.put_many(std::slice::from_ref(record)).await
     }
 
-    async fn upsert(&mut self, change: Change, body: String) -> Result<()> {
-        self.bytes += body.len();
+    /// Like [`Self::put`], for records with distinct ids.
+    pub async fn put_many<R: Record>(&mut self, records: &[R]) -> Result<()> {
+        for records in records.chunks(BATCH_ROWS) {
+            let mut values = Vec::new();
+            for record in records {
+                let body = serde_json::to_string(record)?;
+                self.bytes += body.len();
+                values.extend([record.id(), record.scope(), body]);
+            }
+            self.upsert(R::TABLE, values).await?;
+        }
+        Ok(())
+    }
+
+    /// `values` are the id, scope and body of each row.
+    async fn upsert(&mut self, table: &'static str, values: Vec<String>) -> Result<()> {
         if self.mode == Mode::Rehearsal {
             return Ok(());
         }
-        let Change { table, id, scope } = &change;
-        let upsert = Statement::new(format!(
-            "INSERT INTO {table} (id, scope, body) VALUES ($1, $2, $3) ON CONFLICT (id) DO UPDATE \
+        let rows = values.len() / 3;
+        let sql = format!(
+            "INSERT INTO {table} (id, scope, body) VALUES {} ON CONFLICT (id) DO UPDATE \
              SET scope = excluded.scope, body = excluded.body WHERE {table}.body <> excluded.body \
-             RETURNING 1"
-        ));
-        if !self.writer.connection.fetch(upsert.text(id).text(scope).text(&body)).await?.is_empty()
-        {
-            self.changes.push(change);
+             RETURNING id, scope",
+            placeholders(rows, 3)
+        );
+        let recurs = rows == 1 || rows == BATCH_ROWS;
+        let upsert = if recurs { Statement::new(sql) } else { Statement::uncached(sql) };
+        self.change(table, upsert.texts(values.iter().map(String::as_str))).await
+    }
+
+    /// Runs a statement that returns the id and scope of each row that it changes.
+    async fn change(&mut self, table: &'static str, statement: Statement<'_>) -> Result<()> {
+        for row in self.writer.connection.fetch(statement).await? {
+            let (id, scope) = (row.text(0)?.into(), row.text(1)?.into());
+            self.changes.push(Change { table: table.into(), id, scope });
         }
         Ok(())
     }
@@ -224,14 +259,7 @@ impl Transaction {
         }
         let delete =
             Statement::new(format!("DELETE FROM {table} WHERE {condition} RETURNING id, scope"));
-        for row in self.writer.connection.fetch(delete.text(value)).await? {
-            self.changes.push(Change {
-                table: table.into(),
-                id: row.text(0)?.into(),
-                scope: row.text(1)?.into(),
-            });
-        }
-        Ok(())
+        self.change(table, delete.text(value)).await
     }
 
     /// Makes the writes durable, and invalidates this process's caches before it returns.

@@ -4,14 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use casemate_aws_wire::Result;
-use casemate_database::{Database, Secrets};
+use casemate_crypto::digest;
+use casemate_database::{Database, Record as _, Secrets};
 use casemate_sdk::{AttributeType, Attributes, Client, Search};
 
 use crate::hsm::{Clusters, Pool};
 use crate::model::key::Key;
-use crate::model::records::{ConnectionState, Disposal, KeyCount, Location, SCHEMA, Store};
+use crate::model::records::{ConnectionState, Disposal, Location, SCHEMA, Store};
 
 const KEYS_PER_READ: usize = 1_000;
+/// A group of clusters is complete with this many objects, which take 17 bytes each.
+const GROUP_OBJECTS: usize = 4_000_000;
 
 /// One key material.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,8 +43,8 @@ pub struct Inventory {
 }
 
 impl Inventory {
-    /// Examines the locations whose names `is_wanted` accepts. It reads the database before and
-    /// after the clusters, so that a key that is being created or deleted is not reported.
+    /// Examines the locations whose names `is_wanted` accepts. Apart from the differences, its
+    /// memory is bounded: it reads the database once for each group of clusters.
     pub async fn take(
         database: &Database,
         secrets: Secrets,
@@ -50,109 +53,183 @@ impl Inventory {
     ) -> Result<Vec<Self>> {
         database.migrate(&SCHEMA).await?;
         let pool = Pool::new(clusters, database.clone(), secrets);
-        let before = Recorded::read(database).await?;
         let services = pool.control_plane(|it| it.service_clusters()).await?;
         let stores = database.all::<Store>().await?;
-        let mut locations: BTreeSet<_> = before.in_use.keys().cloned().collect();
-        locations.extend(services.into_iter().map(Location::Service));
+        let mut locations: BTreeSet<_> = services.into_iter().map(Location::Service).collect();
         locations.extend(stores.iter().map(|store| Location::Store(store.id.clone())));
-        let mut held = Vec::new();
-        for location in locations {
-            let (Location::Service(name) | Location::Store(name)) = location.clone();
-            let store = stores.iter().find(|store| store.id == name);
-            let keys = match store.map(|store| (store.state, &store.error_code)) {
-                _ if !is_wanted(&name) => continue,
-                Some((ConnectionState::Disconnected | ConnectionState::Connecting, _)) => Err(None),
-                Some((ConnectionState::Failed, code)) => {
-                    Err(Some(code.clone().unwrap_or_default()))
+        let mut done = BTreeMap::new();
+        // Reading the database adds the locations that only its keys name.
+        for round in 0.. {
+            let (mut group, mut objects) = (Group::new(), 0);
+            let open = |it: &&Location| !done.contains_key(*it) && is_wanted(name(it));
+            for location in locations.iter().filter(open) {
+                let comparison = Comparison::begin(&pool, location, &stores).await;
+                objects += comparison.held.len();
+                group.insert(location.clone(), comparison);
+                if objects >= GROUP_OBJECTS {
+                    break;
                 }
-                _ => pool.call(&location, list).await.map_err(|error| Some(error.message)),
-            };
-            held.push((location, name, store.map(|it| it.cluster_id.clone()), keys));
-        }
-        let after = Recorded::read(database).await?;
-        let known: BTreeSet<_> = before.ids().chain(after.ids()).collect();
-        let compare = |(location, name, cluster_id, keys)| {
-            let both = before.in_use.get(&location).zip(after.in_use.get(&location));
-            let needed = both.into_iter().flat_map(|(before, after)| before.intersection(after));
-            Self {
-                location: name,
-                cluster_id,
-                ..Self::compare(keys, needed.cloned().collect(), &known)
             }
-        };
-        Ok(held.into_iter().map(compare).collect())
-    }
-
-    fn compare(
-        held: std::result::Result<BTreeSet<InventoryEntry>, Option<String>>,
-        mut needed: Vec<InventoryEntry>,
-        known: &BTreeSet<&String>,
-    ) -> Self {
-        let held = match held {
-            Ok(held) => held,
-            Err(failure) => return Self { unchecked: needed, failure, ..Self::default() },
-        };
-        let present: BTreeSet<_> = held.iter().map(|entry| &entry.id).collect();
-        needed.retain(|entry| !present.contains(&entry.id));
-        // `kmsuser` also sees a customer's public keys, and keys that were shared with it.
-        let is_unknown =
-            |it: &&InventoryEntry| it.id.starts_with("kms-") && !known.contains(&it.id);
-        Self {
-            unknown: held.iter().filter(is_unknown).cloned().collect(),
-            missing: needed,
-            ..Self::default()
-        }
-    }
-}
-
-struct Recorded {
-    disposals: Vec<Disposal>,
-    in_use: BTreeMap<Location, BTreeSet<InventoryEntry>>,
-}
-
-impl Recorded {
-    /// New material moves from the disposals to a key, so they are read in that order.
-    async fn read(database: &Database) -> Result<Self> {
-        let mut recorded = Self { disposals: database.all().await?, in_use: BTreeMap::new() };
-        for KeyCount { owner, .. } in database.all().await? {
-            let mut after = String::new();
-            loop {
-                let keys = database.page::<Key>(&owner, &after, KEYS_PER_READ).await?;
-                let Some(last) = keys.last() else { break };
-                after = casemate_database::Record::id(last);
-                keys.into_iter().for_each(|key| recorded.add(key));
+            if group.is_empty() && round > 0 {
+                break;
+            }
+            read_database(database, &mut group, &mut locations).await?;
+            for (location, comparison) in group {
+                let inventory = comparison.confirm(&pool, &location).await;
+                done.insert(location, inventory);
             }
         }
-        Ok(recorded)
-    }
-
-    fn add(&mut self, mut key: Key) {
-        let arn = key.arn();
-        for object in key.all_materials().filter_map(|material| material.object.take()) {
-            let entry = InventoryEntry { arn: arn.clone(), id: object.id };
-            self.in_use.entry(object.location).or_default().insert(entry);
-        }
-    }
-
-    fn ids(&self) -> impl Iterator<Item = &String> {
-        let in_use = self.in_use.values().flatten();
-        self.disposals.iter().map(|it| &it.id).chain(in_use.map(|it| &it.id))
+        Ok(done.into_values().collect())
     }
 }
 
-fn list(client: &Client) -> casemate_sdk::Result<BTreeSet<InventoryEntry>> {
+fn name(location: &Location) -> &str {
+    let (Location::Service(name) | Location::Store(name)) = location;
+    name
+}
+
+/// Stands for a `CKA_ID`.
+type Fingerprint = [u8; 16];
+
+fn fingerprint(id: &str) -> Fingerprint {
+    digest::sha256(&[id.as_bytes()]).first_chunk().copied().unwrap_or_default()
+}
+
+type Group = BTreeMap<Location, Comparison>;
+
+/// The cluster is listed before and after the database is read, and a difference counts only if
+/// both lists show it. So a key that is being created or deleted is not reported.
+#[derive(Default)]
+struct Comparison {
+    /// The cluster's objects, sorted, and whether the database knows each.
+    held: Vec<(Fingerprint, bool)>,
+    is_listed: bool,
+    inventory: Inventory,
+}
+
+impl Comparison {
+    async fn begin(pool: &Pool, location: &Location, stores: &[Store]) -> Self {
+        let store = stores.iter().find(|store| store.id == name(location));
+        let held = match store.map(|store| (store.state, &store.error_code)) {
+            Some((ConnectionState::Disconnected | ConnectionState::Connecting, _)) => Err(None),
+            Some((ConnectionState::Failed, code)) => Err(Some(code.clone().unwrap_or_default())),
+            _ => pool.call(location, fingerprints).await.map_err(|error| Some(error.message)),
+        };
+        let inventory = Inventory {
+            location: name(location).into(),
+            cluster_id: store.map(|store| store.cluster_id.clone()),
+            failure: held.as_ref().err().cloned().flatten(),
+            ..Inventory::default()
+        };
+        Self { is_listed: held.is_ok(), held: held.unwrap_or_default(), inventory }
+    }
+
+    fn position(&self, id: Fingerprint) -> Option<usize> {
+        self.held.binary_search_by_key(&id, |(held, _)| *held).ok()
+    }
+
+    /// Returns whether the cluster has the object.
+    fn mark_known(&mut self, id: Fingerprint) -> bool {
+        self.position(id).inspect(|index| self.held[*index].1 = true).is_some()
+    }
+
+    async fn confirm(mut self, pool: &Pool, location: &Location) -> Inventory {
+        let mut inventory = std::mem::take(&mut self.inventory);
+        inventory.missing.sort();
+        if !self.is_listed {
+            inventory.unchecked = std::mem::take(&mut inventory.missing);
+            return inventory;
+        }
+        self.held.retain(|(_, is_known)| !is_known);
+        if self.held.is_empty() && inventory.missing.is_empty() {
+            return inventory;
+        }
+        let mut missing: BTreeSet<_> =
+            inventory.missing.iter().map(|it| fingerprint(&it.id)).collect();
+        let list_again = move |client: &Client| {
+            let mut unknown = Vec::new();
+            list(client, |entry| {
+                let id = fingerprint(&entry.id);
+                missing.remove(&id);
+                // `kmsuser` also sees a customer's public keys, and keys that were shared with it.
+                if entry.id.starts_with("kms-") && self.position(id).is_some() {
+                    unknown.push(entry);
+                }
+            })?;
+            Ok((unknown, missing))
+        };
+        match pool.call(location, list_again).await {
+            Ok((mut unknown, missing)) => {
+                unknown.sort();
+                unknown.dedup();
+                inventory.unknown = unknown;
+                inventory.missing.retain(|entry| missing.contains(&fingerprint(&entry.id)));
+            }
+            Err(error) => {
+                inventory.unchecked = std::mem::take(&mut inventory.missing);
+                inventory.failure = Some(error.message);
+            }
+        }
+        inventory
+    }
+}
+
+/// Material moves from the disposals to a key and back, so they are read before and after the keys.
+async fn read_database(
+    database: &Database,
+    group: &mut Group,
+    locations: &mut BTreeSet<Location>,
+) -> Result<()> {
+    let mut disposals = database.all::<Disposal>().await?;
+    let mut after = String::new();
+    loop {
+        let keys = database.scan::<Key>(&after, KEYS_PER_READ).await?;
+        let Some(last) = keys.last() else { break };
+        after = last.id();
+        for mut key in keys {
+            let arn = key.arn();
+            for object in key.all_materials().filter_map(|material| material.object.take()) {
+                let id = fingerprint(&object.id);
+                // Two stores can be on copies of one cluster, so any cluster may have the object.
+                for (location, comparison) in group.iter_mut() {
+                    if !comparison.mark_known(id) && *location == object.location {
+                        let entry = InventoryEntry { arn: arn.clone(), id: object.id.clone() };
+                        comparison.inventory.missing.push(entry);
+                    }
+                }
+                locations.insert(object.location);
+            }
+        }
+    }
+    disposals.extend(database.all().await?);
+    for disposal in disposals {
+        for comparison in group.values_mut() {
+            comparison.mark_known(fingerprint(&disposal.id));
+        }
+    }
+    Ok(())
+}
+
+fn fingerprints(client: &Client) -> casemate_sdk::Result<Vec<(Fingerprint, bool)>> {
+    let mut held = Vec::new();
+    list(client, |entry| held.push((fingerprint(&entry.id), false)))?;
+    held.sort_unstable();
+    // Both halves of a key pair can have the id.
+    held.dedup();
+    Ok(held)
+}
+
+fn list(client: &Client, mut visit: impl FnMut(InventoryEntry)) -> casemate_sdk::Result<()> {
     let wanted = [AttributeType::Label, AttributeType::Id];
     let mut search = Search::new(Attributes::new()).with_attributes(&wanted);
-    let mut entries = BTreeSet::new();
     while !search.is_done() {
         for found in search.next_page(client, usize::MAX)? {
             let [arn, id] = wanted.map(|attribute| {
                 String::from_utf8_lossy(found.attributes.bytes(attribute).unwrap_or_default())
                     .into_owned()
             });
-            entries.insert(InventoryEntry { arn, id });
+            visit(InventoryEntry { arn, id });
         }
     }
-    Ok(entries)
+    Ok(())
 }

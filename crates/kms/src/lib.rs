@@ -19,6 +19,7 @@ mod errors;
 mod group_commit;
 mod hsm;
 mod inventory;
+mod key_reader;
 mod limits;
 mod maintenance;
 mod material;

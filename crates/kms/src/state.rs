@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::group_commit::GroupCommit;
 use crate::hsm::{Clusters, Pool};
+use crate::key_reader::{KeyReader, StoredKey};
 use crate::model::grant::Grant;
 use crate::model::grant_index::Grants;
 use crate::model::key::{Key, KeyState};
@@ -72,6 +73,7 @@ pub struct Kms {
     pub(crate) rsa_generation_rate: RateLimiter,
     pub(crate) search_rate: RateLimiter,
     keys: Cache<LoadedKey>,
+    key_reader: Arc<KeyReader>,
     /// Of the keys that have any. They outlast the entries of `keys`.
     pub(crate) grants: Views<Grants>,
     aliases: Cache<Alias>,
@@ -112,6 +114,7 @@ impl Kms {
             group_commit: GroupCommit::new(database.clone()),
             hsms: Pool::new(clusters, database.clone(), secrets.clone()),
             keys: Cache::new(&database, CACHED_KEYS, &key_rules),
+            key_reader: KeyReader::new(database.clone()),
             grants: Views::new(&database, CACHED_KEYS),
             aliases: Cache::new(&database, CACHED_KEYS, &[(Alias::TABLE, Evict::Id)]),
             policies: Cache::new(&database, 1_024, &[]),
@@ -132,7 +135,10 @@ impl Kms {
 
     /// Bypasses the cache, which can lag another front end's write by up to a second.
     pub(crate) async fn load_key(&self, record_id: &str) -> Result<Option<LoadedKey>> {
-        let Some(mut record) = self.database.get::<Key>(record_id).await? else { return Ok(None) };
+        // In this order, because a use leaves memory only once it is stored.
+        let unsaved = self.unsaved_uses().get(record_id).map(|used| used.time);
+        let Some(stored) = self.key_reader.read(record_id).await? else { return Ok(None) };
+        let StoredKey { mut record, has_grants, used_at } = stored;
         record.materials.shrink_to_fit();
         let parse =
             || async { Ok::<_, Error>(Policy::parse(&record.policy, PolicyKind::Resource).ok()) };
@@ -140,10 +146,10 @@ impl Kms {
         let parsed_policy =
             parsed_policy.ok_or_else(|| Error::internal("a stored key policy is malformed"))?;
         let mut grants = Grants::default();
-        if !self.database.search::<Grant>(record_id, "", &[], 1).await?.is_empty() {
+        if has_grants {
             grants.clone_from(&*self.grants.latest(record_id).await?);
         }
-        let (arn, use_recorded_at) = (record.arn(), AtomicI64::new(0));
+        let (arn, use_recorded_at) = (record.arn(), unsaved.max(used_at).unwrap_or(0).into());
         Ok(Some(LoadedKey { record, arn, parsed_policy, grants, use_recorded_at }))
     }
 

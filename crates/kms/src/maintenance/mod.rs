@@ -7,6 +7,7 @@
 mod disposals;
 mod stores;
 mod timers;
+mod uses;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use casemate_database::Record as _;
 use tokio::task::JoinSet;
 
 use self::disposals::ShippingGate;
-use crate::model::records::{ConnectionState, Disposal, LastUse, Store, Timer};
+use crate::model::records::{ConnectionState, Disposal, Store, Timer};
 use crate::state::Kms;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -41,6 +42,7 @@ impl Kms {
         let mut others = JoinSet::new();
         others.spawn(Arc::clone(&self).close_disconnected_stores());
         others.spawn(Arc::clone(&self).watch_connected_stores());
+        others.spawn(Arc::clone(&self).keep_saving_uses());
         let mut progress = Progress::default();
         loop {
             tokio::time::sleep(INTERVAL).await;
@@ -60,7 +62,6 @@ impl Kms {
         holder: &str,
         progress: &mut Progress,
     ) -> Result<()> {
-        self.save_uses().await?;
         let now = now_millis();
         let mut timers = self.database.page::<Timer>("", &progress.after, BATCH).await?;
         timers.retain(|timer| timer.due <= now);
@@ -96,24 +97,6 @@ impl Kms {
         }
         while let Some(result) = tasks.join_next().await {
             report(result.map_err(Error::internal).flatten());
-        }
-        Ok(())
-    }
-
-    async fn save_uses(&self) -> Result<()> {
-        let uses: Vec<_> = self.unsaved_uses().values().take(BATCH).cloned().collect();
-        if uses.is_empty() {
-            return Ok(());
-        }
-        let mut tx = self.database.begin().await?;
-        for used in &uses {
-            if tx.get::<LastUse>(&used.key).await?.is_none_or(|saved| saved.time < used.time) {
-                tx.put(used).await?;
-            }
-        }
-        tx.commit().await?;
-        for used in uses {
-            self.unsaved_uses().remove(&used.key);
         }
         Ok(())
     }

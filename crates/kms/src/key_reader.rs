@@ -1,0 +1,95 @@
+//! Reads the keys that are not cached. Concurrent reads share their queries.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use casemate_aws_wire::{Error, Result};
+use casemate_database::{Database, Record as _};
+use tokio::sync::{Semaphore, oneshot};
+
+use crate::model::grant::Grant;
+use crate::model::key::Key;
+use crate::model::records::LastUse;
+
+/// Batches in progress. Further reads wait, and form the next one.
+const CONCURRENT_BATCHES: usize = 2;
+
+#[derive(Clone)]
+pub(crate) struct StoredKey {
+    pub(crate) record: Key,
+    pub(crate) has_grants: bool,
+    /// The time of its stored [`LastUse`].
+    pub(crate) used_at: Option<i64>,
+}
+
+type Waiters = Vec<oneshot::Sender<Result<Option<StoredKey>>>>;
+
+pub(crate) struct KeyReader {
+    database: Database,
+    /// By record id.
+    queue: Mutex<HashMap<String, Waiters>>,
+    turns: Semaphore,
+}
+
+impl KeyReader {
+    pub(crate) fn new(database: Database) -> Arc<Self> {
+        Arc::new(Self {
+            database,
+            queue: Mutex::default(),
+            turns: Semaphore::new(CONCURRENT_BATCHES),
+        })
+    }
+
+    fn queue(&self) -> MutexGuard<'_, HashMap<String, Waiters>> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sees every write that was committed before this call.
+    pub(crate) async fn read(self: &Arc<Self>, record_id: &str) -> Result<Option<StoredKey>> {
+        let (sender, outcome) = oneshot::channel();
+        {
+            let mut queue = self.queue();
+            if queue.is_empty() {
+                tokio::spawn(Arc::clone(self).flush());
+            }
+            queue.entry(record_id.into()).or_default().push(sender);
+        }
+        outcome.await.map_err(Error::internal)?
+    }
+
+    async fn flush(self: Arc<Self>) {
+        let _turn = self.turns.acquire().await;
+        let (ids, waiters): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut *self.queue()).into_iter().unzip();
+        let mut found = self.query(&ids).await;
+        for (id, mut waiters) in ids.iter().zip(waiters) {
+            let outcome = match &mut found {
+                Ok(found) => Ok(found.remove(id)),
+                // One damaged record must not fail the other keys of its batch.
+                Err(casemate_database::Error::Record(_)) if ids.len() > 1 => {
+                    let alone = self.query(std::slice::from_ref(id)).await;
+                    alone.map(|mut found| found.remove(id)).map_err(Error::from)
+                }
+                Err(error) => Err(Error::internal(error)),
+            };
+            let Some(last) = waiters.pop() else { continue };
+            waiters.into_iter().for_each(|waiter| drop(waiter.send(outcome.clone())));
+            drop(last.send(outcome));
+        }
+    }
+
+    async fn query(&self, ids: &[String]) -> casemate_database::Result<HashMap<String, StoredKey>> {
+        let (keys, granted, uses): (Vec<Key>, BTreeSet<String>, Vec<LastUse>) = tokio::try_join!(
+            self.database.get_many(ids),
+            self.database.occupied_scopes::<Grant>(ids),
+            self.database.get_many(ids),
+        )?;
+        let uses: HashMap<_, _> = uses.into_iter().map(|used| (used.key, used.time)).collect();
+        let stored = |record: Key| {
+            let id = record.id();
+            let (has_grants, used_at) = (granted.contains(&id), uses.get(&id).copied());
+            (id, StoredKey { record, has_grants, used_at })
+        };
+        Ok(keys.into_iter().map(stored).collect())
+    }
+}

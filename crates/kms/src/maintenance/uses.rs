@@ -1,0 +1,50 @@
+//! Stores the times at which keys were last used.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use casemate_aws_wire::Result;
+use casemate_database::Record as _;
+
+use super::{INTERVAL, report};
+use crate::model::records::LastUse;
+use crate::state::Kms;
+
+const USES_PER_TRANSACTION: usize = 1_000;
+
+impl Kms {
+    pub(super) async fn keep_saving_uses(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            report(self.save_uses().await);
+        }
+    }
+
+    async fn save_uses(&self) -> Result<()> {
+        loop {
+            let mut uses: Vec<_> =
+                self.unsaved_uses().values().take(USES_PER_TRANSACTION).cloned().collect();
+            if uses.is_empty() {
+                return Ok(());
+            }
+            let times: Vec<_> = uses.iter().map(|used| used.time).collect();
+            let ids: Vec<_> = uses.iter().map(LastUse::id).collect();
+            // All accounts share this lock, so that it delays none of their writes.
+            let mut tx = self.database.begin_for(LastUse::TABLE).await?;
+            let saved = tx.get_many::<LastUse>(&ids).await?;
+            let saved: HashMap<_, _> = saved.into_iter().map(|it| (it.key, it.time)).collect();
+            uses.retain(|used| saved.get(&used.key).is_none_or(|time| *time < used.time));
+            tx.put_many(&uses).await?;
+            tx.commit().await?;
+            let mut unsaved = self.unsaved_uses();
+            for (id, time) in ids.iter().zip(times) {
+                if unsaved.get(id).is_some_and(|used| used.time == time) {
+                    unsaved.remove(id);
+                }
+            }
+            if ids.len() < USES_PER_TRANSACTION {
+                return Ok(());
+            }
+        }
+    }
+}
