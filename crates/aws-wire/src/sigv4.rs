@@ -6,6 +6,7 @@ use casemate_crypto::{Hash, Secret, constant_time_eq, digest, hmac};
 use http::request::Parts;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
+use crate::ids::to_hex;
 use crate::{Error, Params, Result, Timestamp, limits, validate};
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
@@ -183,9 +184,9 @@ impl<'a> Signature<'a> {
 
     fn compute(&self, key: &SigningKey, request: &Parts, body: &[u8]) -> String {
         let canonical = canonical_request(request, &self.signed_headers, body);
-        let hash = hex::encode(digest::sha256(&[canonical.as_bytes()]));
+        let hash = to_hex(&digest::sha256(&[canonical.as_bytes()]));
         let text = [ALGORITHM, &self.date, self.scope(), &hash].join("\n");
-        hex::encode(hmac::sign(Hash::Sha256, key.0.expose(), &[text.as_bytes()]))
+        to_hex(hmac::sign(Hash::Sha256, key.0.expose(), &[text.as_bytes()]).as_ref())
     }
 }
 
@@ -237,12 +238,13 @@ fn canonical_request(request: &Parts, signed_headers: &str, body: &[u8]) -> Stri
         out.extend([name, ":"]);
         for (index, value) in request.headers.get_all(name).iter().enumerate() {
             out.push_str(if index == 0 { "" } else { "," });
-            let value = String::from_utf8_lossy(value.as_bytes());
+            let lossy = |_| String::from_utf8_lossy(value.as_bytes());
+            let value = value.to_str().map_or_else(lossy, Cow::from);
             out.extend(value.split_ascii_whitespace().flat_map(|word| [" ", word]).skip(1));
         }
         out.push('\n');
     }
-    out.extend(["\n", signed_headers, "\n", &hex::encode(digest::sha256(&[body]))]);
+    out.extend(["\n", signed_headers, "\n", &to_hex(&digest::sha256(&[body]))]);
     out
 }
 

@@ -82,7 +82,8 @@ impl Pacer {
         let charged = account.paid_at.max(now) + excess.div_f64(self.share);
         account.paid_at = charged.checked_sub(bill.advance.div_f64(self.share)).unwrap_or(now);
         let earlier = account.estimates.remove(bill.operation).unwrap_or_default();
-        let estimate = excess.max(earlier * 7 / 8);
+        // It rises in steps, so that one slow call does not make all concurrent ones wait.
+        let estimate = excess.min(earlier * 8 + BLOCKING).max(earlier * 7 / 8);
         if estimate > NEGLIGIBLE && account.estimates.len() < OPERATIONS_TRACKED {
             account.estimates.insert(bill.operation.into(), estimate);
         }
@@ -184,6 +185,13 @@ mod tests {
         let waits = [(); 3].map(|()| call(&pacer, "a", "List", ALLOWANCE + second, now));
         assert_eq!(waits, [Ok(2 * second), Ok(4 * second), Err(Error::throttled())]);
         assert!(call(&pacer, "a", "List", ALLOWANCE, now + 6 * second).unwrap().is_zero());
+    }
+
+    #[test]
+    fn one_slow_call_does_not_delay_a_cheap_operation() {
+        let (pacer, now) = (Pacer { share: 0.5, accounts: Mutex::default() }, Instant::now());
+        call(&pacer, "a", "Encrypt", BURST / 2, now).unwrap();
+        assert!((0..200).all(|_| pacer.admit("a", "Encrypt", now).unwrap().1.is_zero()));
     }
 
     #[test]

@@ -48,8 +48,10 @@ impl Router {
         if let Some(response) = probes::answer(&request, &self.monitor, &self.metrics) {
             return response;
         }
-        let Ok((api, console)) = tokio::time::timeout(START_TIMEOUT, self.handlers.wait()).await
-        else {
+        if !self.handlers.initialized() {
+            drop(Box::pin(tokio::time::timeout(START_TIMEOUT, self.handlers.wait())).await);
+        }
+        let Some((api, console)) = self.handlers.get() else {
             return api::unavailable(request, "The service is starting.");
         };
         match (request.method(), request.uri().path()) {

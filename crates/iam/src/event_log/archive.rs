@@ -1,7 +1,7 @@
 //! Compresses closed segments, ships them and prunes them. Each step can be repeated after a crash.
 
 use std::fs::{self, File};
-use std::io::{self, BufRead as _, BufReader, Read as _};
+use std::io::{self, BufRead, BufReader, Read as _, Write};
 use std::num::NonZeroU16;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
@@ -30,6 +30,7 @@ const SHIPPED_PER_SWEEP: usize = 50;
 const QUIET: Duration = Duration::from_secs(60);
 /// Of a larger file, which only version 0.3 wrote, the history takes the notable events alone.
 const IMPORT_ALL_BYTES_MAX: u64 = 256 << 20;
+const READ_BYTES: usize = 256 << 10;
 
 /// Holds compressed events on another machine. The methods block.
 pub trait EventStore: Send + Sync {
@@ -198,24 +199,28 @@ impl Archive {
     fn seal(&self, segment: &str, file: &File) -> io::Result<()> {
         let is_import = segment.ends_with(segment::IMPORT);
         let import_all = file.metadata()?.len() <= IMPORT_ALL_BYTES_MAX;
-        let mut reader = BufReader::new(file);
+        let mut reader = BufReader::with_capacity(READ_BYTES, file);
         for part in 0_u32.. {
-            let mut lines = Vec::new();
-            (&mut reader).take(segment::BYTES_MAX).read_to_end(&mut lines)?;
-            (&mut reader).take(segment::BYTES_MAX).read_until(b'\n', &mut lines)?;
-            if lines.is_empty() {
+            if reader.fill_buf()?.is_empty() {
                 break;
             }
             let name = format!("{segment}.{part:04}");
             if [true, false].into_iter().any(|shipped| self.path(&name, shipped).exists()) {
+                copy_part(&mut reader, &mut io::sink())?;
                 continue;
             }
+            let mut encoder = gzip::encoder();
             if let Some(history) = self.log.history.as_ref().filter(|_| is_import) {
+                let mut lines = Vec::new();
+                copy_part(&mut reader, &mut lines)?;
                 lines = without_credentials(&lines);
                 let import = history.import(&name, part, &lines, import_all);
                 self.runtime.block_on(import).map_err(io::Error::other)?;
+                encoder.write_all(&lines)?;
+            } else {
+                copy_part(&mut reader, &mut encoder)?;
             }
-            let compressed = gzip::compress(&lines)?;
+            let compressed = encoder.finish()?;
             match (self.write(&name, &compressed), &self.store) {
                 (Err(_), Some(store)) => store.put(&store_name(&name), compressed)?,
                 (written, _) => written?,
@@ -291,4 +296,11 @@ impl Archive {
         let expired = |name: &&String| segment::day(name).is_some_and(|day| *day < *first_day);
         store.list()?.iter().filter(expired).try_for_each(|name| store.delete(name))
     }
+}
+
+fn copy_part(reader: &mut impl BufRead, to: &mut impl Write) -> io::Result<()> {
+    io::copy(&mut reader.take(segment::BYTES_MAX), to)?;
+    let mut rest_of_line = Vec::new();
+    reader.take(segment::BYTES_MAX).read_until(b'\n', &mut rest_of_line)?;
+    to.write_all(&rest_of_line)
 }

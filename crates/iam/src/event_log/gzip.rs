@@ -9,8 +9,12 @@ use flate2::write::GzEncoder;
 /// Events repeat so much that higher levels save little.
 const LEVEL: Compression = Compression::new(3);
 
+pub(crate) fn encoder() -> GzEncoder<Vec<u8>> {
+    GzEncoder::new(Vec::new(), LEVEL)
+}
+
 pub(crate) fn compress(bytes: &[u8]) -> io::Result<Vec<u8>> {
-    let mut encoder = GzEncoder::new(Vec::new(), LEVEL);
+    let mut encoder = encoder();
     encoder.write_all(bytes)?;
     encoder.finish()
 }

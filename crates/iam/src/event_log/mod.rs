@@ -39,6 +39,14 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Keeps as much capacity as the load needs. Fresh memory would cost the calls a page fault for every few events.
+pub(crate) fn clear_for_reuse(buffer: &mut Vec<u8>) {
+    if buffer.len() < buffer.capacity() / 4 {
+        *buffer = Vec::new();
+    }
+    buffer.clear();
+}
+
 /// Whether events reach the disk.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct EventLogState {
@@ -121,12 +129,17 @@ impl EventLog {
     /// Writes the pending events now.
     pub fn flush(&self) {
         let Output { writer, backlog } = &mut *lock(&self.output);
-        let mut pending = std::mem::take(&mut *lock(&self.pending));
         let waiting = backlog.len();
-        backlog.append(&mut pending);
+        let mut pending = lock(&self.pending);
+        if backlog.is_empty() {
+            std::mem::swap(backlog, &mut pending);
+        } else {
+            backlog.append(&mut pending);
+        }
+        drop(pending);
         let failure = writer.append(backlog).err().map(|error| error.to_string());
         if failure.is_none() {
-            *backlog = Vec::new();
+            clear_for_reuse(backlog);
         } else if waiting >= BACKLOG_BYTES_MAX {
             let dropped = backlog.drain(waiting..).filter(|byte| *byte == b'\n').count();
             self.dropped.fetch_add(dropped as u64, Ordering::Relaxed);

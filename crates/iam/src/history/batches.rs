@@ -19,22 +19,24 @@ fn event_time(event: &str) -> Option<&str> {
 
 /// Compresses lines of the form `ACCOUNT NOTABLE ORDER EVENT`. The ids derive from `seed`.
 pub(super) fn pack(lines: &[u8], seed: &str) -> io::Result<Vec<HistoryBatch>> {
-    let lines = String::from_utf8_lossy(lines);
-    let mut groups: BTreeMap<(&str, &str, &str), Vec<String>> = BTreeMap::new();
+    // The strict check is many times faster.
+    let lines = str::from_utf8(lines).map_or_else(|_| String::from_utf8_lossy(lines), Into::into);
+    let mut groups = BTreeMap::<_, Vec<&str>>::new();
     for line in lines.split_inclusive('\n') {
-        let [account, notable, rest] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else {
+        let mut fields = line.splitn(3, ' ');
+        let [Some(account), Some(notable), Some(rest)] = [(); 3].map(|()| fields.next()) else {
             continue;
         };
         let time = event_time(rest).unwrap_or_default();
-        let texts = groups.entry((account, notable, time)).or_default();
-        match texts.last_mut() {
-            Some(text) if text.len() < BATCH_BYTES => text.push_str(rest),
-            _ => texts.push(rest.to_owned()),
-        }
+        groups.entry((account, notable, time)).or_default().push(rest);
     }
-    let mut batches = Vec::new();
-    for ((account, notable, time), texts) in groups {
-        for text in texts {
+    let (mut batches, mut text) = (Vec::new(), String::new());
+    for ((account, notable, time), events) in groups {
+        for (count, event) in (1..).zip(&events) {
+            text.push_str(event);
+            if text.len() < BATCH_BYTES && count < events.len() {
+                continue;
+            }
             let [a, b, c, d, e, f, g, h, ..] =
                 digest::sha256(&[seed.as_bytes(), &batches.len().to_le_bytes()]);
             batches.push(HistoryBatch {
@@ -44,6 +46,7 @@ pub(super) fn pack(lines: &[u8], seed: &str) -> io::Result<Vec<HistoryBatch>> {
                 id: i64::from_le_bytes([a, b, c, d, e, f, g, h]),
                 bytes: gzip::compress(text.as_bytes())?,
             });
+            text.clear();
         }
     }
     Ok(batches)

@@ -13,14 +13,14 @@ mod tests;
 
 use std::io::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use casemate_aws_wire::{Error, Result, Timestamp, ids};
 use casemate_database::{Database, HistoryBatch};
 
 pub use self::api::EventHistory;
-use crate::event_log::{EventSettings, ExpiryClock};
+use crate::event_log::{EventSettings, ExpiryClock, clear_for_reuse};
 
 const PUBLISH_PAUSE: Duration = Duration::from_secs(1);
 const PRUNE_PAUSE: Duration = Duration::from_secs(300);
@@ -33,6 +33,8 @@ const BATCHES_PER_TRANSACTION: usize = 100;
 struct Pending {
     /// Lines as [`batches::pack`] takes them.
     lines: Vec<u8>,
+    /// Empty, and the next `lines`.
+    spare: Vec<u8>,
     /// Orders the events of one second: Unix nanoseconds, made strictly increasing.
     last_order: u64,
 }
@@ -60,13 +62,16 @@ impl History {
         self.dropped.load(Ordering::Relaxed)
     }
 
+    fn pending(&self) -> MutexGuard<'_, Pending> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn add(&self, account: &str, notable: bool, event: &[u8]) {
         if account.is_empty() {
             return;
         }
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
-        let Pending { lines, last_order } =
-            &mut *self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let Pending { lines, last_order, .. } = &mut *self.pending();
         *last_order = u64::try_from(now).unwrap_or_default().max(*last_order + 1);
         let added = lines.len() < PENDING_BYTES_MAX
             && write!(lines, "{account} {} {last_order:x} ", u8::from(notable)).is_ok();
@@ -82,11 +87,17 @@ impl History {
     pub async fn publish(&self) -> Result<()> {
         let mut unpublished = self.unpublished.lock().await;
         self.store(&mut unpublished).await?;
-        let take = |pending: &mut Pending| std::mem::take(&mut pending.lines);
-        let lines = take(&mut self.pending.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut lines = {
+            let Pending { lines, spare, .. } = &mut *self.pending();
+            std::mem::replace(lines, std::mem::take(spare))
+        };
         if !lines.is_empty() {
-            let pack = tokio::task::spawn_blocking(move || batches::pack(&lines, &ids::uuid()));
-            *unpublished = pack.await.map_err(Error::internal)?.map_err(Error::internal)?;
+            let pack = move || (batches::pack(&lines, &ids::uuid()), lines);
+            let packed;
+            (packed, lines) = tokio::task::spawn_blocking(pack).await.map_err(Error::internal)?;
+            *unpublished = packed.map_err(Error::internal)?;
+            clear_for_reuse(&mut lines);
+            self.pending().spare = lines;
         }
         self.store(&mut unpublished).await
     }
