@@ -17,7 +17,7 @@ from statistics import median
 
 from installation import Cloud
 from processes import run, wait_for
-from tenant import REGION
+from tenant import REGION, Account
 
 CONNECTIONS = 64
 CONTEXT = {"EncryptionContext": {"purpose": "benchmark"}}
@@ -107,11 +107,25 @@ def vault(cloud: Cloud) -> Iterator[Load]:
             server.kill()
 
 
-def kms_loads(cloud: Cloud, key_count: int) -> dict[str, Load]:
+def server_pids(cloud: Cloud) -> list[int]:
+    return [cloud.front_end.process.pid, *(int(pid.read_text()) for pid in cloud.directory.glob("instances/*/pid"))]
+
+
+def peak_mib(pid: int) -> float:
+    return int(Path(f"/proc/{pid}/status").read_text().split("VmHWM:")[1].split()[0]) / 1024
+
+
+def idle_ms_per_second(cloud: Cloud, seconds: int) -> float:
+    time.sleep(seconds / 4)
+    before = sum(map(cpu_micros, server_pids(cloud)))
+    time.sleep(seconds)
+    return (sum(map(cpu_micros, server_pids(cloud))) - before) / seconds / 1000
+
+
+def kms_loads(cloud: Cloud, key_count: int, account: Account | None = None) -> dict[str, Load]:
     # As an IAM user, so that both the key policy and an identity policy are evaluated.
-    user = cloud.create_account().create_user("bench", {"Action": "kms:*", "Resource": "*"})
-    address = cloud.front_end.address
-    pids = [cloud.front_end.process.pid, *(int(pid.read_text()) for pid in cloud.directory.glob("instances/*/pid"))]
+    user = (account or cloud.create_account()).create_user("bench", {"Action": "kms:*", "Resource": "*"})
+    address, pids = cloud.front_end.address, server_pids(cloud)
 
     def load(operation: str, inputs: list[dict]) -> Load:
         file = cloud.directory / f"{operation}-{len(inputs)}"
@@ -119,7 +133,10 @@ def kms_loads(cloud: Cloud, key_count: int) -> dict[str, Load]:
         return Load(address, file, pids)
 
     start = time.monotonic()
-    keys = load("CreateKey", [{}]).send(key_count)
+    keys: list[str] = []
+    # In parts, because a signature expires.
+    while len(keys) < key_count:
+        keys += load("CreateKey", [{}]).send(min(key_count - len(keys), 100_000))
     print(f"created {key_count:,} keys in {time.monotonic() - start:.0f} s", file=sys.stderr)
     encryptions = [{"KeyId": key, "Plaintext": PLAINTEXT} | CONTEXT for key in keys]
     many, start = load("Encrypt", encryptions), time.monotonic()
@@ -134,17 +151,18 @@ def kms_loads(cloud: Cloud, key_count: int) -> dict[str, Load]:
     }
 
 
-def report(loads: dict[str, Load], mebibytes: float) -> bool:
+def report(loads: dict[str, Load], mebibytes: float, idle: float) -> bool:
     """Prints the tables, and returns whether all targets are met."""
     print("| operation | requests/s | p99, ms | CPU per request, µs | of that in HSMs | relative to Vault |")
     print("| --- | ---: | ---: | ---: | ---: | ---: |")
-    baseline, *single, many = loads.values()
+    baseline, *_, many = loads.values()
     for name, it in loads.items():
         share = it["cpu"] / baseline["cpu"]
         print(f"| {name} | {it['rate']:,.0f} | {it['p99']:.1f} | {it['cpu']:.0f} | {it['hsms']:.0f} | {share:.2f} |")
-    cost, rate = max(it["cpu"] for it in single) / baseline["cpu"], many["rate"] / loads["Encrypt"]["rate"]
+    cost, rate = loads["Encrypt"]["cpu"] / baseline["cpu"], many["rate"] / loads["Encrypt"]["rate"]
     targets = [
-        ("CPU at most 1/3 of Vault's", f"{cost:.2f}", cost <= 1 / 3),
+        ("Encrypt's CPU at most 1/7 of Vault's", f"{cost:.3f}", cost <= 1 / 7),
+        ("idle CPU at most 10 ms per second", f"{idle:.1f} ms", idle <= 10),
         ("rate with many keys at least 0.7 of that with one", f"{rate:.2f}", rate >= 0.7),
         ("front end's peak memory under 500 MiB", f"{mebibytes:.0f} MiB", mebibytes < 500),
     ]
@@ -167,12 +185,13 @@ def main() -> int:
         Cloud(hsms={"service_hsms": 3}, kms=quotas) as cloud,
         vault(cloud) as baseline,
     ):
+        idle = idle_ms_per_second(cloud, 1 if options.quick else 20)
         loads = {VAULT: baseline} | kms_loads(cloud, keys)
         baseline.wrk(1)
         for load in [*loads.values()] * rounds:
             load.measure(seconds=3)
-        status = Path(f"/proc/{cloud.front_end.process.pid}/status").read_text()
-    met = report(loads, int(status.split("VmHWM:")[1].split()[0]) / 1024)
+        mebibytes = peak_mib(cloud.front_end.process.pid)
+    met = report(loads, mebibytes, idle)
     return 0 if met or options.quick else 1
 
 

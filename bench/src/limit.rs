@@ -15,11 +15,13 @@ impl Target for Limit {
 
     fn lane(&self, operation: Operation, _thread: usize) -> Result<Box<dyn Lane + '_>, Error> {
         Ok(match operation {
-            Operation::SignP256 => Box::new(Ecdsa { key: EcKey::p256()?, digest: &DIGEST[..32] }),
+            Operation::SignP256 | Operation::SignP256Session => {
+                Box::new(Ecdsa { key: EcKey::p256()?, digest: &DIGEST[..32] })
+            }
             Operation::SignP384 => Box::new(Ecdsa { key: EcKey::p384()?, digest: &DIGEST }),
             Operation::SignRsa2048 => Box::new(Rsa::new(2048)?),
             Operation::SignRsa4096 => Box::new(Rsa::new(4096)?),
-            Operation::Gcm16K => Box::new(Gcm::new()?),
+            Operation::Gcm16K | Operation::Gcm16KSession => Box::new(Gcm::new()?),
             Operation::Empty | Operation::Create | Operation::FindLabel | Operation::FindId => {
                 return Err(Error::NotOffered);
             }

@@ -18,6 +18,7 @@ mod load;
 mod module;
 mod operation;
 mod process;
+mod quota;
 mod results;
 mod scaling;
 mod scenarios;
@@ -74,7 +75,7 @@ struct Arguments {
     /// Also compare client CPU with this build of the PKCS#11 module, such as the previous release's
     #[arg(long, value_name = "MODULE")]
     baseline: Option<PathBuf>,
-    /// Write a summary into this document, between its markers, and a chart beside it
+    /// Write a summary into this document, between its markers
     #[arg(long, value_name = "FILE")]
     write: Option<PathBuf>,
     /// Only measure what changes and signatures cost each HSM, and put what follows for larger clusters into this document
@@ -149,9 +150,7 @@ fn drive(arguments: &Arguments) -> Result<(), Error> {
         ours_worked(&results)?;
     }
     if let Some(path) = &arguments.write {
-        document::write(path, &table::render_summary(&results, &goals, &how))?;
-        std::fs::write(path.with_file_name(summary::CHART_FILE), summary::chart(&results))
-            .map_err(Error::io("cannot write the chart"))?;
+        document::write(path, &table::render_summary(&results, &how))?;
     }
     match goals.iter().filter(|goal| goal.met == Some(false)).count() {
         0 => Ok(()),
@@ -209,18 +208,13 @@ fn measure_row(
     Ok(())
 }
 
-/// Slow operations and searches say all they have to say at few thread counts.
+/// Slow operations and searches need few thread counts.
 const fn worth_measuring(operation: Operation, threads: usize) -> bool {
-    match operation {
-        Operation::SignRsa4096 | Operation::Create | Operation::FindLabel | Operation::FindId => {
-            matches!(threads, 1 | 32)
-        }
-        Operation::Empty
-        | Operation::SignP256
-        | Operation::SignP384
-        | Operation::SignRsa2048
-        | Operation::Gcm16K => true,
-    }
+    let is_slow = matches!(
+        operation,
+        Operation::SignRsa4096 | Operation::Create | Operation::FindLabel | Operation::FindId
+    );
+    !is_slow || matches!(threads, 1 | 2 | 32)
 }
 
 fn circumstances(arguments: &Arguments) -> Circumstances {

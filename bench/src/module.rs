@@ -1,7 +1,7 @@
 //! Any PKCS#11 module as a system under test.
 //!
-//! Every key is a token object, private and sensitive, for such keys are what an HSM is bought
-//! for. Each thread of the load has its own session; the handles are shared, as the standard
+//! Keys are private and sensitive, and are token objects unless the operation names a session key.
+//! Each thread of the load has its own session; the handles are shared, as the standard
 //! allows (PKCS#11 3.0, section 5.6: a token object's handle serves all sessions that see it).
 
 use std::collections::BTreeMap;
@@ -68,15 +68,15 @@ impl ModuleTarget {
         Ok(Self { module, session, keys: BTreeMap::new(), among, kind })
     }
 
-    fn key(&self, label: &'static str) -> Result<ObjectHandle, Error> {
-        self.keys.get(label).copied().ok_or(Error::Found(0))
+    fn key(&self, operation: Operation) -> Result<ObjectHandle, Error> {
+        label_of(operation).and_then(|label| self.keys.get(label)).copied().ok_or(Error::Found(0))
     }
 
     /// Finds the key of an operation, or makes it.
     fn key_for(&mut self, operation: Operation) -> Result<Option<ObjectHandle>, Error> {
         let Some(label) = label_of(operation) else { return Ok(None) };
         let class = match operation {
-            Operation::Gcm16K => ck::CKO_SECRET_KEY,
+            Operation::Gcm16K | Operation::Gcm16KSession => ck::CKO_SECRET_KEY,
             _ => ck::CKO_PRIVATE_KEY,
         };
         let wanted = [
@@ -86,13 +86,17 @@ impl ModuleTarget {
         if let Ok(key) = self.session.find_one(&wanted) {
             return Ok(Some(key));
         }
-        let session = &mut self.session;
+        let (session, token) = (&mut self.session, operation.uses_token_key());
         let key = match operation {
-            Operation::SignP256 => make_pair(session, label, &PairKind::Ec(P256))?,
-            Operation::SignP384 => make_pair(session, label, &PairKind::Ec(P384))?,
-            Operation::SignRsa2048 => make_pair(session, label, &PairKind::Rsa(2048))?,
-            Operation::SignRsa4096 => make_pair(session, label, &PairKind::Rsa(4096))?,
-            Operation::Gcm16K => make_aes(session, label, b"gcm")?,
+            Operation::SignP256 | Operation::SignP256Session => {
+                make_pair(session, label, token, &PairKind::Ec(P256))?
+            }
+            Operation::SignP384 => make_pair(session, label, token, &PairKind::Ec(P384))?,
+            Operation::SignRsa2048 => make_pair(session, label, token, &PairKind::Rsa(2048))?,
+            Operation::SignRsa4096 => make_pair(session, label, token, &PairKind::Rsa(4096))?,
+            Operation::Gcm16K | Operation::Gcm16KSession => {
+                make_aes(session, label, token, b"gcm")?
+            }
             Operation::Empty | Operation::Create | Operation::FindLabel | Operation::FindId => {
                 return Ok(None);
             }
@@ -143,23 +147,21 @@ impl Target for ModuleTarget {
 
     fn lane(&self, operation: Operation, thread: usize) -> Result<Box<dyn Lane + '_>, Error> {
         let session = self.module.open()?;
-        let sign = |session, label, mechanism, data| -> Result<Box<dyn Lane>, Error> {
-            Ok(Box::new(Sign { session, key: self.key(label)?, mechanism, data }))
+        let sign = |session, mechanism, data| -> Result<Box<dyn Lane>, Error> {
+            Ok(Box::new(Sign { session, key: self.key(operation)?, mechanism, data }))
         };
         let start = u32::try_from(thread).unwrap_or(0).wrapping_mul(7919);
         match operation {
             Operation::Empty => Ok(Box::new(RandomByte(session))),
-            Operation::SignP256 => sign(session, "bench-p256", ck::CKM_ECDSA, &DIGEST[..32]),
-            Operation::SignP384 => sign(session, "bench-p384", ck::CKM_ECDSA, &DIGEST),
-            Operation::SignRsa2048 => {
-                sign(session, "bench-rsa2048", ck::CKM_RSA_PKCS, &DIGEST_INFO)
+            Operation::SignP256 | Operation::SignP256Session => {
+                sign(session, ck::CKM_ECDSA, &DIGEST[..32])
             }
-            Operation::SignRsa4096 => {
-                sign(session, "bench-rsa4096", ck::CKM_RSA_PKCS, &DIGEST_INFO)
-            }
-            Operation::Gcm16K => Ok(Box::new(Gcm {
+            Operation::SignP384 => sign(session, ck::CKM_ECDSA, &DIGEST),
+            Operation::SignRsa2048 => sign(session, ck::CKM_RSA_PKCS, &DIGEST_INFO),
+            Operation::SignRsa4096 => sign(session, ck::CKM_RSA_PKCS, &DIGEST_INFO),
+            Operation::Gcm16K | Operation::Gcm16KSession => Ok(Box::new(Gcm {
                 session,
-                key: self.key("bench-aes")?,
+                key: self.key(operation)?,
                 iv: [u8::try_from(thread).unwrap_or(u8::MAX); 12],
                 count: 0,
                 message: vec![7; MESSAGE],
@@ -176,6 +178,8 @@ impl Target for ModuleTarget {
 const fn label_of(operation: Operation) -> Option<&'static str> {
     match operation {
         Operation::SignP256 => Some("bench-p256"),
+        Operation::SignP256Session => Some("bench-p256-session"),
+        Operation::Gcm16KSession => Some("bench-aes-session"),
         Operation::SignP384 => Some("bench-p384"),
         Operation::SignRsa2048 => Some("bench-rsa2048"),
         Operation::SignRsa4096 => Some("bench-rsa4096"),
@@ -189,9 +193,14 @@ enum PairKind {
     Rsa(ck::CK_ULONG),
 }
 
-fn make_pair(session: &mut Session, label: &str, kind: &PairKind) -> Result<ObjectHandle, Error> {
+fn make_pair(
+    session: &mut Session,
+    label: &str,
+    token: bool,
+    kind: &PairKind,
+) -> Result<ObjectHandle, Error> {
     let mut public = vec![
-        Attribute::Flag(ck::CKA_TOKEN, true),
+        Attribute::Flag(ck::CKA_TOKEN, token),
         Attribute::Flag(ck::CKA_VERIFY, true),
         label_attribute(label),
     ];
@@ -207,7 +216,7 @@ fn make_pair(session: &mut Session, label: &str, kind: &PairKind) -> Result<Obje
         }
     };
     let private = [
-        Attribute::Flag(ck::CKA_TOKEN, true),
+        Attribute::Flag(ck::CKA_TOKEN, token),
         Attribute::Flag(ck::CKA_PRIVATE, true),
         Attribute::Flag(ck::CKA_SENSITIVE, true),
         Attribute::Flag(ck::CKA_SIGN, true),
@@ -216,9 +225,14 @@ fn make_pair(session: &mut Session, label: &str, kind: &PairKind) -> Result<Obje
     session.generate_pair(mechanism, &public, &private)
 }
 
-fn make_aes(session: &mut Session, label: &str, id: &[u8]) -> Result<ObjectHandle, Error> {
+fn make_aes(
+    session: &mut Session,
+    label: &str,
+    token: bool,
+    id: &[u8],
+) -> Result<ObjectHandle, Error> {
     let template = [
-        Attribute::Flag(ck::CKA_TOKEN, true),
+        Attribute::Flag(ck::CKA_TOKEN, token),
         Attribute::Flag(ck::CKA_PRIVATE, true),
         Attribute::Flag(ck::CKA_SENSITIVE, true),
         Attribute::Flag(ck::CKA_ENCRYPT, true),
@@ -241,7 +255,7 @@ fn make_numbered(
 ) -> Result<(), Error> {
     let (label, id) = (find_label(number), number.to_be_bytes());
     match copied {
-        None => make_aes(session, &label, &id).map(drop),
+        None => make_aes(session, &label, true, &id).map(drop),
         Some(key) => {
             session.copy(key, &[Attribute::Bytes(ck::CKA_ID, &id), label_attribute(&label)])
         }
@@ -304,7 +318,7 @@ struct Create {
 impl Lane for Create {
     fn step(&mut self) -> Result<(), Error> {
         let label = format!("made-{}-{}", self.thread, self.made.len());
-        self.made.push(make_aes(&mut self.session, &label, label.as_bytes())?);
+        self.made.push(make_aes(&mut self.session, &label, true, label.as_bytes())?);
         Ok(())
     }
 

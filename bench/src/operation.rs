@@ -10,6 +10,8 @@ pub(crate) enum Operation {
     Empty,
     /// ECDSA over P-256, of a digest of 32 bytes.
     SignP256,
+    /// The same with a session key.
+    SignP256Session,
     /// ECDSA over P-384, of a digest of 48 bytes.
     SignP384,
     /// RSA-2048, PKCS#1 v1.5, of a SHA-256 digest.
@@ -18,6 +20,8 @@ pub(crate) enum Operation {
     SignRsa4096,
     /// AES-256-GCM of 16 KiB.
     Gcm16K,
+    /// The same with a session key.
+    Gcm16KSession,
     /// Making an AES-256 key that lasts (a token object).
     Create,
     /// Finding one key by its label.
@@ -28,27 +32,36 @@ pub(crate) enum Operation {
 
 impl Operation {
     /// All, in the order of the table.
-    pub(crate) const ALL: [Self; 9] = [
+    pub(crate) const ALL: [Self; 11] = [
         Self::Empty,
         Self::SignP256,
+        Self::SignP256Session,
         Self::SignP384,
         Self::SignRsa2048,
         Self::SignRsa4096,
         Self::Gcm16K,
+        Self::Gcm16KSession,
         Self::Create,
         Self::FindLabel,
         Self::FindId,
     ];
+
+    /// Whether its key is a token object.
+    pub(crate) const fn uses_token_key(self) -> bool {
+        !matches!(self, Self::SignP256Session | Self::Gcm16KSession)
+    }
 
     /// Returns the name that people read.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Empty => "empty call",
             Self::SignP256 => "P-256 sign",
+            Self::SignP256Session => "P-256 sign, session key",
             Self::SignP384 => "P-384 sign",
             Self::SignRsa2048 => "RSA-2048 sign",
             Self::SignRsa4096 => "RSA-4096 sign",
             Self::Gcm16K => "AES-256-GCM 16 KiB",
+            Self::Gcm16KSession => "AES-256-GCM 16 KiB, session key",
             Self::Create => "create AES token key",
             Self::FindLabel => "find by label",
             Self::FindId => "find by id",

@@ -26,13 +26,15 @@ pub(crate) fn render(results: &Results, goals: &[Goal], how: &Circumstances) -> 
     text
 }
 
-/// Renders the same with one row per operation, for the documentation.
-pub(crate) fn render_summary(results: &Results, goals: &[Goal], how: &Circumstances) -> String {
-    let mut text = String::new();
-    header(&mut text, results, how);
-    text.push_str(&crate::summary::table(results));
-    verdicts(&mut text, goals);
-    text
+/// Renders one row per operation, for the documentation.
+pub(crate) fn render_summary(results: &Results, how: &Circumstances) -> String {
+    let ((model, processors), threads) = (process::machine(), &how.threads);
+    format!(
+        "{model}, {processors} cores. Each system at the best of {threads:?} threads; the median of {} rounds of {} ms.\n{}",
+        how.rounds,
+        how.milliseconds,
+        crate::summary::table(results)
+    )
 }
 
 fn header(text: &mut String, results: &Results, how: &Circumstances) {

@@ -12,6 +12,7 @@ mod log_in;
 mod lone;
 mod loss;
 mod many_keys;
+mod quotas;
 mod several;
 mod start_up;
 
@@ -73,6 +74,8 @@ pub(crate) enum Scenario {
     MillionKeys,
     /// Three HSMs beside one.
     Several,
+    /// The same with CPU quotas. It needs root.
+    Quotas,
     /// Keys that last, in a cluster of three.
     Durable,
     /// An HSM is killed.
@@ -83,7 +86,7 @@ pub(crate) enum Scenario {
 
 impl Scenario {
     /// All, in the order of the goals.
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 13] = [
         Self::StartUp,
         Self::Lone,
         Self::Beside,
@@ -93,6 +96,7 @@ impl Scenario {
         Self::ManyKeys,
         Self::MillionKeys,
         Self::Several,
+        Self::Quotas,
         Self::Durable,
         Self::Loss,
         Self::CatchingUp,
@@ -113,6 +117,7 @@ impl Scenario {
             Self::ManyKeys => many_keys::run(size),
             Self::MillionKeys => many_keys::run_with_very_many(size),
             Self::Several => several::run(size),
+            Self::Quotas => quotas::run(size),
             Self::Durable => durable::run(size),
             Self::Loss => loss::run(size),
             Self::CatchingUp => catching_up::run(size),

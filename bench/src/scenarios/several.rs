@@ -1,5 +1,5 @@
-//! Three HSMs beside one, on the same cores: what the others cost those who only use keys. The client knows that they share the cores, and stays
-//! at one of them.
+//! Three HSMs beside one, on the same cores: what the others cost those who only use keys. The client knows that they share the cores, and uses
+//! one at a time.
 
 use super::Size;
 use crate::error::Error;

@@ -1,0 +1,48 @@
+"""Measures KMS with a million keys used at random, on PostgreSQL and two service clusters. Run it through bench/million."""
+
+import argparse
+import contextlib
+import sys
+import time
+
+from installation import Cloud
+from kms import kms_loads, peak_mib
+from postgres import Postgres
+from processes import BIN, run, wait_for
+
+RATE_TARGET, MEMORY_TARGET_MIB = 0.4, 1024
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser("bench/million", description=__doc__)
+    parser.add_argument("--keys", type=int, default=1_000_000, help="the number of keys to create")
+    parser.add_argument("--quick", action="store_true", help="one round with 300 keys, which is not judged")
+    options = parser.parse_args()
+    keys, rounds = (300, 1) if options.quick else (options.keys, 3)
+    quotas = {"keys": keys + 1000, "requests_per_second": 10_000_000, "writes_per_second": 0}
+    with (
+        contextlib.redirect_stdout(sys.stderr),
+        Postgres(shared_buffers="2GB", max_wal_size="4GB") as postgres,
+        Cloud(database=postgres.url, hsms={"service_clusters": 2, "service_hsms": 1}, kms=quotas) as cloud,
+    ):
+        account = cloud.create_account()
+        one, *_, many = kms_loads(cloud, keys, account).values()
+        # Each key's first use in an hour is a write.
+        wait_for(lambda: int(postgres.sql("SELECT COUNT(*) FROM kms_last_uses")) >= keys, timeout=600)
+        for load in [one, many] * rounds:
+            load.measure(seconds=5)
+        pages = account.kms.get_paginator("list_keys").paginate(Limit=1000)
+        assert sum(len(page["Keys"]) for page in pages) >= keys
+        front_end_mib, start = peak_mib(cloud.front_end.process.pid), time.monotonic()
+        check = run("/usr/bin/time", "--format=%M", BIN / "casemate-cloud", "check-keys", "--config", cloud.front_end.config, timeout=900)
+        check_seconds, check_mib = time.monotonic() - start, int(check.stderr.split()[-1]) / 1024
+    ratio = many["rate"] / one["rate"]
+    print(f"Encrypt: {one['rate']:,.0f} per second with one key, {many['rate']:,.0f} with {keys:,} (p99 {many['p99']:.1f} ms)")
+    print(f"ratio: {ratio:.2f} (target {RATE_TARGET})")
+    print(f"front end's peak memory, also while listing all keys: {front_end_mib:.0f} MiB (target {MEMORY_TARGET_MIB})")
+    print(f"check-keys: {check_seconds:.0f} s, {check_mib:.0f} MiB")
+    return 0 if options.quick or (ratio >= RATE_TARGET and front_end_mib < MEMORY_TARGET_MIB) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
