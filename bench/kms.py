@@ -10,7 +10,7 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from statistics import median
@@ -122,7 +122,7 @@ def idle_ms_per_second(cloud: Cloud, seconds: int) -> float:
     return (sum(map(cpu_micros, server_pids(cloud))) - before) / seconds / 1000
 
 
-def kms_loads(cloud: Cloud, key_count: int, account: Account | None = None) -> dict[str, Load]:
+def kms_loads(cloud: Cloud, key_count: int, account: Account | None = None, multiply: Callable[[list[str]], list[str]] = list) -> dict[str, Load]:
     # As an IAM user, so that both the key policy and an identity policy are evaluated.
     user = (account or cloud.create_account()).create_user("bench", {"Action": "kms:*", "Resource": "*"})
     address, pids = cloud.front_end.address, server_pids(cloud)
@@ -138,16 +138,17 @@ def kms_loads(cloud: Cloud, key_count: int, account: Account | None = None) -> d
     while len(keys) < key_count:
         keys += load("CreateKey", [{}]).send(min(key_count - len(keys), 100_000))
     print(f"created {key_count:,} keys in {time.monotonic() - start:.0f} s", file=sys.stderr)
+    keys = multiply(keys)
     encryptions = [{"KeyId": key, "Plaintext": PLAINTEXT} | CONTEXT for key in keys]
     many, start = load("Encrypt", encryptions), time.monotonic()
-    many.send(key_count + CONNECTIONS)
+    many.send(len(keys) + CONNECTIONS)
     print(f"used each key once in {time.monotonic() - start:.0f} s", file=sys.stderr)
     blob = user.kms.encrypt(KeyId=keys[0], Plaintext=bytes(32), **CONTEXT)["CiphertextBlob"]
     return {
         "Encrypt": load("Encrypt", encryptions[:1]),
         "Decrypt": load("Decrypt", [{"CiphertextBlob": base64.b64encode(blob).decode()} | CONTEXT]),
         "GenerateDataKey": load("GenerateDataKey", [{"KeyId": keys[0], "KeySpec": "AES_256"} | CONTEXT]),
-        f"Encrypt, {key_count:,} keys": many,
+        f"Encrypt, {len(keys):,} keys": many,
     }
 
 

@@ -13,12 +13,21 @@ from processes import BIN, run, wait_for
 RATE_TARGET, MEMORY_TARGET_MIB = 0.4, 1024
 
 
+def copy_keys(postgres: Postgres, copies: int) -> list[str]:
+    """Returns all ids. A copy has an id of its own, and shares its original's object in the HSM."""
+    names = f"(SELECT *, right(id, 36) AS old, CAST(CAST(md5(id || n) AS uuid) AS text) AS new FROM kms_keys, generate_series(1, {copies}) n) k"
+    postgres.sql(f"INSERT INTO kms_keys (id, scope, body) SELECT replace(id, old, new), scope, replace(body, old, new) FROM {names}")
+    postgres.sql("VACUUM ANALYZE kms_keys")
+    return list(postgres.sql("SELECT right(id, 36) FROM kms_keys").split())
+
+
 def main() -> int:
     parser = argparse.ArgumentParser("bench/million", description=__doc__)
-    parser.add_argument("--keys", type=int, default=1_000_000, help="the number of keys to create")
+    parser.add_argument("--keys", type=int, default=1_000_000, help="the number of keys")
+    parser.add_argument("--created", type=int, default=100_000, help="how many are created through the API; SQL copies them")
     parser.add_argument("--quick", action="store_true", help="one round with 300 keys, which is not judged")
     options = parser.parse_args()
-    keys, rounds = (300, 1) if options.quick else (options.keys, 3)
+    keys, created, rounds = (300, 100, 1) if options.quick else (options.keys, options.created, 3)
     quotas = {"keys": keys + 1000, "requests_per_second": 10_000_000, "writes_per_second": 0}
     with (
         contextlib.redirect_stdout(sys.stderr),
@@ -26,7 +35,7 @@ def main() -> int:
         Cloud(database=postgres.url, hsms={"service_clusters": 2, "service_hsms": 1}, kms=quotas) as cloud,
     ):
         account = cloud.create_account()
-        one, *_, many = kms_loads(cloud, keys, account).values()
+        one, *_, many = kms_loads(cloud, created, account, lambda _: copy_keys(postgres, keys // created - 1)).values()
         # Each key's first use in an hour is a write.
         wait_for(lambda: int(postgres.sql("SELECT COUNT(*) FROM kms_last_uses")) >= keys, timeout=600)
         for load in [one, many] * rounds:
