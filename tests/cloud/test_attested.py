@@ -118,7 +118,8 @@ def test_failures_and_upgrades_need_no_human():
         wait_for(lambda: "Not on the accept list" in console(cluster))
         generate_key(cluster, "while unlisted")
         before = len(steps(cloud, cluster.id))
-        for host in hosts:
+        # The witness's zone first, or it would take an HSM's spare.
+        for host in reversed(hosts):
             if host.address not in old:
                 host.reimage(2)
         new = {host.address for host in hosts} - old
