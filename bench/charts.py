@@ -10,7 +10,7 @@ from pathlib import Path
 DOCS = Path(__file__).resolve().parents[1] / "docs"
 CHART = re.compile(r"<!-- chart: ([\w-]+) (\d+) -->\n\n((?:\|.*\n)+)")
 LABEL_WIDTH, BAR_WIDTH = 290, 380
-PEERS = ("AWS-LC", "SoftHSM2", "Vault", "PyKMIP", "one HSM")
+PEERS = ("AWS-LC", "SoftHSM2", "Vault", "PyKMIP", "one HSM", "key file", "alone")
 Group = tuple[str, list[tuple[str, str]]]
 
 

@@ -51,7 +51,8 @@ def per_key(cloud: Cloud, postgres: Postgres, count: int) -> Figures:
         # The change log has a fixed length, and dead rows are reused.
         query(postgres, "VACUUM FULL")
         size = query(postgres, "SELECT pg_database_size(current_database()) - pg_total_relation_size('changes')")
-        backup = Path(cloud.command("backup", "--output", cloud.directory / "measured").stdout.strip())
+        written = cloud.command("backup", "--output", cloud.directory / "measured").stdout.splitlines()
+        [backup] = [it for it in map(Path, written) if it.name.startswith("service-")]
         return {"database, bytes": int(size), "service cluster's backup, bytes": backup.stat().st_size}
 
     return difference(create(count // 10), create(count), count)
