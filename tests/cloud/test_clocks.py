@@ -115,7 +115,7 @@ def test_hsms_that_a_fast_front_end_launched_heal_and_backups_go_by_log_index(la
         programs = Path(os.environ.get("CASEMATE_PREVIOUS_BIN", BIN / "previous"))
         if not (programs / "casemate-cloud").exists():
             run(ROOT / "tests/support/build-previous-release", timeout=3600)
-    cloud = Cloud(hsms={"service_hsms": 3})
+    cloud = Cloud(hsms={"service_hsms": 3}, previous_release=launcher == "0.3.0")
     with mock.patch("installation.BIN", programs), cloud:
         kms = cloud.create_account().kms
         blob = encrypt(kms, create(kms))
