@@ -4,8 +4,7 @@ use casemate_protocol::messages::{
     Answer, Ask, ChangePassword, CreateUser, Empty, LogIn, NamedUser, UseTicket,
 };
 use casemate_protocol::{Error, Role};
-use casemate_tests::{ADMIN_PASSWORD, USER_PASSWORD};
-use prost::Message as _;
+use casemate_tests::USER_PASSWORD;
 
 use crate::connection::Connection;
 use crate::fixture::Fixture;
@@ -225,7 +224,6 @@ fn stolen_modified_or_revoked_ticket_is_rejected() {
     let mut connection = Connection::open(&address);
     let exporter = connection.exporter();
     connection.use_ticket(&ticket, &secret, &exporter).unwrap();
-    assert_ne!(ADMIN_PASSWORD, USER_PASSWORD);
     fixture.accept_changes();
     fixture.assert_unharmed("tickets after changes");
 }
@@ -240,6 +238,5 @@ fn ticket_of_another_cluster_is_rejected() {
     let exporter = connection.exporter();
     let error = connection.use_ticket(&logged_in.ticket, &logged_in.secret, &exporter).map(drop);
     assert_eq!(error, Err(Error::TicketInvalid));
-    assert!(!logged_in.encode_to_vec().is_empty());
     ours.assert_unharmed("a ticket of another cluster");
 }

@@ -7,7 +7,6 @@ use casemate_protocol::messages::{
 use casemate_protocol::{
     Attribute, AttributeType, Error, KeyType, Mechanism, ObjectClass, Role, Template, limits,
 };
-use prost::Message as _;
 
 use crate::connection::Connection;
 use crate::fixture::Fixture;
@@ -285,9 +284,7 @@ fn invalid_template_is_rejected_with_a_specific_error() {
     bad.attributes
         .push(Attribute { number: AttributeType::Token.number(), value: vec![9, 9] });
     let find = FindObjects { template: Some(bad), ..FindObjects::default() };
-    connection
-        .send(9_999, &crate::connection::message(Ask::FindObjects(find.clone())))
-        .unwrap();
+    connection.send(9_999, &crate::connection::message(Ask::FindObjects(find))).unwrap();
     connection.reply();
     let all = FindObjects {
         after: u64::MAX,
@@ -297,6 +294,5 @@ fn invalid_template_is_rejected_with_a_specific_error() {
     };
     connection.send(10_000, &crate::connection::message(Ask::FindObjects(all))).unwrap();
     connection.reply();
-    assert!(!find.encode_to_vec().is_empty());
     fixture.assert_unharmed("templates");
 }
