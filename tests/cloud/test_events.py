@@ -5,6 +5,7 @@ import datetime
 import json
 import os
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -179,3 +180,21 @@ def test_a_daily_file_of_version_0_3_enters_the_history(sqlite_cloud):
     trail = account.client("cloudtrail")
     wait_for(lambda: look_up(trail, {"EventId": "old"}) and "old" in logged(sqlite_cloud.directory / "events/archive"))
     assert "presigned" not in str(look_up(trail)) + str(sqlite_cloud.events())
+
+
+@pytest.mark.slow
+def test_the_memory_for_a_burst_of_events_is_returned():
+    with Cloud() as cloud, ThreadPoolExecutor(8) as threads:
+        kms = cloud.create_account().kms
+        key = kms.create_key()["KeyMetadata"]["KeyId"]
+        policy = kms.get_key_policy(KeyId=key)["Policy"] + " " * 30_000
+        status = Path(f"/proc/{cloud.front_end.process.pid}/status")
+
+        def mebibytes():
+            return int(status.read_text().split("RssAnon:")[1].split()[0]) >> 10
+
+        before = mebibytes()
+        for _ in range(6):
+            list(threads.map(lambda _: kms.put_key_policy(KeyId=key, Policy=policy), range(200)))
+            time.sleep(3)
+        wait_for(lambda: mebibytes() < before + 20)

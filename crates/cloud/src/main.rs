@@ -1,6 +1,9 @@
 //! `casemate-cloud`: the provider's side, which serves AWS's APIs over Casemate clusters.
-#![forbid(unsafe_code)]
+//!
+//! The only `unsafe` is the call of `mallopt` in `allocator.rs`.
+#![deny(unsafe_code)]
 
+mod allocator;
 mod backend;
 mod backup;
 mod commands;
@@ -24,6 +27,7 @@ use clap::Parser as _;
 const LOG: Log = Log { program: "casemate-cloud", variable: "CASEMATE_CLOUD_LOG" };
 
 fn main() -> ExitCode {
+    allocator::release_large_buffers();
     let command = commands::Command::parse();
     let filter = if command.is_server() { "info,sqlx=error" } else { "warn,sqlx=error" };
     LOG.start(filter).and_then(|()| command.run()).unwrap_or_else(|error| {

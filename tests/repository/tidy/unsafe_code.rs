@@ -3,10 +3,12 @@
 use crate::tree::{Tree, Violation, code, has_word};
 
 /// Where `unsafe` is allowed, and why.
-const BOUNDARIES: [(&str, &str); 9] = [
+const BOUNDARIES: [(&str, &str); 11] = [
     ("crates/crypto/", "calls AWS-LC"),
     ("crates/platform/", "calls the SEV guest driver"),
     ("crates/appliance/", "mounts file systems and loads kernel modules"),
+    ("crates/cloud/src/allocator.rs", "configures glibc's allocator"),
+    ("crates/cloud/src/main.rs", "must allow it in `allocator.rs`"),
     ("crates/pkcs11/", "is called by C"),
     ("crates/jni/src/lib.rs", "is called by the JVM"),
     ("crates/ksp/", "is called by Windows"),
