@@ -46,6 +46,11 @@ fn log_in(config: &Config) -> Result<(), String> {
     result.map(drop).map_err(|error| error.to_string())
 }
 
+/// Only a refusal needs the short deadline.
+fn assert_accepted(config: &Config) {
+    log_in(&Config { deadline: std::time::Duration::from_secs(60), ..config.clone() }).unwrap();
+}
+
 #[test]
 fn required_client_certificate_must_chain_to_the_ca() {
     let cluster = Cluster::start(Build::Plain).unwrap();
@@ -56,7 +61,7 @@ fn required_client_certificate_must_chain_to_the_ca() {
     let mut without = Config::load(&cluster.config_path()).unwrap();
     without.deadline = std::time::Duration::from_secs(3);
     // A certificate is harmless while the daemon does not request one.
-    log_in(&valid).unwrap();
+    assert_accepted(&valid);
     let daemon = cluster.path().join("hsm-1/hsmd.toml");
     let text = std::fs::read_to_string(&daemon).unwrap();
     let section = |required| {
@@ -73,11 +78,11 @@ fn required_client_certificate_must_chain_to_the_ca() {
         cluster.dev(&["start", "1"]).unwrap();
     };
     restart(false);
-    log_in(&valid).unwrap();
-    log_in(&without).unwrap();
+    assert_accepted(&valid);
+    assert_accepted(&without);
     assert!(log_in(&foreign).is_err());
     restart(true);
-    log_in(&valid).unwrap();
+    assert_accepted(&valid);
     let refused = log_in(&without).unwrap_err();
     assert!(refused.contains("requires a client certificate"), "{refused}");
     assert!(log_in(&foreign).is_err());

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use casemate_client::{Client, Config};
+use casemate_client::{Client, ClientError, Config};
 use casemate_protocol::messages::{Ask, Empty};
 use casemate_tests::{Build, Cluster, program};
 use nix::sys::signal::{Signal, kill};
@@ -87,7 +87,12 @@ impl Fixture {
         }
         let client = Client::new(config);
         let role = Some(casemate_protocol::Role::CryptoUser);
-        client.log_in("app", casemate_tests::USER_PASSWORD, role).unwrap();
+        // On a busy machine, hashing the password can take longer than a short deadline.
+        let start = Instant::now();
+        while let Err(error) = client.log_in("app", casemate_tests::USER_PASSWORD, role) {
+            let is_late = matches!(error, ClientError::DeadlineExceeded { .. });
+            assert!(is_late && start.elapsed() < TIMEOUT, "{error}");
+        }
         client
     }
 
