@@ -89,7 +89,7 @@ def test_only_listed_hosts_serve_and_the_first_list_precedes_the_key():
 
 @pytest.mark.slow
 def test_failures_and_upgrades_need_no_human():
-    hosts = [MeasuredHost(zone) for zone in "aabbcc"]
+    hosts = [MeasuredHost(zone) for zone in "aaabbcc"]
     with pool(hosts) as cloud:
         cluster = bring_up(cloud, hosts, "ab")
         assert len(members(cloud, cluster)) == 3, "it has a witness"
@@ -118,11 +118,14 @@ def test_failures_and_upgrades_need_no_human():
         wait_for(lambda: "Not on the accept list" in console(cluster))
         generate_key(cluster, "while unlisted")
         before = len(steps(cloud, cluster.id))
-        # The witness's zone first, or it would take an HSM's spare.
-        for host in reversed(hosts):
-            if host.address not in old:
-                host.reimage(2)
-        new = {host.address for host in hosts} - old
+        *spares, witness_spare = [host for host in hosts if host.address not in old]
+        for host in spares:
+            host.reimage(2)
+        # The witness waits for a host in its own zone, although another is free.
+        wait_for(lambda: old.isdisjoint(cluster.addresses()), lambda: (cloud.report(), cluster.describe()))
+        wait_for_message(cluster, "capacity")
+        witness_spare.reimage(2)
+        new = {*cluster.addresses(), witness_spare.address}
         wait_for(lambda: members(cloud, cluster) == new, lambda: (cloud.report(), cluster.describe()))
         cluster.wait("ACTIVE", 2)
         changes = [step for _, step in steps(cloud, cluster.id)[before:] if step in ("provision", "destroy", "admit")]

@@ -19,10 +19,10 @@ use super::monitor::Monitor;
 use super::observation::{Observation, View};
 use super::placement::claim_addresses;
 use super::plan::{ClusterKind, Custodian, Plan};
-use super::record::{Deployment, Instance, LastBackup, Phase};
+use super::record::{Deployment, Instance, LastBackup, Phase, Slot};
 use super::step::{Action, Step};
 use crate::config::HostingConfig;
-use crate::driver::{Bootstrap, CLIENT_PORT, Launch, PEER_PORT};
+use crate::driver::{Bootstrap, CLIENT_PORT, Launch, PEER_PORT, Vacancy};
 use crate::files;
 use crate::site::Site;
 use crate::site::error::{HostingError, Result, invalid, waiting};
@@ -140,12 +140,26 @@ impl<'a> Executor<'a> {
         event.record();
     }
 
+    /// The hosts that a new daemon in `slot` may take, if the driver has a pool.
+    fn vacancies(&self, slot: &Slot) -> Option<Vec<Vacancy>> {
+        let pool = self.site.driver.inventory()?;
+        let mut free = pool.vacancies(self.terms().as_ref());
+        let serving = self.record.instances.iter().find(|it| {
+            it.slot.id == slot.id && it.phase == Phase::Member && self.seen.health(it).is_some()
+        });
+        // A member that still serves waits for a host in its zone, rather than crowd another zone.
+        if let Some(member) = serving {
+            let zone = pool.zone(member.provider_ip);
+            free.retain(|host| Some(host.zone) == zone || slot.zone.ends_with(host.zone));
+        }
+        Some(free)
+    }
+
     fn save(&mut self, mut next: Deployment) -> Result<()> {
         let (site, before) = (self.site, &self.record);
         next.revision = before.revision + 1;
-        let needs_host = next.instances.iter().any(|it| it.provider_ip.is_unspecified());
-        let pool = site.driver.inventory().filter(|_| needs_host);
-        let vacancies = pool.map(|pool| pool.vacancies(self.terms().as_ref())).unwrap_or_default();
+        let unplaced = next.instances.iter().find(|it| it.provider_ip.is_unspecified());
+        let vacancies = unplaced.and_then(|it| self.vacancies(&it.slot)).unwrap_or_default();
         site.runtime.block_on(async {
             let mut transaction = site.database.begin().await?;
             // A restored database can repeat a revision, so the whole record is compared.

@@ -13,6 +13,8 @@ pub trait Inventory {
     /// The hosts that are in standby and could serve an attested cluster with these terms, or
     /// without terms any other cluster. Some may be reserved.
     fn vacancies(&self, terms: Option<&Custody>) -> Vec<Vacancy>;
+    /// The letter of a host's availability zone.
+    fn zone(&self, address: Ipv4Addr) -> Option<char>;
     /// The state of every host.
     fn hosts(&self) -> io::Result<Vec<HostReport>>;
     /// Stops and zeroizes the daemons whose hosts did not answer when that was due. `is_safe` tells

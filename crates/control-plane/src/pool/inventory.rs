@@ -75,6 +75,10 @@ impl Inventory for PoolDriver {
         free.into_iter().map(|it| Vacancy { address: it.address, zone: it.zone }).collect()
     }
 
+    fn zone(&self, address: Ipv4Addr) -> Option<char> {
+        self.hosts.entry(address).ok().map(|entry| entry.zone)
+    }
+
     fn hosts(&self) -> io::Result<Vec<HostReport>> {
         let survey = self.hosts.survey();
         let allocated = self.run(allocations(&self.database, PROVIDER_POOL))?;
