@@ -1,5 +1,7 @@
 """The pool driver, with standby daemons on loopback addresses."""
 
+import re
+
 import pytest
 from backup_store import wait_until_shipped
 from daemons import delete_hsms, generate_key, has_key, steps
@@ -119,6 +121,7 @@ def test_a_witness_takes_a_host_and_is_replaced():
         cloud.host(first).kill()
         wait_for(witnesses, cloud.report)
         wait_for(lambda: sum(step == "admit" and "witness" in name for name, step in steps(cloud)) >= 2)
+        wait_for(lambda: len(re.findall(r'"votes": ?true', cluster.casemate("cluster", "status", "--json", check=False).stdout)) == 3)
         cluster.wait("ACTIVE", 2)
         cloud.host(first).start()
         cloud.wait_for_state(cloud.host(first), "free")
