@@ -162,4 +162,11 @@ wait_for() {
     done
 }
 
-free_port() { /usr/bin/python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])'; }
+# Below the ephemeral range, so that no connection takes it before the server does, and free on every address.
+free_port() {
+    local port
+    for port in $(shuf -i 20000-32000 -n 20); do
+        /usr/bin/python3 -c "import socket; socket.socket().bind(('', $port))" 2>/dev/null && echo "$port" && return
+    done
+    return 1
+}
