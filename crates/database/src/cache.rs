@@ -22,9 +22,26 @@ struct Entries<V> {
     /// The keys that are being loaded. An invalidation removes its key, and the load is then not
     /// stored. Loads of other keys are, so one tenant's writes do not keep another's out.
     loading: HashMap<String, Arc<()>>,
+    /// Evicted to make room, and dropped one for each insertion. Dropping all at once would be
+    /// charged to the account whose call filled the cache, and could throttle it.
+    displaced: Vec<(String, Arc<V>)>,
 }
 
 impl<V> Entries<V> {
+    fn new() -> Self {
+        Self { values: HashMap::new(), loading: HashMap::new(), displaced: Vec::new() }
+    }
+
+    fn insert(&mut self, key: String, value: Arc<V>, capacity: usize) {
+        if self.values.len() >= capacity {
+            // Hash order is random, so this evicts a random eighth.
+            let mut position = (0..8).cycle();
+            self.displaced.extend(self.values.extract_if(|_, _| position.next() == Some(0)));
+        }
+        self.displaced.pop();
+        self.values.insert(key, value);
+    }
+
     fn evict(&mut self, key: Option<&str>) {
         if let Some(key) = key {
             self.values.remove(key);
@@ -89,8 +106,7 @@ impl<V: Send + Sync + 'static> Cache<V> {
     /// `rules` lists the tables from which the values are derived.
     #[must_use]
     pub fn new(database: &Database, capacity: usize, rules: &[(&'static str, Evict)]) -> Self {
-        let entries =
-            Arc::new(RwLock::new(Entries { values: HashMap::new(), loading: HashMap::new() }));
+        let entries = Arc::new(RwLock::new(Entries::new()));
         let (weak, rules) = (Arc::downgrade(&entries), rules.to_vec());
         database.shared.feed.subscribe(Box::new(move |changes| {
             let Some(entries) = weak.upgrade() else { return false };
@@ -120,13 +136,22 @@ impl<V: Send + Sync + 'static> Cache<V> {
         let Some(value) = Box::pin(load()).await?.map(Arc::new) else { return Ok(None) };
         let mut entries = self.entries.write().unwrap_or_else(PoisonError::into_inner);
         if registered.is_current(&entries) {
-            if entries.values.len() >= self.capacity {
-                // Hash order is random, so this evicts a random eighth.
-                let mut position = (0..8).cycle();
-                entries.values.retain(|_, _| position.next() != Some(0));
-            }
-            entries.values.insert(key.to_owned(), Arc::clone(&value));
+            entries.insert(key.to_owned(), Arc::clone(&value), self.capacity);
         }
         Ok(Some(value))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_cache_drops_one_value_for_each_that_it_takes() {
+        let (mut entries, value) = (Entries::new(), Arc::new(()));
+        for count in 1..=1_000 {
+            entries.insert(count.to_string(), Arc::clone(&value), 100);
+            assert_eq!(Arc::strong_count(&value) - 1, count.min(100));
+        }
     }
 }
