@@ -118,10 +118,10 @@ impl Feature {
 }
 
 /// The newest feature level that this build supports.
-pub const NEWEST: u32 = 3;
+pub const NEWEST: u32 = 4;
 
 /// Each level, and the first version (major, minor) that supports it. Earlier versions support level 0.
-const LEVELS: [(u32, (u64, u64)); 3] = [(1, (0, 2)), (2, (0, 3)), (NEWEST, (0, 4))];
+const LEVELS: [(u32, (u64, u64)); 4] = [(1, (0, 2)), (2, (0, 3)), (3, (0, 4)), (NEWEST, (0, 5))];
 
 /// Returns the newest level that a software version supports.
 pub(crate) fn level_of_version(version: &str) -> u32 {
@@ -172,7 +172,8 @@ mod tests {
             ("0.2.0-rc.1", 1),
             ("0.3.0", 2),
             ("0.4.0", 3),
-            ("1.0", 3),
+            ("0.5.0", 4),
+            ("1.0", 4),
             ("", 0),
         ] {
             assert_eq!(level_of_version(version), level, "{version}");
