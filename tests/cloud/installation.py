@@ -103,15 +103,13 @@ class FrontEnd:
 class Cloud(contextlib.ExitStack):
     """A context manager. Keyword arguments are keys and tables of cloud.toml."""
 
-    def __init__(self, front_ends=1, hsms=None, network=None, previous_release=False, **settings):
+    def __init__(self, front_ends=1, hsms=None, network=None, **settings):
         super().__init__()
         self.network = self.enter_context(loopback_network(network))
         self.directory = Path(self.enter_context(tempfile.TemporaryDirectory(prefix="casemate-cloud-")))
         self.ca = self.directory / "api-ca.crt"
         self.recovery_key = self.directory / "recovery.key"
         defaults = {"directory": ".", "network": f"127.{self.network}.128.0/17", "service_hsms": 1, "service_password_rounds": 1000}
-        if previous_release:
-            del defaults["service_password_rounds"]
         hsms = defaults | (hsms or {})
         kms = {"writes_per_second": 0, "rsa_generations_per_second": 0}
         self.settings = {"hsms": hsms, "kms": kms, "limits": {"requests_per_second": 0}} | settings

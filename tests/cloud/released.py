@@ -1,6 +1,6 @@
-"""A whole installation as a release wrote it. All its keys and credentials are test data.
+"""Installations and a backup store as a release wrote them. All their keys and credentials are test data.
 
-To write a release's fixture: CASEMATE_BIN=DIRECTORY_OF_PROGRAMS python tests/cloud/released.py
+To write a release's fixtures: CASEMATE_BIN=DIRECTORY_OF_PROGRAMS python tests/cloud/released.py
 """
 
 import base64
@@ -10,13 +10,18 @@ import shutil
 import tarfile
 
 import conftest  # noqa: F401 (clears the AWS clients' environment)
+from backup_store import directory_store, store_directory, wait_until_shipped
 from daemons import generate_key, instances
+from disasters import stop
 from installation import Cloud
 from kms_keys import connect, create, create_store, encrypt, import_material
+from measured import AttestedCluster, MeasuredHost, tables
+from pool import Host, Pool
 from processes import BIN, ROOT, run, wait_for
 from tenant import policy
 
 FIXTURES = ROOT / "tests/cluster/compatibility/cloud"
+STORES, ATTESTED = FIXTURES / "store", FIXTURES / "attested"
 # Stored data holds addresses, so fixtures have a network that no other test takes.
 NETWORK = 9
 CONTEXT = {"EncryptionContext": {"purpose": "fixture"}}
@@ -59,19 +64,28 @@ def write_principals(account, key):
     managed = account.iam.create_policy(PolicyName="describe", PolicyDocument=policy({"Action": "kms:DescribeKey", "Resource": "*"}))
     account.iam.attach_role_policy(RoleName="reader", PolicyArn=managed["Policy"]["Arn"])
     user = account.create_user("user", {"Action": "sts:AssumeRole", "Resource": role})
-    # Later releases refuse tag keys that differ only in case, but must load them.
-    account.iam.tag_user(UserName="user", Tags=[{"Key": "team", "Value": "web"}, {"Key": "Team", "Value": "payments"}])
+    account.iam.tag_user(UserName="user", Tags=[{"Key": "team", "Value": "web"}, {"Key": "project", "Value": "payments"}])
     keys = ("AccessKeyId", "SecretAccessKey")
     return {"role": role} | {name: {key: it.credentials[key] for key in keys} for name, it in [("root", account), ("grantee", grantee), ("user", user)]}
 
 
-def write():
+def archive(directory, folder):
     version = run(BIN / "casemate-cloud", "--version").stdout.split()[1]
-    with Cloud(network=NETWORK) as cloud:
+    folder.mkdir(exist_ok=True)
+    shutil.make_archive(str(folder / version), "xztar", directory, owner="root", group="root")
+
+
+def write_installation():
+    """Its store has two generations. The second has full backups and increments."""
+    with directory_store() as backup, Cloud(network=NETWORK, backup=backup) as cloud:
         account = cloud.create_account()
         manifest = {"account": account.id} | write_keys(account)
+        wait_until_shipped(cloud)
+        cloud.command("backup-store", "claim")
+        wait_for(lambda: len(list(store_directory(cloud).glob("backups/*/metadata"))) == 2)
         manifest |= write_principals(account, manifest["rotated"])
         cluster = account.create_cluster().bring_up("ab")
+        wait_until_shipped(cloud, cluster)
         generate_key(cluster, "tenant-key")
         store = create_store(cluster)
         assert connect(account.kms, store) == "CONNECTED"
@@ -81,8 +95,8 @@ def write():
         cluster.directory.rename(cloud.directory / "customer")
         cloud.command("backup", "--output", cloud.directory / "saved")
         (cloud.directory / MANIFEST).write_text(json.dumps(manifest, indent=1))
-        cloud.front_end.process.terminate()
-        cloud.front_end.process.wait()
+        wait_until_shipped(cloud, cluster)
+        stop(cloud)
         cloud.command("stop-hsms")
         # The front end writes these again at each start, and they name this machine's paths.
         for directory in instances(cloud):
@@ -91,17 +105,52 @@ def write():
                     file.unlink()
         for file in [*cloud.directory.glob("log-*"), *cloud.directory.glob("customer/*.bak")]:
             file.unlink()
-        FIXTURES.mkdir(exist_ok=True)
-        shutil.make_archive(str(FIXTURES / version), "gztar", cloud.directory, owner="root", group="root")
+        archive(cloud.directory, FIXTURES)
+        archive(store_directory(cloud), STORES)
+
+
+def attested_pool():
+    """A host for the service cluster, three for an attested cluster and its witness, and a spare."""
+    return Pool([Host("a"), *map(MeasuredHost, "abca")], network=NETWORK)
+
+
+def write_attested():
+    with attested_pool() as cloud:
+        account = cloud.create_account()
+        cluster = AttestedCluster(account)
+        cluster.sign_list(tables(cloud.hosts[1:], [1]))
+        cluster.submit(cluster.list)
+        cluster.bring_up("ab")
+        generate_key(cluster, "tenant-key")
+        cluster.set_list(tables(cloud.hosts[1:], [1, 2]))
+        manifest = {"account": account.id, "root": account.credentials, "cluster": cluster.id, "list_number": cluster.number}
+        manifest["backup"] = wait_for(cluster.backups)[0]["BackupId"]
+        (cloud.directory / MANIFEST).write_text(json.dumps(manifest, indent=1))
+        cluster.directory.rename(cloud.directory / "customer")
+        stop(cloud)
+        for host in cloud.hosts:
+            host.kill()
+            # `state` is the TPM's. The configuration names this machine's paths.
+            for file in host.directory.iterdir():
+                if file.name not in ("data", "state"):
+                    file.unlink()
+        for file in [*cloud.directory.glob("log-*"), *cloud.directory.glob("customer/*.bak")]:
+            file.unlink()
+        archive(cloud.directory, ATTESTED)
+
+
+def extract(fixture, directory):
+    with tarfile.open(fixture) as contents:
+        contents.extractall(directory)
 
 
 def unpack(fixture, cloud):
     """Fills the directory of a cloud that has not started, and returns the fixture's manifest."""
-    with tarfile.open(fixture) as archive:
-        archive.extractall(cloud.directory)
+    extract(fixture, cloud.directory)
     cloud.front_end.configure()
     return json.loads((cloud.directory / MANIFEST).read_text())
 
 
 if __name__ == "__main__":
-    write()
+    write_installation()
+    write_attested()

@@ -227,7 +227,7 @@ def test_a_front_end_of_the_previous_release_shares_the_database(engine):
     with contextlib.ExitStack() as stack:
         settings = {"database": stack.enter_context(Postgres()).url} if engine == "postgres" else {}
         with mock.patch("installation.BIN", programs):
-            cloud = stack.enter_context(Cloud(front_ends=2, previous_release=True, **settings))
+            cloud = stack.enter_context(Cloud(front_ends=2, **settings))
             load = stack.enter_context(Load(cloud))
         old, new = cloud.front_ends
         new.kill()

@@ -1,24 +1,52 @@
-"""Installations that earlier releases wrote open whole."""
+"""Installations and backup stores that earlier releases wrote open whole."""
 
 import base64
 import contextlib
 import shutil
 
 import pytest
+from backup_store import delete_state, directory_store, drill, kill_everything, restore, store_directory, wait_until_shipped
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
-from daemons import has_key, instances
+from daemons import generate_key, has_key, instances
 from installation import Cloud
 from kms_keys import assert_decrypts, create, encrypt, state
+from measured import tables
 from processes import wait_for
-from released import CONTEXT, FIXTURES, NETWORK, unpack
-from tenant import Account, Cluster, refused
+from released import ATTESTED, CONTEXT, FIXTURES, NETWORK, STORES, attested_pool, extract, unpack
+from tenant import ADMIN, Account, Cluster, refused
 
 
-@pytest.fixture(params=sorted(FIXTURES.glob("*.tar.gz")), ids=lambda path: path.name)
+def fixture_for_each(folder):
+    """The tests of all releases but the newest are slow."""
+    *older, newest = sorted(folder.glob("*.tar.*"))
+    return pytest.fixture(params=[*(pytest.param(it, marks=pytest.mark.slow) for it in older), newest], ids=lambda path: path.name)
+
+
+@fixture_for_each(FIXTURES)
 def released(request):
     with contextlib.closing(Cloud(network=NETWORK)) as cloud:
         yield cloud, unpack(request.param, cloud)
+
+
+@fixture_for_each(STORES)
+def released_with_store(request):
+    with directory_store() as backup, contextlib.closing(Cloud(network=NETWORK, backup=backup)) as cloud:
+        extract(request.param, store_directory(cloud))
+        written = unpack(FIXTURES / request.param.name, cloud)
+        # A disaster leaves directories of this name, which are the customer's.
+        yield cloud, written, (cloud.directory / "customer").rename(cloud.directory / "tmp-customer")
+
+
+@fixture_for_each(ATTESTED)
+def attested(request):
+    with contextlib.closing(attested_pool()) as cloud:
+        written = unpack(request.param, cloud)
+        for host in cloud.hosts:
+            cloud.configure(host)
+            host.start()
+        cloud.front_end.start()
+        yield cloud, written
 
 
 def assert_keys_work(root, written):
@@ -34,9 +62,8 @@ def assert_keys_work(root, written):
         assert_decrypts(kms, encrypt(kms, key))
 
 
-def test_keys_principals_and_clusters_of_a_release_work(released):
-    cloud, written = released
-    cloud.front_end.start()
+def assert_everything_works(cloud, written, customer):
+    """Returns the customer's cluster."""
     root = Account(cloud, written["account"], written["root"])
     assert_keys_work(root, written)
 
@@ -49,19 +76,76 @@ def test_keys_principals_and_clusters_of_a_release_work(released):
     assert root.iam.list_user_tags(UserName="user")["Tags"]
 
     cluster = Cluster(root, written["cluster"])
-    shutil.copytree(cloud.directory / "customer", cluster.directory, dirs_exist_ok=True)
+    shutil.copytree(customer, cluster.directory, dirs_exist_ok=True)
     cluster.wait("ACTIVE", 2)
     assert has_key(cluster, "tenant-key")
     wait_for(lambda: root.kms.describe_custom_key_stores()["CustomKeyStores"][0]["ConnectionState"] == "CONNECTED")
     assert_decrypts(root.kms, base64.b64decode(written["ciphertexts"][-1]), **CONTEXT)
     cloud.command("check-keys")
+    return cluster
+
+
+def test_keys_principals_and_clusters_of_a_release_work(released):
+    cloud, written = released
+    cloud.front_end.start()
+    assert_everything_works(cloud, written, cloud.directory / "customer")
 
 
 def test_the_backup_and_recovery_key_of_a_release_recover_its_service_cluster(released):
     cloud, written = released
     for directory in instances(cloud, "service-"):
         shutil.rmtree(directory)
-    (backup,) = cloud.directory.glob("saved/*.backup")
+    (backup,) = cloud.directory.glob("saved/service-1.*.backup")
     cloud.command("recover", "--backup", backup, "--recovery-key", cloud.recovery_key)
     cloud.front_end.start()
     assert_keys_work(Account(cloud, written["account"], written["root"]), written)
+
+
+@pytest.mark.slow
+def test_the_backup_store_of_a_release_is_drilled_and_restored(released_with_store):
+    cloud, written, customer = released_with_store
+    delete_state(cloud)
+    drill(cloud)
+    restore(cloud)
+    cloud.front_end.start()
+    assert_everything_works(cloud, written, customer)
+
+
+@pytest.mark.slow
+def test_an_upgraded_installation_continues_the_backup_store_of_its_release(released_with_store):
+    cloud, written, customer = released_with_store
+    cloud.front_end.start()
+    cluster = assert_everything_works(cloud, written, customer)
+    blob = encrypt(cluster.account.kms, create(cluster.account.kms))
+    generate_key(cluster, "after the upgrade")
+    wait_until_shipped(cloud, cluster)
+    kill_everything(cloud)
+    delete_state(cloud)
+    restore(cloud)
+    cloud.front_end.start()
+    cluster = assert_everything_works(cloud, written, customer)
+    assert_decrypts(cluster.account.kms, blob)
+    assert has_key(cluster, "after the upgrade")
+
+
+@pytest.mark.slow
+def test_an_attested_cluster_of_a_release_unseals_and_admits_a_listed_host(attested):
+    cloud, written = attested
+    cluster = Cluster(Account(cloud, written["account"], written["root"]), written["cluster"])
+    shutil.copytree(cloud.directory / "customer", cluster.directory, dirs_exist_ok=True)
+    cluster.wait("ACTIVE", 2)
+    assert has_key(cluster, "tenant-key")
+
+    # The stored list names the spare, so it joins without its customer.
+    cluster.create_hsm("a")
+    cluster.wait("ACTIVE", 3)
+    assert cloud.hosts[-1].address in [hsm["EniIp"] for hsm in cluster.describe()["Hsms"]]
+    cluster.configure()
+
+    # The next list continues the numbers of the stored one.
+    (cluster.directory / "next.toml").write_text(f'name = "production"\nnumber = {written["list_number"] + 1}\n{tables(cloud.hosts[1:], [1])}')
+    cluster.casemate("cluster", "accept-list", "sign", "next.toml", "--customer-key", "ca.key", "--customer-cert", "ca.crt", "--output", "next.pem")
+    cluster.casemate("cluster", "accept-list", "set", "next.pem", env=ADMIN)
+    assert cluster.casemate("cluster", "accept-list", "set", "accepted.pem", env=ADMIN, check=False).returncode != 0
+    generate_key(cluster, "after the upgrade")
+    assert has_key(cluster, "tenant-key")

@@ -1,0 +1,37 @@
+"""KMIP objects that earlier releases wrote open whole."""
+
+import pytest
+from gateways import Gateway
+from kmip.core.enums import State
+from kmip_wire import Kmip, Refused, attribute, named, uid
+from released_objects import FIXTURES, GCM, ReleasedCluster, plain
+
+
+@pytest.mark.parametrize("fixture", sorted(FIXTURES.glob("*.tar.gz")), ids=lambda path: path.name)
+def test_the_objects_of_a_release_are_found_used_and_changed(fixture):
+    with ReleasedCluster(fixture) as cluster:
+        cluster.start()
+        with Gateway(cluster) as gateway, Kmip(gateway.kmip_socket("alice")) as alice, Kmip(gateway.kmip_socket("bob")) as bob:
+            written = cluster.manifest
+            ids = {name: it["id"] for name, it in written["objects"].items()}
+            for name, it in written["objects"].items():
+                assert alice.get(it["id"]).hex() == it["material"], name
+                found = plain(alice.attributes(it["id"]))
+                assert [pair for pair in it["attributes"] if pair not in found] == [], name
+            assert sorted(alice.locate()) == sorted([*ids.values(), written["not_extractable"]])
+            assert alice.locate(named("active")) == alice.locate(attribute("Object Group", "databases")) == [ids["active"]]
+            assert bob.locate(named("active")) == [written["bobs"]]
+
+            encrypted = [(tag, bytes.fromhex(value)) for tag, value in written["encrypted"]]
+            assert alice.call("DECRYPT", uid(written["not_extractable"]), GCM, *encrypted).one("DATA") == b"text"
+            with pytest.raises(Refused, match="NOT_EXTRACTABLE"):
+                alice.get(written["not_extractable"])
+            with pytest.raises(Refused, match="ITEM_NOT_FOUND"):
+                alice.get(written["destroyed"])
+            with pytest.raises(Refused):
+                alice.create(named("secret"))
+
+            alice.call("ACTIVATE", uid(ids["pre-active"]))
+            assert alice.attributes(ids["pre-active"]).one("State") == State.ACTIVE.value
+            alice.call("DESTROY", uid(ids["secret"]))
+            assert alice.locate(named("secret")) == []
