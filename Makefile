@@ -1,5 +1,5 @@
 # `make up` starts a local cluster and signs something; `make test` is what CI runs.
-.PHONY: up cloud java windows release dist appliance docs check test test-all test-windows simulate bench faults fuzz fix install
+.PHONY: up cloud java windows release dist appliance docs check test test-all test-windows simulate bench faults faults-cluster faults-cloud fuzz fix install
 
 up:
 	tests/support/up
@@ -56,10 +56,17 @@ bench:
 	bench/run "$(or $(PARTS),$(if $(ARGUMENTS),core))" $(ARGUMENTS)
 
 # Breaks three HSMs under real applications for ten minutes, or MINUTES, and writes docs/reliability.md. Needs root.
-faults:
+# `make faults PARTS=cloud` breaks whole installations instead, one for each of SEEDS (faults/cloud/README.md).
+faults: $(addprefix faults-,$(or $(PARTS),cluster))
+
+faults-cluster:
 	tests/support/setup/install
 	cargo build --workspace --quiet
 	target/debug/casemate-faults --minutes $(or $(MINUTES),10) --report docs
+
+faults-cloud: $(if $(CASEMATE_BIN),,release)
+	tests/support/setup/install
+	faults/cloud/run --minutes $(or $(MINUTES),10) --seeds $(or $(SEEDS),1 2 3 4 5 6) --report docs/reliability.md
 
 # Installs what `make up` or `make release` built, as the packages lay it out: under DESTDIR, or on this machine.
 install:

@@ -13,6 +13,8 @@ use crate::history::OPERATIONS;
 use crate::schedule::Kind;
 
 const PAGE: &str = "reliability.md";
+/// Begins the last section, which `faults/cloud` writes.
+const CLOUD_HEADING: &str = "\n## The whole cloud\n";
 
 /// The conditions of the run.
 #[derive(Debug)]
@@ -139,7 +141,7 @@ pub(crate) fn write(folder: &Path, evidence: &Evidence, how: &Circumstances) -> 
     let text = format!(
         "# Reliability
 
-`make faults` generates this page. It runs {hsms} real HSMs, each with its own network namespace and disk, and real applications: threads that sign
+`make faults` generates this page, up to [the part on the whole cloud](#the-whole-cloud). It runs {hsms} real HSMs, each with its own network namespace and disk, and real applications: threads that sign
 and threads that generate, modify and delete keys through PKCS#11, nginx with its TLS key in the HSMs, and Java. It then injects one fault at a time.
 Here: {faults} faults in {minutes} minutes.
 
@@ -175,7 +177,9 @@ For usage and failure criteria, see [testing](internals/testing.md#real-faults);
         shown(*pause),
         versions.join(", "),
     );
-    std::fs::write(folder.join(PAGE), text).map_err(Error::io(PAGE))
+    let old = std::fs::read_to_string(folder.join(PAGE)).unwrap_or_default();
+    let cloud = old.find(CLOUD_HEADING).and_then(|start| old.get(start..)).unwrap_or_default();
+    std::fs::write(folder.join(PAGE), text + cloud).map_err(Error::io(PAGE))
 }
 
 #[cfg(test)]

@@ -1,0 +1,132 @@
+"""Judges a history. It does no I/O, and knows nothing of how faults are injected."""
+
+import bisect
+import itertools
+import math
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+
+from history import METADATA, SERVICE, Finished, History, HostDown, HostUp, Problem, Recovery, Sample, Verification, Write
+from surviving_copies import Copies, holds, restore_points
+
+# The manual's promises, in seconds: a restore has every older write, and `status` notices a fault that soon.
+RECOVERY_POINT = NOTICE = 10
+# Added to both: `status` answers from observations that are a few seconds old.
+STATUS_AGE = 5
+# By how many seconds the reported time of a copy may be too late.
+COPY_TIME_ERROR = 1
+# Of a cluster of three voters. No cluster of a run has more.
+MAJORITY = 2
+
+
+@dataclass(frozen=True)
+class Finding:
+    time: float
+    rule: str
+    text: str
+
+
+@dataclass(frozen=True)
+class Loss:
+    write: Write
+    verification: Verification
+    # Why nothing excuses it, or `None` if a recovery does.
+    objection: str | None
+
+
+def losses(history: History) -> Iterator[Loss]:
+    """Each time that a write stops holding. A write that stays lost is judged once."""
+    copies = Copies(history)
+    for write in history.of(Write):
+        since, is_lost = write.time, False
+        for verification in history.of(Verification):
+            if verification.time <= write.acknowledged:
+                continue
+            if holds(write, verification):
+                since, is_lost = verification.time, False
+            elif str(write.id) in verification.lost and not is_lost:
+                is_lost = True
+                recoveries = [it for it in history.of(Recovery) if it.stream in write.streams and since <= it.ended and it.time <= verification.ended]
+                objections = [objection(copies, write, it, verification) for it in recoveries]
+                is_excused = None in objections
+                yield Loss(write, verification, None if is_excused else "; ".join(map(str, objections)) or "no recovery reported the time of a copy")
+
+
+def objection(copies: Copies, write: Write, recovery: Recovery, verification: Verification) -> str | None:
+    """Why this recovery does not excuse the loss of the write."""
+    subject = f"{recovery.cause} of {recovery.stream}"
+    if (margin := recovery.copy_time - write.acknowledged) > COPY_TIME_ERROR:
+        return f"the {subject} reported a copy from {margin:.0f} s after the write"
+    survivor = copies.survivor(write, recovery, verification.time)
+    return survivor and f"at the {subject}, {survivor}"
+
+
+def acknowledged_writes_hold(history: History) -> Iterator[Finding]:
+    for loss in losses(history):
+        if loss.objection:
+            write, seen = loss.write, loss.verification.lost[str(loss.write.id)]
+            yield Finding(loss.verification.time, "lost write", f"{write.kind} {write.subject} (write {write.id}): {seen}; {loss.objection}")
+
+
+def clean_status_meets_the_recovery_point(history: History) -> Iterator[Finding]:
+    """A stream whose chains have no intact point from after a write cannot have that write."""
+    points = restore_points(history)
+    for stream in sorted({stream for write in history.of(Write) for stream in write.streams}):
+        writes = sorted((it for it in history.of(Write) if stream in it.streams), key=lambda it: it.acknowledged)
+        for sample in history.of(Sample):
+            due = bisect.bisect(writes, sample.time - RECOVERY_POINT - STATUS_AGE, key=lambda it: it.acknowledged)
+            # A cluster without HSMs has its last backup in the database.
+            if sample.findings or not due or not (stream in (METADATA, SERVICE) or sample.active_hsms):
+                continue
+            write, noticed = writes[due - 1], sample.time - NOTICE - STATUS_AGE
+            if not any(write.time < it.stored <= sample.ended and it.broken > max(noticed, it.stored) for it in points.get(stream, [])):
+                age = sample.time - write.acknowledged
+                yield Finding(sample.time, "recovery point", f"status is clean, but no restore of {stream} has a write from {age:.0f} s ago")
+
+
+def clean_status_survives_a_zone(history: History) -> Iterator[Finding]:
+    """A customer who has one HSM, or who sees that the cluster is not ACTIVE, has no such promise."""
+    unsafe_since: dict[str, float] = {}
+    for sample in history.of(Sample):
+        down = hosts_down_at(history, sample.time)
+        promised = {SERVICE} | {it.stream for it in sample.daemons if sample.active_hsms > 1}
+        layouts = {stream: sorted(it.zone for it in sample.daemons if it.stream == stream and it.is_running and it.host not in down) for stream in promised}
+        unsafe = {stream: zones for stream, zones in layouts.items() if len(zones) - max(map(zones.count, zones), default=0) < MAJORITY}
+        unsafe_since = {stream: unsafe_since.get(stream, sample.time) for stream in unsafe}
+        for stream, zones in unsafe.items():
+            if not sample.findings and sample.time - unsafe_since[stream] > NOTICE + STATUS_AGE:
+                yield Finding(sample.time, "zones", f"status is clean, but {stream} runs in the zones [{', '.join(zones)}]")
+
+
+def hosts_down_at(history: History, time: float) -> set[int]:
+    def latest(events: list[HostDown] | list[HostUp]) -> dict[int, float]:
+        return {it.host: it.time for it in events if it.time <= time}
+
+    up = latest(history.of(HostUp))
+    return {host for host, down in latest(history.of(HostDown)).items() if down > up.get(host, -math.inf)}
+
+
+def the_run_ends_in_order(history: History) -> Iterator[Finding]:
+    """Without these, a run could pass because nothing was checked."""
+    yield from (Finding(it.time, it.rule, it.text) for it in history.of(Problem))
+    if history.of(Problem):
+        return
+    if not history.of(Finished):
+        yield Finding(math.inf, "incomplete", "the run was interrupted")
+    verified = max((it.time for it in history.of(Verification)), default=-math.inf)
+    if not history.of(Write) or any(it.acknowledged >= verified for it in history.of(Write)):
+        yield Finding(math.inf, "incomplete", "there are no writes, or some were never verified")
+    if all(it.findings for it in history.of(Sample)):
+        yield Finding(math.inf, "incomplete", "status was never clean")
+
+
+CHECKS: list[Callable[[History], Iterator[Finding]]] = [
+    acknowledged_writes_hold,
+    clean_status_meets_the_recovery_point,
+    clean_status_survives_a_zone,
+    the_run_ends_in_order,
+]
+
+
+def check(history: History) -> list[Finding]:
+    return sorted(itertools.chain.from_iterable(it(history) for it in CHECKS), key=lambda it: it.time)

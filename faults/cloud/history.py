@@ -1,0 +1,184 @@
+"""What happened in a run, as one JSON object a line. Times are Unix seconds, and each event's `time` is its start."""
+
+import dataclasses
+import json
+import threading
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TypeVar
+
+# The streams of the backup store that every installation has. A customer's cluster has one under its id.
+METADATA, SERVICE = "metadata", "service-1"
+
+
+@dataclass(frozen=True)
+class Event:
+    time: float
+
+
+@dataclass(frozen=True)
+class Started(Event):
+    seed: int
+    version: str
+    build: str
+
+
+@dataclass(frozen=True)
+class Finished(Event):
+    """A history without it is of a run that was interrupted."""
+
+
+@dataclass(frozen=True)
+class Round(Event):
+    """A set of overlapping faults begins, in an installation that is clean and verified."""
+
+    number: int
+
+
+@dataclass(frozen=True)
+class Fault(Event):
+    ended: float
+    kind: str
+    detail: str
+
+
+@dataclass(frozen=True)
+class HostDown(Event):
+    host: int
+
+
+@dataclass(frozen=True)
+class HostUp(Event):
+    host: int
+
+
+@dataclass(frozen=True)
+class DiskLost(Event):
+    host: int
+
+
+@dataclass(frozen=True)
+class Command(Event):
+    """The operator or the customer did something. It is a `remedy` if the product named it."""
+
+    ended: float
+    words: list[str]
+    code: int
+    output: str
+    remedy: bool
+
+
+@dataclass(frozen=True)
+class Write(Event):
+    """An acknowledged key or revocation, which lasts only if all of its `streams` do."""
+
+    acknowledged: float
+    id: int
+    kind: str
+    subject: str
+    streams: list[str]
+    request_id: str | None = None
+
+
+@dataclass(frozen=True)
+class Verification(Event):
+    """Every write that was acknowledged before `time` was tried. Those that are not listed hold."""
+
+    ended: float
+    # What was seen instead, by the write's id as text.
+    lost: dict[str, str]
+    # Revocations of something that no longer exists.
+    moot: list[int]
+
+
+@dataclass(frozen=True)
+class Recovery(Event):
+    """A stream returned from a copy, which is said to have every write before `copy_time`."""
+
+    ended: float
+    stream: str
+    copy_time: float
+    cause: str
+    # The time that the operator passed as `--at`.
+    at: float | None = None
+
+
+@dataclass(frozen=True)
+class Stored(Event):
+    """The store accepted an object. A restore can end at a point."""
+
+    name: str
+    is_point: bool
+
+
+@dataclass(frozen=True)
+class Removed(Event):
+    name: str
+
+
+@dataclass(frozen=True)
+class Daemon:
+    name: str
+    stream: str
+    host: int
+    zone: str
+    is_running: bool
+    is_witness: bool
+
+
+@dataclass(frozen=True)
+class Sample(Event):
+    """What `status` said on one front end. It is clean if it has no findings."""
+
+    ended: float
+    findings: list[str]
+    daemons: list[Daemon]
+    # The number of the customer's HSMs, if the cluster and all of them are ACTIVE, and otherwise 0.
+    active_hsms: int
+
+
+@dataclass(frozen=True)
+class Problem(Event):
+    """A failure that needs no judgement, such as a panic."""
+
+    rule: str
+    text: str
+
+
+EVENTS = {kind.__name__: kind for kind in Event.__subclasses__()}
+E = TypeVar("E", bound=Event)
+
+
+class History:
+    def __init__(self, events: Iterable[Event]) -> None:
+        self.by_kind: dict[type, list] = {}
+        for event in sorted(events, key=lambda it: it.time):
+            self.by_kind.setdefault(type(event), []).append(event)
+
+    def of(self, kind: type[E]) -> list[E]:
+        """In the order of their times."""
+        return self.by_kind.get(kind, [])
+
+    @staticmethod
+    def load(path: Path) -> "History":
+        events = []
+        for line in path.read_text().splitlines():
+            fields = json.loads(line)
+            kind = EVENTS[fields.pop("event")]
+            if kind is Sample:
+                fields["daemons"] = [Daemon(**it) for it in fields["daemons"]]
+            events.append(kind(**fields))
+        return History(events)
+
+
+class Recorder:
+    """Writes each event at once, so that an interrupted run leaves its history."""
+
+    def __init__(self, path: Path) -> None:
+        self.file, self.lock = path.open("w", buffering=1), threading.Lock()
+
+    def add(self, event: Event) -> None:
+        line = json.dumps({"event": type(event).__name__} | dataclasses.asdict(event))
+        with self.lock:
+            self.file.write(line + "\n")

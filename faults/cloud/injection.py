@@ -1,0 +1,218 @@
+"""The faults and operator commands of a run. To add one, write a function and put it in `KINDS`."""
+
+import random
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from customer import Customer
+from history import METADATA, SERVICE, Problem, Recovery
+from testbed import ZONES, Testbed, format_time
+
+RESTORE_ATTEMPTS, RESTORE_PAUSE_SECONDS = 6, 5
+
+
+class Abandoned(Exception):
+    """The installation is down for good, and a `Problem` says why."""
+
+
+@dataclass(frozen=True)
+class Occasion:
+    """One occurrence of a fault."""
+
+    bed: Testbed
+    customer: Customer
+    chance: random.Random
+    duration: float
+    # The starts of this round and the earlier ones.
+    round_times: list[float]
+
+    def hosts_of(self, stream: str, witnesses: bool = True) -> list[int]:
+        return sorted(it.host for it in self.bed.daemons if it.stream == stream and it.is_running and (witnesses or not it.is_witness))
+
+    def some(self, hosts: list[int], count: int = 1) -> list[int]:
+        return self.chance.sample(hosts, min(count, len(hosts)))
+
+    def any_member(self) -> list[int]:
+        return self.some(self.hosts_of(self.chance.choice([SERVICE, self.customer.cluster.id])))
+
+    def take_down(self, hosts: list[int], seconds: float, lose_disks: bool = False) -> str:
+        with self.bed.hosts_down(hosts, lose_disks):
+            self.bed.pause(seconds)
+        return f"hosts {hosts}"
+
+
+def reboot_host(it: Occasion) -> str:
+    return it.take_down(it.any_member(), it.duration)
+
+
+def lose_host(it: Occasion) -> str:
+    return it.take_down(it.any_member(), it.duration, lose_disks=True)
+
+
+def stop_zone(it: Occasion) -> str:
+    zone = it.chance.choice(ZONES)
+    return it.take_down([index for index, host in enumerate(it.bed.cloud.hosts) if host.zone == zone], it.duration + 5)
+
+
+def stop_customer_hosts(it: Occasion) -> str:
+    return it.take_down(it.hosts_of(it.customer.cluster.id), it.duration)
+
+
+def lose_customer_disks(it: Occasion) -> str:
+    return it.take_down(it.some(it.hosts_of(it.customer.cluster.id, witnesses=False), it.chance.randint(1, 3)), 1, lose_disks=True)
+
+
+def lose_service_disks(it: Occasion) -> str:
+    return it.take_down(it.some(it.hosts_of(SERVICE), it.chance.randint(1, 3)), 1, lose_disks=True)
+
+
+def move_hosts(it: Occasion) -> str:
+    with it.bed.operator, it.bed.front_ends_down(), it.bed.hosts_down(range(len(it.bed.cloud.hosts))):
+        it.bed.move_hosts()
+    return f"from {it.bed.address_of(0)} on"
+
+
+def kill_front_end(it: Occasion) -> str:
+    index = it.chance.randrange(len(it.bed.cloud.front_ends))
+    with it.bed.front_ends_down([index], orderly=False):
+        it.bed.pause(it.duration)
+    return f"front end {index}"
+
+
+def rewind_database(it: Occasion, cause: str, copy: Callable[[], float], prepare: Callable[[], None], rewind: Callable[[], None]) -> str:
+    """The operator of a database knows how old its standby or dump is, so that time counts as reported."""
+    with it.bed.operator:
+        epoch, copy_time = it.bed.database.epoch, copy()
+    it.bed.pause(it.duration)
+    with it.bed.operator:
+        if it.bed.database.epoch != epoch:
+            return "overtaken by the loss of everything"
+        prepare()
+        began = time.time()
+        rewind()
+        it.bed.recorder.add(Recovery(began, time.time(), METADATA, copy_time, cause))
+    return f"back by {began - copy_time:.0f} s"
+
+
+def fail_over(it: Occasion) -> str:
+    database = it.bed.database
+    return rewind_database(it, "failover", database.stop_replication, lambda: None, database.fail_over)
+
+
+def roll_back_database(it: Occasion) -> str:
+    database, dump = it.bed.database, it.bed.cloud.directory / "dump"
+    return rewind_database(it, "rollback", lambda: database.dump(dump), lambda: database.load(dump), database.replace)
+
+
+def stall_store(it: Occasion) -> str:
+    with it.bed.store.stalled():
+        it.bed.pause(it.duration + 5)
+    return ""
+
+
+def throttle_store(it: Occasion) -> str:
+    it.bed.store.hang_next_upload()
+    for _ in range(round(it.duration / 4)):
+        it.bed.store.slow_down(1)
+        it.bed.pause(4)
+    return ""
+
+
+def roll_back_store(it: Occasion) -> str:
+    snapshot = it.bed.store.snapshot()
+    it.bed.pause(it.duration)
+    return f"{it.bed.store.return_to(snapshot)} objects"
+
+
+def operator_command(*words: str) -> Callable[[Occasion], str]:
+    """The other faults may make it fail, which must do no harm."""
+    return lambda it: f"exit code {it.bed.command(*words).code}"
+
+
+def rotate_recovery_key(it: Occasion) -> str:
+    bed = it.bed
+    with bed.operator:
+        key = bed.cloud.directory / f"recovery-{it.chance.getrandbits(32):08x}.key"
+        if code := bed.command("rotate-recovery-key", "--new-key", key).code:
+            return f"exit code {code}"
+        bed.recovery_keys.insert(0, key)
+        bed.needed_keys += 1
+        bed.newest_key_is_in_use = True
+        bed.restart_front_ends()
+    return key.name
+
+
+def lose_everything(it: Occasion, at: float | None = None) -> str:
+    bed = it.bed
+    with bed.operator, bed.front_ends_down(orderly=False):
+        with bed.hosts_down(range(len(bed.cloud.hosts)), lose_disks=True):
+            bed.database.lose()
+            bed.lose_front_end_disks()
+        # A rotation that `status` has not confirmed yet may be lost with the rest.
+        bed.newest_key_is_in_use = bed.needed_keys == 1
+        return restore(bed, at)
+
+
+def lose_everything_and_go_back(it: Occasion) -> str:
+    return lose_everything(it, at=it.chance.choice(it.round_times[-3:]))
+
+
+def restore(bed: Testbed, at: float | None) -> str:
+    """Repeats the command as the manual says, and adds only the options that it names."""
+    keys = bed.recovery_keys[: bed.needed_keys] if at is None else bed.recovery_keys
+    options = [] if at is None else ["--at", format_time(at)]
+    for attempt in range(1, RESTORE_ATTEMPTS + 1):
+        done = bed.command("restore", *options, *(word for key in keys for word in ("--recovery-key", key)), at=at)
+        if "The installation is restored" in done.output:
+            return " ".join([*options, f"attempt {attempt}, exit code {done.code}"])
+        if "--partial" in done.output and "--partial" not in options:
+            options.append("--partial")
+        elif "--recovery-key" in done.output and keys != bed.recovery_keys:
+            bed.recorder.add(Problem(done.time, "recovery key", f"the newest backup needs a retired key: {done.output.splitlines()[-1]}"))
+            keys = bed.recovery_keys
+        else:
+            bed.pause(RESTORE_PAUSE_SECONDS)
+    bed.recorder.add(Problem(time.time(), "not restored", done.output.strip()))
+    raise Abandoned
+
+
+def add_hsm(it: Occasion) -> str:
+    return "added" if it.customer.add_hsm() else "not added"
+
+
+def delete_hsm(it: Occasion) -> str:
+    hsms = sorted((it.customer.describe() or {}).get("Hsms", []), key=lambda hsm: hsm["AvailabilityZone"])
+    return "deleted" if hsms and it.customer.call("delete-hsm", HsmId=it.chance.choice(hsms)["HsmId"]) else "not deleted"
+
+
+@dataclass(frozen=True)
+class Kind:
+    description: str
+    # Returns when the fault is over, with a few words on what it hit.
+    inject: Callable[[Occasion], str]
+
+
+KINDS = {
+    "reboot": Kind("the host of an HSM or witness reboots slowly", reboot_host),
+    "host-loss": Kind("such a host is lost, and an empty one takes its address", lose_host),
+    "zone-outage": Kind("all hosts of a zone are down", stop_zone),
+    "cluster-outage": Kind("all hosts of the customer's cluster are down", stop_customer_hosts),
+    "customer-disks": Kind("some or all of the customer's HSMs lose their disks", lose_customer_disks),
+    "service-disks": Kind("some or all service HSMs lose their disks", lose_service_disks),
+    "new-addresses": Kind("all hosts get new addresses and keep their disks", move_hosts),
+    "front-end": Kind("a front end is killed", kill_front_end),
+    "failover": Kind("the database fails over to a lagging standby", fail_over),
+    "rollback": Kind("the database is replaced by an older dump", roll_back_database),
+    "store-stall": Kind("the store does not answer", stall_store),
+    "store-throttle": Kind("the store answers `SlowDown`, and one upload hangs", throttle_store),
+    "store-rollback": Kind("the store loses its newest objects", roll_back_store),
+    "rotate-recovery-key": Kind("`rotate-recovery-key`, and a restart of the front ends", rotate_recovery_key),
+    "rotate-escrow-key": Kind("`rotate-escrow-key`", operator_command("rotate-escrow-key")),
+    "rotate-secrets-key": Kind("`rotate-secrets-key`", operator_command("rotate-secrets-key")),
+    "new-generation": Kind("`backup-store claim`", operator_command("backup-store", "claim")),
+    "restore": Kind("every disk and the database are lost; `restore`", lose_everything),
+    "restore-at": Kind("the same; `restore --at` the start of this round or an earlier one", lose_everything_and_go_back),
+    "add-hsm": Kind("the customer adds an HSM", add_hsm),
+    "delete-hsm": Kind("the customer deletes an HSM, which may be the last", delete_hsm),
+}

@@ -1,0 +1,84 @@
+"""PostgreSQL with an asynchronous standby, and the ways in which it loses writes."""
+
+import contextlib
+import time
+from pathlib import Path
+from typing import Self
+
+from postgres import Postgres
+from processes import run, wait_for
+
+NAME = "casemate"
+SETTINGS = {"shared_buffers": "16MB", "max_connections": 100}
+
+
+class ReplicatedDatabase(contextlib.ExitStack):
+    """A context manager. The servers swap their two addresses at each failover."""
+
+    def __init__(self, first: str, second: str) -> None:
+        super().__init__()
+        self.addresses, self.url = (first, second), f"postgres://casemate@{first},{second}/{NAME}?sslmode=disable&pool_size=8"
+        # Counts the total losses. A lagging standby or a dump does not outlast one.
+        self.epoch = 0
+        self.standby: Postgres | None = None
+
+    def __enter__(self) -> Self:
+        self.primary = Postgres(self.addresses[0], **SETTINGS).__enter__()
+        self.callback(lambda: self.primary.__exit__())
+        self.callback(self.drop_standby)
+        self.primary.sql(f"CREATE DATABASE {NAME}")
+        self.renew_standby()
+        return self
+
+    def local_url(self, name: str) -> str:
+        return self.primary.url.replace("/postgres?", f"/{name}?")
+
+    def drop_standby(self) -> None:
+        if self.standby:
+            self.standby.__exit__()
+            self.standby = None
+
+    def renew_standby(self) -> None:
+        self.drop_standby()
+        (address,) = set(self.addresses) - {self.primary.address}
+        self.standby = Postgres(address, primary=self.primary, **SETTINGS).__enter__()
+
+    def stop_replication(self) -> float:
+        """Returns a time before which the standby has every write."""
+        standby = self.standby
+        assert standby
+        now, position = time.time(), self.primary.sql("SELECT pg_current_wal_lsn()")
+        wait_for(lambda: standby.sql(f"SELECT pg_last_wal_replay_lsn() >= '{position}'") == "t")
+        standby.kill()
+        return now
+
+    def fail_over(self) -> None:
+        """The primary is lost with its disk, while replication is stopped."""
+        assert self.standby
+        lost, self.primary, self.standby = self.primary, self.standby, None
+        lost.__exit__()
+        self.primary.start()
+        self.primary.promote()
+        self.renew_standby()
+
+    def dump(self, file: Path) -> float:
+        """Returns a time before which the dump has every write."""
+        now = time.time()
+        run("pg_dump", "--format=custom", "--file", file, self.local_url(NAME))
+        return now
+
+    def load(self, dump: Path) -> None:
+        """Prepares `replace`, which then takes only a moment."""
+        self.primary.sql("CREATE DATABASE next")
+        run("pg_restore", "--single-transaction", "--dbname", self.local_url("next"), dump)
+
+    def replace(self) -> None:
+        self.primary.sql(f"DROP DATABASE {NAME} WITH (FORCE)")
+        self.primary.sql(f"ALTER DATABASE next RENAME TO {NAME}")
+
+    def lose(self) -> None:
+        """Leaves an empty database."""
+        self.epoch += 1
+        self.primary.sql("CREATE DATABASE next")
+        self.replace()
+        self.renew_standby()

@@ -1,0 +1,80 @@
+"""Describes checked histories: briefly for the terminal, and as the cloud's part of docs/reliability.md."""
+
+import collections
+import itertools
+import os
+from pathlib import Path
+
+from checker import Finding, check, losses
+from history import Command, Fault, Finished, History, Recovery, Round, Sample, Started, Write
+
+HEADING = "## The whole cloud\n"
+EXAMPLES = 3
+
+
+def timeline(history: History) -> list[str]:
+    start = history.of(Started)[0].time
+    lines = [(it.time, f"round {it.number}") for it in history.of(Round)]
+    lines += [(it.time, f"  {it.kind} for {it.ended - it.time:.0f} s {it.detail}".rstrip()) for it in history.of(Fault)]
+    lines += [(it.time, f"  remedy: {name_of(it)}, exit code {it.code}") for it in history.of(Command) if it.remedy]
+    lines += [(it.ended, f"  {it.stream} is as of {it.copy_time - start:.0f} s, by {it.cause}") for it in history.of(Recovery)]
+    return [f"{time - start:5.0f} s {text}" for time, text in sorted(lines)]
+
+
+def name_of(command: Command) -> str:
+    """The command without its values."""
+    words = itertools.takewhile(lambda word: word == "--merge" or word.replace("-", "").isalpha() and word[0] != "-", command.words[:2])
+    return " ".join(words) if command.words[0] not in ("add-host", "adopt", "delete-hsm") else command.words[0]
+
+
+def summary(history: History, findings: list[Finding]) -> str:
+    started, excused = history.of(Started)[0], sum(not it.objection for it in losses(history))
+    counts = f"{len(history.of(Fault))} faults in {len(history.of(Round))} rounds, {len(history.of(Write))} writes"
+    lines = [f"seed {started.seed}: {counts}, {excused} excused losses, {len(findings)} findings", *timeline(history)]
+    for rule in dict.fromkeys(it.rule for it in findings):
+        found = [it for it in findings if it.rule == rule]
+        lines += [f"FOUND {rule}, at {it.time - started.time:.0f} s: {it.text}" for it in found[:EXAMPLES]]
+        lines += [f"FOUND {rule}: {len(found) - EXAMPLES} more"] if len(found) > EXAMPLES else []
+    return "\n".join(lines)
+
+
+def table(head: list[object], rows: list[list[object]]) -> str:
+    rule: list[object] = ["---"] * len(head)
+    return "".join(f"| {' | '.join(map(str, row))} |\n" for row in [head, rule, *rows])
+
+
+def minutes(history: History) -> float:
+    """From the first fault to the last verification."""
+    rounds, ends = history.of(Round), [*history.of(Finished), *history.of(Sample)[-1:]]
+    return (ends[0].time - rounds[0].time) / 60 if rounds and ends else 0
+
+
+def section(histories: list[History], descriptions: dict[str, str]) -> str:
+    findings = [(history.of(Started)[0].seed, it) for history in histories for it in check(history)]
+    runs: list[list[object]] = []
+    for history in histories:
+        seed, clean = history.of(Started)[0].seed, sum(not it.findings for it in history.of(Sample))
+        counts = len(history.of(Round)), len(history.of(Fault)), len(history.of(Write)), sum(not it.objection for it in losses(history))
+        runs.append([seed, f"{minutes(history):.0f}", *counts, f"{clean} of {len(history.of(Sample))}", sum(it == seed for it, _ in findings)])
+    kinds = collections.Counter(it.kind for history in histories for it in history.of(Fault))
+    remedies = collections.Counter(name_of(it) for history in histories for it in history.of(Command) if it.remedy)
+    programs = sorted({f"{it.build} builds of {it.version}" for history in histories for it in history.of(Started)})
+    first = {(seed, it.rule): it.text.splitlines()[-1] for seed, it in reversed(findings)}
+    verdict = "".join(f"- Seed {seed}, {rule}: {text}\n" for (seed, rule), text in sorted(first.items()))
+    return f"""{HEADING}
+`make faults PARTS=cloud` generates this section. Each run has two front ends, PostgreSQL with an asynchronous standby, a pool of nine hosts in three zones, and an S3 store,
+under KMS, IAM and PKCS#11 load. Its seed picks rounds of overlapping faults. After each round the run does only what `status` names, and then tries every acknowledged
+key and revocation. [The method](../faults/cloud/README.md) has the rules.
+
+Here: {kinds.total()} faults in {sum(map(minutes, histories)):.0f} minutes, with **{len(findings)}** findings. The runs shared {os.cpu_count()} cores, on {" and ".join(programs)}.
+{verdict and chr(10) + verdict}
+{table(["seed", "minutes", "rounds", "faults", "acknowledged writes", "excused losses", "`status` clean", "findings"], runs)}
+A loss is excused if a recovery reported a copy from before the write, and either no surviving copy had the write or `--at` left it out.
+
+{table(["fault", "what happens", "count"], [[f"`{kind}`", text, kinds[kind]] for kind, text in descriptions.items()])}
+{table(["remedy that `status` named", "count"], [[f"`{name}`", count] for name, count in remedies.most_common()])}"""
+
+
+def publish(page: Path, text: str) -> None:
+    """The section is the page's last."""
+    page.write_text(f"{page.read_text().partition(HEADING)[0].rstrip()}\n\n{text}")

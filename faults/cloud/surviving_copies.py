@@ -1,0 +1,90 @@
+"""Tells from a history which copies had a write. It never asks the product: it knows what reached the store, and which disks were lost."""
+
+import math
+from dataclasses import dataclass
+
+from history import METADATA, DiskLost, History, HostDown, Recovery, Removed, Round, Sample, Stored, Verification, Write
+
+# A running member of a cluster has a write this many seconds after its acknowledgement.
+REPLICATION_SECONDS = 5
+SAMPLE_AGE_MAX = 5
+
+
+@dataclass(frozen=True)
+class Point:
+    """An object at which a restore can end."""
+
+    name: str
+    stored: float
+    # When the store lost this object or an earlier one of its chain.
+    broken: float
+    # When the chain's previous point was stored. The shipper read this point's content after that.
+    read_after: float
+
+
+def restore_points(history: History) -> dict[str, list[Point]]:
+    """By stream. Names are backups/GENERATION/STREAM/CHAIN/SEQUENCE."""
+    removals: dict[str, list[float]] = {}
+    for removed in history.of(Removed):
+        removals.setdefault(removed.name, []).append(removed.time)
+    points: dict[str, list[Point]] = {}
+    # For each name: when its chain breaks, and when the last point up to it was stored.
+    chains: dict[tuple[str, int], tuple[float, float]] = {}
+    for stored in history.of(Stored):
+        parts = stored.name.split("/")
+        if len(parts) != 5 or parts[0] != "backups":
+            continue
+        chain, sequence = "/".join(parts[:4]), int(parts[4])
+        broken, read_after = chains.get((chain, sequence - 1), (math.inf if sequence == 0 else -math.inf, -math.inf))
+        broken = min([broken, *(time for time in removals.get(stored.name, []) if time >= stored.time)])
+        chains[chain, sequence] = broken, stored.time if stored.is_point else read_after
+        if stored.is_point:
+            points.setdefault(parts[2], []).append(Point(stored.name, stored.time, broken, read_after))
+    return points
+
+
+def holds(write: Write, verification: Verification) -> bool:
+    return str(write.id) not in verification.lost and write.id not in verification.moot
+
+
+class Copies:
+    def __init__(self, history: History) -> None:
+        self.history, self.points = history, restore_points(history)
+
+    def survivor(self, write: Write, recovery: Recovery, until: float) -> str | None:
+        """Describes a copy that certainly had the write, that the recovery was free to use, and that lasted until then."""
+        return self.in_store(write, recovery, until) or self.on_disk(write, recovery, until)
+
+    def in_store(self, write: Write, recovery: Recovery, until: float) -> str | None:
+        cutoff = recovery.time if recovery.at is None else recovery.at
+        intact = [point for point in self.points.get(recovery.stream, []) if point.stored < cutoff and point.broken > until]
+        for start, end in self.periods_with(write, recovery.stream, cutoff):
+            for point in intact:
+                if start < point.read_after and point.stored < end:
+                    return f"the store had it in {point.name}"
+        return None
+
+    def periods_with(self, write: Write, stream: str, cutoff: float) -> list[tuple[float, float]]:
+        """When the running installation certainly had the write: from each proof of that to the next event that could undo it."""
+        proofs = [(write.time, write.acknowledged)]
+        for verification in self.history.of(Verification):
+            if write.acknowledged < verification.time < cutoff:
+                proofs = [*proofs, (verification.time, verification.ended)] if holds(write, verification) else []
+        risks = [it.time for it in self.history.of(Recovery) if it.stream == stream]
+        risks += [it.time for it in self.history.of(DiskLost) if stream != METADATA]
+        return [(proven, min((time for time in risks if time > began), default=math.inf)) for began, proven in proofs]
+
+    def on_disk(self, write: Write, recovery: Recovery, until: float) -> str | None:
+        """Considers the HSMs that were healthy when the round began, and still were members when its last disk was lost."""
+        began = max((it.time for it in self.history.of(Round) if it.time <= recovery.time), default=math.inf)
+        disks = [it for it in self.history.of(DiskLost) if began <= it.time <= until]
+        if not disks:
+            return None
+        replicated = write.acknowledged + REPLICATION_SECONDS
+        absent = {it.host for it in disks} | {it.host for it in self.history.of(HostDown) if began <= it.time <= replicated}
+        members = self.hsms_at(began, recovery.stream) & self.hsms_at(disks[-1].time, recovery.stream)
+        return next((f"{name} had it on host {host}" for name, host in sorted(members) if host not in absent and replicated < disks[-1].time), None)
+
+    def hsms_at(self, time: float, stream: str) -> set[tuple[str, int]]:
+        samples = [it for it in self.history.of(Sample) if time - SAMPLE_AGE_MAX <= it.time <= time and it.daemons]
+        return {(it.name, it.host) for sample in samples[-1:] for it in sample.daemons if it.stream == stream and not it.is_witness}

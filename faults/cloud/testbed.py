@@ -1,0 +1,183 @@
+"""A run's installation: two front ends, a replicated database, a pool in three zones and an S3 store."""
+
+import collections
+import contextlib
+import datetime
+import re
+import shutil
+import threading
+import time
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Any
+
+from history import METADATA, SERVICE, Command, Daemon, DiskLost, HostDown, HostUp, Recorder, Recovery
+from pool import Host, Pool
+from processes import loopback_network
+from replicated_database import ReplicatedDatabase
+from store_proxy import StoreProxy
+
+ZONES = "abc"
+# Each zone has a host for a service HSM, one for a customer's HSM or witness, and a spare.
+HOSTS_PER_ZONE = 3
+# Shorter than many outages of a run, so that HSMs are replaced.
+GRACE_SECONDS = 8
+COMMAND_SECONDS = 700
+TIME = r"\d{4}-\d\d-\d\dT[\d:.]+Z"
+
+
+def parse_time(text: str) -> float:
+    return datetime.datetime.fromisoformat(text).timestamp()
+
+
+def format_time(seconds: float) -> str:
+    return datetime.datetime.fromtimestamp(seconds, datetime.UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def reported_copies(output: str) -> dict[str, float]:
+    """The times of the copies that `restore` or `recover` has used, by stream."""
+    times = dict(re.findall(rf"^copy (\S+) ({TIME}) ", output, re.MULTILINE))
+    # Release 0.4.0 reports one time for everything.
+    if not times and (whole := re.search(rf"up to ({TIME})", output)):
+        times = dict.fromkeys([METADATA, SERVICE, *re.findall(r"\bcluster-[a-z2-7]+", output)], whole[1])
+    return {stream: parse_time(text) for stream, text in times.items()}
+
+
+class Testbed(contextlib.ExitStack):
+    """A context manager. Hosts and front ends are known by their index, and stay down until their last fault ends."""
+
+    def __init__(self, recorder: Recorder, logs: Path) -> None:
+        super().__init__()
+        self.recorder, self.logs = recorder, logs
+        # There is one operator, who does one thing at a time.
+        self.operator = threading.RLock()
+        self.hosts_lock, self.front_ends_lock = threading.RLock(), threading.RLock()
+        self.host_faults: collections.Counter[int] = collections.Counter()
+        self.front_end_faults: collections.Counter[int] = collections.Counter()
+        self.is_ending = threading.Event()
+        # The daemons as `status` last listed them.
+        self.daemons: list[Daemon] = []
+        self.moves = 0
+
+    def start(self, s3: Any, backup: dict[str, Any], prefix: str) -> None:
+        network = self.enter_context(loopback_network())
+        self.store = self.enter_context(StoreProxy(f"127.{network}.1.1", s3, prefix, self.recorder))
+        self.database = self.enter_context(ReplicatedDatabase(f"127.{network}.2.1", f"127.{network}.2.2"))
+        hosts, hsms = [Host(zone) for zone in ZONES * HOSTS_PER_ZONE], {"service_hsms": 3, "grace_seconds": GRACE_SECONDS}
+        self.cloud = self.enter_context(Pool(hosts, front_ends=2, hsms=hsms, database=self.database.url, backup=backup | self.store.settings))
+        self.callback(self.save_logs)
+        # The newest comes first. Only the first `needed_keys` of them may be needed for the newest backup.
+        self.recovery_keys: list[Path] = [self.cloud.recovery_key]
+        self.needed_keys = 1
+        self.newest_key_is_in_use = True
+
+    def save_logs(self) -> None:
+        for log in self.cloud.directory.glob("log-*"):
+            shutil.copy(log, self.logs / f"front-end-{log.name.removeprefix('log-')}.log")
+        for index, host in enumerate(self.cloud.hosts):
+            shutil.copy(host.directory / "log", self.logs / f"host-{index}.log")
+
+    def pause(self, seconds: float) -> None:
+        self.is_ending.wait(seconds)
+
+    def command(self, *words: object, remedy: bool = False, at: float | None = None) -> Command:
+        """Runs `casemate-cloud` as the operator, and records the recoveries that it reports."""
+        with self.operator:
+            began, arguments = time.time(), list(map(str, words))
+            done = self.cloud.command(*arguments, check=False, timeout=COMMAND_SECONDS)
+            command = Command(began, time.time(), arguments, done.returncode, done.stdout + done.stderr, remedy)
+        self.recorder.add(command)
+        if arguments[0] in ("restore", "recover") and "--merge" not in arguments:
+            for stream, copy_time in reported_copies(done.stdout).items():
+                self.recorder.add(Recovery(began, command.ended, stream, copy_time, arguments[0], at))
+        return command
+
+    @contextlib.contextmanager
+    def hosts_down(self, indexes: Iterable[int], lose_disks: bool = False) -> Iterator[None]:
+        chosen = list(indexes)
+        with self.hosts_lock:
+            for index in chosen:
+                self.host_faults[index] += 1
+                self.recorder.add(HostDown(time.time(), index))
+                self.cloud.hosts[index].kill()
+            for index in chosen if lose_disks else []:
+                self.recorder.add(DiskLost(time.time(), index))
+                with contextlib.suppress(FileNotFoundError):
+                    self.cloud.hosts[index].wipe()
+        try:
+            yield
+        finally:
+            with self.hosts_lock:
+                for index in chosen:
+                    self.host_faults[index] -= 1
+                    if not self.host_faults[index]:
+                        self.cloud.hosts[index].start()
+                        self.recorder.add(HostUp(time.time(), index))
+
+    @contextlib.contextmanager
+    def front_ends_down(self, indexes: Iterable[int] = (0, 1), orderly: bool = True) -> Iterator[None]:
+        chosen = list(indexes)
+        with self.front_ends_lock:
+            for index in chosen:
+                self.front_end_faults[index] += 1
+                front_end = self.cloud.front_ends[index]
+                if orderly:
+                    front_end.process.terminate()
+                    with contextlib.suppress(Exception):
+                        front_end.process.wait(30)
+                front_end.kill()
+        try:
+            yield
+        finally:
+            with self.front_ends_lock:
+                self.front_end_faults.subtract(chosen)
+                self.start_front_ends()
+
+    def start_front_ends(self) -> None:
+        """Starts those that should run and do not, as a service manager does."""
+        with self.front_ends_lock:
+            for index, front_end in enumerate(self.cloud.front_ends):
+                if not self.front_end_faults[index] and front_end.process.poll() is not None:
+                    front_end.start(wait=False)
+
+    def restart_front_ends(self) -> None:
+        for index in range(len(self.cloud.front_ends)):
+            with self.front_ends_down([index]):
+                pass
+
+    def list_hosts(self) -> None:
+        """Writes `pool.hosts`, which front ends read when they start."""
+        self.cloud.settings["pool"] = {"hosts": [{"address": host.address, "zone": host.zone} for host in self.cloud.hosts]}
+        for front_end in self.cloud.front_ends:
+            front_end.configure()
+
+    def address_of(self, index: int) -> str:
+        return f"127.{self.cloud.network}.{128 + self.moves}.{index + 1}"
+
+    def add_host(self, zone: str) -> None:
+        with self.operator:
+            host = Host(zone)
+            host.address = self.address_of(len(self.cloud.hosts))
+            host.directory = self.cloud.directory / "hosts" / host.address
+            host.directory.mkdir()
+            self.cloud.hosts.append(host)
+            self.cloud.callback(host.kill)
+            self.list_hosts()
+            self.cloud.configure(host)
+            host.start()
+            self.restart_front_ends()
+
+    def move_hosts(self) -> None:
+        """Gives every host a new address. They must be down."""
+        self.moves += 1
+        for index, host in enumerate(self.cloud.hosts):
+            host.address = self.address_of(index)
+        self.list_hosts()
+        for host in self.cloud.hosts:
+            self.cloud.configure(host)
+
+    def lose_front_end_disks(self) -> None:
+        """Leaves the configuration, the recovery keys, the logs, and what belongs to hosts and customers."""
+        for path in self.cloud.directory.iterdir():
+            if path.suffix not in (".toml", ".key") and not path.name.startswith(("log-", "tmp", "hosts")):
+                shutil.rmtree(path) if path.is_dir() else path.unlink()

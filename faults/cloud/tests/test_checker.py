@@ -1,0 +1,182 @@
+"""The checker passes a sound history, and finds each kind of failure in one that differs only by that failure."""
+
+import dataclasses
+import itertools
+from pathlib import Path
+
+import pytest
+import schedule
+from checker import check, losses
+from history import (
+    METADATA,
+    SERVICE,
+    Daemon,
+    DiskLost,
+    Event,
+    Finished,
+    History,
+    HostDown,
+    HostUp,
+    Problem,
+    Recorder,
+    Recovery,
+    Removed,
+    Round,
+    Sample,
+    Stored,
+    Verification,
+    Write,
+)
+
+CUSTOMER = "cluster-a"
+
+
+def layout(zones: str, stream: str = SERVICE, first_host: int = 0) -> list[Daemon]:
+    return [Daemon(f"{stream}-{host}", stream, host, zone, True, False) for host, zone in enumerate(zones, first_host)]
+
+
+def sample(time: float, daemons: list[Daemon] | None = None, findings: list[str] | None = None, active_hsms: int = 1) -> Sample:
+    return Sample(time, time, findings or [], layout("abc") if daemons is None else daemons, active_hsms)
+
+
+def name(stream: str, sequence: int, chain: int = 1) -> str:
+    return f"backups/1/{stream}/{chain}/{sequence}"
+
+
+def shipped(stream: str, *times: float, chain: int = 1) -> list[Event]:
+    return [Stored(time, name(stream, sequence, chain), True) for sequence, time in enumerate(times)]
+
+
+def verification(time: float, is_lost: bool = False) -> Verification:
+    return Verification(time, time + 1, {"0": "NotFoundException"} if is_lost else {}, [])
+
+
+def recovery(copy_time: float, stream: str = METADATA, at: float | None = None, time: float = 130) -> Recovery:
+    return Recovery(time, time + 1, stream, copy_time, "restore", at)
+
+
+def history(*events: Event, stream: str = METADATA) -> History:
+    """A write at 100, in a round that begins at 90. The run ends in order."""
+    return History([sample(89), Round(90, 1), Write(99.9, 100, 0, "CreateKey", "key", [stream]), *events, Finished(999)])
+
+
+def rules(checked: History) -> set[str]:
+    return {it.rule for it in check(checked)}
+
+
+LOST = verification(200, is_lost=True)
+
+
+def test_a_sound_history_has_no_finding() -> None:
+    assert check(history(*shipped(METADATA, 95, 101), sample(150), verification(200))) == []
+
+
+def test_a_loss_without_a_recovery_of_its_stream_is_found_once() -> None:
+    for recoveries in [], [recovery(95, SERVICE)], [recovery(80, time=85)], [recovery(95, time=300)]:
+        (finding,) = check(history(*recoveries, LOST, verification(400, is_lost=True)))
+        assert finding.rule == "lost write" and "no recovery" in finding.text
+
+
+def test_a_recovery_excuses_only_writes_after_its_copy() -> None:
+    excused = history(recovery(95), LOST)
+    assert check(excused) == [] and len(list(losses(excused))) == 1
+    assert rules(history(recovery(105), LOST)) == {"lost write"}
+
+
+def test_a_recovery_does_not_excuse_a_write_that_held_after_it() -> None:
+    assert rules(history(recovery(95), verification(150), LOST)) == {"lost write"}
+
+
+def test_a_revocation_of_something_lost_stays_excused_when_that_returns() -> None:
+    assert check(history(recovery(95), Verification(150, 151, {}, [0]), LOST)) == []
+
+
+def test_a_recovery_does_not_excuse_a_write_that_the_store_had() -> None:
+    (finding,) = check(history(*shipped(METADATA, 95, 101, 103), recovery(95), LOST))
+    assert name(METADATA, 2) in finding.text
+
+
+@pytest.mark.parametrize(
+    "events",
+    [
+        pytest.param(shipped(METADATA, 95, 101), id="the object may have been read before the write"),
+        pytest.param([*shipped(METADATA, 95, 101, 103), Removed(110, name(METADATA, 2))], id="the store lost the object"),
+        pytest.param([*shipped(METADATA, 95, 101, 103), Removed(110, name(METADATA, 1))], id="the store lost its predecessor"),
+        pytest.param(shipped(METADATA, 95, 101, 103)[1:], id="the chain has no beginning"),
+        pytest.param([*shipped(METADATA, 95, 101), Stored(103, name(METADATA, 2), False)], id="the backup is unfinished"),
+        pytest.param(shipped(METADATA, 135, 137), id="the objects are from after the recovery"),
+        pytest.param(shipped(SERVICE, 95, 101, 103), id="the objects are another stream's"),
+    ],
+)
+def test_the_store_need_not_have_a_write_if(events: list[Event]) -> None:
+    assert check(history(*events, recovery(95), LOST)) == []
+
+
+def test_at_excuses_only_what_it_left_out() -> None:
+    objects = shipped(METADATA, 95, 101, 103)
+    assert check(history(*objects, recovery(95, at=96), LOST)) == []
+    assert rules(history(*objects, recovery(95, at=120), LOST)) == {"lost write"}
+
+
+def test_a_write_that_an_earlier_recovery_kept_is_in_the_next_chain() -> None:
+    kept = [recovery(95, time=100.5), verification(110), recovery(95), LOST]
+    assert check(history(*kept)) == []
+    assert rules(history(*kept, *shipped(METADATA, 112, 114, chain=2))) == {"lost write"}
+
+
+def test_a_recovery_does_not_excuse_a_write_that_a_surviving_disk_had() -> None:
+    events = [sample(119, findings=["lag"]), DiskLost(120, 0), DiskLost(120, 1), recovery(95, SERVICE), LOST]
+    (finding,) = check(history(*events, stream=SERVICE))
+    assert "on host 2" in finding.text
+    for reason in DiskLost(121, 2), HostDown(98, 2), sample(119.5, layout("ab"), ["lag"]):
+        assert check(history(*events, reason, stream=SERVICE)) == []
+
+
+def test_status_must_not_be_clean_while_the_store_lacks_an_old_write() -> None:
+    stalled = [*shipped(METADATA, 95), verification(200)]
+    assert check(history(*stalled, sample(110), sample(120, findings=["The backup is behind."]))) == []
+    assert rules(history(*stalled, sample(120))) == {"recovery point"}
+
+
+def test_status_must_notice_lost_objects_until_a_new_chain_replaces_them() -> None:
+    hole = [*shipped(METADATA, 95, 101, 122, 124), Removed(120, name(METADATA, 1)), verification(200)]
+    assert check(history(*hole, sample(129))) == []
+    assert rules(history(*hole, sample(140))) == {"recovery point"}
+    assert check(history(*hole, *shipped(METADATA, 130, chain=2), sample(140))) == []
+
+
+def test_status_must_not_stay_clean_while_a_zone_has_a_majority() -> None:
+    def lasting(*events: Event, until: int = 140, **fields: object) -> set[str]:
+        samples = [dataclasses.replace(sample(time), **fields) for time in range(110, until, 2)]  # type: ignore[arg-type]
+        return rules(history(*shipped(METADATA, 101), *samples, *events, verification(200)))
+
+    assert lasting(daemons=layout("aac")) == lasting(daemons=layout("ab")) == lasting(HostDown(105, 0)) == {"zones"}
+    assert lasting(daemons=layout("aac"), until=120) == lasting(daemons=layout("aac"), findings=["Two HSMs share a zone."]) == set()
+    assert lasting(HostDown(105, 0), HostUp(115, 0)) == set()
+    customers = layout("abc") + layout("abb", CUSTOMER, 3)
+    assert lasting(daemons=customers, active_hsms=2) == {"zones"}
+    assert lasting(daemons=customers, active_hsms=1) == set()
+
+
+def test_a_run_that_checked_nothing_or_had_a_problem_fails() -> None:
+    assert rules(History([])) == rules(history()) == {"incomplete"}
+    assert rules(history(verification(200), Problem(210, "panic", "somewhere"))) == {"panic"}
+
+
+def test_a_saved_history_has_the_same_findings(tmp_path: Path) -> None:
+    original = history(*shipped(METADATA, 95, 101, 103), recovery(95), sample(150, layout("aab")), LOST)
+    recorder = Recorder(tmp_path / "history.jsonl")
+    for event in itertools.chain.from_iterable(original.by_kind.values()):
+        recorder.add(event)
+    loaded = History.load(tmp_path / "history.jsonl")
+    assert loaded.by_kind == original.by_kind and check(loaded) == check(original) != []
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_seed_repeats_its_schedule_which_soon_has_every_kind(seed: int) -> None:
+    kinds = [f"kind-{number}" for number in range(21)]
+    first, again, other = (list(itertools.islice(schedule.rounds(it, kinds), 30)) for it in (seed, seed, seed + 1))
+    assert first == again != other
+    assert {it.kind for faults in first[:7] for it in faults} == set(kinds)
+    assert all(3 <= len({it.kind for it in faults}) == len(faults) for faults in first)
+    assert len(next(schedule.rounds(seed, kinds[:1]))) == 1
