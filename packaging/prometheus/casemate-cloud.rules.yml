@@ -46,6 +46,12 @@ groups:
         annotations:
           summary: A front end cannot read or write its database
           description: Check the database server, its disk and the network to it.
+      - alert: CasemateCloudDatabaseLostWrites
+        expr: casemate_cloud_database_lost_writes == 1
+        labels: {severity: page}
+        annotations:
+          summary: The database has lost writes
+          description: Keys can be missing, and revocations undone. Run `casemate-cloud restore --merge`.
       - alert: CasemateCloudDatabaseUnverified
         expr: casemate_cloud_database_warnings > 0
         for: 1h

@@ -160,16 +160,20 @@ def test_a_backup_that_a_fast_clock_dated_does_not_stay_the_newest():
 def test_material_is_destroyed_only_after_its_deletion_has_shipped():
     with directory_store() as backup, Cloud(backup=backup) as cloud:
         kms = cloud.create_account().kms
-        key = create(kms)
-        kms.schedule_key_deletion(KeyId=key)
+        key, later = create(kms), create(kms)
+        for it in key, later:
+            kms.schedule_key_deletion(KeyId=it)
         wait_until_shipped(cloud)
-        stop(cloud)
         store = store_directory(cloud)
         away = store.rename(store.with_name("away"))
         make_due(cloud, key, "$.deletion.at")
-        cloud.front_end.start()
         wait_for(lambda: service_events(cloud, "DeleteKey"))
         assert all(rotates(cloud, kms) for _ in range(3))
-        assert not service_events(cloud, "DestroyKeyMaterial")
+        # After a restart, the database may be an older copy that lacks a cancellation.
+        stop(cloud)
+        make_due(cloud, later, "$.deletion.at")
+        cloud.front_end.start()
+        assert all(rotates(cloud, kms) for _ in range(3))
+        assert (len(service_events(cloud, "DeleteKey")), service_events(cloud, "DestroyKeyMaterial")) == (1, [])
         away.rename(store)
-        wait_for(lambda: service_events(cloud, "DestroyKeyMaterial"))
+        wait_for(lambda: len(service_events(cloud, "DestroyKeyMaterial")) == 2)

@@ -8,6 +8,7 @@
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
 mod catalog;
+mod divergence;
 mod error;
 mod files;
 mod layout;
@@ -19,10 +20,12 @@ mod store;
 #[cfg(test)]
 mod tests;
 
+pub use divergence::metadata_lag;
 pub use error::{Error, Result};
 pub use files::Files;
 pub use layout::{FILES, METADATA};
 pub use object::{Identity, Signer};
+pub use restore::history::{LostGeneration, LostHistory};
 pub use restore::{Archive, Damage, Plan, RestoreError, Selection, import_metadata};
 pub use ship::{Host, HostedCluster, Settings, Shipper, claim_new_generation};
 pub use status::{Status, StreamStatus};

@@ -40,6 +40,7 @@ impl Database {
         let database = Self { shared: Arc::new(shared) };
         database.migrate(&schema::OWN).await?;
         database.migrate(journal::schema(database.engine())).await?;
+        database.migrate(&journal::lost::SCHEMA).await?;
         monitor::start(&database).await?;
         for warning in &database.shared.pool.warnings {
             tracing::warn!("{warning}");

@@ -101,7 +101,8 @@ async fn follow(shared: Weak<Shared>, write: mpsc::Sender<()>) {
         let reset = match polled {
             Ok(Polled { unsealed, writable: true }) => {
                 health.note_poll(None);
-                if unsealed || lock(&health.commit_failure).is_some() {
+                let has_news = unsealed || feed.unrecorded_loss().is_some();
+                if has_news || lock(&health.commit_failure).is_some() {
                     write.try_send(()).unwrap_or_default();
                 }
                 false
@@ -130,7 +131,7 @@ async fn write_on_request(shared: Weak<Shared>, mut requests: mpsc::Receiver<()>
         let failing = lock(&database.shared.health.commit_failure).is_some();
         let written =
             if failing { probe(&database).await } else { database.journal_head().await.map(drop) };
-        if let Err(error) = written {
+        if let Err(error) = written.and(database.record_seen_loss().await) {
             tracing::debug!(%error, "a background write to the database failed");
         }
     }

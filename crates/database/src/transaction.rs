@@ -1,6 +1,6 @@
 //! Writing records.
 
-use crate::engine::{Engine, Purpose, Row, Statement};
+use crate::engine::{Connection, Engine, Purpose, Row, Statement};
 use crate::journal::{self, Change};
 use crate::locks::{Exclude, Writer, advisory_lock};
 use crate::records::{BATCH_ROWS, Selection, count, decode, placeholders, select, select_many};
@@ -96,6 +96,14 @@ enum Mode {
 }
 
 impl Transaction {
+    pub(crate) const fn connection(&mut self) -> &mut Connection {
+        &mut self.writer.connection
+    }
+
+    pub(crate) fn changes(&self) -> &[Change] {
+        &self.changes
+    }
+
     async fn select<R: Record>(&mut self, selection: Selection<'_>) -> Result<Vec<R>> {
         let rows = select(&mut self.writer.connection, R::TABLE, selection).await?;
         self.decode(rows)
@@ -207,7 +215,7 @@ impl Transaction {
     }
 
     /// `values` are the id, scope and body of each row.
-    async fn upsert(&mut self, table: &'static str, values: Vec<String>) -> Result<()> {
+    pub(crate) async fn upsert(&mut self, table: &'static str, values: Vec<String>) -> Result<()> {
         if self.mode == Mode::Rehearsal {
             return Ok(());
         }
@@ -248,7 +256,7 @@ impl Transaction {
         self.delete_where(R::TABLE, &condition, scope).await
     }
 
-    async fn delete_where(
+    pub(crate) async fn delete_where(
         &mut self,
         table: &'static str,
         condition: &str,

@@ -23,6 +23,7 @@ mod key_reader;
 mod limits;
 mod maintenance;
 mod material;
+mod merge;
 mod model;
 mod public_key;
 mod request;
@@ -34,6 +35,7 @@ mod wire;
 
 pub use hsm::{Clusters, CustomerCluster};
 pub use inventory::{Inventory, InventoryEntry};
+pub use merge::merge_lost_writes;
 pub use state::{Kms, Quotas};
 pub use stored_secrets::reencrypt_secrets;
 pub use tagged::key_tags;

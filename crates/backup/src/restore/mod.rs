@@ -1,5 +1,6 @@
 //! Reads a restore point from the store. It never writes to the store.
 
+pub(crate) mod history;
 mod import;
 mod plan;
 mod walk;

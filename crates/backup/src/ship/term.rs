@@ -123,6 +123,7 @@ impl Term {
     /// Finds the generation. No stream may add to one whose history the database does not share.
     fn open(self: &Arc<Self>) -> Result<u64> {
         let database = &self.settings.database;
+        crate::divergence::detect(&self.writer.catalog, database)?;
         if let Some(generation) = generation::current(&self.writer, database)? {
             let stream = Stream::new(generation, METADATA);
             let follower = Follower::resume(&self.writer, stream, self.source(METADATA))?;

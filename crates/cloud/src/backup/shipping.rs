@@ -16,7 +16,10 @@ use crate::error::{Context as _, Exit, Result};
 /// bound and the API's certificate in place.
 pub(crate) fn start(backend: &Backend) -> Result<Option<Shipper>> {
     let Some(config) = &backend.config.backup else { return Ok(None) };
-    backend.installation.require_shipping();
+    let (database, runtime) = (backend.database.clone(), backend.runtime.handle().clone());
+    backend
+        .installation
+        .require_shipping(move || runtime.block_on(casemate_backup::metadata_lag(&database)));
     let host = InstallationHost {
         installation: Arc::clone(&backend.installation),
         locations: Locations::of(&backend.config),

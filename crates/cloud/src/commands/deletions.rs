@@ -15,7 +15,11 @@ pub(crate) enum Action {
         reason: String,
     },
     /// Let them run again, and accept a jump of the clocks; what is overdue is deleted at once
-    Resume,
+    Resume {
+        /// Give up the writes that the database has lost, instead of `restore --merge`
+        #[arg(long)]
+        accept_loss: bool,
+    },
 }
 
 impl Configured<Action> {
@@ -25,9 +29,10 @@ impl Configured<Action> {
         match self.action {
             Action::Status => {}
             Action::Suspend { reason } => installation.suspend_deletions(&reason)?,
-            Action::Resume => installation.resume_deletions()?,
+            Action::Resume { accept_loss } => installation.resume_deletions(accept_loss)?,
         }
         let state = installation.deletion_state()?;
+        state.lost_writes.iter().for_each(|it| println!("The database has lost writes: {it}."));
         state.suspended.iter().for_each(|reason| println!("Deletions are suspended: {reason}."));
         state.clock_alarm.iter().for_each(|cause| println!("Deletions are paused: {cause}."));
         match installation.deletion_time()? {

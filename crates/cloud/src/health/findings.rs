@@ -162,7 +162,16 @@ fn reconciler(seen: &Observation, found: &mut Findings) {
         let action = "Correct the clock. See \"Maintenance\" in the manual.";
         found.add(Severity::Critical, "The clock is not trusted.", Some(cause), action);
     }
-    if let Some(cause) = &reconciler.deletions_suspended {
+    if let Some(cause) = &reconciler.lost_writes {
+        let action = match seen.backup {
+            Some(_) => "Run `casemate-cloud restore --merge --recovery-key FILE`.",
+            None => {
+                "Without a backup store, nothing brings them back. Tell the tenants, then run \
+                `casemate-cloud deletions resume --accept-loss`."
+            }
+        };
+        found.add(Severity::Critical, "The database has lost writes.", Some(cause), action);
+    } else if let Some(cause) = &reconciler.deletions_suspended {
         let action =
             "Review `casemate-cloud deletions`, then run `casemate-cloud deletions resume`.";
         found.add(Severity::Warning, "Deletions are suspended.", Some(cause), action);

@@ -114,6 +114,11 @@ fn reconciler(seen: &Observation, out: &mut Output<'_>) -> Result {
     out.gauge("clock_alarm", "Whether the clock is distrusted", state.clock_alarm.is_some())?;
     let suspended = state.deletions_suspended.is_some();
     out.gauge("deletions_suspended", "Whether scheduled deletions wait", suspended)?;
+    out.gauge(
+        "database_lost_writes",
+        "Whether lost writes await a merge",
+        state.lost_writes.is_some(),
+    )?;
     out.gauge("unknown_daemons", "HSMs that the database lacks", state.unknown_daemons.len())
 }
 

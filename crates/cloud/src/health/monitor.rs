@@ -257,6 +257,7 @@ fn poll_reconciler(monitor: &Monitor, sources: &Sources) -> Result<()> {
         let Reconciler { clock_alarm, deletions_suspended, .. } =
             seen.reconciler.get_or_insert_default();
         (*clock_alarm, *deletions_suspended) = (deletions.clock_alarm, deletions.suspended);
+        seen.reconciler.get_or_insert_default().lost_writes = deletions.lost_writes;
     });
     Ok(())
 }

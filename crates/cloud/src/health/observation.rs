@@ -85,6 +85,7 @@ pub(crate) struct Reconciler {
     pub(crate) jobs: Vec<Job>,
     pub(crate) clock_alarm: Option<String>,
     pub(crate) deletions_suspended: Option<String>,
+    pub(crate) lost_writes: Option<String>,
     pub(crate) unknown_daemons: Vec<String>,
 }
 

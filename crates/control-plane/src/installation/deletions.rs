@@ -1,11 +1,10 @@
 //! The guards on everything irreversible that runs on a schedule.
 
-use std::sync::atomic::Ordering;
 use std::sync::{MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use casemate_aws_wire::now_millis;
-use casemate_database::Engine;
+use casemate_aws_wire::{Timestamp, now_millis};
+use casemate_database::{Engine, LostWrites};
 use casemate_iam::Activity;
 use serde::Serialize;
 use serde_json::json;
@@ -26,6 +25,19 @@ pub struct DeletionState {
     pub clock_alarm: Option<String>,
     /// Why the operator has to resume them.
     pub suspended: Option<String>,
+    /// Describes the writes that the database has lost, until the operator merges or accepts them.
+    pub lost_writes: Option<String>,
+}
+
+/// How long ago the backup store was last known to hold exactly the database's history.
+pub(super) type ShippingLag = Box<dyn Fn() -> Option<Duration> + Send + Sync>;
+
+fn describe(lost: &LostWrites) -> String {
+    let until = Timestamp(lost.until().unwrap_or_default()).iso8601();
+    let witness = if lost.branches.is_empty() { "a front end saw" } else { "the backup store has" };
+    format!(
+        "it failed over, was rolled back or is an older copy, and lacks writes up to {until} that {witness}"
+    )
 }
 
 #[derive(Default)]
@@ -57,19 +69,49 @@ impl ClockWatch {
 
 impl Installation {
     /// The time by which to delete or prune, in Unix milliseconds. `None` while deletions are
-    /// suspended, or the clocks disagree or have jumped.
+    /// suspended, the clocks disagree or have jumped, or the database may have lost a cancellation.
     pub fn deletion_time(&self) -> Result<Option<i64>> {
         let time = self.agreed_time()?;
-        Ok(if self.site.suspension()?.is_none() { time } else { None })
+        // In this order, because a loss is recorded before the history counts as confirmed.
+        let may_delete = self.is_history_confirmed()
+            && self.lost_writes()?.is_none()
+            && self.site.suspension()?.is_none();
+        Ok(time.filter(|_| may_delete))
     }
 
-    /// Why [`Self::deletion_time`] gives no time, unless it is only that no HSM answers.
+    /// Whether the database has been compared with the backup store since this process last
+    /// connected to it.
+    fn is_history_confirmed(&self) -> bool {
+        let database = &self.site.database;
+        // This is read first, so that the time for reading the lag counts against the lag.
+        let Some(continuous) = database.continuous_for() else { return false };
+        self.shipping_lag.get().is_none_or(|lag| lag().is_some_and(|lag| lag < continuous))
+    }
+
+    /// Also suspends deletions if there is a loss, which outlasts the loss's record and holds back
+    /// front ends of earlier releases.
+    fn lost_writes(&self) -> Result<Option<LostWrites>> {
+        let lost = self.site.run(self.site.database.lost_writes())?;
+        if lost.is_some() {
+            self.suspend_deletions_for_lost_writes()?;
+        }
+        Ok(lost)
+    }
+
+    /// [`Self::suspend_deletions`], with the reason that the database has lost writes.
+    pub fn suspend_deletions_for_lost_writes(&self) -> Result<()> {
+        self.site.suspend_deletions("the database lost writes")
+    }
+
+    /// Why [`Self::deletion_time`] gives no time, unless it is only that no HSM answers or the
+    /// backup store has not been compared yet.
     pub fn deletion_state(&self) -> Result<DeletionState> {
         let clock_alarm = match self.judge_clocks()?.0 {
             Verdict::Alarm(cause) => Some(cause),
             Verdict::Trusted(_) | Verdict::Unconfirmed => None,
         };
-        Ok(DeletionState { clock_alarm, suspended: self.site.suspension()? })
+        let lost_writes = self.lost_writes()?.as_ref().map(describe);
+        Ok(DeletionState { clock_alarm, suspended: self.site.suspension()?, lost_writes })
     }
 
     /// By how many milliseconds this process's clock is slow. Add it to the end of a waiting period.
@@ -82,8 +124,16 @@ impl Installation {
         self.site.suspend_deletions(reason)
     }
 
-    /// Ends a suspension, and accepts a jump of the clocks. It fails while they disagree.
-    pub fn resume_deletions(&self) -> Result<()> {
+    /// Ends a suspension, and accepts a jump of the clocks. It fails while they disagree, and if
+    /// the database has lost writes, unless `accept_loss` gives those up.
+    pub fn resume_deletions(&self, accept_loss: bool) -> Result<()> {
+        let lost = self.lost_writes()?;
+        if lost.is_some() && !accept_loss {
+            return Err(invalid(
+                "the database has lost writes, which can include cancelled deletions: run \
+                 `casemate-cloud restore --merge` first, or give them up with --accept-loss",
+            ));
+        }
         let mut watch = self.clock_watch();
         match self.read_clocks()?.agreed() {
             Ok(now) => self.store_mark(Mark::at(now))?,
@@ -93,17 +143,22 @@ impl Installation {
             Err(_) => {}
         }
         *watch = ClockWatch::default();
+        if let Some(lost) = lost {
+            self.site.run(self.site.database.settle_lost_writes(&lost))?;
+        }
         self.site.resume_deletions()
     }
 
-    /// From now on, KMS destroys material only after its deletion has reached the backup store.
-    pub fn require_shipping(&self) {
-        self.requires_shipping.store(true, Ordering::Relaxed);
+    /// From now on, KMS destroys material only after its deletion has reached the backup store,
+    /// and nothing is deleted until the store has been compared with the database. `lag` gives the
+    /// age of the last comparison, and may block.
+    pub fn require_shipping(&self, lag: impl Fn() -> Option<Duration> + Send + Sync + 'static) {
+        self.shipping_lag.get_or_init(|| Box::new(lag));
     }
 
     /// Whether [`Self::require_shipping`] was called.
     pub fn requires_shipping(&self) -> bool {
-        self.requires_shipping.load(Ordering::Relaxed)
+        self.shipping_lag.get().is_some()
     }
 
     pub(crate) fn agreed_time(&self) -> Result<Option<i64>> {

@@ -7,14 +7,14 @@ pub(crate) mod health;
 pub(crate) mod hosted;
 mod hosts;
 mod kms_identity;
+mod merge;
 mod secrets_key;
 pub(crate) mod service_access;
 mod tenant_access;
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use casemate_database::{Database, Migration, Schema};
 use casemate_sdk::admin::backup::RecoveryKey;
@@ -43,7 +43,7 @@ pub struct Installation {
     /// By service cluster.
     surveys: Mutex<BTreeMap<String, Monitor>>,
     clock: Mutex<deletions::ClockWatch>,
-    requires_shipping: AtomicBool,
+    shipping_lag: OnceLock<deletions::ShippingLag>,
 }
 
 impl Installation {
@@ -110,7 +110,7 @@ impl Installation {
             jobs: Mutex::default(),
             surveys: Mutex::default(),
             clock: Mutex::default(),
-            requires_shipping: AtomicBool::default(),
+            shipping_lag: OnceLock::new(),
         }))
     }
 }

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
-use super::{Change, decode};
+use super::position::records;
+use super::{Change, decode, latest};
 use crate::engine::{Connection, Statement};
 use crate::{Database, Error, Result, lock};
 
@@ -24,6 +25,7 @@ pub(crate) struct Feed {
     subscribers: Mutex<Vec<Subscriber>>,
     /// Absent after an outage, when the server may have another history.
     cursor: Mutex<Option<Arc<Cursor>>>,
+    continuity: Mutex<Continuity>,
     opened: Instant,
     /// When the last successful poll began, in milliseconds since `opened`.
     confirmed: AtomicU64,
@@ -37,6 +39,29 @@ pub(crate) struct Cursor {
     server_started: String,
 }
 
+impl Cursor {
+    /// The time of its revision, if the database no longer has that revision in its history.
+    async fn lost_time(&self, connection: &mut Connection) -> Result<Option<i64>> {
+        let stored = records(connection, self.revision.unsigned_abs()).await?;
+        let is_lost = match stored {
+            Some(stored) => stored != self.records,
+            None => latest(connection).await? < self.revision,
+        };
+        Ok(decode(&self.records)?.first().and_then(Change::stamped_time).filter(|_| is_lost))
+    }
+}
+
+/// Whether the database still has what this process has seen in it.
+#[derive(Default)]
+struct Continuity {
+    /// The last cursor, also after an outage.
+    seen: Option<Arc<Cursor>>,
+    /// Since when each poll has continued the one before.
+    since: Option<Instant>,
+    /// The time of a lost revision, until the database has a record of the loss.
+    unrecorded_loss: Option<i64>,
+}
+
 pub(crate) struct Polled {
     pub(crate) unsealed: bool,
     pub(crate) writable: bool,
@@ -47,6 +72,7 @@ impl Feed {
         Self {
             subscribers: Mutex::default(),
             cursor: Mutex::default(),
+            continuity: Mutex::default(),
             opened: Instant::now(),
             confirmed: AtomicU64::new(0),
         }
@@ -67,6 +93,28 @@ impl Feed {
 
     pub(crate) fn forget_cursor(&self) {
         *lock(&self.cursor) = None;
+        lock(&self.continuity).since = None;
+    }
+
+    pub(crate) fn unrecorded_loss(&self) -> Option<i64> {
+        lock(&self.continuity).unrecorded_loss
+    }
+
+    pub(crate) fn loss_recorded(&self, time: i64) {
+        lock(&self.continuity).unrecorded_loss.take_if(|it| *it == time);
+    }
+
+    /// After a gap in the journal, finds out whether writes were lost.
+    async fn resume(&self, connection: &mut Connection) -> Result<()> {
+        let seen = lock(&self.continuity).seen.clone();
+        let lost = match seen {
+            Some(seen) => seen.lost_time(connection).await?,
+            None => None,
+        };
+        let mut continuity = lock(&self.continuity);
+        continuity.unrecorded_loss = continuity.unrecorded_loss.max(lost);
+        continuity.since = Some(Instant::now());
+        Ok(())
     }
 
     /// Publishes what was committed after the cursor, sealed or not.
@@ -76,7 +124,12 @@ impl Feed {
         if tail.changes.as_ref().is_none_or(|changes| !changes.is_empty()) {
             self.publish(tail.changes.as_deref());
         }
-        *lock(&self.cursor) = Some(Arc::new(tail.cursor));
+        if tail.changes.is_none() {
+            self.resume(connection).await?;
+        }
+        let cursor = Some(Arc::new(tail.cursor));
+        lock(&self.continuity).seen.clone_from(&cursor);
+        *lock(&self.cursor) = cursor;
         self.confirmed.store(began, Ordering::Release);
         Ok(tail.polled)
     }
@@ -146,6 +199,14 @@ impl Database {
         let feed = &self.shared.feed;
         let confirmed = Duration::from_millis(feed.confirmed.load(Ordering::Acquire));
         feed.opened.elapsed().saturating_sub(confirmed)
+    }
+
+    /// How long this process has followed the journal without a gap in which writes may have been
+    /// lost. `None` during such a gap, and until [`Self::lost_writes`] has what was noticed.
+    #[must_use]
+    pub fn continuous_for(&self) -> Option<Duration> {
+        let continuity = lock(&self.shared.feed.continuity);
+        continuity.since.filter(|_| continuity.unrecorded_loss.is_none()).map(|it| it.elapsed())
     }
 
     /// A receiver that wakes when any front end writes to one of `tables`.

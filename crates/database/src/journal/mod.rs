@@ -10,6 +10,7 @@
 //! journals blobs.
 
 pub(crate) mod feed;
+pub(crate) mod lost;
 pub(crate) mod position;
 
 use std::collections::BTreeSet;

@@ -47,7 +47,7 @@ pub(crate) enum Standing {
     Foreign,
 }
 
-async fn records(connection: &mut Connection, revision: u64) -> Result<Option<String>> {
+pub(super) async fn records(connection: &mut Connection, revision: u64) -> Result<Option<String>> {
     let select = Statement::new("SELECT records FROM changes WHERE revision = $1");
     let row = connection.fetch(select.integer(revision)).await?.pop();
     row.map(|row| row.text(0).map(String::from)).transpose()
@@ -58,6 +58,11 @@ fn digest(number: Option<String>, bound: Option<String>) -> Option<String> {
 }
 
 impl Position {
+    /// Whether this snapshot may have been taken after that revision, in another history.
+    pub(super) const fn may_follow(&self, revision: u64, time: i64) -> bool {
+        revision < self.bound && time <= self.time
+    }
+
     pub(crate) async fn standing(&self, connection: &mut Connection) -> Result<Standing> {
         let incarnation = properties::get(connection, Property::Incarnation).await?;
         if incarnation.as_ref() != Some(&self.incarnation)
@@ -136,7 +141,7 @@ impl Database {
     }
 }
 
-async fn shipped(connection: &mut Connection) -> Result<Option<Position>> {
+pub(super) async fn shipped(connection: &mut Connection) -> Result<Option<Position>> {
     let value = properties::get(connection, Property::Shipped).await?;
     Ok(value.map(|value| serde_json::from_str(&value)).transpose()?)
 }

@@ -98,7 +98,7 @@ fn is_table_name(name: &str) -> bool {
 }
 
 /// Read from the catalog, so that the tables of components this process has not opened count too.
-async fn record_tables(connection: &mut Connection) -> Result<Vec<String>> {
+pub(crate) async fn record_tables(connection: &mut Connection) -> Result<Vec<String>> {
     let rows = connection.fetch(Statement::new(connection.dialect().record_tables)).await?;
     let names = rows.iter().map(|row| row.text(0)).collect::<Result<Vec<_>>>()?;
     Ok(names.into_iter().filter(|name| is_table_name(name)).map(String::from).collect())

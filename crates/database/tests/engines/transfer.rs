@@ -156,6 +156,7 @@ async fn an_import_writes_only_to_tables_of_records() {
     let servers = Servers::get();
     for url in servers.both().await {
         let mut import = Import::open(&url, "source").await.unwrap();
+        let before = contents(import.database()).await;
         for entry in [
             Entry::Table { name: "a; DROP TABLE changes".into() },
             Entry::Table { name: "changes".into() },
@@ -164,6 +165,6 @@ async fn an_import_writes_only_to_tables_of_records() {
         ] {
             import.apply(&[Entry::Table { name: "fine".into() }, entry], "1").await.unwrap_err();
         }
-        assert_eq!((import.checkpoint(), contents(import.database()).await), (None, Vec::new()));
+        assert_eq!((import.checkpoint(), contents(import.database()).await), (None, before));
     }
 }

@@ -4,6 +4,7 @@
 //! database, and the same command continues after an interruption.
 
 pub(super) mod drill;
+mod merge;
 mod source;
 
 use std::collections::BTreeSet;
@@ -37,6 +38,9 @@ pub(crate) struct Restore {
     /// Restore only the database and the files, because the HSMs have survived
     #[arg(long, group = "part")]
     keep_hsms: bool,
+    /// Bring back the writes that a failover or rollback of the database lost; front ends may run
+    #[arg(long, group = "part", conflicts_with_all = ["at", "generation", "partial"])]
+    merge: bool,
     /// Only write the credentials and certificates into this new directory
     #[arg(long, value_name = "DIRECTORY", group = "part")]
     extract_credentials: Option<PathBuf>,
@@ -47,6 +51,9 @@ pub(crate) struct Restore {
 
 impl Restore {
     pub(super) fn run(self) -> Result<()> {
+        if self.merge {
+            return merge::run(&self.config.path, &self.source);
+        }
         if let Some(directory) = &self.extract_credentials {
             return self.extract(directory, |plan| Locations::inside(directory).write(&plan.files));
         }

@@ -44,7 +44,7 @@ fn parse_time(text: &str) -> Result<i64> {
     Ok(i64::try_from(time.unix_timestamp_nanos() / 1_000_000)?)
 }
 
-fn format_time(millis: i64) -> String {
+pub(super) fn format_time(millis: i64) -> String {
     let seconds = Timestamp(millis).iso8601();
     format!("{}.{:03}Z", seconds.trim_end_matches('Z'), millis % 1000)
 }
@@ -84,6 +84,15 @@ impl Source {
         Ok(Store::open(&config)?)
     }
 
+    pub(super) fn open(
+        &self,
+        configured: Option<&StoreConfig>,
+        runtime: &Runtime,
+    ) -> Result<Archive> {
+        let (keys, signer, store) = (self.keys()?, self.signer()?, self.store(configured)?);
+        Ok(Archive::new(store, runtime.handle().clone(), signer, &keys)?)
+    }
+
     /// Downloads and verifies the restore point in `directory`, which it creates.
     pub(super) fn download(
         &self,
@@ -91,8 +100,7 @@ impl Source {
         runtime: &Runtime,
         directory: &Path,
     ) -> Result<Plan> {
-        let (keys, signer, store) = (self.keys()?, self.signer()?, self.store(configured)?);
-        let mut archive = Archive::new(store, runtime.handle().clone(), signer, &keys)?;
+        let mut archive = self.open(configured, runtime)?;
         let mut builder = DirBuilder::new();
         builder.recursive(true).mode(0o700).create(directory).context(directory.display())?;
         println!("Reading the backup store.");
