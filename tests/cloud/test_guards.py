@@ -97,6 +97,45 @@ def test_two_spellings_of_a_tag_key_gain_nothing(owner):
     encrypt(user.kms, key)
 
 
+def test_a_second_spelling_in_a_context_or_a_keys_tags_gains_nothing(owner):
+    def unless_a(name):
+        return DENY | {"Condition": {"StringNotEquals": {name: "a"}}}
+
+    key, mixed = create(owner.kms), {"tenant": "b", "Tenant": "a"}
+    by_policy, by_grant = owner.create_user("contextual", EVERYTHING, unless_a("kms:EncryptionContext:tenant")), owner.create_user("granted")
+    constraints = {"EncryptionContextSubset": {"tenant": "a"}}
+    owner.kms.create_grant(KeyId=key, GranteePrincipal=by_grant.identity[0], Operations=["Encrypt"], Constraints=constraints)
+    for user in by_policy, by_grant:
+        encrypt(user.kms, key, EncryptionContext={"tenant": "a", "Tenant": "a", "other": "b"})
+        with refused(DENIED):
+            encrypt(user.kms, key, EncryptionContext=mixed)
+
+    protected = DENY | {"Action": "kms:TagResource", "Condition": {"ForAnyValue:StringEquals": {"aws:TagKeys": "tenant"}}}
+    user = owner.create_user("by-tag", EVERYTHING, unless_a("aws:ResourceTag/tenant") | {"Action": "kms:Encrypt"}, protected)
+    with refused(DENIED, "explicit deny"):
+        user.kms.tag_resource(KeyId=key, Tags=[{"TagKey": "Tenant", "TagValue": "a"}])
+    owner.kms.tag_resource(KeyId=key, Tags=[{"TagKey": "Tenant", "TagValue": "a"}])
+    encrypt(user.kms, key)
+    owner.kms.tag_resource(KeyId=key, Tags=[{"TagKey": "tenant", "TagValue": "b"}])
+    with refused(DENIED, "explicit deny"):
+        encrypt(user.kms, key)
+
+
+def test_a_key_policy_and_a_permissions_boundary_combine_as_at_aws(owner):
+    user, root = owner.create_user("bounded", EVERYTHING), f"arn:aws:iam::{owner.id}:root"
+    arn, admin = user.identity[0], EVERYTHING | {"Principal": {"AWS": root}}
+    exclusive = create(owner.kms, Policy=policy(admin, DENY | {"NotPrincipal": {"AWS": [root, arn]}}))
+    by_arn = create(owner.kms, Policy=policy(admin, EVERYTHING | {"Principal": "*", "Condition": {"ArnEquals": {"aws:PrincipalArn": arn}}}))
+    encrypt(user.kms, exclusive)
+    owner.iam.put_user_permissions_boundary(UserName="bounded", PermissionsBoundary="arn:aws:iam::aws:policy/AdministratorAccess")
+    with refused(DENIED, "explicit deny in a resource-based policy"):
+        encrypt(user.kms, exclusive)
+    owner.iam.put_user_permissions_boundary(UserName="bounded", PermissionsBoundary="arn:aws:iam::aws:policy/IAMReadOnlyAccess")
+    encrypt(user.kms, by_arn)
+    with refused(DENIED, "no permissions boundary allows"):
+        encrypt(user.kms, create(owner.kms))
+
+
 def test_a_key_in_use_cannot_be_disabled_or_deleted(owner):
     recent = {"NumericLessThanEquals": {"kms:TrailingDaysWithoutKeyUsage": 30}}
     everyone = {"Principal": {"AWS": owner.id}}

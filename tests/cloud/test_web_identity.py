@@ -212,6 +212,22 @@ def test_bad_tokens_get_the_errors_of_aws(cloud, server, sts, trust):
         sts.assume_role(RoleArn=role, RoleSessionName="job")
 
 
+@pytest.mark.parametrize("claim", ["email", "phone_number"])
+def test_a_claim_that_the_issuer_has_not_verified_is_absent(server, sts, trust, claim):
+    role = trust("main", when("StringEquals", f"ISSUER:{claim}", "mine"))
+    for verified, expected in [(True, "OK"), ("true", "OK"), (None, "OK"), (False, "AccessDenied"), ("false", "AccessDenied")]:
+        claims = {claim: "mine", claim.upper(): "mine", f"{claim}_verified": verified}
+        assert outcome(sts, role, server.token("main", claims)) == expected, verified
+
+
+def test_a_second_spelling_of_a_claim_gains_nothing(server, sts, trust):
+    allowing = trust("main", when("StringEquals", "ISSUER:teamName", "web"))
+    denying = trust("main", {}, {"Effect": "Deny"} | when("StringEquals", "ISSUER:teamName", "guests"))
+    for role in allowing, denying:
+        assert outcome(sts, role, server.token("main", {"teamName": "web", "teamname": "web"})) == "OK"
+        assert outcome(sts, role, server.token("main", {"teamName": "guests", "teamname": "web"})) == "AccessDenied"
+
+
 def test_a_trust_policy_must_name_the_provider_and_sees_the_claims(account, server, sts, trust):
     claims = {"aud": ["other", AUDIENCE], "amr": ["pwd", "mfa"], "email": "a@example.com", "repository_id": 7, "teamName": "web", "SUB": "admin"}
     token, deny = server.token("main", claims), {"Effect": "Deny"}

@@ -1,5 +1,7 @@
 //! `AssumeRoleWithWebIdentity`, for a caller whose token has been verified.
 
+use std::sync::OnceLock;
+
 use casemate_aws_wire::{Error, Params, Result, ids};
 use serde_json::{Value, json};
 
@@ -44,8 +46,12 @@ pub(super) fn authorize<'a>(
         });
     };
     let trust = Policy::parse(document, PolicyKind::Trust).map_err(Error::internal)?;
+    let ambiguous = OnceLock::new();
     let context = |key: &str| match (identity.claim_of(key), key) {
-        (Some(claim), _) => identity.claim_values(claim),
+        (Some(claim), _) => identity.claim_values(claim).unwrap_or_else(|| {
+            ambiguous.get_or_init(|| claim.to_owned());
+            Vec::new()
+        }),
         (None, "aws:federatedprovider") => vec![identity.provider.arn()],
         (None, "sts:roleauthorizedbyidp") => vec![named_by_issuer.to_string()],
         (None, _) => session_context(key, role, &session),
@@ -61,6 +67,12 @@ pub(super) fn authorize<'a>(
         if call.authorize(&Access { action, ..access }).is_err() {
             return Err(not_authorized(action));
         }
+    }
+    if let Some(claim) = ambiguous.get() {
+        return Err(Error::access_denied(format!(
+            "Not authorized to perform {ACTION}: the token spells the claim {claim} in several \
+             ways, with different values."
+        )));
     }
     if identity.shared_issuer && admits_strangers(call, identity, &access) {
         let name = &identity.provider.name;

@@ -19,6 +19,19 @@ const TAGS: &str = "https://aws.amazon.com/tags";
 const FLAT_TAG: &str = "https://aws.amazon.com/tags/principal_tags/";
 const FLAT_TRANSITIVE_KEYS: &str = "https://aws.amazon.com/tags/transitive_tag_keys";
 
+/// No custom claim that differs only in case may stand in for one of these.
+const STANDARD_CLAIMS: [&str; 9] = [
+    "acr",
+    "amr",
+    "azp",
+    "email",
+    "email_verified",
+    "iss",
+    "phone_number",
+    "phone_number_verified",
+    "sub",
+];
+
 /// The holder of a verified token, as one account knows them.
 pub struct WebIdentity {
     pub(super) provider: Provider,
@@ -76,19 +89,26 @@ impl WebIdentity {
         claim.filter(|claim| !claim.starts_with(|symbol: char| symbol.is_ascii_digit()))
     }
 
-    pub(super) fn claim_values(&self, name: &str) -> Vec<String> {
+    /// `None` if the token spells the name in several ways, with different values.
+    pub(super) fn claim_values(&self, name: &str) -> Option<Vec<String>> {
         match name {
-            "aud" => self.audiences.clone(),
-            "oaud" => self.claims.values("aud"),
-            // No custom claim may stand in for a standard one.
-            "amr" | "email" | "sub" => self.claims.values(name),
-            _ if self.claims.all().contains_key(name) => self.claims.values(name),
+            "aud" => Some(self.audiences.clone()),
+            "oaud" => Some(self.claims.values("aud")),
+            "email" | "phone_number" if self.is_unverified(name) => Some(Vec::new()),
+            _ if STANDARD_CLAIMS.contains(&name) => Some(self.claims.values(name)),
             _ => {
-                let found =
-                    self.claims.all().iter().find(|(other, _)| other.eq_ignore_ascii_case(name));
-                found.map(|(_, claim)| Claims::values_of(claim)).unwrap_or_default()
+                let spellings = self.claims.all().iter().filter(|(other, _)| same_key(other, name));
+                let mut values = spellings.map(|(_, claim)| Claims::values_of(claim));
+                let first = values.next().unwrap_or_default();
+                values.all(|other| other == first).then_some(first)
             }
         }
+    }
+
+    /// Whether the issuer says that it has not verified the claim. Some issuers never say.
+    fn is_unverified(&self, name: &str) -> bool {
+        let flag = format!("{name}_verified");
+        self.claims.all().contains_key(&flag) && self.claims.values(&flag) != ["true"]
     }
 
     /// A claim that must be a valid session name if it is present.
@@ -124,8 +144,8 @@ impl WebIdentity {
         };
         let (tags, transitive_tags) = self.tags().map_err(|error| invalid_token(error.message))?;
         let prefix = self.provider.name.to_ascii_lowercase();
-        let keys =
-            ["amr", "aud", "sub"].map(|it| (format!("{prefix}:{it}"), self.claim_values(it)));
+        let keys = ["amr", "aud", "sub"]
+            .map(|it| (format!("{prefix}:{it}"), self.claim_values(it).unwrap_or_default()));
         let mut web_identity_keys = BTreeMap::from(keys);
         web_identity_keys.insert("aws:federatedprovider".into(), vec![self.provider.arn()]);
         Ok(Session {

@@ -9,7 +9,7 @@ use casemate_aws_wire::Timestamp;
 use ipnet::IpNet;
 
 use super::Budget;
-use super::evaluation::{Evaluation, is_callers_tag};
+use super::evaluation::{Evaluation, lists_names, selects_by_name};
 use super::pattern::{self, Template, Token, Unresolved};
 
 /// One value of a condition, with the comparison that its operator makes.
@@ -196,17 +196,25 @@ impl Condition {
         matches!(self.quantifier, Quantifier::AllValues).then_some(&self.key)
     }
 
-    /// Where the case of a tag key allows several readings, any of them satisfies the condition of
+    /// Whether only a caller whose `aws:PrincipalArn` matches one of the values satisfies this.
+    pub(super) fn selects_principal_arn(&self) -> bool {
+        self.key == "aws:principalarn"
+            && !self.negated
+            && !matches!(self.quantifier, Quantifier::Absence)
+    }
+
+    /// Where the case of a name allows several readings, any of them satisfies the condition of
     /// a Deny, and all must satisfy that of an Allow.
     pub(super) fn is_satisfied(&self, request: &Evaluation<'_>, denies: bool) -> bool {
         let values = request.values(&self.key);
         let holds = |values: &[String], fold| self.holds(values, fold, request).unwrap_or(denies);
-        if values.len() > 1 && is_callers_tag(&self.key) {
+        if values.len() > 1 && selects_by_name(&self.key) {
             let decisive = values.chunks(1).any(|value| holds(value, false) == denies);
             return decisive == denies;
         }
         let satisfied = holds(&values, false);
-        if satisfied == denies || !request.ignores_case_of(&self.key) {
+        // Ignoring case only adds matches, which can trigger a Deny or fail a negated Allow.
+        if satisfied == denies || self.negated == denies || !lists_names(&self.key) {
             return satisfied;
         }
         request.budget.spend(values.iter().flat_map(|value| value.chars()).map(fold_steps).sum());

@@ -8,6 +8,7 @@ use super::evaluation::Evaluation;
 use super::pattern::{self, Template, Token, Unresolved};
 use super::principal::{Principal, PrincipalMatch};
 use super::syntax::{Members, Node};
+use crate::caller::CallerKind;
 
 /// Why a document is not a policy.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -141,11 +142,17 @@ impl Statement {
         request.budget.spend(32 * values.len());
         let closest =
             values.iter().map(|named| named.matches(request.caller, ids)).max().unwrap_or_default();
-        match negated {
-            false => closest,
-            true if closest >= PrincipalMatch::Role => PrincipalMatch::None,
-            true => PrincipalMatch::Exact,
+        let caller = request.caller;
+        if *negated {
+            // As at AWS, no list exempts a caller who has a permissions boundary.
+            let exempt = closest >= PrincipalMatch::Role && caller.boundary.is_none();
+            return if exempt { PrincipalMatch::None } else { PrincipalMatch::Exact };
         }
+        // As at AWS, boundaries and session policies do not limit what `*` is allowed by ARN.
+        let by_arn = self.conditions.iter().any(Condition::selects_principal_arn)
+            && caller.kind != CallerKind::WebIdentity
+            && values.contains(&Principal::Everyone);
+        if by_arn { PrincipalMatch::Exact } else { closest }
     }
 
     fn covers(&self, request: &Evaluation<'_>) -> bool {

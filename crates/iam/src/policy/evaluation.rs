@@ -39,16 +39,19 @@ impl<'a> Evaluation<'a> {
         self.known.borrow_mut().insert(key.into(), Rc::clone(&values));
         values
     }
-
-    /// Whether `key` lists tag keys of a service that ignores their case.
-    pub(super) fn ignores_case_of(&self, key: &str) -> bool {
-        matches!(key, "aws:tagkeys" | "sts:transitivetagkeys")
-            && matches!(self.access.action.split_once(':'), Some(("iam" | "sts", _)))
-    }
 }
 
-/// Whether the caller supplies the tag that `key` names. It has several values if it is spelled in
-/// several ways, and the caller must not gain from that.
-pub(super) fn is_callers_tag(key: &str) -> bool {
-    key.starts_with("aws:principaltag/") || key.starts_with("aws:requesttag/")
+/// Whether `key` selects a tag or an encryption context pair by its name, in any case. It then has
+/// one value for each spelling of that name, and the caller must not gain from that.
+pub(super) fn selects_by_name(key: &str) -> bool {
+    key.starts_with("kms:encryptioncontext:")
+        || key.split_once('/').is_some_and(|(prefix, _)| {
+            matches!(prefix, "aws:principaltag" | "aws:requesttag")
+                || prefix.ends_with(":resourcetag")
+        })
+}
+
+/// Whether the values of `key` are names that other condition keys select in any case.
+pub(super) fn lists_names(key: &str) -> bool {
+    matches!(key, "aws:tagkeys" | "sts:transitivetagkeys" | "kms:encryptioncontextkeys")
 }

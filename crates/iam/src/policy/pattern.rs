@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::Budget;
-use super::evaluation::{Evaluation, is_callers_tag};
+use super::evaluation::{Evaluation, selects_by_name};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Token {
@@ -107,7 +107,7 @@ pub(super) fn matches(
 pub(super) enum Unresolved {
     /// A variable has no value.
     Missing,
-    /// A variable names a tag that the caller has with different values.
+    /// A variable names a tag or context pair whose spellings have different values.
     Ambiguous,
 }
 
@@ -164,7 +164,7 @@ impl Template {
             let values = request.values(key);
             let value = match &*values {
                 [first, rest @ ..] if rest.iter().all(|other| other == first) => first,
-                [_, ..] if is_callers_tag(key) => return Err(Unresolved::Ambiguous),
+                [_, ..] if selects_by_name(key) => return Err(Unresolved::Ambiguous),
                 _ => default.as_ref().ok_or(Unresolved::Missing)?,
             };
             if !request.budget.spend(2 * (position - copied + value.len())) {

@@ -6,7 +6,8 @@ use proptest::prelude::{any, proptest};
 use serde_json::{Value, json};
 
 use super::{
-    Access, Budget, Denial, Policy, PolicyKind, PrincipalIds, ResourcePolicy, Wildcard, tag_context,
+    Access, Budget, Denial, Policy, PolicyKind, PrincipalIds, ResourcePolicy, Wildcard,
+    tag_context, tag_values,
 };
 use crate::{Caller, CallerKind};
 
@@ -162,7 +163,11 @@ fn a_stranger_learns_nothing_from_a_denial() {
 /// Whether an Allow with this condition applies to a request with these tags, and whether a Deny does.
 fn applies(action: &str, condition: &Value, tags: &[(&str, &str)]) -> (bool, bool) {
     let tags = tags.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
-    let context = |key: &str| tag_context(&key.replace("principaltag", "requesttag"), &tags, &tags);
+    let context = |key: &str| match key.rsplit_once(['/', ':']) {
+        Some((_, "tagkeys" | "encryptioncontextkeys")) => tag_context("aws:tagkeys", &tags, &tags),
+        Some((_, name)) => tag_values(&tags, name),
+        None => Vec::new(),
+    };
     let access = Access { context: &context, ..Access::new(action, "*") };
     let allow = json!({ "Action": "*", "Condition": condition });
     let deny = json!({ "Action": "*", "Effect": "Deny", "Condition": condition });
@@ -182,14 +187,86 @@ fn a_second_spelling_of_a_tag_key_gains_nothing() {
     ] {
         assert_eq!(applies("kms:TagResource", &condition, &both), (false, true), "{condition}");
     }
-    for (operator, key) in
+    for prefix in ["kms:EncryptionContext:", "aws:ResourceTag/", "ec2:ResourceTag/"] {
+        let (key, variable) = (format!("{prefix}team"), format!("${{{prefix}team, 'web'}}"));
+        for condition in [
+            json!({ "StringEquals": { &key: "web" } }),
+            json!({ "StringNotEquals": { &key: "web" } }),
+            json!({ "ForAnyValue:StringLike": { &key: "w*" } }),
+            json!({ "StringEquals": { "aws:RequestTag/wanted": variable } }),
+        ] {
+            assert_eq!(applies("kms:Decrypt", &condition, &both), (false, true), "{condition}");
+        }
+        let agreeing = [("Team", "web"), ("team", "web")];
+        let condition = json!({ "StringEquals": { &key: "web" } });
+        assert_eq!(applies("kms:Decrypt", &condition, &agreeing), (true, true));
+    }
+    for (operator, name) in
         [("ForAnyValue:StringEquals", "team"), ("ForAllValues:StringNotLike", "t*")]
     {
-        let condition = json!({ operator: { "aws:TagKeys": key } });
-        assert_eq!(applies("iam:UntagUser", &condition, &[("TEAM", "")]), (false, true));
-        let (allowed, denied) = applies("kms:UntagResource", &condition, &[("TEAM", "")]);
-        assert_eq!(allowed, denied, "KMS's tag keys are case-sensitive");
+        for (action, key) in [
+            ("iam:UntagUser", "aws:TagKeys"),
+            ("kms:TagResource", "aws:TagKeys"),
+            ("kms:Encrypt", "kms:EncryptionContextKeys"),
+        ] {
+            let condition = json!({ operator: { key: name } });
+            assert_eq!(applies(action, &condition, &[("TEAM", "")]), (false, true), "{action}");
+        }
     }
+}
+
+/// Whether a key policy with this statement allows the caller to use a key of `owner`.
+fn key_policy_allows(statement: Value, caller: &Caller, owner: &str) -> bool {
+    let policy = Policy::parse(&document(statement), PolicyKind::Resource).unwrap();
+    let access = Access {
+        owner: Some(owner),
+        policy: ResourcePolicy::Optional(&policy, PrincipalIds::NONE),
+        context: &|key| Vec::from_iter(caller.condition_value(key)),
+        ..Access::new("kms:Decrypt", "*")
+    };
+    decide(caller, &access).is_ok()
+}
+
+#[test]
+fn not_principal_exempts_nobody_who_has_a_boundary() {
+    let free = session(&[json!({})]);
+    let bounded = Caller { boundary: Some(free.policies.clone()), ..free.clone() };
+    for listed in [json!([OWN, ROLE, SESSION]), json!("*")] {
+        let deny = json!({ "Effect": "Deny", "NotPrincipal": { "AWS": listed } });
+        let allowed = [&free, &bounded].map(|it| key_policy_allows(deny.clone(), it, OWN));
+        assert_eq!(allowed, [true, false]);
+    }
+}
+
+#[test]
+fn a_boundary_does_not_limit_what_everyone_is_allowed_by_arn() {
+    let limited = Caller { boundary: Some(vec![]), session_policies: Some(vec![]), ..session(&[]) };
+    let statement = |principal, operator: &str, value| {
+        let condition = json!({ operator: { "aws:PrincipalArn": value } });
+        json!({ "Principal": { "AWS": principal }, "Condition": condition })
+    };
+    for (principal, operator, value, expected) in [
+        ("*", "ArnEquals", ROLE, true),
+        ("*", "StringLike", "*:role/*", true),
+        ("*", "ArnEquals", SESSION, false),
+        ("*", "ArnNotEquals", SESSION, false),
+        ("*", "Null", "false", false),
+        (OWN, "ArnEquals", ROLE, false),
+        (ROLE, "ArnEquals", ROLE, false),
+    ] {
+        let allowed = key_policy_allows(statement(principal, operator, value), &limited, OWN);
+        assert_eq!(allowed, expected, "{principal} {operator} {value}");
+    }
+    let by_arn = || statement("*", "ArnEqualsIfExists", ROLE);
+    assert!(!key_policy_allows(by_arn(), &limited, "222222222222"));
+    let denying = session(&[json!({ "Effect": "Deny" })]).policies;
+    let denied = Caller { boundary: Some(denying), ..limited.clone() };
+    assert!(!key_policy_allows(by_arn(), &denied, OWN));
+    assert!(!key_policy_allows(
+        by_arn(),
+        &Caller { kind: CallerKind::WebIdentity, ..limited },
+        OWN
+    ));
 }
 
 #[test]

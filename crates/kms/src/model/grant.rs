@@ -112,7 +112,15 @@ impl Constraints {
         let is_exact = |pairs: &Tags| {
             pairs.len() == context.len() && within(pairs, context) && within(context, pairs)
         };
-        self.equals.iter().all(is_exact) && self.subset.iter().all(|pairs| within(pairs, context))
+        // A second spelling of a constrained key must not bring another value with it.
+        let is_subset = |pairs: &Tags| {
+            let is_consistent = |(key, value): (&String, &String)| {
+                let mut named = pairs.iter().filter(|it| folded(it.0).eq(folded(key))).peekable();
+                named.peek().is_none() || named.any(|it| it.1 == value)
+            };
+            within(pairs, context) && context.iter().all(is_consistent)
+        };
+        self.equals.iter().all(is_exact) && self.subset.iter().all(is_subset)
     }
 
     pub(crate) fn context(&self) -> Option<&Tags> {
