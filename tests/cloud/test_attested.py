@@ -1,14 +1,16 @@
 """Attested custody through the AWS CLI, on standby daemons with software TPMs."""
 
+import json
 import re
 
 import pytest
 from backup_store import wait_until_shipped
 from daemons import delete_hsms, generate_key, has_key, steps
+from kms_keys import assert_decrypts, connect, create, create_store, encrypt, make_due
 from measured import AttestedCluster, MeasuredHost, pcr, tables
 from pool import Host, Pool
 from processes import wait_for
-from tenant import refused
+from tenant import ADMIN, refused
 from visitor import visit
 
 TAG = [{"Key": "casemate:custody", "Value": "attested"}]
@@ -178,3 +180,62 @@ def test_a_single_hsm_is_upgraded_and_its_backup_opens_only_on_a_listed_host(tmp
         clone.wait("ACTIVE", 1)
         clone.configure()
         assert has_key(clone, "kept")
+
+
+def as_kmsuser(cluster, line, **options):
+    return cluster.casemate(*line.split(), env={"CASEMATE_ROLE": "crypto-user", "CASEMATE_PIN": "kmsuser:kmspassword"}, **options)
+
+
+def generate_extractable(cluster, **options):
+    return as_kmsuser(cluster, "key generate-symmetric aes --label planted --key-length-bytes 32 --attributes extractable=true", **options)
+
+
+def use_store(cloud, cluster, store):
+    """Has KMS do everything that it does in a store."""
+    kms, named = cluster.account.kms, {"CustomKeyStoreId": store}
+
+    def objects():
+        return json.loads(cluster.casemate("--json", "key", "list", env=ADMIN).stdout)["data"]["total_key_count"]
+
+    before = objects()
+    assert connect(kms, store) == "CONNECTED"
+    key = create(kms, Origin="AWS_CLOUDHSM", **named)
+    assert objects() == before + 1
+    blob = encrypt(kms, key)
+    data_key = kms.generate_data_key(KeyId=key, KeySpec="AES_256")
+    assert kms.decrypt(CiphertextBlob=data_key["CiphertextBlob"])["Plaintext"] == data_key["Plaintext"]
+    assert len(kms.generate_random(NumberOfBytes=9, **named)["Plaintext"]) == 9
+    kms.disconnect_custom_key_store(**named)
+    assert connect(kms, store) == "CONNECTED"
+    assert_decrypts(kms, blob)
+    kms.schedule_key_deletion(KeyId=key)
+    make_due(cloud, key, "$.deletion.at")
+    wait_for(lambda: objects() == before)
+
+
+@pytest.mark.slow
+def test_a_key_store_works_with_the_restricted_kmsuser_of_an_attested_cluster():
+    hosts = [MeasuredHost(zone) for zone in "abc"]
+    with pool(hosts) as cloud:
+        cluster = bring_up(cloud, hosts, "ab")
+        store = create_store(cluster)
+        assert "extractable" in generate_extractable(cluster, check=False).stderr.lower()
+        assert "kmsuser (crypto-user, restricted)" in cluster.casemate("user", "list", env=ADMIN).stdout
+        use_store(cloud, cluster, store)
+
+
+@pytest.mark.slow
+def test_an_admin_restricts_kmsuser_under_any_custody_and_learns_of_its_exposed_keys(sqlite_cloud):
+    cluster = sqlite_cloud.create_account().create_cluster().bring_up("ab")
+    store = create_store(cluster)
+    generate_extractable(cluster)
+    as_kmsuser(cluster, "key share --filter attr.label=planted --username app --role crypto-user")
+    restrict, finding = ["user", "restrict", "--username"], '"planted" of kmsuser: extractable; shared with app'
+    preview = cluster.casemate(*restrict, "kmsuser", "--dry-run", env=ADMIN).stdout
+    assert "kmsuser is not restricted" in preview and finding in preview
+    assert finding in cluster.casemate(*restrict, "kmsuser", env=ADMIN).stdout
+    assert finding in cluster.casemate("cluster", "raise-feature-level", env=ADMIN).stderr
+    assert generate_extractable(cluster, check=False).returncode == 1
+    generate_key(cluster, "in use")
+    assert "pass --force" in cluster.casemate(*restrict, "app", env=ADMIN, check=False).stderr
+    use_store(sqlite_cloud, cluster, store)

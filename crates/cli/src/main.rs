@@ -22,6 +22,7 @@ mod interactive;
 mod invocation;
 mod keys;
 mod output;
+mod pin;
 mod revocation;
 mod session;
 

@@ -22,7 +22,7 @@ use crate::commands::author::{Author, Provenance};
 use crate::commands::objects::complete_answer;
 use crate::commands::quorum::approval::Approvals;
 use crate::commands::{Change, Command, OpenedCommand, audit_export, certificate, recipients};
-use crate::commands::{mtls, provider, zeroize};
+use crate::commands::{mtls, provider, restriction, zeroize};
 use crate::limits;
 use crate::permissions::{Action, Asker, permits};
 use crate::runtime::reader::Reader;
@@ -245,6 +245,7 @@ impl Applier {
     ) -> Result<Answer, Error> {
         self.state.expect_supported(&change)?;
         provider::expect_open(&self.state, &change, author.is_some())?;
+        restriction::check(&self.state, &change, author)?;
         match change {
             Change::Lifecycle(change) => {
                 let (keyring, incarnation) = (self.keyring(), self.shared.secrets().incarnation());

@@ -128,3 +128,8 @@ const _: () = assert!(HSMS_MAX as u64 * GCM_ALONE_MAX < GCM_BEARS);
 
 /// Milliseconds for which a clone can import a replicated key or user.
 pub const REPLICA_MS: u64 = 600_000;
+
+/// Exposed keys that the review of a user lists. With 128 shared users each, they still fit one frame.
+pub(crate) const REVIEWED_KEYS_MAX: usize = 200;
+/// Bytes of a label that the review of a user shows.
+pub(crate) const REVIEWED_LABEL_BYTES_MAX: usize = 128;

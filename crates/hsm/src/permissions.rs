@@ -70,7 +70,7 @@ pub enum Action {
     LogOut,
     /// List the users.
     ListUsers,
-    /// Create and delete users, and set the passwords of others.
+    /// Create, restrict and delete users, and set the passwords of others.
     ManageUsers,
     /// Re-authenticate with one's own password.
     ConfirmPassword,
@@ -101,7 +101,7 @@ pub enum Action {
     RenewCertificate,
     /// Replace the customer CA, with the customer's signature.
     ReplaceTrustAnchor,
-    /// Read the audit logs: who changed what, and who used which key.
+    /// Read the audit logs: who changed what, and who used which key. Challenge the HSMs of an attested cluster.
     ReadAuditLog,
 }
 
@@ -217,6 +217,7 @@ pub const fn action_of(ask: &Ask) -> Action {
         Ask::ReadAuditLog(_)
         | Ask::ReadLoginLog(_)
         | Ask::AuditExported(_)
+        | Ask::AttestMember(_)
         | Ask::ReadKeyUse(_) => Action::ReadAuditLog,
         Ask::MtlsPolicy(_) | Ask::SelfTest(_) => Action::ReadStatus,
         Ask::ChangeMtls(_) => Action::ManageMtls,
@@ -235,7 +236,9 @@ pub const fn action_of(ask: &Ask) -> Action {
         Ask::LogIn(_) | Ask::UseTicket(_) => Action::LogIn,
         Ask::LogOut(_) => Action::LogOut,
         Ask::ListUsers(_) => Action::ListUsers,
-        Ask::CreateUser(_) | Ask::DeleteUser(_) => Action::ManageUsers,
+        Ask::CreateUser(_) | Ask::DeleteUser(_) | Ask::RestrictUser(_) | Ask::ReviewUser(_) => {
+            Action::ManageUsers
+        }
         Ask::Quorum(request) => quorum_action(request),
         Ask::ConfirmPassword(_) => Action::ConfirmPassword,
         Ask::ChangePassword(_) => Action::ChangeOwnPassword,

@@ -340,7 +340,7 @@ pub enum Error {
     #[error("a key with a quorum cannot be copied, or derived from in a way that reveals it")]
     QuorumKeyConfined,
     #[error(
-        "only a token object can be shared, with at most 128 existing crypto users other than its owner"
+        "only a token object can be shared, with at most 128 existing, unrestricted crypto users other than its owner"
     )]
     ShareInvalid,
     #[error("the user has a second factor: log in with a signed token")]

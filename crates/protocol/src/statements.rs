@@ -354,6 +354,19 @@ pub fn admitted(request: &JoinRequest, answer: &Joining) -> Vec<u8> {
     Writer::new("casemate/admitted/v1").bytes(&module(request)).bytes(&encoded).finish()
 }
 
+/// The preimage of what the evidence of an active cluster's HSM binds: its encoded
+/// [`MemberView`](crate::messages::MemberView).
+#[must_use]
+pub fn member_view(view: &[u8]) -> Vec<u8> {
+    Writer::new("casemate/member-view/v1").bytes(view).finish()
+}
+
+/// What the cluster key signs to state that the HSM which gave this evidence holds that key.
+#[must_use]
+pub fn member_evidence(view: &[u8], evidence: &[u8]) -> Vec<u8> {
+    Writer::new("casemate/member-evidence/v1").bytes(view).bytes(evidence).finish()
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;

@@ -16,6 +16,7 @@ mod manual;
 mod migrate;
 pub(crate) mod quorum;
 mod replicate;
+mod restrict;
 #[cfg(unix)]
 mod setup;
 mod user;

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::quorum::Approval;
 use super::quorum::user_keys::{ChangeMfa, ChangeQuorum};
 use super::replicate::Clones;
+use super::restrict::Restrict;
 use crate::context::Context;
 use crate::error::Result;
 use crate::input::credentials::RoleName;
@@ -78,6 +79,8 @@ pub(crate) enum Command {
     /// Change your own quorum key
     #[command(subcommand)]
     ChangeQuorum(ChangeQuorum),
+    /// Permanently limit a crypto user to what a KMS key store needs, and list its exposed keys (admin)
+    Restrict(Restrict),
     /// Copy a user to a clone of the cluster (admin on both)
     Replicate {
         #[command(flatten)]
@@ -111,6 +114,7 @@ impl Command {
             Self::ChangePassword(command) => command.run(context),
             Self::ChangeMfa(command) => command.run(context),
             Self::ChangeQuorum(command) => command.run(context),
+            Self::Restrict(command) => command.run(context),
             Self::Delete { user, approval, wait } => {
                 let (admin, (name, role)) = (context.admin()?, user.name_and_role());
                 let user = approval.run(admin.quorum(), || Ok(admin.delete_user(name, role)?))?;
@@ -180,7 +184,7 @@ fn strategies(enabled: bool) -> Value {
 }
 
 fn listed(user: &User) -> Value {
-    json!({
+    let mut data = json!({
         "username": user.name,
         "role": role(user),
         // The CloudHSM CLI prints `locked` as a string.
@@ -188,7 +192,12 @@ fn listed(user: &User) -> Value {
         "mfa": strategies(user.mfa),
         "quorum": strategies(user.quorum),
         "cluster-coverage": "full",
-    })
+    });
+    // The CloudHSM CLI has no such field, so other users keep its shape.
+    if user.restricted {
+        data["restricted"] = json!(true);
+    }
+    data
 }
 
 fn list(context: &Context) -> Result {
@@ -201,7 +210,12 @@ fn list(context: &Context) -> Result {
         users => users?,
     };
     let line = |user: &User| {
-        let marks = [(user.locked, ", locked"), (user.mfa, ", MFA"), (user.quorum, ", quorum key")];
+        let marks = [
+            (user.locked, ", locked"),
+            (user.mfa, ", MFA"),
+            (user.quorum, ", quorum key"),
+            (user.restricted, ", restricted"),
+        ];
         let marks: String = marks.into_iter().filter_map(|(on, mark)| on.then_some(mark)).collect();
         format!("{} ({}{marks})", user.name, role(user))
     };

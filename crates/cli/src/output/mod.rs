@@ -114,6 +114,15 @@ impl Output {
         result
     }
 
+    /// Prints a fact before the command acts on it. With JSON it goes to standard error, so that the result stands alone.
+    pub(crate) fn notice(&self, text: &str) {
+        if self.json {
+            eprintln!("casemate: {text}");
+        } else {
+            print(format!("{text}\n").as_bytes());
+        }
+    }
+
     pub(crate) fn warning(&self, text: &str) {
         eprintln!("casemate: warning: {text}");
     }

@@ -87,6 +87,7 @@ const fn source(change: &Change) -> Option<Prefix> {
         UserChange::Create { .. }
         | UserChange::Password { .. }
         | UserChange::Delete { .. }
+        | UserChange::Restrict { .. }
         | UserChange::Lock { .. } => None,
     }
 }
@@ -108,6 +109,7 @@ pub(super) fn describe(change: &Change, state: &State) -> Option<(Operation, Str
             }
             UserChange::Password { user: id, .. } => (Operation::ChangePassword, user(id)),
             UserChange::Delete { user: id } => (Operation::DeleteUser, user(id)),
+            UserChange::Restrict { user: id } => (Operation::RestrictUser, user(id)),
             UserChange::Lock { user: id, .. } => (Operation::LockUser, user(id)),
             UserChange::LoginSucceeded { user: id, .. } => (Operation::AcceptPassword, user(id)),
             UserChange::LoginFailed { source, .. } => {

@@ -22,6 +22,7 @@ pub(crate) mod quorum;
 pub(crate) mod recipients;
 pub(crate) mod replica;
 pub(crate) mod required_feature;
+pub(crate) mod restriction;
 pub(crate) mod settings;
 pub(crate) mod usage;
 pub(crate) mod users;
@@ -211,7 +212,12 @@ impl Change {
             Self::Mtls(_) | Self::Zeroize => true,
             Self::AuditExported(_) | Self::Replica(_) => false,
             Self::User(change) => {
-                matches!(change, UserChange::Password { .. } | UserChange::Delete { .. })
+                matches!(
+                    change,
+                    UserChange::Password { .. }
+                        | UserChange::Delete { .. }
+                        | UserChange::Restrict { .. }
+                )
             }
             Self::Objects(command) => matches!(
                 command,

@@ -56,9 +56,9 @@ impl ReplicaChange {
                 (key_replica(state, keyring, author, number)?, destination)
             }
             Self::ExportUser { user, destination } => {
-                let keys = state.quorum.keys(user);
+                let (keys, restricted) = (state.quorum.keys(user), state.restricts(user));
                 let user = User::clone(state.users.get(user).ok_or(Error::UserNotFound)?);
-                (Replica::User(UserReplica { user, keys }), destination)
+                (Replica::User(UserReplica { user, keys, restricted }), destination)
             }
             Self::ImportKey { number, object } => return import_key(state, author, number, object),
             Self::ImportUser(replica) => return import_user(state, *replica),
@@ -183,7 +183,7 @@ fn find_copy(state: &State, number: ObjectNumber, header: &Header) -> Option<Obj
 /// A user who is already here stays as they are.
 fn import_user(
     state: &mut State,
-    UserReplica { user, keys }: UserReplica,
+    UserReplica { user, keys, restricted }: UserReplica,
 ) -> Result<Answer, Error> {
     let id = user.id;
     if state.users.get(id).is_none() {
@@ -193,6 +193,9 @@ fn import_user(
         // If the user was deleted here, their old tickets must not become valid again.
         users::create(state, User { epoch: Epoch(state.index.0), ..user })?;
         state.quorum.set_keys(id, keys);
+        if restricted {
+            state.users.restrict(id);
+        }
     }
     let user = state.users.get(id).ok_or(Error::UserNotFound)?;
     Ok(Answer::User(state.quorum.describe(user)))

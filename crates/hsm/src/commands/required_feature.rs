@@ -5,6 +5,7 @@ use casemate_protocol::{AttributeType, Error, Role};
 use super::lifecycle::LifecycleChange;
 use super::members::MemberChange;
 use super::objects::{ObjectCommand, Sealed};
+use super::replica::ReplicaChange;
 use super::users::UserChange;
 use super::{Change, provider};
 use crate::state::State;
@@ -25,6 +26,10 @@ fn needed_by(change: &Change) -> Option<Feature> {
     match change {
         Change::Masking(_) => Some(Feature::NewMaskingKey),
         Change::Recipients(_) => Some(Feature::Backups),
+        Change::User(UserChange::Restrict { .. }) => Some(Feature::RestrictedUsers),
+        Change::Replica(ReplicaChange::ImportUser(replica)) if replica.restricted => {
+            Some(Feature::RestrictedUsers)
+        }
         Change::Mtls(_) | Change::Zeroize | Change::Replica(_) => Some(Feature::ClusterControls),
         Change::User(UserChange::Create { role: Role::Auditor, .. }) => {
             Some(Feature::ClusterControls)

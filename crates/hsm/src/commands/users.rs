@@ -35,6 +35,10 @@ pub(crate) enum UserChange {
     Delete {
         user: UserId,
     },
+    /// Permanently limits a crypto user to what a KMS key store needs.
+    Restrict {
+        user: UserId,
+    },
     /// Locks a user after failed logins, unless the epoch has changed, so that a replayed command cannot lock them
     /// again. Existing tickets stay valid: an attacker's guesses must not stop running applications.
     Lock {
@@ -75,6 +79,9 @@ impl UserChange {
             Self::Delete { user } => {
                 writer.u8(3).fixed(user.as_bytes());
             }
+            Self::Restrict { user } => {
+                writer.u8(8).fixed(user.as_bytes());
+            }
             Self::Lock { user, epoch } => {
                 writer.u8(4).fixed(user.as_bytes()).u64(epoch.0);
             }
@@ -110,6 +117,7 @@ impl UserChange {
                 Ok(Self::Password { user, verifier, from: Some(Prefix::decode(reader)?) })
             }
             3 => Ok(Self::Delete { user }),
+            8 => Ok(Self::Restrict { user }),
             4 => Ok(Self::Lock { user, epoch: Epoch(reader.u64()?) }),
             6 => {
                 let epoch = Epoch(reader.u64()?);
@@ -150,6 +158,13 @@ impl UserChange {
             Self::Delete { user } => {
                 permits(asker, Action::ManageUsers)?;
                 delete(state, user)
+            }
+            Self::Restrict { user } => {
+                permits(asker, Action::ManageUsers)?;
+                let found = state.users.get(user).filter(|user| user.role == Role::CryptoUser);
+                let answer = Answer::User(found.ok_or(Error::UserNotFound)?.to_wire());
+                state.users.restrict(user);
+                Ok(answer)
             }
             // These are internal commands: no user may send them.
             Self::Lock { .. } | Self::LoginFailed { .. } | Self::LoginSucceeded { .. }

@@ -18,7 +18,7 @@ use crate::handlers::login::{log_out, password, ticket};
 use crate::handlers::operations::derive::reveals_base_key;
 use crate::handlers::{
     audit, certificate, custody, feature_level, key_attestation, lifecycle, masking, members, mtls,
-    quorum, replica, settings, status, users,
+    quorum, replica, restriction, settings, status, users,
 };
 use crate::limits;
 use crate::permissions::{Action, Asker, action_of, permits};
@@ -154,7 +154,8 @@ impl Reader {
             return Ok(Outcome::ConfirmThen(Box::new(job)));
         }
         let asked = PendingKeyUse::of(context, &ask)?;
-        let outcome = self.dispatch(context, caller, ask);
+        let outcome =
+            restriction::check(context, &ask).and_then(|()| self.dispatch(context, caller, ask));
         let outcome = match asked {
             Some(asked) => Ok(asked.count_outcome(context, outcome.into())),
             None => outcome,
@@ -168,6 +169,7 @@ impl Reader {
     }
 
     /// Routes an authorized request to its handler.
+    #[expect(clippy::too_many_lines, reason = "one line for each request")]
     fn dispatch(&self, context: &Context<'_>, caller: &Caller, ask: Ask) -> Result<Outcome, Error> {
         match ask {
             Ask::Ping(_) => Ok(Outcome::answer(Answer::Done(Empty {}))),
@@ -177,6 +179,7 @@ impl Reader {
             Ask::Settings(_) => Ok(settings::show(context)),
             Ask::ChangeSettings(request) => settings::change(context, request),
             Ask::Attest(request) => custody::attest(context, request),
+            Ask::AttestMember(request) => custody::member::attest(context, request),
             Ask::Custody(_) => custody::show(context),
             Ask::SetAcceptList(list) => custody::set_list(context, &list),
             Ask::MtlsPolicy(_) => Ok(mtls::show(context)),
@@ -213,6 +216,8 @@ impl Reader {
             Ask::CreateUser(request) => users::create(context, &request),
             Ask::ChangePassword(request) => users::change_password(context, &request),
             Ask::DeleteUser(request) => users::delete(context, &request),
+            Ask::RestrictUser(request) => restriction::restrict(context, &request),
+            Ask::ReviewUser(request) => Ok(restriction::review(context, request)),
             Ask::Quorum(request) => quorum::handle(context, request),
             Ask::GenerateKey(_)
             | Ask::GenerateKeyPair(_)

@@ -3,20 +3,18 @@
 //! What identifies the key is computed from its material, because a stored check value may be the caller's choice.
 
 use casemate_crypto::{Hash, ec};
-use casemate_protocol::mechanisms::{MechanismRow, ParameterForm};
 use casemate_protocol::messages::{Answer, AttestKey, KeyAttestation};
-use casemate_protocol::{
-    AttributeType, Error, KeyType, Mechanism, ObjectClass, Role, limits, template,
-};
+use casemate_protocol::{AttributeType, Error, KeyType, ObjectClass, Role, limits, template};
 
 use super::objects::access;
 use crate::runtime::context::Context;
 use crate::runtime::outcome::Outcome;
 use crate::state::State;
 use crate::state::objects::key::{OpenKey, ml_dsa_set, ml_kem_set};
-use crate::state::objects::material::{check_curve, check_value, read_number};
-use crate::state::objects::object::{Header, Object, Origin, flags_of};
+use crate::state::objects::material::{check_curve, check_value};
+use crate::state::objects::object::{Header, Object, flags_of};
 use crate::state::objects::public_key;
+use crate::state::provider::is_managed;
 
 /// A shorter key could be found by trying values against its check value.
 const CHECKED_KEY_BYTES_MIN: usize = 16;
@@ -34,7 +32,8 @@ pub(crate) fn attest(context: &Context<'_>, request: &AttestKey) -> Result<Outco
     let attestable = matches!(header.class, ObjectClass::PrivateKey | ObjectClass::SecretKey)
         && key.has(AttributeType::Token)
         && key.has(AttributeType::NeverExtractable);
-    let generator = generator(&header).filter(|_| attestable).ok_or(Error::KeyNotAttestable)?;
+    let generator =
+        header.random_generator().filter(|_| attestable).ok_or(Error::KeyNotAttestable)?;
     if log_in.role != Role::Admin && !key.is_for(log_in.user) {
         return Err(Error::KeyHandleInvalid);
     }
@@ -45,6 +44,7 @@ pub(crate) fn attest(context: &Context<'_>, request: &AttestKey) -> Result<Outco
         ("nonce", hex(&request.nonce)),
         ("fips-mode", context.state.fips_mode().to_string()),
     ];
+    facts.extend(custody(context.state));
     facts.extend(names(&key, &header));
     let mut policy = vec![("key-gen-mechanism", generator.name.to_owned())];
     policy.extend(users(context.state, &header));
@@ -64,12 +64,25 @@ pub(crate) fn attest(context: &Context<'_>, request: &AttestKey) -> Result<Outco
     Ok(Outcome::offload(move || Outcome::of(sign())))
 }
 
-/// Returns the mechanism that generated a key at random. One with a parameter, such as PBKDF2, takes the key from its caller.
-fn generator(header: &Header) -> Option<&'static MechanismRow> {
-    let number = read_number(header, AttributeType::KeyGenMechanism).ok()?;
-    let row = Mechanism::from_number(number)?.row();
-    let random = header.origin == Origin::Generated && matches!(row.parameter, ParameterForm::None);
-    random.then_some(row)
+/// Who admits HSMs and can decrypt backups and, under attested custody, by which list.
+fn custody(state: &State) -> Facts {
+    let Some(custody) = &state.custody else {
+        let name = match state.provider {
+            None => "self-hosted",
+            Some(_) if is_managed(state) => "managed",
+            Some(_) => "customer",
+        };
+        return vec![("custody", name.to_owned())];
+    };
+    let list = custody.list();
+    let unlisted = state.members.iter().filter(|member| !custody.lists(member.node));
+    vec![
+        ("custody", "attested".to_owned()),
+        ("accept-list-name", escaped(list.name().as_bytes())),
+        ("accept-list-number", list.number().to_string()),
+        ("accept-list-sha256", hex(&list.digest())),
+        ("unlisted-members", unlisted.count().to_string()),
+    ]
 }
 
 fn names(key: &Object, header: &Header) -> Facts {

@@ -17,6 +17,7 @@ pub(crate) mod objects;
 pub(crate) mod operations;
 pub(crate) mod quorum;
 pub(crate) mod replica;
+pub(crate) mod restriction;
 pub(crate) mod settings;
 pub(crate) mod status;
 pub(crate) mod tls_identity;

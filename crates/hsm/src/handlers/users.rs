@@ -5,7 +5,7 @@ use std::sync::Arc;
 use casemate_crypto::Secret;
 use casemate_protocol::identity::{UserId, UserName};
 use casemate_protocol::messages::{
-    Answer, ChangePassword, CreateUser, NamedUser, Reply, Users as WireUsers,
+    Answer, ChangePassword, CreateUser, NamedUser, Reply, User as WireUser, Users as WireUsers,
 };
 use casemate_protocol::{Error, Role};
 
@@ -27,7 +27,10 @@ pub(crate) fn list(context: &Context<'_>) -> Outcome {
     }
     let users = &context.state.users;
     let listed = users.by_name.into_iter().filter_map(|(_, id)| users.get(*id));
-    let listed = listed.map(|user| context.state.quorum.describe(user));
+    let listed = listed.map(|user| WireUser {
+        restricted: context.state.restricts(user.id),
+        ..context.state.quorum.describe(user)
+    });
     Outcome::answer(Answer::Users(WireUsers { users: listed.collect() }))
 }
 

@@ -91,6 +91,11 @@ impl Context<'_> {
         lost && !self.state.needs_majority() && self.check_isolation().is_ok()
     }
 
+    /// Whether the caller is limited to what a KMS key store needs.
+    pub(crate) fn is_restricted(&self) -> bool {
+        self.log_in.is_some_and(|log_in| self.state.restricts(log_in.user))
+    }
+
     /// Returns the times against which logins are checked.
     pub(crate) const fn moment(&self) -> LoginTime {
         LoginTime { now: self.now, expiry_clock: self.isolated_since() }

@@ -1,6 +1,6 @@
 //! What the reader and the applier share: the published state, the current secrets, and unreplicated memory.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 
@@ -50,6 +50,8 @@ pub(crate) struct Shared {
     pub(crate) contact: OnceLock<Box<AskContact>>,
     pub(crate) log_end: OnceLock<Box<StateAtLogEnd>>,
     pub(crate) attester: OnceLock<Arc<dyn Attester>>,
+    /// Held while the device answers a user's challenge, so that such challenges occupy only one thread.
+    pub(crate) challenged: Mutex<()>,
 }
 
 /// Returns the state after all entries in this HSM's log, and how many of them are not applied yet.
@@ -89,6 +91,7 @@ impl Shared {
             contact: OnceLock::new(),
             log_end: OnceLock::new(),
             attester: OnceLock::new(),
+            challenged: Mutex::default(),
         })
     }
 

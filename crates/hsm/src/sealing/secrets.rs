@@ -23,12 +23,22 @@ pub(crate) struct HsmKeys {
     identity: Secret,
     /// The serialized key-encapsulation key, for which the cluster's secrets are encrypted.
     receiving: Secret,
+    /// Whether this process generated them. Keys from a disk may have been written by anyone who knew the sealing key.
+    generated_here: bool,
 }
 
 impl HsmKeys {
     pub(crate) fn generate() -> Result<Self, casemate_crypto::Error> {
         let identity = ec::PrivateKey::generate(ec::Curve::P256)?.to_pkcs8()?;
-        Ok(Self { identity, receiving: hybrid::PrivateKey::generate()?.to_bytes()? })
+        Ok(Self {
+            identity,
+            receiving: hybrid::PrivateKey::generate()?.to_bytes()?,
+            generated_here: true,
+        })
+    }
+
+    pub(crate) const fn were_generated_here(&self) -> bool {
+        self.generated_here
     }
 
     pub(crate) const fn identity(&self) -> &Secret {
@@ -47,7 +57,7 @@ impl HsmKeys {
 
     pub(crate) fn duplicate(&self) -> Self {
         let copy = |secret: &Secret| Secret::from_slice(secret.expose());
-        Self { identity: copy(&self.identity), receiving: copy(&self.receiving) }
+        Self { identity: copy(&self.identity), receiving: copy(&self.receiving), ..*self }
     }
 
     pub(crate) fn encode(&self, writer: &mut Writer) {
@@ -56,7 +66,7 @@ impl HsmKeys {
 
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         let identity = Secret::from_slice(reader.bytes()?);
-        Ok(Self { identity, receiving: Secret::from_slice(reader.bytes()?) })
+        Ok(Self { identity, receiving: Secret::from_slice(reader.bytes()?), generated_here: false })
     }
 }
 

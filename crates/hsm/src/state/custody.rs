@@ -84,6 +84,11 @@ impl Custody {
         self.signed_list.unverified()
     }
 
+    /// Whether the current list accepts the evidence of a member's admission.
+    pub(crate) fn lists(&self, node: u64) -> bool {
+        self.hosts.get(&node).is_some_and(|host| host.listed)
+    }
+
     /// Adopts a list, and judges every member by it. A member that it lacks keeps serving until it is replaced.
     pub(crate) fn adopt(&mut self, list: SignedList) {
         for host in self.hosts.values_mut() {

@@ -83,6 +83,8 @@ pub(crate) enum Feature {
     ProviderKeyRotation,
     /// A cluster can be created under attested custody.
     AttestedCustody,
+    /// A crypto user can be limited to what a KMS key store needs.
+    RestrictedUsers,
 }
 
 impl Feature {
@@ -113,6 +115,7 @@ impl Feature {
             Self::CertificateChains | Self::AuditRetention => 2,
             Self::FreeFormZones | Self::TripleDes | Self::MutableData => 2,
             Self::IncrementalBackups | Self::ProviderKeyRotation | Self::AttestedCustody => 3,
+            Self::RestrictedUsers => 4,
         }
     }
 }

@@ -38,6 +38,7 @@ pub(crate) enum Replica {
 pub(crate) struct UserReplica {
     pub(crate) user: User,
     pub(crate) keys: UserKeys,
+    pub(crate) restricted: bool,
 }
 
 impl Replica {
@@ -97,10 +98,15 @@ impl UserReplica {
     pub(crate) fn encode(&self, writer: &mut Writer) {
         self.user.encode(writer);
         self.keys.encode(writer);
+        // An older release rejects the extra byte, and so cannot drop the restriction.
+        if self.restricted {
+            writer.u8(1);
+        }
     }
 
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
-        Ok(Self { user: User::decode(reader)?, keys: UserKeys::decode(reader)? })
+        let (user, keys) = (User::decode(reader)?, UserKeys::decode(reader)?);
+        Ok(Self { user, keys, restricted: !reader.is_at_end() && reader.u8()? == 1 })
     }
 }
 

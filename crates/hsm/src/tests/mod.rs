@@ -52,6 +52,7 @@ mod older_version;
 mod quorum_levels;
 mod removed_hsm;
 mod replayer;
+mod restriction_levels;
 mod stale_author;
 mod stale_target;
 mod swapped_key;

@@ -27,6 +27,7 @@ enum Kind {
     OwnPassword,
     OtherPassword,
     DeleteUser,
+    RestrictUser,
     LogOut,
     Create,
     CreatePair,
@@ -49,6 +50,7 @@ fn covered_by(change: &Change) -> &'static [Kind] {
         Change::User(UserChange::Create { .. }) => &[Kind::CreateUser],
         Change::User(UserChange::Password { .. }) => &[Kind::OwnPassword, Kind::OtherPassword],
         Change::User(UserChange::Delete { .. }) => &[Kind::DeleteUser],
+        Change::User(UserChange::Restrict { .. }) => &[Kind::RestrictUser],
         Change::User(
             UserChange::Lock { .. }
             | UserChange::LoginFailed { .. }
@@ -109,6 +111,7 @@ impl Bench {
                 UserChange::Password { user: SECOND_ADMIN, verifier: verifier(), from: None },
             ),
             Kind::DeleteUser => users(ADMIN, UserChange::Delete { user: CAROL }),
+            Kind::RestrictUser => users(ADMIN, UserChange::Restrict { user: CAROL }),
             Kind::LogOut => {
                 let log_in = author(ALICE).log_in;
                 (author(ALICE), Change::LogOut { log_in, until: NOW })

@@ -18,6 +18,7 @@ mod one_hsm;
 mod provider;
 mod quorum;
 mod reads_after_writes;
+mod restriction;
 mod sizes;
 mod time;
 mod trusted_keys;

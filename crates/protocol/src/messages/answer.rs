@@ -6,9 +6,9 @@ use prost::Oneof;
 use super::{Ask, QuorumAsk};
 use super::{
     Attested, Attributes, AuditLog, BackupPiece, Csr, Custody, Data, Empty, Encapsulated, Found,
-    JoinRequests, KeyAttestation, LoggedIn, MadeObject, MadePair, Members, MtlsPolicy,
-    QuorumSettings, QuorumTokens, Restored, SelfTestReport, Settings, Status, User, Users,
-    WireError, host, provider,
+    JoinRequests, KeyAttestation, LoggedIn, MadeObject, MadePair, MemberEvidence, Members,
+    MtlsPolicy, QuorumSettings, QuorumTokens, Restored, SelfTestReport, Settings, Status, User,
+    UserReview, Users, WireError, host, provider,
 };
 
 /// The body of a reply.
@@ -90,6 +90,12 @@ pub enum Answer {
     /// See [`Ask::Custody`].
     #[prost(message, tag = "71")]
     Custody(Custody),
+    /// See [`Ask::AttestMember`].
+    #[prost(message, boxed, tag = "72")]
+    MemberEvidence(Box<MemberEvidence>),
+    /// See [`Ask::ReviewUser`].
+    #[prost(message, tag = "73")]
+    UserReview(UserReview),
     /// See [`provider::Operation::Health`].
     #[prost(message, boxed, tag = "100")]
     Health(Box<provider::Health>),

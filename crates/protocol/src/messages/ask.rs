@@ -29,6 +29,7 @@ impl Ask {
             | Self::CreateUser(_)
             | Self::ChangePassword(_)
             | Self::DeleteUser(_)
+            | Self::RestrictUser(_)
             | Self::ShareObject(_)
             | Self::CopyObject(_)
             | Self::DestroyObject(_)

@@ -52,6 +52,8 @@ pub enum AuditOperation {
     LogOut = 26,
     /// A user's second factor or approval key was registered or removed.
     ChangeUserKeys = 27,
+    /// A crypto user was limited to what a KMS key store needs.
+    RestrictUser = 28,
     /// A token object was created.
     CreateObject = 30,
     /// An object's attributes changed.
@@ -126,7 +128,7 @@ pub enum AuditOperation {
 
 impl AuditOperation {
     /// All operations, with their display names.
-    pub const ALL: [(Self, &'static str); 58] = [
+    pub const ALL: [(Self, &'static str); 59] = [
         (Self::CreateCluster, "create-cluster"),
         (Self::InitializeCluster, "initialize-cluster"),
         (Self::ActivateCluster, "activate-cluster"),
@@ -155,6 +157,7 @@ impl AuditOperation {
         (Self::CreateUser, "create-user"),
         (Self::ChangePassword, "change-password"),
         (Self::DeleteUser, "delete-user"),
+        (Self::RestrictUser, "restrict-user"),
         (Self::LockUser, "lock-user"),
         (Self::AcceptPassword, "accept-password"),
         (Self::RefusePassword, "refuse-password"),

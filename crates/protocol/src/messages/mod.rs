@@ -46,7 +46,10 @@ pub use cluster::{
     Activate, ChangeSettings, Csr, HsmStatus, Initialize, JoinPolicy, Majority, Measurements,
     Register, Registers, Settings, Status,
 };
-pub use custody::{Attest, Attested, Creation, Custody, HostEvidence};
+pub use custody::{
+    Attest, AttestMember, Attested, Creation, Custody, HostEvidence, MemberEvidence, MemberView,
+    ViewedMember, ViewedRecipient,
+};
 pub use hello::{ClientHello, Lifecycle, ServerHello};
 pub use members::{
     AddHsm, Challenge, Evidence, Handover, JoinAnswer, JoinRequest, JoinRequests, Joining, Member,
@@ -68,7 +71,10 @@ pub use quorum::{
     TokenRequest,
 };
 pub use replica::{ExportReplica, ReplicaSubject};
-pub use users::{ChangePassword, CreateUser, LogIn, LoggedIn, NamedUser, UseTicket, User, Users};
+pub use users::{
+    ChangePassword, CreateUser, ExposedKey, LogIn, LoggedIn, NamedUser, UseTicket, User,
+    UserReview, Users,
+};
 
 /// The oldest version of the protocol that this build speaks.
 pub const PROTOCOL_MIN: u32 = 1;
@@ -96,7 +102,7 @@ pub struct Request {
     /// The operation.
     #[prost(
         oneof = "Ask",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 26, 30, 31, 32, 33, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 62, 63, 64, 65, 67, 68, 69, 70, 80, 81, 82, 90, 91, 110, 111, 112, 113, 114, 115, 116, 120, 121, 122"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 26, 30, 31, 32, 33, 34, 35, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 62, 63, 64, 65, 67, 68, 69, 70, 80, 81, 82, 90, 91, 110, 111, 112, 113, 114, 115, 116, 120, 121, 122, 123"
     )]
     pub ask: Option<Ask>,
 }
@@ -167,6 +173,12 @@ pub enum Ask {
     /// Answered by [`Answer::User`].
     #[prost(message, tag = "33")]
     DeleteUser(NamedUser),
+    /// Permanently limits a crypto user to what a KMS key store needs. Answered by [`Answer::User`].
+    #[prost(message, tag = "34")]
+    RestrictUser(NamedUser),
+    /// Answered by [`Answer::UserReview`].
+    #[prost(message, tag = "35")]
+    ReviewUser(NamedUser),
     /// Generates a secret key. Answered by [`Answer::Made`].
     #[prost(message, tag = "40")]
     GenerateKey(GenerateKey),
@@ -293,6 +305,9 @@ pub enum Ask {
     /// Replaces the accept list with a newer signed one. Answered by [`Answer::Done`].
     #[prost(bytes, tag = "122")]
     SetAcceptList(Vec<u8>),
+    /// Answered by [`Answer::MemberEvidence`].
+    #[prost(message, tag = "123")]
+    AttestMember(AttestMember),
 }
 
 /// Nothing.
@@ -310,7 +325,7 @@ pub struct Reply {
     /// The result or the error.
     #[prost(
         oneof = "Answer",
-        tags = "2, 3, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 38, 40, 41, 50, 51, 52, 60, 61, 62, 63, 70, 71, 100, 101, 102, 110"
+        tags = "2, 3, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 38, 40, 41, 50, 51, 52, 60, 61, 62, 63, 70, 71, 72, 73, 100, 101, 102, 110"
     )]
     pub answer: Option<Answer>,
     /// The unreachable HSMs (10 bytes each) that may not have applied this request's revocation yet.

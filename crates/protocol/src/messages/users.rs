@@ -106,6 +106,7 @@ pub struct LoggedIn {
 /// A user's public details.
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct User {
     /// Name.
     #[prost(string, tag = "1")]
@@ -125,6 +126,9 @@ pub struct User {
     /// In a list: whether the user has an approval key.
     #[prost(bool, tag = "6")]
     pub quorum: bool,
+    /// In a list: whether the user is limited to what a KMS key store needs.
+    #[prost(bool, tag = "7")]
+    pub restricted: bool,
 }
 
 /// All users, by name.
@@ -134,4 +138,44 @@ pub struct Users {
     /// The users.
     #[prost(message, repeated, tag = "1")]
     pub users: Vec<User>,
+}
+
+/// What a crypto user has that a restricted user could not have obtained.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct UserReview {
+    /// Whether the user is restricted.
+    #[prost(bool, tag = "1")]
+    pub restricted: bool,
+    /// How many token objects the user owns.
+    #[prost(uint64, tag = "2")]
+    pub objects: u64,
+    /// The first exposed keys, by number.
+    #[prost(message, repeated, tag = "3")]
+    pub keys: Vec<ExposedKey>,
+    /// How many further keys are exposed.
+    #[prost(uint64, tag = "4")]
+    pub omitted: u64,
+}
+
+/// A key whose value or use may have reached someone other than its owner.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ExposedKey {
+    /// Its number.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// The start of its label.
+    #[prost(bytes = "vec", tag = "2")]
+    pub label: Vec<u8>,
+    /// Its owner's name.
+    #[prost(string, tag = "3")]
+    pub owner: String,
+    /// Whether it is extractable, or was generated as extractable or not sensitive.
+    #[prost(bool, tag = "4")]
+    pub extractable: bool,
+    /// Whether it was imported, unwrapped or derived rather than generated at random.
+    #[prost(bool, tag = "5")]
+    pub imported: bool,
+    /// The users with whom it is shared, separated by commas.
+    #[prost(string, tag = "6")]
+    pub shared_with: String,
 }

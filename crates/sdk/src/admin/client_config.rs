@@ -47,7 +47,7 @@ pub(super) fn same_endpoint(one: &str, other: &str) -> bool {
 }
 
 /// Where clients reach an HSM. If it listens on all interfaces, its peer address names the host.
-fn client_address(member: &Member) -> Option<String> {
+pub(super) fn client_address(member: &Member) -> Option<String> {
     let Ok(mut address) = member.address.parse::<SocketAddr>() else {
         // A host name, or nothing for the witness.
         return Some(member.address.clone()).filter(|name| !name.is_empty());

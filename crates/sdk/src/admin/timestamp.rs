@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use casemate_protocol::messages::Status;
-use time::{Date, OffsetDateTime};
+use time::{Date, OffsetDateTime, UtcOffset};
 
 /// Bounds how long an HSM can extend an authorization by reporting a future time.
 const AHEAD_MAX: Duration = Duration::from_secs(86_400);
@@ -28,19 +28,34 @@ pub(super) fn rfc3339(milliseconds: u64) -> String {
     format!("{}T{hour:02}:{minute:02}:{second:02}.{rest:03}Z", moment.date())
 }
 
-/// Parses `2027-01-15T08:00:00Z`, optionally with milliseconds, into milliseconds since 1970.
+/// Parses RFC 3339, such as `2027-01-15T08:00:00Z`, into milliseconds since 1970.
 pub(super) fn parse_rfc3339(text: &str) -> Option<u64> {
-    let (date, time) = text.strip_suffix('Z')?.split_once('T')?;
-    let (time, fraction) = time.split_once('.').unwrap_or((time, "000"));
+    let (date, time) = text.split_once(['T', 't', ' '])?;
+    let (time, zone) = time.split_at(time.find(['Z', 'z', '+', '-'])?);
+    let (time, fraction) = time.split_once('.').unwrap_or((time, "0"));
     let (year, date) = date.split_once('-')?;
     let numbers = date.split('-').chain(time.split(':')).map(|number| number.parse().ok());
     let [month, day, hour, minute, second] = numbers.collect::<Option<Vec<u8>>>()?[..] else {
         return None;
     };
     let date = Date::from_calendar_date(year.parse().ok()?, month.try_into().ok()?, day).ok()?;
-    let seconds = date.with_hms(hour, minute, second).ok()?.assume_utc().unix_timestamp();
-    let milliseconds: u64 = fraction.parse().ok().filter(|_| fraction.len() == 3)?;
-    Some(u64::try_from(seconds).ok()? * 1_000 + milliseconds)
+    let moment = date.with_hms(hour, minute, second).ok()?.assume_offset(parse_zone(zone)?);
+    let is_number = !fraction.is_empty() && fraction.bytes().all(|byte| byte.is_ascii_digit());
+    let milliseconds: u64 = format!("{fraction:0<3.3}").parse().ok().filter(|_| is_number)?;
+    Some(u64::try_from(moment.unix_timestamp()).ok()? * 1_000 + milliseconds)
+}
+
+/// Parses `Z` or an offset such as `-03:30`.
+fn parse_zone(zone: &str) -> Option<UtcOffset> {
+    let (sign, offset) = match zone.split_at_checked(1)? {
+        ("Z" | "z", "") => return Some(UtcOffset::UTC),
+        ("+", offset) => (1, offset),
+        ("-", offset) => (-1, offset),
+        _ => return None,
+    };
+    let (hours, minutes) = offset.split_once(':')?;
+    let number = |text: &str| Some(sign * i8::try_from(text.parse::<u8>().ok()?).ok()?);
+    UtcOffset::from_hms(number(hours)?, number(minutes)?, 0).ok()
 }
 
 #[cfg(test)]
@@ -51,6 +66,12 @@ mod tests {
     fn a_formatted_time_parses_and_other_text_does_not() {
         assert_eq!(parse_rfc3339(&rfc3339(1_800_000_000_042)), Some(1_800_000_000_042));
         assert_eq!(parse_rfc3339("2027-01-15T08:00:00Z"), Some(1_800_000_000_000));
+        for text in ["2027-01-15T08:00:00.250999+00:00", "2027-01-15 04:30:00.25-03:30"] {
+            assert_eq!(parse_rfc3339(text), Some(1_800_000_000_250), "{text}");
+        }
+        for text in ["2027-01-15T08:00:00.Z", "2027-01-15T08:00:00+1", "2027-01-15T08:00:00Zx"] {
+            assert_eq!(parse_rfc3339(text), None, "{text}");
+        }
         for text in ["", "2027-01-15", "2027-01-15T08:00:00", "2027-02-30T08:00:00Z"] {
             assert_eq!(parse_rfc3339(text), None, "{text}");
         }

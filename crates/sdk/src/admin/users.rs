@@ -12,6 +12,7 @@ use crate::Credentials;
 /// A user of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct User {
     /// The name, in lower case.
     pub name: String,
@@ -23,11 +24,13 @@ pub struct User {
     pub mfa: bool,
     /// Whether the user has an approval key. Only [`Admin::users`] reports it.
     pub quorum: bool,
+    /// Whether the user is [restricted](Admin::restrict_user). Only [`Admin::users`] reports it.
+    pub restricted: bool,
 }
 
 pub(super) fn decode(user: messages::User) -> User {
-    let messages::User { user: name, role, locked, mfa, quorum, .. } = user;
-    User { name, role: Role::from_number(role), locked, mfa, quorum }
+    let messages::User { user: name, role, locked, mfa, quorum, restricted, .. } = user;
+    User { name, role: Role::from_number(role), locked, mfa, quorum, restricted }
 }
 
 impl Admin {
@@ -86,7 +89,7 @@ impl Admin {
         own.map_or("", Credentials::password).to_owned()
     }
 
-    fn change_user(&self, ask: Ask) -> Result<User, AdminError> {
+    pub(super) fn change_user(&self, ask: Ask) -> Result<User, AdminError> {
         match self.call(ask)? {
             Answer::User(user) => Ok(decode(user)),
             _ => Err(AdminError::UNEXPECTED),

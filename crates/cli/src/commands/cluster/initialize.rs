@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use casemate_crypto::digest;
 use casemate_keyfile::{Reader, certificates_to_pem, read_request};
 use casemate_sdk::admin::{Admin, CertificateRequest, ClientConfig, ClusterIdentity};
 use casemate_sdk::{ClusterId, Config};
@@ -12,8 +13,10 @@ use crate::context::Context;
 use crate::error::{Result, file_error, usage};
 use crate::input::files::write;
 use crate::input::prompt::key_reader;
+use crate::pin::{ExpectedKey, pinned_in};
 
 #[derive(Debug, Args)]
+#[command(mut_arg("cluster_key_sha256", |key| key.requires("certificate")))]
 pub(crate) struct Initialize {
     /// Address of the HSM
     #[arg(long, value_name = "HOST:PORT")]
@@ -33,6 +36,8 @@ pub(crate) struct Initialize {
     /// Write a client configuration to this file, with the CA certificate next to it
     #[arg(long, value_name = "FILE", requires = "certificate")]
     config: Option<PathBuf>,
+    #[command(flatten)]
+    key: ExpectedKey,
 }
 
 /// Returns the request's cluster, and a reminder if the user has not said which one they expect.
@@ -94,6 +99,9 @@ impl Initialize {
         }
         let (chain, root) =
             read_chain(&mut key_reader(self.passphrase_file.as_deref()), certificate, anchor)?;
+        let pinned = self.config.as_deref().map(pinned_in).transpose()?.flatten();
+        let key = key_sha256(&chain).ok_or_else(|| file_error(certificate, "not a certificate"))?;
+        self.key.check(self.config.as_ref().unwrap_or(certificate), pinned.as_deref(), key)?;
         let identity = hsm.initialize(&chain, &root)?;
         if let Some(path) = &self.config {
             let ca = place_ca(path, anchor, &root, identity)?;
@@ -112,6 +120,12 @@ impl Initialize {
         );
         Ok(())
     }
+}
+
+/// SHA-256 of the first certificate's SubjectPublicKeyInfo.
+fn key_sha256(chain: &str) -> Option<[u8; 32]> {
+    let (_, block) = x509_parser::pem::parse_x509_pem(chain.as_bytes()).ok()?;
+    Some(digest::sha256(&[block.parse_x509().ok()?.public_key().raw]))
 }
 
 /// Makes sure that the CA certificate is next to the configuration, so that the two can be copied

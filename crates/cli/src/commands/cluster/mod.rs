@@ -2,6 +2,7 @@
 
 mod accept_list;
 mod activate;
+mod attest;
 mod backup;
 mod backup_key;
 mod certificate;
@@ -36,6 +37,10 @@ pub(crate) enum Command {
     VerifyCsr(initialize::VerifyCsr),
     /// Verify the first HSM of a cluster under attested custody before signing its certificate request
     VerifyHsm(verify_hsm::VerifyHsm),
+    /// Challenge every HSM of an active cluster under attested custody, and save a report (admin or auditor)
+    Attest(attest::Attest),
+    /// Verify a report of `cluster attest` against the signed accept list; needs no cluster
+    VerifyAttestation(attest::VerifyAttestation),
     /// Manage the signed list of images and hosts for attested custody
     #[command(subcommand)]
     AcceptList(accept_list::Command),
@@ -91,6 +96,8 @@ impl Command {
             Self::Initialize(command) => command.run(context),
             Self::VerifyCsr(command) => command.run(context),
             Self::VerifyHsm(command) => command.run(context),
+            Self::Attest(command) => command.run(context),
+            Self::VerifyAttestation(command) => command.run(context),
             Self::AcceptList(command) => command.run(context),
             Self::Activate(command) => command.run(context),
             Self::RenewCertificate(command) => command.run(context),

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Instant;
 
-use casemate_sdk::admin::backup::{RestoreReport, RestoreTarget};
+use casemate_sdk::admin::backup::{NotBefore, RestoreReport, RestoreTarget};
 use casemate_sdk::admin::custody::SignedAcceptList;
 use clap::Args;
 use serde_json::json;
@@ -27,6 +27,9 @@ pub(crate) struct Restore {
     /// Under attested custody: your current signed list, against which that HSM is verified
     #[arg(long, value_name = "FILE", conflicts_with = "module")]
     accept_list: Option<PathBuf>,
+    /// Refuse a backup from before this time (2027-01-15T08:00:00Z)
+    #[arg(long, value_name = "TIME")]
+    not_before: Option<NotBefore>,
     /// Restore even if the original cluster may be running; the two then diverge under one id
     #[arg(long, alias = "although-it-runs")]
     force: bool,
@@ -39,6 +42,10 @@ impl Restore {
         output.progress("verifying the backup");
         let (_, backup) = self.backup.open(config)?;
         let (time, increments) = (backup.time(), backup.increments());
+        output.notice(&format!("the backup is of {time}, at log index {}", backup.index()));
+        if let Some(earliest) = self.not_before {
+            backup.check_not_before(earliest)?;
+        }
         let backup = self.recovery.unlock(backup, output)?;
         let target =
             RestoreTarget { address: self.address, fingerprint: self.module.unwrap_or_default() };

@@ -7,6 +7,7 @@ use clap::{Args, ValueEnum};
 use serde_json::json;
 
 use crate::commands::quorum::Approval;
+use crate::commands::restrict::warn_of_exposed_keys;
 use crate::context::Context;
 use crate::error::Result;
 use crate::revocation::Wait;
@@ -89,7 +90,9 @@ pub(super) fn raise_feature_level(context: &Context) -> Result {
     // A cluster whose certificate expired under release 0.2 needs this step before it can renew.
     let (config, credentials) =
         (allow_expired_certificate(&context.config()?), context.credentials()?);
-    let level = context.waiting(|| Admin::log_in(config, credentials))?.raise_feature_level()?;
+    let admin = context.waiting(|| Admin::log_in(config, credentials))?;
+    let level = admin.raise_feature_level()?;
+    warn_of_exposed_keys(&admin, &context.output)?;
     context
         .output
         .result(&format!("the feature level is {level}"), json!({ "feature-level": level }));

@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 
 use casemate_keyfile::{read_certificates, read_request};
+use casemate_sdk::Refusal;
 use casemate_sdk::admin::CertificateRequest;
 use casemate_sdk::admin::custody::{FirstHsm, SignedAcceptList, VerifiedHost, verify_first_hsm};
 use clap::Args;
 use serde_json::{Value, json};
 
 use crate::context::Context;
-use crate::error::Result;
+use crate::error::{Result, failed};
 
 #[derive(Debug, Args)]
 pub(crate) struct VerifyHsm {
@@ -53,7 +54,14 @@ impl VerifyHsm {
         let anchors = read_certificates(&self.trust_anchor)?;
         let verify = || verify_first_hsm(&self.address, &request, &list, &anchors);
         let FirstHsm { cluster, key_sha256, host, fips_mode, public_objects, .. } =
-            context.output.waiting("waiting for the HSM", verify)?;
+            match context.output.waiting("waiting for the HSM", verify) {
+                Err(error) if error.refusal() == Some(Refusal::AlreadyActivated) => {
+                    return Err(failed(format!(
+                        "{error}: challenge its HSMs with `casemate cluster attest`"
+                    )));
+                }
+                verified => verified?,
+            };
         let (evidence, mut data) = describe(&host);
         let key = hex::encode(key_sha256);
         let mode = if fips_mode { "FIPS" } else { "NON_FIPS" };
@@ -63,7 +71,7 @@ impl VerifyHsm {
              accept list     {}, number {}\n\
              mode            {mode}\n\
              public objects  {}\n\
-             In every client's casemate.toml, check:\n\
+             Pass this key to `casemate configure --cluster-key-sha256`, or check it in every client's casemate.toml:\n\
              id = \"{cluster}\"\n\
              cluster_key_sha256 = \"{key}\"",
             self.csr.display(),

@@ -14,6 +14,9 @@ use crate::error::{Result, failed, file_error, usage};
 use crate::input::files::write;
 use crate::input::prompt::key_reader;
 use crate::output::Output;
+use crate::pin::ExpectedKey;
+
+const PIN: &str = "cluster_key_sha256";
 
 /// Where AWS's instructions put the CA certificate.
 const AWS_CA: &str = if cfg!(windows) {
@@ -38,6 +41,8 @@ pub(super) struct Settings {
     /// The customer's root CA certificate [default: the configured one, or AWS's customerCA.crt]
     #[arg(long, value_name = "FILE")]
     hsm_ca_cert: Option<PathBuf>,
+    #[command(flatten)]
+    key: ExpectedKey,
     #[command(flatten)]
     api: Api,
     /// The client's certificate chain, for mutual TLS
@@ -81,7 +86,7 @@ fn client_identity(document: &Document) -> Result<Option<ClientIdentity>> {
 impl Settings {
     pub(super) fn is_empty(&self) -> bool {
         let cluster = !self.address.is_empty() || self.hsm_ca_cert.is_some() || self.api.is_given();
-        !cluster && !self.has_client_options()
+        !cluster && self.key.cluster_key_sha256.is_none() && !self.has_client_options()
     }
 
     fn has_client_options(&self) -> bool {
@@ -107,6 +112,9 @@ impl Settings {
         self.apply_to_client(document, output)?;
         let given = Vec::from_iter(self.address.iter().map(|address| with_port(address)));
         match (id, &self.hsm_ca_cert) {
+            (None, _) if given.is_empty() && self.key.cluster_key_sha256.is_some() => {
+                return Err(usage("--cluster-key-sha256 needs either --cluster-id or -a"));
+            }
             (None, Some(ca)) if given.is_empty() => {
                 read_certificates(ca)?;
                 document.set_file("cluster", "ca", Some(ca))?;
@@ -120,7 +128,7 @@ impl Settings {
         }
         let anchors = read_certificates(&self.ca(document)?)?;
         if !given.is_empty() && !is_reachable(&given) {
-            set_unreachable_cluster(document, id, &given, &anchors, output)?;
+            set_unreachable_cluster(document, (id, self.key), &given, &anchors, output)?;
             return Ok(given);
         }
         let (identity, addresses) = match id {
@@ -144,9 +152,10 @@ impl Settings {
                 identity.cluster
             )));
         }
+        self.key.check(&document.path, document.text("cluster", PIN), identity.key_sha256)?;
         let cluster = identity.cluster.to_string();
         set_cluster(document, &cluster, id, &addresses, &anchors)?;
-        document.set("cluster", "cluster_key_sha256", Some(hex::encode(identity.key_sha256)));
+        document.set("cluster", PIN, Some(hex::encode(identity.key_sha256)));
         Ok(addresses)
     }
 
@@ -186,23 +195,44 @@ impl Settings {
 /// Configures a cluster that cannot be asked for its identity, as while an image is built.
 fn set_unreachable_cluster(
     document: &mut Document,
-    id: Option<&str>,
+    (id, key): (Option<&str>, ExpectedKey),
     addresses: &[String],
     anchors: &[Vec<u8>],
     output: Output,
 ) -> Result {
+    let named = id.filter(|id| id.parse::<ClusterId>().is_ok());
+    let is_same_id = id.is_none_or(|id| document.has_id(id));
     let configured = document.file("cluster", "ca").and_then(|ca| read_certificates(&ca).ok());
-    let is_same =
-        id.is_none_or(|id| document.has_id(id)) && configured.is_some_and(|ca| ca == anchors);
+    let is_same_ca = configured.is_some_and(|ca| ca == anchors);
+    let [cluster, api_id, pinned] =
+        ["id", "api_id", PIN].map(|name| document.text("cluster", name).map(str::to_owned));
     // An outage must not remove the cluster id and the pinned key.
-    let cluster = match document.text("cluster", "id") {
-        Some(cluster) if is_same => {
-            let cluster = cluster.to_owned();
+    let cluster = match (key.cluster_key_sha256, cluster) {
+        (Some(key), _) => {
+            let cluster = ClusterId::of_digest(&key).to_string();
+            if let Some(named) = named.filter(|named| *named != cluster) {
+                return Err(failed(format!("that key belongs to {cluster}, not to {named}")));
+            }
+            let api_id = id.or_else(|| api_id.as_deref().filter(|_| document.has_id(&cluster)));
+            set_cluster(document, &cluster, api_id, addresses, anchors)?;
+            document.set("cluster", PIN, Some(hex::encode(key)));
+            cluster
+        }
+        (None, Some(cluster)) if is_same_id && is_same_ca => {
             document.set("cluster", "addresses", Some(addresses.to_vec()));
             cluster
         }
-        _ => {
-            let cluster = id.filter(|id| id.parse::<ClusterId>().is_ok()).unwrap_or(Trust::ANY);
+        (None, Some(cluster)) if is_same_id && pinned.is_some() => {
+            set_cluster(document, &cluster, api_id.as_deref(), addresses, anchors)?;
+            document.set("cluster", PIN, pinned);
+            cluster
+        }
+        (None, _) if pinned.is_some() => {
+            let cause = "it pins the key of another cluster, and no HSM is reachable. Nothing was changed. Pass the new cluster's key with --cluster-key-sha256";
+            return Err(file_error(&document.path, cause));
+        }
+        (None, _) => {
+            let cluster = named.unwrap_or(Trust::ANY);
             set_cluster(document, cluster, id, addresses, anchors)?;
             cluster.to_owned()
         }

@@ -8,8 +8,8 @@ use clap::Args;
 use serde_json::{Map, json};
 
 use crate::context::Context;
-use crate::error::{Result, file_error, usage};
-use crate::input::{files, key_filter};
+use crate::error::{Result, file_error};
+use crate::input::{files, hex_values};
 
 #[derive(Debug, Args)]
 pub(crate) struct Attest {
@@ -26,7 +26,7 @@ pub(crate) struct Attest {
 
 impl Attest {
     pub(super) fn run(self, context: &Context) -> Result {
-        let nonce = parse_nonce(self.nonce.as_deref().unwrap_or_default())?;
+        let nonce = hex_values::nonce(self.nonce.as_deref().unwrap_or_default())?;
         context.with_keys(|keys| {
             let classes = [ObjectClass::PrivateKey, ObjectClass::SecretKey];
             let key = keys.select_of(&self.filter, &classes)?;
@@ -61,7 +61,7 @@ impl VerifyAttestation {
             attestation.verify(trust_of(&context.config_file()?.config)?).map_err(rejected)?;
         let read_key = |path: PathBuf| crate::input::prompt::key_reader(None).public_key(&path);
         let expected = [
-            ("nonce", self.nonce.as_deref().map(parse_nonce).transpose()?),
+            ("nonce", self.nonce.as_deref().map(hex_values::nonce).transpose()?),
             ("public-key", self.public_key.map(read_key).transpose()?),
         ];
         for (name, value) in expected {
@@ -87,10 +87,4 @@ impl VerifyAttestation {
         context.output.result(&format!("verified: {claim}{lines}"), data.into());
         Ok(())
     }
-}
-
-fn parse_nonce(text: &str) -> Result<Vec<u8>> {
-    let bytes = key_filter::hex_bytes(text);
-    let bytes = bytes.filter(|it| it.len() <= casemate_sdk::limits::ATTESTATION_NONCE_BYTES_MAX);
-    bytes.ok_or_else(|| usage("--nonce must be up to 64 bytes in hexadecimal"))
 }

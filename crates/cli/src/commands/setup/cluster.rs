@@ -160,6 +160,11 @@ impl Cluster {
         let certificate = ca.certify(&hsm.certificate_request()?, cluster)?;
         let identity = ClusterIdentity::verified(&certificate, &ca.certificate)
             .map_err(|cause| failed(format!("clients would reject the cluster: {cause}")))?;
+        if config.exists()
+            && trust_of(&load(config)?)?.key_sha256.is_some_and(|key| key != identity.key_sha256)
+        {
+            return Err(file_error(config, "pins another cluster key: choose another --directory"));
+        }
         let client = ClientConfig {
             identity,
             addresses: vec![self.address()],

@@ -27,7 +27,8 @@ pub(crate) fn next_header(
     user: UserId,
     shared: bool,
 ) -> Result<Header, Error> {
-    let eligible = state.users.get(user).is_some_and(|user| user.role == Role::CryptoUser);
+    let eligible = state.users.get(user).is_some_and(|user| user.role == Role::CryptoUser)
+        && !(shared && state.restricts(user));
     if !shared && header.shared_with.contains(&user) {
         check_key(state, &header, user, Loss::Membership)?;
     }

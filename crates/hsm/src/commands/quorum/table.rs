@@ -62,9 +62,9 @@ pub(super) fn rule(change: &Change, author: Option<&Author>, state: &State) -> O
             UserChange::Create { role, .. } => Some(for_role(*role)),
             // Changing one's own password takes the current one, so it impersonates nobody.
             UserChange::Password { user, .. } if author.is_some_and(|it| it.user == *user) => None,
-            UserChange::Password { user, .. } | UserChange::Delete { user } => {
-                for_user(state, *user)
-            }
+            UserChange::Password { user, .. }
+            | UserChange::Delete { user }
+            | UserChange::Restrict { user } => for_user(state, *user),
             UserChange::Lock { .. }
             | UserChange::LoginFailed { .. }
             | UserChange::LoginSucceeded { .. } => None,

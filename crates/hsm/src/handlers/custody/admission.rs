@@ -66,7 +66,7 @@ pub(crate) fn welcome(
         return Ok(joining.into());
     };
     // The list may have changed since the admission.
-    if !custody.hosts.get(&node).is_some_and(|host| host.listed) {
+    if !custody.lists(node) {
         return Err(Error::HostNotAccepted);
     }
     let signature = ec::PrivateKey::from_pkcs8(cluster.open_key(keyring)?.expose())

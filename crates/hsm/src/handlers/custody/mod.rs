@@ -4,6 +4,7 @@
 //! first HSM   generates the cluster key, and signs the terms     the customer verifies its evidence, then signs the CSR
 //! new member  generates its keys for one cluster key             a member verifies its evidence; that key signs the handover
 //! empty HSM   keeps its keys in memory                           the customer verifies its evidence, then sends a backup's key
+//! any HSM     states its view of the cluster                     an admin or auditor verifies its evidence, and keeps a report
 //! ```
 //!
 //! Evidence always binds this HSM's own keys, never keys that the state lists for it: the provider can have a genuine
@@ -12,6 +13,7 @@
 pub(crate) mod admission;
 pub(crate) mod applicant;
 pub(crate) mod creation;
+pub(crate) mod member;
 pub(crate) mod restore;
 
 use std::sync::Arc;
@@ -64,6 +66,10 @@ pub(crate) fn attest(context: &Context<'_>, request: Attest) -> Result<Outcome, 
     let reader = context.reader;
     if !matches!(reader.lifecycle(), Some(Lifecycle::Uninitialized | Lifecycle::Initialized)) {
         return Err(Error::AlreadyActivated);
+    }
+    // Whoever had the TPM earlier can plant a whole cluster, sealed for a cluster key of their choice.
+    if !reader.shared().secrets().own().were_generated_here() {
+        return Err(Error::EvidenceRefused);
     }
     let attester = Arc::clone(reader.shared().attester.get().ok_or(Error::HostNotAccepted)?);
     let module = identity::request(reader.this(), reader.shared().secrets().own());

@@ -28,6 +28,7 @@ use crate::state::objects::object::{Header, Object};
 pub(crate) fn may_see(state: &State, log_in: Option<&LogIn>, object: &Object) -> bool {
     match log_in {
         Some(log_in) if log_in.role == Role::Admin => true,
+        Some(log_in) if state.restricts(log_in.user) => object.owner() == log_in.user,
         Some(log_in) if object.is_for(log_in.user) => true,
         _ => !object.has(AttributeType::Private) && state.public_objects(),
     }
@@ -61,6 +62,8 @@ pub(crate) fn find(
     let reference = reference.ok_or(Error::Malformed)?;
     match (reference.number, reference.session.as_ref()) {
         (0, []) => Err(Error::Malformed),
+        // It dates from before the restriction.
+        (0, _) if context.is_restricted() => Err(Error::SessionKeyVoid),
         (0, session) => find_session(context, session),
         (number, []) => {
             let object = context.state.objects.get(ObjectNumber(number)).ok_or(missing)?;

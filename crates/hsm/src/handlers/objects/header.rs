@@ -9,6 +9,7 @@ use crate::runtime::context::Context;
 use crate::state::features::Feature;
 use crate::state::objects::object::{Header, Origin};
 use crate::state::objects::rules::{Function, new_attributes, new_flags};
+use crate::state::users::restriction::forbidden_attribute;
 
 pub(crate) fn header(
     context: &Context<'_>,
@@ -49,5 +50,10 @@ pub(crate) fn header(
         attributes: new_attributes(template, class, function)?,
     };
     sharing::complete(context.state, &mut header)?;
+    if context.is_restricted()
+        && let Some(attribute) = forbidden_attribute(&header)
+    {
+        return Err(Error::TemplateInconsistent(attribute.number()));
+    }
     Ok(header)
 }

@@ -372,7 +372,7 @@ fn get_attribute(
     let own = context
         .log_in
         .is_some_and(|log_in| log_in.role == Role::CryptoUser && object.owner() == log_in.user);
-    if hidden || !own || object.has_quorum() {
+    if hidden || !own || object.has_quorum() || context.is_restricted() {
         return Err(Error::AttributeSensitive(number));
     }
     let key = access::open(context, object)?;

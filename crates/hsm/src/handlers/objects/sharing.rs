@@ -37,7 +37,7 @@ pub(super) fn complete(state: &State, header: &mut Header) -> Result<(), Error> 
     state.expect(Feature::Quorum)?;
     for name in String::from_utf8_lossy(&names).split(',').filter(|name| !name.is_empty()) {
         let user = crypto_user(state, name.trim())?;
-        if user == header.owner {
+        if user == header.owner || state.restricts(user) {
             return Err(Error::ShareInvalid);
         }
         if !header.shared_with.contains(&user) {

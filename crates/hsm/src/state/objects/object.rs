@@ -16,7 +16,8 @@ use arc_swap::ArcSwapOption;
 use casemate_protocol::attributes::ValueForm;
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 use casemate_protocol::identity::{Generation, LogInId, ObjectId, ObjectNumber, UserId};
-use casemate_protocol::{Attribute, AttributeType, KeyType, ObjectClass, Template};
+use casemate_protocol::mechanisms::{MechanismRow, ParameterForm};
+use casemate_protocol::{Attribute, AttributeType, KeyType, Mechanism, ObjectClass, Template};
 
 use super::flags::Flags;
 use super::form::Form;
@@ -143,6 +144,16 @@ impl Header {
     pub(crate) fn value(&self, attribute: AttributeType) -> Option<&[u8]> {
         let found = self.attributes.iter().find(|(known, _)| *known == attribute);
         found.map(|(_, value)| value.as_slice())
+    }
+
+    /// Returns the mechanism that generated the key at random. One with a parameter, such as PBKDF2, takes the key from
+    /// its caller.
+    pub(crate) fn random_generator(&self) -> Option<&'static MechanismRow> {
+        let number = self.value(AttributeType::KeyGenMechanism)?.try_into().ok()?;
+        let row = Mechanism::from_number(u64::from_be_bytes(number))?.row();
+        let random =
+            self.origin == Origin::Generated && matches!(row.parameter, ParameterForm::None);
+        random.then_some(row)
     }
 
     /// Inserts or replaces an attribute, keeping the list sorted.

@@ -1,6 +1,7 @@
 //! Users: names, roles, password verifiers and epochs.
 
 pub(crate) mod guesses;
+pub(crate) mod restriction;
 pub(crate) mod verifier;
 
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 use casemate_protocol::identity::{Epoch, UserId, UserName};
 use casemate_protocol::messages::User as WireUser;
 use immutable_chunkmap::map::MapM;
+use immutable_chunkmap::set::SetM;
 
 use self::guesses::Guesses;
 use self::verifier::{Verifier, decode_verifier, encode_verifier};
@@ -31,6 +33,8 @@ pub(crate) struct User {
 pub(crate) struct Users {
     by_id: MapM<UserId, Arc<User>>,
     pub(crate) by_name: MapM<(UserName, Role), UserId>,
+    /// The users that an admin has restricted ([`restriction`]).
+    restricted: SetM<UserId>,
 }
 
 impl User {
@@ -93,6 +97,7 @@ impl Users {
     pub(crate) fn remove(&mut self, user: &User) {
         self.by_name.remove_cow(&(user.name.clone(), user.role));
         self.by_id.remove_cow(&user.id);
+        self.restricted.remove_cow(&user.id);
     }
 
     pub(crate) fn count(&self, role: Role) -> usize {

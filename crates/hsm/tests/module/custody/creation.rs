@@ -32,19 +32,27 @@ fn verified(hsm: &mut Hsm, list: &AcceptList) -> (Attested, bool) {
 }
 
 #[test]
-fn evidence_covers_the_cluster_key_and_the_terms_after_a_restart_too() {
+fn evidence_covers_the_cluster_key_and_the_terms() {
     let host = Host::running(1);
     let list = list(1, &[&host]);
-    let hsm = created(&host, list.clone());
+    let mut hsm = created(&host, list.clone());
+    let (attested, own) = verified(&mut hsm, &list);
+    let creation = attested.creation.unwrap();
+    assert!(own);
+    assert_eq!(sha256(&creation.cluster_key), key_sha256(&mut hsm));
+    assert_eq!(creation.trust_anchor, hsm.ca.der().to_vec());
+    assert_eq!(creation.accept_list_sha256, list.digest());
+}
+
+#[test]
+fn a_first_hsm_that_read_its_keys_from_a_disk_gives_no_evidence() {
+    let host = Host::running(1);
+    let hsm = created(&host, list(1, &[&host]));
     for snapshot in [false, true] {
         let mut restarted = hsm.restart(snapshot);
         restarted.reader.use_attester(Arc::<Host>::clone(&host));
-        let (attested, own) = verified(&mut restarted, &list);
-        let creation = attested.creation.unwrap();
-        assert!(own);
-        assert_eq!(sha256(&creation.cluster_key), key_sha256(&mut restarted));
-        assert_eq!(creation.trust_anchor, hsm.ca.der().to_vec());
-        assert_eq!(creation.accept_list_sha256, list.digest());
+        let answer = attest(&mut restarted, &ChallengeSecret::from_bytes([7; 32]));
+        expect_error(answer, Error::EvidenceRefused);
     }
 }
 

@@ -3,6 +3,7 @@
 mod creation;
 mod joining;
 mod lists;
+mod members;
 mod restore;
 
 use std::sync::Arc;

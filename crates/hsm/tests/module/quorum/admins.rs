@@ -55,6 +55,7 @@ fn one_admin_has_no_route_to_other_users_or_their_keys() {
         reset("app"),
         reset("second"),
         delete("bob"),
+        crate::restriction::restrict("bob"),
         change_keys(fixture.registration("admin", "second", &own_key)),
         change_keys(fixture.registration("admin", "app", &own_key)),
         change_keys(fixture.registration("admin", "admin", &own_key)),

@@ -1,7 +1,7 @@
 //! Unlocks a backup that a provider holds, for the provider's empty HSM.
 
 use casemate_client::{Client, Config};
-use casemate_crypto::{digest, hybrid};
+use casemate_crypto::{Secret, digest, hybrid};
 use casemate_protocol::identity::ClusterId;
 use casemate_protocol::messages::{
     Answer, Ask, BackUp, BackupHeader, BackupPiece, JoinRequest, Restore,
@@ -10,6 +10,7 @@ use casemate_protocol::statements;
 use prost::Message as _;
 
 use super::key::RecoveryKey;
+use super::not_before::NotBefore;
 use super::target::{RestoreTarget, expect_unattested, seal_for_attested};
 use crate::admin::connection::trust_of;
 use crate::admin::custody::{SignedAcceptList, VerifiedHost};
@@ -21,18 +22,75 @@ fn decode(header: &[u8]) -> Result<BackupHeader, AdminError> {
         .map_err(|_error| AdminError::Invalid("the backup's header is corrupt".to_owned()))
 }
 
-/// Returns the header record that the provider has offered, and its fields.
-fn offered(client: &Client, cluster: ClusterId) -> Result<(BackupPiece, BackupHeader), AdminError> {
-    let Answer::BackupPiece(offer) = client.call(Ask::BackUp(BackUp::default()))? else {
-        return Err(AdminError::UNEXPECTED);
-    };
-    let header = decode(&offer.record)?;
-    if header.cluster != cluster.as_bytes() {
-        return Err(AdminError::Conflict(format!(
-            "the offered backup is not of {cluster}: nothing was sent"
-        )));
+/// The backup that a provider has offered to an empty HSM. Nothing has been sent to that HSM yet.
+///
+/// Its time and index are authentic, because its key decrypts only under them. They are those of the full backup, which
+/// is the oldest state that the provider can restore with that key.
+pub struct OfferedBackup {
+    client: Client,
+    offer: BackupPiece,
+    header: BackupHeader,
+    key: Secret,
+}
+
+impl OfferedBackup {
+    /// When it was taken, by the clock of the HSM that took it, in RFC 3339.
+    #[must_use]
+    pub fn time(&self) -> String {
+        rfc3339(self.header.time_ms)
     }
-    Ok((offer, header))
+
+    /// The last Raft index that it contains.
+    #[must_use]
+    pub const fn index(&self) -> u64 {
+        self.header.index
+    }
+
+    /// Checks that it is recent enough.
+    ///
+    /// # Errors
+    /// [`AdminError::Conflict`] if it is older than `earliest`, or dated in the future.
+    pub fn check_not_before(&self, earliest: NotBefore) -> Result<(), AdminError> {
+        earliest.check(self.header.time_ms)
+    }
+
+    /// Lets the HSM decrypt it, if that HSM has this fingerprint.
+    ///
+    /// # Errors
+    /// If the HSM has another fingerprint, or the backup is under attested custody.
+    pub fn unlock(self, target: &RestoreTarget) -> Result<(), AdminError> {
+        let module = target.authenticate(&self.client)?;
+        expect_unattested(&self.header)?;
+        let key = seal_for(&module, &self.offer.record, &self.key)?;
+        self.send(Restore { key, ..Restore::default() })
+    }
+
+    /// Lets the HSM decrypt it under attested custody: the HSM must show fresh evidence that `list` accepts, and the
+    /// restored cluster has that list. `config` names the cluster and its CA.
+    ///
+    /// # Errors
+    /// If the list is older than the backup's or not signed under that CA, or the evidence is refused.
+    pub fn unlock_attested(
+        self,
+        list: &SignedAcceptList,
+        config: &Config,
+    ) -> Result<VerifiedHost, AdminError> {
+        let backup = (&self.header, &digest::sha256(&[&self.offer.record]), &self.key);
+        let (start, host) = seal_for_attested(&self.client, backup, list, config)?;
+        self.send(start).map(|()| host)
+    }
+
+    fn send(self, start: Restore) -> Result<(), AdminError> {
+        let (restoration, record) = (self.offer.backup, self.offer.record);
+        self.client.call(Ask::Restore(Restore { restoration, record, ..start }))?;
+        Ok(())
+    }
+}
+
+/// Encrypts the key of the backup with this header record for `target`.
+fn seal_for(target: &JoinRequest, header: &[u8], key: &Secret) -> Result<Vec<u8>, AdminError> {
+    let context = statements::restore(&digest::sha256(&[header]), target, false);
+    Ok(hybrid::seal(&target.receiving_key, &context, key.expose())?)
 }
 
 impl RecoveryKey {
@@ -43,13 +101,32 @@ impl RecoveryKey {
     pub fn rewrap(&self, header: &[u8], target: &JoinRequest) -> Result<Vec<u8>, AdminError> {
         let fields = decode(header)?;
         expect_unattested(&fields)?;
-        let key = self.backup_key(&fields)?;
-        let context = statements::restore(&digest::sha256(&[header]), target, false);
-        Ok(hybrid::seal(&target.receiving_key, &context, key.expose())?)
+        seal_for(target, header, &self.backup_key(&fields)?)
     }
 
-    /// Lets the target decrypt the backup of `cluster` that its provider has offered. Returns when
-    /// that backup was taken, in RFC 3339.
+    /// Asks the empty HSM at `address` which backup of `cluster` its provider has offered.
+    ///
+    /// # Errors
+    /// If none is offered, or it has another cluster or recipient.
+    pub fn offered_backup(
+        &self,
+        address: &str,
+        cluster: ClusterId,
+    ) -> Result<OfferedBackup, AdminError> {
+        let client = Client::new(Config::uninitialized(address).for_command());
+        let Answer::BackupPiece(offer) = client.call(Ask::BackUp(BackUp::default()))? else {
+            return Err(AdminError::UNEXPECTED);
+        };
+        let header = decode(&offer.record)?;
+        if header.cluster != cluster.as_bytes() {
+            return Err(AdminError::Conflict(format!(
+                "the offered backup is not of {cluster}: nothing was sent"
+            )));
+        }
+        Ok(OfferedBackup { key: self.backup_key(&header)?, client, offer, header })
+    }
+
+    /// [Unlocks](OfferedBackup::unlock) whichever backup of `cluster` is offered. Returns when it was taken, in RFC 3339.
     ///
     /// # Errors
     /// If the target has another fingerprint, or the backup has another cluster or recipient.
@@ -58,36 +135,22 @@ impl RecoveryKey {
         target: &RestoreTarget,
         cluster: ClusterId,
     ) -> Result<String, AdminError> {
-        let client = Client::new(Config::uninitialized(&target.address).for_command());
-        let module = target.authenticate(&client)?;
-        let (offer, header) = offered(&client, cluster)?;
-        let key = self.rewrap(&offer.record, &module)?;
-        client.call(Ask::Restore(Restore {
-            restoration: offer.backup,
-            record: offer.record,
-            key,
-            ..Restore::default()
-        }))?;
-        Ok(rfc3339(header.time_ms))
+        let backup = self.offered_backup(&target.address, cluster)?;
+        let time = backup.time();
+        backup.unlock(target).map(|()| time)
     }
 
-    /// Like [`Self::unlock_offered`] under attested custody: the HSM at `address` must show fresh evidence that `list`
-    /// accepts, and the restored cluster has that list. `config` names the cluster and its CA.
+    /// Like [`Self::unlock_offered`], [under attested custody](OfferedBackup::unlock_attested).
     ///
     /// # Errors
-    /// If the list is older than the backup's or not signed under that CA, or the evidence is refused.
+    /// If the list is older than the backup's or not signed under the CA of `config`, or the evidence is refused.
     pub fn unlock_attested(
         &self,
         address: &str,
         list: &SignedAcceptList,
         config: &Config,
     ) -> Result<(String, VerifiedHost), AdminError> {
-        let client = Client::new(Config::uninitialized(address).for_command());
-        let (offer, header) = offered(&client, trust_of(config)?.cluster)?;
-        let backup = (&header, &digest::sha256(&[&offer.record]), &self.backup_key(&header)?);
-        let (start, host) = seal_for_attested(&client, backup, list, config)?;
-        let (restoration, record) = (offer.backup, offer.record);
-        client.call(Ask::Restore(Restore { restoration, record, ..start }))?;
-        Ok((rfc3339(header.time_ms), host))
+        let backup = self.offered_backup(address, trust_of(config)?.cluster)?;
+        Ok((backup.time(), backup.unlock_attested(list, config)?))
     }
 }

@@ -1,13 +1,17 @@
 //! Attested custody: the accept list, and the verification of an HSM's evidence against it.
 
 mod list;
+mod report;
 mod verify;
+mod verify_report;
 
 use casemate_protocol::messages::{Answer, Ask, Empty};
 pub use list::SignedAcceptList;
 pub(crate) use list::certificates_in;
+pub use report::CustodyReport;
 pub(super) use verify::verify_empty_hsm;
 pub use verify::{FirstHsm, VerifiedHost, verify_first_hsm};
+pub use verify_report::{MemberProof, VerifiedReport};
 
 use super::connection::Admin;
 use super::error::AdminError;

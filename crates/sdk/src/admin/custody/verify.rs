@@ -2,10 +2,12 @@
 
 use casemate_client::{Client, Config};
 use casemate_crypto::{Hash, digest, random, verify_spki};
-use casemate_evidence::{Challenge, ChallengeSecret, Evidence, Offer, Refusal};
+use casemate_evidence::{Challenge, ChallengeSecret, Evidence, Offer, Refusal, Verified};
 use casemate_protocol::identity::{ClusterId, HsmId};
-use casemate_protocol::messages::{Answer, Ask, Attest, Attested, Creation, JoinRequest};
-use casemate_protocol::statements;
+use casemate_protocol::messages::{
+    Answer, Ask, Attest, Attested, Creation, HostEvidence, JoinRequest,
+};
+use casemate_protocol::{Error, statements};
 
 use super::list::SignedAcceptList;
 use crate::admin::error::AdminError;
@@ -25,6 +27,13 @@ pub struct VerifiedHost {
     pub host: String,
     /// PCR 11, or the launch measurement.
     pub measurement: Vec<u8>,
+}
+
+impl VerifiedHost {
+    pub(super) fn new(hsm: HsmId, verified: Verified) -> Self {
+        let Verified { kind, image, host, measurement, .. } = verified;
+        Self { hsm, kind: kind.as_str(), image, host, measurement }
+    }
 }
 
 /// A cluster's first HSM, which generated the cluster key on an accepted image.
@@ -47,11 +56,26 @@ fn refused(cause: impl std::fmt::Display) -> AdminError {
     AdminError::Conflict(format!("the HSM is not to be trusted: {cause}"))
 }
 
-fn attest(client: &Client, challenge: Vec<u8>) -> Result<Attested, AdminError> {
+fn attest(client: &Client, challenge: Vec<u8>) -> Result<(HostEvidence, Attested), AdminError> {
     match client.call(Ask::Attest(Attest { challenge }))? {
-        Answer::Attested(attested) => Ok(*attested),
+        Answer::Attested(mut attested) => Ok((attested.host.take().unwrap_or_default(), *attested)),
         _ => Err(AdminError::UNEXPECTED),
     }
+}
+
+/// Runs the exchange with one host. `send` returns the host's part of the answer to a challenge, and the rest of it.
+/// Returns the new challenge's secret, the evidence, and that rest.
+pub(super) fn challenge<T>(
+    _list: &SignedAcceptList,
+    send: impl Fn(Vec<u8>) -> Result<(HostEvidence, T), AdminError>,
+) -> Result<(ChallengeSecret, Vec<u8>, T), AdminError> {
+    let offer = send(Vec::new())?.0.offer;
+    let mut secret = [0; 32];
+    random::fill(&mut secret);
+    let secret = ChallengeSecret::from_bytes(secret);
+    let challenge = Offer::decode(&offer).and_then(|offer| Challenge::new(&secret, &offer));
+    let (host, rest) = send(challenge.map_err(refused)?.encode())?;
+    Ok((secret, host.evidence, rest))
 }
 
 /// An HSM's response to a new challenge.
@@ -63,15 +87,9 @@ struct Response {
 }
 
 impl Response {
-    fn fetch(client: &Client) -> Result<Self, AdminError> {
-        let offer = attest(client, Vec::new())?.host.unwrap_or_default().offer;
-        let mut secret = [0; 32];
-        random::fill(&mut secret);
-        let secret = ChallengeSecret::from_bytes(secret);
-        let challenge = Offer::decode(&offer).and_then(|offer| Challenge::new(&secret, &offer));
-        let Attested { host, module, creation } =
-            attest(client, challenge.map_err(refused)?.encode())?;
-        let evidence = host.unwrap_or_default().evidence;
+    fn fetch(client: &Client, list: &SignedAcceptList) -> Result<Self, AdminError> {
+        let (secret, evidence, Attested { module, creation, .. }) =
+            challenge(list, |challenge| attest(client, challenge))?;
         Ok(Self { secret, evidence, module: module.ok_or(AdminError::UNEXPECTED)?, creation })
     }
 
@@ -79,13 +97,8 @@ impl Response {
         let evidence = Evidence::decode(&self.evidence)?;
         let verified =
             list.list().verify(&evidence, &self.secret, &digest::sha256(&[statement]))?;
-        Ok(VerifiedHost {
-            hsm: HsmId::of_digest(&digest::sha256(&[&statements::module(&self.module)])),
-            kind: verified.kind.as_str(),
-            image: verified.image,
-            host: verified.host,
-            measurement: verified.measurement,
-        })
+        let hsm = HsmId::of_digest(&digest::sha256(&[&statements::module(&self.module)]));
+        Ok(VerifiedHost::new(hsm, verified))
     }
 }
 
@@ -122,7 +135,8 @@ fn check_creation(
 /// under attested custody with this list and one of these root CAs (DER). Sign the request only if this succeeds.
 ///
 /// # Errors
-/// [`AdminError::Conflict`] names the check that failed. An activated cluster no longer answers.
+/// [`AdminError::Conflict`] names the check that failed. An activated cluster no longer answers, nor does an HSM that
+/// has restarted.
 pub fn verify_first_hsm(
     address: &str,
     request: &CertificateRequest,
@@ -135,7 +149,13 @@ pub fn verify_first_hsm(
         accept_list_sha256: list.digest(),
     };
     let cluster = request.verify(None)?;
-    let response = Response::fetch(&Client::new(Config::uninitialized(address).for_command()))?;
+    let client = Client::new(Config::uninitialized(address).for_command());
+    let response = Response::fetch(&client, list).map_err(|error| match error.refusal() {
+        Some(Error::EvidenceRefused) => refused(
+            "it has restarted since it generated the cluster key: delete the HSM and create another",
+        ),
+        _ => error,
+    })?;
     let creation = response.creation.as_ref().ok_or_else(|| refused("it has no cluster"))?;
     let statement = statements::first_hsm(&response.module, creation);
     let host = response.verify(list, &statement).map_err(refused)?;
@@ -150,7 +170,7 @@ pub(in crate::admin) fn verify_empty_hsm(
     client: &Client,
     list: &SignedAcceptList,
 ) -> Result<(JoinRequest, VerifiedHost), AdminError> {
-    let response = Response::fetch(client)?;
+    let response = Response::fetch(client, list)?;
     let host = response.verify(list, &statements::empty_hsm(&response.module));
     Ok((
         response.module,
