@@ -199,6 +199,28 @@ fn open_activation_needs_no_signature() {
     daemon.casemate("cluster activate --password adminpassword").done();
 }
 
+#[test]
+fn initialization_replaces_a_pinned_key_only_with_the_one_that_is_passed() {
+    let daemon = Daemon::start("");
+    daemon.fetch_csr();
+    daemon.sign("mine");
+    let (config, other) = (daemon.path().join("casemate.toml"), "ab".repeat(32));
+    let pinned = format!("[cluster]\ncluster_key_sha256 = '{other}'\n");
+    std::fs::write(&config, &pinned).unwrap();
+    let files = "--certificate cluster-by-mine.crt --trust-anchor mine.crt --config casemate.toml";
+    daemon.initialize(files).refused("it pins the cluster key abab");
+    daemon.initialize(&format!("{files} --cluster-key-sha256 {other}")).refused("not abab");
+    assert_eq!(std::fs::read_to_string(&config).unwrap(), pinned);
+
+    openssl(daemon.path(), "req -in cluster.csr -noout -pubkey -out key.pem");
+    openssl(daemon.path(), "pkey -pubin -in key.pem -outform DER -out key.der");
+    let key =
+        casemate_crypto::digest::sha256(&[&std::fs::read(daemon.path().join("key.der")).unwrap()]);
+    let key = key.map(|byte| format!("{byte:02x}")).concat();
+    daemon.initialize(&format!("{files} --cluster-key-sha256 {key}")).done();
+    assert!(std::fs::read_to_string(&config).unwrap().contains(&key));
+}
+
 /// The RSA key of AWS's guide, an intermediate CA, and files as Windows exports them.
 fn activate_with_a_corporate_pki(first: &Daemon) {
     first.fetch_csr();

@@ -1,5 +1,6 @@
 //! Attested custody with real daemons, software TPMs and the customer's commands.
 
+mod report;
 mod site;
 mod slow;
 

@@ -196,7 +196,16 @@ fn a_backup_is_unlocked_only_for_fresh_evidence_under_the_current_list() {
     site.expect_failure(&format!("{unlock} --accept-list list-3.pem"), "not on the list");
     assert_eq!(refusal(dropped.port().restore(&backup, None)), Some(Refusal::BackupUnknown));
 
-    site.casemate(&format!("{} --accept-list list-3.pem", offer(&new).0));
+    let unlock = format!("{} --accept-list list-3.pem", offer(&new).0);
+    let offered = site.casemate(&format!("{unlock} --dry-run"));
+    let time = offered.strip_prefix("the provider offers the backup of ").unwrap();
+    let (time, _) = time.split_once(',').unwrap();
+    let refused = site.try_casemate(&format!("{unlock} --not-before 2999-01-01T00:00:00Z"));
+    let refused = refused.unwrap_err();
+    assert!(refused.contains(&format!("is dated {time}, before 2999-01-01")), "{refused}");
+    assert_eq!(refusal(new.port().restore(&backup, None)), Some(Refusal::BackupUnknown));
+    let unlocked = site.casemate(&format!("{unlock} --not-before {time}"));
+    assert_eq!(unlocked.lines().next(), offered.lines().next());
     new.port().restore(&backup, None).unwrap();
     assert_eq!(new.reach(Stage::Member).custody.unwrap().accept_list, current.accept_list);
     expect_signs(&site.user(&new), &public);
@@ -232,8 +241,14 @@ fn a_cluster_is_created_and_restored_without_a_provider() {
 
     second.start_with("restore = true");
     let address = second.address(2223);
-    site.casemate(&format!(
+    let restore = format!(
         "cluster restore file.backup --key recovery.key --address {address} --accept-list list-1.pem"
-    ));
+    );
+    site.expect_failure(
+        &format!("{restore} --not-before 2999-01-01T00:00:00Z"),
+        "nothing was sent",
+    );
+    let restored = site.casemate(&format!("{restore} --not-before 2020-01-01T00:00:00+01:00"));
+    assert!(restored.starts_with("the backup is of "), "{restored}");
     expect_signs(&site.user(&second), &public);
 }
