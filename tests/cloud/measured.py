@@ -43,14 +43,18 @@ class MeasuredHost(Host):
         (self.directory / "state").mkdir(exist_ok=True)
         ends = ["--server", f"type=unixio,path={socket}", "--ctrl", f"type=unixio,path={socket}.ctrl"]
         self.tpm = subprocess.Popen(["swtpm", "socket", "--tpm2", "--flags", "startup-clear", *ends, "--tpmstate", f"dir={self.directory}/state"])
-        events = {index: index for index in FIRMWARE_PCRS} | dict.fromkeys(IMAGE_PCRS, self.image)
         options = {"env": {"TPM2TOOLS_TCTI": f"swtpm:path={socket}"}, "cwd": self.directory}
         wait_for(lambda: run("tpm2_pcrread", "sha256:0", check=False, **options).returncode == 0)
-        run("tpm2_pcrextend", *(f"{index}:sha256={event(number).hex()}" for index, number in events.items()), **options)
+        self.boot(options["env"])
         run("tpm2_createek", "-G", "ecc", "-f", "der", "-u", "ek.der", "-c", "ek.context", **options)
         run("tpm2_flushcontext", "--transient-object", **options)
         self.endorsement_key = hashlib.sha256((self.directory / "ek.der").read_bytes()).hexdigest()
         super().start()
+
+    def boot(self, env):
+        """Measures the firmware and the image into the TPM that `env` selects."""
+        events = {index: index for index in FIRMWARE_PCRS} | dict.fromkeys(IMAGE_PCRS, self.image)
+        run("tpm2_pcrextend", *(f"{index}:sha256={event(number).hex()}" for index, number in events.items()), env=env)
 
     def kill(self):
         super().kill()
