@@ -67,7 +67,7 @@ pub(crate) fn attest(context: &Context<'_>, request: Attest) -> Result<Outcome, 
     if !matches!(reader.lifecycle(), Some(Lifecycle::Uninitialized | Lifecycle::Initialized)) {
         return Err(Error::AlreadyActivated);
     }
-    // Whoever had the TPM earlier can plant a whole cluster, sealed for a cluster key of their choice.
+    // A provider who had the TPM earlier can plant a whole cluster, sealed for a cluster key of its choice.
     if !reader.shared().secrets().own().were_generated_here() {
         return Err(Error::EvidenceRefused);
     }
