@@ -57,9 +57,9 @@ def decode(data):
     return fields
 
 
-def request(items, minor=4, header=()):
+def request(items, minor=4, header=(), major=1):
     """`items` are pairs of an operation's name and its payload."""
-    version = ("PROTOCOL_VERSION", [("PROTOCOL_VERSION_MAJOR", 1), ("PROTOCOL_VERSION_MINOR", minor)])
+    version = ("PROTOCOL_VERSION", [("PROTOCOL_VERSION_MAJOR", major), ("PROTOCOL_VERSION_MINOR", minor)])
     fields = [("REQUEST_HEADER", [version, *header, ("BATCH_COUNT", len(items))])]
     for number, (operation, payload) in enumerate(items):
         identifier = [("UNIQUE_BATCH_ITEM_ID", bytes([number]))] if len(items) > 1 else []
@@ -130,8 +130,8 @@ ACTIVE = attribute("Activation Date", Date(1))
 class Kmip:
     """A context manager."""
 
-    def __init__(self, connection, minor=4, header=()):
-        self.connection, self.minor, self.header = connection, minor, header
+    def __init__(self, connection, minor=4, header=(), major=1):
+        self.connection, self.minor, self.header, self.major = connection, minor, header, major
 
     def __enter__(self):
         return self
@@ -146,7 +146,7 @@ class Kmip:
         return response.all("BATCH_ITEM")
 
     def batch(self, *items):
-        items = self.send(request(items, self.minor, self.header))
+        items = self.send(request(items, self.minor, self.header, self.major))
         assert self.answered_minor == self.minor
         return [payload_of(item) for item in items]
 

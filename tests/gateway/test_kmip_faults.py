@@ -182,4 +182,6 @@ def test_keys_are_served_without_a_majority():
         cluster.kill(1)
         cluster.kill(2)
         assert [alice.get(it) for it in alice.locate(name)] == [key]
-        assert len(alice.get(fresh)) == 32
+        # The write that clears Fresh cannot succeed, and Get must not wait for its deadline of 30 s.
+        alice.connection.settimeout(5)
+        assert [len(alice.get(fresh)) for _ in range(3)] == [32] * 3

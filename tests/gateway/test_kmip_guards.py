@@ -37,6 +37,9 @@ USES = {
     "DELETE_ATTRIBUTE": [("ATTRIBUTE_NAME", "x-old")],
     "ENCRYPT": [CBC, BLOCK],
     "DECRYPT": [CBC, BLOCK, ("IV_COUNTER_NONCE", bytes(16))],
+    "MAC": [BLOCK],
+    "SIGN": [BLOCK],
+    "REKEY": [],
     "ACTIVATE": [],
     "REVOKE": [revocation()],
     "DESTROY": [],
@@ -97,20 +100,22 @@ def test_a_restricted_key_is_used_but_stays_in_the_hsm(cluster, alice, name, val
 def test_what_is_not_supported_is_refused_and_changes_nothing(alice):
     name = named(unique())
     target, before = uid(alice.create(name, ACTIVE)), alice.locate()
-    wrapping = [("WRAPPING_METHOD", enums.WrappingMethod.ENCRYPT), ("ENCRYPTION_KEY_INFORMATION", [target])]
     limits = attribute("Usage Limits", [("USAGE_LIMITS_TOTAL", Long(-1)), ("USAGE_LIMITS_UNIT", enums.UsageLimitsUnit.BYTE)])
     aes = described("AES", 256)
     for expected, action in [
-        ("FEATURE_NOT_SUPPORTED: key wrapping", lambda: alice.call("GET", target, ("KEY_WRAPPING_SPECIFICATION", wrapping))),
-        ("wrapped", lambda: alice.register("SYMMETRIC_KEY", [key_block("RAW", bytes(32), *aes, ("KEY_WRAPPING_DATA", wrapping))])),
+        ("FEATURE_NOT_SUPPORTED: the field", lambda: alice.call("REVOKE", target, revocation(), ("DEACTIVATION_DATE", Long(1)))),
+        ("FEATURE_NOT_SUPPORTED: the field", lambda: alice.call("DESTROY", name)),
+        ("FEATURE_NOT_SUPPORTED: the field", lambda: alice.call("LOCATE", ("NAME_VALUE", "a"))),
+        ("INVALID_FIELD: only GCM", lambda: alice.call("ENCRYPT", target, ("CRYPTOGRAPHIC_PARAMETERS", [*CBC[1], ("TAG_LENGTH", 16)]), BLOCK)),
+        ("INVALID_FIELD: the HSM can enforce", lambda: alice.register_secret(bytes(1025), attribute("Sensitive", True))),
         ("FEATURE_NOT_SUPPORTED: streaming", lambda: alice.call("ENCRYPT", target, CBC, BLOCK, ("INIT_INDICATOR", True))),
-        ("OPERATION_NOT_SUPPORTED", lambda: alice.call("REKEY", target)),
+        ("OPERATION_NOT_SUPPORTED", lambda: alice.call("ARCHIVE", target)),
         ("INVALID_FIELD: another object already has this Name", lambda: alice.create(name)),
         ("INVALID_FIELD: the only operation policy", lambda: alice.create(attribute("Operation Policy Name", "admins"))),
         ("INVALID_FIELD: the usage limits", lambda: alice.create(limits)),
         ("INVALID_FIELD: there is no symmetric Aes key of 100 bits", lambda: alice.create(bits=100)),
         ("INVALID_FIELD: the key does not have", lambda: alice.register("SYMMETRIC_KEY", [key_block("RAW", bytes(16), *aes)])),
-        ("INVALID_FIELD: Secret Data must have 1 to 1024", lambda: alice.register_secret(bytes(1025))),
+        ("INVALID_FIELD: an object has at most 65536", lambda: alice.register_secret(bytes(65537))),
         ("INVALID_FIELD: an object has at most 32768", lambda: alice.create(attribute("x-long", "a" * 32768))),
         ("INVALID_FIELD: an object has at most 32768", lambda: alice.call("ADD_ATTRIBUTE", target, attribute("x-long", "a" * 32768))),
         ("INVALID_FIELD: a revocation message", lambda: alice.call("REVOKE", target, revocation("SUPERSEDED", ("REVOCATION_MESSAGE", "a" * 4097)))),

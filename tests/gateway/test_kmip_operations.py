@@ -25,6 +25,7 @@ from kmip.core.enums import (
     State,
 )
 from kmip_wire import ACTIVE, Kmip, Refused, attribute, creation, described, key_block, named, parameters, request, revocation, sized, uid, unique
+from processes import wait_for
 
 GCM = parameters(block_cipher_mode=BlockCipherMode.GCM)
 
@@ -81,7 +82,8 @@ def test_symmetric_keys_have_their_length_in_both_formats(alice):
         identifier = alice.create(algorithm=algorithm, bits=bits)
         assert alice.attributes(identifier).one("Fresh")
         key = alice.get(identifier)
-        assert len(key) == length and not alice.attributes(identifier).one("Fresh")
+        assert len(key) == length
+        wait_for(lambda identifier=identifier: not alice.attributes(identifier).one("Fresh"))
         transparent = key_block("TRANSPARENT_SYMMETRIC_KEY", [("KEY", key)], *described(algorithm, bits))
         copy = alice.register("SYMMETRIC_KEY", [transparent])
         assert (alice.get(copy).one("KEY"), alice.get(copy, "RAW")) == (key, key)

@@ -2,15 +2,17 @@
 
 import hashlib
 import os
+import ssl
 
 import pytest
 from cryptography.hazmat.primitives import padding, serialization
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+from cryptography.hazmat.primitives.keywrap import aes_key_unwrap
 from kmip.core import enums
 from kmip.core.factories.attributes import AttributeFactory
 from kmip.pie.client import ProxyKmipClient
 from kmip.pie.exceptions import KmipOperationFailure
-from kmip.pie.objects import SecretData, SymmetricKey
+from kmip.pie.objects import OpaqueObject, SecretData, SymmetricKey, X509Certificate
 from kmip_wire import unique
 
 AES = enums.CryptographicAlgorithm.AES
@@ -83,6 +85,42 @@ def test_the_halves_of_a_key_pair_match(gateway):
         assert key.public_key().public_bytes(serialization.Encoding.DER, serialization.PublicFormat.PKCS1) == client.get(public).value
 
 
-def test_kmip_2_is_refused_with_the_supported_versions(gateway):
-    with connect(gateway, "2_0") as client, pytest.raises(KmipOperationFailure, match="use 1.0 to 1.4"):
-        client.create(AES, 256)
+def test_both_major_versions_serve_the_same_objects(gateway):
+    name = unique()
+
+    def locate(client):
+        # PyKMIP changes an attribute when it sends it in KMIP 2.0.
+        return client.locate(attributes=[AttributeFactory().create_attribute(enums.AttributeType.NAME, name)])
+
+    with connect(gateway, "2_0") as new, connect(gateway) as old:
+        uid = new.create(AES, 256, name=name)
+        assert locate(new) == locate(old) == [uid]
+        assert new.get(uid) == old.get(uid)
+        old.activate(uid)
+        assert attributes(new, uid, ["State", "Name"])["State"].value == enums.State.ACTIVE
+        assert "Short Unique Identifier" in set(new.get_attribute_list(uid)) - set(old.get_attribute_list(uid))
+        with pytest.raises(KmipOperationFailure, match="WRONG_KEY_LIFECYCLE_STATE"):
+            new.destroy(uid)
+        replacement = old.rekey(uid)
+        assert locate(new) == [replacement] and new.get(replacement).value != new.get(uid).value
+
+
+def test_certificates_opaque_objects_and_large_secrets_are_returned_whole(gateway):
+    certificate = ssl.PEM_cert_to_DER_cert(gateway.ca.read_text())
+    secrets = [SecretData(os.urandom(size), enums.SecretDataType.SEED) for size in (1025, 65536)]
+    with connect(gateway) as client:
+        for it in X509Certificate(certificate), OpaqueObject(b"text", enums.OpaqueDataType.NONE), *secrets:
+            uid = client.register(it)
+            assert client.get(uid) == it and uid in client.locate()
+            assert attributes(client, uid, ["Digest"])["Digest"].digest_value.value == hashlib.sha256(it.value).digest()
+            client.destroy(uid)
+            assert uid not in client.locate()
+
+
+def test_a_wrapped_key_has_the_form_that_pykmip_reads(gateway):
+    with connect(gateway) as client:
+        uid, wrapping = client.create(AES, 256), client.create(AES, 256, cryptographic_usage_mask=[enums.CryptographicUsageMask.WRAP_KEY])
+        client.activate(wrapping)
+        information = {"unique_identifier": wrapping, "cryptographic_parameters": {"block_cipher_mode": enums.BlockCipherMode.NIST_KEY_WRAP}}
+        how = {"wrapping_method": enums.WrappingMethod.ENCRYPT, "encryption_key_information": information, "encoding_option": enums.EncodingOption.NO_ENCODING}
+        assert aes_key_unwrap(client.get(wrapping).value, client.get(uid, how).value) == client.get(uid).value

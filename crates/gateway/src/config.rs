@@ -12,6 +12,8 @@ use serde::Deserialize;
 
 use crate::client_names::Pattern;
 
+pub(crate) const DEFAULT_FILE: &str = "/etc/casemate/gateway.toml";
+
 #[derive(Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Config {
@@ -98,6 +100,14 @@ impl Config {
 
     pub(crate) fn path(&self, path: &Path) -> PathBuf {
         self.directory.join(path)
+    }
+
+    /// Reads the cluster's `casemate.toml`.
+    pub(crate) fn cluster(&self) -> Result<casemate_sdk::Config> {
+        Ok(match &self.cluster {
+            Some(file) => casemate_sdk::Config::load(&self.path(file))?,
+            None => casemate_sdk::Config::find()?,
+        })
     }
 
     /// Whether `self` can replace `running` without a restart.

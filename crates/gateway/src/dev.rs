@@ -1,23 +1,18 @@
 //! `casemate-gateway dev`: KMIP for one crypto user, with generated certificates.
 
-use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use casemate_sdk::Credentials;
-use casemate_service::tls::PrivateCa;
-use casemate_service::{Context as _, Exit, Result, files};
-use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+use casemate_service::{Context as _, Exit, Result};
+use rustls::pki_types::{CertificateDer, ServerName};
 
 use crate::client_names::Pattern;
 use crate::config::{Config, Interface, Password, default_connections};
 use crate::listener::Protocol;
+use crate::local_ca::{self, CA, Directory, SERVER};
 use crate::server::Server;
 
-const CA: &str = "ca.crt";
-const SERVER: &str = "server.pem";
-const CLIENT_CERTIFICATE: &str = "client.crt";
-const CLIENT_KEY: &str = "client.key";
 const CLIENT_NAME: &str = "client";
 
 #[derive(clap::Args)]
@@ -29,6 +24,9 @@ pub(crate) struct Options {
     #[arg(long, value_name = "ADDRESS")]
     #[arg(default_value_t = (Ipv4Addr::LOCALHOST, casemate_kmip::PORT).into())]
     kmip_listen: SocketAddr,
+    /// A further host name or IP address for the server's certificate; may be repeated
+    #[arg(long = "host", value_name = "NAME", value_parser = local_ca::host)]
+    hosts: Vec<String>,
     /// The address for /livez, /readyz, /healthz and /metrics
     #[arg(long, value_name = "ADDRESS")]
     monitoring_listen: Option<SocketAddr>,
@@ -40,7 +38,7 @@ impl Options {
         let config = self.config(Credentials::from_env().exit(Exit::Configuration)?);
         // A client that waits for the files can connect as soon as they exist.
         let server = Server::bind(config.clone())?;
-        generate_certificates(&self.dir, self.kmip_listen)?;
+        self.generate_certificates()?;
         let kmip = server.listeners().iter().find(|listener| listener.protocol == Protocol::Kmip);
         let address = kmip.ok_or("there is no KMIP listener")?.socket.local_addr()?;
         server.run(move || Ok(config.clone()), || println!("KMIP: {address}"))
@@ -70,32 +68,46 @@ impl Options {
             ..Config::default()
         }
     }
-}
 
-/// Keeps the files of an earlier run, and never replaces one: it may be the user's own.
-fn generate_certificates(directory: &Path, listen: SocketAddr) -> Result<()> {
-    let lock = std::fs::create_dir_all(directory).and_then(|()| File::open(directory));
-    let _lock = lock.and_then(|lock| lock.lock().map(|()| lock)).context(directory.display())?;
-    let names = [SERVER, CLIENT_KEY, CLIENT_CERTIFICATE, CA];
-    let (present, missing): (Vec<_>, Vec<_>) =
-        names.into_iter().partition(|name| directory.join(name).exists());
-    if missing.is_empty() {
-        return Ok(());
+    /// Keeps the files of an earlier run, and never replaces one: it may be the user's own.
+    fn generate_certificates(&self) -> Result<()> {
+        let directory = Directory::lock(&self.dir)?;
+        let [certificate, key] = local_ca::client_files(CLIENT_NAME);
+        let (present, missing): (Vec<_>, Vec<_>) =
+            [SERVER, &key, &certificate, CA].into_iter().partition(|name| directory.has(name));
+        if missing.is_empty() {
+            return self.check_hosts();
+        }
+        if !present.is_empty() {
+            let (directory, present) = (self.dir.display(), present.join(", "));
+            return Err(Exit::Configuration.because(format!(
+                "{directory} has {present} but lacks {}: empty it, or choose another directory",
+                missing.join(", ")
+            )));
+        }
+        let mut hosts = self.hosts.clone();
+        for host in ["localhost", "127.0.0.1", "::1", &self.kmip_listen.ip().to_string()] {
+            hosts.extend(Some(host.to_owned()).filter(|host| !hosts.contains(host)));
+        }
+        let ca = directory.ca()?;
+        directory.issue_server(&ca, &hosts)?;
+        directory.issue_client(&ca, CLIENT_NAME)
     }
-    if !present.is_empty() {
-        let (directory, present) = (directory.display(), present.join(", "));
-        return Err(Exit::Configuration.because(format!(
-            "{directory} has {present} but lacks {}: empty it, or choose another directory",
-            missing.join(", ")
-        )));
+
+    fn check_hosts(&self) -> Result<()> {
+        let file = self.dir.join(SERVER);
+        for host in &self.hosts {
+            let chain = casemate_keyfile::read_certificates(&file)?;
+            let leaf = CertificateDer::from(chain.first().map(Vec::as_slice).unwrap_or_default());
+            let name = ServerName::try_from(host.as_str())?;
+            let leaf = webpki::EndEntityCert::try_from(&leaf);
+            if leaf.and_then(|it| it.verify_is_valid_for_subject_name(&name)).is_err() {
+                return Err(Exit::Configuration.because(format!(
+                    "{} does not name {host}: run `casemate-gateway issue --replace` with --dir and every --host",
+                    file.display()
+                )));
+            }
+        }
+        Ok(())
     }
-    let ca = PrivateCa::generate("Casemate gateway dev CA")?;
-    let mut hosts = ["localhost", "127.0.0.1", "::1"].map(str::to_owned).to_vec();
-    hosts.extend(Some(listen.ip().to_string()).filter(|ip| !hosts.contains(ip)));
-    let (certificate, key) = ca.issue("localhost", hosts, ServerAuth)?;
-    files::write(&directory.join(SERVER), files::PRIVATE, &(certificate + &key))?;
-    let (certificate, key) = ca.issue(CLIENT_NAME, Vec::new(), ClientAuth)?;
-    files::write(&directory.join(CLIENT_KEY), files::PRIVATE, &key)?;
-    files::write(&directory.join(CLIENT_CERTIFICATE), files::PUBLIC, &certificate)?;
-    files::write(&directory.join(CA), files::PUBLIC, ca.certificate())
 }

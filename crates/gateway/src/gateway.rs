@@ -41,12 +41,8 @@ fn open_access_log(config: &Config) -> Result<std::fs::File> {
 impl Gateway {
     /// Reads the configuration's files, and starts the logins on the current runtime.
     pub(crate) fn new(config: Config) -> Result<Self> {
-        let cluster = match &config.cluster {
-            Some(file) => casemate_sdk::Config::load(&config.path(file))?,
-            None => casemate_sdk::Config::find()?,
-        };
         // The gateway holds the passwords anyway.
-        let cluster = casemate_sdk::Config { keep_password: true, ..cluster };
+        let cluster = casemate_sdk::Config { keep_password: true, ..config.cluster()? };
         Ok(Self {
             access_log: AccessLog::new(open_access_log(&config)?),
             settings: ArcSwap::from_pointee(Settings::load(&config, &cluster, &Users::new())?),

@@ -91,7 +91,7 @@ async fn answer(message: Message, caller: &Caller) -> Result<Reply> {
     }
     let handle = move || {
         let generation = user.generation();
-        let reply = casemate_kmip::handle(user.client.blocking(), &request);
+        let reply = user.kmip.handle(&request);
         if reply.login_lost {
             user.report_lost(generation);
         }
@@ -136,8 +136,8 @@ pub(crate) async fn sweep(gateway: Arc<Gateway>) {
             if clients().any(|client| client.user.as_ref() == Some(name))
                 && user.wait_for_login().await
             {
-                let client = Arc::clone(&user.client);
-                let swept = spawn_blocking(move || casemate_kmip::sweep(client.blocking())).await;
+                let user = Arc::clone(user);
+                let swept = spawn_blocking(move || user.kmip.sweep()).await;
                 if let Ok(Err(error)) = swept {
                     tracing::warn!(user = name, %error, "cannot clean up unfinished KMIP objects");
                 }

@@ -6,12 +6,15 @@ mod client_names;
 mod config;
 mod dev;
 mod gateway;
+mod handshake;
 mod health;
 mod kmip;
 mod limits;
 mod listener;
+mod local_ca;
 mod metrics;
 mod monitoring;
+mod objects;
 mod server;
 mod settings;
 mod tls;
@@ -37,17 +40,23 @@ enum Command {
     /// Serve until SIGTERM; SIGHUP reloads the configuration
     Serve {
         /// The configuration
-        #[arg(long, value_name = "FILE", default_value = "/etc/casemate/gateway.toml")]
+        #[arg(long, value_name = "FILE", default_value = config::DEFAULT_FILE)]
         config: PathBuf,
     },
     /// Serve KMIP with generated certificates, for the cluster in CASEMATE_CONFIG and the crypto
     /// user in CASEMATE_PIN
     Dev(dev::Options),
+    /// Issue certificates for the server and its clients from a local CA
+    Issue(local_ca::Options),
+    /// List, create, revoke and destroy the KMIP objects of a crypto user
+    Objects(objects::Options),
 }
 
 impl Command {
     fn run(self) -> Result<()> {
-        signals::block()?;
+        if matches!(self, Self::Serve { .. } | Self::Dev(_)) {
+            signals::block()?;
+        }
         // Keys and plaintext pass through this process, so it leaves no core dump.
         nix::sys::prctl::set_dumpable(false)?;
         match self {
@@ -56,6 +65,8 @@ impl Command {
                 Server::bind(load().exit(Exit::Configuration)?)?.run(load, || ())
             }
             Self::Dev(options) => options.run(),
+            Self::Issue(options) => options.run(),
+            Self::Objects(options) => options.run(),
         }
     }
 }

@@ -51,7 +51,7 @@ fn idle(table: &Interface, default_seconds: u32) -> Duration {
     Duration::from_secs(table.idle_seconds.map_or(default_seconds, NonZeroU32::get).into())
 }
 
-fn credentials(config: &Config, name: &str, password: &Password) -> Result<Credentials> {
+pub(crate) fn credentials(config: &Config, name: &str, password: &Password) -> Result<Credentials> {
     match password {
         Password::Given(credentials) => Ok(credentials.clone()),
         Password::File(file) => {

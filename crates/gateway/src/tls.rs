@@ -14,6 +14,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::client_names::{ClientNames, Pattern};
 use crate::config::{Config, Interface};
+use crate::handshake;
 use crate::limits::REVERIFY_SECONDS;
 use crate::verifier::Verifier;
 
@@ -57,7 +58,8 @@ impl Endpoint {
         stream: &mut TcpStream,
         address: SocketAddr,
     ) -> Result<(Stream<'_>, Peer)> {
-        let stream = self.acceptor.accept(stream).await?;
+        let stream =
+            self.acceptor.accept(stream).await.map_err(|error| handshake::explain(&error))?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
         let names = chain.first().map(|leaf| ClientNames::of(leaf)).unwrap_or_default();
         let verified = Mutex::new((Arc::downgrade(&self), Instant::now()));

@@ -26,17 +26,33 @@ pub(crate) enum Login {
 
 pub(crate) struct User {
     pub(crate) client: Arc<AsyncClient>,
+    pub(crate) kmip: casemate_kmip::Server,
     credentials: Credentials,
     login: watch::Sender<Login>,
     /// The generation of a login that the cluster has ended.
     lost: AtomicU64,
 }
 
+struct Blocking(Arc<AsyncClient>);
+
+impl AsRef<Client> for Blocking {
+    fn as_ref(&self) -> &Client {
+        self.0.blocking()
+    }
+}
+
 impl User {
     /// Connects on first use, and logs in when [`Self::stay_logged_in`] runs.
     pub(crate) fn new(cluster: &Config, credentials: Credentials) -> Self {
         let client = Arc::new(Client::new(cluster.clone()).into());
-        Self { client, credentials, login: watch::Sender::new(Login::Untried), lost: 0.into() }
+        let kmip = casemate_kmip::Server::new(Blocking(Arc::clone(&client)));
+        Self {
+            client,
+            kmip,
+            credentials,
+            login: watch::Sender::new(Login::Untried),
+            lost: 0.into(),
+        }
     }
 
     pub(crate) fn name(&self) -> &str {

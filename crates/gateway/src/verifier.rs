@@ -1,5 +1,5 @@
 //! Verifies client certificates: as the web PKI does, and also those of X.509 version 1, which
-//! plain `openssl x509 -req` issues.
+//! plain `openssl x509 -req` issues, and pinned ones, which `openssl req -x509` marks as CAs.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,6 +23,8 @@ pub(crate) struct Verifier {
     web_pki: Arc<dyn ClientCertVerifier>,
     /// The CAs without name constraints, which [`PathValidator`] does not apply.
     unconstrained: Vec<Vec<u8>>,
+    /// Every certificate of the file. A client may present one of them as its own.
+    pinned: Vec<Vec<u8>>,
     algorithms: WebPkiSupportedAlgorithms,
     only: Option<Vec<Pattern>>,
 }
@@ -35,14 +37,29 @@ fn parse_each(all: &[impl AsRef<[u8]>]) -> Vec<Certificate<'_>> {
     all.iter().filter_map(|der| Certificate::parse(der.as_ref())).collect()
 }
 
+const fn invalid(error: &ValidityError) -> CertificateError {
+    match error {
+        ValidityError::Expired(_) => CertificateError::Expired,
+        ValidityError::NotYetValid(_) => CertificateError::NotValidYet,
+    }
+}
+
+fn verify_pinned(der: &[u8], now: UnixTime) -> Result<ClientCertVerified, CertificateError> {
+    let certificate = Certificate::parse(der).ok_or(CertificateError::BadEncoding)?;
+    certificate.check_validity(Validity::at(now.as_secs())).map_err(|error| invalid(&error))?;
+    let is_client = certificate.permits_client_authentication();
+    is_client.then(ClientCertVerified::assertion).ok_or(CertificateError::InvalidPurpose)
+}
+
 impl Verifier {
     /// With `only`, a certificate must also match one of the patterns.
     pub(crate) fn load(ca_file: &Path, only: Option<&[Pattern]>) -> casemate_service::Result<Self> {
         let (mut roots, mut unconstrained) = (RootCertStore::empty(), Vec::new());
-        for der in casemate_keyfile::read_certificates(ca_file)? {
+        let pinned = casemate_keyfile::read_certificates(ca_file)?;
+        for der in &pinned {
             roots.add(der.as_slice().into()).context(ca_file.display())?;
             if roots.roots.last().is_some_and(|root| root.name_constraints.is_none()) {
-                unconstrained.push(der);
+                unconstrained.push(der.clone());
             }
         }
         let provider = tls::provider();
@@ -50,6 +67,7 @@ impl Verifier {
             algorithms: provider.signature_verification_algorithms,
             web_pki: WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build()?,
             unconstrained,
+            pinned,
             only: only.map(<[_]>::to_vec),
         })
     }
@@ -70,10 +88,7 @@ impl Verifier {
         match validator.validate(leaf, Validity::at(now.as_secs())) {
             Ok(_path) => Ok(ClientCertVerified::assertion()),
             Err(PathError::Untrusted) => Err(CertificateError::UnknownIssuer),
-            Err(PathError::Validity(ValidityError::Expired(_))) => Err(CertificateError::Expired),
-            Err(PathError::Validity(ValidityError::NotYetValid(_))) => {
-                Err(CertificateError::NotValidYet)
-            }
+            Err(PathError::Validity(error)) => Err(invalid(&error)),
         }
     }
 }
@@ -90,6 +105,7 @@ impl ClientCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let verified = match version_1(leaf) {
+            _ if self.pinned.iter().any(|it| it == leaf.as_ref()) => verify_pinned(leaf, now)?,
             Some(leaf) => self.verify_version_1(&leaf, issuers, now)?,
             None => self.web_pki.verify_client_cert(leaf, issuers, now)?,
         };

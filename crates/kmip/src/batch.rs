@@ -3,9 +3,10 @@
 use zeroize::Zeroizing;
 
 use crate::error::{Failure, Reason, Result};
-use crate::message::{self, BatchItem, Request, Version};
+use crate::message::{self, BatchItem, Request};
 use crate::operations::{self, Placeholder};
 use crate::ttlv::{Date, Structure, Value, codec};
+use crate::version::Version;
 
 /// The response to one message, and what to log about it.
 pub struct Reply {
@@ -43,7 +44,7 @@ impl Event {
 
 /// Fails a message whose batch items are unknown.
 pub(crate) fn reject(request: &[u8], failure: &Failure, now: Date) -> Reply {
-    let version = Version::of_message(request);
+    let version = message::version_of(request);
     let item = message::failed(Structure::new(), failure, version);
     Reply {
         bytes: codec::encode(&message::response(version, now, None, vec![item.into()])),
@@ -61,7 +62,7 @@ pub(crate) fn run(
     let answer = || -> Result<Reply> {
         bytes.first_chunk().map(message::length).transpose()?;
         let message = codec::decode(bytes)?;
-        Ok(run_items(&Request::read(&message)?, Version::of_message(bytes), now, perform))
+        Ok(run_items(&Request::read(&message)?, message::version_of(bytes), now, perform))
     };
     answer()
         .unwrap_or_else(|failure| reject(bytes, &Failure::invalid_message(failure.message), now))
@@ -81,7 +82,7 @@ fn run_items(
         let payload =
             item.obstacle.clone().map_or_else(|| perform(item, version, &mut placeholder), Err);
         let outcome = payload.and_then(|payload| {
-            let answer = Value::from(message::succeeded(item.echo(), payload));
+            let answer = Value::from(item.succeeded(payload));
             let (total, limit) = (length + codec::encoded_len(&answer), request.response_bytes_max);
             if total > limit {
                 let message = format!("the response has {total} bytes, and the limit is {limit}");
@@ -158,20 +159,22 @@ mod tests {
     #[test]
     fn the_response_repeats_version_and_item_ids() {
         for (asked, answered, result) in [
-            ((1, 0), 0, "Success"),
-            ((1, 3), 3, "Success"),
-            ((1, 9), 4, "Success"),
-            ((2, 0), 4, "InvalidMessage"),
+            ((1, 0), (1, 0), "Success"),
+            ((1, 3), (1, 3), "Success"),
+            ((1, 9), (1, 4), "Success"),
+            ((2, 0), (2, 0), "Success"),
+            ((2, 9), (2, 1), "Success"),
+            ((3, 0), (2, 1), "InvalidMessage"),
         ] {
             let reply = answer(&request(asked, Structure::new(), &[GET]));
-            assert_eq!(Version::of_message(&reply.bytes), Version(answered));
+            assert_eq!(message::version_of(&reply.bytes).numbers(), answered);
             assert_eq!(reply.events[0].result, result);
             let response = codec::decode(&reply.bytes).unwrap();
             let item: &Structure =
                 response.read::<&Structure>().unwrap().required(Tag::BATCH_ITEM).unwrap();
             assert_eq!(item.required::<&[u8]>(Tag::UNIQUE_BATCH_ITEM_ID).unwrap(), [0]);
         }
-        let discovery = request((2, 0), Structure::new(), &[message::DISCOVER_VERSIONS]);
+        let discovery = request((3, 0), Structure::new(), &[message::DISCOVER_VERSIONS]);
         assert_eq!(results(&discovery), ["Success"]);
     }
 
@@ -206,7 +209,7 @@ mod tests {
     fn a_malformed_request_is_answered_in_its_version() {
         let whole = request((1, 2), Structure::new(), &[GET]);
         let reply = answer(&whole[..whole.len() - 8]);
-        assert_eq!(Version::of_message(&reply.bytes), Version(2));
+        assert_eq!(message::version_of(&reply.bytes), Version::V1_2);
         assert_eq!(
             (reply.events[0].operation, reply.events[0].result),
             ("Unknown", "InvalidMessage")

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use casemate_sdk::{Error, Refusal};
+use casemate_sdk::Refusal;
 
 pub(crate) type Result<T, E = Failure> = std::result::Result<T, E>;
 
@@ -37,22 +37,43 @@ reasons! {
     PermissionDenied = 0x0c,
     KeyFormatTypeNotSupported = 0x10,
     KeyCompressionTypeNotSupported = 0x11,
+    EncodingOptionError = 0x12,
     Sensitive = 0x16,
     NotExtractable = 0x17,
     GeneralFailure = 0x100,
+}
+
+/// A Result Reason that KMIP 2 split off from one of the older ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Detail {
+    MultiValuedAttribute = 0x1e,
+    AttributeInstanceNotFound = 0x20,
+    AttributeNotFound = 0x21,
+    AttributeReadOnly = 0x22,
+    AttributeSingleValued = 0x23,
+    IncompatibleUsageMask = 0x29,
+    NonUniqueName = 0x35,
+    ObjectNotFound = 0x37,
+    WrongKeyLifecycleState = 0x43,
+    ProtectionStorageUnavailable = 0x44,
 }
 
 /// Why an operation failed. The message holds no secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
     pub(crate) reason: Reason,
+    pub(crate) detail: Option<Detail>,
     pub(crate) message: String,
     pub(crate) login_lost: bool,
 }
 
 impl Failure {
     pub(crate) fn new(reason: Reason, message: impl Into<String>) -> Self {
-        Self { reason, message: message.into(), login_lost: false }
+        Self { reason, detail: None, message: message.into(), login_lost: false }
+    }
+
+    pub(crate) fn detailed(self, detail: Detail) -> Self {
+        Self { detail: Some(detail), ..self }
     }
 
     pub(crate) fn invalid_message(message: impl Into<String>) -> Self {
@@ -74,11 +95,12 @@ impl Failure {
     /// Also for another user's object, so that its existence stays unknown.
     pub(crate) fn no_object() -> Self {
         Self::new(Reason::ItemNotFound, "no object has this Unique Identifier")
+            .detailed(Detail::ObjectNotFound)
     }
 }
 
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
+impl From<casemate_sdk::Error> for Failure {
+    fn from(error: casemate_sdk::Error) -> Self {
         let refusal = error.refusal();
         let reason = match refusal {
             Some(Refusal::ObjectNotFound | Refusal::KeyHandleInvalid) => return Self::no_object(),
@@ -90,6 +112,8 @@ impl From<Error> for Failure {
                 | Refusal::MechanismNotApproved(_)
                 | Refusal::ParameterNotApproved(_)
                 | Refusal::KeyNotApproved(_)
+                | Refusal::KeyUnextractable
+                | Refusal::KeyNotWrappable
                 | Refusal::InvocationLimit,
             ) => Reason::PermissionDenied,
             Some(
@@ -98,6 +122,9 @@ impl From<Error> for Failure {
                 | Refusal::KeyWeak
                 | Refusal::PublicKeyInvalid
                 | Refusal::WrappedKeyInvalid
+                | Refusal::WrappedKeyLength
+                | Refusal::KeyTypeInconsistent(_)
+                | Refusal::WrappingKeyTypeInconsistent(_)
                 | Refusal::CurveNotSupported
                 | Refusal::MechanismParameterInvalid(_),
             ) => Reason::InvalidField,
@@ -113,21 +140,27 @@ impl From<Error> for Failure {
             refusal,
             Some(Refusal::LogInRequired | Refusal::TicketInvalid | Refusal::ClusterRestored)
         );
-        Self { reason, message: error.to_string(), login_lost }
+        Self { reason, detail: None, message: error.to_string(), login_lost }
     }
 }
 
-/// Why a [sweep](crate::sweep) stopped.
+/// Why a sweep or an operator's command failed.
 #[derive(Debug)]
-pub struct SweepError(pub(crate) Failure);
+pub struct Error(pub(crate) Failure);
 
-impl fmt::Display for SweepError {
+impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0.message)
     }
 }
 
-impl std::error::Error for SweepError {}
+impl std::error::Error for Error {}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        Self(failure)
+    }
+}
 
 /// Quotes the start of a client's text, for a message.
 pub(crate) fn quoted(text: &str) -> String {

@@ -9,15 +9,56 @@
 
 use crate::attributes::{AttributeList, rules};
 use crate::enumerations::{RevocationCode, State, UsageUnit, usage};
-use crate::error::{Failure, Result};
+use crate::error::{Detail, Failure, Result};
 use crate::limits::LEASE_SECONDS;
 use crate::ttlv::{Date, Structure, Tag, Value};
 
-/// Whether a key protects data, or processes data that is protected.
+/// A cryptographic use of a key, by its bit in the usage mask.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Direction {
-    Encrypt,
-    Decrypt,
+#[repr(i32)]
+pub(crate) enum Use {
+    Sign = usage::SIGN,
+    Verify = usage::VERIFY,
+    Encrypt = usage::ENCRYPT,
+    Decrypt = usage::DECRYPT,
+    Wrap = usage::WRAP_KEY,
+    Unwrap = usage::UNWRAP_KEY,
+    Mac = usage::MAC_GENERATE,
+    VerifyMac = usage::MAC_VERIFY,
+    Derive = usage::DERIVE_KEY,
+}
+
+impl Use {
+    pub(crate) const ALL: [Self; 9] = [
+        Self::Sign,
+        Self::Verify,
+        Self::Encrypt,
+        Self::Decrypt,
+        Self::Wrap,
+        Self::Unwrap,
+        Self::Mac,
+        Self::VerifyMac,
+        Self::Derive,
+    ];
+
+    /// Whether it applies protection, in contrast to processing data that is protected.
+    pub(crate) const fn protects(self) -> bool {
+        matches!(self, Self::Sign | Self::Encrypt | Self::Wrap | Self::Mac | Self::Derive)
+    }
+
+    pub(crate) const fn verb(self) -> &'static str {
+        match self {
+            Self::Sign => "sign",
+            Self::Verify => "verify a signature",
+            Self::Encrypt => "encrypt",
+            Self::Decrypt => "decrypt",
+            Self::Wrap => "wrap a key",
+            Self::Unwrap => "unwrap a key",
+            Self::Mac => "compute a MAC",
+            Self::VerifyMac => "verify a MAC",
+            Self::Derive => "derive a key",
+        }
+    }
 }
 
 pub(crate) struct Revocation<'a> {
@@ -35,10 +76,14 @@ fn has_passed(object: &AttributeList, date: &str, now: Date) -> bool {
     object.get(date).is_some_and(|date: Date| date <= now)
 }
 
+fn wrong_state(message: String) -> Failure {
+    Failure::denied(message).detailed(Detail::WrongKeyLifecycleState)
+}
+
 fn require(object: &AttributeList, states: &[State], action: &str) -> Result<()> {
     match state(object) {
         state if states.contains(&state) => Ok(()),
-        state => Err(Failure::denied(format!("cannot {action}: the object is {state:?}"))),
+        state => Err(wrong_state(format!("cannot {action}: the object is {state:?}"))),
     }
 }
 
@@ -121,24 +166,25 @@ pub(crate) fn permit_change(object: &AttributeList, name: &str, now: Date) -> Re
 }
 
 /// Checks the usage mask, the state and the dates.
-pub(crate) fn permit_use(object: &AttributeList, direction: Direction, now: Date) -> Result<()> {
-    match direction {
-        Direction::Encrypt => {
-            permit_usage(object, usage::ENCRYPT)?;
-            require(object, &[State::Active], "encrypt")?;
-            if has_passed(object, rules::PROTECT_STOP_DATE, now) {
-                return Err(Failure::denied("cannot encrypt after the Protect Stop Date"));
-            }
+pub(crate) fn permit_use(object: &AttributeList, usage: Use, now: Date) -> Result<()> {
+    permit_usage(object, usage as i32)?;
+    let states: &[State] = match usage {
+        // Clients derive from a password or seed that they have just registered.
+        Use::Derive => &[State::PreActive, State::Active],
+        _ if usage.protects() => &[State::Active],
+        _ => &[State::Active, State::Deactivated, State::Compromised],
+    };
+    require(object, states, usage.verb())?;
+    let starts_later = object.get(rules::PROCESS_START_DATE).is_some_and(|start: Date| now < start);
+    match usage.protects() {
+        true if has_passed(object, rules::PROTECT_STOP_DATE, now) => {
+            Err(wrong_state(format!("cannot {} after the Protect Stop Date", usage.verb())))
         }
-        Direction::Decrypt => {
-            permit_usage(object, usage::DECRYPT)?;
-            require(object, &[State::Active, State::Deactivated, State::Compromised], "decrypt")?;
-            if object.get(rules::PROCESS_START_DATE).is_some_and(|start: Date| now < start) {
-                return Err(Failure::denied("cannot decrypt before the Process Start Date"));
-            }
+        false if starts_later => {
+            Err(wrong_state(format!("cannot {} before the Process Start Date", usage.verb())))
         }
+        _ => Ok(()),
     }
-    Ok(())
 }
 
 /// A client that holds a revoked key learns of it when its lease ends.
@@ -150,7 +196,8 @@ pub(crate) fn permit_usage(object: &AttributeList, bits: i32) -> Result<()> {
     if object.get::<i32>(rules::USAGE_MASK).unwrap_or(0) & bits == bits {
         return Ok(());
     }
-    Err(Failure::denied("the Cryptographic Usage Mask does not permit this use"))
+    Err(Failure::denied("the Cryptographic Usage Mask does not permit this use")
+        .detailed(Detail::IncompatibleUsageMask))
 }
 
 /// Returns the usage count that remains after `units` more, or `None` if there is no limit.
@@ -162,7 +209,7 @@ pub(crate) fn remaining_after(object: &AttributeList, units: i64) -> Result<Opti
     }
 }
 
-/// Counts one encryption of `bytes` against the usage limits.
+/// Counts one use that protects `bytes` against the usage limits.
 pub(crate) fn consume(object: &mut AttributeList, bytes: usize) -> Result<()> {
     let Some(limits) = object.get::<&Structure>(rules::USAGE_LIMITS) else { return Ok(()) };
     let units = match limits.required(Tag::USAGE_LIMITS_UNIT)? {
@@ -220,7 +267,7 @@ mod tests {
                 after(&destroy),
             ];
             assert_eq!(reached, transitions, "{from:?}");
-            let directions = [Direction::Encrypt, Direction::Decrypt];
+            let directions = [Use::Encrypt, Use::Decrypt];
             assert_eq!(directions.map(|it| permit_use(&object(from), it, NOW).is_ok()), uses);
         }
     }
@@ -246,8 +293,8 @@ mod tests {
             let (mut object, now) = (dated.clone(), Date(seconds));
             advance(&mut object, now);
             assert_eq!(state(&object), expected);
-            assert_eq!(permit_use(&object, Direction::Encrypt, now).is_ok(), encrypts);
-            assert_eq!(permit_use(&object, Direction::Decrypt, now).is_ok(), decrypts);
+            assert_eq!(permit_use(&object, Use::Encrypt, now).is_ok(), encrypts);
+            assert_eq!(permit_use(&object, Use::Decrypt, now).is_ok(), decrypts);
             assert_eq!(permit_change(&object, rules::PROTECT_STOP_DATE, now).is_ok(), extends);
             assert_eq!(permit_change(&object, rules::ACTIVATION_DATE, now).is_ok(), seconds < 20);
             assert_eq!(permit_change(&object, rules::DEACTIVATION_DATE, now).is_ok(), seconds < 50);
@@ -258,7 +305,7 @@ mod tests {
     fn the_usage_mask_and_the_limits_restrict_encryption() {
         let mut limited = object(State::Active);
         limited.set(rules::USAGE_MASK, usage::DECRYPT);
-        assert!(permit_use(&limited, Direction::Encrypt, NOW).is_err());
+        assert!(permit_use(&limited, Use::Encrypt, NOW).is_err());
         for (unit, permitted) in [(UsageUnit::Byte, 2), (UsageUnit::Object, 8)] {
             let limits = Structure::new().with(Tag::USAGE_LIMITS_TOTAL, 8_i64);
             limited.set(rules::USAGE_LIMITS, limits.with(Tag::USAGE_LIMITS_UNIT, unit));

@@ -8,6 +8,14 @@ pub const RESPONSE_BYTES_MAX: usize = 16 << 20;
 pub const DEPTH_MAX: usize = 16;
 /// Operations in one batch.
 pub const BATCH_ITEMS_MAX: usize = 64;
+/// Bytes of Secret Data, a certificate or an opaque object.
+pub const DATA_BYTES_MAX: usize = 64 << 10;
+/// Bytes of a wrapped key together with its Key Wrapping Data.
+pub const WRAPPED_BYTES_MAX: usize = 16 << 10;
+/// Milliseconds that the first Get of a key waits for the write that clears its attribute Fresh.
+pub const FRESH_WAIT_MS: u64 = 500;
+/// Such writes of one user that may be in progress. Beyond that, Get leaves a key Fresh.
+pub const FRESH_WRITES_MAX: usize = 256;
 /// Attributes of one object, and in one request.
 pub const ATTRIBUTES_MAX: usize = 256;
 /// Bytes of all encoded attributes of one object.

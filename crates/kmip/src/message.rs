@@ -5,14 +5,13 @@ use crate::error::{Failure, Reason, Result};
 use crate::limits::{BATCH_ITEMS_MAX, MESSAGE_BYTES_MAX, RESPONSE_BYTES_MAX};
 use crate::ttlv::codec::{self, HEADER_BYTES, Header};
 use crate::ttlv::{Date, Item, Structure, Tag, Type, Value};
+use crate::version::{self, Version};
 
 const SUCCESS: u32 = 0;
 const OPERATION_FAILED: u32 = 1;
+/// The Asynchronous Indicator of KMIP 2 that forbids a synchronous response.
+static MANDATORY: Value = Value::Enumeration(1);
 pub(crate) const DISCOVER_VERSIONS: u32 = 0x1e;
-
-/// A version of KMIP 1.x, by its minor number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Version(pub(crate) i32);
 
 pub(crate) struct Request<'a> {
     pub(crate) continues_after_failure: bool,
@@ -25,42 +24,17 @@ pub(crate) struct BatchItem<'a> {
     pub(crate) operation: u32,
     id: Option<&'a Value>,
     pub(crate) payload: &'a Structure,
+    /// Whether the response must hold nothing but the Unique Identifier.
+    is_ephemeral: bool,
     /// Why the item must fail without being performed.
     pub(crate) obstacle: Option<Failure>,
 }
 
-impl Version {
-    pub(crate) const OLDEST: Self = Self(0);
-    pub(crate) const NEWEST: Self = Self(4);
-
-    /// The version in which to answer a message, which may be malformed after its version.
-    pub(crate) fn of_message(message: &[u8]) -> Self {
-        let first_field = message.get(2 * HEADER_BYTES..).map(codec::decode_first);
-        let numbers = first_field.and_then(|it| version_numbers(it.ok()?.0.read().ok()?).ok());
-        match numbers {
-            Some((1, minor)) => Self(minor).clamp(Self::OLDEST, Self::NEWEST),
-            Some((2.., _)) => Self::NEWEST,
-            _ => Self::OLDEST,
-        }
-    }
-
-    pub(crate) fn to_structure(self) -> Structure {
-        Structure::new()
-            .with(Tag::PROTOCOL_VERSION_MAJOR, 1)
-            .with(Tag::PROTOCOL_VERSION_MINOR, self.0)
-    }
-
-    pub(crate) const fn has(self, tag: Tag) -> bool {
-        tag.since() <= self.0
-    }
-}
-
-/// Reads the major and minor number of a Protocol Version.
-pub(crate) fn version_numbers(version: &Structure) -> Result<(i32, i32)> {
-    Ok((
-        version.required(Tag::PROTOCOL_VERSION_MAJOR)?,
-        version.required(Tag::PROTOCOL_VERSION_MINOR)?,
-    ))
+/// The version in which to answer a message, which may be malformed after its version.
+pub(crate) fn version_of(message: &[u8]) -> Version {
+    let first_field = message.get(2 * HEADER_BYTES..).map(codec::decode_first);
+    let numbers = first_field.and_then(|it| version::numbers(it.ok()?.0.read().ok()?).ok());
+    numbers.map_or(Version::V1_0, Version::closest)
 }
 
 /// The length of the request that starts with `header`.
@@ -83,7 +57,7 @@ impl<'a> Request<'a> {
     pub(crate) fn read(message: &'a Item) -> Result<Self> {
         let message: &Structure = message.read()?;
         let header: &Structure = message.required(Tag::REQUEST_HEADER)?;
-        let (major, minor) = version_numbers(header.required(Tag::PROTOCOL_VERSION)?)?;
+        let (major, minor) = version::numbers(header.required(Tag::PROTOCOL_VERSION)?)?;
         let items: Vec<&Structure> = message.all(Tag::BATCH_ITEM)?;
         if !(1..=BATCH_ITEMS_MAX).contains(&items.len()) {
             let message = format!("a request must have 1 to {BATCH_ITEMS_MAX} batch items");
@@ -95,12 +69,15 @@ impl<'a> Request<'a> {
         let mut items = items.into_iter().map(BatchItem::read).collect::<Result<Vec<_>>>()?;
         let option = header.optional(Tag::BATCH_ERROR_CONTINUATION_OPTION)?;
         let needs_undo = option == Some(BatchErrorOption::Undo) && items.len() > 1;
+        let is_asynchronous = header.optional(Tag::ASYNCHRONOUS_INDICATOR)? == Some(&MANDATORY);
         for item in &mut items {
-            if major != 1 && item.operation != DISCOVER_VERSIONS {
-                let message = format!("KMIP {major}.{minor} is not supported: use 1.0 to 1.4");
+            if !(1..=2).contains(&major) && item.operation != DISCOVER_VERSIONS {
+                let message = format!("KMIP {major}.{minor} is not supported: use 1.0 to 2.1");
                 item.obstacle = Some(Failure::invalid_message(message));
             } else if needs_undo {
                 item.obstacle = Some(Failure::unsupported("undoing a batch"));
+            } else if is_asynchronous {
+                item.obstacle = Some(Failure::unsupported("an asynchronous response"));
             }
         }
         let wanted = header.optional::<i32>(Tag::MAXIMUM_RESPONSE_SIZE)?;
@@ -126,6 +103,7 @@ impl<'a> BatchItem<'a> {
             operation: item.required(Tag::OPERATION)?,
             id: item.optional(Tag::UNIQUE_BATCH_ITEM_ID)?,
             payload: item.required(Tag::REQUEST_PAYLOAD)?,
+            is_ephemeral: item.optional(Tag::EPHEMERAL)?.unwrap_or(false),
             obstacle,
         })
     }
@@ -136,21 +114,23 @@ impl<'a> BatchItem<'a> {
             .with(Tag::OPERATION, self.operation)
             .with_each(Tag::UNIQUE_BATCH_ITEM_ID, self.id.cloned())
     }
-}
 
-pub(crate) fn succeeded(echo: Structure, payload: Structure) -> Structure {
-    echo.with(Tag::RESULT_STATUS, SUCCESS).with(Tag::RESPONSE_PAYLOAD, payload)
+    pub(crate) fn succeeded(&self, mut payload: Structure) -> Structure {
+        payload.0.retain(|field| !self.is_ephemeral || field.tag == Tag::UNIQUE_IDENTIFIER);
+        self.echo().with(Tag::RESULT_STATUS, SUCCESS).with(Tag::RESPONSE_PAYLOAD, payload)
+    }
 }
 
 pub(crate) fn failed(echo: Structure, failure: &Failure, version: Version) -> Structure {
-    let reason = match failure.reason {
-        Reason::Sensitive | Reason::NotExtractable if version < Version(4) => {
-            Reason::PermissionDenied
+    let reason = match (failure.detail, failure.reason) {
+        (Some(detail), _) if version.is_2() => detail as u32,
+        (_, Reason::Sensitive | Reason::NotExtractable) if version < Version::V1_4 => {
+            Reason::PermissionDenied as u32
         }
-        reason => reason,
+        (_, reason) => reason as u32,
     };
     echo.with(Tag::RESULT_STATUS, OPERATION_FAILED)
-        .with(Tag::RESULT_REASON, reason as u32)
+        .with(Tag::RESULT_REASON, reason)
         .with(Tag::RESULT_MESSAGE, failure.message.as_str())
 }
 

@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use casemate_keyfile::Identity;
 use casemate_local::{RootCa, certificate_params};
-use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair};
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::server::danger::ClientCertVerifier;
 use time::{Duration, OffsetDateTime};
+use zeroize::Zeroizing;
 
 use crate::Result;
 
@@ -35,9 +36,12 @@ pub fn expiry(identity: &Identity) -> Result<i64> {
     Ok(x509_parser::parse_x509_certificate(leaf)?.1.validity().not_after.timestamp())
 }
 
-/// A CA whose key is never stored, so trusting it means trusting only what this value issued.
-/// Its certificates are valid for ten years.
-pub struct PrivateCa(RootCa);
+/// A CA whose certificates are valid for ten years. Unless its key is stored, trusting it means
+/// trusting only what this value issued.
+pub struct PrivateCa {
+    certificate: String,
+    issuer: Issuer<'static, KeyPair>,
+}
 
 fn validity() -> Range<OffsetDateTime> {
     let start = OffsetDateTime::now_utc() - Duration::DAY;
@@ -47,13 +51,33 @@ fn validity() -> Range<OffsetDateTime> {
 impl PrivateCa {
     /// Generates a CA.
     pub fn generate(common_name: &str) -> Result<Self> {
-        Ok(Self(RootCa::generate(common_name, validity(), BasicConstraints::Constrained(0))?))
+        let root = RootCa::generate(common_name, validity(), BasicConstraints::Constrained(0))?;
+        Self::load(root.certificate(), &root.key())
+    }
+
+    /// Continues a CA from its certificate and its key, both in PEM.
+    pub fn load(certificate: &str, key: &str) -> Result<Self> {
+        let key = KeyPair::from_pem(key)?;
+        let (_, block) = x509_parser::pem::parse_x509_pem(certificate.as_bytes())?;
+        if *block.parse_x509()?.public_key().subject_public_key.data != *key.public_key_raw() {
+            return Err("the CA's key does not belong to its certificate".into());
+        }
+        Ok(Self {
+            certificate: certificate.to_owned(),
+            issuer: Issuer::from_ca_cert_pem(certificate, key)?,
+        })
+    }
+
+    /// The CA's key in PEM.
+    #[must_use]
+    pub fn key(&self) -> Zeroizing<String> {
+        self.issuer.key().serialize_pem().into()
     }
 
     /// The CA's certificate in PEM.
     #[must_use]
     pub fn certificate(&self) -> &str {
-        self.0.certificate()
+        &self.certificate
     }
 
     /// Generates a key, and returns its certificate and the key, both in PEM.
@@ -67,6 +91,6 @@ impl PrivateCa {
         leaf.subject_alt_names = CertificateParams::new(names)?.subject_alt_names;
         leaf.extended_key_usages = vec![usage];
         leaf.use_authority_key_identifier_extension = true;
-        Ok((leaf.signed_by(&key, self.0.issuer())?.pem(), key.serialize_pem()))
+        Ok((leaf.signed_by(&key, &self.issuer)?.pem(), key.serialize_pem()))
     }
 }

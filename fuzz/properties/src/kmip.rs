@@ -1,6 +1,8 @@
-//! The TTLV parser and the message envelope of KMIP.
+//! The TTLV parser, the message envelope and the attributes of KMIP.
 
-use casemate_kmip::{HEADER_BYTES, Rejection, limits, message_length, reencode, refuse};
+use casemate_kmip::{
+    HEADER_BYTES, Rejection, limits, message_length, read_payload, reencode, refuse,
+};
 
 /// What decodes encodes to the same bytes, apart from padding. Any input gets a well-formed reply.
 pub fn ttlv(input: &[u8]) {
@@ -9,6 +11,7 @@ pub fn ttlv(input: &[u8]) {
         assert!(encoded.iter().zip(input).all(|(ours, theirs)| ours == theirs || *ours == 0));
         assert_eq!(reencode(&encoded).unwrap(), encoded);
     }
+    assert_eq!(read_payload(input).unwrap_or(0), 0, "KMIP 2 changes an attribute");
     let reply = refuse(input, Rejection::UnknownCertificate);
     assert_eq!(reencode(&reply.bytes).unwrap(), *reply.bytes);
     assert!((1..=limits::BATCH_ITEMS_MAX).contains(&reply.events.len()));

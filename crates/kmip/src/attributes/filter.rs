@@ -4,7 +4,15 @@ use super::{Attribute, AttributeList, rules};
 use crate::ttlv::{Date, FromValue, Structure, Tag, Value};
 
 /// PyKMIP gives these names to every object that it registers without one.
-const DEFAULT_NAMES: [&str; 4] = ["Symmetric Key", "Secret Data", "Public Key", "Private Key"];
+const DEFAULT_NAMES: [&str; 7] = [
+    "Symmetric Key",
+    "Secret Data",
+    "Public Key",
+    "Private Key",
+    "Certificate",
+    "X.509 Certificate",
+    "Opaque Object",
+];
 
 /// An indexed value. The more selective kinds sort first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,6 +48,9 @@ impl Term {
 /// Whether `object` has every attribute of `filter`. Two instances of a date give a range.
 pub(crate) fn matches(filter: &AttributeList, object: &AttributeList) -> bool {
     filter.0.iter().all(|wanted| {
+        if wanted.name == rules::OPERATION_POLICY_NAME {
+            return <&str>::from_value(&wanted.value) == Some(rules::DEFAULT_POLICY);
+        }
         object.instances(&wanted.name).any(|held| match (&wanted.value, &held.value) {
             (Value::Date(_), Value::Date(date)) => {
                 let bounds =
@@ -81,6 +92,8 @@ mod tests {
             (vec![partial], true),
             (vec![name("a"), name("c")], false),
             (vec![name("A")], false),
+            (vec![Attribute::new(rules::OPERATION_POLICY_NAME, "default")], true),
+            (vec![Attribute::new(rules::OPERATION_POLICY_NAME, "public")], false),
             (vec![mask(4)], true),
             (vec![mask(6)], false),
             (vec![date(50)], true),

@@ -2,11 +2,13 @@
 
 pub(crate) mod filter;
 pub(crate) mod rules;
+pub(crate) mod wire;
 
-use crate::error::{Failure, Reason, Result, quoted};
+use crate::enumerations::LinkType;
+use crate::error::{Detail, Failure, Reason, Result, quoted};
 use crate::limits::{ATTRIBUTES_BYTES_MAX, ATTRIBUTES_MAX, INDEXED_ATTRIBUTES_MAX};
-use crate::message::Version;
 use crate::ttlv::{FromValue, Structure, Tag, Value, codec};
+use crate::version::Version;
 use filter::Term;
 use rules::Access;
 
@@ -21,45 +23,26 @@ pub(crate) struct Attribute {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct AttributeList(pub(crate) Vec<Attribute>);
 
+/// How a request selects one instance of an attribute.
+#[derive(Clone, Copy)]
+pub(crate) enum Instance<'a> {
+    Index(i32),
+    Value(&'a Value),
+    /// There must not be several.
+    Only,
+    First,
+}
+
 impl Attribute {
     pub(crate) fn new(name: &str, value: impl Into<Value>) -> Self {
         Self { name: name.to_owned(), index: 0, value: value.into() }
     }
 
-    pub(crate) fn read(fields: &Structure) -> Result<Self> {
-        Ok(Self {
-            name: fields.required::<&str>(Tag::ATTRIBUTE_NAME)?.to_owned(),
-            index: fields.optional(Tag::ATTRIBUTE_INDEX)?.unwrap_or(0),
-            value: fields.required::<&Value>(Tag::ATTRIBUTE_VALUE)?.clone(),
-        })
-    }
-
-    /// Reads the Attribute fields of a request's structure.
-    pub(crate) fn read_all(parent: &Structure) -> Result<Vec<Self>> {
-        let all: Vec<&Structure> = parent.all(Tag::ATTRIBUTE)?;
-        if all.len() > ATTRIBUTES_MAX {
-            return Err(Failure::invalid_field(format!("more than {ATTRIBUTES_MAX} attributes")));
-        }
-        all.into_iter().map(Self::read).collect()
-    }
-
-    pub(crate) fn exists_in(&self, version: Version) -> bool {
-        rules::rule(&self.name).is_none_or(|rule| rule.since <= version.0)
-    }
-
-    /// Omits the fields that `version` lacks, because older clients fail on them.
-    pub(crate) fn to_structure(&self, version: Version) -> Structure {
-        let mut value = self.value.clone();
-        if let Value::Structure(fields) = &mut value {
-            let old_digest = self.name == rules::DIGEST && version == Version::OLDEST;
-            fields.0.retain(|it| {
-                version.has(it.tag) && !(old_digest && it.tag == Tag::KEY_FORMAT_TYPE)
-            });
-        }
-        Structure::new()
-            .with(Tag::ATTRIBUTE_NAME, self.name.as_str())
-            .with_each(Tag::ATTRIBUTE_INDEX, Some(self.index).filter(|index| *index != 0))
-            .with(Tag::ATTRIBUTE_VALUE, value)
+    pub(crate) fn link(kind: LinkType, identifier: &str) -> Self {
+        let fields = Structure::new()
+            .with(Tag::LINK_TYPE, kind)
+            .with(Tag::LINKED_OBJECT_IDENTIFIER, identifier);
+        Self::new(rules::LINK, fields)
     }
 }
 
@@ -75,10 +58,6 @@ impl AttributeList {
                     list.agree(&name, value)?;
                 }
             }
-        }
-        // Any other policy would promise access rules that nothing enforces.
-        if list.get(rules::OPERATION_POLICY_NAME).is_some_and(|name: &str| name != "default") {
-            return Err(Failure::invalid_field("the only operation policy is \"default\""));
         }
         Ok(list)
     }
@@ -129,42 +108,79 @@ impl AttributeList {
         attribute
     }
 
+    pub(crate) fn link(&mut self, kind: LinkType, identifier: &str) {
+        self.append(rules::LINK, Attribute::link(kind, identifier).value);
+    }
+
+    /// The identifier in the first link of a kind.
+    pub(crate) fn linked(&self, kind: LinkType) -> Option<&str> {
+        let mut links =
+            self.instances(rules::LINK).filter_map(|it| <&Structure>::from_value(&it.value));
+        let link = links.find(|it| it.required(Tag::LINK_TYPE) == Ok(kind))?;
+        link.required(Tag::LINKED_OBJECT_IDENTIFIER).ok()
+    }
+
+    /// Whether Get refuses the object.
+    pub(crate) fn is_restricted(&self) -> bool {
+        self.get(rules::SENSITIVE) == Some(true) || self.get(rules::EXTRACTABLE) == Some(false)
+    }
+
     /// Add Attribute.
-    pub(crate) fn add(&mut self, Attribute { name, value, .. }: &Attribute) -> Result<Attribute> {
-        if changeable(name, value)? != Access::Multiple && self.has(name) {
-            let message = format!("the object already has the attribute {name}: modify it");
-            return Err(Failure::new(Reason::IllegalOperation, message));
+    pub(crate) fn add(&mut self, attribute: &Attribute) -> Result<Attribute> {
+        let Attribute { name, value, .. } = attribute;
+        if changeable(name, value)? == Access::Multiple || !self.has(name) {
+            return Ok(self.append(name, value.clone()));
         }
-        Ok(self.append(name, value.clone()))
+        // It has only one valid value, so the object has that already.
+        if name == rules::OPERATION_POLICY_NAME {
+            return Ok(attribute.clone());
+        }
+        let message = format!("the object already has the attribute {name}: modify it");
+        Err(Failure::new(Reason::IllegalOperation, message).detailed(Detail::AttributeSingleValued))
     }
 
     /// Modify Attribute.
-    pub(crate) fn modify(&mut self, attribute: &Attribute) -> Result<Attribute> {
-        let Attribute { name, index, value } = attribute;
+    pub(crate) fn modify(&mut self, new: &Attribute, instance: Instance<'_>) -> Result<Attribute> {
+        let Attribute { name, value, .. } = new;
         changeable(name, value)?;
         if !self.has(name) {
             let message = format!("the object has no attribute {}: add it", quoted(name));
-            return Err(Failure::invalid_field(message));
+            return Err(Failure::invalid_field(message).detailed(Detail::AttributeNotFound));
         }
-        let position = self.position(name, *index)?;
+        let position = self.position(name, instance)?;
         self.0[position].value = value.clone();
-        Ok(attribute.clone())
+        Ok(self.0[position].clone())
     }
 
     /// Delete Attribute.
-    pub(crate) fn delete(&mut self, name: &str, index: i32) -> Result<Attribute> {
-        let position = self.position(name, index)?;
+    pub(crate) fn delete(&mut self, name: &str, instance: Instance<'_>) -> Result<Attribute> {
+        let position = self.position(name, instance)?;
         match rules::rule(name).map(|rule| rule.access) {
             Some(Access::Single | Access::Multiple) => Ok(self.0.remove(position)),
-            _ => Err(Failure::denied(format!("attribute {} cannot be deleted", quoted(name)))),
+            _ => Err(Failure::denied(format!("attribute {} cannot be deleted", quoted(name)))
+                .detailed(Detail::AttributeReadOnly)),
         }
     }
 
-    fn position(&self, name: &str, index: i32) -> Result<usize> {
-        self.0.iter().position(|it| it.name == name && it.index == index).ok_or_else(|| {
+    fn position(&self, name: &str, instance: Instance<'_>) -> Result<usize> {
+        if matches!(instance, Instance::Only) && self.instances(name).count() > 1 {
             let message =
-                format!("the object has no attribute {} with index {index}", quoted(name));
-            Failure::new(Reason::ItemNotFound, message)
+                format!("attribute {} has several values: give the current one", quoted(name));
+            return Err(Failure::invalid_field(message).detailed(Detail::MultiValuedAttribute));
+        }
+        let is_selected = |it: &Attribute| match instance {
+            Instance::Index(index) => it.index == index,
+            Instance::Value(value) => it.value == *value,
+            Instance::Only | Instance::First => true,
+        };
+        self.0.iter().position(|it| it.name == name && is_selected(it)).ok_or_else(|| {
+            let message = format!("the object has no such instance of attribute {}", quoted(name));
+            let detail = if self.has(name) {
+                Detail::AttributeInstanceNotFound
+            } else {
+                Detail::AttributeNotFound
+            };
+            Failure::new(Reason::ItemNotFound, message).detailed(detail)
         })
     }
 
@@ -178,7 +194,7 @@ impl AttributeList {
 
     /// Applies to a client's changes only, so that a full object can still be revoked and destroyed.
     pub(crate) fn check_limits(&self) -> Result<()> {
-        let size = |it: &Attribute| codec::encoded_len(&it.to_structure(Version::NEWEST).into());
+        let size = |it: &Attribute| codec::encoded_len(&it.to_structure(Version::V2_1).into());
         let limit = if self.0.len() > ATTRIBUTES_MAX {
             format!("{ATTRIBUTES_MAX} attributes")
         } else if self.0.iter().map(size).sum::<usize>() > ATTRIBUTES_BYTES_MAX {
@@ -200,7 +216,7 @@ fn changeable(name: &str, value: &Value) -> Result<Access> {
 }
 
 fn read_only(name: &str) -> Failure {
-    Failure::denied(format!("attribute {name} is read-only"))
+    Failure::denied(format!("attribute {name} is read-only")).detailed(Detail::AttributeReadOnly)
 }
 
 #[cfg(test)]
@@ -241,10 +257,11 @@ pub(crate) mod tests {
     #[test]
     fn instances_keep_their_index() {
         let mut list = AttributeList::from_client([name("a"), name("b")]).unwrap();
-        assert_eq!(list.delete(rules::NAME, 0).unwrap(), name("a"));
+        assert_eq!(list.delete(rules::NAME, Instance::Index(0)).unwrap(), name("a"));
         assert_eq!(list.add(&name("c")).unwrap().index, 2);
-        assert_eq!(reason(list.modify(&name("d"))), Reason::ItemNotFound);
-        list.modify(&Attribute { index: 1, ..name("d") }).unwrap();
+        assert_eq!(reason(list.modify(&name("d"), Instance::Index(0))), Reason::ItemNotFound);
+        assert_eq!(reason(list.modify(&name("d"), Instance::Only)), Reason::InvalidField);
+        list.modify(&name("d"), Instance::Value(&name("b").value)).unwrap();
         assert_eq!(
             list.0,
             [Attribute { index: 1, ..name("d") }, Attribute { index: 2, ..name("c") }]
@@ -257,29 +274,17 @@ pub(crate) mod tests {
         let mut list = AttributeList::from_client(given).unwrap();
         let before = list.clone();
         let lifted = Attribute::new(rules::SENSITIVE, false);
-        assert_eq!(reason(list.modify(&lifted)), Reason::PermissionDenied);
+        assert_eq!(reason(list.modify(&lifted, Instance::Only)), Reason::PermissionDenied);
         assert_eq!(reason(list.add(&lifted)), Reason::PermissionDenied);
-        assert_eq!(reason(list.delete(rules::SENSITIVE, 0)), Reason::PermissionDenied);
+        assert_eq!(
+            reason(list.delete(rules::SENSITIVE, Instance::First)),
+            Reason::PermissionDenied
+        );
         assert_eq!(
             reason(list.add(&Attribute::new(rules::COMMENT, "b"))),
             Reason::IllegalOperation
         );
         assert_eq!(list, before);
-    }
-
-    #[test]
-    fn older_versions_get_only_their_fields() {
-        let tags = |attribute: &Attribute, minor| {
-            let fields = attribute.to_structure(Version(minor));
-            fields.required::<&Structure>(Tag::ATTRIBUTE_VALUE).unwrap().0.len()
-        };
-        let fields = Structure::new().with(Tag::HASHING_ALGORITHM, 6_u32);
-        let digest =
-            Attribute::new(rules::DIGEST, fields.clone().with(Tag::KEY_FORMAT_TYPE, 1_u32));
-        assert_eq!((tags(&digest, 0), tags(&digest, 1)), (1, 2));
-        let parameters = Attribute::new(rules::PARAMETERS, fields.with(Tag::RANDOM_IV, true));
-        assert_eq!((tags(&parameters, 1), tags(&parameters, 2)), (1, 2));
-        assert!(!Attribute::new(rules::SENSITIVE, true).exists_in(Version(3)));
     }
 
     #[test]

@@ -6,9 +6,9 @@ use casemate_sdk::{AttributeType, Client, Curve, Object};
 use super::der_formats::{self, Der};
 use super::{CURVES, algorithm};
 use crate::attributes::rules;
-use crate::enumerations::{Algorithm, KeyFormat, ObjectType};
+use crate::enumerations::{Algorithm, CertificateType, KeyFormat, ObjectType};
 use crate::error::{Failure, Reason, Result};
-use crate::store::Managed;
+use crate::store::{Managed, Wrapped};
 use crate::ttlv::{Item, Structure, Tag, Value};
 
 pub(crate) fn object_type(object: &Managed) -> Result<ObjectType> {
@@ -24,7 +24,8 @@ pub(crate) fn unsupported_format() -> Failure {
     Failure::new(Reason::KeyFormatTypeNotSupported, message)
 }
 
-pub(super) fn permit(object: &Managed) -> Result<()> {
+/// Checks that a key may leave the HSM, in plaintext or wrapped.
+pub(crate) fn permit(object: &Managed) -> Result<()> {
     if object.attributes.get(rules::EXTRACTABLE) == Some(false) {
         Err(Failure::new(Reason::NotExtractable, "the object is not extractable"))
     } else if object.attributes.get(rules::SENSITIVE) == Some(true) {
@@ -34,36 +35,76 @@ pub(super) fn permit(object: &Managed) -> Result<()> {
     }
 }
 
-/// Returns the Symmetric Key, Secret Data, Private Key or Public Key structure.
-pub(crate) fn item(client: &Client, object: &Managed, format: KeyFormat) -> Result<Item> {
-    permit(object)?;
+/// Whether the key was registered wrapped, and not unwrapped.
+pub(super) const fn is_only_wrapped(object: &Managed) -> bool {
+    object.is_data && object.wrapped.is_some()
+}
+
+/// Returns the Key Value. Veeam fails on attributes inside it, so there are none.
+pub(super) fn key_value(client: &Client, object: &Managed, format: KeyFormat) -> Result<Structure> {
     let mut value = Value::Bytes(material(client, object, format)?);
     if format == KeyFormat::TransparentSymmetricKey {
         value = Structure::new().with(Tag::KEY, value).into();
     }
+    Ok(Structure::new().with(Tag::KEY_MATERIAL, value))
+}
+
+/// Returns the structure of the object's type, with `wrapped` in place of the plaintext.
+pub(crate) fn item(
+    client: &Client,
+    object: &Managed,
+    format: KeyFormat,
+    wrapped: Option<Wrapped>,
+) -> Result<Item> {
+    permit(object)?;
     let kind = object_type(object)?;
-    let described = |name| {
-        object.attributes.get::<&Value>(name).filter(|_| kind != ObjectType::SecretData).cloned()
+    let content = || material(client, object, format).map(Value::Bytes);
+    let fields = match kind {
+        ObjectType::Certificate => Structure::new()
+            .with(Tag::CERTIFICATE_TYPE, CertificateType::X509)
+            .with(Tag::CERTIFICATE_VALUE, content()?),
+        ObjectType::OpaqueObject => Structure::new()
+            .with_each(Tag::OPAQUE_DATA_TYPE, object.secret_type)
+            .with(Tag::OPAQUE_DATA_VALUE, content()?),
+        _ => {
+            let (value, wrapping) = match wrapped {
+                Some(Wrapped { value, data }) => (value, Some(data)),
+                None => (key_value(client, object, format)?.into(), None),
+            };
+            let described = |name| {
+                object
+                    .attributes
+                    .get::<&Value>(name)
+                    .filter(|_| kind != ObjectType::SecretData)
+                    .cloned()
+            };
+            let block = Structure::new()
+                .with(Tag::KEY_FORMAT_TYPE, format)
+                .with(Tag::KEY_VALUE, value)
+                .with_each(Tag::CRYPTOGRAPHIC_ALGORITHM, described(rules::ALGORITHM))
+                .with_each(Tag::CRYPTOGRAPHIC_LENGTH, described(rules::LENGTH))
+                .with_each(Tag::KEY_WRAPPING_DATA, wrapping);
+            Structure::new()
+                .with_each(Tag::SECRET_DATA_TYPE, object.secret_type)
+                .with(Tag::KEY_BLOCK, block)
+        }
     };
-    // Veeam fails on attributes inside the Key Value, so there are none.
-    let block = Structure::new()
-        .with(Tag::KEY_FORMAT_TYPE, format)
-        .with(Tag::KEY_VALUE, Structure::new().with(Tag::KEY_MATERIAL, value))
-        .with_each(Tag::CRYPTOGRAPHIC_ALGORITHM, described(rules::ALGORITHM))
-        .with_each(Tag::CRYPTOGRAPHIC_LENGTH, described(rules::LENGTH));
-    let fields = Structure::new()
-        .with_each(Tag::SECRET_DATA_TYPE, object.secret_type)
-        .with(Tag::KEY_BLOCK, block);
     Ok(Item::new(kind.tag(), fields))
 }
 
 pub(super) fn material(client: &Client, object: &Managed, format: KeyFormat) -> Result<Der> {
     use KeyFormat::{EcPrivateKey, Opaque, Pkcs1, Pkcs8, Raw, TransparentSymmetricKey, X509};
+    permit(object)?;
+    if is_only_wrapped(object) {
+        let message = "the key was registered under a wrapping key that the server could not use";
+        return Err(Failure::new(Reason::IllegalOperation, message));
+    }
     let key = Object::from_reference(object.key);
     let is_rsa = algorithm(&object.attributes) == Ok(Algorithm::Rsa);
     let encoded = match (object_type(object)?, format, is_rsa) {
-        (ObjectType::SymmetricKey, Raw | TransparentSymmetricKey, _)
-        | (ObjectType::SecretData, Raw | Opaque, _) => {
+        (ObjectType::SymmetricKey, Raw | Opaque | TransparentSymmetricKey, _)
+        | (ObjectType::SecretData | ObjectType::OpaqueObject, Raw | Opaque, _)
+        | (ObjectType::Certificate, Raw | X509, _) => {
             Some(client.attribute(&key, AttributeType::Value)?.to_vec().into())
         }
         (ObjectType::PublicKey, X509, _) => Some(client.public_key_der(&key)?.to_vec().into()),

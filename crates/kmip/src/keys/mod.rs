@@ -1,19 +1,22 @@
 //! Key material in the HSM: what KMIP's attributes mean for it, and how it is generated.
 
+mod certificate;
 mod der_formats;
+pub(crate) mod derivation;
 pub(crate) mod export;
 pub(crate) mod import;
+pub(crate) mod parameters;
+pub(crate) mod wrapping;
 
 use casemate_crypto::{digest, ec};
 use casemate_sdk::{
-    AttributeType, Attributes, Client, Curve, KeyPairSpec, KeyType, MechanismType, Object,
+    AttributeType, Attributes, Client, Curve, KeyPairSpec, KeyType, MechanismType, Object, Refusal,
 };
 
 use crate::attributes::{AttributeList, rules};
-use crate::enumerations::{
-    Algorithm, HashingAlgorithm, KeyFormat, ObjectType, RecommendedCurve, usage,
-};
-use crate::error::{Failure, Result};
+use crate::enumerations::{Algorithm, HashingAlgorithm, KeyFormat, ObjectType, RecommendedCurve};
+use crate::error::{Failure, Reason, Result};
+use crate::lifecycle::Use;
 use crate::store::cluster::pending_key;
 use crate::store::{Managed, Uid};
 use crate::ttlv::{Structure, Tag};
@@ -27,6 +30,9 @@ const CURVES: [(RecommendedCurve, Curve, ec::Curve, i32); 5] = [
     (RecommendedCurve::Secp256k1, Curve::Secp256k1, ec::Curve::Secp256k1, 256),
 ];
 
+/// Two AES-256 keys.
+const XTS_BYTES: u64 = 64;
+
 pub(crate) fn algorithm(attributes: &AttributeList) -> Result<Algorithm> {
     attributes.get(rules::ALGORITHM).ok_or_else(|| {
         Failure::invalid_field("the Cryptographic Algorithm must be AES, 3DES, HMAC, RSA or EC")
@@ -38,24 +44,33 @@ fn length(attributes: &AttributeList) -> Result<u64> {
     bits.ok_or_else(|| Failure::invalid_field("the Cryptographic Length is missing or negative"))
 }
 
-const fn is_elliptic(algorithm: Algorithm) -> bool {
-    matches!(algorithm, Algorithm::Ec | Algorithm::Ecdsa | Algorithm::Ecdh)
+/// The HSM's type for a symmetric key, and its bytes.
+fn symmetric_form(attributes: &AttributeList) -> Result<(KeyType, u64)> {
+    match (algorithm(attributes)?, length(attributes)?) {
+        (Algorithm::Aes, bits @ (128 | 192 | 256)) => Ok((KeyType::Aes, bits / 8)),
+        (Algorithm::TripleDes, 168 | 192) => Ok((KeyType::Des3, 24)),
+        // Clients give other lengths to the two keys of XTS, and to the keys of a KDF.
+        (Algorithm::Aes, bits @ 128..) if bits % 8 == 0 => Ok((KeyType::GenericSecret, bits / 8)),
+        (algorithm, bits) if algorithm.hmac_hash().is_some() && bits % 8 == 0 => {
+            Ok((KeyType::GenericSecret, bits / 8))
+        }
+        (algorithm, bits) => Err(no_such_key(algorithm, bits)),
+    }
 }
 
-/// The type of a symmetric key, the mechanism that generates it, and its bytes.
-fn symmetric_form(attributes: &AttributeList) -> Result<(KeyType, MechanismType, u64)> {
-    use Algorithm::{HmacSha1, HmacSha224, HmacSha256, HmacSha384, HmacSha512};
-    match (algorithm(attributes)?, length(attributes)?) {
-        (Algorithm::Aes, bits @ (128 | 192 | 256)) => {
-            Ok((KeyType::Aes, MechanismType::AesKeyGen, bits / 8))
-        }
-        (Algorithm::TripleDes, 168 | 192) => Ok((KeyType::Des3, MechanismType::Des3KeyGen, 24)),
-        (HmacSha1 | HmacSha224 | HmacSha256 | HmacSha384 | HmacSha512, bits) if bits % 8 == 0 => {
-            Ok((KeyType::GenericSecret, MechanismType::GenericSecretKeyGen, bits / 8))
-        }
-        (algorithm, bits) => Err(Failure::invalid_field(format!(
-            "there is no symmetric {algorithm:?} key of {bits} bits"
-        ))),
+fn no_such_key(algorithm: Algorithm, bits: u64) -> Failure {
+    Failure::invalid_field(format!("there is no symmetric {algorithm:?} key of {bits} bits"))
+}
+
+const fn flag(usage: Use) -> AttributeType {
+    match usage {
+        Use::Sign | Use::Mac => AttributeType::Sign,
+        Use::Verify | Use::VerifyMac => AttributeType::Verify,
+        Use::Encrypt => AttributeType::Encrypt,
+        Use::Decrypt => AttributeType::Decrypt,
+        Use::Wrap => AttributeType::Wrap,
+        Use::Unwrap => AttributeType::Unwrap,
+        Use::Derive => AttributeType::Derive,
     }
 }
 
@@ -63,14 +78,16 @@ fn symmetric_form(attributes: &AttributeList) -> Result<(KeyType, MechanismType,
 fn template(uid: &Uid, attributes: &AttributeList) -> Attributes {
     let mask = attributes.get::<i32>(rules::USAGE_MASK).unwrap_or(0);
     let kind = attributes.get(rules::OBJECT_TYPE);
-    let (is_public, is_private) =
-        (kind == Some(ObjectType::PublicKey), kind == Some(ObjectType::PrivateKey));
-    let template = pending_key(uid)
-        .with_flag(AttributeType::Encrypt, !is_private && mask & usage::ENCRYPT != 0)
-        .with_flag(AttributeType::Decrypt, !is_public && mask & usage::DECRYPT != 0)
-        .with_flag(AttributeType::Sign, !is_public && mask & usage::SIGN != 0)
-        .with_flag(AttributeType::Verify, !is_private && mask & usage::VERIFY != 0);
-    if is_public {
+    let possible: &[Use] = match kind {
+        Some(ObjectType::PublicKey) => &[Use::Verify, Use::Encrypt, Use::Wrap],
+        Some(ObjectType::PrivateKey) => &[Use::Sign, Use::Decrypt, Use::Unwrap],
+        _ => &Use::ALL,
+    };
+    let template = possible.iter().fold(pending_key(uid), |template, usage| {
+        let is_set = template.flag(flag(*usage)) == Some(true) || mask & *usage as i32 != 0;
+        template.with_flag(flag(*usage), is_set)
+    });
+    if kind == Some(ObjectType::PublicKey) {
         return template;
     }
     template
@@ -78,18 +95,72 @@ fn template(uid: &Uid, attributes: &AttributeList) -> Attributes {
         .extractable(attributes.get(rules::EXTRACTABLE) != Some(false))
 }
 
-/// Completes a new object with its Digest, which only a readable key has.
-fn managed(
+/// A readable key that exists only in this request, for bytes that the HSM must treat as a key.
+fn temporary() -> Attributes {
+    Attributes::new()
+        .token(false)
+        .extractable(true)
+        .with_flag(AttributeType::Sensitive, false)
+        .with_flag(AttributeType::Derive, true)
+}
+
+/// Calls the HSM with a key whose use the lifecycle has permitted.
+pub(crate) fn using<T>(
     client: &Client,
-    key: &Object,
-    format: KeyFormat,
-    attributes: AttributeList,
-) -> Result<Managed> {
+    object: &Managed,
+    usage: Use,
+    call: impl Fn(&Object) -> casemate_sdk::Result<T>,
+) -> Result<T> {
+    if object.is_data {
+        return Err(cannot(usage));
+    }
+    let mut key = Object::from_reference(object.key);
+    let was_served = matches!(usage, Use::Sign | Use::Verify | Use::Encrypt | Use::Decrypt);
+    match call(&key) {
+        // Release 0.4 did not pass the other bits of the usage mask on to the HSM.
+        Err(error)
+            if !was_served
+                && matches!(error.refusal(), Some(Refusal::KeyFunctionNotPermitted(_))) =>
+        {
+            client.set_attributes(&mut key, Attributes::new().with_flag(flag(usage), true))?;
+            Ok(call(&key)?)
+        }
+        result => Ok(result?),
+    }
+}
+
+pub(crate) fn cannot(usage: Use) -> Failure {
+    Failure::new(Reason::IllegalOperation, format!("such an object cannot {}", usage.verb()))
+}
+
+/// Otherwise a client could repeat the request without the restriction, and fetch the result.
+pub(crate) fn inherit_restrictions(parent: &Managed, new: &AttributeList) -> Result<()> {
+    if parent.attributes.is_restricted() && !new.is_restricted() {
+        let message = "the key that this one comes from stays in the HSM, so this one must too: \
+                       set Sensitive, or Extractable to false";
+        return Err(Failure::denied(message));
+    }
+    Ok(())
+}
+
+fn object(key: &Object, format: KeyFormat, attributes: AttributeList) -> Result<Managed> {
     let key = key.reference().ok_or(casemate_sdk::Error::UnexpectedReply)?;
-    let mut object = Managed { key, format, secret_type: None, attributes };
-    if export::permit(&object).is_ok() {
-        let format =
-            if format == KeyFormat::TransparentSymmetricKey { KeyFormat::Raw } else { format };
+    Ok(Managed::new(key, format, attributes))
+}
+
+/// Applies a new object's Key Format Type, and adds its Digest, which only a readable one has.
+fn complete(client: &Client, mut object: Managed) -> Result<Managed> {
+    if object.attributes.has(rules::KEY_FORMAT_TYPE) {
+        let wanted = object.attributes.get(rules::KEY_FORMAT_TYPE);
+        let wanted = wanted.filter(|it| object.wrapped.is_none() || *it == object.format);
+        object.format = wanted.ok_or_else(export::unsupported_format)?;
+        object.attributes.0.retain(|it| it.name != rules::KEY_FORMAT_TYPE);
+    }
+    if !object.attributes.is_restricted() && !export::is_only_wrapped(&object) {
+        let format = match object.format {
+            KeyFormat::TransparentSymmetricKey => KeyFormat::Raw,
+            format => format,
+        };
         let hash = digest::sha256(&[&export::material(client, &object, format)?]);
         let fields = Structure::new()
             .with(Tag::HASHING_ALGORITHM, HashingAlgorithm::Sha256)
@@ -100,12 +171,29 @@ fn managed(
     Ok(object)
 }
 
+fn managed(
+    client: &Client,
+    key: &Object,
+    format: KeyFormat,
+    attributes: AttributeList,
+) -> Result<Managed> {
+    complete(client, object(key, format, attributes)?)
+}
+
 pub(crate) fn generate_symmetric(
     client: &Client,
     uid: &Uid,
     attributes: AttributeList,
 ) -> Result<Managed> {
-    let (key_type, mechanism, bytes) = symmetric_form(&attributes)?;
+    let (key_type, bytes) = symmetric_form(&attributes)?;
+    let mechanism = match (key_type, algorithm(&attributes)?) {
+        (KeyType::Aes, _) => MechanismType::AesKeyGen,
+        (KeyType::Des3, _) => MechanismType::Des3KeyGen,
+        (_, Algorithm::Aes) if bytes != XTS_BYTES => {
+            return Err(no_such_key(Algorithm::Aes, 8 * bytes));
+        }
+        _ => MechanismType::GenericSecretKeyGen,
+    };
     let mut template = template(uid, &attributes);
     if key_type != KeyType::Des3 {
         template = template.with_number(AttributeType::ValueLen, bytes);
@@ -143,7 +231,7 @@ pub(crate) fn generate_pair(
 fn pair_spec(attributes: &mut AttributeList) -> Result<KeyPairSpec> {
     match algorithm(attributes)? {
         Algorithm::Rsa => Ok(KeyPairSpec::Rsa { bits: length(attributes)? }),
-        algorithm if is_elliptic(algorithm) => {
+        algorithm if algorithm.is_elliptic() => {
             let parameters = attributes.get::<&Structure>(rules::DOMAIN_PARAMETERS);
             let named =
                 parameters.map(|it| it.optional(Tag::RECOMMENDED_CURVE)).transpose()?.flatten();

@@ -1,14 +1,13 @@
 //! Encrypt and Decrypt, which the HSM performs.
 
 use casemate_crypto::random;
-use casemate_sdk::{Buffer, Hash, Mechanism, MechanismType, Oaep, Object, Parameters};
+use casemate_sdk::{Buffer, Mechanism, MechanismType, Parameters};
 
 use super::{Context, about};
-use crate::attributes::rules;
-use crate::enumerations::{Algorithm, BlockCipherMode, HashingAlgorithm, ObjectType, Padding};
+use crate::enumerations::{Algorithm, BlockCipherMode, ObjectType, Padding};
 use crate::error::{Failure, Reason, Result};
-use crate::keys;
-use crate::lifecycle::{self, Direction};
+use crate::keys::{self, parameters};
+use crate::lifecycle::Use;
 use crate::store::Managed;
 use crate::ttlv::{Structure, Tag};
 
@@ -30,16 +29,15 @@ impl From<Mechanism> for Plan {
 }
 
 pub(super) fn encrypt(context: &mut Context<'_>, payload: &Structure) -> Result<Structure> {
-    let (uid, now) = (context.target(payload)?, context.now);
-    let object = context.store.load(&uid, now)?;
-    let plan = plan(context, &object, payload, Direction::Encrypt)?;
+    let (uid, object) = context.key(payload, Use::Encrypt)?;
+    let plan = plan(&object, payload, Use::Encrypt)?;
     let data: &[u8] = payload.optional(Tag::DATA)?.unwrap_or_default();
-    let input = plan.padded_block.map_or_else(|| data.to_vec(), |block| pad(data, block));
-    let output =
-        context.client.encrypt(&Object::from_reference(object.key), plan.mechanism, input)?;
-    if object.attributes.has(rules::USAGE_LIMITS) {
-        context.store.update(&uid, now, |attributes| lifecycle::consume(attributes, data.len()))?;
-    }
+    let input =
+        Buffer::from(plan.padded_block.map_or_else(|| data.to_vec(), |block| pad(data, block)));
+    let output = keys::using(context.client, &object, Use::Encrypt, |key| {
+        context.client.encrypt(key, plan.mechanism.clone(), input.clone())
+    })?;
+    context.consume(&uid, &object, data.len())?;
     // Versions without a field for the tag append it to the data.
     let tag_bytes =
         plan.tag_bytes.filter(|_| context.version.has(Tag::AUTHENTICATED_ENCRYPTION_TAG));
@@ -52,9 +50,8 @@ pub(super) fn encrypt(context: &mut Context<'_>, payload: &Structure) -> Result<
 }
 
 pub(super) fn decrypt(context: &mut Context<'_>, payload: &Structure) -> Result<Structure> {
-    let uid = context.target(payload)?;
-    let object = context.store.load(&uid, context.now)?;
-    let plan = plan(context, &object, payload, Direction::Decrypt)?;
+    let (uid, object) = context.key(payload, Use::Decrypt)?;
+    let plan = plan(&object, payload, Use::Decrypt)?;
     let data: &[u8] = payload.optional(Tag::DATA)?.unwrap_or_default();
     let tag: Option<&[u8]> = payload.optional(Tag::AUTHENTICATED_ENCRYPTION_TAG)?;
     if tag.is_some_and(|tag| Some(tag.len()) != plan.tag_bytes) {
@@ -63,8 +60,9 @@ pub(super) fn decrypt(context: &mut Context<'_>, payload: &Structure) -> Result<
         ));
     }
     let input = [data, tag.unwrap_or_default()].concat();
-    let output =
-        context.client.decrypt(&Object::from_reference(object.key), plan.mechanism, input)?;
+    let output = keys::using(context.client, &object, Use::Decrypt, |key| {
+        context.client.decrypt(key, plan.mechanism.clone(), &input)
+    })?;
     let plaintext = plan.padded_block.map_or(Ok(&output[..]), |block| unpad(&output, block))?;
     Ok(about(&uid).with(Tag::DATA, plaintext))
 }
@@ -81,23 +79,8 @@ fn unpad(padded: &Buffer, block: u8) -> Result<&[u8]> {
         .ok_or_else(|| Failure::new(Reason::CryptographicFailure, "the padding is invalid"))
 }
 
-/// Parameters in the request replace those of the key.
-fn plan(
-    context: &Context<'_>,
-    object: &Managed,
-    payload: &Structure,
-    direction: Direction,
-) -> Result<Plan> {
-    lifecycle::permit_use(&object.attributes, direction, context.now)?;
-    let is_part = payload.optional(Tag::INIT_INDICATOR)?.unwrap_or(false)
-        != payload.optional(Tag::FINAL_INDICATOR)?.unwrap_or(false);
-    if is_part || payload.has(Tag::CORRELATION_VALUE) {
-        return Err(Failure::unsupported("streaming"));
-    }
-    let none = Structure::new();
-    let parameters = payload.optional(Tag::CRYPTOGRAPHIC_PARAMETERS)?;
-    let parameters =
-        parameters.or_else(|| object.attributes.get(rules::PARAMETERS)).unwrap_or(&none);
+fn plan(object: &Managed, payload: &Structure, direction: Use) -> Result<Plan> {
+    let parameters = parameters::of(object, payload)?;
     let algorithm = keys::algorithm(&object.attributes).ok();
     if parameters
         .optional(Tag::CRYPTOGRAPHIC_ALGORITHM)?
@@ -109,19 +92,17 @@ fn plan(
         (ObjectType::SymmetricKey, Some(cipher @ (Algorithm::Aes | Algorithm::TripleDes)), _) => {
             block_cipher(cipher == Algorithm::Aes, parameters, payload, direction)?
         }
-        (ObjectType::PublicKey, Some(Algorithm::Rsa), Direction::Encrypt)
-        | (ObjectType::PrivateKey, Some(Algorithm::Rsa), Direction::Decrypt) => {
-            rsa(parameters)?.into()
+        (ObjectType::PublicKey, Some(Algorithm::Rsa), Use::Encrypt)
+        | (ObjectType::PrivateKey, Some(Algorithm::Rsa), Use::Decrypt) => {
+            parameters::rsa_encryption(parameters)?.into()
         }
-        _ => {
-            return Err(Failure::new(
-                Reason::IllegalOperation,
-                format!("such an object cannot {direction:?}"),
-            ));
-        }
+        _ => return Err(keys::cannot(direction)),
     };
-    if plan.tag_bytes.is_none() && !additional_data(payload)?.is_empty() {
-        return Err(Failure::invalid_field("only GCM authenticates additional data"));
+    let wants_tag = parameters.optional(Tag::TAG_LENGTH)?.is_some_and(|bytes: i32| bytes != 0);
+    if plan.tag_bytes.is_none() && (wants_tag || !additional_data(payload)?.is_empty()) {
+        return Err(Failure::invalid_field(
+            "only GCM has a tag, and authenticates additional data",
+        ));
     }
     Ok(plan)
 }
@@ -134,7 +115,7 @@ fn block_cipher(
     is_aes: bool,
     parameters: &Structure,
     payload: &Structure,
-    direction: Direction,
+    direction: Use,
 ) -> Result<Plan> {
     use BlockCipherMode::{Cbc, Ctr, Ecb, Gcm};
     use MechanismType as M;
@@ -158,7 +139,8 @@ fn block_cipher(
         (true, Cbc, false) => M::AesCbc,
         (false, Cbc, true) => M::Des3CbcPad,
         (false, Cbc, false) => M::Des3Cbc,
-        (false, Ctr | Gcm, _) => return Err(Failure::invalid_field("3DES has only ECB and CBC")),
+        (false, ..) => return Err(Failure::invalid_field("3DES has only ECB and CBC")),
+        (true, ..) => return Err(Failure::invalid_field("AES encrypts in ECB, CBC, CTR or GCM")),
     };
     let given = given_iv(parameters, payload, direction)?;
     let iv = given.map_or_else(|| random_bytes(block.into()), <[u8]>::to_vec);
@@ -177,7 +159,7 @@ fn block_cipher(
     Ok(Plan { random_iv: given.is_none().then_some(iv), ..Mechanism::new(kind, chaining).into() })
 }
 
-fn gcm(parameters: &Structure, payload: &Structure, direction: Direction) -> Result<Plan> {
+fn gcm(parameters: &Structure, payload: &Structure, direction: Use) -> Result<Plan> {
     let tag_bytes =
         usize::try_from(parameters.optional(Tag::TAG_LENGTH)?.unwrap_or(16_i32)).unwrap_or(0);
     let given = given_iv(parameters, payload, direction)?;
@@ -185,6 +167,19 @@ fn gcm(parameters: &Structure, payload: &Structure, direction: Direction) -> Res
     if given.is_none() && !matches!(parameters.optional(Tag::IV_LENGTH)?, None | Some(12_i32 | 96))
     {
         return Err(Failure::invalid_field("a random IV for GCM has 96 bits"));
+    }
+    let is_other = |tag, standard| {
+        parameters.optional::<i32>(tag).map(|it| it.is_some_and(|it| it != standard))
+    };
+    if given.is_none()
+        && (is_other(Tag::FIXED_FIELD_LENGTH, 0)? || is_other(Tag::INVOCATION_FIELD_LENGTH, 0)?)
+    {
+        return Err(Failure::unsupported(
+            "constructing an IV from a fixed and an invocation field",
+        ));
+    }
+    if is_other(Tag::COUNTER_LENGTH, 32)? || is_other(Tag::INITIAL_COUNTER_VALUE, 1)? {
+        return Err(Failure::unsupported("another counter than that of GCM"));
     }
     // With an empty IV, the HSM generates one.
     let (iv, aad) = (given.unwrap_or_default().to_vec(), additional_data(payload)?.to_vec());
@@ -196,14 +191,14 @@ fn gcm(parameters: &Structure, payload: &Structure, direction: Direction) -> Res
 fn given_iv<'a>(
     parameters: &Structure,
     payload: &'a Structure,
-    direction: Direction,
+    direction: Use,
 ) -> Result<Option<&'a [u8]>> {
     let iv = payload.optional::<&[u8]>(Tag::IV_COUNTER_NONCE)?.filter(|iv| !iv.is_empty());
     match (direction, iv, parameters.optional(Tag::RANDOM_IV)?) {
-        (Direction::Decrypt, None, _) | (Direction::Encrypt, None, Some(false)) => {
+        (Use::Decrypt, None, _) | (Use::Encrypt, None, Some(false)) => {
             Err(Failure::invalid_message("the IV is missing"))
         }
-        (Direction::Encrypt, Some(_), Some(true)) => Err(Failure::invalid_field(
+        (Use::Encrypt, Some(_), Some(true)) => Err(Failure::invalid_field(
             "the request has an IV, but the parameters ask for a random one",
         )),
         _ => Ok(iv),
@@ -214,29 +209,4 @@ fn random_bytes(length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
     random::fill(&mut bytes);
     bytes
-}
-
-fn rsa(parameters: &Structure) -> Result<Mechanism> {
-    // SHA-1 is the default of both PKCS#1 and KMIP.
-    let hash = |tag| -> Result<Hash> {
-        Ok(match parameters.optional(tag)? {
-            None | Some(HashingAlgorithm::Sha1) => Hash::Sha1,
-            Some(HashingAlgorithm::Sha224) => Hash::Sha224,
-            Some(HashingAlgorithm::Sha256) => Hash::Sha256,
-            Some(HashingAlgorithm::Sha384) => Hash::Sha384,
-            Some(HashingAlgorithm::Sha512) => Hash::Sha512,
-        })
-    };
-    match parameters.optional(Tag::PADDING_METHOD)? {
-        Some(Padding::Pkcs1v15) => Ok(MechanismType::RsaPkcs.into()),
-        Some(Padding::Oaep) => {
-            let oaep = Oaep {
-                hash: hash(Tag::HASHING_ALGORITHM)?,
-                mgf: hash(Tag::MASK_GENERATOR_HASHING_ALGORITHM)?,
-                label: parameters.optional::<&[u8]>(Tag::P_SOURCE)?.unwrap_or_default().to_vec(),
-            };
-            Ok(Mechanism::new(MechanismType::RsaPkcsOaep, Parameters::Oaep(oaep)))
-        }
-        _ => Err(Failure::invalid_field("RSA needs the Padding Method OAEP or PKCS#1 v1.5")),
-    }
 }

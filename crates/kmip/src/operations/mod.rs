@@ -1,23 +1,35 @@
-//! The table of operations, and what they share within a batch.
+//! The operations, and what they share within a batch.
 
 mod attributes;
 mod cipher;
 mod create;
+mod new_object;
 mod query;
+mod rekey;
 mod retrieve;
+mod signature;
 mod state;
+mod table;
 
 use casemate_sdk::Client;
 
+use crate::attributes::rules;
 use crate::error::{Failure, Reason, Result};
-use crate::message::{BatchItem, DISCOVER_VERSIONS, Version};
+use crate::fresh::FreshWrites;
+use crate::lifecycle::{self, Use};
 use crate::store::cluster::Hsms;
-use crate::store::{Store, Uid};
-use crate::ttlv::{Date, Structure, Tag};
+use crate::store::{Managed, Store, Uid};
+use crate::ttlv::{Date, Structure, Tag, Value};
+use crate::version::Version;
+pub(crate) use table::{CREATE, REVOKE, name};
+
+/// The Unique Identifier by which KMIP 2 refers to the ID Placeholder.
+const ID_PLACEHOLDER: u32 = 1;
 
 pub(crate) struct Context<'a> {
     pub(crate) client: &'a Client,
     pub(crate) store: &'a Store<Hsms<'a>>,
+    pub(crate) fresh: &'a FreshWrites,
     pub(crate) version: Version,
     pub(crate) now: Date,
     pub(crate) placeholder: &'a mut Placeholder,
@@ -31,59 +43,16 @@ pub(crate) struct Placeholder {
     subject: Option<Uid>,
 }
 
-struct Operation {
-    number: u32,
-    name: &'static str,
-    /// The first version that has the operation.
-    since: Version,
-    perform: Perform,
-}
-
-type Perform = fn(&mut Context<'_>, &Structure) -> Result<Structure>;
-
-const fn operation(number: u32, name: &'static str, minor: i32, perform: Perform) -> Operation {
-    Operation { number, name, since: Version(minor), perform }
-}
-
-const OPERATIONS: &[Operation] = &[
-    operation(0x01, "Create", 0, create::create),
-    operation(0x02, "CreateKeyPair", 0, create::create_key_pair),
-    operation(0x03, "Register", 0, create::register),
-    operation(0x08, "Locate", 0, retrieve::locate),
-    operation(0x09, "Check", 0, state::check),
-    operation(0x0a, "Get", 0, retrieve::get),
-    operation(0x0b, "GetAttributes", 0, attributes::get),
-    operation(0x0c, "GetAttributeList", 0, attributes::list),
-    operation(0x0d, "AddAttribute", 0, attributes::add),
-    operation(0x0e, "ModifyAttribute", 0, attributes::modify),
-    operation(0x0f, "DeleteAttribute", 0, attributes::delete),
-    operation(0x10, "ObtainLease", 0, state::obtain_lease),
-    operation(0x12, "Activate", 0, state::activate),
-    operation(0x13, "Revoke", 0, state::revoke),
-    operation(0x14, "Destroy", 0, state::destroy),
-    operation(0x18, "Query", 0, query::query),
-    operation(DISCOVER_VERSIONS, "DiscoverVersions", 1, query::discover_versions),
-    operation(0x1f, "Encrypt", 2, cipher::encrypt),
-    operation(0x20, "Decrypt", 2, cipher::decrypt),
-];
-
-fn find(number: u32) -> Option<&'static Operation> {
-    OPERATIONS.iter().find(|operation| operation.number == number)
-}
-
-pub(crate) fn name(number: u32) -> Option<&'static str> {
-    find(number).map(|operation| operation.name)
-}
-
 /// Returns the response payload.
-pub(crate) fn perform(context: &mut Context<'_>, item: &BatchItem<'_>) -> Result<Structure> {
-    let outcome = match find(item.operation) {
-        Some(operation) => (operation.perform)(context, item.payload),
-        None => {
-            let message = format!("operation {:#04x} is not supported", item.operation);
-            Err(Failure::new(Reason::OperationNotSupported, message))
-        }
-    };
+pub(crate) fn perform(
+    context: &mut Context<'_>,
+    operation: u32,
+    payload: &Structure,
+) -> Result<Structure> {
+    let outcome = table::find(operation).and_then(|operation| {
+        operation.check(payload)?;
+        (operation.perform)(context, payload)
+    });
     // After a failed Create, a batch that continues must not act on an earlier object.
     if outcome.is_err() && context.placeholder.subject.is_none() {
         context.placeholder.set(None);
@@ -106,16 +75,47 @@ impl Context<'_> {
     /// The object that a request names, or else that of the placeholder.
     fn target(&mut self, payload: &Structure) -> Result<Uid> {
         let uid = match payload.optional(Tag::UNIQUE_IDENTIFIER)? {
-            Some(text) => Uid::parse(text).ok_or_else(Failure::no_object)?,
-            None => self.placeholder.uid.clone().ok_or_else(|| {
-                Failure::new(
-                    Reason::ItemNotFound,
-                    "no Unique Identifier, and the ID Placeholder is empty",
-                )
-            })?,
+            None | Some(&Value::Enumeration(ID_PLACEHOLDER)) => {
+                self.placeholder.uid.clone().ok_or_else(|| {
+                    Failure::new(
+                        Reason::ItemNotFound,
+                        "no Unique Identifier, and the ID Placeholder is empty",
+                    )
+                })?
+            }
+            Some(_) => Uid::parse(payload.required(Tag::UNIQUE_IDENTIFIER)?)
+                .ok_or_else(Failure::no_object)?,
         };
         self.placeholder.subject = Some(uid.clone());
         Ok(uid)
+    }
+
+    /// The key of a cryptographic operation, if its lifecycle permits the use.
+    fn key(&mut self, payload: &Structure, usage: Use) -> Result<(Uid, Managed)> {
+        let uid = self.target(payload)?;
+        let object = self.store.load(&uid, self.now)?;
+        lifecycle::permit_use(&object.attributes, usage, self.now)?;
+        let is_part = payload.optional(Tag::INIT_INDICATOR)?.unwrap_or(false)
+            != payload.optional(Tag::FINAL_INDICATOR)?.unwrap_or(false);
+        if is_part || payload.has(Tag::CORRELATION_VALUE) {
+            return Err(Failure::unsupported("streaming"));
+        }
+        Ok((uid, object))
+    }
+
+    /// Counts a use against the key's Usage Limits, before its result reaches the client.
+    fn consume(&self, uid: &Uid, key: &Managed, bytes: usize) -> Result<()> {
+        if !key.attributes.has(rules::USAGE_LIMITS) {
+            return Ok(());
+        }
+        self.store.update(uid, self.now, |attributes| lifecycle::consume(attributes, bytes))
+    }
+
+    /// Answers an operation that has created an object.
+    fn created(&mut self, uid: Uid) -> Structure {
+        let response = about(&uid);
+        self.placeholder.set(Some(uid));
+        response
     }
 }
 

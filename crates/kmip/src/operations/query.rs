@@ -1,10 +1,11 @@
 //! Query and Discover Versions.
 
-use super::{Context, OPERATIONS};
+use super::Context;
+use super::table::OPERATIONS;
 use crate::enumerations::ObjectType;
 use crate::error::Result;
-use crate::message::{Version, version_numbers};
 use crate::ttlv::{Structure, Tag};
+use crate::version::{self, Version};
 
 const QUERY_OPERATIONS: u32 = 1;
 const QUERY_OBJECTS: u32 = 2;
@@ -29,11 +30,10 @@ pub(super) fn query(context: &mut Context<'_>, payload: &Structure) -> Result<St
 }
 
 pub(super) fn discover_versions(_: &mut Context<'_>, payload: &Structure) -> Result<Structure> {
-    let offered = payload.all(Tag::PROTOCOL_VERSION)?.into_iter().map(version_numbers);
+    let offered = payload.all(Tag::PROTOCOL_VERSION)?.into_iter().map(version::numbers);
     let offered = offered.collect::<Result<Vec<_>>>()?;
-    let common = (Version::OLDEST.0..=Version::NEWEST.0)
-        .rev()
-        .filter(|minor| offered.is_empty() || offered.contains(&(1, *minor)));
-    Ok(Structure::new()
-        .with_each(Tag::PROTOCOL_VERSION, common.map(|it| Version(it).to_structure())))
+    let common = Version::NEWEST_FIRST
+        .into_iter()
+        .filter(|it| offered.is_empty() || offered.contains(&it.numbers()));
+    Ok(Structure::new().with_each(Tag::PROTOCOL_VERSION, common.map(Version::to_structure)))
 }

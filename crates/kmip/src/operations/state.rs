@@ -2,9 +2,8 @@
 
 use super::{Context, about};
 use crate::attributes::rules;
-use crate::enumerations::usage;
 use crate::error::{Failure, Result};
-use crate::lifecycle::{self, Direction, Revocation};
+use crate::lifecycle::{self, Revocation, Use};
 use crate::limits::{LEASE_SECONDS, REVOCATION_MESSAGE_BYTES_MAX};
 use crate::ttlv::{Date, Structure, Tag, Value};
 
@@ -17,6 +16,7 @@ pub(super) fn activate(context: &mut Context<'_>, payload: &Structure) -> Result
 pub(super) fn revoke(context: &mut Context<'_>, payload: &Structure) -> Result<Structure> {
     let (uid, now) = (context.target(payload)?, context.now);
     let reason: &Structure = payload.required(Tag::REVOCATION_REASON)?;
+    reason.only(&[Tag::REVOCATION_REASON_CODE, Tag::REVOCATION_MESSAGE])?;
     let why = Revocation {
         code: reason.required(Tag::REVOCATION_REASON_CODE)?,
         message: reason.optional(Tag::REVOCATION_MESSAGE)?,
@@ -59,12 +59,8 @@ pub(super) fn check(context: &mut Context<'_>, payload: &Structure) -> Result<St
     }
     let mask = payload.optional(Tag::CRYPTOGRAPHIC_USAGE_MASK)?.unwrap_or(0);
     lifecycle::permit_usage(&attributes, mask)?;
-    for (bit, direction) in
-        [(usage::ENCRYPT, Direction::Encrypt), (usage::DECRYPT, Direction::Decrypt)]
-    {
-        if mask & bit != 0 {
-            lifecycle::permit_use(&attributes, direction, context.now)?;
-        }
+    for usage in Use::ALL.into_iter().filter(|usage| mask & *usage as i32 != 0) {
+        lifecycle::permit_use(&attributes, usage, context.now)?;
     }
     lifecycle::remaining_after(
         &attributes,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::cluster::{Cluster, Removal, Role, Selector};
+use super::format::Record;
 use super::{Revision, Snapshot, Store, Uid};
 use crate::attributes::rules;
 use crate::enumerations::ObjectType;
@@ -61,13 +62,19 @@ impl<C: Cluster> Store<C> {
 
         let mut entries = self.entries(Selector::Role(Role::Entry))?;
         let objects = self.scan(|revision| {
-            (revision.is_destroyed(), revision.record.entries.into_values().collect::<Vec<_>>())
+            let is_destroyed = revision.is_destroyed();
+            let Record { entries, handover, .. } = revision.record;
+            (is_destroyed, entries.into_values().collect::<Vec<_>>(), handover)
         })?;
         let committed = self.committed_keys()?;
         let mut used = BTreeSet::new();
         for (uid, object) in objects {
-            let (is_destroyed, numbers) = object.summary;
+            let (is_destroyed, numbers, handover) = object.summary;
             used.extend(numbers);
+            if let Some(handover) = handover {
+                self.settle(&uid, &handover.replacement)?;
+                unfinished.insert(uid.clone());
+            }
             if is_destroyed || object.revisions > 1 || !committed.contains(&object.key) {
                 self.tidy(&uid)?;
                 unfinished.insert(uid);

@@ -9,7 +9,7 @@ use casemate_sdk::{
 use super::uid::Uid;
 use crate::error::Result;
 
-/// What a token object is to KMIP.
+/// What a token object is to KMIP. The "key" of a certificate or a large secret is a data object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     /// A key that is being created or destroyed. It is destroyable.
@@ -26,7 +26,7 @@ pub(crate) enum Selector<'a> {
     Role(Role),
 }
 
-/// One of the user's own token objects. The value of a key is empty.
+/// One of the user's own token objects. Only records and entries need their value.
 pub(crate) struct Stored<'a> {
     pub(crate) number: u64,
     pub(crate) role: Role,
@@ -45,7 +45,7 @@ pub(crate) enum Removal {
 /// earlier ones. Every write except `create` reaches all HSMs in contact before it returns.
 pub(crate) trait Cluster {
     fn user(&self) -> Result<String>;
-    /// Visits objects in the order of their numbers.
+    /// Visits records and entries in the order of their numbers.
     fn find(
         &self,
         selector: Selector<'_>,
@@ -63,30 +63,43 @@ pub(crate) trait Cluster {
 impl Role {
     const ALL: [Self; 4] = [Self::PendingKey, Self::Key, Self::Record, Self::Entry];
 
-    /// The attribute that tells the role. These values are part of the stored format.
-    const fn marker(self) -> (AttributeType, &'static str) {
+    /// These values are part of the stored format.
+    const fn marker(self) -> &'static str {
         match self {
-            Self::PendingKey => (AttributeType::Id, "kmip-pending"),
-            Self::Key => (AttributeType::Id, "kmip"),
-            Self::Record => (AttributeType::Application, "kmip-record"),
-            Self::Entry => (AttributeType::Application, "kmip-index"),
+            Self::PendingKey => "kmip-pending",
+            Self::Key => "kmip",
+            Self::Record => "kmip-record",
+            Self::Entry => "kmip-index",
         }
     }
 
-    fn attributes(self) -> Attributes {
-        let (attribute, value) = self.marker();
-        Attributes::new().with_bytes(attribute, value)
+    /// Marks a key.
+    fn on_key(self) -> Attributes {
+        Attributes::new().id(self.marker())
+    }
+
+    /// Marks a data object, which has no `CKA_ID`.
+    fn on_data(self) -> Attributes {
+        Attributes::new().with_bytes(AttributeType::Application, self.marker())
     }
 }
 
-/// The template of a new key, before the store commits it.
-pub(crate) fn pending_key(uid: &Uid) -> Attributes {
-    Role::PendingKey
-        .attributes()
+fn pending(marked: Attributes, uid: &Uid) -> Attributes {
+    marked
         .label(&uid.label())
         .token(true)
         .with_flag(AttributeType::Private, true)
         .with_flag(AttributeType::Copyable, false)
+}
+
+/// The template of a new key, before the store commits it.
+pub(crate) fn pending_key(uid: &Uid) -> Attributes {
+    pending(Role::PendingKey.on_key(), uid)
+}
+
+/// The template of a data object that takes the place of a key.
+pub(crate) fn pending_data(uid: &Uid) -> Attributes {
+    pending(Role::PendingKey.on_data(), uid)
 }
 
 /// A real cluster.
@@ -99,11 +112,11 @@ impl<'a> Hsms<'a> {
 }
 
 fn stored(found: &Found) -> Option<Stored<'_>> {
-    let has =
-        |(attribute, value): (_, &str)| found.attributes.bytes(attribute) == Some(value.as_bytes());
+    let marker = |attribute| found.attributes.bytes(attribute).filter(|it| !it.is_empty());
+    let marker = marker(AttributeType::Id).or_else(|| marker(AttributeType::Application))?;
     Some(Stored {
         number: found.object.reference()?,
-        role: Role::ALL.into_iter().find(|role| has(role.marker()))?,
+        role: Role::ALL.into_iter().find(|role| role.marker().as_bytes() == marker)?,
         label: str::from_utf8(found.attributes.bytes(AttributeType::Label)?).ok()?,
         value: found.attributes.bytes(AttributeType::Value).unwrap_or_default(),
     })
@@ -130,19 +143,25 @@ impl Cluster for Hsms<'_> {
     ) -> Result<()> {
         use AttributeType::{Application, Id, Label, Value};
         let user = self.user()?;
-        let filter = match selector {
-            Selector::Label(label) => Attributes::new().label(label),
-            Selector::Role(role @ (Role::PendingKey | Role::Key)) => role.attributes(),
-            Selector::Role(role) => role.attributes().class(ObjectClass::Data),
+        let whole = [Label, Id, Application, Value];
+        let data = |role: Role| role.on_data().class(ObjectClass::Data);
+        let (filters, wanted) = match selector {
+            Selector::Label(label) => ([Some(Attributes::new().label(label)), None], &whole[..]),
+            Selector::Role(role @ (Role::PendingKey | Role::Key)) => {
+                ([Some(role.on_key()), Some(data(role))], &whole[..3])
+            }
+            Selector::Role(role) => ([Some(data(role)), None], &whole[..]),
         };
-        let mut search = Search::new(filter).with_attributes(&[Label, Id, Application, Value]);
-        while !search.is_done() {
-            let page = search.next_page(self.0, usize::MAX)?;
-            // A search also finds what other users have shared or made public.
-            page.iter()
-                .filter(|it| it.owner == user)
-                .filter_map(stored)
-                .try_for_each(&mut visit)?;
+        for filter in filters.into_iter().flatten() {
+            let mut search = Search::new(filter).with_attributes(wanted);
+            while !search.is_done() {
+                let page = search.next_page(self.0, usize::MAX)?;
+                // A search also finds what other users have shared or made public.
+                page.iter()
+                    .filter(|it| it.owner == user)
+                    .filter_map(stored)
+                    .try_for_each(&mut visit)?;
+            }
         }
         // Without a login, a search succeeds and finds nothing.
         self.user().map(drop)
@@ -153,16 +172,23 @@ impl Cluster for Hsms<'_> {
     }
 
     fn create(&self, role: Role, label: &str, value: &[u8]) -> Result<u64> {
-        let object =
-            self.0.create_data_object(value, role.attributes().label(label).token(true))?;
+        let object = self.0.create_data_object(value, role.on_data().label(label).token(true))?;
         Ok(object.reference().ok_or(casemate_sdk::Error::UnexpectedReply)?)
     }
 
     fn rewrite(&self, key: u64, role: Option<Role>) -> Result<bool> {
-        let attributes = role.map_or_else(Attributes::new, |role| {
-            role.attributes().with_flag(AttributeType::Destroyable, role != Role::Key)
-        });
-        found(self.0.set_attributes(&mut Object::from_reference(key), attributes))
+        let write = |mark: fn(Role) -> Attributes| {
+            let attributes = role.map_or_else(Attributes::new, |role| {
+                mark(role).with_flag(AttributeType::Destroyable, role != Role::Key)
+            });
+            self.0.set_attributes(&mut Object::from_reference(key), attributes)
+        };
+        found(match write(Role::on_key) {
+            Err(error) if matches!(error.refusal(), Some(Refusal::AttributeTypeInvalid(_))) => {
+                write(Role::on_data)
+            }
+            result => result,
+        })
     }
 
     fn destroy(&self, number: u64) -> Result<Removal> {

@@ -7,9 +7,11 @@ use super::cluster::{Cluster, Role, Selector};
 use super::format::{Record, index_label};
 use super::{Revision, Store, Uid};
 use crate::attributes::{AttributeList, filter, rules};
-use crate::error::Result;
+use crate::error::{Failure, Reason, Result};
 use crate::lifecycle;
+use crate::limits::ATTEMPTS_MAX;
 use crate::ttlv::Date;
+use crate::version::Version;
 
 /// Beyond this many objects, reading all records in pages is faster than a request for each.
 const SINGLE_READS_MAX: usize = 2_000;
@@ -38,22 +40,48 @@ impl<C: Cluster> Store<C> {
         enough: usize,
         now: Date,
     ) -> Result<Located> {
-        let matches = |mut revision: Revision| {
-            lifecycle::advance(&mut revision.record.object.attributes, now);
-            !revision.is_destroyed() && filter::matches(filter, &revision.record.object.attributes)
+        let needs_all = filter.0.iter().any(|it| !it.exists_in(Version::V1_4));
+        let matches = |revision: Revision| {
+            let (exists, object) = (!revision.is_destroyed(), revision.record.object);
+            let mut attributes =
+                if needs_all { object.all_attributes() } else { object.attributes };
+            lifecycle::advance(&mut attributes, now);
+            exists && filter::matches(filter, &attributes)
         };
-        let candidates = self.candidates(filter)?;
-        let Some(candidates) = candidates.filter(|all| all.len().min(enough) <= SINGLE_READS_MAX)
-        else {
-            return Ok(Located { uids: self.locate_by_scan(matches)?, is_complete: true });
-        };
+        let (mut candidates, mut earlier) = (self.candidates(filter)?, None);
+        for _ in 0..ATTEMPTS_MAX {
+            let Some(all) = candidates.filter(|all| all.len().min(enough) <= SINGLE_READS_MAX)
+            else {
+                return Ok(Located { uids: self.locate_by_scan(matches)?, is_complete: true });
+            };
+            let found = self.locate_among(&all, enough, matches)?;
+            if !found.uids.is_empty() || all.is_empty() || !filter.has(rules::NAME) {
+                return Ok(found);
+            }
+            // A Re-key may have moved the name between two reads. That cannot have happened twice
+            // while the candidates stayed the same.
+            candidates = self.candidates(filter)?;
+            if candidates.as_ref() == Some(&all) && earlier == candidates {
+                return Ok(found);
+            }
+            earlier = Some(all);
+        }
+        Err(Failure::new(Reason::GeneralFailure, "this name keeps moving: try again"))
+    }
+
+    fn locate_among(
+        &self,
+        candidates: &[Uid],
+        enough: usize,
+        matches: impl Fn(Revision) -> bool,
+    ) -> Result<Located> {
         let mut uids = Vec::new();
         for uid in candidates {
             if uids.len() == enough {
                 return Ok(Located { uids, is_complete: false });
             }
-            if self.current(&uid)?.is_some_and(matches) {
-                uids.push(uid);
+            if self.current(uid)?.is_some_and(&matches) {
+                uids.push(uid.clone());
             }
         }
         Ok(Located { uids, is_complete: true })
@@ -71,10 +99,16 @@ impl<C: Cluster> Store<C> {
     }
 
     fn locate_by_scan(&self, matches: impl Fn(Revision) -> bool) -> Result<Vec<Uid>> {
-        let (objects, committed) = (self.scan(matches)?, self.committed_keys()?);
+        // A record with a handover does not tell by itself whether it matches.
+        let objects = self.scan(|it| it.record.handover.is_none().then(|| matches(it)))?;
+        let committed = self.committed_keys()?;
         let mut by_age = BTreeMap::new();
-        for (uid, Scanned { key, summary: is_match, .. }) in objects {
-            if is_match && (committed.contains(&key) || self.current(&uid)?.is_some()) {
+        for (uid, Scanned { key, summary, .. }) in objects {
+            let is_match = match summary {
+                Some(is_match) if !is_match || committed.contains(&key) => is_match,
+                _ => self.current(&uid)?.is_some_and(&matches),
+            };
+            if is_match {
                 by_age.insert(key, uid);
             }
         }

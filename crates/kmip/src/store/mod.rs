@@ -6,6 +6,7 @@
 mod cleanup;
 pub(crate) mod cluster;
 mod format;
+mod handover;
 mod locate;
 #[cfg(test)]
 mod tests;
@@ -19,8 +20,8 @@ use crate::error::{Failure, Result};
 use crate::lifecycle;
 use crate::ttlv::Date;
 use cluster::{Cluster, Role, Selector};
-pub(crate) use format::Managed;
 use format::{Entry, Record};
+pub(crate) use format::{Managed, Wrapped};
 pub(crate) use uid::Uid;
 
 /// The objects of one crypto user.
@@ -67,8 +68,8 @@ impl<C: Cluster> Store<C> {
         Ok(object)
     }
 
-    /// The current revision, if the object exists.
-    fn current(&self, uid: &Uid) -> Result<Option<Revision>> {
+    /// The current revision as it is stored, if the object exists.
+    fn head(&self, uid: &Uid) -> Result<Option<Revision>> {
         let Snapshot { key: Some((key, role)), head: Some(head), .. } = self.read(uid)? else {
             return Ok(None);
         };

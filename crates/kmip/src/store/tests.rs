@@ -9,8 +9,8 @@ use super::format::{Entry, Record, index_label};
 use super::{Managed, Store, Uid};
 use crate::attributes::filter::Term;
 use crate::attributes::tests::name;
-use crate::attributes::{Attribute, AttributeList, rules};
-use crate::enumerations::{KeyFormat, ObjectType, State};
+use crate::attributes::{Attribute, AttributeList, Instance, rules};
+use crate::enumerations::{KeyFormat, LinkType, ObjectType, State};
 use crate::error::{Failure, Reason, Result};
 use crate::lifecycle;
 use crate::ttlv::Date;
@@ -150,10 +150,28 @@ fn create(store: &Gateway<'_>, names: &[&str]) -> Result<Uid> {
             attributes.set(rules::OBJECT_TYPE, kind);
             lifecycle::begin(&mut attributes, NOW)?;
             let key = direct.cluster.create(Role::PendingKey, &uid.label(), &[])?;
-            Ok(Managed { key, format: KeyFormat::Raw, secret_type: None, attributes })
+            Ok(Managed::new(key, KeyFormat::Raw, attributes))
         };
         halves.into_iter().zip(names).map(make).collect()
     })
+}
+
+fn rekey(store: &Gateway<'_>, old: &Uid) -> Result<Uid> {
+    store.replace(old, NOW, |uid, old| {
+        if old.attributes.linked(LinkType::Replacement).is_some() {
+            return Err(Failure::denied("replaced"));
+        }
+        let mut attributes = old.attributes.clone();
+        attributes.0.retain(|it| it.name != rules::UNIQUE_IDENTIFIER);
+        let key = store.cluster.create(Role::PendingKey, &uid.label(), &[])?;
+        Ok(Managed::new(key, KeyFormat::Raw, attributes))
+    })
+}
+
+fn find(store: &Gateway<'_>, text: &str) -> Result<Uid> {
+    let found = store.locate(&AttributeList(vec![name(text)]), usize::MAX, NOW)?.uids;
+    assert!(found.len() <= 1, "{text} is held twice");
+    found.into_iter().next().ok_or_else(Failure::no_object)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -166,11 +184,13 @@ enum Action {
     Activate,
     Destroy,
     DestroyNew,
+    Rekey,
+    DestroyByOldName,
     Sweep,
 }
 
 impl Action {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 11] = [
         Self::Create,
         Self::CreatePair,
         Self::Rename,
@@ -179,11 +199,14 @@ impl Action {
         Self::Activate,
         Self::Destroy,
         Self::DestroyNew,
+        Self::Rekey,
+        Self::DestroyByOldName,
         Self::Sweep,
     ];
 
     fn run(self, store: &Gateway<'_>, [old, other]: &[Uid; 2]) -> Result<()> {
-        let rename = |uid| store.update(uid, NOW, |it| it.modify(&name("new")).map(drop));
+        let rename =
+            |uid| store.update(uid, NOW, |it| it.modify(&name("new"), Instance::Only).map(drop));
         match self {
             Self::Create => create(store, &["new"]).map(drop),
             Self::CreatePair => create(store, &["new", "public"]).map(drop),
@@ -194,9 +217,11 @@ impl Action {
             }
             Self::Activate => store.update(old, NOW, |it| lifecycle::activate(it, NOW)),
             Self::Destroy => store.destroy(old, NOW),
-            Self::DestroyNew => {
-                let found = store.locate(&AttributeList(vec![name("new")]), 1, NOW)?;
-                store.destroy(found.uids.first().ok_or_else(Failure::no_object)?, NOW)
+            Self::DestroyNew => store.destroy(&find(store, "new")?, NOW),
+            Self::Rekey => rekey(store, old).map(drop),
+            // Two requests, so the first is not interrupted: only each by itself is atomic.
+            Self::DestroyByOldName => {
+                store.destroy(&find(&store.cluster.model.gateway(), "old")?, NOW)
             }
             Self::Sweep => store.sweep().map(drop),
         }
@@ -253,6 +278,10 @@ fn a_kill_at_any_call_leaves_all_or_nothing() {
 #[test]
 fn a_rival_between_any_two_calls_acts_before_or_after() {
     for (action, rival) in Action::ALL.into_iter().flat_map(|a| Action::ALL.map(|b| (a, b))) {
+        // It has looked its object up before the rival starts, which is no order of the two.
+        if action == Action::DestroyByOldName {
+            continue;
+        }
         let (first, mut second) = (serially(&[action, rival]), serially(&[rival, action]));
         second.0.reverse();
         for at in 0.. {
@@ -268,14 +297,53 @@ fn a_rival_between_any_two_calls_acts_before_or_after() {
             let Some(rival_succeeded) = rival_succeeded.get() else { break };
             let outcome = (vec![succeeded, rival_succeeded], view(&model));
             // If a rival has destroyed the object, a writer cannot learn whether it came first.
-            let is_gone = matches!(rival, Action::Destroy | Action::DestroyNew)
-                && rival_succeeded
-                && (outcome.1 == first.1 || outcome.1 == second.1);
+            let is_gone =
+                matches!(rival, Action::Destroy | Action::DestroyNew | Action::DestroyByOldName)
+                    && rival_succeeded
+                    && (outcome.1 == first.1 || outcome.1 == second.1);
             let is_serial = outcome == first || outcome == second || is_gone;
             assert!(is_serial, "{rival:?} at call {at} of {action:?}: {outcome:?}");
             model.assert_sweeps_clean();
         }
     }
+}
+
+/// The Re-key runs up to each of its calls before the Locate, and is finished during it.
+#[test]
+fn a_name_is_found_at_every_moment_of_a_rekey() {
+    for (last, at) in (0..14).flat_map(|last| (0..6).map(move |at| (last, at))) {
+        let (model, [old, _]) = populated();
+        drop(rekey(&model.gateway_with(|call| call < last), &old));
+        let reader = model.gateway_with(|call| {
+            if call == at {
+                let direct = model.gateway();
+                match direct.head(&old).unwrap().unwrap().record.handover {
+                    Some(it) if direct.read(&it.replacement).unwrap().head.is_some() => {
+                        let (key, _) = direct.read(&it.replacement).unwrap().key.unwrap();
+                        direct.cluster.rewrite(key, Some(Role::Key)).unwrap();
+                    }
+                    _ => drop(rekey(&direct, &old)),
+                }
+            }
+            true
+        });
+        assert!(find(&reader, "old").is_ok(), "{last} {at}");
+    }
+}
+
+#[test]
+fn a_name_does_not_return_when_an_unsettled_replacement_is_destroyed() {
+    let mut replacements = 0;
+    for last in 0..24 {
+        let (model, [old, _]) = populated();
+        drop(rekey(&model.gateway_with(|call| call < last), &old));
+        let holder = find(&model.gateway(), "old").unwrap();
+        replacements += usize::from(holder != old);
+        model.gateway().destroy(&holder, NOW).unwrap();
+        assert_eq!(find(&model.gateway(), "old"), Err(Failure::no_object()), "{last}");
+        model.assert_sweeps_clean();
+    }
+    assert!((1..24).contains(&replacements));
 }
 
 #[test]
@@ -335,9 +403,9 @@ fn the_stored_form_is_fixed() {
     let label = index_label("alice", &Term::Name("a".to_owned()));
     assert_eq!(label, "kmip/name/5a570eb675ae04b21ec57b376a5ed78f");
     let attributes = AttributeList(vec![Attribute { index: 1, ..group() }]);
-    let object = Managed { key: 7, format: KeyFormat::Opaque, secret_type: Some(2), attributes };
-    let record =
-        Record { sequence: 1, ancestors: vec![9], entries: [("l".to_owned(), 8)].into(), object };
+    let object = Managed { secret_type: Some(2), ..Managed::new(7, KeyFormat::Opaque, attributes) };
+    let entries = [("l".to_owned(), 8)].into();
+    let record = Record { sequence: 1, ancestors: vec![9], entries, ..Record::first(object, None) };
     let entry = Entry { uid, key: 7, sequence: 1 };
     let bytes = |text: &str| hex::decode(text.replace(' ', "")).unwrap();
     let record_bytes = bytes(
@@ -363,7 +431,7 @@ mod slow {
 
     #[test]
     fn a_rival_that_dies_does_not_harm_a_creation_or_a_change() {
-        for action in [Action::CreatePair, Action::Rename] {
+        for action in [Action::CreatePair, Action::Rename, Action::Rekey] {
             for rival in [Action::Create, Action::RenameOther, Action::Sweep] {
                 let orders: [&[_]; 3] = [&[action], &[action, rival], &[rival, action]];
                 let views = orders.map(|order| serially(order).1);

@@ -34,6 +34,11 @@ impl Uid {
         &self.0
     }
 
+    /// The Short Unique Identifier: the UUID's bytes, and one more for a public half.
+    pub(crate) fn short(&self) -> Vec<u8> {
+        hex::decode(self.0.replace(PUBLIC_SUFFIX, "00").replace('-', "")).unwrap_or_default()
+    }
+
     pub(crate) fn label(&self) -> String {
         format!("{LABEL_PREFIX}{}", self.0)
     }

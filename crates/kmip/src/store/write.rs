@@ -10,7 +10,7 @@ use super::format::{Entry, Record, index_label};
 use super::{Managed, Revision, Snapshot, Store, Uid};
 use crate::attributes::filter::Term;
 use crate::attributes::{Attribute, AttributeList, rules};
-use crate::error::{Failure, Reason, Result};
+use crate::error::{Detail, Failure, Reason, Result};
 use crate::lifecycle;
 use crate::limits::ATTEMPTS_MAX;
 use crate::ttlv::Date;
@@ -23,11 +23,11 @@ const CLAIM_POLLS: u32 = 40;
 const CLAIM_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 fn name_taken(reason: Reason) -> Failure {
-    Failure::new(reason, "another object already has this Name")
+    Failure::new(reason, "another object already has this Name").detailed(Detail::NonUniqueName)
 }
 
 impl Revision {
-    fn successor(&self) -> Record {
+    pub(super) fn successor(&self) -> Record {
         let mut record = self.record.clone();
         record.sequence += 1;
         record.ancestors.insert(0, self.number);
@@ -59,25 +59,35 @@ impl<C: Cluster> Store<C> {
     pub(crate) fn create(&self, make: impl Fn(&Uid) -> Result<Vec<Managed>>) -> Result<Uid> {
         self.retry(|| {
             let uid = Uid::random();
-            let outcome = make(&uid).and_then(|objects| self.commit(&uid, objects));
-            if outcome != Ok(true) {
-                // The attempt's own failure matters more, and a sweep removes what is left.
-                drop(self.abort(&uid.public_half()));
-            }
-            match outcome {
-                Err(failure) if failure.reason == Reason::ItemNotFound => Ok(None),
-                outcome => Ok(outcome?.then_some(uid)),
-            }
+            let outcome = make(&uid).and_then(|objects| self.commit(&uid, objects, None));
+            Ok(self.conclude(&uid, outcome)?.then_some(uid))
         })
     }
 
-    fn commit(&self, uid: &Uid, objects: Vec<Managed>) -> Result<bool> {
+    /// Cleans up after a creation that did not commit, and returns `false` if it may start again.
+    pub(super) fn conclude(&self, uid: &Uid, outcome: Result<bool>) -> Result<bool> {
+        if outcome != Ok(true) {
+            // The attempt's own failure matters more, and a sweep removes what is left.
+            drop(self.abort(&uid.public_half()));
+        }
+        match outcome {
+            Err(failure) if failure.reason == Reason::ItemNotFound => Ok(false),
+            outcome => outcome,
+        }
+    }
+
+    /// The objects may have names that `replaced` still holds.
+    pub(super) fn commit(
+        &self,
+        uid: &Uid,
+        objects: Vec<Managed>,
+        replaced: Option<&Uid>,
+    ) -> Result<bool> {
         let keys: Vec<_> = objects.iter().map(|object| object.key).collect();
         for (uid, mut object) in [uid.clone(), uid.public_half()].iter().zip(objects) {
             object.attributes.0.insert(0, Attribute::new(rules::UNIQUE_IDENTIFIER, uid.as_str()));
             object.attributes.check_limits()?;
-            let mut record =
-                Record { sequence: 0, ancestors: Vec::new(), entries: BTreeMap::new(), object };
+            let mut record = Record::first(object, replaced.cloned());
             if !self.index(uid, &mut record)? {
                 return Err(name_taken(Reason::InvalidField));
             }
@@ -112,7 +122,7 @@ impl<C: Cluster> Store<C> {
         change: impl Fn(&mut AttributeList) -> Result<T>,
     ) -> Result<T> {
         self.retry(|| {
-            let head = self.current(uid)?.ok_or_else(Failure::no_object)?;
+            let Some(head) = self.writable(uid)? else { return Ok(None) };
             let mut next = head.successor();
             let attributes = &mut next.object.attributes;
             lifecycle::advance(attributes, now);
@@ -136,7 +146,7 @@ impl<C: Cluster> Store<C> {
     }
 
     /// Makes the record's entries those of its attributes. Returns `false` if a name is taken.
-    fn index(&self, uid: &Uid, record: &mut Record) -> Result<bool> {
+    pub(super) fn index(&self, uid: &Uid, record: &mut Record) -> Result<bool> {
         let user = self.cluster.user()?;
         let labelled = |term| (index_label(&user, &term), term);
         let terms: BTreeMap<String, Term> =
@@ -150,7 +160,7 @@ impl<C: Cluster> Store<C> {
             }
             let number = self.cluster.create(Role::Entry, &label, &entry.encode())?;
             created.push(number);
-            if term.is_unique() && !self.claim(uid, &label, number)? {
+            if term.is_unique() && !self.claim(uid, record.replaced.as_ref(), &label, number)? {
                 self.destroy_all(created)?;
                 return Ok(false);
             }
@@ -160,10 +170,10 @@ impl<C: Cluster> Store<C> {
     }
 
     /// Of two entries for a name, the later one's writer sees the earlier, and resolves it.
-    fn claim(&self, uid: &Uid, label: &str, own: u64) -> Result<bool> {
+    fn claim(&self, uid: &Uid, replaced: Option<&Uid>, label: &str, own: u64) -> Result<bool> {
         for (number, entry) in self.entries(Selector::Label(label))? {
-            if number < own && !entry.uid.belongs_to(uid) {
-                self.wait_for_writer(&entry)?;
+            if number < own && !entry.uid.belongs_to(uid) && Some(&entry.uid) != replaced {
+                self.wait_for_writer(&entry.uid, entry.sequence)?;
                 if self.resolve(number, &entry)? {
                     return Ok(false);
                 }
@@ -172,12 +182,12 @@ impl<C: Cluster> Store<C> {
         Ok(true)
     }
 
-    /// Gives an entry's writer time to finish. Otherwise racing writers would keep aborting each other.
-    fn wait_for_writer(&self, entry: &Entry) -> Result<()> {
+    /// Gives the writer of a revision time to finish. Otherwise racing writers would keep aborting each other.
+    pub(super) fn wait_for_writer(&self, uid: &Uid, sequence: i64) -> Result<()> {
         for _ in 0..CLAIM_POLLS {
-            let is_undecided = match self.read(&entry.uid)? {
+            let is_undecided = match self.read(uid)? {
                 Snapshot { key: Some((_, Role::PendingKey)), .. } => true,
-                Snapshot { head, .. } => head.is_some_and(|it| it.record.sequence < entry.sequence),
+                Snapshot { head, .. } => head.is_some_and(|it| it.record.sequence < sequence),
             };
             if !is_undecided {
                 break;
@@ -214,7 +224,7 @@ impl<C: Cluster> Store<C> {
     }
 
     /// Writes the revision after `parent`, and returns whether it won against concurrent writes.
-    fn append(&self, uid: &Uid, parent: &Revision, record: Record) -> Result<bool> {
+    pub(super) fn append(&self, uid: &Uid, parent: &Revision, record: Record) -> Result<bool> {
         let number = self.cluster.create(Role::Record, &uid.label(), &record.encode())?;
         let own = Revision { number, record };
         let Snapshot { key: Some((key, _)), head: Some(head), obsolete } = self.read(uid)? else {

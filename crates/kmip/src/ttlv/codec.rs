@@ -11,7 +11,7 @@ use crate::limits::DEPTH_MAX;
 pub const HEADER_BYTES: usize = 8;
 const ALIGNMENT: usize = 8;
 
-const TYPES: [Type; 10] = [
+const TYPES: [Type; 11] = [
     Type::Structure,
     Type::Integer,
     Type::LongInteger,
@@ -22,11 +22,12 @@ const TYPES: [Type; 10] = [
     Type::Bytes,
     Type::Date,
     Type::Interval,
+    Type::Microseconds,
 ];
 
 pub(crate) struct Header {
     pub(crate) tag: Tag,
-    /// `None` for a type that KMIP 1.x does not have.
+    /// `None` for a type that KMIP does not have.
     pub(crate) kind: Option<Type>,
     pub(crate) length: usize,
 }
@@ -91,6 +92,7 @@ fn scalar(kind: Type, content: &[u8]) -> Option<Value> {
         Type::Enumeration => Value::Enumeration(u32::from_be_bytes(content.try_into().ok()?)),
         Type::Interval => Value::Interval(u32::from_be_bytes(content.try_into().ok()?)),
         Type::Date => Value::Date(Date(i64::from_be_bytes(content.try_into().ok()?))),
+        Type::Microseconds => Value::Microseconds(i64::from_be_bytes(content.try_into().ok()?)),
         Type::Boolean => match content {
             [0, 0, 0, 0, 0, 0, 0, flag @ (0 | 1)] => Value::Boolean(*flag == 1),
             _ => return None,
@@ -113,7 +115,7 @@ fn content_len(value: &Value) -> usize {
     match value {
         Value::Structure(fields) => fields.0.iter().map(|field| encoded_len(&field.value)).sum(),
         Value::Integer(_) | Value::Enumeration(_) | Value::Interval(_) => 4,
-        Value::LongInteger(_) | Value::Boolean(_) | Value::Date(_) => 8,
+        Value::LongInteger(_) | Value::Boolean(_) | Value::Date(_) | Value::Microseconds(_) => 8,
         Value::Text(text) => text.len(),
         Value::Bytes(bytes) | Value::BigInteger(bytes) => bytes.len(),
     }
@@ -133,7 +135,7 @@ fn write(Item { tag, value }: &Item, output: &mut Vec<u8>) {
         Value::Structure(fields) => fields.0.iter().for_each(|field| write(field, output)),
         Value::Integer(number) => output.extend(number.to_be_bytes()),
         Value::Enumeration(number) | Value::Interval(number) => output.extend(number.to_be_bytes()),
-        Value::LongInteger(number) | Value::Date(Date(number)) => {
+        Value::LongInteger(number) | Value::Date(Date(number)) | Value::Microseconds(number) => {
             output.extend(number.to_be_bytes());
         }
         Value::Boolean(flag) => output.extend(u64::from(*flag).to_be_bytes()),
@@ -185,7 +187,7 @@ mod tests {
     fn malformed_items_are_refused_with_their_cause() {
         for (encoded, cause) in [
             ("42009407 0000", "ends inside its header"),
-            ("4200940b 00000000", "unique identifier has an unknown type"),
+            ("4200940c 00000000", "unique identifier has an unknown type"),
             ("42009407 ffffffff", "longer than"),
             ("42009407 00000001 41", "longer than"),
             ("42009407 00000001 ff000000 00000000", "not a valid Text"),

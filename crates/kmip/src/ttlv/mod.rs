@@ -27,6 +27,7 @@ pub(crate) enum Type {
     Bytes = 8,
     Date = 9,
     Interval = 10,
+    Microseconds = 11,
 }
 
 /// Strings can be keys or passwords, so they are wiped and never printed.
@@ -42,6 +43,8 @@ pub(crate) enum Value {
     Bytes(Zeroizing<Vec<u8>>),
     Date(Date),
     Interval(u32),
+    /// The Date Time Extended of KMIP 2.
+    Microseconds(i64),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +74,7 @@ impl Value {
             Self::Bytes(_) => Type::Bytes,
             Self::Date(_) => Type::Date,
             Self::Interval(_) => Type::Interval,
+            Self::Microseconds(_) => Type::Microseconds,
         }
     }
 }
@@ -121,6 +125,14 @@ impl Structure {
 
     pub(crate) fn has(&self, tag: Tag) -> bool {
         self.0.iter().any(|item| item.tag == tag)
+    }
+
+    /// Refuses any other field, because it might narrow or protect the request.
+    pub(crate) fn only(&self, known: &[Tag]) -> Result<&Self> {
+        match self.0.iter().find(|item| !known.contains(&item.tag)) {
+            Some(item) => Err(Failure::unsupported(&format!("the field {} here", item.tag))),
+            None => Ok(self),
+        }
     }
 
     /// Reads a field that may repeat.
