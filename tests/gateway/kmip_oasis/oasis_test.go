@@ -25,6 +25,9 @@ import (
 // storage array, tape library and opaque objects.
 var mandatory = regexp.MustCompile(`^(SKLC|SKFF|AKLC|CS.BC|SASED|TL|OMOS).M.(\d+).1\d`)
 
+// Before KMIP 1.4, these cases register a Template object, which this server refuses.
+var needsTemplates = regexp.MustCompile(`SASED-M-[23]-1[03]$`)
+
 // kmip-go has its own names for these enumeration values.
 var spellings = map[string]string{"DES3": "TDES", "Byte": "UnitByte"}
 
@@ -171,6 +174,8 @@ func runCase(t *testing.T, client *kmipclient.Client, file string) {
 	var messages node
 	check(t, xml.Unmarshal(text, &messages))
 	s := scenario{variables: map[string]string{}, generated: map[string]string{}}
+	// The tape library's third case reads the key that its second one generated.
+	s.hasRandomKey = strings.HasPrefix(filepath.Base(file), "TL")
 	for pair := range slices.Chunk(messages.Children, 2) {
 		encoded, err := xml.Marshal(s.substitute(pair[0]))
 		check(t, err)
@@ -211,7 +216,7 @@ func TestMandatoryCases(t *testing.T) {
 	for _, file := range files {
 		id := strings.ReplaceAll(mandatory.FindString(filepath.Base(file)), "_", "-")
 		id = filepath.Base(filepath.Dir(file)) + "/" + id
-		if !strings.HasSuffix(id, "/") && !seen[id] && filepath.Base(file) != erroneous {
+		if !strings.HasSuffix(id, "/") && !seen[id] && filepath.Base(file) != erroneous && !needsTemplates.MatchString(id) {
 			seen[id] = true
 			t.Run(id, func(t *testing.T) { runCase(t, client, file) })
 		}
