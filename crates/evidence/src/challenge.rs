@@ -5,15 +5,20 @@ use std::fmt;
 use casemate_crypto::{Hash, hmac};
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 
-use crate::evidence::Kind;
+use crate::evidence::{Kind, read_form, write_form};
+use crate::list::AcceptList;
 use crate::refusal::{Refusal, decode_bounded};
-use crate::tpm::{HostKeys, WrappedCredential};
+use crate::tpm::{HostKeys, KeyType, WrappedCredential};
 
 /// Bytes of an encoded [`Offer`].
-pub const OFFER_BYTES_MAX: usize = 256;
+pub const OFFER_BYTES_MAX: usize = 512;
 /// Bytes of an encoded [`Challenge`].
 pub const CHALLENGE_BYTES_MAX: usize = 512;
 
+/// Sent in place of a challenge, it asks a host for [`Offer::encode_all`]. Release 0.4 refuses it as malformed.
+pub const ALL_OFFERS_REQUEST: &[u8] = b"casemate/all-offers-request/v1";
+
+const ALL_OFFERS_DOMAIN: &str = "casemate/evidence-offers/v1";
 const OFFER_DOMAIN: &str = "casemate/evidence-offer/v1";
 const CHALLENGE_DOMAIN: &str = "casemate/evidence-challenge/v1";
 const SECRET_DOMAIN: &str = "casemate/evidence-secret/v1";
@@ -55,7 +60,7 @@ impl fmt::Debug for ChallengeSecret {
     }
 }
 
-/// What a verifier must know of a host to challenge it. It is public, and constant for a host.
+/// What a verifier must know of a host to challenge it. It is public, and constant for an endorsement key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Offer {
     /// A TPM with these keys.
@@ -87,9 +92,22 @@ impl Offer {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut writer = Writer::new(OFFER_DOMAIN);
-        self.kind().encode(&mut writer);
-        if let Self::Tpm(keys) = self {
-            keys.encode(&mut writer);
+        match self {
+            Self::Tpm(keys) => {
+                write_form(Some(keys.endorsement.key_type()), &mut writer);
+                keys.encode(&mut writer);
+            }
+            Self::Snp => write_form(None, &mut writer),
+        }
+        writer.finish()
+    }
+
+    /// Encodes the answer to [`ALL_OFFERS_REQUEST`]: an offer for each of a host's endorsement keys.
+    #[must_use]
+    pub fn encode_all(offers: &[Self]) -> Vec<u8> {
+        let mut writer = Writer::new(ALL_OFFERS_DOMAIN);
+        for offer in offers {
+            writer.bytes(&offer.encode());
         }
         writer.finish()
     }
@@ -101,12 +119,38 @@ impl Offer {
     pub fn decode(bytes: &[u8]) -> Result<Self, Refusal> {
         decode_bounded("offer", bytes, OFFER_BYTES_MAX, |bytes| {
             let mut reader = Reader::new(bytes, OFFER_DOMAIN)?;
-            let offer = match Kind::decode(&mut reader)? {
-                Kind::Tpm => Self::Tpm(HostKeys::decode(&mut reader)?),
-                Kind::Snp => Self::Snp,
+            let offer = match read_form(&mut reader)? {
+                Some(key_type) => Self::Tpm(HostKeys::decode(key_type, &mut reader)?),
+                None => Self::Snp,
             };
             reader.finish().map(|()| offer)
         })
+    }
+}
+
+impl AcceptList {
+    /// Picks the offer to challenge from a host's answer, which is its first offer or all of them.
+    ///
+    /// `None` means that the list lacks the first offer's endorsement key: ask with [`ALL_OFFERS_REQUEST`]. If it lacks
+    /// them all, this returns the first, so that [`AcceptList::verify`] names the key.
+    ///
+    /// # Errors
+    /// [`Refusal::Malformed`].
+    pub fn choose_offer(&self, answer: &[u8]) -> Result<Option<Offer>, Refusal> {
+        const MALFORMED: Refusal = Refusal::Malformed("offer");
+        let is_listed = |offer: &Offer| {
+            offer.host().is_none_or(|key| self.hosts.iter().any(|it| it.endorsement_key == key))
+        };
+        let Ok(mut reader) = Reader::new(answer, ALL_OFFERS_DOMAIN) else {
+            return Ok(Some(Offer::decode(answer)?).filter(is_listed));
+        };
+        let mut offers = Vec::new();
+        while !reader.is_at_end() && offers.len() < KeyType::ALL.len() {
+            offers.push(Offer::decode(reader.bytes().or(Err(MALFORMED))?)?);
+        }
+        reader.finish().or(Err(MALFORMED))?;
+        let chosen = offers.iter().find(|offer| is_listed(offer)).or_else(|| offers.first());
+        chosen.cloned().map(Some).ok_or(MALFORMED)
     }
 }
 
@@ -120,10 +164,10 @@ pub struct Challenge {
 }
 
 impl Challenge {
-    /// Derives the challenge for a host. The same arguments give the same challenge.
+    /// Derives the challenge for a host. The same arguments call for the same answer; only RSA's padding is random.
     ///
     /// # Errors
-    /// [`Refusal::Malformed`] if the endorsement key is not on its curve.
+    /// [`Refusal::Malformed`] if the endorsement key is not a valid public key.
     pub fn new(secret: &ChallengeSecret, offer: &Offer) -> Result<Self, Refusal> {
         let credential = match offer {
             Offer::Tpm(keys) => Some(WrappedCredential::new(secret, keys)?),

@@ -4,7 +4,7 @@ use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 
 use crate::refusal::{Refusal, decode_bounded};
 use crate::snp::SnpEvidence;
-use crate::tpm::TpmEvidence;
+use crate::tpm::{KeyType, TpmEvidence};
 
 /// Bytes of encoded [`Evidence`].
 pub const EVIDENCE_BYTES_MAX: usize = 8_192;
@@ -29,20 +29,25 @@ impl Kind {
             Self::Snp => "sev-snp",
         }
     }
+}
 
-    pub(crate) fn encode(self, writer: &mut Writer) {
-        writer.u8(match self {
-            Self::Tpm => 1,
-            Self::Snp => 2,
-        });
-    }
+/// Writes the byte that starts an offer and evidence: the type of a TPM's endorsement key, or none for SEV-SNP.
+pub(crate) fn write_form(key_type: Option<KeyType>, writer: &mut Writer) {
+    writer.u8(match key_type {
+        Some(KeyType::P256) => 1,
+        None => 2,
+        Some(KeyType::Rsa2048) => 3,
+        Some(KeyType::P384) => 4,
+    });
+}
 
-    pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
-        match reader.u8()? {
-            1 => Ok(Self::Tpm),
-            2 => Ok(Self::Snp),
-            _ => Err(CanonicalError::Value),
-        }
+pub(crate) fn read_form(reader: &mut Reader<'_>) -> Result<Option<KeyType>, CanonicalError> {
+    match reader.u8()? {
+        1 => Ok(Some(KeyType::P256)),
+        2 => Ok(None),
+        3 => Ok(Some(KeyType::Rsa2048)),
+        4 => Ok(Some(KeyType::P384)),
+        _ => Err(CanonicalError::Value),
     }
 }
 
@@ -65,6 +70,15 @@ impl Evidence {
         }
     }
 
+    /// Returns the type of a TPM's endorsement key.
+    #[must_use]
+    pub const fn key_type(&self) -> Option<KeyType> {
+        match self {
+            Self::Tpm(evidence) => Some(evidence.keys.endorsement.key_type()),
+            Self::Snp(_) => None,
+        }
+    }
+
     /// Returns the claimed PCR 11 or launch measurement.
     #[must_use]
     pub fn measurement(&self) -> Vec<u8> {
@@ -78,7 +92,7 @@ impl Evidence {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut writer = Writer::new(DOMAIN);
-        self.kind().encode(&mut writer);
+        write_form(self.key_type(), &mut writer);
         match self {
             Self::Tpm(evidence) => evidence.encode(&mut writer),
             Self::Snp(evidence) => evidence.encode(&mut writer),
@@ -93,9 +107,9 @@ impl Evidence {
     pub fn decode(bytes: &[u8]) -> Result<Self, Refusal> {
         decode_bounded("evidence", bytes, EVIDENCE_BYTES_MAX, |bytes| {
             let mut reader = Reader::new(bytes, DOMAIN)?;
-            let evidence = match Kind::decode(&mut reader)? {
-                Kind::Tpm => Self::Tpm(Box::new(TpmEvidence::decode(&mut reader)?)),
-                Kind::Snp => Self::Snp(Box::new(SnpEvidence::decode(&mut reader)?)),
+            let evidence = match read_form(&mut reader)? {
+                Some(key_type) => Self::Tpm(Box::new(TpmEvidence::decode(key_type, &mut reader)?)),
+                None => Self::Snp(Box::new(SnpEvidence::decode(&mut reader)?)),
             };
             reader.finish().map(|()| evidence)
         })

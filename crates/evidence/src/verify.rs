@@ -112,18 +112,22 @@ fn find_pcrs<'a, const N: usize>(
     measured: &[[u8; 32]; N],
     entries: impl Iterator<Item = (&'a str, &'a [[u8; 32]; N])>,
 ) -> Result<&'a str, String> {
-    let mut closest: Vec<_> = indexes.iter().zip(measured).collect();
-    for (name, listed) in entries {
-        let pairs = indexes.iter().zip(measured).zip(listed);
-        let different: Vec<_> =
-            pairs.filter(|((_, value), listed)| value != listed).map(|(pcr, _)| pcr).collect();
-        if different.is_empty() {
-            return Ok(name);
+    let differences = |listed: &[[u8; 32]; N]| -> Vec<String> {
+        let pcrs = indexes.iter().zip(measured).zip(listed);
+        let different = pcrs.filter(|((_, value), listed)| value != listed);
+        let describe = |((index, value), listed): ((&u8, &[u8; 32]), &[u8; 32])| {
+            let (value, listed) = (hex::encode(value), hex::encode(&listed[..4]));
+            format!("PCR {index} is {value} instead of {listed}… ({})", tpm::measures(*index))
+        };
+        different.map(describe).collect()
+    };
+    let count =
+        |listed: &[[u8; 32]; N]| listed.iter().zip(measured).filter(|(a, b)| a != b).count();
+    match entries.min_by_key(|(_, listed)| count(listed)) {
+        Some((name, listed)) if listed == measured => Ok(name),
+        Some((name, listed)) => {
+            Err(format!("{}; the closest entry is {name:?}", differences(listed).join(", ")))
         }
-        if different.len() < closest.len() {
-            closest = different;
-        }
+        None => Err("it has no entry for a host with a TPM".to_owned()),
     }
-    let describe = |(index, value)| format!("PCR {index} is {}", hex::encode(value));
-    Err(closest.into_iter().map(describe).collect::<Vec<_>>().join(", "))
 }

@@ -9,10 +9,11 @@ mod tpm;
 
 use std::fmt;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use casemate_crypto::{Hash, Secret, hmac};
 use casemate_evidence::{Challenge, Evidence, Kind, Offer};
+use casemate_protocol::identity::ClusterId;
 
 pub use error::PlatformError;
 pub use tpm::{SignedQuote, Tpm};
@@ -28,6 +29,16 @@ trait Attester: Send {
         challenge: &Challenge,
         binding: &[u8; 32],
     ) -> Result<Evidence, PlatformError>;
+
+    /// Returns the offers other than the first.
+    fn further_offers(&mut self) -> Result<Vec<Offer>, PlatformError> {
+        Ok(Vec::new())
+    }
+
+    /// Has the device itself derive a cluster's sealing key, if it can.
+    fn derive_for(&mut self, _cluster: ClusterId) -> Result<Option<Secret>, PlatformError> {
+        Ok(None)
+    }
 }
 
 /// This machine's root of trust. It keeps its device open, so it works inside a sandbox.
@@ -72,6 +83,20 @@ impl Platform {
         &self.offer
     }
 
+    /// Returns [`Platform::offer`], and then an offer for each further endorsement key.
+    ///
+    /// The first call derives an RSA key, for which a discrete TPM may need many seconds.
+    ///
+    /// # Errors
+    /// [`PlatformError`].
+    pub fn all_offers(&self) -> Result<Vec<Offer>, PlatformError> {
+        Ok([vec![self.offer.clone()], self.device().further_offers()?].concat())
+    }
+
+    fn device(&self) -> MutexGuard<'_, Box<dyn Attester>> {
+        self.attester.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Returns PCR 11, or the launch measurement.
     #[must_use]
     pub fn measurement(&self) -> &[u8] {
@@ -95,7 +120,7 @@ impl Platform {
         challenge: &Challenge,
         binding: &[u8; 32],
     ) -> Result<Evidence, PlatformError> {
-        self.attester.lock().unwrap_or_else(PoisonError::into_inner).attest(challenge, binding)
+        self.device().attest(challenge, binding)
     }
 
     /// Returns 32 bytes that only this image, on this machine with this firmware, can derive.
@@ -103,6 +128,16 @@ impl Platform {
     pub fn sealing_key(&self, purpose: &str) -> Secret {
         let input = [SEALING_DOMAIN, purpose.as_bytes()];
         Secret::from_slice(hmac::sign(Hash::Sha256, self.root_key.expose(), &input).as_ref())
+    }
+
+    /// Like [`Platform::sealing_key`], for one cluster. A TPM computes it anew from the id, so nothing that anyone
+    /// obtained from the TPM before the cluster existed reveals it.
+    ///
+    /// # Errors
+    /// [`PlatformError`].
+    pub fn cluster_sealing_key(&self, cluster: ClusterId) -> Result<Secret, PlatformError> {
+        let derived = self.device().derive_for(cluster)?;
+        Ok(derived.unwrap_or_else(|| self.sealing_key(&cluster.to_string())))
     }
 }
 

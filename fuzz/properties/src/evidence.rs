@@ -2,8 +2,9 @@
 
 use std::sync::LazyLock;
 
+use casemate_evidence::boot::{EventLog, ImageFile, Reference};
 use casemate_evidence::snp::find_chip_certificate;
-use casemate_evidence::tpm::{Point, Quote};
+use casemate_evidence::tpm::{EndorsementKey, Point, Quote};
 use casemate_evidence::{
     AcceptList, Challenge, ChallengeSecret, Evidence, Offer, Refusal, SignedList,
 };
@@ -32,6 +33,7 @@ pub fn evidence(input: &[u8]) {
     // Parsers that the messages reach only behind a signature, or not at all.
     let _parsed =
         (Quote::read(input), Point::from_public_area(input), find_chip_certificate(input));
+    let _keys = (EndorsementKey::from_public_area(input), LIST.choose_offer(input));
     if let Ok(challenge) = Challenge::decode(input) {
         assert_eq!(challenge.encode(), input);
     }
@@ -77,4 +79,26 @@ pub fn accept_list(input: &[u8]) {
             Err(error) => assert_ne!(input, recorded, "{error}"),
         }
     }
+}
+
+/// Whatever a log or an image says, it stays text, and its tables are ones that a list accepts.
+pub fn boot_log(input: &[u8]) {
+    let read = |log| EventLog::read(log).and_then(Reference::new);
+    let (reference, image) = match (read(input), ImageFile::parse(input)) {
+        (Ok(reference), _) => {
+            (reference, ImageFile::parse(include_bytes!("../../corpus/boot_log/image")).unwrap())
+        }
+        (_, Ok(image)) => (read(include_bytes!("../../corpus/boot_log/appliance")).unwrap(), image),
+        (Err(_), Err(_)) => return,
+    };
+    let events = reference.events().map(|(event, _)| event.type_name() + &event.description());
+    for line in events.chain(reference.warnings(&[])) {
+        assert!(line.bytes().all(|byte| matches!(byte, b' '..=b'~')), "{line:?}");
+    }
+    let host = format!("[[host]]\nname = 'a'\nendorsement_key = '{}'\n", "07".repeat(32));
+    let tables = reference.tables(None, &[]) + &reference.tables(None, &[image]);
+    assert!(
+        read_list(&format!("name = 'a'\nnumber = 1\n{host}{tables}"), "").is_some(),
+        "{tables}"
+    );
 }

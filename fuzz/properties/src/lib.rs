@@ -33,7 +33,7 @@ pub use aws::{cbor_body, json_body, policy, query_body, sigv4};
 pub use backup::backup;
 pub use casemate_fuzz_calls::abi_calls;
 pub use client::{chain, configuration, reply};
-pub use evidence::{accept_list, evidence};
+pub use evidence::{accept_list, boot_log, evidence};
 pub use import::{certificate, import};
 pub use kmip::ttlv;
 pub use module::{log_entry, request, sealed, snapshot};
@@ -45,11 +45,12 @@ pub use xks::xks_request;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
-pub const TARGETS: [Target; 24] = [
+pub const TARGETS: [Target; 25] = [
     ("abi_calls", abi_calls),
     ("accept_list", accept_list),
     ("appliance", appliance),
     ("backup", backup),
+    ("boot_log", boot_log),
     ("cbor_body", cbor_body),
     ("certificate", certificate),
     ("chain", chain),

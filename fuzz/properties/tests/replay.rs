@@ -58,6 +58,7 @@ targets!(
     accept_list,
     appliance,
     backup,
+    boot_log,
     cbor_body,
     certificate,
     chain,
@@ -100,6 +101,7 @@ fn parsers_withstand_seeded_mutations() {
     let rounds = std::env::var("MUTATIONS").map_or(2000, |count| count.parse().unwrap());
     let names = [
         "accept_list",
+        "boot_log",
         "evidence",
         "cbor_body",
         "json_body",

@@ -9,12 +9,14 @@ use serde::de::{self, IntoDeserializer as _};
 use serde::{Deserialize, Deserializer};
 use x509_parser::pem::Pem;
 
-use super::{AcceptList, Host, HostFirmware, Image, ListError, Processor};
+use super::{AcceptList, Host, HostFirmware, Image, ListError, Processor, makers};
 use crate::snp::Firmware;
-use crate::tpm::Point;
+use crate::tpm::EndorsementKey;
 
 const TEXT_BYTES_MAX: usize = 1 << 20;
 const INCLUDES_MAX: usize = 512;
+
+const SNP_WARNING: &str = "SEV-SNP is experimental, and an `snp` value identifies an image only under measured direct boot. For a guest that boots from a disk it covers the firmware alone, and admits any guest on that firmware";
 
 type ReadFile<'a> = dyn FnMut(&str) -> Result<String, String> + 'a;
 
@@ -32,6 +34,24 @@ struct File {
     host: Vec<HostTable>,
     #[serde(default)]
     processor: Vec<ProcessorTable>,
+    #[serde(default)]
+    tpm_maker: Vec<MakerTable>,
+}
+
+/// A list, and the certificates that are checked before it is signed and do not become part of it.
+struct Draft {
+    list: AcceptList,
+    /// The CAs of all makers, as concatenated DER.
+    makers: Vec<u8>,
+    /// Likewise for each host, with the endorsement key's certificate first. Empty for a bare key.
+    host_certificates: Vec<Vec<u8>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct MakerTable {
+    name: String,
+    certificates: OneOrMany<String>,
 }
 
 #[derive(Deserialize)]
@@ -148,7 +168,8 @@ impl File {
         Ok(file)
     }
 
-    fn add_to(self, list: &mut AcceptList, read: &mut ReadFile<'_>) -> Result<(), String> {
+    fn add_to(self, draft: &mut Draft, read: &mut ReadFile<'_>) -> Result<(), String> {
+        let list = &mut draft.list;
         for table in self.image {
             list.images.push(table.entry()?);
         }
@@ -156,9 +177,15 @@ impl File {
             list.firmware.push(HostFirmware { name, pcrs: [pcr0.0, pcr2.0, pcr7.0] });
         }
         for HostTable { name, endorsement_key } in self.host {
-            let endorsement_key = fingerprint(endorsement_key, read)
+            let (endorsement_key, certificates) = read_endorsement_key(endorsement_key, read)
                 .map_err(|cause| format!("host {name:?}: `endorsement_key`: {cause}"))?;
             list.hosts.push(Host { name, endorsement_key });
+            draft.host_certificates.push(certificates);
+        }
+        for MakerTable { name, certificates } in self.tpm_maker {
+            let bundle = read_maker(&certificates.0, read)
+                .map_err(|cause| format!("TPM maker {name:?}: `certificates`: {cause}"))?;
+            draft.makers.extend(bundle);
         }
         for table in self.processor {
             list.processors.push(table.entry(read)?);
@@ -206,19 +233,36 @@ fn pem_text(value: &str, read: &mut ReadFile<'_>) -> Result<String, String> {
     Ok(lines.flat_map(|line| [line.trim(), "\n"]).collect())
 }
 
-fn fingerprint(value: String, read: &mut ReadFile<'_>) -> Result<[u8; 32], String> {
+/// Returns the key's fingerprint, and the certificates that came with it.
+fn read_endorsement_key(
+    value: String,
+    read: &mut ReadFile<'_>,
+) -> Result<([u8; 32], Vec<u8>), String> {
     if digits(&value).is_some() {
-        return Hex::try_from(value).map(|fingerprint| fingerprint.0);
+        return Hex::try_from(value).map(|fingerprint| (fingerprint.0, Vec::new()));
     }
     let text = pem_text(&value, read)?;
     let block = Pem::iter_from_buffer(text.as_bytes()).next().and_then(Result::ok);
-    let der =
-        block.ok_or("expected a SHA-256 fingerprint, or a key or certificate in PEM")?.contents;
-    let point = match Certificate::parse(&der) {
-        Some(certificate) => Point::from_spki(certificate.spki()),
-        None => Point::from_spki(&der),
+    let der = block.ok_or("expected a SHA-256 fingerprint, a key or a certificate")?.contents;
+    let (key, certificates) = match Certificate::parse(&der) {
+        Some(certificate) => {
+            let bundle = from_pem(&text).filter(|bundle| bundle.starts_with(&der));
+            (EndorsementKey::from_spki(certificate.spki()), bundle.unwrap_or_default())
+        }
+        None => (EndorsementKey::from_spki(&der), Vec::new()),
     };
-    Ok(point.ok_or("expected the TPM's P-256 key (`tpm2_createek -G ecc`)")?.fingerprint())
+    let key = key.ok_or("expected a TPM's RSA-2048, P-256 or P-384 endorsement key")?;
+    Ok((key.fingerprint(), certificates))
+}
+
+fn read_maker(values: &[String], read: &mut ReadFile<'_>) -> Result<Vec<u8>, String> {
+    let mut bundle = Vec::new();
+    for (position, value) in (1..).zip(values) {
+        let certificates = from_pem(&pem_text(value, read)?);
+        bundle
+            .extend(certificates.ok_or_else(|| format!("value {position} holds no certificate"))?);
+    }
+    makers::check_maker(&bundle).map(|()| bundle)
 }
 
 /// Returns the fingerprint of the root, and the CA that it certified.
@@ -249,12 +293,28 @@ impl AcceptList {
         text: &str,
         read: &mut dyn FnMut(&str) -> Result<String, String>,
     ) -> Result<Self, ListError> {
-        Self::read_files(text, read).map_err(ListError::Invalid)?.validated()
+        Self::from_toml_with_warnings(text, read).map(|(list, _)| list)
     }
 
-    fn read_files(text: &str, read: &mut ReadFile<'_>) -> Result<Self, String> {
+    /// Like [`AcceptList::from_toml`], and also returns what the signer should know about the list.
+    ///
+    /// # Errors
+    /// [`ListError::Invalid`], with the line or table.
+    pub fn from_toml_with_warnings(
+        text: &str,
+        read: &mut dyn FnMut(&str) -> Result<String, String>,
+    ) -> Result<(Self, Vec<String>), ListError> {
+        let draft = Draft::read(text, read).map_err(ListError::Invalid)?;
+        draft.check_hosts().map_err(ListError::Invalid)?;
+        let warnings = draft.warnings();
+        Ok((draft.list.validated()?, warnings))
+    }
+}
+
+impl Draft {
+    fn read(text: &str, read: &mut ReadFile<'_>) -> Result<Self, String> {
         let mut file = File::parse(text)?;
-        let mut list = Self {
+        let list = AcceptList {
             name: file.name.take().ok_or("the list needs a `name` before its first table")?,
             number: file.number.ok_or("the list needs a `number` before its first table")?,
             images: Vec::new(),
@@ -262,16 +322,43 @@ impl AcceptList {
             hosts: Vec::new(),
             processors: Vec::new(),
         };
+        let mut draft = Self { list, makers: Vec::new(), host_certificates: Vec::new() };
         let included = file.include.take().map(|names| names.0).unwrap_or_default();
         if included.len() > INCLUDES_MAX {
             return Err(format!("`include` names more than {INCLUDES_MAX} files"));
         }
-        file.add_to(&mut list, read)?;
+        file.add_to(&mut draft, read)?;
         for name in included {
             let file = read(&name).and_then(|text| File::parse_included(&text));
-            file.and_then(|file| file.add_to(&mut list, read))
+            file.and_then(|file| file.add_to(&mut draft, read))
                 .map_err(|cause| format!("included file {name}: {cause}"))?;
         }
-        Ok(list)
+        Ok(draft)
+    }
+
+    /// Once a list names a maker, every host needs a certificate from one.
+    fn check_hosts(&self) -> Result<(), String> {
+        if self.makers.is_empty() {
+            return Ok(());
+        }
+        let authorities = parse_all(&self.makers).unwrap_or_default();
+        for (Host { name, .. }, bundle) in self.list.hosts.iter().zip(&self.host_certificates) {
+            makers::check_host(bundle, &authorities)
+                .map_err(|cause| format!("host {name:?}: `endorsement_key`: {cause}"))?;
+        }
+        Ok(())
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if self.makers.is_empty() && !self.list.hosts.is_empty() {
+            warnings.push(
+                "the list has no [[tpm_maker]], so nothing shows that its endorsement keys belong to real TPMs".to_owned(),
+            );
+        }
+        if self.list.images.iter().any(|image| !image.snp.is_empty()) {
+            warnings.push(SNP_WARNING.to_owned());
+        }
+        warnings
     }
 }

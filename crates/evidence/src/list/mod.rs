@@ -3,6 +3,7 @@
 mod encoding;
 mod error;
 mod file;
+mod makers;
 mod signed;
 
 use std::fmt;
@@ -170,7 +171,7 @@ impl AcceptList {
 }
 
 /// Names appear in logs and in the summary that the customer signs, so they must not break or reorder a line.
-fn check_name(name: &str) -> Result<(), String> {
+pub(crate) fn check_name(name: &str) -> Result<(), String> {
     let is_layout =
         |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     if name.len() > NAME_BYTES_MAX || name.trim().is_empty() || name.contains(is_layout) {

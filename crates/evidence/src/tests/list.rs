@@ -57,8 +57,24 @@ fn an_endorsement_key_is_a_fingerprint_a_key_or_a_certificate() {
     let indented = key.public_key_pem().replace('\n', "\n    ");
     assert_eq!(host(&format!("'''\n    {indented}'''"), ""), expected);
     assert_eq!(host("'other'", &certificate), expected);
-    let other = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).unwrap().public_key_pem();
-    assert!(host("'other'", &other).unwrap_err().to_string().contains("P-256"));
+    for algorithm in [&rcgen::PKCS_ECDSA_P384_SHA384, &rcgen::PKCS_RSA_SHA256] {
+        let key = KeyPair::generate_for(algorithm).unwrap();
+        let expected = Ok(digest::sha256(&[&key.subject_public_key_info()]));
+        assert_eq!(host("'other'", &key.public_key_pem()), expected);
+    }
+    let other = KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap().public_key_pem();
+    assert!(host("'other'", &other).unwrap_err().to_string().contains("RSA-2048, P-256 or P-384"));
+}
+
+#[test]
+fn snp_entries_and_unchecked_hosts_come_with_a_warning() {
+    let warnings = |text: &str| {
+        AcceptList::from_toml_with_warnings(text, &mut |name| Err(name.to_owned())).unwrap().1
+    };
+    let snp = warnings(&list_text(1, &[&SimulatedGuest::new([1; 48])]));
+    assert!(matches!(&snp[..], [only] if only.contains("measured direct boot")), "{snp:?}");
+    let tpm = warnings(&format!("{HEAD}{}", tables()));
+    assert!(matches!(&tpm[..], [only] if only.contains("no [[tpm_maker]]")), "{tpm:?}");
 }
 
 #[test]

@@ -1,11 +1,14 @@
 //! `TPM2_MakeCredential` in software (TPM 2.0 Library, Part 1, "Credential Protection").
 
-use casemate_crypto::{Hash, Secret, aes, ec, hmac, kdf};
+use casemate_crypto::{Hash, Secret, aes, ec, hmac, kdf, rsa};
 use casemate_protocol::canonical::Writer;
 
-use super::keys::{HostKeys, Point, sized};
+use super::endorsement::KeyType;
+use super::keys::{HostKeys, sized};
 use crate::challenge::ChallengeSecret;
 use crate::refusal::Refusal;
+
+const LABEL: &[u8] = b"IDENTITY\0";
 
 /// The arguments of `TPM2_ActivateCredential`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,33 +35,72 @@ impl WrappedCredential {
         Self::wrap(secret, keys).ok_or(Refusal::Malformed("endorsement key"))
     }
 
-    fn wrap(secret: &ChallengeSecret, keys: &HostKeys) -> Option<Self> {
-        // One scalar in 2^32 exceeds the group's order.
-        let ephemeral = ["ephemeral key", "second ephemeral key"].iter().find_map(|purpose| {
-            ec::PrivateKey::from_scalar(ec::Curve::P256, &derive(secret, purpose, keys)).ok()
-        })?;
-        let point = Point::from_spki(&ephemeral.public_key().ok()?.to_spki().ok()?)?;
-        let endorsement = ec::PublicKey::from_spki(&keys.endorsement.spki()).ok()?;
-        let shared = ephemeral.agree(&endorsement).ok()?;
-        let parties = [&b"IDENTITY\0"[..], &point.x, &keys.endorsement.x].concat();
-        let seed = kdf::one_step(Hash::Sha256, shared.expose(), &parties, 32);
+    /// Returns the type of the endorsement key that it was made for, which the seed's length tells.
+    #[must_use]
+    pub fn key_type(&self) -> Option<KeyType> {
+        KeyType::ALL.into_iter().find(|key_type| {
+            let expected = match key_type.shape() {
+                (1, modulus) => modulus,
+                (_, coordinate) => 2 * (2 + coordinate),
+            };
+            self.encrypted_seed.len() == expected
+        })
+    }
 
-        let name = keys.attestation_name();
-        let cipher = aes::Key::new(kdf_a(&seed, b"STORAGE", &name, 128).expose()).ok()?;
+    fn wrap(secret: &ChallengeSecret, keys: &HostKeys) -> Option<Self> {
+        let key_type = keys.endorsement.key_type();
+        let (seed, encrypted_seed) = match key_type {
+            KeyType::P256 => agree_on_seed(secret, keys, ec::Curve::P256)?,
+            KeyType::P384 => agree_on_seed(secret, keys, ec::Curve::P384)?,
+            KeyType::Rsa2048 => encrypt_seed(secret, keys)?,
+        };
+        let ((hash, cipher_bits), name) = (key_type.protection(), keys.attestation_name());
+        let cipher = kdf_a(hash, &seed, b"STORAGE", &name, cipher_bits)?;
+        let cipher = aes::Key::new(cipher.expose()).ok()?;
         let encrypted = encrypt_cfb(&cipher, &sized(&credential(secret, keys)));
-        let integrity = kdf_a(&seed, b"INTEGRITY", &[], 256);
-        let tag = hmac::sign(Hash::Sha256, integrity.expose(), &[&encrypted, &name]);
-        let id_object = [sized(tag.as_ref()), encrypted].concat();
-        Some(Self { id_object, encrypted_seed: point.marshal() })
+        let integrity = kdf_a(hash, &seed, b"INTEGRITY", &[], 8 * hash.output_bytes())?;
+        let tag = hmac::sign(hash, integrity.expose(), &[&encrypted, &name]);
+        Some(Self { id_object: [sized(tag.as_ref()), encrypted].concat(), encrypted_seed })
     }
 }
 
-/// `KDFa` with SHA-256.
-fn kdf_a(seed: &Secret, label: &[u8], context: &[u8], bits: u16) -> Secret {
-    let context = [context, &u32::from(bits).to_be_bytes()].concat();
-    let mut key = vec![0; usize::from(bits / 8)];
-    kdf::counter_hmac(Hash::Sha256, seed.expose(), label, &context, &mut key);
-    Secret::from_vec(key)
+/// Returns a seed, and the ephemeral point from which the TPM computes it by ECDH and `KDFe`.
+fn agree_on_seed(
+    secret: &ChallengeSecret,
+    keys: &HostKeys,
+    curve: ec::Curve,
+) -> Option<(Secret, Vec<u8>)> {
+    let (bytes, (hash, _)) = (curve.field_bytes(), keys.endorsement.key_type().protection());
+    // One P-256 scalar in 2^32 exceeds the group's order.
+    let ephemeral = ["ephemeral key", "second ephemeral key"].iter().find_map(|purpose| {
+        let halves =
+            [*purpose, &format!("{purpose}, continued")].map(|it| derive(secret, it, keys));
+        ec::PrivateKey::from_scalar(curve, halves.as_flattened().get(..bytes)?).ok()
+    })?;
+    let spki = ephemeral.public_key().ok()?.to_spki().ok()?;
+    let (x, y) = spki.get(spki.len().checked_sub(2 * bytes)?..)?.split_at(bytes);
+    let endorsement = ec::PublicKey::from_spki(&keys.endorsement.spki()).ok()?;
+    let shared = ephemeral.agree(&endorsement).ok()?;
+    let parties = [LABEL, x, keys.endorsement.numbers().get(..bytes)?].concat();
+    let seed = kdf::one_step(hash, shared.expose(), &parties, hash.output_bytes());
+    Some((seed, [sized(x), sized(y)].concat()))
+}
+
+/// Returns a seed, and its encryption by RSA-OAEP.
+fn encrypt_seed(secret: &ChallengeSecret, keys: &HostKeys) -> Option<(Secret, Vec<u8>)> {
+    let seed = Secret::from_slice(&derive(secret, "seed", keys));
+    let key = rsa::PublicKey::new(keys.endorsement.numbers(), rsa::PUBLIC_EXPONENT).ok()?;
+    let oaep = rsa::Oaep { hash: Hash::Sha256, mgf: Hash::Sha256, label: LABEL };
+    let encrypted = key.encrypt_oaep(oaep, seed.expose()).ok()?;
+    Some((seed, encrypted))
+}
+
+/// `KDFa`.
+fn kdf_a(hash: Hash, seed: &Secret, label: &[u8], context: &[u8], bits: usize) -> Option<Secret> {
+    let context = [context, &u32::try_from(bits).ok()?.to_be_bytes()].concat();
+    let mut key = vec![0; bits / 8];
+    kdf::counter_hmac(hash, seed.expose(), label, &context, &mut key);
+    Some(Secret::from_vec(key))
 }
 
 /// AES in CFB mode, with an IV of zeros.

@@ -1,6 +1,7 @@
 //! TPM 2.0 evidence: a quote by an attestation key, which credential activation binds to an endorsement key.
 
 mod credential;
+mod endorsement;
 mod keys;
 mod pcrs;
 mod quote;
@@ -10,8 +11,9 @@ use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 
 pub use self::credential::WrappedCredential;
 pub(crate) use self::credential::credential;
-pub use self::keys::{HostKeys, Point, attestation_key_template, endorsement_key_template, sized};
-pub(crate) use self::pcrs::{FIRMWARE_PCRS, IMAGE_PCRS, unmeasured};
+pub use self::endorsement::{EndorsementKey, KeyType, P384_POLICY_BRANCHES, SHA384};
+pub use self::keys::{HostKeys, Point, attestation_key_template, sized};
+pub(crate) use self::pcrs::{FIRMWARE_PCRS, IMAGE_PCRS, measures, unmeasured};
 pub use self::pcrs::{PCRS, Pcrs};
 pub use self::quote::Quote;
 use crate::refusal::Refusal;
@@ -65,8 +67,11 @@ impl TpmEvidence {
         writer.bytes(&self.quoted).bytes(&self.signature);
     }
 
-    pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
-        let keys = HostKeys::decode(reader)?;
+    pub(crate) fn decode(
+        key_type: KeyType,
+        reader: &mut Reader<'_>,
+    ) -> Result<Self, CanonicalError> {
+        let keys = HostKeys::decode(key_type, reader)?;
         let (nonce, credential) = (reader.fixed()?, reader.fixed()?);
         let mut values = [[0; 32]; PCRS.len()];
         for value in &mut values {

@@ -11,6 +11,20 @@ pub(crate) const FIRMWARE_PCRS: [u8; 3] = [0, 2, 7];
 /// Boot loaders, what the kernel received, the unified kernel image, additions to it, and system extensions.
 pub(crate) const IMAGE_PCRS: [u8; 5] = [4, 9, 11, 12, 13];
 
+/// Says what one of [`PCRS`] measures.
+pub(crate) const fn measures(index: u8) -> &'static str {
+    match index {
+        0 => "the firmware's code",
+        2 => "option ROMs and drivers",
+        4 => "the EFI programs that ran",
+        7 => "the Secure Boot state",
+        9 => "the kernel's command line and initrd",
+        11 => "the image's sections",
+        12 => "load options and credentials",
+        _ => "system extensions",
+    }
+}
+
 /// The values of [`PCRS`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pcrs {

@@ -42,10 +42,11 @@ pub(crate) fn open(processor: impl SecureProcessor) -> Result<Platform, Platform
     })
 }
 
+/// The launch measurement is left out, because for a guest that boots from a disk it identifies only the firmware.
 fn tables(report: &Report) -> String {
-    let (measurement, chip) = (hex::encode(report.measurement()), hex::encode(report.chip()));
+    let chip = hex::encode(report.chip());
     let mut tables = format!(
-        "[[image]]\nname = \"image {measurement:.8}\"\nsnp = \"{measurement}\"\n\n\
+        "# SEV-SNP is experimental, and protects only a guest under measured direct boot: see SECURITY.md.\n\
          [[processor]]\nname = \"processor\"\ncertificates = \"cert_chain.pem\"\nchips = [\"{chip}\"]\n"
     );
     if let Ok(firmware) = report.firmware(report.committed_tcb()) {
@@ -86,6 +87,13 @@ mod tests {
         let evidence = platform.attest(&challenge, &[3; 32]).unwrap();
         let verified = list(1, &[&guest]).verify(&evidence, &secret, &[3; 32]).unwrap();
         assert_eq!(verified.measurement, platform.measurement());
+    }
+
+    #[test]
+    fn the_launch_measurement_is_not_offered_as_an_image() {
+        let tables = open(SimulatedGuest::new([1; 48])).unwrap().describe();
+        assert!(tables.contains("[[processor]]") && !tables.contains("[[image]]"), "{tables}");
+        assert!(!tables.contains(&"01".repeat(48)), "{tables}");
     }
 
     #[test]

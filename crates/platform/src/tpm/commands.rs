@@ -1,7 +1,9 @@
 //! The few TPM commands that an HSM needs (TPM 2.0 Library, Part 3). A full TPM library would be larger than the daemon.
 
 use casemate_crypto::{Secret, digest, ec};
-use casemate_evidence::tpm::{PCRS, Pcrs, WrappedCredential, sized};
+use casemate_evidence::tpm::{
+    KeyType, P384_POLICY_BRANCHES, PCRS, Pcrs, SHA384, WrappedCredential, sized,
+};
 use casemate_protocol::tpm::{ECDSA, NULL, Reader, SHA256};
 
 use super::channel::{Command, Tpm};
@@ -12,7 +14,10 @@ const ACTIVATE_CREDENTIAL: Command = ("TPM2_ActivateCredential", 0x147);
 const POLICY_SECRET: Command = ("TPM2_PolicySecret", 0x151);
 const HMAC: Command = ("TPM2_HMAC", 0x155);
 const QUOTE: Command = ("TPM2_Quote", 0x158);
+const CONTEXT_LOAD: Command = ("TPM2_ContextLoad", 0x161);
+const CONTEXT_SAVE: Command = ("TPM2_ContextSave", 0x162);
 const FLUSH_CONTEXT: Command = ("TPM2_FlushContext", 0x165);
+const POLICY_OR: Command = ("TPM2_PolicyOR", 0x171);
 const START_AUTH_SESSION: Command = ("TPM2_StartAuthSession", 0x176);
 const GET_CAPABILITY: Command = ("TPM2_GetCapability", 0x17a);
 const PCR_READ: Command = ("TPM2_PCR_Read", 0x17e);
@@ -30,6 +35,8 @@ const FIRST_LOADED_SESSION: u32 = 0x0200_0000;
 const FIRST_TRANSIENT_OBJECT: u32 = 0x8000_0000;
 /// `TPM_RC_BAD_AUTH` for the first session.
 const BAD_PASSWORD: u32 = 0x9a2;
+/// `TPM_RC_POLICY_FAIL` for the first session.
+const POLICY_FAILED: u32 = 0x99d;
 /// A `TPM2B` without contents.
 const EMPTY: &[u8] = &[0, 0];
 
@@ -120,12 +127,16 @@ impl Tpm {
 
     /// Computes an HMAC with a key whose policy is [`pcr_policy`].
     pub(super) fn hmac(&mut self, key: u32, message: &[u8]) -> Result<Secret, PlatformError> {
-        self.with_policy_session(|tpm, session| {
+        let computed = self.with_policy_session(SHA256, |tpm, session| {
             tpm.call(POLICY_PCR, (&[session], &[]), &[EMPTY, &selection(&PCRS)], |_| Some(()))?;
             let parameters = [&sized(message)[..], &SHA256.to_be_bytes()];
             tpm.call(HMAC, (&[key], &[session]), &parameters, |response| {
                 first_parameter(response).filter(|tag| tag.len() == 32).map(Secret::from_slice)
             })
+        });
+        computed.map_err(|error| match error {
+            PlatformError::Refused { code: POLICY_FAILED, .. } => PlatformError::PcrsChanged,
+            error => error,
         })
     }
 
@@ -135,10 +146,17 @@ impl Tpm {
         (attestation_key, endorsement_key): (u32, u32),
         wrapped: &WrappedCredential,
     ) -> Result<[u8; 32], PlatformError> {
-        self.with_policy_session(|tpm, session| {
+        let is_p384 = wrapped.key_type() == Some(KeyType::P384);
+        self.with_policy_session(if is_p384 { SHA384 } else { SHA256 }, |tpm, session| {
             let unrestricted = [EMPTY, EMPTY, EMPTY, &[0; 4]];
             let handles = [ENDORSEMENT.1, session];
             tpm.call(POLICY_SECRET, (&handles, &[PASSWORD]), &unrestricted, |_| Some(()))?;
+            // This key also accepts an empty password, but each power loss would then count toward a lockout.
+            if is_p384 {
+                let [first, second] = P384_POLICY_BRANCHES.map(|digest| sized(&digest));
+                let branches = [&2_u32.to_be_bytes()[..], &first, &second];
+                tpm.call(POLICY_OR, (&[session], &[]), &branches, |_| Some(()))?;
+            }
             let (keys, sessions) = ([attestation_key, endorsement_key], [PASSWORD, session]);
             let parameters = [&sized(&wrapped.id_object)[..], &sized(&wrapped.encrypted_seed)];
             let activated =
@@ -157,20 +175,42 @@ impl Tpm {
 
     fn with_policy_session<T>(
         &mut self,
+        hash: u16,
         run: impl FnOnce(&mut Self, u32) -> Result<T, PlatformError>,
     ) -> Result<T, PlatformError> {
         const POLICY: &[u8] = &[1];
         // The nonce protects only HMACs, which these sessions do not use.
         let nonce = sized(&[0; 16]);
-        let parameters = [&nonce, EMPTY, POLICY, &NULL.to_be_bytes(), &SHA256.to_be_bytes()];
+        let parameters = [&nonce, EMPTY, POLICY, &NULL.to_be_bytes(), &hash.to_be_bytes()];
         let handles = [NO_HANDLE; 2];
         let session = self.call(START_AUTH_SESSION, (&handles, &[]), &parameters, |it| it.u32())?;
-        let result = run(self, session);
-        let flushed = self.flush(session);
+        self.flush_after(session, |tpm| run(tpm, session))
+    }
+
+    /// Frees a key or a session once `run` has ended, also with an error.
+    pub(super) fn flush_after<T>(
+        &mut self,
+        handle: u32,
+        run: impl FnOnce(&mut Self) -> Result<T, PlatformError>,
+    ) -> Result<T, PlatformError> {
+        let result = run(self);
+        let flushed = self.flush(handle);
         result.and_then(|value| flushed.map(|()| value))
     }
 
-    pub(super) fn flush(&mut self, handle: u32) -> Result<(), PlatformError> {
+    /// Returns a key's `TPMS_CONTEXT`, which only this TPM can load, and only until its next reset.
+    pub(super) fn save_context(&mut self, key: u32) -> Result<Vec<u8>, PlatformError> {
+        self.call(CONTEXT_SAVE, (&[key], &[]), &[], |response| {
+            let (sequence_and_handles, blob) = (response.take(16)?, response.sized()?);
+            Some([sequence_and_handles, &sized(blob)].concat())
+        })
+    }
+
+    pub(super) fn load_context(&mut self, context: &[u8]) -> Result<u32, PlatformError> {
+        self.call(CONTEXT_LOAD, (&[], &[]), &[context], |response| response.u32())
+    }
+
+    fn flush(&mut self, handle: u32) -> Result<(), PlatformError> {
         self.call(FLUSH_CONTEXT, (&[], &[]), &[&handle.to_be_bytes()], |_| Some(()))
     }
 
