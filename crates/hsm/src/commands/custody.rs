@@ -15,6 +15,7 @@ use crate::entropy::Time;
 use crate::permissions::{Action, Asker, permits};
 use crate::state::State;
 use crate::state::custody::{Custody, Host, Proof};
+use crate::state::features::Feature;
 use crate::state::members::read_request;
 
 pub(crate) enum CustodyChange {
@@ -24,6 +25,13 @@ pub(crate) enum CustodyChange {
 }
 
 impl CustodyChange {
+    pub(crate) fn feature(&self) -> Feature {
+        match self {
+            Self::Admit(_, proof) => proof.feature(),
+            Self::SetList(_) => Feature::AttestedCustody,
+        }
+    }
+
     pub(crate) fn encode(&self, writer: &mut Writer) {
         match self {
             Self::Admit(request, proof) => {

@@ -43,7 +43,7 @@ fn needed_by(change: &Change) -> Option<Feature> {
             Some(Feature::ProviderKeyRotation)
         }
         Change::Provider(_) => Some(Feature::Provider),
-        Change::Custody(_) => Some(Feature::AttestedCustody),
+        Change::Custody(change) => Some(change.feature()),
         Change::Certificate(_) => Some(Feature::CertificateChains),
         Change::AuditExported(_) => Some(Feature::AuditRetention),
         Change::Refused(_) => Some(Feature::ReplicatedRejections),

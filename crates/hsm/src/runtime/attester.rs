@@ -1,7 +1,9 @@
 //! The measured host that this HSM runs on.
 
 use casemate_crypto::{digest, random};
-use casemate_evidence::{AcceptList, Challenge, ChallengeSecret, Evidence, Offer};
+use casemate_evidence::{
+    ALL_OFFERS_REQUEST, AcceptList, Challenge, ChallengeSecret, Evidence, Offer, Refusal,
+};
 use casemate_protocol::Error;
 use casemate_protocol::messages::HostEvidence;
 
@@ -15,6 +17,14 @@ use crate::state::custody::{Host, Proof};
 pub trait Attester: Send + Sync {
     /// What a verifier needs to challenge this host.
     fn offer(&self) -> &Offer;
+
+    /// [`Attester::offer`], and an offer for each further endorsement key. It may block for seconds.
+    ///
+    /// # Errors
+    /// Why the device gave no keys.
+    fn all_offers(&self) -> Result<Vec<Offer>, String> {
+        Ok(vec![self.offer().clone()])
+    }
 
     /// The measurement of the running image.
     fn measurement(&self) -> &[u8];
@@ -32,6 +42,10 @@ pub(crate) fn respond(
     challenge: &[u8],
     statement: &[u8],
 ) -> Result<HostEvidence, CustodyError> {
+    if challenge == ALL_OFFERS_REQUEST {
+        let offers = attester.all_offers().map_err(CustodyError::Device)?;
+        return Ok(HostEvidence { offer: Offer::encode_all(&offers), evidence: Vec::new() });
+    }
     let offer = attester.offer().encode();
     if challenge.is_empty() {
         return Ok(HostEvidence { offer, evidence: Vec::new() });
@@ -47,9 +61,14 @@ pub(crate) fn own_host(
     list: &AcceptList,
     statement: &[u8],
 ) -> Result<Host, CustodyError> {
+    let offer = match list.choose_offer(&attester.offer().encode())? {
+        None => list.choose_offer(&respond(attester, ALL_OFFERS_REQUEST, statement)?.offer)?,
+        first => first,
+    };
+    let offer = offer.ok_or(Refusal::Malformed("offer"))?;
     let mut secret = [0; 32];
     random::fill(&mut secret);
-    let challenge = Challenge::new(&ChallengeSecret::from_bytes(secret), attester.offer())?;
+    let challenge = Challenge::new(&ChallengeSecret::from_bytes(secret), &offer)?;
     let binding = digest::sha256(&[statement]);
     let evidence = attester.attest(&challenge, &binding).map_err(CustodyError::Device)?.encode();
     Ok(Host::verified(Proof { evidence, secret, binding }, list)?)

@@ -82,6 +82,12 @@ impl Reader {
         self.state().cluster.as_ref().map(|cluster| cluster.lifecycle)
     }
 
+    /// Whether the cluster is under attested custody.
+    #[must_use]
+    pub fn is_attested(&self) -> bool {
+        self.state().custody.is_some()
+    }
+
     /// Whether this is a development cluster on one machine.
     #[must_use]
     pub fn is_dev(&self) -> bool {

@@ -4,10 +4,13 @@
 
 use std::collections::BTreeMap;
 
+use casemate_evidence::tpm::KeyType;
 use casemate_evidence::{AcceptList, ChallengeSecret, Evidence, Refusal, SignedList, Verified};
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 use casemate_protocol::messages::Creation;
 use prost::Message as _;
+
+use super::features::Feature;
 
 /// A host's evidence, with what is needed to verify it against a later list.
 #[derive(Clone)]
@@ -22,6 +25,14 @@ impl Proof {
     pub(crate) fn verify(&self, list: &AcceptList) -> Result<Verified, Refusal> {
         let secret = ChallengeSecret::from_bytes(self.secret);
         list.verify(&Evidence::decode(&self.evidence)?, &secret, &self.binding)
+    }
+
+    /// The feature that an HSM needs to verify it.
+    pub(crate) fn feature(&self) -> Feature {
+        match Evidence::decode(&self.evidence).ok().and_then(|evidence| evidence.key_type()) {
+            Some(KeyType::Rsa2048 | KeyType::P384) => Feature::EndorsementKeyTypes,
+            Some(KeyType::P256) | None => Feature::AttestedCustody,
+        }
     }
 
     pub(crate) fn encode(&self, writer: &mut Writer) {

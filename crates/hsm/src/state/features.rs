@@ -73,6 +73,8 @@ pub(crate) enum Feature {
     NoVeto,
     /// One approval can open a key, or cover a command of several steps.
     Permits,
+    /// A member can be admitted by an RSA-2048 or P-384 endorsement key.
+    EndorsementKeyTypes,
     /// Objects can have the key type `CKK_DES3`.
     TripleDes,
     /// The value of a data object can change.
@@ -112,6 +114,7 @@ impl Feature {
             | Self::ShortObjects => 1,
             Self::Provider | Self::HostNames | Self::Quorum | Self::ClusterControls => 2,
             Self::NoVeto | Self::Permits => 3,
+            Self::EndorsementKeyTypes => 4,
             Self::CertificateChains | Self::AuditRetention => 2,
             Self::FreeFormZones | Self::TripleDes | Self::MutableData => 2,
             Self::IncrementalBackups | Self::ProviderKeyRotation | Self::AttestedCustody => 3,

@@ -6,6 +6,7 @@ use casemate_sdk::admin::custody::SignedAcceptList;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
+use super::measure::Measure;
 use crate::commands::quorum::Approval;
 use crate::context::Context;
 use crate::error::Result;
@@ -15,6 +16,8 @@ use crate::revocation::Wait;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// List what a machine's TCG event log measured, and write a list's firmware and image tables; needs no cluster
+    Measure(Measure),
     /// Sign a list with the customer key; needs no cluster
     #[command(mut_arg("customer_key", required))]
     Sign {
@@ -47,8 +50,11 @@ fn data(list: &SignedAcceptList) -> Value {
 impl Command {
     pub(super) fn run(self, context: &Context) -> Result {
         let list = match self {
+            Self::Measure(command) => return command.run(context),
             Self::Sign { file, output, customer } => {
-                let list = SignedAcceptList::sign(&file, &customer.read()?)?;
+                let (list, warnings) =
+                    SignedAcceptList::sign_with_warnings(&file, &customer.read()?)?;
+                warnings.iter().for_each(|warning| context.output.warning(warning));
                 write(&output, list.to_pem())?;
                 list
             }

@@ -10,6 +10,7 @@ mod follow;
 mod hsm_info;
 mod initialize;
 mod join_policy;
+mod measure;
 mod members;
 mod mtls;
 mod restore;

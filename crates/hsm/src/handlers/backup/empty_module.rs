@@ -80,6 +80,12 @@ impl Restored {
         &self.secrets
     }
 
+    /// Whether the cluster is under attested custody.
+    #[must_use]
+    pub const fn is_attested(&self) -> bool {
+        self.state.custody.is_some()
+    }
+
     /// Whether this is a development cluster on one machine.
     #[must_use]
     pub fn is_dev(&self) -> bool {

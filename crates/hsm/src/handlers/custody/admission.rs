@@ -1,7 +1,7 @@
 //! A member's side of joining under attested custody.
 
 use casemate_crypto::{Hash, ec};
-use casemate_evidence::{Challenge, ChallengeSecret, Offer};
+use casemate_evidence::{ALL_OFFERS_REQUEST, Challenge, ChallengeSecret, Offer};
 use casemate_protocol::messages::{Empty, HostEvidence, JoinAnswer, JoinRequest, Joining};
 use casemate_protocol::{Error, statements};
 
@@ -13,6 +13,7 @@ use crate::runtime::reader::Reader;
 use crate::runtime::shared::Published;
 use crate::state::State;
 use crate::state::custody::Proof;
+use crate::state::features::Feature;
 use crate::state::login::source::Prefix;
 
 /// Challenges a new host, or proposes its admission if its evidence is accepted.
@@ -33,7 +34,13 @@ pub(crate) fn consider(
         return Ok(wait());
     }
     let Some(secret) = pending.nonce(identity, now).filter(|_| !host.evidence.is_empty()) else {
-        let offer = Offer::decode(&host.offer).or(Err(Error::JoinInvalid))?;
+        let offer = match custody.list().choose_offer(&host.offer).or(Err(Error::JoinInvalid))? {
+            Some(offer) => offer,
+            None if state.supports(Feature::EndorsementKeyTypes) => {
+                return Ok(answer(Joining::HostChallenge(ALL_OFFERS_REQUEST.to_vec())));
+            }
+            None => Offer::decode(&host.offer).or(Err(Error::JoinInvalid))?,
+        };
         // This nonce is never sent, unlike that of the join policy by TPM quote.
         let Some((_, secret)) = pending.keep((*identity, from), request, now, reader.entropy())
         else {
@@ -50,6 +57,7 @@ pub(crate) fn consider(
         refused.notice = pending.refuse(identity).then_some(Notice::EvidenceRefused);
         return Ok(refused);
     }
+    state.expect(proof.feature())?;
     members::check_candidate(state, &request)?;
     members::check_capacity(state)?;
     let admit = Change::Custody(Box::new(CustodyChange::Admit(Box::new(request), proof)));

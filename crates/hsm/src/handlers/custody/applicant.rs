@@ -2,6 +2,7 @@
 
 use casemate_crypto::{Hash, digest, verify_spki};
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
+use casemate_protocol::identity::ClusterId;
 use casemate_protocol::messages::{JoinAnswer, JoinRequest, Joining};
 use casemate_protocol::statements;
 
@@ -17,6 +18,12 @@ pub struct ExpectedCluster([u8; 32]);
 impl ExpectedCluster {
     pub(crate) const fn new(key_sha256: [u8; 32]) -> Self {
         Self(key_sha256)
+    }
+
+    /// Returns the id of the cluster with that key.
+    #[must_use]
+    pub const fn id(&self) -> ClusterId {
+        ClusterId::of_digest(&self.0)
     }
 
     /// Sends a join request to one member through `ask`, answers its challenge, and returns its decision.
@@ -35,8 +42,11 @@ impl ExpectedCluster {
             ask(&JoinRequest { host: Some(Box::new(host)), ..request.clone() })
         };
         let mut answer = send(&[])?;
-        if let Some(Joining::HostChallenge(challenge)) = &answer.joining {
-            answer = send(challenge)?;
+        // A member may ask for this host's other endorsement keys before it sends the challenge.
+        for _ in 0..2 {
+            if let Some(Joining::HostChallenge(challenge)) = &answer.joining {
+                answer = send(challenge)?;
+            }
         }
         if let Some(given @ (Joining::Handover(_) | Joining::Seat(_))) = &answer.joining {
             let (key, statement) = (&answer.cluster_key, statements::admitted(request, given));

@@ -7,6 +7,7 @@ use casemate_evidence::{AcceptList, ListError, SignedList};
 use casemate_keyfile::{read_block, read_text, to_pem};
 use x509_parser::pem::Pem;
 
+use super::files::read_named;
 use crate::admin::connection::trust_of;
 use crate::admin::customer::CustomerKey;
 use crate::admin::error::AdminError;
@@ -40,13 +41,24 @@ impl SignedAcceptList {
     /// # Errors
     /// If a file is unreadable or invalid, or the key's certificate is neither a CA nor for code signing.
     pub fn sign(path: &Path, customer: &CustomerKey) -> Result<Self, AdminError> {
+        Self::sign_with_warnings(path, customer).map(|(list, _)| list)
+    }
+
+    /// Like [`Self::sign`], and also returns what the signer should know about the list, as sentences.
+    ///
+    /// # Errors
+    /// As [`Self::sign`].
+    pub fn sign_with_warnings(
+        path: &Path,
+        customer: &CustomerKey,
+    ) -> Result<(Self, Vec<String>), AdminError> {
         let directory = path.parent().unwrap_or(path);
-        let mut read = |name: &str| read_text(&directory.join(name)).map_err(|it| it.to_string());
-        let list = AcceptList::from_toml(&read_text(path)?, &mut read);
-        let list = list.map_err(|error| AdminError::invalid_file(path, error))?;
+        let mut read = |name: &str| read_named(&directory.join(name));
+        let list = AcceptList::from_toml_with_warnings(&read_text(path)?, &mut read);
+        let (list, warnings) = list.map_err(|error| AdminError::invalid_file(path, error))?;
         let signature = customer.sign(&list.encode())?;
         let signed = SignedList::new(list, signature, &certificates_in(customer.certificate()));
-        signed.map(Self).map_err(invalid)
+        Ok((Self(signed.map_err(invalid)?), warnings))
     }
 
     /// Reads a signed list from a file, without checking who signed it.

@@ -1,10 +1,13 @@
 //! Attested custody: the accept list, and the verification of an HSM's evidence against it.
 
+mod boot;
+mod files;
 mod list;
 mod report;
 mod verify;
 mod verify_report;
 
+pub use boot::{BootEvent, MeasuredBoot, measure_boot};
 use casemate_protocol::messages::{Answer, Ask, Empty};
 pub use list::SignedAcceptList;
 pub(crate) use list::certificates_in;

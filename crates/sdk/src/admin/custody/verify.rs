@@ -2,7 +2,9 @@
 
 use casemate_client::{Client, Config};
 use casemate_crypto::{Hash, digest, random, verify_spki};
-use casemate_evidence::{Challenge, ChallengeSecret, Evidence, Offer, Refusal, Verified};
+use casemate_evidence::{
+    ALL_OFFERS_REQUEST, Challenge, ChallengeSecret, Evidence, Offer, Refusal, Verified,
+};
 use casemate_protocol::identity::{ClusterId, HsmId};
 use casemate_protocol::messages::{
     Answer, Ask, Attest, Attested, Creation, HostEvidence, JoinRequest,
@@ -66,14 +68,23 @@ fn attest(client: &Client, challenge: Vec<u8>) -> Result<(HostEvidence, Attested
 /// Runs the exchange with one host. `send` returns the host's part of the answer to a challenge, and the rest of it.
 /// Returns the new challenge's secret, the evidence, and that rest.
 pub(super) fn challenge<T>(
-    _list: &SignedAcceptList,
+    list: &SignedAcceptList,
     send: impl Fn(Vec<u8>) -> Result<(HostEvidence, T), AdminError>,
 ) -> Result<(ChallengeSecret, Vec<u8>, T), AdminError> {
-    let offer = send(Vec::new())?.0.offer;
+    let first = send(Vec::new())?.0.offer;
+    let offer = match list.list().choose_offer(&first).map_err(refused)? {
+        None => match send(ALL_OFFERS_REQUEST.to_vec()) {
+            // Release 0.4 has only its first endorsement key.
+            Err(error) if error.refusal() == Some(Error::Malformed) => Offer::decode(&first).ok(),
+            all => list.list().choose_offer(&all?.0.offer).map_err(refused)?,
+        },
+        listed => listed,
+    };
+    let offer = offer.ok_or(AdminError::UNEXPECTED)?;
     let mut secret = [0; 32];
     random::fill(&mut secret);
     let secret = ChallengeSecret::from_bytes(secret);
-    let challenge = Offer::decode(&offer).and_then(|offer| Challenge::new(&secret, &offer));
+    let challenge = Challenge::new(&secret, &offer);
     let (host, rest) = send(challenge.map_err(refused)?.encode())?;
     Ok((secret, host.evidence, rest))
 }
