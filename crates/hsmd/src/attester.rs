@@ -1,10 +1,11 @@
 //! Lets the state machine attest with the device that seals its secrets.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use casemate_evidence::{Challenge, Evidence, Offer};
 use casemate_hsm::Attester;
-use casemate_platform::Platform;
+use casemate_platform::{Platform, PlatformError};
 
 use crate::log;
 use crate::sealing_provider::SealingProvider;
@@ -30,11 +31,48 @@ impl Attester for Measured {
         self.0.measurement()
     }
 
+    fn all_offers(&self) -> Result<Vec<Offer>, String> {
+        self.0.all_offers().map_err(logged)
+    }
+
     fn attest(&self, challenge: &Challenge, binding: &[u8; 32]) -> Result<Evidence, String> {
-        self.0.attest(challenge, binding).map_err(|error| {
-            let cause = log::chain(&error);
-            tracing::warn!(cause, "cannot answer a challenge");
-            cause
-        })
+        self.0.attest(challenge, binding).map_err(logged)
+    }
+}
+
+fn logged(error: PlatformError) -> String {
+    let cause = log::chain(&error);
+    tracing::warn!(cause, "cannot answer a challenge");
+    cause
+}
+
+/// Presents a host but answers no challenge, for keys that the image cannot vouch for.
+pub(crate) struct WithoutEvidence<'a> {
+    host: &'a dyn Attester,
+    challenged: AtomicBool,
+}
+
+impl<'a> WithoutEvidence<'a> {
+    pub(crate) const fn new(host: &'a dyn Attester) -> Self {
+        Self { host, challenged: AtomicBool::new(false) }
+    }
+
+    pub(crate) fn was_challenged(&self) -> bool {
+        self.challenged.load(Ordering::Relaxed)
+    }
+}
+
+impl Attester for WithoutEvidence<'_> {
+    fn offer(&self) -> &Offer {
+        self.host.offer()
+    }
+
+    fn measurement(&self) -> &[u8] {
+        self.host.measurement()
+    }
+
+    fn attest(&self, _: &Challenge, _: &[u8; 32]) -> Result<Evidence, String> {
+        self.challenged.store(true, Ordering::Relaxed);
+        Err("these keys get no evidence".to_owned())
     }
 }

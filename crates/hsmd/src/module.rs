@@ -20,7 +20,7 @@ use crate::clock::Clock;
 use crate::configuration::{Configuration, Create, CustodyTerms, Join};
 use crate::peers::{Applicant, Identity, JoinError, PeerTls, identity, join};
 use crate::provider_port::{Phase, Progress};
-use crate::sealing_provider::{SealingError, SealingProvider};
+use crate::sealing_provider::{SealingError, SealingProvider, Unsealed};
 use crate::start::{StartError, StopReason};
 use crate::tpm::Tpm;
 
@@ -106,11 +106,7 @@ pub(crate) fn begin(
             let known = (joining.as_ref(), secrets.as_ref());
             join_cluster((&this, source), known, provider, (join, custody, stop), tpm, progress)?
         }
-        (Some(secrets), true, _) => {
-            let secrets =
-                Secrets::import(secrets.expose()).map_err(|_error| SealingError::Damaged)?;
-            (secrets, Kind::Existing)
-        }
+        (Some(stored), true, _) => (resume(provider, &stored)?, Kind::Existing),
         (Some(_), false, _) => return Err(StartError::LogMissing),
         (None, true, _) if !provider.was_creating() => return Err(StartError::SecretsMissing),
         (None, _, None) => return Err(StartError::Empty { path: path() }),
@@ -134,6 +130,13 @@ pub(crate) fn begin(
     Ok(Module { reader, applier, begin, node, told, tls })
 }
 
+/// Reads the stored secrets. Later writes keep their sealing key.
+fn resume(provider: &SealingProvider, stored: &Unsealed) -> Result<Secrets, SealingError> {
+    let secrets = Secrets::import(stored.expose()).map_err(|_error| SealingError::Damaged)?;
+    provider.resume(stored, Some(secrets.cluster()))?;
+    Ok(secrets)
+}
+
 /// Restores a cluster from a backup. Until all of it is on disk, it counts as an interrupted creation.
 fn from_backup(
     configuration: &Configuration,
@@ -141,6 +144,9 @@ fn from_backup(
     restored: Restored,
 ) -> Result<Module, StartError> {
     let secrets = restored.secrets();
+    if restored.is_attested() {
+        provider.bind(secrets.cluster())?;
+    }
     provider.create(&secrets.export())?;
     let node = secrets.node();
     let source = configuration.peer_socket().ip();
@@ -179,13 +185,16 @@ fn create_cluster(
         }
         None => casemate_hsm::create(&settings, this, &SystemEntropy, now)?,
     };
+    if custody.is_some() {
+        provider.bind(secrets.cluster())?;
+    }
     provider.create(&secrets.export())?;
     Ok((secrets, Kind::New { entry }))
 }
 
 fn join_cluster(
     (this, source): (&ThisHsm, IpAddr),
-    (joining, stored): (Option<&Secret>, Option<&Secret>),
+    (joining, stored): (Option<&Unsealed>, Option<&Unsealed>),
     provider: &SealingProvider,
     (settings, custody, stop): (&Join, Option<&CustodyTerms>, &Receiver<StopReason>),
     tpm: Option<Tpm>,
@@ -193,13 +202,19 @@ fn join_cluster(
 ) -> Result<(Secrets, Kind), StartError> {
     let joiner = match joining {
         Some(keys) => {
-            Joiner::import(keys.expose(), this.clone()).map_err(|_error| SealingError::Damaged)?
+            let joiner = Joiner::import(keys.expose(), this.clone());
+            let joiner = joiner.map_err(|_error| SealingError::Damaged)?;
+            provider.resume(keys, joiner.expected_cluster().map(|it| it.id()))?;
+            joiner
         }
         None => {
             let joiner = match custody.and_then(CustodyTerms::cluster_key_sha256) {
                 Some(cluster_key) => Joiner::attested(this.clone(), cluster_key)?,
                 None => Joiner::new(this.clone())?,
             };
+            if let Some(cluster) = joiner.expected_cluster() {
+                provider.bind(cluster.id())?;
+            }
             provider.write_joining(&joiner.export())?;
             joiner
         }
@@ -211,9 +226,7 @@ fn join_cluster(
     {
         // The peers have already met this HSM and do not repeat the handover, so use the stored secrets.
         (Err(JoinError::Refused(Error::HsmKnown)), Some(stored)) => {
-            let stored =
-                Secrets::import(stored.expose()).map_err(|_error| SealingError::Damaged)?;
-            return Ok((stored, Kind::Joining { told: Vec::new() }));
+            return Ok((resume(provider, stored)?, Kind::Joining { told: Vec::new() }));
         }
         (joined, _) => joined?,
     };

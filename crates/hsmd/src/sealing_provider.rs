@@ -9,7 +9,8 @@
 //!
 //! `tpm` uses a passphrase too, which systemd unseals and passes as a credential (docs/operate/tpm.md). The daemon
 //! therefore needs no access to the TPM, and the file format is the same. `measured` uses a key that no one else
-//! knows, so a file that opens was also written by this image on this host (docs/internals/evidence.md).
+//! knows, so a file that opens was also written by this image on this host (docs/internals/evidence.md). Under attested
+//! custody that key is *bound*: the TPM derives it from the cluster's id, so nobody can have obtained it earlier.
 //!
 //! **Invariant:** a directory with only one of `module.sealed` and a log has lost the other; it is never a cluster in
 //! the making. A new cluster's secrets stay in `module.creating` until its first log entry is durable. Each file is
@@ -18,7 +19,7 @@
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use casemate_cluster::testing;
 use casemate_crypto::{Hash, Secret, aes, digest, kdf, random};
@@ -26,6 +27,7 @@ use casemate_evidence::Kind;
 use casemate_keyfile::PendingFile;
 use casemate_platform::{Platform, PlatformError};
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
+use casemate_protocol::identity::ClusterId;
 
 use crate::configuration::Sealing;
 
@@ -46,6 +48,7 @@ const ROUNDS: u32 = 600_000;
 const PLAIN: u8 = 0;
 const PASSPHRASE: u8 = 1;
 const MEASURED: u8 = 2;
+const BOUND: u8 = 3;
 
 /// Why the secrets cannot be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -72,6 +75,10 @@ pub(crate) enum SealingError {
         "the HSM's secrets were not sealed by this image on this host: boot the earlier image and firmware, or replace the HSM; nothing was changed"
     )]
     OtherMeasurement,
+    #[error(
+        "the HSM's secrets are sealed for {0} but belong to another cluster, so this image did not write them: replace the HSM; nothing was changed"
+    )]
+    OtherCluster(ClusterId),
 }
 
 impl From<CanonicalError> for SealingError {
@@ -87,11 +94,26 @@ enum Protection {
     Measured(Arc<Platform>),
 }
 
+/// The contents of a file.
+pub(crate) struct Unsealed {
+    contents: Secret,
+    /// The cluster that its sealing key is bound to. Release 0.4 bound none.
+    cluster: Option<ClusterId>,
+}
+
+impl Unsealed {
+    pub(crate) fn expose(&self) -> &[u8] {
+        self.contents.expose()
+    }
+}
+
 /// Reads and writes the secrets.
 pub(crate) struct SealingProvider {
     directory: PathBuf,
     name: &'static str,
     protection: Protection,
+    /// The attested cluster of this process, and the sealing key of everything that it writes.
+    bound: OnceLock<(ClusterId, Secret)>,
     /// Serializes writes, which share one temporary file.
     writing: Mutex<()>,
 }
@@ -119,7 +141,8 @@ impl SealingProvider {
                 (name, Protection::Measured(Arc::new(platform)))
             }
         };
-        Ok(Self { directory: directory.to_owned(), name, protection, writing: Mutex::default() })
+        let (bound, writing) = Default::default();
+        Ok(Self { directory: directory.to_owned(), name, protection, bound, writing })
     }
 
     /// Seals under a passphrase that arrived after the start. It never replaces the measured key.
@@ -138,18 +161,46 @@ impl SealingProvider {
         }
     }
 
+    /// Seals all later writes under the key of an attested cluster. Only the `measured` provider has such keys.
+    pub(crate) fn bind(&self, cluster: ClusterId) -> Result<(), SealingError> {
+        let Some(platform) = self.platform() else { return Ok(()) };
+        let key = platform.cluster_sealing_key(cluster).map_err(SealingError::Platform)?;
+        let (bound, _) = self.bound.get_or_init(|| (cluster, key));
+        if *bound == cluster { Ok(()) } else { Err(SealingError::OtherCluster(cluster)) }
+    }
+
+    /// Continues under the key of a file, whose contents belong to `cluster`.
+    ///
+    /// Without the comparison, the key of any earlier cluster would serve to plant keys for a later one.
+    pub(crate) fn resume(
+        &self,
+        file: &Unsealed,
+        cluster: Option<ClusterId>,
+    ) -> Result<(), SealingError> {
+        match file.cluster {
+            None => Ok(()),
+            Some(stated) if file.cluster == cluster => self.bind(stated),
+            Some(stated) => Err(SealingError::OtherCluster(stated)),
+        }
+    }
+
+    /// Whether writes are sealed under the key of one cluster.
+    pub(crate) fn is_bound(&self) -> bool {
+        self.bound.get().is_some()
+    }
+
     /// Returns the name that the status shows.
     pub(crate) const fn name(&self) -> &'static str {
         self.name
     }
 
     /// Reads the secrets, if they exist.
-    pub(crate) fn read(&self) -> Result<Option<Secret>, SealingError> {
+    pub(crate) fn read(&self) -> Result<Option<Unsealed>, SealingError> {
         self.load(FILE)
     }
 
     /// Reads a joining HSM's keys, if they exist.
-    pub(crate) fn read_joining(&self) -> Result<Option<Secret>, SealingError> {
+    pub(crate) fn read_joining(&self) -> Result<Option<Unsealed>, SealingError> {
         self.load(JOINING)
     }
 
@@ -158,7 +209,7 @@ impl SealingProvider {
     }
 
     /// Reads the witness's identity, if it exists.
-    pub(crate) fn read_witness(&self) -> Result<Option<Secret>, SealingError> {
+    pub(crate) fn read_witness(&self) -> Result<Option<Unsealed>, SealingError> {
         self.load(WITNESS)
     }
 
@@ -177,7 +228,7 @@ impl SealingProvider {
         Ok(std::fs::File::open(&self.directory)?.sync_all()?)
     }
 
-    fn load(&self, name: &str) -> Result<Option<Secret>, SealingError> {
+    fn load(&self, name: &str) -> Result<Option<Unsealed>, SealingError> {
         let bytes = match std::fs::read(self.directory.join(name)) {
             Ok(bytes) => Secret::from_vec(bytes),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -189,7 +240,10 @@ impl SealingProvider {
             return Err(SealingError::Damaged);
         }
         let mut reader = Reader::new(content, DOMAIN)?;
-        let secrets = match (reader.u8()?, &self.protection) {
+        let form = reader.u8()?;
+        let cluster =
+            (form == BOUND).then(|| reader.fixed().map(ClusterId::from_bytes)).transpose()?;
+        let contents = match (form, &self.protection) {
             (PLAIN, Protection::Plain) => Secret::from_slice(reader.bytes()?),
             (PASSPHRASE, Protection::Passphrase(passphrase)) => {
                 let salt: [u8; 32] = reader.fixed()?;
@@ -198,16 +252,21 @@ impl SealingProvider {
                 let opened = aes::open_gcm_once(key.expose(), DOMAIN.as_bytes(), reader.bytes()?);
                 opened.map_err(|_error: casemate_crypto::Error| SealingError::WrongPassphrase)?
             }
-            (MEASURED, Protection::Measured(platform)) => {
-                let key = platform.sealing_key(DOMAIN);
+            (MEASURED | BOUND, Protection::Measured(platform)) => {
+                let key = match cluster {
+                    Some(cluster) => {
+                        platform.cluster_sealing_key(cluster).map_err(SealingError::Platform)?
+                    }
+                    None => platform.sealing_key(DOMAIN),
+                };
                 let opened = aes::open_gcm_once(key.expose(), DOMAIN.as_bytes(), reader.bytes()?);
                 opened.map_err(|_error: casemate_crypto::Error| SealingError::OtherMeasurement)?
             }
-            (PLAIN | PASSPHRASE | MEASURED, _) => return Err(SealingError::OtherProvider),
+            (PLAIN | PASSPHRASE | MEASURED | BOUND, _) => return Err(SealingError::OtherProvider),
             _ => return Err(SealingError::Damaged),
         };
         reader.finish()?;
-        Ok(Some(secrets))
+        Ok(Some(Unsealed { contents, cluster }))
     }
 
     /// Whether a cluster's creation was interrupted.
@@ -259,7 +318,17 @@ impl SealingProvider {
                 writer.u8(PASSPHRASE).fixed(&salt).u32(ROUNDS).bytes(&sealed);
             }
             Protection::Measured(platform) => {
-                writer.u8(MEASURED).bytes(&encrypt(&platform.sealing_key(DOMAIN), secrets)?);
+                let sealed = match self.bound.get() {
+                    Some((cluster, key)) => {
+                        writer.u8(BOUND).fixed(cluster.as_bytes());
+                        encrypt(key, secrets)?
+                    }
+                    None => {
+                        writer.u8(MEASURED);
+                        encrypt(&platform.sealing_key(DOMAIN), secrets)?
+                    }
+                };
+                writer.bytes(&sealed);
             }
         }
         let content = Secret::from_vec(writer.finish());

@@ -158,6 +158,7 @@ impl StartError {
                 | SealingError::NoPassphrase { .. }
                 | SealingError::NoCredential
                 | SealingError::OtherMeasurement
+                | SealingError::OtherCluster(_)
                 | SealingError::WrongPassphrase
                 | SealingError::Platform(_),
             ) => 2,
@@ -304,6 +305,9 @@ pub(crate) fn serve(
         provider.joined()?;
     }
     expect_loopback(configuration, reader.is_dev())?;
+    if reader.is_attested() && !provider.is_bound() {
+        tracing::warn!("the sealing key does not depend on the cluster: replace this HSM");
+    }
     clock.wait_for_comparison(CLOCK_COMPARISON_TIMEOUT);
     clock.not_before(reader.applied_time());
     #[cfg(feature = "testing")]

@@ -127,8 +127,9 @@ fn load_or_create(
     provider: &SealingProvider,
 ) -> Result<Witness, StartError> {
     if let Some(stored) = provider.read_witness()? {
-        let witness = Witness::import(stored.expose());
-        return Ok(witness.map_err(|_error| SealingError::Damaged)?);
+        let witness = Witness::import(stored.expose()).map_err(|_error| SealingError::Damaged)?;
+        provider.resume(&stored, witness.expected_cluster().map(|it| it.id()))?;
+        return Ok(witness);
     }
     if has_log(disk.as_ref())? || provider.has_module() {
         let path = configuration.data_directory.display().to_string();
@@ -138,6 +139,9 @@ fn load_or_create(
         Some(cluster_key) => Witness::attested(cluster_key)?,
         None => Witness::new()?,
     };
+    if let Some(cluster) = witness.expected_cluster() {
+        provider.bind(cluster.id())?;
+    }
     provider.write_witness(&witness.export())?;
     Ok(witness)
 }

@@ -3,7 +3,7 @@
 use std::fs;
 
 use casemate_crypto::digest::sha256;
-use casemate_evidence::tpm::{Point, TpmEvidence, qualifying_data, sized};
+use casemate_evidence::tpm::{EndorsementKey, Point, TpmEvidence, qualifying_data, sized};
 use casemate_evidence::{AcceptList, Challenge, ChallengeSecret, Evidence, Offer, Refusal};
 use casemate_platform::{Platform, PlatformError};
 use casemate_tests::Tpm;
@@ -70,7 +70,8 @@ fn another_value_of_any_pcr_is_refused_by_name() {
         let message = refusal(&list, evidence.clone()).unwrap().to_string();
         let part = if [0, 2, 7].contains(&index) { "firmware" } else { "image" };
         let expected = format!("the {part} is not on the list: PCR {index} is ");
-        assert!(message.starts_with(&expected) && !message.contains(','), "{message}");
+        assert!(message.starts_with(&expected) && message.matches("PCR").count() == 1, "{message}");
+        assert!(message.contains(&format!("the closest entry is \"{part} ")), "{message}");
         let claimed = TpmEvidence { pcrs: listed.pcrs.clone(), ..evidence };
         assert_eq!(refusal(&list, claimed), Some(Refusal::BadSignature));
     }
@@ -100,7 +101,8 @@ fn another_tpm_with_the_same_pcrs_is_refused_whichever_endorsement_key_it_claims
 /// Answers a challenge with tpm2-tools alone, and an attestation key with these attributes.
 fn answer_with_tools(tpm: &Tpm, attributes: &str, selection: &str) -> Option<TpmEvidence> {
     let file = |name: &str| tpm.socket().with_file_name(name);
-    let point = |name| Point::from_public_area(&fs::read(file(name)).unwrap()).unwrap();
+    // The files start with the length of the public area.
+    let area = |name| fs::read(file(name)).unwrap().split_off(2);
     tool(tpm, "tpm2_createek -G ecc -c ek.ctx -u ek.pub");
     let attributes =
         format!("fixedtpm|fixedparent|sensitivedataorigin|userwithauth|noda|{attributes}");
@@ -111,8 +113,8 @@ fn answer_with_tools(tpm: &Tpm, attributes: &str, selection: &str) -> Option<Tpm
         ),
     );
     let keys = casemate_evidence::tpm::HostKeys {
-        endorsement: point("ek.pub"),
-        attestation: point("ak.pub"),
+        endorsement: EndorsementKey::from_public_area(&area("ek.pub")).unwrap(),
+        attestation: Point::from_public_area(&area("ak.pub")).unwrap(),
     };
 
     let Challenge { nonce, credential } =

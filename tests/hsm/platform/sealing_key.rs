@@ -4,6 +4,7 @@ use std::fs;
 
 use casemate_crypto::{Hash, hmac};
 use casemate_platform::Platform;
+use casemate_protocol::identity::ClusterId;
 use casemate_tests::Tpm;
 
 use crate::{booted, open, tool};
@@ -71,6 +72,21 @@ fn other_code_on_the_same_tpm_cannot_derive_the_key() {
     let refused = derive_with_tools(&tpm, ATTRIBUTES, "").unwrap_err();
     assert!(refused.contains("authValue or authPolicy is not available"), "{refused}");
     assert_ne!(derive_with_tools(&tpm, &format!("{ATTRIBUTES}|userwithauth"), "").unwrap(), key);
+}
+
+#[test]
+fn the_tpm_itself_derives_a_clusters_key_from_its_id() {
+    let directory = tempfile::tempdir().unwrap();
+    let tpm = booted(directory.path(), 1);
+    let key = open(&tpm).cluster_sealing_key(ClusterId::from_bytes(*b"0123456789")).unwrap();
+    tool(&tpm, "tpm2_flushcontext --transient-object");
+    tool(&tpm, &format!("tpm2_createpolicy --policy-pcr -l {PCRS} -L policy"));
+    tool(&tpm, &format!("tpm2_createprimary -C o -G hmac -a {ATTRIBUTES} -L policy -c key.ctx"));
+    fs::write(directory.path().join("label"), "casemate/cluster-sealing-key/v10123456789").unwrap();
+    assert_eq!(
+        tool(&tpm, &format!("tpm2_hmac -c key.ctx -g sha256 -p pcr:{PCRS} label")),
+        key.expose()
+    );
 }
 
 #[test]

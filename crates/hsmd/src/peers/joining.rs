@@ -14,7 +14,7 @@ use tokio::runtime::Runtime;
 
 use super::link::ask_to_join;
 use super::tls::PeerTls;
-use crate::attester::{self, Unmeasured};
+use crate::attester::{self, Unmeasured, WithoutEvidence};
 use crate::configuration::Address;
 use crate::notify::notify;
 use crate::sealing_provider::SealingProvider;
@@ -30,6 +30,10 @@ pub(crate) enum JoinError {
     Refused(Error),
     #[error("the cluster's accept list does not cover this host: {0}")]
     NotAccepted(String),
+    #[error(
+        "this member's keys are not sealed for the cluster, so they get no evidence: release 0.4 wrote them, or someone prepared them earlier. Empty the data directory and join again"
+    )]
+    UnboundKeys,
     #[error("failed to send the join request")]
     Io(#[from] std::io::Error),
     #[error(transparent)]
@@ -48,6 +52,8 @@ const ATTEMPTS_PER_LOG_LINE: usize = 150;
 pub(crate) struct Applicant<'a> {
     tls: &'a PeerTls,
     attested: Option<(ExpectedCluster, Arc<dyn Attester>)>,
+    /// Whether the keys are sealed for the expected cluster. If not, only an earlier admission lets them in.
+    is_bound: bool,
 }
 
 impl<'a> Applicant<'a> {
@@ -58,7 +64,7 @@ impl<'a> Applicant<'a> {
         provider: &SealingProvider,
     ) -> Result<Self, Unmeasured> {
         let attested = expected.map(|it| Ok((it, attester::of(provider).ok_or(Unmeasured)?)));
-        Ok(Self { tls, attested: attested.transpose()? })
+        Ok(Self { tls, attested: attested.transpose()?, is_bound: provider.is_bound() })
     }
 
     /// Sends the request to one address. The inner error is a text for the log, and the outer one is final.
@@ -74,7 +80,17 @@ impl<'a> Applicant<'a> {
             JoinAnswer::decode(answer.as_slice()).map_err(|_error| INVALID_RESPONSE.to_owned())
         };
         let answer = match &self.attested {
-            Some((cluster, attester)) => cluster.exchange(request, attester.as_ref(), send),
+            Some((cluster, attester)) if self.is_bound => {
+                cluster.exchange(request, attester.as_ref(), send)
+            }
+            Some((cluster, attester)) => {
+                let silent = WithoutEvidence::new(attester.as_ref());
+                let answer = cluster.exchange(request, &silent, send);
+                if silent.was_challenged() {
+                    return Err(JoinError::UnboundKeys);
+                }
+                answer
+            }
             None => send(request),
         };
         match answer {

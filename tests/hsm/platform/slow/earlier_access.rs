@@ -1,0 +1,131 @@
+//! What someone gains who could use a host's TPM, with the listed PCR values, before the cluster existed.
+
+use std::fs;
+
+use casemate_crypto::digest::sha256;
+use casemate_crypto::{Secret, aes};
+use casemate_hsm::{Joiner, ThisHsm, Witness};
+use casemate_platform::Platform;
+use casemate_protocol::canonical::{Reader, Writer};
+use casemate_protocol::identity::{ClusterId, HsmId};
+use casemate_tests::{Build, until};
+
+use super::{Running, cluster_key_sha256, create};
+use crate::site::{Machine, Site, verify_hsm};
+
+const DOMAIN: &str = "casemate/module-secrets/v1";
+const OWN_CLUSTER: ClusterId = ClusterId::from_bytes([1; 10]);
+
+fn platform(machine: &Machine) -> Platform {
+    Platform::open(Some(&machine.directory.join("tpm.sock"))).unwrap()
+}
+
+/// The key that names no cluster, and that of a cluster of their own.
+fn keys_known_earlier(machine: &Machine) -> [Secret; 2] {
+    let platform = platform(machine);
+    [platform.sealing_key(DOMAIN), platform.cluster_sealing_key(OWN_CLUSTER).unwrap()]
+}
+
+/// Whether the key decrypts a file whose header names this cluster.
+fn opens(machine: &Machine, file: &str, cluster: ClusterId, key: &Secret) -> bool {
+    let bytes = fs::read(machine.directory.join("data").join(file)).unwrap();
+    let mut reader = Reader::new(&bytes, DOMAIN).unwrap();
+    assert_eq!((reader.u8(), reader.fixed()), (Ok(3), Ok(*cluster.as_bytes())));
+    aes::open_gcm_once(key.expose(), DOMAIN.as_bytes(), reader.bytes().unwrap()).is_ok()
+}
+
+/// Leaves only this file in the data directory.
+fn plant(machine: &Machine, file: &str, header: Option<ClusterId>, key: &Secret, keys: &Secret) {
+    let (mut writer, mut sealed) = (Writer::new(DOMAIN), Vec::new());
+    aes::seal_gcm_once(key.expose(), DOMAIN.as_bytes(), keys.expose(), &mut sealed).unwrap();
+    match header {
+        Some(cluster) => writer.u8(3).fixed(cluster.as_bytes()),
+        None => writer.u8(2),
+    };
+    let (content, data) = (writer.bytes(&sealed).finish(), machine.directory.join("data"));
+    drop(fs::remove_dir_all(&data));
+    fs::create_dir(&data).unwrap();
+    fs::write(data.join(file), [&content[..], &sha256(&[&content])].concat()).unwrap();
+}
+
+#[test]
+fn no_earlier_key_opens_the_secrets_of_a_first_joined_or_restored_hsm() {
+    let site = Site::new();
+    let mut machines = [1, 2, 3].map(|number| site.idle_machine(number, 1));
+    let earlier = machines.each_ref().map(keys_known_earlier);
+    site.sign_list(1, &machines.each_ref());
+    let [first, joined, restored] = &mut machines;
+    let (daemon, join) = create(&site, first, |it| Running::on_tpm(Build::Plain, first, it));
+    site.casemate("cluster backup --output file.backup");
+    joined.start_with(&join);
+    site.user(joined);
+    drop(daemon);
+    restored.start_with("restore = true");
+    let address = restored.address(2223);
+    site.casemate(&format!(
+        "cluster restore file.backup --key recovery.key --address {address} --accept-list list-1.pem"
+    ));
+    site.user(restored);
+
+    let cluster = ClusterId::of_digest(&cluster_key_sha256(&site));
+    for (machine, earlier) in machines.iter_mut().zip(earlier) {
+        machine.boot(1);
+        let actual = platform(machine).cluster_sealing_key(cluster).unwrap();
+        assert!(opens(machine, "module.sealed", cluster, &actual));
+        assert!(!earlier.iter().any(|key| opens(machine, "module.sealed", cluster, key)));
+    }
+}
+
+#[test]
+fn keys_that_were_sealed_under_an_earlier_key_get_no_evidence() {
+    let site = Site::new();
+    let [first, target] = [1, 2].map(|number| site.idle_machine(number, 1));
+    let [unbound, own] = keys_known_earlier(&target);
+    site.sign_list(1, &[&first, &target]);
+    let (_first, join) = create(&site, &first, |it| Running::on_tpm(Build::Plain, &first, it));
+    let (digest, version) = (cluster_key_sha256(&site), env!("CARGO_PKG_VERSION").to_owned());
+    let this = ThisHsm {
+        id: HsmId::from_bytes([0; 10]),
+        address: target.address(2223),
+        peer_address: target.address(2224),
+        zone: "a".to_owned(),
+        version,
+        protection: String::new(),
+    };
+    for (file, keys, role) in [
+        ("module.joining", Joiner::attested(this, digest).unwrap().export(), ""),
+        ("witness.sealed", Witness::attested(digest).unwrap().export(), "witness = true\n"),
+    ] {
+        for (header, key, cause) in [
+            (None, &unbound, "they get no evidence"),
+            (Some(OWN_CLUSTER), &own, "belong to another cluster"),
+            (Some(ClusterId::of_digest(&digest)), &own, "not sealed by this image"),
+        ] {
+            plant(&target, file, header, key, &keys);
+            Running::on_tpm(Build::Plain, &target, &format!("{role}{join}")).wait_for_exit();
+            assert!(target.log().contains(cause), "{file}, {cause}: {}", target.log());
+        }
+    }
+    assert_eq!(site.status()["hsms"].as_array().unwrap().len(), 1);
+}
+
+/// Its disk could be one that was prepared for a cluster key of someone's choice.
+#[test]
+fn a_first_hsm_that_read_its_keys_from_the_disk_is_not_verified() {
+    let site = Site::new();
+    let mut first = site.idle_machine(1, 1);
+    site.sign_list(1, &[&first]);
+    let [anchor, list] = ["ca.crt", "list-1.pem"].map(|name| site.path(name));
+    let settings =
+        format!("[create]\n[custody]\ntrust_anchor = {anchor:?}\naccept_list = {list:?}");
+    for starts in 1..=2 {
+        first.boot(1);
+        first.start_with(&settings);
+        until("the HSM", || (first.log().matches("ready listen").count() == starts).then_some(()));
+    }
+    site.casemate(&format!(
+        "cluster initialize --address {} --csr cluster.csr",
+        first.address(2223)
+    ));
+    site.expect_failure(&verify_hsm(&first, "list-1.pem"), "restarted");
+}
