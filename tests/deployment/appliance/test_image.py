@@ -19,6 +19,13 @@ def test_the_root_holds_three_programs_and_nothing_writable(image, tmp_path):
     assert {name for name, mode in modes.items() if mode == "-r-xr-xr-x" and ".so" not in name} == {"init", "bin/casemate-hsmd", "bin/mke2fs"}
 
 
+def test_the_default_image_has_the_drivers_of_current_servers(default_image, tmp_path):
+    run("objcopy", "--dump-section", f".initrd={tmp_path}/initrd", default_image.efi, tmp_path / "copy")
+    archive = subprocess.check_output(["zstd", "-dc", tmp_path / "initrd"])
+    listing = subprocess.check_output(["cpio", "--list", "--quiet"], input=archive).decode()
+    assert [name for name in ("smartpqi", "mpi3mr", "ice", "vmd") if f"-{name}.ko\n" not in listing] == []
+
+
 def test_other_drivers_change_the_measurements(image, default_image):
     assert all(default_image.expected[pcr] != image.expected[pcr] for pcr in ("pcr4", "pcr9", "pcr11"))
 
