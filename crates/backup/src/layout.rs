@@ -36,6 +36,11 @@ impl Stream {
         Self { generation, name: name.into() }
     }
 
+    /// Whether it is a customer's cluster, which a front end may have to restore by itself.
+    pub(crate) fn is_customers(&self) -> bool {
+        self.name.starts_with("cluster-")
+    }
+
     pub(crate) fn folder(&self) -> String {
         format!("{}/{}", generation_folder(self.generation), self.name)
     }

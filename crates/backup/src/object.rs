@@ -6,6 +6,14 @@
 //! header    = JSON, with the object's name, SHA-256(body) and SHA-256(the predecessor's header)
 //! body      = DEFLATE(content), sealed for the recovery key with the name as the context
 //! ```
+//!
+//! The HSMs have already encrypted a customer's cluster, and front ends must read it without the
+//! recovery key. If the header names a `reader`:
+//!
+//! ```text
+//! body       = length (u16) ‖ object key, sealed as above ‖ AES-256-GCM(object key, DEFLATE(content))
+//! object key = HMAC-SHA-256(reader key, name)
+//! ```
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,7 +22,7 @@ use std::str::FromStr;
 
 use casemate_crypto::digest::sha256;
 use casemate_crypto::ed25519::{self, KEY_BYTES, SIGNATURE_BYTES, Scheme};
-use casemate_crypto::{Secret, hybrid};
+use casemate_crypto::{Hash, Secret, aes, hmac, hybrid};
 use flate2::Compression;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
@@ -26,6 +34,7 @@ use crate::{Error, Result};
 
 const MAGIC: &[u8; 8] = b"CSMTOBJ1";
 const DOMAIN: &[u8] = b"casemate/backup-object/v1";
+const READER_DOMAIN: &[u8] = b"casemate/backup-reader/v1";
 const PREFIX_BYTES: usize = MAGIC.len() + KEY_BYTES + SIGNATURE_BYTES + 4;
 const HEADER_BYTES_MAX: usize = 4 << 20;
 /// A longer backup is cut into several objects, which bounds memory on both sides.
@@ -55,6 +64,15 @@ pub(crate) struct Header {
     pub(crate) recipient: String,
     /// SHA-256 of the body.
     pub(crate) body: String,
+    /// SHA-256 of the reader key, if that opens the body too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) reader: Option<String>,
+    /// In a chain's first restore point: the incarnations from which the cluster was restored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) lineage: Option<String>,
+    /// In a claim: the public recovery key, in hexadecimal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) recovery_key: Option<String>,
 }
 
 /// What an object completes.
@@ -114,8 +132,24 @@ pub(crate) enum Fault {
     Unlinked,
 }
 
-/// The keys with which an installation writes. They cannot decrypt.
+/// Opens the objects of customers' clusters, and no others.
+#[derive(Clone)]
+pub(crate) struct ReaderKey(Zeroizing<[u8; 32]>);
+
+impl ReaderKey {
+    pub(crate) fn fingerprint(&self) -> String {
+        fingerprint(&*self.0)
+    }
+
+    fn object_key(&self, name: &str) -> Secret {
+        Secret::from_slice(hmac::sign(Hash::Sha256, &*self.0, &[name.as_bytes()]).as_ref())
+    }
+}
+
+/// The keys with which an installation writes. They decrypt neither its files, its database nor
+/// its service clusters.
 pub struct Identity {
+    reader: ReaderKey,
     signing_key: ed25519::PrivateKey,
     recovery_key: Vec<u8>,
 }
@@ -134,7 +168,8 @@ impl Identity {
     #[must_use]
     pub fn new(secret: &[u8], recovery_key: Vec<u8>) -> Self {
         let seed = Zeroizing::new(sha256(&[DOMAIN, secret]));
-        Self { signing_key: ed25519::PrivateKey::from_seed(&seed), recovery_key }
+        let reader = ReaderKey(Zeroizing::new(sha256(&[READER_DOMAIN, secret])));
+        Self { reader, signing_key: ed25519::PrivateKey::from_seed(&seed), recovery_key }
     }
 
     /// What a restore must be told to trust.
@@ -147,14 +182,35 @@ impl Identity {
         fingerprint(&self.recovery_key)
     }
 
+    pub(crate) fn recovery_key(&self) -> &[u8] {
+        &self.recovery_key
+    }
+
+    pub(crate) const fn reader(&self) -> &ReaderKey {
+        &self.reader
+    }
+
+    fn encrypt(&self, header: &Header, plaintext: &[u8]) -> Result<Vec<u8>> {
+        let name = header.name.as_bytes();
+        let seal = |it| hybrid::seal(&self.recovery_key, name, it).map_err(Error::other);
+        if header.reader.is_none() {
+            return seal(plaintext);
+        }
+        let key = self.reader.object_key(&header.name);
+        let sealed = seal(key.expose())?;
+        let length = u16::try_from(sealed.len()).map_err(Error::other)?;
+        let mut body = [&length.to_be_bytes()[..], &sealed].concat();
+        aes::seal_gcm_once(key.expose(), name, plaintext, &mut body).map_err(Error::other)?;
+        Ok(body)
+    }
+
     /// Fills in the header's `recipient` and `body`.
     pub(crate) fn seal(&self, header: Header, content: &[u8], compress: bool) -> Result<Sealed> {
         let level = if compress { Compression::fast() } else { Compression::none() };
         let mut encoder = DeflateEncoder::new(Vec::with_capacity(content.len() + 1024), level);
         encoder.write_all(content)?;
         let deflated = Zeroizing::new(encoder.finish()?);
-        let body = hybrid::seal(&self.recovery_key, header.name.as_bytes(), &deflated)
-            .map_err(Error::other)?;
+        let body = self.encrypt(&header, &deflated)?;
         let header = Header { recipient: self.recipient(), body: fingerprint(&body), ..header };
         let header = serde_json::to_vec(&header)?;
         let length = u32::try_from(header.len()).ok().filter(|_| header.len() <= HEADER_BYTES_MAX);
@@ -215,15 +271,46 @@ impl Verified {
         object: &[u8],
         key: &hybrid::PrivateKey,
     ) -> std::result::Result<Secret, Fault> {
-        let body = object.get(self.body_offset..).filter(|it| fingerprint(it) == self.header.body);
-        let deflated = key.open(self.header.name.as_bytes(), body.ok_or(Fault::Changed)?);
-        let deflated = deflated.or(Err(Fault::Changed))?;
-        let mut content = Vec::new();
-        let mut decoder = DeflateDecoder::new(deflated.expose()).take(CONTENT_BYTES_MAX as u64 + 1);
-        let complete = decoder.read_to_end(&mut content).is_ok_and(|it| it <= CONTENT_BYTES_MAX);
-        let content = Secret::from_vec(content);
-        if complete { Ok(content) } else { Err(Fault::Changed) }
+        let unseal = |sealed: &[u8]| key.open(self.header.name.as_bytes(), sealed).ok();
+        let deflated = match self.header.reader {
+            None => self.body(object).and_then(unseal),
+            Some(_) => self.decrypt_shared(object, unseal),
+        };
+        deflated.as_ref().and_then(inflate).ok_or(Fault::Changed)
     }
+
+    /// Like [`Self::open`], for an object that names this reader.
+    pub(crate) fn open_as(
+        &self,
+        object: &[u8],
+        reader: &ReaderKey,
+    ) -> std::result::Result<Secret, Fault> {
+        let deflated = self.decrypt_shared(object, |_| Some(reader.object_key(&self.header.name)));
+        deflated.as_ref().and_then(inflate).ok_or(Fault::Changed)
+    }
+
+    fn body<'a>(&self, object: &'a [u8]) -> Option<&'a [u8]> {
+        object.get(self.body_offset..).filter(|it| fingerprint(it) == self.header.body)
+    }
+
+    /// `object_key` is given the sealed key.
+    fn decrypt_shared(
+        &self,
+        object: &[u8],
+        object_key: impl FnOnce(&[u8]) -> Option<Secret>,
+    ) -> Option<Secret> {
+        let (length, rest) = self.body(object)?.split_first_chunk()?;
+        let (sealed, ciphertext) = rest.split_at_checked(u16::from_be_bytes(*length).into())?;
+        let name = self.header.name.as_bytes();
+        aes::open_gcm_once(object_key(sealed)?.expose(), name, ciphertext).ok()
+    }
+}
+
+fn inflate(deflated: &Secret) -> Option<Secret> {
+    let mut content = Vec::new();
+    let mut decoder = DeflateDecoder::new(deflated.expose()).take(CONTENT_BYTES_MAX as u64 + 1);
+    let complete = decoder.read_to_end(&mut content).is_ok_and(|it| it <= CONTENT_BYTES_MAX);
+    Some(Secret::from_vec(content)).filter(|_| complete)
 }
 
 #[cfg(test)]
@@ -234,16 +321,17 @@ mod tests {
 
     use super::*;
 
-    fn sealed(content: &[u8]) -> (Vec<u8>, Signer, hybrid::PrivateKey) {
+    fn sealed(content: &[u8], has_reader: bool) -> (Vec<u8>, Signer, hybrid::PrivateKey) {
         let key = hybrid::PrivateKey::generate().unwrap();
         let identity = Identity::new(b"secret", key.public_key().to_vec());
-        let header = Header { name: "a".into(), ..Header::default() };
+        let reader = has_reader.then(|| identity.reader().fingerprint());
+        let header = Header { name: "a".into(), reader, ..Header::default() };
         (identity.seal(header, content, true).unwrap().bytes, identity.signer(), key)
     }
 
     #[test]
     fn another_name_signer_or_key_is_refused() {
-        let (object, signer, _) = sealed(b"content");
+        let (object, signer, _) = sealed(b"content", false);
         assert_eq!(verify("b", &object, signer).unwrap_err(), Fault::Misplaced("a".into()));
         assert_eq!(verify("a", &object, Signer([0; 32])).unwrap_err(), Fault::Foreign(signer));
         let other = hybrid::PrivateKey::generate().unwrap();
@@ -252,8 +340,19 @@ mod tests {
     }
 
     #[test]
+    fn a_reader_key_opens_only_the_objects_that_name_it() {
+        let open = |has_reader, secret: &[u8]| {
+            let (object, signer, _) = sealed(b"content", has_reader);
+            let identity = Identity::new(secret, Vec::new());
+            verify("a", &object, signer).unwrap().open_as(&object, identity.reader())
+        };
+        assert_eq!(open(true, b"secret").unwrap().expose(), b"content");
+        assert!(open(true, b"other").is_err() && open(false, b"secret").is_err());
+    }
+
+    #[test]
     fn content_beyond_the_limit_is_not_inflated() {
-        let (object, signer, key) = sealed(&vec![0; CONTENT_BYTES_MAX + 1]);
+        let (object, signer, key) = sealed(&vec![0; CONTENT_BYTES_MAX + 1], false);
         assert!(verify("a", &object, signer).unwrap().open(&object, &key).is_err());
     }
 
@@ -270,10 +369,11 @@ mod tests {
             content in prop::collection::vec(any::<u8>(), 0..200),
             at: Index,
             in_prefix: bool,
+            has_reader: bool,
             removed in prop_oneof![0..4_usize, Just(usize::MAX)],
             inserted in prop::collection::vec(any::<u8>(), 0..4),
         ) {
-            let (object, signer, key) = sealed(&content);
+            let (object, signer, key) = sealed(&content, has_reader);
             let open = |bytes: &[u8]| verify("a", bytes, signer)?.open(bytes, &key);
             let opened = open(&object).unwrap();
             prop_assert_eq!(opened.expose(), &content);

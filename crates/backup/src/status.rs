@@ -6,6 +6,7 @@ use casemate_database::Database;
 use serde::{Deserialize, Serialize};
 
 use crate::Result;
+use crate::layout::Place;
 
 const NOTE: &str = "backup/status";
 
@@ -42,6 +43,9 @@ pub(crate) struct Published {
 pub(crate) struct PublishedStream {
     /// By the database's clock, so that the lag grows while no front end ships.
     pub(crate) confirmed: Option<i64>,
+    /// The generation and place of the newest restore point, for the next front end to look for.
+    #[serde(default)]
+    pub(crate) stored: Option<(u64, Place)>,
     pub(crate) error: Option<String>,
 }
 

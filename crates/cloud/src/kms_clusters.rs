@@ -38,6 +38,13 @@ impl KmsClusters {
         }
     }
 
+    /// Deletes the stores' interfaces now. A command must not leave that to a runtime that is
+    /// about to shut down.
+    pub(crate) fn close(&self) {
+        let interfaces = std::mem::take(&mut *self.interfaces());
+        interfaces.values().for_each(|interface| drop(interface.take_endpoint()));
+    }
+
     fn interfaces(&self) -> MutexGuard<'_, BTreeMap<String, Arc<StoreInterface>>> {
         self.interfaces.lock().unwrap_or_else(PoisonError::into_inner)
     }

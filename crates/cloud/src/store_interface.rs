@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io;
 use std::mem::ManuallyDrop;
 use std::net::TcpStream;
+use std::sync::{Mutex, PoisonError};
 
 use casemate_control_plane::driver::Endpoint;
 use nix::sched::{CloneFlags, setns};
@@ -14,14 +15,19 @@ use tokio::runtime::Handle;
 pub(crate) struct StoreInterface {
     pub(crate) cluster_id: String,
     namespace: File,
-    endpoint: Option<Endpoint>,
+    endpoint: Mutex<Option<Endpoint>>,
     runtime: Handle,
 }
 
 impl StoreInterface {
     pub(crate) fn new(cluster_id: String, endpoint: Endpoint, runtime: Handle) -> io::Result<Self> {
         let namespace = File::open(endpoint.namespace_path())?;
-        Ok(Self { cluster_id, namespace, endpoint: Some(endpoint), runtime })
+        Ok(Self { cluster_id, namespace, endpoint: Mutex::new(Some(endpoint)), runtime })
+    }
+
+    /// Dropping the endpoint deletes the interface, and blocks.
+    pub(crate) fn take_endpoint(&self) -> Option<Endpoint> {
+        self.endpoint.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     /// A socket stays in the namespace that it was created in. A short-lived thread creates it, so
@@ -40,8 +46,9 @@ impl StoreInterface {
 
 impl Drop for StoreInterface {
     fn drop(&mut self) {
+        let Some(endpoint) = self.take_endpoint() else { return };
         // A runtime that is shutting down discards the closure. The next sweep then cleans up.
-        let endpoint = ManuallyDrop::new(self.endpoint.take());
+        let endpoint = ManuallyDrop::new(endpoint);
         self.runtime.spawn_blocking(move || drop(ManuallyDrop::into_inner(endpoint)));
     }
 }

@@ -27,6 +27,8 @@ pub use installation::census::UnknownDaemon;
 pub use installation::deletions::DeletionState;
 pub use installation::health::{ClusterHealth, Failure, JobState, MaintenanceState};
 pub use installation::hosted::{BackupKeys, HostedCluster};
-pub use reconciler::{Adoption, Reconciler, Recovery, RestoreOutcome, WrittenBackup};
+pub use reconciler::{
+    Adoption, Reconciler, Recovery, RestoreOutcome, RestoredCredentials, WrittenBackup, copies,
+};
 pub use settings::{ApiSettings, Quotas};
 pub use site::error::HostingError;

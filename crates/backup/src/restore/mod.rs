@@ -1,5 +1,6 @@
 //! Reads a restore point from the store. It never writes to the store.
 
+pub(crate) mod copies;
 pub(crate) mod history;
 mod import;
 mod plan;
@@ -23,7 +24,7 @@ use zeroize::Zeroizing;
 
 use crate::catalog::{Catalog, PARALLEL_REQUESTS};
 use crate::layout::{FILES, METADATA};
-use crate::object::{Fault, OBJECT_BYTES_MAX, fingerprint};
+use crate::object::{Fault, OBJECT_BYTES_MAX, ReaderKey, fingerprint};
 use crate::{Error, Files, Signer, Store};
 
 /// How often the search for a consistent point steps back before it gives up.
@@ -100,12 +101,22 @@ pub struct Plan {
     pub damage: Vec<Damage>,
 }
 
+/// What [`Archive::download`] has fetched, so that it is not read again.
+struct Download {
+    generation: u64,
+    at: Option<i64>,
+    choice: Choice,
+    paths: BTreeMap<String, PathBuf>,
+}
+
 /// The backups of one installation. The methods block.
 pub struct Archive {
     catalog: Catalog,
     /// By fingerprint.
     keys: BTreeMap<String, hybrid::PrivateKey>,
+    reader: Option<ReaderKey>,
     corrupt: BTreeMap<String, Fault>,
+    last: Option<Download>,
 }
 
 impl Archive {
@@ -122,7 +133,8 @@ impl Archive {
             key.map(|key| (fingerprint(key.public_key()), key)).map_err(Error::other)
         };
         let keys = keys.iter().map(convert).collect::<crate::Result<_>>()?;
-        Ok(Self { catalog: Catalog { store, runtime, signer }, keys, corrupt: BTreeMap::new() })
+        let catalog = Catalog { store, runtime, signer };
+        Ok(Self { catalog, keys, reader: None, corrupt: BTreeMap::new(), last: None })
     }
 
     /// Downloads a restore point into `directory`, and keeps what an earlier call has finished.
@@ -147,7 +159,7 @@ impl Archive {
             };
             let cursor = last.verified.header.cursor.as_deref().unwrap_or_default();
             let times = choice.streams.values().filter_map(|it| it.last()).map(Object::time);
-            return Ok(Plan {
+            let plan = Plan {
                 generation,
                 skipped,
                 time: times.max().unwrap_or_default(),
@@ -155,14 +167,32 @@ impl Archive {
                 position: serde_json::from_str(cursor).map_err(Error::from)?,
                 files: Files::decode(&files)?,
                 metadata,
-                clusters,
-                damage: choice.damage,
-            });
+                clusters: clusters.clone(),
+                damage: choice.damage.clone(),
+            };
+            self.last = Some(Download { generation, at: selection.at, choice, paths: clusters });
+            return Ok(plan);
         }
     }
 
     fn planner(&self, generation: u64, at: Option<i64>) -> Planner<'_> {
-        Planner { catalog: &self.catalog, generation, corrupt: &self.corrupt, at }
+        Planner {
+            catalog: &self.catalog,
+            generation,
+            corrupt: &self.corrupt,
+            at,
+            skips_ends: false,
+        }
+    }
+
+    fn reader_of(&self, object: &Object) -> Option<&ReaderKey> {
+        let named = object.verified.header.reader.as_ref()?;
+        self.reader.as_ref().filter(|reader| reader.fingerprint() == *named)
+    }
+
+    fn can_open(&self, object: &Object) -> bool {
+        self.keys.contains_key(&object.verified.header.recipient)
+            || self.reader_of(object).is_some()
     }
 
     /// The newest generation with a restore point in time, and the generations after it.
@@ -226,7 +256,7 @@ impl Archive {
         progress: &dyn Fn(u64, u64),
     ) -> Result<Fetched> {
         let all = || choice.streams.values().flatten();
-        if all().any(|it| !self.keys.contains_key(&it.verified.header.recipient)) {
+        if all().any(|it| !self.can_open(it)) {
             return Err(RestoreError::OtherKey(generation));
         }
         let (total, mut done) = (all().map(|it| it.listed.size).sum(), 0);
@@ -281,7 +311,11 @@ impl Archive {
         for object in objects {
             let bytes = runtime.block_on(reads.next()).transpose()?.unwrap_or_default();
             let key = self.keys.get(&object.verified.header.recipient).ok_or(Fault::Changed);
-            match key.and_then(|key| object.verified.open(&bytes, key)) {
+            let content = match self.reader_of(object) {
+                Some(reader) => object.verified.open_as(&bytes, reader),
+                None => key.and_then(|key| object.verified.open(&bytes, key)),
+            };
+            match content {
                 Ok(content) => out.write_all(content.expose())?,
                 Err(fault) => {
                     self.corrupt.insert(object.listed.name.clone(), fault);

@@ -40,6 +40,8 @@ pub(super) struct Planner<'a> {
     /// Objects whose header is intact but whose body is not.
     pub(super) corrupt: &'a BTreeMap<String, Fault>,
     pub(super) at: Option<i64>,
+    /// Looks for the last copy of a cluster whose stream has ended.
+    pub(super) skips_ends: bool,
 }
 
 fn needs<'a>(objects: &'a [Object], stream: &'a str) -> impl Iterator<Item = (i64, Option<Place>)> {
@@ -83,7 +85,7 @@ impl Planner<'_> {
     }
 
     /// The newest intact restore point in time, with the objects before it.
-    fn choose_point(
+    pub(super) fn choose_point(
         &self,
         name: &str,
         needed: Option<Place>,
@@ -97,7 +99,10 @@ impl Planner<'_> {
         for &chain in chains.iter().rev() {
             let mut walk = self.walk(&stream, chain, needed)?;
             faults.extend(walk.fault.map(|(place, fault)| (place, fault, walk.intact_until)));
-            let wanted = |it: &Object| self.includes(it.time()) || Some(it.place) <= needed;
+            let wanted = |it: &Object| {
+                let is_skipped = self.skips_ends && it.verified.header.end == End::Stream;
+                !is_skipped && (self.includes(it.time()) || Some(it.place) <= needed)
+            };
             if let Some(last) = walk.objects.iter().rposition(|it| it.is_point() && wanted(it)) {
                 walk.objects.truncate(last + 1);
                 chosen = walk.objects;

@@ -3,15 +3,33 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::Thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use super::presence::Surroundings;
 use crate::layout::{METADATA, Place};
 use crate::object::Needs;
 use crate::status::Published;
 
+/// After this time, a stream whose first attempt has not ended shows as having no backup.
+const FIRST_ATTEMPT: Duration = Duration::from_secs(5);
+const LOST: &str = "objects have left the backup store, and a new chain is replacing them";
+
+/// Whether a restore would find what a stream has shipped.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Integrity {
+    #[default]
+    Intact,
+    /// The stream must start a new chain.
+    Lost,
+    /// The new chain has no restore point yet.
+    Replacing,
+}
+
 #[derive(Default)]
 struct Progress {
     thread: Option<Thread>,
+    registered: Option<Instant>,
+    integrity: Integrity,
     /// The newest restore point in the store.
     place: Option<Place>,
     /// The store has every write before this moment.
@@ -25,6 +43,11 @@ struct State {
     streams: BTreeMap<String, Progress>,
     /// Whether `streams` names every stream.
     is_complete: bool,
+    generation: u64,
+    /// The stream that wrote last.
+    last_writer: Option<String>,
+    /// When a stream last found objects missing.
+    loss: Option<Instant>,
     second_writer: Option<String>,
     error: Option<String>,
 }
@@ -42,7 +65,44 @@ impl Board {
     }
 
     pub(super) fn register(&self, stream: &str, thread: Thread) {
-        self.change(stream, |progress| progress.thread = Some(thread));
+        self.change(stream, |progress| {
+            (progress.thread, progress.registered) = (Some(thread), Some(Instant::now()));
+        });
+    }
+
+    pub(super) fn set_generation(&self, generation: u64) {
+        self.lock().generation = generation;
+    }
+
+    /// Withdraws what was confirmed of a stream, until it has a new chain.
+    pub(super) fn lose(&self, stream: &str) {
+        self.change(stream, |progress| {
+            (progress.integrity, progress.confirmed) = (Integrity::Lost, None);
+            progress.error = Some(LOST.into());
+        });
+    }
+
+    /// Makes every stream check its objects now.
+    pub(super) fn announce_loss(&self) {
+        self.lock().loss = Some(Instant::now());
+        self.wake_all();
+    }
+
+    /// Returns whether the stream must start a new chain, once for each loss.
+    pub(super) fn begin_replacement(&self, stream: &str) -> bool {
+        self.change(stream, |progress| {
+            let is_lost = progress.integrity == Integrity::Lost;
+            if is_lost {
+                progress.integrity = Integrity::Replacing;
+            }
+            is_lost
+        })
+    }
+
+    pub(super) fn surroundings(&self, stream: &str) -> Surroundings {
+        let state = self.lock();
+        let wrote_last = state.last_writer.as_ref().is_none_or(|it| it == stream);
+        Surroundings { streams: state.streams.len(), wrote_last, loss: state.loss }
     }
 
     pub(super) fn mark_complete(&self) {
@@ -72,9 +132,16 @@ impl Board {
 
     /// Without a place, the source is inactive.
     pub(super) fn succeeded(&self, stream: &str, began: Instant, place: Option<Place>) {
+        if place.is_some() && place != self.place(stream) {
+            self.lock().last_writer = Some(stream.into());
+        }
         let recovered = self.change(stream, |progress| {
-            (progress.confirmed, progress.inactive) = (Some(began), place.is_none());
             progress.place = place.or(progress.place);
+            if progress.integrity == Integrity::Lost {
+                return false;
+            }
+            progress.integrity = Integrity::Intact;
+            (progress.confirmed, progress.inactive) = (Some(began), place.is_none());
             progress.error.take().is_some()
         });
         if recovered {
@@ -137,7 +204,8 @@ impl Board {
             .collect()
     }
 
-    /// Updates the status. A stream that has not been confirmed keeps its earlier time.
+    /// Updates the status. A stream that has not been confirmed keeps its earlier time, unless the
+    /// store has lost objects of it.
     pub(super) fn publish(&self, status: &mut Published, now: i64) {
         let state = self.lock();
         if state.is_complete {
@@ -147,13 +215,19 @@ impl Board {
         status.error.clone_from(&state.error);
         status.streams.entry(METADATA.into()).or_default();
         for (name, progress) in &state.streams {
+            let is_overdue = progress.registered.is_some_and(|it| it.elapsed() > FIRST_ATTEMPT);
             if progress.inactive {
                 status.streams.remove(name);
-            } else if progress.confirmed.is_some() || progress.error.is_some() {
+            } else if progress.confirmed.is_some() || progress.error.is_some() || is_overdue {
                 let age =
                     progress.confirmed.and_then(|it| it.elapsed().as_millis().try_into().ok());
                 let stream = status.streams.entry(name.clone()).or_default();
-                stream.confirmed = age.map(|age: i64| now - age).or(stream.confirmed);
+                let earlier = stream.confirmed.filter(|_| progress.integrity == Integrity::Intact);
+                stream.confirmed = age.map(|age: i64| now - age).or(earlier);
+                if progress.integrity == Integrity::Intact {
+                    let stored = progress.place.map(|place| (state.generation, place));
+                    stream.stored = stored.or(stream.stored);
+                }
                 stream.error.clone_from(&progress.error);
             }
         }

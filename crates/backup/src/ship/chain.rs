@@ -48,6 +48,10 @@ pub(crate) struct Chain {
     /// The size of the objects up to the first restore point.
     base_bytes: u64,
     ended: bool,
+    /// The fingerprint of the reader key, if that opens every object of the chain.
+    reader: Option<String>,
+    /// The store has shown the objects before this sequence number, some time after their upload.
+    checked: u64,
     /// What this process has recorded in the chain.
     needs: Needs,
     /// The last object, until the store has confirmed it. It is the whole backlog: nothing more is
@@ -67,6 +71,8 @@ impl Chain {
             base: None,
             base_bytes: 0,
             ended: false,
+            reader: stream.is_customers().then(|| writer.identity.reader().fingerprint()),
+            checked: 0,
             needs: Needs::new(),
             unconfirmed: None,
         }
@@ -98,7 +104,10 @@ impl Chain {
             }
             let Some(point) = point.zip(last.header.cursor) else { break };
             let full = listing.range(..=last.header.base.map_or(0, |base| base.sequence));
+            let new = Self::new(writer, stream, number);
             let chain = Self {
+                reader: last.header.reader.filter(|it| Some(it) == new.reader.as_ref()),
+                checked: listing.len() as u64,
                 base_bytes: full.map(|(_, object)| object.size).sum(),
                 next: Place { chain: number, sequence: listing.len() as u64 },
                 bytes: listing.values().map(|object| object.size).sum(),
@@ -106,7 +115,7 @@ impl Chain {
                 point: Some(point),
                 base: last.header.base,
                 ended: last.header.end == End::Stream,
-                ..Self::new(writer, stream, number)
+                ..new
             };
             return Ok((chain, highest));
         }
@@ -125,12 +134,14 @@ impl Chain {
         self.ended
     }
 
-    /// Whether a new chain should replace this one. A chain without increments never ages.
+    /// Whether a new chain should replace this one. A chain without increments never ages, but a
+    /// customer's chain that front ends cannot read is replaced at once.
     pub(crate) fn is_outgrown(&self, now: i64, age_max: i64) -> bool {
         self.base.is_some_and(|base| {
             let increments = self.bytes.saturating_sub(self.base_bytes);
             increments > self.base_bytes.max(INCREMENT_BYTES_MIN)
                 || self.next.sequence > base.sequence + INCREMENTS_MAX
+                || (self.stream.is_customers() && self.reader.is_none())
                 || (increments > 0 && now - base.time > age_max)
         })
     }
@@ -142,6 +153,28 @@ impl Chain {
             Some(_) => Err(Error::Diverged(format!("another writer has created {name}"))),
             None => Ok(()),
         }
+    }
+
+    /// How many objects the store has confirmed.
+    fn length(&self) -> u64 {
+        self.next.sequence - u64::from(self.unconfirmed.is_some())
+    }
+
+    pub(crate) fn has_unchecked(&self) -> bool {
+        self.checked < self.length()
+    }
+
+    /// Whether the store still has the last object, and those written since the previous call.
+    pub(crate) fn has_newest(&mut self) -> Result<bool> {
+        let (catalog, length) = (&self.writer.catalog, self.length());
+        for sequence in self.checked.min(length.saturating_sub(1))..length {
+            let name = self.stream.object(Place { sequence, ..self.next });
+            if catalog.runtime.block_on(catalog.store.get(&name, 0))?.is_none() {
+                return Ok(false);
+            }
+            self.checked = sequence + 1;
+        }
+        Ok(true)
     }
 
     /// Whether the store still has all objects, judging by their number and size.
@@ -165,7 +198,7 @@ impl Chain {
         Upload { chain: self, content: Zeroizing::default(), first: true }
     }
 
-    /// `header` gives `first` and `end`, and for a restore point its `cursor` and `needs`.
+    /// `header` gives `first` and `end`, and for a restore point its `cursor`, `needs` and `lineage`.
     fn append(&mut self, mut header: Header, content: &[u8]) -> Result<()> {
         self.confirm()?;
         let (name, time) = (self.stream.object(self.next), (self.writer.clock)()?);
@@ -176,8 +209,8 @@ impl Chain {
         header.needs.retain(|stream, place| self.needs.get(stream) != Some(place));
         let (needs, end) = (header.needs.clone(), header.end);
         let cursor = point.as_ref().map(|(_, cursor)| cursor.clone());
-        let previous = self.previous.clone();
-        let header = Header { name: name.clone(), time, previous, cursor, base, ..header };
+        let (previous, reader) = (self.previous.clone(), self.reader.clone());
+        let header = Header { name: name.clone(), time, previous, cursor, base, reader, ..header };
         // The other streams are encrypted already, or small.
         let sealed = self.writer.identity.seal(header, content, self.stream.name == METADATA)?;
 
@@ -207,8 +240,14 @@ impl Upload<'_> {
     }
 
     /// Ends a backup that is a restore point.
-    pub(crate) fn finish(self, cursor: String, needs: Needs) -> Result<()> {
-        self.end(Header { end: End::Point, cursor: Some(cursor), needs, ..Header::default() })
+    pub(crate) fn finish(
+        self,
+        cursor: String,
+        needs: Needs,
+        lineage: Option<String>,
+    ) -> Result<()> {
+        let cursor = Some(cursor);
+        self.end(Header { end: End::Point, cursor, needs, lineage, ..Header::default() })
     }
 
     /// Ends a full backup that needs an increment to become a restore point.

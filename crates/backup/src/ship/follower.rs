@@ -26,6 +26,16 @@ pub(crate) trait Source: Send {
         Ok(())
     }
 
+    /// Fails if a full backup must not supersede the chain that ends at `cursor`.
+    fn check_history(&self, _cursor: &str) -> Result<()> {
+        Ok(())
+    }
+
+    /// What a chain records about the origin of the state at `cursor`.
+    fn lineage(&self, _cursor: &str) -> Result<Option<String>> {
+        Ok(None)
+    }
+
     /// Another reader of the same source.
     fn duplicate(&self) -> Box<dyn Source>;
 }
@@ -145,7 +155,11 @@ impl Follower {
                 self.broken_off = Some((Instant::now(), pause.min(RETRY_MAX)));
             }
             match outcome? {
-                Outcome::Written { cursor, needs } => upload.finish(cursor, needs)?,
+                Outcome::Written { cursor: next, needs } => {
+                    let lineage =
+                        if cursor.is_some() { None } else { self.source.lineage(&next)? };
+                    upload.finish(next, needs, lineage)?;
+                }
                 Outcome::Inactive => return Ok(None),
                 Outcome::Unchanged if cursor.is_some() => {}
                 Outcome::NewChain if cursor.is_some() => {
@@ -180,10 +194,10 @@ impl Follower {
     /// therefore always take the newest chain that has one.
     fn switch_to(&mut self, renewed: Renewed) -> Result<()> {
         let Renewed { mut chain, cursor, needs } = renewed;
-        let mut upload = chain.upload();
+        let (mut upload, lineage) = (chain.upload(), self.source.lineage(&cursor)?);
         let finished = match self.source.read(Some(&cursor), &mut upload)? {
-            Outcome::Written { cursor, needs } => upload.finish(cursor, needs),
-            Outcome::Unchanged => upload.finish(cursor, needs),
+            Outcome::Written { cursor, needs } => upload.finish(cursor, needs, lineage),
+            Outcome::Unchanged => upload.finish(cursor, needs, lineage),
             _ => return Err(Error::other("the source changed too much during the full backup")),
         };
         // Even an upload that failed may have arrived, and then the old chain is superseded.
@@ -221,13 +235,22 @@ impl Follower {
         self.chain.check_end()
     }
 
-    /// Starts a new chain if objects have left the store. Call it after a successful `ship`.
-    pub(crate) fn replace_if_incomplete(&mut self) -> Result<()> {
-        if !self.chain.is_complete()? {
-            tracing::error!(stream = self.stream.name, "objects have left the backup store");
-            self.start_chain();
-        }
-        Ok(())
+    /// The current chain, to ask the store about it.
+    pub(crate) const fn chain(&mut self) -> &mut Chain {
+        &mut self.chain
+    }
+
+    /// Numbers later chains above `chain`, which the store has lost.
+    pub(crate) fn skip_to(&mut self, chain: u64) {
+        self.highest = self.highest.max(chain);
+    }
+
+    /// Starts a new chain, and returns the newest restore point that the store has until then.
+    pub(crate) fn replace_chain(&mut self) -> Result<Option<Place>> {
+        self.chain.cursor().map(|cursor| self.source.check_history(cursor)).transpose()?;
+        let stored = Chain::resume(&self.writer, &self.stream)?.0.place();
+        self.start_chain();
+        Ok(stored)
     }
 
     /// Records that the source is gone, so that retention can delete the stream's chains.

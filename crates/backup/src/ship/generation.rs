@@ -20,6 +20,11 @@ pub async fn claim_new_generation(database: &Database) -> Result<()> {
     Ok(database.set_note(NOTE, None).await?)
 }
 
+/// The generation that this database has claimed.
+pub async fn own_generation(database: &Database) -> Result<Option<u64>> {
+    Ok(database.note(NOTE).await?.and_then(|note| note.split(' ').next()?.parse().ok()))
+}
+
 /// The generation that the database names, if this store has its claim and it is encrypted for the
 /// current recovery key.
 pub(super) fn current(writer: &Writer, database: &Database) -> Result<Option<u64>> {
@@ -36,7 +41,9 @@ pub(super) fn current(writer: &Writer, database: &Database) -> Result<Option<u64
 fn marker(writer: &Writer, name: &str) -> Result<(Bytes, String)> {
     // Makes the claims of two copies of an installation differ.
     let cursor = Some(hex::encode(Secret::random(16).expose()));
-    let header = Header { name: name.into(), time: (writer.clock)()?, cursor, ..Header::default() };
+    let (time, recovery_key) =
+        ((writer.clock)()?, Some(hex::encode(writer.identity.recovery_key())));
+    let header = Header { name: name.into(), time, cursor, recovery_key, ..Header::default() };
     let sealed = writer.identity.seal(header, &[], false)?;
     Ok((sealed.bytes.into(), sealed.digest))
 }

@@ -8,6 +8,7 @@ pub(crate) mod chain;
 pub(crate) mod follower;
 mod generation;
 pub(crate) mod permit;
+mod presence;
 pub(crate) mod retention;
 mod sources;
 mod term;
@@ -19,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use casemate_database::Database;
 use casemate_sdk::provider::Connection;
-pub use generation::claim_new_generation;
+pub use generation::{claim_new_generation, own_generation};
 use term::Term;
 use tokio::runtime::Handle;
 
@@ -51,10 +52,14 @@ pub trait Host: Send + Sync {
     fn clusters(&self) -> Result<Vec<HostedCluster>>;
     /// Connects to one of a cluster's HSMs. `None` if it is not active or has no backup recipient.
     fn connect(&self, cluster: &str) -> Result<Option<Connection>>;
+    /// Describes the incarnations from which `incarnation` of a cluster was restored.
+    fn lineage(&self, cluster: &str, incarnation: &str) -> Result<String>;
     /// The time in Unix milliseconds, if several clocks agree on it and deletions may run.
     fn deletion_time(&self) -> Option<i64>;
     /// Records that retention has deleted this folder.
     fn chain_deleted(&self, folder: &str);
+    /// Records that objects have left this stream's folder, and that a new chain replaces them.
+    fn objects_lost(&self, folder: &str);
 }
 
 /// Everything that a shipper works with.
@@ -161,7 +166,7 @@ impl LeaseHolder {
                 let status = runtime.block_on(Published::read(database))?.unwrap_or_default();
                 tracing::info!(holder, "this front end ships the backup");
                 Held {
-                    term: Term::start(&self.settings, asked + LEASE_TERM)?,
+                    term: Term::start(&self.settings, asked + LEASE_TERM, &status)?,
                     renewed: asked,
                     status,
                 }

@@ -2,6 +2,9 @@
 //!
 //! A chain expires when a complete later chain is older than the period, both by the time in its
 //! signed header and by the store's own. The newest chain of a stream therefore never expires.
+//! Nor does it with its generation, as long as its cluster has HSMs and no later chain.
+
+use std::collections::BTreeSet;
 
 use crate::Result;
 use crate::catalog::{Catalog, has_gap};
@@ -13,6 +16,8 @@ pub(crate) struct Retention<'a> {
     pub(crate) cutoff: i64,
     /// Told of each deleted chain.
     pub(crate) deleted: &'a dyn Fn(&str),
+    /// Whether a stream's cluster has HSMs.
+    pub(crate) is_hosted: &'a dyn Fn(&str) -> bool,
 }
 
 impl Retention<'_> {
@@ -20,17 +25,21 @@ impl Retention<'_> {
     pub(crate) fn prune(&self, current: u64, with_older: bool) -> Result<()> {
         let oldest = if with_older { 0 } else { current };
         let mut is_superseded = false;
+        // The streams that later generations hold for the whole period.
+        let mut covered = BTreeSet::new();
         let mut result = Ok(());
         for &generation in self.catalog.generations()?.range(oldest..=current).rev() {
             let mut covers_period = false;
             for name in self.catalog.streams(generation)? {
                 let stream = Stream::new(generation, &name);
-                let kept =
-                    if is_superseded { Some(u64::MAX) } else { self.oldest_needed(&stream)? };
+                let is_needed =
+                    !is_superseded || (self.is_hosted)(&name) && !covered.contains(&name);
+                let kept = if is_needed { self.oldest_needed(&stream)? } else { Some(u64::MAX) };
                 covers_period |= name == METADATA && kept.is_some();
                 // A write-once store refuses until its own period ends. Other streams may be older.
                 let deleted = self.delete_before(&stream, kept.unwrap_or(0));
                 result = result.and(deleted);
+                covered.extend(kept.map(|_| name));
             }
             is_superseded |= covers_period;
         }

@@ -117,6 +117,11 @@ impl Source for MetadataSource {
         }
     }
 
+    fn check_history(&self, cursor: &str) -> Result<()> {
+        let _context = self.0.settings.runtime.enter();
+        self.since(cursor).map(drop)
+    }
+
     fn shipped(&mut self, cursor: &str) -> Result<()> {
         let (settings, position) = (&self.0.settings, serde_json::from_str::<Position>(cursor)?);
         Ok(settings.runtime.block_on(settings.database.mark_shipped(&position))?)
@@ -125,6 +130,10 @@ impl Source for MetadataSource {
     fn duplicate(&self) -> Box<dyn Source> {
         Box::new(Self(Arc::clone(&self.0)))
     }
+}
+
+fn parse_link(cursor: &str) -> Result<Link> {
+    Link::from_header(hex::decode(cursor).map_err(Error::other)?).map_err(Error::other)
 }
 
 /// A cluster's backup files, as its HSMs encrypt and sign them.
@@ -162,8 +171,7 @@ impl ClusterSource {
             }
             return self.write(download, out).inspect(|_| self.last_full = Some(Instant::now()));
         };
-        let link = Link::from_header(hex::decode(cursor).map_err(Error::other)?);
-        let link = link.map_err(Error::other)?;
+        let link = parse_link(cursor)?;
         if !link.can_continue() {
             return self.without_increments(hsm, &link);
         }
@@ -202,6 +210,11 @@ impl Source for ClusterSource {
         let outcome = self.read_from(&mut hsm, cursor, out)?;
         self.connection = Some(hsm);
         Ok(outcome)
+    }
+
+    fn lineage(&self, cursor: &str) -> Result<Option<String>> {
+        let incarnation = hex::encode(parse_link(cursor)?.incarnation().as_bytes());
+        self.term.settings.host.lineage(&self.id, &incarnation).map(Some)
     }
 
     fn duplicate(&self) -> Box<dyn Source> {

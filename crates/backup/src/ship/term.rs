@@ -11,11 +11,13 @@ use super::board::Board;
 use super::chain::Writer;
 use super::follower::{Follower, Source};
 use super::permit::Permit;
+use super::presence::Schedule;
 use super::retention::Retention;
 use super::sources::{ClusterSource, FilesSource, MetadataSource};
 use super::{Settings, generation};
 use crate::catalog::Catalog;
-use crate::layout::{FILES, METADATA, Stream};
+use crate::layout::{FILES, METADATA, Place, Stream};
+use crate::status::Published;
 use crate::{Error, Result, claim_new_generation};
 
 const TICK: Duration = Duration::from_secs(1);
@@ -37,6 +39,8 @@ pub(super) struct Term {
     /// The clusters that have HSMs.
     hosted: Mutex<BTreeSet<String>>,
     renewing: Arc<AtomicBool>,
+    /// The generation and place that earlier terms had reached, until the stream is resumed.
+    expected: Mutex<BTreeMap<String, (u64, Place)>>,
 }
 
 /// Is due at first, and then at an interval.
@@ -51,7 +55,11 @@ impl Timer {
 }
 
 impl Term {
-    pub(super) fn start(settings: &Arc<Settings>, until: Instant) -> Result<Arc<Self>> {
+    pub(super) fn start(
+        settings: &Arc<Settings>,
+        until: Instant,
+        status: &Published,
+    ) -> Result<Arc<Self>> {
         let Settings { store, runtime, identity, .. } = &**settings;
         let (catalog, source) = (
             Catalog { store: store.clone(), runtime: runtime.clone(), signer: identity.signer() },
@@ -63,7 +71,10 @@ impl Term {
             clock: Box::new(move || Ok(source.runtime.block_on(source.database.now())?)),
             permit: Permit::until(until),
         };
+        let expected =
+            status.streams.iter().filter_map(|(name, it)| Some((name.clone(), it.stored?)));
         let term = Arc::new(Self {
+            expected: Mutex::new(expected.collect()),
             settings: Arc::clone(settings),
             board: Board::default(),
             writer: Arc::new(writer),
@@ -141,6 +152,7 @@ impl Term {
 
     /// Runs a thread for each stream until the term ends. It does not wait for the store.
     fn supervise(self: &Arc<Self>, generation: u64) -> Result<()> {
+        self.board.set_generation(generation);
         // A cluster may have gone while no front end shipped.
         let mut stored = self.writer.catalog.streams(generation)?;
         self.spawn("backup-watch", move |term| term.watch(generation))?;
@@ -201,6 +213,7 @@ impl Term {
         self.board.register(name, std::thread::current());
         let (mut follower, mut gone) = (None, None);
         let mut timers = [(); 2].map(|()| Timer(Some(Instant::now())));
+        let mut schedule = Schedule::new(Instant::now());
         while !self.has_ended() {
             let began = Instant::now();
             gone = gone.or(Some(began)).filter(|_| !self.is_hosted(name));
@@ -213,7 +226,10 @@ impl Term {
                     self.board.succeeded(name, began, None);
                     Ok(false)
                 }
-                None => self.ship(follower, name, &mut timers).map(|()| false),
+                None => {
+                    self.check_presence(follower, stream, &mut schedule)?;
+                    self.ship(follower, stream, &mut timers).map(|()| false)
+                }
             });
             match result {
                 Ok(true) => return self.board.remove(name),
@@ -233,14 +249,67 @@ impl Term {
     ) -> Result<&'a mut Follower> {
         let resumed = match follower.take() {
             Some(resumed) => resumed,
-            None => Follower::resume(&self.writer, stream.clone(), self.source(&stream.name))
-                .inspect(|resumed| self.board.resumed(&stream.name, resumed.place()))?,
+            None => self.resume(stream)?,
         };
         Ok(follower.insert(resumed))
     }
 
-    fn ship(&self, follower: &mut Follower, name: &str, timers: &mut [Timer; 2]) -> Result<()> {
-        let (began, [watch, audit]) = (Instant::now(), timers);
+    fn resume(self: &Arc<Self>, stream: &Stream) -> Result<Follower> {
+        let name = &stream.name;
+        let mut follower = Follower::resume(&self.writer, stream.clone(), self.source(name))?;
+        self.board.resumed(name, follower.place());
+        let expected = self.expected.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
+        if let Some((generation, place)) = expected
+            && (generation, Some(place)) > (stream.generation, follower.place())
+            && self.is_hosted(name)
+        {
+            follower.skip_to(place.chain);
+            self.report_loss(stream);
+        }
+        Ok(follower)
+    }
+
+    fn report_loss(&self, stream: &Stream) {
+        tracing::error!(stream = stream.name, "objects have left the backup store");
+        self.board.lose(&stream.name);
+        self.board.announce_loss();
+        self.settings.host.objects_lost(&stream.folder());
+    }
+
+    /// Starts a new chain if the store has lost objects. It needs no answer from a cluster.
+    fn check_presence(
+        &self,
+        follower: &mut Follower,
+        stream: &Stream,
+        schedule: &mut Schedule,
+    ) -> Result<()> {
+        let (name, now) = (stream.name.as_str(), Instant::now());
+        let others = self.board.surroundings(name);
+        if schedule.is_due(now, follower.chain().has_unchecked(), others) {
+            if !follower.chain().has_newest()? {
+                self.report_loss(stream);
+            }
+            schedule.note_check(now, others);
+        }
+        if self.board.begin_replacement(name) {
+            let stored = follower.replace_chain().inspect_err(|_| self.board.lose(name))?;
+            self.board.resumed(name, stored);
+            if name != METADATA {
+                // Its chain names the lost objects, and a restore would insist on them.
+                self.board.lose(METADATA);
+                self.board.wake(METADATA);
+            }
+        }
+        Ok(())
+    }
+
+    fn ship(
+        &self,
+        follower: &mut Follower,
+        stream: &Stream,
+        timers: &mut [Timer; 2],
+    ) -> Result<()> {
+        let (name, began, [watch, audit]) = (stream.name.as_str(), Instant::now(), timers);
         let place = follower.ship()?;
         self.board.succeeded(name, began, place);
         if place.is_none() || !watch.is_due(WATCH_INTERVAL) {
@@ -251,8 +320,8 @@ impl Term {
         if is_audit || name == METADATA {
             follower.check_sole_writer()?;
         }
-        if is_audit {
-            follower.replace_if_incomplete()?;
+        if is_audit && !follower.chain().is_complete()? {
+            self.report_loss(stream);
         }
         let days = self.settings.retention_days;
         let days = if days == 0 { CHAIN_DAYS_MAX } else { days.min(CHAIN_DAYS_MAX) };
@@ -288,10 +357,17 @@ impl Term {
 
     fn prune(&self, generation: u64, now: i64) {
         let Settings { host, retention_days, .. } = &*self.settings;
+        let hosted = match host.clusters() {
+            Ok(hosted) => hosted,
+            Err(error) => {
+                return tracing::warn!(%error, "expired backups stay in the store for now");
+            }
+        };
         let retention = Retention {
             catalog: &self.writer.catalog,
             cutoff: now - i64::from(*retention_days) * DAY_MILLIS,
             deleted: &|chain| host.chain_deleted(chain),
+            is_hosted: &|stream| hosted.iter().any(|it| it.id == stream),
         };
         if let Err(error) = retention.prune(generation, !self.board.has_second_writer()) {
             tracing::warn!(%error, "expired backups stay in the store for now");

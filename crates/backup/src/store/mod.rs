@@ -2,6 +2,7 @@
 
 mod config;
 mod events;
+mod hedging;
 mod s3;
 
 use std::path::PathBuf;
@@ -85,11 +86,24 @@ impl Store {
         tokio::time::timeout(TIMEOUT, checked).await.unwrap_or_else(|_| Err(late()))
     }
 
-    /// Returns `false`, and writes nothing, if the name is taken.
+    /// A request that transfers about `bytes`, and that is repeated if a bucket answers slowly.
+    async fn hedged<T, F>(&self, bytes: u64, attempt: impl Fn() -> F) -> Result<T>
+    where
+        F: Future<Output = object_store::Result<T>>,
+    {
+        let delays = if self.directory.is_some() { &[] } else { hedging::delays(bytes) };
+        self.request(hedging::hedge(delays, attempt)).await
+    }
+
+    /// Returns `false` if the name is taken, possibly by an earlier attempt of this call.
     pub(crate) async fn create(&self, name: &str, bytes: Bytes) -> Result<bool> {
-        self.request(async {
-            match self.objects.put_opts(&name.into(), bytes.into(), PutMode::Create.into()).await {
-                Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
+        let path = Path::from(name);
+        self.hedged(bytes.len() as u64, || async {
+            match self.objects.put_opts(&path, bytes.clone().into(), PutMode::Create.into()).await {
+                // S3 also reports a conflict with an upload that is under way and may yet fail.
+                Err(conflict @ object_store::Error::AlreadyExists { .. }) => {
+                    self.objects.head(&path).await.map(|_| false).or(Err(conflict))
+                }
                 result => result.map(|_| true),
             }
         })
@@ -113,7 +127,7 @@ impl Store {
 
     /// The first `limit` bytes of an object, if it exists.
     pub(crate) async fn get(&self, name: &str, limit: u64) -> Result<Option<Bytes>> {
-        self.request(async {
+        self.hedged(0, || async {
             let path = name.into();
             let size = match self.objects.head(&path).await {
                 Err(object_store::Error::NotFound { .. }) => return Ok(None),
@@ -126,7 +140,8 @@ impl Store {
 
     /// The first `limit` bytes of a listed object, in one request.
     pub(crate) async fn read(&self, object: &Listed, limit: u64) -> Result<Bytes> {
-        self.request(self.range(&object.name.as_str().into(), object.size.min(limit))).await
+        let (path, length) = (Path::from(object.name.as_str()), object.size.min(limit));
+        self.hedged(length, || self.range(&path, length)).await
     }
 
     async fn range(&self, path: &Path, length: u64) -> object_store::Result<Bytes> {
@@ -135,19 +150,23 @@ impl Store {
 
     /// All objects below a folder, sorted by name.
     pub(crate) async fn list(&self, folder: &str) -> Result<Vec<Listed>> {
-        let objects = self.objects.list(Some(&folder.into())).map_ok(|object| Listed {
+        let folder = Path::from(folder);
+        let found: Vec<_> =
+            self.hedged(0, || self.objects.list(Some(&folder)).try_collect()).await?;
+        let objects = found.into_iter().map(|object| Listed {
             name: object.location.into(),
             size: object.size,
             modified: object.last_modified.timestamp_millis(),
         });
-        let mut objects: Vec<_> = self.request(objects.try_collect()).await?;
+        let mut objects: Vec<_> = objects.collect();
         objects.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(objects)
     }
 
     /// The sorted names of the folders in a folder.
     pub(crate) async fn folders(&self, folder: &str) -> Result<Vec<String>> {
-        let found = self.request(self.objects.list_with_delimiter(Some(&folder.into()))).await?;
+        let folder = Path::from(folder);
+        let found = self.hedged(0, || self.objects.list_with_delimiter(Some(&folder))).await?;
         let names = found.common_prefixes.iter().filter_map(|path| path.filename());
         let mut names: Vec<_> = names.map(String::from).collect();
         names.sort();

@@ -12,7 +12,8 @@ use object_store::aws::{
     AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, AwsCredential, AwsCredentialProvider, Checksum,
 };
 use object_store::{
-    Certificate, ClientOptions, CredentialProvider, RetryConfig, StaticCredentialProvider,
+    BackoffConfig, Certificate, ClientOptions, CredentialProvider, RetryConfig,
+    StaticCredentialProvider,
 };
 use zeroize::Zeroizing;
 
@@ -31,6 +32,17 @@ const PLATFORM_VARIABLES: [(&str, AmazonS3ConfigKey); 7] = [
     ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", AmazonS3ConfigKey::ContainerAuthorizationTokenFile),
 ];
 
+/// For `SlowDown`, other server errors and broken connections. The client adds the jitter.
+const RETRY: RetryConfig = RetryConfig {
+    backoff: BackoffConfig {
+        init_backoff: Duration::from_millis(100),
+        max_backoff: Duration::from_secs(2),
+        base: 3.0,
+    },
+    max_retries: 50,
+    retry_timeout: Duration::from_secs(20),
+};
+
 pub(super) fn client(config: &StoreConfig, bucket: &str) -> Result<AmazonS3> {
     let mut options = ClientOptions::new().with_allow_http(config.allow_http);
     if let Some(file) = &config.ca_file {
@@ -41,12 +53,11 @@ pub(super) fn client(config: &StoreConfig, bucket: &str) -> Result<AmazonS3> {
         }
         options = roots.into_iter().fold(options, ClientOptions::with_root_certificate);
     }
-    let retry_timeout = Duration::from_secs(5);
     let mut builder = AmazonS3Builder::new()
         .with_bucket_name(bucket)
         .with_region(config.region.as_deref().unwrap_or("us-east-1"))
         .with_client_options(options)
-        .with_retry(RetryConfig { max_retries: 2, retry_timeout, ..RetryConfig::default() })
+        .with_retry(RETRY)
         // Object Lock refuses uploads without a checksum.
         .with_checksum_algorithm(Checksum::SHA256);
     if let Some(endpoint) = &config.endpoint {

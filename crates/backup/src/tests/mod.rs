@@ -1,5 +1,6 @@
 //! Shipping and restoring through a directory store, with sources that append to a byte string.
 
+mod copies;
 mod damage;
 mod retention;
 mod shipping;
@@ -109,12 +110,17 @@ impl Site {
     }
 
     fn start_generation(&mut self) {
+        self.start_generation_of(&[FILES, CLUSTER, METADATA]);
+    }
+
+    fn start_generation_of(&mut self, streams: &[&'static str]) {
         self.generation += 1;
-        for name in [FILES, CLUSTER, METADATA] {
+        self.followers.clear();
+        for &name in streams {
             self.sources.entry(name).or_default();
             self.restart(name);
         }
-        for name in [FILES, CLUSTER, METADATA] {
+        for name in streams {
             self.ship(name).unwrap();
         }
     }

@@ -5,8 +5,8 @@ use std::fs::{self, File};
 use std::time::UNIX_EPOCH;
 
 use super::{CLUSTER, Site};
-use crate::METADATA;
 use crate::ship::retention::Retention;
+use crate::{FILES, METADATA};
 
 /// Makes the store's clock agree that every object so far is old.
 fn age(site: &Site) {
@@ -18,7 +18,8 @@ fn age(site: &Site) {
 fn prune(site: &Site, cutoff: i64, with_older: bool) -> Vec<String> {
     let deleted = RefCell::new(Vec::new());
     let note = |folder: &str| deleted.borrow_mut().push(folder.replace("000000000", ""));
-    let retention = Retention { catalog: &site.writer.catalog, cutoff, deleted: &note };
+    let (catalog, is_hosted) = (&site.writer.catalog, &|name: &str| name == CLUSTER);
+    let retention = Retention { catalog, cutoff, deleted: &note, is_hosted };
     retention.prune(site.generation, with_older).unwrap();
     deleted.into_inner()
 }
@@ -51,6 +52,19 @@ fn a_successor_with_a_gap_replaces_nothing() {
     age(&site);
     fs::remove_file(site.root().join(site.object(CLUSTER, 2, 1))).unwrap();
     assert!(prune(&site, i64::MAX, true).is_empty());
+}
+
+#[test]
+fn an_old_generation_keeps_the_last_copy_of_a_cluster_that_is_down() {
+    let mut site = Site::new();
+    site.write(CLUSTER, "a");
+    site.start_generation_of(&[FILES, METADATA]);
+    age(&site);
+    assert_eq!(prune(&site, i64::MAX, true), ["backups/1/files/1", "backups/1/metadata/1"]);
+    site.restart(CLUSTER);
+    site.ship(CLUSTER).unwrap();
+    age(&site);
+    assert_eq!(prune(&site, i64::MAX, true), ["backups/1/cluster-a/1"]);
 }
 
 #[test]

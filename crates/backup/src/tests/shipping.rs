@@ -164,13 +164,31 @@ fn a_restore_needs_the_right_signer_and_recovery_key() {
 }
 
 #[test]
+fn a_rollback_of_the_store_is_noticed_even_after_later_writes() {
+    for later in ["", "c"] {
+        let mut site = Site::new();
+        site.write(CLUSTER, "a");
+        assert!(site.followers.get_mut(CLUSTER).unwrap().chain().has_newest().unwrap());
+        site.write(CLUSTER, "b");
+        fs::remove_file(site.root().join(site.object(CLUSTER, 1, 2))).unwrap();
+        site.write(CLUSTER, later);
+        let follower = site.followers.get_mut(CLUSTER).unwrap();
+        assert!(!follower.chain().has_newest().unwrap());
+        follower.replace_chain().unwrap();
+        assert_eq!(site.ship(CLUSTER).unwrap().unwrap().chain, 2);
+        assert_eq!(site.latest()[1], format!("ab{later}"));
+    }
+}
+
+#[test]
 fn a_chain_that_lost_an_object_is_replaced() {
     let mut site = Site::new();
     site.write(CLUSTER, "a");
-    site.followers.get_mut(CLUSTER).unwrap().replace_if_incomplete().unwrap();
-    assert_eq!(site.ship(CLUSTER).unwrap().unwrap().chain, 1);
+    assert!(site.followers.get_mut(CLUSTER).unwrap().chain().is_complete().unwrap());
     fs::remove_file(site.root().join(site.object(CLUSTER, 1, 0))).unwrap();
-    site.followers.get_mut(CLUSTER).unwrap().replace_if_incomplete().unwrap();
+    let follower = site.followers.get_mut(CLUSTER).unwrap();
+    assert!(!follower.chain().is_complete().unwrap());
+    assert_eq!(follower.replace_chain().unwrap(), None);
     site.write(CLUSTER, "b");
     site.write(CLUSTER, "c");
     assert_eq!(site.latest()[1], "abc");

@@ -10,7 +10,7 @@ use crate::config::Config;
 use crate::error::{Context as _, Result};
 use crate::files;
 
-const CREDENTIALS: &str = "credentials.json";
+pub(crate) const CREDENTIALS: &str = "credentials.json";
 /// The files in `hsms.directory`.
 const GENERATED: [&str; 6] = [
     "api.pem",

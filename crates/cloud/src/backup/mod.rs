@@ -3,4 +3,5 @@
 pub(crate) mod installation_files;
 pub(crate) mod recovery_key;
 pub(crate) mod shipping;
+pub(crate) mod stored_copies;
 pub(crate) mod table;

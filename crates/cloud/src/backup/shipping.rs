@@ -1,4 +1,4 @@
-//! Starts the shipper of a front end.
+//! Starts the shipper of a front end, and lets its reconciler read the store.
 
 use std::sync::Arc;
 
@@ -9,6 +9,7 @@ use casemate_sdk::provider::Connection;
 
 use super::installation_files::Locations;
 use super::recovery_key;
+use super::stored_copies::StoredCopies;
 use crate::backend::Backend;
 use crate::error::{Context as _, Exit, Result};
 
@@ -20,6 +21,12 @@ pub(crate) fn start(backend: &Backend) -> Result<Option<Shipper>> {
     backend
         .installation
         .require_shipping(move || runtime.block_on(casemate_backup::metadata_lag(&database)));
+    let (store, hsms) = (config.clone(), backend.config.hsms.clone());
+    let (database, runtime) = (backend.database.clone(), backend.runtime.handle().clone());
+    backend.installation.use_store(Box::new(move || {
+        let opened = StoredCopies::open((&store, &hsms), &database, &runtime, &[]);
+        Ok(Box::new(opened.map_err(|error| std::io::Error::other(error.to_string()))?))
+    }));
     let host = InstallationHost {
         installation: Arc::clone(&backend.installation),
         locations: Locations::of(&backend.config),
@@ -60,11 +67,19 @@ impl Host for InstallationHost {
         Ok(found.map(|(connection, _)| connection))
     }
 
+    fn lineage(&self, cluster: &str, incarnation: &str) -> casemate_backup::Result<String> {
+        self.installation.lineage(cluster, incarnation).map_err(Error::other)
+    }
+
     fn deletion_time(&self) -> Option<i64> {
         self.installation.deletion_time().ok().flatten()
     }
 
     fn chain_deleted(&self, folder: &str) {
         Activity::service("casemate", "DeleteBackupChain").resource(folder).record();
+    }
+
+    fn objects_lost(&self, folder: &str) {
+        Activity::service("casemate", "ReplaceBackupChain").resource(folder).record();
     }
 }

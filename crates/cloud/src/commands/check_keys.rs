@@ -17,12 +17,10 @@ pub(crate) fn inventories(
 ) -> Result<Vec<Inventory>> {
     let secrets = Secrets::new(backend.installation.clone());
     let clusters = Arc::new(KmsClusters::new(backend));
-    Ok(backend.runtime.block_on(Inventory::take(
-        &backend.database,
-        secrets,
-        clusters,
-        is_wanted,
-    ))?)
+    let take = Inventory::take(&backend.database, secrets, clusters.clone(), is_wanted);
+    let inventories = backend.runtime.block_on(take);
+    clusters.close();
+    Ok(inventories?)
 }
 
 /// One line per key material: `unknown`, `missing` or `unreachable`, the cluster or store, the

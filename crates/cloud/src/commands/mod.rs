@@ -15,6 +15,7 @@ mod exec;
 mod installation;
 mod pool;
 mod recover;
+mod recoveries;
 mod restore;
 mod rotate;
 mod serve;
@@ -67,6 +68,8 @@ pub(crate) enum Command {
     CheckKeys(ConfigFile),
     /// Rebuild a cluster that has lost its majority; stop the front ends first
     Recover(recover::Recover),
+    /// List or acknowledge the restores of clusters that may have lost writes
+    Recoveries(Configured<recoveries::Action>),
     /// List or adopt the daemons that the database does not know
     Adopt(adopt::Adopt),
     /// Show, suspend or resume scheduled deletions
@@ -111,6 +114,7 @@ impl Command {
             Self::Backup(backup) => backup.run()?,
             Self::CheckKeys(config) => check_keys::run(&config.path)?,
             Self::Recover(recover) => recover.run()?,
+            Self::Recoveries(recoveries) => recoveries.run()?,
             Self::Adopt(adopt) => adopt.run()?,
             Self::Deletions(deletions) => deletions.run()?,
             Self::StopHsms(config) => installation::stop_hsms(&config.path)?,

@@ -1,34 +1,73 @@
 //! `recover`.
 
+use std::cell::Cell;
 use std::path::PathBuf;
 
-use casemate_control_plane::Recovery;
+use casemate_control_plane::copies::{CopyStore, Recovered};
+use casemate_control_plane::{HostingError, Recovery};
+use casemate_sdk::admin::backup::RecoveryKey;
 
-use super::{ConfigFile, check_keys};
+use super::{ConfigFile, check_keys, recoveries};
 use crate::backend::Backend;
-use crate::error::Result;
+use crate::backup::recovery_key;
+use crate::backup::stored_copies::StoredCopies;
+use crate::error::{Error, Result};
+
+const WITHOUT_STORE: &str = "repair that, or pass --without-store to give the store's copy up";
 
 #[derive(clap::Args)]
 pub(crate) struct Recover {
     #[command(flatten)]
     config: ConfigFile,
-    /// A backup to consider besides the surviving HSMs and the local backups; it selects the cluster
+    /// A backup to consider besides the surviving HSMs, local backups and the store; it selects the cluster
     #[arg(long, value_name = "FILE")]
     backup: Option<PathBuf>,
     /// Restore that backup even if there is a more advanced copy
     #[arg(long, requires = "backup")]
     exact: bool,
-    /// The key that `init` wrote
-    #[arg(long, value_name = "FILE")]
-    recovery_key: PathBuf,
+    /// Do not look for copies in the backup store, for example because it is lost
+    #[arg(long)]
+    without_store: bool,
+    /// The recovery key; may be repeated after a rotation
+    #[arg(long = "recovery-key", value_name = "FILE", required = true)]
+    recovery_keys: Vec<PathBuf>,
 }
 
 impl Recover {
+    fn store(&self, backend: &Backend, keys: &[RecoveryKey]) -> Result<Option<StoredCopies>> {
+        let Backend { config, database, runtime, .. } = backend;
+        let Some(store) = config.backup.as_ref().filter(|_| !self.without_store) else {
+            return Ok(None);
+        };
+        match StoredCopies::open((store, &config.hsms), database, runtime.handle(), keys) {
+            Err(_) if self.exact => Ok(None),
+            Err(error) => {
+                Err(format!("cannot open the backup store: {error}; {WITHOUT_STORE}").into())
+            }
+            opened => opened.map(Some),
+        }
+    }
+
     pub(super) fn run(self) -> Result<()> {
         let backend = Backend::open(&self.config.path)?;
-        let (backup, recovery_key) = (self.backup.as_deref(), &*self.recovery_key);
-        let request = Recovery { backup, exact: self.exact, recovery_key };
-        let recovered = backend.installation.recover(&request, &|line| println!("{line}."))?;
+        let keys = self.recovery_keys.iter().map(|file| recovery_key::read(file));
+        let keys = keys.collect::<Result<Vec<_>>>()?;
+        let (store, losses) = (self.store(&backend, &keys)?, Cell::new(0));
+        let request = Recovery {
+            backup: self.backup.as_deref(),
+            exact: self.exact,
+            recovery_keys: &keys,
+            store: store.as_ref().map(|it| -> &dyn CopyStore { it }),
+            progress: &|line| println!("{line}."),
+            chosen: &|copy: &Recovered| {
+                recoveries::print(copy);
+                losses.set(losses.get() + copy.losses.len());
+            },
+        };
+        let recovered = backend.installation.recover(&request).map_err(|error| match error {
+            HostingError::StoreUnreadable(_) => Error::from(format!("{error}; {WITHOUT_STORE}")),
+            error => error.into(),
+        })?;
         if backend.installation.deletion_state()?.suspended.is_some() {
             println!("Scheduled deletions are suspended until `casemate-cloud deletions resume`.");
         }
@@ -46,9 +85,12 @@ impl Recover {
         if lost > 0 {
             return Err(format!(
                 "{lost} key materials, listed as missing, were not in the copy that was restored; \
-                 a newer backup or the backup store may have them"
+                 a newer backup may have them"
             )
             .into());
+        }
+        if losses.get() > 0 {
+            return Err("the copy that was restored lacks writes: see the losses above".into());
         }
         Ok(())
     }

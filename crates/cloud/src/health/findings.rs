@@ -2,14 +2,16 @@
 //!
 //! The thresholds are those of `packaging/prometheus/casemate-cloud.rules.yml`.
 
+use casemate_control_plane::copies::format_time;
 use casemate_control_plane::driver::{HostReport, HostState};
 use serde::Serialize;
 
 use super::observation::{Observation, Phase, is_customers};
 use super::summary::{behind, duration, size};
 
+/// It has no alert, because one slow upload exceeds it.
+const RECOVERY_POINT_SECONDS: f64 = 10.0;
 const BACKUP_LAG_SECONDS: f64 = 300.0;
-const CUSTOMER_BACKUP_LAG_SECONDS: f64 = 3600.0;
 const UNSHIPPED_SECONDS: i64 = 3600;
 const PASS_AGE_SECONDS: i64 = 900;
 const CERTIFICATE_SECONDS: i64 = 14 * 86_400;
@@ -57,9 +59,17 @@ impl Findings {
 /// The most severe come first.
 pub(crate) fn of(seen: &Observation) -> Vec<Finding> {
     let mut found = Findings::default();
-    for judge in
-        [front_end, database, service_clusters, reconciler, pool, backup, events, resources]
-    {
+    for judge in [
+        front_end,
+        database,
+        service_clusters,
+        reconciler,
+        pool,
+        backup,
+        recoveries,
+        events,
+        resources,
+    ] {
         judge(seen, &mut found);
     }
     found.0.sort_by_key(|finding| finding.severity);
@@ -222,14 +232,31 @@ fn backup(seen: &Observation, found: &mut Findings) {
         let (lag, cause) = (stream.lag(), stream.failure.as_ref());
         let summary = format!("The backup of {name} is {}.", behind(lag));
         if is_customers(name) {
-            if lag > CUSTOMER_BACKUP_LAG_SECONDS {
-                found.add(Severity::Warning, summary, cause, "Check that cluster's HSMs.");
+            if lag > RECOVERY_POINT_SECONDS {
+                found.add(
+                    Severity::Warning,
+                    summary,
+                    cause,
+                    "Check that cluster's HSMs and the store.",
+                );
             }
         } else if lag > BACKUP_LAG_SECONDS {
             found.add(Severity::Critical, summary, cause, CHECK);
-        } else if cause.is_some() {
+        } else if lag > RECOVERY_POINT_SECONDS || cause.is_some() {
             found.add(Severity::Warning, summary, cause, CHECK);
         }
+    }
+}
+
+fn recoveries(seen: &Observation, found: &mut Findings) {
+    for recovered in seen.recoveries.iter().filter(|it| it.needs_review) {
+        let (cluster, time) = (&recovered.cluster, format_time(recovered.time));
+        let losses = Some(recovered.losses.join("; ")).filter(|it| !it.is_empty());
+        let severity = if losses.is_some() { Severity::Critical } else { Severity::Warning };
+        let summary = format!("{cluster} was restored from a copy of {time}.");
+        let action = "Run `casemate-cloud check-keys` and tell the owners of what is missing. Then \
+            run `casemate-cloud recoveries acknowledge`.";
+        found.add(severity, summary, losses.as_ref(), action);
     }
 }
 
@@ -299,7 +326,7 @@ mod tests {
                 { "set_up": true, "has_majority": true, "wanted": 3, "healthy": 3 } } },
             "reconciler": { "holder": "a", "jobs": [{ "name": "service-1", "last_pass": 9_999 }] },
             "backup": { "streams": {
-                "metadata": { "lag_seconds": 2 }, "cluster-a": { "lag_seconds": 1_000 } } },
+                "metadata": { "lag_seconds": 2 }, "cluster-a": { "lag_seconds": 9 } } },
             "events": { "log": { "failure": null, "dropped": 0 }, "refuses_when_full": false },
             "disks": { "state": { "free": 10, "size": 100 } },
             "certificates": { "api": 9_000_000 },
@@ -313,7 +340,7 @@ mod tests {
     #[test]
     fn each_fault_has_its_severity() {
         assert!(of(&observation(&[])).is_empty());
-        let faults: [(_, serde_json::Value, Severity); 14] = [
+        let faults: [(_, serde_json::Value, Severity); 15] = [
             ("/phase", "waiting_for_set_up".into(), Unavailable),
             ("/database/too_stale", true.into(), Unavailable),
             ("/database/failure", "read-only".into(), Degraded),
@@ -324,7 +351,8 @@ mod tests {
             ("/reconciler/jobs/0/last_pass", 0.into(), Critical),
             ("/backup", ().into(), Warning),
             ("/backup/streams/metadata/lag_seconds", ().into(), Critical),
-            ("/backup/streams/cluster-a/lag_seconds", 4_000.into(), Warning),
+            ("/backup/streams/cluster-a/lag_seconds", 11.into(), Warning),
+            ("/backup/streams/metadata/lag_seconds", 11.into(), Warning),
             ("/events/log/failure", "full".into(), Critical),
             ("/disks/state/free", 9.into(), Warning),
             ("/certificates/api", 9_999.into(), Critical),

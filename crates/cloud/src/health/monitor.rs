@@ -286,6 +286,8 @@ fn poll_records(monitor: &Monitor, sources: &Sources) -> Result<()> {
         }
     }
     monitor.update(|seen| (seen.clusters, seen.hsms) = (clusters, hsms));
+    let recoveries = sources.installation.recoveries()?;
+    monitor.update(|seen| seen.recoveries = recoveries);
     Ok(())
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use casemate_control_plane::copies::Recovered;
 use casemate_control_plane::driver::HostReport;
 use casemate_iam::{ArchiveState, DiskSpace, EventLogState};
 use serde::{Deserialize, Serialize};
@@ -22,6 +23,8 @@ pub(crate) struct Observation {
     pub(crate) hosts: Option<Vec<HostReport>>,
     /// Absent without `[backup]`.
     pub(crate) backup: Option<Backup>,
+    /// Each cluster's last recovery. Its times are in milliseconds.
+    pub(crate) recoveries: Vec<Recovered>,
     pub(crate) events: Option<Events>,
     /// `state`, `events`, and the fullest HSM of each service cluster.
     pub(crate) disks: BTreeMap<String, DiskSpace>,

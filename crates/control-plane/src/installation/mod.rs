@@ -24,6 +24,7 @@ use crate::config::HostingConfig;
 use crate::deployment::monitor::{Lease, Monitor};
 use crate::driver::Driver;
 use crate::files;
+use crate::reconciler::copies;
 use crate::site::Site;
 use crate::site::credentials::Credentials;
 use crate::site::error::{HostingError, Result, invalid};
@@ -44,6 +45,7 @@ pub struct Installation {
     surveys: Mutex<BTreeMap<String, Monitor>>,
     clock: Mutex<deletions::ClockWatch>,
     shipping_lag: OnceLock<deletions::ShippingLag>,
+    pub(crate) store: OnceLock<copies::StoreOpener>,
 }
 
 impl Installation {
@@ -103,6 +105,7 @@ impl Installation {
         let site = Site { config, credentials, database, driver, runtime };
         site.run(site.database.migrate(&SCHEMA))?;
         site.run(site.database.migrate(&secrets_key::SCHEMA))?;
+        site.run(site.database.migrate(&copies::SCHEMA))?;
         Ok(Arc::new(Self {
             site,
             session: Mutex::default(),
@@ -111,6 +114,7 @@ impl Installation {
             surveys: Mutex::default(),
             clock: Mutex::default(),
             shipping_lag: OnceLock::new(),
+            store: OnceLock::new(),
         }))
     }
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::MAJORITY_DELAY;
-use super::service_backups::Position;
+use super::copies::Position;
 use crate::deployment::take_backup;
 use crate::files;
 use crate::installation::Installation;

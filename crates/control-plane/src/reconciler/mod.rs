@@ -3,9 +3,11 @@
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
 mod adoption;
+pub mod copies;
 mod manual_backup;
 mod recovery;
 mod restoration;
+mod restored_credentials;
 mod retention;
 mod rotation;
 mod service;
@@ -25,6 +27,7 @@ use casemate_database::Record as _;
 pub use manual_backup::WrittenBackup;
 pub use recovery::Recovery;
 pub use restoration::RestoreOutcome;
+pub use restored_credentials::RestoredCredentials;
 use worker::{Job, Shared, Worker};
 
 use crate::installation::Installation;

@@ -3,12 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use casemate_sdk::admin::backup::{KeyShare, RecoveryKey};
+use casemate_sdk::admin::backup::RecoveryKey;
 
 use super::MAJORITY_DELAY;
-use super::restoration::{RestoreOutcome, last_position, read_link};
+use super::copies::{CopyStore, Position, Recovered, Search, last_link_of};
+use super::restoration::{RestoreOutcome, read_link};
 use super::service::Service;
-use super::service_backups::{BackupFiles, Position, cluster_of_file};
+use super::service_backups::{BackupFiles, cluster_of_file};
 use crate::deployment::monitor::Monitor;
 use crate::deployment::observation::{Observation, View};
 use crate::deployment::record::{Deployment, Instance};
@@ -16,7 +17,8 @@ use crate::deployment::{self, most_advanced, take_backup};
 use crate::installation::Installation;
 use crate::installation::hosted::is_service_cluster;
 use crate::installation::service_access::{FIRST_SERVICE_CLUSTER, ServiceCluster};
-use crate::site::error::{Result, invalid};
+use crate::model::Cluster;
+use crate::site::error::{HostingError, Result, invalid};
 
 /// How long a stopped HSM may take to answer.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,16 +32,28 @@ pub struct Recovery<'a> {
     pub backup: Option<&'a Path>,
     /// Restores `backup` even if there is a more advanced copy.
     pub exact: bool,
-    /// The file that `init` wrote.
-    pub recovery_key: &'a Path,
+    /// Any of them may open a service cluster's backup.
+    pub recovery_keys: &'a [RecoveryKey],
+    /// The backup store, if there is one.
+    pub store: Option<&'a dyn CopyStore>,
+    /// Told of each step.
+    pub progress: &'a dyn Fn(&str),
+    /// Told of each copy as soon as it is chosen.
+    pub chosen: &'a dyn Fn(&Recovered),
+}
+
+/// What is left of a service cluster's daemons.
+#[derive(Default)]
+struct Survivors {
+    best: Option<View>,
+    /// Describes those whose disks have data that they do not show.
+    unread: Vec<String>,
 }
 
 impl Installation {
     /// Returns the recovered clusters. Their old daemons are stopped and keep their data. All front
     /// ends must be stopped.
-    pub fn recover(&self, request: &Recovery<'_>, progress: &dyn Fn(&str)) -> Result<Vec<String>> {
-        let encrypted = || Err(invalid("the recovery key is encrypted"));
-        let keys = [RecoveryKey::combine(vec![KeyShare::read(request.recovery_key, encrypted)?])?];
+    pub fn recover(&self, request: &Recovery<'_>) -> Result<Vec<String>> {
         let mut clusters = match request.backup {
             Some(path) => vec![self.cluster_of_backup(path)?],
             None => self.wanted_service_clusters()?.into_iter().collect(),
@@ -55,17 +69,15 @@ impl Installation {
         }
         self.while_holding_lease(|| {
             clusters.iter().try_for_each(|id| match request.backup {
-                Some(path) if !is_service_cluster(id) => {
-                    self.recover_tenant(id, path, request.exact, progress)
-                }
-                _ => self.recover_service(id, request, &keys, progress),
+                Some(_) if !is_service_cluster(id) => self.recover_tenant(id, request),
+                _ => self.recover_service(id, request),
             })
         })?;
         Ok(clusters)
     }
 
     fn cluster_of_backup(&self, path: &Path) -> Result<String> {
-        let id = read_link(path)?.1.cluster().to_string();
+        let id = read_link(path)?.cluster().to_string();
         let services = self.site.run(self.site.database.all::<ServiceCluster>())?;
         let known = services.into_iter().find(|it| it.cluster_id == id).map(|it| it.name);
         let named = path.file_name().and_then(|file| cluster_of_file(file.to_str()?));
@@ -74,61 +86,62 @@ impl Installation {
         })
     }
 
-    fn recover_service(
-        &self,
-        name: &str,
-        request: &Recovery<'_>,
-        keys: &[RecoveryKey; 1],
-        progress: &dyn Fn(&str),
-    ) -> Result<()> {
-        let checked = |path: &Path| {
+    fn recover_service(&self, name: &str, request: &Recovery<'_>) -> Result<()> {
+        let &Recovery { backup: given, mut exact, recovery_keys: keys, progress, .. } = request;
+        if let Some(path) = given {
+            last_link_of(path)?;
             self.open_service_backup(name, path)?;
-            last_position(path).map(|position| (path.to_owned(), position))
-        };
-        let given = request.backup.map(checked).transpose()?;
-        let source = if let Some((path, _)) = given.as_ref().filter(|_| request.exact) {
-            path.clone()
-        } else {
-            let survivor = self.wake_survivors(name, keys, progress)?;
-            let theirs = given.as_ref().map(|(_, position)| position.incarnation.clone());
-            match survivor {
-                Some(view) if view.health.has_majority => match &given {
-                    Some((path, _)) if theirs != Some(view.incarnation()) => {
-                        let kept = self.back_up_survivor(name, &view)?;
-                        progress(&format!("{name} had another history, now in {}", kept.display()));
-                        path.clone()
-                    }
-                    _ => {
-                        progress(&format!("{name} was only stopped, and is running again"));
-                        return self.converge_service(name, keys);
-                    }
-                },
-                Some(view) => {
-                    self.back_up_survivor(name, &view)?;
-                    let (from, index) = (&view.from.name, view.status.index);
-                    progress(&format!(
-                        "The most advanced survivor is {from}, at log index {index}"
-                    ));
-                    self.best_backup(name, Some(view.incarnation()), given, progress)?
+        }
+        let Survivors { best, unread } =
+            if exact { Survivors::default() } else { self.wake_survivors(name, keys, progress)? };
+        let mut saved = None;
+        if let Some(view) = &best {
+            if view.health.has_majority {
+                let diverges = |path| self.diverges(name, path, &view.incarnation());
+                if given.map(diverges).transpose()? != Some(true) {
+                    progress(&format!("{name} was only stopped, and is running again"));
+                    return self.converge_service(name, keys, progress);
                 }
-                None => self.best_backup(name, theirs, given, progress)?,
+                let kept = self.back_up_survivor(name, view)?;
+                progress(&format!("{name} had another history, now in {}", kept.display()));
+                exact = true;
+            } else {
+                let (from, index) = (&view.from.name, view.status.index);
+                progress(&format!("The most advanced survivor is {from}, at log index {index}"));
+                saved = Some((from.as_str(), self.back_up_survivor(name, view)?));
             }
-        };
-        let backup = self.open_service_backup(name, &source)?;
-        let (file, index) = (source.display(), backup.index());
-        backup.unlock(&keys[0]).map_err(|error| invalid(format!("{file}: {error}")))?;
-        progress(&format!("Restoring {name} from {file}, at log index {index}"));
-        self.start_over(name, Some(&source))?;
-        self.converge_service(name, keys)
+        }
+        let survivor = saved.as_ref().map(|(from, path)| (*from, path.as_path()));
+        self.restore_best(name, request, Search { exact, survivor, unread, ..Search::default() })?;
+        self.converge_service(name, keys, progress)
     }
 
-    /// Starts and adopts what is left of a cluster, and returns its best view.
+    /// Chooses a copy and sets the old daemons aside.
+    fn restore_best(&self, id: &str, request: &Recovery<'_>, search: Search<'_>) -> Result<()> {
+        let (given, progress) = (request.backup, request.progress);
+        let search = Search { store: request.store, given, progress: Some(progress), ..search };
+        let chosen = match self.choose_copy(id, &search) {
+            Err(HostingError::StoreUnreadable(_)) if search.exact => {
+                self.choose_copy(id, &Search { store: None, ..search })?
+            }
+            chosen => chosen?,
+        };
+        let chosen = chosen.ok_or_else(|| {
+            invalid(format!("{id} has no survivor and no backup here: pass one with --backup"))
+        })?;
+        let copy = self.import(id, chosen, request.recovery_keys)?;
+        progress(&format!("Restoring {id} from {}, at log index {}", copy.name, copy.backup.index));
+        self.start_over(id, Some(&copy))?.iter().for_each(request.chosen);
+        Ok(())
+    }
+
+    /// Starts and adopts what is left of a cluster.
     fn wake_survivors(
         &self,
         name: &str,
         keys: &[RecoveryKey],
         progress: &dyn Fn(&str),
-    ) -> Result<Option<View>> {
+    ) -> Result<Survivors> {
         let service = Service { installation: self, name, recovery_keys: keys };
         let mut monitor = Monitor::default();
         monitor.unknown = self.census()?;
@@ -136,7 +149,7 @@ impl Installation {
             monitor.unknown.iter().any(|it| it.was_started_for(name) && it.reading.may_hold_keys());
         // A pass would create a new cluster, or restore a backup that has not been chosen.
         if self.deployment(name)?.instances.is_empty() && !has_heirs {
-            return Ok(None);
+            return Ok(Survivors::default());
         }
         let (start, mut answered) = (Instant::now(), None);
         loop {
@@ -157,7 +170,14 @@ impl Installation {
                 for instance in silent.iter().filter(|_| !has_majority) {
                     progress(&format!("{} does not start, so its copy is not used", instance.name));
                 }
-                return Ok(most_advanced(&self.site, &record, &seen));
+                let has_data = |it: &&&Instance| {
+                    seen.reading(it).presence.as_ref().is_some_and(|it| it.has_keys)
+                };
+                let unread = silent.iter().filter(has_data).map(|it| {
+                    format!("{} has data, which may be more advanced, but does not start", it.name)
+                });
+                let best = most_advanced(&self.site, &record, &seen);
+                return Ok(Survivors { best, unread: unread.collect() });
             }
             std::thread::sleep(report.pause.min(Duration::from_millis(200)));
         }
@@ -174,36 +194,9 @@ impl Installation {
         Ok(files.path(&files.store(file, &Position::of(&link))?))
     }
 
-    /// The most advanced intact backup, preferably of `incarnation` or else of the recorded one.
-    fn best_backup(
-        &self,
-        name: &str,
-        incarnation: Option<String>,
-        given: Option<(PathBuf, Position)>,
-        progress: &dyn Fn(&str),
-    ) -> Result<PathBuf> {
-        let record = self.deployment(name)?;
-        let incarnation = incarnation.or_else(|| record.backup.and_then(|it| it.incarnation));
-        let mut all = BackupFiles::of(&self.site, name).list(None)?;
-        all.extend(given);
-        all.sort_by_key(|(_, position)| position.rank(incarnation.as_deref()));
-        for (path, _) in all.into_iter().rev() {
-            match self.open_service_backup(name, &path) {
-                Ok(_) => return Ok(path),
-                Err(error) => progress(&format!("Skipping {error}")),
-            }
-        }
-        Err(invalid(format!("{name} has no survivor and no backup here: pass one with --backup")))
-    }
-
     /// A customer's survivors are the customer's to give up, by deleting the HSMs.
-    fn recover_tenant(
-        &self,
-        id: &str,
-        path: &Path,
-        exact: bool,
-        progress: &dyn Fn(&str),
-    ) -> Result<()> {
+    fn recover_tenant(&self, id: &str, request: &Recovery<'_>) -> Result<()> {
+        let &Recovery { exact, progress, .. } = request;
         let record = self.deployment(id)?;
         let seen = Monitor::default().poll(&self.site, &record)?;
         let survivor = record.instances.iter().find(|it| seen.reading(it).may_hold_keys());
@@ -212,19 +205,18 @@ impl Installation {
                 "{name} still has the keys of {id}: start a front end, or pass --exact to roll back"
             )));
         }
-        let given = last_position(path)?;
-        let is_behind = record.backup.is_some_and(|last| {
-            last.incarnation == Some(given.incarnation) && last.index > given.index && !exact
-        });
-        if is_behind {
-            progress(&format!("The database has a more advanced backup of {id}"));
+        if let Some(path) = request.backup {
+            let cluster = self.site.run(self.site.database.get::<Cluster>(id))?;
+            let theirs = last_link_of(path)?.cluster();
+            if cluster.and_then(|it| it.trust()).is_some_and(|it| it.cluster != theirs) {
+                return Err(invalid(format!("{} is no backup of {id}", path.display())));
+            }
         }
-        self.start_over(id, Some(path).filter(|_| !is_behind))?;
+        self.restore_best(id, request, Search { exact, ..Search::default() })?;
         if !self.view_of(FIRST_SERVICE_CLUSTER).is_ok_and(|view| view.health.has_majority) {
             progress(&format!("{id} will be restored when a front end starts"));
             return Ok(());
         }
-        progress(&format!("Restoring {id}"));
         match self.converge_tenant(id) {
             RestoreOutcome::Restored => {}
             RestoreOutcome::WaitsForCustomer => {

@@ -1,28 +1,26 @@
 //! Rebuilds clusters from backups while no front end runs.
 
 use std::fs::File;
-use std::io::{BufReader, Seek as _};
 use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use casemate_sdk::admin::backup::{Backup, RecoveryKey};
 use casemate_sdk::admin::trust_of;
-use casemate_sdk::backup_chain::{Link, Verifier};
+use casemate_sdk::backup_chain::Link;
 
+use super::copies::{CopyStore, Imported, Recovered, Search};
 use super::service::Service;
-use super::service_backups::{BackupFiles, Position};
-use super::{LEASE, LEASE_TERM, TICK, tenant, tenant_backups};
+use super::{LEASE, LEASE_TERM, TICK, tenant};
 use crate::deployment::claim_addresses;
 use crate::deployment::monitor::Monitor;
 use crate::deployment::plan::Recipient;
-use crate::deployment::record::{Deployment, LastBackup};
-use crate::deployment::report::{Overall, Report};
+use crate::deployment::record::Deployment;
+use crate::deployment::report::{Condition, Overall, Report};
 use crate::files;
 use crate::installation::Installation;
 use crate::installation::hosted::is_service_cluster;
 use crate::installation::service_access::ServiceCluster;
-use crate::model::{self, Cluster, ClusterState};
 use crate::site::error::{Result, invalid};
 
 const HOLDER: &str = "recovery";
@@ -47,37 +45,25 @@ fn note_of(cluster: &str) -> String {
     format!("restore/{cluster}")
 }
 
-pub(super) fn read_link(path: &Path) -> Result<(File, Link)> {
-    let mut file = File::open(path).map_err(files::at(path))?;
-    let link =
-        Link::read(&file).map_err(|error| invalid(format!("{}: {error}", path.display())))?;
-    file.rewind()?;
-    Ok((file, link))
-}
-
-/// Where a file's last increment stands. It checks that the file is whole, but not who wrote it.
-pub(super) fn last_position(path: &Path) -> Result<Position> {
-    let (file, link) = read_link(path)?;
-    let certificates = casemate_x509::parse_all(link.certificate()).unwrap_or_default();
-    let key = certificates.first().map(|it| it.spki().to_vec()).unwrap_or_default();
-    let last = Verifier::new(&key).verify(BufReader::new(file));
-    Ok(Position::of(&last.map_err(|error| invalid(format!("{}: {error}", path.display())))?))
+pub(super) fn read_link(path: &Path) -> Result<Link> {
+    let file = File::open(path).map_err(files::at(path))?;
+    Link::read(file).map_err(|error| invalid(format!("{}: {error}", path.display())))
 }
 
 impl Installation {
-    /// Forgets a cluster's daemons, which no longer exist, and keeps a copy of `backup` for its next
-    /// first HSM. Without a file, that is the last backup in the database. It suspends deletions.
-    /// A repeated call keeps what [`Self::finish_restore`] has achieved.
-    pub fn prepare_restore(&self, cluster: &str, backup: Option<&Path>) -> Result<()> {
+    /// Forgets a cluster's daemons, which no longer exist, and chooses the copy for its next first
+    /// HSM. It suspends deletions. Returns `None` if a customer's cluster has no copy. A repeated
+    /// call with the same `attempt` keeps what [`Self::finish_restore`] has achieved.
+    pub fn prepare_restore(
+        &self,
+        cluster: &str,
+        store: &dyn CopyStore,
+        keys: &[RecoveryKey],
+        attempt: &str,
+    ) -> Result<Option<Recovered>> {
         let (site, note) = (&self.site, note_of(cluster));
-        let source = match backup.map(read_link).transpose()? {
-            Some((file, link)) => {
-                format!("{}/{}", hex::encode(link.digest()), file.metadata()?.len())
-            }
-            None => "database".to_owned(),
-        };
-        if site.run(site.database.note(&note))?.as_ref() == Some(&source) {
-            return Ok(());
+        if site.run(site.database.note(&note))?.as_deref() == Some(attempt) {
+            return Ok(self.history(cluster)?.recovered);
         }
         // A drill must not contact the recorded addresses, which are production's.
         let (here, recorded) = (site.driver.list()?, self.deployment(cluster)?.instances);
@@ -86,8 +72,25 @@ impl Installation {
         {
             return Err(invalid(format!("{cluster} is running, and a restore would overwrite it")));
         }
-        self.start_over(cluster, backup)?;
-        site.run(site.database.set_note(&note, Some(&source)))
+        let chosen =
+            self.choose_copy(cluster, &Search { store: Some(store), ..Search::default() })?;
+        let imported = chosen.map(|it| self.import(cluster, it, keys)).transpose()?;
+        let recovered = self.start_over(cluster, imported.as_ref())?;
+        site.run(site.database.set_note(&note, Some(attempt)))?;
+        Ok(recovered)
+    }
+
+    /// Chooses the copy of each customer's cluster that has no HSMs, while `store` can read every
+    /// generation.
+    pub fn prepare_idle_clusters(&self, store: &dyn CopyStore) -> Result<()> {
+        for record in self.deployments()? {
+            let is_prepared =
+                self.site.run(self.site.database.note(&note_of(&record.id)))?.is_some();
+            if record.instances.is_empty() && record.backup.is_some() && !is_prepared {
+                self.secure(&record, Some(store), false)?;
+            }
+        }
+        Ok(())
     }
 
     /// Starts the prepared clusters, the service clusters first, and waits for them. It fails if a
@@ -109,7 +112,7 @@ impl Installation {
             let mut outcomes = Vec::new();
             for id in services {
                 progress(&format!("Restoring {id}"));
-                self.converge_service(&id, keys)
+                self.converge_service(&id, keys, progress)
                     .map_err(|error| invalid(format!("{id}: {error}")))?;
                 outcomes.push((id, RestoreOutcome::Restored));
             }
@@ -157,49 +160,33 @@ impl Installation {
 
     /// Verifies that a service cluster's own key signed a backup.
     pub(super) fn open_service_backup(&self, name: &str, path: &Path) -> Result<Backup> {
-        let cluster_id = read_link(path)?.1.cluster().to_string();
+        let cluster_id = read_link(path)?.cluster().to_string();
         let cluster = self.site.run(self.site.database.get(name))?;
         let cluster = cluster.unwrap_or_else(|| ServiceCluster { name: name.into(), cluster_id });
         Ok(Backup::open(path, trust_of(&self.client_config(&cluster)?)?)?)
     }
 
-    fn import_backup(&self, id: &str, path: &Path) -> Result<LastBackup> {
-        let (site, position) = (&self.site, last_position(path)?);
-        let (file, link) = read_link(path)?;
-        let content = if is_service_cluster(id) {
-            self.open_service_backup(id, path)?;
-            BackupFiles::of(site, id).store(file, &position)?
-        } else {
-            let cluster = site.run(site.database.get::<Cluster>(id))?;
-            let cluster = cluster.filter(|it| it.state != ClusterState::Deleted);
-            let cluster =
-                cluster.ok_or_else(|| invalid(format!("the database does not know {id}")))?;
-            if cluster.trust().is_some_and(|trust| trust.cluster != link.cluster()) {
-                return Err(invalid(format!("{} is no backup of {id}", path.display())));
-            }
-            tenant_backups::store(site, model::Backup::of(&cluster), file)?
-        };
-        let Position { incarnation, index, .. } = position;
-        Ok(LastBackup { content, incarnation: Some(incarnation), index, ..LastBackup::default() })
-    }
-
     /// Stops a cluster's daemons and sets them aside with their data, so that its next first HSM
-    /// restores `backup`, or else the recorded one.
-    pub(super) fn start_over(&self, id: &str, backup: Option<&Path>) -> Result<()> {
-        let site = &self.site;
-        let imported = backup.map(|path| self.import_backup(id, path)).transpose()?;
+    /// restores `copy`. Without one, a customer's cluster keeps its recorded backup.
+    pub(super) fn start_over(
+        &self,
+        id: &str,
+        copy: Option<&Imported>,
+    ) -> Result<Option<Recovered>> {
+        let (site, old) = (&self.site, self.deployment(id)?);
+        if copy.is_none() && is_service_cluster(id) {
+            return Err(invalid(format!("{id} has no backup")));
+        }
         site.suspend_deletions(&format!("{id} was restored from a backup"))?;
-        let old = self.deployment(id)?;
+        let history = self.history(id)?;
+        let history = copy.map(|copy| copy.begin_recovery(history, true));
         let mut next = Deployment {
             id: id.to_owned(),
             revision: old.revision + 1,
-            backup: imported.or_else(|| old.backup.clone()),
+            backup: copy.map(|it| it.backup.clone()).or_else(|| old.backup.clone()),
             abandoned: old.abandoned.clone(),
             ..Deployment::default()
         };
-        if next.backup.is_none() && is_service_cluster(id) {
-            return Err(invalid(format!("{id} has no backup")));
-        }
         for name in site.driver.list()? {
             let slot = name.rsplit_once('-').map_or("", |(slot, _)| slot);
             let is_ours = name.starts_with(&format!("{id}-"))
@@ -214,15 +201,53 @@ impl Installation {
             let mut transaction = site.database.begin().await?;
             claim_addresses(site, &mut transaction, (&old, &mut next), &[]).await?;
             transaction.put(&next).await?;
+            if let Some(history) = &history {
+                transaction.put(history).await?;
+            }
             Ok::<_, crate::HostingError>(transaction.commit().await?)
         })?;
-        self.reserve_unknown().map(drop)
+        history.as_ref().map(|it| self.announce(it)).transpose()?;
+        self.reserve_unknown()?;
+        Ok(history.and_then(|it| it.recovered))
     }
 
-    pub(super) fn converge_service(&self, name: &str, keys: &[RecoveryKey]) -> Result<()> {
+    /// A pool may have too few free hosts for all HSMs. The keys are back once one serves.
+    pub(super) fn converge_service(
+        &self,
+        name: &str,
+        keys: &[RecoveryKey],
+        progress: &dyn Fn(&str),
+    ) -> Result<()> {
         let service = Service { installation: self, name, recovery_keys: keys };
         let pass = |monitor: &mut Monitor| service.reconcile(true, monitor);
-        self.converge(pass, |report| (report.overall == Overall::Converged).then_some(()))
+        let mut has_advised = false;
+        let is_complete = self.converge(pass, |report| {
+            let is_short = report.lacks_capacity() && !report.pause.is_zero();
+            if is_short && !std::mem::replace(&mut has_advised, true) {
+                self.advise_on_hosts(name, progress);
+            }
+            let serves = !report.slots.is_empty()
+                && report.slots.values().all(|it| *it == Condition::Ready)
+                && report.view.as_ref().is_some_and(|it| it.health.has_majority && it.is_active());
+            (report.overall == Overall::Converged || is_short && serves).then_some(!is_short)
+        })?;
+        if !is_complete {
+            progress(&format!("{name} serves, and gets its other HSMs when hosts are free"));
+        }
+        Ok(())
+    }
+
+    fn advise_on_hosts(&self, name: &str, progress: &dyn Fn(&str)) {
+        progress(&format!("The pool has too few free hosts for {name}"));
+        for daemon in self.unrecorded_daemons().unwrap_or_default() {
+            if daemon.set_aside && daemon.addresses.cluster.as_deref() == Some(name) {
+                let (address, daemon) = (daemon.addresses.provider_ip, daemon.name);
+                progress(&format!(
+                    "`casemate-cloud pool release {address} --daemon {daemon}` frees a host and \
+                     destroys the old data on it"
+                ));
+            }
+        }
     }
 
     pub(super) fn converge_tenant(&self, id: &str) -> RestoreOutcome {

@@ -1,6 +1,7 @@
 //! Rotation of the recovery key and of the escrow key, on the operator's request.
 
-use super::service_backups::{BackupFiles, Position};
+use super::copies::Position;
+use super::service_backups::BackupFiles;
 use crate::config::HostingConfig;
 use crate::deployment::observation::View;
 use crate::deployment::plan::{ClusterKind, Recipient};

@@ -13,7 +13,8 @@ use casemate_sdk::provider::{Health, JoinRequest, Lifecycle};
 use casemate_sdk::{AttributeType, Attributes, ClusterId, Credentials, KeySpec, Role};
 use zeroize::Zeroizing;
 
-use super::service_backups::{BackupFiles, Position};
+use super::copies::Position;
+use super::service_backups::BackupFiles;
 use crate::deployment::monitor::Monitor;
 use crate::deployment::observation::View;
 use crate::deployment::plan::{ClusterKind, Custodian, Plan, with_witness};

@@ -8,30 +8,16 @@ use casemate_iam::Activity;
 use casemate_sdk::backup_chain::Link;
 use serde_json::json;
 
+use super::copies::Position;
 use crate::files;
 use crate::site::Site;
 use crate::site::error::Result;
 
 const KEPT: usize = 48;
 
-/// Where a copy of a cluster's state stands.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Position {
-    /// Indexes of different incarnations cannot be compared.
-    pub(super) incarnation: String,
-    pub(super) index: u64,
-    /// Later writes in a survivor's log, which may have been acknowledged.
-    unconfirmed: u64,
-}
-
 impl Position {
-    pub(super) fn of(link: &Link) -> Self {
-        let incarnation = hex::encode(link.incarnation().as_bytes());
-        Self { incarnation, index: link.index(), unconfirmed: link.unconfirmed() }
-    }
-
     /// Sorts the copies of `incarnation` last, and each incarnation by index.
-    pub(super) fn rank(&self, incarnation: Option<&str>) -> (bool, u64, u64) {
+    fn rank(&self, incarnation: Option<&str>) -> (bool, u64, u64) {
         (Some(self.incarnation.as_str()) == incarnation, self.index, self.unconfirmed)
     }
 

@@ -10,17 +10,18 @@ use casemate_sdk::provider::{Health, JoinRequest, Lifecycle, ProviderError};
 use casemate_x509::{Validity, from_pem, parse_all};
 use zeroize::Zeroizing;
 
+use super::copies::History;
 use super::tenant_status::{self, custody};
 use super::{adoption, tenant_backups};
 use crate::deployment::monitor::Monitor;
 use crate::deployment::observation::{Unknown, View};
 use crate::deployment::plan::{ClusterKind, Custodian, Plan, Recipient, with_witness};
 use crate::deployment::record::{Deployment, LastBackup, Slot};
-use crate::deployment::report::{Condition, Report};
+use crate::deployment::report::{Condition, Problem, Report};
 use crate::installation::Installation;
 use crate::model::{Backup, Cluster, ClusterState, Custody, HsmState, Mode};
 use crate::network::PROVIDER_POOL;
-use crate::site::error::{Result, invalid};
+use crate::site::error::{HostingError, Result, invalid};
 use crate::site::{Site, pki};
 use crate::{deployment, network};
 
@@ -28,6 +29,8 @@ use crate::{deployment, network};
 const ACTIVATION_POLL: Duration = Duration::from_millis(200);
 /// How far behind the front end a host's clock may be when it checks a new certificate.
 const CLOCK_LAG_SECONDS_MAX: u64 = 300;
+const WAITS_FOR_STORE: &str =
+    "Waiting for the provider's backup store, which may hold the cluster's newest keys.";
 
 /// Runs one pass; returns `None` once the cluster is deleted.
 pub(super) fn reconcile(
@@ -46,8 +49,20 @@ pub(super) fn reconcile(
         adopt_source_backup(site, &cluster)?;
     }
     let tenant = Tenant { installation, cluster };
-    let mut report =
-        deployment::reconcile(site, &tenant.plan(may_upgrade, recipient), &tenant, monitor)?;
+    let mut plan = tenant.plan(may_upgrade, recipient);
+    let history = match installation.follow_history(id, !plan.slots.is_empty()) {
+        Err(error @ HostingError::StoreUnreadable(_)) => Err(error),
+        history => Ok(history?),
+    };
+    if history.is_err() {
+        plan.slots.clear();
+    }
+    let mut report = deployment::reconcile(site, &plan, &tenant, monitor)?;
+    let notice = history.map(|it| it.notice()).unwrap_or_else(|error| {
+        report.advice = Some(WAITS_FOR_STORE.into());
+        report.problem = Some(Problem { step: "choose-copy", error });
+        None
+    });
     let mut next = tenant.cluster.clone();
     // The CSR appears together with the HSM's `ACTIVE`, because scripts wait for either.
     let ready = |view: &&View| report.slots.get(&view.from.slot.id) == Some(&Condition::Ready);
@@ -67,6 +82,9 @@ pub(super) fn reconcile(
         next.certificates.cluster_certificate = Some(certificate);
     }
     tenant_status::apply(&mut next, &report);
+    if next.state == ClusterState::Active && next.state_message.is_empty() {
+        next.state_message = notice.unwrap_or_default();
+    }
     if next != tenant.cluster {
         site.run(publish(site, &tenant.cluster, &next))?;
     }
@@ -107,6 +125,7 @@ async fn publish(site: &Site, before: &Cluster, next: &Cluster) -> casemate_data
     if next.state == ClusterState::Deleted {
         network::delete_cluster_group(&mut transaction, next).await?;
         transaction.delete::<Deployment>(&next.id).await?;
+        transaction.delete::<History>(&next.id).await?;
     }
     transaction.put(next).await?;
     transaction.commit().await
@@ -200,7 +219,8 @@ impl Custodian for Tenant<'_> {
         Ok(self.installation.escrow_holder()?.1.escrow_key)
     }
 
-    fn store_backup(&self, backup: File, _link: &Link, source: &Health) -> Result<String> {
+    fn store_backup(&self, backup: File, link: &Link, source: &Health) -> Result<String> {
+        self.installation.note_backup(&self.cluster.id, link, source)?;
         let attestation = source.custody.as_ref().map(Into::into);
         let record = Backup { custody: custody(source), attestation, ..Backup::of(&self.cluster) };
         tenant_backups::store_newest(self.installation, record, backup)

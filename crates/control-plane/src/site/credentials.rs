@@ -121,6 +121,25 @@ impl Credentials {
         Ok(())
     }
 
+    /// Repeats the rotations of the recovery key and of the installation CA that `later` has seen.
+    pub(crate) fn catch_up(&mut self, later: &mut Self) -> Result<()> {
+        for key in later.retired_recovery_keys()?.iter().chain([&later.recovery_key()?]) {
+            self.advance_recovery_key(key)?;
+        }
+        let mut pairs = self.authorities.iter().zip(&later.authorities);
+        if pairs.all(|(ours, theirs)| ours.certificate == theirs.certificate) {
+            let known = self.authorities.len().min(later.authorities.len());
+            self.authorities.extend(later.authorities.drain(known..));
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::replace_recovery_key`], but it ignores a retired key.
+    pub(crate) fn advance_recovery_key(&mut self, public_key: &[u8]) -> Result<()> {
+        let is_retired = self.retired_recovery_keys.contains(&hex::encode(public_key));
+        if is_retired { Ok(()) } else { self.replace_recovery_key(public_key) }
+    }
+
     pub(crate) fn derive_key(&self, label: &str) -> Secret {
         let tag = hmac::sign(Hash::Sha256, self.service_secret.as_bytes(), &[label.as_bytes()]);
         Secret::from_slice(tag.as_ref())

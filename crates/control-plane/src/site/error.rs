@@ -24,6 +24,9 @@ pub enum HostingError {
     /// Another reconciler has changed the cluster's record.
     #[error("another front end has taken over maintenance")]
     Superseded,
+    /// The backup store may hold a more advanced copy than the other sources.
+    #[error("cannot read the backup store, which may hold the most advanced copy: {0}")]
+    StoreUnreadable(std::io::Error),
     /// A file or the driver failed.
     #[error(transparent)]
     Io(#[from] std::io::Error),

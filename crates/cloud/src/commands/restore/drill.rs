@@ -14,8 +14,8 @@ use ipnet::Ipv4Net;
 use nix::sys::signal::{SigSet, Signal};
 use tokio::runtime::Runtime;
 
-use super::source::Source;
-use super::{begin, load, restore_clusters};
+use super::source::{Downloaded, Source};
+use super::{begin, load, report_metadata, restore_clusters};
 use crate::backend::Backend;
 use crate::backup::table;
 use crate::commands::ConfigFile;
@@ -77,13 +77,15 @@ impl Drill {
     fn restore(&self, directory: &Path) -> Result<()> {
         let (config, runtime) = (Config::load(&directory.join(CONFIG))?, Runtime::new()?);
         let store = table::load(&self.config.path)?;
-        let plan = self.source.download(store.as_ref(), &runtime, &directory.join("restore"))?;
+        let Downloaded { plan, archive, .. } =
+            self.source.download(store.as_ref(), &runtime, &directory.join("restore"))?;
         let import = begin(&config, &runtime, &plan)?;
         let (backend, _import) = load(config, runtime, import, &plan)?;
         relocate_clusters(&backend)?;
-        let mut shortfall = restore_clusters(&backend, &plan, &self.source.keys()?)?;
+        let is_whole = report_metadata(&plan);
+        let mut shortfall = restore_clusters(&backend, &plan, archive, &self.source)?;
         shortfall.check_keys(&backend)?;
-        if shortfall.lost > 0 || !plan.damage.is_empty() {
+        if shortfall.lost > 0 || !is_whole {
             return Err("the drill failed: see above".into());
         }
         Ok(())

@@ -6,11 +6,12 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use casemate_backup::{Archive, LostGeneration};
+use casemate_control_plane::copies::format_time;
 use casemate_database::{LostWrites, Merge, Reported, Resolution, Versions};
 use casemate_iam::Activity;
 use serde_json::{Value, json};
 
-use super::source::{Source, format_time};
+use super::source::Source;
 use crate::backend::Backend;
 use crate::commands::check_keys;
 use crate::error::{Context as _, Result};
@@ -19,7 +20,8 @@ use crate::error::{Context as _, Result};
 const APPEND_ONLY: [&str; 4] =
     ["pending_events", "change_events", "deleted_access_keys", "trail_keys"];
 /// Tables that describe running processes and their progress.
-const TRANSIENT: [&str; 4] = ["console_sessions", "event_writers", "trail_files", "trail_chains"];
+const TRANSIENT: [&str; 5] =
+    ["cluster_histories", "console_sessions", "event_writers", "trail_files", "trail_chains"];
 
 pub(super) fn run(config: &Path, source: &Source) -> Result<()> {
     let backend = Backend::open(config)?;
@@ -113,7 +115,7 @@ fn merge_one(backend: &Backend, generation: LostGeneration) -> Result<Merge> {
     for table in APPEND_ONLY {
         runtime.block_on(merge.add_created(table))?;
     }
-    merge.ignore_tables(&[APPEND_ONLY, TRANSIENT].concat());
+    merge.ignore_tables(&[&APPEND_ONLY[..], &TRANSIENT].concat());
     Ok(merge)
 }
 

@@ -3,6 +3,7 @@
 //! The database's import stays unfinished until the clusters are back. No front end opens such a
 //! database, and the same command continues after an interruption.
 
+mod credentials;
 pub(super) mod drill;
 mod merge;
 mod source;
@@ -11,23 +12,27 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use casemate_backup::{Plan, import_metadata};
+use casemate_backup::{Archive, METADATA, Plan, import_metadata};
+use casemate_control_plane::copies::{CopySource, extract_copy};
 use casemate_control_plane::driver::{Driver as _, KubernetesDriver, ProcessDriver};
 use casemate_control_plane::model::{Cluster, ClusterState};
 use casemate_control_plane::pool::Hosts;
 use casemate_control_plane::{HostingConfig, RestoreOutcome};
 use casemate_database::{Database, Error as DatabaseError, Import};
 use casemate_kms::Inventory;
-use casemate_sdk::admin::backup::RecoveryKey;
-use source::{Source, progress};
+use source::{Downloaded, Source, progress};
 use tokio::runtime::Runtime;
 
-use super::{ConfigFile, check_keys};
+use super::{ConfigFile, check_keys, recoveries};
 use crate::backend::Backend;
 use crate::backup::installation_files::Locations;
-use crate::backup::table;
+use crate::backup::stored_copies::StoredCopies;
+use crate::backup::{recovery_key, table};
 use crate::config::{Config, DriverKind};
 use crate::error::{Context as _, Error, Result};
+
+const RETIRED_KEY: &str = "the recovery key was rotated after this point, and the store does not \
+    reveal the newer key, so a retired one is in use: run `casemate-cloud rotate-recovery-key`";
 
 #[derive(clap::Args)]
 pub(crate) struct Restore {
@@ -55,15 +60,13 @@ impl Restore {
             return merge::run(&self.config.path, &self.source);
         }
         if let Some(directory) = &self.extract_credentials {
-            return self.extract(directory, |plan| Locations::inside(directory).write(&plan.files));
+            return self.extract(directory, |found| {
+                Locations::inside(directory).write(&found.plan.files)?;
+                Ok((!found.has_current_key).then_some(RETIRED_KEY))
+            });
         }
         if let Some(directory) = &self.extract_clusters {
-            return self.extract(directory, |plan| {
-                for (cluster, file) in &plan.clusters {
-                    fs::rename(file, directory.join(format!("{cluster}.{}.backup", plan.time)))?;
-                }
-                Ok(())
-            });
+            return self.extract(directory, |found| self.write_clusters(found, directory));
         }
         let (config, runtime) = (Config::load(&self.config.path)?, Runtime::new()?);
         // Only the downloads are private: daemons with other users pass through the parent.
@@ -74,7 +77,8 @@ impl Restore {
         if !is_pool {
             self.check_no_hsms(&config, &runtime, &downloads)?;
         }
-        let plan = self.source.download(config.backup.as_ref(), &runtime, &downloads)?;
+        let Downloaded { plan, archive, has_current_key } =
+            self.source.download(config.backup.as_ref(), &runtime, &downloads)?;
         if is_pool {
             let written = Locations::inside(&downloads).write(&plan.files);
             let checked = written.and_then(|()| self.check_no_hsms(&config, &runtime, &downloads));
@@ -83,31 +87,66 @@ impl Restore {
         let import = begin(&config, &runtime, &plan).inspect_err(|_| remove(&downloads))?;
         let (backend, import) = load(config, runtime, import, &plan)?;
         backend.installation.suspend_deletions("the installation was restored")?;
-        let restore = || restore_clusters(&backend, &plan, &self.source.keys()?);
+        let is_whole = report_metadata(&plan);
+        let restore = || restore_clusters(&backend, &plan, archive, &self.source);
         let shortfall = (!self.keep_hsms).then(restore).transpose()?;
         backend.runtime.block_on(import.finish(&plan.position))?;
         remove(&downloads);
         println!("The installation is restored. Start the front ends.");
         println!("Scheduled deletions are suspended until `casemate-cloud deletions resume`.");
-        let Some(mut shortfall) = shortfall else { return Ok(()) };
-        shortfall.check_keys(&backend).context("cannot check the keys")?;
-        if shortfall.lost > 0 {
-            return Err("the installation works, but not every key is back: see above".into());
+        if !has_current_key {
+            println!("Warning: {RETIRED_KEY}.");
+        }
+        if let Some(mut shortfall) = shortfall {
+            shortfall.check_keys(&backend).context("cannot check the keys")?;
+            if shortfall.lost > 0 {
+                return Err("the installation works, but not every key is back: see above".into());
+            }
+        }
+        if !is_whole || !has_current_key {
+            return Err("the installation works, but not everything is back: see above".into());
         }
         Ok(())
     }
 
-    fn extract(&self, directory: &Path, write: impl FnOnce(&Plan) -> Result<()>) -> Result<()> {
+    /// Returns what is wrong with the files, if anything.
+    fn write_clusters(&self, found: Downloaded, directory: &Path) -> Result<Option<&'static str>> {
+        let (store, mut fault) =
+            (StoredCopies::selected(found.archive, self.source.selection()), None);
+        for cluster in store.running_clusters()? {
+            let path = directory.join(format!("{cluster}.{}.backup", found.plan.time));
+            let copy = extract_copy(&store, &cluster, &path)?;
+            match &copy {
+                Some((time, losses)) => {
+                    recoveries::print_copy(&cluster, *time, CopySource::Store, losses);
+                }
+                None => {
+                    println!("loss {cluster} its copies are encrypted for another recovery key");
+                }
+            }
+            if copy.is_none_or(|(_, losses)| !losses.is_empty()) {
+                fault = Some("the files lack writes: see the losses above");
+            }
+        }
+        Ok(fault)
+    }
+
+    fn extract(
+        &self,
+        directory: &Path,
+        write: impl FnOnce(Downloaded) -> Result<Option<&'static str>>,
+    ) -> Result<()> {
         if directory.symlink_metadata().is_ok() {
             return Err(format!("{} exists", directory.display()).into());
         }
         let configured = table::load(&self.config.path)?;
         let downloads = directory.join("downloads");
-        let plan = self.source.download(configured.as_ref(), &Runtime::new()?, &downloads);
-        plan.and_then(|plan| write(&plan)).inspect_err(|_| remove(directory))?;
+        let runtime = Runtime::new()?;
+        let found = self.source.download(configured.as_ref(), &runtime, &downloads);
+        let fault = found.and_then(write).inspect_err(|_| remove(directory))?;
         remove(&downloads);
         println!("Wrote {}. Keep it secret.", directory.display());
-        Ok(())
+        fault.map_or(Ok(()), |fault| Err(fault.into()))
     }
 
     /// The only daemons allowed are those that an interrupted restore has started.
@@ -173,18 +212,33 @@ fn load(
     Ok((Backend::with_database(config, runtime, import.database().clone())?, import))
 }
 
+/// Prints the time of the database's copy. Returns whether no stream is known to lack writes.
+fn report_metadata(plan: &Plan) -> bool {
+    let own = plan.damage.iter().filter(|it| it.object.split('/').any(|part| part == METADATA));
+    let losses: Vec<_> = own.map(|it| format!("in the backup store, {it}")).collect();
+    recoveries::print_copy(METADATA, plan.position.time, CopySource::Store, &losses);
+    plan.damage.is_empty()
+}
+
 /// What a restore has not brought back.
 #[derive(Default)]
 struct Shortfall {
-    /// Clusters and key materials.
+    /// Clusters, known losses of writes, and key materials.
     lost: usize,
     /// The clusters that only their customers can open.
     waiting: Vec<String>,
 }
 
 /// Fails if a service cluster does.
-fn restore_clusters(backend: &Backend, plan: &Plan, keys: &[RecoveryKey]) -> Result<Shortfall> {
-    let installation = &backend.installation;
+fn restore_clusters(
+    backend: &Backend,
+    plan: &Plan,
+    mut archive: Archive,
+    source: &Source,
+) -> Result<Shortfall> {
+    let (installation, keys) = (&backend.installation, source.keys()?);
+    archive.read_as(&recovery_key::identity(&backend.config.hsms)?);
+    let store = StoredCopies::selected(archive, source.selection());
     let clusters = backend.runtime.block_on(backend.database.all::<Cluster>())?;
     // A cluster that was never activated has no keys to lose.
     let was_active = |id: &String| {
@@ -195,19 +249,20 @@ fn restore_clusters(backend: &Backend, plan: &Plan, keys: &[RecoveryKey]) -> Res
     };
     let mut wanted = BTreeSet::from_iter(installation.deployed_clusters()?);
     wanted.extend(installation.service_clusters()?);
-    for cluster in wanted {
-        let file = plan.clusters.get(&cluster).map(PathBuf::as_path);
-        installation.prepare_restore(&cluster, file).context(&cluster)?;
-    }
     let mut shortfall = Shortfall::default();
-    for (cluster, outcome) in installation.finish_restore(keys, &|step| println!("{step}."))? {
+    for cluster in wanted {
+        let attempt = plan.clusters.get(&cluster).and_then(|path| path.file_name()?.to_str());
+        let prepared =
+            installation.prepare_restore(&cluster, &store, &keys, attempt.unwrap_or("none"));
+        if let Some(copy) = prepared.context(&cluster)? {
+            recoveries::print(&copy);
+            shortfall.lost += copy.losses.len();
+        }
+    }
+    installation.prepare_idle_clusters(&store)?;
+    for (cluster, outcome) in installation.finish_restore(&keys, &|step| println!("{step}."))? {
         match outcome {
-            RestoreOutcome::Restored if plan.clusters.contains_key(&cluster) => {
-                println!("{cluster} is restored.");
-            }
-            RestoreOutcome::Restored => {
-                println!("{cluster} is restored from its last backup in the database.");
-            }
+            RestoreOutcome::Restored => println!("{cluster} is restored."),
             RestoreOutcome::WaitsForCustomer => {
                 println!("{cluster} waits for its customer's recovery key.");
                 shortfall.waiting.push(cluster);

@@ -6,13 +6,15 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use casemate_aws_wire::{Timestamp, now_millis};
+use casemate_aws_wire::now_millis;
 use casemate_backup::{Archive, Plan, RestoreError, Selection, Signer, Store, StoreConfig};
+use casemate_control_plane::copies::format_time;
 use casemate_sdk::admin::backup::RecoveryKey;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::runtime::Runtime;
 
+use super::credentials;
 use crate::backup::recovery_key;
 use crate::error::{Context as _, Error, Result};
 
@@ -38,15 +40,18 @@ pub(crate) struct Source {
     partial: bool,
 }
 
+/// A restore point, and the store that may have better copies of its clusters.
+pub(super) struct Downloaded {
+    pub(super) plan: Plan,
+    pub(super) archive: Archive,
+    /// Whether the plan's credentials name the recovery key that was in use last.
+    pub(super) has_current_key: bool,
+}
+
 fn parse_time(text: &str) -> Result<i64> {
     let time = OffsetDateTime::parse(text, &Rfc3339)
         .map_err(|_error| "write it as 2030-01-31T12:00:00Z, with Z or an offset")?;
     Ok(i64::try_from(time.unix_timestamp_nanos() / 1_000_000)?)
-}
-
-pub(super) fn format_time(millis: i64) -> String {
-    let seconds = Timestamp(millis).iso8601();
-    format!("{}.{:03}Z", seconds.trim_end_matches('Z'), millis % 1000)
 }
 
 /// Prints a percentage every two seconds.
@@ -84,6 +89,10 @@ impl Source {
         Ok(Store::open(&config)?)
     }
 
+    pub(super) const fn selection(&self) -> Selection {
+        Selection { at: self.at, generation: self.generation, partial: self.partial }
+    }
+
     pub(super) fn open(
         &self,
         configured: Option<&StoreConfig>,
@@ -99,15 +108,13 @@ impl Source {
         configured: Option<&StoreConfig>,
         runtime: &Runtime,
         directory: &Path,
-    ) -> Result<Plan> {
+    ) -> Result<Downloaded> {
         let mut archive = self.open(configured, runtime)?;
         let mut builder = DirBuilder::new();
         builder.recursive(true).mode(0o700).create(directory).context(directory.display())?;
         println!("Reading the backup store.");
-        let selection =
-            Selection { at: self.at, generation: self.generation, partial: self.partial };
-        let plan = archive.download(selection, directory, &progress("Downloading"));
-        let plan = plan.map_err(|error| self.explain(error))?;
+        let plan = archive.download(self.selection(), directory, &progress("Downloading"));
+        let mut plan = plan.map_err(|error| self.explain(error))?;
         for generation in plan.skipped.iter().filter(|_| self.at.is_none()) {
             println!("Generation {generation} has no complete backup.");
         }
@@ -120,7 +127,8 @@ impl Source {
             format_time(plan.time),
             (now_millis() - plan.time) / 1000
         );
-        Ok(plan)
+        let has_current_key = credentials::catch_up(&mut plan, &mut archive, &self.keys()?)?;
+        Ok(Downloaded { plan, archive, has_current_key })
     }
 
     fn explain(&self, error: RestoreError) -> Error {

@@ -1,0 +1,140 @@
+//! What the database remembers about a cluster's restores.
+
+use casemate_aws_wire::Timestamp;
+use casemate_database::{Migration, Record, Schema};
+use serde::{Deserialize, Serialize};
+
+use super::choice::CopySource;
+use super::lineage::{Fork, Lineage, Position};
+use crate::deployment::record::Deployment;
+use crate::installation::Installation;
+use crate::site::error::Result;
+
+pub(crate) const SCHEMA: Schema =
+    Schema { component: "copies", migrations: &[Migration::Tables(&[History::TABLE])] };
+
+/// The restore of a cluster from a copy that may lack its last writes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recovered {
+    /// A service cluster's name, or the API id.
+    pub cluster: String,
+    /// The copy has every write before this time, in Unix milliseconds.
+    pub time: i64,
+    /// Where the copy was found.
+    pub source: CopySource,
+    /// Describes the writes that are known to be missing from it.
+    pub losses: Vec<String>,
+    /// Set until the operator acknowledges a loss, or a recovery that no command of theirs began.
+    pub needs_review: bool,
+    /// When the copy was chosen, in Unix milliseconds.
+    pub chosen: i64,
+}
+
+/// Unix milliseconds as in `2030-01-31T12:00:00.123Z`.
+#[must_use]
+pub fn format_time(millis: i64) -> String {
+    let seconds = Timestamp(millis).iso8601();
+    format!("{}.{:03}Z", seconds.trim_end_matches('Z'), millis % 1000)
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Stage {
+    /// The cluster has HSMs, or their final backup is recorded.
+    #[default]
+    Normal,
+    /// Its HSMs have ended without a final backup.
+    Lost,
+    /// The same, and the recorded backup is now the best copy there was, from this source.
+    Secured(CopySource),
+    /// Its next first HSM restores the recorded backup, which is at this position.
+    Chosen(Position),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct History {
+    pub(super) id: String,
+    pub(super) stage: Stage,
+    pub(super) lineage: Lineage,
+    /// The last backup that was taken without a majority, and the time of the one before it.
+    pub(super) survivor: Option<(Position, i64)>,
+    pub(crate) recovered: Option<Recovered>,
+}
+
+impl Record for History {
+    const TABLE: &'static str = "cluster_histories";
+
+    fn id(&self) -> String {
+        self.id.clone()
+    }
+
+    fn scope(&self) -> String {
+        String::new()
+    }
+}
+
+impl History {
+    /// Notes that the cluster's members share `incarnation`.
+    pub(super) fn note_running(&mut self, incarnation: &str) {
+        // Adopted daemons may continue a history that had been given up.
+        let was_known = self.lineage.end_of(incarnation).is_some();
+        if let (Stage::Chosen(parent), false) = (std::mem::take(&mut self.stage), was_known) {
+            self.lineage.add(Fork { child: incarnation.to_owned(), parent });
+        }
+        self.lineage.revive(incarnation);
+    }
+
+    /// Whether nothing was written after the recorded backup.
+    pub(super) fn has_final_backup(&self, record: &Deployment) -> bool {
+        let last = record.backup.as_ref().and_then(|it| Some((it.incarnation.as_ref()?, it.index)));
+        last.is_some_and(|(incarnation, index)| {
+            self.lineage.end_of(incarnation).is_some_and(|end| end.index == index)
+                && self.lineage.forks.last().is_none_or(|it| it.parent.incarnation != *incarnation)
+        })
+    }
+}
+
+impl Installation {
+    pub(crate) fn history(&self, id: &str) -> Result<History> {
+        let stored = self.site.run(self.site.database.get(id))?;
+        Ok(History { id: id.to_owned(), ..stored.unwrap_or_default() })
+    }
+
+    pub(super) fn update_history(&self, id: &str, change: impl FnOnce(&mut History)) -> Result<()> {
+        self.site.run(async {
+            let mut transaction = self.site.database.begin().await?;
+            let mut history =
+                History { id: id.into(), ..transaction.get(id).await?.unwrap_or_default() };
+            change(&mut history);
+            transaction.put(&history).await?;
+            transaction.commit().await
+        })
+    }
+
+    /// What a chain in the backup store records about the origin of a cluster's incarnation.
+    pub fn lineage(&self, cluster: &str, incarnation: &str) -> Result<String> {
+        let mut history = self.history(cluster)?;
+        history.note_running(incarnation);
+        Ok(serde_json::to_string(&history.lineage.forks).map_err(std::io::Error::other)?)
+    }
+
+    /// Each cluster's last recovery.
+    pub fn recoveries(&self) -> Result<Vec<Recovered>> {
+        let histories = self.site.run(self.site.database.all::<History>())?;
+        Ok(histories.into_iter().filter_map(|it| it.recovered).collect())
+    }
+
+    /// Returns the recoveries that needed a review.
+    pub fn acknowledge_recoveries(&self) -> Result<Vec<Recovered>> {
+        let mut pending = self.recoveries()?;
+        pending.retain(|it| it.needs_review);
+        for seen in &pending {
+            self.update_history(&seen.cluster, |history| {
+                if let Some(same) = history.recovered.as_mut().filter(|it| *it == seen) {
+                    same.needs_review = false;
+                }
+            })?;
+        }
+        Ok(pending)
+    }
+}

@@ -1,0 +1,43 @@
+//! The credentials of a restore point, brought up to date with the rotations that followed it.
+//!
+//! Otherwise new backups would open only with a retired recovery key, and a pool's hosts would
+//! present certificates of an unknown CA.
+
+use zeroize::Zeroizing;
+
+use crate::site::credentials::Credentials;
+use crate::site::error::{Result, invalid};
+
+/// The content of a `credentials.json` from a backup.
+pub struct RestoredCredentials(Credentials);
+
+impl RestoredCredentials {
+    /// Parses the file's content.
+    pub fn parse(content: &[u8]) -> Result<Self> {
+        // The parser's own message could quote a secret.
+        let parsed = serde_json::from_slice(casemate_keyfile::decode_text(content).expose());
+        parsed.map(Self).map_err(|error| {
+            invalid(format!("the backup's credentials are malformed at line {}", error.line()))
+        })
+    }
+
+    /// Repeats the rotations that later credentials of the same installation have seen.
+    pub fn catch_up(&mut self, mut later: Self) -> Result<()> {
+        self.0.catch_up(&mut later.0)
+    }
+
+    /// Makes a public key the recovery key, unless it has been retired.
+    pub fn use_recovery_key(&mut self, public_key: &[u8]) -> Result<()> {
+        self.0.advance_recovery_key(public_key)
+    }
+
+    /// The current public recovery key, and then the retired ones.
+    pub fn recovery_keys(&self) -> Result<Vec<Vec<u8>>> {
+        Ok([vec![self.0.recovery_key()?], self.0.retired_recovery_keys()?].concat())
+    }
+
+    /// The file's content.
+    pub fn encode(&self) -> Result<Zeroizing<Vec<u8>>> {
+        Ok(Zeroizing::new(serde_json::to_vec_pretty(&self.0).map_err(std::io::Error::other)?))
+    }
+}
