@@ -21,6 +21,7 @@ mod site;
 pub use api::CloudHsm;
 pub use config::HostingConfig;
 pub use deployment::plan::ClusterKind;
+pub use deployment::remedy::Remedy;
 pub use ec2::Ec2;
 pub use installation::Installation;
 pub use installation::census::UnknownDaemon;

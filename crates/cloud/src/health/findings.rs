@@ -3,9 +3,11 @@
 //! The thresholds are those of `packaging/prometheus/casemate-cloud.rules.yml`.
 
 use casemate_control_plane::copies::format_time;
+use casemate_control_plane::Remedy;
 use casemate_control_plane::driver::{HostReport, HostState};
-use serde::Serialize;
 
+use super::finding::Findings;
+pub(crate) use super::finding::{Finding, Severity};
 use super::observation::{Observation, Phase, is_customers};
 use super::summary::{behind, duration, size};
 
@@ -20,56 +22,15 @@ const HSM_CERTIFICATE_SECONDS: i64 = 3 * 86_400;
 /// How long `/readyz` waits for a service cluster, so that a rolling restart loses no calls.
 const READY_GRACE_SECONDS: i64 = 30;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Severity {
-    /// This front end cannot serve KMS, or some of its keys.
-    Unavailable,
-    /// Keys are usable, but writes fail.
-    Degraded,
-    /// Calls succeed, but data or repairs are at risk.
-    Critical,
-    Warning,
-}
+type Judge = fn(&Observation, &mut Findings);
 
-#[derive(Debug, Serialize)]
-pub(crate) struct Finding {
-    pub(crate) severity: Severity,
-    /// If the severity is `Unavailable` or `Degraded`, anyone can read this.
-    pub(crate) summary: String,
-    pub(crate) cause: Option<String>,
-    pub(crate) action: &'static str,
-}
-
-#[derive(Default)]
-struct Findings(Vec<Finding>);
-
-impl Findings {
-    fn add(
-        &mut self,
-        severity: Severity,
-        summary: impl Into<String>,
-        cause: Option<&String>,
-        action: &'static str,
-    ) {
-        self.0.push(Finding { severity, summary: summary.into(), cause: cause.cloned(), action });
-    }
-}
+const JUDGES: &[Judge] =
+    &[front_end, database, service_clusters, reconciler, pool, backup, events, resources];
 
 /// The most severe come first.
 pub(crate) fn of(seen: &Observation) -> Vec<Finding> {
     let mut found = Findings::default();
-    for judge in [
-        front_end,
-        database,
-        service_clusters,
-        reconciler,
-        pool,
-        backup,
-        recoveries,
-        events,
-        resources,
-    ] {
+    for judge in JUDGES {
         judge(seen, &mut found);
     }
     found.0.sort_by_key(|finding| finding.severity);
@@ -156,7 +117,9 @@ fn reconciler(seen: &Observation, found: &mut Findings) {
     let Some(reconciler) = &seen.reconciler else { return };
     if reconciler.holder.is_none() && seen.database.failure.is_none() {
         let action = "Start a front end. Until then, no HSM is restarted or replaced.";
-        found.add(Severity::Critical, "No front end runs the reconciler.", None, action);
+        found
+            .add(Severity::Critical, "No front end runs the reconciler.", None, action)
+            .then(Remedy::StartFrontEnds);
     }
     for job in &reconciler.jobs {
         if job.failure.is_some() {
@@ -184,7 +147,9 @@ fn reconciler(seen: &Observation, found: &mut Findings) {
     } else if let Some(cause) = &reconciler.deletions_suspended {
         let action =
             "Review `casemate-cloud deletions`, then run `casemate-cloud deletions resume`.";
-        found.add(Severity::Warning, "Deletions are suspended.", Some(cause), action);
+        found
+            .add(Severity::Warning, "Deletions are suspended.", Some(cause), action)
+            .run(&["deletions", "resume"]);
     }
     if !reconciler.unknown_daemons.is_empty() {
         let (summary, names) =
@@ -198,12 +163,14 @@ fn pool(seen: &Observation, found: &mut Findings) {
     let Some(hosts) = &seen.hosts else { return };
     for HostReport { address, fault, .. } in hosts.iter().filter(|host| host.fault.is_some()) {
         let action = "Repair it. If it is gone for good, take it out of `pool.hosts`.";
-        found.add(
-            Severity::Warning,
-            format!("The host {address} has a fault."),
-            fault.as_ref(),
-            action,
-        );
+        found
+            .add(
+                Severity::Warning,
+                format!("The host {address} has a fault."),
+                fault.as_ref(),
+                action,
+            )
+            .then(Remedy::RepairHost { address: *address });
     }
     for (attested, kind) in [(false, "host"), (true, "attested host")] {
         let of_kind = || hosts.iter().filter(|host| host.attested == attested);
@@ -219,7 +186,8 @@ fn backup(seen: &Observation, found: &mut Findings) {
     const CHECK: &str = "Check the backup store, its credentials and the network to it.";
     let Some(backup) = &seen.backup else {
         let summary = "There is no backup store, so losing this machine's disks loses all keys.";
-        return found.add(Severity::Warning, summary, None, "Set `url` in the [backup] table.");
+        found.add(Severity::Warning, summary, None, "Set `url` in the [backup] table.");
+        return;
     };
     if let Some(cause) = &backup.second_writer {
         let summary = "Another installation writes to the backup store.";

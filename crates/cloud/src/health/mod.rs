@@ -7,6 +7,7 @@
 //!
 //! Background threads do everything that can wait, so the endpoints answer from memory.
 
+mod finding;
 pub(crate) mod findings;
 pub(crate) mod gauges;
 pub(crate) mod monitor;

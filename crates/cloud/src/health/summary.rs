@@ -88,7 +88,7 @@ fn rows(seen: &Observation) -> Vec<(String, String)> {
 
 pub(crate) fn text(seen: &Observation, findings: &[Finding]) -> String {
     let rows = rows(seen).into_iter().map(|(name, text)| format!("{name:22} {}\n", text.trim()));
-    let findings = findings.iter().map(|Finding { severity, summary, cause, action }| {
+    let findings = findings.iter().map(|Finding { severity, summary, cause, action, .. }| {
         let severity = match severity {
             Severity::Unavailable => "UNAVAILABLE",
             Severity::Degraded => "DEGRADED",

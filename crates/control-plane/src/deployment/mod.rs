@@ -19,6 +19,7 @@ mod placement;
 pub(crate) mod plan;
 mod planner;
 pub(crate) mod record;
+pub(crate) mod remedy;
 pub(crate) mod report;
 #[cfg(test)]
 mod simulation;

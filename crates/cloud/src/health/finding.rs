@@ -1,0 +1,56 @@
+//! One fault: how bad it is, and what the operator should do.
+
+use casemate_control_plane::Remedy;
+use serde::Serialize;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Severity {
+    /// This front end cannot serve KMS, or some of its keys.
+    Unavailable,
+    /// Keys are usable, but writes fail.
+    Degraded,
+    /// Calls succeed, but data or repairs are at risk.
+    Critical,
+    Warning,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Finding {
+    pub(crate) severity: Severity,
+    /// If the severity is `Unavailable` or `Degraded`, anyone can read this.
+    pub(crate) summary: String,
+    pub(crate) cause: Option<String>,
+    pub(crate) action: String,
+    /// The steps of `action` that a program can follow, in order.
+    pub(crate) remedy: Vec<Remedy>,
+}
+
+impl Finding {
+    pub(super) fn then(&mut self, step: Remedy) -> &mut Self {
+        self.remedy.push(step);
+        self
+    }
+
+    /// Adds a command of `casemate-cloud` to the remedy.
+    pub(super) fn run(&mut self, arguments: &[&str]) -> &mut Self {
+        self.then(Remedy::run(arguments))
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Findings(pub(super) Vec<Finding>);
+
+impl Findings {
+    pub(super) fn add(
+        &mut self,
+        severity: Severity,
+        summary: impl Into<String>,
+        cause: Option<&String>,
+        action: impl Into<String>,
+    ) -> &mut Finding {
+        let (summary, action, index) = (summary.into(), action.into(), self.0.len());
+        self.0.push(Finding { severity, summary, cause: cause.cloned(), action, remedy: vec![] });
+        &mut self.0[index]
+    }
+}

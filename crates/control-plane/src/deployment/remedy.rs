@@ -1,0 +1,50 @@
+//! What a person must do about a fault, in a form that a program can follow too.
+
+use std::net::Ipv4Addr;
+
+use serde::{Deserialize, Serialize};
+
+/// One step of a repair. In a command, a word in capitals stands for a value that only the person
+/// who runs it knows.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "do", rename_all = "snake_case")]
+pub enum Remedy {
+    /// The operator runs a command, with `--config` added.
+    Run {
+        /// The program and its arguments.
+        command: Vec<String>,
+    },
+    /// The cluster's owner runs a command.
+    AskCustomer {
+        /// The program and its arguments.
+        command: Vec<String>,
+    },
+    /// Stop every front end.
+    StopFrontEnds,
+    /// Start the front ends.
+    StartFrontEnds,
+    /// Add a host to the pool.
+    AddHost {
+        /// The letter of its availability zone.
+        zone: char,
+    },
+    /// Bring a host back, or take it out of `pool.hosts`.
+    RepairHost {
+        /// Its address.
+        address: Ipv4Addr,
+    },
+    /// Make a daemon answer again, or give up its data.
+    RepairDaemon {
+        /// Its name.
+        daemon: String,
+    },
+}
+
+impl Remedy {
+    /// A command of `casemate-cloud`.
+    #[must_use]
+    pub fn run(arguments: &[&str]) -> Self {
+        let words = ["casemate-cloud"].iter().chain(arguments);
+        Self::Run { command: words.map(|it| (*it).to_owned()).collect() }
+    }
+}
