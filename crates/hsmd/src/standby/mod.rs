@@ -96,7 +96,10 @@ fn configure(mut configuration: Configuration, claim: &Claim) -> Configuration {
             configuration.create = Some(Create { fips_mode, activation_open, ..Create::default() });
         }
         Some(Start::Join(join)) => {
-            let addresses = join.addresses.into_iter().flat_map(Address::try_from).collect();
+            let addresses: Vec<_> =
+                join.addresses.into_iter().flat_map(Address::try_from).collect();
+            // A member gets them too, after its host and perhaps its peers' have changed address.
+            configuration.peer_hints.extend(addresses.iter().cloned());
             configuration.join = Some(Join { addresses });
         }
         Some(Start::Restore(_)) => configuration.restore = true,
