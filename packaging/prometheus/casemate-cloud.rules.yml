@@ -80,6 +80,20 @@ groups:
         annotations:
           summary: Maintenance keeps failing
           description: "`casemate-cloud status` on this front end names the cluster and the step."
+      - alert: CasemateCloudMaintenanceBlocked
+        expr: casemate_cloud_reconciler_blocked_clusters > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: A cluster cannot be repaired without the operator
+          description: "`casemate-cloud status` names the cluster, the reason and the command."
+      - alert: CasemateCloudZoneExposed
+        expr: casemate_cloud_zone_exposed_clusters > 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: A cluster would not survive the loss of a zone
+          description: "`casemate-cloud status` names the cluster and the zone that needs a host."
       - alert: CasemateCloudClockAlarm
         expr: casemate_cloud_clock_alarm == 1
         for: 1m

@@ -29,6 +29,8 @@ CASES = {
     "NoReconciler": ("reconciler_running", 1, 0),
     "MaintenanceStuck": ("reconciler_pass_age_seconds", 900, 901),
     "MaintenanceFails": ("reconciler_failing_jobs", 0, 1),
+    "MaintenanceBlocked": ("reconciler_blocked_clusters", 0, 1),
+    "ZoneExposed": ("zone_exposed_clusters", 0, 1),
     "ClockAlarm": ("clock_alarm", 0, 1),
     "DeletionsSuspended": ("deletions_suspended", 0, 1),
     "UnknownHsms": ("unknown_daemons", 0, 1),

@@ -21,6 +21,7 @@ mod site;
 pub use api::CloudHsm;
 pub use config::HostingConfig;
 pub use deployment::plan::ClusterKind;
+pub use deployment::reason::Obstacle;
 pub use deployment::remedy::Remedy;
 pub use ec2::Ec2;
 pub use installation::Installation;
@@ -31,5 +32,6 @@ pub use installation::hosted::{BackupKeys, HostedCluster};
 pub use reconciler::{
     Adoption, Reconciler, Recovery, RestoreOutcome, RestoredCredentials, WrittenBackup, copies,
 };
+pub use installation::obstacles::Obstacles;
 pub use settings::{ApiSettings, Quotas};
 pub use site::error::HostingError;

@@ -12,6 +12,7 @@ mod credentials;
 mod deletions;
 mod dev;
 mod exec;
+mod finish_upgrade;
 mod installation;
 mod pool;
 mod recover;
@@ -42,10 +43,12 @@ pub(crate) enum Command {
     Status(status::Status),
     /// Manage tenants' accounts
     Account(Configured<account::Action>),
-    /// List, configure and release the hosts of the pool driver
+    /// List, configure, drain and release the hosts of the pool driver
     Pool(Configured<pool::Action>),
     /// Run a command in a customer's subnet, as an instance would
     Exec(exec::Exec),
+    /// Raise the feature level now instead of a day after an upgrade, which rules out a rollback
+    FinishUpgrade(ConfigFile),
     /// Replace the installation CA's key
     RotateCa(ConfigFile),
     /// Replace the key that opens the backup store and the service clusters' backups
@@ -103,6 +106,7 @@ impl Command {
             Self::Account(account) => account.run()?,
             Self::Pool(pool) => pool.run()?,
             Self::Exec(exec) => return exec.run(),
+            Self::FinishUpgrade(config) => finish_upgrade::run(&config.path)?,
             Self::RotateCa(config) => installation::rotate_ca(&config.path)?,
             Self::RotateRecoveryKey(rotate) => rotate.run()?,
             Self::RotateEscrowKey(config) => rotate::escrow_key(&config.path)?,

@@ -9,6 +9,7 @@ use casemate_control_plane::driver::{HostReport, HostState};
 use super::finding::Findings;
 pub(crate) use super::finding::{Finding, Severity};
 use super::observation::{Observation, Phase, is_customers};
+use super::obstacles;
 use super::summary::{behind, duration, size};
 
 /// It has no alert, because one slow upload exceeds it.
@@ -24,8 +25,17 @@ const READY_GRACE_SECONDS: i64 = 30;
 
 type Judge = fn(&Observation, &mut Findings);
 
-const JUDGES: &[Judge] =
-    &[front_end, database, service_clusters, reconciler, pool, backup, events, resources];
+const JUDGES: &[Judge] = &[
+    front_end,
+    database,
+    service_clusters,
+    reconciler,
+    obstacles::judge,
+    pool,
+    backup,
+    events,
+    resources,
+];
 
 /// The most severe come first.
 pub(crate) fn of(seen: &Observation) -> Vec<Finding> {
@@ -122,7 +132,7 @@ fn reconciler(seen: &Observation, found: &mut Findings) {
             .then(Remedy::StartFrontEnds);
     }
     for job in &reconciler.jobs {
-        if job.failure.is_some() {
+        if job.failure.is_some() && !job.blocked {
             let summary = format!("Maintenance of {} fails.", job.name);
             let action = "Fix the cause; the step is retried.";
             found.add(Severity::Warning, summary, job.failure.as_ref(), action);
@@ -151,17 +161,11 @@ fn reconciler(seen: &Observation, found: &mut Findings) {
             .add(Severity::Warning, "Deletions are suspended.", Some(cause), action)
             .run(&["deletions", "resume"]);
     }
-    if !reconciler.unknown_daemons.is_empty() {
-        let (summary, names) =
-            ("The database does not know some HSMs.", reconciler.unknown_daemons.join(", "));
-        let action = "Restore a newer database, or run `casemate-cloud adopt`.";
-        found.add(Severity::Warning, summary, Some(&names), action);
-    }
 }
 
 fn pool(seen: &Observation, found: &mut Findings) {
     let Some(hosts) = &seen.hosts else { return };
-    for HostReport { address, fault, .. } in hosts.iter().filter(|host| host.fault.is_some()) {
+    for HostReport { address, fault, .. } in hosts.iter().filter(|host| host.needs_repair()) {
         let action = "Repair it. If it is gone for good, take it out of `pool.hosts`.";
         found
             .add(
@@ -177,7 +181,14 @@ fn pool(seen: &Observation, found: &mut Findings) {
         if of_kind().next().is_some() && of_kind().all(|host| host.state != HostState::Free) {
             let summary =
                 format!("The pool has no free {kind}, so none that fails can be replaced.");
-            found.add(Severity::Warning, summary, None, "Add one to `pool.hosts`.");
+            let finding = found.add(Severity::Warning, summary, None, "Add one to `pool.hosts`.");
+            let members = |zone: &char| of_kind().filter(|host| host.zone == *zone).count();
+            finding
+                .remedy
+                .extend(('a'..='c').min_by_key(members).map(|zone| Remedy::AddHost { zone }));
+            if let Some(release) = obstacles::release(seen, None) {
+                finding.action = obstacles::or_release(&finding.action, &release);
+            }
         }
     }
 }
@@ -332,6 +343,19 @@ mod tests {
                 "{pointer}: {found:?}"
             );
         }
+    }
+
+    #[test]
+    fn an_obstacle_replaces_the_failure_that_repeats_it_and_carries_its_remedy() {
+        let add_host = serde_json::json!({ "do": "add_host", "zone": "c" });
+        let obstacle = serde_json::json!([{ "cluster": "service-1", "reason": "no_capacity",
+            "message": "full", "action": "Add a host.", "remedy": [add_host] }]);
+        let reconciler = serde_json::json!({ "holder": "a", "blocked": obstacle, "exposed": obstacle,
+            "jobs": [{ "name": "service-1", "last_pass": 9_999, "failure": "full", "blocked": true }] });
+        let found = serde_json::json!(of(&observation(&[("/reconciler", reconciler)])));
+        assert_eq!(found[0]["summary"], "Maintenance of service-1 is blocked.");
+        assert_eq!(found[1]["summary"], "service-1 would not survive the loss of a zone.");
+        assert_eq!((&found[0]["remedy"][0], found.get(2)), (&add_host, None));
     }
 
     #[test]

@@ -109,6 +109,15 @@ fn reconciler(seen: &Observation, out: &mut Output<'_>) -> Result {
         (owner, failing.clone().filter(|job| is_customers(&job.name) == customers).count())
     });
     out.family(("reconciler_failing_jobs", "owner"), "Jobs whose last pass failed", failing)?;
+    for (name, help, obstacles) in [
+        ("reconciler_blocked_clusters", "Clusters that wait for the operator", &state.blocked),
+        ("zone_exposed_clusters", "Clusters that would not survive a zone's loss", &state.exposed),
+    ] {
+        let counts = [("provider", false), ("customers", true)].map(|(owner, customers)| {
+            (owner, obstacles.iter().filter(|it| is_customers(&it.cluster) == customers).count())
+        });
+        out.family((name, "owner"), help, counts)?;
+    }
     let age = state.jobs.iter().map(|job| seen.age(job.last_pass)).max().unwrap_or_default();
     out.gauge("reconciler_pass_age_seconds", "The longest time since a job's last pass", age)?;
     out.gauge("clock_alarm", "Whether the clock is distrusted", state.clock_alarm.is_some())?;

@@ -12,5 +12,6 @@ pub(crate) mod findings;
 pub(crate) mod gauges;
 pub(crate) mod monitor;
 pub(crate) mod observation;
+mod obstacles;
 pub(crate) mod socket;
 pub(crate) mod summary;

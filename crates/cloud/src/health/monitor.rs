@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use casemate_aws_wire::Timestamp;
-use casemate_control_plane::Installation;
 use casemate_control_plane::model::Cluster;
+use casemate_control_plane::{Failure, Installation};
 use casemate_database::Database;
 use casemate_iam::DiskSpace;
 use casemate_kms::Kms;
@@ -246,10 +246,13 @@ fn poll_reconciler(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let jobs = sources.installation.maintenance().jobs.into_iter().map(|job| Job {
         name: job.job,
         last_pass: job.last_pass / 1000,
+        blocked: job.failure.as_ref().is_some_and(Failure::is_obstacle),
         failure: job.failure.map(|failure| format!("{}: {}", failure.step, failure.message)),
     });
+    let obstacles = sources.installation.obstacles()?;
     monitor.update(|seen| {
         let reconciler = seen.reconciler.get_or_insert_default();
+        (reconciler.blocked, reconciler.exposed) = (obstacles.blocked, obstacles.exposed);
         (reconciler.holder, reconciler.jobs) = (holder, jobs.collect());
     });
     let deletions = sources.installation.deletion_state()?;
@@ -264,14 +267,21 @@ fn poll_reconciler(monitor: &Monitor, sources: &Sources) -> Result<()> {
 
 fn poll_daemons(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let unknown = sources.installation.unknown_daemons()?;
-    monitor.update(|seen| seen.reconciler.get_or_insert_default().unknown_daemons = unknown);
+    let remedy = sources.installation.remedy_for_unknown(&unknown)?;
+    monitor.update(|seen| {
+        let reconciler = seen.reconciler.get_or_insert_default();
+        reconciler.unknown_daemons = unknown.into_iter().map(|it| it.name).collect();
+        reconciler.unknown_remedy = remedy;
+    });
     Ok(())
 }
 
 fn poll_hosts(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let hosts = sources.installation.hosts()?;
+    let is_pool = hosts.is_some();
     monitor.update(|seen| seen.hosts = hosts);
-    Ok(())
+    // The hosts have just named their daemons.
+    if is_pool { poll_daemons(monitor, sources) } else { Ok(()) }
 }
 
 fn poll_records(monitor: &Monitor, sources: &Sources) -> Result<()> {

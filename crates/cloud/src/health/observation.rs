@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use casemate_control_plane::copies::Recovered;
 use casemate_control_plane::driver::HostReport;
+use casemate_control_plane::{Obstacle, Remedy};
 use casemate_iam::{ArchiveState, DiskSpace, EventLogState};
 use serde::{Deserialize, Serialize};
 
@@ -90,6 +91,10 @@ pub(crate) struct Reconciler {
     pub(crate) deletions_suspended: Option<String>,
     pub(crate) lost_writes: Option<String>,
     pub(crate) unknown_daemons: Vec<String>,
+    /// What adopts them, or gives them up.
+    pub(crate) unknown_remedy: Vec<Remedy>,
+    pub(crate) blocked: Vec<Obstacle>,
+    pub(crate) exposed: Vec<Obstacle>,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -98,6 +103,8 @@ pub(crate) struct Job {
     pub(crate) name: String,
     pub(crate) last_pass: i64,
     pub(crate) failure: Option<String>,
+    /// Whether the failure only repeats an entry of [`Reconciler::blocked`].
+    pub(crate) blocked: bool,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]

@@ -4,6 +4,7 @@
 use casemate_aws_wire::{Output, Result, Timestamp};
 use casemate_database::Record as _;
 use casemate_iam::Call;
+use casemate_sdk::admin::MemberHealth;
 use casemate_sdk::provider::{Stage, Status};
 use casemate_x509::{from_pem, parse_all};
 use serde_json::{Value, json};
@@ -13,7 +14,7 @@ use super::input::not_found;
 use super::output::{self, Shape};
 use super::{CloudHsm, probes::Observation};
 use crate::deployment::monitor::own_status;
-use crate::deployment::observation::member_id;
+use crate::deployment::observation::{member_health, member_id};
 use crate::deployment::record::{Deployment, Instance, Phase};
 use crate::model::Cluster;
 
@@ -43,15 +44,15 @@ fn condition(instance: &Instance, observation: &Observation) -> &'static str {
             _ => "STARTING",
         };
     };
-    match (health.stage(), own_status(health).map(|own| own.health.as_str())) {
+    match (health.stage(), own_status(health).map(member_health)) {
         _ if is_leaving(instance) => "LEAVING",
         (Stage::Starting, _) => "STARTING",
         (Stage::Joining, _) => "JOINING",
         (Stage::Empty, _) => "RESTORING",
         (Stage::Member, _) if instance.slot.witness => "HEALTHY",
-        (Stage::Member, Some("failed")) => "DISK_FAILED",
-        (Stage::Member, Some("read-only")) => "DISK_FULL",
-        (Stage::Member, Some("ok")) if health.has_majority => "HEALTHY",
+        (Stage::Member, Some(MemberHealth::Failed)) => "DISK_FAILED",
+        (Stage::Member, Some(MemberHealth::ReadOnly)) => "DISK_FULL",
+        (Stage::Member, Some(MemberHealth::Healthy)) if health.has_majority => "HEALTHY",
         (Stage::Member, _) => "NO_MAJORITY",
     }
 }

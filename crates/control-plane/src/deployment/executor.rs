@@ -19,7 +19,7 @@ use super::monitor::Monitor;
 use super::observation::{Observation, View};
 use super::placement::claim_addresses;
 use super::plan::{ClusterKind, Custodian, Plan};
-use super::record::{Deployment, Instance, LastBackup, Phase, Slot};
+use super::record::{Deployment, Instance, LastBackup, Phase};
 use super::step::{Action, Step};
 use crate::config::HostingConfig;
 use crate::driver::{Bootstrap, CLIENT_PORT, Launch, PEER_PORT, Vacancy};
@@ -61,6 +61,10 @@ impl<'a> Executor<'a> {
         match action {
             Action::Save(next) => {
                 self.save(Deployment { backup: self.record.backup.clone(), ..next.clone() })?;
+            }
+            Action::Place(next, host) => {
+                let next = Deployment { backup: self.record.backup.clone(), ..next.clone() };
+                self.save_on(next, std::slice::from_ref(host))?;
             }
             Action::Start(instance) => self.start(instance)?,
             Action::Stop(name) => driver.stop(name)?,
@@ -116,8 +120,7 @@ impl<'a> Executor<'a> {
 
     /// The terms of an attested cluster. Its HSMs may have a newer list than the plan.
     fn terms(&self) -> Option<Custody> {
-        let current = self.seen.view.as_ref().and_then(|view| view.health.custody.as_ref());
-        current.or(self.plan.attested.as_ref()).cloned()
+        self.seen.terms().or(self.plan.attested.as_ref()).cloned()
     }
 
     fn pinned(&self) -> Result<casemate_sdk::provider::Authority> {
@@ -140,26 +143,13 @@ impl<'a> Executor<'a> {
         event.record();
     }
 
-    /// The hosts that a new daemon in `slot` may take, if the driver has a pool.
-    fn vacancies(&self, slot: &Slot) -> Option<Vec<Vacancy>> {
-        let pool = self.site.driver.inventory()?;
-        let mut free = pool.vacancies(self.terms().as_ref());
-        let serving = self.record.instances.iter().find(|it| {
-            it.slot.id == slot.id && it.phase == Phase::Member && self.seen.health(it).is_some()
-        });
-        // A member that still serves waits for a host in its zone, rather than crowd another zone.
-        if let Some(member) = serving {
-            let zone = pool.zone(member.provider_ip);
-            free.retain(|host| Some(host.zone) == zone || slot.zone.ends_with(host.zone));
-        }
-        Some(free)
+    fn save(&mut self, next: Deployment) -> Result<()> {
+        self.save_on(next, &[])
     }
 
-    fn save(&mut self, mut next: Deployment) -> Result<()> {
+    fn save_on(&mut self, mut next: Deployment, vacancies: &[Vacancy]) -> Result<()> {
         let (site, before) = (self.site, &self.record);
         next.revision = before.revision + 1;
-        let unplaced = next.instances.iter().find(|it| it.provider_ip.is_unspecified());
-        let vacancies = unplaced.and_then(|it| self.vacancies(&it.slot)).unwrap_or_default();
         site.runtime.block_on(async {
             let mut transaction = site.database.begin().await?;
             // A restored database can repeat a revision, so the whole record is compared.
@@ -167,7 +157,7 @@ impl<'a> Executor<'a> {
             if stored.map_or(before.revision != 0, |stored| stored != *before) {
                 return Err(HostingError::Superseded);
             }
-            claim_addresses(site, &mut transaction, (before, &mut next), &vacancies).await?;
+            claim_addresses(site, &mut transaction, (before, &mut next), vacancies).await?;
             transaction.put(&next).await?;
             Ok(transaction.commit().await?)
         })?;
@@ -191,6 +181,8 @@ impl<'a> Executor<'a> {
             Some(_) => Zeroizing::default(),
             None => self.custodian.passphrase(&instance.name)?,
         };
+        let others = self.record.instances.iter().filter(|it| it.name != instance.name);
+        let others = others.filter(|it| instance.moved && it.phase != Phase::Destroying);
         Ok(self.site.driver.start(&Launch {
             name: instance.name.clone(),
             cluster: self.plan.id.clone(),
@@ -200,6 +192,7 @@ impl<'a> Executor<'a> {
             interface: instance.slot.interface.clone(),
             witness: instance.slot.witness,
             bootstrap: bootstrap(&self.site.config, self.plan, instance),
+            peer_hints: others.map(|it| format!("{}:{PEER_PORT}", it.provider_ip)).collect(),
             tls: ca.daemon_identity(&instance.name)?,
             passphrase,
             attested,

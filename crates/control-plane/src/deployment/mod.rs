@@ -6,7 +6,8 @@
 //! ```
 //!
 //! A pass polls the daemons and takes the first step that is due. It derives everything from the
-//! stored record and the daemons' answers, so it can follow a crash at any point.
+//! stored record and the daemons' answers, so it can follow a crash at any point. A rule that cannot
+//! take its step gives a [`reason`], which the customer and the operator are shown.
 //!
 //! The lease may expire during a step. The executor then stops before the next action, and the
 //! successor's first step raises the record's revision, so the old holder can store no intent.
@@ -18,6 +19,7 @@ pub(crate) mod observation;
 mod placement;
 pub(crate) mod plan;
 mod planner;
+pub(crate) mod reason;
 pub(crate) mod record;
 pub(crate) mod remedy;
 pub(crate) mod report;
@@ -33,7 +35,8 @@ use monitor::Monitor;
 use observation::Observation;
 pub(crate) use placement::claim_addresses;
 use plan::{Custodian, Plan};
-use planner::{RULES, Setting, Situation};
+use planner::{Decision, RULES, Setting, Situation};
+use reason::Reason;
 use record::{Deployment, Phase};
 use report::{Problem, Report};
 
@@ -52,16 +55,23 @@ pub(crate) fn reconcile(
     let record = Deployment { id: plan.id.clone(), ..stored.unwrap_or_default() };
     let seen = monitor.poll(site, &record)?;
     monitor.log_failures(&record, &seen);
-    let setting = setting(site, custodian, &seen)?;
+    let mut setting = setting(site, custodian, &record, &seen)?;
+    if setting.on_hosts && Situation::new(plan, &record, &seen, &setting).needs_vacancies() {
+        placement::add_vacancies(site, &mut setting.pool, seen.terms().or(plan.attested.as_ref()))?;
+    }
     let mut problem = protect(site, plan, &record, &seen).err().map(Problem::in_step("protect"));
     let mut executor = Executor { site, plan, custodian, monitor, seen: &seen, record };
-    let mut acted = false;
-    for (name, rule) in RULES {
+    let (mut acted, mut blocked) = (false, Vec::new());
+    for &(name, rule) in RULES {
         let situation = Situation::new(plan, &executor.record, &seen, &setting);
-        let outcome = rule(&situation).and_then(|step| match step {
-            Some(step) => executor.perform(&step).map(|()| step.ends_pass),
-            None => Ok(false),
-        });
+        let outcome = match rule(&situation) {
+            Decision::Step(step) => executor.perform(&step).map(|()| step.ends_pass),
+            Decision::Idle => Ok(false),
+            Decision::Blocked(reason) => {
+                blocked.push(reason);
+                Ok(false)
+            }
+        };
         match outcome {
             Ok(false) => {}
             Ok(true) => {
@@ -69,13 +79,21 @@ pub(crate) fn reconcile(
                 break;
             }
             Err(HostingError::Superseded) => return Err(HostingError::Superseded),
+            Err(HostingError::Waiting(message)) => blocked.push(Reason::NeedsCustomer(message)),
             Err(error) => problem = problem.or(Some(Problem { step: name, error })),
         }
     }
-    Ok(Report::of(&Situation::new(plan, &executor.record, &seen, &setting), acted, problem))
+    let situation = Situation::new(plan, &executor.record, &seen, &setting);
+    Ok(Report::of(&situation, acted, blocked, problem))
 }
 
-fn setting(site: &Site, custodian: &dyn Custodian, seen: &Observation) -> Result<Setting> {
+fn setting(
+    site: &Site,
+    custodian: &dyn Custodian,
+    record: &Deployment,
+    seen: &Observation,
+) -> Result<Setting> {
+    let pool = site.driver.inventory().map(|it| placement::read_pool(site, it, record));
     let view = seen.view.as_ref();
     let may_raise =
         view.is_some_and(|it| it.status.possible_feature_level > it.status.feature_level);
@@ -84,7 +102,8 @@ fn setting(site: &Site, custodian: &dyn Custodian, seen: &Observation) -> Result
         generation: site.credentials.generation(),
         authority: site.credentials.newest_authority()?.public_key().to_vec(),
         network: site.config.network,
-        on_hosts: site.driver.inventory().is_some(),
+        on_hosts: pool.is_some(),
+        pool: pool.transpose()?.unwrap_or_default(),
         grace: Duration::from_secs(site.config.grace_seconds),
         now: now_millis(),
         agreed_time: may_raise.then(|| custodian.agreed_time()).flatten(),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -70,7 +71,14 @@ pub(crate) fn reading(site: &Site, name: &str, answer: Option<Answer>) -> Readin
     let presence = is_unclear.then(|| site.driver.find(name)).and_then(|found| {
         found.inspect_err(|error| tracing::debug!(instance = name, %error, "cannot find it")).ok()
     });
-    Reading { health, presence, is_untrusted }
+    Reading { health, presence, is_untrusted, moved_to: None }
+}
+
+/// The address at which a pool host has the daemon, if that is not the recorded one.
+fn new_host(site: &Site, instance: &Instance) -> Option<Ipv4Addr> {
+    site.driver.inventory()?;
+    let found = site.driver.address(&instance.name).ok()??;
+    Some(found.provider_ip).filter(|it| *it != instance.provider_ip)
 }
 
 impl Monitor {
@@ -91,7 +99,11 @@ impl Monitor {
                 tracing::debug!(instance = instance.name, %error, "health check failed");
                 self.connections.remove(&instance.name);
             }
-            readings.insert(instance.name.clone(), reading(site, &instance.name, Some(health)));
+            let mut reading = reading(site, &instance.name, Some(health));
+            if reading.health.is_none() && reading.presence.is_some() {
+                reading.moved_to = new_host(site, instance);
+            }
+            readings.insert(instance.name.clone(), reading);
         }
         Ok(self.history.observe(record, readings, self.unknown.clone(), self.created.elapsed()))
     }

@@ -5,8 +5,9 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
 use casemate_sdk::HsmId;
+use casemate_sdk::admin::MemberHealth;
 use casemate_sdk::limits::voters_among;
-use casemate_sdk::provider::{Health, HsmStatus, Lifecycle, Stage, Status};
+use casemate_sdk::provider::{Custody, Health, HsmStatus, Lifecycle, Stage, Status};
 
 use super::record::{Deployment, Instance, Phase};
 use crate::driver::{Addresses, Presence};
@@ -22,7 +23,19 @@ pub(crate) fn own_status(health: &Health) -> Option<&HsmStatus> {
     health.status.as_ref()?.hsms.iter().find(|member| member.this)
 }
 
-pub(super) fn peer_ip(member: &HsmStatus) -> Option<Ipv4Addr> {
+/// A state that this release does not know counts as neither healthy nor lost.
+pub(crate) fn member_health(member: &HsmStatus) -> MemberHealth {
+    use MemberHealth::{Failed, Fenced, Healthy, Isolated, Other, ReadOnly, Unreachable};
+    let known = [Healthy, ReadOnly, Failed, Isolated, Unreachable, Fenced];
+    let found = known.into_iter().find(|it| it.code() == member.health);
+    found.unwrap_or_else(|| Other(member.health.clone()))
+}
+
+pub(super) fn is_serving(member: &HsmStatus) -> bool {
+    member_health(member) == MemberHealth::Healthy
+}
+
+pub(crate) fn peer_ip(member: &HsmStatus) -> Option<Ipv4Addr> {
     member.peer_address.parse().ok().map(|address: SocketAddrV4| *address.ip())
 }
 
@@ -35,6 +48,8 @@ pub(crate) struct Reading {
     pub(crate) presence: Option<Presence>,
     /// Whether its certificate has expired or is not valid yet, by this front end's clock.
     pub(crate) is_untrusted: bool,
+    /// The new address of its pool host.
+    pub(crate) moved_to: Option<Ipv4Addr>,
 }
 
 impl Reading {
@@ -153,7 +168,7 @@ impl View {
 
     /// Whether the cluster has as many voters as its members allow.
     pub(super) fn has_all_voters(&self) -> bool {
-        let members = || self.status.hsms.iter().filter(|it| it.votes || it.health == "ok");
+        let members = || self.status.hsms.iter().filter(|it| it.votes || is_serving(it));
         let hsms = members().filter(|member| !member.witness).count();
         let wanted = voters_among(hsms, members().any(|member| member.witness));
         !self.status.voters_change && members().filter(|member| member.votes).count() >= wanted
@@ -182,7 +197,8 @@ pub(crate) struct Observation {
     now: Duration,
 }
 
-static SILENT: Reading = Reading { health: None, presence: None, is_untrusted: false };
+static SILENT: Reading =
+    Reading { health: None, presence: None, is_untrusted: false, moved_to: None };
 
 impl Observation {
     pub(crate) fn reading(&self, instance: &Instance) -> &Reading {
@@ -195,10 +211,38 @@ impl Observation {
 
     pub(crate) fn is_healthy(&self, instance: &Instance) -> bool {
         self.health(instance).is_some_and(|health| {
-            let serves =
-                health.has_majority && own_status(health).is_some_and(|it| it.health == "ok");
+            let serves = health.has_majority && own_status(health).is_some_and(is_serving);
             health.stage() == Stage::Member && (instance.slot.witness || serves)
         })
+    }
+
+    /// Why a daemon does not serve, by its own account.
+    pub(crate) fn complaint(&self, instance: &Instance) -> Option<String> {
+        if self.is_healthy(instance) {
+            return None;
+        }
+        let (name, reading) = (&instance.name, self.reading(instance));
+        Some(match (reading.failure(), reading.health.as_ref().map(own_status)) {
+            (Some(cause), _) => format!("{name} is not running: {cause}"),
+            (None, None) if reading.presence.is_none() => {
+                format!("{name} does not answer, and the driver cannot tell whether it is running")
+            }
+            (None, None) if reading.may_run() => format!("{name} does not answer"),
+            (None, None) => format!("{name} is not running"),
+            (None, Some(None)) if reading.stage() == Some(Stage::Joining) => {
+                format!("{name} has not joined its cluster")
+            }
+            (None, Some(None)) => format!("{name} is starting"),
+            (None, Some(Some(own))) if own.reason.is_empty() => {
+                format!("{name} reaches no majority")
+            }
+            (None, Some(Some(own))) => format!("{name}: {}", own.reason),
+        })
+    }
+
+    /// The terms that the HSMs of an attested cluster report.
+    pub(super) fn terms(&self) -> Option<&Custody> {
+        self.view.as_ref()?.health.custody.as_ref()
     }
 
     /// The wall clocks of the HSMs that report one.
@@ -232,7 +276,9 @@ impl Observation {
             None => lost,
             // Loading a large state takes time.
             Some(health) if health.stage() != Stage::Member => false,
-            Some(health) if own_status(health).is_some_and(|own| own.health == "failed") => true,
+            Some(health) if own_status(health).map(member_health) == Some(MemberHealth::Failed) => {
+                true
+            }
             Some(health) => lost && !health.has_majority,
         }
     }
@@ -244,6 +290,16 @@ impl Observation {
 
     pub(super) fn lacks_majority_for(&self, limit: Duration) -> bool {
         self.has_lasted(Condition::NoMajority, limit)
+    }
+
+    /// Whether there is no majority, although every daemon that may hold keys has answered.
+    pub(super) fn is_deadlocked_for(&self, limit: Duration) -> bool {
+        self.has_lasted(Condition::Deadlock, limit)
+    }
+
+    /// Whether, beside a majority if there can be one, it is anything but a member in good standing.
+    pub(super) fn unsettled_for(&self, instance: &Instance, limit: Duration) -> bool {
+        self.has_lasted(Condition::Unsettled(instance.name.clone(), instance.phase), limit)
     }
 
     pub(super) fn dead_for(&self, instance: &Instance, limit: Duration) -> bool {
@@ -275,12 +331,14 @@ impl Observation {
 }
 
 fn is_lost(member: &HsmStatus) -> bool {
-    ["away", "refused"].contains(&member.health.as_str())
+    matches!(member_health(member), MemberHealth::Unreachable | MemberHealth::Fenced)
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Condition {
     NoMajority,
+    Deadlock,
+    Unsettled(String, Phase),
     Unhealthy(String),
     Silent(String),
     Dead(String),
@@ -316,14 +374,27 @@ impl History {
         let majority = seen.view.as_ref().filter(|view| view.health.has_majority);
         let has_members =
             record.instances.iter().any(|it| matches!(it.phase, Phase::Member | Phase::Leaving));
-        let mut holding =
-            Vec::from_iter((has_members && majority.is_none()).then_some(Condition::NoMajority));
+        let lacks_majority = has_members && majority.is_none();
+        let has_answered = |it: &Instance| {
+            let reading = seen.reading(it);
+            it.phase == Phase::Destroying || reading.status().is_some() || !reading.may_hold_keys()
+        };
+        let mut holding = Vec::from_iter(lacks_majority.then_some(Condition::NoMajority));
+        if lacks_majority && record.instances.iter().all(has_answered) {
+            holding.push(Condition::Deadlock);
+        }
         self.starts.retain(|name, _| seen.readings.contains_key(name));
         for instance in &record.instances {
             if !seen.is_healthy(instance) {
                 holding.push(Condition::Unhealthy(instance.name.clone()));
             } else if let Some(backoff) = self.starts.get_mut(&instance.name) {
                 backoff.delay = Duration::ZERO;
+            }
+            let is_accepted = majority.and_then(|it| it.member(instance)).is_some_and(is_serving);
+            let is_settled =
+                instance.phase == Phase::Member && is_accepted && seen.is_healthy(instance);
+            if !is_settled && !lacks_majority {
+                holding.push(Condition::Unsettled(instance.name.clone(), instance.phase));
             }
             if seen.health(instance).is_none() {
                 holding.push(Condition::Silent(instance.name.clone()));

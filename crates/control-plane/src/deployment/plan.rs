@@ -70,8 +70,11 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
+    /// An HSM that was adopted on a pool has its host's zone, which need not be the planned one.
     pub(super) fn wants(&self, slot: &Slot) -> bool {
-        self.slots.contains(slot)
+        let is_same_hsm =
+            |it: &Slot| !it.witness && it.id == slot.id && it.interface == slot.interface;
+        self.slots.iter().any(|it| it == slot || is_same_hsm(it))
     }
 }
 

@@ -96,6 +96,13 @@ pub(crate) struct Slot {
     pub(crate) witness: bool,
 }
 
+impl Slot {
+    /// What its customer calls it. The API does not list witnesses.
+    pub(crate) fn label(&self) -> &str {
+        if self.witness { "the witness" } else { &self.id }
+    }
+}
+
 /// One daemon with its data directory.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Instance {
@@ -115,9 +122,12 @@ pub(crate) struct Instance {
     pub(crate) peers: Vec<Ipv4Addr>,
     /// Set until it is healthy on a new release. A replacement would fail in the same way.
     pub(crate) upgrading: bool,
+    /// Set from when its pool host gets a new address until all members are in contact again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) moved: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Phase {
     Creating,
@@ -146,6 +156,7 @@ impl Instance {
             started: 0,
             peers: Vec::new(),
             upgrading: false,
+            moved: false,
         }
     }
 

@@ -48,3 +48,18 @@ impl Remedy {
         Self::Run { command: words.map(|it| (*it).to_owned()).collect() }
     }
 }
+
+impl std::fmt::Display for Remedy {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Run { command } | Self::AskCustomer { command } => {
+                out.write_str(&command.join(" "))
+            }
+            Self::StopFrontEnds => out.write_str("stop the front ends"),
+            Self::StartFrontEnds => out.write_str("start the front ends"),
+            Self::AddHost { zone } => write!(out, "add a host in zone {zone}"),
+            Self::RepairHost { address } => write!(out, "repair {address}"),
+            Self::RepairDaemon { daemon } => write!(out, "repair {daemon}"),
+        }
+    }
+}

@@ -5,16 +5,17 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use super::observation::View;
-use super::planner::{NEEDS_RECIPIENT, Situation};
+use super::planner::Situation;
+use super::reason::{Cure, Obstacle, Reason};
 use super::record::{Instance, LastBackup, Phase};
-use crate::site::error::HostingError;
+use crate::site::error::{HostingError, invalid};
 
 /// Elections and restarts that are shorter than this do not show in the API.
 const TOLERANCE: Duration = Duration::from_secs(3);
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) const IDLE_PAUSE: Duration = Duration::from_secs(1);
-const UNLISTED: &str =
-    "A member is not on the accept list, and serves until a listed host is free. ";
+/// The step of a [`Problem`] that only repeats an [`Obstacle`].
+pub(crate) const BLOCKED: &str = "blocked";
 
 #[derive(PartialEq, Eq)]
 pub(crate) enum Condition {
@@ -53,9 +54,18 @@ pub(crate) struct Report {
     /// Where applications reach each of those slots.
     pub(crate) addresses: BTreeMap<String, Ipv4Addr>,
     pub(crate) backup: Option<LastBackup>,
-    /// What the customer should do or know.
+    /// What the rules are waiting for, most urgent first. A pass that takes a step ends early, and
+    /// may miss some.
+    pub(crate) blocked: Vec<Reason>,
+    /// The first of these that is the customer's to resolve.
     pub(crate) advice: Option<String>,
-    /// A failure, for the operator only.
+    /// The first of these that is the operator's to resolve.
+    pub(crate) obstacle: Option<Obstacle>,
+    /// Set while the loss of one zone would stop a cluster that should survive it.
+    pub(crate) exposure: Option<Obstacle>,
+    /// The `StateMessage`.
+    pub(crate) message: Option<String>,
+    /// A failure, or else the obstacle. For the operator only.
     pub(crate) problem: Option<Problem>,
     /// When the next pass is due.
     pub(crate) pause: Duration,
@@ -64,23 +74,33 @@ pub(crate) struct Report {
 impl Report {
     /// Whether a daemon waits for a free host.
     pub(crate) fn lacks_capacity(&self) -> bool {
-        self.problem.as_ref().is_some_and(|it| matches!(it.error, HostingError::NoCapacity(_)))
+        self.blocked.iter().any(|it| matches!(it, Reason::NoCapacity { .. }))
     }
 
-    pub(super) fn of(situation: &Situation<'_>, acted: bool, problem: Option<Problem>) -> Self {
-        let instances = &situation.record.instances;
+    pub(super) fn of(
+        situation: &Situation<'_>,
+        acted: bool,
+        blocked: Vec<Reason>,
+        problem: Option<Problem>,
+    ) -> Self {
+        let (instances, plan) = (&situation.record.instances, situation.plan);
         let overall = overall(situation, acted);
-        let stuck = problem.is_some() || overall == Overall::NoMajority;
-        let (waiting, problem) = match problem {
-            Some(Problem { error: HostingError::Waiting(message), .. }) => (Some(message), None),
-            Some(problem @ Problem { error: HostingError::NoCapacity(_), .. }) => {
-                let unlisted = situation.find(|it| situation.is_unlisted(it)).map(|_| UNLISTED);
-                (Some(format!("{}{}", unlisted.unwrap_or_default(), problem.error)), Some(problem))
-            }
-            problem => (None, problem),
-        };
-        let unprotected =
-            situation.working_view().filter(|it| it.status.backup_recipients.is_empty());
+        let advice = blocked.iter().find(|it| it.is_customers()).map(Reason::state_message);
+        let obstacle = blocked.iter().find_map(|reason| reason.obstacle(plan));
+        let problem = problem.or_else(|| {
+            let Obstacle { message, action, .. } = obstacle.as_ref()?;
+            Some(Problem { step: BLOCKED, error: invalid(format!("{message}. {action}")) })
+        });
+        let waiting = blocked.iter().find_map(|reason| match reason {
+            Reason::NeedsCustomer(message) => Some(message.as_str()),
+            _ => None,
+        });
+        let stuck = problem.is_some() || waiting.is_some() || overall == Overall::NoMajority;
+        let exposure = situation.exposure();
+        let lasting = exposure
+            .as_ref()
+            .filter(|it| !matches!(it, Reason::Exposed { cure: Cure::Pending, .. }));
+        let message = blocked.first().or(lasting).map(Reason::state_message);
         // While a daemon is being replaced, its slot shows the new one, unless only the old one serves.
         let mut shown: Vec<_> = instances.iter().collect();
         shown.sort_by_key(|it| {
@@ -89,12 +109,9 @@ impl Report {
         });
         let slots = shown
             .iter()
-            .map(|it| (it.slot.id.clone(), condition(situation, it, waiting.as_deref())))
+            .map(|it| (it.slot.id.clone(), condition(situation, it, waiting)))
             .collect();
         let addresses = shown.iter().map(|it| (it.slot.id.clone(), it.client_ip())).collect();
-        let advice = waiting
-            .or_else(|| instances.iter().find_map(|instance| approval(situation, instance)))
-            .or_else(|| unprotected.map(|_| NEEDS_RECIPIENT.to_owned()));
         let calm = instances.is_empty() || situation.view.is_some_and(|it| situation.is_steady(it));
         let pause = match (acted, stuck || calm) {
             (true, _) => Duration::ZERO,
@@ -108,7 +125,11 @@ impl Report {
             slots,
             addresses,
             backup,
+            blocked,
             advice,
+            obstacle,
+            exposure: exposure.and_then(|reason| reason.obstacle(plan)),
+            message,
             problem,
             pause,
         }
@@ -136,18 +157,6 @@ fn overall(situation: &Situation<'_>, acted: bool) -> Overall {
     }
 }
 
-/// The command that admits a daemon under customer custody.
-fn approval(situation: &Situation<'_>, instance: &Instance) -> Option<String> {
-    let view = situation.view.filter(|view| view.needs_approval())?;
-    let waits = instance.phase == Phase::Joining && view.member(instance).is_none();
-    let id = instance.member_id.as_ref().filter(|_| waits)?;
-    let what = if instance.slot.witness { "The witness" } else { &instance.slot.id };
-    Some(format!(
-        "{what} needs your approval: casemate cluster add-hsm --hsm {id} \
-         --customer-key FILE --customer-cert FILE"
-    ))
-}
-
 fn condition(situation: &Situation<'_>, instance: &Instance, waiting: Option<&str>) -> Condition {
     let out = |message: &str| Condition::OutOfService(message.to_owned());
     let tolerance =
@@ -156,7 +165,8 @@ fn condition(situation: &Situation<'_>, instance: &Instance, waiting: Option<&st
         Phase::Creating => out("Starting."),
         Phase::Restoring => out(waiting.unwrap_or("Restoring the backup.")),
         Phase::Joining => {
-            out(approval(situation, instance).as_deref().unwrap_or("Joining the cluster."))
+            let approval = situation.approval(instance).map(|it| it.state_message());
+            out(approval.as_deref().unwrap_or("Joining the cluster."))
         }
         Phase::Leaving | Phase::Removed | Phase::Destroying => out("Being replaced."),
         Phase::Member if situation.seen.is_healthy(instance) => {

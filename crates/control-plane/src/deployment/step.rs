@@ -4,6 +4,7 @@ use casemate_sdk::provider::JoinRequest;
 
 use super::observation::Unknown;
 use super::record::{Deployment, Instance};
+use crate::driver::Vacancy;
 
 /// Actions that run in order. A crash may end the step after any of them.
 #[derive(Clone, Debug)]
@@ -36,6 +37,8 @@ pub(super) enum Action {
     /// Stores the record, except for its revision and backup, unless another reconciler has written
     /// it meanwhile. An instance whose address is unspecified gets a free one.
     Save(Deployment),
+    /// Like `Save`, but that instance gets this pool host, unless another has taken it meanwhile.
+    Place(Deployment, Vacancy),
     Start(Instance),
     Stop(String),
     EndBootstrap(String),

@@ -45,14 +45,23 @@ pub enum HostState {
     Stopped,
     /// It has a daemon that is to be zeroized.
     Retired,
+    /// It has no daemon, and the operator keeps it from getting one.
+    Drained,
     /// It does not answer, or contradicts its entry in the inventory.
     Unusable,
 }
 
 impl HostState {
     /// Every state.
-    pub const ALL: [Self; 6] =
-        [Self::Free, Self::Reserved, Self::Running, Self::Stopped, Self::Retired, Self::Unusable];
+    pub const ALL: [Self; 7] = [
+        Self::Free,
+        Self::Reserved,
+        Self::Running,
+        Self::Stopped,
+        Self::Retired,
+        Self::Drained,
+        Self::Unusable,
+    ];
 
     /// Its name in the status and the metrics.
     #[must_use]
@@ -63,6 +72,7 @@ impl HostState {
             Self::Running => "running",
             Self::Stopped => "stopped",
             Self::Retired => "retired",
+            Self::Drained => "drained",
             Self::Unusable => "unusable",
         }
     }
@@ -85,4 +95,18 @@ pub struct HostReport {
     pub version: Option<String>,
     /// What the operator should fix.
     pub fault: Option<String>,
+    /// Whether the operator wants it empty.
+    #[serde(default)]
+    pub drained: bool,
+    /// Whether its daemon was stopped on purpose and belongs to no cluster any more.
+    #[serde(default)]
+    pub set_aside: bool,
+}
+
+impl HostReport {
+    /// A host that has been drained may be switched off.
+    #[must_use]
+    pub fn needs_repair(&self) -> bool {
+        self.fault.is_some() && self.state != HostState::Drained
+    }
 }

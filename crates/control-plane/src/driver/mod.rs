@@ -109,6 +109,8 @@ pub struct Launch {
     pub witness: bool,
     /// What it does if its data directory is empty.
     pub bootstrap: Bootstrap,
+    /// The other members' peer addresses, if its host has a new address and they may have too.
+    pub peer_hints: Vec<String>,
     /// Its identity on port 2225.
     pub tls: TlsFiles,
     /// Seals its secrets at rest. It must not be stored with them.

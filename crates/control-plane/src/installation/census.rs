@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Installation;
 use crate::deployment::monitor::reading;
-use crate::deployment::observation::Unknown;
+use crate::deployment::observation::{Unknown, View, peer_ip};
 use crate::deployment::record::Deployment;
+use crate::deployment::remedy::Remedy;
 use crate::driver::Addresses;
+use crate::model::{Cluster, ClusterState};
 use crate::network::reserve_for_unknown_daemons;
 use crate::site::error::Result;
 
@@ -23,13 +25,44 @@ pub struct UnknownDaemon {
 }
 
 impl Installation {
-    /// Names the daemons that wait for `casemate-cloud adopt`.
-    pub fn unknown_daemons(&self) -> Result<Vec<String>> {
-        let daemons = self.unrecorded_daemons()?.into_iter();
-        Ok(daemons.filter(|it| !it.set_aside).map(|it| it.name).collect())
+    /// The daemons that wait for `casemate-cloud adopt`.
+    pub fn unknown_daemons(&self) -> Result<Vec<UnknownDaemon>> {
+        Ok(self.unrecorded_daemons()?.into_iter().filter(|it| !it.set_aside).collect())
     }
 
-    /// Like [`Self::unknown_daemons`], with details and with those that were set aside.
+    /// The steps that adopt the daemons of clusters that have no other, and give up
+    /// those that their cluster does without. A cluster that lacks its majority names its own remedy.
+    pub fn remedy_for_unknown(&self, daemons: &[UnknownDaemon]) -> Result<Vec<Remedy>> {
+        let (site, mut steps) = (&self.site, Vec::new());
+        for UnknownDaemon { name, addresses, .. } in daemons {
+            let (Some(id), host) = (&addresses.cluster, addresses.provider_ip) else { continue };
+            let owner = site.run(site.database.get::<Cluster>(id))?;
+            let has_hsm = daemons.iter().any(|it| {
+                it.addresses.cluster == addresses.cluster && it.addresses.client_ip.is_some()
+            });
+            let is_spare = |view: View| {
+                view.health.has_majority
+                    && view.status.hsms.iter().all(|member| peer_ip(member) != Some(host))
+            };
+            let is_deleted = owner.is_some_and(|it| it.state == ClusterState::Deleted);
+            let is_empty = self.deployment(id)?.instances.is_empty();
+            let step = if is_empty && has_hsm && !is_deleted {
+                Remedy::run(&["adopt", id])
+            } else if !(is_empty || self.view_of(id).is_ok_and(is_spare)) {
+                continue;
+            } else if site.driver.inventory().is_some() {
+                Remedy::run(&["pool", "release", &host.to_string(), "--daemon", name])
+            } else {
+                Remedy::RepairDaemon { daemon: name.clone() }
+            };
+            if !steps.contains(&step) {
+                steps.push(step);
+            }
+        }
+        Ok(steps)
+    }
+
+    /// Like [`Self::unknown_daemons`], with those that were set aside.
     pub fn unrecorded_daemons(&self) -> Result<Vec<UnknownDaemon>> {
         // In this order, because a daemon is recorded before it exists.
         let names = self.site.driver.list()?;

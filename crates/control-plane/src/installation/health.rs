@@ -8,7 +8,8 @@ use serde::Serialize;
 
 use super::Installation;
 use crate::deployment::observation::{Observation, own_status};
-use crate::deployment::record::{Deployment, Instance, Phase};
+use crate::deployment::record::{Deployment, Phase};
+use crate::deployment::report::BLOCKED;
 use crate::site::error::Result;
 use crate::site::pki::DAEMON_VALIDITY;
 
@@ -70,6 +71,14 @@ pub struct Failure {
     pub since: i64,
 }
 
+impl Failure {
+    /// Whether it only repeats an entry of [`Installation::obstacles`].
+    #[must_use]
+    pub fn is_obstacle(&self) -> bool {
+        self.step == BLOCKED
+    }
+}
+
 impl Installation {
     /// Polls the service clusters. A silent HSM takes up to two seconds.
     pub fn cluster_health(&self) -> Result<Vec<ClusterHealth>> {
@@ -116,23 +125,8 @@ impl Installation {
 
     pub(crate) fn forget_job(&self, job: &str) {
         self.jobs.lock().unwrap_or_else(PoisonError::into_inner).remove(job);
+        self.obstacles.lock().unwrap_or_else(PoisonError::into_inner).remove(job);
     }
-}
-
-/// Why a daemon does not serve.
-fn complaint(seen: &Observation, instance: &Instance) -> Option<String> {
-    if seen.is_healthy(instance) || instance.phase == Phase::Destroying {
-        return None;
-    }
-    let (name, reading) = (&instance.name, seen.reading(instance));
-    Some(match (reading.failure(), reading.health.as_ref().map(own_status)) {
-        (Some(cause), _) => format!("{name} is not running: {cause}"),
-        (None, None) if reading.may_run() => format!("{name} does not answer"),
-        (None, None) => format!("{name} is not running"),
-        (None, Some(None)) => format!("{name} is starting"),
-        (None, Some(Some(own))) if own.reason.is_empty() => format!("{name} reaches no majority"),
-        (None, Some(Some(own))) => format!("{name}: {}", own.reason),
-    })
 }
 
 fn summarize(ready: bool, wanted: usize, record: &Deployment, seen: &Observation) -> ClusterHealth {
@@ -145,7 +139,8 @@ fn summarize(ready: bool, wanted: usize, record: &Deployment, seen: &Observation
         (true, false) => Some("it has no majority".to_owned()),
         _ => (hsms_healthy < wanted).then(|| format!("{hsms_healthy} of {wanted} HSMs serve")),
     };
-    let complaints = record.instances.iter().filter_map(|it| complaint(seen, it));
+    let complaints = record.instances.iter().filter(|it| it.phase != Phase::Destroying);
+    let complaints = complaints.filter_map(|it| seen.complaint(it));
     let causes: Vec<_> = summary.into_iter().chain(complaints).collect();
     let status = seen.view.as_ref().map(|view| &view.status);
     let seconds = own()

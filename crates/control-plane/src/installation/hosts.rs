@@ -4,13 +4,68 @@ use std::net::Ipv4Addr;
 
 use super::Installation;
 use crate::deployment::record::Phase;
-use crate::driver::HostReport;
+use crate::driver::{HostReport, HostState};
+use crate::model::Cluster;
+use crate::pool::drains;
 use crate::site::error::{Result, invalid};
 
 impl Installation {
     /// Asks every host of the pool. `None` for the other drivers.
     pub fn hosts(&self) -> Result<Option<Vec<HostReport>>> {
-        Ok(self.site.driver.inventory().map(|pool| pool.hosts()).transpose()?)
+        let Some(pool) = self.site.driver.inventory() else { return Ok(None) };
+        let (mut hosts, records) = (pool.hosts()?, self.deployments()?);
+        for host in &mut hosts {
+            let is_abandoned = |name| records.iter().any(|it| it.abandoned.contains(name));
+            host.set_aside = host.daemon.as_ref().is_some_and(is_abandoned);
+        }
+        Ok(Some(hosts))
+    }
+
+    /// Has the reconciler move a host's daemon elsewhere, and keeps new ones off the host.
+    pub fn drain_host(&self, address: Ipv4Addr) -> Result<()> {
+        if self.site.driver.inventory().and_then(|pool| pool.zone(address)).is_none() {
+            return Err(invalid(format!("{address} is not in `pool.hosts`")));
+        }
+        self.site.run(drains::set(&self.site.database, address, true))
+    }
+
+    /// Ends [`Self::drain_host`], also for a host that has left the inventory.
+    pub fn undrain_host(&self, address: Ipv4Addr) -> Result<()> {
+        let site = &self.site;
+        if site.run(drains::among(&site.database, vec![address]))?.is_empty() {
+            return Err(invalid(format!("{address} is not drained")));
+        }
+        site.run(drains::set(&site.database, address, false))
+    }
+
+    /// Says what a drained host still has, and what that waits for. `None` once it is empty.
+    pub fn drain_progress(&self, address: Ipv4Addr) -> Result<Option<String>> {
+        for record in self.deployments()? {
+            let Some(daemon) = record.instances.iter().find(|it| it.provider_ip == address) else {
+                continue;
+            };
+            let obstacle = self.obstacles()?.blocked.into_iter().find(|it| it.cluster == record.id);
+            let cluster = self.site.run(self.site.database.get::<Cluster>(&record.id))?;
+            let why = obstacle.map(|it| format!("Blocked: {}. {}", it.message, it.action));
+            let why = why.or_else(|| cluster.map(|it| it.state_message)).unwrap_or_default();
+            return Ok(Some(
+                format!("Moving {} of {}. {why}", daemon.name, record.id).trim().into(),
+            ));
+        }
+        let host = self.hosts()?.into_iter().flatten().find(|it| it.address == address);
+        Ok(host.and_then(|HostReport { state, daemon, fault, .. }| match (daemon, fault) {
+            (Some(daemon), _) if state == HostState::Retired => {
+                Some(format!("{daemon} is about to be zeroized."))
+            }
+            (Some(daemon), _) => Some(format!(
+                "No cluster uses {daemon}. To destroy its keys, run `casemate-cloud pool release \
+                 {address} --daemon {daemon}`."
+            )),
+            (None, Some(fault)) => {
+                Some(format!("The host cannot confirm that it is empty: {fault}."))
+            }
+            (None, None) => None,
+        }))
     }
 
     /// Zeroizes a daemon that belongs to no cluster's record, which frees its host.

@@ -3,11 +3,13 @@
 
 pub(crate) mod census;
 pub(crate) mod deletions;
+mod feature_level;
 pub(crate) mod health;
 pub(crate) mod hosted;
 mod hosts;
 mod kms_identity;
 mod merge;
+pub(crate) mod obstacles;
 mod secrets_key;
 pub(crate) mod service_access;
 mod tenant_access;
@@ -41,6 +43,8 @@ pub struct Installation {
     /// The reconciler's lease.
     pub(crate) lease: Arc<Lease>,
     jobs: Mutex<BTreeMap<String, health::JobState>>,
+    /// By cluster, as of its last pass.
+    obstacles: Mutex<BTreeMap<String, obstacles::Obstacles>>,
     /// By service cluster.
     surveys: Mutex<BTreeMap<String, Monitor>>,
     clock: Mutex<deletions::ClockWatch>,
@@ -111,6 +115,7 @@ impl Installation {
             session: Mutex::default(),
             lease: Arc::default(),
             jobs: Mutex::default(),
+            obstacles: Mutex::default(),
             surveys: Mutex::default(),
             clock: Mutex::default(),
             shipping_lag: OnceLock::new(),

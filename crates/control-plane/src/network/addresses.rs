@@ -1,6 +1,6 @@
 //! Address pools: one per subnet, and one for the provider's network.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::Ipv4Addr;
 
 use casemate_database::{Database, Record, Result, Transaction};
@@ -77,6 +77,17 @@ pub(crate) async fn allocations(
     pool: &str,
 ) -> Result<BTreeMap<String, Ipv4Addr>> {
     Ok(by_owner(database.list(pool).await?))
+}
+
+/// The addresses of those of `owners` that have one.
+pub(crate) async fn addresses_of(
+    database: &Database,
+    pool: &str,
+    owners: impl Iterator<Item = String>,
+) -> Result<BTreeSet<Ipv4Addr>> {
+    let ids: Vec<_> = owners.map(|owner| format!("{pool}/{owner}")).collect();
+    let found = database.get_many::<Allocation>(&ids).await?;
+    Ok(found.into_iter().map(|it| it.address).collect())
 }
 
 /// Like [`allocations`], and keeps other transactions from allocating until this one ends.

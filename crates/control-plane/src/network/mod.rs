@@ -14,7 +14,7 @@ pub use self::addresses::{
     PROVIDER_POOL, allocate_address, claim_address, release_address, usable_addresses,
 };
 pub(crate) use self::addresses::{
-    allocations, lock_allocations, reserve_address, reserve_for_unknown_daemons,
+    addresses_of, allocations, lock_allocations, reserve_address, reserve_for_unknown_daemons,
 };
 pub use self::records::{Cidr, NetworkInterface, Peer, Rule, SecurityGroup, Subnet, Traffic, Vpc};
 use crate::model::{Cluster, regional_scope};

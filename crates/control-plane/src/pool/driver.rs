@@ -4,8 +4,8 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
-use casemate_sdk::provider::Claim;
 use casemate_sdk::provider::claims::{Create, Join, Start, UNIDENTIFIED};
+use casemate_sdk::provider::{Claim, Host};
 
 use super::PoolDriver;
 use super::hosts::claim_named;
@@ -31,17 +31,30 @@ fn start_of(bootstrap: &Bootstrap) -> Option<Start> {
 }
 
 impl PoolDriver {
-    /// The host that was allocated to a daemon, or else the one that says it has it. A host that the
-    /// operator has taken out of the inventory is gone, with its data.
-    fn locate(&self, name: &str) -> io::Result<Option<Ipv4Addr>> {
-        let allocated = self.run(allocations(&self.database, PROVIDER_POOL))?.remove(name);
-        let address = allocated.or_else(|| {
-            let survey = self.hosts.survey();
-            let mut answers =
-                survey.iter().filter_map(|(it, host)| Some((it, host.as_ref().ok()?)));
-            answers.find(|(_, host)| claim_named(host, name).is_some()).map(|(it, _)| it.address)
+    /// The host that says it has a daemon, or else the one that was allocated to it, with its
+    /// answer. A host that the operator has taken out of the inventory is gone, with its data.
+    fn locate(&self, name: &str) -> io::Result<Option<(Ipv4Addr, io::Result<Host>)>> {
+        let allocated = self.run(allocations(&self.database, PROVIDER_POOL))?;
+        let recorded = allocated.get(name).filter(|it| self.hosts.config.entry(**it).is_some());
+        let recorded = recorded.map(|it| (*it, self.hosts.describe(*it)));
+        let has_it = |host: &Host| claim_named(host, name).is_some();
+        if recorded.as_ref().is_some_and(|(_, host)| host.as_ref().is_ok_and(has_it)) {
+            return Ok(recorded);
+        }
+        let survey = self.hosts.survey();
+        let elsewhere = survey.iter().find(|(entry, host)| {
+            host.as_ref().is_ok_and(has_it) && allocated.get(name) != Some(&entry.address)
         });
-        Ok(address.filter(|it| self.hosts.config.entry(*it).is_some()))
+        let found = elsewhere.map(|(entry, _)| (entry.address, self.hosts.describe(entry.address)));
+        Ok(found.or(recorded))
+    }
+
+    /// A silent host at an address that nothing is allocated to, which may be a daemon's new one.
+    fn unexplored_host(&self) -> io::Result<Option<Ipv4Addr>> {
+        let allocated = self.run(allocations(&self.database, PROVIDER_POOL))?;
+        let survey = self.hosts.survey();
+        let mut silent = survey.iter().filter(|(_, host)| host.is_err()).map(|(it, _)| it.address);
+        Ok(silent.find(|address| allocated.values().all(|it| it != address)))
     }
 
     /// Succeeds also if the host no longer has the daemon.
@@ -57,7 +70,7 @@ impl PoolDriver {
 
     /// Returns the host's address if it has obeyed. If not, [`Inventory::catch_up`] tries again.
     fn order(&self, task: Task, name: &str) -> io::Result<Option<Ipv4Addr>> {
-        let Some(address) = self.locate(name)? else { return Ok(None) };
+        let Some((address, _)) = self.locate(name)? else { return Ok(None) };
         let order = Order { task, daemon: name.to_owned(), address };
         let Err(error) = self.carry_out(&order) else { return Ok(Some(address)) };
         tracing::warn!(instance = name, %error, "its host will be told when it is back");
@@ -86,6 +99,13 @@ impl Driver for PoolDriver {
         let held = || claim_named(&host, &launch.name)?.custody.clone();
         // A witness or a service HSM may have got a host in another zone.
         let region = launch.zone.strip_suffix(char::is_alphabetic).unwrap_or(&launch.zone);
+        let custody = launch.attested.clone().or_else(held);
+        // A daemon that has its data does not join again, and looks for its peers at these addresses.
+        let has_data =
+            claim_named(&host, &launch.name).is_some() && (host.has_keys || launch.witness);
+        let names_cluster = custody.as_ref().is_none_or(|it| !it.cluster_key_sha256.is_empty());
+        let hints = (has_data && names_cluster && !launch.peer_hints.is_empty())
+            .then(|| Start::Join(Join { addresses: launch.peer_hints.clone() }));
         let claim = Claim {
             name: launch.name.clone(),
             cluster: launch.cluster.clone(),
@@ -93,8 +113,8 @@ impl Driver for PoolDriver {
             zone: format!("{region}{}", entry.zone),
             witness: launch.witness,
             passphrase: if needs_passphrase { launch.passphrase.as_bytes().into() } else { vec![] },
-            start: start_of(&launch.bootstrap),
-            custody: launch.attested.clone().or_else(held),
+            start: start_of(&launch.bootstrap).or(hints),
+            custody,
         };
         let claimed = self.hosts.connect(address, &launch.name)?.claim(claim);
         claimed.map_err(|error| io::Error::other(format!("cannot claim {address}: {error}")))
@@ -102,8 +122,13 @@ impl Driver for PoolDriver {
 
     fn find(&self, name: &str) -> io::Result<Presence> {
         let absent = Presence { running: false, has_keys: false, last_error: None };
-        let Some(address) = self.locate(name)? else { return Ok(absent) };
-        let host = self.hosts.describe(address)?;
+        let Some((address, host)) = self.locate(name)? else {
+            return match self.unexplored_host()? {
+                Some(host) => Err(io::Error::other(format!("{host} may have it, and is silent"))),
+                None => Ok(absent),
+            };
+        };
+        let host = host?;
         if claim_named(&host, UNIDENTIFIED).is_some() {
             return Err(io::Error::other(format!("{address}: {}", host.failure)));
         }
@@ -145,8 +170,8 @@ impl Driver for PoolDriver {
     }
 
     fn address(&self, name: &str) -> io::Result<Option<Addresses>> {
-        let Some(address) = self.locate(name)? else { return Ok(None) };
-        let claim = self.hosts.describe(address).ok().and_then(|host| host.claim);
+        let Some((address, host)) = self.locate(name)? else { return Ok(None) };
+        let claim = host.ok().and_then(|host| host.claim);
         Ok(claim.filter(|claim| claim.name == name).map(|claim| Addresses {
             provider_ip: address,
             client_ip: (!claim.witness).then_some(address),

@@ -7,10 +7,10 @@ use casemate_iam::Activity;
 use casemate_sdk::provider::{Claim, Connection, Custody, Host};
 use serde_json::json;
 
-use super::PoolDriver;
 use super::config::HostEntry;
 use super::hosts::{ask_each, claim_named};
 use super::orders::{Order, Task};
+use super::{PoolDriver, drains};
 use crate::driver::{HostReport, HostState, Inventory, Vacancy};
 use crate::network::{PROVIDER_POOL, allocations};
 
@@ -36,19 +36,24 @@ impl PoolDriver {
     /// Returns whether the order is settled.
     fn follow_up(&self, order: &Order, is_safe: &dyn Fn(&str) -> bool) -> io::Result<bool> {
         let survey = self.hosts.survey();
-        let host = match survey.iter().find(|(entry, _)| entry.address == order.address) {
+        let has_it = |(_, host): &&(HostEntry, Result<Host, String>)| {
+            host.as_ref().is_ok_and(|host| claim_named(host, &order.daemon).is_some())
+        };
+        // The host may have a new address by now.
+        let recorded = || survey.iter().find(|(entry, _)| entry.address == order.address);
+        let (address, host) = match survey.iter().find(has_it).or_else(recorded) {
             None => return Ok(true),
             Some((_, Err(_))) => return Ok(false),
-            Some((_, Ok(host))) => host,
+            Some((entry, Ok(host))) => (entry.address, host),
         };
         let Some(claim) = claim_named(host, &order.daemon) else { return Ok(true) };
         if order.task == Task::Zeroize && !is_safe(&claim.cluster) {
             return Ok(false);
         }
-        self.carry_out(order)?;
+        self.carry_out(&Order { address, task: order.task, daemon: order.daemon.clone() })?;
         if order.task == Task::Zeroize {
             tracing::info!(cluster = %claim.cluster, instance = %claim.name, step = %"zeroize", "maintenance");
-            let details = json!({ "clusterId": claim.cluster, "host": order.address });
+            let details = json!({ "clusterId": claim.cluster, "host": address });
             Activity::service("casemate", "ZeroizeHost").details(details).record();
         }
         Ok(true)
@@ -95,16 +100,29 @@ impl Inventory for PoolDriver {
                 }
                 Ok(Host { failure: cause, .. }) | Err(cause) => Some(cause.clone()),
             };
+            let drained = allocated.contains_key(&drains::owner(address));
+            let holders = allocated.values().filter(|it| **it == address).count();
             let state = match &daemon {
                 Some(name) if is_retired(name) => HostState::Retired,
                 Some(_) if host.is_some_and(|it| it.running) => HostState::Running,
                 Some(_) => HostState::Stopped,
+                None if drained && holders == 1 => HostState::Drained,
                 None if fault.is_some() => HostState::Unusable,
-                None if allocated.values().any(|it| *it == address) => HostState::Reserved,
+                None if holders > 0 => HostState::Reserved,
                 None => HostState::Free,
             };
             let version = host.map(|it| it.version.clone());
-            HostReport { address, zone, attested, state, daemon, version, fault }
+            HostReport {
+                address,
+                zone,
+                attested,
+                state,
+                daemon,
+                version,
+                fault,
+                drained,
+                set_aside: false,
+            }
         };
         Ok(survey.iter().map(report).collect())
     }

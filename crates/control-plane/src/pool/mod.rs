@@ -3,6 +3,7 @@
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
 mod config;
+pub(crate) mod drains;
 mod driver;
 mod hosts;
 mod inventory;

@@ -49,17 +49,14 @@ impl Installation {
                 cluster = Some(enlist_all(site, &mut transaction, request, &daemons).await?);
             }
             let old = transaction.get::<Deployment>(id).await?.unwrap_or_default();
-            let mut next = Deployment { id: id.to_owned(), incarnation: None, ..old.clone() };
-            next = old.instances.iter().fold(next, |next, it| next.abandoning(&it.name));
-            next.revision += 1;
-            for daemon in &daemons {
+            let member = |daemon: &Unknown| {
                 let hsms = cluster.iter().flat_map(|it| &it.hsms);
                 let slot = hsms.map(Slot::from).find(|slot| slot.id == daemon.slot_id());
                 let slot = slot.unwrap_or_else(|| Slot::without_interface(daemon));
-                next =
-                    next.with(Instance::adopted(daemon, slot, site.driver.release(), now_millis()));
-                next.abandoned.retain(|name| *name != daemon.name);
-            }
+                Instance::adopted(daemon, slot, site.driver.release(), now_millis())
+            };
+            let members = daemons.iter().map(member).collect();
+            let mut next = Deployment { id: id.to_owned(), ..old.taken_over_by(members) };
             claim_addresses(site, &mut transaction, (&old, &mut next), &[]).await?;
             transaction.put(&next).await?;
             transaction.commit().await?;

@@ -132,7 +132,10 @@ impl Supervisor {
         let site = &installation.site;
         let mut clusters = site.run(site.database.all::<Cluster>())?;
         clusters.retain(|cluster| cluster.state != ClusterState::Deleted);
-        let services = installation.wanted_service_clusters()?.into_iter().map(Job::Service);
+        let services = installation.wanted_service_clusters()?;
+        let ids = services.iter().chain(clusters.iter().map(|cluster| &cluster.id));
+        let ids: Vec<_> = ids.cloned().collect();
+        let services = services.into_iter().map(Job::Service);
         let tenants = clusters.iter().map(|cluster| Job::Tenant(cluster.id.clone()));
         for job in [Job::Census, Job::Retention].into_iter().chain(services).chain(tenants) {
             if !self.workers.contains_key(&job) {
@@ -143,6 +146,6 @@ impl Supervisor {
             self.workers.get(&Job::Tenant(changed.id.clone())).inspect(|worker| worker.wake());
         }
         self.seen = clusters.into_iter().map(|cluster| (cluster.id.clone(), cluster)).collect();
-        Ok(())
+        installation.publish_obstacles(&ids)
     }
 }

@@ -3,11 +3,9 @@
 use casemate_sdk::provider::{Health, Lifecycle};
 
 use crate::deployment::observation::View;
+use crate::deployment::reason::NO_MAJORITY;
 use crate::deployment::report::{Condition, Overall, Report};
 use crate::model::{Certificates, Cluster, ClusterState, Custody, Hsm, HsmState, Mode};
-
-const NO_MAJORITY: &str = "No majority of the HSMs is reachable, so writes are rejected. \
-    Nothing is replaced or rolled back automatically.";
 
 pub(super) const fn custody(health: &Health) -> Custody {
     match (health.managed, &health.custody) {
@@ -42,8 +40,8 @@ pub(super) fn apply(cluster: &mut Cluster, report: &Report) {
     // An uninitialized cluster keeps the reason why its initialization failed.
     if !matches!(state, ClusterState::Uninitialized | ClusterState::InitializeInProgress) {
         let degraded = (state == ClusterState::Degraded).then_some(NO_MAJORITY);
-        cluster.state_message =
-            report.advice.as_deref().or(degraded).unwrap_or_default().to_owned();
+        let message = report.message.as_deref().or(report.advice.as_deref());
+        cluster.state_message = message.or(degraded).unwrap_or_default().to_owned();
     }
     cluster.state = state;
     for hsm in &mut cluster.hsms {

@@ -115,6 +115,7 @@ impl Job {
             }
         };
         Ok(report.map(|report| {
+            installation.note_obstacles(self.name(), &report);
             let lost = (report.overall == Overall::NoMajority).then(|| Problem {
                 step: "observe",
                 error: invalid("the cluster has no majority"),

@@ -4,7 +4,7 @@
 use super::{Decision, Situation};
 use crate::deployment::observation::{Unknown, View, member_id, peer_ip};
 use crate::deployment::plan::ClusterKind;
-use crate::deployment::record::{Instance, Phase, Slot};
+use crate::deployment::record::{Deployment, Instance, Phase, Slot};
 use crate::deployment::step::{Action, Step};
 
 /// Whether the cluster has a member that no record accounts for, and that looks like `daemon`.
@@ -57,10 +57,10 @@ fn yields(situation: &Situation<'_>, incumbent: &Instance) -> bool {
 
 pub(super) fn adopt(situation: &Situation<'_>) -> Decision {
     if situation.plan.ending {
-        return Ok(None);
+        return Decision::Idle;
     }
     let mut candidates = situation.unknown().filter(|it| belongs(situation, it));
-    Ok(candidates.find_map(|daemon| adoption(situation, daemon)))
+    candidates.find_map(|daemon| adoption(situation, daemon)).into()
 }
 
 fn adoption(situation: &Situation<'_>, daemon: &Unknown) -> Option<Step> {
@@ -84,7 +84,10 @@ fn adoption(situation: &Situation<'_>, daemon: &Unknown) -> Option<Step> {
         let clashes = old.uses(adopted.provider_ip) || old.uses(adopted.client_ip());
         let founds = matches!(old.phase, Phase::Creating | Phase::Restoring);
         if is_replaced && !yields(situation, old) {
-            return None;
+            // On a pool a slot has two members while it moves. The one that is not needed retires.
+            if !situation.setting.on_hosts || adopted.slot.witness || clashes {
+                return None;
+            }
         } else if is_replaced && !is_empty {
             actions.push(Action::Stop(old.name.clone()));
             next = next.abandoning(&old.name);
@@ -125,9 +128,9 @@ pub(super) fn set_aside(situation: &Situation<'_>) -> Decision {
                 Phase::Member,
             ));
         }
-        return Ok(Some(step(&instance.name, next)));
+        return step(&instance.name, next).into();
     }
-    let Some(view) = situation.majority_view() else { return Ok(None) };
+    let Some(view) = situation.majority_view() else { return Decision::Idle };
     let blocks = |daemon: &Unknown| {
         let wanted = situation.plan.slots.iter().any(|slot| slot.id == daemon.slot_id());
         let waits = |it: &Instance| {
@@ -142,7 +145,7 @@ pub(super) fn set_aside(situation: &Situation<'_>) -> Decision {
         let is_in_service = it.reading.has_majority() || is_listed(situation, view, it);
         situation.is_related(it) && it.matters() && !is_in_service && blocks(it)
     });
-    Ok(obstacle.map(|it| step(&it.name, situation.draft().abandoning(&it.name))))
+    obstacle.map(|it| step(&it.name, situation.draft().abandoning(&it.name))).into()
 }
 
 impl Slot {
@@ -154,6 +157,16 @@ impl Slot {
             interface: None,
             witness: daemon.is_witness(),
         }
+    }
+}
+
+impl Deployment {
+    /// The record after the operator's `adopt`: `members` are all its daemons, and the others are set aside.
+    pub(crate) fn taken_over_by(&self, members: Vec<Instance>) -> Self {
+        let fresh = Self { incarnation: None, revision: self.revision + 1, ..self.clone() };
+        let mut next = self.instances.iter().fold(fresh, |next, it| next.abandoning(&it.name));
+        next.abandoned.retain(|name| members.iter().all(|it| it.name != *name));
+        Self { instances: members, ..next }
     }
 }
 

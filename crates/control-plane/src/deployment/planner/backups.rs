@@ -6,41 +6,45 @@ use casemate_sdk::provider::Stage;
 
 use super::{Decision, Situation};
 use crate::deployment::plan::Recipient;
+use crate::deployment::reason::Reason;
 use crate::deployment::record::Phase;
 use crate::deployment::step::{Action, Step};
 
-pub(in crate::deployment) const NEEDS_RECIPIENT: &str = "No backup can be taken, and the last HSM \
-    cannot be deleted, until you name a recovery key: casemate cluster name-recipients";
-
 /// Backs up at activation, after a change of HSMs or recipients, and at the plan's interval.
 pub(super) fn take_if_due(situation: &Situation<'_>) -> Decision {
-    let Some(view) = situation.working_view() else { return Ok(None) };
+    let Some(view) = situation.working_view() else { return Decision::Idle };
+    if view.status.backup_recipients.is_empty() {
+        return Reason::NeedsRecipient.into();
+    }
     let due = situation.record.backup.as_ref().is_none_or(|last| {
         let age = Duration::from_millis(situation.setting.now.abs_diff(last.taken));
         age >= situation.plan.backup_interval || last.covers != view.coverage()
     });
-    Ok((due && !view.status.backup_recipients.is_empty())
-        .then(|| Step::new("back-up", &view.from.name, vec![Action::BackUp])))
+    due.then(|| Step::new("back-up", &view.from.name, vec![Action::BackUp])).into()
 }
 
 pub(super) fn restore(situation: &Situation<'_>) -> Decision {
     let restoring =
         situation.find(|it| it.phase == Phase::Restoring && situation.plan.wants(&it.slot));
-    Ok(restoring.filter(|_| situation.record.backup.is_some()).and_then(|instance| {
-        let empty = situation.seen.health(instance).filter(|it| it.stage() == Stage::Empty)?;
-        let identity = Box::new(empty.identity.clone()?);
-        let restore = Action::Restore { target: instance.clone(), identity };
-        Some(Step::new("restore", &instance.name, vec![restore]).without_haste())
-    }))
+    restoring
+        .filter(|_| situation.record.backup.is_some())
+        .and_then(|instance| {
+            let empty = situation.seen.health(instance).filter(|it| it.stage() == Stage::Empty)?;
+            let identity = Box::new(empty.identity.clone()?);
+            let restore = Action::Restore { target: instance.clone(), identity };
+            Some(Step::new("restore", &instance.name, vec![restore]).without_haste())
+        })
+        .into()
 }
 
 /// Follows a rotation of the recovery key or the escrow key.
 pub(super) fn rotate_recipient(situation: &Situation<'_>) -> Decision {
     let view =
         situation.working_view().filter(|it| it.status.feature_level >= Recipient::ROTATION_LEVEL);
-    Ok(view.and_then(|view| {
+    view.and_then(|view| {
         let key = situation.plan.recipient.successor_of(&view.health.recipient_key)?.to_vec();
         let rotate = Action::RotateRecipient { via: view.from.clone(), key };
         Some(Step::new("rotate-recipient", &view.from.name, vec![rotate]))
-    }))
+    })
+    .into()
 }

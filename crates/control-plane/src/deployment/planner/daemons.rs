@@ -5,19 +5,40 @@ use std::net::Ipv4Addr;
 use casemate_sdk::provider::Stage;
 
 use super::{Decision, Situation};
+use crate::deployment::reason::Reason;
 use crate::deployment::record::{Instance, Phase};
 use crate::deployment::step::{Action, Step};
-use crate::site::error::invalid;
 
 /// Raises the revision, so that the previous holder of the lease cannot finish its step.
 pub(super) fn fence(situation: &Situation<'_>) -> Decision {
     let is_due = !situation.seen.is_fenced() && !situation.record.instances.is_empty();
-    Ok(is_due.then(|| Step::bookkeeping(vec![Action::Save(situation.draft())]).without_haste()))
+    is_due
+        .then(|| Step::bookkeeping(vec![Action::Save(situation.draft())]).without_haste())
+        .into()
+}
+
+/// Records the new addresses of pool hosts. Their daemons restart, to learn where the others are.
+pub(super) fn follow(situation: &Situation<'_>) -> Decision {
+    let (mut next, mut actions, mut first) = (situation.draft(), Vec::new(), None);
+    for instance in &situation.record.instances {
+        if let Some(provider_ip) = situation.seen.reading(instance).moved_to {
+            first.get_or_insert(&instance.name);
+            actions.push(Action::Stop(instance.name.clone()));
+            next = next.with(Instance { provider_ip, moved: true, ..instance.clone() });
+        }
+    }
+    actions.push(Action::Save(next));
+    first.map(|name| Step::new("follow", name, actions)).into()
 }
 
 /// Stores what the daemons have achieved since the last pass.
 pub(super) fn record_progress(situation: &Situation<'_>) -> Decision {
-    Ok(situation.record.instances.iter().find_map(|instance| progress(situation, instance)))
+    situation
+        .record
+        .instances
+        .iter()
+        .find_map(|instance| progress(situation, instance))
+        .into()
 }
 
 fn progress(situation: &Situation<'_>, instance: &Instance) -> Option<Step> {
@@ -46,6 +67,9 @@ fn progress(situation: &Situation<'_>, instance: &Instance) -> Option<Step> {
     }
     if situation.seen.is_healthy(instance) && !situation.is_outdated(instance) {
         next.upgrading = false;
+    }
+    if situation.view.is_some_and(|view| situation.is_steady(view)) {
+        next.moved = false;
     }
     let joined = next.phase == Phase::Member && instance.phase != Phase::Member;
     if joined {
@@ -84,30 +108,35 @@ pub(super) fn start(situation: &Situation<'_>) -> Decision {
     let (instances, setting) = (&situation.record.instances, situation.setting);
     let members = instances.iter().filter(|it| it.phase == Phase::Member && !it.slot.witness);
     let peers: Vec<_> = members.map(|it| it.provider_ip).collect();
-    let mut obstacle = Ok(None);
+    let mut obstacle = None;
     for instance in instances.iter().filter(|it| it.phase != Phase::Destroying) {
         let (reading, name) = (situation.seen.reading(instance), &instance.name);
-        // The status names a host that is down, and the customer should learn what holds up its replacement.
-        if situation.is_host_down(instance) || situation.awaits_predecessor(instance) {
+        let is_elsewhere = reading.moved_to.is_some();
+        if situation.is_host_down(instance)
+            || is_elsewhere
+            || situation.awaits_predecessor(instance)
+        {
             continue;
         }
         if reading.health.is_none() && reading.presence.is_none() {
-            obstacle = Err(invalid(format!("the driver cannot tell whether {name} is running")));
+            obstacle = Some(Reason::Stuck(situation.culprit(instance)));
             continue;
         }
         let restart = reading.may_run();
-        if restart && !is_stuck(situation, instance, &peers) || !situation.seen.may_start(instance)
-        {
+        if restart && !is_stuck(situation, instance, &peers) {
             continue;
         }
         let is_empty = !reading.may_hold_keys();
         let founds = matches!(instance.phase, Phase::Creating | Phase::Restoring);
-        let heir = situation.unknown_copy().filter(|_| founds);
+        let heir = situation.unknown_copies().next().filter(|_| founds);
         let was_adopted = instance.slot.witness && instance.phase == Phase::Member;
         if let Some(daemon) = situation.rival_of(instance).filter(|_| !was_adopted).or(heir)
             && is_empty
         {
-            obstacle = Err(in_the_way(&daemon.name, name));
+            obstacle = Some(situation.adoption_of(daemon));
+            continue;
+        }
+        if !situation.seen.may_start(instance) {
             continue;
         }
         let is_upgrade = instance.phase == Phase::Member && instance.release != setting.release;
@@ -123,16 +152,9 @@ pub(super) fn start(situation: &Situation<'_>) -> Decision {
         let stop = restart.then(|| Action::Stop(name.clone()));
         let save = Action::Save(situation.draft().with(next.clone()));
         let actions = stop.into_iter().chain([save, Action::Start(next)]).collect();
-        return Ok(Some(Step::new("start", name, actions)));
+        return Step::new("start", name, actions).into();
     }
-    obstacle
-}
-
-pub(super) fn in_the_way(unknown: &str, of: &str) -> crate::HostingError {
-    invalid(format!(
-        "{unknown}, which the database does not know, is in the way of {of}: \
-         run `casemate-cloud adopt`"
-    ))
+    obstacle.map_or(Decision::Idle, Decision::Blocked)
 }
 
 /// Zeroizes a daemon. If its slot is still wanted, a successor inherits its addresses,
@@ -146,7 +168,7 @@ pub(super) fn destroy(situation: &Situation<'_>) -> Decision {
         if has_copy && goes_on && situation.majority_view().is_none() {
             if situation.seen.lacks_majority_for(situation.setting.grace) {
                 let keep = situation.set_phase(instance, Phase::Removed);
-                return Ok(Some(Step::new("keep", name, vec![keep])));
+                return Step::new("keep", name, vec![keep]).into();
             }
             continue;
         }
@@ -163,7 +185,7 @@ pub(super) fn destroy(situation: &Situation<'_>) -> Decision {
             next.incarnation = None;
         }
         let actions = vec![Action::Destroy(instance.clone()), Action::Save(next)];
-        return Ok(Some(Step::new("destroy", name, actions)));
+        return Step::new("destroy", name, actions).into();
     }
-    Ok(None)
+    Decision::Idle
 }

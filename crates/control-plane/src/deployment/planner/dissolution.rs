@@ -1,14 +1,15 @@
 //! Ends a cluster's daemons when every HSM that has its state was deleted.
 
-use super::backups::NEEDS_RECIPIENT;
 use super::{Decision, Situation};
 use crate::deployment::observation::View;
+use crate::deployment::reason::Reason;
 use crate::deployment::record::{Deployment, Instance, Phase};
 use crate::deployment::step::{Action, Step};
-use crate::site::error::{Result, waiting};
 
 pub(super) fn dissolve(situation: &Situation<'_>) -> Decision {
-    let Some(any) = situation.find(|it| it.phase != Phase::Destroying) else { return Ok(None) };
+    let Some(any) = situation.find(|it| it.phase != Phase::Destroying) else {
+        return Decision::Idle;
+    };
     let keeps_state = |it: &Instance| {
         let has_state = !matches!(it.phase, Phase::Joining | Phase::Destroying);
         has_state && !it.slot.witness && situation.plan.wants(&it.slot)
@@ -16,32 +17,35 @@ pub(super) fn dissolve(situation: &Situation<'_>) -> Decision {
     let can_hand_over = !situation.plan.slots.is_empty() && situation.working_view().is_some();
     let closed = situation.view.is_some_and(|view| view.health.closed);
     if !closed && (can_hand_over || situation.find(keeps_state).is_some()) {
-        return Ok(None);
+        return Decision::Idle;
     }
     match situation.majority_view() {
         Some(view) if !closed && !view.health.authority.is_empty() => {
-            expect_recipient(view)?;
+            if lacks_recipient(view) {
+                return Reason::NeedsRecipient.into();
+            }
             let close = Action::Close { via: view.from.clone() };
-            return Ok(Some(Step::new("close", &view.from.name, vec![close])));
+            return Step::new("close", &view.from.name, vec![close]).into();
         }
         Some(_) => {}
-        None => {
-            if let Some(step) = account_for_replicas(situation)? {
-                return Ok(Some(step));
-            }
-        }
+        None => match account_for_replicas(situation) {
+            Decision::Idle => {}
+            decision => return decision,
+        },
     }
     let mut actions = Vec::new();
     if let Some(view) =
         situation.view.filter(|it| it.is_active() && !is_behind_backup(situation, it))
     {
-        expect_recipient(view)?;
+        if lacks_recipient(view) {
+            return Reason::NeedsRecipient.into();
+        }
         actions.push(Action::BackUp);
     }
     let mut next = Deployment { incarnation: None, ..situation.draft() };
     next.instances.iter_mut().for_each(|instance| instance.phase = Phase::Destroying);
     actions.push(Action::Save(next));
-    Ok(Some(Step::new("dissolve", &any.name, actions)))
+    Step::new("dissolve", &any.name, actions).into()
 }
 
 /// Whether the last backup has more than a survivor that was lagging.
@@ -52,11 +56,8 @@ fn is_behind_backup(situation: &Situation<'_>, view: &View) -> bool {
     })
 }
 
-fn expect_recipient(view: &View) -> Result<()> {
-    if view.is_active() && view.status.backup_recipients.is_empty() {
-        return Err(waiting(NEEDS_RECIPIENT));
-    }
-    Ok(())
+fn lacks_recipient(view: &View) -> bool {
+    view.is_active() && view.status.backup_recipients.is_empty()
 }
 
 /// Without a majority, any replica may be the newest. Each must answer or be gone for certain.
@@ -73,21 +74,18 @@ fn account_for_replicas(situation: &Situation<'_>) -> Decision {
         // It seems never to have started, but the record may be stale.
         if instance.phase == Phase::Creating && seen.unhealthy_for(instance, grace) {
             let keep = Action::Save(situation.draft().abandoning(name));
-            return Ok(Some(Step::new("set-aside", name, vec![Action::Stop(name.clone()), keep])));
+            return Step::new("set-aside", name, vec![Action::Stop(name.clone()), keep]).into();
         }
         // It is not started while it is marked for destruction.
         if instance.phase == Phase::Destroying {
             let keep = situation.set_phase(instance, Phase::Removed);
-            return Ok(Some(Step::new("keep", name, vec![keep])));
+            return Step::new("keep", name, vec![keep]).into();
         }
-        return Err(waiting(format!(
-            "The last HSMs are deleted only after a backup, and {} is unreachable.",
-            instance.slot.id
-        )));
+        return Reason::AwaitsCopy(situation.culprit(instance)).into();
     }
     let has_members = situation.find(|it| matches!(it.phase, Phase::Member | Phase::Leaving));
     if situation.view.is_some() && has_members.is_some() && !seen.lacks_majority_for(grace) {
-        return Err(waiting("Waiting for a majority before the final backup."));
+        return Reason::AwaitsMajority.into();
     }
-    Ok(None)
+    Decision::Idle
 }

@@ -4,71 +4,106 @@ use std::net::Ipv4Addr;
 
 use casemate_sdk::provider::HsmStatus;
 
-use super::daemons::in_the_way;
 use super::{Decision, Situation};
 use crate::deployment::observation::{member_id, peer_ip};
-use crate::deployment::record::{Deployment, Instance, Phase};
+use crate::deployment::reason::Reason;
+use crate::deployment::record::{Deployment, Instance, Phase, Slot};
 use crate::deployment::step::{Action, Step};
-use crate::site::error::waiting;
+
+impl<'a> Situation<'a> {
+    /// The slots that have no daemon. The witness comes after all HSMs.
+    pub(super) fn vacant_slots(&self) -> Vec<&'a Slot> {
+        let is_vacant = |slot: &&Slot| self.find(|it| it.slot.id == slot.id).is_none();
+        let mut slots: Vec<_> = self.plan.slots.iter().filter(is_vacant).collect();
+        if slots.len() > 1 {
+            slots.retain(|slot| !slot.witness);
+        }
+        slots
+    }
+
+    /// Under customer custody, the approval that a joining daemon waits for.
+    pub(in crate::deployment) fn approval(&self, instance: &Instance) -> Option<Reason> {
+        let view = self.view.filter(|view| view.needs_approval())?;
+        let waits = instance.phase == Phase::Joining && view.member(instance).is_none();
+        let member = instance.member_id.clone().filter(|_| waits)?;
+        Some(Reason::NeedsApproval { label: instance.slot.label().to_owned(), member })
+    }
+}
 
 /// Records a daemon for an empty slot. Only the first can start before activation.
 pub(super) fn provision(situation: &Situation<'_>) -> Decision {
-    let record = situation.record;
+    let (record, slots) = (situation.record, situation.vacant_slots());
+    let Some(first) = slots.first() else { return Decision::Idle };
     let (phase, incarnation) = match (record.instances.is_empty(), &record.backup) {
         (true, None) => (Phase::Creating, None),
         (true, Some(_)) => (Phase::Restoring, None),
         (false, _) if situation.working_view().is_some() => {
             (Phase::Joining, record.incarnation.clone())
         }
-        (false, _) => return Ok(None),
-    };
-    let mut slots = situation.plan.slots.iter();
-    let Some(slot) = slots.find(|slot| situation.find(|it| it.slot.id == slot.id).is_none()) else {
-        return Ok(None);
+        (false, _) if situation.view.is_some_and(|view| !view.is_active()) => {
+            return Reason::Inactive.into();
+        }
+        (false, _) => return Decision::Idle,
     };
     if situation.plan.attested.is_some() && !situation.setting.on_hosts {
-        return Err(waiting("An attested cluster runs only on a pool of attested hosts."));
+        return Reason::NeedsAttestedHosts.into();
     }
-    if let Some(daemon) = situation.unknown_copy().filter(|_| phase != Phase::Joining) {
-        return Err(in_the_way(&daemon.name, &slot.id));
+    if let Some(daemon) = situation.unknown_copies().next().filter(|_| phase != Phase::Joining) {
+        return situation.adoption_of(daemon).into();
     }
-    let instance = situation.new_instance(slot, Ipv4Addr::UNSPECIFIED, phase);
-    let next = Deployment { incarnation, ..situation.draft() }.with(instance.clone());
-    Ok(Some(Step::new("provision", &instance.name, vec![Action::Save(next)])))
+    let next = Deployment { incarnation, ..situation.draft() };
+    if !situation.setting.on_hosts {
+        let instance = situation.new_instance(first, Ipv4Addr::UNSPECIFIED, phase);
+        let save = Action::Save(next.with(instance.clone()));
+        return Step::new("provision", &instance.name, vec![save]).into();
+    }
+    // A zone without a free host does not hold up the others.
+    match slots.iter().find_map(|slot| Some((slot, situation.host_for(slot, usize::MAX)?))) {
+        Some((slot, host)) => situation.place(next, slot, phase, host).into(),
+        None => Reason::NoCapacity { zone: first.zone.clone(), for_unlisted: false }.into(),
+    }
 }
 
 /// Pins the installation CA in a new cluster, and replaces it after a rotation.
 pub(super) fn bind(situation: &Situation<'_>) -> Decision {
     let view = situation.majority_view();
-    Ok(view.filter(|it| it.health.authority != situation.setting.authority).map(|view| {
-        let via = view.from.clone();
-        if view.health.authority.is_empty() {
-            Step::new("bind", &view.from.name, vec![Action::Bind { via }])
-        } else {
-            Step::new("rotate-ca", &view.from.name, vec![Action::RotateAuthority { via }])
-        }
-    }))
+    view.filter(|it| it.health.authority != situation.setting.authority)
+        .map(|view| {
+            let via = view.from.clone();
+            if view.health.authority.is_empty() {
+                Step::new("bind", &view.from.name, vec![Action::Bind { via }])
+            } else {
+                Step::new("rotate-ca", &view.from.name, vec![Action::RotateAuthority { via }])
+            }
+        })
+        .into()
 }
 
 /// Signs for the keys that a joining daemon reported on its own authenticated port.
 pub(super) fn admit(situation: &Situation<'_>) -> Decision {
     let Some(view) = situation.working_view().filter(|it| it.health.managed) else {
-        return Ok(None);
+        let approval = situation.record.instances.iter().find_map(|it| situation.approval(it));
+        return approval.map_or(Decision::Idle, Decision::Blocked);
     };
-    Ok(situation.record.instances.iter().find_map(|it| {
-        let waits =
-            it.phase == Phase::Joining && it.member_id.is_some() && view.member(it).is_none();
-        let health =
-            situation.seen.health(it).filter(|_| waits && situation.plan.wants(&it.slot))?;
-        let admit =
-            Action::Admit { via: view.from.clone(), hsm: Box::new(health.identity.clone()?) };
-        Some(Step::new("admit", &it.name, vec![admit]))
-    }))
+    situation
+        .record
+        .instances
+        .iter()
+        .find_map(|it| {
+            let waits =
+                it.phase == Phase::Joining && it.member_id.is_some() && view.member(it).is_none();
+            let health =
+                situation.seen.health(it).filter(|_| waits && situation.plan.wants(&it.slot))?;
+            let admit =
+                Action::Admit { via: view.from.clone(), hsm: Box::new(health.identity.clone()?) };
+            Some(Step::new("admit", &it.name, vec![admit]))
+        })
+        .into()
 }
 
 /// Removes a lost member that a stale record never knew and whose daemon no longer exists.
 pub(super) fn expel(situation: &Situation<'_>) -> Decision {
-    let Some(view) = situation.working_view() else { return Ok(None) };
+    let Some(view) = situation.working_view() else { return Decision::Idle };
     let is_gone = |member: &&HsmStatus| {
         let Some(address) = peer_ip(member) else { return false };
         let may_be_it = |it: &Instance| {
@@ -81,18 +116,24 @@ pub(super) fn expel(situation: &Situation<'_>) -> Decision {
             && situation.seen.lost_for(member, situation.setting.grace)
             && situation.find(may_be_it).is_none()
     };
-    Ok(view.unrecorded(situation.record).find(is_gone).map(|member| {
-        let member = member_id(&member.hsm);
-        let remove =
-            Action::Remove { via: view.from.clone(), member: member.clone(), leaving: None };
-        Step::new("expel", &member, vec![remove])
-    }))
+    view.unrecorded(situation.record)
+        .find(is_gone)
+        .map(|member| {
+            let member = member_id(&member.hsm);
+            let remove =
+                Action::Remove { via: view.from.clone(), member: member.clone(), leaving: None };
+            Step::new("expel", &member, vec![remove])
+        })
+        .into()
 }
 
-/// Whether a healthy HSM that the plan keeps would remain without `instance`.
+/// Whether a healthy HSM would remain without `instance`. One that the customer has deleted counts
+/// only for replacing a member that has failed, which it must outlast.
 fn has_survivor(situation: &Situation<'_>, instance: &Instance) -> bool {
+    let is_repair = !situation.plan.slots.is_empty() && !situation.seen.is_healthy(instance);
     situation.record.instances.iter().any(|other| {
-        let stays = other.phase == Phase::Member && situation.plan.wants(&other.slot);
+        let stays =
+            other.phase == Phase::Member && (is_repair || situation.plan.wants(&other.slot));
         stays
             && other.name != instance.name
             && !other.slot.witness
@@ -106,7 +147,7 @@ pub(super) fn retire(situation: &Situation<'_>) -> Decision {
     if situation.working_view().is_none()
         || situation.find(|it| matches!(it.phase, Phase::Leaving | Phase::Removed)).is_some()
     {
-        return Ok(None);
+        return Decision::Idle;
     }
     let may_leave = |it: &Instance| {
         // It may be a member under an id that the record lacks.
@@ -135,17 +176,20 @@ pub(super) fn retire(situation: &Situation<'_>) -> Decision {
     let chosen = situation
         .find(|it| may_leave(it) && dead(it))
         .or_else(|| situation.find(|it| may_leave(it) && unwanted(it) && safe(it)));
-    Ok(chosen
-        .map(|it| Step::new("retire", &it.name, vec![situation.set_phase(it, Phase::Leaving)])))
+    chosen
+        .map(|it| Step::new("retire", &it.name, vec![situation.set_phase(it, Phase::Leaving)]))
+        .into()
 }
 
 pub(super) fn remove(situation: &Situation<'_>) -> Decision {
     let leaving = situation.find(|it| it.phase == Phase::Leaving);
-    let (Some(view), Some(instance)) = (situation.working_view(), leaving) else { return Ok(None) };
+    let (Some(view), Some(instance)) = (situation.working_view(), leaving) else {
+        return Decision::Idle;
+    };
     // Another member failed meanwhile, and must be dealt with first.
     if !has_survivor(situation, instance) && view.member(instance).is_some() {
         let stay = situation.set_phase(instance, Phase::Member);
-        return Ok(Some(Step::new("keep", &instance.name, vec![stay])));
+        return Step::new("keep", &instance.name, vec![stay]).into();
     }
     let remove = instance.member_id.clone().map(|member| Action::Remove {
         via: view.from.clone(),
@@ -153,15 +197,18 @@ pub(super) fn remove(situation: &Situation<'_>) -> Decision {
         leaving: Some(Box::new(instance.clone())),
     });
     let actions = remove.into_iter().chain([situation.set_phase(instance, Phase::Removed)]);
-    Ok(Some(Step::new("remove", &instance.name, actions.collect())))
+    Step::new("remove", &instance.name, actions.collect()).into()
 }
 
 /// Gives up a removed member's data once the others have a majority without it.
 pub(super) fn release(situation: &Situation<'_>) -> Decision {
     let removed = situation.find(|it| it.phase == Phase::Removed);
-    let (Some(view), Some(instance)) = (situation.working_view(), removed) else { return Ok(None) };
+    let (Some(view), Some(instance)) = (situation.working_view(), removed) else {
+        return Decision::Idle;
+    };
     let settled = view.member(instance).is_none() && !view.status.voters_change;
     let release = situation.set_phase(instance, Phase::Destroying);
-    Ok((settled && situation.seen.is_healthy(&view.from))
-        .then(|| Step::new("release", &instance.name, vec![release])))
+    (settled && situation.seen.is_healthy(&view.from))
+        .then(|| Step::new("release", &instance.name, vec![release]))
+        .into()
 }

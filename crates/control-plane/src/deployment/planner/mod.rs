@@ -8,33 +8,62 @@
 mod adoption;
 mod backups;
 mod daemons;
+mod diagnosis;
 mod dissolution;
 mod membership;
 mod succession;
 mod upgrade;
+mod zones;
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-pub(super) use backups::NEEDS_RECIPIENT;
 use ipnet::Ipv4Net;
+pub(super) use zones::Pool;
 
 use super::observation::{Observation, Unknown, View};
 use super::plan::Plan;
+use super::reason::Reason;
 use super::record::{Deployment, Instance, Phase, Slot};
 use super::step::{Action, Step};
-use crate::site::error::Result;
 
-/// A step, nothing to do, or the reason why a step that is due cannot be taken.
-type Decision = Result<Option<Step>>;
+/// What one rule makes of a situation.
+pub(super) enum Decision {
+    Step(Step),
+    /// Nothing is due, or a rule that comes earlier has yet to finish.
+    Idle,
+    /// Something is due that the reconciler cannot do.
+    Blocked(Reason),
+}
+
+impl From<Step> for Decision {
+    fn from(step: Step) -> Self {
+        Self::Step(step)
+    }
+}
+
+impl From<Option<Step>> for Decision {
+    fn from(step: Option<Step>) -> Self {
+        step.map_or(Self::Idle, Self::Step)
+    }
+}
+
+impl From<Reason> for Decision {
+    fn from(reason: Reason) -> Self {
+        Self::Blocked(reason)
+    }
+}
+
 type Rule = fn(&Situation<'_>) -> Decision;
 
 /// In order of urgency.
-pub(super) const RULES: [(&str, Rule); 19] = [
+pub(super) const RULES: &[(&str, Rule)] = &[
     ("fence", daemons::fence),
+    ("follow", daemons::follow),
     ("set-aside", adoption::set_aside),
     ("record-progress", daemons::record_progress),
     ("adopt", adoption::adopt),
+    ("displace", succession::displace),
     ("start", daemons::start),
     ("destroy", daemons::destroy),
     ("dissolve", dissolution::dissolve),
@@ -50,6 +79,8 @@ pub(super) const RULES: [(&str, Rule); 19] = [
     ("back-up", backups::take_if_due),
     ("release", membership::release),
     ("upgrade", upgrade::roll),
+    ("majority", diagnosis::majority),
+    ("stuck", diagnosis::stuck),
 ];
 
 /// What this front end brings to a pass.
@@ -62,6 +93,7 @@ pub(super) struct Setting {
     pub(super) network: Ipv4Net,
     /// Whether each daemon needs a host from the pool.
     pub(super) on_hosts: bool,
+    pub(super) pool: Pool,
     pub(super) grace: Duration,
     /// This process's wall clock, which may be wrong. Nothing irreversible depends on it.
     pub(super) now: i64,
@@ -128,9 +160,9 @@ impl<'a> Situation<'a> {
         daemon.was_started_for(&self.plan.id) || self.slot_of(daemon).is_some()
     }
 
-    /// An unknown daemon that may hold this cluster's keys.
-    fn unknown_copy(&self) -> Option<&'a Unknown> {
-        self.unknown().find(|it| self.is_related(it) && it.reading.may_hold_keys())
+    /// The unknown daemons that may hold this cluster's keys.
+    fn unknown_copies(&self) -> impl Iterator<Item = &'a Unknown> {
+        self.unknown().filter(|it| self.is_related(it) && it.reading.may_hold_keys())
     }
 
     fn slot_of(&self, daemon: &Unknown) -> Option<&'a Slot> {

@@ -6,8 +6,10 @@
 use std::net::Ipv4Addr;
 
 use super::{Decision, Situation};
-use crate::deployment::record::{Instance, Phase};
+use crate::deployment::reason::Reason;
+use crate::deployment::record::{Deployment, Instance, Phase, Slot};
 use crate::deployment::step::{Action, Step};
+use crate::driver::Vacancy;
 
 impl<'a> Situation<'a> {
     /// Whether not even the daemon's host answers.
@@ -48,28 +50,94 @@ impl<'a> Situation<'a> {
                     && self.view.is_some_and(|view| view.has_all_voters())
         })
     }
+
+    /// Whether every slot has one healthy member, so that one of them may move.
+    pub(super) fn is_settled(&self) -> bool {
+        let instances = &self.record.instances;
+        instances.len() <= self.plan.slots.len()
+            && instances.iter().all(|it| it.phase == Phase::Member && self.plan.wants(&it.slot))
+            && self.working_view().is_some_and(|view| self.is_steady(view))
+    }
+
+    /// The members whose host has been down for the grace period, and that have no successor.
+    fn stranded(&self) -> impl Iterator<Item = &'a Instance> {
+        let instances = &self.record.instances;
+        instances.iter().filter(move |it| {
+            let is_alone =
+                instances.iter().filter(|other| other.slot.id == it.slot.id).count() == 1;
+            let is_lost = self.is_host_down(it) && self.seen.dead_for(it, self.setting.grace);
+            it.phase == Phase::Member && self.plan.wants(&it.slot) && is_alone && is_lost
+        })
+    }
+
+    /// A cluster's first daemon that has not come up in the grace period, and certainly has no keys.
+    fn unborn(&self) -> Option<&'a Instance> {
+        self.find(|it| {
+            let reading = self.seen.reading(it);
+            matches!(it.phase, Phase::Creating | Phase::Restoring)
+                && !(reading.may_run() || reading.may_hold_keys())
+                && self.seen.silent_for(it, self.setting.grace)
+        })
+    }
+
+    /// Whether a rule may look for a free host in this pass.
+    pub(in crate::deployment) fn needs_vacancies(&self) -> bool {
+        let may_move = || self.is_crowded() || self.find(|it| self.is_evicted(it)).is_some();
+        let may_add = self.record.instances.is_empty() || self.working_view().is_some();
+        may_add && !self.vacant_slots().is_empty()
+            || self.stranded().next().is_some()
+            || self.unborn().is_some()
+            || self.is_settled() && may_move()
+    }
+
+    /// Adds a daemon on `host` to `next`.
+    pub(super) fn place(
+        &self,
+        next: Deployment,
+        slot: &Slot,
+        phase: Phase,
+        host: &Vacancy,
+    ) -> Step {
+        let instance = self.new_instance(slot, Ipv4Addr::UNSPECIFIED, phase);
+        let place = Action::Place(next.with(instance.clone()), host.clone());
+        Step::new("provision", &instance.name, vec![place])
+    }
 }
 
-/// Records a successor for a member whose host is down or, one at a time, for a member that the
-/// accept list has dropped.
+/// Gives up a first daemon whose host has left the pool or has another daemon.
+pub(super) fn displace(situation: &Situation<'_>) -> Decision {
+    let standby = &situation.setting.pool.standby;
+    let displaced = situation.unborn().filter(|it| {
+        let has_failed = situation.seen.reading(it).failure().is_some();
+        let has_host = standby.iter().any(|host| host.address == it.provider_ip);
+        situation.setting.on_hosts && !has_host && !has_failed
+    });
+    let give_up = |it| vec![situation.set_phase(it, Phase::Destroying)];
+    displaced.map(|it| Step::new("displace", &it.name, give_up(it))).into()
+}
+
+/// Records a successor for a member whose host is down. In a healthy cluster it moves one member at
+/// a time: first those that must leave their host, then those that crowd a zone.
 pub(super) fn succeed(situation: &Situation<'_>) -> Decision {
-    let (instances, plan) = (&situation.record.instances, situation.plan);
-    let Some(view) = situation.working_view() else { return Ok(None) };
-    let is_settled = instances.len() <= plan.slots.len()
-        && instances.iter().all(|it| it.phase == Phase::Member)
-        && situation.is_steady(view);
-    let is_due = |it: &&Instance| {
-        let is_alone = instances.iter().filter(|other| other.slot.id == it.slot.id).count() == 1;
-        let is_lost =
-            situation.is_host_down(it) && situation.seen.dead_for(it, situation.setting.grace);
-        let must_go = is_lost || is_settled && situation.is_unlisted(it);
-        it.phase == Phase::Member && plan.wants(&it.slot) && is_alone && must_go
-    };
-    let due: Vec<_> = instances.iter().filter(is_due).collect();
-    // In a random order, so that a zone without a free host does not hold up the others.
-    let turn: usize = situation.setting.suffix.bytes().map(usize::from).sum();
-    Ok(turn.checked_rem(due.len()).map(|index| {
-        let next = situation.new_instance(&due[index].slot, Ipv4Addr::UNSPECIFIED, Phase::Joining);
-        Step::new("provision", &next.name.clone(), vec![Action::Save(situation.draft().with(next))])
-    }))
+    let Some(view) = situation.working_view() else { return Decision::Idle };
+    let is_settled = situation.setting.on_hosts && situation.is_settled();
+    let evicted =
+        situation.record.instances.iter().filter(|it| is_settled && situation.is_evicted(it));
+    let due: Vec<_> = situation
+        .stranded()
+        .map(|it| (it, situation.host_for(&it.slot, usize::MAX)))
+        .chain(evicted.map(|it| (it, situation.equal_host_for(it))))
+        .collect();
+    // The cluster would be without a witness until the customer approves the new one.
+    let may_spread = is_settled && situation.is_crowded() && !view.needs_approval();
+    let possible = due.iter().find_map(|(member, host)| Some((*member, (*host)?)));
+    if let Some((member, host)) =
+        possible.or_else(|| situation.better_placement().filter(|_| may_spread))
+    {
+        return situation.place(situation.draft(), &member.slot, Phase::Joining, host).into();
+    }
+    due.first().map_or(Decision::Idle, |(member, _)| {
+        let (zone, for_unlisted) = (situation.zone_for(member), situation.is_unlisted(member));
+        Reason::NoCapacity { zone, for_unlisted }.into()
+    })
 }

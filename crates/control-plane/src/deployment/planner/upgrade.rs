@@ -1,7 +1,7 @@
 //! Rolling restarts: for a new release, a new installation CA, or an ageing certificate.
 
 use super::{Decision, Situation};
-use crate::deployment::observation::View;
+use crate::deployment::observation::{View, is_serving};
 use crate::deployment::record::{Deployment, Instance, Phase};
 use crate::deployment::step::{Action, Step};
 use crate::site::pki::DAEMON_VALIDITY;
@@ -20,12 +20,12 @@ impl Situation<'_> {
     pub(in crate::deployment) fn is_steady(&self, view: &View) -> bool {
         let steady = |it: &Instance| match view.member(it) {
             Some(member) => {
-                it.phase == Phase::Member && member.health == "ok" && self.seen.is_healthy(it)
+                it.phase == Phase::Member && is_serving(member) && self.seen.is_healthy(it)
             }
             None => it.phase == Phase::Joining && view.needs_approval(),
         };
         view.has_all_voters()
-            && view.unrecorded(self.record).all(|member| member.health == "ok")
+            && view.unrecorded(self.record).all(is_serving)
             && self.record.instances.iter().all(steady)
     }
 }
@@ -34,18 +34,18 @@ impl Situation<'_> {
 pub(super) fn roll(situation: &Situation<'_>) -> Decision {
     // After a rollback, the daemon that hangs on the withdrawn release must not wait for itself.
     if let Some(stuck) = situation.find(|it| it.upgrading && situation.is_outdated(it)) {
-        return Ok(Some(Step::bookkeeping(vec![Action::Stop(stuck.name.clone())]).without_haste()));
+        return Step::bookkeeping(vec![Action::Stop(stuck.name.clone())]).without_haste().into();
     }
     let view = situation.view.filter(|it| situation.plan.may_upgrade && situation.is_steady(it));
-    let Some(view) = view else { return Ok(None) };
+    let Some(view) = view else { return Decision::Idle };
     let outdated = situation.record.instances.iter().filter(|it| situation.is_outdated(it));
     if let Some(next) = outdated.min_by_key(|it| view.member(it).is_some_and(|it| it.leader)) {
         let marked = Instance { upgrading: next.phase == Phase::Member, ..next.clone() };
         let save = Deployment { upgraded: None, ..situation.draft() }.with(marked);
         let stop = Action::Stop(next.name.clone());
-        return Ok(Some(Step::new("upgrade", &next.name, vec![Action::Save(save), stop])));
+        return Step::new("upgrade", &next.name, vec![Action::Save(save), stop]).into();
     }
-    Ok(raise_feature_level(situation, view))
+    raise_feature_level(situation, view).into()
 }
 
 /// Raising the level rules out a downgrade, so the release first has to prove itself.

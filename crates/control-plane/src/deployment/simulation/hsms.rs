@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
+use casemate_sdk::admin::MemberHealth;
 use casemate_sdk::provider::{Health, HsmStatus, JoinRequest, Lifecycle, Stage, Status};
 
 use crate::deployment::observation::{Reading, member_id};
@@ -114,10 +115,16 @@ impl Hsms {
         self.has_quorum(self.state(head), head, |it| it.running)
     }
 
-    /// Whether starting the right daemons would give it a majority.
-    pub(super) fn is_viable(&self, incarnation: usize) -> bool {
+    /// Whether starting these daemons would give it a majority.
+    pub(super) fn is_viable(&self, incarnation: usize, among: &[Instance]) -> bool {
         let head = self.head(incarnation);
-        self.has_quorum(self.state(head), head, |_| true)
+        self.has_quorum(self.state(head), head, |it| {
+            among.iter().any(|known| known.name == it.instance.name)
+        })
+    }
+
+    pub(super) fn stop(&mut self, name: &str) {
+        self.daemons.get_mut(name).into_iter().for_each(|it| it.running = false);
     }
 
     /// The incarnation to which a daemon can write.
@@ -155,8 +162,17 @@ impl Hsms {
             let mut next = self.state(head).clone();
             let is_up = |it: &Member| self.daemon_of(it).is_some_and(|it| it.running);
             let up: Vec<_> = next.members.iter().filter(|it| is_up(it)).cloned().collect();
+            // A member that has moved announces its address.
+            let mut has_moved = false;
+            for member in next.members.iter_mut().filter(|it| is_up(it)) {
+                let address = self.daemons[&member.instance.name].instance.provider_ip;
+                has_moved |=
+                    std::mem::replace(&mut member.instance.provider_ip, address) != address;
+            }
             if let Some(new) = next.members.iter_mut().find(|it| !it.caught_up && is_up(it)) {
                 new.caught_up = true;
+                self.logs[incarnation].push(next);
+            } else if has_moved {
                 self.logs[incarnation].push(next);
             }
             let head = self.head(incarnation);
@@ -240,6 +256,15 @@ impl Hsms {
             .collect()
     }
 
+    pub(super) fn presence(&self, name: &str) -> Presence {
+        let daemon = self.daemons.get(name);
+        Presence {
+            running: daemon.is_some_and(|it| it.running),
+            has_keys: daemon.is_some_and(|it| it.disk.is_some() && !it.instance.slot.witness),
+            last_error: None,
+        }
+    }
+
     /// What a front end sees whose clock shows `clock`, at the true time `now`.
     pub(super) fn read(&self, name: &str, clock: i64, now: i64) -> Reading {
         if self.is_hidden(name) {
@@ -249,14 +274,15 @@ impl Hsms {
         let is_trusted = |it: &Daemon| (-DAY..730 * DAY).contains(&(clock - it.certified));
         let listening = daemon.filter(|it| it.running && it.reachable);
         let answering = listening.filter(|it| is_trusted(it));
-        let presence = Presence {
-            running: daemon.is_some_and(|it| it.running),
-            has_keys: daemon.is_some_and(|it| it.disk.is_some() && !it.instance.slot.witness),
-            last_error: None,
-        };
+        let presence = self.presence(name);
         let health = answering.map(|it| Health { clock_ms: now.unsigned_abs(), ..self.health(it) });
         let is_untrusted = listening.is_some() && health.is_none();
-        Reading { presence: health.is_none().then_some(presence), health, is_untrusted }
+        Reading {
+            presence: health.is_none().then_some(presence),
+            health,
+            is_untrusted,
+            moved_to: None,
+        }
     }
 
     fn health(&self, daemon: &Daemon) -> Health {
@@ -280,7 +306,9 @@ impl Hsms {
                 hsm: id_bytes(*id),
                 address: client.unwrap_or_default(),
                 peer_address: format!("{}:2224", instance.provider_ip),
-                health: if is_up { "ok" } else { "away" }.into(),
+                health: if is_up { MemberHealth::Healthy } else { MemberHealth::Unreachable }
+                    .code()
+                    .into(),
                 this: Some(*id) == daemon.id,
                 votes: voters.iter().any(|it| it.id == *id),
                 witness: instance.slot.witness,

@@ -1,7 +1,11 @@
 //! Drives the planner through seeded faults. It never destroys the last or most advanced copy, and
-//! it converges when the faults stop. `SEED` replays one run, and `SEEDS` sets their number.
+//! when the faults stop it converges, or names a remedy that makes it converge. `SEED` replays one
+//! run, and `SEEDS` sets their number.
 
+mod hosts;
 mod hsms;
+mod operator;
+mod scenarios;
 mod world;
 
 use std::collections::BTreeSet;
@@ -9,7 +13,6 @@ use std::time::Duration;
 
 use self::hsms::DAY;
 use self::world::{Database, FrontEnd, World};
-use super::record::Phase;
 
 const SEEDS: u64 = 300;
 const FAULTY_SECONDS: usize = 90;
@@ -23,7 +26,6 @@ struct Run {
     /// A front end that lost its lease in the middle of a pass, and has yet to notice.
     deposed: Option<FrontEnd>,
     dump: Option<Database>,
-    was_restored: bool,
 }
 
 impl Drop for Run {
@@ -35,8 +37,13 @@ impl Drop for Run {
 }
 
 impl Run {
-    fn new(seed: u64) -> Self {
+    /// `hosts` has the zone of each host of the pool. It is empty for the other drivers.
+    fn new(seed: u64, hosts: &str) -> Self {
         let mut run = Self::default();
+        run.world.hsms.on_hosts = !hosts.is_empty();
+        for zone in hosts.chars() {
+            run.world.hosts.add(zone);
+        }
         run.random = seed;
         run.world.database.record.id = "cluster".into();
         run.world.trace.push(format!("SEED={seed}"));
@@ -57,7 +64,13 @@ impl Run {
 
     fn strike_daemon(&mut self, fault: &str) {
         let index = self.below(self.world.hsms.daemons.len());
-        let Some((name, daemon)) = self.world.hsms.daemons.iter_mut().nth(index) else { return };
+        if let Some(name) = self.world.hsms.daemons.keys().nth(index).cloned() {
+            self.strike(fault, &name);
+        }
+    }
+
+    fn strike(&mut self, fault: &str, name: &str) {
+        let daemon = self.world.hsms.daemons.get_mut(name).unwrap();
         match fault {
             "crash" => daemon.running = false,
             "partition" => daemon.reachable = !daemon.reachable,
@@ -67,8 +80,17 @@ impl Run {
                 self.world.losses += 1;
             }
         }
-        let what = format!("{fault} of {name}");
-        self.note(&what);
+        self.note(&format!("{fault} of {name}"));
+    }
+
+    fn create_hsm(&mut self) {
+        let zone = ["a", "b", "c"][self.below(3)];
+        self.world.create_hsm_in(zone);
+    }
+
+    fn delete_hsm(&mut self, id: &str) {
+        self.note(&format!("delete {id}"));
+        self.world.database.hsms.iter_mut().for_each(|(slot, wanted)| *wanted &= slot.id != id);
     }
 
     fn delete_all_hsms(&mut self) {
@@ -80,11 +102,10 @@ impl Run {
         let wanted = self.world.database.hsms.iter().filter(|(_, wanted)| *wanted).count();
         match self.below(100) {
             0..20 => self.world.create_key(),
-            20..32 if wanted < 3 => self.world.create_hsm(),
+            20..32 if wanted < 3 => self.create_hsm(),
             32..36 if wanted > 0 => {
                 let index = self.below(self.world.database.hsms.len());
-                self.world.database.hsms[index].1 = false;
-                self.note(&format!("delete {}", self.world.database.hsms[index].0.id));
+                self.delete_hsm(&self.world.database.hsms[index].0.id.clone());
             }
             36..38 => self.delete_all_hsms(),
             38..50 => self.strike_daemon("crash"),
@@ -106,7 +127,6 @@ impl Run {
             }
             80..84 if self.dump.is_some() => {
                 self.note("restore the dump");
-                self.was_restored = true;
                 self.world.database = self.dump.clone().unwrap();
                 self.world.losses += 1;
                 (self.front_end, self.deposed) = (FrontEnd::default(), None);
@@ -116,13 +136,30 @@ impl Run {
                 self.note(&format!("the clock is off by {days} days"));
                 self.front_end.skew = days * DAY;
             }
-            88..94 if self.world.hsms.on_hosts => self.strike_daemon("host failure"),
-            94..97 if self.world.hsms.on_hosts => self.world.is_full = !self.world.is_full,
-            97.. if self.world.hsms.on_hosts => {
+            88.. if self.world.hsms.on_hosts => self.disturb_pool(),
+            _ => {}
+        }
+    }
+
+    fn disturb_pool(&mut self) {
+        match self.below(12) {
+            0..5 => self.strike_daemon("host failure"),
+            5..8 => self.world.hosts.is_full = !self.world.hosts.is_full,
+            8..10 => {
                 self.note("the accept list drops every member");
                 self.world.hsms.drop_all_from_list();
             }
-            _ => {}
+            10 => {
+                let index = self.below(self.world.hosts.zones.len());
+                let host = *self.world.hosts.zones.keys().nth(index).unwrap();
+                self.note(&format!("drain {host}"));
+                self.world.database.drained.insert(host);
+            }
+            _ => {
+                self.note("the hosts get new addresses");
+                self.world.renumber();
+                (self.front_end, self.deposed) = (FrontEnd::default(), None);
+            }
         }
     }
 
@@ -143,7 +180,7 @@ impl Run {
             }
         }
         self.note("the faults stop");
-        self.world.is_full = false;
+        self.world.hosts.is_full = false;
         self.world.hsms.daemons.values_mut().for_each(|it| it.reachable = true);
         self.front_end = FrontEnd::default();
     }
@@ -155,34 +192,6 @@ impl Run {
             while self.world.advance(&mut self.front_end) {}
             self.front_end.converged
         })
-    }
-
-    /// Only a cluster that has lost its majority for good needs its customer and the operator.
-    fn heal(&mut self) {
-        if self.converges() {
-            let instances = &self.world.database.record.instances;
-            assert!(!self.world.hsms.has_unlisted_member(instances), "an unlisted member remains");
-            return;
-        }
-        let record = &self.world.database.record;
-        let incarnation =
-            record.incarnation.as_ref().map(|it| usize::from_str_radix(it, 16).unwrap());
-        let is_viable = incarnation.is_some_and(|it| self.world.hsms.is_viable(it));
-        let has_members = record.instances.iter().any(|it| it.phase == Phase::Member);
-        // Hosts that are down hide their daemons from an old database, which can take `adopt` to repair.
-        let may_need_operator = self.world.hsms.on_hosts && self.was_restored;
-        assert!(
-            may_need_operator || !(is_viable && has_members),
-            "a majority is left, but the cluster does not converge"
-        );
-        for name in self.world.unknown_names() {
-            self.world.hsms.daemons.remove(&name);
-        }
-        self.delete_all_hsms();
-        assert!(self.converges(), "the HSMs cannot be deleted");
-        self.world.create_hsm();
-        self.world.create_hsm();
-        assert!(self.converges(), "the cluster cannot be revived");
     }
 }
 
@@ -202,20 +211,24 @@ fn simulate(on_hosts: bool) {
         number("SEED").map_or_else(|| 0..number("SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
     let mut steps = BTreeSet::new();
     for seed in seeds.clone() {
-        let mut run = Run::new(seed);
-        run.world.hsms.on_hosts = on_hosts;
+        let pools = ["aaabbbccc", "aabbcc", "aabc", "aaaabbbbcccc"];
+        let hosts = pools[usize::try_from(seed).unwrap() % pools.len()];
+        let mut run = Run::new(seed, if on_hosts { hosts } else { "" });
         for _ in 0..=run.below(3) {
-            run.world.create_hsm();
+            run.create_hsm();
         }
         let rarity = 2 + run.below(8);
         run.suffer(rarity);
         run.heal();
+        let Database { record, drained, .. } = &run.world.database;
+        assert!(!run.world.hsms.has_unlisted_member(&record.instances), "one is still unlisted");
+        assert!(record.instances.iter().all(|it| !drained.contains(&it.provider_ip)));
         steps.extend(
             run.world.trace.iter().filter_map(|line| Some(line.split(' ').nth(1)?.to_owned())),
         );
     }
     for step in
-        "adopt enlist set-aside expel keep release close dissolve restore upgrade".split(' ')
+        "adopt enlist set-aside expel release close dissolve restore upgrade".split(' ')
     {
         assert!(
             steps.contains(step) || seeds.end - seeds.start < SEEDS,

@@ -1,14 +1,16 @@
 //! A model of the database and of front ends, which runs the real planner on the modelled HSMs.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use super::hosts::Hosts;
 use super::hsms::{AUTHORITY, DAY, Hsms, Position};
-use crate::deployment::observation::{History, Observation, Unknown};
+use crate::deployment::observation::{History, Observation, Reading, Unknown};
 use crate::deployment::plan::{ClusterKind, Plan, Recipient, with_witness};
-use crate::deployment::planner::{RULES, Setting, Situation};
-use crate::deployment::record::{Deployment, LastBackup, Phase, Slot};
+use crate::deployment::planner::{Decision, RULES, Setting, Situation};
+use crate::deployment::reason::{Cure, Obstacle, Reason};
+use crate::deployment::record::{Deployment, Instance, LastBackup, Phase, Slot};
 use crate::deployment::report::{Overall, Report};
 use crate::deployment::step::{Action, Step};
 use crate::driver::{Addresses, Interface};
@@ -22,6 +24,9 @@ pub(super) struct Database {
     pub(super) record: Deployment,
     /// The customer's HSMs, and whether each is still wanted.
     pub(super) hsms: Vec<(Slot, bool)>,
+    pub(super) drained: BTreeSet<Ipv4Addr>,
+    /// The daemons that are to be zeroized when their hosts answer.
+    pub(super) retired: Vec<String>,
 }
 
 /// A pass in progress. It keeps what it saw, however long it is delayed.
@@ -32,6 +37,7 @@ struct Pass {
     setting: Setting,
     next_rule: usize,
     actions: VecDeque<Action>,
+    blocked: Vec<Reason>,
     ends: bool,
     /// [`World::losses`] when it looked.
     losses: usize,
@@ -43,7 +49,9 @@ pub(super) struct FrontEnd {
     /// How far its wall clock is off.
     pub(super) skew: i64,
     pass: Option<Pass>,
+    /// Whether the cluster matches its plan, and the operator is told nothing.
     pub(super) converged: bool,
+    pub(super) obstacle: Option<Obstacle>,
 }
 
 #[derive(Default)]
@@ -53,18 +61,18 @@ pub(super) struct World {
     pub(super) elapsed: Duration,
     /// Counts lost disks and databases. No plan can foresee one that comes after its observation.
     pub(super) losses: usize,
-    /// Whether no pool host is free.
-    pub(super) is_full: bool,
+    pub(super) hosts: Hosts,
     pub(super) trace: Vec<String>,
     backups: Vec<Position>,
     /// Incarnations that were dissolved without a majority. Their customer has stopped writing.
     given_up: Vec<usize>,
     serial: u32,
-    keys: u32,
+    /// How many keys the customer has tried to create.
+    pub(super) keys: u32,
 }
 
 impl World {
-    fn now(&self) -> i64 {
+    pub(super) fn now(&self) -> i64 {
         EPOCH + i64::try_from(self.elapsed.as_millis()).unwrap()
     }
 
@@ -75,7 +83,7 @@ impl World {
 
     /// The lowest address that neither the database nor a daemon has.
     fn free_address(&self) -> Ipv4Addr {
-        let Database { record, hsms } = &self.database;
+        let Database { record, hsms, .. } = &self.database;
         let mut taken = self.hsms.addresses();
         taken.extend(record.instances.iter().map(|it| it.provider_ip));
         taken.extend(hsms.iter().filter_map(|(slot, _)| Some(slot.interface.as_ref()?.ip)));
@@ -93,13 +101,20 @@ impl World {
             .push((Slot { id: id.into(), zone: zone.into(), interface, witness: false }, true));
     }
 
-    pub(super) fn create_hsm(&mut self) {
+    pub(super) fn create_hsm_in(&mut self, zone: &str) {
         let number = self.unique();
-        self.add_hsm(
-            &format!("hsm{number}"),
-            ["a", "b", "c"][number as usize % 3],
-            self.free_address(),
-        );
+        self.add_hsm(&format!("hsm{number}"), zone, self.free_address());
+    }
+
+    /// Adds the HSM of an unknown daemon, unless the customer's cluster lists it.
+    pub(super) fn enlist(&mut self, daemon: &Unknown) -> Option<()> {
+        let (id, ip) = (daemon.slot_id(), daemon.addresses.client_ip?);
+        self.database.hsms.iter().all(|(slot, _)| slot.id != id).then_some(())?;
+        for (slot, wanted) in &mut self.database.hsms {
+            *wanted &= slot.interface.as_ref().is_none_or(|it| it.ip != ip);
+        }
+        self.add_hsm(id, &daemon.addresses.zone, ip);
+        Some(())
     }
 
     /// The customer creates a key on any HSM that accepts it.
@@ -124,29 +139,34 @@ impl World {
         self.hsms.daemons.keys().filter(|name| !is_known(name)).cloned().collect()
     }
 
-    fn begin(&mut self, front_end: &mut FrontEnd) -> Pass {
-        self.hsms.replicate();
-        let (now, clock, record) =
-            (self.now(), self.now() + front_end.skew, self.database.record.clone());
-        let read = |name: &String| self.hsms.read(name, clock, now);
-        let unknown =
-            self.unknown_names().into_iter().filter(|it| !self.hsms.is_hidden(it)).map(|name| {
-                let instance = &self.hsms.daemons[&name].instance;
-                let addresses = Addresses {
-                    provider_ip: instance.provider_ip,
-                    client_ip: (!instance.slot.witness).then(|| instance.client_ip()),
-                    zone: instance.slot.zone.clone(),
-                    cluster: Some(CLUSTER.into()),
-                    account: None,
-                };
-                Unknown { reading: read(&name), name, addresses, authority: 0 }
-            });
-        let readings =
-            record.instances.iter().map(|it| (it.name.clone(), read(&it.name))).collect();
-        let seen = front_end.history.observe(&record, readings, unknown.collect(), self.elapsed);
+    /// The unknown daemons, as a front end sees them whose clock shows `clock`.
+    pub(super) fn census(&self, clock: i64) -> Vec<Unknown> {
+        let mut names = self.unknown_names();
+        names.retain(|it| !self.hsms.is_hidden(it) && !self.database.retired.contains(it));
+        let examine = |name: String| {
+            let instance = &self.hsms.daemons[&name].instance;
+            let zone = self.hosts.zones.get(&instance.provider_ip).map(char::to_string);
+            let addresses = Addresses {
+                provider_ip: instance.provider_ip,
+                client_ip: (!instance.slot.witness).then(|| instance.client_ip()),
+                zone: zone.unwrap_or_else(|| instance.slot.zone.clone()),
+                cluster: Some(CLUSTER.into()),
+                account: None,
+            };
+            Unknown {
+                reading: self.hsms.read(&name, clock, self.now()),
+                name,
+                addresses,
+                authority: 0,
+            }
+        };
+        names.into_iter().map(examine).collect()
+    }
+
+    pub(super) fn plan(&self) -> Plan {
         let wanted =
             self.database.hsms.iter().filter(|(_, wanted)| *wanted).map(|(slot, _)| slot.clone());
-        let plan = Plan {
+        Plan {
             id: CLUSTER.into(),
             kind: ClusterKind::Managed,
             recipient: Recipient::Unchanged,
@@ -157,18 +177,46 @@ impl World {
             slots: with_witness(CLUSTER, wanted.collect(), &["a", "b", "c"].map(String::from)),
             backup_interval: Duration::from_secs(40),
             may_upgrade: true,
+        }
+    }
+
+    fn begin(&mut self, front_end: &mut FrontEnd) -> Pass {
+        self.hsms.replicate();
+        self.catch_up();
+        let (now, clock, record) =
+            (self.now(), self.now() + front_end.skew, self.database.record.clone());
+        let read = |it: &Instance| {
+            let mut reading = self.hsms.read(&it.name, clock, now);
+            let host = self.hsms.daemons.get(&it.name).map(|daemon| daemon.instance.provider_ip);
+            let is_found = self.hsms.on_hosts && !self.hsms.is_hidden(&it.name);
+            if let Some(address) = host.filter(|host| is_found && *host != it.provider_ip) {
+                let presence = self.hsms.presence(&it.name);
+                reading = Reading {
+                    presence: Some(presence),
+                    moved_to: Some(address),
+                    ..Reading::default()
+                };
+            }
+            (it.name.clone(), reading)
         };
-        let setting = Setting {
+        let readings = record.instances.iter().map(read).collect();
+        let seen = front_end.history.observe(&record, readings, self.census(clock), self.elapsed);
+        let plan = self.plan();
+        let mut setting = Setting {
             release: "release".into(),
             generation: 0,
             authority: AUTHORITY.to_vec(),
-            network: "10.0.0.0/24".parse().unwrap(),
+            network: "10.0.0.0/16".parse().unwrap(),
             on_hosts: self.hsms.on_hosts,
+            pool: self.pool(false),
             grace: GRACE,
             now: clock,
             agreed_time: (clock == now).then_some(now),
             suffix: self.unique().to_string(),
         };
+        if setting.on_hosts && Situation::new(&plan, &record, &seen, &setting).needs_vacancies() {
+            setting.pool = self.pool(true);
+        }
         Pass {
             plan,
             record,
@@ -176,6 +224,7 @@ impl World {
             setting,
             next_rule: 0,
             actions: VecDeque::new(),
+            blocked: Vec::new(),
             ends: false,
             losses: self.losses,
         }
@@ -187,9 +236,19 @@ impl World {
         while pass.actions.is_empty() {
             let situation = Situation::new(&pass.plan, &pass.record, &pass.seen, &pass.setting);
             let Some((_, rule)) = RULES.get(pass.next_rule).filter(|_| !pass.ends) else {
-                let report = Report::of(&situation, pass.ends, None);
+                let report = Report::of(&situation, pass.ends, pass.blocked, None);
                 let is_empty = pass.plan.slots.is_empty() && report.slots.is_empty() && !pass.ends;
-                front_end.converged = report.overall == Overall::Converged || is_empty;
+                let is_pending = matches!(
+                    situation.exposure(),
+                    Some(Reason::Exposed { cure: Cure::Pending, .. })
+                );
+                let is_clean = report.obstacle.is_none() && report.exposure.is_none();
+                front_end.converged =
+                    is_clean && (report.overall == Overall::Converged || is_empty);
+                if !pass.ends {
+                    front_end.obstacle =
+                        report.obstacle.or_else(|| report.exposure.filter(|_| !is_pending));
+                }
                 let record = &self.database.record;
                 let has_daemon =
                     |slot: &Slot| record.instances.iter().any(|it| it.slot.id == slot.id);
@@ -197,13 +256,17 @@ impl World {
                 return false;
             };
             pass.next_rule += 1;
-            if let Ok(Some(step)) = rule(&situation) {
-                self.note(&step, &pass);
-                (pass.actions, pass.ends) = (step.actions.into(), step.ends_pass);
+            match rule(&situation) {
+                Decision::Step(step) => {
+                    self.note(&step, &pass);
+                    (pass.actions, pass.ends) = (step.actions.into(), step.ends_pass);
+                }
+                Decision::Idle => {}
+                Decision::Blocked(reason) => pass.blocked.push(reason),
             }
         }
         let action = pass.actions.pop_front().unwrap();
-        let is_save = matches!(action, Action::Save(_) | Action::BackUp);
+        let is_save = matches!(action, Action::Save(_) | Action::Place(..) | Action::BackUp);
         if is_save && self.database.record != pass.record {
             return false;
         }
@@ -237,32 +300,24 @@ impl World {
         let hsms = &mut self.hsms;
         match action {
             Action::Save(next) => {
-                if self.is_full && next.instances.iter().any(|it| it.provider_ip.is_unspecified()) {
-                    return None;
-                }
-                self.save(
-                    Deployment { backup: pass.record.backup.clone(), ..next },
-                    pass,
-                    front_end,
-                );
+                let backup = pass.record.backup.clone();
+                self.save(Deployment { backup, ..next }, pass, front_end);
+            }
+            Action::Place(mut next, host) => {
+                let new = next.instances.iter_mut().find(|it| it.provider_ip.is_unspecified());
+                new.unwrap().provider_ip = host.address;
+                return self.act(Action::Save(next), pass, front_end);
             }
             Action::Start(instance) => {
                 front_end.history.note_start(&instance.name, self.elapsed);
+                let is_listed = self.hosts.zones.contains_key(&instance.provider_ip);
+                (!hsms.on_hosts || is_listed && !hsms.is_hidden(&instance.name)).then_some(())?;
                 hsms.start(&instance, pass.setting.now);
             }
-            Action::Stop(name) => {
-                hsms.daemons.get_mut(&name).into_iter().for_each(|it| it.running = false);
-            }
+            Action::Stop(name) => hsms.stop(&name),
             Action::Destroy(instance) => self.destroy(&instance.name, pass),
             Action::PrepareAdoption(name) => drop(hsms.daemons.get(&name)?.id),
-            Action::Enlist(daemon) => {
-                let (id, ip) = (daemon.slot_id(), daemon.addresses.client_ip.unwrap());
-                self.database.hsms.iter().all(|(slot, _)| slot.id != id).then_some(())?;
-                for (slot, wanted) in &mut self.database.hsms {
-                    *wanted &= slot.interface.as_ref().is_none_or(|it| it.ip != ip);
-                }
-                self.add_hsm(id, &daemon.addresses.zone, ip);
-            }
+            Action::Enlist(daemon) => self.enlist(&daemon)?,
             Action::Bind { via } => {
                 hsms.write(&via.name, |it| !std::mem::replace(&mut it.bound, true)).then_some(())?;
             }
@@ -327,14 +382,22 @@ impl World {
 
     /// The property: some other copy has every key of the one that is destroyed.
     fn destroy(&mut self, name: &str, pass: &Pass) {
-        let daemon = self.hsms.daemons.remove(name).filter(|it| !it.instance.slot.witness);
-        let keys = daemon.and_then(|it| it.disk).map_or(0, |at| self.hsms.state(at).keys);
-        let others = self.hsms.daemons.values().filter(|it| !it.instance.slot.witness);
+        let is_hidden = self.hsms.is_hidden(name);
+        let Some(daemon) = self.hsms.daemons.remove(name) else { return };
+        let disk = daemon.disk.filter(|_| !daemon.instance.slot.witness);
+        let keys = disk.map_or(0, |at| self.hsms.state(at).keys);
+        let others = self.hsms.daemons.values().filter(|it| {
+            !it.instance.slot.witness && !self.database.retired.contains(&it.instance.name)
+        });
         let mut copies = others.filter_map(|it| it.disk).chain(self.last_backup());
         let is_covered = keys == 0 || copies.any(|at| self.hsms.state(at).keys & keys == keys);
         assert!(
             is_covered || pass.losses != self.losses,
             "{name} was the last or most advanced copy"
         );
+        if is_hidden {
+            self.hsms.daemons.insert(name.to_owned(), daemon);
+            self.database.retired.push(name.to_owned());
+        }
     }
 }

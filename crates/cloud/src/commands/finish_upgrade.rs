@@ -1,0 +1,31 @@
+//! `finish-upgrade`.
+
+use std::path::Path;
+
+use crate::backend::Backend;
+use crate::error::Result;
+
+/// A cluster that is not ready does not hold up the others, unless it is the first service cluster.
+pub(super) fn run(config: &Path) -> Result<()> {
+    let backend = Backend::open(config)?;
+    let mut unready = Vec::new();
+    for cluster in backend.installation.hosted_clusters()?.into_iter().map(|it| it.id) {
+        match backend.installation.raise_feature_level(&cluster) {
+            Ok((before, after)) if before == after => {
+                println!(
+                    "{cluster} is at feature level {after}, the highest that its HSMs support."
+                );
+            }
+            Ok((before, after)) => {
+                println!("{cluster} was raised from feature level {before} to {after}.");
+            }
+            Err(error) if cluster == "service-1" => {
+                return Err(
+                    format!("nothing was raised, because {cluster} is not ready: {error}").into()
+                );
+            }
+            Err(error) => unready.push(format!("{cluster} is not ready: {error}")),
+        }
+    }
+    if unready.is_empty() { Ok(()) } else { Err(unready.join("; ").into()) }
+}

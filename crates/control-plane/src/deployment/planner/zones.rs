@@ -1,0 +1,187 @@
+//! Chooses hosts, so that a cluster on a pool survives the loss of any one zone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use casemate_sdk::limits::voters_among;
+
+use super::Situation;
+use crate::deployment::observation::{View, is_serving};
+use crate::deployment::plan::ClusterKind;
+use crate::deployment::reason::{Cure, Reason, letter};
+use crate::deployment::record::{Instance, Phase, Slot};
+use crate::driver::Vacancy;
+
+/// What the planner knows of a pool. It is empty under the other drivers.
+#[derive(Default)]
+pub(in crate::deployment) struct Pool {
+    /// The zones of this cluster's hosts, as far as the inventory lists them.
+    pub(in crate::deployment) zones: BTreeMap<Ipv4Addr, char>,
+    /// Those of them that the operator wants emptied.
+    pub(in crate::deployment) drained: BTreeSet<Ipv4Addr>,
+    /// The hosts in standby that suit this cluster. Asking takes time, so this and `allocated` are
+    /// filled in only if [`Situation::needs_vacancies`].
+    pub(in crate::deployment) standby: Vec<Vacancy>,
+    /// The addresses that are spoken for, by owner. `CreateHsm` reserves a host for its slot.
+    pub(in crate::deployment) allocated: BTreeMap<String, Ipv4Addr>,
+}
+
+/// A customer's HSM stays in the zone that the API shows. A service HSM's zone names no region.
+fn may_change_zone(kind: ClusterKind, slot: &Slot) -> bool {
+    slot.witness || kind == ClusterKind::Service
+}
+
+/// Whether members in these zones keep a majority without any one of them. The HSMs spread their
+/// voters as evenly as they can.
+fn survives_any_zone(zones: &[char], has_witness: bool) -> bool {
+    let voters = voters_among(zones.len().saturating_sub(has_witness.into()), has_witness);
+    let minority = voters.saturating_sub(1) / 2;
+    let distinct: BTreeSet<_> = zones.iter().collect();
+    let usable = distinct.iter().map(|zone| zones.iter().filter(|it| it == zone).count());
+    voters > 0 && usable.map(|members| members.min(minority)).sum::<usize>() >= voters
+}
+
+impl<'a> Situation<'a> {
+    /// Where a daemon runs, which need not be the zone of its slot.
+    pub(super) fn zone_of(&self, instance: &Instance) -> char {
+        let host = self.setting.pool.zones.get(&instance.provider_ip);
+        host.copied().unwrap_or_else(|| letter(&instance.slot.zone))
+    }
+
+    /// The number of wanted members in a zone, besides those of `slot`.
+    fn others_in(&self, zone: char, slot: &Slot) -> usize {
+        let counts = |it: &&Instance| {
+            let stays = !matches!(it.phase, Phase::Leaving | Phase::Removed | Phase::Destroying);
+            stays && it.slot.id != slot.id && self.plan.wants(&it.slot) && self.zone_of(it) == zone
+        };
+        self.record.instances.iter().filter(counts).count()
+    }
+
+    /// The best free host for `slot`, among the zones that have fewer than `limit` other members.
+    pub(super) fn host_for(&self, slot: &Slot, limit: usize) -> Option<&'a Vacancy> {
+        let Pool { standby, allocated, .. } = &self.setting.pool;
+        let is_home = |host: &Vacancy| host.zone == letter(&slot.zone);
+        let suits = |host: &&Vacancy| {
+            let is_free =
+                allocated.iter().all(|(owner, it)| *it != host.address || *owner == slot.id);
+            is_free
+                && if may_change_zone(self.plan.kind, slot) {
+                    self.others_in(host.zone, slot) < limit
+                } else {
+                    is_home(host)
+                }
+        };
+        standby.iter().filter(suits).min_by_key(|host| {
+            let is_reserved = allocated.get(&slot.id) == Some(&host.address);
+            (!is_reserved, self.others_in(host.zone, slot), !is_home(host))
+        })
+    }
+
+    /// A host for the successor of a member that still serves. It must not crowd another zone.
+    pub(super) fn equal_host_for(&self, member: &Instance) -> Option<&'a Vacancy> {
+        self.host_for(&member.slot, self.others_in(self.zone_of(member), &member.slot) + 1)
+    }
+
+    /// The zone in which a new host would suit the successor of `member`.
+    pub(super) fn zone_for(&self, member: &Instance) -> String {
+        let planned = &member.slot.zone;
+        if !may_change_zone(self.plan.kind, &member.slot) {
+            return planned.clone();
+        }
+        let region = planned.strip_suffix(char::is_alphabetic).unwrap_or(planned);
+        format!("{region}{}", self.zone_of(member))
+    }
+
+    /// Whether a member must leave its host, although it serves.
+    pub(super) fn is_evicted(&self, member: &Instance) -> bool {
+        let is_fixed = !may_change_zone(self.plan.kind, &member.slot);
+        self.setting.pool.drained.contains(&member.provider_ip)
+            || is_fixed && self.zone_of(member) != letter(&member.slot.zone)
+            || self.is_unlisted(member)
+    }
+
+    fn has_witness(&self) -> bool {
+        self.plan.slots.iter().any(|slot| slot.witness)
+    }
+
+    /// Whether the plan's own zones would do. If not, that is the customer's choice.
+    fn plan_survives_any_zone(&self) -> bool {
+        let zones: Vec<_> = self.plan.slots.iter().map(|slot| letter(&slot.zone)).collect();
+        survives_any_zone(&zones, self.has_witness())
+    }
+
+    /// Whether the hosts fall short of the plan's zones.
+    pub(super) fn is_crowded(&self) -> bool {
+        let zones: Vec<_> = self.record.instances.iter().map(|it| self.zone_of(it)).collect();
+        self.setting.on_hosts
+            && self.plan_survives_any_zone()
+            && !survives_any_zone(&zones, self.has_witness())
+    }
+
+    /// A member of a crowded zone, and a free host in an emptier one.
+    pub(super) fn better_placement(&self) -> Option<(&'a Instance, &'a Vacancy)> {
+        let movable =
+            self.record.instances.iter().filter(|it| may_change_zone(self.plan.kind, &it.slot));
+        let moves = movable.filter_map(|member| {
+            let crowd = self.others_in(self.zone_of(member), &member.slot);
+            Some((member, self.host_for(&member.slot, crowd)?, crowd))
+        });
+        let best = moves.max_by_key(|(member, _, crowd)| {
+            (*crowd, self.zone_of(member) != letter(&member.slot.zone))
+        });
+        best.map(|(member, host, _)| (member, host))
+    }
+
+    /// A zone without which the healthy voters would be no majority, as they stand now.
+    fn vital_zone(&self, view: &View) -> Option<char> {
+        let voters = view.status.hsms.iter().filter(|member| member.votes).count();
+        let healthy =
+            self.record.instances.iter().filter(|it| {
+                view.member(it).is_some_and(|member| member.votes && is_serving(member))
+            });
+        let zones: Vec<_> = healthy.map(|it| self.zone_of(it)).collect();
+        zones
+            .iter()
+            .copied()
+            .find(|zone| zones.iter().filter(|it| *it != zone).count() * 2 <= voters)
+    }
+
+    /// Says so if the loss of one zone would stop a cluster that should survive it.
+    pub(in crate::deployment) fn exposure(&self) -> Option<Reason> {
+        let view = self.working_view().filter(|_| self.setting.on_hosts)?;
+        let zone = self.vital_zone(view)?;
+        let cure = if !self.plan_survives_any_zone() {
+            (self.plan.kind == ClusterKind::Service).then_some(Cure::MoreHsms)?
+        } else if !self.is_settled() || !self.is_crowded() {
+            self.find(|it| self.approval(it).is_some()).is_none().then_some(Cure::Pending)?
+        } else if let Some((member, _)) = self.better_placement() {
+            if view.needs_approval() { Cure::Drain(member.provider_ip) } else { Cure::Pending }
+        } else {
+            let members = |zone: &char| {
+                self.record.instances.iter().filter(|it| self.zone_of(it) == *zone).count()
+            };
+            Cure::AddHost(('a'..='c').min_by_key(members)?)
+        };
+        Some(Reason::Exposed { zone, cure })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::survives_any_zone;
+
+    #[test]
+    fn no_zone_may_hold_half_of_the_voters() {
+        let survives = |zones: &str| {
+            let members: Vec<_> = zones.to_lowercase().chars().collect();
+            survives_any_zone(&members, zones.contains(char::is_uppercase))
+        };
+        // A capital letter is the witness.
+        for zones in ["abc", "abC", "aabbC", "aabcd", "aabbc", "aaabbbc", "aaaaabbbcc"] {
+            assert!(survives(zones), "{zones}");
+        }
+        for zones in ["", "a", "ab", "aab", "abA", "aaB", "aaabc", "aabbA", "aaaaaabbc"] {
+            assert!(!survives(zones), "{zones}");
+        }
+    }
+}

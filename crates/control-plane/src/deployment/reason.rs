@@ -1,0 +1,314 @@
+//! Why a cluster does not reach its plan, in words for its customer and for the operator.
+
+use std::net::Ipv4Addr;
+
+use serde::{Deserialize, Serialize};
+
+use super::plan::{ClusterKind, Plan};
+use super::remedy::Remedy;
+use crate::site::error::HostingError;
+
+pub(crate) const NO_MAJORITY: &str = "No majority of the HSMs is reachable, so writes are \
+    rejected. Nothing is replaced or rolled back automatically.";
+const NEEDS_RECIPIENT: &str = "No backup can be taken, and the last HSM cannot be deleted, until \
+    you name a recovery key: casemate cluster name-recipients";
+const UNLISTED: &str =
+    "A member is not on the accept list, and serves until a listed host is free. ";
+
+/// A daemon that needs attention.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Culprit {
+    /// What its customer calls it: an HSM's id, or "the witness".
+    pub(crate) label: String,
+    pub(crate) daemon: String,
+    /// Its pool host, if that does not answer either.
+    pub(crate) silent_host: Option<Ipv4Addr>,
+    /// What is wrong with it, for the operator only.
+    pub(crate) complaint: String,
+}
+
+impl Culprit {
+    fn remedy(&self) -> Remedy {
+        self.silent_host.map_or_else(
+            || Remedy::RepairDaemon { daemon: self.daemon.clone() },
+            |address| Remedy::RepairHost { address },
+        )
+    }
+}
+
+/// What lets a cluster survive the loss of any one zone again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cure {
+    /// A member is being added, repaired or moved.
+    Pending,
+    AddHost(char),
+    /// The witness on this host does not move unasked, because its successor needs approval.
+    Drain(Ipv4Addr),
+    MoreHsms,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Reason {
+    /// Only the first HSM can start before activation.
+    Inactive,
+    NeedsRecipient,
+    NeedsApproval {
+        label: String,
+        member: String,
+    },
+    /// An action found that it needs the customer, and says how.
+    NeedsCustomer(String),
+    /// A member that the provider does not run is unhealthy.
+    ForeignMember(String),
+    /// The final backup is better taken with a majority, which may yet return.
+    AwaitsMajority,
+    /// The final backup needs every copy.
+    AwaitsCopy(Culprit),
+    NoCapacity {
+        zone: String,
+        for_unlisted: bool,
+    },
+    NeedsAttestedHosts,
+    /// Daemons that the database does not know may have the keys of `cluster`.
+    NeedsAdoption {
+        cluster: String,
+        daemons: Vec<String>,
+    },
+    /// An unknown daemon has an address that a member needs, and nothing to adopt.
+    AddressTaken(String),
+    /// There is no majority, and these daemons might restore it.
+    MembersSilent(Vec<Culprit>),
+    /// Every copy answers, and there is still no majority.
+    MajorityLost,
+    UpgradeHalted(Culprit),
+    /// A daemon makes no progress, and a replacement is not justified.
+    Stuck(Culprit),
+    /// The loss of this zone would stop the cluster.
+    Exposed {
+        zone: char,
+        cure: Cure,
+    },
+}
+
+/// What keeps a cluster from its plan, for the operator.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Obstacle {
+    /// The cluster's API id, or a service cluster's name.
+    pub cluster: String,
+    /// A stable identifier of the kind.
+    pub reason: String,
+    /// What is wrong.
+    pub message: String,
+    /// What to do.
+    pub action: String,
+    /// The steps of `action`.
+    pub remedy: Vec<Remedy>,
+}
+
+impl Reason {
+    /// Whether the operator has nothing to do about it.
+    pub(crate) const fn is_customers(&self) -> bool {
+        matches!(
+            self,
+            Self::Inactive
+                | Self::NeedsRecipient
+                | Self::NeedsApproval { .. }
+                | Self::NeedsCustomer(_)
+                | Self::ForeignMember(_)
+                | Self::AwaitsMajority
+        )
+    }
+
+    /// The `StateMessage`. It names no daemon, host or other cluster.
+    pub(crate) fn state_message(&self) -> String {
+        match self {
+            Self::Inactive => "Further HSMs join when the cluster is active.".into(),
+            Self::NeedsRecipient => NEEDS_RECIPIENT.into(),
+            Self::NeedsApproval { label, member } => format!(
+                "{} needs your approval: casemate cluster add-hsm --hsm {member} \
+                 --customer-key FILE --customer-cert FILE",
+                label.replace("the witness", "The witness")
+            ),
+            Self::NeedsCustomer(message) => message.clone(),
+            Self::ForeignMember(id) => format!(
+                "Upgrades wait for {id}, a member that the provider does not run: start it, or \
+                 remove it with casemate cluster remove-hsm"
+            ),
+            Self::AwaitsMajority => "Waiting for a majority before the final backup.".into(),
+            Self::AwaitsCopy(Culprit { label, .. }) => {
+                format!(
+                    "The last HSMs are deleted only after a backup, and {label} is unreachable."
+                )
+            }
+            Self::NoCapacity { zone, for_unlisted } => {
+                let prefix = if *for_unlisted { UNLISTED } else { "" };
+                format!("{prefix}{}", HostingError::NoCapacity(zone.clone()))
+            }
+            Self::NeedsAttestedHosts => {
+                "An attested cluster runs only on a pool of attested hosts.".into()
+            }
+            Self::NeedsAdoption { .. } | Self::AddressTaken(_) => {
+                "Waiting for the provider to repair its records of the HSMs.".into()
+            }
+            Self::MembersSilent(culprits) => {
+                let labels: Vec<_> = culprits.iter().map(|it| it.label.as_str()).collect();
+                format!("{NO_MAJORITY} Waiting for {}.", labels.join(", "))
+            }
+            Self::MajorityLost => format!(
+                "{NO_MAJORITY} To continue from the most advanced copy, delete all HSMs and \
+                 create new ones."
+            ),
+            Self::UpgradeHalted(Culprit { label, .. }) => {
+                format!("The upgrade is halted, because {label} has not come back.")
+            }
+            Self::Stuck(Culprit { label, .. }) => {
+                format!("Waiting for the provider to repair {label}.")
+            }
+            Self::Exposed { zone, .. } => {
+                format!("The loss of the Availability Zone {zone} would stop the cluster.")
+            }
+        }
+    }
+
+    /// What the operator is told, unless it is the customer's turn.
+    pub(crate) fn obstacle(&self, plan: &Plan) -> Option<Obstacle> {
+        let (reason, message) = self.cause()?;
+        let (action, remedy) = self.repair(plan);
+        Some(Obstacle { cluster: plan.id.clone(), reason: reason.into(), message, action, remedy })
+    }
+
+    fn cause(&self) -> Option<(&'static str, String)> {
+        Some(match self {
+            Self::AwaitsCopy(it) => {
+                ("awaits_copy", format!("the final backup needs every copy, and {}", it.complaint))
+            }
+            Self::NoCapacity { zone, .. } => {
+                ("no_capacity", format!("no suitable host is free in zone {}", letter(zone)))
+            }
+            Self::NeedsAttestedHosts => {
+                ("needs_attested_hosts", "it is attested, and the driver is not `pool`".into())
+            }
+            Self::NeedsAdoption { daemons, .. } => (
+                "needs_adoption",
+                format!("{}, which the database does not know, is in the way", daemons.join(", ")),
+            ),
+            Self::AddressTaken(daemon) => (
+                "address_taken",
+                format!("{daemon}, which the database does not know, is in the way"),
+            ),
+            Self::MembersSilent(culprits) => {
+                let all: Vec<_> = culprits.iter().map(|it| it.complaint.as_str()).collect();
+                ("members_silent", format!("the cluster has no majority: {}", all.join("; ")))
+            }
+            Self::MajorityLost => (
+                "majority_lost",
+                "the cluster has no majority, although every HSM that has its keys answers".into(),
+            ),
+            Self::UpgradeHalted(it) => {
+                ("upgrade_halted", format!("the upgrade is halted: {}", it.complaint))
+            }
+            Self::Stuck(it) => ("daemon_stuck", it.complaint.clone()),
+            Self::Exposed { zone, .. } => {
+                ("zone_exposed", format!("no majority would be left without zone {zone}"))
+            }
+            _ => return None,
+        })
+    }
+
+    fn repair(&self, plan: &Plan) -> (String, Vec<Remedy>) {
+        match self {
+            Self::AwaitsCopy(it) => revive(std::slice::from_ref(it)),
+            Self::MembersSilent(culprits) => revive(culprits),
+            Self::NoCapacity { zone, .. } => add_host(letter(zone)),
+            Self::NeedsAdoption { cluster, daemons } => {
+                let named = daemons.iter().flat_map(|it| ["--daemon", it]);
+                let words: Vec<_> = ["adopt", cluster].into_iter().chain(named).collect();
+                let adopt = Remedy::run(&words);
+                let text = format!(
+                    "Restore a newer database, or run `{adopt}`. Check first that `casemate-cloud \
+                     adopt` lists no newer daemon of that cluster."
+                );
+                (text, vec![adopt])
+            }
+            Self::AddressTaken(daemon) => (
+                format!("Restore a newer database, or stop {daemon} and delete it."),
+                vec![Remedy::RepairDaemon { daemon: daemon.clone() }],
+            ),
+            Self::MajorityLost => rebuild(plan),
+            Self::UpgradeHalted(it) => (
+                "Fix the cause, or install the old release and restart the front ends.".into(),
+                vec![it.remedy()],
+            ),
+            Self::Stuck(it) if it.silent_host.is_some() => revive(std::slice::from_ref(it)),
+            Self::Stuck(it) => {
+                (format!("Fix the cause; see the log of {}.", it.daemon), vec![it.remedy()])
+            }
+            Self::Exposed { cure, .. } => spread(*cure),
+            _ => ("Restore the cluster onto a pool with attested hosts.".into(), Vec::new()),
+        }
+    }
+}
+
+/// The letter of an availability zone, with or without its region.
+pub(crate) fn letter(zone: &str) -> char {
+    zone.chars().next_back().unwrap_or('a')
+}
+
+fn add_host(zone: char) -> (String, Vec<Remedy>) {
+    (format!("Add a host in zone {zone} to `pool.hosts`."), vec![Remedy::AddHost { zone }])
+}
+
+fn revive(culprits: &[Culprit]) -> (String, Vec<Remedy>) {
+    let name = |it: &Culprit| it.silent_host.map_or_else(|| it.daemon.clone(), |it| it.to_string());
+    let names: Vec<_> = culprits.iter().map(name).collect();
+    let give_up = if culprits.iter().any(|it| it.silent_host.is_some()) {
+        "Take a host that is gone for good out of `pool.hosts`."
+    } else {
+        "To give up a daemon's data, stop it and move its `data` directory away."
+    };
+    let text = format!("Bring back {}. {give_up}", names.join(", "));
+    (text, culprits.iter().map(Culprit::remedy).collect())
+}
+
+fn rebuild(plan: &Plan) -> (String, Vec<Remedy>) {
+    const CHECK: &str = "If the HSMs can reach each other on port 2224, the majority is lost";
+    if plan.kind == ClusterKind::Service {
+        let recover = Remedy::run(&["recover", "--recovery-key", "RECOVERY_KEY"]);
+        let text = format!("{CHECK}: stop the front ends, run `{recover}`, and start them.");
+        return (text, vec![Remedy::StopFrontEnds, recover, Remedy::StartFrontEnds]);
+    }
+    let call = |operation, option, value: &str| {
+        let words = ["aws", "cloudhsmv2", operation, "--cluster-id", &plan.id, option, value];
+        Remedy::AskCustomer { command: words.map(str::to_owned).into() }
+    };
+    let hsms = || plan.slots.iter().filter(|slot| !slot.witness);
+    let deletions = hsms().map(|slot| call("delete-hsm", "--hsm-id", &slot.id));
+    let creations = hsms().map(|slot| call("create-hsm", "--availability-zone", &slot.zone));
+    let steps: Vec<_> = deletions.chain(creations).collect();
+    let commands: Vec<_> = steps.iter().map(|step| format!("`{step}`")).collect();
+    let text = format!(
+        "{CHECK}. Unless `casemate-cloud adopt` lists a newer daemon of this cluster, the customer \
+         deletes all HSMs, and creates new ones once those are gone: {}.",
+        commands.join(", ")
+    );
+    (text, steps)
+}
+
+fn spread(cure: Cure) -> (String, Vec<Remedy>) {
+    match cure {
+        Cure::Pending => ("Wait: a member is being added, repaired or moved.".into(), Vec::new()),
+        Cure::AddHost(zone) => add_host(zone),
+        Cure::Drain(host) => {
+            let [drain, undrain] =
+                ["drain", "undrain"].map(|it| Remedy::run(&["pool", it, &host.to_string()]));
+            let text = format!(
+                "Agree on a time with the customer, who must approve a new witness. Then run \
+                 `{drain}` and `{undrain}`."
+            );
+            (text, vec![drain, undrain])
+        }
+        Cure::MoreHsms => {
+            ("Set `hsms.service_hsms` to 3, with a host in each of three zones.".into(), Vec::new())
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! Awkward situations, each as a script. The random runs found most of them.
+
+use std::net::Ipv4Addr;
+
+use super::Run;
+use super::world::FrontEnd;
+
+const BY_ITSELF: [&str; 0] = [];
+
+impl Run {
+    /// A cluster with a key and an HSM in each of `zones`, on a pool with a host in each of `hosts`
+    /// unless that is empty.
+    fn with(zones: &str, hosts: &str) -> Self {
+        let mut run = Self::new(0, hosts);
+        zones.chars().for_each(|zone| run.world.create_hsm_in(&zone.to_string()));
+        assert!(run.converges());
+        run.world.create_key();
+        run
+    }
+
+    /// The name of the daemon in a slot: the HSMs by age, and then the witness.
+    fn daemon(&self, index: usize) -> String {
+        let slot = self.world.plan().slots[index].id.clone();
+        let mut instances = self.world.database.record.instances.iter();
+        instances.find(|it| it.slot.id == slot).unwrap().name.clone()
+    }
+
+    fn host(&self, index: usize) -> Ipv4Addr {
+        self.world.hsms.daemons[&self.daemon(index)].instance.provider_ip
+    }
+
+    fn hit(&mut self, fault: &str, index: usize) -> String {
+        let name = self.daemon(index);
+        self.strike(fault, &name);
+        name
+    }
+
+    fn delete(&mut self, index: usize) {
+        self.delete_hsm(&self.world.plan().slots[index].id);
+    }
+
+    fn bring_back(&mut self, name: &str) {
+        self.world.hsms.daemons.get_mut(name).unwrap().reachable = true;
+    }
+
+    /// The zones in which the daemons run, in alphabetical order.
+    fn zones(&self) -> String {
+        let instances = self.world.database.record.instances.iter();
+        let mut zones: Vec<_> =
+            instances.map(|it| self.world.hosts.zones[&it.provider_ip]).collect();
+        zones.sort_unstable();
+        zones.into_iter().collect()
+    }
+
+    fn reason(&mut self) -> String {
+        assert!(!self.converges());
+        self.front_end.obstacle.as_ref().unwrap().reason.clone()
+    }
+
+    fn assert_has_all_keys(&self) {
+        let at = self.world.hsms.daemons[&self.daemon(0)].disk.unwrap();
+        assert_eq!(self.world.hsms.state(at).keys.count_ones(), self.world.keys);
+    }
+
+    /// Ends with the pass that takes `step`.
+    fn run_until(&mut self, step: &str) {
+        self.world.trace.clear();
+        for _ in 0..super::CALM_SECONDS {
+            while self.world.advance(&mut self.front_end) {}
+            if self.took(step) {
+                return;
+            }
+        }
+        panic!("no pass took the step {step}");
+    }
+
+    fn took(&self, step: &str) -> bool {
+        self.world.trace.iter().any(|line| line.split(' ').nth(1) == Some(step))
+    }
+}
+
+#[test]
+fn an_hsm_that_lost_its_disk_is_replaced_before_its_deleted_peer_goes() {
+    for (hosts, fault) in [("", "lost disk"), ("aabc", "lost disk"), ("aabc", "host failure")] {
+        let mut run = Run::with("ab", hosts);
+        run.hit(fault, 0);
+        run.delete(1);
+        assert_eq!(run.heal(), BY_ITSELF);
+        assert_eq!(run.world.database.record.instances.len(), 1);
+        assert!(!run.took("restore"));
+        run.assert_has_all_keys();
+    }
+}
+
+#[test]
+fn a_deleted_hsm_stays_if_its_peer_fails_while_it_is_leaving() {
+    let mut run = Run::with("ab", "");
+    run.delete(1);
+    run.run_until("retire");
+    let peer = run.hit("partition", 0);
+    run.run_until("keep");
+    run.bring_back(&peer);
+    assert_eq!(run.heal(), BY_ITSELF);
+}
+
+#[test]
+fn a_dead_host_without_a_spare_is_reported() {
+    let mut run = Run::with("abc", "abc");
+    run.hit("host failure", 2);
+    assert_eq!(run.heal(), ["no_capacity"]);
+    assert_eq!(run.zones(), "abc");
+}
+
+#[test]
+fn a_witness_moves_back_when_its_zone_has_a_host_again() {
+    let mut run = Run::with("ab", "aabc");
+    let witness = run.hit("host failure", 2);
+    assert_eq!(run.reason(), "zone_exposed");
+    assert_eq!(run.zones(), "aab");
+    run.bring_back(&witness);
+    assert_eq!(run.heal(), BY_ITSELF);
+    assert_eq!(run.zones(), "abc");
+}
+
+#[test]
+fn hsms_that_the_customer_put_in_one_zone_are_no_fault() {
+    assert_eq!(Run::with("aa", "aaa").zones(), "aaa");
+}
+
+#[test]
+fn a_drained_host_is_emptied_but_crowds_no_other_zone() {
+    let mut run = Run::with("ab", "aabc");
+    let (hsm, witness) = (run.host(0), run.host(2));
+    run.world.database.drained.insert(witness);
+    assert_eq!(run.heal(), ["no_capacity"]);
+    run.world.database.drained.insert(hsm);
+    assert_eq!(run.heal(), BY_ITSELF);
+    assert!(run.host(0) != hsm && run.host(2) != witness);
+    assert_eq!(run.zones(), "abc");
+    run.assert_has_all_keys();
+}
+
+#[test]
+fn hosts_with_new_addresses_keep_their_members() {
+    let mut run = Run::with("ab", "abc");
+    let before = [0, 1, 2].map(|it| run.daemon(it));
+    run.world.renumber();
+    assert_eq!(run.heal(), BY_ITSELF);
+    assert_eq!([0, 1, 2].map(|it| run.daemon(it)), before);
+    run.assert_has_all_keys();
+}
+
+#[test]
+fn a_majority_is_not_given_up_while_its_hosts_are_only_silent() {
+    let mut run = Run::with("abc", "aabbcc");
+    run.hit("host failure", 0);
+    run.hit("host failure", 1);
+    assert_eq!(run.heal(), ["members_silent"]);
+    assert!(!run.took("restore"));
+}
+
+#[test]
+fn a_lost_majority_names_the_customers_calls() {
+    let mut run = Run::with("abc", "");
+    run.hit("lost disk", 0);
+    run.hit("lost disk", 1);
+    assert_eq!(run.heal(), ["majority_lost"]);
+    run.assert_has_all_keys();
+}
+
+#[test]
+fn a_cluster_that_was_restored_after_the_dump_names_its_daemon_for_adoption() {
+    let mut run = Run::with("a", "");
+    let dump = run.world.database.clone();
+    run.delete(0);
+    assert!(run.converges());
+    run.world.create_hsm_in("b");
+    assert!(run.converges());
+    run.world.create_key();
+    (run.world.database, run.front_end) = (dump, FrontEnd::default());
+    assert_eq!(run.heal(), ["needs_adoption"]);
+    run.assert_has_all_keys();
+}
+
+#[test]
+fn a_member_that_moved_after_the_dump_is_adopted_beside_its_predecessor() {
+    let mut run = Run::with("a", "aa");
+    let dump = run.world.database.clone();
+    run.world.database.drained.insert(run.host(0));
+    run.run_until("retire");
+    let successor = run.world.database.record.instances[1].name.clone();
+    run.strike("crash", &successor);
+    (run.world.database, run.front_end) = (dump, FrontEnd::default());
+    assert_eq!(run.heal(), BY_ITSELF);
+    assert!(!run.took("restore"));
+    run.assert_has_all_keys();
+}
+
+#[test]
+fn a_majority_that_needs_a_daemon_that_was_set_aside_is_reported_as_lost() {
+    let mut run = Run::with("abc", "aabbcc");
+    run.hit("lost disk", 1);
+    let aside = run.hit("crash", 2);
+    run.world.database.record = run.world.database.record.clone().abandoning(&aside);
+    assert_eq!(run.heal(), ["majority_lost"]);
+    assert!(run.world.hsms.daemons[&aside].disk.is_some());
+    run.assert_has_all_keys();
+}
+
+#[test]
+fn a_stopped_member_that_no_survivor_has_heard_of_is_not_rolled_back() {
+    let mut run = Run::with("abc", "aabbcc");
+    let dump = run.world.database.clone();
+    let lagging = run.hit("host failure", 0);
+    run.world.create_key();
+    run.world.create_hsm_in("b");
+    run.run_until("admit");
+    run.world.hsms.replicate();
+    run.hit("crash", 3);
+    run.hit("lost disk", 1);
+    run.hit("lost disk", 2);
+    run.bring_back(&lagging);
+    (run.world.database, run.front_end) = (dump, FrontEnd::default());
+    assert!(run.heal().contains(&"needs_adoption".to_owned()));
+    run.assert_has_all_keys();
+}
