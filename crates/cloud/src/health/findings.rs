@@ -153,7 +153,13 @@ fn reconciler(seen: &Observation, found: &mut Findings) {
                 `casemate-cloud deletions resume --accept-loss`."
             }
         };
-        found.add(Severity::Critical, "The database has lost writes.", Some(cause), action);
+        let command: &[&str] = match seen.backup {
+            Some(_) => &["restore", "--merge", "--recovery-key", "RECOVERY_KEY"],
+            None => &["deletions", "resume", "--accept-loss"],
+        };
+        found
+            .add(Severity::Critical, "The database has lost writes.", Some(cause), action)
+            .run(command);
     } else if let Some(cause) = &reconciler.deletions_suspended {
         let action =
             "Review `casemate-cloud deletions`, then run `casemate-cloud deletions resume`.";

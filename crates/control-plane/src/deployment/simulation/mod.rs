@@ -227,9 +227,7 @@ fn simulate(on_hosts: bool) {
             run.world.trace.iter().filter_map(|line| Some(line.split(' ').nth(1)?.to_owned())),
         );
     }
-    for step in
-        "adopt enlist set-aside expel release close dissolve restore upgrade".split(' ')
-    {
+    for step in "adopt enlist set-aside expel release close dissolve restore upgrade".split(' ') {
         assert!(
             steps.contains(step) || seeds.end - seeds.start < SEEDS,
             "no run took the step {step}"
