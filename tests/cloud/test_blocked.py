@@ -123,17 +123,16 @@ def test_a_witness_moves_to_a_zone_of_its_own_when_that_has_a_host():
 
 
 def test_drain_empties_a_host():
-    with Pool([Host(zone) for zone in "aabb"], hsms={"grace_seconds": 10}) as cloud:
-        service, spare, first, second = cloud.hosts
+    with Pool([Host(zone) for zone in "abb"], hsms={"grace_seconds": 10}) as cloud:
+        _, first, second = cloud.hosts
         account = cloud.create_account()
         decrypts, cluster = seal(account), account.create_cluster().bring_up("b")
         generate_key(cluster, "kept")
         assert "not in `pool.hosts`" in cloud.command("pool", "drain", "192.0.2.1", check=False).stderr
         assert "is not drained" in cloud.command("pool", "undrain", first.address, check=False).stderr
 
-        for old, new in (service, spare), (first, second):
-            assert "is empty" in cloud.command("pool", "drain", old.address).stdout
-            assert cloud.report()[old.address]["state"] == "drained" and new.has_keys() and not old.has_keys()
+        assert "is empty" in cloud.command("pool", "drain", first.address).stdout
+        assert cloud.report()[first.address]["state"] == "drained" and second.has_keys() and not first.has_keys()
         assert cluster.wait("ACTIVE", 1)["Hsms"][0]["EniIp"] == second.address
         assert decrypts()
         with refused("CloudHsmServiceException", "capacity"):
@@ -147,6 +146,12 @@ def test_drain_empties_a_host():
         cluster.wait("ACTIVE", 1)
         cluster.configure()
         assert has_key(cluster, "kept")
+
+
+def test_the_only_hsm_of_a_service_cluster_is_not_drained():
+    with Pool([Host(zone) for zone in "aa"]) as cloud:
+        refusal = cloud.command("pool", "drain", cloud.hosts[0].address, check=False)
+        assert refusal.returncode == 1 and "the only HSM of service-1" in refusal.stderr
 
 
 @pytest.mark.parametrize("change", ["new", "exchanged"])

@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 
 use super::Installation;
+use super::hosted::is_service_cluster;
 use crate::deployment::record::Phase;
 use crate::driver::{HostReport, HostState};
 use crate::model::Cluster;
@@ -25,6 +26,16 @@ impl Installation {
     pub fn drain_host(&self, address: Ipv4Addr) -> Result<()> {
         if self.site.driver.inventory().and_then(|pool| pool.zone(address)).is_none() {
             return Err(invalid(format!("{address} is not in `pool.hosts`")));
+        }
+        // The front ends learn a new HSM's address from the others, so they would lose the cluster.
+        for record in self.deployments()?.iter().filter(|it| is_service_cluster(&it.id)) {
+            let hsms: Vec<_> = record.instances.iter().filter(|it| !it.slot.witness).collect();
+            if matches!(hsms[..], [only] if only.provider_ip == address) {
+                return Err(invalid(format!(
+                    "{address} has the only HSM of {}: raise `hsms.service_hsms` first",
+                    record.id
+                )));
+            }
         }
         self.site.run(drains::set(&self.site.database, address, true))
     }

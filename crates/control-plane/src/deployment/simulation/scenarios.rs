@@ -221,6 +221,7 @@ fn a_stopped_member_that_no_survivor_has_heard_of_is_not_rolled_back() {
     run.hit("lost disk", 2);
     run.bring_back(&lagging);
     (run.world.database, run.front_end) = (dump, FrontEnd::default());
-    assert!(run.heal().contains(&"needs_adoption".to_owned()));
+    // The member is adopted once the lagging survivor is gone, and is then alone in its turn.
+    assert_eq!(run.heal(), ["majority_lost"; 2]);
     run.assert_has_all_keys();
 }
