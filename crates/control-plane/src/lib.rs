@@ -29,9 +29,9 @@ pub use installation::census::UnknownDaemon;
 pub use installation::deletions::DeletionState;
 pub use installation::health::{ClusterHealth, Failure, JobState, MaintenanceState};
 pub use installation::hosted::{BackupKeys, HostedCluster};
+pub use installation::obstacles::Obstacles;
 pub use reconciler::{
     Adoption, Reconciler, Recovery, RestoreOutcome, RestoredCredentials, WrittenBackup, copies,
 };
-pub use installation::obstacles::Obstacles;
 pub use settings::{ApiSettings, Quotas};
 pub use site::error::HostingError;

@@ -2,8 +2,8 @@
 //!
 //! The thresholds are those of `packaging/prometheus/casemate-cloud.rules.yml`.
 
-use casemate_control_plane::copies::format_time;
 use casemate_control_plane::Remedy;
+use casemate_control_plane::copies::format_time;
 use casemate_control_plane::driver::{HostReport, HostState};
 
 use super::finding::Findings;
@@ -33,6 +33,7 @@ const JUDGES: &[Judge] = &[
     obstacles::judge,
     pool,
     backup,
+    recoveries,
     events,
     resources,
 ];
@@ -241,7 +242,7 @@ fn recoveries(seen: &Observation, found: &mut Findings) {
         let summary = format!("{cluster} was restored from a copy of {time}.");
         let action = "Run `casemate-cloud check-keys` and tell the owners of what is missing. Then \
             run `casemate-cloud recoveries acknowledge`.";
-        found.add(severity, summary, losses.as_ref(), action);
+        found.add(severity, summary, losses.as_ref(), action).run(&["recoveries", "acknowledge"]);
     }
 }
 
