@@ -16,12 +16,8 @@ use crate::backend::Backend;
 use crate::commands::check_keys;
 use crate::error::{Context as _, Result};
 
-/// Tables whose records never change and grant nothing. A merge adds the missing ones silently.
-const APPEND_ONLY: [&str; 4] =
-    ["pending_events", "change_events", "deleted_access_keys", "trail_keys"];
 /// Tables that describe running processes and their progress.
-const TRANSIENT: [&str; 5] =
-    ["cluster_histories", "console_sessions", "event_writers", "trail_files", "trail_chains"];
+const TRANSIENT: [&str; 2] = ["cluster_histories", "console_sessions"];
 
 pub(super) fn run(config: &Path, source: &Source) -> Result<()> {
     let backend = Backend::open(config)?;
@@ -112,10 +108,7 @@ fn merge_one(backend: &Backend, generation: LostGeneration) -> Result<Merge> {
     let end_sessions =
         |it: &Versions<Value>| it.deleted().map_or(Resolution::Keep, |_| Resolution::Delete);
     runtime.block_on(merge.resolve("console_sessions", end_sessions))?;
-    for table in APPEND_ONLY {
-        runtime.block_on(merge.add_created(table))?;
-    }
-    merge.ignore_tables(&[&APPEND_ONLY[..], &TRANSIENT].concat());
+    merge.ignore_tables(&TRANSIENT);
     Ok(merge)
 }
 
