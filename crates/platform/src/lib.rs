@@ -130,7 +130,7 @@ impl Platform {
         Secret::from_slice(hmac::sign(Hash::Sha256, self.root_key.expose(), &input).as_ref())
     }
 
-    /// Like [`Platform::sealing_key`], for one cluster. A TPM computes it anew from the id, so nothing that anyone
+    /// Like [`Platform::sealing_key`], for one cluster. A TPM computes it from the id, so nothing that anyone
     /// obtained from the TPM before the cluster existed reveals it.
     ///
     /// # Errors

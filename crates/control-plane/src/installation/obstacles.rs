@@ -9,7 +9,7 @@ use crate::deployment::reason::Obstacle;
 use crate::deployment::report::Report;
 use crate::site::error::Result;
 
-/// A note, not a record: the reconciler derives it anew, so backups do not need it.
+/// A note, not a record: the reconciler derives it again, so backups do not need it.
 const NOTE: &str = "obstacles";
 /// Service clusters come first.
 const LISTED_MAX: usize = 256;

@@ -32,7 +32,7 @@ fn start_of(bootstrap: &Bootstrap) -> Option<Start> {
 
 impl PoolDriver {
     /// The host that says it has a daemon, or else the one that was allocated to it, with its
-    /// answer. A host that the operator has taken out of the inventory is gone, with its data.
+    /// answer. A host that the operator has removed from the inventory is gone, with its data.
     fn locate(&self, name: &str) -> io::Result<Option<(Ipv4Addr, io::Result<Host>)>> {
         let allocated = self.run(allocations(&self.database, PROVIDER_POOL))?;
         let recorded = allocated.get(name).filter(|it| self.hosts.config.entry(**it).is_some());

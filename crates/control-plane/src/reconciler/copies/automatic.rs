@@ -67,7 +67,7 @@ impl Installation {
         let starts = is_empty && wants_hsm;
         let is_due = match history.stage {
             Stage::Chosen(_) => false,
-            // The store's retention would delete the copy, and a cluster without a backup starts anew.
+            // The store's retention would delete the copy, and a cluster without a backup starts empty.
             Stage::Lost => is_empty || has_ended && record.backup.is_none(),
             Stage::Secured(_) => starts,
             Stage::Normal => starts && record.backup.is_some(),
