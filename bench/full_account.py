@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from processes import run, wait_for
+from records import editor, postgres_insert
 from tenant import Account, policy
 
 
@@ -52,11 +53,12 @@ class FullAccount:
             return column
 
         numbers = f"WITH RECURSIVE numbers(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < {round(count * self.scale)})"
-        sql = f"{numbers} INSERT INTO {table} SELECT {numbered('id')}, scope, {numbered('body')} FROM numbers, {table} WHERE id LIKE '%{match}%'"
+        rows = f"{numbers} SELECT {numbered('id')}, scope, {numbered('body')} FROM numbers, {table} WHERE id LIKE '%{match}%'"
         if self.database:
-            run("psql", "-Xc", f"{sql}; ANALYZE {table}", self.database)
+            run("psql", "-Xc", f"{postgres_insert(self.root.cloud.directory, table, rows)}; ANALYZE {table}", self.database)
         else:
-            run("sqlite3", "-cmd", ".timeout 30000", self.root.cloud.directory / "metadata.sqlite", sql)
+            with editor(self.root.cloud.directory) as database:
+                database.execute(f"INSERT INTO {table} {rows}")
 
     def iam(self) -> list[Case]:
         root, iam = self.root, self.root.iam

@@ -2,23 +2,46 @@
 
 import argparse
 import contextlib
+import json
 import sys
 import time
+from dataclasses import replace
 
-from installation import Cloud
-from kms import kms_loads, peak_mib
+from installation import Cloud, FrontEnd
+from kms import Load, kms_loads, peak_mib
 from postgres import Postgres
 from processes import BIN, run, wait_for
+from records import postgres_insert
 
-RATE_TARGET, MEMORY_TARGET_MIB = 0.4, 1024
+RATE_TARGET, MEMORY_TARGET_MIB, MAC_COST_TARGET = 0.4, 1024, 0.05
+CACHED_KEYS = 131_072
 
 
-def copy_keys(postgres: Postgres, copies: int) -> list[str]:
+def copy_keys(cloud: Cloud, postgres: Postgres, copies: int) -> list[str]:
     """Returns all ids. A copy has an id of its own, and shares its original's object in the HSM."""
     names = f"(SELECT *, right(id, 36) AS old, CAST(CAST(md5(id || n) AS uuid) AS text) AS new FROM kms_keys, generate_series(1, {copies}) n) k"
-    postgres.sql(f"INSERT INTO kms_keys (id, scope, body) SELECT replace(id, old, new), scope, replace(body, old, new) FROM {names}")
+    postgres.sql(postgres_insert(cloud.directory, "kms_keys", f"SELECT replace(id, old, new), scope, replace(body, old, new) FROM {names}"))
     postgres.sql("VACUUM ANALYZE kms_keys")
     return list(postgres.sql("SELECT right(id, 36) FROM kms_keys").split())
+
+
+def mac_cost(cloud: Cloud, many: Load, keys: int, rounds: int) -> float:
+    """The share by which verifying records slows an uncached Encrypt, against a second front end that verifies none."""
+    credentials = cloud.directory / "unverified-credentials.json"
+    credentials.touch(mode=0o600)
+    credentials.write_text(json.dumps(json.loads((cloud.directory / "credentials.json").read_text()) | {"records_authenticated": False}))
+    cloud.settings["hsms"]["credentials"] = str(credentials)
+    cloud.front_ends.append(second := FrontEnd(cloud, 1))
+    second.start()
+    verified, unverified = replace(many, samples=[]), Load(second.address, many.requests, [second.process.pid, *many.pids[1:]])
+    unverified.send(min(keys, CACHED_KEYS))
+    for load in [verified, unverified, unverified, verified] * rounds:
+        load.measure(seconds=5)
+    print(f"requests per second and µs of CPU each: {verified['rate']:,.0f} and {verified['cpu']:.1f} with verification,", end=" ")
+    print(f"{unverified['rate']:,.0f} and {unverified['cpu']:.1f} without")
+    # A cached key costs the same in both, so the whole difference is put down to the others.
+    uncached = 1 - CACHED_KEYS / keys if keys > CACHED_KEYS else 1
+    return (unverified["rate"] / verified["rate"] - 1) / uncached
 
 
 def main() -> int:
@@ -35,11 +58,12 @@ def main() -> int:
         Cloud(database=postgres.url, hsms={"service_clusters": 2, "service_hsms": 1}, kms=quotas) as cloud,
     ):
         account = cloud.create_account()
-        one, *_, many = kms_loads(cloud, created, account, lambda _: copy_keys(postgres, keys // created - 1)).values()
+        one, *_, many = kms_loads(cloud, created, account, lambda _: copy_keys(cloud, postgres, keys // created - 1)).values()
         # Each key's first use in an hour is a write.
         wait_for(lambda: int(postgres.sql("SELECT COUNT(*) FROM kms_last_uses")) >= keys, timeout=600)
         for load in [one, many] * rounds:
             load.measure(seconds=5)
+        cost = mac_cost(cloud, many, keys, rounds)
         pages = account.kms.get_paginator("list_keys").paginate(Limit=1000)
         assert sum(len(page["Keys"]) for page in pages) >= keys
         front_end_mib, start = peak_mib(cloud.front_end.process.pid), time.monotonic()
@@ -49,8 +73,9 @@ def main() -> int:
     print(f"Encrypt: {one['rate']:,.0f} per second with one key, {many['rate']:,.0f} with {keys:,} (p99 {many['p99']:.1f} ms)")
     print(f"ratio: {ratio:.2f} (target {RATE_TARGET})")
     print(f"front end's peak memory, also while listing all keys: {front_end_mib:.0f} MiB (target {MEMORY_TARGET_MIB})")
+    print(f"cost of the records' MACs for an uncached Encrypt: {cost:.1%} (target {MAC_COST_TARGET:.0%})")
     print(f"check-keys: {check_seconds:.0f} s, {check_mib:.0f} MiB")
-    return 0 if options.quick or (ratio >= RATE_TARGET and front_end_mib < MEMORY_TARGET_MIB) else 1
+    return 0 if options.quick or (ratio >= RATE_TARGET and front_end_mib < MEMORY_TARGET_MIB and cost <= MAC_COST_TARGET) else 1
 
 
 if __name__ == "__main__":

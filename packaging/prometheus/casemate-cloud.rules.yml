@@ -52,6 +52,12 @@ groups:
         annotations:
           summary: The database has lost writes
           description: Keys can be missing, and revocations undone. Run `casemate-cloud restore --merge`.
+      - alert: CasemateCloudRecordsRefused
+        expr: casemate_cloud_database_refused_records > 0 or increase(casemate_cloud_database_refusals_total[1h]) > 0
+        labels: {severity: page}
+        annotations:
+          summary: A record in the database is not authentic
+          description: Someone else may be writing to the database. Run `casemate-cloud check-records`.
       - alert: CasemateCloudDatabaseUnverified
         expr: casemate_cloud_database_warnings > 0
         for: 1h

@@ -1,13 +1,12 @@
 """Shorthands for the KMS tests."""
 
-import contextlib
 import json
 import os
-import sqlite3
 
 from cryptography.hazmat.primitives import hashes, keywrap, serialization
 from cryptography.hazmat.primitives.asymmetric import padding
 from processes import wait_for
+from records import editor
 from tenant import ADMIN
 
 OAEP = padding.OAEP(padding.MGF1(hashes.SHA256()), hashes.SHA256(), None)
@@ -49,7 +48,7 @@ def import_material(kms, key, material, algorithm="RSAES_OAEP_SHA_256", **reques
 def make_due(cloud, key, field):
     """Stands in for weeks of waiting: backdates a time in the key's SQLite record."""
     record = f"{key.split(':')[3]}/{key.split('/')[1]}"
-    with contextlib.closing(sqlite3.connect(cloud.directory / "metadata.sqlite", timeout=30)) as database, database:
+    with editor(cloud.directory) as database:
         assert database.execute("UPDATE kms_keys SET body = json_replace(body, ?, 1) WHERE id = ?", (field, record)).rowcount == 1
         database.execute("INSERT INTO kms_timers VALUES (?, '', ?)", (f"{1:020}/{record}", json.dumps({"due": 1, "key": record})))
 

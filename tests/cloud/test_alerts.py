@@ -25,6 +25,7 @@ CASES = {
     "HsmDown": ("service_cluster_hsms_healthy", 3, 2),
     "DatabaseDown": ("database_up", 1, 0),
     "DatabaseLostWrites": ("database_lost_writes", 0, 1),
+    "RecordsRefused": ("database_refused_records", 0, 1),
     "DatabaseUnverified": ("database_warnings", 0, 1),
     "NoReconciler": ("reconciler_running", 1, 0),
     "MaintenanceStuck": ("reconciler_pass_age_seconds", 900, 901),

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 from installation import Cloud
 from processes import BIN, loopback_network, run, wait_for
+from records import editor
 from tenant import policy, refused
 from visitor import BASE, Visitor, unthrottled, visit
 
@@ -89,7 +90,7 @@ def test_a_session_spans_front_ends_and_ends_with_its_access_key(postgres_cloud)
 def test_a_session_expires(root):
     visitor = Visitor(root.cloud.front_end)
     visitor.sign_in(root.credentials)
-    with closing(sqlite3.connect(root.cloud.directory / "metadata.sqlite", timeout=60)) as database, database:
+    with editor(root.cloud.directory) as database:
         (stored,) = database.execute("SELECT body FROM console_sessions WHERE scope = ?", [root.credentials["AccessKeyId"]]).fetchone()
         database.execute("UPDATE console_sessions SET body = json_set(body, '$.expires', 1) WHERE body = ?", [stored])
     assert visitor.cookie.split("=")[1] not in stored

@@ -1,8 +1,6 @@
 """Guards hold against requests that are shaped to pass them, and a denial changes and reveals nothing."""
 
-import contextlib
 import json
-import sqlite3
 import time
 import uuid
 
@@ -11,6 +9,7 @@ from backups import tagged_backup
 from botocore.exceptions import ClientError
 from kms_keys import create, encrypt
 from processes import wait_for
+from records import editor
 from tenant import REGION, policy, refused
 
 DENIED = "AccessDeniedException"
@@ -41,7 +40,7 @@ def message(call, **request):
 
 def edit(cloud, table, record, field, value):
     """Stands in for time, or for an earlier release."""
-    with contextlib.closing(sqlite3.connect(cloud.directory / "metadata.sqlite", timeout=30)) as database, database:
+    with editor(cloud.directory) as database:
         return database.execute(f"UPDATE {table} SET body = json_set(body, ?, ?) WHERE id = ?", (field, value, record)).rowcount
 
 

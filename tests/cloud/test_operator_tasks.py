@@ -1,8 +1,6 @@
 """Upgrades, CA rotation, backup schedules, retention and disaster recovery."""
 
-import contextlib
 import shutil
-import sqlite3
 
 import pytest
 from application import application
@@ -21,6 +19,7 @@ from daemons import (
 )
 from installation import Cloud
 from processes import BIN, wait_for
+from records import editor
 
 pytestmark = pytest.mark.slow
 
@@ -68,7 +67,7 @@ def age_backups(cloud, days):
 
 
 def query(cloud, sql, **values):
-    with contextlib.closing(sqlite3.connect(cloud.directory / "metadata.sqlite")) as database, database:
+    with editor(cloud.directory) as database:
         return database.execute(sql, values).fetchall()
 
 

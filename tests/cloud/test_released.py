@@ -89,6 +89,8 @@ def test_keys_principals_and_clusters_of_a_release_work(released):
     cloud, written = released
     cloud.front_end.start()
     assert_everything_works(cloud, written, cloud.directory / "customer")
+    assert "Records are not authenticated" in cloud.command("status", check=False).stdout
+    assert "rotate-credentials" in cloud.command("check-records", check=False).stderr
 
 
 def test_the_backup_and_recovery_key_of_a_release_recover_its_service_cluster(released):

@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from kms_keys import create, encrypt
 from processes import run
+from records import editor
 from tenant import policy, refused
 
 TAGS = [{"Key": f"{number:0128}", "Value": "v" * 256} for number in range(50)]
@@ -130,6 +131,7 @@ def test_a_service_lists_only_the_grants_of_its_account(sqlite_cloud):
     # As release 0.3.0 stored them.
     for update in None, "UPDATE kms_retirable_grants SET scope = 'us-east-1/s3.amazonaws.com' WHERE scope LIKE '%/s3.amazonaws.com'":
         if update:
-            run("sqlite3", "-cmd", ".timeout 60000", sqlite_cloud.directory / "metadata.sqlite", update)
+            with editor(sqlite_cloud.directory) as database:
+                database.execute(update)
         for account, grant in zip(accounts, grants, strict=True):
             assert [it["GrantId"] for it in account.kms.list_retirable_grants(**service)["Grants"]] == [grant]

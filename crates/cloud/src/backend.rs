@@ -10,7 +10,8 @@ use casemate_control_plane::driver::{
 use casemate_control_plane::pool::{Hosts, PoolDriver};
 use casemate_control_plane::{HostingError, Installation, Reconciler, model};
 use casemate_database::{Database, Secrets};
-use casemate_iam::Iam;
+use casemate_iam::{Activity, Iam};
+use serde_json::json;
 use tokio::runtime::Runtime;
 
 use crate::config::{Config, DriverKind};
@@ -56,6 +57,10 @@ impl Backend {
         database: Database,
     ) -> Result<Self> {
         let handle = runtime.handle();
+        database.on_refusal(|refusal| {
+            let details = json!({ "table": refusal.table, "id": refusal.id });
+            Activity::service("casemate", "RefuseRecord").details(details).failed(refusal).record();
+        });
         runtime.block_on(database.migrate(&model::SCHEMA))?;
         let process = || ProcessDriver::new(&config.hsms).exit(Exit::Configuration);
         let (driver, fabric): (Arc<dyn Driver>, _) = match config.driver {

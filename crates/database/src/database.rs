@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::authentication::Authenticator;
 use crate::engine::{Engine, Pool, Row, Statement};
 use crate::journal::feed::Feed;
 use crate::locks::Queues;
@@ -20,6 +21,7 @@ pub(crate) struct Shared {
     pub(crate) queues: Queues,
     pub(crate) feed: Feed,
     pub(crate) health: Health,
+    pub(crate) authenticator: Authenticator,
 }
 
 impl Database {
@@ -36,7 +38,8 @@ impl Database {
     pub(crate) async fn open_unfinished(url: &str) -> Result<Self> {
         let pool = Pool::new(url)?;
         let queues = Queues::new(pool.size);
-        let shared = Shared { pool, queues, feed: Feed::new(), health: Health::default() };
+        let (health, authenticator) = (Health::default(), Authenticator::default());
+        let shared = Shared { pool, queues, feed: Feed::new(), health, authenticator };
         let database = Self { shared: Arc::new(shared) };
         database.migrate(&schema::OWN).await?;
         database.migrate(journal::schema(database.engine())).await?;

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::Refusal;
+
 /// The result of a database operation.
 pub type Result<T> = std::result::Result<T, Error>;
 
@@ -20,6 +22,15 @@ pub enum Error {
     /// A stored document does not have the form of its record type.
     #[error("database: malformed record: {0}")]
     Record(#[from] serde_json::Error),
+    /// A stored record is not authentic.
+    #[error("database: refused the record {0}")]
+    Refused(Box<Refusal>),
+    /// The record with this table and id is neither a JSON string nor an object with a member.
+    #[error("database: the record {0} {1} has no place for a MAC")]
+    NoRoomForMac(String, String),
+    /// [`crate::Database::use_record_keys`] has not been called.
+    #[error("database: there is no key for the records' MACs")]
+    NoRecordKeys,
     /// The URL names no supported engine.
     #[error("the database URL must begin with sqlite: or postgres://")]
     UnknownEngine,
@@ -68,7 +79,7 @@ impl Error {
         // The low byte of SQLite's code is `SQLITE_CORRUPT` or `SQLITE_NOTADB`.
         let sqlite =
             self.code().filter(|code| code.len() < 5).and_then(|code| code.parse::<u32>().ok());
-        matches!(self, Self::Record(_))
+        matches!(self, Self::Record(_) | Self::Refused(_))
             || self.has_state(&["XX001", "XX002"])
             || sqlite.is_some_and(|code| matches!(code & 0xff, 11 | 26))
     }
@@ -102,7 +113,16 @@ impl Error {
 
 impl From<Error> for casemate_aws_wire::Error {
     fn from(error: Error) -> Self {
-        Self::internal(error)
+        Self::from(&error)
+    }
+}
+
+impl From<&Error> for casemate_aws_wire::Error {
+    fn from(error: &Error) -> Self {
+        let internal = Self::internal(error);
+        let Error::Refused(refusal) = error else { return internal };
+        let message = format!("The service refused its record {refusal}. Tell its operator.");
+        Self { message, ..internal }
     }
 }
 

@@ -3,10 +3,11 @@
 //! Each [`Record`] type has a table of JSON documents, addressed by id and listed by scope. A write
 //! transaction locks one account or the whole database, which makes it serializable on both
 //! engines. It names what it changed in a journal, from which every front end invalidates its
-//! caches and a backup takes its increments.
+//! caches and a backup takes its increments. Each record carries a MAC under [`RecordKeys`].
 #![forbid(unsafe_code)]
 #![expect(clippy::missing_errors_doc, reason = "every failure is an `Error` of the storage layer")]
 
+mod authentication;
 mod blobs;
 mod cache;
 mod database;
@@ -28,6 +29,7 @@ mod transaction;
 mod transfer;
 mod views;
 
+pub use authentication::{RecordKeys, Refusal, Review, Trust};
 pub use cache::{Cache, Evict};
 pub use database::Database;
 pub use engine::Engine;

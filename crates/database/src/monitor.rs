@@ -33,6 +33,8 @@ pub struct State {
     pub reconnects: u64,
     /// Statements that passed their deadline.
     pub timeouts: u64,
+    /// How often a record was refused.
+    pub refusals: u64,
     /// Weaknesses of the URL, such as a remote server whose certificate is not verified.
     pub warnings: Vec<String>,
 }
@@ -148,7 +150,7 @@ impl Database {
     /// The state as of the last poll and the last commit. It does not wait.
     #[must_use]
     pub fn state(&self) -> State {
-        let Shared { pool, health, .. } = &*self.shared;
+        let Shared { pool, health, authenticator, .. } = &*self.shared;
         let poll_failure = lock(&health.poll_failure).clone();
         let commit_failure = lock(&health.commit_failure).as_ref().map(|it| it.cause.clone());
         State {
@@ -158,6 +160,7 @@ impl Database {
             staleness: self.staleness(),
             reconnects: pool.epoch(),
             timeouts: pool.timeouts.load(Ordering::Relaxed),
+            refusals: authenticator.refusals.load(Ordering::Relaxed),
             warnings: pool.warnings.clone(),
         }
     }

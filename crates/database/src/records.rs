@@ -1,10 +1,11 @@
 //! Reading records.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::authentication::mac::Place;
 use crate::engine::{Connection, Row, Statement};
 use crate::{Database, Result};
 
@@ -23,35 +24,69 @@ pub trait Record: Serialize + DeserializeOwned + Send + Sync {
     fn scope(&self) -> String;
 }
 
+/// A row of a table of records. Nothing has verified it.
+pub(crate) struct Stored {
+    pub(crate) id: String,
+    pub(crate) scope: String,
+    pub(crate) body: String,
+}
+
+impl Stored {
+    fn of(row: &Row) -> Result<Self> {
+        Ok(Self { id: row.text(0)?.into(), scope: row.text(1)?.into(), body: row.text(2)?.into() })
+    }
+
+    pub(crate) fn place<'a>(&'a self, table: &'a str) -> Place<'a> {
+        Place { table, id: &self.id, scope: &self.scope }
+    }
+}
+
+#[derive(Clone, Copy)]
 pub(crate) enum Selection<'a> {
     Id(&'a str),
     Scope(&'a str),
     Page { scope: &'a str, after: &'a str, limit: usize },
+    Scan { after: &'a str, limit: usize },
     All,
 }
 
+/// The rows have the id or scope that was asked for, whatever the server answers, so that their
+/// MACs are checked against it.
 pub(crate) async fn select(
     connection: &mut Connection,
-    table: &'static str,
+    table: &str,
     selection: Selection<'_>,
-) -> Result<Vec<Row>> {
+) -> Result<Vec<Stored>> {
     let (clause, keys) = match selection {
         Selection::Id(id) => ("WHERE id = $1", vec![id]),
         Selection::Scope(scope) => ("WHERE scope = $1 ORDER BY id", vec![scope]),
         Selection::Page { scope, after, .. } => {
             ("WHERE scope = $1 AND id > $2 ORDER BY id LIMIT $3", vec![scope, after])
         }
+        Selection::Scan { after, .. } => ("WHERE id > $1 ORDER BY id LIMIT $2", vec![after]),
         Selection::All => ("ORDER BY id", vec![]),
     };
     // PostgreSQL rejects NUL in text, so no record has such a key.
     if keys.iter().any(|key| key.contains('\0')) {
         return Ok(Vec::new());
     }
-    let mut select = Statement::new(format!("SELECT body FROM {table} {clause}")).texts(keys);
-    if let Selection::Page { limit, .. } = selection {
+    let mut select =
+        Statement::new(format!("SELECT id, scope, body FROM {table} {clause}")).texts(keys);
+    if let Selection::Page { limit, .. } | Selection::Scan { limit, .. } = selection {
         select = select.integer(limit);
     }
-    connection.fetch(select).await
+    let as_asked = |row: &Row| {
+        let mut row = Stored::of(row)?;
+        match selection {
+            Selection::Id(id) => id.clone_into(&mut row.id),
+            Selection::Scope(scope) | Selection::Page { scope, .. } => {
+                scope.clone_into(&mut row.scope);
+            }
+            Selection::Scan { .. } | Selection::All => {}
+        }
+        Ok(row)
+    };
+    connection.fetch(select).await?.iter().map(as_asked).collect()
 }
 
 /// `($1, $2), ($3, $4)` for two rows of two columns.
@@ -67,13 +102,24 @@ pub(crate) fn placeholders(rows: usize, columns: usize) -> String {
 /// Those of up to [`BATCH_ROWS`] records that exist, in no order.
 pub(crate) async fn select_many(
     connection: &mut Connection,
-    table: &'static str,
+    table: &str,
     ids: &[String],
-) -> Result<Vec<Row>> {
-    look_up(connection, &format!("body FROM {table} WHERE id = column1"), ids).await
+) -> Result<Vec<Stored>> {
+    // A look-up yields one value, and compact JSON has no line break.
+    let query = format!("body || '\n' || scope FROM {table} WHERE id = column1");
+    let asked: HashSet<_> = ids.iter().map(String::as_str).collect();
+    let mut rows = Vec::with_capacity(ids.len());
+    for row in look_up(connection, &query, ids).await? {
+        let (id, (body, scope)) = (row.text(1)?, row.text(0)?.split_once('\n').unwrap_or_default());
+        if asked.contains(id) {
+            rows.push(Stored { id: id.into(), scope: scope.into(), body: body.into() });
+        }
+    }
+    Ok(rows)
 }
 
-/// Runs `SELECT {query}`, which yields at most one value, with each key as `column1`.
+/// Runs `SELECT {query}`, which yields at most one value, with each key as `column1`. Each row has
+/// a value and its key.
 ///
 /// Unlike an IN list, the subquery gets the plan of a single look-up, which stays good when the
 /// table grows. The keys are padded to one of a few lengths, so that few statements are prepared.
@@ -82,8 +128,8 @@ async fn look_up(connection: &mut Connection, query: &str, keys: &[String]) -> R
     let length = keys.len().next_power_of_two().min(BATCH_ROWS).max(keys.len());
     // The limit keeps the subquery from being evaluated again for the condition.
     let sql = format!(
-        "SELECT value FROM (SELECT (SELECT {query}) AS value FROM (VALUES {}) AS wanted \
-         LIMIT {length}) AS found WHERE value IS NOT NULL",
+        "SELECT value, column1 FROM (SELECT (SELECT {query}) AS value, column1 \
+         FROM (VALUES {}) AS wanted LIMIT {length}) AS found WHERE value IS NOT NULL",
         placeholders(length, 1)
     );
     let keys = keys.iter().map(|key| if key.contains('\0') { ABSENT } else { key });
@@ -100,12 +146,21 @@ pub(crate) async fn count(
     Ok(usize::try_from(connection.one(select.text(scope)).await?.integer(0)?).unwrap_or(usize::MAX))
 }
 
-pub(crate) fn decode<R: Record>(rows: Vec<Row>) -> Result<Vec<R>> {
-    rows.into_iter().map(|row| Ok(serde_json::from_str(row.text(0)?)?)).collect()
-}
-
 impl Database {
-    async fn select(&self, table: &'static str, selection: Selection<'_>) -> Result<Vec<Row>> {
+    /// Fails if any row is not authentic, because skipping one could drop a Deny.
+    pub(crate) fn decode<R: Record>(&self, rows: &[Stored]) -> Result<Vec<R>> {
+        let decode = |row: &Stored| {
+            let content = self.shared.authenticator.verify(row.place(R::TABLE), &row.body)?;
+            Ok(serde_json::from_str(&content)?)
+        };
+        rows.iter().map(decode).collect()
+    }
+
+    pub(crate) async fn select(
+        &self,
+        table: &str,
+        selection: Selection<'_>,
+    ) -> Result<Vec<Stored>> {
         select(&mut self.shared.pool.acquire().await?, table, selection).await
     }
 
@@ -116,16 +171,15 @@ impl Database {
 
     /// The record with this id.
     pub async fn get<R: Record>(&self, id: &str) -> Result<Option<R>> {
-        Ok(decode(self.select(R::TABLE, Selection::Id(id)).await?)?.pop())
+        Ok(self.decode(&self.select(R::TABLE, Selection::Id(id)).await?)?.pop())
     }
 
     /// Those of the records with these distinct ids that exist, in no order.
     pub async fn get_many<R: Record>(&self, ids: &[String]) -> Result<Vec<R>> {
         let mut records = Vec::new();
         for ids in ids.chunks(BATCH_ROWS) {
-            records.extend(decode(
-                select_many(&mut self.shared.pool.acquire().await?, R::TABLE, ids).await?,
-            )?);
+            let rows = select_many(&mut self.shared.pool.acquire().await?, R::TABLE, ids).await?;
+            records.extend(self.decode(&rows)?);
         }
         Ok(records)
     }
@@ -144,7 +198,7 @@ impl Database {
 
     /// Like [`Self::get_many`], for a type that has only the members before `member`. The rest of
     /// a record is not read, unless those members take more than 1,024 characters. None of them
-    /// may contain an object.
+    /// may contain an object. The result is not verified, so it must never decide on access.
     pub async fn get_heads<R: Record>(&self, ids: &[String], member: &str) -> Result<Vec<R>> {
         let (separator, mut records) = (format!(",\"{member}\":"), Vec::new());
         let head = |row: &Row| {
@@ -157,7 +211,10 @@ impl Database {
             let rows = look_up(&mut connection, &query, ids).await?;
             match rows.iter().map(head).collect::<Option<Vec<R>>>() {
                 Some(heads) => records.extend(heads),
-                None => records.extend(decode(select_many(&mut connection, R::TABLE, ids).await?)?),
+                None => {
+                    records
+                        .extend(self.decode(&select_many(&mut connection, R::TABLE, ids).await?)?);
+                }
             }
         }
         Ok(records)
@@ -165,17 +222,17 @@ impl Database {
 
     /// The records of a scope, in id order.
     pub async fn list<R: Record>(&self, scope: &str) -> Result<Vec<R>> {
-        decode(self.select(R::TABLE, Selection::Scope(scope)).await?)
+        self.decode(&self.select(R::TABLE, Selection::Scope(scope)).await?)
     }
 
     /// Up to `limit` records of a scope whose ids sort after `after`.
     pub async fn page<R: Record>(&self, scope: &str, after: &str, limit: usize) -> Result<Vec<R>> {
-        decode(self.select(R::TABLE, Selection::Page { scope, after, limit }).await?)
+        self.decode(&self.select(R::TABLE, Selection::Page { scope, after, limit }).await?)
     }
 
     /// Like [`Self::page`], but returns the ids of the records whose JSON contains all `words`.
     /// It reads the scope until it has `limit` ids, so words suit the small records of a
-    /// `Migration::SearchTable` only. Without words it reads no record.
+    /// `Migration::SearchTable` only. Without words it reads no record. The ids are not verified.
     pub async fn search<R: Record>(
         &self,
         scope: &str,
@@ -209,22 +266,21 @@ impl Database {
         let quoted = serde_json::to_string(word)?;
         let (condition, value) =
             (self.shared.pool.dialect.contains)(2, &quoted[1..quoted.len() - 1]);
-        let select =
-            format!("SELECT body FROM {} WHERE scope <> $1 AND {condition} ORDER BY id", R::TABLE);
-        decode(self.read(Statement::new(select).text(scope).text(&value)).await?)
+        let select = format!(
+            "SELECT id, scope, body FROM {} WHERE scope <> $1 AND {condition} ORDER BY id",
+            R::TABLE
+        );
+        let rows = self.read(Statement::new(select).text(scope).text(&value)).await?;
+        self.decode(&rows.iter().map(Stored::of).collect::<Result<Vec<_>>>()?)
     }
 
     /// Up to `limit` records of any scope whose ids sort after `after`.
     pub async fn scan<R: Record>(&self, after: &str, limit: usize) -> Result<Vec<R>> {
-        let select = Statement::new(format!(
-            "SELECT body FROM {} WHERE id > $1 ORDER BY id LIMIT $2",
-            R::TABLE
-        ));
-        decode(self.read(select.text(after).integer(limit)).await?)
+        self.decode(&self.select(R::TABLE, Selection::Scan { after, limit }).await?)
     }
 
     /// The whole table, in id order.
     pub async fn all<R: Record>(&self) -> Result<Vec<R>> {
-        decode(self.select(R::TABLE, Selection::All).await?)
+        self.decode(&self.select(R::TABLE, Selection::All).await?)
     }
 }

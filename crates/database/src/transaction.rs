@@ -1,9 +1,9 @@
 //! Writing records.
 
-use crate::engine::{Connection, Engine, Purpose, Row, Statement};
+use crate::engine::{Connection, Engine, Purpose, Statement};
 use crate::journal::{self, Change};
 use crate::locks::{Exclude, Writer, advisory_lock};
-use crate::records::{BATCH_ROWS, Selection, count, decode, placeholders, select, select_many};
+use crate::records::{BATCH_ROWS, Selection, Stored, count, placeholders, select, select_many};
 use crate::{Database, Record, Result};
 
 impl Database {
@@ -106,12 +106,12 @@ impl Transaction {
 
     async fn select<R: Record>(&mut self, selection: Selection<'_>) -> Result<Vec<R>> {
         let rows = select(&mut self.writer.connection, R::TABLE, selection).await?;
-        self.decode(rows)
+        self.decode(&rows)
     }
 
-    fn decode<R: Record>(&mut self, rows: Vec<Row>) -> Result<Vec<R>> {
-        self.bytes += rows.iter().flat_map(|row| row.text(0)).map(str::len).sum::<usize>();
-        decode(rows)
+    fn decode<R: Record>(&mut self, rows: &[Stored]) -> Result<Vec<R>> {
+        self.bytes += rows.iter().map(|row| row.body.len()).sum::<usize>();
+        self.database.decode(rows)
     }
 
     /// The size of the records that were read and put so far.
@@ -130,7 +130,7 @@ impl Transaction {
         let mut records = Vec::new();
         for ids in ids.chunks(BATCH_ROWS) {
             let rows = select_many(&mut self.writer.connection, R::TABLE, ids).await?;
-            records.extend(self.decode(rows)?);
+            records.extend(self.decode(&rows)?);
         }
         Ok(records)
     }
@@ -203,23 +203,28 @@ impl Transaction {
     /// Like [`Self::put`], for records with distinct ids.
     pub async fn put_many<R: Record>(&mut self, records: &[R]) -> Result<()> {
         for records in records.chunks(BATCH_ROWS) {
-            let mut values = Vec::new();
+            let mut rows = Vec::new();
             for record in records {
                 let body = serde_json::to_string(record)?;
                 self.bytes += body.len();
-                values.extend([record.id(), record.scope(), body]);
+                rows.push(Stored { id: record.id(), scope: record.scope(), body });
             }
-            self.upsert(R::TABLE, values).await?;
+            self.upsert(R::TABLE, &rows).await?;
         }
         Ok(())
     }
 
-    /// `values` are the id, scope and body of each row.
-    pub(crate) async fn upsert(&mut self, table: &'static str, values: Vec<String>) -> Result<()> {
+    /// Adds a MAC to each row's body.
+    pub(crate) async fn upsert(&mut self, table: &str, rows: &[Stored]) -> Result<()> {
         if self.mode == Mode::Rehearsal {
             return Ok(());
         }
-        let rows = values.len() / 3;
+        let authenticator = &self.database.shared.authenticator;
+        let bodies = rows.iter().map(|row| authenticator.attach(row.place(table), &row.body));
+        let bodies = bodies.collect::<Result<Vec<_>>>()?;
+        let values = rows.iter().zip(&bodies).flat_map(|(row, body)| [&row.id, &row.scope, body]);
+        let values: Vec<_> = values.map(String::as_str).collect();
+        let rows = rows.len();
         let sql = format!(
             "INSERT INTO {table} (id, scope, body) VALUES {} ON CONFLICT (id) DO UPDATE \
              SET scope = excluded.scope, body = excluded.body WHERE {table}.body <> excluded.body \
@@ -228,11 +233,11 @@ impl Transaction {
         );
         let recurs = rows == 1 || rows == BATCH_ROWS;
         let upsert = if recurs { Statement::new(sql) } else { Statement::uncached(sql) };
-        self.change(table, upsert.texts(values.iter().map(String::as_str))).await
+        self.change(table, upsert.texts(values)).await
     }
 
     /// Runs a statement that returns the id and scope of each row that it changes.
-    async fn change(&mut self, table: &'static str, statement: Statement<'_>) -> Result<()> {
+    async fn change(&mut self, table: &str, statement: Statement<'_>) -> Result<()> {
         for row in self.writer.connection.fetch(statement).await? {
             let (id, scope) = (row.text(0)?.into(), row.text(1)?.into());
             self.changes.push(Change { table: table.into(), id, scope });

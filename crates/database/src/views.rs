@@ -8,7 +8,7 @@ use crate::engine::{Connection, Purpose};
 use crate::error::within;
 use crate::journal::Change;
 use crate::journal::feed::unseen;
-use crate::records::{BATCH_ROWS, Selection, decode, select, select_many};
+use crate::records::{BATCH_ROWS, Selection, select, select_many};
 use crate::{Database, Record, Result, lock};
 
 /// A scope with more outstanding changes is reloaded.
@@ -196,12 +196,13 @@ impl<V: View> Views<V> {
                 after: String::new(),
                 invalidated,
             });
-            load.finish(&mut snapshot, name).await?;
+            load.finish(&self.database, &mut snapshot, name).await?;
             Arc::new(load.view.clone())
         };
         changed.extend(unseen.into_iter().flatten());
         for ids in Vec::from_iter(changed).chunks(BATCH_ROWS) {
-            let records = decode(select_many(&mut snapshot, V::Record::TABLE, ids).await?)?;
+            let rows = select_many(&mut snapshot, V::Record::TABLE, ids).await?;
+            let records = self.database.decode(&rows)?;
             let view = Arc::make_mut(&mut view);
             ids.iter().for_each(|id| view.remove(id));
             records
@@ -220,10 +221,16 @@ impl<V: View> Views<V> {
 }
 
 impl<V: View> Load<V> {
-    async fn finish(&mut self, snapshot: &mut Connection, scope: &str) -> Result<()> {
+    async fn finish(
+        &mut self,
+        database: &Database,
+        snapshot: &mut Connection,
+        scope: &str,
+    ) -> Result<()> {
         loop {
             let page = Selection::Page { scope, after: &self.after, limit: BATCH_ROWS };
-            let records: Vec<V::Record> = decode(select(snapshot, V::Record::TABLE, page).await?)?;
+            let rows = select(snapshot, V::Record::TABLE, page).await?;
+            let records: Vec<V::Record> = database.decode(&rows)?;
             let complete = records.len() < BATCH_ROWS;
             if let Some(last) = records.last() {
                 self.after = last.id();

@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 use crate::policy::{Principal, PrincipalIds};
 use crate::records::{Account, Entity, Kind};
 
+/// Entities in one verified read. They can be large, so other calls get their turns in between.
+const VERIFIED_BATCH: usize = 16;
+
 /// The members of an [`Entity`] that precede `created`, for reading only.
 #[derive(Serialize, Deserialize)]
 struct Identity {
@@ -42,9 +45,11 @@ fn record_id(arn: &str) -> Option<String> {
     }
 }
 
-async fn current_ids(database: &Database, arns: BTreeSet<&String>) -> Result<PrincipalIds> {
-    let wanted = BTreeSet::from_iter(arns.iter().filter_map(|arn| record_id(arn)));
-    let found = database.get_heads::<Identity>(&Vec::from_iter(wanted), "created").await?;
+fn record_ids(arns: &BTreeSet<&String>) -> Vec<String> {
+    Vec::from_iter(BTreeSet::from_iter(arns.iter().filter_map(|arn| record_id(arn))))
+}
+
+fn current_ids(arns: BTreeSet<&String>, found: Vec<Identity>) -> PrincipalIds {
     let found = BTreeMap::from_iter(found.into_iter().map(|it| (it.id(), it)));
     let bind = |arn: &String| {
         let it = found.get(&record_id(arn)?)?;
@@ -52,7 +57,7 @@ async fn current_ids(database: &Database, arns: BTreeSet<&String>) -> Result<Pri
             || *arn == it.kind.arn(&it.account, &it.path, &it.name);
         named.then(|| (arn.clone(), it.unique_id.clone()))
     };
-    Ok(PrincipalIds(arns.into_iter().filter_map(bind).collect()))
+    PrincipalIds(arns.into_iter().filter_map(bind).collect())
 }
 
 /// The current ids of those principals that are existing users or roles.
@@ -61,7 +66,12 @@ pub async fn bind(database: &Database, principals: &[&Principal]) -> Result<Prin
         Principal::Arn(arn) => Some(arn),
         _ => None,
     });
-    current_ids(database, arns.collect()).await
+    // The binding decides whom a Deny applies to, so a forged id must not get into it.
+    let (arns, mut found) = (arns.collect(), Vec::new());
+    for ids in record_ids(&arns).chunks(VERIFIED_BATCH) {
+        found.extend(database.get_many::<Identity>(ids).await?);
+    }
+    Ok(current_ids(arns, found))
 }
 
 /// The index of the first account, user or role that does not exist. `ids` comes from [`bind`]
@@ -84,7 +94,8 @@ pub async fn first_missing(
     }))
 }
 
-/// The entries of `ids` whose user or role has been deleted.
+/// The entries of `ids` whose user or role has been deleted. The records are not verified, so
+/// this is for display only.
 pub async fn deleted(database: &Database, ids: &PrincipalIds) -> Result<PrincipalIds> {
     Ok(deleted_of_each(database, &[ids]).await?.pop().unwrap_or_default())
 }
@@ -94,8 +105,9 @@ pub async fn deleted_of_each(
     database: &Database,
     bindings: &[&PrincipalIds],
 ) -> Result<Vec<PrincipalIds>> {
-    let current =
-        current_ids(database, bindings.iter().flat_map(|ids| ids.0.keys()).collect()).await?;
+    let arns = bindings.iter().flat_map(|ids| ids.0.keys()).collect();
+    let found = database.get_heads(&record_ids(&arns), "created").await?;
+    let current = current_ids(arns, found);
     let deleted = |ids: &&PrincipalIds| {
         let mut deleted = PrincipalIds::clone(ids);
         deleted.0.retain(|arn, id| current.0.get(arn) != Some(id));

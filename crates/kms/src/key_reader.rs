@@ -66,11 +66,11 @@ impl KeyReader {
             let outcome = match &mut found {
                 Ok(found) => Ok(found.remove(id)),
                 // One damaged record must not fail the other keys of its batch.
-                Err(casemate_database::Error::Record(_)) if ids.len() > 1 => {
+                Err(error) if error.is_corrupt() && ids.len() > 1 => {
                     let alone = self.query(std::slice::from_ref(id)).await;
                     alone.map(|mut found| found.remove(id)).map_err(Error::from)
                 }
-                Err(error) => Err(Error::internal(error)),
+                Err(error) => Err(Error::from(&*error)),
             };
             let Some(last) = waiters.pop() else { continue };
             waiters.into_iter().for_each(|waiter| drop(waiter.send(outcome.clone())));

@@ -8,6 +8,7 @@ mod audit;
 mod backup;
 mod backup_store;
 pub(crate) mod check_keys;
+mod check_records;
 mod credentials;
 mod deletions;
 mod dev;
@@ -69,6 +70,8 @@ pub(crate) enum Command {
     Backup(backup::Backup),
     /// List KMS keys that only the database or only a cluster holds
     CheckKeys(ConfigFile),
+    /// List the database's records that are not authentic
+    CheckRecords(check_records::CheckRecords),
     /// Rebuild a cluster that has lost its majority; stop the front ends first
     Recover(recover::Recover),
     /// List or acknowledge the restores of clusters that may have lost writes
@@ -117,6 +120,7 @@ impl Command {
             Self::BackupStore(store) => store.run()?,
             Self::Backup(backup) => backup.run()?,
             Self::CheckKeys(config) => check_keys::run(&config.path)?,
+            Self::CheckRecords(check) => check.run()?,
             Self::Recover(recover) => recover.run()?,
             Self::Recoveries(recoveries) => recoveries.run()?,
             Self::Adopt(adopt) => adopt.run()?,

@@ -9,8 +9,8 @@ use casemate_control_plane::driver::{HostReport, HostState};
 use super::finding::Findings;
 pub(crate) use super::finding::{Finding, Severity};
 use super::observation::{Observation, Phase, is_customers};
-use super::obstacles;
 use super::summary::{behind, duration, size};
+use super::{obstacles, records};
 
 /// It has no alert, because one slow upload exceeds it.
 const RECOVERY_POINT_SECONDS: f64 = 10.0;
@@ -28,6 +28,7 @@ type Judge = fn(&Observation, &mut Findings);
 const JUDGES: &[Judge] = &[
     front_end,
     database,
+    records::judge,
     service_clusters,
     reconciler,
     obstacles::judge,

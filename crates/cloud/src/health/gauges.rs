@@ -83,6 +83,9 @@ fn database(seen: &Observation, out: &mut Output<'_>) -> Result {
     out.gauge("database_warnings", "Weaknesses of the connection", database.warnings.len())?;
     out.counter("database_reconnects", "Replacements of all connections", database.reconnects)?;
     out.counter("database_timeouts", "Statements past their deadline", database.timeouts)?;
+    let records = &seen.records;
+    out.gauge("database_refused_records", "Records that are not authentic", records.refused.len())?;
+    out.counter("database_refusals", "Reads of such records", records.refusals)?;
     let (name, help) = ("cache_staleness_seconds", "Age of the last poll");
     let metric = out.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
     ConstGauge::new(database.staleness_seconds).encode(metric)

@@ -13,5 +13,6 @@ pub(crate) mod gauges;
 pub(crate) mod monitor;
 pub(crate) mod observation;
 mod obstacles;
+mod records;
 pub(crate) mod socket;
 pub(crate) mod summary;

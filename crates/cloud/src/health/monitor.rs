@@ -86,6 +86,8 @@ impl Monitor {
         seen.time = Timestamp::now().seconds();
         if let Some(sources) = self.sources.get() {
             let state = sources.database.state();
+            seen.records.unverified = !sources.database.verifies_records();
+            seen.records.refusals = state.refusals;
             seen.database = observation::Database {
                 open: true,
                 server: state.server,
@@ -211,13 +213,15 @@ impl Monitor {
 
 type Poll = fn(&Monitor, &Sources) -> Result<()>;
 
-const POLLS: [(Poll, Duration); 6] = [
+const POLLS: [(Poll, Duration); 7] = [
     (poll_service_clusters, POLL_PAUSE),
     (poll_reconciler, POLL_PAUSE),
     (poll_records, POLL_PAUSE),
     (poll_hosts, POLL_PAUSE),
     (poll_backup, PROBE_PAUSE),
     (poll_daemons, DAEMONS_PAUSE),
+    // It is last, so that a command sees what the other polls have refused.
+    (poll_refusals, POLL_PAUSE),
 ];
 
 fn poll_service_clusters(monitor: &Monitor, sources: &Sources) -> Result<()> {
@@ -298,6 +302,12 @@ fn poll_records(monitor: &Monitor, sources: &Sources) -> Result<()> {
     monitor.update(|seen| (seen.clusters, seen.hsms) = (clusters, hsms));
     let recoveries = sources.installation.recoveries()?;
     monitor.update(|seen| seen.recoveries = recoveries);
+    Ok(())
+}
+
+fn poll_refusals(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let refused = sources.runtime.block_on(sources.database.refused_records())?;
+    monitor.update(|seen| seen.records.refused = refused.iter().map(ToString::to_string).collect());
     Ok(())
 }
 

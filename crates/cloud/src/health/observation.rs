@@ -17,6 +17,7 @@ pub(crate) struct Observation {
     pub(crate) started: i64,
     pub(crate) isolation: String,
     pub(crate) database: Database,
+    pub(crate) records: Records,
     pub(crate) service_clusters: BTreeMap<String, ServiceCluster>,
     pub(crate) reconciler: Option<Reconciler>,
     /// Absent unless the driver is `pool`.
@@ -59,6 +60,18 @@ pub(crate) struct Database {
     pub(crate) reconnects: u64,
     pub(crate) timeouts: u64,
     pub(crate) warnings: Vec<String>,
+}
+
+/// The authentication of the database's records.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Records {
+    /// Whether the installation still takes records without verifying them.
+    pub(crate) unverified: bool,
+    /// Those that this process has refused, and that have not been repaired.
+    pub(crate) refused: Vec<String>,
+    /// Refusals since the start.
+    pub(crate) refusals: u64,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]

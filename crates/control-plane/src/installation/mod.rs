@@ -106,6 +106,7 @@ impl Installation {
     ) -> Result<Arc<Self>> {
         config.check().map_err(invalid)?;
         let credentials = Credentials::read(&config.credentials_file())?;
+        database.use_record_keys(credentials.record_keys());
         let site = Site { config, credentials, database, driver, runtime };
         site.run(site.database.migrate(&SCHEMA))?;
         site.run(site.database.migrate(&secrets_key::SCHEMA))?;

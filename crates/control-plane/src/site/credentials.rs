@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use casemate_crypto::{Hash, Secret, hmac, hybrid};
+use casemate_database::RecordKeys;
 use casemate_sdk::provider::Authority;
 use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize as _, Zeroizing};
@@ -30,6 +31,9 @@ pub(crate) struct Credentials {
     /// Its predecessors.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     retired_recovery_keys: Vec<String>,
+    /// Whether every record of the database has a MAC, so that one without is refused.
+    #[serde(default)]
+    records_authenticated: bool,
 }
 
 impl Drop for Credentials {
@@ -51,6 +55,7 @@ impl Credentials {
             service_secret: hex::encode(Secret::random(32).expose()),
             recovery_key: hex::encode(recovery_key),
             retired_recovery_keys: Vec::new(),
+            records_authenticated: true,
         };
         credentials.add_authority()?;
         Ok(credentials)
@@ -138,6 +143,11 @@ impl Credentials {
     pub(crate) fn advance_recovery_key(&mut self, public_key: &[u8]) -> Result<()> {
         let is_retired = self.retired_recovery_keys.contains(&hex::encode(public_key));
         if is_retired { Ok(()) } else { self.replace_recovery_key(public_key) }
+    }
+
+    pub(crate) fn record_keys(&self) -> RecordKeys {
+        let (current, required) = (self.derive_key("record-mac"), self.records_authenticated);
+        RecordKeys { current, accepted: Vec::new(), required }
     }
 
     pub(crate) fn derive_key(&self, label: &str) -> Secret {

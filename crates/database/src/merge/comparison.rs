@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use casemate_crypto::digest::sha256;
 
 use crate::Entry;
+use crate::authentication::mac;
 
 /// A table and an id.
 pub(super) type Name = (String, String);
@@ -62,8 +63,9 @@ fn record(entry: Entry) -> Option<(Name, Option<Stored>)> {
     }
 }
 
+/// A new MAC is no change of a record.
 fn digest(stored: &Stored) -> [u8; 32] {
-    sha256(&[stored.body.as_bytes()])
+    sha256(&[mac::split(&stored.body).0.as_bytes()])
 }
 
 impl Comparison {

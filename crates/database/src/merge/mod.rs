@@ -15,9 +15,11 @@ use serde_json::Value;
 
 pub use self::comparison::{BackupKind, Comparison};
 use self::comparison::{Change, Name, Stored};
-use crate::engine::{Connection, Statement};
+use crate::authentication::mac::Place;
+use crate::engine::Connection;
+use crate::records::{self, Selection, select};
 use crate::transfer::record_tables;
-use crate::{Database, Position, Record, Result, Transaction};
+use crate::{Database, Error, Position, Record, Result, Transaction};
 
 /// Records in one transaction, which excludes every other writer.
 const BATCH: usize = 20;
@@ -86,6 +88,8 @@ pub struct Merge {
     tables: Vec<String>,
     changes: BTreeMap<Name, Change>,
     missing: BTreeSet<Name>,
+    /// The changes that are left out because a version is not authentic, with the cause.
+    refused: BTreeMap<Name, String>,
     /// The database's records when the merge began.
     before: BTreeMap<Name, Stored>,
     written: BTreeSet<Name>,
@@ -105,7 +109,8 @@ impl Merge {
         let mut merge = Self {
             database: database.clone(),
             tables: record_tables(&mut database.shared.pool.acquire().await?).await?,
-            changes: found.changes,
+            changes: BTreeMap::new(),
+            refused: BTreeMap::new(),
             missing: found.missing,
             before: BTreeMap::new(),
             written: BTreeSet::new(),
@@ -114,11 +119,33 @@ impl Merge {
             ignored_scopes: BTreeSet::new(),
             end_time: lost.last().map_or(0, |last| last.time),
         };
-        for name in merge.changes.keys() {
-            let stored = merge.read(&mut database.shared.pool.acquire().await?, name).await?;
-            merge.before.extend(stored.map(|stored| (name.clone(), stored)));
+        for (name, change) in found.changes {
+            match merge.admit(&name, change).await {
+                Err(Error::Refused(refusal)) => {
+                    let what = format!("a version of it is refused: {}", refusal.cause);
+                    merge.refused.insert(name, what);
+                }
+                admitted => admitted?,
+            }
         }
         Ok(merge)
+    }
+
+    /// The store signs what the database held, so a backup can contain a forged record.
+    async fn admit(&mut self, name: &Name, Change { base, lost }: Change) -> Result<()> {
+        let change = Change { base: self.verified(name, base)?, lost: self.verified(name, lost)? };
+        let stored = self.read(&mut self.database.shared.pool.acquire().await?, name).await?;
+        self.before.extend(stored.map(|stored| (name.clone(), stored)));
+        self.changes.insert(name.clone(), change);
+        Ok(())
+    }
+
+    /// The record without its MAC.
+    fn verified(&self, (table, id): &Name, stored: Option<Stored>) -> Result<Option<Stored>> {
+        let Some(Stored { scope, body }) = stored else { return Ok(None) };
+        let place = Place { table, id, scope: &scope };
+        let body = self.database.shared.authenticator.verify(place, &body)?.into_owned();
+        Ok(Some(Stored { scope, body }))
     }
 
     /// The shared backups end up to one shipment before the histories diverged. A record that the
@@ -145,9 +172,8 @@ impl Merge {
         if !self.tables.contains(table) {
             return Ok(None);
         }
-        let select = Statement::new(format!("SELECT scope, body FROM {table} WHERE id = $1"));
-        let Some(row) = connection.fetch(select.text(id)).await?.pop() else { return Ok(None) };
-        Ok(Some(Stored { scope: row.text(0)?.into(), body: row.text(1)?.into() }))
+        let row = select(connection, table, Selection::Id(id)).await?.pop();
+        self.verified(name, row.map(|row| Stored { scope: row.scope, body: row.body }))
     }
 
     fn parse<R: DeserializeOwned>(stored: Option<&Stored>) -> Result<Option<R>> {
@@ -227,7 +253,8 @@ impl Merge {
                         let lost = self.changes.get(&name).and_then(|it| it.lost.clone());
                         let scope = current.or(lost).map(|it| it.scope).unwrap_or_default();
                         let body = serde_json::to_string(&record)?;
-                        tx.upsert(table, vec![id.clone(), scope, body]).await?;
+                        tx.upsert(table, &[records::Stored { id: id.clone(), scope, body }])
+                            .await?;
                     }
                 }
             }
@@ -280,7 +307,10 @@ impl Merge {
     /// What was merged, and what the database still lacks.
     pub async fn report(&self) -> Result<Vec<Reported>> {
         const MISSING: &str = "a generation of the lost history began without it";
-        let mut lines = Vec::new();
+        let refused = self.refused.clone().into_iter();
+        let mut lines: Vec<_> = refused
+            .map(|((table, id), what)| Reported { is_left: true, table, id, what })
+            .collect();
         let changed = self.changes.iter().map(|(name, it)| (name, it.lost.as_ref()));
         for (name, lost) in changed.chain(self.missing.iter().map(|name| (name, None))) {
             if !self.is_reported(&name.0, lost) {

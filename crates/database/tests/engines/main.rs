@@ -2,6 +2,7 @@
 //! `tests/cloud/test_postgres.py` covers failover, TLS and PgBouncer.
 #![expect(clippy::unwrap_used, reason = "test helpers fail by panicking")]
 
+mod authentication;
 mod locks;
 mod servers;
 mod transfer;

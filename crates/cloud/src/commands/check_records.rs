@@ -1,0 +1,54 @@
+//! `check-records`.
+
+use casemate_database::{Review, Trust};
+
+use super::ConfigFile;
+use crate::backend::Backend;
+use crate::error::Result;
+
+#[derive(clap::Args)]
+pub(crate) struct CheckRecords {
+    #[command(flatten)]
+    config: ConfigFile,
+    /// First authenticate this refused record as it is; review its content before
+    #[arg(long, num_args = 2, value_names = ["TABLE", "ID"], conflicts_with = "accept_all")]
+    accept: Vec<String>,
+    /// Authenticate every record as it is, which trusts whoever could write to the database
+    #[arg(long)]
+    accept_all: bool,
+}
+
+impl CheckRecords {
+    pub(super) fn run(self) -> Result<()> {
+        let Backend { database, runtime, .. } = &Backend::open(&self.config.path)?;
+        if !database.verifies_records() {
+            return Err("this installation does not authenticate its records yet: run \
+                `casemate-cloud rotate-credentials`"
+                .into());
+        }
+        for [table, id] in self.accept.as_chunks().0 {
+            if !runtime.block_on(database.accept_record(table, id))? {
+                return Err(format!("{table} has no refused record {id} to accept").into());
+            }
+            println!("accepted {table} {id}");
+        }
+        let Review { examined, rewritten, refused_count, refused } = if self.accept_all {
+            runtime.block_on(database.authenticate_records(Trust::Everything))?
+        } else {
+            runtime.block_on(database.check_records())?
+        };
+        if self.accept_all {
+            println!("Accepted {rewritten} records.");
+        }
+        refused.iter().for_each(|refusal| println!("refused {refusal}"));
+        if refused_count > 0 {
+            let listed = refused.len();
+            return Err(format!(
+                "{refused_count} of {examined} records are not authentic, and {listed} are listed above"
+            )
+            .into());
+        }
+        println!("All {examined} records are authentic.");
+        Ok(())
+    }
+}
