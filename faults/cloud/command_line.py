@@ -1,7 +1,6 @@
 """Runs the whole cloud under random faults, or checks saved histories again. Exits with 1 if there is a finding."""
 
 import argparse
-import configparser
 import multiprocessing
 import shutil
 import signal
@@ -10,11 +9,10 @@ from pathlib import Path
 
 import report
 import seed_run
-from backup_store import s3_store
 from checker import check
 from history import History
 from injection import KINDS
-from store_proxy import BUCKET
+from store_server import store_server
 
 
 def kinds(text: str) -> list[str]:
@@ -37,16 +35,13 @@ def arguments() -> argparse.Namespace:
 def run_seeds(given: argparse.Namespace) -> list[Path]:
     """Returns the histories. The runs share one S3 server."""
     directories = {seed: given.output / f"cloud-{seed}" for seed in given.seeds}
-    with s3_store() as (backup, s3):
-        s3.create_bucket(Bucket=BUCKET)
-        profiles = configparser.ConfigParser()
-        profiles.read(backup["credentials_file"])
+    with store_server() as (backup, keys):
         workers = []
         try:
             for seed, directory in directories.items():
                 shutil.rmtree(directory, ignore_errors=True)
                 directory.mkdir(parents=True)
-                options = seed_run.Options(seed, given.minutes, given.kinds, directory, backup, dict(profiles["default"]))
+                options = seed_run.Options(seed, given.minutes, given.kinds, directory, backup, keys)
                 workers.append(multiprocessing.get_context("spawn").Process(target=seed_run.perform, args=[options]))
                 workers[-1].start()
                 print(f"seed {seed} writes its history and logs to {directory}", flush=True)

@@ -53,7 +53,7 @@ class Observer:
             shown = set(re.findall(rf"copy of ({TIME})", cluster.get("StateMessage", "")))
             for text in shown - self.copy_times:
                 self.bed.recorder.add(Recovery(time.time(), time.time(), cluster["ClusterId"], parse_time(text), "return"))
-            self.copy_times = shown
+            self.copy_times |= shown
 
     def sample(self, index: int, cluster: dict[str, Any] | None) -> None:
         # Without a front end, `status` would open the database, which a restore expects to be empty.
