@@ -156,6 +156,19 @@ groups:
         annotations:
           summary: The backup of a customer's cluster is behind
           description: "`casemate-cloud status` names the cluster."
+      - alert: CasemateCloudClusterWithoutBackup
+        expr: casemate_cloud_clusters_without_backup > 0
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: A customer's cluster has no backup
+          description: "Its owner has named no recovery key. `casemate-cloud status` names the cluster."
+      - alert: CasemateCloudClusterRestored
+        expr: casemate_cloud_unreviewed_recoveries > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: A cluster was restored from a copy that may lack writes
+          description: Run `casemate-cloud check-keys`, tell the owners, and run `casemate-cloud recoveries acknowledge`.
       - alert: CasemateCloudSecondWriter
         expr: casemate_cloud_backup_second_writer == 1
         for: 1m

@@ -40,6 +40,8 @@ CASES = {
     "NoBackupStore": ("backup_configured", 1, 0),
     "BackupBehind": ('backup_lag_seconds{stream="metadata"}', 300, 301),
     "CustomerBackupBehind": ('backup_lag_seconds{stream="customers"}', 3600, 3601),
+    "ClusterWithoutBackup": ("clusters_without_backup", 0, 1),
+    "ClusterRestored": ("unreviewed_recoveries", 0, 1),
     "SecondWriter": ("backup_second_writer", 0, 1),
     "DiskLow": ("disk_free_bytes", 10, 9),
     "EventLogFails": ("event_log_up", 1, 0),

@@ -323,7 +323,10 @@ def test_a_cluster_in_customer_custody_waits_for_its_customer_and_an_inactive_on
     cluster.configure()
     cluster.casemate("cluster", "activate", "--password", "adminpassword", *SIGNED)
     cluster.casemate("cluster", "backup-key", "generate", "--output", "recovery")
+    wait_for(lambda: f"{cluster.id} has no backup." in cloud.command("status", check=False).stdout)
+    assert inactive.id not in cloud.command("status", check=False).stdout
     cluster.casemate("cluster", "name-recipients", "recovery.pub", *SIGNED, env=ADMIN)
+    wait_for(lambda: "has no backup" not in cloud.command("status", check=False).stdout)
     cluster.casemate("user", "create", "--username", "app", "--role", "crypto-user", "--password", "userpassword", env=ADMIN)
     wait_for(cluster.backups)
     generate_key(cluster, "after-the-daily-backup")

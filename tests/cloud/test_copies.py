@@ -97,6 +97,7 @@ def test_a_cluster_whose_only_disk_is_lost_returns_from_the_store_and_waits_whil
     assert time in json.dumps(event) and event["recipientAccountId"] == cluster.account.id
     assert cloud.command("recoveries", "list").stdout == f"copy {cluster.id} {time} store\n"
     wait_for(lambda: findings(cloud, "restored from a copy"))
+    assert "casemate_cloud_unreviewed_recoveries 1" in cloud.front_end.request("GET", "/metrics")[1]
     cloud.command("recoveries", "acknowledge")
     wait_for(lambda: not findings(cloud, "restored from a copy"))
 

@@ -121,6 +121,10 @@ fn reconciler(seen: &Observation, out: &mut Output<'_>) -> Result {
         });
         out.family((name, "owner"), help, counts)?;
     }
+    let unprotected = state.without_recipient.len();
+    out.gauge("clusters_without_backup", "Clusters that have no backup recipient", unprotected)?;
+    let unreviewed = seen.recoveries.iter().filter(|it| it.needs_review).count();
+    out.gauge("unreviewed_recoveries", "Restores from a copy that may lack writes", unreviewed)?;
     let age = state.jobs.iter().map(|job| seen.age(job.last_pass)).max().unwrap_or_default();
     out.gauge("reconciler_pass_age_seconds", "The longest time since a job's last pass", age)?;
     out.gauge("clock_alarm", "Whether the clock is distrusted", state.clock_alarm.is_some())?;

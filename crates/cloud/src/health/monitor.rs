@@ -257,6 +257,7 @@ fn poll_reconciler(monitor: &Monitor, sources: &Sources) -> Result<()> {
     monitor.update(|seen| {
         let reconciler = seen.reconciler.get_or_insert_default();
         (reconciler.blocked, reconciler.exposed) = (obstacles.blocked, obstacles.exposed);
+        reconciler.without_recipient = obstacles.without_recipient;
         (reconciler.holder, reconciler.jobs) = (holder, jobs.collect());
     });
     let deletions = sources.installation.deletion_state()?;

@@ -108,6 +108,7 @@ pub(crate) struct Reconciler {
     pub(crate) unknown_remedy: Vec<Remedy>,
     pub(crate) blocked: Vec<Obstacle>,
     pub(crate) exposed: Vec<Obstacle>,
+    pub(crate) without_recipient: Vec<String>,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]

@@ -18,6 +18,17 @@ pub(super) fn judge(seen: &Observation, found: &mut Findings) {
         let summary = format!("{} would not survive the loss of a zone.", obstacle.cluster);
         add(seen, found, Severity::Warning, summary, obstacle);
     }
+    for cluster in &reconciler.without_recipient {
+        let (summary, cause) =
+            (format!("{cluster} has no backup."), "Its owner has named no recovery key".into());
+        let command = "casemate cluster name-recipients RECOVERY_PUBLIC_KEY \
+            --customer-key CUSTOMER_KEY --customer-cert CUSTOMER_CERTIFICATE";
+        let action = format!("Ask its owner to run `{command}`.");
+        let command = command.split(' ').map(str::to_owned).collect();
+        found
+            .add(Severity::Warning, summary, Some(&cause), action)
+            .then(Remedy::AskCustomer { command });
+    }
     if !reconciler.unknown_daemons.is_empty() {
         let commands = reconciler.unknown_remedy.iter().map(|step| format!("`{step}`"));
         let commands = commands.reduce(|all, next| format!("{all}, {next}"));

@@ -22,6 +22,8 @@ pub struct Obstacles {
     pub blocked: Vec<Obstacle>,
     /// Those that should survive the loss of any one zone, and would not.
     pub exposed: Vec<Obstacle>,
+    /// The ids of active clusters that cannot be backed up, because they have no backup recipient.
+    pub without_recipient: Vec<String>,
 }
 
 impl Installation {
@@ -36,6 +38,12 @@ impl Installation {
         let mut clusters = self.obstacles.lock().unwrap_or_else(PoisonError::into_inner);
         let own = clusters.entry(cluster.to_owned()).or_default();
         own.exposed = report.exposure.iter().cloned().collect();
+        if let Some(view) = &report.view {
+            let lacks_recipient = view.is_active() && view.status.backup_recipients.is_empty();
+            own.without_recipient = Vec::from_iter(lacks_recipient.then(|| cluster.to_owned()));
+        } else if report.slots.is_empty() {
+            own.without_recipient.clear();
+        }
         if !report.pause.is_zero() {
             own.blocked = report.obstacle.iter().cloned().collect();
         }
@@ -50,9 +58,13 @@ impl Installation {
             let source = known.get(cluster).unwrap_or(&stored);
             next.blocked.extend(source.blocked.iter().filter(|it| it.cluster == *cluster).cloned());
             next.exposed.extend(source.exposed.iter().filter(|it| it.cluster == *cluster).cloned());
+            if source.without_recipient.contains(cluster) {
+                next.without_recipient.push(cluster.clone());
+            }
         }
         next.blocked.truncate(LISTED_MAX);
         next.exposed.truncate(LISTED_MAX);
+        next.without_recipient.truncate(LISTED_MAX);
         if next == stored {
             return Ok(());
         }
