@@ -75,7 +75,8 @@ def test_no_credential_reaches_an_event_or_the_log(owner):
         owner.using({"AccessKeyId": "S" * 40, "SecretAccessKey": "swapped"}).sts.get_caller_identity()
 
     events(owner, owner.sts.get_caller_identity())
-    assert last(owner, "CreateAccessKey")["requestParameters"] == {"Action": "CreateAccessKey", "UserName": "target", "Version": "2010-05-08"}
+    sent = {"Action": "CreateAccessKey", "UserName": "target", "Version": "2010-05-08"}
+    assert last(owner, "CreateAccessKey")["requestParameters"] == sent | {"userName": "target"}
     stored = json.dumps(cloud.events()) + cloud.front_end.log.read_text()
     assert [secret for secret in secrets if secret in stored] == []
 

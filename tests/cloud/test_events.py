@@ -10,36 +10,11 @@ from pathlib import Path
 
 import pytest
 from botocore.exceptions import ClientError
+from event_history import look_up, request_id, request_ids
 from installation import Cloud, read_events
 from processes import run, wait_for
 from tenant import refused
 from visitor import unthrottled, visit
-
-
-def request_id(response):
-    return response["ResponseMetadata"]["RequestId"]
-
-
-def look_up(client, attributes=None, **request):
-    """The events of all pages."""
-    request["LookupAttributes"] = [{"AttributeKey": k, "AttributeValue": v} for k, v in (attributes or {}).items()]
-    events = []
-    while True:
-        try:
-            page = client.lookup_events(**request)
-        except ClientError as error:
-            if error.response["Error"]["Code"] != "ThrottlingException":
-                raise
-            time.sleep(0.1)
-            continue
-        events += page["Events"]
-        if "NextToken" not in page:
-            return events
-        request["NextToken"] = page["NextToken"]
-
-
-def request_ids(events):
-    return [json.loads(event["CloudTrailEvent"])["requestID"] for event in events]
 
 
 def test_the_history_covers_all_front_ends(postgres_cloud):

@@ -2,6 +2,8 @@
 
 use std::fmt::Display;
 
+use crate::Code;
+
 /// The result of an API call, or of a part of one.
 pub type Result<T> = std::result::Result<T, Error>;
 
@@ -13,14 +15,14 @@ pub struct Error {
     /// The HTTP status.
     pub status: u16,
     /// The code that clients match on.
-    pub code: &'static str,
+    pub code: Code,
     /// The explanation. It is also written to the event log.
     pub message: String,
 }
 
 impl Error {
     /// A client error with status 400.
-    pub fn new(code: &'static str, message: impl Into<String>) -> Self {
+    pub fn new(code: Code, message: impl Into<String>) -> Self {
         Self { status: 400, code, message: message.into() }
     }
 
@@ -32,40 +34,40 @@ impl Error {
 
     /// A member breaks a constraint of the API.
     pub fn validation(message: impl Into<String>) -> Self {
-        Self::new("ValidationException", message)
+        Self::new(Code::ValidationException, message)
     }
 
     /// The body cannot be decoded.
     pub fn serialization(message: impl Into<String>) -> Self {
-        Self::new("SerializationException", message)
+        Self::new(Code::SerializationException, message)
     }
 
     /// Policies do not allow the call.
     pub fn access_denied(message: impl Into<String>) -> Self {
-        Self::new("AccessDeniedException", message)
+        Self::new(Code::AccessDeniedException, message)
     }
 
     /// The service has no such operation.
     #[must_use]
     pub fn unknown_operation(operation: &str) -> Self {
         let message = format!("The operation '{operation:.64}' is not supported.");
-        Self::new("UnknownOperationException", message)
+        Self::new(Code::UnknownOperationException, message)
     }
 
     /// The caller is over a rate limit.
     #[must_use]
     pub fn throttled() -> Self {
-        Self::new("ThrottlingException", "Rate exceeded")
+        Self::new(Code::ThrottlingException, "Rate exceeded")
     }
 
     /// A temporary fault, which clients retry.
     pub fn unavailable(message: impl Into<String>) -> Self {
-        Self::new("ServiceUnavailable", message).with_status(503)
+        Self::new(Code::ServiceUnavailable, message).with_status(503)
     }
 
     /// A fault of the service. The cause is logged and is not sent to the client.
     pub fn internal(cause: impl Display) -> Self {
         tracing::error!(%cause, "request failed");
-        Self::new("InternalFailure", "An internal error occurred. Try again.").with_status(500)
+        Self::new(Code::InternalFailure, "An internal error occurred. Try again.").with_status(500)
     }
 }

@@ -8,6 +8,7 @@ extern crate self as casemate_aws_wire;
 
 mod arn;
 mod blob;
+mod code;
 mod error;
 pub mod ids;
 mod input;
@@ -23,6 +24,7 @@ mod xml;
 
 pub use arn::Arn;
 pub use blob::Blob;
+pub use code::Code;
 pub use error::{Error, Result};
 pub use input::{Data, Hidden, Member, Node, Number, Path, Text};
 pub use page::PageRequest;

@@ -2,7 +2,7 @@
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 
-use crate::{Error, Result, validate};
+use crate::{Code, Error, Result, validate};
 
 const TOKEN_PREFIX: &str = "after:";
 
@@ -24,7 +24,8 @@ impl PageRequest {
             text.strip_prefix(TOKEN_PREFIX).map(str::to_owned)
         };
         let after = token.filter(|token| !token.is_empty()).map_or(Some(String::new()), decode);
-        let invalid = || Error::new("InvalidMarkerException", "The pagination token is invalid.");
+        let invalid =
+            || Error::new(Code::InvalidMarkerException, "The pagination token is invalid.");
         Ok(Self {
             after: after.ok_or_else(invalid)?,
             limit: usize::try_from(limit).map_err(Error::internal)?,

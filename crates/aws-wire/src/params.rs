@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
-use crate::{Error, Result, limits};
+use crate::{Code, Error, Result, limits};
 
 /// Flattened members, such as `Tags.member.1.Key`.
 #[derive(Default, serde::Serialize, serde::Deserialize)]
@@ -40,7 +40,7 @@ impl Params {
     pub fn required(&self, name: &str) -> Result<&str> {
         self.get(name).ok_or_else(|| {
             Error::new(
-                "MissingParameter",
+                Code::MissingParameter,
                 format!("The request must contain the parameter {name}."),
             )
         })

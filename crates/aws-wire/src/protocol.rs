@@ -5,7 +5,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use crate::{Error, Member, Node, Params, Path, Result, limits, validate, xml};
+use crate::{Code, Error, Member, Node, Params, Path, Result, limits, validate, xml};
 
 /// How a request and its response are encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,10 +78,12 @@ impl Protocol {
     #[must_use]
     pub fn encode_error(self, error: &Error, message_member: &str, request_id: &str) -> Output {
         let fault = if error.status >= 500 { "Receiver" } else { "Sender" };
-        let detail = json!({ "Type": fault, "Code": error.code, "Message": error.message });
+        let detail =
+            json!({ "Type": fault, "Code": error.code.as_str(), "Message": error.message });
         match self {
             Self::Json | Self::Cbor => {
-                let content = json!({ "__type": error.code, message_member: error.message });
+                let content =
+                    json!({ "__type": error.code.as_str(), message_member: error.message });
                 self.encode("", request_id, &content).unwrap_or_default()
             }
             Self::Query(namespace) => {
@@ -99,21 +101,41 @@ impl Protocol {
     #[must_use]
     pub fn translate(self, error: Error) -> Error {
         let (query, ec2) = match error.code {
-            "AccessDeniedException" => (("AccessDenied", 403), ("UnauthorizedOperation", 403)),
-            "ExpiredTokenException" => (("ExpiredToken", 403), ("RequestExpired", 400)),
-            "IncompleteSignatureException" => (("IncompleteSignature", 400), ("AuthFailure", 401)),
-            "InvalidMarkerException" => (("InvalidInput", 400), ("InvalidPaginationToken", 400)),
-            "InvalidSignatureException" => (("SignatureDoesNotMatch", 403), ("AuthFailure", 401)),
-            "MissingAuthenticationTokenException" => {
-                (("MissingAuthenticationToken", 403), ("AuthFailure", 401))
+            Code::AccessDeniedException => {
+                ((Code::AccessDenied, 403), (Code::UnauthorizedOperation, 403))
             }
-            "LimitExceededException" => (("LimitExceeded", 409), ("TagLimitExceeded", 400)),
-            "SerializationException" => (("MalformedInput", 400), ("MalformedQueryString", 400)),
-            "TagException" => (("InvalidInput", 400), ("InvalidParameterValue", 400)),
-            "ThrottlingException" => (("Throttling", 400), ("RequestLimitExceeded", 503)),
-            "UnknownOperationException" => (("InvalidAction", 400), ("InvalidAction", 400)),
-            "UnrecognizedClientException" => (("InvalidClientTokenId", 403), ("AuthFailure", 401)),
-            "ValidationException" => (("ValidationError", 400), ("InvalidParameterValue", 400)),
+            Code::ExpiredTokenException => ((Code::ExpiredToken, 403), (Code::RequestExpired, 400)),
+            Code::IncompleteSignatureException => {
+                ((Code::IncompleteSignature, 400), (Code::AuthFailure, 401))
+            }
+            Code::InvalidMarkerException => {
+                ((Code::InvalidInput, 400), (Code::InvalidPaginationToken, 400))
+            }
+            Code::InvalidSignatureException => {
+                ((Code::SignatureDoesNotMatch, 403), (Code::AuthFailure, 401))
+            }
+            Code::MissingAuthenticationTokenException => {
+                ((Code::MissingAuthenticationToken, 403), (Code::AuthFailure, 401))
+            }
+            Code::LimitExceededException => {
+                ((Code::LimitExceeded, 409), (Code::TagLimitExceeded, 400))
+            }
+            Code::SerializationException => {
+                ((Code::MalformedInput, 400), (Code::MalformedQueryString, 400))
+            }
+            Code::TagException => ((Code::InvalidInput, 400), (Code::InvalidParameterValue, 400)),
+            Code::ThrottlingException => {
+                ((Code::Throttling, 400), (Code::RequestLimitExceeded, 503))
+            }
+            Code::UnknownOperationException => {
+                ((Code::InvalidAction, 400), (Code::InvalidAction, 400))
+            }
+            Code::UnrecognizedClientException => {
+                ((Code::InvalidClientTokenId, 403), (Code::AuthFailure, 401))
+            }
+            Code::ValidationException => {
+                ((Code::ValidationError, 400), (Code::InvalidParameterValue, 400))
+            }
             _ => return error,
         };
         let (code, status) = match self {
@@ -212,7 +234,7 @@ mod tests {
     use proptest::prelude::{any, proptest};
 
     use super::{Input, Protocol};
-    use crate::{Blob, Timestamp};
+    use crate::{Blob, Code, Timestamp};
 
     #[derive(serde::Serialize, serde::Deserialize)]
     struct Sample {
@@ -244,7 +266,7 @@ mod tests {
     fn a_value_of_the_wrong_type_is_not_quoted() {
         let input = Input { protocol: Protocol::Json, body: br#"{"time": "plaintext"}"# };
         let error = input.parse::<Sample>().err().unwrap();
-        assert_eq!(error.code, "SerializationException");
+        assert_eq!(error.code, Code::SerializationException);
         assert!(!error.message.contains("plaintext"));
     }
 }

@@ -7,7 +7,7 @@ use http::request::Parts;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::ids::to_hex;
-use crate::{Error, Params, Result, Timestamp, limits, validate};
+use crate::{Code, Error, Params, Result, Timestamp, limits, validate};
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const PRESIGNED_SECONDS_MAX: i64 = 7 * 24 * 3600;
@@ -40,11 +40,11 @@ pub struct Signature<'a> {
 }
 
 fn incomplete(message: impl Into<String>) -> Error {
-    Error::new("IncompleteSignatureException", message)
+    Error::new(Code::IncompleteSignatureException, message)
 }
 
 fn invalid(message: impl Into<String>) -> Error {
-    Error::new("InvalidSignatureException", message)
+    Error::new(Code::InvalidSignatureException, message)
 }
 
 fn header<'a>(request: &'a Parts, name: &str) -> Option<&'a str> {
@@ -59,7 +59,7 @@ impl<'a> Signature<'a> {
             (Some(authorization), None) => Self::from_header(request, authorization)?,
             (None, Some(ALGORITHM)) => Self::from_query(&query)?,
             (None, None) => {
-                let code = "MissingAuthenticationTokenException";
+                let code = Code::MissingAuthenticationTokenException;
                 return Err(Error::new(code, "Missing Authentication Token"));
             }
             _ => return Err(incomplete("A request needs exactly one AWS4-HMAC-SHA256 signature.")),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Error, Result, limits, validate};
+use crate::{Code, Error, Result, limits, validate};
 
 /// Tag values by key.
 pub type Tags = BTreeMap<String, String>;
@@ -18,13 +18,13 @@ pub fn add_tags(mut existing: Tags, added: &Tags) -> Result<Tags> {
         let valid = key.chars().chain(value.chars()).all(allowed);
         validate::require("tag", valid, "contain only letters, digits, spaces and _.:/=+-@")?;
         if key.to_ascii_lowercase().starts_with("aws:") {
-            return Err(Error::new("TagException", "Tags beginning with aws: are reserved"));
+            return Err(Error::new(Code::TagException, "Tags beginning with aws: are reserved"));
         }
         existing.insert(key.clone(), value.clone());
     }
     if existing.len() > limits::TAGS {
         let message = format!("Too many tags: a resource has at most {}.", limits::TAGS);
-        return Err(Error::new("LimitExceededException", message));
+        return Err(Error::new(Code::LimitExceededException, message));
     }
     Ok(existing)
 }

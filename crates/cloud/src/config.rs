@@ -27,7 +27,8 @@ pub(crate) struct Config {
     database_file: Option<PathBuf>,
     events: Option<PathBuf>,
     #[serde(default)]
-    pub(crate) event_log: casemate_iam::EventSettings,
+    pub(crate) event_log: casemate_events::EventSettings,
+    pub(crate) trail: Option<casemate_trail::TrailConfig>,
     #[serde(default)]
     regions: Vec<String>,
     #[serde(default)]
@@ -114,6 +115,10 @@ impl Config {
         if let Some(backup) = &mut config.backup {
             backup.resolve_paths(&base);
             backup.check().context(path.display())?;
+        }
+        if let Some(trail) = &mut config.trail {
+            trail.resolve_paths(&base);
+            trail.check(config.backup.as_ref()).context(path.display())?;
         }
         config.check().context(path.display())?;
         if let Some(pool) = &config.pool {

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use casemate_control_plane::{CloudHsm, Ec2};
 use casemate_database::Secrets;
-use casemate_iam::{EventHistory, Gateway, Iam, Sts};
+use casemate_iam::{Gateway, Iam, Sts};
 use casemate_kms::Kms;
 use casemate_oidc::Issuers;
+use casemate_trail::CloudTrail;
 
 use crate::backend::Backend;
 use crate::error::{Context as _, Exit, Result};
@@ -35,8 +36,8 @@ pub(crate) fn start(backend: &Backend, events: &Events) -> Result<Services> {
     let cloud_hsm = CloudHsm::new(database.clone(), config.api_settings(), installation);
     gateway.register(Arc::new(cloud_hsm), rate);
     gateway.register(Arc::new(Tagging(database.clone())), rate);
-    let history = EventHistory(Arc::clone(&events.history));
-    gateway.register(Arc::new(history), EventHistory::SEARCHES_PER_SECOND);
+    let cloud_trail = CloudTrail::new(database.clone(), Arc::clone(&events.history));
+    gateway.register(Arc::new(cloud_trail), CloudTrail::CALLS_PER_SECOND);
 
     let secrets = Secrets::new(backend.installation.clone());
     let clusters = Arc::new(KmsClusters::new(backend));

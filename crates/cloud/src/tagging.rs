@@ -1,13 +1,13 @@
 //! `GetResources` of the Resource Groups Tagging API, which spans KMS, CloudHSM and EC2.
 
 use casemate_aws_wire::{
-    Error, Number, Output, PageRequest, Protocol, Result, Tags, Text, input, validate,
+    Code, Number, Output, PageRequest, Protocol, Result, Tags, Text, input, validate,
 };
 use casemate_control_plane::model::{Backup, BackupState, Cluster, ClusterState, regional_scope};
 use casemate_control_plane::network::{NetworkInterface, SecurityGroup, Subnet, Vpc};
 use casemate_database::{Database, Record};
 use casemate_iam::policy::Access;
-use casemate_iam::{Call, Reply, Service, ServiceInfo};
+use casemate_iam::{Call, Effect, Operation, Reply, Service, ServiceInfo};
 use serde_json::{Value, json};
 
 /// In the order in which they are listed.
@@ -132,11 +132,7 @@ fn mapping(arn: &str, tags: &Tags) -> Value {
 pub(crate) struct Tagging(pub(crate) Database);
 
 impl Tagging {
-    async fn get_resources(&self, call: &Call<'_>) -> Result<Output> {
-        if call.operation != "GetResources" {
-            return Err(Error::unknown_operation(call.operation));
-        }
-        let input: GetResources = call.read()?;
+    async fn get_resources(&self, call: &Call<'_>, input: GetResources) -> Result<Output> {
         input.check_filters()?;
         call.authorize(&Access::new("tag:GetResources", "*"))?;
         let size = input.resources_per_page.map(|it| it.0);
@@ -165,6 +161,16 @@ impl Tagging {
     }
 }
 
+type Handler = for<'a> fn(&'a Tagging, &'a Call<'a>) -> Reply<'a>;
+
+const OPERATIONS: &[Operation<Handler>] = &[Operation {
+    name: "GetResources",
+    effect: Effect::Read,
+    handler: |service, call| {
+        Box::pin(async move { service.get_resources(call, call.read()?).await })
+    },
+}];
+
 impl Service for Tagging {
     fn info(&self) -> &'static ServiceInfo {
         &ServiceInfo {
@@ -173,15 +179,21 @@ impl Service for Tagging {
             target: "ResourceGroupsTaggingAPI_20170126",
             message_member: "Message",
             error_codes: &[
-                ("InternalFailure", "InternalServiceException"),
-                ("InvalidMarkerException", "InvalidParameterException"),
-                ("ThrottlingException", "ThrottledException"),
-                ("ValidationException", "InvalidParameterException"),
+                (Code::InternalFailure, Code::InternalServiceException),
+                (Code::InvalidMarkerException, Code::InvalidParameterException),
+                (Code::ThrottlingException, Code::ThrottledException),
+                (Code::ValidationException, Code::InvalidParameterException),
             ],
         }
     }
 
+    fn effect(&self, operation: &str) -> Option<Effect> {
+        Operation::effect_of(OPERATIONS, operation)
+    }
+
     fn call<'a>(&'a self, call: &'a Call<'a>) -> Reply<'a> {
-        Box::pin(self.get_resources(call))
+        Box::pin(
+            async move { (Operation::find(OPERATIONS, call.operation)?.handler)(self, call).await },
+        )
     }
 }

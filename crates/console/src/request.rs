@@ -1,6 +1,6 @@
 //! Parses a request, with its cookie and form, and checks it for CSRF.
 
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{Code, Error, Result};
 use casemate_iam::Origin;
 use http::Method;
 use http::request::Parts;
@@ -29,7 +29,7 @@ impl<'a> Request<'a> {
         let is_post = parts.method == Method::POST;
         if !is_post && parts.method != Method::GET && parts.method != Method::HEAD {
             let message = "The console accepts only GET and POST.";
-            return Err(Error::new("MethodNotAllowed", message).with_status(405));
+            return Err(Error::new(Code::MethodNotAllowed, message).with_status(405));
         }
         let headers = parts.headers.get_all("cookie").into_iter();
         let cookies = headers.filter_map(|it| it.to_str().ok()).flat_map(|it| it.split(';'));
@@ -44,7 +44,7 @@ impl<'a> Request<'a> {
         if is_post && !genuine {
             let message = "The form is outdated or came from another site, so nothing was changed. \
                            Allow cookies, reload the page and try again.";
-            return Err(Error::new("InvalidForm", message).with_status(403));
+            return Err(Error::new(Code::InvalidForm, message).with_status(403));
         }
         let query = Fields::parse(parts.uri.query().unwrap_or_default().as_bytes())?;
         Ok(Self { uri: &parts.uri, origin, token, query, form, is_post })

@@ -1,7 +1,7 @@
 //! Responses, each with the console's security headers.
 
 use askama::Template;
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{Code, Error, Result};
 use http::{HeaderValue, StatusCode};
 
 pub(crate) type Response = http::Response<Vec<u8>>;
@@ -48,19 +48,19 @@ pub(crate) fn html(status: u16, template: &impl Template) -> Result<Response> {
 }
 
 pub(crate) fn rejected(message: &str) -> Error {
-    Error::new("FailedAuthentication", message).with_status(403)
+    Error::new(Code::FailedAuthentication, message).with_status(403)
 }
 
 pub(crate) fn not_found() -> Error {
-    Error::new("NotFound", "There is no page at this address.")
+    Error::new(Code::NotFound, "There is no page at this address.")
 }
 
 /// The AWS APIs answer most errors with 400.
 pub(crate) fn status_of(error: &Error) -> u16 {
     match error.code {
-        "AccessDeniedException" | "UnauthorizedOperation" => 403,
-        "ThrottlingException" | "RequestLimitExceeded" => 429,
-        code if code.contains("NotFound") => 404,
+        Code::AccessDeniedException | Code::UnauthorizedOperation => 403,
+        Code::ThrottlingException | Code::RequestLimitExceeded => 429,
+        code if code.as_str().contains("NotFound") => 404,
         _ => error.status,
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use askama::Template;
-use casemate_aws_wire::{Error, Result, validate};
+use casemate_aws_wire::{Code, Error, Result, validate};
 use casemate_iam::{Origin, RateLimiter};
 use http::request::Parts;
 
@@ -107,7 +107,7 @@ impl Console {
             return Ok(());
         }
         let message = format!("This installation does not serve the region {region:.64}.");
-        Err(Error::new("NotFound", message))
+        Err(Error::new(Code::NotFound, message))
     }
 }
 

@@ -1,7 +1,7 @@
 //! What the console needs from the front end that serves it.
 
 use casemate_aws_wire::Result;
-use casemate_iam::{Call, EventLog, Federation, Reply};
+use casemate_iam::{Call, CallLog, Federation, Reply};
 
 /// The console's only way to the services.
 pub trait Services: Send + Sync {
@@ -12,7 +12,7 @@ pub trait Services: Send + Sync {
     fn check_health(&self) -> Result<()>;
 
     /// Where sign-ins are recorded.
-    fn events(&self) -> &EventLog;
+    fn events(&self) -> &CallLog;
 
     /// Signs people in through an issuer.
     fn federation(&self) -> &Federation;

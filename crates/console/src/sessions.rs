@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use casemate_aws_wire::{Result, now_millis};
+use casemate_aws_wire::{Code, Result, now_millis};
 use casemate_crypto::digest::sha256;
 use casemate_crypto::{Secret, constant_time_eq};
 use casemate_database::{Cache, Database, Evict, Migration, Record, Schema};
@@ -190,5 +190,5 @@ impl Sessions {
 }
 
 pub(crate) fn is_invalid_credential(error: &casemate_aws_wire::Error) -> bool {
-    ["UnrecognizedClientException", "ExpiredTokenException"].contains(&error.code)
+    [Code::UnrecognizedClientException, Code::ExpiredTokenException].contains(&error.code)
 }

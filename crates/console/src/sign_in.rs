@@ -78,7 +78,7 @@ async fn complete_sign_in(
     let token = shared.sessions.begin(&caller).await?;
     let input = Input { protocol: Protocol::Json, body: &[] };
     let call = Call::new("ConsoleLogin", "us-east-1", &caller, &request.origin, input);
-    shared.services.events().record("signin", &call, None);
+    shared.services.events().record_sign_in(&call);
     Ok(request.set_cookie(response::redirect(destination(&next)), &token))
 }
 
@@ -93,16 +93,16 @@ async fn authenticate(shared: &Shared, request: &Request<'_>) -> Result<Arc<Call
     let id = form.text("access_key_id");
     let secret = Secret::from_slice(form.text("secret_access_key").as_bytes());
     let caller = shared.sessions.iam.sign_in(id, &secret, form.optional("session_token"), origin);
-    caller.await.map_err(|error| {
-        // Anything else in this field may be a secret that was pasted into the wrong one.
-        let is_id = id.len() == 20 && (id.starts_with("AKIA") || id.starts_with("ASIA"));
-        shared
-            .services
-            .events()
-            .record_failed_sign_in(if is_id { id } else { "" }, origin, &error);
-        if is_invalid_credential(&error) {
-            return rejected("These credentials are wrong, deactivated or expired.");
-        }
-        error
-    })
+    let error = match caller.await {
+        Ok(caller) => return Ok(caller),
+        Err(error) => error,
+    };
+    // Anything else in this field may be a secret that was pasted into the wrong one.
+    let is_id = id.len() == 20 && (id.starts_with("AKIA") || id.starts_with("ASIA"));
+    let (events, id) = (shared.services.events(), if is_id { id } else { "" });
+    events.record_failed_sign_in(&shared.sessions.iam, id, origin, &error).await;
+    if is_invalid_credential(&error) {
+        return Err(rejected("These credentials are wrong, deactivated or expired."));
+    }
+    Err(error)
 }

@@ -67,7 +67,7 @@ async fn handle(gateway: &Gateway, peer: &Peer, request: Request) -> Response {
         interface: INTERFACE,
         peer: peer.address,
         operation: route.map_or("Unknown", |route| route.operation.name()),
-        result: result.as_ref().map_or_else(|error| error.code, |_| "Success"),
+        result: result.as_ref().map_or_else(|error| error.code.as_str(), |_| "Success"),
         duration_us: duration.as_micros(),
         details: Details {
             user: call.map(|call| call.store.user.name()),

@@ -3,10 +3,13 @@
 use std::borrow::Cow;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use casemate_aws_wire::{Error, Result, ids, now_millis, validate};
+use casemate_aws_wire::{Code, Error, Result, ids, now_millis, validate};
 use casemate_crypto::Secret;
+use casemate_database::Transaction;
+use serde_json::json;
 
 use crate::authentication::Iam;
+use crate::events::{Activity, remember_deleted_key};
 use crate::records::{AccessKey, Account, SESSIONS};
 use crate::sessions;
 
@@ -68,19 +71,28 @@ impl Iam {
         Ok(self.database.all().await?)
     }
 
-    /// Creates an account without credentials.
-    pub async fn create_account(&self, id: &str, name: &str) -> Result<()> {
+    /// Creates an account whose root user has `credentials`.
+    pub async fn create_account(
+        &self,
+        id: &str,
+        name: &str,
+        credentials: &Credentials,
+    ) -> Result<()> {
         if !validate::is_account(id) {
             return Err(Error::validation("An account id has 12 digits."));
         }
+        let key = self.access_key(id, id, credentials).await?;
         let mut transaction = self.database.begin_for(id).await?;
         if transaction.get::<Account>(id).await?.is_some() {
-            return Err(Error::new("EntityAlreadyExists", format!("Account {id} already exists.")));
+            return Err(Error::new(
+                Code::EntityAlreadyExists,
+                format!("Account {id} already exists."),
+            ));
         }
         transaction
             .put(&Account { id: id.into(), name: name.into(), created: now_millis() })
             .await?;
-        Ok(transaction.commit().await?)
+        self.commit_root_key(transaction, &key, "CreateAccount").await
     }
 
     /// Makes `credentials` the root user's only credentials, revoking its sessions too.
@@ -92,7 +104,13 @@ impl Iam {
         let key = self.access_key(account, account, credentials).await?;
         let mut transaction = self.database.begin_for(account).await?;
         if transaction.get::<Account>(account).await?.is_none() {
-            return Err(Error::new("NoSuchEntity", format!("Account {account} does not exist.")));
+            return Err(Error::new(
+                Code::NoSuchEntity,
+                format!("Account {account} does not exist."),
+            ));
+        }
+        for old in transaction.list::<AccessKey>(account).await? {
+            remember_deleted_key(&mut transaction, &old).await?;
         }
         transaction.delete_scope::<AccessKey>(account).await?;
         let mut after = String::new();
@@ -104,29 +122,40 @@ impl Iam {
                 sessions::delete(&mut transaction, session).await?;
             }
         }
+        self.commit_root_key(transaction, &key, "ResetRoot").await
+    }
+
+    async fn commit_root_key(
+        &self,
+        mut transaction: Transaction,
+        key: &AccessKey,
+        event: &str,
+    ) -> Result<()> {
         if transaction.get::<AccessKey>(&key.id).await?.is_some() {
-            return Err(Error::new("EntityAlreadyExists", "The access key id is in use."));
+            return Err(Error::new(Code::EntityAlreadyExists, "The access key id is in use."));
         }
-        transaction.put(&key).await?;
-        transaction.commit().await?;
+        transaction.put(key).await?;
+        let event = Activity::operator(event).account(&key.account);
+        let event = event.resource(&format!("arn:aws:iam::{}:root", key.account));
+        event.details(json!({ "accessKeyId": key.id })).commit(transaction).await?;
         // The command exits now, and a front end of release 0.3.0 sees only sealed changes.
         Ok(self.database.journal_head().await.map(drop)?)
     }
 
     /// Marks calls signed with this key as made through `service`, such as `s3`, or unmarks them.
-    /// Returns the key's account.
-    pub async fn register_service(
-        &self,
-        access_key_id: &str,
-        service: Option<&str>,
-    ) -> Result<String> {
+    pub async fn register_service(&self, access_key_id: &str, service: Option<&str>) -> Result<()> {
         if !service.is_none_or(validate::is_region) {
             return Err(Error::validation("A service name has lower-case letters, digits and -."));
         }
-        let register = |key: &mut AccessKey| key.via_service = service.map(str::to_owned);
-        let key = self.database.update(access_key_id, register).await?;
-        key.map(|key| key.account)
-            .ok_or_else(|| Error::new("NoSuchEntity", "The access key does not exist."))
+        let mut transaction = self.database.begin().await?;
+        let key = transaction.get::<AccessKey>(access_key_id).await?;
+        let mut key =
+            key.ok_or_else(|| Error::new(Code::NoSuchEntity, "The access key does not exist."))?;
+        key.via_service = service.map(str::to_owned);
+        transaction.put(&key).await?;
+        let details = json!({ "accessKeyId": access_key_id, "service": service });
+        let event = Activity::operator("RegisterService").account(&key.account).details(details);
+        Ok(event.commit(transaction).await?)
     }
 
     /// Encrypts the secret of every access key under the key that is now in use, and returns

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use casemate_aws_wire::sigv4::{Signature, SigningKey};
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{Code, Error, Result};
 use casemate_crypto::{Secret, constant_time_eq, digest};
 use casemate_database::{Cache, Database, Evict, Record as _, Secrets, Views};
 
@@ -35,7 +35,7 @@ struct Derived {
 
 fn unrecognized() -> Error {
     let message = "The security token included in the request is invalid.";
-    Error::new("UnrecognizedClientException", message)
+    Error::new(Code::UnrecognizedClientException, message)
 }
 
 pub(crate) fn token_sha256(token: &str) -> String {
@@ -81,6 +81,7 @@ impl Iam {
         secrets: Secrets,
     ) -> casemate_database::Result<Arc<Self>> {
         database.migrate(&SCHEMA).await?;
+        crate::events::migrate(&database).await?;
         database.migrate(&sessions::SCHEMA).await?;
         database.migrate(&crate::federation::SCHEMA).await?;
         Ok(Arc::new(Self {
@@ -158,7 +159,7 @@ impl Iam {
     async fn resolve(&self, credential: &Credential, origin: &Origin<'_>) -> Result<Arc<Caller>> {
         if credential.key.session.as_ref().is_some_and(|session| session.expires <= origin.time.0) {
             let message = "The security token included in the request is expired.";
-            return Err(Error::new("ExpiredTokenException", message));
+            return Err(Error::new(Code::ExpiredTokenException, message));
         }
         let directory = self.directories.get(&credential.key.account).await?;
         let mut derived = credential.derived();

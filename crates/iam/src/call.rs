@@ -1,15 +1,13 @@
 //! One authenticated API call, as a service sees it.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use casemate_aws_wire::{Error, Input, Member, Output, Params, Path, Result, Timestamp, ids};
+use casemate_aws_wire::{Error, Input, Member, Output, Path, Result, Timestamp, ids};
 use serde::Serialize;
-use serde_json::value::{RawValue, to_raw_value};
 
 use crate::caller::Caller;
-use crate::limits::EVENT_RESOURCES;
+use crate::events::Details;
 use crate::policy::{self, Access, Budget, Denial};
 
 /// Where and when a request arrived.
@@ -50,19 +48,6 @@ impl<'a> Origin<'a> {
             console: false,
         }
     }
-}
-
-/// What a service adds to the event of a call.
-#[derive(Default)]
-pub(crate) struct Details {
-    pub(crate) parameters: Option<Box<RawValue>>,
-    pub(crate) response: Option<Box<RawValue>>,
-    pub(crate) resources: Vec<String>,
-    /// Other accounts whose resources the call was allowed to use.
-    pub(crate) owners: BTreeSet<String>,
-    /// For an owner that must not see all parameters, those that it may see.
-    pub(crate) visible_parameters: BTreeMap<String, Box<RawValue>>,
-    pub(crate) denial: Option<Denial>,
 }
 
 #[derive(Default)]
@@ -179,49 +164,6 @@ impl<'a> Call<'a> {
         ))
     }
 
-    /// Names a resource that the call may use in the event, which its owner then receives too.
-    pub fn record_use(&self, access: &Access<'_>) {
-        self.record_resource(access.resource);
-        if let Some(owner) = access.other_owner(self.caller) {
-            self.details().owners.insert(owner.into());
-        }
-    }
-
-    fn record_resource(&self, arn: &str) {
-        let resources = &mut self.details().resources;
-        let is_new = arn != "*" && !resources.iter().any(|known| known == arn);
-        if is_new && resources.len() < EVENT_RESOURCES {
-            resources.push(arn.into());
-        }
-    }
-
-    /// Sets the event's `requestParameters`. Never pass a secret, or a member that the operation
-    /// does not know, which may be one.
-    pub fn record_parameters(&self, parameters: &impl Serialize) {
-        self.details().parameters = to_raw_value(parameters).ok();
-    }
-
-    /// Records those Query parameters that are `known`, where `N` stands for an index. The others
-    /// include the signature of a presigned URL.
-    pub fn record_query(&self, params: &Params, known: &[&str]) {
-        let is_known = |name: &str| {
-            known.iter().chain(&["Action", "Version"]).any(|pattern| is_instance(name, pattern))
-        };
-        let recorded = params.iter().filter(|(name, _)| is_known(name));
-        self.record_parameters(&recorded.collect::<BTreeMap<_, _>>());
-    }
-
-    /// Limits the `requestParameters` that another account sees, if it receives the event.
-    pub fn record_parameters_for(&self, owner: &str, parameters: &impl Serialize) {
-        let visible = to_raw_value(parameters).unwrap_or_default();
-        self.details().visible_parameters.insert(owner.into(), visible);
-    }
-
-    /// Sets the event's `responseElements`. Never pass a secret.
-    pub fn record_response(&self, elements: &impl Serialize) {
-        self.details().response = to_raw_value(elements).ok();
-    }
-
     pub(crate) fn details(&self) -> MutexGuard<'_, Details> {
         self.progress.details.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -252,16 +194,4 @@ impl<'a> Call<'a> {
             _ => self.caller.condition_value(key)?,
         })
     }
-}
-
-/// Whether the Query parameter `name` is `pattern` with an index for each `N`.
-fn is_instance(name: &str, pattern: &str) -> bool {
-    let mut parts = name.split('.');
-    let same = |expected| match (expected, parts.next()) {
-        ("N", Some(part)) => part.parse::<u32>().is_ok() && part.len() <= 10,
-        (_, part) => part == Some(expected),
-    };
-    name.as_bytes().first() == pattern.as_bytes().first()
-        && pattern.split('.').all(same)
-        && parts.next().is_none()
 }

@@ -4,11 +4,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use casemate_aws_wire::{Error, Output, Protocol, Result};
+use casemate_aws_wire::{Code, Error, Output, Protocol, Result};
 use casemate_database::Database;
+use casemate_events::EventLog;
 
 use crate::call::Call;
-use crate::event_log::EventLog;
+use crate::events::CallLog;
+use crate::operation::Effect;
 use crate::pacing::Pacer;
 use crate::rate::RateLimiter;
 
@@ -29,7 +31,7 @@ pub struct ServiceInfo {
     /// `message` or `Message`: the member of a JSON error that holds the text.
     pub message_member: &'static str,
     /// Pairs of a common error code and the code that this service uses instead.
-    pub error_codes: &'static [(&'static str, &'static str)],
+    pub error_codes: &'static [(Code, Code)],
 }
 
 impl ServiceInfo {
@@ -37,7 +39,7 @@ impl ServiceInfo {
     #[must_use]
     pub fn translate(&self, error: Error) -> Error {
         match self.error_codes.iter().find(|(common, _)| *common == error.code) {
-            Some((_, code)) => Error { code, ..error },
+            Some(&(_, code)) => Error { code, ..error },
             None => self.protocol.translate(error),
         }
     }
@@ -51,6 +53,9 @@ pub trait Service: Send + Sync {
     /// How the service appears on the wire.
     fn info(&self) -> &'static ServiceInfo;
 
+    /// The effect of an operation, from its row.
+    fn effect(&self, operation: &str) -> Option<Effect>;
+
     /// Authorizes and performs a call.
     fn call<'a>(&'a self, call: &'a Call<'a>) -> Reply<'a>;
 }
@@ -59,7 +64,7 @@ pub trait Service: Send + Sync {
 pub struct Gateway {
     services: Vec<(Arc<dyn Service>, RateLimiter)>,
     database: Database,
-    events: Arc<EventLog>,
+    events: CallLog,
     max_staleness: Duration,
     pacer: Pacer,
 }
@@ -68,6 +73,7 @@ impl Gateway {
     /// A gateway that refuses calls when its caches are unconfirmed for `max_staleness`.
     #[must_use]
     pub fn new(database: Database, events: Arc<EventLog>, max_staleness: Duration) -> Self {
+        let events = CallLog(events);
         Self { services: Vec::new(), database, events, max_staleness, pacer: Pacer::new(0) }
     }
 
@@ -86,9 +92,15 @@ impl Gateway {
         self.services.iter().map(|(service, _)| service.info())
     }
 
+    /// The effect of an operation of the service with this signing name.
+    #[must_use]
+    pub fn effect(&self, name: &str, operation: &str) -> Option<Effect> {
+        self.services.iter().find(|(service, _)| service.info().name == name)?.0.effect(operation)
+    }
+
     /// The event log.
     #[must_use]
-    pub fn events(&self) -> &EventLog {
+    pub fn events(&self) -> &CallLog {
         &self.events
     }
 
@@ -97,7 +109,7 @@ impl Gateway {
         if self.database.staleness() > self.max_staleness {
             return Err(Error::unavailable("The service cannot reach its database."));
         }
-        if self.events.is_failing() {
+        if self.events.0.is_failing() {
             return Err(Error::unavailable("The service cannot write its event log."));
         }
         Ok(())
@@ -113,7 +125,7 @@ impl Gateway {
             Ok(()) => self.pacer.run(account, call.operation, self.perform(&**service, call)).await,
             Err(error) => Err(error),
         };
-        if result.as_ref().is_err_and(|error| error.code == Error::throttled().code) {
+        if result.as_ref().is_err_and(|error| error.code == Code::ThrottlingException) {
             Box::pin(tokio::time::sleep(THROTTLING_DELAY)).await;
         }
         result.map_err(|error| service.info().translate(error))
@@ -123,8 +135,14 @@ impl Gateway {
         let name = service.info().name;
         let is_global = matches!(name, "iam" | "sts");
         let call = if is_global { &call.in_region(GLOBAL_REGION) } else { call };
+        call.details().operation = Some((name, service.effect(call.operation)));
         let mut recorder = Recorder { events: &self.events, service: name, call, outcome: None };
         let result = service.call(call).await;
+        debug_assert!(
+            result.is_err() || !call.details().owes_commit(),
+            "{} must commit its event with `Call::commit`",
+            call.operation
+        );
         let translate = |error: &Error| service.info().translate(error.clone());
         recorder.outcome = Some(result.as_ref().map(drop).map_err(translate));
         result
@@ -133,7 +151,7 @@ impl Gateway {
 
 /// Records the event when dropped, so that a cancelled call leaves one too.
 struct Recorder<'a> {
-    events: &'a EventLog,
+    events: &'a CallLog,
     service: &'a str,
     call: &'a Call<'a>,
     outcome: Option<Result<()>>,
@@ -141,7 +159,7 @@ struct Recorder<'a> {
 
 impl Drop for Recorder<'_> {
     fn drop(&mut self) {
-        let aborted = || Err(Error::new("RequestAborted", "The call may have taken effect."));
+        let aborted = || Err(Error::new(Code::RequestAborted, "The call may have taken effect."));
         let outcome = self.outcome.take().unwrap_or_else(aborted);
         self.events.record(self.service, self.call, outcome.as_ref().err());
     }

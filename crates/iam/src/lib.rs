@@ -10,13 +10,12 @@ mod builtin;
 mod call;
 mod caller;
 mod directory;
-mod event_log;
 mod events;
 mod federation;
 mod gateway;
-mod history;
 pub mod limits;
 mod merge;
+mod operation;
 mod pacing;
 pub mod policy;
 pub mod principals;
@@ -29,15 +28,11 @@ pub use accounts::Credentials;
 pub use authentication::Iam;
 pub use call::{Call, Origin};
 pub use caller::{Caller, CallerKind, Session};
-pub use event_log::{
-    Archive, ArchiveState, DiskSpace, EventLog, EventLogState, EventSettings, EventStore,
-    ExpiryClock, WhenFull,
-};
-pub use events::{Activity, hide_credentials};
+pub use events::{Activity, CallLog};
 pub use federation::{Federation, WebIdentity};
 pub use gateway::{Gateway, Reply, Service, ServiceInfo};
-pub use history::{EventHistory, History};
 pub use merge::{merge_lost_writes, narrows};
+pub use operation::{Effect, Operation};
 pub use rate::RateLimiter;
 pub use records::Account;
 pub use sts::Sts;

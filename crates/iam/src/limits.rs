@@ -57,3 +57,5 @@ pub const EVENT_FAILURE_BYTES: usize = 2 * 1024;
 pub const EVENT_TEXT_BYTES: usize = 1024;
 /// Resources in one event.
 pub const EVENT_RESOURCES: usize = 100;
+/// Deleted access keys per account whose later use still reaches the account's events.
+pub const DELETED_KEYS_REMEMBERED: usize = 1000;

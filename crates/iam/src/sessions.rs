@@ -1,6 +1,6 @@
 //! Stores temporary credentials within their quotas, and deletes them after they expire.
 
-use casemate_aws_wire::{Error, Result, now_millis};
+use casemate_aws_wire::{Code, Error, Result, now_millis};
 use casemate_database::{Migration, Record, Schema, Transaction};
 use serde::{Deserialize, Serialize};
 
@@ -52,7 +52,7 @@ fn check_quota(valid: usize, quota: usize, holder: &str) -> Result<()> {
     let message = format!(
         "{holder} has at most {quota} unexpired sessions. Reuse credentials until they expire, or ask for shorter ones."
     );
-    Err(Error::new("LimitExceededException", message))
+    Err(Error::new(Code::LimitExceededException, message))
 }
 
 pub(crate) async fn delete(
@@ -64,7 +64,8 @@ pub(crate) async fn delete(
 }
 
 impl Iam {
-    pub(crate) async fn store_session(&self, key: &AccessKey) -> Result<()> {
+    /// Begins a transaction and puts the session in it.
+    pub(crate) async fn put_session(&self, key: &AccessKey) -> Result<Transaction> {
         let (after, before) =
             (format!("{}/{:020}", key.account, now_millis()), format!("{}/~", key.account));
         let mut transaction = self.database.begin_for(&key.account).await?;
@@ -77,7 +78,7 @@ impl Iam {
         }
         transaction.put(&Expiry::of(key)).await?;
         transaction.put(key).await?;
-        Ok(transaction.commit().await?)
+        Ok(transaction)
     }
 
     /// Deletes temporary credentials that expired more than an hour ago.

@@ -1,23 +1,78 @@
 //! The STS API.
 
+use std::pin::Pin;
 use std::sync::Arc;
 
 use casemate_aws_wire::{
-    Arn, Error, Params, Protocol, Result, Tags, Timestamp, add_tags, ids, validate,
+    Arn, Error, Hidden, Member, Node, Path, Protocol, Result, Timestamp, ids, input, validate,
 };
+use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::api::input::{check_document, check_name};
+use crate::api::input::{NoMembers, Tag, check_document, check_name, tag_map};
 use crate::authentication::token_sha256;
 use crate::directory::Directory;
+use crate::federation::assume_role_with_web_identity;
 use crate::limits::SESSION_POLICY_SIZE;
 use crate::policy::{Access, Denial, Policy, PolicyKind, ResourcePolicy, same_key, tag_context};
 use crate::records::{Entity, Kind};
-use crate::{Call, CallerKind, Credentials, Iam, Reply, Service, ServiceInfo, Session};
+use crate::{
+    Call, CallerKind, Credentials, Effect, Iam, Operation, Reply, Service, ServiceInfo, Session,
+};
 
 const HOUR: i64 = 3600;
 
-/// Serves `GetCallerIdentity`, `AssumeRole`, `AssumeRoleWithWebIdentity` and `GetSessionToken`.
+type Pending<'a> = Pin<Box<dyn Future<Output = Result<Value>> + Send + 'a>>;
+type Handler = for<'a> fn(&'a Iam, &'a Call<'a>) -> Pending<'a>;
+
+macro_rules! operations {
+    ($($name:ident $effect:ident $handler:ident;)*) => {
+        pub(crate) const OPERATIONS: &[Operation<Handler>] = &[$(Operation {
+            name: stringify!($name),
+            effect: Effect::$effect,
+            handler: |iam, call| Box::pin(async move { $handler(iam, call, call.read()?).await }),
+        }),*];
+    };
+}
+
+operations! {
+    AssumeRole                Prepare assume_role;
+    AssumeRoleWithWebIdentity Prepare assume_role_with_web_identity;
+    GetCallerIdentity         Read    get_caller_identity;
+    GetSessionToken           Write   get_session_token;
+}
+
+input! {
+    struct AssumeRole {
+        role_arn: String,
+        role_session_name: String,
+        duration_seconds: Option<i64>,
+        source_identity: Option<String>,
+        policy: Option<String>,
+        policy_arns: Option<Vec<PolicyArn>>,
+        tags: Option<Vec<Tag>>,
+        transitive_tag_keys: Option<Vec<String>>,
+        external_id: Option<Hidden<String>>,
+        serial_number: Option<String>,
+    }
+    struct GetSessionToken { duration_seconds: Option<i64>, serial_number: Option<String> }
+}
+
+#[derive(Serialize)]
+pub(crate) struct PolicyArn {
+    arn: String,
+}
+
+/// Unlike all other members, `arn` is not capitalized.
+impl Member for PolicyArn {
+    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+        let Node::Map(mut members) = node else { return Err(path.mismatch(&node, "a structure")) };
+        let arn = members.remove("arn").unwrap_or_default();
+        Ok(Self { arn: String::read(arn, &Path::Field(path, "arn"))? })
+    }
+}
+
+/// Serves the STS API.
 pub struct Sts(pub Arc<Iam>);
 
 impl Service for Sts {
@@ -31,154 +86,125 @@ impl Service for Sts {
         }
     }
 
+    fn effect(&self, operation: &str) -> Option<Effect> {
+        Operation::effect_of(OPERATIONS, operation)
+    }
+
     fn call<'a>(&'a self, call: &'a Call<'a>) -> Reply<'a> {
         Box::pin(async move {
-            let (caller, params) = (call.caller, call.input.params()?);
-            if params.get("SerialNumber").is_some() {
-                return Err(Error::access_denied("MFA devices are not supported."));
-            }
-            call.reply(&match call.operation {
-                "GetCallerIdentity" => {
-                    json!({ "Account": caller.account, "Arn": caller.arn, "UserId": caller.user_id })
-                }
-                "AssumeRole" => self.assume_role(call, &params).await?,
-                "AssumeRoleWithWebIdentity" => self.assume_role_with_web_identity(call, &params).await?,
-                "GetSessionToken" => self.get_session_token(call, &params).await?,
-                other => return Err(Error::unknown_operation(other)),
-            })
+            let operation = Operation::find(OPERATIONS, call.operation)?;
+            call.reply(&(operation.handler)(&self.0, call).await?)
         })
     }
 }
 
-impl Sts {
-    async fn assume_role(&self, call: &Call<'_>, params: &Params) -> Result<Value> {
-        let arn = params.required("RoleArn")?;
-        call.record_parameters(&recorded_parameters(params));
-        validate::length("roleArn", arn.len(), 0..=2048)?;
-        validate::length("externalId", params.get("ExternalId").map_or(0, str::len), 0..=1224)?;
-        let session = requested_session(call, params)?;
-        let account = Arn::parse(arn).map(|arn| arn.account).filter(|id| validate::is_account(id));
-        let account = account.ok_or_else(|| Error::validation("RoleArn is not a role's ARN."))?;
-        let directory = self.0.directory(account).await?;
-        let role = authorize(call, params, directory.find(arn), &session)?;
-        self.start_role_session(call, params, &directory, role, session).await
-    }
-
-    /// Issues the credentials of a session that the trust policy has allowed.
-    pub(crate) async fn start_role_session(
-        &self,
-        call: &Call<'_>,
-        params: &Params,
-        directory: &Directory,
-        role: &Entity,
-        session: Session,
-    ) -> Result<Value> {
-        for policy in &session.policy_arns {
-            let exists = directory.find(policy).is_some_and(|found| found.kind == Kind::Policy);
-            validate::require("policyArns", exists, "name policies of the role's account")?;
-        }
-        let chained = call.caller.kind == CallerKind::AssumedRole;
-        let longest = role.max_session_seconds.filter(|_| !chained).unwrap_or(HOUR);
-        let seconds = params.parsed("DurationSeconds")?.unwrap_or(HOUR);
-        validate::range("durationSeconds", seconds, 900..=longest)?;
-        let (arn, id) = role.session_names(&session.name);
-        let source_identity = session.source_identity.clone();
-        let credentials =
-            self.issue(call, &role.account, &role.unique_id, session, seconds).await?;
-        call.record_response(&json!({
-            "assumedRoleUser": { "arn": arn, "assumedRoleId": id },
-            "credentials": recorded_credentials(&credentials),
-        }));
-        Ok(json!({
-            "AssumedRoleUser": { "Arn": arn, "AssumedRoleId": id },
-            "Credentials": credentials,
-            "SourceIdentity": source_identity,
-        }))
-    }
-
-    async fn get_session_token(&self, call: &Call<'_>, params: &Params) -> Result<Value> {
-        let caller = call.caller;
-        if caller.session.is_some() {
-            return Err(Error::access_denied(
-                "Cannot call GetSessionToken with session credentials.",
-            ));
-        }
-        let seconds = params.parsed("DurationSeconds")?.unwrap_or(12 * HOUR);
-        validate::range("durationSeconds", seconds, 900..=36 * HOUR)?;
-        let seconds = if caller.kind == CallerKind::Root { seconds.min(HOUR) } else { seconds };
-        let credentials =
-            self.issue(call, &caller.account, &caller.user_id, Session::default(), seconds).await?;
-        call.record_response(&json!({ "credentials": recorded_credentials(&credentials) }));
-        Ok(json!({ "Credentials": credentials }))
-    }
-
-    async fn issue(
-        &self,
-        call: &Call<'_>,
-        account: &str,
-        owner: &str,
-        session: Session,
-        seconds: i64,
-    ) -> Result<Value> {
-        let (credentials, token) = (Credentials::with_prefix("ASIA"), ids::base32("", 64));
-        let issued = call.origin.time.0;
-        let expires = issued + seconds * 1000;
-        let mut key = self.0.access_key(account, owner, &credentials).await?;
-        key.session =
-            Some(Session { token_sha256: token_sha256(&token), issued, expires, ..session });
-        self.0.store_session(&key).await?;
-        Ok(json!({
-            "AccessKeyId": key.id,
-            "SecretAccessKey": credentials.expose_secret(),
-            "SessionToken": token,
-            "Expiration": Timestamp(expires).iso8601(),
-        }))
-    }
+fn refuse_mfa_device(serial_number: Option<&str>) -> Result<()> {
+    serial_number.map_or(Ok(()), |_| Err(Error::access_denied("MFA devices are not supported.")))
 }
 
-pub(crate) fn recorded_credentials(credentials: &Value) -> Value {
-    json!({ "accessKeyId": credentials["AccessKeyId"], "expiration": credentials["Expiration"] })
+fn get_caller_identity(
+    _: &Iam,
+    call: &Call<'_>,
+    _: NoMembers,
+) -> std::future::Ready<Result<Value>> {
+    let caller = call.caller;
+    let identity =
+        json!({ "Account": caller.account, "Arn": caller.arn, "UserId": caller.user_id });
+    std::future::ready(Ok(identity))
 }
 
-/// The parameters of `AssumeRole` for its event, without `ExternalId`, which may open the role.
-fn recorded_parameters(params: &Params) -> Value {
-    let arn = |descriptor: &Params| json!({ "arn": descriptor.get("arn") });
-    let tag = |tag: &Params| json!({ "key": tag.get("Key"), "value": tag.get("Value") });
-    let mut recorded = json!({
-        "roleArn": params.get("RoleArn"),
-        "roleSessionName": params.get("RoleSessionName"),
-        "durationSeconds": params.parsed::<i64>("DurationSeconds").unwrap_or_default(),
-        "sourceIdentity": params.get("SourceIdentity"),
-        "policy": params.get("Policy"),
-        "policyArns": Vec::from_iter(params.structures("PolicyArns.member").iter().map(arn)),
-        "tags": Vec::from_iter(params.structures("Tags.member").iter().map(tag)),
-        "transitiveTagKeys": params.strings("TransitiveTagKeys.member"),
-    });
-    if let Some(members) = recorded.as_object_mut() {
-        members.retain(|_, value| !value.is_null() && *value != json!([]));
+async fn assume_role(iam: &Iam, call: &Call<'_>, mut input: AssumeRole) -> Result<Value> {
+    refuse_mfa_device(input.serial_number.as_deref())?;
+    let session = requested_session(call, &mut input)?;
+    let (arn, external_id) = (&input.role_arn, input.external_id.as_ref().map(|id| id.0.as_str()));
+    validate::length("roleArn", arn.len(), 0..=2048)?;
+    validate::length("externalId", external_id.map_or(0, str::len), 0..=1224)?;
+    let account = Arn::parse(arn).map(|arn| arn.account).filter(|id| validate::is_account(id));
+    let account = account.ok_or_else(|| Error::validation("RoleArn is not a role's ARN."))?;
+    let directory = iam.directory(account).await?;
+    let role = authorize(call, arn, external_id, directory.find(arn), &session)?;
+    start_role_session(iam, call, (&directory, role), session, input.duration_seconds, json!({}))
+        .await
+}
+
+/// Issues the credentials of a session that the trust policy has allowed, and adds them to `result`.
+pub(crate) async fn start_role_session(
+    iam: &Iam,
+    call: &Call<'_>,
+    (directory, role): (&Directory, &Entity),
+    session: Session,
+    seconds: Option<i64>,
+    mut result: Value,
+) -> Result<Value> {
+    for policy in &session.policy_arns {
+        let exists = directory.find(policy).is_some_and(|found| found.kind == Kind::Policy);
+        validate::require("policyArns", exists, "name policies of the role's account")?;
     }
-    recorded
+    let chained = call.caller.kind == CallerKind::AssumedRole;
+    let longest = role.max_session_seconds.filter(|_| !chained).unwrap_or(HOUR);
+    let seconds = validate::range("durationSeconds", seconds.unwrap_or(HOUR), 900..=longest)?;
+    let (arn, id) = role.session_names(&session.name);
+    result["AssumedRoleUser"] = json!({ "Arn": arn, "AssumedRoleId": id });
+    result["SourceIdentity"] = json!(session.source_identity);
+    issue(iam, call, Some(role), session, seconds, result).await
+}
+
+async fn get_session_token(iam: &Iam, call: &Call<'_>, input: GetSessionToken) -> Result<Value> {
+    refuse_mfa_device(input.serial_number.as_deref())?;
+    if call.caller.session.is_some() {
+        return Err(Error::access_denied("Cannot call GetSessionToken with session credentials."));
+    }
+    let seconds = input.duration_seconds.unwrap_or(12 * HOUR);
+    validate::range("durationSeconds", seconds, 900..=36 * HOUR)?;
+    let seconds = if call.caller.kind == CallerKind::Root { seconds.min(HOUR) } else { seconds };
+    issue(iam, call, None, Session::default(), seconds, json!({})).await
+}
+
+/// Without a role, the session is the caller's own.
+async fn issue(
+    iam: &Iam,
+    call: &Call<'_>,
+    role: Option<&Entity>,
+    session: Session,
+    seconds: i64,
+    mut result: Value,
+) -> Result<Value> {
+    let (credentials, token) = (Credentials::with_prefix("ASIA"), ids::base32("", 64));
+    let issued = call.origin.time.0;
+    let expires = issued + seconds * 1000;
+    let own = (&call.caller.account, &call.caller.user_id);
+    let (account, owner) = role.map_or(own, |role| (&role.account, &role.unique_id));
+    let mut key = iam.access_key(account, owner, &credentials).await?;
+    key.session = Some(Session { token_sha256: token_sha256(&token), issued, expires, ..session });
+    result["Credentials"] =
+        json!({ "AccessKeyId": key.id, "Expiration": Timestamp(expires).iso8601() });
+    let transaction = iam.put_session(&key).await?;
+    call.record_result(&result);
+    call.commit(transaction).await?;
+    result["Credentials"]["SecretAccessKey"] = credentials.expose_secret().into();
+    result["Credentials"]["SessionToken"] = token.into();
+    Ok(result)
 }
 
 /// The session that `AssumeRole` asks for, with what it inherits in a role chain.
-fn requested_session(call: &Call<'_>, params: &Params) -> Result<Session> {
+fn requested_session(call: &Call<'_>, input: &mut AssumeRole) -> Result<Session> {
     let parent = call.caller.session.clone().unwrap_or_default();
     let mut session = Session {
-        name: check_name("roleSessionName", params.required("RoleSessionName")?, 2..=64)?.into(),
+        name: check_name("roleSessionName", &input.role_session_name, 2..=64)?.into(),
         tags: parent.transitive_tags.clone(),
         transitive_tags: parent.transitive_tags,
         source_identity: parent.source_identity,
         ..Session::default()
     };
-    if let Some(identity) = params.get("SourceIdentity") {
+    if let Some(identity) = input.source_identity.as_deref() {
         check_name("sourceIdentity", identity, 2..=64)?;
         let kept = session.source_identity.get_or_insert_with(|| identity.into()) == identity;
         validate::require("sourceIdentity", kept, "not change in a role chain")?;
     }
-    add_session_policies(&mut session, params)?;
-    let transitive = params.strings("TransitiveTagKeys.member");
+    add_session_policies(&mut session, input.policy.as_deref(), input.policy_arns.take())?;
+    let transitive = input.transitive_tag_keys.as_deref().unwrap_or_default();
     validate::length("transitiveTagKeys", transitive.len(), 0..=casemate_aws_wire::limits::TAGS)?;
-    for (key, value) in add_tags(Tags::new(), &params.tags("Tags.member")?)? {
+    for (key, value) in tag_map(input.tags.as_deref().unwrap_or_default())? {
         let unique = !session.tags.keys().any(|other| same_key(other, &key));
         validate::require("tags", unique, "not repeat a key or replace a transitive tag")?;
         if transitive.iter().any(|other| same_key(other, &key)) {
@@ -190,13 +216,15 @@ fn requested_session(call: &Call<'_>, params: &Params) -> Result<Session> {
     Ok(session)
 }
 
-pub(crate) fn add_session_policies(session: &mut Session, params: &Params) -> Result<()> {
-    if let Some(document) = params.get("Policy") {
+pub(crate) fn add_session_policies(
+    session: &mut Session,
+    policy: Option<&str>,
+    arns: Option<Vec<PolicyArn>>,
+) -> Result<()> {
+    if let Some(document) = policy {
         session.policy = Some(check_document(document, PolicyKind::Identity, SESSION_POLICY_SIZE)?);
     }
-    for descriptor in params.structures("PolicyArns.member") {
-        session.policy_arns.push(descriptor.required("arn")?.into());
-    }
+    session.policy_arns.extend(arns.into_iter().flatten().map(|descriptor| descriptor.arn));
     validate::length("policyArns", session.policy_arns.len(), 0..=10)
 }
 
@@ -216,17 +244,17 @@ pub(crate) fn session_context(key: &str, role: &Entity, session: &Session) -> Ve
 /// A role that does not exist is denied like one that does not trust the caller.
 fn authorize<'a>(
     call: &Call<'_>,
-    params: &Params,
+    arn: &str,
+    external_id: Option<&str>,
     role: Option<&'a Entity>,
     session: &Session,
 ) -> Result<&'a Entity> {
-    let arn = params.required("RoleArn")?;
     let Some(role @ Entity { trust_policy: Some(document), .. }) = role else {
         return Err(call.deny("sts:AssumeRole", arn, Denial::NOT_SHARED));
     };
     let trust = Policy::parse(document, PolicyKind::Trust).map_err(Error::internal)?;
     let context = |key: &str| match key {
-        "sts:externalid" => Vec::from_iter(params.get("ExternalId").map(str::to_owned)),
+        "sts:externalid" => Vec::from_iter(external_id.map(str::to_owned)),
         _ => session_context(key, role, session),
     };
     let actions = [

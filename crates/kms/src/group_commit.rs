@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use casemate_aws_wire::{Error, Result};
 use casemate_database::{Database, Record as _, Transaction};
+use casemate_events::PendingEvent;
 use tokio::sync::oneshot;
 
 use crate::errors::invalid_store_state;
@@ -43,7 +44,7 @@ impl Write {
     }
 }
 
-type Queued = (Write, oneshot::Sender<Result<()>>);
+type Queued = (Write, Vec<PendingEvent>, oneshot::Sender<Result<()>>);
 
 #[derive(Clone)]
 pub(crate) struct GroupCommit {
@@ -61,8 +62,8 @@ impl GroupCommit {
         self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns once `write` is durable.
-    pub(crate) async fn write(&self, write: Write) -> Result<()> {
+    /// Returns once `write` and its `events` are durable.
+    pub(crate) async fn write(&self, write: Write, events: Vec<PendingEvent>) -> Result<()> {
         let (sender, outcome) = oneshot::channel();
         let account = write.lock_name().to_owned();
         {
@@ -71,7 +72,7 @@ impl GroupCommit {
             if queue.is_empty() {
                 tokio::spawn(self.clone().flush(account));
             }
-            queue.push((write, sender));
+            queue.push((write, events, sender));
         }
         outcome.await.map_err(Error::internal)?
     }
@@ -82,24 +83,27 @@ impl GroupCommit {
         let group = self.queues().remove(&account).unwrap_or_default();
         let outcome = match begun {
             Ok(tx) => match apply_all(tx, &group).await {
-                Ok(tx) => tx.commit().await,
+                Ok(tx) => {
+                    let events = group.iter().flat_map(|(_, events, _)| events);
+                    PendingEvent::commit(tx, &Vec::from_iter(events.cloned())).await
+                }
                 Err(_) => return self.commit_singly(&account, group).await,
             },
             Err(error) => Err(error),
         };
         let outcome = outcome.map_err(Error::from);
-        for (_, sender) in group {
+        for (.., sender) in group {
             drop(sender.send(outcome.clone()));
         }
     }
 
     /// One refused write must not fail the rest of its group.
     async fn commit_singly(&self, account: &str, group: Vec<Queued>) {
-        for (write, sender) in group {
+        for (write, events, sender) in group {
             let commit = async {
                 let mut tx = self.database.begin_for(account).await?;
                 write.apply(&mut tx).await?;
-                Ok(tx.commit().await?)
+                Ok(PendingEvent::commit(tx, &events).await?)
             };
             drop(sender.send(commit.await));
         }
@@ -107,7 +111,7 @@ impl GroupCommit {
 }
 
 async fn apply_all(mut tx: Transaction, group: &[Queued]) -> Result<Transaction> {
-    for (write, _) in group {
+    for (write, ..) in group {
         write.apply(&mut tx).await?;
     }
     Ok(tx)

@@ -1,8 +1,9 @@
 //! Creating key material so that a crash leaves no orphan: its disposal is recorded first, and
 //! cancelled in the transaction that stores the key (`storage::adopt`).
 
-use casemate_aws_wire::{Error, Result, ids, now_millis};
+use casemate_aws_wire::{Code, Error, Result, ids, now_millis};
 use casemate_crypto::digest::sha256;
+use casemate_database::Transaction;
 use casemate_sdk::{AttributeType, Attributes, Client};
 
 use crate::errors::{ensure, invalid_state, limit_exceeded};
@@ -28,7 +29,7 @@ impl Kms {
     ) -> Result<Material> {
         let (id, due) = (ids::hex("kms-", 32), now_millis() + ADOPTION_MILLIS);
         let disposal = Disposal { id: id.clone(), location: location.clone(), due, started: false };
-        self.group_commit.write(Write::Disposal(disposal)).await?;
+        self.group_commit.write(Write::Disposal(disposal), Vec::new()).await?;
         let template = template.id(id.as_bytes());
         let created = self.hsms.call(&location, move |client| create(client, template)).await?;
         let reference = created.key.reference();
@@ -73,43 +74,51 @@ impl Kms {
         result
     }
 
-    /// Makes new material current in every region. Earlier material stays for decryption.
-    pub(crate) async fn rotate(&self, key: &Key, kind: RotationType) -> Result<()> {
+    /// The material for a rotation, unless the key's owner imports it.
+    pub(crate) async fn next_material(
+        &self,
+        key: &Key,
+        kind: RotationType,
+    ) -> Result<Option<Material>> {
         check_rotation(key, kind)?;
-        let generated = match key.origin {
-            Origin::External => None,
-            _ => Some(self.generate_material(key).await?),
-        };
-        let mut tx = self.database.begin_for(&key.account).await?;
-        let mut key = storage::reload(&mut tx, key).await?;
-        check_rotation(&key, kind)?;
-        let material = if let Some(material) = generated {
-            storage::adopt(&mut tx, &material).await?;
-            material
-        } else {
-            let ready = |key: &Key| key.pending_material.as_ref().is_some_and(Material::is_usable);
-            let everywhere =
-                ready(&key) && storage::related(&mut tx, &key).await?.iter().all(ready);
-            key.pending_material.take().filter(|_| everywhere).ok_or_else(|| {
-                let arn = key.arn();
-                invalid_state(format!(
-                    "No available key material pending rotation for the key: {arn}."
-                ))
-            })?
-        };
-        key.materials.push(Material { rotated: Some((now_millis(), kind)), ..material });
-        if kind == RotationType::Automatic {
-            key.rotation = key.rotation.map(|it| Rotation::starting_now(it.period_days));
+        match key.origin {
+            Origin::External => Ok(None),
+            _ => self.generate_material(key).await.map(Some),
         }
-        storage::save_shared(&mut tx, &mut key).await?;
-        Ok(tx.commit().await?)
     }
+}
+
+/// Makes new material current in every region. Earlier material stays for decryption.
+pub(crate) async fn rotate(
+    tx: &mut Transaction,
+    key: &Key,
+    generated: Option<Material>,
+    kind: RotationType,
+) -> Result<()> {
+    let mut key = storage::reload(tx, key).await?;
+    check_rotation(&key, kind)?;
+    let material = if let Some(material) = generated {
+        storage::adopt(tx, &material).await?;
+        material
+    } else {
+        let ready = |key: &Key| key.pending_material.as_ref().is_some_and(Material::is_usable);
+        let everywhere = ready(&key) && storage::related(tx, &key).await?.iter().all(ready);
+        key.pending_material.take().filter(|_| everywhere).ok_or_else(|| {
+            let arn = key.arn();
+            invalid_state(format!("No available key material pending rotation for the key: {arn}."))
+        })?
+    };
+    key.materials.push(Material { rotated: Some((now_millis(), kind)), ..material });
+    if kind == RotationType::Automatic {
+        key.rotation = key.rotation.map(|it| Rotation::starting_now(it.period_days));
+    }
+    storage::save_shared(tx, &mut key).await
 }
 
 fn check_rotation(key: &Key, kind: RotationType) -> Result<()> {
     key.require_enabled()?;
     let due_within = |millis| key.next_rotation().is_some_and(|next| next <= now_millis() + millis);
-    let conflict = |message| Error::new("ConflictException", message);
+    let conflict = |message| Error::new(Code::ConflictException, message);
     if kind == RotationType::Automatic {
         return ensure(due_within(0), || conflict("The rotation is no longer due."));
     }

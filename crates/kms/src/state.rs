@@ -166,20 +166,6 @@ impl Kms {
         Ok(key.state())
     }
 
-    /// Applies `change` to the stored key in one transaction, and returns the result.
-    pub(crate) async fn update(
-        &self,
-        key: &Key,
-        change: impl FnOnce(&mut Key) -> Result<()>,
-    ) -> Result<Key> {
-        let mut tx = self.database.begin_for(&key.account).await?;
-        let mut key = storage::reload(&mut tx, key).await?;
-        change(&mut key)?;
-        storage::save_shared(&mut tx, &mut key).await?;
-        tx.commit().await?;
-        Ok(key)
-    }
-
     pub(crate) fn unsaved_uses(&self) -> MutexGuard<'_, BTreeMap<String, LastUse>> {
         self.unsaved_uses.lock().unwrap_or_else(PoisonError::into_inner)
     }

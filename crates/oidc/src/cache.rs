@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{Code, Error, Result};
 use tokio::sync::watch;
 
 use crate::limits::{FRESH_SECONDS, RETRY_SECONDS, USABLE_SECONDS};
@@ -103,5 +103,5 @@ impl<T: Send + Sync + 'static> Cache<T> {
 pub(crate) fn unreachable_issuer() -> Error {
     let message =
         "No usable answer came from the identity provider. The operator's log has the cause.";
-    Error::new("IDPCommunicationError", message)
+    Error::new(Code::IDPCommunicationError, message)
 }

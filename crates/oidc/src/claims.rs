@@ -1,6 +1,6 @@
 //! What a token says.
 
-use casemate_aws_wire::{Error, Result, Timestamp};
+use casemate_aws_wire::{Code, Error, Result, Timestamp};
 use serde_json::{Map, Value};
 
 use crate::invalid_token;
@@ -72,7 +72,7 @@ impl Claims {
                 "Token expired: current date/time {now} must be before the expiration date/time \
                  {expires}"
             );
-            return Err(Error::new("ExpiredTokenException", message));
+            return Err(Error::new(Code::ExpiredTokenException, message));
         }
         match self.time("nbf")?.max(self.time("iat")?) {
             Some(start) if start > now + CLOCK_SKEW_SECONDS => Err(invalid_token(format!(

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{Code, Error, Result};
 use casemate_crypto::digest::sha256;
 use form_urlencoded::{Serializer, byte_serialize};
 use reqwest::Url;
@@ -111,7 +111,7 @@ impl CodeFlow {
             Ok(Some(token)) => Ok(token),
             Ok(None) => {
                 let message = "The identity provider no longer accepts this sign-in. Try again.";
-                Err(Error::new("IDPRejectedClaim", message).with_status(403))
+                Err(Error::new(Code::IDPRejectedClaim, message).with_status(403))
             }
             Err(error) => {
                 tracing::warn!(issuer = self.issuer, error, "cannot redeem an authorization code");

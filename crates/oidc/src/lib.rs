@@ -21,7 +21,7 @@ pub mod limits;
 mod tests;
 mod token;
 
-use casemate_aws_wire::Error;
+use casemate_aws_wire::{Code, Error};
 pub use claims::Claims;
 pub use code_flow::{Attempt, CodeFlow};
 pub use config::{IssuerConfig, issuer_name};
@@ -29,7 +29,7 @@ pub use issuers::{Issuer, Issuers};
 
 /// The error for a token that is malformed, forged or meant for somebody else.
 pub fn invalid_token(message: impl Into<String>) -> Error {
-    Error::new("InvalidIdentityToken", message)
+    Error::new(Code::InvalidIdentityToken, message)
 }
 
 /// The error for an issuer that the operator or the account does not trust.

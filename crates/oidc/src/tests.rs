@@ -87,7 +87,11 @@ fn times_have_five_minutes_of_leeway() {
     ] {
         let claims = merged(json!({ "sub": "me", "exp": 2000 }), &changes);
         let checked = Claims(claims.as_object().unwrap().clone()).check(Timestamp(1_000_000));
-        assert_eq!(checked.map_or_else(|error| error.code, |()| ""), expected, "{changes}");
+        assert_eq!(
+            checked.map_or_else(|error| error.code.as_str(), |()| ""),
+            expected,
+            "{changes}"
+        );
     }
 }
 
@@ -113,7 +117,11 @@ async fn a_document_is_loaded_rarely_and_outlives_a_short_outage() {
         };
         let get = || cache.get(start + Duration::from_secs(second), |held| *held == wanted, load);
         for result in <[_; 2]>::from(tokio::join!(get(), get())) {
-            assert_eq!(result.map(|it| it.is_some()).map_err(|it| it.code), expected, "{second}");
+            assert_eq!(
+                result.map(|it| it.is_some()).map_err(|it| it.code.as_str()),
+                expected,
+                "{second}"
+            );
         }
         assert_eq!(loads.load(Ordering::Relaxed), count, "{second}");
     }

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use casemate_aws_wire::Error;
 use casemate_aws_wire::limits::HEADER_BYTES;
+use casemate_aws_wire::{Code, Error};
 use http::{HeaderValue, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::body::{Body as _, Incoming};
@@ -43,7 +43,7 @@ pub fn response(status: u16, content_type: &'static str, body: impl Into<Bytes>)
 pub async fn read_body(body: Incoming, bytes_max: usize) -> casemate_aws_wire::Result<Bytes> {
     let too_large = || {
         let message = format!("The request body is larger than {bytes_max} bytes.");
-        Error::new("RequestEntityTooLargeException", message).with_status(413)
+        Error::new(Code::RequestEntityTooLargeException, message).with_status(413)
     };
     if body.size_hint().lower() > bytes_max as u64 {
         return Err(too_large());

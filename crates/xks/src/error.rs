@@ -1,5 +1,6 @@
 //! AWS's error names, and which of them an SDK error becomes.
 
+use casemate_aws_wire::Code;
 use casemate_sdk::{Error as SdkError, Refusal};
 use serde_json::json;
 
@@ -9,46 +10,47 @@ const MESSAGE_CHARACTERS_MAX: usize = 511;
 
 /// The caller is not known to be AWS.
 pub fn authentication_failed(message: impl Into<String>) -> Error {
-    Error::new("AuthenticationFailedException", message).with_status(401)
+    Error::new(Code::AuthenticationFailedException, message).with_status(401)
 }
 
 /// No key store has the path.
 #[must_use]
 pub fn invalid_uri_path() -> Error {
-    Error::new("InvalidUriPathException", "No external key store has this path.").with_status(404)
+    Error::new(Code::InvalidUriPathException, "No external key store has this path.")
+        .with_status(404)
 }
 
 /// The request is beyond a limit.
 pub fn unsupported(message: impl Into<String>) -> Error {
-    Error::new("UnsupportedOperationException", message).with_status(501)
+    Error::new(Code::UnsupportedOperationException, message).with_status(501)
 }
 
 /// The cluster did not answer.
 pub fn dependency_timeout(message: impl Into<String>) -> Error {
-    Error::new("DependencyTimeoutException", message).with_status(503)
+    Error::new(Code::DependencyTimeoutException, message).with_status(503)
 }
 
 /// A fault of the proxy or the cluster.
 pub fn internal(message: impl Into<String>) -> Error {
-    Error::new("InternalException", message).with_status(500)
+    Error::new(Code::InternalException, message).with_status(500)
 }
 
 /// The key or the key store is blocked.
 pub fn invalid_state(message: impl Into<String>) -> Error {
-    Error::new("InvalidStateException", message)
+    Error::new(Code::InvalidStateException, message)
 }
 
 pub(crate) fn invalid_ciphertext(message: impl Into<String>) -> Error {
-    Error::new("InvalidCiphertextException", message)
+    Error::new(Code::InvalidCiphertextException, message)
 }
 
 pub(crate) fn invalid_key_usage(message: impl Into<String>) -> Error {
-    Error::new("InvalidKeyUsageException", message)
+    Error::new(Code::InvalidKeyUsageException, message)
 }
 
 pub(crate) fn key_not_found() -> Error {
     let message = "The key store's crypto user owns no AES key with this label.";
-    Error::new("KeyNotFoundException", message).with_status(404)
+    Error::new(Code::KeyNotFoundException, message).with_status(404)
 }
 
 pub(crate) fn from_sdk(error: SdkError) -> Error {
@@ -83,7 +85,9 @@ pub fn encode(error: &Error) -> Vec<u8> {
     let printable = |character| if matches!(character, ' '..='~') { character } else { '?' };
     let message: String =
         error.message.chars().take(MESSAGE_CHARACTERS_MAX).map(printable).collect();
-    json!({ "errorName": error.code, "errorMessage": message }).to_string().into_bytes()
+    json!({ "errorName": error.code.as_str(), "errorMessage": message })
+        .to_string()
+        .into_bytes()
 }
 
 #[cfg(test)]

@@ -29,17 +29,21 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("crates/gateway", &["kmip", "xks", "service", "aws-wire", "sdk", "keyfile", "x509", "crypto"]),
     ("crates/database", &["aws-wire", "crypto"]),
     ("crates/oidc", &["aws-wire", "keyfile", "crypto"]),
-    ("crates/iam", &["oidc", "database", "aws-wire", "keyfile", "crypto"]),
+    ("crates/events", &["database", "aws-wire", "keyfile", "crypto"]),
+    ("crates/iam", &["events", "oidc", "database", "aws-wire", "crypto"]),
     (
         "crates/control-plane",
         &["iam", "database", "aws-wire", "local", "sdk", "keyfile", "x509", "crypto"],
     ),
-    ("crates/kms", &["iam", "database", "aws-wire", "sdk", "keyfile", "crypto"]),
+    ("crates/kms", &["iam", "events", "database", "aws-wire", "sdk", "keyfile", "crypto"]),
     ("crates/backup", &["database", "aws-wire", "sdk", "keyfile", "crypto"]),
+    ("crates/trail", &["backup", "iam", "events", "database", "aws-wire", "crypto"]),
     ("crates/console", &["iam", "oidc", "database", "aws-wire", "crypto"]),
     (
         "crates/cloud",
         &[
+            "trail",
+            "events",
             "backup",
             "console",
             "kms",

@@ -4,6 +4,7 @@ mod config;
 mod events;
 mod hedging;
 mod s3;
+mod trail;
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! `account`. Results are JSON.
 
 use casemate_aws_wire::{Timestamp, ids};
-use casemate_iam::{Activity, Credentials, Iam};
+use casemate_iam::{Credentials, Iam};
 use serde_json::{Value, json};
 
 use super::arguments::Configured;
@@ -54,8 +54,9 @@ impl Action {
         match self {
             Self::Create { name, account_id } => {
                 let id = account_id.unwrap_or_else(ids::account);
-                iam.create_account(&id, &name).await?;
-                issue_root_credentials(iam, &id, "CreateAccount").await
+                let credentials = Credentials::generate();
+                iam.create_account(&id, &name, &credentials).await?;
+                Ok(root_credentials(&id, &credentials))
             }
             Self::List => {
                 let accounts = iam.accounts().await?.into_iter().map(|account| {
@@ -65,29 +66,22 @@ impl Action {
                 Ok(accounts.collect())
             }
             Self::ResetRoot { account_id } => {
-                issue_root_credentials(iam, &account_id, "ResetRoot").await
+                let credentials = Credentials::generate();
+                iam.set_root_credentials(&account_id, &credentials).await?;
+                Ok(root_credentials(&account_id, &credentials))
             }
             Self::RegisterService { access_key_id, service } => {
-                let account = iam.register_service(&access_key_id, service.as_deref()).await?;
-                let details = json!({ "accessKeyId": access_key_id, "service": service });
-                Activity::operator("RegisterService").account(&account).details(details).record();
+                iam.register_service(&access_key_id, service.as_deref()).await?;
                 Ok(json!({ "AccessKeyId": access_key_id, "Service": service }))
             }
         }
     }
 }
 
-async fn issue_root_credentials(iam: &Iam, account: &str, event: &str) -> Result<Value> {
-    let credentials = Credentials::generate();
-    iam.set_root_credentials(account, &credentials).await?;
-    Activity::operator(event)
-        .account(account)
-        .resource(&format!("arn:aws:iam::{account}:root"))
-        .details(json!({ "accessKeyId": credentials.access_key_id }))
-        .record();
-    Ok(json!({
+fn root_credentials(account: &str, credentials: &Credentials) -> Value {
+    json!({
         "Account": account,
         "AccessKeyId": credentials.access_key_id,
         "SecretAccessKey": credentials.expose_secret(),
-    }))
+    })
 }

@@ -1,10 +1,11 @@
-//! Records every command in the installation's event log, before it runs and when it ends. It
-//! reads the command line, so a new command needs no code of its own.
+//! Records every command but `status` in the installation's event log, before it runs and when it
+//! ends. It reads the command line, so a new command needs no code of its own.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use casemate_iam::{Activity, EventLog};
+use casemate_events::EventLog;
+use casemate_iam::Activity;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _};
 use serde_json::{Map, Value, json};
@@ -105,6 +106,10 @@ impl Invocation {
 pub(super) fn record(run: impl FnOnce() -> Result<ExitCode>) -> Result<ExitCode> {
     let definition = Command::command();
     let invocation = Invocation::read(&definition, &definition.clone().get_matches());
+    // Monitors poll it, and each run would add a file to the backup store and to the trail.
+    if invocation.name == "Status" {
+        return run();
+    }
     let activity = Activity::operator(&invocation.name);
     if invocation.open_log() {
         activity.clone().details(invocation.details("started")).record();

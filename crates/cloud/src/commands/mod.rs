@@ -22,6 +22,7 @@ mod restore;
 mod rotate;
 mod serve;
 mod status;
+mod verify_trail;
 
 use std::process::ExitCode;
 
@@ -68,6 +69,8 @@ pub(crate) enum Command {
     BackupStore(Configured<backup_store::Action>),
     /// Back up all clusters; dump the database first
     Backup(backup::Backup),
+    /// Check the trail's signatures, and name each changed, missing or inserted file
+    VerifyTrail(verify_trail::VerifyTrail),
     /// List KMS keys that only the database or only a cluster holds
     CheckKeys(ConfigFile),
     /// List the database's records that are not authentic
@@ -119,6 +122,7 @@ impl Command {
             Self::RemoveDrill(remove) => remove.run()?,
             Self::BackupStore(store) => store.run()?,
             Self::Backup(backup) => backup.run()?,
+            Self::VerifyTrail(verify) => verify.run()?,
             Self::CheckKeys(config) => check_keys::run(&config.path)?,
             Self::CheckRecords(check) => check.run()?,
             Self::Recover(recover) => recover.run()?,

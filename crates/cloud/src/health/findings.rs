@@ -261,6 +261,21 @@ fn events(seen: &Observation, found: &mut Findings) {
         let action = "Tell those who rely on the event log. The history may still have them.";
         found.add(Severity::Warning, summary, None, action);
     }
+    if let Some(cause) = &events.relay_failure {
+        let action = "Check the database and the disk of the events directory.";
+        found.add(Severity::Warning, "Changes do not reach the event log.", Some(cause), action);
+    }
+    if let Some(trail) = &events.trail {
+        if let Some(cause) = trail.failure() {
+            let action = "Check the store that `trail.url` names, and the first service cluster.";
+            found.add(Severity::Warning, "The trail is not up to date.", Some(cause), action);
+        }
+        if trail.delivery.dropped > 0 {
+            let summary = format!("The trail lacks {} events.", trail.delivery.dropped);
+            let action = "Tell those who rely on the trail. The backup store has the events.";
+            found.add(Severity::Warning, summary, None, action);
+        }
+    }
     let archive = &events.archive;
     let unshipped = archive.unshipped_since.filter(|_| events.ships).map(|since| seen.age(since));
     if archive.failure.is_some() || unshipped.is_some_and(|age| age > UNSHIPPED_SECONDS) {

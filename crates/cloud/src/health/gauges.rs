@@ -181,6 +181,13 @@ fn events(seen: &Observation, out: &mut Output<'_>) -> Result {
     let unshipped = archive.unshipped_since.filter(|_| events.ships);
     let age = unshipped.map_or(0, |since| seen.age(since));
     out.gauge("event_log_unshipped_seconds", "How long a file has waited to be shipped", age)?;
+    if let Some(trail) = &events.trail {
+        out.gauge(
+            "trail_up",
+            "Whether events are delivered and signed",
+            trail.failure().is_none(),
+        )?;
+    }
     out.counter("events_dropped", "Events that the log lacks", events.log.dropped)?;
     out.counter("history_events_dropped", "Events that the history lacks", events.history_dropped)
 }

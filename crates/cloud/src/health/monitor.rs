@@ -9,7 +9,7 @@ use casemate_aws_wire::Timestamp;
 use casemate_control_plane::model::Cluster;
 use casemate_control_plane::{Failure, Installation};
 use casemate_database::Database;
-use casemate_iam::DiskSpace;
+use casemate_events::DiskSpace;
 use casemate_kms::Kms;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use casemate_control_plane::copies::Recovered;
 use casemate_control_plane::driver::HostReport;
 use casemate_control_plane::{Obstacle, Remedy};
-use casemate_iam::{ArchiveState, DiskSpace, EventLogState};
+use casemate_events::{ArchiveState, DiskSpace, EventLogState};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -146,6 +146,10 @@ pub(crate) struct Events {
     pub(crate) max_bytes: u64,
     pub(crate) refuses_when_full: bool,
     pub(crate) history_dropped: u64,
+    /// Why the events of changes stay in the database.
+    pub(crate) relay_failure: Option<String>,
+    /// Absent without `[trail]`.
+    pub(crate) trail: Option<casemate_trail::TrailState>,
 }
 
 impl Stream {

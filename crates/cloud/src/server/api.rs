@@ -8,7 +8,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use casemate_aws_wire::limits::BODY_BYTES;
 use casemate_aws_wire::sigv4::Signature;
-use casemate_aws_wire::{Error, Input, Output, Protocol, Result};
+use casemate_aws_wire::{Code, Error, Input, Output, Protocol, Result};
 use casemate_control_plane::ApiSettings;
 use casemate_iam::{Call, Federation, Gateway, Iam, Origin, RateLimiter, ServiceInfo};
 use casemate_service::http::read_body;
@@ -174,7 +174,7 @@ impl Api {
         origin: &Origin<'_>,
         started: Instant,
     ) -> Response {
-        let code = result.as_ref().map_or_else(|error| error.code, |_| "OK");
+        let code = result.as_ref().map_or_else(|error| error.code.as_str(), |_| "OK");
         self.metrics.observe(route.service.name, code, started.elapsed());
         route.respond(result, &origin.request_id)
     }
@@ -189,16 +189,19 @@ impl Api {
         self.gateway.check_health()?;
         let (operation, input) = route.operation(body)?;
         let caller = self.iam.authenticate(signature, route.request, body, origin).await;
-        let caller = caller.inspect_err(|error| {
-            if self.rejections.admit(&origin.source_ip.to_string()).is_ok() {
-                self.gateway.events().record_rejection(signature, &operation, origin, error);
-            }
-        })?;
+        if let Err(error) = &caller
+            && self.rejections.admit(&origin.source_ip.to_string()).is_ok()
+        {
+            let operation = (&*operation, self.gateway.effect(route.service.name, &operation));
+            let events = self.gateway.events();
+            Box::pin(events.record_rejection(&self.iam, signature, operation, origin, error)).await;
+        }
+        let caller = caller?;
         let (service, region) = (route.service.name, signature.region());
         // Clients sign for these global services in us-east-1, wherever they are.
         if !["iam", "sts"].contains(&service) && !self.settings.serves(region) {
             let message = format!("This installation does not serve the region {region}.");
-            return Err(Error::new("InvalidSignatureException", message));
+            return Err(Error::new(Code::InvalidSignatureException, message));
         }
         self.gateway.call(service, &Call::new(&operation, region, &caller, origin, input)).await
     }

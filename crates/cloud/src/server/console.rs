@@ -8,7 +8,7 @@ use casemate_aws_wire::Result;
 use casemate_aws_wire::limits::BODY_BYTES;
 use casemate_console::{Console, Services, Sessions};
 use casemate_control_plane::ApiSettings;
-use casemate_iam::{Call, EventLog, Federation, Gateway, Origin, Reply};
+use casemate_iam::{Call, CallLog, Federation, Gateway, Origin, Reply};
 use casemate_service::http::read_body;
 use http::header::{ACCEPT, AUTHORIZATION, HeaderValue, LOCATION};
 use http_body_util::Full;
@@ -31,7 +31,7 @@ impl Services for GatewayServices {
         Box::pin(async move {
             let started = Instant::now();
             let result = self.gateway.call(service, call).await;
-            let code = result.as_ref().map_or_else(|error| error.code, |_| "OK");
+            let code = result.as_ref().map_or_else(|error| error.code.as_str(), |_| "OK");
             self.metrics.observe(service, code, started.elapsed());
             result
         })
@@ -41,7 +41,7 @@ impl Services for GatewayServices {
         self.gateway.check_health()
     }
 
-    fn events(&self) -> &EventLog {
+    fn events(&self) -> &CallLog {
         self.gateway.events()
     }
 

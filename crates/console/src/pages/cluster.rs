@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use askama::Template;
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{Code, Error, Result};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -207,7 +207,7 @@ pub(super) async fn show(cx: &Context<'_>, id: &str) -> Result<Content> {
 pub(super) async fn csr(cx: &Context<'_>, id: &str) -> Result<Response> {
     let csr = describe(cx, id).await?.cluster.certificates.cluster_csr;
     let message = "A cluster has a CSR only from its first HSM's start until it is initialized.";
-    let csr = csr.ok_or_else(|| Error::new("NotFound", message))?;
+    let csr = csr.ok_or_else(|| Error::new(Code::NotFound, message))?;
     let name = format!("attachment; filename=\"{id}.csr\"");
     Ok(response::with_header(
         response::new(200, "application/pkcs10", csr),

@@ -1,7 +1,7 @@
 //! The account's event history.
 
 use askama::Template;
-use casemate_aws_wire::Result;
+use casemate_aws_wire::{Code, Result};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -80,7 +80,8 @@ impl Event {
 
     fn is_denied(&self) -> bool {
         let code = self.text("/errorCode");
-        code.starts_with("AccessDenied") || code == "UnauthorizedOperation"
+        code.starts_with(Code::AccessDenied.as_str())
+            || code == Code::UnauthorizedOperation.as_str()
     }
 
     fn record(&self) -> String {

@@ -1,11 +1,12 @@
 //! Ownership and authorization of clusters and backups.
 
-use casemate_aws_wire::{Result, Tags};
+use casemate_aws_wire::{Output, Result, Tags};
 use casemate_database::{Database, Record, Transaction};
 use casemate_iam::Call;
 use casemate_iam::policy::{Access, tag_context};
 
 use super::input::{check_id, not_found};
+use super::output::Shape;
 use super::sharing;
 use crate::model::{Backup, Cluster, regional_scope};
 
@@ -99,18 +100,28 @@ pub(super) async fn begin_authorized<R: Resource>(
     Ok(database.begin_for(&call.caller.account).await?)
 }
 
-/// Authorizes the call on a record and changes it atomically.
+/// Authorizes the call on a record and changes it atomically. `change` returns the call's result.
 pub(super) async fn modify<R: Resource>(
     database: &Database,
     call: &Call<'_>,
     id: &str,
     request_tags: &Tags,
-    change: impl FnOnce(&mut R) -> Result<()>,
-) -> Result<R> {
+    change: impl FnOnce(&mut R) -> Result<Shape>,
+) -> Result<Output> {
     let mut transaction = begin_authorized::<R>(database, call, id, request_tags).await?;
     let mut record = owned(call, id, transaction.get(id).await?, request_tags)?;
-    change(&mut record)?;
+    let result = change(&mut record)?;
     transaction.put(&record).await?;
-    transaction.commit().await?;
-    Ok(record)
+    commit(call, transaction, result).await
+}
+
+/// Commits a change with an event that shows its `result`, and replies with that.
+pub(super) async fn commit(
+    call: &Call<'_>,
+    transaction: Transaction,
+    result: Shape,
+) -> Result<Output> {
+    call.record_result(&result);
+    call.commit(transaction).await?;
+    call.reply(&result)
 }

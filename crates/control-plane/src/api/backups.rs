@@ -4,7 +4,9 @@ use casemate_aws_wire::{Output, PageRequest, Result, ids};
 use casemate_iam::Call;
 use serde_json::json;
 
-use super::access::{NO_TAGS, authorize, begin_authorized, modify, owned, scope};
+use super::access::{
+    NO_TAGS, Resource as _, authorize, begin_authorized, commit, modify, owned, scope,
+};
 use super::input::{self, Describe, Filter, Tag, invalid, require_state, wire_name};
 use super::output::{self, Shape};
 use super::{CloudHsm, sharing};
@@ -37,8 +39,11 @@ casemate_aws_wire::input! {
 }
 
 impl CloudHsm {
-    pub(super) async fn describe_backups(&self, call: &Call<'_>) -> Result<Output> {
-        let request: Describe = call.read()?;
+    pub(super) async fn describe_backups(
+        &self,
+        call: &Call<'_>,
+        request: Describe,
+    ) -> Result<Output> {
         authorize(call, call.operation, "*", NO_TAGS, NO_TAGS)?;
         let page = PageRequest::new(request.next_token.as_deref(), request.max_results, 50)?;
         let (shared, own);
@@ -73,8 +78,12 @@ impl CloudHsm {
         ))
     }
 
-    pub(super) async fn copy_backup(&self, call: &Call<'_>) -> Result<Output> {
-        let CopyToRegion { backup_id, destination_region: region, tag_list } = call.read()?;
+    pub(super) async fn copy_backup(
+        &self,
+        call: &Call<'_>,
+        request: CopyToRegion,
+    ) -> Result<Output> {
+        let CopyToRegion { backup_id, destination_region: region, tag_list } = request;
         let tags = input::tag_map(tag_list.as_deref())?;
         let mut transaction =
             begin_authorized::<Backup>(&self.database, call, &backup_id, &tags).await?;
@@ -112,20 +121,23 @@ impl CloudHsm {
             ..source
         };
         transaction.put(&copy).await?;
-        transaction.commit().await?;
-        call.reply(
-            &result.with("CreateTimestamp", Shape::time(copy.created)).named("DestinationBackup"),
-        )
+        call.record_resource(&Backup::arn(&copy.region, &copy.account, &copy.id));
+        let result = result.with("CreateTimestamp", Shape::time(copy.created));
+        commit(call, transaction, result.named("DestinationBackup")).await
     }
 
-    pub(super) async fn modify_backup(&self, call: &Call<'_>) -> Result<Output> {
-        let Attributes { backup_id, never_expires } = call.read()?;
+    pub(super) async fn modify_backup(
+        &self,
+        call: &Call<'_>,
+        request: Attributes,
+    ) -> Result<Output> {
+        let Attributes { backup_id, never_expires } = request;
         let change = |backup: &mut Backup| backup.never_expires = never_expires;
         self.change_backup(call, &backup_id, BackupState::Ready, change).await
     }
 
-    pub(super) async fn delete_backup(&self, call: &Call<'_>) -> Result<Output> {
-        let Target { backup_id } = call.read()?;
+    pub(super) async fn delete_backup(&self, call: &Call<'_>, request: Target) -> Result<Output> {
+        let Target { backup_id } = request;
         // A slow clock must not shorten the waiting period.
         let now = call.origin.time.0 + self.probes.clock_lag().await?;
         let change = |backup: &mut Backup| {
@@ -135,8 +147,8 @@ impl CloudHsm {
         self.change_backup(call, &backup_id, BackupState::Ready, change).await
     }
 
-    pub(super) async fn restore_backup(&self, call: &Call<'_>) -> Result<Output> {
-        let Target { backup_id } = call.read()?;
+    pub(super) async fn restore_backup(&self, call: &Call<'_>, request: Target) -> Result<Output> {
+        let Target { backup_id } = request;
         let change =
             |backup: &mut Backup| (backup.state, backup.delete_at) = (BackupState::Ready, None);
         self.change_backup(call, &backup_id, BackupState::PendingDeletion, change).await
@@ -150,9 +162,10 @@ impl CloudHsm {
         change: impl FnOnce(&mut Backup),
     ) -> Result<Output> {
         let checked = |backup: &mut Backup| {
-            require_state(backup_id, backup.state, &[required]).map(|()| change(backup))
+            require_state(backup_id, backup.state, &[required])?;
+            change(backup);
+            Ok(output::backup(backup).named("Backup"))
         };
-        let backup = modify(&self.database, call, backup_id, NO_TAGS, checked).await?;
-        call.reply(&output::backup(&backup).named("Backup"))
+        modify(&self.database, call, backup_id, NO_TAGS, checked).await
     }
 }

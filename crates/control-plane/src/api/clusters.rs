@@ -7,7 +7,7 @@ use casemate_database::{Record as _, Transaction};
 use casemate_iam::Call;
 use serde_json::json;
 
-use super::access::{NO_TAGS, authorize, modify, scope};
+use super::access::{NO_TAGS, Resource as _, authorize, commit, modify, scope};
 use super::input::{
     self, Describe, Filter, RetentionPolicy, Tag, invalid, require_state, wire_name,
 };
@@ -107,8 +107,7 @@ fn inherit(cluster: Cluster, backup: Backup, mode: Option<Mode>) -> Result<Clust
 }
 
 impl CloudHsm {
-    pub(super) async fn create_cluster(&self, call: &Call<'_>) -> Result<Output> {
-        let request: Create = call.read()?;
+    pub(super) async fn create_cluster(&self, call: &Call<'_>, request: Create) -> Result<Output> {
         let tags = input::tag_map(request.tag_list.as_deref())?;
         authorize(call, call.operation, "*", NO_TAGS, &tags)?;
         if !tags.is_empty() {
@@ -157,13 +156,16 @@ impl CloudHsm {
         input::check_quota("clusters per account and region", used, self.settings.quotas.clusters)?;
         transaction.put(&group).await?;
         transaction.put(&cluster).await?;
-        transaction.commit().await?;
-        call.record_response(&json!({ "cluster": { "clusterId": cluster.id } }));
-        call.reply(&output::cluster(&cluster).named("Cluster"))
+        call.record_resource(&Cluster::arn(&cluster.region, &cluster.account, &cluster.id));
+        call.record_response_for_owners(&json!({ "cluster": { "clusterId": cluster.id } }));
+        commit(call, transaction, output::cluster(&cluster).named("Cluster")).await
     }
 
-    pub(super) async fn describe_clusters(&self, call: &Call<'_>) -> Result<Output> {
-        let request: Describe = call.read()?;
+    pub(super) async fn describe_clusters(
+        &self,
+        call: &Call<'_>,
+        request: Describe,
+    ) -> Result<Output> {
         authorize(call, call.operation, "*", NO_TAGS, NO_TAGS)?;
         let page = PageRequest::new(request.next_token.as_deref(), request.max_results, 25)?;
         let mut clusters = request.filter(self.database.list(&scope(call)).await?, FILTERS)?;
@@ -173,8 +175,8 @@ impl CloudHsm {
         call.reply(&Shape::page("Clusters", clusters.iter().map(output::cluster).collect(), token))
     }
 
-    pub(super) async fn modify_cluster(&self, call: &Call<'_>) -> Result<Output> {
-        let Change { cluster_id, hsm_type, backup_retention_policy } = call.read()?;
+    pub(super) async fn modify_cluster(&self, call: &Call<'_>, request: Change) -> Result<Output> {
+        let Change { cluster_id, hsm_type, backup_retention_policy } = request;
         let change = |cluster: &mut Cluster| {
             require_not_deleted(cluster)?;
             if hsm_type.is_none() && backup_retention_policy.is_none() {
@@ -188,14 +190,13 @@ impl CloudHsm {
             if let Some(policy) = backup_retention_policy {
                 cluster.retention_days = policy.days()?;
             }
-            Ok(())
+            Ok(output::cluster(cluster).named("Cluster"))
         };
-        let cluster = modify(&self.database, call, &cluster_id, NO_TAGS, change).await?;
-        call.reply(&output::cluster(&cluster).named("Cluster"))
+        modify(&self.database, call, &cluster_id, NO_TAGS, change).await
     }
 
-    pub(super) async fn delete_cluster(&self, call: &Call<'_>) -> Result<Output> {
-        let Change { cluster_id, .. } = call.read()?;
+    pub(super) async fn delete_cluster(&self, call: &Call<'_>, request: Change) -> Result<Output> {
+        let Change { cluster_id, .. } = request;
         let delete = |cluster: &mut Cluster| {
             require_not_deleted(cluster)?;
             if !cluster.hsms.is_empty() {
@@ -204,10 +205,9 @@ impl CloudHsm {
             cluster.state = ClusterState::DeleteInProgress;
             cluster.state_message.clear();
             cluster.deleted = Some(call.origin.time.0);
-            Ok(())
+            Ok(output::cluster(cluster).named("Cluster"))
         };
-        let cluster = modify(&self.database, call, &cluster_id, NO_TAGS, delete).await?;
-        call.reply(&output::cluster(&cluster).named("Cluster"))
+        modify(&self.database, call, &cluster_id, NO_TAGS, delete).await
     }
 }
 

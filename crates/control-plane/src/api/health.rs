@@ -83,8 +83,8 @@ fn member(instance: &Instance, observation: &Observation, status: Option<&Status
 }
 
 impl CloudHsm {
-    pub(super) async fn describe_health(&self, call: &Call<'_>) -> Result<Output> {
-        let Target { cluster_id } = call.read()?;
+    pub(super) async fn describe_health(&self, call: &Call<'_>, request: Target) -> Result<Output> {
+        let Target { cluster_id } = request;
         authorize(call, "DescribeClusters", "*", NO_TAGS, NO_TAGS)?;
         let cluster = self.database.get::<Cluster>(&cluster_id).await?;
         let cluster = cluster.filter(|it| it.scope() == scope(call));

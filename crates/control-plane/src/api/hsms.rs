@@ -3,14 +3,15 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use casemate_aws_wire::{Error, Output, Result, ids};
+use casemate_aws_wire::{Code, Error, Output, Result, ids};
 use casemate_database::Transaction;
 use casemate_iam::Call;
 use serde_json::json;
 
-use super::access::{NO_TAGS, begin_authorized, modify, owned, scope};
+use super::access::{NO_TAGS, begin_authorized, commit, modify, owned, scope};
 use super::clusters::require_not_deleted;
 use super::input::{check_quota, invalid, not_found};
+use super::output::Shape;
 use super::{CloudHsm, output};
 use crate::driver::Vacancy;
 use crate::limits::HSMS_PER_CLUSTER;
@@ -49,7 +50,7 @@ async fn reserve_host(
     let host = host.ok_or_else(|| match wanted {
         Some(address) => invalid(format!("{address} is not a free host in {zone}.")),
         None => Error::new(
-            "CloudHsmServiceException",
+            Code::CloudHsmServiceException,
             HostingError::NoCapacity(zone.into()).to_string(),
         ),
     })?;
@@ -58,8 +59,7 @@ async fn reserve_host(
 }
 
 impl CloudHsm {
-    pub(super) async fn create_hsm(&self, call: &Call<'_>) -> Result<Output> {
-        let request: Create = call.read()?;
+    pub(super) async fn create_hsm(&self, call: &Call<'_>, request: Create) -> Result<Output> {
         let id = &request.cluster_id;
         let vacancies = self.vacancies(call, id).await?;
         let mut transaction =
@@ -100,9 +100,7 @@ impl CloudHsm {
         };
         cluster.hsms.push(hsm.clone());
         transaction.put(&cluster).await?;
-        transaction.commit().await?;
-        call.record_response(&json!({ "hsm": { "hsmId": hsm.id } }));
-        call.reply(&output::hsm(&cluster, &hsm).named("Hsm"))
+        commit(call, transaction, output::hsm(&cluster, &hsm).named("Hsm")).await
     }
 
     /// The free hosts, if there is a pool. They are asked outside a transaction, because that takes time.
@@ -149,15 +147,14 @@ impl CloudHsm {
         })
     }
 
-    pub(super) async fn delete_hsm(&self, call: &Call<'_>) -> Result<Output> {
-        let Delete { cluster_id, hsm_id, eni_id, eni_ip } = call.read()?;
+    pub(super) async fn delete_hsm(&self, call: &Call<'_>, request: Delete) -> Result<Output> {
+        let Delete { cluster_id, hsm_id, eni_id, eni_ip } = request;
         let (wanted, field): (_, fn(&Hsm) -> String) = match (hsm_id, eni_id, eni_ip) {
             (Some(id), None, None) => (id, |hsm| hsm.id.clone()),
             (None, Some(id), None) => (id, |hsm| hsm.eni_id.clone()),
             (None, None, Some(address)) => (address, |hsm| hsm.eni_ip.to_string()),
             _ => return Err(invalid("Specify exactly one of HsmId, EniId and EniIp.")),
         };
-        let mut deleted = String::new();
         let delete = |cluster: &mut Cluster| {
             if cluster.state == ClusterState::InitializeInProgress {
                 return Err(invalid("The cluster is being initialized. Try again afterwards."));
@@ -166,10 +163,8 @@ impl CloudHsm {
                 cluster.hsms.iter_mut().find(|hsm| !wanted.is_empty() && field(hsm) == wanted);
             let hsm = hsm.ok_or_else(|| not_found(&wanted))?;
             hsm.state = HsmState::DeleteInProgress;
-            deleted.clone_from(&hsm.id);
-            Ok(())
+            Ok(Shape::new(json!({ "HsmId": hsm.id })))
         };
-        modify(&self.database, call, &cluster_id, NO_TAGS, delete).await?;
-        call.reply(&json!({ "HsmId": deleted }))
+        modify(&self.database, call, &cluster_id, NO_TAGS, delete).await
     }
 }

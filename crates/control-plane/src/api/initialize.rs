@@ -14,6 +14,7 @@ use super::CloudHsm;
 use super::access::{NO_TAGS, modify, owned};
 use super::clusters::require_not_deleted;
 use super::input::{invalid, require_state};
+use super::output::Shape;
 use crate::model::{Cluster, ClusterState, Custody, HsmState};
 
 // The PEM members stay out of the event: a customer may paste a file with the CA's key.
@@ -100,14 +101,19 @@ fn verify(request: &Initialize, csr: &str, now: Validity) -> Result<(String, Str
 }
 
 impl CloudHsm {
-    pub(super) async fn initialize_cluster(&self, call: &Call<'_>) -> Result<Output> {
-        let request: Initialize = call.read()?;
+    pub(super) async fn initialize_cluster(
+        &self,
+        call: &Call<'_>,
+        request: Initialize,
+    ) -> Result<Output> {
         let id = &request.cluster_id;
         if is_accept_list(&request.signed_cert.0) {
-            let change = |cluster: &mut Cluster| set_first_list(cluster, &request);
-            let cluster = modify(&self.database, call, id, NO_TAGS, change).await?;
-            let message = "The accept list is stored. Create the first HSM.";
-            return call.reply(&json!({ "State": cluster.state, "StateMessage": message }));
+            let change = |cluster: &mut Cluster| {
+                set_first_list(cluster, &request)?;
+                let message = "The accept list is stored. Create the first HSM.";
+                Ok(Shape::new(json!({ "State": cluster.state, "StateMessage": message })))
+            };
+            return modify(&self.database, call, id, NO_TAGS, change).await;
         }
         let checked: Cluster = owned(call, id, self.database.get(id).await?, NO_TAGS)?;
         let now = Validity::at(call.origin.time.seconds().unsigned_abs());
@@ -123,9 +129,8 @@ impl CloudHsm {
             cluster.trust_anchor = Some(anchor);
             cluster.state = ClusterState::InitializeInProgress;
             cluster.state_message = "The cluster certificate is being installed.".into();
-            Ok(())
+            Ok(Shape::new(json!({ "State": cluster.state, "StateMessage": cluster.state_message })))
         };
-        let cluster = modify(&self.database, call, id, NO_TAGS, change).await?;
-        call.reply(&json!({ "State": cluster.state, "StateMessage": cluster.state_message }))
+        modify(&self.database, call, id, NO_TAGS, change).await
     }
 }

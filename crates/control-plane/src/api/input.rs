@@ -3,23 +3,25 @@
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, HashSet};
 
-use casemate_aws_wire::{Error, Member, Node, Path, Result, Tags, add_tags, members, validate};
+use casemate_aws_wire::{
+    Code, Error, Member, Node, Path, Result, Tags, add_tags, members, validate,
+};
 use serde::Serialize;
 
 use crate::model::Mode;
 
 pub(super) fn invalid(message: impl Into<String>) -> Error {
-    Error::new("CloudHsmInvalidRequestException", message)
+    Error::new(Code::CloudHsmInvalidRequestException, message)
 }
 
 pub(super) fn not_found(id: &str) -> Error {
-    Error::new("CloudHsmResourceNotFoundException", format!("The resource {id} was not found."))
+    Error::new(Code::CloudHsmResourceNotFoundException, format!("The resource {id} was not found."))
 }
 
 pub(super) fn check_quota(what: &str, used: usize, quota: usize) -> Result<()> {
     if used >= quota {
         let message = format!("The quota of {quota} {what} is reached.");
-        return Err(Error::new("CloudHsmServiceException", message));
+        return Err(Error::new(Code::CloudHsmServiceException, message));
     }
     Ok(())
 }
@@ -69,7 +71,7 @@ pub(super) fn tag_map(list: Option<&[Tag]>) -> Result<Tags> {
     let list = list.unwrap_or_default();
     let tags: Tags = list.iter().map(|tag| (tag.key.clone(), tag.value.clone())).collect();
     if tags.len() != list.len() {
-        return Err(Error::new("TagException", "A tag key is repeated."));
+        return Err(Error::new(Code::TagException, "A tag key is repeated."));
     }
     add_tags(Tags::new(), &tags)
 }

@@ -9,14 +9,16 @@ mod initialize;
 mod input;
 mod output;
 mod probes;
+#[cfg(test)]
+mod reference;
 mod sharing;
 mod tags;
 
 use std::sync::Arc;
 
-use casemate_aws_wire::{Error, Protocol};
+use casemate_aws_wire::{Code, Protocol, Result};
 use casemate_database::{Database, Sorted, Views};
-use casemate_iam::{Call, Reply, Service, ServiceInfo};
+use casemate_iam::{Call, Effect, Operation, Reply, Service, ServiceInfo};
 
 use self::probes::Probes;
 use crate::driver::Driver;
@@ -25,6 +27,50 @@ use crate::model::Backup;
 use crate::settings::ApiSettings;
 
 const SCOPES_CACHED: usize = 10_000;
+
+type Row = Operation<for<'a> fn(&'a CloudHsm, &'a Call<'a>) -> Reply<'a>>;
+
+/// Each handler is a method of [`CloudHsm`] that takes the call and its typed input.
+macro_rules! operations {
+    ($($name:ident $effect:ident $handler:ident;)*) => {
+        &[$(Row {
+            name: stringify!($name),
+            effect: Effect::$effect,
+            handler: |service, call| Box::pin(async move { service.$handler(call, call.read()?).await }),
+        }),*]
+    };
+}
+
+const OPERATIONS: &[Row] = operations! {
+    CopyBackupToRegion     Write copy_backup;
+    CreateCluster          Write create_cluster;
+    CreateHsm              Write create_hsm;
+    DeleteBackup           Write delete_backup;
+    DeleteCluster          Write delete_cluster;
+    DeleteHsm              Write delete_hsm;
+    DeleteResourcePolicy   Write delete_resource_policy;
+    DescribeBackups        Read  describe_backups;
+    DescribeClusters       Read  describe_clusters;
+    GetResourcePolicy      Read  get_resource_policy;
+    InitializeCluster      Write initialize_cluster;
+    ListTags               Read  list_tags;
+    ModifyBackupAttributes Write modify_backup;
+    ModifyCluster          Write modify_cluster;
+    PutResourcePolicy      Write put_resource_policy;
+    RestoreBackup          Write restore_backup;
+    TagResource            Write tag_resource;
+    UntagResource          Write untag_resource;
+};
+
+/// Operations that AWS lacks.
+const CONSOLE_OPERATIONS: &[Row] = operations! {
+    DescribeClusterHealth Read describe_health;
+};
+
+fn find(name: &str, for_console: bool) -> Result<&'static Row> {
+    let extra = if for_console { CONSOLE_OPERATIONS } else { &[] };
+    Operation::find(OPERATIONS, name).or_else(|_| Operation::find(extra, name))
+}
 
 /// Serves the `cloudhsmv2` API.
 pub struct CloudHsm {
@@ -57,36 +103,22 @@ impl Service for CloudHsm {
             target: "BaldrApiService",
             message_member: "Message",
             error_codes: &[
-                ("InternalFailure", "CloudHsmInternalFailureException"),
-                ("InvalidMarkerException", "CloudHsmInvalidRequestException"),
-                ("LimitExceededException", "CloudHsmResourceLimitExceededException"),
-                ("TagException", "CloudHsmTagException"),
+                (Code::InternalFailure, Code::CloudHsmInternalFailureException),
+                (Code::InvalidMarkerException, Code::CloudHsmInvalidRequestException),
+                (Code::LimitExceededException, Code::CloudHsmResourceLimitExceededException),
+                (Code::TagException, Code::CloudHsmTagException),
             ],
         }
     }
 
+    fn effect(&self, operation: &str) -> Option<Effect> {
+        find(operation, true).ok().map(|row| row.effect)
+    }
+
     fn call<'a>(&'a self, call: &'a Call<'a>) -> Reply<'a> {
-        match call.operation {
-            "CreateCluster" => Box::pin(self.create_cluster(call)),
-            "DescribeClusters" => Box::pin(self.describe_clusters(call)),
-            "ModifyCluster" => Box::pin(self.modify_cluster(call)),
-            "DeleteCluster" => Box::pin(self.delete_cluster(call)),
-            "InitializeCluster" => Box::pin(self.initialize_cluster(call)),
-            "CreateHsm" => Box::pin(self.create_hsm(call)),
-            "DeleteHsm" => Box::pin(self.delete_hsm(call)),
-            "DescribeBackups" => Box::pin(self.describe_backups(call)),
-            "CopyBackupToRegion" => Box::pin(self.copy_backup(call)),
-            "ModifyBackupAttributes" => Box::pin(self.modify_backup(call)),
-            "DeleteBackup" => Box::pin(self.delete_backup(call)),
-            "RestoreBackup" => Box::pin(self.restore_backup(call)),
-            "TagResource" => Box::pin(self.tag_resource(call)),
-            "UntagResource" => Box::pin(self.untag_resource(call)),
-            "ListTags" => Box::pin(self.list_tags(call)),
-            "PutResourcePolicy" => Box::pin(self.put_resource_policy(call)),
-            "GetResourcePolicy" => Box::pin(self.get_resource_policy(call)),
-            "DeleteResourcePolicy" => Box::pin(self.delete_resource_policy(call)),
-            "DescribeClusterHealth" if call.origin.console => Box::pin(self.describe_health(call)),
-            other => Box::pin(std::future::ready(Err(Error::unknown_operation(other)))),
+        match find(call.operation, call.origin.console) {
+            Ok(row) => (row.handler)(self, call),
+            Err(error) => Box::pin(std::future::ready(Err(error))),
         }
     }
 }

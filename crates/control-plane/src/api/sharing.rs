@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use casemate_aws_wire::{Arn, Error, Output, Result, Tags, validate};
+use casemate_aws_wire::{Arn, Code, Error, Output, Result, Tags, validate};
 use casemate_database::Transaction;
 use casemate_iam::policy::{Access, Budget, Denial, Policy, PolicyKind, Principal, ResourcePolicy};
 use casemate_iam::{Call, CallerKind, principals};
@@ -131,7 +131,7 @@ pub(super) async fn restorable(
 /// Gives a denial the code that the API's model has for a shared backup.
 fn as_modelled(error: Error) -> Error {
     match error.code {
-        "AccessDeniedException" => Error { code: "CloudHsmAccessDeniedException", ..error },
+        Code::AccessDeniedException => Error { code: Code::CloudHsmAccessDeniedException, ..error },
         _ => error,
     }
 }
@@ -161,8 +161,11 @@ impl CloudHsm {
         Ok(shared)
     }
 
-    pub(super) async fn put_resource_policy(&self, call: &Call<'_>) -> Result<Output> {
-        let request: Request = call.read()?;
+    pub(super) async fn put_resource_policy(
+        &self,
+        call: &Call<'_>,
+        request: Request,
+    ) -> Result<Output> {
         let id = request.own_backup_id(call)?;
         owned::<Backup>(call, id, self.database.get(id).await?, NO_TAGS)?;
         let document = request.policy.as_deref().unwrap_or_default();
@@ -175,14 +178,17 @@ impl CloudHsm {
         let ids = principals::bind(&self.database, &Vec::from_iter(policy.principals())).await?;
         let change = |backup: &mut Backup| {
             (backup.policy, backup.principal_ids) = (Some(document.into()), ids);
-            require_state(&backup.id, backup.state, &[BackupState::Ready])
+            require_state(&backup.id, backup.state, &[BackupState::Ready])?;
+            Ok(Shape::new(json!({ "ResourceArn": request.resource_arn, "Policy": document })))
         };
-        modify(&self.database, call, id, NO_TAGS, change).await?;
-        call.reply(&json!({ "ResourceArn": request.resource_arn, "Policy": document }))
+        modify(&self.database, call, id, NO_TAGS, change).await
     }
 
-    pub(super) async fn get_resource_policy(&self, call: &Call<'_>) -> Result<Output> {
-        let request: Request = call.read()?;
+    pub(super) async fn get_resource_policy(
+        &self,
+        call: &Call<'_>,
+        request: Request,
+    ) -> Result<Output> {
         let id = request.own_backup_id(call)?;
         let backup: Backup = owned(call, id, self.database.get(id).await?, NO_TAGS)?;
         let deleted = principals::deleted(&self.database, &backup.principal_ids).await?;
@@ -190,14 +196,15 @@ impl CloudHsm {
         call.reply(&Shape::new(json!({ "Policy": policy })))
     }
 
-    pub(super) async fn delete_resource_policy(&self, call: &Call<'_>) -> Result<Output> {
-        let request: Request = call.read()?;
-        let mut removed = None;
+    pub(super) async fn delete_resource_policy(
+        &self,
+        call: &Call<'_>,
+        request: Request,
+    ) -> Result<Output> {
         let change = |backup: &mut Backup| {
-            removed = backup.policy.take();
-            Ok(())
+            let removed = backup.policy.take();
+            Ok(Shape::new(json!({ "ResourceArn": request.resource_arn, "Policy": removed })))
         };
-        modify(&self.database, call, request.own_backup_id(call)?, NO_TAGS, change).await?;
-        call.reply(&Shape::new(json!({ "ResourceArn": request.resource_arn, "Policy": removed })))
+        modify(&self.database, call, request.own_backup_id(call)?, NO_TAGS, change).await
     }
 }

@@ -1,6 +1,6 @@
 //! Tags of clusters and backups.
 
-use casemate_aws_wire::{Error, Output, PageRequest, Result, Tags, add_tags, validate};
+use casemate_aws_wire::{Code, Error, Output, PageRequest, Result, Tags, add_tags, validate};
 use casemate_iam::Call;
 use serde_json::json;
 
@@ -24,15 +24,14 @@ casemate_aws_wire::input! {
 }
 
 impl CloudHsm {
-    pub(super) async fn tag_resource(&self, call: &Call<'_>) -> Result<Output> {
-        let request: Request = call.read()?;
+    pub(super) async fn tag_resource(&self, call: &Call<'_>, request: Request) -> Result<Output> {
         let added = input::tag_map(request.tag_list.as_deref())?;
         validate::length("tagList", added.len(), 1..=50)?;
         let change = |tags: &mut Tags| {
             if added.get(CUSTODY_TAG).is_some_and(|custody| tags.get(CUSTODY_TAG) != Some(custody))
             {
                 let message = format!("The tag {CUSTODY_TAG} takes effect only in CreateCluster.");
-                return Err(Error::new("TagException", message));
+                return Err(Error::new(Code::TagException, message));
             }
             *tags = add_tags(tags.clone(), &added)?;
             Ok(())
@@ -40,8 +39,7 @@ impl CloudHsm {
         self.change_tags(call, &request.resource_id, &added, change).await
     }
 
-    pub(super) async fn untag_resource(&self, call: &Call<'_>) -> Result<Output> {
-        let request: Request = call.read()?;
+    pub(super) async fn untag_resource(&self, call: &Call<'_>, request: Request) -> Result<Output> {
         let keys = request.tag_key_list.into_iter().flatten();
         let removed: Tags = keys.map(|key| (key, String::new())).collect();
         validate::length("tagKeyList", removed.len(), 1..=50)?;
@@ -59,16 +57,15 @@ impl CloudHsm {
         named: &Tags,
         change: impl FnOnce(&mut Tags) -> Result<()>,
     ) -> Result<Output> {
+        let change = |tags: &mut Tags| change(tags).map(|()| Shape::new(json!({})));
         if id.starts_with(Backup::KIND) {
-            modify(&self.database, call, id, named, |it: &mut Backup| change(it.tags())).await?;
+            modify(&self.database, call, id, named, |it: &mut Backup| change(it.tags())).await
         } else {
-            modify(&self.database, call, id, named, |it: &mut Cluster| change(it.tags())).await?;
+            modify(&self.database, call, id, named, |it: &mut Cluster| change(it.tags())).await
         }
-        call.reply(&json!({}))
     }
 
-    pub(super) async fn list_tags(&self, call: &Call<'_>) -> Result<Output> {
-        let request: Request = call.read()?;
+    pub(super) async fn list_tags(&self, call: &Call<'_>, request: Request) -> Result<Output> {
         let id = &request.resource_id;
         let tags = if id.starts_with(Backup::KIND) {
             owned::<Backup>(call, id, self.database.get(id).await?, NO_TAGS)?.tags

@@ -1,12 +1,12 @@
 //! The `Describe` operations.
 
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{Code, Result};
 use serde_json::{Value, json};
 
 use super::listing::{Item, Listing};
 use super::request::Request;
 use super::resources::Resource as _;
-use super::{Ec2, view, vpcs};
+use super::view;
 use crate::network::{self, NetworkInterface, Rule, SecurityGroup, Subnet, Vpc};
 
 const VPCS: Listing = Listing {
@@ -53,7 +53,7 @@ const GROUPS: Listing = Listing {
 const RULES: Listing = Listing {
     member: "securityGroupRuleSet",
     selectors: &[("SecurityGroupRuleId", "securityGroupRuleId")],
-    not_found: "InvalidSecurityGroupRuleId.NotFound",
+    not_found: Code::InvalidSecurityGroupRuleIdNotFound,
     members: &["securityGroupRuleId", "groupId"],
     filters: &[],
 };
@@ -84,7 +84,7 @@ const INTERFACES: Listing = Listing {
 const ZONES: Listing = Listing {
     member: "availabilityZoneInfo",
     selectors: &[("ZoneName", "zoneName"), ("ZoneId", "zoneId")],
-    not_found: "InvalidParameterValue",
+    not_found: Code::InvalidParameterValue,
     members: &["zoneName", "zoneId", "zoneType", "regionName", "groupName", "optInStatus"],
     filters: &[("state", "zoneState")],
 };
@@ -92,7 +92,7 @@ const ZONES: Listing = Listing {
 const REGIONS: Listing = Listing {
     member: "regionInfo",
     selectors: &[("RegionName", "regionName")],
-    not_found: "InvalidParameterValue",
+    not_found: Code::InvalidParameterValue,
     members: &["regionName"],
     filters: &[],
 };
@@ -153,52 +153,53 @@ impl Item for (&SecurityGroup, &Rule) {
     }
 }
 
-impl Ec2 {
-    pub(super) async fn describe(&self, request: &Request<'_>) -> Result<Value> {
-        let (database, scope, region) = (&self.database, &request.scope, request.call.region);
-        if request.call.operation == "DescribeVpcAttribute" {
-            return vpcs::describe_attribute(request, database).await;
-        }
-        request.authorize_operation()?;
-        let params = &request.params;
-        match request.call.operation {
-            "DescribeVpcs" => {
-                VPCS.select_views(params, database.list(scope).await?.iter().map(view::vpc))
-            }
-            "DescribeSubnets" => {
-                let (subnets, interfaces) = (request.subnets().await?, database.list(scope).await?);
-                SUBNETS.select(
-                    params,
-                    &Vec::from_iter(subnets.records().map(|it| (it, &interfaces[..]))),
-                )
-            }
-            "DescribeSecurityGroups" => {
-                GROUPS.select(params, &Vec::from_iter(request.groups().await?.records()))
-            }
-            "DescribeSecurityGroupRules" => {
-                let groups = request.groups().await?;
-                let rules =
-                    groups.records().flat_map(|it| it.rules.iter().map(move |rule| (it, rule)));
-                RULES.select(params, &Vec::from_iter(rules))
-            }
-            "DescribeNetworkInterfaces" => {
-                let (interfaces, groups) = (database.list(scope).await?, request.groups().await?);
-                INTERFACES
-                    .select_views(params, interfaces.iter().map(|it| view::interface(it, &groups)))
-            }
-            "DescribeAvailabilityZones" => ZONES.select_views(
-                params,
-                network::zones(region).iter().map(|it| view::zone(region, it)),
-            ),
-            "DescribeRegions" => {
-                let others =
-                    self.settings.regions.iter().map(String::as_str).filter(|it| *it != region);
-                REGIONS.select_views(
-                    params,
-                    others.chain([region]).map(|it| json!({ "regionName": it })),
-                )
-            }
-            other => Err(Error::unknown_operation(other)),
-        }
-    }
+pub(super) async fn vpcs(request: &Request<'_>) -> Result<Value> {
+    request.authorize_operation()?;
+    let vpcs = request.database.list(&request.scope).await?;
+    VPCS.select_views(&request.params, vpcs.iter().map(view::vpc))
+}
+
+pub(super) async fn subnets(request: &Request<'_>) -> Result<Value> {
+    request.authorize_operation()?;
+    let subnets = request.subnets().await?;
+    let interfaces = request.database.list(&request.scope).await?;
+    let items = Vec::from_iter(subnets.records().map(|subnet| (subnet, &interfaces[..])));
+    SUBNETS.select(&request.params, &items)
+}
+
+pub(super) async fn groups(request: &Request<'_>) -> Result<Value> {
+    request.authorize_operation()?;
+    let groups = request.groups().await?;
+    GROUPS.select(&request.params, &Vec::from_iter(groups.records()))
+}
+
+pub(super) async fn rules(request: &Request<'_>) -> Result<Value> {
+    request.authorize_operation()?;
+    let groups = request.groups().await?;
+    let rules = groups.records().flat_map(|it| it.rules.iter().map(move |rule| (it, rule)));
+    RULES.select(&request.params, &Vec::from_iter(rules))
+}
+
+pub(super) async fn interfaces(request: &Request<'_>) -> Result<Value> {
+    request.authorize_operation()?;
+    let interfaces = request.database.list(&request.scope).await?;
+    let groups = request.groups().await?;
+    let views = interfaces.iter().map(|interface| view::interface(interface, &groups));
+    INTERFACES.select_views(&request.params, views)
+}
+
+pub(super) async fn zones(request: &Request<'_>) -> Result<Value> {
+    request.authorize_operation()?;
+    let region = request.call.region;
+    ZONES.select_views(
+        &request.params,
+        network::zones(region).iter().map(|it| view::zone(region, it)),
+    )
+}
+
+pub(super) async fn regions(request: &Request<'_>) -> Result<Value> {
+    request.authorize_operation()?;
+    let own = request.call.region;
+    let others = request.settings.regions.iter().map(String::as_str).filter(|it| *it != own);
+    REGIONS.select_views(&request.params, others.chain([own]).map(|it| json!({ "regionName": it })))
 }

@@ -1,6 +1,6 @@
 //! Security groups.
 
-use casemate_aws_wire::{Error, Result, validate};
+use casemate_aws_wire::{Code, Error, Result, validate};
 use casemate_database::Transaction;
 use serde_json::{Value, json};
 
@@ -13,7 +13,7 @@ use crate::network::{NetworkInterface, SecurityGroup, Vpc};
 
 async fn default_vpc(request: &Request<'_>, store: &mut Transaction) -> Result<Vpc> {
     let vpcs = store.list::<Vpc>(&request.scope).await?;
-    let missing = || Error::new("VPCIdNotSpecified", "The region has no default VPC.");
+    let missing = || Error::new(Code::VPCIdNotSpecified, "The region has no default VPC.");
     vpcs.into_iter().find(|vpc| vpc.is_default).ok_or_else(missing)
 }
 
@@ -54,11 +54,11 @@ pub(super) async fn create(request: &Request<'_>, store: &mut Transaction) -> Re
         .any(|other| other.vpc_id == vpc_id && other.name.eq_ignore_ascii_case(name))
     {
         let message = format!("The security group '{name}' already exists in {vpc_id}.");
-        return Err(Error::new("InvalidGroup.Duplicate", message));
+        return Err(Error::new(Code::InvalidGroupDuplicate, message));
     }
     if others.records().len() >= GROUPS_PER_REGION {
         let message = format!("The quota of {GROUPS_PER_REGION} security groups is reached.");
-        return Err(Error::new("SecurityGroupLimitExceeded", message));
+        return Err(Error::new(Code::SecurityGroupLimitExceeded, message));
     }
     let group = SecurityGroup { tags, ..SecurityGroup::new(&vpc, name, description) };
     store.put(&group).await?;
@@ -68,7 +68,7 @@ pub(super) async fn create(request: &Request<'_>, store: &mut Transaction) -> Re
 pub(super) async fn delete(request: &Request<'_>, store: &mut Transaction) -> Result<()> {
     let SecurityGroup { id, name, .. } = target(request, store).await?;
     if name == SecurityGroup::DEFAULT {
-        return Err(Error::new("CannotDelete", "A VPC's default group cannot be deleted."));
+        return Err(Error::new(Code::CannotDelete, "A VPC's default group cannot be deleted."));
     }
     let clusters = store.list::<Cluster>(&request.scope).await?;
     require_unused(&id, clusters.iter().find(|it| it.security_group == id).map(|it| &it.id))?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use casemate_aws_wire::{Error, PageRequest, Params, Result, validate};
+use casemate_aws_wire::{Code, Error, PageRequest, Params, Result, validate};
 use casemate_iam::policy::{Budget, Wildcard};
 use serde_json::Value;
 
@@ -17,7 +17,7 @@ pub(super) struct Listing {
     pub(super) member: &'static str,
     /// List parameters with the member that each compares. The first member is the unique id.
     pub(super) selectors: &'static [(&'static str, &'static str)],
-    pub(super) not_found: &'static str,
+    pub(super) not_found: Code,
     /// Members that are also filters: `vpcId` is the filter `vpc-id`.
     pub(super) members: &'static [&'static str],
     /// Other filters, with the path of their member.

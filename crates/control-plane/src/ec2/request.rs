@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
-use crate::network::{SecurityGroup, Subnet};
-use casemate_aws_wire::{Error, Params, Result, Tags, add_tags};
-use casemate_database::Transaction;
-use casemate_database::{Sorted, Views};
+use casemate_aws_wire::{Code, Error, Params, Result, Tags, add_tags};
+use casemate_database::{Database, Sorted, Transaction, Views};
 use casemate_iam::Call;
 use casemate_iam::policy::{Access, tag_context};
+use serde_json::Value;
 
+use super::Ec2;
 use super::resources::{Conditions, Resource};
 use crate::model::regional_scope;
-use crate::network::Cidr;
+use crate::network::{Cidr, SecurityGroup, Subnet, Vpc};
+use crate::settings::ApiSettings;
 
 /// The parameters of all operations. Events omit any other.
 const PARAMETERS: &[&str] = &[
@@ -79,7 +80,10 @@ pub(super) fn parse_cidr(text: &str) -> Result<Cidr> {
 /// Fails if `user`, the id of a resource that depends on `id`, is given.
 pub(super) fn require_unused(id: &str, user: Option<&String>) -> Result<()> {
     let Some(user) = user else { return Ok(()) };
-    Err(Error::new("DependencyViolation", format!("{id} cannot be deleted while {user} uses it.")))
+    Err(Error::new(
+        Code::DependencyViolation,
+        format!("{id} cannot be deleted while {user} uses it."),
+    ))
 }
 
 /// The kinds of which an account can have too many to read for each call.
@@ -90,6 +94,8 @@ pub(super) struct Cached {
 
 pub(super) struct Request<'a> {
     cached: &'a Cached,
+    pub(super) database: &'a Database,
+    pub(super) settings: &'a ApiSettings,
     pub(super) call: &'a Call<'a>,
     pub(super) params: Params,
     /// The caller's account and region.
@@ -99,7 +105,7 @@ pub(super) struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    pub(super) fn new(call: &'a Call<'a>, cached: &'a Cached) -> Result<Self> {
+    pub(super) fn new(call: &'a Call<'a>, ec2: &'a Ec2) -> Result<Self> {
         let params = call.input.params()?;
         call.record_query(&params, PARAMETERS);
         let tags = match call.operation {
@@ -110,7 +116,16 @@ impl<'a> Request<'a> {
             _ => Tags::new(),
         };
         let scope = regional_scope(&call.caller.account, call.region);
-        Ok(Self { cached, call, params, scope, tags: add_tags(Tags::new(), &tags)? })
+        let Ec2 { database, settings, cached } = ec2;
+        Ok(Self {
+            cached,
+            database,
+            settings,
+            call,
+            params,
+            scope,
+            tags: add_tags(Tags::new(), &tags)?,
+        })
     }
 
     fn authorize(&self, operation: &str, arn: &str, tags: &Tags, keys: &Conditions) -> Result<()> {
@@ -175,11 +190,11 @@ impl<'a> Request<'a> {
     }
 
     /// The `CidrBlock` of a new VPC or subnet.
-    pub(super) fn block(&self, range_error: &'static str) -> Result<Cidr> {
+    pub(super) fn block(&self, range_error: Code) -> Result<Cidr> {
         if self.params.get("Ipv6CidrBlock").is_some()
             || self.params.parsed("AmazonProvidedIpv6CidrBlock")? == Some(true)
         {
-            return Err(Error::new("Unsupported", "IPv6 is not supported."));
+            return Err(Error::new(Code::Unsupported, "IPv6 is not supported."));
         }
         let cidr = parse_cidr(self.params.required("CidrBlock")?)?;
         if !(16..=28).contains(&cidr.0.prefix_len()) {
@@ -198,10 +213,24 @@ impl<'a> Request<'a> {
         Ok(self.cached.subnets.latest(&self.scope).await?)
     }
 
+    /// Adds the result of a change, and the resource that it created, to the event.
+    pub(super) fn record_result(&self, result: &Value) {
+        let created = [
+            result["vpc"]["vpcId"].as_str().map(|id| self.arn::<Vpc>(id)),
+            result["subnet"]["subnetId"].as_str().map(|id| self.arn::<Subnet>(id)),
+            result["groupId"].as_str().map(|id| self.arn::<SecurityGroup>(id)),
+        ];
+        created.iter().flatten().for_each(|arn| self.call.record_resource(arn));
+        let mut elements = result.as_object().cloned().unwrap_or_default();
+        elements.insert("requestId".into(), self.call.origin.request_id.clone().into());
+        elements.extend(result.get("return").map(|done| ("_return".into(), done.clone())));
+        self.call.record_response(&elements);
+    }
+
     pub(super) fn stop_if_dry_run(&self) -> Result<()> {
         if self.params.parsed("DryRun")? == Some(true) {
             let message = "Request would have succeeded, but DryRun flag is set.";
-            return Err(Error::new("DryRunOperation", message).with_status(412));
+            return Err(Error::new(Code::DryRunOperation, message).with_status(412));
         }
         Ok(())
     }

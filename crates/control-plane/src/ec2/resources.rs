@@ -1,6 +1,6 @@
 //! The kinds of EC2 resources, and the condition keys that describe each.
 
-use casemate_aws_wire::{Error, Tags};
+use casemate_aws_wire::{Code, Error, Tags};
 use casemate_database::Record;
 
 use super::view;
@@ -16,7 +16,7 @@ pub(super) trait Resource: Record {
     const PARAMETER: &'static str;
     /// The condition key for its id.
     const ID_KEY: &'static str;
-    const NOT_FOUND: &'static str;
+    const NOT_FOUND: Code;
 
     fn tags(&mut self) -> &mut Tags;
 
@@ -33,13 +33,13 @@ pub(super) trait Resource: Record {
 }
 
 macro_rules! resource {
-    ($record:ty, $kind:literal, $parameter:literal, $id_key:literal, $not_found:literal,
+    ($record:ty, $kind:literal, $parameter:literal, $id_key:literal, $not_found:path,
      |$it:pat_param| $($key:literal: $value:expr),*) => {
         impl Resource for $record {
             const KIND: &'static str = $kind;
             const PARAMETER: &'static str = $parameter;
             const ID_KEY: &'static str = $id_key;
-            const NOT_FOUND: &'static str = $not_found;
+            const NOT_FOUND: Code = $not_found;
 
             fn tags(&mut self) -> &mut Tags {
                 &mut self.tags
@@ -53,17 +53,17 @@ macro_rules! resource {
     };
 }
 
-resource!(Vpc, "vpc", "VpcId", "ec2:vpcid", "InvalidVpcID.NotFound", |_|
+resource!(Vpc, "vpc", "VpcId", "ec2:vpcid", Code::InvalidVpcIDNotFound, |_|
     "ec2:tenancy": "default".into());
-resource!(Subnet, "subnet", "SubnetId", "ec2:subnetid", "InvalidSubnetID.NotFound", |it|
+resource!(Subnet, "subnet", "SubnetId", "ec2:subnetid", Code::InvalidSubnetIDNotFound, |it|
     "ec2:vpc": Vpc::arn(&it.region, &it.account, &it.vpc_id),
     "ec2:availabilityzone": it.zone.clone(),
     "ec2:availabilityzoneid": view::zone_id(&it.zone));
 resource!(SecurityGroup, "security-group", "GroupId", "ec2:securitygroupid",
-    "InvalidGroup.NotFound", |it|
+    Code::InvalidGroupNotFound, |it|
     "ec2:vpc": Vpc::arn(&it.region, &it.account, &it.vpc_id));
 resource!(NetworkInterface, "network-interface", "NetworkInterfaceId", "ec2:networkinterfaceid",
-    "InvalidNetworkInterfaceID.NotFound", |it|
+    Code::InvalidNetworkInterfaceIDNotFound, |it|
     "ec2:vpc": Vpc::arn(&it.region, &it.account, &it.vpc_id),
     "ec2:subnet": Subnet::arn(&it.region, &it.account, &it.subnet_id),
     "ec2:availabilityzone": it.zone.clone());

@@ -1,6 +1,6 @@
 //! The rules of security groups.
 
-use casemate_aws_wire::{Error, Params, Result, validate};
+use casemate_aws_wire::{Code, Error, Params, Result, validate};
 use casemate_database::Transaction;
 use serde_json::{Value, json};
 
@@ -9,7 +9,6 @@ use super::resources::Resource as _;
 use super::{groups, view};
 use crate::limits::RULES_PER_DIRECTION;
 use crate::network::{Peer, Rule, SecurityGroup, Traffic};
-use crate::settings::ApiSettings;
 
 fn parse_traffic(permission: &Params) -> Result<Traffic> {
     let name = permission.required("IpProtocol")?.to_ascii_lowercase().replace("all", "-1");
@@ -78,53 +77,51 @@ fn position(group: &SecurityGroup, wanted: &Rule) -> Option<usize> {
     group.rules.iter().position(|rule| (rule.egress, rule.traffic, &rule.peer) == key)
 }
 
-pub(super) async fn authorize(
+pub(super) async fn authorize<const EGRESS: bool>(
     request: &Request<'_>,
     store: &mut Transaction,
-    settings: &ApiSettings,
-    egress: bool,
 ) -> Result<Value> {
-    let (mut group, rules) = requested(request, store, egress).await?;
+    let (mut group, rules) = requested(request, store, EGRESS).await?;
     let unsupported = request.params.structures("IpPermissions").iter().any(|permission| {
         ["Ipv6Ranges", "PrefixListIds"].iter().any(|list| !permission.structures(list).is_empty())
     });
     if rules.is_empty() || unsupported {
         return Err(Error::validation("A rule's peer must be an IPv4 block or a security group."));
     }
-    if let Some(reason) = rules.iter().find_map(|rule| settings.objection(rule)) {
-        return Err(Error::new("InvalidParameterValue", reason));
+    if let Some(reason) = rules.iter().find_map(|rule| request.settings.objection(rule)) {
+        return Err(Error::new(Code::InvalidParameterValue, reason));
     }
     let added: Vec<_> = rules.iter().map(|rule| view::rule(&group, rule)).collect();
     for rule in rules {
         if position(&group, &rule).is_some() {
-            return Err(Error::new("InvalidPermission.Duplicate", "The rule already exists."));
+            return Err(Error::new(Code::InvalidPermissionDuplicate, "The rule already exists."));
         }
         group.rules.push(rule);
     }
-    if group.rules.iter().filter(|rule| rule.egress == egress).count() > RULES_PER_DIRECTION {
+    if group.rules.iter().filter(|rule| rule.egress == EGRESS).count() > RULES_PER_DIRECTION {
         let message = format!("A group has at most {RULES_PER_DIRECTION} rules in each direction.");
-        return Err(Error::new("RulesPerSecurityGroupLimitExceeded", message));
+        return Err(Error::new(Code::RulesPerSecurityGroupLimitExceeded, message));
     }
     store.put(&group).await?;
     Ok(json!({ "return": true, "securityGroupRuleSet": added }))
 }
 
-pub(super) async fn revoke(
+pub(super) async fn revoke<const EGRESS: bool>(
     request: &Request<'_>,
     store: &mut Transaction,
-    egress: bool,
 ) -> Result<()> {
-    let (mut group, mut rules) = requested(request, store, egress).await?;
+    let (mut group, mut rules) = requested(request, store, EGRESS).await?;
     let missing = |code| Error::new(code, "The rule does not exist in this security group.");
     for id in request.params.strings("SecurityGroupRuleId") {
-        let rule = group.rules.iter().find(|rule| rule.id == id && rule.egress == egress);
-        rules.push(rule.ok_or_else(|| missing("InvalidSecurityGroupRuleId.NotFound"))?.clone());
+        let rule = group.rules.iter().find(|rule| rule.id == id && rule.egress == EGRESS);
+        rules.push(rule.ok_or_else(|| missing(Code::InvalidSecurityGroupRuleIdNotFound))?.clone());
     }
     if rules.is_empty() {
-        return Err(missing("InvalidPermission.NotFound"));
+        return Err(missing(Code::InvalidPermissionNotFound));
     }
     for rule in rules {
-        let index = position(&group, &rule).ok_or_else(|| missing("InvalidPermission.NotFound"))?;
+        let index =
+            position(&group, &rule).ok_or_else(|| missing(Code::InvalidPermissionNotFound))?;
         group.rules.remove(index);
     }
     Ok(store.put(&group).await?)

@@ -1,6 +1,6 @@
 //! Subnets.
 
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{Code, Error, Result};
 use casemate_database::Transaction;
 use serde_json::{Value, json};
 
@@ -22,20 +22,21 @@ fn requested_zone(request: &Request<'_>) -> Result<String> {
 
 pub(super) async fn create(request: &Request<'_>, store: &mut Transaction) -> Result<Value> {
     let tags = request.authorize_new::<Subnet>()?;
-    let (vpc, cidr) = (request.target::<Vpc>(store).await?, request.block("InvalidSubnet.Range")?);
+    let (vpc, cidr) =
+        (request.target::<Vpc>(store).await?, request.block(Code::InvalidSubnetRange)?);
     if !vpc.cidr.0.contains(&cidr.0) {
         let message = format!("The block {} is not within the VPC's {}.", cidr.0, vpc.cidr.0);
-        return Err(Error::new("InvalidSubnet.Range", message));
+        return Err(Error::new(Code::InvalidSubnetRange, message));
     }
     let all = request.subnets().await?;
     let others = Vec::from_iter(all.records().filter(|other| other.vpc_id == vpc.id));
     if let Some(other) = others.iter().find(|other| other.cidr.overlaps(cidr.0)) {
         let message = format!("The block {} overlaps {}.", cidr.0, other.id);
-        return Err(Error::new("InvalidSubnet.Conflict", message));
+        return Err(Error::new(Code::InvalidSubnetConflict, message));
     }
     if others.len() >= SUBNETS_PER_VPC {
         let message = format!("A VPC has at most {SUBNETS_PER_VPC} subnets.");
-        return Err(Error::new("SubnetLimitExceeded", message));
+        return Err(Error::new(Code::SubnetLimitExceeded, message));
     }
     let subnet = Subnet { tags, ..Subnet::new(&vpc, &requested_zone(request)?, cidr) };
     store.put(&subnet).await?;

@@ -1,6 +1,6 @@
 //! `CreateTags` and `DeleteTags`.
 
-use casemate_aws_wire::{Error, Params, Result, add_tags, validate};
+use casemate_aws_wire::{Code, Error, Params, Result, add_tags, validate};
 use casemate_database::Transaction;
 
 use super::request::Request;
@@ -17,7 +17,7 @@ pub(super) async fn change(request: &Request<'_>, store: &mut Transaction) -> Re
             Some("subnet") => change_one::<Subnet>(request, store, id).await?,
             Some("sg") => change_one::<SecurityGroup>(request, store, id).await?,
             Some("eni") => change_one::<NetworkInterface>(request, store, id).await?,
-            _ => return Err(Error::new("InvalidID", format!("The ID '{id}' is not valid"))),
+            _ => return Err(Error::new(Code::InvalidID, format!("The ID '{id}' is not valid"))),
         }
         let rule = "name fewer resources, because these have many tags or rules";
         validate::require("resourceId", store.bytes() <= TAGGED_BYTES, rule)?;

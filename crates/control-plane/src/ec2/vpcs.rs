@@ -1,7 +1,7 @@
 //! VPCs.
 
-use casemate_aws_wire::{Error, Result};
-use casemate_database::{Database, Transaction};
+use casemate_aws_wire::{Code, Error, Result};
+use casemate_database::Transaction;
 use serde_json::{Value, json};
 
 use super::request::{Request, require_unused};
@@ -16,45 +16,38 @@ fn check_routable(cidr: Cidr, settings: &ApiSettings) -> Result<()> {
     let reserved = matches!(cidr.0.addr().octets(), [0 | 127 | 224..=255, ..] | [169, 254, ..]);
     // An HSM has a route to both networks.
     if reserved || (settings.private_networks && cidr.overlaps(settings.provider_network)) {
-        return Err(Error::new("InvalidVpc.Range", format!("The block {} is reserved.", cidr.0)));
+        return Err(Error::new(
+            Code::InvalidVpcRange,
+            format!("The block {} is reserved.", cidr.0),
+        ));
     }
     Ok(())
 }
 
-pub(super) async fn create(
-    request: &Request<'_>,
-    store: &mut Transaction,
-    settings: &ApiSettings,
-) -> Result<Value> {
-    let (tags, cidr) = (request.authorize_new::<Vpc>()?, request.block("InvalidVpc.Range")?);
+pub(super) async fn create(request: &Request<'_>, store: &mut Transaction) -> Result<Value> {
+    let (tags, cidr) = (request.authorize_new::<Vpc>()?, request.block(Code::InvalidVpcRange)?);
     let vpc = Vpc { tags, ..Vpc::new(&request.call.caller.account, request.call.region, cidr) };
     network::create_vpc(store, &vpc).await?;
-    check_created(request, store, settings, &vpc).await
+    check_created(request, store, &vpc).await
 }
 
 pub(super) async fn create_default(
     request: &Request<'_>,
     store: &mut Transaction,
-    settings: &ApiSettings,
 ) -> Result<Value> {
     request.authorize_new::<Vpc>()?;
     let vpc = network::create_default_vpc(store, &request.call.caller.account, request.call.region);
-    let exists = || Error::new("DefaultVpcAlreadyExists", "The region has a default VPC.");
+    let exists = || Error::new(Code::DefaultVpcAlreadyExists, "The region has a default VPC.");
     let vpc = vpc.await?.ok_or_else(exists)?;
-    check_created(request, store, settings, &vpc).await
+    check_created(request, store, &vpc).await
 }
 
-async fn check_created(
-    request: &Request<'_>,
-    store: &mut Transaction,
-    settings: &ApiSettings,
-    vpc: &Vpc,
-) -> Result<Value> {
-    check_routable(vpc.cidr, settings)?;
-    let quota = settings.quotas.vpcs;
+async fn check_created(request: &Request<'_>, store: &mut Transaction, vpc: &Vpc) -> Result<Value> {
+    check_routable(vpc.cidr, request.settings)?;
+    let quota = request.settings.quotas.vpcs;
     if store.count::<Vpc>(&request.scope).await? > quota {
         return Err(Error::new(
-            "VpcLimitExceeded",
+            Code::VpcLimitExceeded,
             format!("The quota of {quota} VPCs is reached."),
         ));
     }
@@ -74,12 +67,9 @@ pub(super) async fn delete(request: &Request<'_>, store: &mut Transaction) -> Re
     Ok(store.delete::<Vpc>(&id).await?)
 }
 
-pub(super) async fn describe_attribute(
-    request: &Request<'_>,
-    database: &Database,
-) -> Result<Value> {
+pub(super) async fn describe_attribute(request: &Request<'_>) -> Result<Value> {
     let (id, name) = (request.params.required("VpcId")?, request.params.required("Attribute")?);
-    let vpc: Vpc = request.owned(id, database.get(id).await?)?;
+    let vpc: Vpc = request.owned(id, request.database.get(id).await?)?;
     if !ATTRIBUTES.contains(&name) {
         return Err(Error::validation(format!("'{name}' is not an attribute of a VPC.")));
     }

@@ -13,6 +13,7 @@ pub(crate) mod obstacles;
 mod secrets_key;
 pub(crate) mod service_access;
 mod tenant_access;
+mod trail_key;
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -3,10 +3,12 @@
 
 use casemate_aws_wire::Result;
 
+use super::input::NoMembers;
 use super::request::{Outcome, Request, missing};
+use crate::records::Kind;
 
 fn none(request: &Request<'_>, member: &str) -> Result<Outcome> {
-    request.page(member, std::iter::empty()).map(Outcome::Read)
+    request.page(member, std::iter::empty())
 }
 
 fn none_of_user(request: &Request<'_>, member: &str) -> Result<Outcome> {
@@ -15,40 +17,40 @@ fn none_of_user(request: &Request<'_>, member: &str) -> Result<Outcome> {
 }
 
 fn none_of_account(request: &Request<'_>, member: &str) -> Result<Outcome> {
-    request.authorize(request.call.operation, "*", None)?;
+    request.authorize_operation()?;
     none(request, member)
 }
 
-pub(super) fn instance_profiles(request: &Request<'_>) -> Result<Outcome> {
-    request.target()?;
+pub(super) fn instance_profiles(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
+    request.target(Kind::Role)?;
     none(request, "InstanceProfiles")
 }
 
-pub(super) fn login_profile(request: &Request<'_>) -> Result<Outcome> {
+pub(super) fn login_profile(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
     let user = request.user_or_caller()?;
     Err(missing("login profile of", user.as_ref().map_or("root", |user| &user.name)))
 }
 
-pub(super) fn mfa_devices(request: &Request<'_>) -> Result<Outcome> {
+pub(super) fn mfa_devices(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
     none_of_user(request, "MFADevices")
 }
 
-pub(super) fn ssh_keys(request: &Request<'_>) -> Result<Outcome> {
+pub(super) fn ssh_keys(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
     none_of_user(request, "SSHPublicKeys")
 }
 
-pub(super) fn certificates(request: &Request<'_>) -> Result<Outcome> {
+pub(super) fn certificates(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
     none_of_user(request, "Certificates")
 }
 
-pub(super) fn service_credentials(request: &Request<'_>) -> Result<Outcome> {
+pub(super) fn service_credentials(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
     none_of_user(request, "ServiceSpecificCredentials")
 }
 
-pub(super) fn virtual_mfa_devices(request: &Request<'_>) -> Result<Outcome> {
+pub(super) fn virtual_mfa_devices(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
     none_of_account(request, "VirtualMFADevices")
 }
 
-pub(super) fn account_aliases(request: &Request<'_>) -> Result<Outcome> {
+pub(super) fn account_aliases(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
     none_of_account(request, "AccountAliases")
 }

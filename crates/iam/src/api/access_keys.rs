@@ -1,16 +1,19 @@
 //! Long-term access keys of users and of the root user.
 
 use casemate_aws_wire::{Result, Timestamp, enumeration, input};
+use casemate_database::Transaction;
 use serde_json::{Value, json};
 
-use super::input::check_quota;
-use super::request::{Request, missing};
+use super::input::{NoMembers, check_quota};
+use super::request::{Outcome, Request, missing};
+use crate::Credentials;
+use crate::events::remember_deleted_key;
 use crate::limits::KEYS_PER_USER;
-use crate::records::{AccessKey, Kind};
-use crate::{Call, Credentials, Iam};
+use crate::records::AccessKey;
 
 input! {
-    struct Update { status: Status }
+    struct Named { access_key_id: String }
+    struct Update { access_key_id: String, status: Status }
 }
 
 enumeration! {
@@ -31,53 +34,52 @@ fn view(key: &AccessKey, owner: &Owner) -> Value {
     })
 }
 
-impl Iam {
-    async fn authorized_owner<'a>(&self, call: &'a Call<'a>) -> Result<(Request<'a>, Owner)> {
-        let account = &call.caller.account;
-        let request = Request::new(call, Kind::User, self.directories.latest(account).await?)?;
-        let owner = match request.user_or_caller()? {
-            Some(user) => Owner { id: user.unique_id, user_name: Some(user.name) },
-            None => Owner { id: account.clone(), user_name: None },
-        };
-        Ok((request, owner))
-    }
+fn authorized_owner(request: &Request<'_>) -> Result<Owner> {
+    Ok(match request.user_or_caller()? {
+        Some(user) => Owner { id: user.unique_id, user_name: Some(user.name) },
+        None => Owner { id: request.account().into(), user_name: None },
+    })
+}
 
-    pub(super) async fn create_access_key(&self, call: &Call<'_>) -> Result<Value> {
-        let (_, owner) = self.authorized_owner(call).await?;
-        let credentials = Credentials::generate();
-        let key = self.access_key(&call.caller.account, &owner.id, &credentials).await?;
-        let mut transaction = self.database.begin_for(&call.caller.account).await?;
-        let existing = transaction.count::<AccessKey>(&owner.id).await?;
-        check_quota("AccessKeysPerUser", existing + 1, KEYS_PER_USER)?;
-        transaction.put(&key).await?;
-        transaction.commit().await?;
-        call.record_response(&json!({ "accessKey": { "accessKeyId": key.id } }));
-        let mut created = view(&key, &owner);
-        created["SecretAccessKey"] = credentials.expose_secret().into();
-        Ok(json!({ "AccessKey": created }))
-    }
+pub(super) async fn create(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
+    let (owner, credentials) = (authorized_owner(request)?, Credentials::generate());
+    let key = request.iam.access_key(request.account(), &owner.id, &credentials).await?;
+    let mut transaction = request.begin().await?;
+    let existing = transaction.count::<AccessKey>(&owner.id).await?;
+    check_quota("AccessKeysPerUser", existing + 1, KEYS_PER_USER)?;
+    transaction.put(&key).await?;
+    let mut result =
+        request.commit(transaction, json!({ "AccessKey": view(&key, &owner) })).await?;
+    result["AccessKey"]["SecretAccessKey"] = credentials.expose_secret().into();
+    Ok(Outcome::Done(result))
+}
 
-    pub(super) async fn list_access_keys(&self, call: &Call<'_>) -> Result<Value> {
-        let (request, owner) = self.authorized_owner(call).await?;
-        let keys = self.database.list::<AccessKey>(&owner.id).await?;
-        request
-            .page("AccessKeyMetadata", keys.iter().map(|key| (key.id.clone(), view(key, &owner))))
-    }
+pub(super) async fn list(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
+    let owner = authorized_owner(request)?;
+    let keys = request.iam.database.list::<AccessKey>(&owner.id).await?;
+    request.page("AccessKeyMetadata", keys.iter().map(|key| (key.id.clone(), view(key, &owner))))
+}
 
-    pub(super) async fn change_access_key(&self, call: &Call<'_>) -> Result<Value> {
-        let (request, owner) = self.authorized_owner(call).await?;
-        let id = request.params.required("AccessKeyId")?;
-        let mut transaction = self.database.begin_for(&call.caller.account).await?;
-        let key = transaction.get::<AccessKey>(id).await?.filter(|key| key.owner == owner.id);
-        let key = key.ok_or_else(|| missing("access key", id))?;
-        if call.operation == "DeleteAccessKey" {
-            transaction.delete::<AccessKey>(id).await?;
-        } else {
-            let active = request.input::<Update>()?.status == Status::Active;
-            let deactivations = key.deactivations.wrapping_add(u32::from(!active));
-            transaction.put(&AccessKey { active, deactivations, ..key }).await?;
-        }
-        transaction.commit().await?;
-        Ok(json!({}))
-    }
+/// Authorizes a change, begins it, and reads the key.
+async fn begin(request: &Request<'_>, id: &str) -> Result<(Transaction, AccessKey)> {
+    let owner = authorized_owner(request)?;
+    let mut transaction = request.begin().await?;
+    let key = transaction.get::<AccessKey>(id).await?;
+    let key = key.filter(|key| key.owner == owner.id);
+    Ok((transaction, key.ok_or_else(|| missing("access key", id))?))
+}
+
+pub(super) async fn update(request: &Request<'_>, input: Update) -> Result<Outcome> {
+    let (mut transaction, key) = begin(request, &input.access_key_id).await?;
+    let active = input.status == Status::Active;
+    let deactivations = key.deactivations.wrapping_add(u32::from(!active));
+    transaction.put(&AccessKey { active, deactivations, ..key }).await?;
+    request.commit(transaction, json!({})).await.map(Outcome::Done)
+}
+
+pub(super) async fn delete(request: &Request<'_>, input: Named) -> Result<Outcome> {
+    let (mut transaction, key) = begin(request, &input.access_key_id).await?;
+    remember_deleted_key(&mut transaction, &key).await?;
+    transaction.delete::<AccessKey>(&key.id).await?;
+    request.commit(transaction, json!({})).await.map(Outcome::Done)
 }

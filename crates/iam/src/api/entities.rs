@@ -1,27 +1,51 @@
 //! Creating, reading, tagging and deleting users, groups, roles and managed policies.
 
 use casemate_aws_wire::{
-    Error, Number, Result, Text, Timestamp, add_tags, enumeration, input, validate,
+    Code, Error, Number, Result, Text, Timestamp, enumeration, input, validate,
 };
 use casemate_database::Record as _;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::input::{check_document, check_name, check_quota, removed_tag_keys, requested_tags};
-use super::request::{Outcome, Request, conflict};
+use super::input::{
+    NoMembers, Tag, check_document, check_name, check_quota, remove_tags, removed_tag_keys,
+    replace_tags, requested_tags,
+};
+use super::request::{Conditions, Outcome, Request, conflict};
 use super::{versions, view};
-use crate::builtin;
 use crate::limits::{ENTITIES_PER_KIND, TRUST_POLICY_SIZE};
-use crate::policy::{PolicyKind, same_key};
-use crate::records::{Entity, Kind};
+use crate::policy::{Policy, PolicyKind};
+use crate::records::{AccessKey, Entity, Kind};
+use crate::{builtin, principals};
+
+type EntityPath = Option<Text<1, 512>>;
+type SessionDuration = Option<Number<3600, 43200>>;
 
 input! {
-    struct Create { path: Option<Text<1, 512>> }
-    struct Settings { description: Option<Text<0, 1000>>, max_session_duration: Option<Number<3600, 43200>> }
+    struct NewUser { user_name: String, path: EntityPath, tags: Option<Vec<Tag>>, permissions_boundary: Option<String> }
+    struct NewGroup { group_name: String, path: EntityPath }
+    struct NewRole {
+        role_name: String,
+        path: EntityPath,
+        tags: Option<Vec<Tag>>,
+        permissions_boundary: Option<String>,
+        assume_role_policy_document: String,
+        description: Option<Text<0, 1000>>,
+        max_session_duration: SessionDuration,
+    }
+    struct NewPolicy {
+        policy_name: String,
+        path: EntityPath,
+        tags: Option<Vec<Tag>>,
+        policy_document: String,
+        description: Option<Text<0, 1000>>,
+    }
+    struct Settings { description: Option<Text<0, 1000>>, max_session_duration: SessionDuration }
     struct Description { description: Text<0, 1000> }
-    struct Rename { new_path: Option<Text<1, 512>>, new_user_name: Option<Text<1, 64>>, new_group_name: Option<Text<1, 128>> }
-    struct NewRole { assume_role_policy_document: String }
+    struct Rename { new_path: EntityPath, new_user_name: Option<Text<1, 64>>, new_group_name: Option<Text<1, 128>> }
     struct Trust { policy_document: String }
-    struct List { path_prefix: Option<Text<1, 512>>, scope: Option<Scope>, only_attached: Option<bool> }
+    struct List { path_prefix: EntityPath, scope: Option<Scope>, only_attached: Option<bool> }
+    struct Tagging { tags: Option<Vec<Tag>> }
+    struct Untagging { tag_keys: Option<Vec<String>> }
 }
 
 enumeration! {
@@ -41,72 +65,109 @@ fn require_free_name(request: &Request<'_>, entity: &Entity) -> Result<()> {
         .is_some_and(|other| other.unique_id != entity.unique_id)
     {
         let message = format!("{} with name {} already exists.", entity.kind.noun(), entity.name);
-        return Err(Error::new("EntityAlreadyExists", message).with_status(409));
+        return Err(Error::new(Code::EntityAlreadyExists, message).with_status(409));
     }
     Ok(())
 }
 
-pub(super) fn create(request: &Request<'_>) -> Result<Outcome> {
-    let (kind, noun, params) = (request.kind, request.kind.noun(), &request.params);
-    let is_principal = matches!(kind, Kind::User | Kind::Role);
-    let member = format!("{noun}Name");
-    let longest = if is_principal { 64 } else { 128 };
-    let name = check_name(&member, params.required(&member)?, 1..=longest)?;
-    let Create { path } = request.input()?;
+/// Authorizes the creation of an entity, and returns it with what all kinds have in common.
+fn new_entity(
+    request: &Request<'_>,
+    (kind, name, path): (Kind, &str, EntityPath),
+    tags: Option<Vec<Tag>>,
+    boundary: Option<&str>,
+) -> Result<Entity> {
+    let longest = if matches!(kind, Kind::User | Kind::Role) { 64 } else { 128 };
+    let name = check_name(&format!("{}Name", kind.noun()), name, 1..=longest)?;
     let path = check_path("path", path.as_deref().unwrap_or("/"))?;
-    let mut entity = Entity::new(kind, &request.call.caller.account, path, name);
-    request.authorize(request.call.operation, &entity.arn(), None)?;
-    entity.tags = requested_tags(params)?;
-    if !entity.tags.is_empty() {
-        request.authorize(&format!("Tag{noun}"), &entity.arn(), None)?;
-    }
+    let mut entity = Entity::new(kind, request.account(), path, name);
+    entity.tags = requested_tags(tags)?;
+    let tagging = format!("Tag{}", kind.noun());
+    request.authorize_creation(&tagging, &entity.arn(), &entity.tags, boundary)?;
     require_free_name(request, &entity)?;
     let existing = request.all(kind).filter(|other| other.account == entity.account).count();
     check_quota(&format!("{}PerAccount", plural(kind)), existing + 1, ENTITIES_PER_KIND)?;
-    if let Some(arn) = params.get("PermissionsBoundary").filter(|_| is_principal) {
+    if let Some(arn) = boundary {
         entity.boundary = Some(request.find(Kind::Policy, arn)?.arn());
     }
-    match kind {
-        Kind::Role => {
-            entity.trust_policy =
-                Some(trust_policy(&request.input::<NewRole>()?.assume_role_policy_document)?);
-            entity.max_session_seconds = Some(3600);
-        }
-        Kind::Policy => entity.versions.default = versions::add(&mut entity, request)?,
-        Kind::User | Kind::Group => {}
-    }
-    apply_settings(&mut entity, request.input()?);
-    let result = json!({ noun: view::entity(request, &entity) });
-    Ok(Outcome::Store(entity, result))
+    Ok(entity)
+}
+
+/// The entity under the name of its kind, as operations on one return it.
+fn described(request: &Request<'_>, entity: &Entity) -> Value {
+    json!({ entity.kind.noun(): view::entity(request, entity) })
+}
+
+fn store_and_describe(request: &Request<'_>, entity: Entity) -> Outcome {
+    let result = described(request, &entity);
+    Outcome::Store(entity, result)
+}
+
+pub(super) fn create_user(request: &Request<'_>, input: NewUser) -> Result<Outcome> {
+    let named = (Kind::User, &*input.user_name, input.path);
+    let user = new_entity(request, named, input.tags, input.permissions_boundary.as_deref())?;
+    Ok(store_and_describe(request, user))
+}
+
+pub(super) fn create_group(request: &Request<'_>, input: NewGroup) -> Result<Outcome> {
+    let group = new_entity(request, (Kind::Group, &input.group_name, input.path), None, None)?;
+    Ok(store_and_describe(request, group))
+}
+
+pub(super) async fn create_role(request: &Request<'_>, input: NewRole) -> Result<Outcome> {
+    let named = (Kind::Role, &*input.role_name, input.path);
+    let mut role = new_entity(request, named, input.tags, input.permissions_boundary.as_deref())?;
+    set_trust_policy(request, &mut role, &input.assume_role_policy_document).await?;
+    role.description = input.description.map(|it| it.0);
+    role.max_session_seconds = Some(input.max_session_duration.map_or(3600, |it| it.0));
+    Ok(store_and_describe(request, role))
+}
+
+pub(super) fn create_policy(request: &Request<'_>, input: NewPolicy) -> Result<Outcome> {
+    let named = (Kind::Policy, &*input.policy_name, input.path);
+    let mut policy = new_entity(request, named, input.tags, None)?;
+    policy.versions.default = versions::add(&mut policy, &input.policy_document)?;
+    policy.description = input.description.map(|it| it.0);
+    Ok(store_and_describe(request, policy))
 }
 
 fn plural(kind: Kind) -> String {
     if kind == Kind::Policy { "Policies".into() } else { format!("{}s", kind.noun()) }
 }
 
-fn trust_policy(document: &str) -> Result<String> {
-    check_document(document, PolicyKind::Trust, TRUST_POLICY_SIZE)
+async fn set_trust_policy(request: &Request<'_>, role: &mut Entity, document: &str) -> Result<()> {
+    let document = check_document(document, PolicyKind::Trust, TRUST_POLICY_SIZE)?;
+    let policy = Policy::parse(&document, PolicyKind::Trust).map_err(Error::internal)?;
+    let named = Vec::from_iter(policy.principals());
+    role.trusted_ids = principals::bind(&request.iam.database, &named).await?;
+    role.trust_policy = Some(document);
+    Ok(())
 }
 
-fn apply_settings(entity: &mut Entity, settings: Settings) {
-    entity.description = settings.description.map(|it| it.0).or_else(|| entity.description.take());
-    entity.max_session_seconds =
-        settings.max_session_duration.map(|it| it.0).or(entity.max_session_seconds);
+pub(super) fn get_user(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
+    let (caller, created) = (request.call.caller, Timestamp(0).iso8601());
+    let root = || json!({ "User": { "UserId": caller.account, "Arn": caller.arn, "CreateDate": created } });
+    Ok(Outcome::Done(request.user_or_caller()?.map_or_else(root, |it| described(request, &it))))
 }
 
-pub(super) fn get(request: &Request<'_>) -> Result<Outcome> {
-    let caller = request.call.caller;
-    let entity = match request.kind {
-        Kind::User => request.user_or_caller()?,
-        _ => Some(request.target()?),
-    };
-    let root = || json!({ "UserId": caller.account, "Arn": caller.arn, "CreateDate": Timestamp(0).iso8601() });
-    let view = entity.map_or_else(root, |entity| view::entity(request, &entity));
-    Ok(Outcome::Read(json!({ request.kind.noun(): view })))
+pub(super) fn get_role(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
+    Ok(Outcome::Done(described(request, &request.target(Kind::Role)?)))
 }
 
-pub(super) fn delete(request: &Request<'_>) -> Result<Outcome> {
-    let entity = request.target()?;
+pub(super) fn get_policy(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
+    Ok(Outcome::Done(described(request, &request.target(Kind::Policy)?)))
+}
+
+pub(super) async fn delete(request: &Request<'_>, kind: Kind, _: NoMembers) -> Result<Outcome> {
+    let entity = request.target(kind)?;
+    require_unused(request, &entity)?;
+    if request.iam.database.count::<AccessKey>(&entity.unique_id).await? > 0 {
+        return Err(conflict("Delete the user's access keys first."));
+    }
+    Ok(Outcome::Delete(entity))
+}
+
+fn require_unused(request: &Request<'_>, entity: &Entity) -> Result<()> {
     let arn = entity.arn();
     let any = |test: &dyn Fn(&Entity) -> bool| request.directory.entities().any(test);
     if !entity.inline.is_empty() || !entity.attached.is_empty() {
@@ -121,69 +182,70 @@ pub(super) fn delete(request: &Request<'_>) -> Result<Outcome> {
     if entity.versions.by_id.len() > 1 {
         return Err(conflict("Delete the policy's other versions first."));
     }
-    Ok(Outcome::Delete(entity))
+    Ok(())
 }
 
-pub(super) fn list(request: &Request<'_>) -> Result<Outcome> {
-    let List { path_prefix, scope, only_attached } = request.input()?;
+pub(super) fn list(request: &Request<'_>, kind: Kind, input: List) -> Result<Outcome> {
+    let List { path_prefix, scope, only_attached } = input;
     let prefix = path_prefix.as_deref().unwrap_or("/");
-    let arn = Entity::new(request.kind, &request.call.caller.account, prefix, "").arn();
-    request.authorize(request.call.operation, &arn, None)?;
+    request.authorize(&kind.arn(request.account(), prefix, ""), Conditions::default())?;
     let only_attached = only_attached == Some(true);
-    let selected = request.all(request.kind).filter(|entity| {
+    let selected = request.all(kind).filter(|entity| {
         let other_scope =
             if entity.account == builtin::ACCOUNT { Scope::Local } else { Scope::Aws };
         entity.path.starts_with(prefix)
             && scope != Some(other_scope)
             && (!only_attached || request.directory.attachments(entity) > 0)
     });
-    request.entity_page(&plural(request.kind), selected).map(Outcome::Read)
+    request.entity_page(&plural(kind), selected).map(Outcome::Done)
 }
 
-pub(super) fn tag(request: &Request<'_>) -> Result<Outcome> {
-    let (mut entity, added) = (request.target()?, requested_tags(&request.params)?);
-    entity.tags.retain(|key, _| !added.keys().any(|new| same_key(new, key)));
-    entity.tags = add_tags(entity.tags, &added)?;
+pub(super) fn tag(request: &Request<'_>, kind: Kind, input: Tagging) -> Result<Outcome> {
+    let added = requested_tags(input.tags)?;
+    let conditions = Conditions { added_tags: Some(&added), ..Conditions::default() };
+    let mut entity = request.target_with(kind, conditions)?;
+    replace_tags(&mut entity.tags, &added)?;
     Ok(Outcome::store(entity))
 }
 
-pub(super) fn untag(request: &Request<'_>) -> Result<Outcome> {
-    let mut entity = request.target()?;
-    let removed = removed_tag_keys(&request.params)?;
-    entity.tags.retain(|key, _| !removed.iter().any(|other| same_key(other, key)));
+pub(super) fn untag(request: &Request<'_>, kind: Kind, input: Untagging) -> Result<Outcome> {
+    let removed = removed_tag_keys(input.tag_keys)?;
+    let conditions = Conditions { removed_tag_keys: Some(&removed), ..Conditions::default() };
+    let mut entity = request.target_with(kind, conditions)?;
+    remove_tags(&mut entity.tags, &removed);
     Ok(Outcome::store(entity))
 }
 
-pub(super) fn list_tags(request: &Request<'_>) -> Result<Outcome> {
-    let tags = request.target()?.tags;
-    request
-        .page("Tags", tags.iter().map(|tag| (tag.0.clone(), view::tag(tag))))
-        .map(Outcome::Read)
+pub(super) fn list_tags(request: &Request<'_>, kind: Kind, _: NoMembers) -> Result<Outcome> {
+    request.tag_page(&request.target(kind)?.tags)
 }
 
-pub(super) fn update_role(request: &Request<'_>) -> Result<Outcome> {
-    let mut role = request.target()?;
-    apply_settings(&mut role, request.input()?);
+pub(super) fn update_role(request: &Request<'_>, input: Settings) -> Result<Outcome> {
+    let mut role = request.target(Kind::Role)?;
+    role.description = input.description.map(|it| it.0).or(role.description);
+    role.max_session_seconds =
+        input.max_session_duration.map(|it| it.0).or(role.max_session_seconds);
     Ok(Outcome::store(role))
 }
 
-pub(super) fn update_trust_policy(request: &Request<'_>) -> Result<Outcome> {
-    let mut role = request.target()?;
-    role.trust_policy = Some(trust_policy(&request.input::<Trust>()?.policy_document)?);
+pub(super) async fn update_trust_policy(request: &Request<'_>, input: Trust) -> Result<Outcome> {
+    let mut role = request.target(Kind::Role)?;
+    set_trust_policy(request, &mut role, &input.policy_document).await?;
     Ok(Outcome::store(role))
 }
 
-pub(super) fn update_role_description(request: &Request<'_>) -> Result<Outcome> {
-    let Description { description } = request.input()?;
-    let role = Entity { description: Some(description.0), ..request.target()? };
-    let result = json!({ "Role": view::entity(request, &role) });
-    Ok(Outcome::Store(role, result))
+pub(super) fn update_role_description(
+    request: &Request<'_>,
+    input: Description,
+) -> Result<Outcome> {
+    let role = Entity { description: Some(input.description.0), ..request.target(Kind::Role)? };
+    Ok(store_and_describe(request, role))
 }
 
 /// Needs the permission under both the old and the new ARN.
-pub(super) fn rename(request: &Request<'_>) -> Result<Outcome> {
-    let Rename { new_path, new_user_name, new_group_name } = request.input()?;
-    let mut entity = request.target()?;
+pub(super) fn rename(request: &Request<'_>, kind: Kind, input: Rename) -> Result<Outcome> {
+    let Rename { new_path, new_user_name, new_group_name } = input;
+    let mut entity = request.target(kind)?;
     let old_id = entity.id();
     let name = if entity.kind == Kind::User {
         new_user_name.as_deref()
@@ -196,7 +258,7 @@ pub(super) fn rename(request: &Request<'_>) -> Result<Outcome> {
     if let Some(path) = &new_path {
         entity.path = check_path("newPath", path)?.into();
     }
-    request.authorize(request.call.operation, &entity.arn(), Some(&entity))?;
+    request.authorize(&entity.arn(), Conditions::default().on(Some(&entity)))?;
     require_free_name(request, &entity)?;
     Ok(Outcome::Move(old_id, entity))
 }

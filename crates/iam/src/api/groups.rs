@@ -2,7 +2,7 @@
 
 use casemate_aws_wire::Result;
 
-use super::input::check_quota;
+use super::input::{NoMembers, check_quota};
 use super::request::{Outcome, Request};
 use super::view;
 use crate::limits::GROUPS_PER_USER;
@@ -12,29 +12,29 @@ fn named_user(request: &Request<'_>) -> Result<Entity> {
     request.find(Kind::User, request.params.required("UserName")?).cloned()
 }
 
-pub(super) fn get(request: &Request<'_>) -> Result<Outcome> {
-    let group = request.target()?;
+pub(super) fn get(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
+    let group = request.target(Kind::Group)?;
     let members = request.all(Kind::User).filter(|user| user.groups.contains(&group.unique_id));
     let mut result = request.entity_page("Users", members)?;
     result["Group"] = view::entity(request, &group);
-    Ok(Outcome::Read(result))
+    Ok(Outcome::Done(result))
 }
 
-pub(super) fn add_user(request: &Request<'_>) -> Result<Outcome> {
-    let (group, mut user) = (request.target()?, named_user(request)?);
+pub(super) fn add_user(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
+    let (group, mut user) = (request.target(Kind::Group)?, named_user(request)?);
     user.groups.insert(group.unique_id);
     check_quota("GroupsPerUser", user.groups.len(), GROUPS_PER_USER)?;
     Ok(Outcome::store(user))
 }
 
-pub(super) fn remove_user(request: &Request<'_>) -> Result<Outcome> {
-    let (group, mut user) = (request.target()?, named_user(request)?);
+pub(super) fn remove_user(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
+    let (group, mut user) = (request.target(Kind::Group)?, named_user(request)?);
     user.groups.remove(&group.unique_id);
     Ok(Outcome::store(user))
 }
 
-pub(super) fn list_for_user(request: &Request<'_>) -> Result<Outcome> {
-    let user = request.target()?;
+pub(super) fn list_for_user(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
+    let user = request.target(Kind::User)?;
     let groups = request.all(Kind::Group).filter(|group| user.groups.contains(&group.unique_id));
-    request.entity_page("Groups", groups).map(Outcome::Read)
+    request.entity_page("Groups", groups).map(Outcome::Done)
 }

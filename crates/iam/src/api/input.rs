@@ -2,9 +2,36 @@
 
 use std::ops::RangeInclusive;
 
-use casemate_aws_wire::{Error, Params, Result, Tags, add_tags, limits, validate};
+use casemate_aws_wire::{
+    Code, Error, Member, Node, Path, Result, Tags, add_tags, enumeration, limits, members, validate,
+};
+use serde::Serialize;
 
 use crate::policy::{Policy, PolicyKind, same_key};
+
+/// The input of an operation that has at most a target and a page.
+#[derive(Serialize)]
+pub(crate) struct NoMembers;
+
+impl Member for NoMembers {
+    fn read(_: Node, _: &Path<'_>) -> Result<Self> {
+        Ok(Self)
+    }
+}
+
+#[derive(Serialize)]
+pub(crate) struct Tag {
+    key: String,
+    value: Option<String>,
+}
+
+members!(Tag { key, value });
+
+enumeration! {
+    enum EntityType {
+        User = "User", Role = "Role", Group = "Group", Local = "LocalManagedPolicy", Aws = "AWSManagedPolicy",
+    }
+}
 
 pub(crate) fn check_name<'a>(
     member: &str,
@@ -17,29 +44,47 @@ pub(crate) fn check_name<'a>(
     Ok(name)
 }
 
-/// The request's `Tags`, whose keys must differ in more than case.
-pub(crate) fn requested_tags(params: &Params) -> Result<Tags> {
-    let tags = add_tags(Tags::new(), &params.tags("Tags.member")?)?;
+/// The valid tags of a list. A repeated key keeps its last value.
+pub(crate) fn tag_map(list: &[Tag]) -> Result<Tags> {
+    let pair = |tag: &Tag| (tag.key.clone(), tag.value.clone().unwrap_or_default());
+    add_tags(Tags::new(), &list.iter().map(pair).collect())
+}
+
+/// A request's `Tags`, whose keys must differ in more than case.
+pub(super) fn requested_tags(list: Option<Vec<Tag>>) -> Result<Tags> {
+    let list = list.unwrap_or_default();
+    let tags = tag_map(&list)?;
     let repeats = |(at, key): (usize, &String)| tags.keys().take(at).any(|it| same_key(it, key));
-    if tags.len() < params.structures("Tags.member").len() || tags.keys().enumerate().any(repeats) {
+    if tags.len() < list.len() || tags.keys().enumerate().any(repeats) {
         let message = "Duplicate tag keys found. Tag keys are case insensitive.";
-        return Err(Error::new("InvalidInput", message));
+        return Err(Error::new(Code::InvalidInput, message));
     }
     Ok(tags)
 }
 
-pub(crate) fn removed_tag_keys(params: &Params) -> Result<Vec<&str>> {
-    let keys = params.strings("TagKeys.member");
+pub(super) fn removed_tag_keys(keys: Option<Vec<String>>) -> Result<Vec<String>> {
+    let keys = keys.unwrap_or_default();
     validate::length("tagKeys", keys.len(), 0..=limits::TAGS)?;
     keys.iter()
         .try_for_each(|key| validate::length("tagKeys", key.chars().count(), 1..=128))?;
     Ok(keys)
 }
 
+/// Adds tags in place of those with the same keys in any case.
+pub(super) fn replace_tags(tags: &mut Tags, added: &Tags) -> Result<()> {
+    tags.retain(|key, _| !added.keys().any(|new| same_key(new, key)));
+    *tags = add_tags(std::mem::take(tags), added)?;
+    Ok(())
+}
+
+pub(super) fn remove_tags(tags: &mut Tags, removed: &[String]) {
+    tags.retain(|key, _| !removed.iter().any(|other| same_key(other, key)));
+}
+
 pub(crate) fn check_quota(what: &str, wanted: usize, quota: usize) -> Result<()> {
     if wanted > quota {
         let message = format!("Cannot exceed quota for {what}: {quota}");
-        return Err(Error::new("LimitExceededException", message));
+        return Err(Error::new(Code::LimitExceededException, message));
     }
     Ok(())
 }
@@ -54,6 +99,6 @@ pub(crate) fn check_document(document: &str, kind: PolicyKind, quota: usize) -> 
     validate::length("policyDocument", document.len(), 1..=quota * 8)?;
     match Policy::parse(document, kind) {
         Ok(_) => Ok(document.trim_start_matches('\u{feff}').into()),
-        Err(error) => Err(Error::new("MalformedPolicyDocument", error.to_string())),
+        Err(error) => Err(Error::new(Code::MalformedPolicyDocument, error.to_string())),
     }
 }

@@ -1,5 +1,5 @@
-//! The IAM API. An operation on entities is a function over the account's directory, whose
-//! outcome this module stores.
+//! The IAM API's table of operations. A handler that changes an entity is a function over the
+//! account's directory, whose outcome this module stores.
 
 mod absent;
 mod access_keys;
@@ -7,109 +7,129 @@ mod entities;
 mod groups;
 pub(crate) mod input;
 mod permissions;
+mod providers;
+#[cfg(test)]
+mod reference;
 mod request;
 mod simulation;
 mod versions;
 mod view;
 
+use std::pin::Pin;
+
 use casemate_aws_wire::{Error, Protocol, Result};
 use casemate_database::Record as _;
 use serde_json::{Value, json};
 
-use self::request::{Outcome, Request, conflict};
-use crate::policy::{Policy, PolicyKind, PrincipalIds};
-use crate::records::{AccessKey, Entity, Kind};
-use crate::{Call, CallerKind, Iam, Reply, Service, ServiceInfo, principals};
+use self::request::{Outcome, Request};
+use crate::records::{Entity, Kind};
+use crate::{Call, CallerKind, Effect, Iam, Operation, Reply, Service, ServiceInfo};
 
-type Handler = fn(&Request<'_>) -> Result<Outcome>;
+type Pending<'a> = Pin<Box<dyn Future<Output = Result<Outcome>> + Send + 'a>>;
+type Handler = for<'a> fn(&'a Request<'a>) -> Pending<'a>;
 
-/// Each operation, the kind of entity that it acts on, and its handler.
+/// A handler gets the request, the kind of entity if its row names one, and its typed input.
 macro_rules! operations {
-    ($($name:ident $kind:ident $handler:path;)*) => {
-        fn find_operation(operation: &str) -> Option<(Kind, Handler)> {
-            match operation {
-                $(stringify!($name) => Some((Kind::$kind, $handler)),)*
-                _ => None,
-            }
-        }
+    ($($name:ident $effect:ident $module:ident::$handler:ident($($kind:ident)?) $(.$wait:tt)?;)*) => {
+        const OPERATIONS: &[Operation<Handler>] = &[$(Operation {
+            name: stringify!($name),
+            effect: Effect::$effect,
+            handler: |request| Box::pin(async move {
+                $module::$handler(request, $(Kind::$kind,)? request.input()?)$(.$wait)?
+            }),
+        }),*];
     };
 }
 
 operations! {
-    AddUserToGroup                 Group  groups::add_user;
-    AttachGroupPolicy              Group  permissions::attach;
-    AttachRolePolicy               Role   permissions::attach;
-    AttachUserPolicy               User   permissions::attach;
-    CreateGroup                    Group  entities::create;
-    CreatePolicy                   Policy entities::create;
-    CreatePolicyVersion            Policy versions::create;
-    CreateRole                     Role   entities::create;
-    CreateUser                     User   entities::create;
-    DeleteGroup                    Group  entities::delete;
-    DeleteGroupPolicy              Group  permissions::delete_inline;
-    DeleteLoginProfile             User   absent::login_profile;
-    DeletePolicy                   Policy entities::delete;
-    DeletePolicyVersion            Policy versions::delete;
-    DeleteRole                     Role   entities::delete;
-    DeleteRolePermissionsBoundary  Role   permissions::delete_boundary;
-    DeleteRolePolicy               Role   permissions::delete_inline;
-    DeleteUser                     User   entities::delete;
-    DeleteUserPermissionsBoundary  User   permissions::delete_boundary;
-    DeleteUserPolicy               User   permissions::delete_inline;
-    DetachGroupPolicy              Group  permissions::detach;
-    DetachRolePolicy               Role   permissions::detach;
-    DetachUserPolicy               User   permissions::detach;
-    GetGroup                       Group  groups::get;
-    GetGroupPolicy                 Group  permissions::get_inline;
-    GetLoginProfile                User   absent::login_profile;
-    GetPolicy                      Policy entities::get;
-    GetPolicyVersion               Policy versions::get;
-    GetRole                        Role   entities::get;
-    GetRolePolicy                  Role   permissions::get_inline;
-    GetUser                        User   entities::get;
-    GetUserPolicy                  User   permissions::get_inline;
-    ListAccountAliases             User   absent::account_aliases;
-    ListAttachedGroupPolicies      Group  permissions::list_attached;
-    ListAttachedRolePolicies       Role   permissions::list_attached;
-    ListAttachedUserPolicies       User   permissions::list_attached;
-    ListEntitiesForPolicy          Policy permissions::list_holders;
-    ListGroupPolicies              Group  permissions::list_inline;
-    ListGroups                     Group  entities::list;
-    ListGroupsForUser              User   groups::list_for_user;
-    ListInstanceProfilesForRole    Role   absent::instance_profiles;
-    ListMFADevices                 User   absent::mfa_devices;
-    ListPolicies                   Policy entities::list;
-    ListPolicyTags                 Policy entities::list_tags;
-    ListPolicyVersions             Policy versions::list;
-    ListRolePolicies               Role   permissions::list_inline;
-    ListRoleTags                   Role   entities::list_tags;
-    ListRoles                      Role   entities::list;
-    ListSSHPublicKeys              User   absent::ssh_keys;
-    ListServiceSpecificCredentials User   absent::service_credentials;
-    ListSigningCertificates        User   absent::certificates;
-    ListUserPolicies               User   permissions::list_inline;
-    ListUserTags                   User   entities::list_tags;
-    ListUsers                      User   entities::list;
-    ListVirtualMFADevices          User   absent::virtual_mfa_devices;
-    PutGroupPolicy                 Group  permissions::put_inline;
-    PutRolePermissionsBoundary     Role   permissions::put_boundary;
-    PutRolePolicy                  Role   permissions::put_inline;
-    PutUserPermissionsBoundary     User   permissions::put_boundary;
-    PutUserPolicy                  User   permissions::put_inline;
-    RemoveUserFromGroup            Group  groups::remove_user;
-    SetDefaultPolicyVersion        Policy versions::set_default;
-    SimulatePrincipalPolicy        User   simulation::simulate;
-    TagPolicy                      Policy entities::tag;
-    TagRole                        Role   entities::tag;
-    TagUser                        User   entities::tag;
-    UntagPolicy                    Policy entities::untag;
-    UntagRole                      Role   entities::untag;
-    UntagUser                      User   entities::untag;
-    UpdateAssumeRolePolicy         Role   entities::update_trust_policy;
-    UpdateGroup                    Group  entities::rename;
-    UpdateRole                     Role   entities::update_role;
-    UpdateRoleDescription          Role   entities::update_role_description;
-    UpdateUser                     User   entities::rename;
+    AddClientIDToOpenIDConnectProvider      Write providers::add_client_id().await;
+    AddUserToGroup                          Write groups::add_user();
+    AttachGroupPolicy                       Write permissions::attach(Group);
+    AttachRolePolicy                        Write permissions::attach(Role);
+    AttachUserPolicy                        Write permissions::attach(User);
+    CreateAccessKey                         Write access_keys::create().await;
+    CreateGroup                             Write entities::create_group();
+    CreateOpenIDConnectProvider             Write providers::create().await;
+    CreatePolicy                            Write entities::create_policy();
+    CreatePolicyVersion                     Write versions::create();
+    CreateRole                              Write entities::create_role().await;
+    CreateUser                              Write entities::create_user();
+    DeleteAccessKey                         Write access_keys::delete().await;
+    DeleteGroup                             Write entities::delete(Group).await;
+    DeleteGroupPolicy                       Write permissions::delete_inline(Group);
+    DeleteLoginProfile                      Write absent::login_profile();
+    DeleteOpenIDConnectProvider             Write providers::delete().await;
+    DeletePolicy                            Write entities::delete(Policy).await;
+    DeletePolicyVersion                     Write versions::delete();
+    DeleteRole                              Write entities::delete(Role).await;
+    DeleteRolePermissionsBoundary           Write permissions::delete_boundary(Role);
+    DeleteRolePolicy                        Write permissions::delete_inline(Role);
+    DeleteUser                              Write entities::delete(User).await;
+    DeleteUserPermissionsBoundary           Write permissions::delete_boundary(User);
+    DeleteUserPolicy                        Write permissions::delete_inline(User);
+    DetachGroupPolicy                       Write permissions::detach(Group);
+    DetachRolePolicy                        Write permissions::detach(Role);
+    DetachUserPolicy                        Write permissions::detach(User);
+    GetGroup                                Read  groups::get();
+    GetGroupPolicy                          Read  permissions::get_inline(Group);
+    GetLoginProfile                         Read  absent::login_profile();
+    GetOpenIDConnectProvider                Read  providers::get().await;
+    GetPolicy                               Read  entities::get_policy();
+    GetPolicyVersion                        Read  versions::get();
+    GetRole                                 Read  entities::get_role();
+    GetRolePolicy                           Read  permissions::get_inline(Role);
+    GetUser                                 Read  entities::get_user();
+    GetUserPolicy                           Read  permissions::get_inline(User);
+    ListAccessKeys                          Read  access_keys::list().await;
+    ListAccountAliases                      Read  absent::account_aliases();
+    ListAttachedGroupPolicies               Read  permissions::list_attached(Group);
+    ListAttachedRolePolicies                Read  permissions::list_attached(Role);
+    ListAttachedUserPolicies                Read  permissions::list_attached(User);
+    ListEntitiesForPolicy                   Read  permissions::list_holders();
+    ListGroupPolicies                       Read  permissions::list_inline(Group);
+    ListGroups                              Read  entities::list(Group);
+    ListGroupsForUser                       Read  groups::list_for_user();
+    ListInstanceProfilesForRole             Read  absent::instance_profiles();
+    ListMFADevices                          Read  absent::mfa_devices();
+    ListOpenIDConnectProviderTags           Read  providers::list_tags().await;
+    ListOpenIDConnectProviders              Read  providers::list().await;
+    ListPolicies                            Read  entities::list(Policy);
+    ListPolicyTags                          Read  entities::list_tags(Policy);
+    ListPolicyVersions                      Read  versions::list();
+    ListRolePolicies                        Read  permissions::list_inline(Role);
+    ListRoleTags                            Read  entities::list_tags(Role);
+    ListRoles                               Read  entities::list(Role);
+    ListSSHPublicKeys                       Read  absent::ssh_keys();
+    ListServiceSpecificCredentials          Read  absent::service_credentials();
+    ListSigningCertificates                 Read  absent::certificates();
+    ListUserPolicies                        Read  permissions::list_inline(User);
+    ListUserTags                            Read  entities::list_tags(User);
+    ListUsers                               Read  entities::list(User);
+    ListVirtualMFADevices                   Read  absent::virtual_mfa_devices();
+    PutGroupPolicy                          Write permissions::put_inline(Group);
+    PutRolePermissionsBoundary              Write permissions::put_boundary(Role);
+    PutRolePolicy                           Write permissions::put_inline(Role);
+    PutUserPermissionsBoundary              Write permissions::put_boundary(User);
+    PutUserPolicy                           Write permissions::put_inline(User);
+    RemoveClientIDFromOpenIDConnectProvider Write providers::remove_client_id().await;
+    RemoveUserFromGroup                     Write groups::remove_user();
+    SetDefaultPolicyVersion                 Write versions::set_default();
+    SimulatePrincipalPolicy                 Read  simulation::simulate();
+    TagOpenIDConnectProvider                Write providers::tag().await;
+    TagPolicy                               Write entities::tag(Policy);
+    TagRole                                 Write entities::tag(Role);
+    TagUser                                 Write entities::tag(User);
+    UntagOpenIDConnectProvider              Write providers::untag().await;
+    UntagPolicy                             Write entities::untag(Policy);
+    UntagRole                               Write entities::untag(Role);
+    UntagUser                               Write entities::untag(User);
+    UpdateAccessKey                         Write access_keys::update().await;
+    UpdateAssumeRolePolicy                  Write entities::update_trust_policy().await;
+    UpdateGroup                             Write entities::rename(Group);
+    UpdateOpenIDConnectProviderThumbprint   Write providers::update_thumbprints().await;
+    UpdateRole                              Write entities::update_role();
+    UpdateRoleDescription                   Write entities::update_role_description();
+    UpdateUser                              Write entities::rename(User);
 }
 
 impl Service for Iam {
@@ -123,6 +143,10 @@ impl Service for Iam {
         }
     }
 
+    fn effect(&self, operation: &str) -> Option<Effect> {
+        Operation::effect_of(OPERATIONS, operation)
+    }
+
     fn call<'a>(&'a self, call: &'a Call<'a>) -> Reply<'a> {
         Box::pin(async move {
             if call.caller.session.is_some() && call.caller.kind != CallerKind::AssumedRole {
@@ -130,45 +154,23 @@ impl Service for Iam {
                     "Credentials from GetSessionToken cannot call IAM.",
                 ));
             }
-            call.reply_tree(match call.operation {
-                "CreateAccessKey" => self.create_access_key(call).await?,
-                "ListAccessKeys" => self.list_access_keys(call).await?,
-                "UpdateAccessKey" | "DeleteAccessKey" => self.change_access_key(call).await?,
-                name if name.contains("OpenIDConnectProvider") => {
-                    self.call_on_providers(call).await?
-                }
-                _ => self.call_on_entities(call).await?,
-            })
+            call.reply_tree(self.perform(call, Operation::find(OPERATIONS, call.operation)?).await?)
         })
     }
 }
 
 impl Iam {
-    async fn trusted_ids(&self, role: &Entity) -> Result<PrincipalIds> {
-        let document = role.trust_policy.as_deref().unwrap_or_default();
-        let policy = Policy::parse(document, PolicyKind::Trust).map_err(Error::internal)?;
-        principals::bind(&self.database, &Vec::from_iter(policy.principals())).await
-    }
-
-    async fn call_on_entities(&self, call: &Call<'_>) -> Result<Value> {
-        let operation = find_operation(call.operation);
-        let (kind, handler) = operation.ok_or_else(|| Error::unknown_operation(call.operation))?;
-        let account = &call.caller.account;
+    async fn perform(&self, call: &Call<'_>, operation: &Operation<Handler>) -> Result<Value> {
         // Reads and refused calls end here, without the write lock.
-        let request = Request::new(call, kind, self.directories.latest(account).await?)?;
-        let trusted_ids = match (handler(&request)?, call.operation) {
-            (Outcome::Read(result), _) => return Ok(result),
-            (Outcome::Store(role, _), "CreateRole" | "UpdateAssumeRolePolicy") => {
-                Some(self.trusted_ids(&role).await?)
-            }
-            _ => None,
-        };
-        let mut transaction = self.database.begin_for(account).await?;
-        let directory = self.directories.latest(account).await?;
-        let result = match handler(&Request::new(call, kind, directory)?)? {
-            Outcome::Read(result) => result,
-            Outcome::Store(mut entity, result) => {
-                entity.trusted_ids = trusted_ids.unwrap_or(entity.trusted_ids);
+        let request = Request::new(self, call, operation.effect).await?;
+        if let Outcome::Done(result) = (operation.handler)(&request).await? {
+            return Ok(result);
+        }
+        let mut transaction = request.begin().await?;
+        let request = Request::new(self, call, operation.effect).await?;
+        let result = match (operation.handler)(&request).await? {
+            Outcome::Done(result) => result,
+            Outcome::Store(entity, result) => {
                 transaction.put(&entity).await?;
                 result
             }
@@ -178,14 +180,10 @@ impl Iam {
                 json!({})
             }
             Outcome::Delete(entity) => {
-                if transaction.count::<AccessKey>(&entity.unique_id).await? > 0 {
-                    return Err(conflict("Delete the user's access keys first."));
-                }
                 transaction.delete::<Entity>(&entity.id()).await?;
                 json!({})
             }
         };
-        transaction.commit().await?;
-        Ok(result)
+        request.commit(transaction, result).await
     }
 }

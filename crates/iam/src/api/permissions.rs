@@ -4,8 +4,8 @@ use casemate_aws_wire::{Result, Text, enumeration, input};
 use casemate_database::Record as _;
 use serde_json::json;
 
-use super::input::{check_document, check_name, check_quota, document_size};
-use super::request::{Outcome, Request, missing};
+use super::input::{EntityType, NoMembers, check_document, check_name, check_quota, document_size};
+use super::request::{Conditions, Outcome, Request, missing};
 use super::view;
 use crate::limits::{ATTACHED_PER_IDENTITY, INLINE_SIZE};
 use crate::policy::PolicyKind;
@@ -14,20 +14,19 @@ use crate::records::{Entity, Kind};
 input! {
     struct Put { policy_name: Text<1, 128>, policy_document: String }
     struct Named { policy_name: Text<1, 128> }
+    struct Managed { policy_arn: String }
+    struct Boundary { permissions_boundary: String }
     struct List { path_prefix: Option<Text<1, 512>> }
-    struct Holders { path_prefix: Option<Text<1, 512>>, entity_filter: Option<Holder>, policy_usage_filter: Option<PolicyUsage> }
+    struct Holders { path_prefix: Option<Text<1, 512>>, entity_filter: Option<EntityType>, policy_usage_filter: Option<PolicyUsage> }
 }
 
 enumeration! {
-    enum Holder {
-        User = "User", Role = "Role", Group = "Group", Local = "LocalManagedPolicy", Aws = "AWSManagedPolicy",
-    }
     enum PolicyUsage { Policy = "PermissionsPolicy", Boundary = "PermissionsBoundary" }
 }
 
-pub(super) fn put_inline(request: &Request<'_>) -> Result<Outcome> {
-    let mut entity = request.target()?;
-    let Put { policy_name, policy_document } = request.input()?;
+pub(super) fn put_inline(request: &Request<'_>, kind: Kind, input: Put) -> Result<Outcome> {
+    let mut entity = request.target(kind)?;
+    let Put { policy_name, policy_document } = input;
     let name = check_name("policyName", &policy_name, 1..=128)?;
     entity
         .inline
@@ -38,60 +37,61 @@ pub(super) fn put_inline(request: &Request<'_>) -> Result<Outcome> {
     Ok(Outcome::store(entity))
 }
 
-pub(super) fn get_inline(request: &Request<'_>) -> Result<Outcome> {
-    let (entity, name) = (request.target()?, &request.input::<Named>()?.policy_name.0);
+pub(super) fn get_inline(request: &Request<'_>, kind: Kind, input: Named) -> Result<Outcome> {
+    let (entity, name) = (request.target(kind)?, &input.policy_name.0);
     let document = entity.inline.get(name).ok_or_else(|| missing("inline policy", name))?;
-    Ok(Outcome::Read(json!({
+    Ok(Outcome::Done(json!({
         format!("{}Name", entity.kind.noun()): entity.name,
         "PolicyName": name,
         "PolicyDocument": view::document(document),
     })))
 }
 
-pub(super) fn delete_inline(request: &Request<'_>) -> Result<Outcome> {
-    let (mut entity, name) = (request.target()?, &request.input::<Named>()?.policy_name.0);
+pub(super) fn delete_inline(request: &Request<'_>, kind: Kind, input: Named) -> Result<Outcome> {
+    let (mut entity, name) = (request.target(kind)?, &input.policy_name.0);
     entity.inline.remove(name).ok_or_else(|| missing("inline policy", name))?;
     Ok(Outcome::store(entity))
 }
 
-pub(super) fn list_inline(request: &Request<'_>) -> Result<Outcome> {
-    let names = request.target()?.inline.into_keys();
-    request
-        .page("PolicyNames", names.map(|name| (name.clone(), name.into())))
-        .map(Outcome::Read)
+pub(super) fn list_inline(request: &Request<'_>, kind: Kind, _: NoMembers) -> Result<Outcome> {
+    let names = request.target(kind)?.inline.into_keys();
+    request.page("PolicyNames", names.map(|name| (name.clone(), name.into())))
 }
 
-pub(super) fn attach(request: &Request<'_>) -> Result<Outcome> {
-    let mut entity = request.target()?;
-    entity
-        .attached
-        .insert(request.find(Kind::Policy, request.params.required("PolicyArn")?)?.arn());
+fn holder(request: &Request<'_>, kind: Kind, input: &Managed) -> Result<Entity> {
+    let policy_arn = Some(input.policy_arn.as_str());
+    request.target_with(kind, Conditions { policy_arn, ..Conditions::default() })
+}
+
+pub(super) fn attach(request: &Request<'_>, kind: Kind, input: Managed) -> Result<Outcome> {
+    let mut entity = holder(request, kind, &input)?;
+    entity.attached.insert(request.find(Kind::Policy, &input.policy_arn)?.arn());
     check_quota("AttachedPolicies", entity.attached.len(), ATTACHED_PER_IDENTITY)?;
     Ok(Outcome::store(entity))
 }
 
-pub(super) fn detach(request: &Request<'_>) -> Result<Outcome> {
-    let (mut entity, arn) = (request.target()?, request.params.required("PolicyArn")?);
+pub(super) fn detach(request: &Request<'_>, kind: Kind, input: Managed) -> Result<Outcome> {
+    let (mut entity, arn) = (holder(request, kind, &input)?, &input.policy_arn);
     entity.attached.take(arn).ok_or_else(|| missing("attached policy", arn))?;
     Ok(Outcome::store(entity))
 }
 
-pub(super) fn list_attached(request: &Request<'_>) -> Result<Outcome> {
-    let (entity, List { path_prefix }) = (request.target()?, request.input()?);
-    let prefix = path_prefix.as_deref().unwrap_or("/");
+pub(super) fn list_attached(request: &Request<'_>, kind: Kind, input: List) -> Result<Outcome> {
+    let entity = request.target(kind)?;
+    let prefix = input.path_prefix.as_deref().unwrap_or("/");
     let items = request
         .all(Kind::Policy)
         .filter(|policy| entity.attached.contains(&policy.arn()) && policy.path.starts_with(prefix))
         .map(|policy| {
             (policy.arn(), json!({ "PolicyName": policy.name, "PolicyArn": policy.arn() }))
         });
-    request.page("AttachedPolicies", items).map(Outcome::Read)
+    request.page("AttachedPolicies", items)
 }
 
 /// The users, groups and roles that have a managed policy, or have it as their boundary.
-pub(super) fn list_holders(request: &Request<'_>) -> Result<Outcome> {
-    let Holders { path_prefix, entity_filter, policy_usage_filter: usage } = request.input()?;
-    let arn = request.target()?.arn();
+pub(super) fn list_holders(request: &Request<'_>, input: Holders) -> Result<Outcome> {
+    let Holders { path_prefix, entity_filter, policy_usage_filter: usage } = input;
+    let arn = request.target(Kind::Policy)?.arn();
     let holders = request.directory.entities().filter(|entity| {
         let attached = usage != Some(PolicyUsage::Boundary) && entity.attached.contains(&arn);
         let bounded = usage != Some(PolicyUsage::Policy) && entity.boundary.as_ref() == Some(&arn);
@@ -106,15 +106,16 @@ pub(super) fn list_holders(request: &Request<'_>) -> Result<Outcome> {
         result[format!("Policy{noun}s")] =
             holders.iter().filter(|it| it.kind.noun() == noun).map(entry).collect();
     }
-    Ok(Outcome::Read(result))
+    Ok(Outcome::Done(result))
 }
 
-pub(super) fn put_boundary(request: &Request<'_>) -> Result<Outcome> {
-    let entity = request.target()?;
-    let policy = request.find(Kind::Policy, request.params.required("PermissionsBoundary")?)?;
+pub(super) fn put_boundary(request: &Request<'_>, kind: Kind, input: Boundary) -> Result<Outcome> {
+    let boundary = Some(input.permissions_boundary.as_str());
+    let entity = request.target_with(kind, Conditions { boundary, ..Conditions::default() })?;
+    let policy = request.find(Kind::Policy, &input.permissions_boundary)?;
     Ok(Outcome::store(Entity { boundary: Some(policy.arn()), ..entity }))
 }
 
-pub(super) fn delete_boundary(request: &Request<'_>) -> Result<Outcome> {
-    Ok(Outcome::store(Entity { boundary: None, ..request.target()? }))
+pub(super) fn delete_boundary(request: &Request<'_>, kind: Kind, _: NoMembers) -> Result<Outcome> {
+    Ok(Outcome::store(Entity { boundary: None, ..request.target(kind)? }))
 }

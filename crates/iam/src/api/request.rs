@@ -1,56 +1,26 @@
 //! An IAM call together with the entities of the caller's account.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use casemate_aws_wire::{Error, Member, PageRequest, Params, Path, Result, Tags};
-use casemate_database::Record as _;
+use casemate_aws_wire::{Code, Error, Member, PageRequest, Params, Path, Result, Tags};
+use casemate_database::{Record as _, Transaction};
+use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::input::{removed_tag_keys, requested_tags};
 use super::view;
 use crate::directory::Directory;
 use crate::limits::PAGE_BYTES;
 use crate::policy::{Access, tag_context};
 use crate::records::{Entity, Kind};
-use crate::{Call, builtin};
+use crate::{Call, CallerKind, Effect, Iam, builtin};
 
-/// The parameters of all operations. Events omit any other.
-const PARAMETERS: &[&str] = &[
-    "AccessKeyId",
-    "ActionNames.member.N",
-    "AssumeRolePolicyDocument",
-    "Description",
-    "EntityFilter",
-    "GroupName",
-    "Marker",
-    "MaxItems",
-    "MaxSessionDuration",
-    "NewGroupName",
-    "NewPath",
-    "NewUserName",
-    "OnlyAttached",
-    "Path",
-    "PathPrefix",
-    "PermissionsBoundary",
-    "PolicyArn",
-    "PolicyDocument",
-    "PolicyName",
-    "PolicySourceArn",
-    "PolicyUsageFilter",
-    "ResourceArns.member.N",
-    "RoleName",
-    "Scope",
-    "SetAsDefault",
-    "Status",
-    "TagKeys.member.N",
-    "Tags.member.N.Key",
-    "Tags.member.N.Value",
-    "UserName",
-    "VersionId",
-];
+/// The parameters that name an entity or a page, which are read here for all operations alike.
+const COMMON: [&str; 6] = ["GroupName", "Marker", "MaxItems", "PolicyArn", "RoleName", "UserName"];
 
 pub(super) enum Outcome {
-    Read(Value),
+    /// The result of a read, or of a write that the handler has committed.
+    Done(Value),
     Store(Entity, Value),
     /// Stores an entity in place of the record with this id.
     Move(String, Entity),
@@ -65,33 +35,104 @@ impl Outcome {
 
 pub(super) fn missing(what: &str, name: &str) -> Error {
     let message = format!("The {} {name} cannot be found.", what.to_ascii_lowercase());
-    Error::new("NoSuchEntity", message).with_status(404)
+    Error::new(Code::NoSuchEntity, message).with_status(404)
 }
 
 pub(super) fn conflict(message: &str) -> Error {
-    Error::new("DeleteConflict", message).with_status(409)
+    Error::new(Code::DeleteConflict, message).with_status(409)
+}
+
+/// The values of an operation's condition keys.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Conditions<'a> {
+    pub(super) resource_tags: Option<&'a Tags>,
+    pub(super) added_tags: Option<&'a Tags>,
+    pub(super) removed_tag_keys: Option<&'a [String]>,
+    pub(super) policy_arn: Option<&'a str>,
+    /// The boundary that is being set, or else the one that the entity has.
+    pub(super) boundary: Option<&'a str>,
+}
+
+impl<'a> Conditions<'a> {
+    /// Adds those that describe the entity.
+    pub(super) fn on(self, entity: Option<&'a Entity>) -> Self {
+        let boundary = self.boundary.or_else(|| entity?.boundary.as_deref());
+        Self { resource_tags: entity.map(|entity| &entity.tags), boundary, ..self }
+    }
+
+    fn values(&self, key: &str) -> Vec<String> {
+        let none = Tags::new();
+        match (key, self.removed_tag_keys) {
+            ("iam:policyarn", _) => Vec::from_iter(self.policy_arn.map(str::to_owned)),
+            ("iam:permissionsboundary", _) => Vec::from_iter(self.boundary.map(str::to_owned)),
+            ("aws:tagkeys", Some(keys)) => keys.to_vec(),
+            _ => tag_context(
+                &key.replacen("iam:resourcetag", "aws:resourcetag", 1),
+                self.resource_tags.unwrap_or(&none),
+                self.added_tags.unwrap_or(&none),
+            ),
+        }
+    }
+}
+
+/// Whether `input`, a serialized request, has the Query parameter with these parts.
+fn has_parameter(input: &Value, parts: &[&str]) -> bool {
+    match (input, parts) {
+        (_, []) => true,
+        (Value::Array(items), ["member", "N", rest @ ..]) => {
+            items.iter().any(|item| has_parameter(item, rest))
+        }
+        (Value::Object(members), [first, rest @ ..]) => members
+            .iter()
+            .any(|(name, member)| name.eq_ignore_ascii_case(first) && has_parameter(member, rest)),
+        _ => false,
+    }
 }
 
 pub(super) struct Request<'a> {
+    pub(super) iam: &'a Iam,
     pub(super) call: &'a Call<'a>,
     pub(super) params: Params,
-    /// The kind of entity that the operation acts on.
-    pub(super) kind: Kind,
     pub(super) directory: Arc<Directory>,
+    effect: Effect,
 }
 
 impl<'a> Request<'a> {
-    pub(super) fn new(call: &'a Call<'a>, kind: Kind, directory: Arc<Directory>) -> Result<Self> {
+    pub(super) async fn new(iam: &'a Iam, call: &'a Call<'a>, effect: Effect) -> Result<Self> {
         let params = call.input.params()?;
-        call.record_query(&params, PARAMETERS);
-        Ok(Self { call, params, kind, directory })
+        let directory = iam.directories.latest(&call.caller.account).await?;
+        Ok(Self { iam, call, params, directory, effect })
     }
 
-    /// The operation's own members. Those that name its target or supply condition keys are read
-    /// here, for all operations alike.
-    pub(super) fn input<T: Member>(&self) -> Result<T> {
-        let input: T = self.call.input.read()?;
+    pub(super) fn account(&self) -> &'a str {
+        &self.call.caller.account
+    }
+
+    /// Decodes and checks the operation's own members. The event gets no other parameter.
+    pub(super) fn input<T: Member + Serialize>(&self) -> Result<T> {
+        let input = self.call.input.read::<T>();
+        let members = json!(input.as_ref().ok());
+        let parts = |name: &'_ str| {
+            let part =
+                |it: &str| if it.parse::<u32>().is_ok() { "N".into() } else { it.to_owned() };
+            name.split('.').map(part).collect::<Vec<_>>().join(".")
+        };
+        let patterns = BTreeSet::from_iter(self.params.iter().map(|(name, _)| parts(name)));
+        let own = patterns.iter().map(String::as_str);
+        let own = own.filter(|it| has_parameter(&members, &Vec::from_iter(it.split('.'))));
+        self.call.record_query(&self.params, &Vec::from_iter(own.chain(COMMON)));
+        let input = input?;
         input.check(&Path::Root).map(|()| input)
+    }
+
+    pub(super) async fn begin(&self) -> Result<Transaction> {
+        Ok(self.iam.database.begin_for(self.account()).await?)
+    }
+
+    /// Commits a change together with its event, which has `result` without its secrets.
+    pub(super) async fn commit(&self, transaction: Transaction, result: Value) -> Result<Value> {
+        self.call.record_result(&result);
+        self.call.commit(transaction).await.map(|()| result)
     }
 
     pub(super) fn all(&self, kind: Kind) -> impl Iterator<Item = &Entity> {
@@ -102,76 +143,72 @@ impl<'a> Request<'a> {
     pub(super) fn find(&self, kind: Kind, name: &str) -> Result<&Entity> {
         let found = match kind {
             Kind::Policy => self.directory.find(name).filter(|entity| entity.kind == kind),
-            _ => self.directory.get(&kind.key(&self.call.caller.account, name)),
+            _ => self.directory.get(&kind.key(self.account(), name)),
         };
         found.ok_or_else(|| missing(kind.noun(), name))
     }
 
     /// Authorizes the operation on the entity that the request names, and returns a copy of it.
-    pub(super) fn target(&self) -> Result<Entity> {
-        match self.kind {
-            Kind::Policy => self.named_target(self.params.required("PolicyArn")?),
-            kind => self.named_target(self.params.required(&format!("{}Name", kind.noun()))?),
-        }
+    pub(super) fn target(&self, kind: Kind) -> Result<Entity> {
+        self.target_with(kind, Conditions::default())
+    }
+
+    pub(super) fn target_with(&self, kind: Kind, conditions: Conditions<'_>) -> Result<Entity> {
+        let suffix = if kind == Kind::Policy { "Arn" } else { "Name" };
+        let name = self.params.required(&format!("{}{suffix}", kind.noun()))?;
+        self.named_target(kind, name, conditions)
     }
 
     /// Like `target`, for operations whose user defaults to the caller. `None` is the root user.
     pub(super) fn user_or_caller(&self) -> Result<Option<Entity>> {
         let caller = self.call.caller;
         match self.params.get("UserName").or(caller.user_name.as_deref()) {
-            Some(name) => self.named_target(name).map(Some),
-            None if caller.kind == crate::CallerKind::Root => Ok(None),
+            Some(name) => self.named_target(Kind::User, name, Conditions::default()).map(Some),
+            None if caller.kind == CallerKind::Root => Ok(None),
             None => Err(Error::validation("A role session must specify UserName.")),
         }
     }
 
-    fn named_target(&self, name: &str) -> Result<Entity> {
-        let (found, operation) = (self.find(self.kind, name), self.call.operation);
+    fn named_target(&self, kind: Kind, name: &str, conditions: Conditions<'_>) -> Result<Entity> {
+        let found = self.find(kind, name);
         let arn = match &found {
             Ok(entity) => entity.arn(),
-            Err(_) if self.kind == Kind::Policy => name.into(),
-            Err(_) => Entity::new(self.kind, &self.call.caller.account, "/", name).arn(),
+            Err(_) if kind == Kind::Policy => name.into(),
+            Err(_) => kind.arn(self.account(), "/", name),
         };
-        self.authorize(operation, &arn, found.as_ref().ok().copied())?;
-        let reads = operation.starts_with("Get") || operation.starts_with("List");
-        match found? {
-            entity if reads || entity.account != builtin::ACCOUNT => Ok(entity.clone()),
-            _ => Err(Error::access_denied("A built-in policy cannot be changed.")),
+        self.authorize(&arn, conditions.on(found.as_ref().ok().copied()))?;
+        let entity = found?;
+        if self.effect == Effect::Write && entity.account == builtin::ACCOUNT {
+            return Err(Error::access_denied("A built-in policy cannot be changed."));
         }
+        Ok(entity.clone())
     }
 
-    /// Only a parameter that the operation uses may supply a condition key.
-    pub(super) fn authorize(&self, action: &str, arn: &str, entity: Option<&Entity>) -> Result<()> {
-        let is = |verb: &str| self.call.operation.strip_suffix(self.kind.noun()) == Some(verb);
-        let requested = if is("Create") || is("Tag") {
-            requested_tags(&self.params)?
-        } else if is("Untag") {
-            let keys = removed_tag_keys(&self.params)?.into_iter();
-            keys.map(|key| (key.into(), String::new())).collect()
-        } else {
-            Tags::new()
-        };
-        let attaches = action.starts_with("Attach") || action.starts_with("Detach");
-        let creates_principal = is("Create") && matches!(self.kind, Kind::User | Kind::Role);
-        let bounds =
-            creates_principal || (action.starts_with("Put") && action.ends_with("Boundary"));
-        let parameter = |name| Vec::from_iter(self.params.get(name).map(str::to_owned));
-        // The permission to tag a new entity cannot rest on the tags that it is about to get.
-        let new_tags = (is("Create") && action == self.call.operation).then_some(&requested);
-        let none = Tags::new();
-        let tags = entity.map(|entity| &entity.tags).or(new_tags).unwrap_or(&none);
-        let context = |key: &str| match key {
-            "iam:policyarn" if attaches => parameter("PolicyArn"),
-            "iam:permissionsboundary" if bounds => parameter("PermissionsBoundary"),
-            "iam:permissionsboundary" => Vec::from_iter(entity.and_then(|e| e.boundary.clone())),
-            _ if is("Untag") && key.starts_with("aws:requesttag/") => Vec::new(),
-            _ => tag_context(
-                &key.replacen("iam:resourcetag", "aws:resourcetag", 1),
-                tags,
-                &requested,
-            ),
-        };
-        let action = format!("iam:{action}");
+    /// Authorizes an operation that has no resource.
+    pub(super) fn authorize_operation(&self) -> Result<()> {
+        self.authorize("*", Conditions::default())
+    }
+
+    pub(super) fn authorize(&self, arn: &str, conditions: Conditions<'_>) -> Result<()> {
+        self.authorize_action(self.call.operation, arn, conditions)
+    }
+
+    /// Authorizes a creation, and the `tagging` action too if the new resource has tags.
+    pub(super) fn authorize_creation(
+        &self,
+        tagging: &str,
+        arn: &str,
+        tags: &Tags,
+        boundary: Option<&str>,
+    ) -> Result<()> {
+        let conditions = Conditions { added_tags: Some(tags), boundary, ..Conditions::default() };
+        self.authorize(arn, Conditions { resource_tags: Some(tags), ..conditions })?;
+        // The permission to tag a new resource cannot rest on the tags that it is about to get.
+        if tags.is_empty() { Ok(()) } else { self.authorize_action(tagging, arn, conditions) }
+    }
+
+    fn authorize_action(&self, action: &str, arn: &str, conditions: Conditions<'_>) -> Result<()> {
+        let (action, context) = (format!("iam:{action}"), |key: &str| conditions.values(key));
         self.call.authorize(&Access { context: &context, ..Access::new(&action, arn) })
     }
 
@@ -204,10 +241,14 @@ impl<'a> Request<'a> {
         &self,
         member: &str,
         items: impl Iterator<Item = (String, Value)>,
-    ) -> Result<Value> {
+    ) -> Result<Outcome> {
         let (items, marker) = self.page_request()?.select(items, |(key, _)| key.clone());
         let items: Vec<_> = items.into_iter().map(|(_, item)| item).collect();
-        Ok(page_of(member, items, marker))
+        Ok(Outcome::Done(page_of(member, items, marker)))
+    }
+
+    pub(super) fn tag_page(&self, tags: &Tags) -> Result<Outcome> {
+        self.page("Tags", tags.iter().map(|tag| (tag.0.clone(), view::tag(tag))))
     }
 }
 
@@ -216,4 +257,17 @@ fn page_of(member: &str, items: Vec<Value>, marker: Option<String>) -> Value {
     // `json!` would copy the items.
     page[member] = items.into();
     page
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{has_parameter, json};
+
+    #[test]
+    fn only_the_members_of_the_typed_input_are_parameters() {
+        let input = json!({ "clientID": "x", "tags": [{ "key": "a" }, { "value": "b" }] });
+        let has = |name: &str| has_parameter(&input, &Vec::from_iter(name.split('.')));
+        assert!(has("ClientID") && has("Tags.member.N.Key") && has("Tags.member.N.Value"));
+        assert!(!has("X-Amz-Signature") && !has("ClientID.Secret") && !has("Tags.member.N.Secret"));
+    }
 }

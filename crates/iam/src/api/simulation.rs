@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use casemate_aws_wire::{Arn, Error, Result, Text, input};
+use casemate_aws_wire::{Arn, Code, Error, Result, Text, input};
 use serde_json::{Value, json};
 
 use super::input::check_document;
-use super::request::{Outcome, Request, missing};
+use super::request::{Conditions, Outcome, Request, missing};
 use crate::Caller;
 use crate::limits::INLINE_SIZE;
 use crate::policy::{
@@ -32,7 +32,7 @@ input! {
 }
 
 fn parse(document: &str, kind: PolicyKind, name: String) -> Result<Arc<Policy>> {
-    let invalid = |error: Error| Error { code: "InvalidInput", status: 400, ..error };
+    let invalid = |error: Error| Error { code: Code::InvalidInput, status: 400, ..error };
     let document = check_document(document, kind, 4 * INLINE_SIZE).map_err(invalid)?;
     Ok(Arc::new(Policy::parse(&document, kind).map_err(Error::internal)?.named(name)))
 }
@@ -48,13 +48,13 @@ fn parse_list(documents: Option<&Vec<String>>, member: &str) -> Result<Vec<Arc<P
 fn principal(request: &Request<'_>, input: &Simulation) -> Result<Caller> {
     let arn = &*input.policy_source_arn;
     let source = request.directory.find(arn).filter(|entity| entity.kind != Kind::Policy);
-    request.authorize(request.call.operation, arn, source)?;
+    request.authorize(arn, Conditions::default().on(source))?;
     let mut caller = request.directory.simulated(source.ok_or_else(|| missing("entity", arn))?)?;
     let excludes = request.params.iter().any(|(name, _)| name.starts_with("PolicyExclusionList."));
     if excludes || input.caller_arn.as_ref().is_some_and(|other| other != arn) {
         let message =
             "PolicyExclusionList and a CallerArn other than PolicySourceArn are not supported.";
-        return Err(Error::new("InvalidInput", message));
+        return Err(Error::new(Code::InvalidInput, message));
     }
     caller.policies.extend(parse_list(input.policy_input_list.as_ref(), "PolicyInputList")?);
     let boundary = input.permissions_boundary_policy_input_list.as_ref();
@@ -114,7 +114,7 @@ fn evaluate(
     };
     if !budget.spend(2000 + 64 * caller.policies.len()) {
         let message = "The simulation takes too many steps. Ask for fewer results with MaxItems.";
-        return Err(Error::new("InvalidInput", message));
+        return Err(Error::new(Code::InvalidInput, message));
     }
     Ok(json!({
         "EvalActionName": access.action,
@@ -126,8 +126,7 @@ fn evaluate(
 }
 
 /// Gives one result for each action on each resource.
-pub(super) fn simulate(request: &Request<'_>) -> Result<Outcome> {
-    let input: Simulation = request.input()?;
+pub(super) fn simulate(request: &Request<'_>, input: Simulation) -> Result<Outcome> {
     let caller = principal(request, &input)?;
     let resource_policy = input.resource_policy.as_ref();
     let resource_policy =
@@ -150,7 +149,7 @@ pub(super) fn simulate(request: &Request<'_>) -> Result<Outcome> {
         evaluate(&input, &caller, Access { owner, policy, ..access }, request.call.budget())
     };
     let results = positions.into_iter().map(result).collect::<Result<Vec<_>>>()?;
-    Ok(Outcome::Read(
+    Ok(Outcome::Done(
         json!({ "EvaluationResults": results, "IsTruncated": marker.is_some(), "Marker": marker }),
     ))
 }

@@ -3,24 +3,22 @@
 use casemate_aws_wire::{Result, Text, Timestamp, input, now_millis};
 use serde_json::{Value, json};
 
-use super::input::{check_document, check_quota};
+use super::input::{NoMembers, check_document, check_quota};
 use super::request::{Outcome, Request, conflict, missing};
 use super::view;
 use crate::limits::{POLICY_SIZE, VERSIONS_PER_POLICY};
 use crate::policy::PolicyKind;
-use crate::records::Entity;
+use crate::records::{Entity, Kind};
 
 input! {
-    struct Document { policy_document: String }
-    struct Create { set_as_default: Option<bool> }
+    struct Create { policy_document: String, set_as_default: Option<bool> }
     struct Named { version_id: Text<1, 128> }
 }
 
-/// Adds the request's `PolicyDocument` and returns its version id.
-pub(super) fn add(policy: &mut Entity, request: &Request<'_>) -> Result<String> {
+/// Returns the id of the new version.
+pub(super) fn add(policy: &mut Entity, document: &str) -> Result<String> {
     check_quota("VersionsPerPolicy", policy.versions.by_id.len() + 1, VERSIONS_PER_POLICY)?;
-    let Document { policy_document } = request.input()?;
-    let document = check_document(&policy_document, PolicyKind::Identity, POLICY_SIZE)?;
+    let document = check_document(document, PolicyKind::Identity, POLICY_SIZE)?;
     Ok(policy.versions.add(document, now_millis()))
 }
 
@@ -32,32 +30,36 @@ fn summary(policy: &Entity, id: &str) -> Value {
     })
 }
 
+pub(super) fn with_document(policy: &Entity, id: &str) -> Value {
+    let mut version = summary(policy, id);
+    version["Document"] = view::document(&policy.versions.by_id[id].document).into();
+    version
+}
+
 /// The policy and the id of one of its versions.
-fn target(request: &Request<'_>) -> Result<(Entity, String)> {
-    let (policy, id) = (request.target()?, request.input::<Named>()?.version_id.0);
+fn target(request: &Request<'_>, input: Named) -> Result<(Entity, String)> {
+    let (policy, id) = (request.target(Kind::Policy)?, input.version_id.0);
     policy.versions.by_id.get(&id).ok_or_else(|| missing("policy version", &id))?;
     Ok((policy, id))
 }
 
-pub(super) fn create(request: &Request<'_>) -> Result<Outcome> {
-    let mut policy = request.target()?;
-    let id = add(&mut policy, request)?;
-    if request.input::<Create>()?.set_as_default == Some(true) {
+pub(super) fn create(request: &Request<'_>, input: Create) -> Result<Outcome> {
+    let mut policy = request.target(Kind::Policy)?;
+    let id = add(&mut policy, &input.policy_document)?;
+    if input.set_as_default == Some(true) {
         policy.versions.default.clone_from(&id);
     }
     let result = json!({ "PolicyVersion": summary(&policy, &id) });
     Ok(Outcome::Store(policy, result))
 }
 
-pub(super) fn get(request: &Request<'_>) -> Result<Outcome> {
-    let (policy, id) = target(request)?;
-    let mut version = summary(&policy, &id);
-    version["Document"] = view::document(&policy.versions.by_id[&id].document).into();
-    Ok(Outcome::Read(json!({ "PolicyVersion": version })))
+pub(super) fn get(request: &Request<'_>, input: Named) -> Result<Outcome> {
+    let (policy, id) = target(request, input)?;
+    Ok(Outcome::Done(json!({ "PolicyVersion": with_document(&policy, &id) })))
 }
 
-pub(super) fn delete(request: &Request<'_>) -> Result<Outcome> {
-    let (mut policy, id) = target(request)?;
+pub(super) fn delete(request: &Request<'_>, input: Named) -> Result<Outcome> {
+    let (mut policy, id) = target(request, input)?;
     if policy.versions.default == id {
         return Err(conflict("The default version of a policy cannot be deleted."));
     }
@@ -65,14 +67,14 @@ pub(super) fn delete(request: &Request<'_>) -> Result<Outcome> {
     Ok(Outcome::store(policy))
 }
 
-pub(super) fn list(request: &Request<'_>) -> Result<Outcome> {
-    let policy = request.target()?;
+pub(super) fn list(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
+    let policy = request.target(Kind::Policy)?;
     let items = policy.versions.by_id.keys().map(|id| (id.clone(), summary(&policy, id)));
-    request.page("Versions", items).map(Outcome::Read)
+    request.page("Versions", items)
 }
 
-pub(super) fn set_default(request: &Request<'_>) -> Result<Outcome> {
-    let (mut policy, id) = target(request)?;
+pub(super) fn set_default(request: &Request<'_>, input: Named) -> Result<Outcome> {
+    let (mut policy, id) = target(request, input)?;
     policy.versions.default = id;
     Ok(Outcome::store(policy))
 }

@@ -4,12 +4,13 @@ use std::fmt::Display;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use casemate_aws_wire::{Timestamp, ids};
+use casemate_database::Transaction;
+use casemate_events::{EventLog, PendingEvent};
 use serde_json::Value;
 use serde_json::value::to_raw_value;
 
 use super::record::{Event, Identity, Resource};
 use super::shorten;
-use crate::EventLog;
 use crate::limits::{EVENT_READ_BYTES, EVENT_RESOURCES, EVENT_TEXT_BYTES};
 
 /// A process serves one installation, so activities have one destination, as log lines do.
@@ -81,13 +82,32 @@ impl Activity {
         Self { error: Some(error.to_string()), ..self }
     }
 
-    /// Writes the event before it returns.
+    /// Makes the event durable before it returns. Use it for an act outside the database, and
+    /// [`Self::commit`] for one inside.
     pub fn record(self) {
         let log = LOG.read().unwrap_or_else(PoisonError::into_inner).clone();
         let Some(log) = log else {
             return tracing::warn!(event = self.name, "there is no event log to record this in");
         };
+        self.with_event(|event| event.append_to(&log));
+        // The log reports its own failures, and keeps the event until it can write again.
+        drop(log.sync());
+    }
+
+    /// Commits a transaction together with the event.
+    pub async fn commit(self, transaction: Transaction) -> casemate_database::Result<()> {
+        PendingEvent::commit(transaction, &[self.pending()]).await
+    }
+
+    /// The event as a record, for a transaction that has several.
+    #[must_use]
+    pub fn pending(&self) -> PendingEvent {
+        self.with_event(|event| event.pending())
+    }
+
+    fn with_event<T>(&self, store: impl FnOnce(&Event<'_>) -> T) -> T {
         let details = to_raw_value(&self.details).ok();
+        let details = details.as_ref().map(|it| shorten::json(it, EVENT_READ_BYTES));
         let resources = self.resources.iter().take(EVENT_RESOURCES);
         let event = Event {
             user_identity: Identity {
@@ -98,14 +118,14 @@ impl Activity {
             aws_region: &self.region,
             error_code: self.error.as_ref().map(|_| "Failed"),
             error_message: self.error.as_ref().map(|text| shorten::text(text, EVENT_TEXT_BYTES)),
-            request_parameters: details.as_ref().map(|it| shorten::json(it, EVENT_READ_BYTES)),
+            service_event_details: details.clone().filter(|_| !self.by_operator),
+            request_parameters: details,
             resources: resources.map(|arn| Resource::new(arn)).collect(),
             event_id: ids::uuid().into(),
             event_type: "AwsServiceEvent",
             recipient_account_id: &self.account,
             ..Event::new(self.service, &self.name, Timestamp::now(), &self.request_id)
         };
-        event.append_to(&log);
-        log.flush();
+        store(&event)
     }
 }

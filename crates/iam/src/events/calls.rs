@@ -1,35 +1,28 @@
 //! The events of API calls and sign-ins.
 
-use casemate_aws_wire::sigv4::Signature;
-use casemate_aws_wire::{Error, ids};
-use serde_json::value::RawValue;
+use std::sync::Arc;
 
-use super::record::{AdditionalData, Event, Identity, Resource};
+use casemate_aws_wire::sigv4::Signature;
+use casemate_aws_wire::{Error, Result, Timestamp, ids};
+use casemate_database::Transaction;
+use casemate_events::{EventLog, PendingEvent};
+use serde_json::json;
+use serde_json::value::to_raw_value;
+
+use super::details::{Commit, Details};
+use super::record::{
+    AdditionalData, Event, FederationData, Identity, Resource, SessionAttributes, SessionContext,
+    SessionIssuer,
+};
+use super::revoked::KeyOwner;
 use super::shorten;
-use crate::EventLog;
 use crate::call::{Call, Origin};
 use crate::caller::{Caller, CallerKind};
 use crate::limits::{EVENT_CHANGE_BYTES, EVENT_FAILURE_BYTES, EVENT_READ_BYTES, EVENT_TEXT_BYTES};
+use crate::{Effect, Iam};
 
-/// How the names of operations that change nothing begin.
-const READS: [&str; 16] = [
-    "Decapsulate",
-    "Decrypt",
-    "Derive",
-    "Describe",
-    "Encapsulate",
-    "Encrypt",
-    "Generate",
-    "Get",
-    "List",
-    "Lookup",
-    "ReEncrypt",
-    "Search",
-    "Sign",
-    "Simulate",
-    "Validate",
-    "Verify",
-];
+const SIGN_IN: &str = "signin";
+const MFA_KEY: &str = "aws:multifactorauthpresent";
 
 fn event<'a>(
     service: &str,
@@ -40,10 +33,9 @@ fn event<'a>(
     Event {
         source_ip: Some(origin.source_ip),
         user_agent: shorten::text(origin.user_agent, EVENT_TEXT_BYTES),
-        error_code: error.map(|error| error.code),
+        error_code: error.map(|error| error.code.as_str()),
         error_message: error.map(|error| shorten::text(&error.message, EVENT_TEXT_BYTES)),
-        read_only: READS.iter().any(|verb| name.starts_with(verb)),
-        event_type: "AwsApiCall",
+        event_type: if service == SIGN_IN { "AwsConsoleSignIn" } else { "AwsApiCall" },
         session_credential_from_console: origin.console.then_some("true"),
         ..Event::new(service, name, origin.time, &origin.request_id)
     }
@@ -65,15 +57,43 @@ fn identity(caller: &Caller) -> Identity<'_> {
         identity_provider: caller.web_identity.as_ref().map(|_| caller.arn.as_str()),
         invoked_by: caller.condition_value("aws:calledvia"),
         source_identity: caller.session.as_ref().and_then(|it| it.source_identity.as_deref()),
+        session_context: session_context(caller),
     }
 }
 
-/// The caller's event as the `owner` of a resource receives it, with the `visible` parameters.
-fn for_owner<'a>(mut event: Event<'a>, owner: &'a str, visible: Option<&'a RawValue>) -> Event<'a> {
-    event.user_identity =
-        Identity { kind: Some("AWSAccount"), access_key_id: "", ..event.user_identity };
+fn session_context(caller: &Caller) -> Option<SessionContext<'_>> {
+    let session = caller.session.as_ref()?;
+    let issuer = || SessionIssuer {
+        principal_id: caller.user_id.split(':').next().unwrap_or_default(),
+        arn: &caller.principal_arn,
+        account_id: &caller.account,
+        user_name: caller.principal_arn.rsplit('/').next().unwrap_or_default(),
+    };
+    let provider = session.web_identity_keys.get("aws:federatedprovider").and_then(|it| it.first());
+    Some(SessionContext {
+        session_issuer: (caller.kind == CallerKind::AssumedRole).then(issuer),
+        web_id_federation_data: provider.map(|arn| FederationData { federated_provider: arn }),
+        attributes: SessionAttributes {
+            creation_date: Timestamp(session.issued).iso8601(),
+            mfa_authenticated: caller.condition_value(MFA_KEY).unwrap_or_else(|| "false".into()),
+        },
+        source_identity: session.source_identity.as_deref(),
+    })
+}
+
+/// The caller's event as the `owner` of a resource receives it.
+fn for_owner<'a>(mut event: Event<'a>, owner: &'a str, details: &'a Details) -> Event<'a> {
+    event.user_identity = Identity {
+        kind: Some("AWSAccount"),
+        access_key_id: "",
+        session_context: None,
+        ..event.user_identity
+    };
     event.resources.retain(|resource| resource.account == Some(owner));
-    if let Some(visible) = visible {
+    if let Some(visible) = &details.response_for_owners {
+        event.response_elements = Some(shorten::json(visible, EVENT_READ_BYTES));
+    }
+    if let Some(visible) = details.visible_parameters.get(owner) {
         event.request_parameters = Some(shorten::json(visible, parameter_bytes(&event)));
         event.error_message = None;
     }
@@ -88,59 +108,136 @@ fn parameter_bytes(event: &Event<'_>) -> usize {
     }
 }
 
-impl EventLog {
-    /// Records a call for the caller's account and, unless it was denied, for each other account
-    /// whose resource it used. The gateway does so for every call of a service.
-    pub fn record(&self, service: &str, call: &Call<'_>, error: Option<&Error>) {
-        let (caller, details) = (call.caller, call.details());
-        let event = event(service, call.operation, call.origin, error);
-        let (parameters, response) = (details.parameters.as_deref(), details.response.as_deref());
-        let denial = details.denial.as_ref().filter(|_| error.is_some());
-        let mut event = Event {
-            user_identity: identity(caller),
-            aws_region: call.region,
-            request_parameters: parameters.map(|it| shorten::json(it, parameter_bytes(&event))),
-            response_elements: response.map(|it| shorten::json(it, EVENT_READ_BYTES)),
-            additional_event_data: denial.map(|denial| AdditionalData { denial }),
-            resources: details.resources.iter().map(|arn| Resource::new(arn)).collect(),
-            recipient_account_id: &caller.account,
-            ..event
-        };
-        // The first record has the request's id, which `GetKeyLastUsage` gives a key's owner.
-        for owner in details.owners.iter().filter(|_| denial.is_none()) {
-            let visible = details.visible_parameters.get(owner).map(Box::as_ref);
-            event.shared_event_id = Some(event.request_id);
-            for_owner(event.clone(), owner, visible).append_to(self);
-            event.event_id = ids::uuid().into();
-        }
-        event.append_to(self);
+/// Passes `store` the event of a call for the caller's account and, unless the call was denied, for
+/// each other account whose resource it used.
+fn each_event(
+    service: &str,
+    call: &Call<'_>,
+    details: &Details,
+    error: Option<&Error>,
+    mut store: impl FnMut(&Event<'_>),
+) {
+    let mut event = event(service, call.operation, call.origin, error);
+    let effect = details.operation.and_then(|(_, effect)| effect);
+    event.read_only = effect.is_some_and(Effect::is_read_only);
+    let parameters = details.parameters.as_deref();
+    let response = details.response.as_deref().filter(|_| error.is_none());
+    let (denial, others) =
+        (details.denial.as_ref().filter(|_| error.is_some()), &details.additional);
+    let has_additions = denial.is_some() || !others.is_empty();
+    let mut event = Event {
+        user_identity: identity(call.caller),
+        aws_region: call.region,
+        request_parameters: parameters.map(|it| shorten::json(it, parameter_bytes(&event))),
+        response_elements: response.map(|it| shorten::json(it, EVENT_READ_BYTES)),
+        additional_event_data: has_additions.then_some(AdditionalData { denial, others }),
+        resources: details.resources.iter().map(|arn| Resource::new(arn)).collect(),
+        recipient_account_id: &call.caller.account,
+        ..event
+    };
+    // A commit that failed may still have stored an event under the request's id.
+    if details.commit == Commit::Attempted {
+        event.event_id = ids::uuid().into();
+    }
+    // The first record has the request's id, which `GetKeyLastUsage` gives a key's owner.
+    for owner in details.owners.iter().filter(|_| denial.is_none()) {
+        event.shared_event_id = Some(event.request_id);
+        store(&for_owner(event.clone(), owner, details));
+        event.event_id = ids::uuid().into();
+    }
+    store(&event);
+}
+
+impl Call<'_> {
+    /// Commits the call's change together with its event. Record the result first.
+    pub async fn commit(&self, transaction: Transaction) -> Result<()> {
+        self.commit_by(
+            |events| async move { Ok(PendingEvent::commit(transaction, &events).await?) },
+        )
+        .await
     }
 
-    /// Records a request whose signature was rejected.
-    pub fn record_rejection(
+    /// Like [`Self::commit`], for a change whose transaction is shared with other calls. `commit`
+    /// must store the events in it.
+    pub async fn commit_by<Done: Future<Output = Result<()>>>(
         &self,
+        commit: impl FnOnce(Vec<PendingEvent>) -> Done,
+    ) -> Result<()> {
+        let mut events = Vec::new();
+        {
+            let mut details = self.details();
+            let service = details.operation.map_or("", |(service, _)| service);
+            each_event(service, self, &details, None, |event| events.push(event.pending()));
+            details.commit = Commit::Attempted;
+        }
+        commit(events).await?;
+        self.details().commit = Commit::Done;
+        Ok(())
+    }
+}
+
+/// Records the calls that did not commit their own event.
+pub struct CallLog(pub(crate) Arc<EventLog>);
+
+impl CallLog {
+    /// Records a call. The gateway does so for every call of a service.
+    pub fn record(&self, service: &str, call: &Call<'_>, error: Option<&Error>) {
+        let details = call.details();
+        if details.commit != Commit::Done {
+            each_event(service, call, &details, error, |event| event.append_to(&self.0));
+        }
+    }
+
+    /// Records a sign-in to the console.
+    pub fn record_sign_in(&self, call: &Call<'_>) {
+        let used_mfa = call.caller.condition_value(MFA_KEY).is_some_and(|it| it == "true");
+        call.record_response(&json!({ "ConsoleLogin": "Success" }));
+        call.record_additional("MFAUsed", if used_mfa { "Yes" } else { "No" });
+        self.record(SIGN_IN, call, None);
+    }
+
+    /// Records a request whose signature was rejected. If the access key is revoked or has expired,
+    /// its account receives the event.
+    pub async fn record_rejection(
+        &self,
+        iam: &Iam,
         signature: &Signature<'_>,
-        operation: &str,
+        (operation, effect): (&str, Option<Effect>),
         origin: &Origin<'_>,
         error: &Error,
     ) {
         // An id has 20 characters. A longer text may be a secret key, configured in its place.
         let access_key_id = Some(signature.access_key_id()).filter(|id| id.len() < 32);
         let access_key_id = access_key_id.unwrap_or_default();
+        let owner = KeyOwner::of_rejected(iam, access_key_id, error).await;
         let event = Event {
-            user_identity: Identity { access_key_id, ..Identity::default() },
+            user_identity: owner.identity(access_key_id),
             aws_region: signature.region(),
+            read_only: effect.is_some_and(Effect::is_read_only),
+            recipient_account_id: &owner.account,
             ..event(signature.service(), operation, origin, Some(error))
         };
-        event.append_to(self);
+        event.append_to(&self.0);
     }
 
-    /// Records a failed sign-in to the console.
-    pub fn record_failed_sign_in(&self, access_key_id: &str, origin: &Origin<'_>, error: &Error) {
+    /// Records a failed sign-in to the console. The access key's account receives the event.
+    pub async fn record_failed_sign_in(
+        &self,
+        iam: &Iam,
+        access_key_id: &str,
+        origin: &Origin<'_>,
+        error: &Error,
+    ) {
+        let owner = KeyOwner::of_rejected(iam, access_key_id, error).await;
+        let response = to_raw_value(&json!({ "ConsoleLogin": "Failure" })).ok();
         let event = Event {
-            user_identity: Identity { access_key_id, ..Identity::default() },
-            ..event("signin", "ConsoleLogin", origin, Some(error))
+            user_identity: owner.identity(access_key_id),
+            // Detection rules match this text.
+            error_message: Some("Failed authentication".into()),
+            response_elements: response.map(std::borrow::Cow::Owned),
+            recipient_account_id: &owner.account,
+            ..event(SIGN_IN, "ConsoleLogin", origin, Some(error))
         };
-        event.append_to(self);
+        event.append_to(&self.0);
     }
 }

@@ -3,9 +3,20 @@
 
 mod activity;
 mod calls;
-mod credentials;
+mod details;
+mod members;
 mod record;
+mod revoked;
 mod shorten;
 
-pub use activity::Activity;
-pub use credentials::hide_credentials;
+use casemate_database::Database;
+
+pub use self::activity::Activity;
+pub use self::calls::CallLog;
+pub(crate) use self::details::Details;
+pub(crate) use self::revoked::{DELETED_KEYS, remember_deleted_key};
+
+pub(crate) async fn migrate(database: &Database) -> casemate_database::Result<()> {
+    database.migrate(&casemate_events::SCHEMA).await?;
+    database.migrate(&revoked::SCHEMA).await
+}

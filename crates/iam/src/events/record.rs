@@ -4,11 +4,12 @@ use std::borrow::Cow;
 use std::net::IpAddr;
 
 use casemate_aws_wire::{Arn, Timestamp};
+use casemate_events::{EventLog, Kind, PendingEvent};
 use serde::Serialize;
 use serde_json::value::RawValue;
+use serde_json::{Map, Value};
 
 use super::shorten;
-use crate::EventLog;
 use crate::limits::EVENT_TEXT_BYTES;
 use crate::policy::Denial;
 
@@ -30,6 +31,44 @@ pub(super) struct Identity<'a> {
     /// Who assumed the first role of a chain, if they were named.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) source_identity: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) session_context: Option<SessionContext<'a>>,
+}
+
+/// Where temporary credentials came from.
+#[derive(Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct SessionContext<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) session_issuer: Option<SessionIssuer<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) web_id_federation_data: Option<FederationData<'a>>,
+    pub(super) attributes: SessionAttributes,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) source_identity: Option<&'a str>,
+}
+
+#[derive(Clone, Serialize)]
+#[serde(tag = "type", rename = "Role", rename_all = "camelCase")]
+pub(super) struct SessionIssuer<'a> {
+    pub(super) principal_id: &'a str,
+    pub(super) arn: &'a str,
+    pub(super) account_id: &'a str,
+    pub(super) user_name: &'a str,
+}
+
+#[derive(Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct FederationData<'a> {
+    pub(super) federated_provider: &'a str,
+}
+
+#[derive(Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct SessionAttributes {
+    pub(super) creation_date: String,
+    /// `true` or `false`, as a string.
+    pub(super) mfa_authenticated: String,
 }
 
 #[derive(Clone, Serialize)]
@@ -74,10 +113,13 @@ fn resource_type(arn: Arn<'_>) -> Option<&'static str> {
 
 #[derive(Clone, Serialize)]
 pub(super) struct AdditionalData<'a> {
-    pub(super) denial: &'a Denial,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) denial: Option<&'a Denial>,
+    #[serde(flatten)]
+    pub(super) others: &'a Map<String, Value>,
 }
 
-/// The event history tests lines without parsing them, and relies on the order of these members.
+/// The history and the trail read lines without parsing them, and rely on the order of these members.
 #[derive(Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Event<'a> {
@@ -108,6 +150,10 @@ pub(super) struct Event<'a> {
     pub(super) read_only: bool,
     pub(super) resources: Vec<Resource<'a>>,
     pub(super) event_type: &'a str,
+    pub(super) management_event: bool,
+    pub(super) event_category: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) service_event_details: Option<Cow<'a, RawValue>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) session_credential_from_console: Option<&'a str>,
     /// Must stay last.
@@ -121,6 +167,8 @@ impl<'a> Event<'a> {
             event_time: time.iso8601(),
             event_source: format!("{service:.64}.amazonaws.com"),
             event_name: shorten::text(name, 128),
+            management_event: true,
+            event_category: "Management",
             request_id,
             event_id: request_id.into(),
             ..Self::default()
@@ -130,8 +178,18 @@ impl<'a> Event<'a> {
     pub(super) fn append_to(&self, log: &EventLog) {
         let mut line = Vec::with_capacity(2048);
         if serde_json::to_writer(&mut line, self).is_ok() {
-            let notable = !self.read_only || self.error_code.is_some();
-            log.store(self.recipient_account_id, notable, &line);
+            log.store(self.recipient_account_id, self.kind(), &line);
         }
+    }
+
+    /// The event as a record for the transaction of its change.
+    pub(super) fn pending(&self) -> PendingEvent {
+        // No member has a type that JSON cannot express.
+        let line = serde_json::to_string(self).unwrap_or_default();
+        PendingEvent::new(self.recipient_account_id, self.kind(), line)
+    }
+
+    fn kind(&self) -> Kind {
+        Kind::of(&self.event_source, &self.event_name, self.read_only, self.error_code.is_some())
     }
 }

@@ -2,17 +2,31 @@
 
 use std::sync::OnceLock;
 
-use casemate_aws_wire::{Error, Params, Result, ids};
+use casemate_aws_wire::{Error, Result, ids, members};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::WebIdentity;
 use crate::directory::Directory;
 use crate::policy::{Access, Denial, Policy, PolicyKind, ResourcePolicy};
 use crate::records::Entity;
-use crate::sts::{add_session_policies, recorded_credentials, session_context};
-use crate::{Call, Session, Sts};
+use crate::sts::{PolicyArn, add_session_policies, session_context, start_role_session};
+use crate::{Call, Iam, Session};
 
 const ACTION: &str = "sts:AssumeRoleWithWebIdentity";
+
+/// The token is not here, because it was verified on the way in.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Request {
+    role_arn: String,
+    role_session_name: Option<String>,
+    duration_seconds: Option<i64>,
+    policy: Option<String>,
+    policy_arns: Option<Vec<PolicyArn>>,
+}
+
+members!(Request { role_arn, role_session_name, duration_seconds, policy, policy_arns });
 
 fn identity<'a>(call: &Call<'a>) -> Result<&'a WebIdentity> {
     call.caller.web_identity.as_deref().ok_or_else(|| not_authorized(ACTION))
@@ -26,16 +40,16 @@ fn not_authorized(action: &str) -> Error {
 /// The role and the session that the request asks for, if the trust policy allows them.
 pub(super) fn authorize<'a>(
     call: &Call<'_>,
-    params: &Params,
+    request: &Request,
     directory: &'a Directory,
 ) -> Result<(&'a Entity, Session)> {
-    let (identity, arn) = (identity(call)?, params.required("RoleArn")?);
+    let (identity, arn) = (identity(call)?, &request.role_arn);
     let mut recorded = json!({ "roleArn": arn });
     call.record_parameters(&recorded);
     let named_by_issuer = identity.names_role(arn)?;
-    let session = identity.session(params.get("RoleSessionName"))?;
+    let session = identity.session(request.role_session_name.as_deref())?;
     recorded["roleSessionName"] = json!(session.name);
-    recorded["durationSeconds"] = json!(params.parsed::<i64>("DurationSeconds")?);
+    recorded["durationSeconds"] = json!(request.duration_seconds);
     recorded["principalTags"] = json!(session.tags);
     call.record_parameters(&recorded);
 
@@ -98,30 +112,20 @@ fn admits_strangers(call: &Call<'_>, identity: &WebIdentity, access: &Access<'_>
     )
 }
 
-impl Sts {
-    pub(crate) async fn assume_role_with_web_identity(
-        &self,
-        call: &Call<'_>,
-        params: &Params,
-    ) -> Result<Value> {
-        let directory = self.0.directory(&call.caller.account).await?;
-        let (role, mut session) = authorize(call, params, &directory)?;
-        add_session_policies(&mut session, params)?;
-        let mut result = self.start_role_session(call, params, &directory, role, session).await?;
-        let identity = identity(call)?;
-        let (subject, provider) = (identity.claims.subject(), identity.provider.arn());
-        let user = &result["AssumedRoleUser"];
-        call.record_response(&json!({
-            "assumedRoleUser": { "arn": user["Arn"], "assumedRoleId": user["AssumedRoleId"] },
-            "credentials": recorded_credentials(&result["Credentials"]),
-            "sourceIdentity": result["SourceIdentity"],
-            "subjectFromWebIdentityToken": subject,
-            "provider": provider,
-            "audience": identity.audience(),
-        }));
-        result["SubjectFromWebIdentityToken"] = json!(subject);
-        result["Provider"] = json!(provider);
-        result["Audience"] = json!(identity.audience());
-        Ok(result)
-    }
+pub(crate) async fn assume_role_with_web_identity(
+    iam: &Iam,
+    call: &Call<'_>,
+    request: Request,
+) -> Result<Value> {
+    let directory = iam.directory(&call.caller.account).await?;
+    let (role, mut session) = authorize(call, &request, &directory)?;
+    add_session_policies(&mut session, request.policy.as_deref(), request.policy_arns)?;
+    let identity = identity(call)?;
+    let result = json!({
+        "SubjectFromWebIdentityToken": identity.claims.subject(),
+        "Provider": identity.provider.arn(),
+        "Audience": identity.audience(),
+    });
+    start_role_session(iam, call, (&directory, role), session, request.duration_seconds, result)
+        .await
 }

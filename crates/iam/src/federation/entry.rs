@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
-use casemate_aws_wire::{Arn, Error, Input, Output, Params, Protocol, Result, validate};
+use casemate_aws_wire::{Arn, Code, Error, Input, Output, Protocol, Result, validate};
 use casemate_oidc::{Attempt, CodeFlow, Issuers, no_provider};
 use serde_json::{Value, json};
 
-use super::assume::authorize;
+use super::assume::{Request, authorize};
 use super::identity::{WebIdentity, stranger};
 use super::providers::Provider;
 use crate::limits::{TOKEN_REFUSALS_RECORDED_PER_SECOND, TOKENS_PER_SECOND};
@@ -20,7 +20,11 @@ const REGION: &str = "us-east-1";
 
 /// An expired web identity token keeps its code, which differs from that of expired credentials.
 fn translate(error: Error) -> Error {
-    if error.code == "ExpiredTokenException" { error } else { Protocol::Query("").translate(error) }
+    if error.code == Code::ExpiredTokenException {
+        error
+    } else {
+        Protocol::Query("").translate(error)
+    }
 }
 
 impl Iam {
@@ -29,7 +33,7 @@ impl Iam {
         self.issuers.get_or_init(|| issuers);
     }
 
-    pub(super) fn issuers(&self) -> &Issuers {
+    pub(crate) fn issuers(&self) -> &Issuers {
         self.issuers.get_or_init(Issuers::default)
     }
 }
@@ -65,7 +69,7 @@ impl Federation {
             let params = input.params()?;
             let (role, token) = (params.required("RoleArn")?, params.required("WebIdentityToken")?);
             let caller = self.identify(role, token, origin).await?.into_caller();
-            self.call(&caller, &params, input, origin).await
+            self.call(&caller, input, origin).await
         };
         result.await.map_err(translate)
     }
@@ -98,11 +102,11 @@ impl Federation {
         let body = json!({
             "RoleArn": role,
             "RoleSessionName": identity.personal_session_name()?,
-            "DurationSeconds": seconds.unwrap_or(3600).to_string(),
+            "DurationSeconds": seconds.unwrap_or(3600),
         });
         let body = body.to_string();
         let input = Input { protocol: Protocol::Json, body: body.as_bytes() };
-        let output = self.call(&identity.into_caller(), &input.params()?, input, origin).await?;
+        let output = self.call(&identity.into_caller(), input, origin).await?;
         let issued: Value = serde_json::from_slice(&output).map_err(Error::internal)?;
         self.iam
             .resume(issued["Credentials"]["AccessKeyId"].as_str().unwrap_or_default(), origin)
@@ -126,16 +130,11 @@ impl Federation {
         identity.await.inspect_err(|error| self.record_rejection(origin, error))
     }
 
-    async fn call(
-        &self,
-        caller: &Caller,
-        params: &Params,
-        input: Input<'_>,
-        origin: &Origin<'_>,
-    ) -> Result<Output> {
+    async fn call(&self, caller: &Caller, input: Input<'_>, origin: &Origin<'_>) -> Result<Output> {
         let directory = self.iam.directory(&caller.account).await?;
         let trial = Call::new(OPERATION, REGION, caller, origin, input);
-        if let Err(error) = authorize(&trial, params, &directory) {
+        let request = trial.read::<Request>();
+        if let Err(error) = request.and_then(|it| authorize(&trial, &it, &directory).map(drop)) {
             self.record(&caller.account, &trial, &error);
             return Err(error);
         }

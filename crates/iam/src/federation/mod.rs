@@ -4,7 +4,7 @@
 //! entry       takes an unsigned request from its token to the gateway
 //! assume      `AssumeRoleWithWebIdentity`, and its trust policy check
 //! identity    what a verified token means to policies and sessions
-//! providers   an account's OIDC providers, and their IAM operations
+//! providers   an account's OIDC providers
 //! ```
 
 mod assume;
@@ -12,6 +12,7 @@ mod entry;
 mod identity;
 mod providers;
 
+pub(crate) use assume::assume_role_with_web_identity;
 pub use entry::Federation;
 pub use identity::WebIdentity;
-pub(crate) use providers::SCHEMA;
+pub(crate) use providers::{Provider, SCHEMA};

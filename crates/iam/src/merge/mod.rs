@@ -11,6 +11,7 @@ use casemate_database::{Merge, Record as _, Resolution, Result, Transaction, Ver
 use serde_json::Value;
 
 pub use self::narrowing::narrows;
+use crate::events::DELETED_KEYS;
 use crate::records::{AccessKey, Account, Entity, Kind, SESSIONS};
 use crate::sessions;
 
@@ -163,7 +164,8 @@ pub async fn merge_lost_writes(merge: &mut Merge) -> Result<()> {
     merge.resolve("iam_oidc_providers", merge_provider).await?;
     // The holder of a lost session asks for another.
     merge.ignore_scope(AccessKey::TABLE, SESSIONS);
-    merge.ignore_tables(&["iam_session_expiries"]);
+    merge.add_created(DELETED_KEYS).await?;
+    merge.ignore_tables(&["iam_session_expiries", DELETED_KEYS]);
     merge.ignore_members(AccessKey::TABLE, &["deactivations"]);
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use casemate_aws_wire::{Error, Output, Result, Timestamp, now_millis, validate};
+use casemate_aws_wire::{Code, Error, Output, Result, Timestamp, now_millis, validate};
 use casemate_database::{Record, Transaction};
 use serde_json::json;
 
@@ -33,10 +33,10 @@ fn authorize(request: &Request<'_>, name: &str) -> Result<String> {
         .strip_prefix("alias/")
         .ok_or_else(|| Error::validation("Alias must start with the prefix \"alias/\"."))?;
     ensure(!suffix.is_empty() && !suffix.contains(':'), || {
-        Error::new("InvalidAliasNameException", format!("{name} is not a valid alias."))
+        Error::new(Code::InvalidAliasNameException, format!("{name} is not a valid alias."))
     })?;
     ensure(!suffix.starts_with("aws/"), || {
-        Error::new("NotAuthorizedException", "The prefix alias/aws/ is reserved.")
+        Error::new(Code::NotAuthorizedException, "The prefix alias/aws/ is reserved.")
     })?;
     let arn = arn(request.call.region, request.account(), name);
     request.authorize_account(&arn, None, Permission::default())?;
@@ -64,7 +64,7 @@ async fn detach(request: &Request<'_>, arn: &str) -> Result<(Transaction, Alias,
     let alias = request.kms.database.get::<Alias>(arn).await?;
     let alias = alias.ok_or_else(|| not_found(format!("Alias {arn} is not found.")))?;
     let key = request.key(&alias.key_id).await?;
-    let mut tx = request.kms.database.begin_for(request.account()).await?;
+    let mut tx = request.begin(request.account()).await?;
     let mut key = storage::reload(&mut tx, &key).await?;
     ensure(key.aliases.remove(&alias.name), || {
         invalid_state(format!("{arn} was changed by another request."))
@@ -77,12 +77,15 @@ async fn detach(request: &Request<'_>, arn: &str) -> Result<(Transaction, Alias,
 pub(super) async fn create(request: &Request<'_>, input: Point) -> Result<Output> {
     let arn = authorize(request, &input.alias_name)?;
     let key = request.key(&input.target_key_id).await?;
-    let mut tx = request.kms.database.begin_for(request.account()).await?;
+    let mut tx = request.begin(request.account()).await?;
     ensure(tx.get::<Alias>(&arn).await?.is_none(), || {
-        Error::new("AlreadyExistsException", format!("An alias with the name {arn} already exists"))
+        Error::new(
+            Code::AlreadyExistsException,
+            format!("An alias with the name {arn} already exists"),
+        )
     })?;
     attach(request, &mut tx, &key, &input.alias_name, now_millis()).await?;
-    tx.commit().await?;
+    request.call.commit(tx).await?;
     request.reply_empty()
 }
 
@@ -95,13 +98,13 @@ pub(super) async fn update(request: &Request<'_>, input: Point) -> Result<Output
         Error::validation("The current and the new key must have the same type and key usage.")
     })?;
     attach(request, &mut tx, &new, &alias.name, alias.created).await?;
-    tx.commit().await?;
+    request.call.commit(tx).await?;
     request.reply_empty()
 }
 
 pub(super) async fn delete(request: &Request<'_>, input: Delete) -> Result<Output> {
     let (tx, ..) = detach(request, &authorize(request, &input.alias_name)?).await?;
-    tx.commit().await?;
+    request.call.commit(tx).await?;
     request.reply_empty()
 }
 

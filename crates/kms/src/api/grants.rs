@@ -1,6 +1,6 @@
 //! Creating, listing, retiring and revoking grants.
 
-use casemate_aws_wire::{Arn, Error, Output, Result, Timestamp, ids, now_millis};
+use casemate_aws_wire::{Arn, Code, Error, Output, Result, Timestamp, ids, now_millis};
 use casemate_crypto::digest::sha256;
 use casemate_database::Record;
 use casemate_iam::policy::{Principal, PrincipalIds, PrincipalMatch};
@@ -61,7 +61,10 @@ input! {
 }
 
 fn invalid_principal(name: &str) -> Error {
-    Error::new("InvalidArnException", format!("ARN does not refer to a valid principal: {name}"))
+    Error::new(
+        Code::InvalidArnException,
+        format!("ARN does not refer to a valid principal: {name}"),
+    )
 }
 
 /// An account id becomes the ARN of its root user.
@@ -165,7 +168,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     };
     let (region, key_id, key_arn) = (key.region.clone(), key.id.clone(), key.arn.clone());
     let grant = Grant { id, region, key_id, key_arn, created: now_millis(), terms, principal_ids };
-    let mut tx = request.kms.database.begin_for(&key.account).await?;
+    let mut tx = request.begin(&key.account).await?;
     storage::reload(&mut tx, &key).await?;
     let existing = tx.get::<Grant>(&grant.id).await?;
     if existing.is_none() {
@@ -181,9 +184,9 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
             tx.put(&Retirable(grant.clone())).await?;
         }
     }
-    tx.commit().await?;
-    request.call.record_response(&json!({ "grantId": grant.id }));
-    request.reply(json!({ "GrantId": grant.id, "GrantToken": GrantToken::new(&grant) }))
+    request
+        .commit(tx, json!({ "GrantId": grant.id, "GrantToken": GrantToken::new(&grant) }))
+        .await
 }
 
 async fn entries(request: &Request<'_>, grants: Vec<Grant>) -> Result<Vec<(String, Value)>> {
@@ -277,9 +280,9 @@ fn grant_not_found(id: &str) -> Error {
 async fn remove(request: &Request<'_>, grant: &Grant, dry_run: Option<bool>) -> Result<Output> {
     stop_dry_run(dry_run)?;
     let owner = Arn::parse(&grant.key_arn).ok_or_else(|| Error::internal("a grant has no key"))?;
-    let mut tx = request.kms.database.begin_for(owner.account).await?;
+    let mut tx = request.begin(owner.account).await?;
     storage::remove_grant(&mut tx, &grant.id).await?;
-    tx.commit().await?;
+    request.call.commit(tx).await?;
     request.reply_empty()
 }
 
@@ -298,7 +301,7 @@ async fn find_retirable(request: &Request<'_>, input: &Retire) -> Result<Grant> 
         }
         (None, Some(key), Some(id)) => match request.find(key).await {
             Ok(found) => find(request, &found.key.id, id).await,
-            Err(error) if error.code == "AccessDeniedException" => Err(grant_not_found(id)),
+            Err(error) if error.code == Code::AccessDeniedException => Err(grant_not_found(id)),
             Err(error) => Err(error),
         },
         _ => Err(Error::validation("Specify GrantToken, or both KeyId and GrantId.")),
@@ -332,5 +335,6 @@ pub(super) async fn retire(request: &Request<'_>, input: Retire) -> Result<Outpu
         request.authorize_account(&key.arn, Some(&key), permission)?;
     }
     request.authorize_granted(&key, permission, closeness)?;
+    request.call.record_additional("grantId", &grant.id);
     remove(request, &grant, input.dry_run).await
 }

@@ -1,6 +1,6 @@
 //! Imported key material, which is unwrapped inside the HSM.
 
-use casemate_aws_wire::{Blob, Error, Output, Result, Timestamp, now_millis};
+use casemate_aws_wire::{Blob, Code, Error, Output, Result, Timestamp, now_millis};
 use casemate_database::{Record, Transaction};
 use casemate_sdk::{AttributeType, Client, Object};
 use serde_json::json;
@@ -56,7 +56,7 @@ pub(super) async fn parameters(request: &Request<'_>, input: Parameters) -> Resu
     let (wrapping_key, valid_to) = (pair.hsm_object()?.clone(), now_millis() + DAY);
     let token = Blob::from(wrapping_key.id.clone().into_bytes());
 
-    let mut tx = request.kms.database.begin_for(request.account()).await?;
+    let mut tx = request.begin(request.account()).await?;
     let mut key = storage::reload(&mut tx, &key).await?;
     storage::dispose(&mut tx, wrapping_key.clone(), valid_to).await?;
     key.imports.push(ImportParameters { wrapping_key, algorithm, valid_to });
@@ -64,7 +64,7 @@ pub(super) async fn parameters(request: &Request<'_>, input: Parameters) -> Resu
         storage::dispose(&mut tx, key.imports.remove(0).wrapping_key, now_millis()).await?;
     }
     storage::save(&mut tx, &mut key).await?;
-    tx.commit().await?;
+    request.call.commit(tx).await?;
     request.reply(json!({
         "KeyId": key.arn(),
         "ImportToken": token,
@@ -84,16 +84,16 @@ pub(super) async fn import(request: &Request<'_>, input: Import) -> Result<Outpu
     let mut material = Material { valid_to, ..unwrap(request.kms, &key, &input).await? };
     material.description = input.key_material_description.as_deref().map(Into::into);
 
-    let mut tx = request.kms.database.begin_for(request.account()).await?;
+    let mut tx = request.begin(request.account()).await?;
     let mut key = storage::reload(&mut tx, &key).await?;
-    let checked = check_import(&mut key, &material, &input);
-    match checked {
-        Ok(()) => install(&mut tx, &mut key, material.clone()).await?,
-        Err(_) => storage::discard(&mut tx, &mut material).await?,
+    if let Err(refusal) = check_import(&mut key, &material, &input) {
+        storage::discard(&mut tx, &mut material).await?;
+        tx.commit().await?;
+        return Err(refusal);
     }
-    tx.commit().await?;
-    checked
-        .and_then(|()| request.reply(json!({ "KeyId": key.arn(), "KeyMaterialId": material.id })))
+    let result = json!({ "KeyId": key.arn(), "KeyMaterialId": material.id });
+    install(&mut tx, &mut key, material).await?;
+    request.commit(tx, result).await
 }
 
 fn expiry(model: ExpirationModel, valid_to: Option<Timestamp>) -> Result<Option<i64>> {
@@ -115,10 +115,13 @@ async fn unwrap(kms: &Kms, key: &Key, input: &Import) -> Result<Material> {
         .into_iter()
         .find(|it| *it.wrapping_key.id.as_bytes() == *input.import_token)
         .ok_or_else(|| {
-            Error::new("InvalidImportTokenException", "The import token is not valid for this key.")
+            Error::new(
+                Code::InvalidImportTokenException,
+                "The import token is not valid for this key.",
+            )
         })?;
     ensure(now_millis() < valid_to, || {
-        Error::new("ExpiredImportTokenException", "The import token has expired.")
+        Error::new(Code::ExpiredImportTokenException, "The import token has expired.")
     })?;
     let mut functions = keys::functions(key.spec, key.usage).to_vec();
     // A secret key's fingerprint is a MAC.
@@ -141,7 +144,7 @@ fn check_import(key: &mut Key, material: &Material, input: &Import) -> Result<()
     let as_named = input.key_material_id.iter().all(|id| id.0 == material.id);
     ensure(new != known && as_named, || {
         let message = "The key material does not match the ImportType or the KeyMaterialId.";
-        Error::new("IncorrectKeyMaterialException", message)
+        Error::new(Code::IncorrectKeyMaterialException, message)
     })?;
     if !new || first {
         return Ok(());
@@ -182,7 +185,7 @@ async fn install(tx: &mut Transaction, key: &mut Key, material: Material) -> Res
 pub(super) async fn delete(request: &Request<'_>, input: Delete) -> Result<Output> {
     let key = request.key(&input.key_id).await?;
     key.require_origin(&[Origin::External])?;
-    let mut tx = request.kms.database.begin_for(request.account()).await?;
+    let mut tx = request.begin(request.account()).await?;
     let mut key = storage::reload(&mut tx, &key).await?;
     let current = key.materials.last().map(|material| material.id.clone());
     let id = input.key_material_id.map(|id| id.0).or(current);
@@ -196,6 +199,5 @@ pub(super) async fn delete(request: &Request<'_>, input: Delete) -> Result<Outpu
         }
         storage::save_shared(&mut tx, &mut key).await?;
     }
-    tx.commit().await?;
-    request.reply(json!({ "KeyId": key.arn(), "KeyMaterialId": id }))
+    request.commit(tx, json!({ "KeyId": key.arn(), "KeyMaterialId": id })).await
 }

@@ -44,6 +44,14 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     let bypass = input.bypass_policy_lockout_safety_check;
     let policy_given = input.policy.is_some();
     let mut key = requested_key(request, input)?;
+    request.call.record_defaults(json!({
+        "bypassPolicyLockoutSafetyCheck": false,
+        "customerMasterKeySpec": key.spec,
+        "description": "",
+        "keySpec": key.spec,
+        "keyUsage": key.usage,
+        "origin": key.origin,
+    }));
     authorize_creation(request, &mut key, bypass, policy_given).await?;
     if let Some(store) = &key.store {
         stores::check_ready_for_keys(request, store).await?;
@@ -52,11 +60,12 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     if key.origin != Origin::External {
         key.materials.push(kms.generate_material(&key).await?);
     }
-    kms.group_commit
-        .write(Write::NewKey { key: key.clone().into(), quota: kms.quotas.keys })
-        .await?;
-    request.call.record_response(&json!({ "keyMetadata": { "arn": key.arn() } }));
-    request.reply(json!({ "KeyMetadata": metadata::describe(kms, &key).await? }))
+    let result = json!({ "KeyMetadata": metadata::describe(kms, &key).await? });
+    request.call.record_resource(&key.arn());
+    request.call.record_result(&result);
+    let write = Write::NewKey { key: key.into(), quota: kms.quotas.keys };
+    request.call.commit_by(|events| kms.group_commit.write(write, events)).await?;
+    request.reply(result)
 }
 
 fn requested_key(request: &Request<'_>, input: Create) -> Result<Key> {
@@ -177,7 +186,7 @@ pub(super) async fn update_description(
         key.description = input.description.0;
         Ok(())
     };
-    request.kms.update(&key, change).await?;
+    request.update(&key, change).await?;
     request.reply_empty()
 }
 

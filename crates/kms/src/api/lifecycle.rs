@@ -46,7 +46,7 @@ async fn set_enabled(request: &Request<'_>, key: &Key, enabled: bool) -> Result<
         key.enabled = enabled;
         Ok(())
     };
-    request.kms.update(key, change).await?;
+    request.update(key, change).await?;
     request.reply_empty()
 }
 
@@ -64,21 +64,20 @@ pub(super) async fn schedule_deletion(request: &Request<'_>, input: Schedule) ->
         key.deletion = key.deletion.map(|it| Deletion { at: it.at.map(|at| at + lag), ..it });
         Ok(())
     };
-    let key = request.kms.update(&key, change).await?;
-    request.reply(json!({
+    let (tx, key) = request.stage(&key, change).await?;
+    let result = json!({
         "KeyId": key.arn(),
         "KeyState": key.state(),
         "DeletionDate": key.deletion.and_then(|deletion| deletion.at).map(Timestamp),
         "PendingWindowInDays": window_days,
-    }))
+    });
+    request.commit(tx, result).await
 }
 
 pub(super) async fn cancel_deletion(request: &Request<'_>, input: Named) -> Result<Output> {
     let key = request.key(&input.key_id).await?;
     let not_pending = || invalid_state(format!("{} is not pending deletion.", key.arn));
-    request
-        .kms
-        .update(&key, |key| key.deletion.take().map(drop).ok_or_else(not_pending))
-        .await?;
-    request.reply(json!({ "KeyId": key.arn }))
+    let cancel = |key: &mut Key| key.deletion.take().map(drop).ok_or_else(not_pending);
+    let (tx, _) = request.stage(&key, cancel).await?;
+    request.commit(tx, json!({ "KeyId": key.arn })).await
 }

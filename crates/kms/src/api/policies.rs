@@ -88,11 +88,13 @@ pub(super) async fn validate(request: &Request<'_>, input: Put) -> Result<Output
 }
 
 pub(super) async fn put(request: &Request<'_>, input: Put) -> Result<Output> {
+    let defaults = json!({ "bypassPolicyLockoutSafetyCheck": false, "policyName": "default" });
+    request.call.record_defaults(defaults);
     let (key, ids) = check_put(request, &input).await?;
     let change = |key: &mut Key| {
         (key.policy, key.principal_ids) = (input.policy.0, ids);
         Ok(())
     };
-    request.kms.update(&key, change).await?;
+    request.update(&key, change).await?;
     request.reply_empty()
 }

@@ -1,6 +1,6 @@
 //! Multi-Region keys.
 
-use casemate_aws_wire::{Error, Output, Result, validate};
+use casemate_aws_wire::{Code, Error, Output, Result, validate};
 use casemate_iam::Call;
 use serde_json::{Value, json};
 
@@ -61,11 +61,11 @@ pub(super) async fn replicate(request: &Request<'_>, input: Replicate) -> Result
     };
     keys::authorize_creation(&there, &mut replica, bypass, policy_given).await?;
 
-    let mut tx = request.kms.database.begin_for(request.account()).await?;
+    let mut tx = request.begin(request.account()).await?;
     let mut primary = storage::reload(&mut tx, &primary).await?;
     let mut regions = regions_of_primary(&primary)?;
     ensure(region != regions.primary && regions.replicas.insert(region.into()), || {
-        Error::new("AlreadyExistsException", format!("{} already exists.", replica.arn()))
+        Error::new(Code::AlreadyExistsException, format!("{} already exists.", replica.arn()))
     })?;
     ensure(regions.replicas.len() <= REPLICAS_MAX, || {
         limit_exceeded(format!("A KMS key has at most {REPLICAS_MAX} replicas."))
@@ -74,12 +74,13 @@ pub(super) async fn replicate(request: &Request<'_>, input: Replicate) -> Result
     storage::insert(&mut tx, &mut replica, request.kms.quotas.keys).await?;
     storage::save_shared(&mut tx, &mut primary).await?;
     let replica = storage::reload(&mut tx, &replica).await?;
-    tx.commit().await?;
-    request.reply(json!({
+    request.call.record_resource(&replica.arn());
+    let result = json!({
         "ReplicaKeyMetadata": metadata::describe(request.kms, &replica).await?,
         "ReplicaPolicy": replica.policy,
         "ReplicaTags": replica.tags.iter().map(tags::entry).collect::<Value>(),
-    }))
+    });
+    request.commit(tx, result).await
 }
 
 pub(super) async fn update_primary(request: &Request<'_>, input: UpdatePrimary) -> Result<Output> {
@@ -90,7 +91,7 @@ pub(super) async fn update_primary(request: &Request<'_>, input: UpdatePrimary) 
     regions_of_primary(&old)?;
     let new = there.key_with(&old.id, Permission::with(&conditions)).await?;
 
-    let mut tx = request.kms.database.begin_for(request.account()).await?;
+    let mut tx = request.begin(request.account()).await?;
     let mut old = storage::reload(&mut tx, &old).await?;
     let mut regions = regions_of_primary(&old)?;
     storage::reload(&mut tx, &new).await?.require_enabled()?;
@@ -100,6 +101,6 @@ pub(super) async fn update_primary(request: &Request<'_>, input: UpdatePrimary) 
     regions.replicas.insert(std::mem::replace(&mut regions.primary, region.into()));
     old.regions = Some(regions);
     storage::save_shared(&mut tx, &mut old).await?;
-    tx.commit().await?;
+    request.call.commit(tx).await?;
     request.reply_empty()
 }

@@ -4,6 +4,7 @@ use casemate_aws_wire::{Output, Result, Timestamp};
 use serde_json::{Value, json};
 
 use crate::errors::{ensure, unsupported};
+use crate::material::rotate;
 use crate::model::algorithms::Spec;
 use crate::model::key::{Key, Material, Origin, Rotation, RotationType};
 use crate::model::path;
@@ -39,7 +40,7 @@ async fn set_period(request: &Request<'_>, key: &Key, days: Option<i64>) -> Resu
         }
         Ok(())
     };
-    request.kms.update(key, change).await?;
+    request.update(key, change).await?;
     request.reply_empty()
 }
 
@@ -70,8 +71,10 @@ pub(super) async fn status(request: &Request<'_>, input: Named) -> Result<Output
 pub(super) async fn on_demand(request: &Request<'_>, input: Named) -> Result<Output> {
     let key = request.key(&input.key_id).await?;
     require_rotatable(&key, &[Origin::Kms, Origin::External])?;
-    request.kms.rotate(&key, RotationType::OnDemand).await?;
-    request.reply(json!({ "KeyId": key.arn }))
+    let material = request.kms.next_material(&key, RotationType::OnDemand).await?;
+    let mut tx = request.begin(&key.account).await?;
+    rotate(&mut tx, &key, material, RotationType::OnDemand).await?;
+    request.commit(tx, json!({ "KeyId": key.arn })).await
 }
 
 pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {

@@ -1,6 +1,6 @@
 //! Keys with a given id and material, for development installations. No API operation reaches this.
 
-use casemate_aws_wire::{Arn, Error, Result};
+use casemate_aws_wire::{Arn, Code, Error, Result};
 use casemate_crypto::Secret;
 use casemate_database::Record as _;
 use casemate_sdk::{AttributeType, Attributes, Client, KeySpec, MechanismType, Object, Refusal};
@@ -107,7 +107,7 @@ impl Kms {
         let location = self.hsms.service_locations().await?.swap_remove(0);
         self.create_material(key, location, template, load).await.map_err(|error| {
             match error.code {
-                "InvalidCiphertextException" => {
+                Code::InvalidCiphertextException => {
                     Error::validation(format!("its material is not a {spec} key"))
                 }
                 _ => error,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use casemate_aws_wire::{Error, Output, Result};
+use casemate_aws_wire::{Code, Error, Output, Result};
 use casemate_crypto::digest;
 use casemate_sdk::{MechanismType, ecdsa_signature_to_der};
 
@@ -111,7 +111,7 @@ pub(super) async fn verify(request: &Request<'_>, input: Signing) -> Result<Outp
         (prepare(request, &input).await?, input.signing_algorithm.0);
     let spki = &key.current_material()?.public_key;
     public_key::verify(spki, key.spec, algorithm, kind, &data, signature)
-        .ok_or_else(|| Error::new("KMSInvalidSignatureException", ""))?;
+        .ok_or_else(|| Error::new(Code::KMSInvalidSignatureException, ""))?;
     let fields = [
         ("KeyId", Str(&key.arn)),
         ("SignatureValid", True),

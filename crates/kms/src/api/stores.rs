@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use casemate_aws_wire::{Error, Output, Result, Timestamp, ids, now_millis};
+use casemate_aws_wire::{Code, Error, Output, Result, Timestamp, ids, now_millis};
 use casemate_crypto::Secret;
 use casemate_database::{Encrypted, Transaction};
 use serde_json::json;
@@ -47,7 +47,10 @@ input! {
 }
 
 fn store_not_found(name: &str) -> Error {
-    Error::new("CustomKeyStoreNotFoundException", format!("Custom key store {name} is not found."))
+    Error::new(
+        Code::CustomKeyStoreNotFoundException,
+        format!("Custom key store {name} is not found."),
+    )
 }
 
 fn is_visible(request: &Request<'_>, store: &Store) -> bool {
@@ -82,11 +85,13 @@ async fn redundant_cluster(request: &Request<'_>, id: &str) -> Result<CustomerCl
     let [account, region, name] = [request.account(), request.call.region, id].map(str::to_owned);
     let cluster = request.kms.hsms.control_plane(move |it| it.describe(&account, &region, &name));
     let (code, reason) = match cluster.await? {
-        None => ("CloudHsmClusterNotFoundException", "is not found"),
-        Some(cluster) if !cluster.active => ("CloudHsmClusterNotActiveException", "is not active"),
+        None => (Code::CloudHsmClusterNotFoundException, "is not found"),
+        Some(cluster) if !cluster.active => {
+            (Code::CloudHsmClusterNotActiveException, "is not active")
+        }
         Some(cluster) if cluster.active_zones >= 2 => return Ok(cluster),
         Some(_) => (
-            "CloudHsmClusterInvalidConfigurationException",
+            Code::CloudHsmClusterInvalidConfigurationException,
             "needs active HSMs in at least two Availability Zones",
         ),
     };
@@ -102,18 +107,28 @@ async fn save_unique(request: &Request<'_>, mut tx: Transaction, store: &Store) 
     let mut others = tx.list::<Store>(&request.scope()).await?;
     others.retain(|other| other.id != store.id);
     ensure(others.iter().all(|other| other.name != store.name), || {
-        Error::new("CustomKeyStoreNameInUseException", "Another custom key store has this name.")
+        Error::new(
+            Code::CustomKeyStoreNameInUseException,
+            "Another custom key store has this name.",
+        )
     })?;
     ensure(others.iter().all(|other| other.lineage != store.lineage), || {
         let message = "Another custom key store uses this cluster or a clone of it.";
-        Error::new("CloudHsmClusterInUseException", message)
+        Error::new(Code::CloudHsmClusterInUseException, message)
     })?;
     let quota = request.kms.quotas.custom_key_stores;
     ensure(others.len() < quota, || {
         limit_exceeded(format!("An account has at most {quota} custom key stores in a region."))
     })?;
     tx.put(store).await?;
-    Ok(tx.commit().await?)
+    commit(request, tx, store).await
+}
+
+/// Commits a change of `store` with the event that CloudTrail has for it.
+async fn commit(request: &Request<'_>, tx: Transaction, store: &Store) -> Result<()> {
+    request.call.record_additional("customKeyStoreName", &store.name);
+    request.call.record_additional("clusterId", &store.cluster_id);
+    request.call.commit(tx).await
 }
 
 fn same_certificate(one: &str, other: &str) -> bool {
@@ -138,7 +153,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     };
     let cluster = redundant_cluster(request, &cluster_id).await?;
     ensure(same_certificate(&trust_anchor, &cluster.trust_anchor), || {
-        Error::new("IncorrectTrustAnchorException", "This is not the cluster's trust anchor.")
+        Error::new(Code::IncorrectTrustAnchorException, "This is not the cluster's trust anchor.")
     })?;
     let name = input.custom_key_store_name.0;
     let existing = request.kms.database.list::<Store>(&request.scope()).await?;
@@ -164,8 +179,9 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
         state: ConnectionState::Disconnected,
         error_code: None,
     };
-    save_unique(request, request.kms.database.begin_for(request.account()).await?, &store).await?;
+    request.call.record_defaults(json!({ "clusterId": store.cluster_id }));
     request.call.record_response(&json!({ "customKeyStoreId": store.id }));
+    save_unique(request, request.begin(request.account()).await?, &store).await?;
     request.reply(json!({ "CustomKeyStoreId": store.id }))
 }
 
@@ -178,7 +194,7 @@ pub(super) async fn update(request: &Request<'_>, input: Update) -> Result<Outpu
     if let Some(given) = &input.key_store_password {
         password = Some(encrypt(request, id, given).await?);
     }
-    let mut tx = request.kms.database.begin_for(request.account()).await?;
+    let mut tx = request.begin(request.account()).await?;
     let mut store = load(request, &mut tx, id).await?;
     if cluster.is_some() || password.is_some() {
         require_state(&store, &[ConnectionState::Disconnected])?;
@@ -186,8 +202,9 @@ pub(super) async fn update(request: &Request<'_>, input: Update) -> Result<Outpu
     if let Some((cluster, cluster_id)) = cluster {
         ensure(cluster.lineage == store.lineage, || {
             let message = "The cluster does not share a backup history with the original one.";
-            Error::new("CloudHsmClusterNotRelatedException", message)
+            Error::new(Code::CloudHsmClusterNotRelatedException, message)
         })?;
+        request.call.record_defaults(json!({ "clusterId": cluster_id }));
         store.cluster_id = cluster_id;
     }
     store.password = password.unwrap_or(store.password);
@@ -202,7 +219,7 @@ pub(super) async fn connect(request: &Request<'_>, input: Named) -> Result<Outpu
     request.authorize_operation()?;
     let id = &input.custom_key_store_id;
     let next_password = encrypt(request, id, &ids::base32("", 32).into()).await?;
-    let mut tx = request.kms.database.begin_for(request.account()).await?;
+    let mut tx = request.begin(request.account()).await?;
     let mut store = load(request, &mut tx, id).await?;
     require_state(&store, &[Disconnected, Connecting, Connected])?;
     if store.state == Disconnected {
@@ -210,32 +227,33 @@ pub(super) async fn connect(request: &Request<'_>, input: Named) -> Result<Outpu
         store.next_password.get_or_insert(next_password);
         tx.put(&store).await?;
     }
-    tx.commit().await?;
+    commit(request, tx, &store).await?;
     request.reply_empty()
 }
 
 pub(super) async fn disconnect(request: &Request<'_>, input: Named) -> Result<Output> {
     use ConnectionState::{Connected, Connecting, Disconnected, Failed};
     request.authorize_operation()?;
-    let mut tx = request.kms.database.begin_for(request.account()).await?;
+    let mut tx = request.begin(request.account()).await?;
     let store = load(request, &mut tx, &input.custom_key_store_id).await?;
     require_state(&store, &[Connecting, Connected, Failed])?;
-    tx.put(&Store { state: Disconnected, error_code: None, ..store }).await?;
-    tx.commit().await?;
+    let store = Store { state: Disconnected, error_code: None, ..store };
+    tx.put(&store).await?;
+    commit(request, tx, &store).await?;
     request.reply_empty()
 }
 
 pub(super) async fn delete(request: &Request<'_>, input: Named) -> Result<Output> {
     request.authorize_operation()?;
-    let mut tx = request.kms.database.begin_for(request.account()).await?;
+    let mut tx = request.begin(request.account()).await?;
     let store = load(request, &mut tx, &input.custom_key_store_id).await?;
     ensure(tx.get::<KeyCount>(&store.id).await?.is_none_or(|count| count.keys == 0), || {
-        Error::new("CustomKeyStoreHasCMKsException", "The custom key store contains KMS keys.")
+        Error::new(Code::CustomKeyStoreHasCMKsException, "The custom key store contains KMS keys.")
     })?;
     require_state(&store, &[ConnectionState::Disconnected])?;
     tx.delete::<KeyCount>(&store.id).await?;
     tx.delete::<Store>(&store.id).await?;
-    tx.commit().await?;
+    commit(request, tx, &store).await?;
     request.reply_empty()
 }
 

@@ -1,6 +1,6 @@
 //! Tags on keys.
 
-use casemate_aws_wire::{Error, Output, Result, Tags, add_tags};
+use casemate_aws_wire::{Code, Error, Output, Result, Tags, add_tags};
 use serde_json::{Value, json};
 
 use crate::errors::ensure;
@@ -16,13 +16,13 @@ input! {
 }
 
 fn merge(existing: Tags, added: &Tags) -> Result<Tags> {
-    add_tags(existing, added).map_err(|error| Error { code: "TagException", ..error })
+    add_tags(existing, added).map_err(|error| Error { code: Code::TagException, ..error })
 }
 
 pub(super) fn collect(list: Vec<Tag>) -> Result<Tags> {
     let count = list.len();
     let tags: Tags = list.into_iter().map(|tag| (tag.tag_key.0, tag.tag_value.0)).collect();
-    ensure(tags.len() == count, || Error::new("TagException", "Duplicate tag keys"))?;
+    ensure(tags.len() == count, || Error::new(Code::TagException, "Duplicate tag keys"))?;
     merge(Tags::new(), &tags)
 }
 
@@ -39,7 +39,7 @@ pub(super) async fn add(request: &Request<'_>, input: Add) -> Result<Output> {
         key.tags = merge(key.tags.clone(), &tags)?;
         Ok(())
     };
-    request.kms.update(&key, change).await?;
+    request.update(&key, change).await?;
     request.reply_empty()
 }
 
@@ -51,7 +51,7 @@ pub(super) async fn remove(request: &Request<'_>, input: Remove) -> Result<Outpu
         key.tags.retain(|name, _| input.tag_keys.iter().all(|removed| removed.0 != *name));
         Ok(())
     };
-    request.kms.update(&key, change).await?;
+    request.update(&key, change).await?;
     request.reply_empty()
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{Code, Error, Result};
 use casemate_database::{Cache, Database, Encrypted, Evict, Record, Secrets};
 use casemate_sdk::{AsyncClient, Client, Credentials, Object, Refusal};
 use tokio::sync::{OnceCell, Semaphore};
@@ -243,7 +243,7 @@ impl Pool {
                 | Refusal::WrappedKeyLength,
             ) => invalid_ciphertext(),
             Some(Refusal::SignatureInvalid | Refusal::SignatureLength) => {
-                Error::new("KMSInvalidMacException", "")
+                Error::new(Code::KMSInvalidMacException, "")
             }
             Some(Refusal::ObjectLimit) => limit_exceeded("The HSM cluster is full."),
             // The next call logs in again, at the cluster's current addresses.
@@ -281,7 +281,7 @@ fn unavailable(location: &Location, cause: &dyn std::fmt::Display) -> Error {
         }
         Location::Service(cluster) => {
             tracing::error!(cluster, %cause, "a call to a service cluster failed");
-            Error::new("KeyUnavailableException", "The key is unavailable. Try again.")
+            Error::new(Code::KeyUnavailableException, "The key is unavailable. Try again.")
                 .with_status(500)
         }
     }

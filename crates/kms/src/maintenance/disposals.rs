@@ -58,15 +58,17 @@ impl Kms {
             tracing::warn!(store, id, "key material remains in the cluster of a deleted key store");
         } else {
             let filter = Attributes::new().id(id.as_bytes());
+            let (Location::Service(place) | Location::Store(place)) = &location;
+            let details = json!({ "backingKeyId": id, "location": place });
             let destroy = |client: &Client| {
                 let objects = client.find(filter)?;
-                objects.iter().try_for_each(|object| client.destroy(object)).map(|()| objects.len())
+                if !objects.is_empty() {
+                    // First, so that a crash cannot leave material destroyed without its event.
+                    Activity::service("kms", "DestroyKeyMaterial").details(details).record();
+                }
+                objects.iter().try_for_each(|object| client.destroy(object))
             };
-            if self.hsms.call(&location, destroy).await? > 0 {
-                let (Location::Service(place) | Location::Store(place)) = &location;
-                let details = json!({ "backingKeyId": id, "location": place });
-                Activity::service("kms", "DestroyKeyMaterial").details(details).record();
-            }
+            self.hsms.call(&location, destroy).await?;
         }
         Ok(self.database.delete::<Disposal>(&id).await?)
     }

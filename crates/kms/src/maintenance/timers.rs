@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use casemate_aws_wire::{Result, now_millis};
 use casemate_database::Record as _;
+use casemate_events::PendingEvent;
 use casemate_iam::Activity;
 use serde_json::{Value, json};
 
@@ -11,7 +12,7 @@ use super::RETRY_MILLIS;
 use crate::model::key::{Key, RotationType};
 use crate::model::records::Timer;
 use crate::state::Kms;
-use crate::storage;
+use crate::{material, storage};
 
 /// AWS's event for something that KMS did by itself.
 fn event(name: &str, key: &Key, details: Value) -> Activity {
@@ -42,8 +43,7 @@ impl Kms {
         if is_over(key.deletion.and_then(|deletion| deletion.at)) {
             let (arn, deleted) = (key.arn(), event("DeleteKey", &key, json!({ "keyId": key.id })));
             storage::remove(&mut tx, key).await?;
-            tx.commit().await?;
-            deleted.record();
+            deleted.commit(tx).await?;
             tracing::info!(key = arn, "deleted a KMS key after its waiting period");
             return Ok(());
         }
@@ -58,13 +58,14 @@ impl Kms {
         let next = if rotate { Some(now + RETRY_MILLIS) } else { key.next_event() };
         storage::set_timer(&mut tx, &mut key, next).await?;
         storage::put(&mut tx, &key).await?;
-        tx.commit().await?;
-        for id in expired {
-            event("DeleteExpiredKeyMaterial", &key, json!({ "keyMaterialId": id })).record();
-        }
+        let expiry = |id| event("DeleteExpiredKeyMaterial", &key, json!({ "keyMaterialId": id }));
+        let events = Vec::from_iter(expired.into_iter().map(|id| expiry(id).pending()));
+        PendingEvent::commit(tx, &events).await?;
         if rotate {
-            self.rotate(&key, RotationType::Automatic).await?;
-            event("RotateKey", &key, json!({ "rotationType": "AUTOMATIC" })).record();
+            let generated = self.next_material(&key, RotationType::Automatic).await?;
+            let mut tx = self.database.begin_for(&key.account).await?;
+            material::rotate(&mut tx, &key, generated, RotationType::Automatic).await?;
+            event("RotateKey", &key, json!({ "rotationType": "AUTOMATIC" })).commit(tx).await?;
         }
         Ok(())
     }

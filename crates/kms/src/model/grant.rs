@@ -1,6 +1,6 @@
 //! Grants, their constraints and their tokens.
 
-use casemate_aws_wire::{Arn, Error, Member, Node, Path, Result, Tags, ids, validate};
+use casemate_aws_wire::{Arn, Code, Error, Member, Node, Path, Result, Tags, ids, validate};
 use casemate_iam::policy::PrincipalIds;
 use serde::{Deserialize, Serialize};
 
@@ -187,7 +187,7 @@ impl GrantToken {
             [key, grant, nonce] if is_key_id(key) && grant.len() == 64 && nonce.len() == 16 => {
                 Ok((key, grant))
             }
-            _ => Err(Error::new("InvalidGrantTokenException", "The grant token is invalid.")),
+            _ => Err(Error::new(Code::InvalidGrantTokenException, "The grant token is invalid.")),
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use casemate_aws_wire::{Blob, Error, Result, Tags, ids, now_millis};
+use casemate_aws_wire::{Blob, Code, Error, Result, Tags, ids, now_millis};
 use casemate_iam::policy::PrincipalIds;
 use serde::{Deserialize, Serialize};
 
@@ -204,7 +204,9 @@ impl Key {
     pub(crate) fn state_error(&self, state: KeyState) -> Error {
         let arn = self.arn();
         let reason = match state {
-            KeyState::Disabled => return Error::new("DisabledException", arn + " is disabled."),
+            KeyState::Disabled => {
+                return Error::new(Code::DisabledException, arn + " is disabled.");
+            }
             KeyState::Enabled => "enabled",
             KeyState::Unavailable => "unavailable",
             KeyState::PendingImport => "pending import",

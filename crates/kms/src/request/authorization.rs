@@ -1,6 +1,6 @@
 //! Supplies IAM's decision with the key policy, the grants and the KMS condition keys.
 
-use casemate_aws_wire::{Arn, Error, Result, Tags};
+use casemate_aws_wire::{Arn, Code, Error, Result, Tags};
 use casemate_iam::policy::{
     Access, Policy, PolicyKind, Principal, PrincipalIds, PrincipalMatch, ResourcePolicy,
     tag_context, tag_values,
@@ -167,7 +167,7 @@ impl Request<'_> {
         document: &str,
         bypass_lockout: bool,
     ) -> Result<PrincipalIds> {
-        let malformed = |message: &str| Error::new("MalformedPolicyDocumentException", message);
+        let malformed = |message: &str| Error::new(Code::MalformedPolicyDocumentException, message);
         ensure(document.len() <= POLICY_BYTES_MAX, || {
             limit_exceeded(format!("A key policy has at most {POLICY_BYTES_MAX} bytes."))
         })?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use casemate_aws_wire::{Arn, Error, Result};
+use casemate_aws_wire::{Arn, Code, Error, Result};
 use casemate_database::Record;
 use casemate_iam::policy::Denial;
 
@@ -72,7 +72,7 @@ impl Request<'_> {
                 (arn.account, arn.resource.strip_prefix("key/").unwrap_or(arn.resource))
             }
             _ if name.starts_with("arn:") => {
-                return Err(Error::new("InvalidArnException", format!("Invalid arn {name}")));
+                return Err(Error::new(Code::InvalidArnException, format!("Invalid arn {name}")));
             }
             _ => (self.account(), name),
         };
@@ -87,7 +87,7 @@ impl Request<'_> {
         if resource.starts_with("alias/") {
             ensure(self.reach == Reach::Any, || {
                 Error::new(
-                    "InvalidArnException",
+                    Code::InvalidArnException,
                     "Key Aliases are not supported for this operation.",
                 )
             })?;
@@ -188,7 +188,7 @@ impl Request<'_> {
         ensure(key_id.is_none_or(|id| id == key.id), incorrect_key)?;
         let state = self.kms.key_state(&key).await?;
         ensure(state == KeyState::Enabled, || key.state_error(state))?;
-        let invalid = |message| Error::new("InvalidKeyUsageException", message);
+        let invalid = |message| Error::new(Code::InvalidKeyUsageException, message);
         let (arn, spec, operation) = (&key.arn, key.spec, self.call.operation);
         ensure(key.usage == usage, || {
             invalid(format!("{arn} key usage is {} which is not valid for {operation}.", key.usage))

@@ -3,6 +3,7 @@
 use std::sync::atomic::AtomicI64;
 
 use casemate_aws_wire::{Error, Result, now_millis};
+use casemate_iam::Activity;
 use casemate_iam::policy::{Policy, PolicyKind};
 use serde_json::json;
 
@@ -85,7 +86,9 @@ impl Request<'_> {
             key.materials.push(material);
             storage::attach_alias(&mut tx, &mut key, &alias, now_millis()).await?;
             storage::insert(&mut tx, &mut key, usize::MAX).await?;
-            tx.commit().await?;
+            let event = Activity::service("kms", "CreateKey").account(&key.account);
+            let details = json!({ "aliasName": alias, "description": key.description });
+            event.region(&key.region).resource(&key.arn()).details(details).commit(tx).await?;
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ mod managed_keys;
 use std::sync::atomic::Ordering;
 
 use casemate_aws_wire::{Output, PageRequest, Result};
-use casemate_database::Record;
+use casemate_database::{Record, Transaction};
 use casemate_iam::Call;
 use serde_json::{Value, json};
 
@@ -18,6 +18,7 @@ use crate::model::key::Key;
 use crate::model::records::LastUse;
 use crate::model::{DAY, path};
 use crate::state::{Kms, LoadedKey};
+use crate::storage;
 use crate::wire::{Field, Fields, Limit, Marker};
 
 /// A key's last use is recorded at most this often, which keeps writes off the hot path.
@@ -43,6 +44,41 @@ impl Request<'_> {
     /// The scope of the caller's records in this region.
     pub(crate) fn scope(&self) -> String {
         path(self.account(), self.call.region)
+    }
+
+    /// Starts the call's transaction on the records of `account`.
+    pub(crate) async fn begin(&self, account: &str) -> Result<Transaction> {
+        Ok(self.kms.database.begin_for(account).await?)
+    }
+
+    /// Applies `change` to the stored key, and commits it with the call's event.
+    pub(crate) async fn update(
+        &self,
+        key: &Key,
+        change: impl FnOnce(&mut Key) -> Result<()>,
+    ) -> Result<()> {
+        let (tx, _) = self.stage(key, change).await?;
+        self.call.commit(tx).await
+    }
+
+    /// Applies `change` to the stored key in a transaction that is not yet committed.
+    pub(crate) async fn stage(
+        &self,
+        key: &Key,
+        change: impl FnOnce(&mut Key) -> Result<()>,
+    ) -> Result<(Transaction, Key)> {
+        let mut tx = self.begin(&key.account).await?;
+        let mut key = storage::reload(&mut tx, key).await?;
+        change(&mut key)?;
+        storage::save_shared(&mut tx, &mut key).await?;
+        Ok((tx, key))
+    }
+
+    /// Commits a change with an event that shows its `result`, and replies with that.
+    pub(crate) async fn commit(&self, tx: Transaction, result: Value) -> Result<Output> {
+        self.call.record_result(&result);
+        self.call.commit(tx).await?;
+        self.reply(result)
     }
 
     /// Replies with metadata, omitting null members.

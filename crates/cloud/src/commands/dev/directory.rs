@@ -161,7 +161,7 @@ async fn create_account(backend: &Backend, credentials: &Credentials) -> Result<
         let mut transaction = backend.database.begin().await?;
         network::create_default_vpc(&mut transaction, ACCOUNT, REGION).await?;
         transaction.commit().await?;
-        backend.iam.create_account(ACCOUNT, "development").await?;
+        return Ok(backend.iam.create_account(ACCOUNT, "development", credentials).await?);
     }
     Ok(backend.iam.set_root_credentials(ACCOUNT, credentials).await?)
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use casemate_aws_wire::{Blob, Input, Protocol, validate};
+use casemate_aws_wire::{Blob, Code, Input, Protocol, validate};
 use casemate_crypto::Secret;
 use casemate_iam::{Call, Origin};
 use casemate_kms::Kms;
@@ -143,14 +143,17 @@ impl Seed {
                         call(backend, services, access_key_id, entry.region(), operation, &input)
                     };
                     match call(operation).await {
-                        Err(error) if error.code == "AlreadyExistsException" => {
+                        Err(error) if error.code == Code::AlreadyExistsException => {
                             call("UpdateAlias").await?;
                         }
                         // An earlier run has locked the key, or scheduled its deletion.
                         Err(error)
                             if !created
-                                && ["AccessDeniedException", "KMSInvalidStateException"]
-                                    .contains(&error.code) => {}
+                                && [
+                                    Code::AccessDeniedException,
+                                    Code::KMSInvalidStateException,
+                                ]
+                                .contains(&error.code) => {}
                         other => other?,
                     }
                 }
@@ -188,7 +191,7 @@ async fn call(
             .call("kms", &Call::new(operation, region, &root, &origin, input))
             .await
         {
-            Err(error) if error.code == "ThrottlingException" => {
+            Err(error) if error.code == Code::ThrottlingException => {
                 tokio::time::sleep(THROTTLED_PAUSE).await;
             }
             result => return result.map(drop),

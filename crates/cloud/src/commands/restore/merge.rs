@@ -24,6 +24,7 @@ pub(super) fn run(config: &Path, source: &Source) -> Result<()> {
     let Backend { database, runtime, .. } = &backend;
     let archive = source.open(backend.config.backup.as_ref(), runtime)?;
     // No front end may have run on this database yet.
+    runtime.block_on(database.migrate(&casemate_trail::SCHEMA))?;
     archive.detect_lost_writes(database)?;
     let Some(lost) = runtime.block_on(database.lost_writes())? else {
         println!("The database lacks no write that the store has.");
@@ -105,6 +106,8 @@ fn merge_one(backend: &Backend, generation: LostGeneration) -> Result<Merge> {
     }
     installation.merge_lost_writes(&mut merge)?;
     runtime.block_on(casemate_kms::merge_lost_writes(&mut merge))?;
+    runtime.block_on(casemate_events::merge_lost_writes(&mut merge))?;
+    runtime.block_on(casemate_trail::merge_lost_writes(&mut merge))?;
     let end_sessions =
         |it: &Versions<Value>| it.deleted().map_or(Resolution::Keep, |_| Resolution::Delete);
     runtime.block_on(merge.resolve("console_sessions", end_sessions))?;

@@ -8,8 +8,7 @@ const HIDDEN: &str = "HIDDEN_DUE_TO_SECURITY_REASONS";
 
 /// Removes signatures and session tokens from a stored event, and changes nothing else in it.
 /// Apply it before searching the text, or a search reveals them.
-#[must_use]
-pub fn hide_credentials(line: &str) -> Cow<'_, str> {
+pub(super) fn hide_credentials(line: &str) -> Cow<'_, str> {
     if !line.contains(r#""X-Amz-S"#) {
         return line.into();
     }

@@ -1,13 +1,11 @@
 //! The console's search of the history, by kind, service and words.
 
-use casemate_aws_wire::{Error, Output, Result, Timestamp, validate};
+use casemate_aws_wire::{Code, Error, Output, Result, Timestamp, validate};
+use casemate_events::{History, Position, Query, head, source_member};
+use casemate_iam::Call;
+use casemate_iam::policy::Access;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-
-use super::History;
-use super::search::{Position, Query, head, source_member};
-use crate::call::Call;
-use crate::policy::Access;
 
 const PAGE_EVENTS: usize = 50;
 
@@ -48,7 +46,10 @@ impl Search {
         let mut groups = match self.kind {
             Kind::Notable | Kind::All => vec![],
             Kind::Failed => vec![vec![code("")]],
-            Kind::Denied => vec![vec![code("AccessDenied"), code("UnauthorizedOperation")]],
+            Kind::Denied => vec![vec![
+                code(Code::AccessDenied.as_str()),
+                code(Code::UnauthorizedOperation.as_str()),
+            ]],
         };
         if !self.service.is_empty() {
             groups.push(vec![source_member(&self.service)]);
@@ -62,7 +63,8 @@ impl Search {
     }
 
     fn query(&self) -> Result<Query> {
-        let invalid = || Error::new("InvalidMarkerException", "The pagination token is invalid.");
+        let invalid =
+            || Error::new(Code::InvalidMarkerException, "The pagination token is invalid.");
         let before = match self.next_token.as_str() {
             "" => None,
             token => Some(Position::parse(token).ok_or_else(invalid)?),
@@ -81,7 +83,7 @@ impl Search {
     }
 }
 
-pub(super) async fn lookup(history: &History, call: &Call<'_>) -> Result<Output> {
+pub(super) async fn events(history: &History, call: &Call<'_>) -> Result<Output> {
     let search: Search = call.input.parse()?;
     validate::length("text", search.text.chars().count(), 0..=256)?;
     call.record_parameters(&search);

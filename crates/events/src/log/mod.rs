@@ -1,16 +1,18 @@
-//! How events are stored.
+//! The event log.
 //!
 //! ```text
-//! call ─▶ memory ─▶ DIRECTORY/NAME.jsonl ─▶ archive/*.jsonl.gz ─▶ backup store, and shipped/
-//!            └────▶ the history, in the database
+//! DIRECTORY/NAME.jsonl ─┬─▶ archive/*.jsonl.gz ─▶ backup store, and shipped/
+//!                       └─▶ undelivered/*.gz ───▶ trail
 //! ```
 //!
 //! Each process appends to a segment of its own. A front end's [`Archive`] compresses, ships and
 //! prunes the closed segments of all processes that share the directory.
 
 mod archive;
+mod credentials;
+mod delivery;
 mod disk;
-pub(crate) mod gzip;
+pub mod gzip;
 mod retention;
 mod segment;
 mod settings;
@@ -26,16 +28,17 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub use self::archive::{Archive, ArchiveState, EventStore};
+pub use self::delivery::{DeliveryQueue, DeliveryState, Destination};
 pub use self::disk::DiskSpace;
 use self::segment::Writer;
 pub use self::settings::{EventSettings, ExpiryClock, WhenFull};
-use crate::history::History;
+use crate::{History, Kind};
 
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 /// Events that cannot be written wait in memory up to this size. Further ones are dropped.
 const BACKLOG_BYTES_MAX: usize = 32 << 20;
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -152,6 +155,27 @@ impl EventLog {
         *lock(&self.failure) = failure;
     }
 
+    /// Writes the pending events and makes them durable.
+    pub fn sync(&self) -> io::Result<()> {
+        self.append_durably(&[])
+    }
+
+    /// Like [`Self::sync`], and ends the segment, so that it can be compressed at once.
+    pub fn close_segment(&self) -> io::Result<()> {
+        self.sync()?;
+        lock(&self.output).writer.close()
+    }
+
+    /// Writes the pending events and then `lines`, and syncs them. It keeps no copy of `lines`.
+    pub(crate) fn append_durably(&self, lines: &[u8]) -> io::Result<()> {
+        self.flush();
+        if let Some(failure) = self.state().failure {
+            return Err(io::Error::other(failure));
+        }
+        let writer = &mut lock(&self.output).writer;
+        writer.append(lines).and_then(|()| writer.sync())
+    }
+
     /// Offers the events that could not be written to `ship`, and forgets them if it succeeds.
     fn ship_backlog(&self, ship: impl FnOnce(&[u8]) -> io::Result<()>) -> io::Result<()> {
         let mut lines = std::mem::take(&mut lock(&self.output).backlog);
@@ -170,7 +194,8 @@ impl EventLog {
     }
 
     /// Whether calls must be refused, because they could go unrecorded.
-    pub(crate) fn is_failing(&self) -> bool {
+    #[must_use]
+    pub fn is_failing(&self) -> bool {
         self.when_full == WhenFull::Refuse && self.failing.load(Ordering::Relaxed)
     }
 
@@ -181,10 +206,10 @@ impl EventLog {
         EventLogState { failure: lock(&self.failure).clone(), dropped }
     }
 
-    /// Stores an event, which is one JSON object. A notable event is a change or a failed call.
-    pub(crate) fn store(&self, account: &str, notable: bool, event: &[u8]) {
+    /// Stores an event, which is one JSON object. It never waits for I/O.
+    pub fn store(&self, account: &str, kind: Kind, event: &[u8]) {
         if let Some(history) = &self.history {
-            history.add(account, notable, event);
+            history.add(account, kind, event);
         }
         let mut pending = lock(&self.pending);
         // Only a write that hangs lets this many accumulate.

@@ -2,25 +2,25 @@
 //!
 //! The history is a bounded index for searches. The event log is the complete record.
 
-mod api;
-mod batches;
-mod cloudtrail;
-mod console;
+pub(crate) mod batches;
+mod changes;
 mod quota;
 mod search;
 #[cfg(test)]
 mod tests;
 
-use std::io::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use casemate_aws_wire::{Error, Result, Timestamp, ids};
-use casemate_database::{Database, HistoryBatch};
+use casemate_database::{Database, Record as _};
 
-pub use self::api::EventHistory;
-use crate::event_log::{EventSettings, ExpiryClock, clear_for_reuse};
+use self::batches::Packed;
+pub(crate) use self::changes::ChangeBatch;
+pub use self::search::{Page, Position, Query, head, source_member};
+use crate::Kind;
+use crate::log::{EventSettings, ExpiryClock, clear_for_reuse};
 
 const PUBLISH_PAUSE: Duration = Duration::from_secs(1);
 const PRUNE_PAUSE: Duration = Duration::from_secs(300);
@@ -35,8 +35,14 @@ struct Pending {
     lines: Vec<u8>,
     /// Empty, and the next `lines`.
     spare: Vec<u8>,
-    /// Orders the events of one second: Unix nanoseconds, made strictly increasing.
-    last_order: u64,
+}
+
+/// Orders the events of one second: Unix nanoseconds, made strictly increasing.
+pub(crate) fn next_order() -> u64 {
+    static LAST: AtomicU64 = AtomicU64::new(0);
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
+    LAST.fetch_max(u64::try_from(now).unwrap_or_default(), Ordering::Relaxed);
+    LAST.fetch_add(1, Ordering::Relaxed)
 }
 
 /// Collects this front end's events for the history, and searches those of all.
@@ -44,14 +50,15 @@ pub struct History {
     database: Database,
     pending: Mutex<Pending>,
     /// Compressed, but not yet known to be stored.
-    unpublished: tokio::sync::Mutex<Vec<HistoryBatch>>,
+    unpublished: tokio::sync::Mutex<Packed>,
     dropped: AtomicU64,
 }
 
 impl History {
-    /// Migrates the history's table.
+    /// Migrates the history's tables.
     pub async fn open(database: Database) -> casemate_database::Result<Arc<Self>> {
         database.migrate_history().await?;
+        database.migrate(&crate::SCHEMA).await?;
         let (pending, unpublished, dropped) = Default::default();
         Ok(Arc::new(Self { database, pending, unpublished, dropped }))
     }
@@ -66,19 +73,11 @@ impl History {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn add(&self, account: &str, notable: bool, event: &[u8]) {
-        if account.is_empty() {
-            return;
-        }
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
-        let Pending { lines, last_order, .. } = &mut *self.pending();
-        *last_order = u64::try_from(now).unwrap_or_default().max(*last_order + 1);
-        let added = lines.len() < PENDING_BYTES_MAX
-            && write!(lines, "{account} {} {last_order:x} ", u8::from(notable)).is_ok();
-        if added {
-            lines.extend_from_slice(event);
-            lines.push(b'\n');
-        } else {
+    pub(crate) fn add(&self, account: &str, kind: Kind, event: &[u8]) {
+        let lines = &mut self.pending().lines;
+        if lines.len() < PENDING_BYTES_MAX {
+            batches::add_line(lines, account, kind, next_order(), event);
+        } else if !account.is_empty() {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -102,15 +101,24 @@ impl History {
         self.store(&mut unpublished).await
     }
 
-    /// Removes from `batches` what it has stored.
-    async fn store(&self, batches: &mut Vec<HistoryBatch>) -> Result<()> {
-        while !batches.is_empty() {
-            let rest = batches.len().saturating_sub(BATCHES_PER_TRANSACTION);
-            let stored = self.database.add_history(&batches[rest..]).await;
-            stored.map_err(|error| Error::unavailable(error.to_string()))?;
-            batches.truncate(rest);
-        }
-        Ok(())
+    /// Removes from `packed` what it has stored.
+    async fn store(&self, Packed { changes, others }: &mut Packed) -> Result<()> {
+        let stored = async {
+            while !others.is_empty() {
+                let rest = others.len().saturating_sub(BATCHES_PER_TRANSACTION);
+                self.database.add_history(&others[rest..]).await?;
+                others.truncate(rest);
+            }
+            while !changes.is_empty() {
+                let rest = changes.len().saturating_sub(BATCHES_PER_TRANSACTION);
+                let mut transaction = self.database.begin_for(ChangeBatch::TABLE).await?;
+                transaction.put_many(&changes[rest..]).await?;
+                transaction.commit().await?;
+                changes.truncate(rest);
+            }
+            Ok::<_, casemate_database::Error>(())
+        };
+        stored.await.map_err(|error| Error::unavailable(error.to_string()))
     }
 
     /// Adds the events in a part of a log file. Importing the same `name` again changes nothing.
@@ -161,12 +169,13 @@ impl History {
         now: Timestamp,
     ) -> casemate_database::Result<()> {
         let first = now.seconds() - i64::from(settings.history_days.get()) * 86_400;
+        let budget = i64::from(settings.history_mib.get()) << 20;
         let streams = self.database.history_streams().await?;
         let sizes = streams.iter().map(|stream| stream.bytes).collect();
-        let share = quota::share(sizes, i64::from(settings.history_mib.get()) << 20);
+        let share = quota::share(sizes, budget);
         for stream in streams.iter().filter(|it| it.bytes > share || it.first_second < first) {
             self.database.trim_history(stream, share, first).await?;
         }
-        Ok(())
+        changes::prune(&self.database, budget, first).await
     }
 }

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read as _, Write};
 use std::num::NonZeroU16;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -12,11 +12,11 @@ use casemate_aws_wire::Timestamp;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
+use super::credentials::hide_credentials;
 use super::disk::{self, DiskSpace};
 use super::gzip;
 use super::retention::{self, Limits, Stored};
-use super::{EventLog, EventSettings, ExpiryClock, lock, segment};
-use crate::events::hide_credentials;
+use super::{DeliveryQueue, EventLog, EventSettings, ExpiryClock, lock, segment};
 
 const SUFFIX: &str = ".jsonl.gz";
 const SWEEP_PAUSE: Duration = Duration::from_secs(1);
@@ -60,6 +60,7 @@ pub struct Archive {
     log: Arc<EventLog>,
     settings: EventSettings,
     store: Option<Box<dyn EventStore>>,
+    trail: Option<Arc<DeliveryQueue>>,
     clock: ExpiryClock,
     runtime: Handle,
     state: Mutex<ArchiveState>,
@@ -94,7 +95,13 @@ impl Archive {
         runtime: Handle,
     ) -> Self {
         let store = store.filter(|_| settings.ship);
-        Self { log, settings, store, clock, runtime, state: Mutex::default() }
+        Self { log, settings, store, trail: None, clock, runtime, state: Mutex::default() }
+    }
+
+    /// Also queues every segment for the trail.
+    #[must_use]
+    pub fn with_trail(self, trail: Option<Arc<DeliveryQueue>>) -> Self {
+        Self { trail, ..self }
     }
 
     /// The result of the last sweep. It never waits for I/O.
@@ -129,12 +136,38 @@ impl Archive {
         }
     }
 
-    /// Sends the events that the disk has no room for straight to the store.
+    /// Sends the events that the disk has no room for straight to the store and the trail. They
+    /// are forgotten once either has them, because a repetition would duplicate them there.
     pub fn ship_backlog(&self) -> io::Result<()> {
-        let Some(store) = &self.store else { return Ok(()) };
+        if self.store.is_none() && self.trail.is_none() {
+            return Ok(());
+        }
         self.log.ship_backlog(|lines| {
-            store.put(&store_name(&segment::name(Timestamp::now(), true)), gzip::compress(lines)?)
+            let (name, gzip) = (segment::name(Timestamp::now(), true), gzip::compress(lines)?);
+            let delivered =
+                self.trail.as_ref().map(|it| (it, it.destination.deliver(&name, &gzip)));
+            let shipped = self.store.as_ref().map(|store| store.put(&store_name(&name), gzip));
+            match (delivered, shipped) {
+                (Some((trail, Err(_))), Some(Ok(()))) => {
+                    let events = lines.iter().filter(|byte| **byte == b'\n').count();
+                    lock(&trail.state).dropped += events as u64;
+                    Ok(())
+                }
+                (Some((_, delivered)), _) => delivered,
+                (None, shipped) => shipped.unwrap_or(Ok(())),
+            }
         })
+    }
+
+    /// Delivers all of this process's events to the trail now, if there is one.
+    pub fn deliver_now(&self) -> io::Result<()> {
+        let Some(trail) = &self.trail else { return Ok(()) };
+        self.log.close_segment()?;
+        let directory = File::open(self.log.directory())?;
+        directory.lock()?;
+        self.seal_closed_segments()?;
+        drop(directory);
+        trail.drain()
     }
 
     /// A step that fails does not hold up the others, which may free the disk for it.
@@ -221,7 +254,12 @@ impl Archive {
                 copy_part(&mut reader, &mut encoder)?;
             }
             let compressed = encoder.finish()?;
-            match (self.write(&name, &compressed), &self.store) {
+            // First, because a part that the archive has is not compressed again.
+            if let Some(trail) = &self.trail {
+                self.write(&trail.path(&name), &compressed)
+                    .or_else(|_| trail.destination.deliver(&name, &compressed))?;
+            }
+            match (self.write(&self.path(&name, false), &compressed), &self.store) {
                 (Err(_), Some(store)) => store.put(&store_name(&name), compressed)?,
                 (written, _) => written?,
             }
@@ -230,12 +268,12 @@ impl Archive {
     }
 
     /// It may use half of the reserve, because deleting the segment then frees more.
-    fn write(&self, name: &str, compressed: &[u8]) -> io::Result<()> {
+    fn write(&self, path: &Path, compressed: &[u8]) -> io::Result<()> {
         let space = DiskSpace::of(self.log.directory())?;
         if space.size > 0 && space.free < space.reserve() / 2 + compressed.len() as u64 {
             return Err(disk::full());
         }
-        disk::write_file(&self.path(name, false), compressed)
+        disk::write_file(path, compressed)
     }
 
     fn ship(&self) -> io::Result<()> {

@@ -1,13 +1,11 @@
 //! CloudTrail's `LookupEvents`.
 
-use casemate_aws_wire::{Error, Output, Result, Timestamp};
+use casemate_aws_wire::{Code, Error, Output, Result, Timestamp};
+use casemate_events::{History, Position, Query};
+use casemate_iam::Call;
+use casemate_iam::policy::Access;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-
-use super::History;
-use super::search::{Position, Query};
-use crate::call::Call;
-use crate::policy::Access;
 
 const RESULTS_MAX: usize = 50;
 const ATTRIBUTES_MAX: usize = 8;
@@ -108,7 +106,7 @@ struct Condition {
 
 impl Condition {
     fn new(attribute: &Attribute) -> Result<Self> {
-        let invalid = |message| Error::new("InvalidLookupAttributesException", message);
+        let invalid = |message| Error::new(Code::InvalidLookupAttributesException, message);
         let value = attribute.attribute_value.clone();
         let holds: fn(&Event, &str) -> bool = match attribute.attribute_key.as_str() {
             "EventId" => |event, id| event.event_id == id,
@@ -142,23 +140,23 @@ impl Request {
         let attributes = self.lookup_attributes.as_deref().unwrap_or_default();
         if attributes.len() > ATTRIBUTES_MAX {
             let message = format!("Specify at most {ATTRIBUTES_MAX} lookup attributes.");
-            return Err(Error::new("InvalidLookupAttributesException", message));
+            return Err(Error::new(Code::InvalidLookupAttributesException, message));
         }
         let conditions = attributes.iter().map(Condition::new).collect::<Result<Vec<_>>>()?;
         if self.start_time.zip(self.end_time).is_some_and(|(start, end)| start > end) {
             let message = "The start time must not be after the end time.";
-            return Err(Error::new("InvalidTimeRangeException", message));
+            return Err(Error::new(Code::InvalidTimeRangeException, message));
         }
         if self.event_category.as_ref().is_some_and(|category| category != "insight") {
             let message = "The only valid EventCategory is insight.";
-            return Err(Error::new("InvalidEventCategoryException", message));
+            return Err(Error::new(Code::InvalidEventCategoryException, message));
         }
         let limit = self.max_results.map_or(Ok(RESULTS_MAX), usize::try_from).unwrap_or_default();
         if !(1..=RESULTS_MAX).contains(&limit) {
             let message = format!("MaxResults must be 1 to {RESULTS_MAX}.");
-            return Err(Error::new("InvalidMaxResultsException", message));
+            return Err(Error::new(Code::InvalidMaxResultsException, message));
         }
-        let invalid = || Error::new("InvalidNextTokenException", "The NextToken is invalid.");
+        let invalid = || Error::new(Code::InvalidNextTokenException, "The NextToken is invalid.");
         let token = self.next_token.as_deref().filter(|token| !token.is_empty());
         let first = self.start_time.map_or(0, Timestamp::seconds);
         Ok(Query {
@@ -178,7 +176,7 @@ impl Request {
     }
 }
 
-pub(super) async fn lookup_events(history: &History, call: &Call<'_>) -> Result<Output> {
+pub(super) async fn events(history: &History, call: &Call<'_>) -> Result<Output> {
     let request: Request = call.input.parse()?;
     call.record_parameters(&request);
     call.authorize(&Access::new("cloudtrail:LookupEvents", "*"))?;

@@ -13,11 +13,12 @@ use super::lock;
 const LEVEL: Compression = Compression::new(3);
 const WINDOW_BITS: u8 = 15;
 
-pub(crate) fn encoder() -> GzEncoder<Vec<u8>> {
+pub(super) fn encoder() -> GzEncoder<Vec<u8>> {
     GzEncoder::new(Vec::new(), LEVEL)
 }
 
-pub(crate) fn compress(bytes: &[u8]) -> io::Result<Vec<u8>> {
+/// A whole gzip file.
+pub fn compress(bytes: &[u8]) -> io::Result<Vec<u8>> {
     // Allocating its state costs more than compressing a small batch.
     static COMPRESSOR: LazyLock<Mutex<Compress>> =
         LazyLock::new(|| Mutex::new(Compress::new_gzip(LEVEL, WINDOW_BITS)));

@@ -15,7 +15,8 @@ use tokio::runtime::Runtime;
 
 use super::gzip;
 use super::{Archive, BACKLOG_BYTES_MAX, EventLog, EventSettings, EventStore, disk};
-use crate::history::History;
+use crate::history::ChangeBatch;
+use crate::{History, Kind};
 
 const EVENT: &str =
     r#"{"eventTime":"2020-01-02T03:04:05Z","readOnly":false,"recipientAccountId":"1"}"#;
@@ -82,8 +83,7 @@ impl FrontEnd {
     }
 
     fn history_batches(&self) -> usize {
-        let read = self.database.history("1", true, 0, (i64::MAX, 0), 10);
-        self.runtime.block_on(read).unwrap().len()
+        self.runtime.block_on(self.database.count::<ChangeBatch>("1")).unwrap()
     }
 }
 
@@ -96,7 +96,7 @@ fn write_old(path: &Path, text: &str) {
 fn a_commands_segment_is_shipped_and_imported_once_it_is_closed() {
     let front_end = FrontEnd::new();
     let command = EventLog::open(front_end.log.directory()).unwrap();
-    command.store("1", true, EVENT.as_bytes());
+    command.store("1", Kind::Change, EVENT.as_bytes());
     command.flush();
     front_end.archive.sweep(true).unwrap();
     assert_eq!((front_end.count("", ".jsonl"), front_end.store.text()), (1, String::new()));
@@ -137,7 +137,7 @@ fn what_cannot_be_written_is_shipped_from_a_bounded_backlog() {
     fs::remove_dir(log.directory()).unwrap();
     fs::write(log.directory(), "").unwrap();
     for event in [&vec![b'x'; BACKLOG_BYTES_MAX][..], b"dropped"] {
-        log.store("", false, event);
+        log.store("", Kind::Read, event);
         log.flush();
     }
     assert!(log.state().failure.is_some() && log.state().dropped == 1 && !log.is_failing());

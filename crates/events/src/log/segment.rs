@@ -13,6 +13,7 @@ pub(super) const SUFFIX: &str = ".jsonl";
 pub(super) const BYTES_MAX: u64 = 64 << 20;
 /// Ends the name of a segment whose events are not yet in the history.
 pub(super) const IMPORT: &str = "-import";
+const SYNC_DELAY: Duration = Duration::from_secs(1);
 
 /// A unique name that sorts by time.
 pub(super) fn name(time: Timestamp, in_history: bool) -> String {
@@ -30,6 +31,8 @@ struct Open {
     file: File,
     length: u64,
     since: Instant,
+    /// When the first line that is not yet synced was written.
+    unsynced_since: Option<Instant>,
 }
 
 pub(super) struct Writer {
@@ -47,8 +50,13 @@ impl Writer {
 
     /// Writes all lines or none. After a failure it tests the disk even if there are no lines.
     pub(super) fn append(&mut self, lines: &[u8]) -> io::Result<()> {
-        self.open
-            .take_if(|open| open.length >= BYTES_MAX || open.since.elapsed() >= self.lifetime);
+        if let Some(open) = &self.open {
+            if open.length >= BYTES_MAX || open.since.elapsed() >= self.lifetime {
+                self.close()?;
+            } else if open.unsynced_since.is_some_and(|at| at.elapsed() >= SYNC_DELAY) {
+                self.sync()?;
+            }
+        }
         if lines.is_empty() && !self.failed {
             return Ok(());
         }
@@ -59,6 +67,20 @@ impl Writer {
             self.open.take_if(|open| open.length > 0);
         }
         written
+    }
+
+    /// Makes what was appended durable. A segment that fails here is closed.
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        let Some(open) = &mut self.open else { return Ok(()) };
+        let synced = open.unsynced_since.take().map_or(Ok(()), |_| open.file.sync_data());
+        if synced.is_err() {
+            (self.open, self.failed) = (None, true);
+        }
+        synced
+    }
+
+    pub(super) fn close(&mut self) -> io::Result<()> {
+        self.sync().map(|()| self.open = None)
     }
 
     fn write(&mut self, lines: &[u8]) -> io::Result<()> {
@@ -73,13 +95,15 @@ impl Writer {
                 let name = name(Timestamp::now(), self.in_history) + SUFFIX;
                 let file = disk::create_file(&self.directory.join(name))?;
                 file.lock()?;
-                closed.insert(Open { file, length: 0, since: Instant::now() })
+                File::open(&self.directory)?.sync_all()?;
+                closed.insert(Open { file, length: 0, since: Instant::now(), unsynced_since: None })
             }
         };
         if let Err(error) = open.file.write_all(lines) {
             return open.file.set_len(open.length).and(Err(error));
         }
         open.length += lines.len() as u64;
+        open.unsynced_since.get_or_insert_with(Instant::now);
         Ok(())
     }
 }

@@ -1,0 +1,49 @@
+//! Plain objects under names that the caller chooses, for a store that holds the audit trail.
+
+use futures_util::TryStreamExt as _;
+use object_store::{Attribute, PutMode, PutOptions};
+
+use super::Store;
+use crate::Result;
+
+impl Store {
+    /// Returns `false`, and writes nothing, if the name is taken. A directory drops the metadata.
+    pub async fn create_plain(
+        &self,
+        name: &str,
+        bytes: Vec<u8>,
+        metadata: &[(&'static str, &str)],
+    ) -> Result<bool> {
+        let mut options = PutOptions::from(PutMode::Create);
+        for (key, value) in metadata.iter().filter(|_| self.directory.is_none()) {
+            options.attributes.insert(Attribute::Metadata((*key).into()), value.to_string().into());
+        }
+        let put = async { self.objects.put_opts(&name.into(), bytes.into(), options).await };
+        match self.request(put).await {
+            Ok(_) => Ok(true),
+            // A write-once bucket may deny a repeated upload instead of reporting the conflict.
+            Err(error) => self.get(name, 0).await.ok().flatten().map(|_| false).ok_or(error),
+        }
+    }
+
+    /// The first `limit` bytes of an object, if it exists.
+    pub async fn read_plain(&self, name: &str, limit: u64) -> Result<Option<Vec<u8>>> {
+        Ok(self.get(name, limit).await?.map(Vec::from))
+    }
+
+    /// The objects below a folder whose names sort after `after`, in order. Each comes with the
+    /// time of its last modification, in Unix milliseconds.
+    pub async fn list_plain(&self, folder: &str, after: &str) -> Result<Vec<(String, i64)>> {
+        let objects = self.objects.list_with_offset(Some(&folder.into()), &after.into());
+        let objects =
+            objects.map_ok(|it| (it.location.into(), it.last_modified.timestamp_millis()));
+        let mut objects: Vec<(String, i64)> = self.request(objects.try_collect()).await?;
+        objects.sort();
+        Ok(objects)
+    }
+
+    /// The sorted names of the folders in a folder.
+    pub async fn list_plain_folders(&self, folder: &str) -> Result<Vec<String>> {
+        self.folders(folder).await
+    }
+}

@@ -1,0 +1,119 @@
+//! `verify-trail`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use casemate_aws_wire::{Timestamp, validate};
+use casemate_database::Database;
+use casemate_trail::{ChainReport, PublicKeys, Selection, TrailConfig};
+use tokio::runtime::Runtime;
+
+use super::arguments::ConfigFile;
+use crate::backend::Backend;
+use crate::config;
+use crate::error::{Context as _, Exit, Result};
+
+#[derive(clap::Args)]
+pub(crate) struct VerifyTrail {
+    #[command(flatten)]
+    config: ConfigFile,
+    /// The trail: s3://BUCKET/PREFIX or file:///DIRECTORY [default: trail.url]
+    #[arg(long, value_name = "URL")]
+    from: Option<String>,
+    /// The output of `aws cloudtrail list-public-keys` [default: the keys in the database]
+    #[arg(long, value_name = "FILE")]
+    public_keys: Option<PathBuf>,
+    /// Check only this account, or `operator`
+    #[arg(long, value_parser = parse_account)]
+    account_id: Option<String>,
+    /// Ignore what is older, such as 2030-01-31T12:00:00Z
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    since: Option<Timestamp>,
+    /// Fail if a chain ends before this time
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    until: Option<Timestamp>,
+}
+
+fn parse_account(text: &str) -> Result<String> {
+    let is_valid = validate::is_account(text) || text == "operator";
+    Ok(is_valid.then(|| text.to_owned()).ok_or("write twelve digits, or `operator`")?)
+}
+
+fn parse_time(text: &str) -> Result<Timestamp> {
+    Ok(Timestamp::parse(text).ok_or("write it as 2030-01-31 or 2030-01-31T12:00:00Z")?)
+}
+
+/// Reads `[trail]` alone, because an auditor has no installation. The default file need not exist.
+fn configured_trail(path: &Path) -> Result<Option<TrailConfig>> {
+    #[derive(serde::Deserialize)]
+    struct Document {
+        trail: Option<TrailConfig>,
+    }
+    if path == Path::new("cloud.toml") && !path.exists() {
+        return Ok(None);
+    }
+    let Document { mut trail } = config::parse(path)?;
+    if let Some(trail) = &mut trail {
+        trail.resolve_paths(&std::path::absolute(path)?.with_file_name(""));
+    }
+    Ok(trail)
+}
+
+/// Whoever can write to the store chooses these names, so they are escaped.
+fn print(report: &ChainReport) {
+    for (name, fault) in &report.faults {
+        println!("{}: {fault}", name.escape_debug());
+    }
+    for name in &report.unsigned {
+        println!("{}: not signed yet", name.escape_debug());
+    }
+    let ChainReport { stream, digests, log_files, period, .. } = report;
+    let period = period.as_ref().map(|(start, end)| format!(", from {start} to {end}"));
+    let (stream, period) = (stream.escape_debug(), period.unwrap_or_default());
+    println!("{stream}: {digests} valid digests and {log_files} valid log files{period}");
+}
+
+impl VerifyTrail {
+    /// The keys and, for the installation's own trail, the digests that it has written last.
+    fn references(&self, runtime: &Runtime) -> Result<(PublicKeys, BTreeMap<String, String>)> {
+        if let Some(file) = &self.public_keys {
+            let text = casemate_keyfile::read_text(file).exit(Exit::Configuration)?;
+            let keys =
+                PublicKeys::parse(&text).context(file.display()).exit(Exit::Configuration)?;
+            return Ok((keys, BTreeMap::new()));
+        }
+        let config = Backend::load_config(&self.config.path);
+        let config = config.context("without --public-keys, the installation is needed");
+        let url = config.and_then(|it| it.prepare_database_url()).exit(Exit::Configuration)?;
+        runtime.block_on(async {
+            let database = Database::open(&url).await?;
+            database.migrate(&casemate_trail::SCHEMA).await?;
+            let mut newest = casemate_trail::newest_digests(&database).await?;
+            newest.retain(|_, _| self.from.is_none());
+            Ok((PublicKeys::load(&database).await?, newest))
+        })
+    }
+
+    pub(super) fn run(self) -> Result<()> {
+        let configured = configured_trail(&self.config.path).exit(Exit::Configuration)?;
+        let trail = match self.from.clone() {
+            Some(url) => TrailConfig::at(url, configured),
+            None => configured.ok_or("name the trail with --from").exit(Exit::Configuration)?,
+        };
+        trail.check(None).exit(Exit::Configuration)?;
+        let runtime = Runtime::new()?;
+        let (keys, expected) = self.references(&runtime)?;
+        let selection =
+            Selection { account: self.account_id, since: self.since, until: self.until, expected };
+        let (mut digests, mut faults) = (0, 0);
+        casemate_trail::verify(&trail, &keys, &selection, runtime.handle().clone(), |report| {
+            print(&report);
+            (digests, faults) = (digests + report.digests, faults + report.faults.len());
+        })?;
+        match (digests, faults) {
+            (0, 0) => Err("there is no digest, so nothing was verified".into()),
+            (_, 0) => Ok(()),
+            _ => Err(format!("the trail has {faults} faults").into()),
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! The history of changes. Its batches are records, so backups have them.
+
+use casemate_aws_wire::Blob;
+use casemate_database::{Database, HistoryBatch, Record, Result};
+use serde::{Deserialize, Serialize};
+
+use super::quota;
+
+/// Ids count down from this second, so that an account's newest batch is its first.
+const LAST_SECOND: i64 = 9_999_999_999;
+/// What a row and its index entries take besides the batch.
+const ROW_BYTES: usize = 300;
+const IDS_PER_QUERY: usize = 5000;
+const ROWS_PER_DELETE: usize = 200;
+
+/// Changes of one account from one second.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ChangeBatch {
+    /// `ACCOUNT/COUNTDOWN/NUMBER/BYTES`, so that pruning reads only ids.
+    id: String,
+    account: String,
+    pub(super) second: i64,
+    pub(super) gzip: Blob,
+}
+
+impl Record for ChangeBatch {
+    const TABLE: &'static str = "change_events";
+
+    fn id(&self) -> String {
+        self.id.clone()
+    }
+
+    fn scope(&self) -> String {
+        self.account.clone()
+    }
+}
+
+/// Sorts before the account's batches of `second` and earlier, and after its later ones.
+pub(super) fn id_prefix(account: &str, second: i64) -> String {
+    format!("{account}/{:010}", LAST_SECOND - second.clamp(0, LAST_SECOND))
+}
+
+/// The second and the size that an id states.
+fn parse_id(id: &str) -> Option<(i64, i64)> {
+    let [_, countdown, _, bytes] = id.split('/').collect::<Vec<_>>()[..] else { return None };
+    Some((LAST_SECOND - countdown.parse::<i64>().ok()?, bytes.parse().ok()?))
+}
+
+impl From<HistoryBatch> for ChangeBatch {
+    fn from(HistoryBatch { account, second, id, bytes, .. }: HistoryBatch) -> Self {
+        let size = bytes.len() * 4 / 3 + ROW_BYTES;
+        let id = format!("{}/{id:016x}/{size}", id_prefix(&account, second));
+        Self { id, account, second, gzip: bytes.into() }
+    }
+}
+
+/// Calls `visit` with the id, second and size of each batch of an account, newest first.
+async fn walk(
+    database: &Database,
+    account: &str,
+    mut visit: impl FnMut(&str, i64, i64) + Send,
+) -> Result<()> {
+    let mut after = String::new();
+    loop {
+        let mut ids = database.search::<ChangeBatch>(account, &after, &[], IDS_PER_QUERY).await?;
+        for id in &ids {
+            if let Some((second, bytes)) = parse_id(id) {
+                visit(id, second, bytes);
+            }
+        }
+        if ids.len() < IDS_PER_QUERY {
+            return Ok(());
+        }
+        after = ids.pop().unwrap_or_default();
+    }
+}
+
+/// Deletes the batches before `first_second`, and the oldest of the accounts that exceed their
+/// share of `budget` bytes.
+pub(super) async fn prune(database: &Database, budget: i64, first_second: i64) -> Result<()> {
+    let (mut accounts, mut after) = (Vec::new(), String::new());
+    while let Some(batch) = database.scan::<ChangeBatch>(&after, 1).await?.pop() {
+        let (mut total, mut has_expired) = (0, false);
+        let measure = |_: &str, second, bytes| {
+            if second < first_second {
+                has_expired = true;
+            } else {
+                total += bytes;
+            }
+        };
+        walk(database, &batch.account, measure).await?;
+        after = format!("{}/~", batch.account).max(batch.id);
+        accounts.push((batch.account, total, has_expired));
+    }
+    let share = quota::share(accounts.iter().map(|(_, total, _)| *total).collect(), budget);
+    for (account, total, has_expired) in accounts {
+        if total <= share && !has_expired {
+            continue;
+        }
+        let (mut seen, mut evicted) = (0, Vec::new());
+        let select = |id: &str, second, bytes| {
+            seen += bytes;
+            if seen > share || second < first_second {
+                evicted.push(id.to_owned());
+            }
+        };
+        walk(database, &account, select).await?;
+        for ids in evicted.rchunks(ROWS_PER_DELETE) {
+            let mut transaction = database.begin_for(ChangeBatch::TABLE).await?;
+            for id in ids {
+                transaction.delete::<ChangeBatch>(id).await?;
+            }
+            transaction.commit().await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,157 @@
+//! Two handles on one SQLite file stand for two front ends.
+
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+use casemate_aws_wire::{Timestamp, ids};
+use casemate_database::Database;
+use serde_json::{Value, json};
+
+use super::History;
+use super::search::{Position, Query};
+use crate::{EventLog, EventSettings, Kind, PendingEvent, Relay, Writer};
+
+async fn front_end(directory: &tempfile::TempDir) -> Arc<History> {
+    let url = format!("sqlite:{}/db?mode=rwc", directory.path().display());
+    History::open(Database::open(&url).await.unwrap()).await.unwrap()
+}
+
+fn event(number: usize, age_seconds: i64, now: Timestamp, padding: &str) -> Vec<u8> {
+    let time = Timestamp(now.0 - age_seconds * 1000).iso8601();
+    json!({ "eventTime": time, "awsRegion": "r", "n": number, "p": padding })
+        .to_string()
+        .into()
+}
+
+/// The numbers of all matching events, oldest first, and the number of pages.
+async fn read(
+    history: &History,
+    account: &str,
+    limit: usize,
+    word: &'static str,
+) -> (Vec<u64>, u32) {
+    let (mut numbers, mut before) = (Vec::new(), None);
+    for pages in 1.. {
+        let matches = Box::new(move |event: &str| event.contains(word));
+        let query = Query { notable_only: false, seconds: 0..=i64::MAX, before, limit, matches };
+        let page = history.search(account, "r", query).await.unwrap();
+        assert!(page.events.len() <= limit);
+        let parsed = page.events.iter().map(|it| serde_json::from_str::<Value>(it).unwrap());
+        numbers.extend(parsed.map(|event| event["n"].as_u64().unwrap()));
+        let Some(next) = page.next else {
+            numbers.reverse();
+            return (numbers, pages);
+        };
+        before = Some(Position::parse(&next.to_string()).unwrap());
+    }
+    unreachable!()
+}
+
+#[tokio::test]
+async fn pages_yield_the_events_of_all_front_ends_once_and_in_order() {
+    let (directory, now) = (tempfile::tempdir().unwrap(), Timestamp::now());
+    let front_ends = [front_end(&directory).await, front_end(&directory).await];
+    for (number, age) in (0..300).zip((0..300).rev()) {
+        let history = &front_ends[number % 2];
+        history.add(
+            "a",
+            [Kind::Read, Kind::Notable, Kind::Change][number % 3],
+            &event(number, age / 5, now, ""),
+        );
+        history.add("b", Kind::Change, &event(999, age, now, ""));
+    }
+    front_ends[1].publish().await.unwrap();
+    for limit in [7, 50, 300] {
+        assert_eq!(read(&front_ends[0], "a", limit, "").await.0, (0..300).collect::<Vec<_>>());
+    }
+    assert_eq!(read(&front_ends[0], "a", 300, "").await.1, 1);
+}
+
+#[tokio::test]
+async fn a_long_search_continues_on_the_next_page() {
+    let (directory, now) = (tempfile::tempdir().unwrap(), Timestamp::now());
+    let history = front_end(&directory).await;
+    for (number, age) in (0..60).zip((0..60).rev()) {
+        history.add("a", Kind::Read, &event(number, age / 2, now, &"x".repeat(200_000)));
+        history.add("a", Kind::Read, &event(number, age / 2, now, "needle"));
+    }
+    assert_eq!(read(&history, "a", 100, "needle").await, ((0..60).collect(), 2));
+}
+
+#[tokio::test]
+async fn pruning_takes_what_has_expired_and_the_oldest_of_the_busiest_account() {
+    let (directory, now) = (tempfile::tempdir().unwrap(), Timestamp::now());
+    let history = front_end(&directory).await;
+    history.add("quiet", Kind::Read, &event(0, 91 * 86_400, now, ""));
+    history.add("quiet", Kind::Read, &event(1, 89 * 86_400, now, ""));
+    history.add("busy", Kind::Notable, &event(0, 1000, now, ""));
+    for (number, age) in (1..=40).zip((0..40).rev()) {
+        history.add("busy", Kind::Read, &event(number, age, now, &ids::base32("", 60_000)));
+    }
+    history.publish().await.unwrap();
+    let settings = EventSettings { history_mib: NonZeroU32::MIN, ..EventSettings::default() };
+    history.prune(&settings, now).await.unwrap();
+    assert_eq!(read(&history, "quiet", 50, "").await.0, [1]);
+    let (busy, _) = read(&history, "busy", 50, "").await;
+    assert!(busy[0] == 0 && (10..20).contains(&busy[1]), "{busy:?}");
+    assert_eq!(busy[1..], (busy[1]..=40).collect::<Vec<_>>());
+}
+
+#[tokio::test]
+async fn only_age_and_other_changes_evict_a_change() {
+    let (directory, now) = (tempfile::tempdir().unwrap(), Timestamp::now());
+    let history = front_end(&directory).await;
+    history.add("denied", Kind::Change, &event(0, 91 * 86_400, now, "change"));
+    history.add("denied", Kind::Change, &event(1, 89 * 86_400, now, "change"));
+    for (number, age) in (2..=40).zip((0..39).rev()) {
+        let noise = || event(number, age, now, &ids::hex("", 80_000));
+        history.add("denied", Kind::Notable, &noise());
+        history.add("busy", Kind::Change, &noise());
+    }
+    history.publish().await.unwrap();
+    let settings = EventSettings { history_mib: NonZeroU32::MIN, ..EventSettings::default() };
+    history.prune(&settings, now).await.unwrap();
+    assert_eq!(read(&history, "denied", 50, "change").await.0, [1]);
+    let (busy, _) = read(&history, "busy", 50, "").await;
+    assert!((15..35).contains(&busy[0]), "{busy:?}");
+    assert_eq!(busy, (busy[0]..=40).collect::<Vec<_>>());
+}
+
+#[tokio::test]
+async fn a_committed_event_is_found_once_before_and_after_the_relay() {
+    let (directory, now) = (tempfile::tempdir().unwrap(), Timestamp::now());
+    let history = front_end(&directory).await;
+    let pending = |number: usize| {
+        let kind = [Kind::Change, Kind::Notable][number % 2];
+        PendingEvent::new("a", kind, String::from_utf8(event(number, 0, now, "")).unwrap())
+    };
+    let (events, all) = (Vec::from_iter((0..250).map(pending)), Vec::from_iter(0..250));
+    let log = EventLog::open(&directory.path().join("events")).unwrap();
+    let relay = Relay::new(history.database.clone(), log, "one".into());
+    // The second round stands for a crash that kept the relay from deleting its input.
+    for _ in 0..2 {
+        PendingEvent::commit(history.database.begin().await.unwrap(), &events).await.unwrap();
+        assert_eq!(read(&history, "a", 70, "").await.0, all);
+        relay.drain().await.unwrap();
+        assert_eq!(history.database.count::<PendingEvent>("a").await.unwrap(), 0);
+        assert_eq!(read(&history, "a", 70, "").await.0, all);
+    }
+}
+
+#[tokio::test]
+async fn a_run_that_did_not_finish_is_reported_once() {
+    let directory = tempfile::tempdir().unwrap();
+    let database = &front_end(&directory).await.database;
+    let run = |name: &str, started| Writer { name: name.into(), started };
+    assert!(run("a", 1).renew(database).await.unwrap().is_empty());
+    assert!(run("b", 1).renew(database).await.unwrap().is_empty());
+    database.release_lease("event-writer/b", "b").await.unwrap();
+    let ended = run("a", 2).renew(database).await.unwrap();
+    assert!(ended == [run("a", 1), run("b", 1)]);
+    for writer in ended.iter().chain(&ended) {
+        let gap = PendingEvent::new("", Kind::Notable, "{}".into());
+        writer.remove(database, &[gap]).await.unwrap();
+    }
+    assert_eq!(database.count::<PendingEvent>("").await.unwrap(), 2);
+    assert!(run("a", 2).renew(database).await.unwrap().is_empty());
+}

@@ -1,0 +1,46 @@
+//! Where the cloud's events are kept. An event is one line of JSON, which `casemate-iam` composes.
+//!
+//! ```text
+//! a change ─▶ its own transaction ─▶ relay ─┬─▶ the history, in the database
+//!                                           │
+//! any other event ─▶ memory ────────────────┴─▶ the log ─▶ the backup store, and the trail
+//! ```
+#![forbid(unsafe_code)]
+#![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
+
+mod history;
+mod kind;
+mod log;
+mod pending;
+mod relay;
+mod writers;
+
+use casemate_database::{Merge, Migration, Record as _, Result, Schema};
+
+pub use history::{History, Page, Position, Query, head, source_member};
+pub use kind::Kind;
+pub use log::{
+    Archive, ArchiveState, DeliveryQueue, DeliveryState, Destination, DiskSpace, EventLog,
+    EventLogState, EventSettings, EventStore, ExpiryClock, WhenFull, gzip,
+};
+pub use pending::PendingEvent;
+pub use relay::Relay;
+pub use writers::Writer;
+
+/// The tables of this crate's records.
+pub const SCHEMA: Schema = Schema {
+    component: "events",
+    migrations: &[Migration::Tables(&[
+        PendingEvent::TABLE,
+        history::ChangeBatch::TABLE,
+        Writer::TABLE,
+    ])],
+};
+
+/// Adds the events of a lost history's changes, including the changes that a merge leaves out.
+pub async fn merge_lost_writes(merge: &mut Merge) -> Result<()> {
+    merge.add_created(PendingEvent::TABLE).await?;
+    merge.add_created(history::ChangeBatch::TABLE).await?;
+    merge.ignore_tables(&[PendingEvent::TABLE, history::ChangeBatch::TABLE, Writer::TABLE]);
+    Ok(())
+}

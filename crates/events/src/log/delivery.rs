@@ -1,0 +1,107 @@
+//! Compressed segments wait in a folder of their own until the trail has them.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{disk, lock};
+
+/// Not `.jsonl.gz`, so that a log collector does not read these events twice.
+const SUFFIX: &str = ".gz";
+const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// The trail.
+pub trait Destination: Send + Sync {
+    /// Stores the lines of a gzip file durably, and blocks meanwhile. `name` begins with a time, as
+    /// in `2030-01-31T120000Z`. Delivering the same file again changes nothing.
+    fn deliver(&self, name: &str, gzip: &[u8]) -> io::Result<()>;
+}
+
+/// Whether events reach the trail.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeliveryState {
+    /// The size of the files that wait.
+    pub bytes: u64,
+    /// When the oldest of them was compressed, in Unix seconds.
+    pub waiting_since: Option<i64>,
+    /// Why the last delivery failed.
+    pub failure: Option<String>,
+    /// Events that only the backup store took, because the disk was full and the trail was down.
+    pub dropped: u64,
+}
+
+/// The files that the trail does not have yet.
+pub struct DeliveryQueue {
+    folder: PathBuf,
+    pub(super) destination: Box<dyn Destination>,
+    pub(super) state: Mutex<DeliveryState>,
+}
+
+impl DeliveryQueue {
+    /// The queue of an event directory.
+    #[must_use]
+    pub fn new(directory: &Path, destination: Box<dyn Destination>) -> Self {
+        Self { folder: directory.join("undelivered"), destination, state: Mutex::default() }
+    }
+
+    /// The result of the last attempt. It never waits for I/O.
+    #[must_use]
+    pub fn state(&self) -> DeliveryState {
+        lock(&self.state).clone()
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.folder.join(format!("{name}{SUFFIX}"))
+    }
+
+    /// Delivers for as long as the process runs.
+    pub fn run(&self) -> ! {
+        loop {
+            let failure = self.drain().err().map(|error| error.to_string());
+            if let (Some(error), None) = (&failure, self.state().failure) {
+                tracing::warn!(error, "cannot deliver events to the trail; retrying");
+            }
+            let pause = if failure.is_some() { RETRY_PAUSE } else { PAUSE };
+            lock(&self.state).failure = failure;
+            std::thread::sleep(pause);
+        }
+    }
+
+    /// Delivers the files that wait. Front ends that share the directory take turns.
+    pub fn drain(&self) -> io::Result<()> {
+        if self.measure()?.is_empty() {
+            return Ok(());
+        }
+        let folder = File::open(&self.folder)?;
+        folder.lock()?;
+        let mut result = Ok(());
+        for name in self.measure()? {
+            let path = self.path(&name);
+            match self.destination.deliver(&name, &fs::read(&path)?) {
+                Ok(()) => fs::remove_file(&path)?,
+                // A damaged file must not hold up the later ones.
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    result = Err(io::Error::other(format!("{}: {error}", path.display())));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        self.measure().and(result)
+    }
+
+    /// Returns the names of the files that wait.
+    fn measure(&self) -> io::Result<Vec<String>> {
+        let files = disk::list(&self.folder, SUFFIX)?;
+        let mut state = lock(&self.state);
+        state.bytes = files.iter().map(|(_, file)| file.len()).sum();
+        state.waiting_since = files.iter().map(|(_, file)| file.mtime()).min();
+        Ok(files.into_iter().map(|(name, _)| name).collect())
+    }
+}

@@ -1,0 +1,53 @@
+//! Events that commit together with their change, and then wait in the database for the relay.
+
+use casemate_database::{Record, Result, Transaction};
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+
+use crate::Kind;
+use crate::history::next_order;
+
+/// Wakes this process's relay. Other processes find the event when they poll.
+pub(crate) static COMMITTED: Notify = Notify::const_new();
+
+/// An event that the log does not have yet. Searches of the history already find it.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct PendingEvent {
+    id: String,
+    pub(crate) account: String,
+    pub(crate) kind: Kind,
+    pub(crate) order: u64,
+    pub(crate) event: String,
+}
+
+impl Record for PendingEvent {
+    const TABLE: &'static str = "pending_events";
+
+    fn id(&self) -> String {
+        self.id.clone()
+    }
+
+    fn scope(&self) -> String {
+        self.account.clone()
+    }
+}
+
+impl PendingEvent {
+    /// `account` receives the event, and is empty if only the operator does.
+    #[must_use]
+    pub fn new(account: &str, kind: Kind, event: String) -> Self {
+        let order = next_order();
+        let id = format!("{order:016x}-{}", casemate_aws_wire::ids::uuid());
+        Self { id, account: account.into(), kind, order, event }
+    }
+
+    /// Adds `events` to the transaction, and commits it.
+    pub async fn commit(mut transaction: Transaction, events: &[Self]) -> Result<()> {
+        transaction.put_many(events).await?;
+        transaction.commit().await?;
+        if !events.is_empty() {
+            COMMITTED.notify_one();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,107 @@
+//! Moves committed events to the log and the history. One front end does so at a time.
+//!
+//! An event leaves the database only after the log is synced. A crash between the two steps
+//! repeats the event in the log, with the same `eventID`.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use casemate_database::{Database, Record as _};
+use tokio::sync::Mutex;
+use tokio::time::{sleep, timeout};
+
+use crate::history::batches;
+use crate::pending::COMMITTED;
+use crate::{EventLog, PendingEvent};
+
+const LEASE: &str = "event-relay";
+const LEASE_TERM: Duration = Duration::from_secs(4);
+const LEASE_RENEWAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Lets the changes of a busy front end share a sync and a transaction.
+const ROUND_PAUSE: Duration = Duration::from_millis(100);
+const EVENTS_PER_ROUND: usize = 200;
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// The relay of one front end.
+pub struct Relay {
+    database: Database,
+    log: Arc<EventLog>,
+    holder: String,
+    /// When the lease was last renewed. It is locked during a round.
+    renewed: Mutex<Option<Instant>>,
+    failure: std::sync::Mutex<Option<String>>,
+}
+
+impl Relay {
+    /// `holder` names this front end.
+    #[must_use]
+    pub fn new(database: Database, log: Arc<EventLog>, holder: String) -> Self {
+        Self { database, log, holder, renewed: Mutex::default(), failure: Default::default() }
+    }
+
+    /// Why the last round failed.
+    #[must_use]
+    pub fn failure(&self) -> Option<String> {
+        crate::log::lock(&self.failure).clone()
+    }
+
+    /// Relays for as long as the process runs.
+    pub async fn run(self: Arc<Self>) {
+        loop {
+            let failure = self.drain().await.err().map(|error| error.to_string());
+            if let (Some(error), None) = (&failure, self.failure()) {
+                tracing::warn!(error, "cannot copy the events of changes to the log; retrying");
+            }
+            *crate::log::lock(&self.failure) = failure;
+            sleep(ROUND_PAUSE).await;
+            timeout(POLL_INTERVAL, COMMITTED.notified()).await.unwrap_or_default();
+        }
+    }
+
+    /// Relays what is pending, unless another front end does so.
+    pub async fn drain(&self) -> Result<()> {
+        while self.relay_oldest().await? == EVENTS_PER_ROUND {}
+        Ok(())
+    }
+
+    /// Returns the number of events.
+    async fn relay_oldest(&self) -> Result<usize> {
+        let mut renewed = self.renewed.lock().await;
+        // The lease then passes to a front end whose disk works.
+        if self.log.state().failure.is_some() {
+            return Ok(0);
+        }
+        let oldest = self.database.scan::<PendingEvent>("", EVENTS_PER_ROUND).await?;
+        let Some(first) = oldest.first() else { return Ok(0) };
+        if renewed.is_none_or(|at| at.elapsed() >= LEASE_RENEWAL) {
+            let asked = Instant::now();
+            if !self.database.acquire_lease(LEASE, &self.holder, LEASE_TERM).await? {
+                return Ok(0);
+            }
+            *renewed = Some(asked);
+        }
+        let (mut lines, mut labelled) = (String::new(), Vec::new());
+        for PendingEvent { account, kind, order, event, .. } in &oldest {
+            lines.extend([event, "\n"]);
+            batches::add_line(&mut labelled, account, *kind, *order, event.as_bytes());
+        }
+        let (log, seed) = (Arc::clone(&self.log), format!("{} {}", first.id(), oldest.len()));
+        let write = move || {
+            log.append_durably(lines.as_bytes())?;
+            batches::pack(&labelled, &seed)
+        };
+        let packed = tokio::task::spawn_blocking(write).await??;
+        if !packed.others.is_empty() {
+            self.database.add_history(&packed.others).await?;
+        }
+        let mut transaction = self.database.begin_for(PendingEvent::TABLE).await?;
+        transaction.put_many(&packed.changes).await?;
+        for event in &oldest {
+            transaction.delete::<PendingEvent>(&event.id()).await?;
+        }
+        transaction.commit().await?;
+        Ok(oldest.len())
+    }
+}

@@ -1,0 +1,85 @@
+//! Whose access key a rejected request used. Deleted keys are remembered for a while.
+
+use casemate_aws_wire::{Code, Error, now_millis};
+use casemate_database::{Migration, Record, Result, Schema, Transaction};
+use serde::{Deserialize, Serialize};
+
+use super::record::Identity;
+use crate::Iam;
+use crate::limits::DELETED_KEYS_REMEMBERED;
+use crate::records::AccessKey;
+
+pub(crate) const DELETED_KEYS: &str = "deleted_access_keys";
+pub(super) const SCHEMA: Schema =
+    Schema { component: "deleted-keys", migrations: &[Migration::Tables(&[KeyOwner::TABLE])] };
+
+/// All members are empty for a key that is not known.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct KeyOwner {
+    access_key_id: String,
+    pub(super) account: String,
+    /// The unique id of a user or role, or the account id.
+    principal_id: String,
+    /// When the key was deleted, in Unix milliseconds.
+    deleted: Option<i64>,
+}
+
+impl Record for KeyOwner {
+    const TABLE: &'static str = DELETED_KEYS;
+
+    fn id(&self) -> String {
+        self.access_key_id.clone()
+    }
+
+    fn scope(&self) -> String {
+        self.account.clone()
+    }
+}
+
+impl KeyOwner {
+    fn of(key: &AccessKey) -> Self {
+        let (account, principal_id) = (key.account.clone(), key.owner.clone());
+        Self { access_key_id: key.id.clone(), account, principal_id, deleted: None }
+    }
+
+    /// The owner, unless the request failed for a reason other than its credentials. A wrong
+    /// signature with a valid key's id shows nothing about who sent it.
+    pub(super) async fn of_rejected(iam: &Iam, access_key_id: &str, error: &Error) -> Self {
+        let unrelated =
+            [Code::InvalidSignatureException, Code::ThrottlingException].contains(&error.code);
+        if access_key_id.is_empty() || unrelated || error.status >= 500 {
+            return Self::default();
+        }
+        let found = match iam.database.get::<AccessKey>(access_key_id).await {
+            Ok(None) => iam.database.get(access_key_id).await,
+            live => live.map(|key| key.as_ref().map(Self::of)),
+        };
+        let warn = |error: &_| tracing::warn!(%error, "cannot find the account of a rejected key");
+        found.inspect_err(warn).unwrap_or_default().unwrap_or_default()
+    }
+
+    pub(super) fn identity<'a>(&'a self, access_key_id: &'a str) -> Identity<'a> {
+        let kind = match &*self.principal_id {
+            "" => None,
+            id if id == self.account => Some("Root"),
+            id if id.starts_with("AROA") => Some("AssumedRole"),
+            _ => Some("IAMUser"),
+        };
+        let Self { principal_id, account, .. } = self;
+        Identity { kind, principal_id, account_id: account, access_key_id, ..Identity::default() }
+    }
+}
+
+/// Call it in the transaction that deletes `key`, which must lock the key's account.
+pub(crate) async fn remember_deleted_key(
+    transaction: &mut Transaction,
+    key: &AccessKey,
+) -> Result<()> {
+    if transaction.count::<KeyOwner>(&key.account).await? >= DELETED_KEYS_REMEMBERED {
+        let known = transaction.list::<KeyOwner>(&key.account).await?;
+        if let Some(oldest) = known.iter().min_by_key(|owner| owner.deleted) {
+            transaction.delete::<KeyOwner>(&oldest.access_key_id).await?;
+        }
+    }
+    transaction.put(&KeyOwner { deleted: Some(now_millis()), ..KeyOwner::of(key) }).await
+}

@@ -1,0 +1,75 @@
+//! The `cloudtrail` service.
+
+mod console;
+mod lookup;
+mod public_keys;
+
+use std::sync::Arc;
+
+use casemate_aws_wire::{Output, Protocol, Result};
+use casemate_database::Database;
+use casemate_events::History;
+use casemate_iam::{Call, Effect, Operation, Reply, Service, ServiceInfo};
+
+type Handler = for<'a> fn(&'a CloudTrail, &'a Call<'a>) -> Reply<'a>;
+
+const OPERATIONS: &[Operation<Handler>] = &[
+    Operation {
+        name: "ListPublicKeys",
+        effect: Effect::Read,
+        handler: |service, call| Box::pin(public_keys::list(&service.database, call)),
+    },
+    Operation {
+        name: "LookupEvents",
+        effect: Effect::Read,
+        handler: |service, call| Box::pin(service.look_up(call)),
+    },
+];
+
+/// Serves the history and the trail's public keys.
+pub struct CloudTrail {
+    database: Database,
+    history: Arc<History>,
+}
+
+impl CloudTrail {
+    /// The rate limit per account, which bounds how much of the history a tenant can have read.
+    pub const CALLS_PER_SECOND: u32 = 10;
+
+    /// The database must have [`crate::SCHEMA`].
+    #[must_use]
+    pub fn new(database: Database, history: Arc<History>) -> Self {
+        Self { database, history }
+    }
+
+    /// The console has filters of its own.
+    async fn look_up(&self, call: &Call<'_>) -> Result<Output> {
+        if call.origin.console {
+            console::events(&self.history, call).await
+        } else {
+            lookup::events(&self.history, call).await
+        }
+    }
+}
+
+impl Service for CloudTrail {
+    fn info(&self) -> &'static ServiceInfo {
+        &ServiceInfo {
+            name: "cloudtrail",
+            protocol: Protocol::Json,
+            target: "CloudTrail_20131101",
+            message_member: "Message",
+            error_codes: &[],
+        }
+    }
+
+    fn effect(&self, operation: &str) -> Option<Effect> {
+        Operation::effect_of(OPERATIONS, operation)
+    }
+
+    fn call<'a>(&'a self, call: &'a Call<'a>) -> Reply<'a> {
+        Box::pin(
+            async move { (Operation::find(OPERATIONS, call.operation)?.handler)(self, call).await },
+        )
+    }
+}

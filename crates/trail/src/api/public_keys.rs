@@ -1,0 +1,52 @@
+//! `ListPublicKeys`.
+
+use casemate_aws_wire::{Blob, Code, Error, Output, Result, Timestamp, input};
+use casemate_database::Database;
+use casemate_iam::Call;
+use casemate_iam::policy::Access;
+use serde::Serialize;
+
+use crate::records::PublicKey;
+
+/// How far ahead the key in use is said to be valid.
+const VALIDITY_MILLIS: i64 = 30 * 86_400_000;
+
+input! {
+    struct Request { start_time: Option<Timestamp>, end_time: Option<Timestamp> }
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Response<'a> {
+    public_key_list: Vec<Entry<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Entry<'a> {
+    value: &'a Blob,
+    fingerprint: &'a str,
+    validity_start_time: Timestamp,
+    validity_end_time: Timestamp,
+}
+
+/// Lists every key for any range, because a digest that an outage delayed has a later key.
+pub(super) async fn list(database: &Database, call: &Call<'_>) -> Result<Output> {
+    let Request { start_time, end_time } = call.read()?;
+    call.authorize(&Access::new("cloudtrail:ListPublicKeys", "*"))?;
+    if start_time.zip(end_time).is_some_and(|(start, end)| start > end) {
+        let message = "The start time must not be after the end time.";
+        return Err(Error::new(Code::InvalidTimeRangeException, message));
+    }
+    let mut keys = database.all::<PublicKey>().await?;
+    keys.sort_by_key(|key| key.created);
+    let ends = keys.iter().skip(1).map(|next| next.created);
+    let ends = ends.chain([call.origin.time.0 + VALIDITY_MILLIS]);
+    let entries = keys.iter().zip(ends).map(|(key, end)| Entry {
+        value: &key.pkcs1,
+        fingerprint: &key.fingerprint,
+        validity_start_time: Timestamp(key.created),
+        validity_end_time: Timestamp(end),
+    });
+    call.reply(&Response { public_key_list: entries.collect() })
+}

@@ -1,0 +1,154 @@
+//! Turns a segment of the event log into log files, at least one for each stream.
+
+use std::collections::BTreeMap;
+use std::io::{self, BufRead as _, BufReader};
+
+use casemate_aws_wire::{Timestamp, validate};
+use casemate_database::{Database, Record as _};
+use casemate_events::{Destination, gzip};
+use flate2::bufread::GzDecoder;
+use tokio::runtime::Handle;
+
+use crate::Result;
+use crate::digest::{HASH_ALGORITHM, LogFile, hash};
+use crate::layout::{DEFAULT_REGION, OPERATOR, Stream};
+use crate::records::{Chain, Delivered};
+use crate::store::Files;
+
+/// Before compression. A file can exceed it by one event.
+const FILE_BYTES: usize = 8 << 20;
+const READ_BYTES: usize = 256 << 10;
+
+/// The members that place an event in the trail.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Place<'a> {
+    pub(crate) account: &'a str,
+    pub(crate) region: &'a str,
+    pub(crate) time: &'a str,
+}
+
+/// The text of the first `member`, and what follows it.
+fn text_after<'a>(json: &'a str, member: &str) -> Option<(&'a str, &'a str)> {
+    json.split_once(member)?.1.split_once('"')
+}
+
+/// Reads an event without parsing it. Its time and region come before any member that a caller
+/// has structured, and its account is its last member. Returns `None` for a line that a crash tore.
+pub(crate) fn place(event: &str) -> Option<Place<'_>> {
+    let (before, account) = event.strip_suffix("\"}")?.rsplit_once('"')?;
+    let (time, rest) =
+        text_after(before.strip_suffix(r#""recipientAccountId":"#)?, r#""eventTime":""#)?;
+    let (region, _) = text_after(rest, r#""awsRegion":""#)?;
+    let is_whole = event.starts_with('{') && !event.as_bytes().contains(&0);
+    is_whole.then_some(Place { account, region, time })
+}
+
+/// A log file that is being filled.
+#[derive(Default)]
+struct Records {
+    json: Vec<u8>,
+    oldest: String,
+    newest: String,
+}
+
+impl Records {
+    fn add(&mut self, event: &str, time: &str) {
+        if self.json.is_empty() || time < &*self.oldest {
+            time.clone_into(&mut self.oldest);
+        }
+        if self.json.is_empty() || time > &*self.newest {
+            time.clone_into(&mut self.newest);
+        }
+        let separator = if self.json.is_empty() { r#"{"Records":["# } else { "," };
+        self.json.extend_from_slice(separator.as_bytes());
+        self.json.extend_from_slice(event.as_bytes());
+    }
+}
+
+pub(crate) struct Delivery {
+    pub(crate) files: Files,
+    pub(crate) database: Database,
+    pub(crate) runtime: Handle,
+    /// Only these have streams of their own, so that callers cannot make up any number of them.
+    pub(crate) regions: Vec<String>,
+}
+
+impl Delivery {
+    /// Empties `records` into a log file, whose name follows from its content.
+    fn store(&self, stream: Stream, records: &mut Records) -> io::Result<Delivered> {
+        records.json.extend_from_slice(b"]}");
+        let hash_value = hash(&records.json);
+        let time = Timestamp::parse(&records.newest).unwrap_or(Timestamp(0));
+        let name = stream.log_name(time, &hash_value);
+        self.files.create(&name, gzip::compress(&records.json)?, &[]).map_err(io::Error::other)?;
+        records.json.clear();
+        let file = LogFile {
+            s3_bucket: self.files.bucket.clone(),
+            s3_object: self.files.key(&name),
+            hash_value,
+            hash_algorithm: HASH_ALGORITHM.into(),
+            newest_event_time: records.newest.clone(),
+            oldest_event_time: records.oldest.clone(),
+        };
+        Ok(Delivered { stream, file })
+    }
+
+    async fn register(&self, delivered: &[Delivered]) -> Result<()> {
+        let mut transaction = self.database.begin_for(Chain::TABLE).await?;
+        for Delivered { stream, .. } in delivered {
+            if transaction.get::<Chain>(&stream.id()).await?.is_none() {
+                transaction.put(&Chain { stream: stream.clone(), head: None }).await?;
+            }
+        }
+        for file in delivered {
+            transaction.put(file).await?;
+        }
+        Ok(transaction.commit().await?)
+    }
+}
+
+impl Destination for Delivery {
+    fn deliver(&self, name: &str, gzip: &[u8]) -> io::Result<()> {
+        let mut reader = BufReader::with_capacity(READ_BYTES, GzDecoder::new(gzip));
+        let damaged = |error| io::Error::new(io::ErrorKind::InvalidData, error);
+        // Release 0.3 appended to torn lines, which only a parser can tell from whole ones.
+        let must_parse = name.contains("-import");
+        let is_json = |line: &str| serde_json::from_str::<serde::de::IgnoredAny>(line).is_ok();
+        let stream =
+            |account: &str, region: &str| Stream { account: account.into(), region: region.into() };
+        let mut open = BTreeMap::<String, BTreeMap<&str, Records>>::new();
+        let (mut line, mut delivered) = (Vec::new(), Vec::new());
+        loop {
+            line.clear();
+            if reader.read_until(b'\n', &mut line).map_err(damaged)? == 0 {
+                break;
+            }
+            let event = str::from_utf8(&line).unwrap_or_default().trim_end();
+            let Some(place) = place(event).filter(|_| !must_parse || is_json(event)) else {
+                tracing::warn!(segment = name, "a torn line of the event log is not delivered");
+                continue;
+            };
+            let account =
+                if validate::is_account(place.account) { place.account } else { OPERATOR };
+            let region = self.regions.iter().find(|it| *it == place.region && account != OPERATOR);
+            let region = region.map_or(DEFAULT_REGION, String::as_str);
+            let by_region = match open.get_mut(account) {
+                Some(known) => known,
+                None => open.entry(account.into()).or_default(),
+            };
+            let records = by_region.entry(region).or_default();
+            records.add(event, place.time);
+            if records.json.len() >= FILE_BYTES {
+                delivered.push(self.store(stream(account, region), records)?);
+            }
+        }
+        for (account, by_region) in open {
+            for (region, mut records) in by_region.into_iter().filter(|it| !it.1.json.is_empty()) {
+                delivered.push(self.store(stream(&account, region), &mut records)?);
+            }
+        }
+        // In parts, so that no transaction is long.
+        let register = |part| self.runtime.block_on(self.register(part));
+        delivered.chunks(100).try_for_each(register).map_err(io::Error::other)
+    }
+}

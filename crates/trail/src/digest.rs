@@ -1,0 +1,127 @@
+//! CloudTrail's digest file, and reading one from the store.
+
+use casemate_aws_wire::Timestamp;
+use casemate_crypto::digest::sha256;
+use serde::{Deserialize, Serialize};
+
+use crate::layout::{name_of, signature_name};
+use crate::store::{Files, decompress};
+use crate::{Fault, PublicKeys, Result};
+
+pub(crate) const HASH_ALGORITHM: &str = "SHA-256";
+pub(crate) const SIGNATURE_ALGORITHM: &str = "SHA256withRSA";
+
+type Checked<T> = std::result::Result<T, Fault>;
+
+pub(crate) fn hash(content: &[u8]) -> String {
+    hex::encode(sha256(&[content]))
+}
+
+/// A digest's entry for a log file.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct LogFile {
+    pub(crate) s3_bucket: String,
+    pub(crate) s3_object: String,
+    /// Of the content before compression.
+    pub(crate) hash_value: String,
+    pub(crate) hash_algorithm: String,
+    pub(crate) newest_event_time: String,
+    pub(crate) oldest_event_time: String,
+}
+
+/// What the next digest says of a digest.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Link {
+    pub(crate) bucket: String,
+    pub(crate) key: String,
+    pub(crate) hash: String,
+    pub(crate) signature: String,
+    /// In Unix milliseconds.
+    pub(crate) end: i64,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Digest {
+    #[serde(rename = "awsAccountId")]
+    pub(crate) account: String,
+    #[serde(rename = "digestStartTime")]
+    pub(crate) start: String,
+    #[serde(rename = "digestEndTime")]
+    pub(crate) end: String,
+    #[serde(rename = "digestS3Bucket")]
+    pub(crate) bucket: String,
+    #[serde(rename = "digestS3Object")]
+    pub(crate) key: String,
+    #[serde(rename = "digestPublicKeyFingerprint")]
+    pub(crate) fingerprint: String,
+    #[serde(rename = "digestSignatureAlgorithm")]
+    pub(crate) algorithm: String,
+    #[serde(rename = "newestEventTime")]
+    pub(crate) newest_event: Option<String>,
+    #[serde(rename = "oldestEventTime")]
+    pub(crate) oldest_event: Option<String>,
+    #[serde(rename = "previousDigestS3Bucket")]
+    pub(crate) previous_bucket: Option<String>,
+    #[serde(rename = "previousDigestS3Object")]
+    pub(crate) previous_key: Option<String>,
+    #[serde(rename = "previousDigestHashValue")]
+    pub(crate) previous_hash: Option<String>,
+    #[serde(rename = "previousDigestHashAlgorithm")]
+    pub(crate) previous_hash_algorithm: Option<String>,
+    #[serde(rename = "previousDigestSignature")]
+    pub(crate) previous_signature: Option<String>,
+    #[serde(rename = "logFiles")]
+    pub(crate) log_files: Vec<LogFile>,
+}
+
+impl Digest {
+    /// The text that is signed. `hash` is that of the digest's JSON.
+    pub(crate) fn message(&self, hash: &str) -> String {
+        let previous = self.previous_signature.as_deref().unwrap_or("null");
+        format!("{}\n{}/{}\n{hash}\n{previous}", self.end, self.bucket, self.key)
+    }
+
+    fn link(&self, hash: String, signature: String) -> Link {
+        let end = Timestamp::parse(&self.end).map_or(0, |end| end.0);
+        Link { bucket: self.bucket.clone(), key: self.key.clone(), hash, signature, end }
+    }
+
+    /// Returns the digest in the file `name`, and the hash of its JSON.
+    fn decode(name: &str, gzip: &[u8]) -> Checked<(Self, String)> {
+        let json = decompress(gzip).unwrap_or_default();
+        let digest = serde_json::from_slice::<Self>(&json).ok().ok_or(Fault::Unsigned)?;
+        if name_of(&digest.key) == name { Ok((digest, hash(&json))) } else { Err(Fault::Moved) }
+    }
+
+    /// `signature` is in hexadecimal.
+    pub(crate) fn check(&self, keys: &PublicKeys, hash: String, signature: &[u8]) -> Checked<Link> {
+        let signature = hex::decode(signature.trim_ascii()).unwrap_or_default();
+        match keys.verify(&self.fingerprint, &self.message(&hash), &signature) {
+            None => Err(Fault::UnknownKey),
+            Some(false) => Err(Fault::Unsigned),
+            Some(true) => Ok(self.link(hash, hex::encode(signature))),
+        }
+    }
+
+    /// Reads a digest and verifies its signature. The outer error is the store's.
+    pub(crate) fn read(
+        files: &Files,
+        keys: &PublicKeys,
+        name: &str,
+    ) -> Result<Checked<(Self, Link)>> {
+        let gzip = files.read(name)?.ok_or(Fault::Missing);
+        let (digest, hash) = match gzip.and_then(|gzip| Self::decode(name, &gzip)) {
+            Ok(decoded) => decoded,
+            Err(fault) => return Ok(Err(fault)),
+        };
+        let signature = files.read(&signature_name(name, &hash))?.unwrap_or_default();
+        Ok(digest.check(keys, hash, &signature).map(|link| (digest, link)))
+    }
+}
+
+/// Checks the content of the digest file `name` against its signature, which is in hexadecimal.
+pub fn verify_digest(keys: &PublicKeys, name: &str, gzip: &[u8], signature: &[u8]) -> Checked<()> {
+    let (digest, hash) = Digest::decode(name, gzip)?;
+    digest.check(keys, hash, signature).map(drop)
+}

@@ -1,0 +1,93 @@
+//! What the trail keeps in the database.
+
+use std::collections::BTreeMap;
+
+use casemate_aws_wire::Blob;
+use casemate_database::{Database, Merge, Migration, Record, Result, Schema};
+use serde::{Deserialize, Serialize};
+
+use crate::digest::{Link, LogFile};
+use crate::layout::{Stream, name_of};
+
+/// The trail's tables.
+pub const SCHEMA: Schema = Schema {
+    component: "trail",
+    migrations: &[Migration::Tables(&[Delivered::TABLE, Chain::TABLE, PublicKey::TABLE])],
+};
+
+/// Adds a lost history's keys, and the files that it left for the next digest to list.
+pub async fn merge_lost_writes(merge: &mut Merge) -> Result<()> {
+    merge.add_created(PublicKey::TABLE).await?;
+    merge.add_created(Delivered::TABLE).await?;
+    merge.add_created(Chain::TABLE).await?;
+    // A chain that the database has catches up from the store.
+    merge.ignore_tables(&[Delivered::TABLE, Chain::TABLE]);
+    Ok(())
+}
+
+/// The name of each chain's newest digest, by `ACCOUNT/REGION`.
+pub async fn newest_digests(database: &Database) -> Result<BTreeMap<String, String>> {
+    let newest = |chain: Chain| Some((chain.id(), name_of(&chain.head?.key).to_owned()));
+    Ok(database.all::<Chain>().await?.into_iter().filter_map(newest).collect())
+}
+
+/// A log file that no digest lists yet. Digests take their hashes from here and not from the
+/// store, so that a file that someone changes or adds there is never signed.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Delivered {
+    pub(crate) stream: Stream,
+    pub(crate) file: LogFile,
+}
+
+impl Record for Delivered {
+    const TABLE: &'static str = "trail_files";
+
+    fn id(&self) -> String {
+        self.file.s3_object.clone()
+    }
+
+    fn scope(&self) -> String {
+        self.stream.id()
+    }
+}
+
+/// The newest digest of a stream. The next one names it even if the store has lost it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Chain {
+    pub(crate) stream: Stream,
+    pub(crate) head: Option<Link>,
+}
+
+impl Record for Chain {
+    const TABLE: &'static str = "trail_chains";
+
+    fn id(&self) -> String {
+        self.stream.id()
+    }
+
+    fn scope(&self) -> String {
+        String::new()
+    }
+}
+
+/// A key that has signed digests.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct PublicKey {
+    pub(crate) fingerprint: String,
+    /// `RSAPublicKey` in DER.
+    pub(crate) pkcs1: Blob,
+    /// In Unix milliseconds.
+    pub(crate) created: i64,
+}
+
+impl Record for PublicKey {
+    const TABLE: &'static str = "trail_keys";
+
+    fn id(&self) -> String {
+        self.fingerprint.clone()
+    }
+
+    fn scope(&self) -> String {
+        String::new()
+    }
+}

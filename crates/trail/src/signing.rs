@@ -1,0 +1,186 @@
+//! Writes the digests.
+//!
+//! A digest is stored before the database learns of it. So each round first adopts the signed
+//! digests that the store has beyond the recorded head, which also continues a chain after a
+//! restore. A digest's name follows from its period, so two front ends cannot both write it.
+
+use std::time::Duration;
+
+use casemate_aws_wire::Timestamp;
+use casemate_database::{Database, Record as _};
+use casemate_events::gzip;
+use tokio::runtime::Handle;
+
+use crate::digest::{Digest, HASH_ALGORITHM, Link, LogFile, SIGNATURE_ALGORITHM, hash};
+use crate::layout::{DIGESTS, SUFFIX, Stream, signature_name};
+use crate::records::{Chain, Delivered, PublicKey};
+use crate::store::Files;
+use crate::{PublicKeys, Result, Signer};
+
+const LEASE: &str = "trail-digests";
+const LEASE_TERM: Duration = Duration::from_secs(20);
+const CHAINS_PER_LEASE: usize = 20;
+/// Further files wait for the next digest.
+const FILES_PER_DIGEST: usize = 20_000;
+const ROWS_PER_TRANSACTION: usize = 200;
+
+pub(crate) struct Signing {
+    pub(crate) files: Files,
+    pub(crate) signer: Box<dyn Signer>,
+    pub(crate) database: Database,
+    pub(crate) runtime: Handle,
+    pub(crate) holder: String,
+    pub(crate) period_millis: i64,
+}
+
+/// What the digests of one period share.
+struct Round {
+    end: Timestamp,
+    fingerprint: String,
+    keys: PublicKeys,
+}
+
+impl Signing {
+    /// The end of the last whole period before `time`.
+    pub(crate) fn period_end(&self, time: Timestamp) -> Timestamp {
+        Timestamp(time.0 - time.0.rem_euclid(self.period_millis))
+    }
+
+    /// Brings every chain up to the last whole period, and returns that period's end. Returns
+    /// `None` if there is no chain, or if another front end is at work.
+    pub(crate) fn sign_all(&self) -> Result<Option<Timestamp>> {
+        let chains = self.runtime.block_on(self.database.all::<Chain>())?;
+        if chains.is_empty() {
+            return Ok(None);
+        }
+        let now = self.signer.time()?;
+        let end = self.period_end(now);
+        let is_due = |chain: &&Chain| chain.head.as_ref().is_none_or(|head| head.end < end.0);
+        let due = Vec::from_iter(chains.iter().filter(is_due));
+        if due.is_empty() {
+            return Ok(Some(end));
+        }
+        let hold =
+            || self.runtime.block_on(self.database.acquire_lease(LEASE, &self.holder, LEASE_TERM));
+        if !hold()? {
+            return Ok(None);
+        }
+        let (round, mut result) = (self.begin_round(now)?, Ok(Some(end)));
+        for (index, part) in due.chunks(CHAINS_PER_LEASE).enumerate() {
+            if index > 0 && !hold()? {
+                return Ok(None);
+            }
+            for Chain { stream, .. } in part {
+                // One chain's obstacle must not hold up the others.
+                if let Some(obstacle) = self.extend(stream, &round)? {
+                    result = Err(obstacle.into());
+                }
+            }
+        }
+        result
+    }
+
+    /// Publishes the key before it signs anything.
+    fn begin_round(&self, now: Timestamp) -> Result<Round> {
+        let key = PublicKey::from_spki(&self.signer.public_key()?, now)?;
+        let keys = self.runtime.block_on(async {
+            if self.database.get::<PublicKey>(&key.fingerprint).await?.is_none() {
+                self.database.put_for(PublicKey::TABLE, &key).await?;
+            }
+            PublicKeys::load(&self.database).await
+        })?;
+        Ok(Round { end: self.period_end(now), fingerprint: key.fingerprint, keys })
+    }
+
+    /// Writes the stream's digest for the round, or returns what is in its way.
+    fn extend(&self, stream: &Stream, round: &Round) -> Result<Option<String>> {
+        let head = self.adopt(stream, round)?;
+        if head.as_ref().is_some_and(|head| head.end >= round.end.0) {
+            return Ok(None);
+        }
+        let scope = stream.id();
+        let waiting = self.database.page::<Delivered>(&scope, "", FILES_PER_DIGEST);
+        let waiting = self.runtime.block_on(waiting)?.into_iter().map(|it| it.file).collect();
+        let name = stream.digest_name(round.end);
+        let digest = self.compose(stream, round, head.as_ref(), waiting);
+        let json = serde_json::to_vec(&digest)?;
+        let hash = hash(&json);
+        let signature = hex::encode(self.signer.sign(digest.message(&hash).as_bytes())?);
+        let link = digest.check(&round.keys, hash, signature.as_bytes()).ok();
+        let link = link.ok_or("the signing key was replaced during this round")?;
+        self.files.create(&signature_name(&name, &link.hash), signature.clone().into(), &[])?;
+        let metadata = [("signature", &*signature), ("signature-algorithm", SIGNATURE_ALGORITHM)];
+        if self.files.create(&name, gzip::compress(&json)?, &metadata)? {
+            self.advance(stream, link, &digest.log_files)?;
+        } else if self.adopt(stream, round)?.is_none_or(|head| head.end < round.end.0) {
+            return Ok(Some(format!("{name} exists, and this installation did not sign it")));
+        }
+        Ok(None)
+    }
+
+    fn compose(
+        &self,
+        stream: &Stream,
+        round: &Round,
+        previous: Option<&Link>,
+        log_files: Vec<LogFile>,
+    ) -> Digest {
+        let oldest_event = log_files.iter().map(|file| &file.oldest_event_time).min().cloned();
+        let first_start = Timestamp(round.end.0 - self.period_millis);
+        let first_start = (oldest_event.as_deref().and_then(Timestamp::parse))
+            .map_or(first_start, |oldest| oldest.min(first_start));
+        Digest {
+            account: stream.account.clone(),
+            start: previous.map_or(first_start, |link| Timestamp(link.end)).iso8601(),
+            end: round.end.iso8601(),
+            bucket: self.files.bucket.clone(),
+            key: self.files.key(&stream.digest_name(round.end)),
+            fingerprint: round.fingerprint.clone(),
+            algorithm: SIGNATURE_ALGORITHM.into(),
+            newest_event: log_files.iter().map(|file| &file.newest_event_time).max().cloned(),
+            oldest_event,
+            previous_bucket: previous.map(|link| link.bucket.clone()),
+            previous_key: previous.map(|link| link.key.clone()),
+            previous_hash: previous.map(|link| link.hash.clone()),
+            previous_hash_algorithm: previous.map(|_| HASH_ALGORITHM.into()),
+            previous_signature: previous.map(|link| link.signature.clone()),
+            log_files,
+        }
+    }
+
+    /// Records the signed digests that only the store has, and returns the newest digest.
+    fn adopt(&self, stream: &Stream, round: &Round) -> Result<Option<Link>> {
+        let chain = self.runtime.block_on(self.database.get::<Chain>(&stream.id()))?;
+        let (mut head, folder) = (chain.and_then(|chain| chain.head), stream.folder(DIGESTS));
+        let after = head.as_ref().map(|head| stream.digest_name(Timestamp(head.end)));
+        for (name, _) in self.files.list(&folder, after.as_ref().unwrap_or(&folder))? {
+            if name.ends_with(SUFFIX)
+                && let Ok((digest, link)) = Digest::read(&self.files, &round.keys, &name)?
+                && head.as_ref().is_none_or(|head| head.end < link.end)
+            {
+                self.advance(stream, link.clone(), &digest.log_files)?;
+                head = Some(link);
+            }
+        }
+        Ok(head)
+    }
+
+    /// Forgets the files that a stored digest lists, and then makes it the head.
+    fn advance(&self, stream: &Stream, link: Link, listed: &[LogFile]) -> Result<()> {
+        self.runtime.block_on(async {
+            let mut transaction = self.database.begin_for(Chain::TABLE).await?;
+            for (count, file) in (1..).zip(listed) {
+                transaction.delete::<Delivered>(&file.s3_object).await?;
+                if count % ROWS_PER_TRANSACTION == 0 {
+                    transaction.commit().await?;
+                    transaction = self.database.begin_for(Chain::TABLE).await?;
+                }
+            }
+            let head = transaction.get::<Chain>(&stream.id()).await?.and_then(|chain| chain.head);
+            if head.is_none_or(|head| head.end < link.end) {
+                transaction.put(&Chain { stream: stream.clone(), head: Some(link) }).await?;
+            }
+            Ok(transaction.commit().await?)
+        })
+    }
+}

@@ -1,0 +1,81 @@
+//! Blocking access to the trail's store.
+
+use std::io::{self, Read as _};
+
+use casemate_backup::Store;
+use flate2::bufread::GzDecoder;
+use tokio::runtime::Handle;
+
+use crate::{Error, Result, TrailConfig};
+
+/// No file of ours is larger, compressed or not.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+
+/// The store's client words its errors for backups.
+pub(crate) fn reworded(error: casemate_backup::Error) -> Error {
+    let terms =
+        [("`backup.", "`trail."), ("backup store", "trail store"), ("backup URL", "trail URL")];
+    terms
+        .into_iter()
+        .fold(error.to_string(), |text, (old, new)| text.replace(old, new))
+        .into()
+}
+
+/// The content of a gzip file that has nothing after its end.
+pub(crate) fn decompress(gzip: &[u8]) -> io::Result<Vec<u8>> {
+    let (mut decoder, mut content) = (GzDecoder::new(gzip), Vec::new());
+    decoder.by_ref().take(FILE_BYTES_MAX).read_to_end(&mut content)?;
+    if decoder.into_inner().is_empty() {
+        Ok(content)
+    } else {
+        Err(io::ErrorKind::InvalidData.into())
+    }
+}
+
+/// Names are relative to the trail's URL, and begin with `AWSLogs/`.
+#[derive(Clone)]
+pub(crate) struct Files {
+    store: Store,
+    runtime: Handle,
+    /// What digests give as the bucket. It is empty for a directory.
+    pub(crate) bucket: String,
+    prefix: String,
+}
+
+impl Files {
+    pub(crate) fn open(config: &TrailConfig, runtime: Handle) -> Result<Self> {
+        let store = Store::open(&config.store).map_err(reworded)?;
+        let path = config.store.url.strip_prefix("s3://").unwrap_or_default();
+        let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
+        let prefix = prefix.split('/').filter(|part| !part.is_empty()).flat_map(|it| [it, "/"]);
+        Ok(Self { store, runtime, bucket: bucket.into(), prefix: prefix.collect() })
+    }
+
+    /// The key in the bucket.
+    pub(crate) fn key(&self, name: &str) -> String {
+        format!("{}{name}", self.prefix)
+    }
+
+    /// Returns `false`, and writes nothing, if the name is taken.
+    pub(crate) fn create(
+        &self,
+        name: &str,
+        bytes: Vec<u8>,
+        metadata: &[(&'static str, &str)],
+    ) -> Result<bool> {
+        self.runtime.block_on(self.store.create_plain(name, bytes, metadata)).map_err(reworded)
+    }
+
+    pub(crate) fn read(&self, name: &str) -> Result<Option<Vec<u8>>> {
+        self.runtime.block_on(self.store.read_plain(name, FILE_BYTES_MAX)).map_err(reworded)
+    }
+
+    /// The names after `after` in order, each with its modification time in Unix milliseconds.
+    pub(crate) fn list(&self, folder: &str, after: &str) -> Result<Vec<(String, i64)>> {
+        self.runtime.block_on(self.store.list_plain(folder, after)).map_err(reworded)
+    }
+
+    pub(crate) fn folders(&self, folder: &str) -> Result<Vec<String>> {
+        self.runtime.block_on(self.store.list_plain_folders(folder)).map_err(reworded)
+    }
+}

@@ -1,0 +1,293 @@
+//! A trail in a directory, with a software key and a clock that the tests set.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::time::SystemTime;
+
+use casemate_aws_wire::Timestamp;
+use casemate_crypto::digest::{Hash, sha256};
+use casemate_crypto::rsa::PrivateKey;
+use casemate_database::Database;
+use casemate_events::{Destination as _, gzip};
+use proptest::prelude::proptest;
+use serde_json::json;
+use tokio::runtime::Runtime;
+
+use crate::delivery::{Delivery, Place, place};
+use crate::layout::{LOGS, SUFFIX, Stream};
+use crate::records::{Chain, Delivered};
+use crate::signing::Signing;
+use crate::store::{Files, decompress};
+use crate::{ChainReport, Fault, PublicKeys, Result, Selection, Signer, TrailConfig, verify};
+
+const ACCOUNT: &str = "111122223333";
+const HOUR: i64 = 3_600_000;
+static KEY: LazyLock<PrivateKey> =
+    LazyLock::new(|| PrivateKey::generate(2048, &[1, 0, 1]).unwrap());
+
+struct SoftwareSigner(Arc<AtomicI64>);
+
+impl Signer for SoftwareSigner {
+    fn public_key(&self) -> Result<Vec<u8>> {
+        Ok(KEY.public_key().to_spki()?)
+    }
+
+    fn sign(&self, message: &[u8]) -> Result<Vec<u8>> {
+        Ok(KEY.sign_pkcs1(Hash::Sha256, &sha256(&[message]))?)
+    }
+
+    fn time(&self) -> Result<Timestamp> {
+        Ok(Timestamp(self.0.load(Ordering::Relaxed)))
+    }
+}
+
+fn event(account: &str, region: &str, time: &str, text: &str) -> String {
+    let parameters = json!({ "awsRegion": text, "eventTime": text, "recipientAccountId": text });
+    format!(
+        r#"{{"userIdentity":{},"eventTime":"{time}","awsRegion":"{region}","requestParameters":{parameters},"recipientAccountId":"{account}"}}"#,
+        json!({ "arn": text })
+    )
+}
+
+fn stream() -> Stream {
+    Stream { account: ACCOUNT.into(), region: "us-east-1".into() }
+}
+
+struct Site {
+    config: TrailConfig,
+    delivery: Delivery,
+    signing: Signing,
+    clock: Arc<AtomicI64>,
+    runtime: Runtime,
+    directory: tempfile::TempDir,
+}
+
+impl Site {
+    fn new() -> Self {
+        let (directory, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
+        let url = format!("sqlite:{}/db?mode=rwc", directory.path().display());
+        let database = runtime.block_on(Database::open(&url)).unwrap();
+        runtime.block_on(database.migrate(&crate::SCHEMA)).unwrap();
+        let config = TrailConfig::at(format!("file://{}", directory.path().display()), None);
+        let (handle, clock) = (runtime.handle(), Arc::new(AtomicI64::new(0)));
+        let files = Files::open(&config, handle.clone()).unwrap();
+        let delivery = Delivery {
+            files: files.clone(),
+            database: database.clone(),
+            runtime: handle.clone(),
+            regions: vec!["eu-west-1".into()],
+        };
+        let signer = Box::new(SoftwareSigner(Arc::clone(&clock)));
+        let (holder, period_millis) = ("one".into(), HOUR);
+        let signing =
+            Signing { files, signer, database, runtime: handle.clone(), holder, period_millis };
+        Self { config, delivery, signing, clock, runtime, directory }
+    }
+
+    /// Four hours, each with one log file and one digest.
+    fn with_history() -> Self {
+        let site = Self::new();
+        for hour in 1..=4 {
+            site.deliver_in(hour);
+            site.sign_after(hour).unwrap();
+        }
+        site
+    }
+
+    fn deliver(&self, lines: &[String]) {
+        let gzip = gzip::compress(lines.join("\n").as_bytes()).unwrap();
+        self.delivery.deliver("segment", &gzip).unwrap();
+    }
+
+    fn deliver_in(&self, hour: i64) {
+        self.deliver(&[event(ACCOUNT, "us-east-1", &Timestamp(hour * HOUR - 1).iso8601(), "")]);
+    }
+
+    fn sign_after(&self, hour: i64) -> Result<Option<Timestamp>> {
+        self.clock.store(hour * HOUR + 1, Ordering::Relaxed);
+        self.signing.sign_all()
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    fn logs(&self, stream: &Stream) -> Vec<String> {
+        let listed = self.signing.files.list(&stream.folder(LOGS), "").unwrap();
+        listed.into_iter().map(|(name, _)| name).collect()
+    }
+
+    fn report(&self, selection: Selection) -> ChainReport {
+        let keys = self.runtime.block_on(PublicKeys::load(&self.signing.database)).unwrap();
+        let (handle, mut reports) = (self.runtime.handle().clone(), Vec::new());
+        verify(&self.config, &keys, &selection, handle, |it| reports.push(it)).unwrap();
+        reports.remove(0)
+    }
+
+    fn faults(&self) -> Vec<(String, Fault)> {
+        self.report(Selection::default()).faults.into_iter().collect()
+    }
+}
+
+fn digest(hour: i64) -> String {
+    stream().digest_name(Timestamp(hour * HOUR))
+}
+
+proptest! {
+    #[test]
+    fn a_callers_text_cannot_misplace_an_event(text in r#"("|\\|,|:|\}|"awsRegion":"x"|"eventTime":"x"){0,8}"#, cut in 1..200_usize) {
+        let event = event(ACCOUNT, "r", "t", &text);
+        assert_eq!(place(&event), Some(Place { account: ACCOUNT, region: "r", time: "t" }));
+        assert_eq!(place(&event[..event.len().saturating_sub(cut)]).filter(|it| it.account == ACCOUNT), None);
+    }
+}
+
+#[test]
+fn each_account_and_listed_region_has_its_own_files() {
+    let (site, time) = (Site::new(), "2030-01-31T12:34:56Z");
+    let places = [(ACCOUNT, "eu-west-1"), (ACCOUNT, "made-up-1"), ("", "eu-west-1"), ("../x", "")];
+    let mut lines = Vec::from(places.map(|(account, region)| event(account, region, time, "")));
+    lines.push(r#"{"torn"#.into());
+    site.deliver(&lines);
+    site.deliver(&lines);
+    for (account, region, events) in [
+        (ACCOUNT, "eu-west-1", &lines[..1]),
+        (ACCOUNT, "us-east-1", &lines[1..2]),
+        ("operator", "us-east-1", &lines[2..4]),
+    ] {
+        let [name] = &site.logs(&Stream { account: account.into(), region: region.into() })[..]
+        else {
+            panic!()
+        };
+        let start = format!(
+            "AWSLogs/{account}/CloudTrail/{region}/2030/01/31/{account}_CloudTrail_{region}_20300131T1234Z_"
+        );
+        assert!(name.starts_with(&start), "{name}");
+        let json = decompress(&fs::read(site.path(name)).unwrap()).unwrap();
+        assert_eq!(
+            String::from_utf8(json).unwrap(),
+            format!(r#"{{"Records":[{}]}}"#, events.join(","))
+        );
+    }
+}
+
+#[test]
+fn changed_missing_and_inserted_log_files_are_named() {
+    let site = Site::with_history();
+    let report = site.report(Selection::default());
+    assert_eq!((report.digests, report.log_files, report.faults.len()), (4, 4, 0));
+    let logs = site.logs(&stream());
+    let inserted = logs[3].replace(SUFFIX, "x.json.gz");
+    fs::copy(site.path(&logs[3]), site.path(&inserted)).unwrap();
+    fs::write(site.path(&logs[0]), gzip::compress(br#"{"Records":[]}"#).unwrap()).unwrap();
+    fs::remove_file(site.path(&logs[1])).unwrap();
+    fs::write(site.path(&logs[2]), fs::read(site.path(&logs[2])).unwrap().repeat(2)).unwrap();
+    let names = logs[..3].iter().cloned().chain([inserted]);
+    let faults = [Fault::Changed, Fault::Missing, Fault::Changed, Fault::Inserted];
+    assert_eq!(site.faults(), Vec::from_iter(names.zip(faults)));
+}
+
+#[test]
+fn only_a_recent_file_with_recent_events_may_wait_for_its_digest() {
+    let site = Site::with_history();
+    site.deliver_in(5);
+    site.deliver(&[event(ACCOUNT, "us-east-1", &Timestamp(0).iso8601(), "")]);
+    let (logs, report) = (site.logs(&stream()), site.report(Selection::default()));
+    assert_eq!(report.unsigned, logs[5..]);
+    assert_eq!(site.faults(), [(logs[0].clone(), Fault::Late)]);
+    File::open(site.path(&logs[5])).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+    assert_eq!(site.faults()[1], (logs[5].clone(), Fault::Inserted));
+    site.sign_after(5).unwrap();
+    assert_eq!(site.faults(), []);
+}
+
+#[test]
+fn a_stray_file_and_a_deleted_account_show() {
+    let (site, stray) = (Site::with_history(), format!("AWSLogs/{ACCOUNT}/CloudTrail/x.json.gz"));
+    fs::write(site.path(&stray), "").unwrap();
+    assert_eq!(site.faults(), [(stray, Fault::Inserted)]);
+    fs::remove_dir_all(site.path(&format!("AWSLogs/{ACCOUNT}"))).unwrap();
+    let expected = site.runtime.block_on(crate::newest_digests(&site.signing.database)).unwrap();
+    let faults = site.report(Selection { expected, ..Selection::default() }).faults;
+    assert_eq!(Vec::from_iter(faults), [(digest(4), Fault::Missing)]);
+}
+
+#[test]
+fn changed_missing_and_moved_digests_are_named() {
+    let site = Site::with_history();
+    let json = decompress(&fs::read(site.path(&digest(1))).unwrap()).unwrap();
+    fs::write(site.path(&digest(1)), gzip::compress(&[&json[..], b" "].concat()).unwrap()).unwrap();
+    fs::rename(site.path(&digest(3)), site.path(&digest(9))).unwrap();
+    let faults =
+        [(digest(1), Fault::Unsigned), (digest(3), Fault::Missing), (digest(9), Fault::Moved)];
+    assert_eq!(site.faults(), faults);
+    let since = Some(Timestamp(4 * HOUR));
+    assert_eq!(site.report(Selection { since, ..Selection::default() }).faults.len(), 1);
+}
+
+#[test]
+fn deleting_the_end_of_a_chain_shows() {
+    let site = Site::with_history();
+    fs::remove_file(site.path(&digest(4))).unwrap();
+    let until = Some(Timestamp(4 * HOUR));
+    assert_eq!(
+        site.report(Selection { until, ..Selection::default() }).faults[&digest(3)],
+        Fault::Stale
+    );
+    site.sign_after(5).unwrap();
+    assert_eq!(site.faults(), [(digest(4), Fault::Missing)]);
+}
+
+#[test]
+fn an_older_database_continues_the_chain_in_the_store() {
+    let site = Site::with_history();
+    let database = &site.signing.database;
+    site.deliver_in(5);
+    let chains = site.runtime.block_on(database.all::<Chain>()).unwrap();
+    let files = site.runtime.block_on(database.all::<Delivered>()).unwrap();
+    site.sign_after(5).unwrap();
+    site.sign_after(6).unwrap();
+    site.runtime.block_on(database.put(&chains[0])).unwrap();
+    site.runtime.block_on(database.put(&files[0])).unwrap();
+    site.sign_after(8).unwrap();
+    let report = site.report(Selection::default());
+    assert_eq!((report.digests, report.log_files, report.faults.len()), (7, 5, 0));
+    let last =
+        String::from_utf8(decompress(&fs::read(site.path(&digest(8))).unwrap()).unwrap()).unwrap();
+    assert!(last.contains(&digest(6)) && last.contains(r#""logFiles":[]"#), "{last}");
+}
+
+#[test]
+fn a_planted_digest_is_reported_and_not_continued() {
+    let site = Site::with_history();
+    site.deliver_in(5);
+    fs::copy(site.path(&digest(4)), site.path(&digest(5))).unwrap();
+    assert!(site.sign_after(5).unwrap_err().to_string().contains(&digest(5)));
+    site.sign_after(6).unwrap();
+    assert_eq!(site.faults(), [(digest(5), Fault::Moved)]);
+    assert_eq!(site.report(Selection::default()).log_files, 5);
+}
+
+#[test]
+fn the_table_is_checked() {
+    let backup = casemate_backup::StoreConfig::new("s3://b/site");
+    let fault = |text: &str| {
+        let config = toml::from_str::<TrailConfig>(text).map_err(|error| error.to_string());
+        config.and_then(|it| it.check(Some(&backup)).map_err(|it| it.to_string())).err()
+    };
+    assert_eq!(fault("url = 's3://b/site-trail'\ndigest_seconds = 60"), None);
+    for (text, expected) in [
+        ("url = 's3://b'", "apart from"),
+        ("url = 's3://b/site/trail'", "apart from"),
+        ("url = 'b'", "a trail URL"),
+        ("url = 's3://t'\nendpoint = 'http://s3'", "`trail.allow_http`"),
+        ("url = 's3://t'\ndigest_seconds = 0", "1 to 3600"),
+        ("url = 's3://t'\ndigest_seconds = 3601", "1 to 3600"),
+        ("url = 's3://t'\nretention_days = 1", "expire its files"),
+        ("url = 's3://t'\nbucket = 't'", "unknown field `bucket`"),
+    ] {
+        assert!(fault(text).is_some_and(|it| it.contains(expected)), "{text}: {:?}", fault(text));
+    }
+}

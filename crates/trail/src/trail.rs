@@ -1,0 +1,116 @@
+//! A front end's background work on the trail.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use casemate_aws_wire::Timestamp;
+use casemate_database::Database;
+use casemate_events::{DeliveryQueue, DeliveryState};
+use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
+
+use crate::delivery::Delivery;
+use crate::signing::Signing;
+use crate::store::Files;
+use crate::{Result, Signer, TrailConfig};
+
+const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// What the trail needs from its front end.
+pub struct Settings {
+    /// Where the event log is.
+    pub events_directory: PathBuf,
+    /// The regions that the configuration lists.
+    pub regions: Vec<String>,
+    /// Signs the digests.
+    pub signer: Box<dyn Signer>,
+    /// It must have [`crate::SCHEMA`].
+    pub database: Database,
+    /// This front end's name in leases.
+    pub holder: String,
+    /// Runs the requests to the database and the store.
+    pub runtime: Handle,
+}
+
+/// Whether the trail keeps up.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TrailState {
+    /// Of this front end's log files.
+    pub delivery: DeliveryState,
+    /// Why this front end's last attempt to write digests failed.
+    pub signing_failure: Option<String>,
+}
+
+impl TrailState {
+    /// Why the trail is behind.
+    #[must_use]
+    pub fn failure(&self) -> Option<&String> {
+        self.delivery.failure.as_ref().or(self.signing_failure.as_ref())
+    }
+}
+
+/// Delivers and signs for as long as the process runs.
+pub struct Trail {
+    queue: Arc<DeliveryQueue>,
+    signing_failure: Arc<Mutex<Option<String>>>,
+}
+
+fn keep_signing(signing: &Signing, failure: &Mutex<Option<String>>) -> ! {
+    let mut signed_until = None;
+    loop {
+        std::thread::sleep(PAUSE);
+        if signed_until == Some(signing.period_end(Timestamp::now())) {
+            continue;
+        }
+        let result = signing.sign_all().map_err(|error| error.to_string());
+        let mut last = failure.lock().unwrap_or_else(PoisonError::into_inner);
+        if let (Err(error), None) = (&result, &*last) {
+            tracing::warn!(error, "cannot write the trail's digests; retrying");
+        }
+        *last = result.as_ref().err().cloned();
+        drop(last);
+        match result {
+            Ok(end) => signed_until = end,
+            Err(_) => std::thread::sleep(RETRY_PAUSE),
+        }
+    }
+}
+
+impl Trail {
+    /// Checks the store's settings and starts the threads. It does not contact the store.
+    pub fn start(config: &TrailConfig, settings: Settings) -> Result<Self> {
+        let Settings { events_directory, regions, signer, database, holder, runtime } = settings;
+        let files = Files::open(config, runtime.clone())?;
+        let delivery = Delivery {
+            files: files.clone(),
+            database: database.clone(),
+            runtime: runtime.clone(),
+            regions,
+        };
+        let queue = Arc::new(DeliveryQueue::new(&events_directory, Box::new(delivery)));
+        let period_millis = i64::from(config.digest_seconds.get()) * 1000;
+        let signing = Signing { files, signer, database, runtime, holder, period_millis };
+        let trail = Self { queue: Arc::clone(&queue), signing_failure: Arc::default() };
+        let failure = Arc::clone(&trail.signing_failure);
+        let thread = |name: &str| std::thread::Builder::new().name(name.into());
+        thread("trail-delivery").spawn(move || queue.run())?;
+        thread("trail-digests").spawn(move || keep_signing(&signing, &failure))?;
+        Ok(trail)
+    }
+
+    /// Where the event log puts its segments.
+    #[must_use]
+    pub fn queue(&self) -> Arc<DeliveryQueue> {
+        Arc::clone(&self.queue)
+    }
+
+    /// It never waits for I/O.
+    #[must_use]
+    pub fn state(&self) -> TrailState {
+        let failure = self.signing_failure.lock().unwrap_or_else(PoisonError::into_inner);
+        TrailState { delivery: self.queue.state(), signing_failure: failure.clone() }
+    }
+}

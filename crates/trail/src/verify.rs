@@ -1,0 +1,242 @@
+//! Checks a trail with nothing but its store and the public keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use casemate_aws_wire::{Timestamp, now_millis};
+use tokio::runtime::Handle;
+
+use crate::digest::{Digest, hash};
+use crate::layout::{DIGESTS, ROOT, SUFFIX, Stream, name_of};
+use crate::store::{Files, decompress};
+use crate::{PublicKeys, Result, TrailConfig};
+
+/// How far the store's clock may be ahead of ours.
+const SKEW_MILLIS: i64 = 300_000;
+/// Without an outage, a log file's events are at most this much older than the last digest.
+const DELIVERY_MILLIS: i64 = 3_600_000;
+
+/// What is wrong with a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// A digest names it, and the store lacks it.
+    Missing,
+    /// It differs from the hash in a digest.
+    Changed,
+    /// No digest lists it, although one should by now.
+    Inserted,
+    /// No digest lists it yet, and its events are old. An outage can be the cause.
+    Late,
+    /// A digest that has no valid signature.
+    Unsigned,
+    /// A digest that names a key that was not given.
+    UnknownKey,
+    /// A digest that was written under another name.
+    Moved,
+    /// A digest that begins a new chain after an earlier one.
+    Gap,
+    /// The last digest, which is older than it must be.
+    Stale,
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Missing => "missing",
+            Self::Changed => "changed: its hash differs from the signed one",
+            Self::Inserted => "inserted: no valid digest lists it",
+            Self::Late => {
+                "inserted, or delayed by an outage, in which case the next digest lists it"
+            }
+            Self::Unsigned => "changed or inserted: it has no valid signature",
+            Self::UnknownKey => "signed by an unknown key",
+            Self::Moved => "inserted: it is a copy of another digest",
+            Self::Gap => "gap: it does not continue the digest before it",
+            Self::Stale => "truncated: no later digest follows it",
+        })
+    }
+}
+
+/// Which part of a trail to check.
+#[derive(Default)]
+pub struct Selection {
+    /// Only this account.
+    pub account: Option<String>,
+    /// Only the digests that end at or after this time, and their files.
+    pub since: Option<Timestamp>,
+    /// Every chain must reach this time.
+    pub until: Option<Timestamp>,
+    /// Digests that must exist, by `ACCOUNT/REGION`.
+    pub expected: BTreeMap<String, String>,
+}
+
+/// The result for one account and region.
+#[derive(Debug, Default)]
+pub struct ChainReport {
+    /// `ACCOUNT/REGION`, or `ACCOUNT` for the files that are in no region's folder.
+    pub stream: String,
+    /// The start of the first valid digest, and the end of the last.
+    pub period: Option<(String, String)>,
+    /// The number of valid digests.
+    pub digests: usize,
+    /// The number of valid log files.
+    pub log_files: usize,
+    /// By file name.
+    pub faults: BTreeMap<String, Fault>,
+    /// Log files that are too recent for a digest to list them. Nothing vouches for them yet.
+    pub unsigned: Vec<String>,
+}
+
+struct Check<'a> {
+    files: &'a Files,
+    keys: &'a PublicKeys,
+    selection: &'a Selection,
+    stream: Stream,
+    report: ChainReport,
+    /// The log files that valid digests list.
+    listed: BTreeSet<String>,
+    /// When the last valid digest starts and ends, in Unix milliseconds, and its name.
+    last: Option<(i64, i64, String)>,
+}
+
+impl Check<'_> {
+    fn check_digests(&mut self) -> Result<()> {
+        let folder = self.stream.folder(DIGESTS);
+        let first = self.selection.since.map(|since| self.stream.digest_name(since));
+        let is_selected = |name: &str| first.as_ref().is_none_or(|first| name >= first.as_str());
+        // The hash of each digest, if it is valid.
+        let mut seen = BTreeMap::<String, Option<String>>::new();
+        for (name, _) in self.files.list(&folder, &folder)? {
+            if name.ends_with(".signature") || !is_selected(&name) {
+                continue;
+            }
+            let read = match name.ends_with(SUFFIX) {
+                true => Digest::read(self.files, self.keys, &name)?,
+                false => Err(Fault::Inserted),
+            };
+            let (digest, link) = match read {
+                Ok(valid) => valid,
+                Err(fault) => {
+                    self.report.faults.insert(name.clone(), fault);
+                    seen.insert(name, None);
+                    continue;
+                }
+            };
+            let fault = match digest.previous_key.as_deref().map(name_of) {
+                None => self.last.is_some().then_some((&*name, Fault::Gap)),
+                Some(previous) => match seen.get(previous) {
+                    None => is_selected(previous).then_some((previous, Fault::Missing)),
+                    Some(hash) => (hash.is_some() && *hash != digest.previous_hash)
+                        .then_some((previous, Fault::Changed)),
+                },
+            };
+            self.report.faults.extend(fault.map(|(name, fault)| (name.to_owned(), fault)));
+            self.check_log_files(&digest)?;
+            let start = Timestamp::parse(&digest.start).map_or(0, |start| start.0);
+            self.last = Some((start, link.end, name.clone()));
+            let since = self.report.period.take().map_or(digest.start, |(since, _)| since);
+            self.report.period = Some((since, digest.end));
+            self.report.digests += 1;
+            seen.insert(name, Some(link.hash));
+        }
+        let expected = self.selection.expected.get(&self.stream.id());
+        if let Some(name) = expected.filter(|name| is_selected(name) && !seen.contains_key(*name)) {
+            self.report.faults.insert(name.clone(), Fault::Missing);
+        }
+        Ok(())
+    }
+
+    fn check_log_files(&mut self, digest: &Digest) -> Result<()> {
+        for file in &digest.log_files {
+            let name = name_of(&file.s3_object);
+            if !self.listed.insert(name.into()) {
+                continue;
+            }
+            match self.files.read(name)?.map(|gzip| decompress(&gzip).map(|json| hash(&json))) {
+                Some(Ok(hash)) if hash == file.hash_value => self.report.log_files += 1,
+                Some(_) => drop(self.report.faults.insert(name.into(), Fault::Changed)),
+                None => drop(self.report.faults.insert(name.into(), Fault::Missing)),
+            }
+        }
+        Ok(())
+    }
+
+    /// What is wrong with a log file that no digest lists, unless the next digest may list it.
+    fn judge_unlisted(&self, name: &str, modified: i64) -> Result<Option<Fault>> {
+        let (start, end) = self.last.as_ref().map_or((0, 0), |last| (last.0, last.1));
+        // A file that was stored during the last digest's period may belong to the next one.
+        if !(start..now_millis() + SKEW_MILLIS).contains(&modified) {
+            return Ok(Some(Fault::Inserted));
+        }
+        let json = self.files.read(name)?.and_then(|gzip| decompress(&gzip).ok());
+        if !json.is_some_and(|json| name.ends_with(&format!("Z_{:.16}{SUFFIX}", hash(&json)))) {
+            return Ok(Some(Fault::Inserted));
+        }
+        let oldest = self.stream.log_name(Timestamp((end - DELIVERY_MILLIS).max(0)), "");
+        Ok((*name < *oldest).then_some(Fault::Late))
+    }
+
+    /// `stored` must be listed before, so that the digests are at least as recent.
+    fn run(mut self, stored: Vec<(String, i64)>) -> Result<ChainReport> {
+        self.check_digests()?;
+        let first = self.selection.since.map(|since| self.stream.log_name(since, "~"));
+        for (name, modified) in stored {
+            if self.listed.contains(&name) || first.as_ref().is_some_and(|first| name < *first) {
+                continue;
+            }
+            match self.judge_unlisted(&name, modified)? {
+                Some(fault) => drop(self.report.faults.insert(name, fault)),
+                None => self.report.unsigned.push(name),
+            }
+        }
+        match (self.selection.until, self.last) {
+            (Some(until), Some((_, end, name))) if end < until.0 => {
+                self.report.faults.entry(name).or_insert(Fault::Stale);
+            }
+            (Some(_), None) => {
+                self.report.faults.insert(self.stream.folder(DIGESTS), Fault::Missing);
+            }
+            _ => {}
+        }
+        Ok(self.report)
+    }
+}
+
+/// Checks each chain of a trail, and passes its report to `each`. It blocks.
+pub fn verify(
+    config: &TrailConfig,
+    keys: &PublicKeys,
+    selection: &Selection,
+    runtime: Handle,
+    mut each: impl FnMut(ChainReport),
+) -> Result<()> {
+    let files = &Files::open(config, runtime)?;
+    let expected = selection.expected.values().filter_map(|name| Stream::of(name));
+    let expected = Vec::from_iter(expected);
+    let accounts: BTreeSet<_> = match &selection.account {
+        Some(account) => [account.clone()].into(),
+        None => expected.iter().map(|it| it.account.clone()).chain(files.folders(ROOT)?).collect(),
+    };
+    for account in accounts {
+        let own = expected.iter().filter(|stream| stream.account == account);
+        let mut logs: BTreeMap<_, _> = own.map(|stream| (stream.clone(), Vec::new())).collect();
+        let (folder, mut strays) = (format!("{ROOT}/{account}"), BTreeMap::new());
+        for (name, modified) in files.list(&folder, &folder)? {
+            let Some(stream) = Stream::of(&name) else {
+                strays.insert(name, Fault::Inserted);
+                continue;
+            };
+            let is_log = !name.starts_with(&stream.folder(DIGESTS));
+            logs.entry(stream).or_default().extend(is_log.then_some((name, modified)));
+        }
+        if !strays.is_empty() {
+            each(ChainReport { stream: account, faults: strays, ..ChainReport::default() });
+        }
+        for (stream, stored) in logs {
+            let report = ChainReport { stream: stream.id(), ..ChainReport::default() };
+            let listed = BTreeSet::new();
+            each(Check { files, keys, selection, stream, report, listed, last: None }.run(stored)?);
+        }
+    }
+    Ok(())
+}
