@@ -204,6 +204,13 @@ groups:
         annotations:
           summary: Events are not shipped
           description: They cannot be pruned. Check the backup store.
+      - alert: CasemateCloudTrailBehind
+        expr: casemate_cloud_trail_up == 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: A front end cannot deliver events to the trail, or cannot sign it
+          description: The events wait on its disk. `casemate-cloud status` names the cause.
       - alert: CasemateCloudCertificateExpires
         expr: casemate_cloud_certificate_expiry_timestamp_seconds{certificate="api"} - time() < 14 * 86400
         for: 1m

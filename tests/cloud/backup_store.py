@@ -31,14 +31,14 @@ def store_directory(cloud):
 
 
 @contextlib.contextmanager
-def s3_store():
-    """Yields a `[backup]` table for a write-once bucket in SeaweedFS, and an S3 client."""
+def s3_store(*identities):
+    """Yields a `[backup]` table for a write-once bucket in SeaweedFS, and an S3 client. `identities` are further users."""
     weed = run(ROOT / "tests/support/setup/conda", "kms-s3", "seaweedfs=4.18", timeout=1800).stdout.strip() + "/bin/weed"
     with loopback_network() as network, tempfile.TemporaryDirectory(prefix="casemate-s3-") as directory:
         home, host, secret = Path(directory), f"127.{network}.1.1", os.urandom(20).hex()
         endpoint = f"http://{host}:8333"
         identity = {"name": "backup", "credentials": [{"accessKey": "backup", "secretKey": secret}], "actions": ["Admin"]}
-        (home / "s3.json").write_text(json.dumps({"identities": [identity]}))
+        (home / "s3.json").write_text(json.dumps({"identities": [identity, *identities]}))
         (home / "credentials").write_text(f"[default]\naws_access_key_id = backup\naws_secret_access_key = {secret}\n")
         addresses = [f"-ip={host}", f"-ip.bind={host}", f"-s3.ip.bind={host}"]
         volumes = ["-volume.max=20", "-master.volumeSizeLimitMB=256", "-volume.minFreeSpace=0"]

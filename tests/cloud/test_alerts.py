@@ -47,6 +47,7 @@ CASES = {
     "EventLogFails": ("event_log_up", 1, 0),
     "EventsDropped": ("events_dropped_total", 7, "7+1"),
     "EventsNotShipped": ("event_log_unshipped_seconds", 3600, 3601),
+    "TrailBehind": ("trail_up", 1, 0),
     "CertificateExpires": ('certificate_expiry_timestamp_seconds{certificate="api"}', 15 * DAY, 13 * DAY),
     "HsmCertificateExpires": ('certificate_expiry_timestamp_seconds{certificate="service-1"}', 4 * DAY, 2 * DAY),
 }

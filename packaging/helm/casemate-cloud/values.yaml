@@ -46,6 +46,11 @@ backup:
   # A Secret whose key `ca.crt` is the endpoint's CA.
   caSecret: ""
 
+# The signed audit trail. It is reached with the endpoint, region, credentials and CA of `backup`.
+trail:
+  # s3://BUCKET/PREFIX, apart from the backups, because tenants read it.
+  url: ""
+
 serviceAccount:
   annotations: {}
 

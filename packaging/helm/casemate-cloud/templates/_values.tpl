@@ -23,3 +23,23 @@
 {{- .Values.frontEnd.volumeSize }}
 {{- end }}
 {{- end }}
+
+{{/* The keys of [backup] and [trail] that reach the store, from the `backup` values. */}}
+{{- define "casemate.storeAccess" -}}
+{{- with .endpoint }}
+endpoint = {{ toJson . }}
+{{- end }}
+{{- with .region }}
+region = {{ toJson . }}
+{{- end }}
+{{- if .caSecret }}
+ca_file = "/run/secrets/backup-ca/ca.crt"
+{{- end }}
+{{- if .credentialsSecret }}
+credentials_file = "/run/secrets/backup/credentials"
+{{- else if .instanceCredentials }}
+instance_credentials = true
+{{- else }}
+{{- fail "set backup.credentialsSecret or backup.instanceCredentials" }}
+{{- end }}
+{{- end }}

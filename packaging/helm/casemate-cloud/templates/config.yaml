@@ -43,26 +43,17 @@ data:
 
     [backup]
     url = {{ toJson .url }}
-    {{- with .endpoint }}
-    endpoint = {{ toJson . }}
-    {{- end }}
-    {{- with .region }}
-    region = {{ toJson . }}
-    {{- end }}
     {{- if hasKey . "retentionDays" }}
     retention_days = {{ int .retentionDays }}
     {{- end }}
-    {{- if .caSecret }}
-    ca_file = "/run/secrets/backup-ca/ca.crt"
-    {{- end }}
-    {{- if .credentialsSecret }}
-    credentials_file = "/run/secrets/backup/credentials"
-    {{- else if .instanceCredentials }}
-    instance_credentials = true
-    {{- else }}
-    {{- fail "set backup.credentialsSecret or backup.instanceCredentials" }}
+    {{- include "casemate.storeAccess" . | trim | nindent 4 }}
     {{- end }}
     {{- end }}
+    {{- with (.Values.trail).url }}
+
+    [trail]
+    url = {{ toJson . }}
+    {{- include "casemate.storeAccess" ($.Values.backup | default dict) | trim | nindent 4 }}
     {{- end }}
 
     [hsms]
