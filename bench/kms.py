@@ -9,6 +9,7 @@ import json
 import os
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
@@ -152,7 +153,31 @@ def kms_loads(cloud: Cloud, key_count: int, account: Account | None = None, mult
     }
 
 
-def report(loads: dict[str, Load], mebibytes: float, idle: float) -> bool:
+def trail_ratio(quotas: dict[str, int], rounds: int, seconds: int) -> float:
+    """Encrypt's rate with the trail, relative to that without it."""
+
+    def encrypt(cloud: Cloud) -> Load:
+        return kms_loads(cloud, CONNECTIONS)["Encrypt"]
+
+    def cloud(**trail: dict) -> Cloud:
+        # Short segments and periods, so that each round pays for compressing, delivering and signing its events.
+        return Cloud(hsms={"service_hsms": 3}, kms=quotas, event_log={"segment_seconds": 1}, **trail)
+
+    with (
+        tempfile.TemporaryDirectory(prefix="casemate-trail-") as store,
+        cloud() as plain,
+        cloud(trail={"url": f"file://{store}", "digest_seconds": seconds}) as signed,
+    ):
+        without, with_trail = encrypt(plain), encrypt(signed)
+        for load in [without, with_trail] * rounds:
+            load.measure(seconds)
+            # The last segment's work must not slow down the other installation's round.
+            time.sleep(4)
+        signed.command("verify-trail")
+    return with_trail["rate"] / without["rate"]
+
+
+def report(loads: dict[str, Load], mebibytes: float, idle: float, trail: float) -> bool:
     """Prints the tables, and returns whether all targets are met."""
     print("| operation | requests/s | p99, ms | CPU per request, µs | of that in HSMs | relative to Vault |")
     print("| --- | ---: | ---: | ---: | ---: | ---: |")
@@ -165,6 +190,7 @@ def report(loads: dict[str, Load], mebibytes: float, idle: float) -> bool:
         ("Encrypt's CPU at most 1/7 of Vault's", f"{cost:.3f}", cost <= 1 / 7),
         ("idle CPU at most 10 ms per second", f"{idle:.1f} ms", idle <= 10),
         ("rate with many keys at least 0.7 of that with one", f"{rate:.2f}", rate >= 0.7),
+        ("Encrypt's rate with the trail at least 0.95 of that without", f"{trail:.2f}", trail >= 0.95),
         ("front end's peak memory under 500 MiB", f"{mebibytes:.0f} MiB", mebibytes < 500),
     ]
     print("\n| target | measured | met |\n| --- | ---: | --- |")
@@ -192,7 +218,9 @@ def main() -> int:
         for load in [*loads.values()] * rounds:
             load.measure(seconds=3)
         mebibytes = peak_mib(cloud.front_end.process.pid)
-    met = report(loads, mebibytes, idle)
+    with contextlib.redirect_stdout(sys.stderr):
+        trail = trail_ratio(quotas, rounds, seconds=3 if options.quick else 15)
+    met = report(loads, mebibytes, idle, trail)
     return 0 if met or options.quick else 1
 
 
