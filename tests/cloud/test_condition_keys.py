@@ -143,6 +143,7 @@ def test_iam_and_sts(owner, user):
     owner.iam.create_user(UserName="target", PermissionsBoundary=arn, Tags=TAGS)
     members = dict.fromkeys(["UserName", "RoleName", "GroupName", "PolicyName"], "target") | {"Tags": TAGS, "TagKeys": ["team"]}
     members |= {"PolicyArn": arn, "PermissionsBoundary": arn, "VersionId": "v1", "Description": "x", "ActionNames": ["kms:Sign"]}
+    members |= {"PolicyDocument": document, "AssumeRolePolicyDocument": trust, "AccessKeyId": "AKIA" + "A" * 16, "Status": "Active"}
     sources = {kind: {"PolicySourceArn": f"arn:aws:iam::{owner.id}:{kind}/target"} for kind in ("user", "role")}
     variants = {("SimulatePrincipalPolicy", kind): [("SimulatePrincipalPolicy", source, {})] for kind, source in sources.items()}
     check(owner, user.iam, "iam", members, {"iam:PolicyARN": arn, "iam:PermissionsBoundary": arn}, variants)
