@@ -21,10 +21,13 @@ const READ_BYTES: usize = 256 << 10;
 
 /// The members that place an event in the trail.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Place<'a> {
-    pub(crate) account: &'a str,
-    pub(crate) region: &'a str,
-    pub(crate) time: &'a str,
+pub struct Place<'a> {
+    /// `recipientAccountId`.
+    pub account: &'a str,
+    /// `awsRegion`.
+    pub region: &'a str,
+    /// `eventTime`.
+    pub time: &'a str,
 }
 
 /// The text of the first `member`, and what follows it.
@@ -34,7 +37,8 @@ fn text_after<'a>(json: &'a str, member: &str) -> Option<(&'a str, &'a str)> {
 
 /// Reads an event without parsing it. Its time and region come before any member that a caller
 /// has structured, and its account is its last member. Returns `None` for a line that a crash tore.
-pub(crate) fn place(event: &str) -> Option<Place<'_>> {
+#[must_use]
+pub fn place(event: &str) -> Option<Place<'_>> {
     let (before, account) = event.strip_suffix("\"}")?.rsplit_once('"')?;
     let (time, rest) =
         text_after(before.strip_suffix(r#""recipientAccountId":"#)?, r#""eventTime":""#)?;

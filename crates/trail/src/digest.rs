@@ -97,11 +97,8 @@ impl Digest {
     /// `signature` is in hexadecimal.
     pub(crate) fn check(&self, keys: &PublicKeys, hash: String, signature: &[u8]) -> Checked<Link> {
         let signature = hex::decode(signature.trim_ascii()).unwrap_or_default();
-        match keys.verify(&self.fingerprint, &self.message(&hash), &signature) {
-            None => Err(Fault::UnknownKey),
-            Some(false) => Err(Fault::Unsigned),
-            Some(true) => Ok(self.link(hash, hex::encode(signature))),
-        }
+        let (message, link) = (self.message(&hash), self.link(hash, hex::encode(&signature)));
+        keys.verify(&self.fingerprint, &message, &signature, link.end).map(|()| link)
     }
 
     /// Reads a digest and verifies its signature. The outer error is the store's.

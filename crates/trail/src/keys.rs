@@ -9,9 +9,13 @@ use casemate_database::Database;
 use der::asn1::UintRef;
 use der::{Decode as _, Encode as _};
 use serde::Deserialize;
+use serde_json::Value;
 
-use crate::Result;
 use crate::records::PublicKey;
+use crate::{Fault, Result};
+
+/// How far the clocks of two front ends may differ when one replaces the other's key.
+const SKEW_MILLIS: i64 = 300_000;
 
 /// Holds the private key. Its methods block.
 pub trait Signer: Send + Sync {
@@ -36,7 +40,13 @@ impl PublicKey {
 }
 
 /// The keys whose digests count, by fingerprint.
-pub struct PublicKeys(BTreeMap<String, rsa::PublicKey>);
+pub struct PublicKeys(BTreeMap<String, Known>);
+
+struct Known {
+    key: rsa::PublicKey,
+    /// When the next key came into use, in Unix milliseconds.
+    replaced: Option<i64>,
+}
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -49,13 +59,26 @@ struct Listing {
 struct Listed {
     fingerprint: String,
     value: Blob,
+    /// Version 1 of the AWS CLI prints seconds, and version 2 prints ISO 8601.
+    validity_start_time: Option<Value>,
+}
+
+impl Listed {
+    fn into_key(self) -> Result<PublicKey> {
+        let created = match self.validity_start_time {
+            None => Some(Timestamp(0)),
+            Some(Value::String(text)) => Timestamp::parse(&text),
+            Some(seconds) => serde_json::from_value(seconds).ok(),
+        };
+        let created = created.ok_or("a `ValidityStartTime` is not a time")?.0;
+        Ok(PublicKey { fingerprint: self.fingerprint, pkcs1: self.value, created })
+    }
 }
 
 impl PublicKeys {
     /// Every key that the installation has used.
     pub async fn load(database: &Database) -> Result<Self> {
-        let keys = database.all::<PublicKey>().await?;
-        Self::new(keys.into_iter().map(|key| (key.fingerprint, key.pkcs1)))
+        Self::new(&database.all().await?)
     }
 
     /// Reads the JSON that `aws cloudtrail list-public-keys` prints.
@@ -66,31 +89,43 @@ impl PublicKeys {
         if listing.public_key_list.is_empty() {
             return Err("it lists no key".into());
         }
-        Self::new(listing.public_key_list.into_iter().map(|key| (key.fingerprint, key.value)))
+        let keys = listing.public_key_list.into_iter().map(Listed::into_key);
+        Self::new(&keys.collect::<Result<Vec<_>>>()?)
     }
 
-    fn new(keys: impl Iterator<Item = (String, Blob)>) -> Result<Self> {
+    fn new(keys: &[PublicKey]) -> Result<Self> {
         let decode = |pkcs1: &[u8]| {
             let [modulus, exponent] = Vec::<UintRef<'_>>::from_der(pkcs1).ok()?[..] else {
                 return None;
             };
             rsa::PublicKey::new(modulus.as_bytes(), exponent.as_bytes()).ok()
         };
-        let entry = |(fingerprint, pkcs1): (String, Blob)| match decode(&pkcs1) {
-            Some(key) => Ok((fingerprint, key)),
-            None => Err(format!("the key {fingerprint:?} is not an RSA public key").into()),
+        let entry = |PublicKey { fingerprint, pkcs1, created }: &PublicKey| {
+            let invalid = || format!("the key {fingerprint:?} is not an RSA public key");
+            let replaced = keys.iter().map(|it| it.created).filter(|it| it > created).min();
+            Ok((fingerprint.clone(), Known { key: decode(pkcs1).ok_or_else(invalid)?, replaced }))
         };
-        keys.map(entry).collect::<Result<_>>().map(Self)
+        keys.iter().map(entry).collect::<Result<_>>().map(Self)
     }
 
-    /// `None` if no key has this fingerprint.
+    /// Whether no other key came into use after this one.
+    pub(crate) fn is_newest(&self, fingerprint: &str) -> bool {
+        self.0.get(fingerprint).is_some_and(|known| known.replaced.is_none())
+    }
+
+    /// Checks the signature of a digest that ends at `end`, in Unix milliseconds. A key is replaced
+    /// because it may be stolen, so it vouches for no later digest.
     pub(crate) fn verify(
         &self,
         fingerprint: &str,
         message: &str,
         signature: &[u8],
-    ) -> Option<bool> {
-        let key = self.0.get(fingerprint)?;
-        Some(key.verify_pkcs1(Hash::Sha256, &sha256(&[message.as_bytes()]), signature).is_ok())
+        end: i64,
+    ) -> std::result::Result<(), Fault> {
+        let Known { key, replaced } = self.0.get(fingerprint).ok_or(Fault::UnknownKey)?;
+        let verified = key.verify_pkcs1(Hash::Sha256, &sha256(&[message.as_bytes()]), signature);
+        verified.ok().ok_or(Fault::Unsigned)?;
+        let is_late = replaced.is_some_and(|replaced| end > replaced.saturating_add(SKEW_MILLIS));
+        if is_late { Err(Fault::ReplacedKey) } else { Ok(()) }
     }
 }

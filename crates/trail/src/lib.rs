@@ -23,6 +23,7 @@ mod verify;
 
 pub use api::CloudTrail;
 pub use config::TrailConfig;
+pub use delivery::{Place, place};
 pub use digest::verify_digest;
 pub use keys::{PublicKeys, Signer};
 pub use records::{SCHEMA, merge_lost_writes, newest_digests};

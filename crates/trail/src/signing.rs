@@ -80,11 +80,11 @@ impl Signing {
         result
     }
 
-    /// Publishes the key before it signs anything.
+    /// Publishes the key as the newest before it signs anything.
     fn begin_round(&self, now: Timestamp) -> Result<Round> {
         let key = PublicKey::from_spki(&self.signer.public_key()?, now)?;
         let keys = self.runtime.block_on(async {
-            if self.database.get::<PublicKey>(&key.fingerprint).await?.is_none() {
+            if !PublicKeys::load(&self.database).await?.is_newest(&key.fingerprint) {
                 self.database.put_for(PublicKey::TABLE, &key).await?;
             }
             PublicKeys::load(&self.database).await
@@ -153,7 +153,7 @@ impl Signing {
         let chain = self.runtime.block_on(self.database.get::<Chain>(&stream.id()))?;
         let (mut head, folder) = (chain.and_then(|chain| chain.head), stream.folder(DIGESTS));
         let after = head.as_ref().map(|head| stream.digest_name(Timestamp(head.end)));
-        for (name, _) in self.files.list(&folder, after.as_ref().unwrap_or(&folder))? {
+        for (name, _) in self.files.list(&folder, after.as_deref())? {
             if name.ends_with(SUFFIX)
                 && let Ok((digest, link)) = Digest::read(&self.files, &round.keys, &name)?
                 && head.as_ref().is_none_or(|head| head.end < link.end)

@@ -70,8 +70,8 @@ impl Files {
         self.runtime.block_on(self.store.read_plain(name, FILE_BYTES_MAX)).map_err(reworded)
     }
 
-    /// The names after `after` in order, each with its modification time in Unix milliseconds.
-    pub(crate) fn list(&self, folder: &str, after: &str) -> Result<Vec<(String, i64)>> {
+    /// The names in order, each with its modification time in Unix milliseconds.
+    pub(crate) fn list(&self, folder: &str, after: Option<&str>) -> Result<Vec<(String, i64)>> {
         self.runtime.block_on(self.store.list_plain(folder, after)).map_err(reworded)
     }
 

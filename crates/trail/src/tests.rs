@@ -17,7 +17,7 @@ use tokio::runtime::Runtime;
 
 use crate::delivery::{Delivery, Place, place};
 use crate::layout::{LOGS, SUFFIX, Stream};
-use crate::records::{Chain, Delivered};
+use crate::records::{Chain, Delivered, PublicKey};
 use crate::signing::Signing;
 use crate::store::{Files, decompress};
 use crate::{ChainReport, Fault, PublicKeys, Result, Selection, Signer, TrailConfig, verify};
@@ -115,7 +115,7 @@ impl Site {
     }
 
     fn logs(&self, stream: &Stream) -> Vec<String> {
-        let listed = self.signing.files.list(&stream.folder(LOGS), "").unwrap();
+        let listed = self.signing.files.list(&stream.folder(LOGS), None).unwrap();
         listed.into_iter().map(|(name, _)| name).collect()
     }
 
@@ -128,6 +128,11 @@ impl Site {
 
     fn faults(&self) -> Vec<(String, Fault)> {
         self.report(Selection::default()).faults.into_iter().collect()
+    }
+
+    /// The fault of the hour's log file if its digest is not valid.
+    fn unlisted(&self, hour: usize) -> (String, Fault) {
+        (self.logs(&stream()).remove(hour - 1), Fault::Late)
     }
 }
 
@@ -220,11 +225,17 @@ fn changed_missing_and_moved_digests_are_named() {
     let json = decompress(&fs::read(site.path(&digest(1))).unwrap()).unwrap();
     fs::write(site.path(&digest(1)), gzip::compress(&[&json[..], b" "].concat()).unwrap()).unwrap();
     fs::rename(site.path(&digest(3)), site.path(&digest(9))).unwrap();
-    let faults =
-        [(digest(1), Fault::Unsigned), (digest(3), Fault::Missing), (digest(9), Fault::Moved)];
+    let faults = [
+        (digest(1), Fault::Unsigned),
+        (digest(3), Fault::Missing),
+        (digest(9), Fault::Moved),
+        site.unlisted(1),
+        site.unlisted(3),
+    ];
     assert_eq!(site.faults(), faults);
     let since = Some(Timestamp(4 * HOUR));
-    assert_eq!(site.report(Selection { since, ..Selection::default() }).faults.len(), 1);
+    let faults = site.report(Selection { since, ..Selection::default() }).faults;
+    assert_eq!(Vec::from_iter(faults), [(digest(9), Fault::Moved)]);
 }
 
 #[test]
@@ -237,7 +248,7 @@ fn deleting_the_end_of_a_chain_shows() {
         Fault::Stale
     );
     site.sign_after(5).unwrap();
-    assert_eq!(site.faults(), [(digest(4), Fault::Missing)]);
+    assert_eq!(site.faults(), [(digest(4), Fault::Missing), site.unlisted(4)]);
 }
 
 #[test]
@@ -268,6 +279,48 @@ fn a_planted_digest_is_reported_and_not_continued() {
     site.sign_after(6).unwrap();
     assert_eq!(site.faults(), [(digest(5), Fault::Moved)]);
     assert_eq!(site.report(Selection::default()).log_files, 5);
+}
+
+#[test]
+fn a_replaced_key_vouches_only_for_earlier_digests() {
+    let site = Site::with_history();
+    let database = &site.signing.database;
+    let key = site.runtime.block_on(database.all::<PublicKey>()).unwrap().remove(0);
+    let next = PublicKey { fingerprint: "next".into(), created: 3 * HOUR + 1, ..key };
+    site.runtime.block_on(database.put(&next)).unwrap();
+    assert_eq!(site.faults(), [(digest(4), Fault::ReplacedKey)]);
+    // If a recovery brings the key back into use, it counts again.
+    site.sign_after(5).unwrap();
+    assert_eq!(site.faults(), []);
+}
+
+#[test]
+fn a_digest_that_the_chain_passes_over_shows() {
+    let site = Site::with_history();
+    let database = &site.signing.database;
+    let chains = site.runtime.block_on(database.all::<Chain>()).unwrap();
+    site.sign_after(5).unwrap();
+    fs::rename(site.path(&digest(5)), site.path("aside")).unwrap();
+    site.runtime.block_on(database.put(&chains[0])).unwrap();
+    site.sign_after(6).unwrap();
+    fs::rename(site.path("aside"), site.path(&digest(5))).unwrap();
+    assert_eq!(site.faults(), [(digest(6), Fault::Gap)]);
+}
+
+#[test]
+fn both_versions_of_the_aws_cli_can_list_the_keys() {
+    let key = PublicKey::from_spki(&KEY.public_key().to_spki().unwrap(), Timestamp(0)).unwrap();
+    let entry =
+        |name, time| json!({ "Fingerprint": name, "Value": key.pkcs1, "ValidityStartTime": time });
+    let listing = |time| {
+        json!({ "PublicKeyList": [entry("a", time), entry("b", json!(3600.5))] }).to_string()
+    };
+    for (time, is_newest) in
+        [(json!(7200), true), (json!("1970-01-01T02:00:00.250000+02:00"), false)]
+    {
+        assert_eq!(PublicKeys::parse(&listing(time)).unwrap().is_newest("a"), is_newest);
+    }
+    assert!(PublicKeys::parse(&listing(json!("yesterday"))).is_err());
 }
 
 #[test]

@@ -31,9 +31,11 @@ pub enum Fault {
     Unsigned,
     /// A digest that names a key that was not given.
     UnknownKey,
+    /// A digest from after the replacement of its key.
+    ReplacedKey,
     /// A digest that was written under another name.
     Moved,
-    /// A digest that begins a new chain after an earlier one.
+    /// A digest that begins a new chain, or that passes over an earlier digest.
     Gap,
     /// The last digest, which is older than it must be.
     Stale,
@@ -46,10 +48,11 @@ impl fmt::Display for Fault {
             Self::Changed => "changed: its hash differs from the signed one",
             Self::Inserted => "inserted: no valid digest lists it",
             Self::Late => {
-                "inserted, or delayed by an outage, in which case the next digest lists it"
+                "inserted: no valid digest lists it; if an outage delayed it, the next one will"
             }
             Self::Unsigned => "changed or inserted: it has no valid signature",
             Self::UnknownKey => "signed by an unknown key",
+            Self::ReplacedKey => "inserted: its key had been replaced by then",
             Self::Moved => "inserted: it is a copy of another digest",
             Self::Gap => "gap: it does not continue the digest before it",
             Self::Stale => "truncated: no later digest follows it",
@@ -106,7 +109,7 @@ impl Check<'_> {
         let is_selected = |name: &str| first.as_ref().is_none_or(|first| name >= first.as_str());
         // The hash of each digest, if it is valid.
         let mut seen = BTreeMap::<String, Option<String>>::new();
-        for (name, _) in self.files.list(&folder, &folder)? {
+        for (name, _) in self.files.list(&folder, None)? {
             if name.ends_with(".signature") || !is_selected(&name) {
                 continue;
             }
@@ -126,8 +129,10 @@ impl Check<'_> {
                 None => self.last.is_some().then_some((&*name, Fault::Gap)),
                 Some(previous) => match seen.get(previous) {
                     None => is_selected(previous).then_some((previous, Fault::Missing)),
-                    Some(hash) => (hash.is_some() && *hash != digest.previous_hash)
-                        .then_some((previous, Fault::Changed)),
+                    Some(None) => None,
+                    Some(hash) if *hash != digest.previous_hash => Some((previous, Fault::Changed)),
+                    Some(_) => (self.last.as_ref().is_some_and(|last| last.2 != previous))
+                        .then_some((&*name, Fault::Gap)),
                 },
             };
             self.report.faults.extend(fault.map(|(name, fault)| (name.to_owned(), fault)));
@@ -221,7 +226,7 @@ pub fn verify(
         let own = expected.iter().filter(|stream| stream.account == account);
         let mut logs: BTreeMap<_, _> = own.map(|stream| (stream.clone(), Vec::new())).collect();
         let (folder, mut strays) = (format!("{ROOT}/{account}"), BTreeMap::new());
-        for (name, modified) in files.list(&folder, &folder)? {
+        for (name, modified) in files.list(&folder, None)? {
             let Some(stream) = Stream::of(&name) else {
                 strays.insert(name, Fault::Inserted);
                 continue;

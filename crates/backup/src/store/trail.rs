@@ -1,10 +1,13 @@
 //! Plain objects under names that the caller chooses, for a store that holds the audit trail.
 
-use futures_util::TryStreamExt as _;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use object_store::{Attribute, PutMode, PutOptions};
 
 use super::Store;
 use crate::Result;
+
+/// The most names that S3 lists in one response.
+const PAGE: usize = 1000;
 
 impl Store {
     /// Returns `false`, and writes nothing, if the name is taken. A directory drops the metadata.
@@ -31,13 +34,30 @@ impl Store {
         Ok(self.get(name, limit).await?.map(Vec::from))
     }
 
-    /// The objects below a folder whose names sort after `after`, in order. Each comes with the
-    /// time of its last modification, in Unix milliseconds.
-    pub async fn list_plain(&self, folder: &str, after: &str) -> Result<Vec<(String, i64)>> {
-        let objects = self.objects.list_with_offset(Some(&folder.into()), &after.into());
-        let objects =
-            objects.map_ok(|it| (it.location.into(), it.last_modified.timestamp_millis()));
-        let mut objects: Vec<(String, i64)> = self.request(objects.try_collect()).await?;
+    /// The objects below a folder in order, or those after the name `after`, which must be in that
+    /// folder. Each comes with the time of its last modification, in Unix milliseconds.
+    pub async fn list_plain(
+        &self,
+        folder: &str,
+        after: Option<&str>,
+    ) -> Result<Vec<(String, i64)>> {
+        let mut listing = match after {
+            Some(after) => self.objects.list_with_offset(Some(&folder.into()), &after.into()),
+            None => self.objects.list(Some(&folder.into())),
+        };
+        let mut objects = Vec::new();
+        // The deadline applies to each page, because a trail can have any number of them.
+        loop {
+            let page: Vec<_> = self.request(listing.by_ref().take(PAGE).try_collect()).await?;
+            let is_last = page.len() < PAGE;
+            objects.extend(
+                page.into_iter()
+                    .map(|it| (it.location.into(), it.last_modified.timestamp_millis())),
+            );
+            if is_last {
+                break;
+            }
+        }
         objects.sort();
         Ok(objects)
     }
