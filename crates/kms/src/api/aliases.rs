@@ -85,7 +85,7 @@ pub(super) async fn create(request: &Request<'_>, input: Point) -> Result<Output
         )
     })?;
     attach(request, &mut tx, &key, &input.alias_name, now_millis()).await?;
-    request.call.commit(tx).await?;
+    request.commit_for(tx, &key.arn).await?;
     request.reply_empty()
 }
 
@@ -98,13 +98,13 @@ pub(super) async fn update(request: &Request<'_>, input: Point) -> Result<Output
         Error::validation("The current and the new key must have the same type and key usage.")
     })?;
     attach(request, &mut tx, &new, &alias.name, alias.created).await?;
-    request.call.commit(tx).await?;
+    request.commit_for(tx, &new.arn).await?;
     request.reply_empty()
 }
 
 pub(super) async fn delete(request: &Request<'_>, input: Delete) -> Result<Output> {
-    let (tx, ..) = detach(request, &authorize(request, &input.alias_name)?).await?;
-    request.call.commit(tx).await?;
+    let (tx, _, key) = detach(request, &authorize(request, &input.alias_name)?).await?;
+    request.commit_for(tx, &key.arn()).await?;
     request.reply_empty()
 }
 

@@ -11,8 +11,8 @@ use super::aliases::check_alphabet;
 use crate::errors::{ensure, limit_exceeded, not_found, stop_dry_run};
 use crate::model::algorithms::Spec;
 use crate::model::grant::{
-    Constraints, Grant, GrantToken, GrantTokens, Retirable, Terms, is_grantable, is_service,
-    service_scope,
+    Constraints, Grant, GrantToken, GrantTokens, RequestedConstraints, Retirable, Terms,
+    is_service, service_scope,
 };
 use crate::model::key::Key;
 use crate::model::{arn, path, root_arn};
@@ -33,7 +33,7 @@ input! {
         retiring_principal: PrincipalName,
         retiring_service_principal: ServiceName,
         operations: Vec<Text<1, 64>>,
-        constraints: Option<Constraints>,
+        constraints: Option<RequestedConstraints>,
         grant_tokens: GrantTokens,
         dry_run: Option<bool>,
     }
@@ -87,7 +87,7 @@ fn requested_terms(request: &Request<'_>, input: &Create) -> Result<Terms> {
         retiring_principal: principal_arn(&input.retiring_principal)?,
         retiring_service_principal: input.retiring_service_principal.as_deref().map(Into::into),
         operations: input.operations.iter().map(|operation| operation.0.clone()).collect(),
-        constraints: input.constraints.clone().map(Constraints::normalized),
+        constraints: input.constraints.as_ref().map(|it| it.0.clone().normalized()),
     };
     terms.operations.sort();
     terms.operations.dedup();
@@ -128,7 +128,7 @@ fn conditions(terms: &Terms) -> Vec<(&str, &str)> {
 
 async fn check_terms(request: &Request<'_>, key: &Key, terms: &Terms) -> Result<PrincipalIds> {
     for operation in &terms.operations {
-        ensure(is_grantable(operation, key), || {
+        ensure(super::is_grantable(operation, key), || {
             Error::validation(format!("{operation} is not a valid grant operation for this key."))
         })?;
     }
@@ -184,9 +184,9 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
             tx.put(&Retirable(grant.clone())).await?;
         }
     }
-    request
-        .commit(tx, json!({ "GrantId": grant.id, "GrantToken": GrantToken::new(&grant) }))
-        .await
+    request.call.record_response(&json!({ "grantId": grant.id, "keyId": grant.key_arn }));
+    request.call.commit(tx).await?;
+    request.reply(json!({ "GrantId": grant.id, "GrantToken": GrantToken::new(&grant) }))
 }
 
 async fn entries(request: &Request<'_>, grants: Vec<Grant>) -> Result<Vec<(String, Value)>> {
@@ -282,7 +282,7 @@ async fn remove(request: &Request<'_>, grant: &Grant, dry_run: Option<bool>) -> 
     let owner = Arn::parse(&grant.key_arn).ok_or_else(|| Error::internal("a grant has no key"))?;
     let mut tx = request.begin(owner.account).await?;
     storage::remove_grant(&mut tx, &grant.id).await?;
-    request.call.commit(tx).await?;
+    request.commit_for(tx, &grant.key_arn).await?;
     request.reply_empty()
 }
 

@@ -50,6 +50,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
         "description": "",
         "keySpec": key.spec,
         "keyUsage": key.usage,
+        "multiRegion": false,
         "origin": key.origin,
     }));
     authorize_creation(request, &mut key, bypass, policy_given).await?;

@@ -65,6 +65,7 @@ pub(super) async fn schedule_deletion(request: &Request<'_>, input: Schedule) ->
         Ok(())
     };
     let (tx, key) = request.stage(&key, change).await?;
+    key.store.iter().for_each(|id| request.call.record_additional("customKeyStoreId", id));
     let result = json!({
         "KeyId": key.arn(),
         "KeyState": key.state(),

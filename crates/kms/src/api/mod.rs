@@ -24,6 +24,8 @@ mod tags;
 use casemate_aws_wire::{Code, Error, Protocol};
 use casemate_iam::{Call, Effect, Reply, Service, ServiceInfo};
 
+use crate::model::grant::Grantable;
+use crate::model::key::Key;
 use crate::request::{Reach, Request};
 use crate::state::Kms;
 
@@ -32,78 +34,80 @@ struct Operation {
     action: &'static str,
     reach: Reach,
     effect: Effect,
+    grantable: Grantable,
     handler: for<'a> fn(&'a Request<'a>) -> Reply<'a>,
 }
 
 macro_rules! operations {
-    ($($name:ident $reach:ident $effect:ident $handler:path;)*) => {
+    ($($name:ident $reach:ident $effect:ident $grantable:ident $handler:path;)*) => {
         const OPERATIONS: &[Operation] = &[$(Operation {
             name: stringify!($name),
             action: concat!("kms:", stringify!($name)),
             reach: Reach::$reach,
             effect: Effect::$effect,
+            grantable: Grantable::$grantable,
             handler: |request| Box::pin(async move { $handler(request, request.call.read()?).await }),
         }),*];
     };
 }
 
 operations! {
-    CancelKeyDeletion                   Own          Write   lifecycle::cancel_deletion;
-    ConnectCustomKeyStore               Own          Write   stores::connect;
-    CreateAlias                         Own          Write   aliases::create;
-    CreateCustomKeyStore                Own          Write   stores::create;
-    CreateGrant                         CrossAccount Write   grants::create;
-    CreateKey                           Own          Write   keys::create;
-    Decapsulate                         Any          Read    agreement::decapsulate;
-    Decrypt                             Any          Read    encryption::decrypt;
-    DeleteAlias                         Own          Write   aliases::delete;
-    DeleteCustomKeyStore                Own          Write   stores::delete;
-    DeleteImportedKeyMaterial           Own          Write   import::delete;
-    DeriveSharedSecret                  Any          Read    agreement::derive;
-    DescribeCustomKeyStores             Own          Read    stores::describe;
-    DescribeKey                         Any          Read    keys::describe;
-    DisableKey                          Own          Write   lifecycle::disable;
-    DisableKeyRotation                  Own          Write   rotation::disable;
-    DisconnectCustomKeyStore            Own          Write   stores::disconnect;
-    EnableKey                           Own          Write   lifecycle::enable;
-    EnableKeyRotation                   Own          Write   rotation::enable;
-    Encapsulate                         Any          Read    agreement::encapsulate;
-    Encrypt                             Any          Read    encryption::encrypt;
-    GenerateDataKey                     Any          Read    data_keys::key::<true>;
-    GenerateDataKeyPair                 Any          Read    data_keys::pair::<true>;
-    GenerateDataKeyPairWithoutPlaintext Any          Read    data_keys::pair::<false>;
-    GenerateDataKeyWithoutPlaintext     Any          Read    data_keys::key::<false>;
-    GenerateMac                         Any          Read    signing::generate_mac;
-    GenerateRandom                      Own          Read    data_keys::random;
-    GetKeyLastUsage                     Own          Read    keys::last_usage;
-    GetKeyPolicy                        Own          Read    policies::get;
-    GetKeyRotationStatus                CrossAccount Read    rotation::status;
-    GetParametersForImport              Own          Prepare import::parameters;
-    GetPublicKey                        Any          Read    keys::public_key;
-    ImportKeyMaterial                   Own          Write   import::import;
-    ListAliases                         Own          Read    aliases::list;
-    ListGrants                          CrossAccount Read    grants::list;
-    ListKeyPolicies                     Own          Read    policies::list;
-    ListKeyRotations                    Own          Read    rotation::list;
-    ListKeys                            Own          Read    keys::list;
-    ListResourceTags                    Own          Read    tags::list;
-    ListRetirableGrants                 Own          Read    grants::list_retirable;
-    PutKeyPolicy                        Own          Write   policies::put;
-    ReEncrypt                           Any          Read    encryption::re_encrypt;
-    ReplicateKey                        Own          Write   regions::replicate;
-    RetireGrant                         CrossAccount Write   grants::retire;
-    RevokeGrant                         CrossAccount Write   grants::revoke;
-    RotateKeyOnDemand                   Own          Write   rotation::on_demand;
-    ScheduleKeyDeletion                 Own          Write   lifecycle::schedule_deletion;
-    Sign                                Any          Read    signing::sign;
-    TagResource                         Own          Write   tags::add;
-    UntagResource                       Own          Write   tags::remove;
-    UpdateAlias                         Own          Write   aliases::update;
-    UpdateCustomKeyStore                Own          Write   stores::update;
-    UpdateKeyDescription                Own          Write   keys::update_description;
-    UpdatePrimaryRegion                 Own          Write   regions::update_primary;
-    Verify                              Any          Read    signing::verify;
-    VerifyMac                           Any          Read    signing::verify_mac;
+    CancelKeyDeletion                   Own          Write   Never       lifecycle::cancel_deletion;
+    ConnectCustomKeyStore               Own          Write   Never       stores::connect;
+    CreateAlias                         Own          Write   Never       aliases::create;
+    CreateCustomKeyStore                Own          Write   Never       stores::create;
+    CreateGrant                         CrossAccount Write   Always      grants::create;
+    CreateKey                           Own          Write   Never       keys::create;
+    Decapsulate                         Any          Read    Encapsulate agreement::decapsulate;
+    Decrypt                             Any          Read    Encrypt     encryption::decrypt;
+    DeleteAlias                         Own          Write   Never       aliases::delete;
+    DeleteCustomKeyStore                Own          Write   Never       stores::delete;
+    DeleteImportedKeyMaterial           Own          Write   Never       import::delete;
+    DeriveSharedSecret                  Any          Read    Agree       agreement::derive;
+    DescribeCustomKeyStores             Own          Read    Never       stores::describe;
+    DescribeKey                         Any          Read    Always      keys::describe;
+    DisableKey                          Own          Write   Never       lifecycle::disable;
+    DisableKeyRotation                  Own          Write   Never       rotation::disable;
+    DisconnectCustomKeyStore            Own          Write   Never       stores::disconnect;
+    EnableKey                           Own          Write   Never       lifecycle::enable;
+    EnableKeyRotation                   Own          Write   Never       rotation::enable;
+    Encapsulate                         Any          Read    Encapsulate agreement::encapsulate;
+    Encrypt                             Any          Read    Encrypt     encryption::encrypt;
+    GenerateDataKey                     Any          Read    Symmetric   data_keys::key::<true>;
+    GenerateDataKeyPair                 Any          Read    Symmetric   data_keys::pair::<true>;
+    GenerateDataKeyPairWithoutPlaintext Any          Read    Symmetric   data_keys::pair::<false>;
+    GenerateDataKeyWithoutPlaintext     Any          Read    Symmetric   data_keys::key::<false>;
+    GenerateMac                         Any          Read    Mac         signing::generate_mac;
+    GenerateRandom                      Own          Read    Never       data_keys::random;
+    GetKeyLastUsage                     Own          Read    Never       keys::last_usage;
+    GetKeyPolicy                        Own          Read    Never       policies::get;
+    GetKeyRotationStatus                CrossAccount Read    Never       rotation::status;
+    GetParametersForImport              Own          Prepare Never       import::parameters;
+    GetPublicKey                        Any          Read    Pair        keys::public_key;
+    ImportKeyMaterial                   Own          Write   Never       import::import;
+    ListAliases                         Own          Read    Never       aliases::list;
+    ListGrants                          CrossAccount Read    Never       grants::list;
+    ListKeyPolicies                     Own          Read    Never       policies::list;
+    ListKeyRotations                    Own          Read    Never       rotation::list;
+    ListKeys                            Own          Read    Never       keys::list;
+    ListResourceTags                    Own          Read    Never       tags::list;
+    ListRetirableGrants                 Own          Read    Never       grants::list_retirable;
+    PutKeyPolicy                        Own          Write   Never       policies::put;
+    ReEncrypt                           Any          Read    Encrypt     encryption::re_encrypt;
+    ReplicateKey                        Own          Write   Never       regions::replicate;
+    RetireGrant                         CrossAccount Write   Always      grants::retire;
+    RevokeGrant                         CrossAccount Write   Never       grants::revoke;
+    RotateKeyOnDemand                   Own          Write   Never       rotation::on_demand;
+    ScheduleKeyDeletion                 Own          Write   Never       lifecycle::schedule_deletion;
+    Sign                                Any          Read    Sign        signing::sign;
+    TagResource                         Own          Write   Never       tags::add;
+    UntagResource                       Own          Write   Never       tags::remove;
+    UpdateAlias                         Own          Write   Never       aliases::update;
+    UpdateCustomKeyStore                Own          Write   Never       stores::update;
+    UpdateKeyDescription                Own          Write   Never       keys::update_description;
+    UpdatePrimaryRegion                 Own          Write   Never       regions::update_primary;
+    Verify                              Any          Read    Sign        signing::verify;
+    VerifyMac                           Any          Read    Mac         signing::verify_mac;
 }
 
 /// Operations that AWS lacks. Each is authorized as the nearest action that AWS has.
@@ -113,6 +117,7 @@ const CONSOLE_OPERATIONS: &[Operation] = &[
         action: "kms:ListKeys",
         reach: Reach::Own,
         effect: Effect::Read,
+        grantable: Grantable::Never,
         handler: |request| {
             Box::pin(async move { search::keys(request, request.call.read()?).await })
         },
@@ -122,6 +127,7 @@ const CONSOLE_OPERATIONS: &[Operation] = &[
         action: "kms:PutKeyPolicy",
         reach: Reach::Own,
         effect: Effect::Read,
+        grantable: Grantable::Never,
         handler: |request| {
             Box::pin(async move { policies::validate(request, request.call.read()?).await })
         },
@@ -131,6 +137,16 @@ const CONSOLE_OPERATIONS: &[Operation] = &[
 fn find(name: &str, for_console: bool) -> Option<&'static Operation> {
     let extra = if for_console { CONSOLE_OPERATIONS } else { &[] };
     OPERATIONS.iter().chain(extra).find(|row| row.name == name)
+}
+
+/// Whether a grant on `key` can name `operation`. It names the two sides of `ReEncrypt` apart.
+fn is_grantable(operation: &str, key: &Key) -> bool {
+    let name = match operation {
+        "ReEncrypt" => return false,
+        "ReEncryptFrom" | "ReEncryptTo" => "ReEncrypt",
+        name => name,
+    };
+    find(name, false).is_some_and(|row| row.grantable.on(key))
 }
 
 impl Service for Kms {

@@ -1,6 +1,9 @@
 //! Generates `docs/reference/kms.md`. Run the test with `UPDATE=1` to write it.
 
-use super::OPERATIONS;
+use casemate_iam::Effect;
+
+use super::{OPERATIONS, Operation};
+use crate::model::grant::Grantable;
 use crate::request::Reach;
 
 /// Operations, and one way in which they differ from AWS.
@@ -46,14 +49,22 @@ const DIFFERENCES: &[(&str, &str)] = &[
 fn the_page_lists_every_operation() {
     let mut page = String::from(
         "# KMS operations\n\nEvery operation of the [KMS API](../cloud/kms.md), with its differences from AWS. \
-         Unsupported features return `UnsupportedOperationException`.\n\n\
-         | operation | cross-account | differences |\n| --- | --- | --- |\n",
+         Unsupported features return `UnsupportedOperationException`.\n\
+         An operation that writes commits its [event](../cloud/events.md) in the same transaction.\n\n\
+         | operation | writes | `readOnly` | cross-account | in a grant | differences |\n\
+         | --- | --- | --- | --- | --- | --- |\n",
     );
     for operation in OPERATIONS {
         let applies = |names: &str| names.split(' ').any(|name| name == operation.name);
         let notes: Vec<_> = DIFFERENCES.iter().filter(|it| applies(it.0)).map(|it| it.1).collect();
-        let cross_account = if operation.reach == Reach::Own { "no" } else { "yes" };
-        page += &format!("| `{}` | {cross_account} | {} |\n", operation.name, notes.join(" "));
+        let Operation { name, effect, reach, grantable, .. } = *operation;
+        let [writes, cross_account, in_grant] =
+            [effect != Effect::Read, reach != Reach::Own, grantable != Grantable::Never]
+                .map(|it| if it { "yes" } else { "no" });
+        let (read_only, notes) = (effect.is_read_only(), notes.join(" "));
+        page += &format!(
+            "| `{name}` | {writes} | `{read_only}` | {cross_account} | {in_grant} | {notes} |\n"
+        );
     }
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/kms.md");
     if std::env::var_os("UPDATE").is_some() {

@@ -46,6 +46,9 @@ pub(super) async fn replicate(request: &Request<'_>, input: Replicate) -> Result
         request.kms.hsms.serves(region),
         "be a region that this installation serves",
     )?;
+    request
+        .call
+        .record_defaults(json!({ "bypassPolicyLockoutSafetyCheck": false, "description": "" }));
     let conditions = [("kms:replicaregion", region)];
     let primary = request.key_with(&input.key_id, Permission::with(&conditions)).await?;
     let (bypass, policy_given) = (input.bypass_policy_lockout_safety_check, input.policy.is_some());
@@ -101,6 +104,6 @@ pub(super) async fn update_primary(request: &Request<'_>, input: UpdatePrimary) 
     regions.replicas.insert(std::mem::replace(&mut regions.primary, region.into()));
     old.regions = Some(regions);
     storage::save_shared(&mut tx, &mut old).await?;
-    request.call.commit(tx).await?;
+    request.commit_for(tx, &old.arn()).await?;
     request.reply_empty()
 }

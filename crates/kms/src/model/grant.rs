@@ -2,7 +2,8 @@
 
 use casemate_aws_wire::{Arn, Code, Error, Member, Node, Path, Result, Tags, ids, validate};
 use casemate_iam::policy::PrincipalIds;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
+use serde_json::json;
 
 use super::algorithms::{Spec, Usage};
 use super::key::{Key, is_key_id};
@@ -128,23 +129,41 @@ impl Constraints {
     }
 }
 
-impl Member for Constraints {
+/// The constraints in a request.
+pub(crate) struct RequestedConstraints(pub(crate) Constraints);
+
+/// Events have each constraint as it was sent, and in CloudTrail's spelling.
+impl Serialize for RequestedConstraints {
+    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+        let mut members = json!(self.0);
+        for name in ["encryptionContextEquals", "encryptionContextSubset", "sourceArn"] {
+            let sent = &members[name[..1].to_uppercase() + &name[1..]];
+            if !sent.is_null() {
+                members[name] = sent.clone();
+            }
+        }
+        members.serialize(serializer)
+    }
+}
+
+impl Member for RequestedConstraints {
     fn read(node: Node, path: &Path<'_>) -> Result<Self> {
         let mut members = node.into_structure(path)?;
-        Ok(Self {
+        Ok(Self(Constraints {
             equals: members.take("encryption_context_equals", path)?,
             subset: members.take("encryption_context_subset", path)?,
             source_arn: members.take("source_arn", path)?,
-        })
+        }))
     }
 
     fn check(&self, name: &Path<'_>) -> Result<()> {
-        for pairs in self.equals.iter().chain(&self.subset) {
+        let Constraints { equals, subset, source_arn } = &self.0;
+        for pairs in equals.iter().chain(subset) {
             validate::length(name, pairs.len(), 0..=8)?;
             let mut texts = pairs.keys().chain(pairs.values());
             texts.try_for_each(|text| validate::length(name, text.chars().count(), 0..=384))?;
         }
-        self.source_arn.iter().try_for_each(|arn| validate::length(name, arn.len(), 20..=512))
+        source_arn.iter().try_for_each(|arn| validate::length(name, arn.len(), 20..=512))
     }
 }
 
@@ -154,21 +173,33 @@ pub(crate) fn is_service(name: &str) -> bool {
         .is_some_and(|it| it.split('.').all(validate::is_region))
 }
 
-/// Whether `operation` can be granted on `key`.
-pub(crate) fn is_grantable(operation: &str, key: &Key) -> bool {
-    match operation {
-        "DescribeKey" | "CreateGrant" | "RetireGrant" => true,
-        "GetPublicKey" => key.spec.pair().is_some(),
-        "Encrypt" | "Decrypt" | "ReEncryptFrom" | "ReEncryptTo" => key.usage == Usage::Encrypt,
-        "GenerateDataKey"
-        | "GenerateDataKeyWithoutPlaintext"
-        | "GenerateDataKeyPair"
-        | "GenerateDataKeyPairWithoutPlaintext" => key.spec == Spec::Symmetric,
-        "Sign" | "Verify" => key.usage == Usage::Sign,
-        "GenerateMac" | "VerifyMac" => key.usage == Usage::Mac,
-        "DeriveSharedSecret" => key.usage == Usage::Agree,
-        "Encapsulate" | "Decapsulate" => key.usage == Usage::Encapsulate,
-        _ => false,
+/// The keys on which a grant can name an operation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Grantable {
+    Never,
+    Always,
+    Pair,
+    Symmetric,
+    Encrypt,
+    Sign,
+    Mac,
+    Agree,
+    Encapsulate,
+}
+
+impl Grantable {
+    pub(crate) fn on(self, key: &Key) -> bool {
+        match self {
+            Self::Never => false,
+            Self::Always => true,
+            Self::Pair => key.spec.pair().is_some(),
+            Self::Symmetric => key.spec == Spec::Symmetric,
+            Self::Encrypt => key.usage == Usage::Encrypt,
+            Self::Sign => key.usage == Usage::Sign,
+            Self::Mac => key.usage == Usage::Mac,
+            Self::Agree => key.usage == Usage::Agree,
+            Self::Encapsulate => key.usage == Usage::Encapsulate,
+        }
     }
 }
 

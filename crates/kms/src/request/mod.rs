@@ -58,6 +58,12 @@ impl Request<'_> {
         change: impl FnOnce(&mut Key) -> Result<()>,
     ) -> Result<()> {
         let (tx, _) = self.stage(key, change).await?;
+        self.commit_for(tx, &key.arn()).await
+    }
+
+    /// Commits a change that has no result. Its event names the key, as CloudTrail's does.
+    pub(crate) async fn commit_for(&self, tx: Transaction, key_arn: &str) -> Result<()> {
+        self.call.record_response(&json!({ "keyId": key_arn }));
         self.call.commit(tx).await
     }
 
