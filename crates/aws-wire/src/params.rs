@@ -1,6 +1,6 @@
 //! The parameters of a Query request.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use crate::{Code, Error, Result, limits};
@@ -51,42 +51,5 @@ impl Params {
         let Some(text) = self.get(name) else { return Ok(None) };
         let invalid = || Error::validation(format!("The value '{text:.64}' of {name} is invalid."));
         text.parse().ok().map(Some).ok_or_else(invalid)
-    }
-
-    fn under<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a String)> {
-        let from_prefix = self.0.range(prefix.to_owned()..);
-        from_prefix.map_while(move |(name, value)| Some((name.strip_prefix(prefix)?, value)))
-    }
-
-    fn indexes(&self, list: &str) -> BTreeSet<u32> {
-        let prefix = format!("{list}.");
-        self.under(&prefix).filter_map(|(name, _)| name.split('.').next()?.parse().ok()).collect()
-    }
-
-    /// The strings `list.1`, `list.2` and so on.
-    #[must_use]
-    pub fn strings(&self, list: &str) -> Vec<&str> {
-        self.indexes(list)
-            .iter()
-            .filter_map(|index| self.get(&format!("{list}.{index}")))
-            .collect()
-    }
-
-    /// The structures `list.1.*`, `list.2.*` and so on.
-    #[must_use]
-    pub fn structures(&self, list: &str) -> Vec<Self> {
-        let structure = |index| {
-            let prefix = format!("{list}.{index}.");
-            Self(self.under(&prefix).map(|(name, value)| (name.into(), value.clone())).collect())
-        };
-        self.indexes(list).into_iter().map(structure).collect()
-    }
-
-    /// A list of `Key` and `Value` structures.
-    pub fn tags(&self, list: &str) -> Result<crate::Tags> {
-        let pair = |tag: &Self| {
-            Ok((tag.required("Key")?.to_owned(), tag.get("Value").unwrap_or_default().to_owned()))
-        };
-        self.structures(list).iter().map(pair).collect()
     }
 }

@@ -152,7 +152,7 @@ pub fn cbor_body(input: &[u8]) {
     check_body(Protocol::Cbor, input);
 }
 
-/// Query parameters round-trip, lists hold only what was sent, and a value stays text in XML.
+/// Query parameters round-trip, and a value stays text in XML.
 pub fn query_body(input: &[u8]) {
     let Ok(params) = Params::parse(input) else { return };
     let typed = read_typed(Input { protocol: Protocol::Query(""), body: input });
@@ -164,13 +164,6 @@ pub fn query_body(input: &[u8]) {
     let again = Params::parse(form.collect::<String>().as_bytes()).unwrap();
     assert!(again.iter().eq(params.iter()));
 
-    let was_sent = |text: &str| pairs.iter().any(|(_, value)| *value == text);
-    assert!(params.strings("TagKeys.member").into_iter().all(was_sent));
-    assert!(params.tags("Tags.member").iter().flatten().all(|(key, _)| was_sent(key)));
-    for permission in params.structures("IpPermissions") {
-        let ranges = permission.structures("IpRanges");
-        assert!(ranges.iter().filter_map(|range| range.get("CidrIp")).all(was_sent));
-    }
     let elements = |text: &str| {
         let xml = Protocol::Query("urn:x").encode_error(&Error::validation(text), "Message", "id");
         assert!(xml.iter().all(|byte| *byte >= b' ' || b"\t\n\r".contains(byte)));

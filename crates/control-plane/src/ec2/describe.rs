@@ -1,13 +1,49 @@
 //! The `Describe` operations.
 
-use casemate_aws_wire::{Code, Result};
+use casemate_aws_wire::{Code, Result, input};
 use serde_json::{Value, json};
 
-use super::listing::{Item, Listing};
+use super::input::{Filter, List};
+use super::listing::{Item, Listing, Selection};
 use super::request::Request;
 use super::resources::Resource as _;
 use super::view;
 use crate::network::{self, NetworkInterface, Rule, SecurityGroup, Subnet, Vpc};
+
+/// Declares each input with the selectors of its [`Listing`], in their order.
+macro_rules! inputs {
+    ($($name:ident { $($selector:ident),* })*) => {$(
+        input! {
+            struct $name {
+                $($selector: List<String>,)*
+                filter: List<Filter>,
+                next_token: Option<String>,
+                max_results: Option<i64>,
+            }
+        }
+
+        impl $name {
+            fn selection(&self) -> Selection<'_> {
+                Selection {
+                    selected: vec![$(&*self.$selector),*],
+                    filters: &self.filter,
+                    next_token: self.next_token.as_deref(),
+                    max_results: self.max_results,
+                }
+            }
+        }
+    )*};
+}
+
+inputs! {
+    Vpcs { vpc_id }
+    Subnets { subnet_id }
+    Groups { group_id, group_name }
+    Rules { security_group_rule_id }
+    Interfaces { network_interface_id }
+    Zones { zone_name, zone_id }
+    Regions { region_name }
+}
 
 const VPCS: Listing = Listing {
     member: "vpcSet",
@@ -153,53 +189,54 @@ impl Item for (&SecurityGroup, &Rule) {
     }
 }
 
-pub(super) async fn vpcs(request: &Request<'_>) -> Result<Value> {
+pub(super) async fn vpcs(request: &Request<'_>, input: &Vpcs) -> Result<Value> {
     request.authorize_operation()?;
     let vpcs = request.database.list(&request.scope).await?;
-    VPCS.select_views(&request.params, vpcs.iter().map(view::vpc))
+    VPCS.select_views(&input.selection(), vpcs.iter().map(view::vpc))
 }
 
-pub(super) async fn subnets(request: &Request<'_>) -> Result<Value> {
+pub(super) async fn subnets(request: &Request<'_>, input: &Subnets) -> Result<Value> {
     request.authorize_operation()?;
     let subnets = request.subnets().await?;
     let interfaces = request.database.list(&request.scope).await?;
     let items = Vec::from_iter(subnets.records().map(|subnet| (subnet, &interfaces[..])));
-    SUBNETS.select(&request.params, &items)
+    SUBNETS.select(&input.selection(), &items)
 }
 
-pub(super) async fn groups(request: &Request<'_>) -> Result<Value> {
+pub(super) async fn groups(request: &Request<'_>, input: &Groups) -> Result<Value> {
     request.authorize_operation()?;
     let groups = request.groups().await?;
-    GROUPS.select(&request.params, &Vec::from_iter(groups.records()))
+    GROUPS.select(&input.selection(), &Vec::from_iter(groups.records()))
 }
 
-pub(super) async fn rules(request: &Request<'_>) -> Result<Value> {
+pub(super) async fn rules(request: &Request<'_>, input: &Rules) -> Result<Value> {
     request.authorize_operation()?;
     let groups = request.groups().await?;
     let rules = groups.records().flat_map(|it| it.rules.iter().map(move |rule| (it, rule)));
-    RULES.select(&request.params, &Vec::from_iter(rules))
+    RULES.select(&input.selection(), &Vec::from_iter(rules))
 }
 
-pub(super) async fn interfaces(request: &Request<'_>) -> Result<Value> {
+pub(super) async fn interfaces(request: &Request<'_>, input: &Interfaces) -> Result<Value> {
     request.authorize_operation()?;
     let interfaces = request.database.list(&request.scope).await?;
     let groups = request.groups().await?;
     let views = interfaces.iter().map(|interface| view::interface(interface, &groups));
-    INTERFACES.select_views(&request.params, views)
+    INTERFACES.select_views(&input.selection(), views)
 }
 
-pub(super) async fn zones(request: &Request<'_>) -> Result<Value> {
+pub(super) async fn zones(request: &Request<'_>, input: &Zones) -> Result<Value> {
     request.authorize_operation()?;
     let region = request.call.region;
     ZONES.select_views(
-        &request.params,
+        &input.selection(),
         network::zones(region).iter().map(|it| view::zone(region, it)),
     )
 }
 
-pub(super) async fn regions(request: &Request<'_>) -> Result<Value> {
+pub(super) async fn regions(request: &Request<'_>, input: &Regions) -> Result<Value> {
     request.authorize_operation()?;
     let own = request.call.region;
     let others = request.settings.regions.iter().map(String::as_str).filter(|it| *it != own);
-    REGIONS.select_views(&request.params, others.chain([own]).map(|it| json!({ "regionName": it })))
+    REGIONS
+        .select_views(&input.selection(), others.chain([own]).map(|it| json!({ "regionName": it })))
 }

@@ -1,15 +1,26 @@
 //! Security groups.
 
-use casemate_aws_wire::{Code, Error, Result, validate};
+use casemate_aws_wire::{Code, Error, Result, input, validate};
 use casemate_database::Transaction;
 use serde_json::{Value, json};
 
+use super::input::{List, TagSpecification, required};
 use super::request::{Request, require_unused};
 use super::resources::Resource as _;
 use super::view;
 use crate::limits::GROUPS_PER_REGION;
 use crate::model::Cluster;
 use crate::network::{NetworkInterface, SecurityGroup, Vpc};
+
+input! {
+    struct Create {
+        group_name: Option<String>,
+        group_description: Option<String>,
+        vpc_id: Option<String>,
+        tag_specification: List<TagSpecification>,
+    }
+    struct Named { pub(super) group_id: Option<String>, pub(super) group_name: Option<String> }
+}
 
 async fn default_vpc(request: &Request<'_>, store: &mut Transaction) -> Result<Vpc> {
     let vpcs = store.list::<Vpc>(&request.scope).await?;
@@ -21,10 +32,10 @@ async fn default_vpc(request: &Request<'_>, store: &mut Transaction) -> Result<V
 pub(super) async fn target(
     request: &Request<'_>,
     store: &mut Transaction,
+    input: &Named,
 ) -> Result<SecurityGroup> {
-    let (None, Some(name)) = (request.params.get("GroupId"), request.params.get("GroupName"))
-    else {
-        return request.target(store).await;
+    let (None, Some(name)) = (&input.group_id, input.group_name.as_deref()) else {
+        return request.target(store, input.group_id.as_ref()).await;
     };
     let vpc = default_vpc(request, store).await;
     let in_vpc = |group: &SecurityGroup| vpc.as_ref().is_ok_and(|vpc| vpc.id == group.vpc_id);
@@ -37,14 +48,20 @@ pub(super) async fn target(
     }
 }
 
-pub(super) async fn create(request: &Request<'_>, store: &mut Transaction) -> Result<Value> {
-    let (params, tags) = (&request.params, request.authorize_new::<SecurityGroup>()?);
-    let (name, description) = (params.required("GroupName")?, params.required("GroupDescription")?);
+pub(super) async fn create(
+    request: &Request<'_>,
+    store: &mut Transaction,
+    input: &Create,
+) -> Result<Value> {
+    let request = &request.with_tags(input.tag_specification.tags())?;
+    let tags = request.authorize_new::<SecurityGroup>()?;
+    let name = required("GroupName", input.group_name.as_ref())?;
+    let description = required("GroupDescription", input.group_description.as_ref())?;
     validate::length("groupName", name.len(), 1..=255)?;
     validate::require("groupName", !name.starts_with("sg-"), "not begin with sg-")?;
     validate::length("groupDescription", description.len(), 1..=255)?;
-    let vpc_id = match params.get("VpcId") {
-        Some(id) => id.to_owned(),
+    let vpc_id = match &input.vpc_id {
+        Some(id) => id.clone(),
         None => default_vpc(request, store).await?.id,
     };
     let vpc = request.owned(&vpc_id, store.get(&vpc_id).await?)?;
@@ -65,8 +82,12 @@ pub(super) async fn create(request: &Request<'_>, store: &mut Transaction) -> Re
     Ok(json!({ "groupId": group.id, "tagSet": view::tags(&group.tags) }))
 }
 
-pub(super) async fn delete(request: &Request<'_>, store: &mut Transaction) -> Result<()> {
-    let SecurityGroup { id, name, .. } = target(request, store).await?;
+pub(super) async fn delete(
+    request: &Request<'_>,
+    store: &mut Transaction,
+    input: &Named,
+) -> Result<()> {
+    let SecurityGroup { id, name, .. } = target(request, store, input).await?;
     if name == SecurityGroup::DEFAULT {
         return Err(Error::new(Code::CannotDelete, "A VPC's default group cannot be deleted."));
     }

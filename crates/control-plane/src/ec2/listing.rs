@@ -2,14 +2,24 @@
 
 use std::collections::BTreeSet;
 
-use casemate_aws_wire::{Code, Error, PageRequest, Params, Result, validate};
+use casemate_aws_wire::{Code, Error, PageRequest, Result, validate};
 use casemate_iam::policy::{Budget, Wildcard};
 use serde_json::Value;
 
+use super::input::{self, required};
 use crate::limits::DESCRIBED_MEMBERS;
 
 /// Items that one page examines.
 const MAX_EXAMINED: usize = 4_000;
+
+/// What a request asks for.
+pub(super) struct Selection<'a> {
+    /// The values of each of [`Listing::selectors`].
+    pub(super) selected: Vec<&'a [String]>,
+    pub(super) filters: &'a [input::Filter],
+    pub(super) next_token: Option<&'a str>,
+    pub(super) max_results: Option<i64>,
+}
 
 /// How a list of views is selected from and returned.
 pub(super) struct Listing {
@@ -116,8 +126,8 @@ impl Filter<'_> {
 }
 
 impl Listing {
-    fn filter<'a>(&self, filter: &'a Params) -> Result<Filter<'a>> {
-        let (name, patterns) = (filter.required("Name")?, filter.strings("Value"));
+    fn filter<'a>(&self, filter: &'a input::Filter) -> Result<Filter<'a>> {
+        let (name, patterns) = (required("Name", filter.name.as_ref())?, &filter.value);
         validate::length("filter.values", patterns.concat().len(), 0..=8192)?;
         let mut named = self.filters.iter().chain(&[("tag-key", "tagSet.key")]);
         let path = named.find(|(filter, _)| *filter == name).map(|(_, path)| path).or_else(|| {
@@ -129,12 +139,16 @@ impl Listing {
             .or_else(|| path.copied().map(Subject::Path));
         let subject =
             subject.ok_or_else(|| Error::validation(format!("The filter '{name}' is invalid")))?;
-        Ok(Filter { subject, patterns: patterns.into_iter().map(Wildcard::new).collect() })
+        Ok(Filter { subject, patterns: patterns.iter().map(|it| Wildcard::new(it)).collect() })
     }
 
-    fn apply_selectors<T: Item>(&self, params: &Params, items: &mut Vec<&T>) -> Result<()> {
-        for (parameter, member) in self.selectors {
-            let wanted = BTreeSet::from_iter(params.strings(parameter));
+    fn apply_selectors<T: Item>(
+        &self,
+        selection: &Selection<'_>,
+        items: &mut Vec<&T>,
+    ) -> Result<()> {
+        for ((parameter, member), ids) in self.selectors.iter().zip(&selection.selected) {
+            let wanted = BTreeSet::from_iter(ids.iter().map(String::as_str));
             if wanted.is_empty() {
                 continue;
             }
@@ -152,19 +166,19 @@ impl Listing {
 
     pub(super) fn select_views(
         &self,
-        params: &Params,
+        selection: &Selection<'_>,
         views: impl Iterator<Item = Value>,
     ) -> Result<Value> {
-        self.select(params, &Vec::from_iter(views.map(|view| Viewed(view, self.selectors[0].1))))
+        self.select(selection, &Vec::from_iter(views.map(|view| Viewed(view, self.selectors[0].1))))
     }
 
-    pub(super) fn select<T: Item>(&self, params: &Params, items: &[T]) -> Result<Value> {
+    pub(super) fn select<T: Item>(&self, selection: &Selection<'_>, items: &[T]) -> Result<Value> {
         let (mut items, budget) = (Vec::from_iter(items), Budget::default());
-        self.apply_selectors(params, &mut items)?;
-        let structures = params.structures("Filter");
-        let filters = structures.iter().map(|it| self.filter(it)).collect::<Result<Vec<_>>>()?;
+        self.apply_selectors(selection, &mut items)?;
+        let filters =
+            selection.filters.iter().map(|it| self.filter(it)).collect::<Result<Vec<_>>>()?;
         filters.iter().for_each(|filter| filter.narrow(&mut items, &budget));
-        let page = PageRequest::new(params.get("NextToken"), params.parsed("MaxResults")?, 1000)?;
+        let page = PageRequest::new(selection.next_token, selection.max_results, 1000)?;
         let after = page.after.split_once('/').unwrap_or_default();
         items.retain(|item| item.key() > after);
         // A page reaches only so far, and the rest need no sorting.

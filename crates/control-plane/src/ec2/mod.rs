@@ -2,6 +2,7 @@
 
 mod describe;
 mod groups;
+mod input;
 mod listing;
 mod request;
 mod resources;
@@ -11,46 +12,38 @@ mod tags;
 mod view;
 mod vpcs;
 
-use std::pin::Pin;
-
-use casemate_aws_wire::{Code, Protocol, Result};
-use casemate_database::{Database, Transaction, Views};
+use casemate_aws_wire::{Code, Protocol};
+use casemate_database::{Database, Views};
 use casemate_iam::{Call, Effect, Operation, Reply, Service, ServiceInfo};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use self::request::{Cached, Request};
 use crate::settings::ApiSettings;
 
 const SCOPES_CACHED: usize = 10_000;
 
-type Pending<'a> = Pin<Box<dyn Future<Output = Result<Value>> + Send + 'a>>;
-/// It runs twice: first without the lock, which refuses most bad requests.
-type Write = for<'a> fn(&'a Request<'a>, &'a mut Transaction) -> Pending<'a>;
+type Handler = for<'a> fn(&'a Ec2, &'a Call<'a>) -> Reply<'a>;
 
-#[derive(Clone, Copy)]
-enum Handler {
-    Read(for<'a> fn(&'a Request<'a>) -> Pending<'a>),
-    Write(Write),
-}
-
-/// A handler that has no result returns `()`, which becomes null.
-fn or_done(result: impl Into<Value>) -> Value {
-    match result.into() {
-        Value::Null => json!({ "return": true }),
-        result => result,
-    }
-}
-
+/// A handler gets the request and its typed input. One that writes also gets a transaction, and runs
+/// twice: first without the lock, which refuses most bad requests.
 macro_rules! operations {
-    (@Read $handler:path) => { Handler::Read(|request| Box::pin($handler(request))) };
-    (@Write $handler:path) => {
-        Handler::Write(|request, store| Box::pin(async move { $handler(request, store).await.map(or_done) }))
+    (@Read $request:ident $input:ident $handler:path) => {
+        $request.reply($handler(&$request, &$input).await?)
     };
+    (@Write $request:ident $input:ident $handler:path) => {{
+        $handler(&$request, &mut $request.database.rehearse().await?, &$input).await?;
+        let mut transaction = $request.database.begin_for(&$request.call.caller.account).await?;
+        let result = Value::from($handler(&$request, &mut transaction, &$input).await?);
+        $request.commit(transaction, result).await
+    }};
     ($($name:ident $effect:ident $handler:path;)*) => {
         &[$(Operation {
             name: stringify!($name),
             effect: Effect::$effect,
-            handler: operations!(@$effect $handler),
+            handler: |ec2, call| Box::pin(async move {
+                let (request, input) = Request::read(call, ec2)?;
+                operations!(@$effect request input $handler)
+            }),
         }),*]
     };
 }
@@ -61,11 +54,11 @@ const OPERATIONS: &[Operation<Handler>] = operations! {
     CreateDefaultVpc              Write vpcs::create_default;
     CreateSecurityGroup           Write groups::create;
     CreateSubnet                  Write subnets::create;
-    CreateTags                    Write tags::change;
+    CreateTags                    Write tags::change::<false>;
     CreateVpc                     Write vpcs::create;
     DeleteSecurityGroup           Write groups::delete;
     DeleteSubnet                  Write subnets::delete;
-    DeleteTags                    Write tags::change;
+    DeleteTags                    Write tags::change::<true>;
     DeleteVpc                     Write vpcs::delete;
     DescribeAvailabilityZones     Read  describe::zones;
     DescribeNetworkInterfaces     Read  describe::interfaces;
@@ -102,17 +95,6 @@ impl Ec2 {
         };
         Self { database, settings, cached }
     }
-
-    async fn write(&self, request: &Request<'_>, handler: Write) -> Result<Value> {
-        let call = request.call;
-        handler(request, &mut self.database.rehearse().await?).await?;
-        let mut transaction = self.database.begin_for(&call.caller.account).await?;
-        let result = handler(request, &mut transaction).await?;
-        request.stop_if_dry_run()?;
-        request.record_result(&result);
-        call.commit(transaction).await?;
-        Ok(result)
-    }
 }
 
 impl Service for Ec2 {
@@ -131,15 +113,8 @@ impl Service for Ec2 {
     }
 
     fn call<'a>(&'a self, call: &'a Call<'a>) -> Reply<'a> {
-        Box::pin(async move {
-            let request = Request::new(call, self)?;
-            call.reply_tree(match Operation::find(OPERATIONS, call.operation)?.handler {
-                Handler::Read(read) => {
-                    let result = read(&request).await?;
-                    request.stop_if_dry_run().map(|()| result)?
-                }
-                Handler::Write(write) => self.write(&request, write).await?,
-            })
-        })
+        Box::pin(
+            async move { (Operation::find(OPERATIONS, call.operation)?.handler)(self, call).await },
+        )
     }
 }

@@ -1,80 +1,40 @@
-//! An EC2 call's parameters, and ownership and authorization of the resources that it names.
+//! An EC2 call, and ownership and authorization of the resources that it names.
 
 use std::sync::Arc;
 
-use casemate_aws_wire::{Code, Error, Params, Result, Tags, add_tags};
+use casemate_aws_wire::{Code, Error, Member, Output, Result, Tags, add_tags};
 use casemate_database::{Database, Sorted, Transaction, Views};
 use casemate_iam::Call;
 use casemate_iam::policy::{Access, tag_context};
-use serde_json::Value;
+use serde::Serialize;
+use serde_json::{Value, json};
 
 use super::Ec2;
+use super::input::{Tag, required};
 use super::resources::{Conditions, Resource};
 use crate::model::regional_scope;
 use crate::network::{Cidr, SecurityGroup, Subnet, Vpc};
 use crate::settings::ApiSettings;
 
-/// The parameters of all operations. Events omit any other.
-const PARAMETERS: &[&str] = &[
-    "AmazonProvidedIpv6CidrBlock",
-    "Attribute",
-    "AvailabilityZone",
-    "AvailabilityZoneId",
-    "CidrBlock",
-    "CidrIp",
-    "Description",
-    "DryRun",
-    "EnableDnsHostnames.Value",
-    "EnableDnsSupport.Value",
-    "EnableNetworkAddressUsageMetrics.Value",
-    "Filter.N.Name",
-    "Filter.N.Value.N",
-    "FromPort",
-    "GroupDescription",
-    "GroupId",
-    "GroupId.N",
-    "GroupName",
-    "GroupName.N",
-    "Groups.N.Description",
-    "Groups.N.GroupId",
-    "Groups.N.GroupName",
-    "IpPermissions.N.CidrIp",
-    "IpPermissions.N.Description",
-    "IpPermissions.N.FromPort",
-    "IpPermissions.N.Groups.N.Description",
-    "IpPermissions.N.Groups.N.GroupId",
-    "IpPermissions.N.Groups.N.GroupName",
-    "IpPermissions.N.IpProtocol",
-    "IpPermissions.N.IpRanges.N.CidrIp",
-    "IpPermissions.N.IpRanges.N.Description",
-    "IpPermissions.N.ToPort",
-    "IpProtocol",
-    "IpRanges.N.CidrIp",
-    "IpRanges.N.Description",
-    "Ipv6CidrBlock",
-    "MaxResults",
-    "NetworkInterfaceId.N",
-    "NextToken",
-    "RegionName.N",
-    "ResourceId.N",
-    "SecurityGroupRuleId.N",
-    "SubnetId",
-    "SubnetId.N",
-    "Tag.N.Key",
-    "Tag.N.Value",
-    "TagSpecification.N.ResourceType",
-    "TagSpecification.N.Tag.N.Key",
-    "TagSpecification.N.Tag.N.Value",
-    "ToPort",
-    "VpcId",
-    "VpcId.N",
-    "ZoneId.N",
-    "ZoneName.N",
-];
-
 pub(super) fn parse_cidr(text: &str) -> Result<Cidr> {
     let invalid = || Error::validation(format!("'{text}' is not a valid IPv4 CIDR block."));
     Cidr::try_from(text.to_owned()).ok().ok_or_else(invalid)
+}
+
+/// The `CidrBlock` of a new VPC or subnet.
+pub(super) fn new_block(
+    text: Option<&String>,
+    wants_ipv6: bool,
+    range_error: Code,
+) -> Result<Cidr> {
+    if wants_ipv6 {
+        return Err(Error::new(Code::Unsupported, "IPv6 is not supported."));
+    }
+    let cidr = parse_cidr(required("CidrBlock", text)?)?;
+    if !(16..=28).contains(&cidr.0.prefix_len()) {
+        return Err(Error::new(range_error, "The block size must be between /16 and /28."));
+    }
+    Ok(cidr)
 }
 
 /// Fails if `user`, the id of a resource that depends on `id`, is given.
@@ -97,41 +57,38 @@ pub(super) struct Request<'a> {
     pub(super) database: &'a Database,
     pub(super) settings: &'a ApiSettings,
     pub(super) call: &'a Call<'a>,
-    pub(super) params: Params,
     /// The caller's account and region.
     pub(super) scope: String,
-    /// The tags that the call sets or removes.
-    pub(super) tags: Tags,
+    /// The tags that the call sets or removes. `None` if it removes all of a resource's.
+    pub(super) tags: Option<Tags>,
+    is_dry_run: bool,
 }
 
 impl<'a> Request<'a> {
-    pub(super) fn new(call: &'a Call<'a>, ec2: &'a Ec2) -> Result<Self> {
+    /// Also returns the operation's input.
+    pub(super) fn read<T: Member + Serialize>(
+        call: &'a Call<'a>,
+        ec2: &'a Ec2,
+    ) -> Result<(Self, T)> {
         let params = call.input.params()?;
-        call.record_query(&params, PARAMETERS);
-        let tags = match call.operation {
-            "CreateTags" | "DeleteTags" => params.tags("Tag")?,
-            "CreateVpc" | "CreateSubnet" | "CreateSecurityGroup" => {
-                params.tags("TagSpecification.1.Tag")?
-            }
-            _ => Tags::new(),
-        };
+        let input = call.read_query(&params, &["DryRun"])?;
         let scope = regional_scope(&call.caller.account, call.region);
+        let (tags, is_dry_run) = (Some(Tags::new()), params.parsed("DryRun")? == Some(true));
         let Ec2 { database, settings, cached } = ec2;
-        Ok(Self {
-            cached,
-            database,
-            settings,
-            call,
-            params,
-            scope,
-            tags: add_tags(Tags::new(), &tags)?,
-        })
+        Ok((Self { cached, database, settings, call, scope, tags, is_dry_run }, input))
+    }
+
+    /// The same call, which policies see as setting or removing these tags.
+    pub(super) fn with_tags(&self, tags: &[Tag]) -> Result<Self> {
+        let pair = |Tag { key, value }: &Tag| {
+            Ok((required("Key", key.as_ref())?.to_owned(), value.clone().unwrap_or_default()))
+        };
+        let tags = add_tags(Tags::new(), &tags.iter().map(pair).collect::<Result<Tags>>()?)?;
+        Ok(Self { tags: Some(tags), scope: self.scope.clone(), ..*self })
     }
 
     fn authorize(&self, operation: &str, arn: &str, tags: &Tags, keys: &Conditions) -> Result<()> {
-        // Without tags in the request, this operation deletes all of the resource's.
-        let deletes_all = operation == "DeleteTags" && self.tags.is_empty();
-        let requested = if deletes_all { tags } else { &self.tags };
+        let requested = self.tags.as_ref().unwrap_or(tags);
         let context = |key: &str| match keys.iter().find(|(known, _)| known == key) {
             Some((_, value)) => vec![value.clone()],
             None if key == "ec2:region" => vec![self.call.region.into()],
@@ -156,11 +113,12 @@ impl<'a> Request<'a> {
     pub(super) fn authorize_new<R: Resource>(&self) -> Result<Tags> {
         let (arn, mut keys) = (self.arn::<R>("*"), vec![(R::ID_KEY.into(), "*".into())]);
         self.authorize(self.call.operation, &arn, &Tags::new(), &keys)?;
-        if !self.tags.is_empty() {
+        let tags = self.tags.clone().unwrap_or_default();
+        if !tags.is_empty() {
             keys.push(("ec2:createaction".into(), self.call.operation.into()));
             self.authorize("CreateTags", &arn, &Tags::new(), &keys)?;
         }
-        Ok(self.tags.clone())
+        Ok(tags)
     }
 
     /// Authorizes the call on the record that was `found` for `id`, which must be the caller's.
@@ -184,23 +142,13 @@ impl<'a> Request<'a> {
     }
 
     /// Loads and authorizes the resource that the request names.
-    pub(super) async fn target<R: Resource>(&self, store: &mut Transaction) -> Result<R> {
-        let id = self.params.required(R::PARAMETER)?;
+    pub(super) async fn target<R: Resource>(
+        &self,
+        store: &mut Transaction,
+        id: Option<&String>,
+    ) -> Result<R> {
+        let id = required(R::PARAMETER, id)?;
         self.owned(id, store.get(id).await?)
-    }
-
-    /// The `CidrBlock` of a new VPC or subnet.
-    pub(super) fn block(&self, range_error: Code) -> Result<Cidr> {
-        if self.params.get("Ipv6CidrBlock").is_some()
-            || self.params.parsed("AmazonProvidedIpv6CidrBlock")? == Some(true)
-        {
-            return Err(Error::new(Code::Unsupported, "IPv6 is not supported."));
-        }
-        let cidr = parse_cidr(self.params.required("CidrBlock")?)?;
-        if !(16..=28).contains(&cidr.0.prefix_len()) {
-            return Err(Error::new(range_error, "The block size must be between /16 and /28."));
-        }
-        Ok(cidr)
     }
 
     /// The caller's security groups as last committed, so without this call's writes.
@@ -214,7 +162,7 @@ impl<'a> Request<'a> {
     }
 
     /// Adds the result of a change, and the resource that it created, to the event.
-    pub(super) fn record_result(&self, result: &Value) {
+    fn record_result(&self, result: &Value) {
         let created = [
             result["vpc"]["vpcId"].as_str().map(|id| self.arn::<Vpc>(id)),
             result["subnet"]["subnetId"].as_str().map(|id| self.arn::<Subnet>(id)),
@@ -227,8 +175,22 @@ impl<'a> Request<'a> {
         self.call.record_response(&elements);
     }
 
-    pub(super) fn stop_if_dry_run(&self) -> Result<()> {
-        if self.params.parsed("DryRun")? == Some(true) {
+    /// Commits a change with its event. A handler that has no result returns `()`, which is null.
+    pub(super) async fn commit(&self, transaction: Transaction, result: Value) -> Result<Output> {
+        let result = if result.is_null() { json!({ "return": true }) } else { result };
+        self.stop_if_dry_run()?;
+        self.record_result(&result);
+        self.call.commit(transaction).await?;
+        self.call.reply_tree(result)
+    }
+
+    pub(super) fn reply(&self, result: Value) -> Result<Output> {
+        self.stop_if_dry_run()?;
+        self.call.reply_tree(result)
+    }
+
+    fn stop_if_dry_run(&self) -> Result<()> {
+        if self.is_dry_run {
             let message = "Request would have succeeded, but DryRun flag is set.";
             return Err(Error::new(Code::DryRunOperation, message).with_status(412));
         }

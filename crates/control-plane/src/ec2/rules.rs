@@ -1,23 +1,67 @@
 //! The rules of security groups.
 
-use casemate_aws_wire::{Code, Error, Params, Result, validate};
+use casemate_aws_wire::{Code, Error, Hidden, Member, Node, Path, Result, input, validate};
 use casemate_database::Transaction;
+use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::input::{List, Nothing, required};
 use super::request::{Request, parse_cidr};
 use super::resources::Resource as _;
 use super::{groups, view};
 use crate::limits::RULES_PER_DIRECTION;
 use crate::network::{Peer, Rule, SecurityGroup, Traffic};
 
-fn parse_traffic(permission: &Params) -> Result<Traffic> {
-    let name = permission.required("IpProtocol")?.to_ascii_lowercase().replace("all", "-1");
+input! {
+    struct Range { cidr_ip: Option<String>, description: Option<String> }
+    struct Pair { group_id: Option<String>, group_name: Option<String>, description: Option<String> }
+    struct Permission {
+        ip_protocol: Option<String>,
+        from_port: Option<i64>,
+        to_port: Option<i64>,
+        ip_ranges: List<Range>,
+        groups: List<Pair>,
+        cidr_ip: Option<String>,
+        description: Option<String>,
+        ipv6_ranges: Hidden<List<Nothing>>,
+        prefix_list_ids: Hidden<List<Nothing>>,
+    }
+}
+
+/// A group and its rules, which are in `IpPermissions` or in the request's own parameters.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Rules {
+    #[serde(flatten)]
+    group: groups::Named,
+    ip_permissions: List<Permission>,
+    security_group_rule_id: List<String>,
+    #[serde(flatten)]
+    flat: Permission,
+}
+
+impl Member for Rules {
+    fn read(mut node: Node, path: &Path<'_>) -> Result<Self> {
+        let (group_id, group_name) = (node.take("group_id", path)?, node.take("group_name", path)?);
+        Ok(Self {
+            group: groups::Named { group_id, group_name },
+            ip_permissions: node.take("ip_permissions", path)?,
+            security_group_rule_id: node.take("security_group_rule_id", path)?,
+            flat: Permission::read(node, path)?,
+        })
+    }
+}
+
+fn parse_traffic(permission: &Permission) -> Result<Traffic> {
+    let text = required("IpProtocol", permission.ip_protocol.as_ref())?;
+    let name = text.to_ascii_lowercase().replace("all", "-1");
+    let invalid = || Error::validation(format!("The value '{text:.64}' of IpProtocol is invalid."));
     let protocol = match view::PROTOCOLS.iter().find(|(known, _)| *known == name) {
         Some((_, number)) => *number,
-        None => permission.parsed("IpProtocol")?,
+        None => Some(text.parse().ok().ok_or_else(invalid)?),
     };
-    let ports: Option<(i32, i32)> =
-        permission.parsed("FromPort")?.zip(permission.parsed("ToPort")?);
+    let port = |port: Option<i64>| i32::try_from(port?).ok();
+    let ports = port(permission.from_port).zip(port(permission.to_port));
     let valid = match protocol {
         Some(Traffic::TCP | Traffic::UDP) => {
             ports.is_some_and(|(from, to)| [0, from, to, 65535].is_sorted())
@@ -31,22 +75,22 @@ fn parse_traffic(permission: &Params) -> Result<Traffic> {
 
 /// One rule for each peer of a permission. `groups` are those of the same VPC.
 fn parse_permission(
-    permission: &Params,
+    permission: &Permission,
     groups: &[&SecurityGroup],
     egress: bool,
 ) -> Result<Vec<Rule>> {
     let traffic = parse_traffic(permission)?;
-    let (ranges, pairs) = (permission.structures("IpRanges"), permission.structures("Groups"));
-    let flat = permission.get("CidrIp").map(|_| permission);
+    let ranges = permission.ip_ranges.iter().map(|it| (it.cidr_ip.as_ref(), &it.description));
+    let flat = permission.cidr_ip.as_ref().map(|block| (Some(block), &permission.description));
     let mut peers = Vec::new();
-    for range in ranges.iter().chain(flat) {
-        peers.push((Peer::Block(parse_cidr(range.required("CidrIp")?)?), range.get("Description")));
+    for (block, description) in ranges.chain(flat) {
+        peers.push((Peer::Block(parse_cidr(required("CidrIp", block)?)?), description.as_deref()));
     }
-    for pair in &pairs {
-        let name = pair.required("GroupId").or_else(|_| pair.required("GroupName"))?;
+    for pair in permission.groups.iter() {
+        let name = required("GroupName", pair.group_id.as_ref().or(pair.group_name.as_ref()))?;
         let group = groups.iter().find(|group| group.id == name || group.name == name);
         let group = group.ok_or_else(|| SecurityGroup::not_found(name))?;
-        peers.push((Peer::Group(group.id.clone()), pair.get("Description")));
+        peers.push((Peer::Group(group.id.clone()), pair.description.as_deref()));
     }
     let rules = peers.into_iter().map(|(peer, description)| {
         validate::length("description", description.map_or(0, str::len), 0..=255)?;
@@ -55,18 +99,18 @@ fn parse_permission(
     rules.collect()
 }
 
-/// The group and the rules that the request describes, in `IpPermissions` or in flat parameters.
 async fn requested(
     request: &Request<'_>,
     store: &mut Transaction,
+    input: &Rules,
     egress: bool,
 ) -> Result<(SecurityGroup, Vec<Rule>)> {
-    let group = groups::target(request, store).await?;
+    let group = groups::target(request, store, &input.group).await?;
     let all = request.groups().await?;
     let peers = Vec::from_iter(all.records().filter(|peer| peer.vpc_id == group.vpc_id));
-    let flat = request.params.get("IpProtocol").map(|_| &request.params);
+    let flat = input.flat.ip_protocol.as_ref().map(|_| &input.flat);
     let mut rules = Vec::new();
-    for permission in request.params.structures("IpPermissions").iter().chain(flat) {
+    for permission in input.ip_permissions.iter().chain(flat) {
         rules.extend(parse_permission(permission, &peers, egress)?);
     }
     Ok((group, rules))
@@ -80,11 +124,12 @@ fn position(group: &SecurityGroup, wanted: &Rule) -> Option<usize> {
 pub(super) async fn authorize<const EGRESS: bool>(
     request: &Request<'_>,
     store: &mut Transaction,
+    input: &Rules,
 ) -> Result<Value> {
-    let (mut group, rules) = requested(request, store, EGRESS).await?;
-    let unsupported = request.params.structures("IpPermissions").iter().any(|permission| {
-        ["Ipv6Ranges", "PrefixListIds"].iter().any(|list| !permission.structures(list).is_empty())
-    });
+    let (mut group, rules) = requested(request, store, input, EGRESS).await?;
+    let is_unsupported =
+        |it: &Permission| !it.ipv6_ranges.0.is_empty() || !it.prefix_list_ids.0.is_empty();
+    let unsupported = input.ip_permissions.iter().any(is_unsupported);
     if rules.is_empty() || unsupported {
         return Err(Error::validation("A rule's peer must be an IPv4 block or a security group."));
     }
@@ -109,11 +154,12 @@ pub(super) async fn authorize<const EGRESS: bool>(
 pub(super) async fn revoke<const EGRESS: bool>(
     request: &Request<'_>,
     store: &mut Transaction,
+    input: &Rules,
 ) -> Result<()> {
-    let (mut group, mut rules) = requested(request, store, EGRESS).await?;
+    let (mut group, mut rules) = requested(request, store, input, EGRESS).await?;
     let missing = |code| Error::new(code, "The rule does not exist in this security group.");
-    for id in request.params.strings("SecurityGroupRuleId") {
-        let rule = group.rules.iter().find(|rule| rule.id == id && rule.egress == EGRESS);
+    for id in input.security_group_rule_id.iter() {
+        let rule = group.rules.iter().find(|rule| rule.id == *id && rule.egress == EGRESS);
         rules.push(rule.ok_or_else(|| missing(Code::InvalidSecurityGroupRuleIdNotFound))?.clone());
     }
     if rules.is_empty() {

@@ -1,17 +1,30 @@
 //! Subnets.
 
-use casemate_aws_wire::{Code, Error, Result};
+use casemate_aws_wire::{Code, Error, Result, input};
 use casemate_database::Transaction;
 use serde_json::{Value, json};
 
-use super::request::{Request, require_unused};
+use super::input::{List, TagSpecification};
+use super::request::{Request, new_block, require_unused};
 use super::view;
 use crate::limits::SUBNETS_PER_VPC;
 use crate::model::{Cluster, ClusterState};
 use crate::network::{self, NetworkInterface, Subnet, Vpc};
 
-fn requested_zone(request: &Request<'_>) -> Result<String> {
-    let [name, id] = ["AvailabilityZone", "AvailabilityZoneId"].map(|it| request.params.get(it));
+input! {
+    struct Create {
+        vpc_id: Option<String>,
+        cidr_block: Option<String>,
+        ipv6_cidr_block: Option<String>,
+        availability_zone: Option<String>,
+        availability_zone_id: Option<String>,
+        tag_specification: List<TagSpecification>,
+    }
+    struct Named { subnet_id: Option<String> }
+}
+
+fn requested_zone(request: &Request<'_>, input: &Create) -> Result<String> {
+    let (name, id) = (input.availability_zone.as_deref(), input.availability_zone_id.as_deref());
     let zones = network::zones(request.call.region);
     let zone = zones.iter().find(|zone| {
         name.is_none_or(|name| name == *zone) && id.is_none_or(|id| id == view::zone_id(zone))
@@ -20,10 +33,16 @@ fn requested_zone(request: &Request<'_>) -> Result<String> {
     zone.cloned().ok_or_else(unknown)
 }
 
-pub(super) async fn create(request: &Request<'_>, store: &mut Transaction) -> Result<Value> {
+pub(super) async fn create(
+    request: &Request<'_>,
+    store: &mut Transaction,
+    input: &Create,
+) -> Result<Value> {
+    let request = &request.with_tags(input.tag_specification.tags())?;
     let tags = request.authorize_new::<Subnet>()?;
-    let (vpc, cidr) =
-        (request.target::<Vpc>(store).await?, request.block(Code::InvalidSubnetRange)?);
+    let vpc: Vpc = request.target(store, input.vpc_id.as_ref()).await?;
+    let wants_ipv6 = input.ipv6_cidr_block.is_some();
+    let cidr = new_block(input.cidr_block.as_ref(), wants_ipv6, Code::InvalidSubnetRange)?;
     if !vpc.cidr.0.contains(&cidr.0) {
         let message = format!("The block {} is not within the VPC's {}.", cidr.0, vpc.cidr.0);
         return Err(Error::new(Code::InvalidSubnetRange, message));
@@ -38,13 +57,17 @@ pub(super) async fn create(request: &Request<'_>, store: &mut Transaction) -> Re
         let message = format!("A VPC has at most {SUBNETS_PER_VPC} subnets.");
         return Err(Error::new(Code::SubnetLimitExceeded, message));
     }
-    let subnet = Subnet { tags, ..Subnet::new(&vpc, &requested_zone(request)?, cidr) };
+    let subnet = Subnet { tags, ..Subnet::new(&vpc, &requested_zone(request, input)?, cidr) };
     store.put(&subnet).await?;
     Ok(json!({ "subnet": view::subnet(&subnet, &[]) }))
 }
 
-pub(super) async fn delete(request: &Request<'_>, store: &mut Transaction) -> Result<()> {
-    let Subnet { id, zone, .. } = request.target(store).await?;
+pub(super) async fn delete(
+    request: &Request<'_>,
+    store: &mut Transaction,
+    input: &Named,
+) -> Result<()> {
+    let Subnet { id, zone, .. } = request.target(store, input.subnet_id.as_ref()).await?;
     let interfaces = store.list::<NetworkInterface>(&request.scope).await?;
     require_unused(&id, interfaces.iter().find(|it| it.subnet_id == id).map(|it| &it.id))?;
     for cluster in store.list::<Cluster>(&request.scope).await? {

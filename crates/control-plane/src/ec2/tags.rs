@@ -1,22 +1,46 @@
 //! `CreateTags` and `DeleteTags`.
 
-use casemate_aws_wire::{Code, Error, Params, Result, add_tags, validate};
+use casemate_aws_wire::{Code, Error, Result, Tags, add_tags, input, validate};
 use casemate_database::Transaction;
 
+use super::input::{List, Tag};
 use super::request::Request;
 use super::resources::Resource;
 use crate::limits::TAGGED_BYTES;
 use crate::network::{NetworkInterface, SecurityGroup, Subnet, Vpc};
 
-pub(super) async fn change(request: &Request<'_>, store: &mut Transaction) -> Result<()> {
-    let ids = request.params.strings("ResourceId");
-    validate::length("resourceId", ids.len(), 1..=100)?;
-    for id in ids {
+input! {
+    struct Change { resource_id: List<String>, tag: List<Tag> }
+}
+
+pub(super) async fn change<const DELETE: bool>(
+    request: &Request<'_>,
+    store: &mut Transaction,
+    input: &Change,
+) -> Result<()> {
+    let mut request = request.with_tags(&input.tag)?;
+    // No tag in the request deletes all. A tag with a value deletes only that value.
+    request.tags.take_if(|tags| DELETE && tags.is_empty());
+    let edit = |mut tags: Tags| match &request.tags {
+        None => Ok(Tags::new()),
+        Some(added) if !DELETE => add_tags(tags, added),
+        Some(_) => {
+            tags.retain(|key, value| {
+                let selects = |tag: &Tag| {
+                    tag.key.as_ref() == Some(key) && tag.value.as_ref().is_none_or(|it| it == value)
+                };
+                !input.tag.iter().any(selects)
+            });
+            Ok(tags)
+        }
+    };
+    validate::length("resourceId", input.resource_id.len(), 1..=100)?;
+    for id in input.resource_id.iter() {
         match id.split('-').next() {
-            Some("vpc") => change_one::<Vpc>(request, store, id).await?,
-            Some("subnet") => change_one::<Subnet>(request, store, id).await?,
-            Some("sg") => change_one::<SecurityGroup>(request, store, id).await?,
-            Some("eni") => change_one::<NetworkInterface>(request, store, id).await?,
+            Some("vpc") => change_one::<Vpc>(&request, store, id, edit).await?,
+            Some("subnet") => change_one::<Subnet>(&request, store, id, edit).await?,
+            Some("sg") => change_one::<SecurityGroup>(&request, store, id, edit).await?,
+            Some("eni") => change_one::<NetworkInterface>(&request, store, id, edit).await?,
             _ => return Err(Error::new(Code::InvalidID, format!("The ID '{id}' is not valid"))),
         }
         let rule = "name fewer resources, because these have many tags or rules";
@@ -29,20 +53,9 @@ async fn change_one<R: Resource>(
     request: &Request<'_>,
     store: &mut Transaction,
     id: &str,
+    edit: impl FnOnce(Tags) -> Result<Tags>,
 ) -> Result<()> {
     let mut record: R = request.owned(id, store.get(id).await?)?;
-    let tags = record.tags();
-    if request.call.operation == "CreateTags" {
-        *tags = add_tags(tags.clone(), &request.tags)?;
-    } else {
-        // No tag in the request deletes all. A tag with a value deletes only that value.
-        let named = request.params.structures("Tag");
-        tags.retain(|key, value| {
-            let selects = |tag: &Params| {
-                tag.get("Key") == Some(key) && tag.get("Value").is_none_or(|it| it == value)
-            };
-            !named.is_empty() && !named.iter().any(selects)
-        });
-    }
+    *record.tags() = edit(record.tags().clone())?;
     Ok(store.put(&record).await?)
 }

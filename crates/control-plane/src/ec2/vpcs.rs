@@ -1,16 +1,35 @@
 //! VPCs.
 
-use casemate_aws_wire::{Code, Error, Result};
+use casemate_aws_wire::{Code, Error, Result, input};
 use casemate_database::Transaction;
 use serde_json::{Value, json};
 
-use super::request::{Request, require_unused};
+use super::input::{List, Nothing, TagSpecification, required};
+use super::request::{Request, new_block, require_unused};
 use super::view;
 use crate::network::{self, Cidr, SecurityGroup, Vpc};
 use crate::settings::ApiSettings;
 
 const ATTRIBUTES: [&str; 3] =
     ["enableDnsSupport", "enableDnsHostnames", "enableNetworkAddressUsageMetrics"];
+
+input! {
+    struct Create {
+        cidr_block: Option<String>,
+        ipv6_cidr_block: Option<String>,
+        amazon_provided_ipv6_cidr_block: Option<bool>,
+        tag_specification: List<TagSpecification>,
+    }
+    struct Named { vpc_id: Option<String> }
+    struct DescribeAttribute { vpc_id: Option<String>, attribute: Option<String> }
+    struct Switch { value: Option<bool> }
+    struct ModifyAttribute {
+        vpc_id: Option<String>,
+        enable_dns_support: Option<Switch>,
+        enable_dns_hostnames: Option<Switch>,
+        enable_network_address_usage_metrics: Option<Switch>,
+    }
+}
 
 fn check_routable(cidr: Cidr, settings: &ApiSettings) -> Result<()> {
     let reserved = matches!(cidr.0.addr().octets(), [0 | 127 | 224..=255, ..] | [169, 254, ..]);
@@ -24,8 +43,15 @@ fn check_routable(cidr: Cidr, settings: &ApiSettings) -> Result<()> {
     Ok(())
 }
 
-pub(super) async fn create(request: &Request<'_>, store: &mut Transaction) -> Result<Value> {
-    let (tags, cidr) = (request.authorize_new::<Vpc>()?, request.block(Code::InvalidVpcRange)?);
+pub(super) async fn create(
+    request: &Request<'_>,
+    store: &mut Transaction,
+    input: &Create,
+) -> Result<Value> {
+    let tags = request.with_tags(input.tag_specification.tags())?.authorize_new::<Vpc>()?;
+    let wants_ipv6 =
+        input.ipv6_cidr_block.is_some() || input.amazon_provided_ipv6_cidr_block == Some(true);
+    let cidr = new_block(input.cidr_block.as_ref(), wants_ipv6, Code::InvalidVpcRange)?;
     let vpc = Vpc { tags, ..Vpc::new(&request.call.caller.account, request.call.region, cidr) };
     network::create_vpc(store, &vpc).await?;
     check_created(request, store, &vpc).await
@@ -34,6 +60,7 @@ pub(super) async fn create(request: &Request<'_>, store: &mut Transaction) -> Re
 pub(super) async fn create_default(
     request: &Request<'_>,
     store: &mut Transaction,
+    _: &Nothing,
 ) -> Result<Value> {
     request.authorize_new::<Vpc>()?;
     let vpc = network::create_default_vpc(store, &request.call.caller.account, request.call.region);
@@ -54,8 +81,12 @@ async fn check_created(request: &Request<'_>, store: &mut Transaction, vpc: &Vpc
     Ok(json!({ "vpc": view::vpc(vpc) }))
 }
 
-pub(super) async fn delete(request: &Request<'_>, store: &mut Transaction) -> Result<()> {
-    let Vpc { id, .. } = request.target(store).await?;
+pub(super) async fn delete(
+    request: &Request<'_>,
+    store: &mut Transaction,
+    input: &Named,
+) -> Result<()> {
+    let Vpc { id, .. } = request.target(store, input.vpc_id.as_ref()).await?;
     let subnets = request.subnets().await?;
     require_unused(&id, subnets.records().find(|it| it.vpc_id == id).map(|it| &it.id))?;
     for group in request.groups().await?.records() {
@@ -67,8 +98,12 @@ pub(super) async fn delete(request: &Request<'_>, store: &mut Transaction) -> Re
     Ok(store.delete::<Vpc>(&id).await?)
 }
 
-pub(super) async fn describe_attribute(request: &Request<'_>) -> Result<Value> {
-    let (id, name) = (request.params.required("VpcId")?, request.params.required("Attribute")?);
+pub(super) async fn describe_attribute(
+    request: &Request<'_>,
+    input: &DescribeAttribute,
+) -> Result<Value> {
+    let id = required("VpcId", input.vpc_id.as_ref())?;
+    let name = required("Attribute", input.attribute.as_ref())?;
     let vpc: Vpc = request.owned(id, request.database.get(id).await?)?;
     if !ATTRIBUTES.contains(&name) {
         return Err(Error::validation(format!("'{name}' is not an attribute of a VPC.")));
@@ -76,12 +111,20 @@ pub(super) async fn describe_attribute(request: &Request<'_>) -> Result<Value> {
     Ok(json!({ "vpcId": id, name: { "value": vpc.attributes.iter().any(|on| on == name) } }))
 }
 
-pub(super) async fn modify_attribute(request: &Request<'_>, store: &mut Transaction) -> Result<()> {
-    let id = request.params.required("VpcId")?;
+pub(super) async fn modify_attribute(
+    request: &Request<'_>,
+    store: &mut Transaction,
+    input: &ModifyAttribute,
+) -> Result<()> {
+    let id = required("VpcId", input.vpc_id.as_ref())?;
     let (mut vpc, mut changes) = (store.get::<Vpc>(id).await?, Vec::new());
-    for name in ATTRIBUTES {
-        let parameter = format!("{}.Value", name.replace("enable", "Enable"));
-        if let Some(enabled) = request.params.parsed::<bool>(&parameter)? {
+    let switches = [
+        &input.enable_dns_support,
+        &input.enable_dns_hostnames,
+        &input.enable_network_address_usage_metrics,
+    ];
+    for (name, switch) in ATTRIBUTES.into_iter().zip(switches) {
+        if let Some(Switch { value: Some(enabled) }) = *switch {
             let attribute = name.replace("enable", "Enable");
             let keys = vec![
                 (format!("ec2:attribute/{}", name.to_ascii_lowercase()), enabled.to_string()),

@@ -1,9 +1,8 @@
 //! An IAM call together with the entities of the caller's account.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use casemate_aws_wire::{Code, Error, Member, PageRequest, Params, Path, Result, Tags};
+use casemate_aws_wire::{Code, Error, Member, PageRequest, Params, Result, Tags};
 use casemate_database::{Record as _, Transaction};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -75,20 +74,6 @@ impl<'a> Conditions<'a> {
     }
 }
 
-/// Whether `input`, a serialized request, has the Query parameter with these parts.
-fn has_parameter(input: &Value, parts: &[&str]) -> bool {
-    match (input, parts) {
-        (_, []) => true,
-        (Value::Array(items), ["member", "N", rest @ ..]) => {
-            items.iter().any(|item| has_parameter(item, rest))
-        }
-        (Value::Object(members), [first, rest @ ..]) => members
-            .iter()
-            .any(|(name, member)| name.eq_ignore_ascii_case(first) && has_parameter(member, rest)),
-        _ => false,
-    }
-}
-
 pub(super) struct Request<'a> {
     pub(super) iam: &'a Iam,
     pub(super) call: &'a Call<'a>,
@@ -110,19 +95,7 @@ impl<'a> Request<'a> {
 
     /// Decodes and checks the operation's own members. The event gets no other parameter.
     pub(super) fn input<T: Member + Serialize>(&self) -> Result<T> {
-        let input = self.call.input.read::<T>();
-        let members = json!(input.as_ref().ok());
-        let parts = |name: &'_ str| {
-            let part =
-                |it: &str| if it.parse::<u32>().is_ok() { "N".into() } else { it.to_owned() };
-            name.split('.').map(part).collect::<Vec<_>>().join(".")
-        };
-        let patterns = BTreeSet::from_iter(self.params.iter().map(|(name, _)| parts(name)));
-        let own = patterns.iter().map(String::as_str);
-        let own = own.filter(|it| has_parameter(&members, &Vec::from_iter(it.split('.'))));
-        self.call.record_query(&self.params, &Vec::from_iter(own.chain(COMMON)));
-        let input = input?;
-        input.check(&Path::Root).map(|()| input)
+        self.call.read_query(&self.params, &COMMON)
     }
 
     pub(super) async fn begin(&self) -> Result<Transaction> {
@@ -257,17 +230,4 @@ fn page_of(member: &str, items: Vec<Value>, marker: Option<String>) -> Value {
     // `json!` would copy the items.
     page[member] = items.into();
     page
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{has_parameter, json};
-
-    #[test]
-    fn only_the_members_of_the_typed_input_are_parameters() {
-        let input = json!({ "clientID": "x", "tags": [{ "key": "a" }, { "value": "b" }] });
-        let has = |name: &str| has_parameter(&input, &Vec::from_iter(name.split('.')));
-        assert!(has("ClientID") && has("Tags.member.N.Key") && has("Tags.member.N.Value"));
-        assert!(!has("X-Amz-Signature") && !has("ClientID.Secret") && !has("Tags.member.N.Secret"));
-    }
 }

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use casemate_aws_wire::{Params, Protocol};
+use casemate_aws_wire::{Member, Params, Path, Protocol, Result};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::members;
 use crate::limits::EVENT_RESOURCES;
@@ -79,11 +79,21 @@ impl Call<'_> {
         *parameters = to_raw_value(&members).ok();
     }
 
-    /// Records those Query parameters that are `known`, where `N` stands for an index. The others
-    /// include the signature of a presigned URL. Each appears as CloudTrail has it, and as it was
-    /// sent.
-    pub fn record_query(&self, params: &Params, known: &[&str]) {
-        let is_known = |name: &str| known.iter().any(|pattern| is_instance(name, pattern));
+    /// Like [`Self::read`] for a Query request. The event has the parameters that `T` has and those
+    /// in `common`, each in CloudTrail's spelling and as it was sent. It has no others, because they
+    /// include the signature of a presigned URL.
+    pub fn read_query<T: Member + Serialize>(&self, params: &Params, common: &[&str]) -> Result<T> {
+        let input = self.input.read::<T>();
+        let own = json!(input.as_ref().ok());
+        let is_known = |name: &str| {
+            common.contains(&name) || has_parameter(&own, &Vec::from_iter(name.split('.')))
+        };
+        self.record_query(params, is_known);
+        let input = input?;
+        input.check(&Path::Root).map(|()| input)
+    }
+
+    fn record_query(&self, params: &Params, is_known: impl Fn(&str) -> bool) {
         let sent = Vec::from_iter(params.iter().filter(|(name, _)| is_known(name)));
         let mut recorded =
             members::of_query(&sent, matches!(self.input.protocol, Protocol::Ec2(_)));
@@ -123,14 +133,31 @@ impl Call<'_> {
     }
 }
 
-/// Whether the Query parameter `name` is `pattern` with an index for each `N`.
-fn is_instance(name: &str, pattern: &str) -> bool {
-    let mut parts = name.split('.');
-    let same = |expected| match (expected, parts.next()) {
-        ("N", Some(part)) => part.parse::<u32>().is_ok() && part.len() <= 10,
-        (_, part) => part == Some(expected),
-    };
-    name.as_bytes().first() == pattern.as_bytes().first()
-        && pattern.split('.').all(same)
-        && parts.next().is_none()
+/// Whether `input`, a serialized request, has the Query parameter with these parts.
+fn has_parameter(input: &Value, parts: &[&str]) -> bool {
+    match (input, parts) {
+        (_, []) => true,
+        (Value::Array(items), ["member", index, rest @ ..] | [index, rest @ ..]) => {
+            let is_index = index.len() <= 10 && index.parse::<u32>().is_ok();
+            is_index && items.iter().any(|item| has_parameter(item, rest))
+        }
+        (Value::Object(members), [first, rest @ ..]) => members
+            .iter()
+            .any(|(name, member)| name.eq_ignore_ascii_case(first) && has_parameter(member, rest)),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{has_parameter, json};
+
+    #[test]
+    fn only_the_members_of_the_typed_input_are_parameters() {
+        let input = json!({ "clientID": "x", "tags": [{ "key": "a" }, { "value": "b" }] });
+        let has = |name: &str| has_parameter(&input, &Vec::from_iter(name.split('.')));
+        assert!(has("ClientID") && has("Tags.member.1.Key") && has("Tags.7.Value"));
+        assert!(!has("X-Amz-Signature") && !has("ClientID.Secret"));
+        assert!(!has("Tags.member.1.Secret") && !has("Tags.Secret.Key"));
+    }
 }
