@@ -25,6 +25,7 @@ mod module;
 #[expect(dead_code, reason = "the HSM's tests use the rest of it")]
 mod one_hsm;
 mod store;
+mod trail;
 mod wire;
 mod xks;
 
@@ -38,6 +39,7 @@ pub use import::{certificate, import};
 pub use kmip::ttlv;
 pub use module::{log_entry, request, sealed, snapshot};
 pub use store::store;
+pub use trail::trail;
 pub use wire::{frame, template};
 pub use xks::xks_request;
 
@@ -45,7 +47,7 @@ pub use xks::xks_request;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
-pub const TARGETS: [Target; 25] = [
+pub const TARGETS: [Target; 26] = [
     ("abi_calls", abi_calls),
     ("accept_list", accept_list),
     ("appliance", appliance),
@@ -69,6 +71,7 @@ pub const TARGETS: [Target; 25] = [
     ("snapshot", snapshot),
     ("store", store),
     ("template", template),
+    ("trail", trail),
     ("ttlv", ttlv),
     ("xks_request", xks_request),
 ];

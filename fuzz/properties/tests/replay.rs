@@ -77,6 +77,7 @@ targets!(
     snapshot,
     store,
     template,
+    trail,
     ttlv,
     xks_request
 );
@@ -108,6 +109,7 @@ fn parsers_withstand_seeded_mutations() {
         "policy",
         "query_body",
         "sigv4",
+        "trail",
         "ttlv",
         "xks_request",
     ];

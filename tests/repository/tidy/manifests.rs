@@ -66,7 +66,9 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "fuzz/properties",
         &[
             "appliance",
+            "trail",
             "iam",
+            "events",
             "xks",
             "aws-wire",
             "client",
