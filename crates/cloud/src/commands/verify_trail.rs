@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use casemate_aws_wire::{Timestamp, validate};
-use casemate_database::Database;
 use casemate_trail::{ChainReport, PublicKeys, Selection, TrailConfig};
 use tokio::runtime::Runtime;
 
@@ -75,22 +74,21 @@ fn print(report: &ChainReport) {
 
 impl VerifyTrail {
     /// The keys and, for the installation's own trail, the digests that it has written last.
-    fn references(&self, runtime: &Runtime) -> Result<(PublicKeys, BTreeMap<String, String>)> {
+    fn references(&self) -> Result<(PublicKeys, BTreeMap<String, String>)> {
         if let Some(file) = &self.public_keys {
             let text = casemate_keyfile::read_text(file).exit(Exit::Configuration)?;
             let keys =
                 PublicKeys::parse(&text).context(file.display()).exit(Exit::Configuration)?;
             return Ok((keys, BTreeMap::new()));
         }
-        let config = Backend::load_config(&self.config.path);
-        let config = config.context("without --public-keys, the installation is needed");
-        let url = config.and_then(|it| it.prepare_database_url()).exit(Exit::Configuration)?;
+        let backend = Backend::open(&self.config.path);
+        let Backend { database, runtime, .. } =
+            &backend.context("without --public-keys, the installation is needed")?;
         runtime.block_on(async {
-            let database = Database::open(&url).await?;
             database.migrate(&casemate_trail::SCHEMA).await?;
-            let mut newest = casemate_trail::newest_digests(&database).await?;
+            let mut newest = casemate_trail::newest_digests(database).await?;
             newest.retain(|_, _| self.from.is_none());
-            Ok((PublicKeys::load(&database).await?, newest))
+            Ok((PublicKeys::load(database).await?, newest))
         })
     }
 
@@ -101,8 +99,7 @@ impl VerifyTrail {
             None => configured.ok_or("name the trail with --from").exit(Exit::Configuration)?,
         };
         trail.check(None).exit(Exit::Configuration)?;
-        let runtime = Runtime::new()?;
-        let (keys, expected) = self.references(&runtime)?;
+        let ((keys, expected), runtime) = (self.references()?, Runtime::new()?);
         let selection =
             Selection { account: self.account_id, since: self.since, until: self.until, expected };
         let (mut digests, mut faults) = (0, 0);
