@@ -35,7 +35,8 @@ def test_a_killed_front_end_leaves_an_event_for_exactly_the_changes_that_exist()
 
         for kill in range(1, 4):
             writers = [threads.submit(create_users, f"{kill}-{writer}") for writer in range(4)]
-            wait_for(lambda count=len(acknowledged): len(acknowledged) > count + 10)
+            enough = len(acknowledged) + 10
+            wait_for(lambda enough=enough: len(acknowledged) > enough)
             cloud.front_end.kill()
             for writer in writers:
                 writer.result()

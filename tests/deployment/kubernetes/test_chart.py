@@ -13,7 +13,7 @@ def render(settings, **options):
 
 
 def test_an_upgrade_that_reuses_the_values_of_the_first_chart_changes_no_behavior():
-    newer = ["assignedIds", "backup", "oidcIssuers", "oidcSecret", "databaseCaSecret", "serviceAccount", "recovery.from", "hsms.securityGroups", "frontEnd.logFormat", "frontEnd.podAnnotations"]
+    newer = ["assignedIds", "backup", "oidcIssuers", "oidcSecret", "databaseCaSecret", "serviceAccount", "trail", "recovery.from", "hsms.securityGroups", "frontEnd.logFormat", "frontEnd.podAnnotations"]
     rendered = render(",".join(f"{key}=null" for key in newer)).stdout
     assert rendered == render("frontEnd.replicas=2").stdout
     assert "runAsUser: 65532" in rendered and "security_groups" not in rendered and "[backup]" not in rendered
@@ -25,11 +25,20 @@ def test_issuers_become_tables_of_the_configuration():
     assert config["oidc_issuers"] == [{"url": "https://a.test", "console": {"name": "A"}}, {"url": "https://b.test"}]
 
 
+def test_the_trail_is_reached_as_the_backup_store_is() -> None:
+    backup = "backup.url=s3://a/site,backup.endpoint=https://s3.test,backup.credentialsSecret=keys,backup.caSecret=ca,backup.retentionDays=9"
+    documents = yaml.safe_load_all(render(f"{backup},trail.url=s3://b/site").stdout)
+    (config,) = (tomllib.loads(it["data"]["cloud.toml"]) for it in documents if it["kind"] == "ConfigMap")
+    assert config["backup"].pop("retention_days") == 9 and len(config["backup"]) == 4
+    assert config["trail"] == config["backup"] | {"url": "s3://b/site"}
+
+
 @pytest.mark.parametrize(
     ("settings", "message"),
     [
         ("assignedIds=yes", "auto, true or false"),
         ("backup.url=s3://bucket/prefix", "backup.credentialsSecret or backup.instanceCredentials"),
+        ("trail.url=s3://bucket/prefix", "backup.credentialsSecret or backup.instanceCredentials"),
         ("recovery.from=s3://bucket/prefix,recovery.backup=file", "exclude each other"),
     ],
 )
