@@ -222,6 +222,9 @@ impl Installation {
             RestoreOutcome::WaitsForCustomer => {
                 progress(&format!("{id} waits for its customer's key"));
             }
+            RestoreOutcome::WaitsForPool => {
+                return Err(invalid(format!("{id} is attested, and the driver is not `pool`")));
+            }
             RestoreOutcome::Failed(cause) => return Err(invalid(format!("{id}: {cause}"))),
         }
         Ok(())

@@ -15,6 +15,7 @@ use super::{LEASE, LEASE_TERM, TICK, tenant};
 use crate::deployment::claim_addresses;
 use crate::deployment::monitor::Monitor;
 use crate::deployment::plan::Recipient;
+use crate::deployment::reason::Reason;
 use crate::deployment::record::Deployment;
 use crate::deployment::report::{Condition, Overall, Report};
 use crate::files;
@@ -36,6 +37,8 @@ pub enum RestoreOutcome {
     Restored,
     /// Only its customer can unlock the backup. `DescribeClusters` tells them how.
     WaitsForCustomer,
+    /// It is attested, and this driver has no host on which its customer could unlock the backup.
+    WaitsForPool,
     /// Why it is not restored. Maintenance keeps trying.
     Failed(String),
 }
@@ -265,6 +268,9 @@ impl Installation {
                 && report.problem.is_none() =>
             {
                 Some(RestoreOutcome::Restored)
+            }
+            _ if report.blocked.contains(&Reason::NeedsAttestedHosts) => {
+                Some(RestoreOutcome::WaitsForPool)
             }
             _ if report.lacks_capacity() => None,
             Some(_) => Some(RestoreOutcome::WaitsForCustomer),

@@ -267,8 +267,12 @@ fn restore_clusters(
                 println!("{cluster} waits for its customer's recovery key.");
                 shortfall.waiting.push(cluster);
             }
+            RestoreOutcome::WaitsForPool => {
+                println!("{cluster} waits for its customer, and for a pool with attested hosts.");
+                shortfall.waiting.push(cluster);
+            }
             RestoreOutcome::Failed(cause) => {
-                println!("{cluster} is not restored: {cause}.");
+                println!("{cluster} is not restored: {}.", cause.trim_end_matches('.'));
                 shortfall.lost += usize::from(was_active(&cluster));
             }
         }
