@@ -69,6 +69,11 @@ def test_only_listed_hosts_serve_and_the_first_list_precedes_the_key():
         cluster.add_hsm("a")
         assert cluster.addresses() == [listed.address]
         assert "capacity" in cluster.add_hsm("a", check=False).stderr
+        report = cloud.report()
+        assert [(report[it.address]["state"], report[it.address]["fault"]) for it in (stranger, changed)] == [("free", None)] * 2
+        assert "endorsement key" in report[stranger.address]["declined"] and report[listed.address]["declined"] is None
+        (row,) = (line for line in cloud.command("pool", "list").stdout.splitlines() if line.startswith(f"{changed.address} "))
+        assert '(declined the accept list "production", number 1: ' in row and f"PCR 4 is {pcr(2)[:8]}" in row
         assert "accept-list set" in cluster.submit(cluster.list, check=False).stderr
         with refused("CloudHsmInvalidRequestException", "came with the accept list"):
             account.hsm.initialize_cluster(ClusterId=cluster.id, SignedCert=other.sign(cluster.csr()), TrustAnchor=other.ca.read_text())
@@ -83,10 +88,11 @@ def test_only_listed_hosts_serve_and_the_first_list_precedes_the_key():
         page = console(cluster)
         assert f"verify-hsm --address {listed.address}:2223" in page
         cluster.initialize()
+        assert "--cluster-key-sha256 KEY" in console(cluster)
         cluster.activate()
         cluster.wait("ACTIVE", 1)
         page = wait_for(lambda: pcr(1) in (page := console(cluster)) and page)
-        assert "measured-tpm, image 1" in page and "Attested" in page
+        assert "measured-tpm, image 1" in page and "Attested" in page and "--cluster-key-sha256 KEY" in page
 
 
 @pytest.mark.slow

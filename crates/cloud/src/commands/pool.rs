@@ -109,5 +109,8 @@ fn row(host: &HostReport) -> String {
     let [version, daemon] = [version, daemon].map(|it| it.as_deref().unwrap_or("-"));
     let fault = fault.as_ref().map(|fault| format!(" ({fault})")).unwrap_or_default();
     let draining = if *drained && host.daemon.is_some() { " (draining)" } else { "" };
-    format!("{address:15} {zone} {kind:8} {state:8} {version:7} {daemon}{draining}{fault}")
+    let declined = host.declined.as_ref().map(|it| format!(" (declined {it})")).unwrap_or_default();
+    format!(
+        "{address:15} {zone} {kind:8} {state:8} {version:7} {daemon}{draining}{fault}{declined}"
+    )
 }

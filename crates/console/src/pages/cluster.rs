@@ -190,7 +190,9 @@ impl Page<'_> {
             !hsm.state.is("CREATE_IN_PROGRESS") && !hsm.state.is("DELETE_IN_PROGRESS")
         });
         let addresses: Vec<_> = serving.map(|hsm| hsm.eni_ip.as_str()).collect();
-        format!("casemate configure --hsm-ca-cert customerCA.crt -a {}", addresses.join(" "))
+        // The provider serves this page, so the key must come from the customer's own verification.
+        let key = if self.is_attested() { " --cluster-key-sha256 KEY" } else { "" };
+        format!("casemate configure --hsm-ca-cert customerCA.crt{key} -a {}", addresses.join(" "))
     }
 }
 

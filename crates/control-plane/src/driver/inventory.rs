@@ -95,6 +95,9 @@ pub struct HostReport {
     pub version: Option<String>,
     /// What the operator should fix.
     pub fault: Option<String>,
+    /// Which accept list a host in standby has last declined, and why. It may suit other clusters.
+    #[serde(default)]
+    pub declined: Option<String>,
     /// Whether the operator wants it empty.
     #[serde(default)]
     pub drained: bool,

@@ -95,11 +95,12 @@ impl Inventory for PoolDriver {
             let host = answer.as_ref().ok();
             let daemon = host.and_then(|it| Some(it.claim.as_ref()?.name.clone()));
             let fault = match answer {
-                Ok(host) if host.failure.is_empty() => {
+                Ok(host) if host.failure.is_empty() || daemon.is_none() => {
                     self.objection(entry, host).map(str::to_owned)
                 }
                 Ok(Host { failure: cause, .. }) | Err(cause) => Some(cause.clone()),
             };
+            let declined = host.filter(|_| daemon.is_none()).map(|it| it.failure.clone());
             let drained = allocated.contains_key(&drains::owner(address));
             let holders = allocated.values().filter(|it| **it == address).count();
             let state = match &daemon {
@@ -120,6 +121,7 @@ impl Inventory for PoolDriver {
                 daemon,
                 version,
                 fault,
+                declined: declined.filter(|it| !it.is_empty()),
                 drained,
                 set_aside: false,
             }

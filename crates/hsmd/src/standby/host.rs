@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use casemate_evidence::SignedList;
 use casemate_hsm::Attester;
 use casemate_protocol::Error;
 use casemate_protocol::messages::host::{self, Claim, Operation, Request, UNIDENTIFIED};
@@ -39,6 +40,8 @@ struct State {
     /// `None` in standby.
     record: Option<Record>,
     daemon: Daemon,
+    /// Why the accept list of the latest check does not cover this host; empty if it does.
+    declined: String,
 }
 
 pub(super) struct Host {
@@ -64,7 +67,11 @@ impl Host {
             Ok(record) => record,
             Err(error) => Some(unidentified(&format!("the claim cannot be read: {error}"))),
         };
-        let state = Mutex::new(State { record: record.clone(), daemon: Daemon::NotStarted });
+        let state = Mutex::new(State {
+            record: record.clone(),
+            daemon: Daemon::NotStarted,
+            declined: String::new(),
+        });
         let host = Self { directory: directory.to_owned(), policy, attester, events, state };
         match record {
             None => tracing::info!("in standby: waiting for a claim"),
@@ -116,15 +123,23 @@ impl Host {
     }
 
     /// Checks a claim for a free host. The members or the customer decide again, so this only spares a failed attempt.
-    fn check_new(&self, claim: &Claim) -> Result<(), Error> {
+    fn check_new(&self, state: &mut State, claim: &Claim) -> Result<(), Error> {
         policy::check(self.policy, claim)?;
         let Some(custody) = &claim.custody else { return Ok(()) };
         let attester = self.attester.as_deref().ok_or(Error::HostNotAccepted)?;
         if custody.accept_list.is_empty() {
             return Ok(());
         }
+        state.declined.clear();
         casemate_hsm::check_host(attester, &custody.accept_list).map_err(|cause| {
             tracing::info!(cluster = claim.cluster, %cause, "declined a claim");
+            state.declined = match SignedList::decode(&custody.accept_list) {
+                Ok(signed) => {
+                    let list = signed.unverified();
+                    format!("the accept list {:?}, number {}: {cause}", list.name(), list.number())
+                }
+                Err(_) => format!("an accept list: {cause}"),
+            };
             cause.into()
         })
     }
@@ -133,7 +148,7 @@ impl Host {
         // A member that a newer list has dropped must still start.
         match state.record {
             Some(_) => policy::check(self.policy, &claim)?,
-            None => self.check_new(&claim)?,
+            None => self.check_new(state, &claim)?,
         }
         match (&state.record, state.daemon) {
             (Some(held), _) if !policy::is_repeated(&held.claim, &claim) => Err(Error::HostClaimed),
@@ -154,7 +169,7 @@ impl Host {
             claim: state.record.as_ref().map(|record| record.claim.clone()),
             running: state.daemon != Daemon::NotStarted,
             has_keys: std::fs::exists(self.directory.join("module.sealed")).unwrap_or(true),
-            failure: state.record.as_ref().map(|it| it.failure.clone()).unwrap_or_default(),
+            failure: state.record.as_ref().map_or(&state.declined, |it| &it.failure).clone(),
             attested: self.policy.attested,
             needs_passphrase: self.policy.needs_passphrase,
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -181,7 +196,7 @@ impl Gate for Host {
                 return Some(Reply::new(Answer::Host(Box::new(self.describe(state)))));
             }
             (Some(Operation::Claim(claim)), _) => self.claim(state, *claim),
-            (Some(Operation::Check(claim)), _) => self.check_new(&claim),
+            (Some(Operation::Check(claim)), _) => self.check_new(state, &claim),
             _ if !is_ours => Err(Error::ClaimMismatch),
             (Some(Operation::Stop(_)), _) => self.mark_stopped(state, String::new()),
             (None, Some(provider::Operation::Zeroize(_))) => return None,
