@@ -16,6 +16,7 @@ mod appliance;
 mod aws;
 mod backup;
 mod client;
+mod custody_report;
 mod evidence;
 mod fixture;
 mod import;
@@ -34,6 +35,7 @@ pub use aws::{cbor_body, json_body, policy, query_body, sigv4};
 pub use backup::backup;
 pub use casemate_fuzz_calls::abi_calls;
 pub use client::{chain, configuration, reply};
+pub use custody_report::custody_report;
 pub use evidence::{accept_list, boot_log, evidence};
 pub use import::{certificate, import};
 pub use kmip::ttlv;
@@ -57,6 +59,7 @@ pub const TARGETS: [Target; 26] = [
     ("certificate", certificate),
     ("chain", chain),
     ("configuration", configuration),
+    ("custody_report", custody_report),
     ("evidence", evidence),
     ("frame", frame),
     ("import", import),

@@ -63,6 +63,7 @@ targets!(
     certificate,
     chain,
     configuration,
+    custody_report,
     evidence,
     frame,
     import,
@@ -103,6 +104,7 @@ fn parsers_withstand_seeded_mutations() {
     let names = [
         "accept_list",
         "boot_log",
+        "custody_report",
         "evidence",
         "cbor_body",
         "json_body",
