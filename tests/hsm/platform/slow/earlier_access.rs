@@ -10,7 +10,7 @@ use casemate_protocol::canonical::{Reader, Writer};
 use casemate_protocol::identity::{ClusterId, HsmId};
 use casemate_tests::{Build, until};
 
-use super::{Running, cluster_key_sha256, create};
+use super::{Running, cluster_key_sha256, create, initialize};
 use crate::site::{Machine, Site, verify_hsm};
 
 const DOMAIN: &str = "casemate/module-secrets/v1";
@@ -26,26 +26,34 @@ fn keys_known_earlier(machine: &Machine) -> [Secret; 2] {
     [platform.sealing_key(DOMAIN), platform.cluster_sealing_key(OWN_CLUSTER).unwrap()]
 }
 
-/// Whether the key decrypts a file whose header names this cluster.
-fn opens(machine: &Machine, file: &str, cluster: ClusterId, key: &Secret) -> bool {
-    let bytes = fs::read(machine.directory.join("data").join(file)).unwrap();
+/// Decrypts `module.sealed`, whose header must name this cluster, or none.
+fn unseal(machine: &Machine, header: Option<ClusterId>, key: &Secret) -> Option<Secret> {
+    let bytes = fs::read(machine.directory.join("data/module.sealed")).unwrap();
     let mut reader = Reader::new(&bytes, DOMAIN).unwrap();
-    assert_eq!((reader.u8(), reader.fixed()), (Ok(3), Ok(*cluster.as_bytes())));
-    aes::open_gcm_once(key.expose(), DOMAIN.as_bytes(), reader.bytes().unwrap()).is_ok()
+    match header {
+        Some(it) => assert_eq!((reader.u8(), reader.fixed()), (Ok(3), Ok(*it.as_bytes()))),
+        None => assert_eq!(reader.u8(), Ok(2)),
+    }
+    aes::open_gcm_once(key.expose(), DOMAIN.as_bytes(), reader.bytes().unwrap()).ok()
 }
 
-/// Leaves only this file in the data directory.
-fn plant(machine: &Machine, file: &str, header: Option<ClusterId>, key: &Secret, keys: &Secret) {
+fn seal(header: Option<ClusterId>, key: &Secret, keys: &Secret) -> Vec<u8> {
     let (mut writer, mut sealed) = (Writer::new(DOMAIN), Vec::new());
     aes::seal_gcm_once(key.expose(), DOMAIN.as_bytes(), keys.expose(), &mut sealed).unwrap();
     match header {
         Some(cluster) => writer.u8(3).fixed(cluster.as_bytes()),
         None => writer.u8(2),
     };
-    let (content, data) = (writer.bytes(&sealed).finish(), machine.directory.join("data"));
+    let content = writer.bytes(&sealed).finish();
+    [&content[..], &sha256(&[&content])].concat()
+}
+
+/// Leaves only this file in the data directory.
+fn plant(machine: &Machine, file: &str, header: Option<ClusterId>, key: &Secret, keys: &Secret) {
+    let data = machine.directory.join("data");
     drop(fs::remove_dir_all(&data));
     fs::create_dir(&data).unwrap();
-    fs::write(data.join(file), [&content[..], &sha256(&[&content])].concat()).unwrap();
+    fs::write(data.join(file), seal(header, key, keys)).unwrap();
 }
 
 #[test]
@@ -71,8 +79,8 @@ fn no_earlier_key_opens_the_secrets_of_a_first_joined_or_restored_hsm() {
     for (machine, earlier) in machines.iter_mut().zip(earlier) {
         machine.boot(1);
         let actual = platform(machine).cluster_sealing_key(cluster).unwrap();
-        assert!(opens(machine, "module.sealed", cluster, &actual));
-        assert!(!earlier.iter().any(|key| opens(machine, "module.sealed", cluster, key)));
+        assert!(unseal(machine, Some(cluster), &actual).is_some());
+        assert!(earlier.iter().all(|key| unseal(machine, Some(cluster), key).is_none()));
     }
 }
 
@@ -128,4 +136,37 @@ fn a_first_hsm_that_read_its_keys_from_the_disk_is_not_verified() {
         first.address(2223)
     ));
     site.expect_failure(&verify_hsm(&first, "list-1.pem"), "restarted");
+}
+
+/// Release 0.4 reads only the form that names no cluster. Activation replaces the file, and a
+/// rotated masking key is kept in the replicated state instead.
+#[test]
+fn secrets_that_name_no_cluster_keep_that_form_when_they_are_rewritten() {
+    let site = Site::new();
+    let mut first = site.idle_machine(1, 1);
+    site.sign_list(1, &[&first]);
+    drop(initialize(&site, &first, |it| Running::on_tpm(Build::Plain, &first, it)));
+    let cluster = ClusterId::of_digest(&cluster_key_sha256(&site));
+    let [unbound, _] = keys_known_earlier(&first);
+    let bound = platform(&first).cluster_sealing_key(cluster).unwrap();
+    let created = unseal(&first, Some(cluster), &bound).unwrap();
+    let file = first.directory.join("data/module.sealed");
+    fs::write(&file, seal(None, &unbound, &created)).unwrap();
+
+    first.start_with("");
+    until("the restart", || (first.log().matches("ready listen").count() == 2).then_some(()));
+    site.activate();
+    assert_ne!(unseal(&first, None, &unbound).unwrap().expose(), created.expose());
+
+    let activated = fs::read(&file).unwrap();
+    site.casemate("cluster rotate-masking-key");
+    until("the rotation", || first.log().contains("rotating the masking key").then_some(()));
+    site.casemate("user create --username later --role crypto-user --password letmein-later");
+    assert_eq!(fs::read(&file).unwrap(), activated);
+
+    first.boot(1);
+    first.start_with("");
+    site.user(&first);
+    assert!(site.casemate("user list").contains("later"));
+    assert!(first.log().contains("the sealing key does not depend on the cluster"));
 }

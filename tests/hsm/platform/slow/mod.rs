@@ -60,6 +60,16 @@ impl Drop for Running {
 /// Creates, verifies and activates a cluster under `list-1.pem`. Returns its first daemon, and the settings with which
 /// others join.
 fn create(site: &Site, first: &Machine, start: impl FnOnce(&str) -> Running) -> (Running, String) {
+    let daemon = initialize(site, first, start);
+    site.activate();
+
+    let key = cluster_key_sha256(site).map(|byte| format!("{byte:02x}")).concat();
+    let peer = first.address(2224);
+    (daemon, format!("[join]\naddresses = ['{peer}']\n[custody]\ncluster_key_sha256 = '{key}'"))
+}
+
+/// The steps of [`create`] before the activation.
+fn initialize(site: &Site, first: &Machine, start: impl FnOnce(&str) -> Running) -> Running {
     let [anchor, list] = ["ca.crt", "list-1.pem"].map(|name| site.path(name));
     let daemon =
         start(&format!("[create]\n[custody]\ntrust_anchor = {anchor:?}\naccept_list = {list:?}"));
@@ -69,11 +79,7 @@ fn create(site: &Site, first: &Machine, start: impl FnOnce(&str) -> Running) -> 
     site.casemate(&verify_hsm(first, "list-1.pem"));
     let hsm = Admin::connect(Config::uninitialized(&address));
     hsm.initialize(&site.certify(&[first]), &site.customer.pem()).unwrap();
-    site.activate();
-
-    let key = cluster_key_sha256(site).map(|byte| format!("{byte:02x}")).concat();
-    let peer = first.address(2224);
-    (daemon, format!("[join]\naddresses = ['{peer}']\n[custody]\ncluster_key_sha256 = '{key}'"))
+    daemon
 }
 
 fn cluster_key_sha256(site: &Site) -> [u8; 32] {
