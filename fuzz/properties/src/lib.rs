@@ -49,7 +49,7 @@ pub use xks::xks_request;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
-pub const TARGETS: [Target; 26] = [
+pub const TARGETS: [Target; 27] = [
     ("abi_calls", abi_calls),
     ("accept_list", accept_list),
     ("appliance", appliance),

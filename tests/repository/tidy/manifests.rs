@@ -71,6 +71,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "events",
             "xks",
             "aws-wire",
+            "sdk",
             "client",
             "cluster",
             "fuzz-calls",
