@@ -6,6 +6,7 @@ import math
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
+from event_rules import with_events_as_writes, writes_without_events
 from history import METADATA, SERVICE, Finished, History, HostDown, HostUp, Problem, Recovery, Sample, Verification, Write
 from surviving_copies import Copies, holds, restore_points
 
@@ -68,6 +69,14 @@ def acknowledged_writes_hold(history: History) -> Iterator[Finding]:
             yield Finding(loss.verification.time, "lost write", f"{write.kind} {write.subject} (write {write.id}): {seen}; {loss.objection}")
 
 
+def acknowledged_changes_have_events(history: History) -> Iterator[Finding]:
+    for loss in losses(with_events_as_writes(history)):
+        if loss.objection:
+            yield Finding(loss.verification.time, "lost event", f"{loss.write.kind} (request {loss.write.subject}): {loss.objection}")
+    for write, audit in writes_without_events(history):
+        yield Finding(audit.time, "lost event", f"{write.kind} {write.subject} (write {write.id}) holds, but has no event")
+
+
 def clean_status_meets_the_recovery_point(history: History) -> Iterator[Finding]:
     """A stream whose chains have no intact point from after a write cannot have that write."""
     points = restore_points(history)
@@ -122,6 +131,7 @@ def the_run_ends_in_order(history: History) -> Iterator[Finding]:
 
 CHECKS: list[Callable[[History], Iterator[Finding]]] = [
     acknowledged_writes_hold,
+    acknowledged_changes_have_events,
     clean_status_meets_the_recovery_point,
     clean_status_survives_a_zone,
     the_run_ends_in_order,

@@ -93,6 +93,24 @@ class Verification(Event):
 
 
 @dataclass(frozen=True)
+class Change(Event):
+    """An acknowledged call of the customer that is not a read. It must have an event."""
+
+    acknowledged: float
+    operation: str
+    request_id: str
+
+
+@dataclass(frozen=True)
+class Audit(Event):
+    """The account's event history was searched for every change that was acknowledged before `time`."""
+
+    ended: float
+    # The request ids that it lacks.
+    missing: list[str]
+
+
+@dataclass(frozen=True)
 class Recovery(Event):
     """A stream returned from a copy, which is said to have every write before `copy_time`."""
 

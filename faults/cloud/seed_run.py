@@ -17,6 +17,7 @@ import boto3
 import conftest  # noqa: F401 (clears the AWS clients' environment)
 import schedule
 from api_load import ApiLoad
+from auditor import Auditor
 from customer import Customer
 from healing import Healer
 from history import Fault, Finished, Problem, Recorder, Round, Started
@@ -48,7 +49,7 @@ class Run:
     def __init__(self, options: Options, bed: Testbed, version: str) -> None:
         self.options, self.bed, self.recorder = options, bed, bed.recorder
         self.customer, self.ledger = Customer(bed, schedule.first_zones(options.seed)), Ledger(bed.recorder)
-        self.observer = Observer(bed, self.customer)
+        self.observer, self.auditor = Observer(bed, self.customer), Auditor(self.customer)
         self.healer = Healer(bed, self.customer, self.observer, follows_manual=version == "0.4.0")
         self.tokens = bed.enter_context(contextlib.closing(TokenLoad(self.customer, self.ledger, options.directory / "application.log")))
         self.round_times: list[float] = []
@@ -84,6 +85,7 @@ class Run:
         if self.bed.newest_key_is_in_use:
             self.bed.needed_keys = 1
         self.ledger.verify()
+        self.auditor.audit()
 
     def inject(self, faults: list[Planned]) -> None:
         self.round_times.append(time.time())

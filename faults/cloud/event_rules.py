@@ -1,0 +1,28 @@
+"""Judges whether changes have their events. Like the checker, it reads only the history."""
+
+from collections.abc import Iterator
+
+from history import METADATA, Audit, Change, Event, History, Verification, Write
+from surviving_copies import holds
+
+# The probes of other writes also pass if their subject was lost with them.
+PROVEN_BY_THEIR_PROBE = ("CreateKey", "DisableKey", "CancelKeyDeletion")
+
+
+def with_events_as_writes(history: History) -> History:
+    """An event is a write to the database, so a recovery excuses its loss on the same terms."""
+    ids = {it.request_id: id for id, it in enumerate(history.of(Change))}
+    events: list[Event] = [it for kind, all_of_kind in history.by_kind.items() if kind not in (Write, Verification) for it in all_of_kind]
+    events += [Write(it.time, it.acknowledged, ids[it.request_id], it.operation, it.request_id, [METADATA]) for it in history.of(Change)]
+    events += [Verification(it.time, it.ended, {str(ids[request]): "no event" for request in it.missing}, []) for it in history.of(Audit)]
+    return History(events)
+
+
+def writes_without_events(history: History) -> Iterator[tuple[Write, Audit]]:
+    """Nothing excuses these: the change exists, and its event does not. An audit follows each verification."""
+    audits = [(verification, audit, set(audit.missing)) for verification, audit in zip(history.of(Verification), history.of(Audit), strict=False)]
+    for write in (it for it in history.of(Write) if it.kind in PROVEN_BY_THEIR_PROBE):
+        for verification, audit, missing in audits:
+            if write.acknowledged < verification.time and holds(write, verification) and write.request_id in missing:
+                yield write, audit
+                break
