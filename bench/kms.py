@@ -23,6 +23,7 @@ from tenant import REGION, Account
 CONNECTIONS = 64
 CONTEXT = {"EncryptionContext": {"purpose": "benchmark"}}
 PLAINTEXT = base64.b64encode(bytes(32)).decode()
+TRAIL_TARGET = 0.95
 VAULT = "Vault transit encrypt"
 
 
@@ -173,7 +174,9 @@ def trail_ratio(quotas: dict[str, int], rounds: int, seconds: int) -> float:
             load.measure(seconds)
             # The last segment's work must not slow down the other installation's round.
             time.sleep(4)
-        signed.command("verify-trail")
+        wait_for(lambda: signed.command("verify-trail", check=False).returncode == 0, lambda: signed.command("verify-trail", check=False))
+    for name, load in [("without", without), ("with", with_trail)]:
+        print(f"{name} the trail:", "; ".join(f"{it['rate']:,.0f} requests/s at {it['cpu']:.0f} µs of CPU" for it in load.samples), file=sys.stderr)
     return with_trail["rate"] / without["rate"]
 
 
@@ -190,7 +193,7 @@ def report(loads: dict[str, Load], mebibytes: float, idle: float, trail: float) 
         ("Encrypt's CPU at most 1/7 of Vault's", f"{cost:.3f}", cost <= 1 / 7),
         ("idle CPU at most 10 ms per second", f"{idle:.1f} ms", idle <= 10),
         ("rate with many keys at least 0.7 of that with one", f"{rate:.2f}", rate >= 0.7),
-        ("Encrypt's rate with the trail at least 0.95 of that without", f"{trail:.2f}", trail >= 0.95),
+        (f"Encrypt's rate with the trail at least {TRAIL_TARGET} of that without", f"{trail:.2f}", trail >= TRAIL_TARGET),
         ("front end's peak memory under 500 MiB", f"{mebibytes:.0f} MiB", mebibytes < 500),
     ]
     print("\n| target | measured | met |\n| --- | ---: | --- |")
@@ -203,10 +206,16 @@ def main() -> int:
     parser = argparse.ArgumentParser("bench/kms", description=__doc__)
     parser.add_argument("--keys", type=int, default=100_000, help="the number of keys to create")
     parser.add_argument("--quick", action="store_true", help="one round with 300 keys, which is not judged")
+    parser.add_argument("--trail", action="store_true", help="measure only what the trail costs Encrypt")
     options = parser.parse_args()
     keys, rounds = (300, 1) if options.quick else (options.keys, 3)
     # The rate limiter runs, but is never reached.
     quotas = {"keys": keys + 1000, "requests_per_second": 10_000_000, "writes_per_second": 0}
+    with contextlib.redirect_stdout(sys.stderr):
+        trail = trail_ratio(quotas, rounds, seconds=3 if options.quick else 15)
+    if options.trail:
+        print(f"Encrypt's rate with the trail is {trail:.3f} of that without. The target is {TRAIL_TARGET}.")
+        return 0 if trail >= TRAIL_TARGET or options.quick else 1
     with (
         contextlib.redirect_stdout(sys.stderr),
         Cloud(hsms={"service_hsms": 3}, kms=quotas) as cloud,
@@ -218,8 +227,6 @@ def main() -> int:
         for load in [*loads.values()] * rounds:
             load.measure(seconds=3)
         mebibytes = peak_mib(cloud.front_end.process.pid)
-    with contextlib.redirect_stdout(sys.stderr):
-        trail = trail_ratio(quotas, rounds, seconds=3 if options.quick else 15)
     met = report(loads, mebibytes, idle, trail)
     return 0 if met or options.quick else 1
 
