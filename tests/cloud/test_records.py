@@ -131,3 +131,28 @@ def test_a_merge_leaves_out_a_forged_record_that_reached_the_backups():
         assert_decrypts(kms, blob)
         with refused("NotFoundException"):
             kms.describe_key(KeyId=forged)
+
+
+@pytest.mark.slow
+def test_a_guard_does_not_disappear_with_its_record():
+    with Cloud() as cloud:
+        account, suspended = cloud.create_account(), cloud.create_account()
+        iam, anything = account.iam, {"Action": "kms:*", "Resource": "*"}
+        direct, member = account.create_user("direct", anything), account.create_user("member", anything)
+        deny = iam.create_policy(PolicyName="deny", PolicyDocument=policy(anything | {"Effect": "Deny"}))["Policy"]["Arn"]
+        iam.attach_user_policy(UserName="direct", PolicyArn=deny)
+        group = iam.create_group(GroupName="denied")["Group"]["GroupId"]
+        iam.put_group_policy(GroupName="denied", PolicyName="deny", PolicyDocument=policy(anything | {"Effect": "Deny"}))
+        iam.add_user_to_group(GroupName="denied", UserName="member")
+        cloud.command("account", "suspend", "--account-id", suspended.id)
+        query(cloud, "UPDATE iam_entities SET scope = 'elsewhere' WHERE id LIKE '%/policy/deny'")
+        query(cloud, "DELETE FROM iam_entities WHERE id LIKE '%/group/denied'")
+        query(cloud, "UPDATE accounts SET scope = 'elsewhere' WHERE id = :id", id=suspended.id)
+        restart(cloud)
+
+        for caller, name in (direct, deny), (member, group), (suspended, suspended.id):
+            with refused(INTERNAL, name):
+                caller.kms.list_keys()
+        assert {it["requestParameters"]["id"] for it in cloud.events() if it["eventName"] == "RefuseRecord"} == {deny, group, suspended.id}
+        iam.detach_user_policy(UserName="direct", PolicyArn=deny)
+        assert direct.kms.list_keys()

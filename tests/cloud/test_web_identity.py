@@ -52,6 +52,7 @@ def cloud(server, directory):
     issuers = {name: {} for name in ["main", "rotating", *BROKEN]} | {
         "people": {"console": console | {"redirect_url": f"{cloud.front_end.url}/console/sign-in/callback"}},
         "shared": {"shared": True},
+        "mfa": {"trust_mfa": True, "mfa_acr_values": ["gold"]},
         "slash/": {"keys_url": server.url("main/keys")},
         "file": {"keys_file": str(directory / "keys.json")},
         "private": {"keys_url": server.url("private/private-keys"), "bearer_token_file": str(directory / "bearer")},
@@ -218,6 +219,36 @@ def test_a_claim_that_the_issuer_has_not_verified_is_absent(server, sts, trust, 
     for verified, expected in [(True, "OK"), ("true", "OK"), (None, "OK"), (False, "AccessDenied"), ("false", "AccessDenied")]:
         claims = {claim: "mine", claim.upper(): "mine", f"{claim}_verified": verified}
         assert outcome(sts, role, server.token("main", claims)) == expected, verified
+
+
+def test_a_session_has_mfa_only_if_a_trusted_issuer_says_so(account, server, sts, trust):
+    present, recent = when("Bool", "aws:MultiFactorAuthPresent", True), when("NumericLessThan", "aws:MultiFactorAuthAge", 3600)
+    document = policy({"Principal": {"AWS": account.id}, "Action": "sts:AssumeRole"})
+    chained = account.iam.create_role(RoleName="chained-mfa", AssumeRolePolicyDocument=document)["Role"]["Arn"]
+    roles = {issuer: (trust(issuer), trust(issuer, present)) for issuer in ("mfa", "main")}
+    for role in chained, roles["mfa"][0], roles["main"][0]:
+        guarded = [{"Action": "kms:ListKeys", "Resource": "*"} | present, {"Action": "kms:ListAliases", "Resource": "*"} | recent]
+        permit(account, role, {"Action": "sts:AssumeRole", "Resource": "*"}, *guarded)
+
+    def succeeds(call):
+        with suppress(ClientError):
+            return bool(call())
+        return False
+
+    now = int(time.time())
+    for issuer, claims, expected in [
+        ("mfa", {"amr": ["pwd", "mfa"], "auth_time": now - 60}, [True, True]),
+        ("mfa", {"amr": ["mfa"], "auth_time": now - 7200}, [True, False]),
+        ("mfa", {"acr": "gold"}, [True, False]),
+        ("mfa", {"amr": ["pwd"], "acr": "silver", "AMR": ["mfa"], "auth_time": now}, [False, False]),
+        ("main", {"amr": ["mfa"], "acr": "gold", "auth_time": now}, [False, False]),
+    ]:
+        token, (role, demanding) = server.token(issuer, claims), roles[issuer]
+        assert (outcome(sts, demanding, token) == "OK") == expected[0], claims
+        first = account.using(assume(sts, role, token)["Credentials"])
+        second = account.using(first.sts.assume_role(RoleArn=chained, RoleSessionName="next")["Credentials"])
+        for session in first, second:
+            assert [succeeds(session.kms.list_keys), succeeds(session.kms.list_aliases)] == expected, claims
 
 
 def test_a_second_spelling_of_a_claim_gains_nothing(server, sts, trust):

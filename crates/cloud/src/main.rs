@@ -6,6 +6,7 @@
 mod allocator;
 mod backend;
 mod backup;
+mod closed_accounts;
 mod commands;
 mod config;
 mod error;

@@ -11,6 +11,7 @@ use casemate_oidc::Issuers;
 use casemate_trail::CloudTrail;
 
 use crate::backend::Backend;
+use crate::closed_accounts::ClosedAccounts;
 use crate::error::{Context as _, Exit, Result};
 use crate::events::Events;
 use crate::kms_clusters::KmsClusters;
@@ -47,6 +48,14 @@ pub(crate) fn start(backend: &Backend, events: &Events) -> Result<Services> {
 
     runtime.spawn(Arc::clone(&kms).maintain(backend.lease_holder()?));
     runtime.spawn(delete_expired_sessions(Arc::clone(iam)));
+    runtime.spawn(save_uses(Arc::clone(iam)));
+    let closed = ClosedAccounts {
+        database: database.clone(),
+        iam: Arc::clone(iam),
+        kms: Arc::clone(&kms),
+        installation: Arc::clone(&backend.installation),
+    };
+    runtime.spawn(closed.keep_deleting());
     if let Some(fabric) = &backend.fabric {
         runtime.spawn(Arc::clone(fabric).follow_security_groups());
     }
@@ -59,5 +68,14 @@ async fn delete_expired_sessions(iam: Arc<Iam>) {
             tracing::warn!(%error, "cannot delete expired sessions");
         }
         tokio::time::sleep(Duration::from_secs(600)).await;
+    }
+}
+
+async fn save_uses(iam: Arc<Iam>) {
+    loop {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        if let Err(error) = iam.save_uses().await {
+            tracing::warn!(%error, "cannot store when access keys and roles were last used");
+        }
     }
 }

@@ -4,6 +4,7 @@
 
 mod api;
 mod clock;
+mod closing;
 mod config;
 mod deployment;
 pub mod driver;
@@ -19,6 +20,7 @@ mod settings;
 mod site;
 
 pub use api::CloudHsm;
+pub use closing::delete_account;
 pub use config::HostingConfig;
 pub use deployment::plan::ClusterKind;
 pub use deployment::reason::Obstacle;

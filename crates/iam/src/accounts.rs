@@ -9,9 +9,8 @@ use casemate_database::Transaction;
 use serde_json::json;
 
 use crate::authentication::Iam;
-use crate::events::{Activity, remember_deleted_key};
-use crate::records::{AccessKey, Account, SESSIONS};
-use crate::sessions;
+use crate::events::Activity;
+use crate::records::{AccessKey, Account, AccountState};
 
 const PAGE: usize = 200;
 
@@ -41,6 +40,18 @@ impl Credentials {
     #[must_use]
     pub fn expose_secret(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(self.secret.expose())
+    }
+}
+
+/// Fails unless the account exists and its deletion has not begun.
+pub(crate) fn existing(id: &str, found: Option<Account>) -> Result<Account> {
+    let refuse = |what| Err(Error::new(Code::NoSuchEntity, format!("Account {id} {what}.")));
+    match found {
+        Some(Account { state: AccountState::Deleting | AccountState::Deleted, .. }) => {
+            refuse("is closed, and its waiting period is over")
+        }
+        Some(account) => Ok(account),
+        None => refuse("does not exist"),
     }
 }
 
@@ -89,43 +100,11 @@ impl Iam {
                 format!("Account {id} already exists."),
             ));
         }
-        transaction
-            .put(&Account { id: id.into(), name: name.into(), created: now_millis() })
-            .await?;
+        transaction.put(&Account::new(id, name)).await?;
         self.commit_root_key(transaction, &key, "CreateAccount").await
     }
 
-    /// Makes `credentials` the root user's only credentials, revoking its sessions too.
-    pub async fn set_root_credentials(
-        &self,
-        account: &str,
-        credentials: &Credentials,
-    ) -> Result<()> {
-        let key = self.access_key(account, account, credentials).await?;
-        let mut transaction = self.database.begin_for(account).await?;
-        if transaction.get::<Account>(account).await?.is_none() {
-            return Err(Error::new(
-                Code::NoSuchEntity,
-                format!("Account {account} does not exist."),
-            ));
-        }
-        for old in transaction.list::<AccessKey>(account).await? {
-            remember_deleted_key(&mut transaction, &old).await?;
-        }
-        transaction.delete_scope::<AccessKey>(account).await?;
-        let mut after = String::new();
-        loop {
-            let page = transaction.page::<AccessKey>(SESSIONS, &after, PAGE).await?;
-            let Some(last) = page.last() else { break };
-            after.clone_from(&last.id);
-            for session in page.iter().filter(|session| session.owner == account) {
-                sessions::delete(&mut transaction, session).await?;
-            }
-        }
-        self.commit_root_key(transaction, &key, "ResetRoot").await
-    }
-
-    async fn commit_root_key(
+    pub(crate) async fn commit_root_key(
         &self,
         mut transaction: Transaction,
         key: &AccessKey,

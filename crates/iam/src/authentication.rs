@@ -1,5 +1,7 @@
 //! From a signature to a caller. With warm caches this makes no query and derives no key.
 
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use casemate_aws_wire::sigv4::{Signature, SigningKey};
@@ -8,12 +10,14 @@ use casemate_crypto::{Secret, constant_time_eq, digest};
 use casemate_database::{Cache, Database, Evict, Record as _, Secrets, Views};
 
 use crate::call::Origin;
-use crate::caller::Caller;
+use crate::caller::{Caller, CallerKind};
 use crate::directory::Directory;
-use crate::limits::LOOKUPS_PER_SECOND;
+use crate::limits::{LAST_USE_MINUTES, LOOKUPS_PER_SECOND};
 use crate::rate::RateLimiter;
-use crate::records::{AccessKey, Account, SCHEMA};
+use crate::records::{AccessKey, Account, Entity, SCHEMA};
 use crate::sessions;
+use crate::suspensions::Suspensions;
+use crate::uses::{self, LastUse, UNKNOWN};
 
 const CREDENTIALS_CACHED: usize = 50_000;
 const ACCOUNTS_CACHED: usize = 10_000;
@@ -23,17 +27,18 @@ struct Credential {
     key: AccessKey,
     secret: Secret,
     derived: Mutex<Derived>,
+    use_noted_at: AtomicI64,
 }
 
 #[derive(Default)]
 struct Derived {
     /// By credential scope, newest first.
     signing_keys: Vec<(String, Arc<SigningKey>)>,
-    /// Valid while its directory is the cached one.
+    /// Valid while its directory and its suspensions are the cached ones.
     caller: Option<(Weak<Directory>, Arc<Caller>)>,
 }
 
-fn unrecognized() -> Error {
+pub(crate) fn unrecognized() -> Error {
     let message = "The security token included in the request is invalid.";
     Error::new(Code::UnrecognizedClientException, message)
 }
@@ -58,6 +63,15 @@ impl Credential {
         key
     }
 
+    fn is_use_due(&self, origin: &Origin<'_>) -> bool {
+        let now = origin.time.0;
+        let due = now - self.use_noted_at.load(Ordering::Relaxed) >= LAST_USE_MINUTES * 60_000;
+        if due {
+            self.use_noted_at.store(now, Ordering::Relaxed);
+        }
+        due
+    }
+
     fn check_token(&self, token: Option<&str>) -> Result<()> {
         let expected = self.key.session.as_ref().map(|session| &session.token_sha256);
         (token.map(token_sha256).as_ref() == expected).then_some(()).ok_or_else(unrecognized)
@@ -70,8 +84,11 @@ pub struct Iam {
     pub(crate) secrets: Secrets,
     credentials: Cache<Credential>,
     pub(crate) directories: Views<Directory>,
+    /// Its only scope is the empty one, which has all accounts.
+    pub(crate) suspensions: Views<Suspensions>,
     pub(crate) issuers: OnceLock<casemate_oidc::Issuers>,
     lookups: RateLimiter,
+    pub(crate) unsaved_uses: Mutex<HashMap<String, LastUse>>,
 }
 
 impl Iam {
@@ -83,6 +100,7 @@ impl Iam {
         database.migrate(&SCHEMA).await?;
         crate::events::migrate(&database).await?;
         database.migrate(&sessions::SCHEMA).await?;
+        database.migrate(&uses::SCHEMA).await?;
         database.migrate(&crate::federation::SCHEMA).await?;
         Ok(Arc::new(Self {
             credentials: Cache::new(
@@ -91,8 +109,10 @@ impl Iam {
                 &[(AccessKey::TABLE, Evict::Id)],
             ),
             directories: Views::new(&database, ACCOUNTS_CACHED),
+            suspensions: Views::new(&database, 1),
             issuers: OnceLock::new(),
             lookups: RateLimiter::new(LOOKUPS_PER_SECOND),
+            unsaved_uses: Mutex::default(),
             database,
             secrets,
         }))
@@ -110,7 +130,17 @@ impl Iam {
         let credential = self.credential(signature.access_key_id(), origin).await?;
         credential.check_token(signature.session_token())?;
         signature.verify(&credential.signing_key(signature.scope()), request, body)?;
-        self.resolve(&credential, origin).await
+        let caller = self.resolve(&credential, origin).await?;
+        if credential.is_use_due(origin) {
+            self.note_call(
+                &credential.key,
+                &caller,
+                origin,
+                signature.service(),
+                signature.region(),
+            );
+        }
+        Ok(caller)
     }
 
     /// Checks credentials that were presented as they are, as on a sign-in page.
@@ -126,7 +156,9 @@ impl Iam {
         if !constant_time_eq(credential.secret.expose(), secret.expose()) {
             return Err(unrecognized());
         }
-        self.resolve(&credential, origin).await
+        let caller = self.resolve(&credential, origin).await?;
+        self.note_call(&credential.key, &caller, origin, "signin", UNKNOWN);
+        Ok(caller)
     }
 
     /// The current state of a caller who signed in earlier. This checks no secret.
@@ -134,14 +166,35 @@ impl Iam {
         self.resolve(&*self.credential(access_key_id, origin).await?, origin).await
     }
 
+    /// A role's session uses the role. A session from `GetSessionToken` uses nothing that is tracked.
+    fn note_call(
+        &self,
+        key: &AccessKey,
+        caller: &Caller,
+        origin: &Origin<'_>,
+        service: &str,
+        region: &str,
+    ) {
+        let id = match (&key.session, caller.kind) {
+            (None, _) => &key.id,
+            (Some(_), CallerKind::AssumedRole) => &key.owner,
+            (Some(_), _) => return,
+        };
+        self.note_use(&key.account, id, origin.time.0, service, region);
+    }
+
     async fn credential(&self, id: &str, origin: &Origin<'_>) -> Result<Arc<Credential>> {
         let load = || async {
             self.lookups.admit(&origin.source_ip.to_string())?;
             let key = self.database.get::<AccessKey>(id).await?;
             let Some(key) = key.filter(|key| key.active) else { return Ok::<_, Error>(None) };
+            // Removing the account's record must not lift its suspension.
+            if self.database.get::<Account>(&key.account).await?.is_none() {
+                return Err(self.database.refuse_missing(Account::TABLE, &key.account).into());
+            }
             let context = AccessKey::secret_context(id, &key.account, &key.owner);
             let secret = self.secrets.decrypt(&context, &key.secret).await?;
-            Ok(Some(Credential { key, secret, derived: Mutex::default() }))
+            Ok(Some(Credential { key, secret, derived: Mutex::default(), use_noted_at: 0.into() }))
         };
         self.credentials.get_or_load(id, load).await?.ok_or_else(unrecognized)
     }
@@ -162,14 +215,20 @@ impl Iam {
             return Err(Error::new(Code::ExpiredTokenException, message));
         }
         let directory = self.directories.get(&credential.key.account).await?;
-        let mut derived = credential.derived();
-        if let Some((source, caller)) = &derived.caller
+        let suspensions = self.suspensions.get("").await?;
+        if let Some((source, caller)) = &credential.derived().caller
             && source.as_ptr() == Arc::as_ptr(&directory)
+            && Arc::ptr_eq(&caller.basis.suspensions, &suspensions)
         {
             return Ok(Arc::clone(caller));
         }
-        let caller = Arc::new(directory.caller(&credential.key)?.ok_or_else(unrecognized)?);
-        derived.caller = Some((Arc::downgrade(&directory), Arc::clone(&caller)));
+        let key = &credential.key;
+        suspensions.admit(&key.account, key.session.as_ref())?;
+        if let Some(name) = directory.missing_guard(&key.owner) {
+            return Err(self.database.refuse_missing(Entity::TABLE, name).into());
+        }
+        let caller = Arc::new(directory.caller(key, suspensions)?.ok_or_else(unrecognized)?);
+        credential.derived().caller = Some((Arc::downgrade(&directory), Arc::clone(&caller)));
         Ok(caller)
     }
 }

@@ -19,6 +19,7 @@ const ACTIONS: &[(&str, &[&str])] = &[
             "*:List*",
             "cloudhsm:Get*",
             "cloudtrail:LookupEvents",
+            "iam:GenerateCredentialReport",
             "iam:Get*",
             "kms:GetKey*",
             "kms:GetPublicKey",
@@ -52,6 +53,7 @@ const ACTIONS: &[(&str, &[&str])] = &[
         &[
             "cloudtrail:LookupEvents",
             "ec2:Describe*",
+            "iam:GenerateCredentialReport",
             "iam:Get*",
             "iam:List*",
             "iam:Simulate*",
@@ -62,7 +64,10 @@ const ACTIONS: &[(&str, &[&str])] = &[
         ],
     ),
     ("IAMFullAccess", &["iam:*"]),
-    ("IAMReadOnlyAccess", &["iam:Get*", "iam:List*", "iam:Simulate*"]),
+    (
+        "IAMReadOnlyAccess",
+        &["iam:GenerateCredentialReport", "iam:Get*", "iam:List*", "iam:Simulate*"],
+    ),
     ("ResourceGroupsandTagEditorReadOnlyAccess", &["tag:Get*"]),
     ("AmazonVPCReadOnlyAccess", &["ec2:Describe*"]),
     ("AmazonVPCFullAccess", &["ec2:*"]),

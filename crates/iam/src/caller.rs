@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use casemate_aws_wire::{Tags, Timestamp};
+use casemate_aws_wire::{Tags, Timestamp, now_millis};
 use serde::{Deserialize, Serialize};
 
 use crate::WebIdentity;
+use crate::directory::Entry;
 use crate::policy::Policy;
+use crate::records::Entity;
+use crate::suspensions::Suspensions;
 
 /// The type of a principal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +41,56 @@ pub struct Session {
     /// The condition keys, in lower case, that describe the token for which it was issued.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) web_identity_keys: BTreeMap<String, Vec<String>>,
+    /// Set if the issuer of that token is trusted to report a second factor, and has done so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) mfa: Option<Mfa>,
+    /// The sessions of release 0.4.0 have none.
+    #[serde(default)]
+    pub(crate) source: Option<Source>,
+    /// How often each account of the role chain had been suspended.
+    #[serde(default)]
+    pub(crate) suspensions: BTreeMap<String, u32>,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Mfa {
+    /// The token's `auth_time`, in Unix seconds.
+    pub(crate) authenticated: Option<i64>,
+}
+
+impl Mfa {
+    /// The value of `aws:MultiFactorAuthAge`.
+    pub(crate) fn age(self) -> Option<String> {
+        Some((now_millis() / 1000).saturating_sub(self.authenticated?).max(0).to_string())
+    }
+}
+
+/// The first credentials of a role chain: a long-term access key, or the session of a token.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Source {
+    pub(crate) access_key_id: String,
+    /// As in [`crate::records::AccessKey`].
+    pub(crate) owner: String,
+    /// The number of sessions between those credentials and this one.
+    pub(crate) steps: u32,
+    /// The long-term key's id, or the token's provider and subject.
+    pub(crate) holder: String,
+}
+
+/// The cached records from which a caller was assembled.
+#[derive(Clone, Default)]
+pub struct Basis {
+    /// The user or role, its groups and its managed policies.
+    pub(crate) entries: Vec<Arc<Entry>>,
+    pub(crate) suspensions: Arc<Suspensions>,
+    /// See [`Caller::rate_key`].
+    pub(crate) rate_key: String,
+}
+
+impl Basis {
+    pub(crate) fn entities(&self) -> Vec<&Entity> {
+        self.entries.iter().map(|entry| &entry.entity).collect()
+    }
 }
 
 /// Who makes a call.
@@ -57,7 +110,8 @@ pub struct Caller {
     pub user_name: Option<String>,
     /// The access key that signed.
     pub access_key_id: String,
-    /// Changes when the access key is deactivated, or when its id is used for a new key.
+    /// Changes when the access key is deactivated, its account is suspended, or its id is used for
+    /// a new key.
     pub access_key_version: (i64, u32),
     /// The integrated service, such as `s3`, for which the operator registered the access key.
     pub via_service: Option<String>,
@@ -73,6 +127,8 @@ pub struct Caller {
     pub session_policies: Option<Vec<Arc<Policy>>>,
     /// If set, one of these must allow the call too.
     pub boundary: Option<Vec<Arc<Policy>>>,
+    /// What a write checks again.
+    pub basis: Basis,
 }
 
 impl Caller {
@@ -96,7 +152,24 @@ impl Caller {
             policies: Vec::new(),
             session_policies: None,
             boundary: None,
+            basis: Basis::default(),
         }
+    }
+
+    /// Whether [`Self::confirm`] checks the same for both.
+    #[must_use]
+    pub fn has_same_basis(&self, other: &Self) -> bool {
+        let (own, others) = (&self.basis.entries, &other.basis.entries);
+        self.access_key_id == other.access_key_id
+            && self.access_key_version == other.access_key_version
+            && own.iter().map(Arc::as_ptr).eq(others.iter().map(Arc::as_ptr))
+    }
+
+    /// Names the caller's share of the account's rate limits. Each long-term key has one. The
+    /// sessions that one key or token subject obtains for one role have one together, so that
+    /// asking for more sessions gains nothing.
+    pub(crate) fn rate_key(&self) -> &str {
+        if self.basis.rate_key.is_empty() { &self.user_id } else { &self.basis.rate_key }
     }
 
     /// The value of a global condition key that describes the principal.
@@ -118,7 +191,8 @@ impl Caller {
             "aws:calledvia" | "aws:calledviafirst" | "aws:calledvialast" => {
                 format!("{}.amazonaws.com", self.via_service.as_ref()?)
             }
-            "aws:multifactorauthpresent" => session.map(|_| false.to_string())?,
+            "aws:multifactorauthpresent" => session?.mfa.is_some().to_string(),
+            "aws:multifactorauthage" => session?.mfa?.age()?,
             "aws:tokenissuetime" => Timestamp(session?.issued).iso8601(),
             "aws:sourceidentity" => session?.source_identity.clone()?,
             _ => return None,

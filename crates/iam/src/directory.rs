@@ -7,9 +7,10 @@ use casemate_aws_wire::{Error, Result};
 use casemate_database::{Record as _, View};
 
 use crate::builtin;
-use crate::caller::{Caller, CallerKind, Session};
+use crate::caller::{Basis, Caller, CallerKind, Session};
 use crate::policy::{Policy, PolicyKind, same_key};
 use crate::records::{AccessKey, Entity, Kind};
+use crate::suspensions::Suspensions;
 
 type Policies = Vec<Arc<Policy>>;
 
@@ -19,8 +20,8 @@ fn parse((name, document): (String, &String)) -> Result<Arc<Policy>> {
     Ok(Arc::new(policy.named(name)))
 }
 
-struct Entry {
-    entity: Entity,
+pub(crate) struct Entry {
+    pub(crate) entity: Entity,
     /// Parsed on first use and shared by all callers.
     parsed: OnceLock<Result<Policies>>,
 }
@@ -97,8 +98,19 @@ impl Directory {
         self.by_id.get(id).map(|entry| &entry.entity)
     }
 
-    pub(crate) fn has_unique_id(&self, unique_id: &str) -> bool {
-        self.by_unique_id.contains_key(unique_id)
+    pub(crate) fn by_unique_id(&self, unique_id: &str) -> Option<&Entity> {
+        self.by_unique_id.get(unique_id).map(|entry| &entry.entity)
+    }
+
+    /// A group or managed policy that applies to this user or role and has no record. The API
+    /// deletes neither while it is in use, and it may have held a Deny.
+    pub(crate) fn missing_guard(&self, unique_id: &str) -> Option<&str> {
+        let owner = self.by_unique_id(unique_id)?;
+        let groups = owner.groups.iter().filter_map(|id| self.by_unique_id(id));
+        let mut policies =
+            groups.chain([owner]).flat_map(|it| it.attached.iter().chain(&it.boundary));
+        let group = owner.groups.iter().find(|id| self.by_unique_id(id).is_none());
+        group.or_else(|| policies.find(|arn| self.find(arn).is_none())).map(String::as_str)
     }
 
     /// In the order of their record ids.
@@ -110,16 +122,34 @@ impl Directory {
         self.attachments.get(policy.arn().as_str()).copied().unwrap_or_default()
     }
 
-    fn managed<'a>(&self, arns: impl IntoIterator<Item = &'a String>) -> Result<Policies> {
-        let found = arns.into_iter().filter_map(|arn| self.by_arn.get(arn.as_str()));
-        Ok(found.map(|entry| entry.policies()).collect::<Result<Vec<_>>>()?.concat())
+    fn managed<'a>(
+        &self,
+        arns: impl IntoIterator<Item = &'a String>,
+        basis: &mut Basis,
+    ) -> Result<Policies> {
+        let mut policies = Vec::new();
+        for entry in arns.into_iter().filter_map(|arn| self.by_arn.get(arn.as_str())) {
+            policies.extend(entry.policies()?);
+            basis.entries.push(Arc::clone(entry));
+        }
+        Ok(policies)
     }
 
     /// The caller that `key` stands for, or `None` if its owner was deleted.
-    pub(crate) fn caller(&self, key: &AccessKey) -> Result<Option<Caller>> {
+    pub(crate) fn caller(
+        &self,
+        key: &AccessKey,
+        suspensions: Arc<Suspensions>,
+    ) -> Result<Option<Caller>> {
+        let interruptions = key.deactivations.wrapping_add(suspensions.count(&key.account));
+        let rate_key = key.session.as_ref().map_or_else(
+            || key.id.clone(),
+            |it| format!("{}/{}", key.owner, it.source.as_ref().map_or("", |it| &it.holder)),
+        );
         let mut caller = Caller {
             access_key_id: key.id.clone(),
-            access_key_version: (key.created, key.deactivations),
+            access_key_version: (key.created, interruptions),
+            basis: Basis { entries: Vec::new(), suspensions, rate_key },
             via_service: key.via_service.clone(),
             session: key.session.clone(),
             ..Caller::root(&key.account)
@@ -147,9 +177,11 @@ impl Directory {
         let ids = owner.groups.iter().chain([&owner.unique_id]);
         for identity in ids.filter_map(|id| self.by_unique_id.get(id.as_str())) {
             caller.policies.extend(identity.policies()?);
-            caller.policies.extend(self.managed(&identity.entity.attached)?);
+            caller.policies.extend(self.managed(&identity.entity.attached, &mut caller.basis)?);
+            caller.basis.entries.push(Arc::clone(identity));
         }
-        caller.boundary = owner.boundary.as_ref().map(|arn| self.managed([arn])).transpose()?;
+        let boundary = owner.boundary.as_ref().map(|arn| self.managed([arn], &mut caller.basis));
+        caller.boundary = boundary.transpose()?;
         caller.kind =
             if owner.kind == Kind::Role { CallerKind::AssumedRole } else { CallerKind::User };
         (caller.arn, caller.principal_arn) = (owner.arn(), owner.arn());
@@ -165,7 +197,7 @@ impl Directory {
             caller.tags.insert(key.clone(), value.clone());
         }
         if session.policy.is_some() || !session.policy_arns.is_empty() {
-            let mut policies = self.managed(&session.policy_arns)?;
+            let mut policies = self.managed(&session.policy_arns, &mut caller.basis)?;
             let inline = session.policy.as_ref().map(|document| ("inline".into(), document));
             policies.extend(inline.map(parse).transpose()?);
             caller.session_policies = Some(policies);

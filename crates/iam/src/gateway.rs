@@ -12,7 +12,7 @@ use crate::call::Call;
 use crate::events::CallLog;
 use crate::operation::Effect;
 use crate::pacing::Pacer;
-use crate::rate::RateLimiter;
+use crate::rate::AccountLimiter;
 
 /// Slows down a client that repeats throttled calls at once.
 const THROTTLING_DELAY: Duration = Duration::from_millis(50);
@@ -62,7 +62,7 @@ pub trait Service: Send + Sync {
 
 /// Applies rate limits, calls a service and records the event.
 pub struct Gateway {
-    services: Vec<(Arc<dyn Service>, RateLimiter)>,
+    services: Vec<(Arc<dyn Service>, AccountLimiter)>,
     database: Database,
     events: CallLog,
     max_staleness: Duration,
@@ -84,7 +84,7 @@ impl Gateway {
 
     /// Adds a service with its limit of calls per second and account.
     pub fn register(&mut self, service: Arc<dyn Service>, per_second: u32) {
-        self.services.push((service, RateLimiter::new(per_second)));
+        self.services.push((service, AccountLimiter::new(per_second)));
     }
 
     /// The registered services.
@@ -120,9 +120,9 @@ impl Gateway {
     pub async fn call(&self, name: &str, call: &Call<'_>) -> Result<Output> {
         let found = self.services.iter().find(|(service, _)| service.info().name == name);
         let (service, limiter) = found.ok_or_else(|| Error::unknown_operation(call.operation))?;
-        let account = &call.caller.account;
-        let result = match self.check_health().and_then(|()| limiter.admit(account)) {
-            Ok(()) => self.pacer.run(account, call.operation, self.perform(&**service, call)).await,
+        let caller = call.caller;
+        let result = match self.check_health().and_then(|()| limiter.admit(caller)) {
+            Ok(()) => self.pacer.run(caller, call.operation, self.perform(&**service, call)).await,
             Err(error) => Err(error),
         };
         if result.as_ref().is_err_and(|error| error.code == Code::ThrottlingException) {

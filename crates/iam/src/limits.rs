@@ -22,6 +22,11 @@ pub const SESSION_POLICY_SIZE: usize = 2048;
 pub const SESSIONS_PER_PRINCIPAL: usize = 25_000;
 /// Unexpired sessions per account.
 pub const SESSIONS_PER_ACCOUNT: usize = 100_000;
+/// Minutes after a recorded use of an access key or session during which a front end records no
+/// further one.
+pub const LAST_USE_MINUTES: i64 = 15;
+/// Days after `account resume` during which the account's scheduled deletions still wait.
+pub const RESUMED_ACCOUNT_GRACE_DAYS: u16 = 7;
 /// Bytes of the users, groups, roles or policies on one page of a list, approximately. A page of
 /// large ones has fewer items than `MaxItems`.
 pub const PAGE_BYTES: usize = 768 * 1024;

@@ -2,7 +2,8 @@
 //!
 //! Rate limits count calls, but calls differ a thousandfold in cost. The CPU time of a call beyond
 //! a small allowance is charged to its account. Once the account has used its share, calls of the
-//! operations that were expensive wait their turn. Its other operations never wait.
+//! operations that were expensive wait their turn. Its other operations never wait. When the queue is
+//! too long, only principals that are already in it are throttled, so none can keep another out.
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -15,6 +16,7 @@ use casemate_aws_wire::{Error, Result};
 use nix::time::ClockId;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
+use crate::Caller;
 use crate::limits::{CPU_ALLOWANCE_MICROS, CPU_BURST_MILLIS};
 
 /// Unoptimized code is about this much slower.
@@ -22,6 +24,8 @@ const SLOWDOWN: u64 = if cfg!(debug_assertions) { 20 } else { 1 };
 const ALLOWANCE: Duration = Duration::from_micros(CPU_ALLOWANCE_MICROS * SLOWDOWN);
 const BURST: Duration = Duration::from_millis(CPU_BURST_MILLIS * SLOWDOWN);
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
+/// With this much debt, an account is throttled for all its principals.
+const DEBT_MAX: Duration = Duration::from_secs(120);
 /// A call this expensive leaves its worker thread, whose other tasks would stall behind it.
 const BLOCKING: Duration = Duration::from_millis(1);
 const NEGLIGIBLE: Duration = Duration::from_micros(20);
@@ -34,6 +38,8 @@ struct Account {
     paid_at: Instant,
     /// The recent excess of each expensive operation.
     estimates: HashMap<String, Duration>,
+    /// By principal, when its last waiting call starts.
+    turns: HashMap<String, Instant>,
 }
 
 pub(crate) struct Pacer {
@@ -55,14 +61,28 @@ impl Pacer {
     }
 
     /// Charges the call's estimated excess in advance, and returns it with the time to wait.
-    fn admit(&self, account: &str, operation: &str, now: Instant) -> Result<(Duration, Duration)> {
+    fn admit(
+        &self,
+        caller: &Caller,
+        operation: &str,
+        now: Instant,
+    ) -> Result<(Duration, Duration)> {
         let mut accounts = self.accounts();
-        let found =
-            accounts.get_mut(account).and_then(|it| Some((*it.estimates.get(operation)?, it)));
+        let found = accounts
+            .get_mut(&caller.account)
+            .and_then(|it| Some((*it.estimates.get(operation)?, it)));
         let Some((estimate, account)) = found else { return Ok(Default::default()) };
         let wait = account.paid_at.saturating_duration_since(now + BURST.div_f64(self.share));
-        if wait > LONGEST_WAIT {
+        let is_waiting = || account.turns.get(caller.rate_key()).is_some_and(|turn| *turn > now);
+        if wait > DEBT_MAX || (wait > LONGEST_WAIT && is_waiting()) {
             return Err(Error::throttled());
+        }
+        let wait = wait.min(LONGEST_WAIT);
+        if !wait.is_zero() {
+            if account.turns.len() == account.turns.capacity() {
+                account.turns.retain(|_, turn| *turn > now);
+            }
+            account.turns.insert(caller.rate_key().into(), now + wait);
         }
         account.paid_at = account.paid_at.max(now) + estimate.div_f64(self.share);
         Ok((estimate, wait))
@@ -77,7 +97,7 @@ impl Pacer {
         if accounts.len() == accounts.capacity() {
             accounts.retain(|_, account| account.paid_at > now);
         }
-        let new = || Account { paid_at: now, estimates: HashMap::new() };
+        let new = || Account { paid_at: now, estimates: HashMap::new(), turns: HashMap::new() };
         let account = accounts.entry(bill.account.into()).or_insert_with(new);
         let charged = account.paid_at.max(now) + excess.div_f64(self.share);
         account.paid_at = charged.checked_sub(bill.advance.div_f64(self.share)).unwrap_or(now);
@@ -92,14 +112,15 @@ impl Pacer {
     /// Runs `call` when it is the account's turn, and charges for it even if it is cancelled.
     pub(crate) async fn run<T>(
         &self,
-        account: &str,
+        caller: &Caller,
         operation: &str,
         call: impl Future<Output = Result<T>>,
     ) -> Result<T> {
         if self.share == 0.0 {
             return call.await;
         }
-        let (advance, wait) = self.admit(account, operation, Instant::now())?;
+        let (advance, wait) = self.admit(caller, operation, Instant::now())?;
+        let account = &caller.account;
         let mut bill = Bill { pacer: self, account, operation, advance, used: Duration::ZERO };
         if !wait.is_zero() {
             Box::pin(tokio::time::sleep(wait)).await;
@@ -163,7 +184,7 @@ mod tests {
         used: Duration,
         now: Instant,
     ) -> Result<Duration> {
-        let (advance, wait) = pacer.admit(account, operation, now)?;
+        let (advance, wait) = pacer.admit(&Caller::root(account), operation, now)?;
         pacer.settle(
             &std::mem::ManuallyDrop::new(Bill { pacer, account, operation, advance, used }),
             now,
@@ -188,10 +209,21 @@ mod tests {
     }
 
     #[test]
+    fn a_principal_that_fills_the_queue_does_not_keep_another_out() {
+        let (pacer, now) = (Pacer { share: 0.5, accounts: Mutex::default() }, Instant::now());
+        while call(&pacer, "a", "Update", ALLOWANCE + Duration::from_secs(1), now).is_ok() {}
+        let other = Caller { user_id: "other".into(), ..Caller::root("a") };
+        assert_eq!(pacer.admit(&other, "Update", now).unwrap().1, LONGEST_WAIT);
+        assert_eq!(pacer.admit(&other, "Update", now), Err(Error::throttled()));
+    }
+
+    #[test]
     fn one_slow_call_does_not_delay_a_cheap_operation() {
         let (pacer, now) = (Pacer { share: 0.5, accounts: Mutex::default() }, Instant::now());
         call(&pacer, "a", "Encrypt", BURST / 2, now).unwrap();
-        assert!((0..200).all(|_| pacer.admit("a", "Encrypt", now).unwrap().1.is_zero()));
+        assert!(
+            (0..200).all(|_| pacer.admit(&Caller::root("a"), "Encrypt", now).unwrap().1.is_zero())
+        );
     }
 
     #[test]

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use casemate_aws_wire::{Error, Result};
 
+use crate::Caller;
+
 const BURST: Duration = Duration::from_secs(2);
 
 /// A token bucket per key. A bucket holds two seconds of requests.
@@ -46,9 +48,116 @@ impl RateLimiter {
     }
 }
 
+/// A token bucket per account, which one of its principals cannot empty for the others.
+///
+/// A principal must leave as many tokens in the bucket as it has recently taken. So one that is
+/// alone gets the whole rate and two seconds of burst, several busy ones get equal parts, and a
+/// quiet one finds a token.
+pub struct AccountLimiter {
+    interval: Duration,
+    accounts: Mutex<HashMap<String, SharedBucket>>,
+}
+
+/// Tokens are measured by the time that it takes to replace them.
+struct SharedBucket {
+    full_at: Instant,
+    /// By principal, the tokens that it had recently taken at the time of its last call.
+    taken: HashMap<String, (Duration, Instant)>,
+}
+
+/// What still counts at `now` of the tokens that a principal had taken. Nothing outlasts a burst.
+fn recent((taken, at): (Duration, Instant), now: Instant) -> Duration {
+    taken.mul_f64(BURST.saturating_sub(now.saturating_duration_since(at)).div_duration_f64(BURST))
+}
+
+impl SharedBucket {
+    fn take(&mut self, principal: &str, token: Duration, now: Instant) -> Result<()> {
+        // Nobody competes for a full bucket, so nothing is attributed.
+        if self.full_at <= now {
+            self.full_at = now + token;
+            return Ok(());
+        }
+        let entry = self.taken.get_mut(principal);
+        let taken = entry.as_ref().map_or(Duration::ZERO, |it| recent(**it, now)) + token;
+        if self.full_at + taken >= now + 2 * BURST {
+            return Err(Error::throttled());
+        }
+        self.full_at += token;
+        if let Some(entry) = entry {
+            *entry = (taken, now);
+            return Ok(());
+        }
+        if self.taken.len() == self.taken.capacity() {
+            self.taken.retain(|_, (_, at)| *at + BURST > now);
+        }
+        self.taken.insert(principal.into(), (taken, now));
+        Ok(())
+    }
+}
+
+impl AccountLimiter {
+    /// Zero means no limit.
+    #[must_use]
+    pub fn new(per_second: u32) -> Self {
+        let interval = Duration::from_secs(1).checked_div(per_second).unwrap_or_default();
+        Self { interval, accounts: Mutex::default() }
+    }
+
+    /// Takes a token of the caller's account, or fails with the throttling error.
+    pub fn admit(&self, caller: &Caller) -> Result<()> {
+        if self.interval.is_zero() {
+            return Ok(());
+        }
+        self.admit_at(&caller.account, caller.rate_key(), Instant::now())
+    }
+
+    fn admit_at(&self, account: &str, principal: &str, now: Instant) -> Result<()> {
+        let mut accounts = self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(bucket) = accounts.get_mut(account) {
+            return bucket.take(principal, self.interval, now);
+        }
+        if accounts.len() == accounts.capacity() {
+            accounts.retain(|_, bucket| bucket.full_at > now);
+        }
+        let bucket = SharedBucket { full_at: now + self.interval, taken: HashMap::new() };
+        accounts.insert(account.into(), bucket);
+        Ok(())
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Instant, RateLimiter};
+    use super::{AccountLimiter, Duration, Instant, RateLimiter};
+
+    #[test]
+    fn a_principal_that_is_alone_gets_the_accounts_burst_and_rate() {
+        let (limiter, start) = (AccountLimiter::new(8), Instant::now());
+        let admitted =
+            |account, now| (0..100).filter(|_| limiter.admit_at(account, "", now).is_ok()).count();
+        assert_eq!([admitted("a", start), admitted("b", start)], [16, 16]);
+        let later = (1..=1000).map(|step| admitted("a", start + step * Duration::from_millis(10)));
+        assert!((79..=81).contains(&later.sum::<usize>()));
+    }
+
+    #[test]
+    fn floods_neither_starve_a_quiet_principal_nor_exceed_the_accounts_rate() {
+        for (rate, floods) in [(2, 1), (50, 1), (50, 10), (1000, 40)] {
+            let (limiter, start) = (AccountLimiter::new(rate), Instant::now());
+            let mut admitted = vec![0; floods];
+            for step in 0..2000 {
+                let now = start + step * Duration::from_millis(10);
+                for (principal, count) in admitted.iter_mut().enumerate() {
+                    *count += u32::from(limiter.admit_at("a", &principal.to_string(), now).is_ok());
+                }
+                if step % 200 == 199 {
+                    assert!(limiter.admit_at("a", "quiet", now).is_ok(), "{rate} {floods} {step}");
+                }
+            }
+            assert!(admitted.iter().sum::<u32>() <= rate * 24, "{rate} {admitted:?}");
+            let (least, most) = (admitted.iter().min().unwrap(), admitted.iter().max().unwrap());
+            assert!(2 * least > *most, "{rate} {admitted:?}");
+        }
+    }
 
     #[test]
     fn each_key_gets_its_burst_and_then_its_rate() {

@@ -7,12 +7,15 @@ use casemate_database::{Encrypted, Migration, Record, Schema};
 use serde::{Deserialize, Serialize};
 
 use crate::caller::Session;
+use crate::limits::RESUMED_ACCOUNT_GRACE_DAYS;
 use crate::policy::PrincipalIds;
 
 pub(crate) const SCHEMA: Schema = Schema {
     component: "iam",
     migrations: &[Migration::Tables(&[Account::TABLE, Entity::TABLE, AccessKey::TABLE])],
 };
+
+pub(crate) const DAY_MILLIS: i64 = 24 * 3600 * 1000;
 
 /// The scope of all temporary credentials.
 pub(crate) const SESSIONS: &str = "sessions";
@@ -26,6 +29,57 @@ pub struct Account {
     pub name: String,
     /// When it was created.
     pub created: i64,
+    /// Whether it may call.
+    #[serde(default)]
+    pub state: AccountState,
+    /// How often it was suspended or closed.
+    #[serde(default)]
+    pub(crate) suspensions: u32,
+    /// When it was last resumed.
+    #[serde(default)]
+    pub(crate) resumed: Option<i64>,
+}
+
+/// Only an active account can call, or have its resources used by others.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AccountState {
+    /// In service.
+    #[default]
+    Active,
+    /// Shut out until it is resumed.
+    Suspended,
+    /// Shut out, and deleted unless it is resumed in time.
+    Closed {
+        /// The end of the waiting period.
+        delete_at: i64,
+    },
+    /// Its resources are being deleted.
+    Deleting,
+    /// Only this record remains, so that the id is never used again.
+    Deleted,
+}
+
+impl Account {
+    pub(crate) fn new(id: &str, name: &str) -> Self {
+        let (id, name, state) = (id.into(), name.into(), AccountState::Active);
+        Self { id, name, created: now_millis(), state, suspensions: 0, resumed: None }
+    }
+
+    pub(crate) fn is_active(&self) -> bool {
+        self.state == AccountState::Active
+    }
+
+    /// Whether scheduled deletions of its keys and backups must wait at the time `now`. An owner
+    /// who is shut out cannot cancel one, and needs time to do so afterwards.
+    #[must_use]
+    pub fn holds_deletions(&self, now: i64) -> bool {
+        let grace = i64::from(RESUMED_ACCOUNT_GRACE_DAYS) * DAY_MILLIS;
+        match self.state {
+            AccountState::Active => self.resumed.is_some_and(|resumed| now < resumed + grace),
+            AccountState::Suspended | AccountState::Closed { .. } => true,
+            AccountState::Deleting | AccountState::Deleted => false,
+        }
+    }
 }
 
 impl Record for Account {
@@ -70,7 +124,7 @@ impl Kind {
 }
 
 /// A user, group, role or managed policy.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Entity {
     pub(crate) kind: Kind,
     pub(crate) account: String,
@@ -96,14 +150,14 @@ pub(crate) struct Entity {
 }
 
 /// The documents of a managed policy.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Versions {
     pub(crate) by_id: BTreeMap<String, Version>,
     pub(crate) default: String,
     issued: u64,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Version {
     pub(crate) document: String,
     pub(crate) created: i64,
@@ -189,6 +243,11 @@ impl AccessKey {
     /// Binds the encrypted secret to its key and its owner.
     pub(crate) fn secret_context(id: &str, account: &str, owner: &str) -> String {
         format!("access-key/{account}/{owner}/{id}")
+    }
+
+    /// Its console sessions stay ended if it is activated again.
+    pub(crate) fn deactivate(&mut self) {
+        (self.active, self.deactivations) = (false, self.deactivations.wrapping_add(1));
     }
 }
 

@@ -4,9 +4,13 @@ use casemate_aws_wire::{Code, Error, Result, now_millis};
 use casemate_database::{Migration, Record, Schema, Transaction};
 use serde::{Deserialize, Serialize};
 
-use crate::Iam;
+use crate::caller::Source;
+use crate::events::remember_deleted_key;
 use crate::limits::{SESSIONS_PER_ACCOUNT, SESSIONS_PER_PRINCIPAL};
-use crate::records::{AccessKey, SESSIONS};
+use crate::records::{AccessKey, Account, Entity, SESSIONS};
+use crate::uses::LastUse;
+use crate::writing::confirm_entities;
+use crate::{Call, Caller, CallerKind, Iam, Session};
 
 pub(crate) const SCHEMA: Schema =
     Schema { component: "iam-sessions", migrations: &[Migration::Tables(&[Expiry::TABLE])] };
@@ -63,12 +67,63 @@ pub(crate) async fn delete(
     transaction.delete::<AccessKey>(&key.id).await
 }
 
+impl AccessKey {
+    /// Deletes a long-term key or a session, with the records that depend on it.
+    pub(crate) async fn delete(
+        &self,
+        transaction: &mut Transaction,
+    ) -> casemate_database::Result<()> {
+        if self.session.is_some() {
+            return delete(transaction, self).await;
+        }
+        remember_deleted_key(transaction, self).await?;
+        transaction.delete::<LastUse>(&self.id).await?;
+        transaction.delete::<Self>(&self.id).await
+    }
+}
+
+/// Deletes the sessions that an account's root user has from `GetSessionToken`.
+pub(crate) async fn delete_root_sessions(
+    transaction: &mut Transaction,
+    account: &str,
+) -> Result<()> {
+    for expiry in transaction.list::<Expiry>(account).await? {
+        transaction.delete::<AccessKey>(&expiry.access_key_id).await?;
+    }
+    Ok(transaction.delete_scope::<Expiry>(account).await?)
+}
+
+/// The start of the role chain that `caller` continues, or begins, with the session `key`.
+fn source(caller: &Caller, key: &AccessKey) -> Source {
+    if let Some(source) = caller.session.as_ref().and_then(|session| session.source.clone()) {
+        return Source { steps: source.steps.saturating_add(1), ..source };
+    }
+    if caller.kind == CallerKind::WebIdentity {
+        let (access_key_id, owner) = (key.id.clone(), key.owner.clone());
+        return Source { access_key_id, owner, steps: 0, holder: caller.user_id.clone() };
+    }
+    Source {
+        access_key_id: caller.access_key_id.clone(),
+        // A session's user id is its role's id, a colon and the session name.
+        owner: caller.user_id.split(':').next().unwrap_or_default().into(),
+        steps: 0,
+        holder: caller.access_key_id.clone(),
+    }
+}
+
 impl Iam {
-    /// Begins a transaction and puts the session in it.
-    pub(crate) async fn put_session(&self, key: &AccessKey) -> Result<Transaction> {
+    /// Begins the call's transaction and puts the session in it. `role` is as it was authorized.
+    pub(crate) async fn put_session(
+        &self,
+        call: &Call<'_>,
+        mut key: AccessKey,
+        mut session: Session,
+        role: Option<&Entity>,
+    ) -> Result<Transaction> {
         let (after, before) =
             (format!("{}/{:020}", key.account, now_millis()), format!("{}/~", key.account));
-        let mut transaction = self.database.begin_for(&key.account).await?;
+        let mut transaction = call.begin(&self.database, &key.account).await?;
+        confirm_entities(&mut transaction, role.as_slice()).await?;
         let valid = transaction.count_between::<Expiry>(None, &after, &before).await?;
         check_quota(valid, SESSIONS_PER_ACCOUNT, "An account")?;
         if valid >= SESSIONS_PER_PRINCIPAL {
@@ -76,8 +131,17 @@ impl Iam {
                 transaction.count_between::<Expiry>(Some(&key.owner), &after, &before).await?;
             check_quota(own, SESSIONS_PER_PRINCIPAL, "A role or user")?;
         }
-        transaction.put(&Expiry::of(key)).await?;
-        transaction.put(key).await?;
+        let caller = call.caller;
+        session.source = Some(source(caller, &key));
+        session.suspensions =
+            caller.session.as_ref().map(|it| it.suspensions.clone()).unwrap_or_default();
+        let mut ids = vec![caller.account.clone(), key.account.clone()];
+        ids.dedup();
+        let accounts = transaction.get_many::<Account>(&ids).await?;
+        session.suspensions.extend(accounts.into_iter().map(|it| (it.id, it.suspensions)));
+        key.session = Some(session);
+        transaction.put(&Expiry::of(&key)).await?;
+        transaction.put(&key).await?;
         Ok(transaction)
     }
 

@@ -174,13 +174,16 @@ async fn issue(
     let expires = issued + seconds * 1000;
     let own = (&call.caller.account, &call.caller.user_id);
     let (account, owner) = role.map_or(own, |role| (&role.account, &role.unique_id));
-    let mut key = iam.access_key(account, owner, &credentials).await?;
-    key.session = Some(Session { token_sha256: token_sha256(&token), issued, expires, ..session });
+    let key = iam.access_key(account, owner, &credentials).await?;
+    let session = Session { token_sha256: token_sha256(&token), issued, expires, ..session };
     result["Credentials"] =
         json!({ "AccessKeyId": key.id, "Expiration": Timestamp(expires).iso8601() });
-    let transaction = iam.put_session(&key).await?;
+    let transaction = iam.put_session(call, key, session, role).await?;
     call.record_result(&result);
     call.commit(transaction).await?;
+    if role.is_some() {
+        iam.note_use(account, owner, issued, "sts", call.region);
+    }
     result["Credentials"]["SecretAccessKey"] = credentials.expose_secret().into();
     result["Credentials"]["SessionToken"] = token.into();
     Ok(result)
@@ -194,6 +197,7 @@ fn requested_session(call: &Call<'_>, input: &mut AssumeRole) -> Result<Session>
         tags: parent.transitive_tags.clone(),
         transitive_tags: parent.transitive_tags,
         source_identity: parent.source_identity,
+        mfa: parent.mfa,
         ..Session::default()
     };
     if let Some(identity) = input.source_identity.as_deref() {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use casemate_aws_wire::{Error, Result};
 use casemate_database::{Database, Record as _, Transaction};
 use casemate_events::PendingEvent;
+use casemate_iam::Caller;
 use tokio::sync::oneshot;
 
 use crate::errors::invalid_store_state;
@@ -15,7 +16,7 @@ use crate::storage;
 
 pub(crate) enum Write {
     Disposal(Disposal),
-    NewKey { key: Box<Key>, quota: usize },
+    NewKey { key: Box<Key>, quota: usize, caller: Box<Caller> },
 }
 
 impl Write {
@@ -27,10 +28,19 @@ impl Write {
         }
     }
 
-    async fn apply(&self, tx: &mut Transaction) -> Result<()> {
+    /// `confirmed` has the callers that the transaction has already checked.
+    async fn apply<'a>(
+        &'a self,
+        tx: &mut Transaction,
+        confirmed: &mut Vec<&'a Caller>,
+    ) -> Result<()> {
         match self {
             Self::Disposal(disposal) => Ok(tx.put(disposal).await?),
-            Self::NewKey { key, quota } => {
+            Self::NewKey { key, quota, caller } => {
+                if !confirmed.iter().any(|it| it.has_same_basis(caller)) {
+                    caller.confirm(tx).await?;
+                    confirmed.push(caller);
+                }
                 if let Some(store) = &key.store {
                     let deleted = || invalid_store_state("The custom key store was deleted.");
                     tx.get::<Store>(store).await?.ok_or_else(deleted)?;
@@ -102,7 +112,7 @@ impl GroupCommit {
         for (write, events, sender) in group {
             let commit = async {
                 let mut tx = self.database.begin_for(account).await?;
-                write.apply(&mut tx).await?;
+                write.apply(&mut tx, &mut Vec::new()).await?;
                 Ok(PendingEvent::commit(tx, &events).await?)
             };
             drop(sender.send(commit.await));
@@ -111,8 +121,9 @@ impl GroupCommit {
 }
 
 async fn apply_all(mut tx: Transaction, group: &[Queued]) -> Result<Transaction> {
+    let mut confirmed = Vec::new();
     for (write, ..) in group {
-        write.apply(&mut tx).await?;
+        write.apply(&mut tx, &mut confirmed).await?;
     }
     Ok(tx)
 }

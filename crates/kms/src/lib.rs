@@ -15,6 +15,7 @@
 
 mod api;
 mod ciphertext;
+mod closing;
 mod errors;
 mod group_commit;
 mod hsm;

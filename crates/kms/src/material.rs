@@ -55,9 +55,6 @@ impl Kms {
         spec: Spec,
         functions: &[AttributeType],
     ) -> Result<Material> {
-        if spec.is_rsa() {
-            self.rsa_generation_rate.admit(&key.account)?;
-        }
         let locations = match &key.store {
             Some(store) => vec![Location::Store(store.clone())],
             None => self.hsms.service_locations().await?,

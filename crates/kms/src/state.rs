@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use casemate_aws_wire::{Error, Result};
 use casemate_database::{Cache, Database, Evict, Record, Secrets, Views};
-use casemate_iam::RateLimiter;
+use casemate_iam::AccountLimiter;
 use casemate_iam::policy::{Policy, PolicyKind};
 use serde::{Deserialize, Serialize};
 
@@ -68,10 +68,10 @@ pub struct Kms {
     pub(crate) secrets: Secrets,
     pub(crate) hsms: Pool,
     pub(crate) quotas: Quotas,
-    pub(crate) write_rate: RateLimiter,
-    pub(crate) asymmetric_rate: RateLimiter,
-    pub(crate) rsa_generation_rate: RateLimiter,
-    pub(crate) search_rate: RateLimiter,
+    pub(crate) write_rate: AccountLimiter,
+    pub(crate) asymmetric_rate: AccountLimiter,
+    pub(crate) rsa_generation_rate: AccountLimiter,
+    pub(crate) search_rate: AccountLimiter,
     keys: Cache<LoadedKey>,
     key_reader: Arc<KeyReader>,
     /// Of the keys that have any. They outlast the entries of `keys`.
@@ -118,10 +118,10 @@ impl Kms {
             grants: Views::new(&database, CACHED_KEYS),
             aliases: Cache::new(&database, CACHED_KEYS, &[(Alias::TABLE, Evict::Id)]),
             policies: Cache::new(&database, 1_024, &[]),
-            write_rate: RateLimiter::new(quotas.writes_per_second),
-            asymmetric_rate: RateLimiter::new(quotas.asymmetric_per_second),
-            rsa_generation_rate: RateLimiter::new(quotas.rsa_generations_per_second),
-            search_rate: RateLimiter::new(SEARCHES_PER_SECOND),
+            write_rate: AccountLimiter::new(quotas.writes_per_second),
+            asymmetric_rate: AccountLimiter::new(quotas.asymmetric_per_second),
+            rsa_generation_rate: AccountLimiter::new(quotas.rsa_generations_per_second),
+            search_rate: AccountLimiter::new(SEARCHES_PER_SECOND),
             unsaved_uses: Mutex::default(),
             database,
             secrets,

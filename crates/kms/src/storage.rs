@@ -10,9 +10,14 @@ use crate::model::records::{Alias, Disposal, HsmObject, KeyCount, LastUse, Timer
 use crate::model::search::SearchEntry;
 use crate::model::{arn, path};
 
-/// Reads the current version of a key that came from the cache.
+/// Reads the current version of a key that came from the cache. If its policy has changed since,
+/// the client must retry, or a caller whom the new policy removes could still overwrite it.
 pub(crate) async fn reload(tx: &mut Transaction, key: &Key) -> Result<Key> {
-    tx.get(&key.id()).await?.ok_or_else(|| key_not_found(&key.arn()))
+    let stored: Key = tx.get(&key.id()).await?.ok_or_else(|| key_not_found(&key.arn()))?;
+    ensure(stored.policy == key.policy, || {
+        Error::unavailable("The key policy changed while the call was in progress. Try again.")
+    })?;
+    Ok(stored)
 }
 
 pub(crate) async fn save(tx: &mut Transaction, key: &mut Key) -> Result<()> {

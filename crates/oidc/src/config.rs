@@ -25,6 +25,10 @@ pub struct IssuerConfig {
     pub(crate) ca_file: Option<PathBuf>,
     pub(crate) bearer_token_file: Option<PathBuf>,
     shared: Option<bool>,
+    #[serde(default)]
+    pub(crate) trust_mfa: bool,
+    #[serde(default)]
+    pub(crate) mfa_acr_values: Vec<String>,
     pub(crate) console: Option<ConsoleConfig>,
 }
 

@@ -63,8 +63,20 @@ pub struct Issuer {
     pub name: String,
     /// Whether strangers can get its tokens, so that trusting all of them is a mistake.
     pub shared: bool,
+    trust_mfa: bool,
+    mfa_acr_values: Vec<String>,
     source: KeySource,
     keys: Cache<KeySet>,
+}
+
+impl Issuer {
+    /// Whether the operator trusts it to report a second factor, and this token of it does: by the
+    /// method `mfa` of RFC 8176, or by an `acr` that the operator has listed.
+    #[must_use]
+    pub fn confirms_mfa(&self, claims: &Claims) -> bool {
+        let has_level = claims.values("acr").iter().any(|acr| self.mfa_acr_values.contains(acr));
+        self.trust_mfa && (has_level || claims.values("amr").iter().any(|method| method == "mfa"))
+    }
 }
 
 /// All permitted issuers.
@@ -97,8 +109,13 @@ impl Issuers {
                 return Err("only one issuer can have a `console` table".into());
             }
         }
+        let (trust_mfa, mfa_acr_values) = (config.trust_mfa, config.mfa_acr_values.clone());
+        if !trust_mfa && !mfa_acr_values.is_empty() {
+            return Err("`mfa_acr_values` needs `trust_mfa = true`".into());
+        }
         let (source, keys) = (KeySource::new(config)?, Cache::new(&config.url));
-        self.by_name.insert(name.clone(), Issuer { name, shared, source, keys });
+        let issuer = Issuer { name: name.clone(), shared, trust_mfa, mfa_acr_values, source, keys };
+        self.by_name.insert(name, issuer);
         Ok(())
     }
 

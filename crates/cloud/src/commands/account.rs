@@ -1,12 +1,14 @@
 //! `account`. Results are JSON.
 
 use casemate_aws_wire::{Timestamp, ids};
-use casemate_iam::{Credentials, Iam};
+use casemate_iam::{Account, AccountState, Credentials, EndedByAccount, Iam};
 use serde_json::{Value, json};
 
 use super::arguments::Configured;
 use crate::backend::{Backend, START_TIMEOUT};
 use crate::error::Result;
+
+const DAY_MILLIS: i64 = 24 * 3600 * 1000;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Action {
@@ -27,6 +29,42 @@ pub(crate) enum Action {
         #[arg(long)]
         account_id: String,
     },
+    /// Refuse all calls of an account and all use of its resources, and end its sessions
+    Suspend {
+        /// The account
+        #[arg(long)]
+        account_id: String,
+    },
+    /// Undo `suspend`, or `close` within its waiting period
+    Resume {
+        /// The account
+        #[arg(long)]
+        account_id: String,
+    },
+    /// Suspend an account, and delete its keys, clusters and backups after a waiting period
+    Close {
+        /// The account
+        #[arg(long)]
+        account_id: String,
+        /// From 7 to 90
+        #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(i64).range(7..=90))]
+        waiting_days: i64,
+    },
+    /// Deactivate one access key, and end the sessions that were obtained with it
+    DisableKey {
+        /// A long-term key or a session
+        #[arg(long)]
+        access_key_id: String,
+    },
+    /// Delete every access key, root keys included, and end every session
+    RevokeCredentials {
+        /// The account
+        #[arg(long, required_unless_present = "all")]
+        account_id: Option<String>,
+        /// Every account
+        #[arg(long, conflicts_with = "account_id")]
+        all: bool,
+    },
     /// Treat calls signed with an access key as made through an integrated service
     RegisterService {
         /// The access key that the service uses
@@ -44,13 +82,16 @@ impl Configured<Action> {
         if matches!(self.action, Action::Create { .. }) {
             backend.installation.wait_until_ready(START_TIMEOUT)?;
         }
-        println!("{:#}", backend.runtime.block_on(self.action.perform(&backend.iam))?);
+        // A slow clock must not shorten the waiting period.
+        let closes = matches!(self.action, Action::Close { .. });
+        let lag = if closes { backend.installation.clock_lag()? } else { 0 };
+        println!("{:#}", backend.runtime.block_on(self.action.perform(&backend.iam, lag))?);
         Ok(())
     }
 }
 
 impl Action {
-    async fn perform(self, iam: &Iam) -> Result<Value> {
+    async fn perform(self, iam: &Iam, clock_lag_millis: i64) -> Result<Value> {
         match self {
             Self::Create { name, account_id } => {
                 let id = account_id.unwrap_or_else(ids::account);
@@ -58,17 +99,23 @@ impl Action {
                 iam.create_account(&id, &name, &credentials).await?;
                 Ok(root_credentials(&id, &credentials))
             }
-            Self::List => {
-                let accounts = iam.accounts().await?.into_iter().map(|account| {
-                    let created = Timestamp(account.created).iso8601();
-                    json!({ "Account": account.id, "Name": account.name, "Created": created })
-                });
-                Ok(accounts.collect())
-            }
+            Self::List => Ok(iam.accounts().await?.iter().map(describe).collect()),
             Self::ResetRoot { account_id } => {
                 let credentials = Credentials::generate();
                 iam.set_root_credentials(&account_id, &credentials).await?;
                 Ok(root_credentials(&account_id, &credentials))
+            }
+            Self::Suspend { account_id } => Ok(describe(&iam.suspend_account(&account_id).await?)),
+            Self::Resume { account_id } => Ok(describe(&iam.resume_account(&account_id).await?)),
+            Self::Close { account_id, waiting_days } => {
+                let delete_at = Timestamp::now().0 + clock_lag_millis + waiting_days * DAY_MILLIS;
+                Ok(describe(&iam.close_account(&account_id, Timestamp(delete_at)).await?))
+            }
+            Self::DisableKey { access_key_id } => {
+                Ok(describe_ended(&iam.disable_access_key(&access_key_id).await?))
+            }
+            Self::RevokeCredentials { account_id, .. } => {
+                Ok(describe_ended(&iam.revoke_credentials(account_id.as_deref()).await?))
             }
             Self::RegisterService { access_key_id, service } => {
                 iam.register_service(&access_key_id, service.as_deref()).await?;
@@ -84,4 +131,27 @@ fn root_credentials(account: &str, credentials: &Credentials) -> Value {
         "AccessKeyId": credentials.access_key_id,
         "SecretAccessKey": credentials.expose_secret(),
     })
+}
+
+fn describe(account: &Account) -> Value {
+    let created = Timestamp(account.created).iso8601();
+    let mut described = json!({ "Account": account.id, "Name": account.name, "Created": created });
+    described["State"] = json!(match account.state {
+        AccountState::Active => "ACTIVE",
+        AccountState::Suspended => "SUSPENDED",
+        AccountState::Closed { .. } => "CLOSED",
+        AccountState::Deleting => "DELETING",
+        AccountState::Deleted => "DELETED",
+    });
+    if let AccountState::Closed { delete_at } = account.state {
+        described["DeletionDate"] = Timestamp(delete_at).iso8601().into();
+    }
+    described
+}
+
+fn describe_ended(ended: &EndedByAccount) -> Value {
+    let entries = ended.iter().map(|(id, ended)| {
+        json!({ "Account": id, "AccessKeys": ended.access_keys, "Sessions": ended.sessions })
+    });
+    entries.collect()
 }

@@ -97,7 +97,7 @@ pub(super) async fn begin_authorized<R: Resource>(
     request_tags: &Tags,
 ) -> Result<Transaction> {
     owned::<R>(call, id, database.get(id).await?, request_tags)?;
-    Ok(database.begin_for(&call.caller.account).await?)
+    call.begin(database, &call.caller.account).await
 }
 
 /// Authorizes the call on a record and changes it atomically. `change` returns the call's result.

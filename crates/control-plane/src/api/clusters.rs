@@ -117,7 +117,7 @@ impl CloudHsm {
             return Err(invalid("NetworkType must be IPV4: subnets have no IPv6 addresses."));
         }
         let retention = request.backup_retention_policy.map(|policy| policy.days()).transpose()?;
-        let mut transaction = self.database.begin_for(&call.caller.account).await?;
+        let mut transaction = call.begin(&self.database, &call.caller.account).await?;
         let (vpc, subnets) = placement(&mut transaction, call, &request.subnet_ids).await?;
         let id = ids::base32("cluster-", 11);
         let group = SecurityGroup::of_cluster(&vpc, &id);

@@ -32,7 +32,7 @@ macro_rules! operations {
     };
     (@Write $request:ident $input:ident $handler:path) => {{
         $handler(&$request, &mut $request.database.rehearse().await?, &$input).await?;
-        let mut transaction = $request.database.begin_for(&$request.call.caller.account).await?;
+        let mut transaction = $request.call.begin($request.database, &$request.call.caller.account).await?;
         let result = Value::from($handler(&$request, &mut transaction, &$input).await?);
         $request.commit(transaction, result).await
     }};

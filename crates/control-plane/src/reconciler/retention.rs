@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use casemate_database::Database;
-use casemate_iam::Activity;
+use casemate_iam::{Account, Activity};
 use serde_json::json;
 
 use crate::deployment::record::Deployment;
@@ -23,7 +23,13 @@ pub(super) fn sweep(installation: &Installation) -> Result<bool> {
         let clusters = database.all::<Cluster>().await?;
         let by_id: BTreeMap<_, _> = clusters.iter().map(|cluster| (&cluster.id, cluster)).collect();
         let newest = newest_contents(database).await?;
+        let accounts = database.all::<Account>().await?.into_iter();
+        let held =
+            BTreeSet::from_iter(accounts.filter(|it| it.holds_deletions(now)).map(|it| it.id));
         for backup in database.all::<Backup>().await? {
+            if held.contains(&backup.account) {
+                continue;
+            }
             let cluster =
                 by_id.get(&backup.cluster_id).copied().filter(|_| backup.source.is_none());
             let is_newest = cluster.is_some_and(|it| newest.get(&it.id) == Some(&backup.content));

@@ -108,6 +108,15 @@ impl Database {
         self.shared.authenticator.keys().is_some_and(|keys| keys.required)
     }
 
+    /// Reports that a record which another one refers to is absent, and returns the error for it.
+    #[must_use]
+    pub fn refuse_missing(&self, table: &str, name: &str) -> Error {
+        let cause = "another record refers to it, but it was deleted or moved";
+        let refusal = Refusal { table: table.into(), id: name.into(), cause };
+        self.shared.authenticator.note(&refusal);
+        Error::Refused(Box::new(refusal))
+    }
+
     /// Calls `observer` when this process first refuses a record. Only the first observer is kept.
     pub fn on_refusal(&self, observer: impl Fn(&Refusal) + Send + Sync + 'static) {
         self.shared.authenticator.observer.get_or_init(|| Box::new(observer));

@@ -5,11 +5,11 @@ use casemate_database::Transaction;
 use serde_json::{Value, json};
 
 use super::input::{NoMembers, check_quota};
-use super::request::{Outcome, Request, missing};
-use crate::Credentials;
-use crate::events::remember_deleted_key;
+use super::request::{Conditions, Outcome, Request, missing};
 use crate::limits::KEYS_PER_USER;
-use crate::records::AccessKey;
+use crate::records::{AccessKey, Entity};
+use crate::uses::UNKNOWN;
+use crate::{Credentials, sessions};
 
 input! {
     struct Named { access_key_id: String }
@@ -65,21 +65,58 @@ async fn begin(request: &Request<'_>, id: &str) -> Result<(Transaction, AccessKe
     let owner = authorized_owner(request)?;
     let mut transaction = request.begin().await?;
     let key = transaction.get::<AccessKey>(id).await?;
-    let key = key.filter(|key| key.owner == owner.id);
+    let key = key.filter(|key| key.owner == owner.id && key.session.is_none());
     Ok((transaction, key.ok_or_else(|| missing("access key", id))?))
 }
 
-pub(super) async fn update(request: &Request<'_>, input: Update) -> Result<Outcome> {
-    let (mut transaction, key) = begin(request, &input.access_key_id).await?;
-    let active = input.status == Status::Active;
-    let deactivations = key.deactivations.wrapping_add(u32::from(!active));
-    transaction.put(&AccessKey { active, deactivations, ..key }).await?;
+/// When the root user gives up its last active key, its sessions end too.
+async fn commit(
+    request: &Request<'_>,
+    mut transaction: Transaction,
+    owner: &str,
+) -> Result<Outcome> {
+    if owner == request.account()
+        && !transaction.list::<AccessKey>(owner).await?.iter().any(|key| key.active)
+    {
+        sessions::delete_root_sessions(&mut transaction, owner).await?;
+    }
     request.commit(transaction, json!({})).await.map(Outcome::Done)
+}
+
+pub(super) async fn update(request: &Request<'_>, input: Update) -> Result<Outcome> {
+    let (mut transaction, mut key) = begin(request, &input.access_key_id).await?;
+    match input.status {
+        Status::Active => key.active = true,
+        Status::Inactive => key.deactivate(),
+    }
+    transaction.put(&key).await?;
+    commit(request, transaction, &key.owner).await
 }
 
 pub(super) async fn delete(request: &Request<'_>, input: Named) -> Result<Outcome> {
     let (mut transaction, key) = begin(request, &input.access_key_id).await?;
-    remember_deleted_key(&mut transaction, &key).await?;
-    transaction.delete::<AccessKey>(&key.id).await?;
-    request.commit(transaction, json!({})).await.map(Outcome::Done)
+    key.delete(&mut transaction).await?;
+    commit(request, transaction, &key.owner).await
+}
+
+/// Another account's key is reported like one that does not exist.
+pub(super) async fn last_used(request: &Request<'_>, input: Named) -> Result<Outcome> {
+    let (id, account) = (&input.access_key_id, request.account());
+    let key = request.iam.database.get::<AccessKey>(id).await?;
+    let Some(key) = key.filter(|key| key.account == account && key.session.is_none()) else {
+        request.authorize_operation()?;
+        return Err(missing("access key", id));
+    };
+    let user = request.directory.by_unique_id(&key.owner);
+    let arn = user.map_or_else(|| format!("arn:aws:iam::{account}:root"), Entity::arn);
+    request.authorize(&arn, Conditions::default().on(user))?;
+    let used = request.iam.last_uses(&[key.id]).await?.remove(id);
+    Ok(Outcome::Done(json!({
+        "UserName": user.map(|user| &user.name),
+        "AccessKeyLastUsed": {
+            "LastUsedDate": used.as_ref().map(|it| Timestamp(it.time).iso8601()),
+            "ServiceName": used.as_ref().map_or(UNKNOWN, |it| &it.service),
+            "Region": used.as_ref().map_or(UNKNOWN, |it| &it.region),
+        },
+    })))
 }

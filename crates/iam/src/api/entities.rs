@@ -150,8 +150,12 @@ pub(super) fn get_user(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
     Ok(Outcome::Done(request.user_or_caller()?.map_or_else(root, |it| described(request, &it))))
 }
 
-pub(super) fn get_role(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
-    Ok(Outcome::Done(described(request, &request.target(Kind::Role)?)))
+pub(super) async fn get_role(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
+    let role = request.target(Kind::Role)?;
+    let uses = request.iam.last_uses(std::slice::from_ref(&role.unique_id)).await?;
+    let mut result = described(request, &role);
+    result["Role"]["RoleLastUsed"] = view::role_use(uses.get(&role.unique_id));
+    Ok(Outcome::Done(result))
 }
 
 pub(super) fn get_policy(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {

@@ -11,6 +11,7 @@ mod providers;
 #[cfg(test)]
 mod reference;
 mod request;
+mod reviews;
 mod simulation;
 mod versions;
 mod view;
@@ -23,6 +24,7 @@ use serde_json::{Value, json};
 
 use self::request::{Outcome, Request};
 use crate::records::{Entity, Kind};
+use crate::uses::LastUse;
 use crate::{Call, CallerKind, Effect, Iam, Operation, Reply, Service, ServiceInfo};
 
 type Pending<'a> = Pin<Box<dyn Future<Output = Result<Outcome>> + Send + 'a>>;
@@ -70,13 +72,17 @@ operations! {
     DetachGroupPolicy                       Write permissions::detach(Group);
     DetachRolePolicy                        Write permissions::detach(Role);
     DetachUserPolicy                        Write permissions::detach(User);
+    GenerateCredentialReport                Read  reviews::generate_report();
+    GetAccessKeyLastUsed                    Read  access_keys::last_used().await;
+    GetAccountAuthorizationDetails          Read  reviews::details().await;
+    GetCredentialReport                     Read  reviews::report().await;
     GetGroup                                Read  groups::get();
     GetGroupPolicy                          Read  permissions::get_inline(Group);
     GetLoginProfile                         Read  absent::login_profile();
     GetOpenIDConnectProvider                Read  providers::get().await;
     GetPolicy                               Read  entities::get_policy();
     GetPolicyVersion                        Read  versions::get();
-    GetRole                                 Read  entities::get_role();
+    GetRole                                 Read  entities::get_role().await;
     GetRolePolicy                           Read  permissions::get_inline(Role);
     GetUser                                 Read  entities::get_user();
     GetUserPolicy                           Read  permissions::get_inline(User);
@@ -181,6 +187,7 @@ impl Iam {
             }
             Outcome::Delete(entity) => {
                 transaction.delete::<Entity>(&entity.id()).await?;
+                transaction.delete::<LastUse>(&entity.unique_id).await?;
                 json!({})
             }
         };

@@ -82,9 +82,7 @@ pub(super) fn list_attached(request: &Request<'_>, kind: Kind, input: List) -> R
     let items = request
         .all(Kind::Policy)
         .filter(|policy| entity.attached.contains(&policy.arn()) && policy.path.starts_with(prefix))
-        .map(|policy| {
-            (policy.arn(), json!({ "PolicyName": policy.name, "PolicyArn": policy.arn() }))
-        });
+        .map(|policy| (policy.arn(), view::attachment(policy)));
     request.page("AttachedPolicies", items)
 }
 

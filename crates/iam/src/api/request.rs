@@ -99,7 +99,7 @@ impl<'a> Request<'a> {
     }
 
     pub(super) async fn begin(&self) -> Result<Transaction> {
-        Ok(self.iam.database.begin_for(self.account()).await?)
+        self.call.begin(&self.iam.database, self.account()).await
     }
 
     /// Commits a change together with its event, which has `result` without its secrets.
@@ -196,17 +196,26 @@ impl<'a> Request<'a> {
         member: &str,
         entities: impl Iterator<Item = &'e Entity>,
     ) -> Result<Value> {
+        let (entities, marker) = self.select(entities, view::size)?;
+        let items = Vec::from_iter(entities.into_iter().map(|entity| view::entity(self, entity)));
+        Ok(page_of(member, items, marker))
+    }
+
+    /// The entities of the requested page, which is shorter if they are large, and its marker.
+    pub(super) fn select<'e>(
+        &self,
+        entities: impl Iterator<Item = &'e Entity>,
+        size: fn(&Entity) -> usize,
+    ) -> Result<(Vec<&'e Entity>, Option<String>)> {
         let (mut page, mut bytes) = (self.page_request()?, 0);
         let later = entities.skip_while(|entity| entity.id() <= page.after);
         let entities = Vec::from_iter(later.take(page.limit + 1));
         let fitting = entities.iter().take_while(|entity| {
-            bytes += view::size(entity);
+            bytes += size(entity);
             bytes <= PAGE_BYTES
         });
         page.limit = fitting.count().clamp(1, page.limit);
-        let (entities, marker) = page.select(entities, |entity| entity.id());
-        let items = Vec::from_iter(entities.into_iter().map(|entity| view::entity(self, entity)));
-        Ok(page_of(member, items, marker))
+        Ok(page.select(entities, |entity| entity.id()))
     }
 
     /// One page of `(sort key, item)` pairs as the list `member`.

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::request::Request;
 use crate::records::{Entity, Kind};
+use crate::uses::LastUse;
 
 /// IAM returns policy documents URL-encoded.
 pub(super) fn document(text: &str) -> String {
@@ -16,12 +17,22 @@ pub(super) fn tag((key, value): (&String, &String)) -> Value {
     json!({ "Key": key, "Value": value })
 }
 
+pub(super) fn attachment(policy: &Entity) -> Value {
+    json!({ "PolicyName": policy.name, "PolicyArn": policy.arn() })
+}
+
+/// `RoleLastUsed`, which is empty for a role that was never used.
+pub(super) fn role_use(used: Option<&LastUse>) -> Value {
+    let date = used.map(|it| Timestamp(it.time).iso8601());
+    json!({ "LastUsedDate": date, "Region": used.map(|it| &it.region) })
+}
+
 /// Shows the deleted principals of the role's own account by their ids.
 fn trust_policy(request: &Request<'_>, role: &Entity) -> Option<String> {
     let mut deleted = role.trusted_ids.clone();
     deleted.0.retain(|arn, id| {
         Arn::parse(arn).is_some_and(|arn| arn.account == role.account)
-            && !request.directory.has_unique_id(id)
+            && request.directory.by_unique_id(id).is_none()
     });
     Some(document(&deleted.substitute_in(role.trust_policy.as_ref()?)))
 }

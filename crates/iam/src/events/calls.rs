@@ -151,6 +151,7 @@ fn each_event(
 impl Call<'_> {
     /// Commits the call's change together with its event. Record the result first.
     pub async fn commit(&self, transaction: Transaction) -> Result<()> {
+        debug_assert!(self.details().is_confirmed, "a write must start with `Call::begin`");
         self.commit_by(
             |events| async move { Ok(PendingEvent::commit(transaction, &events).await?) },
         )

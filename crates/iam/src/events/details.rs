@@ -26,6 +26,8 @@ pub(crate) struct Details {
     /// The service, and the effect if the service has the operation. The gateway sets it.
     pub(crate) operation: Option<(&'static str, Option<Effect>)>,
     pub(crate) denial: Option<Denial>,
+    /// Whether the caller was checked again in the call's transaction.
+    pub(crate) is_confirmed: bool,
     pub(super) commit: Commit,
     pub(super) parameters: Option<Box<RawValue>>,
     pub(super) response: Option<Box<RawValue>>,

@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::WebIdentity;
+use crate::caller::Mfa;
 use crate::directory::Directory;
 use crate::policy::{Access, Denial, Policy, PolicyKind, ResourcePolicy};
 use crate::records::Entity;
@@ -67,6 +68,8 @@ pub(super) fn authorize<'a>(
             Vec::new()
         }),
         (None, "aws:federatedprovider") => vec![identity.provider.arn()],
+        (None, "aws:multifactorauthpresent") => vec![identity.mfa.is_some().to_string()],
+        (None, "aws:multifactorauthage") => Vec::from_iter(identity.mfa.and_then(Mfa::age)),
         (None, "sts:roleauthorizedbyidp") => vec![named_by_issuer.to_string()],
         (None, _) => session_context(key, role, &session),
     };

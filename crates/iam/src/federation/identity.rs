@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use casemate_aws_wire::{Error, Result, Tags, add_tags};
-use casemate_oidc::{Claims, invalid_token};
+use casemate_oidc::{Claims, Issuer, invalid_token};
 use serde_json::Value;
 
 use super::providers::Provider;
 use crate::api::input::check_name;
+use crate::caller::Mfa;
 use crate::policy::same_key;
 use crate::{Caller, CallerKind, Session};
 
@@ -40,17 +41,20 @@ pub struct WebIdentity {
     audiences: Vec<String>,
     /// See [`casemate_oidc::Issuer::shared`].
     pub(super) shared_issuer: bool,
+    pub(super) mfa: Option<Mfa>,
 }
 
 impl WebIdentity {
-    pub(super) fn new(provider: Provider, claims: Claims, shared_issuer: bool) -> Result<Self> {
+    pub(super) fn new(provider: Provider, claims: Claims, issuer: &Issuer) -> Result<Self> {
         // As at AWS, the authorized party takes the place of the audience.
         let mut audiences = claims.values(if claims.text("azp").is_some() { "azp" } else { "aud" });
         audiences.retain(|audience| provider.client_ids.contains(audience));
         if audiences.is_empty() {
             return Err(invalid_token("Incorrect token audience"));
         }
-        Ok(Self { provider, claims, audiences, shared_issuer })
+        let authenticated = claims.all().get("auth_time").and_then(Value::as_i64);
+        let mfa = issuer.confirms_mfa(&claims).then_some(Mfa { authenticated });
+        Ok(Self { provider, claims, audiences, shared_issuer: issuer.shared, mfa })
     }
 
     pub(super) fn audience(&self) -> &str {
@@ -154,6 +158,7 @@ impl WebIdentity {
             tags,
             transitive_tags,
             web_identity_keys,
+            mfa: self.mfa,
             ..Session::default()
         })
     }

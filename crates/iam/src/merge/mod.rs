@@ -14,6 +14,7 @@ pub use self::narrowing::narrows;
 use crate::events::DELETED_KEYS;
 use crate::records::{AccessKey, Account, Entity, Kind, SESSIONS};
 use crate::sessions;
+use crate::uses::LastUse;
 
 /// Only the operator changes an account, so a lost change is taken if there was none since.
 fn merge_account(versions: &Versions<Value>) -> Resolution<Value> {
@@ -165,7 +166,7 @@ pub async fn merge_lost_writes(merge: &mut Merge) -> Result<()> {
     // The holder of a lost session asks for another.
     merge.ignore_scope(AccessKey::TABLE, SESSIONS);
     merge.add_created(DELETED_KEYS).await?;
-    merge.ignore_tables(&["iam_session_expiries", DELETED_KEYS]);
+    merge.ignore_tables(&["iam_session_expiries", DELETED_KEYS, LastUse::TABLE]);
     merge.ignore_members(AccessKey::TABLE, &["deactivations"]);
     Ok(())
 }

@@ -112,9 +112,13 @@ pub fn check_denies(caller: &Caller, access: &Access<'_>, budget: &Budget) -> Re
 
 /// Decides whether `caller` may perform `access`.
 pub fn decide(caller: &Caller, access: &Access<'_>, budget: &Budget) -> Result<(), Denial> {
+    let other_owner = access.other_owner(caller);
+    if other_owner.is_some_and(|owner| caller.basis.suspensions.is_shut_out(owner)) {
+        return Err(Denial::NOT_SHARED);
+    }
     let request = &Evaluation::new(caller, access, budget);
     let resource = resource_verdict(request);
-    let same_account = access.other_owner(caller).is_none();
+    let same_account = other_owner.is_none();
     let shared = resource.allowed.max(access.grant) != PrincipalMatch::None;
     // This comes first, or a stranger could read the resource's tags through the conditions of
     // their own Deny statements.

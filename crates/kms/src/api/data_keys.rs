@@ -101,7 +101,7 @@ pub(super) async fn pair<const PLAINTEXT: bool>(
     key.require_origin(&[Origin::Kms, Origin::External])?;
     stop_dry_run(input.dry_run)?;
     let rate = if spec.is_rsa() { &kms.rsa_generation_rate } else { &kms.asymmetric_rate };
-    rate.admit(request.account())?;
+    rate.admit(request.call.caller)?;
     let material = key.current_material()?;
     let generate = move |hsm: &Client| keys::generate_data_key_pair(hsm, pair);
     let (public, private) = kms.hsms.call(&material.hsm_object()?.location, generate).await?;

@@ -52,6 +52,7 @@ pub(super) async fn parameters(request: &Request<'_>, input: Parameters) -> Resu
     ensure(spec.is_rsa() && !(direct && too_large), || {
         unsupported(format!("{algorithm} with {spec} cannot wrap a key of spec {}.", key.spec))
     })?;
+    request.kms.rsa_generation_rate.admit(request.call.caller)?;
     let pair = request.kms.generate(&key, spec, &[AttributeType::Unwrap]).await?;
     let (wrapping_key, valid_to) = (pair.hsm_object()?.clone(), now_millis() + DAY);
     let token = Blob::from(wrapping_key.id.clone().into_bytes());

@@ -59,12 +59,16 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     }
     let kms = request.kms;
     if key.origin != Origin::External {
+        if key.spec.is_rsa() {
+            kms.rsa_generation_rate.admit(request.call.caller)?;
+        }
         key.materials.push(kms.generate_material(&key).await?);
     }
     let result = json!({ "KeyMetadata": metadata::describe(kms, &key).await? });
     request.call.record_resource(&key.arn());
     request.call.record_result(&result);
-    let write = Write::NewKey { key: key.into(), quota: kms.quotas.keys };
+    let caller = request.call.caller.clone().into();
+    let write = Write::NewKey { key: key.into(), quota: kms.quotas.keys, caller };
     request.call.commit_by(|events| kms.group_commit.write(write, events)).await?;
     request.reply(result)
 }

@@ -173,7 +173,7 @@ impl Service for Kms {
             let operation = operation.filter(|_| call.input.protocol == Protocol::Json);
             let operation = operation.ok_or_else(|| Error::unknown_operation(call.operation))?;
             if operation.effect != Effect::Read {
-                self.write_rate.admit(&call.caller.account)?;
+                self.write_rate.admit(call.caller)?;
             }
             let Operation { action, reach, handler, .. } = *operation;
             handler(&Request { kms: self, call, action, reach }).await

@@ -31,7 +31,7 @@ fn words(query: &str) -> Vec<String> {
 
 pub(super) async fn keys(request: &Request<'_>, input: Search) -> Result<Output> {
     request.authorize_operation()?;
-    request.kms.search_rate.admit(request.account())?;
+    request.kms.search_rate.admit(request.call.caller)?;
     let words = words(&input.query);
     validate::require(
         "query",

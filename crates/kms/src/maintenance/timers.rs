@@ -5,7 +5,7 @@ use std::sync::Arc;
 use casemate_aws_wire::{Result, now_millis};
 use casemate_database::Record as _;
 use casemate_events::PendingEvent;
-use casemate_iam::Activity;
+use casemate_iam::{Account, Activity};
 use serde_json::{Value, json};
 
 use super::RETRY_MILLIS;
@@ -37,10 +37,19 @@ impl Kms {
         if !is_over(Some(timer.due)) && !must_rotate(&key) {
             return Ok(());
         }
+        let is_held = |owner: Option<Account>| {
+            owner.zip(deletion_time).is_some_and(|(owner, now)| owner.holds_deletions(now))
+        };
+        if key.deletion.is_some() && is_held(self.database.get(&key.account).await?) {
+            return Ok(());
+        }
         let mut tx = self.database.begin_for(&key.account).await?;
         tx.delete::<Timer>(&timer.id()).await?;
         let Some(mut key) = tx.get::<Key>(&timer.key).await? else { return Ok(tx.commit().await?) };
         if is_over(key.deletion.and_then(|deletion| deletion.at)) {
+            if is_held(tx.get(&key.account).await?) {
+                return Ok(());
+            }
             let (arn, deleted) = (key.arn(), event("DeleteKey", &key, json!({ "keyId": key.id })));
             storage::remove(&mut tx, key).await?;
             deleted.commit(tx).await?;

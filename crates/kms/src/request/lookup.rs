@@ -205,7 +205,7 @@ impl Request<'_> {
             },
         )?;
         if spec.pair().is_some() {
-            self.kms.asymmetric_rate.admit(self.account())?;
+            self.kms.asymmetric_rate.admit(self.call.caller)?;
         }
         Ok(key)
     }

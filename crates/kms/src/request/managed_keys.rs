@@ -76,11 +76,11 @@ impl Request<'_> {
 
     /// Stores a key from [`Self::future_managed_key`], unless another request was first.
     pub(super) async fn create_managed_key(&self, future: &Key) -> Result<()> {
-        self.kms.write_rate.admit(&future.account)?;
+        self.kms.write_rate.admit(self.call.caller)?;
         let mut key = future.clone();
         let alias = key.aliases.pop_first().unwrap_or_default();
         let material = self.kms.generate_material(&key).await?;
-        let mut tx = self.kms.database.begin_for(&key.account).await?;
+        let mut tx = self.begin(&key.account).await?;
         if tx.get::<Alias>(&arn(&key.region, &key.account, &alias)).await?.is_none() {
             storage::adopt(&mut tx, &material).await?;
             key.materials.push(material);

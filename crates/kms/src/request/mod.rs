@@ -48,7 +48,7 @@ impl Request<'_> {
 
     /// Starts the call's transaction on the records of `account`.
     pub(crate) async fn begin(&self, account: &str) -> Result<Transaction> {
-        Ok(self.kms.database.begin_for(account).await?)
+        self.call.begin(&self.kms.database, account).await
     }
 
     /// Applies `change` to the stored key, and commits it with the call's event.

@@ -1,0 +1,51 @@
+//! Deletes what closed accounts own, once their waiting period is over. Every step is safe to
+//! repeat, so all front ends do this.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use casemate_aws_wire::{Error, Result};
+use casemate_control_plane::Installation;
+use casemate_database::Database;
+use casemate_iam::Iam;
+use casemate_kms::Kms;
+
+const PAUSE: Duration = Duration::from_secs(2);
+
+pub(crate) struct ClosedAccounts {
+    pub(crate) database: Database,
+    pub(crate) iam: Arc<Iam>,
+    pub(crate) kms: Arc<Kms>,
+    pub(crate) installation: Arc<Installation>,
+}
+
+impl ClosedAccounts {
+    pub(crate) async fn keep_deleting(self) {
+        loop {
+            tokio::time::sleep(PAUSE).await;
+            // The monitor reports a database that cannot be read.
+            for account in self.iam.accounts_to_delete().await.unwrap_or_default() {
+                if let Err(error) = self.advance(&account).await {
+                    tracing::warn!(%error, account, "cannot delete a closed account");
+                }
+            }
+        }
+    }
+
+    /// Does nothing while deletions are suspended or the clocks disagree.
+    async fn advance(&self, account: &str) -> Result<()> {
+        let installation = Arc::clone(&self.installation);
+        let time = tokio::task::spawn_blocking(move || installation.deletion_time()).await;
+        let Some(now) = time.map_err(Error::internal)?.map_err(Error::internal)? else {
+            return Ok(());
+        };
+        if !self.iam.begin_account_deletion(account, now).await? {
+            return Ok(());
+        }
+        self.kms.delete_account(account).await?;
+        if casemate_control_plane::delete_account(&self.database, account, now).await? {
+            self.iam.finish_account_deletion(account).await?;
+        }
+        Ok(())
+    }
+}

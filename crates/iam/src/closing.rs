@@ -1,0 +1,108 @@
+//! Suspending, closing, resuming and deleting an account.
+
+use casemate_aws_wire::{Error, Result, Timestamp, now_millis};
+use serde_json::json;
+
+use crate::accounts::existing;
+use crate::federation::Provider;
+use crate::records::{Account, AccountState, Entity};
+use crate::uses::LastUse;
+use crate::{Activity, Iam};
+
+fn enter(account: &mut Account, state: AccountState, now: i64) {
+    match (account.is_active(), state == AccountState::Active) {
+        (true, false) => account.suspensions = account.suspensions.saturating_add(1),
+        (false, true) => account.resumed = Some(now),
+        _ => {}
+    }
+    account.state = state;
+}
+
+impl Iam {
+    /// Shuts the account out and ends its sessions. For a closed account, it cancels the deletion.
+    pub async fn suspend_account(&self, id: &str) -> Result<Account> {
+        self.change_state(id, AccountState::Suspended, Activity::operator("SuspendAccount")).await
+    }
+
+    /// Like [`Self::suspend_account`], and schedules the deletion of its resources.
+    pub async fn close_account(&self, id: &str, delete_at: Timestamp) -> Result<Account> {
+        let details = json!({ "deletionDate": delete_at.iso8601() });
+        let event = Activity::operator("CloseAccount").details(details);
+        self.change_state(id, AccountState::Closed { delete_at: delete_at.0 }, event).await
+    }
+
+    /// Undoes a suspension, or a closure whose deletion has not begun.
+    pub async fn resume_account(&self, id: &str) -> Result<Account> {
+        self.change_state(id, AccountState::Active, Activity::operator("ResumeAccount")).await
+    }
+
+    async fn change_state(
+        &self,
+        id: &str,
+        state: AccountState,
+        event: Activity,
+    ) -> Result<Account> {
+        // This waits for the account's writes in other accounts too.
+        let mut transaction = self.database.begin().await?;
+        let mut account = existing(id, transaction.get(id).await?)?;
+        enter(&mut account, state, now_millis());
+        transaction.put(&account).await?;
+        event.account(id).commit(transaction).await?;
+        Ok(account)
+    }
+
+    /// The closed accounts whose waiting period is over by this process's clock.
+    pub async fn accounts_to_delete(&self) -> Result<Vec<String>> {
+        Ok(self.suspensions.get("").await?.due(now_millis()))
+    }
+
+    /// Returns whether the account's resources are to be deleted at the trusted time `now`. Once
+    /// it has returned true, the account cannot be resumed.
+    pub async fn begin_account_deletion(&self, id: &str, now: i64) -> Result<bool> {
+        let mut transaction = self.database.begin_for(id).await?;
+        let Some(mut account) = transaction.get::<Account>(id).await? else { return Ok(false) };
+        if matches!(account.state, AccountState::Closed { delete_at } if delete_at <= now) {
+            account.state = AccountState::Deleting;
+            transaction.put(&account).await?;
+            let event = Activity::service("casemate", "BeginAccountDeletion").account(id);
+            event.commit(transaction).await?;
+        }
+        Ok(account.state == AccountState::Deleting)
+    }
+
+    /// Deletes the account's IAM records, after the other services have deleted theirs.
+    pub async fn finish_account_deletion(&self, id: &str) -> Result<()> {
+        let mut transaction = self.delete_credentials(id).await?;
+        let account = transaction.get::<Account>(id).await?;
+        let account = account.ok_or_else(|| Error::internal("a closed account has no record"))?;
+        // Another front end may have finished first.
+        if account.state != AccountState::Deleting {
+            return Ok(());
+        }
+        transaction.delete_scope::<Entity>(id).await?;
+        transaction.delete_scope::<Provider>(id).await?;
+        transaction.delete_scope::<LastUse>(id).await?;
+        transaction.put(&Account { state: AccountState::Deleted, ..account }).await?;
+        Ok(Activity::service("casemate", "DeleteAccount").account(id).commit(transaction).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::records::DAY_MILLIS;
+
+    #[test]
+    fn deletions_wait_from_a_suspension_until_a_week_after_it() {
+        let mut account = Account::new("a", "");
+        enter(&mut account, AccountState::Active, 0);
+        assert!(!account.holds_deletions(0));
+        for state in [AccountState::Suspended, AccountState::Closed { delete_at: 0 }] {
+            enter(&mut account, state, 0);
+            assert!(account.holds_deletions(100 * DAY_MILLIS));
+        }
+        enter(&mut account, AccountState::Active, 100 * DAY_MILLIS);
+        assert_eq!([106, 107].map(|day| account.holds_deletions(day * DAY_MILLIS)), [true, false]);
+        assert_eq!(account.suspensions, 1);
+    }
+}

@@ -1,0 +1,179 @@
+//! The operator's ways to end access keys, each with the sessions that were obtained with it.
+
+use std::collections::BTreeMap;
+
+use casemate_aws_wire::{Code, Error, Result, now_millis};
+use casemate_database::Transaction;
+use casemate_events::PendingEvent;
+use serde_json::json;
+
+use crate::accounts::existing;
+use crate::caller::Source;
+use crate::records::AccessKey;
+use crate::{Activity, Credentials, Iam};
+
+const PAGE: usize = 200;
+
+/// How many of an account's credentials were ended.
+#[derive(Clone, Copy, Default)]
+pub struct Ended {
+    /// Long-term access keys.
+    pub access_keys: usize,
+    /// Unexpired sessions.
+    pub sessions: usize,
+}
+
+/// By the account to which the credentials belonged.
+pub type EndedByAccount = BTreeMap<String, Ended>;
+
+/// What becomes of a long-term key. A session is always deleted.
+#[derive(Clone, Copy, PartialEq)]
+enum Ending {
+    Deactivate,
+    Delete,
+}
+
+fn source(key: &AccessKey) -> Option<&Source> {
+    key.session.as_ref()?.source.as_ref()
+}
+
+/// Whether the session `key` may have been obtained with `earlier`, which is in the middle of a
+/// role chain. A session names only the start of its chain.
+fn may_follow(key: &AccessKey, earlier: &AccessKey) -> bool {
+    let (Some(own), Some(other)) = (source(key), source(earlier)) else { return false };
+    own.access_key_id == other.access_key_id && own.steps > other.steps
+}
+
+async fn end(
+    transaction: &mut Transaction,
+    mut key: AccessKey,
+    ending: Ending,
+    ended: &mut EndedByAccount,
+) -> casemate_database::Result<()> {
+    let counts = ended.entry(key.account.clone()).or_default();
+    match &key.session {
+        Some(session) => counts.sessions += usize::from(session.expires > now_millis()),
+        None => counts.access_keys += 1,
+    }
+    if key.session.is_some() || ending == Ending::Delete {
+        return key.delete(transaction).await;
+    }
+    key.deactivate();
+    transaction.put(&key).await
+}
+
+impl Iam {
+    /// Ends the `selected` credentials, and returns the last transaction for its event.
+    ///
+    /// The first pass commits page by page. Their holder can obtain more meanwhile, so a second
+    /// pass excludes all writers. Every later write then finds its caller revoked.
+    async fn end_credentials(
+        &self,
+        ending: Ending,
+        selected: impl Fn(&AccessKey) -> bool + Sync,
+    ) -> Result<(Transaction, EndedByAccount)> {
+        let is_pending =
+            |key: &AccessKey| (key.active || ending == Ending::Delete) && selected(key);
+        let (mut ended, mut after) = (EndedByAccount::new(), String::new());
+        loop {
+            let pending = self.next_keys(&mut after, &is_pending).await?;
+            if pending.is_empty() {
+                break;
+            }
+            let ids = Vec::from_iter(pending.into_iter().map(|key| key.id));
+            let mut transaction = self.database.begin().await?;
+            let current = transaction.get_many(&ids).await?;
+            for key in current {
+                end(&mut transaction, key, ending, &mut ended).await?;
+            }
+            transaction.commit().await?;
+        }
+        let mut transaction = self.database.begin().await?;
+        after.clear();
+        loop {
+            let pending = self.next_keys(&mut after, &is_pending).await?;
+            if pending.is_empty() {
+                return Ok((transaction, ended));
+            }
+            for key in pending {
+                end(&mut transaction, key, ending, &mut ended).await?;
+            }
+        }
+    }
+
+    /// The `selected` keys of the next page that has any.
+    async fn next_keys(
+        &self,
+        after: &mut String,
+        selected: &(dyn Fn(&AccessKey) -> bool + Sync),
+    ) -> Result<Vec<AccessKey>> {
+        loop {
+            let mut page = self.database.scan::<AccessKey>(after, PAGE).await?;
+            let Some(last) = page.last() else { return Ok(page) };
+            after.clone_from(&last.id);
+            page.retain(selected);
+            if !page.is_empty() {
+                return Ok(page);
+            }
+        }
+    }
+
+    /// Deletes everything that can sign for the account.
+    pub(crate) async fn delete_credentials(&self, account: &str) -> Result<Transaction> {
+        Ok(self.end_credentials(Ending::Delete, |key| key.account == account).await?.0)
+    }
+
+    /// Makes `credentials` the root user's only ones, and ends the sessions of its earlier keys.
+    pub async fn set_root_credentials(
+        &self,
+        account: &str,
+        credentials: &Credentials,
+    ) -> Result<()> {
+        existing(account, self.database.get(account).await?)?;
+        let key = self.access_key(account, account, credentials).await?;
+        let of_root = |key: &AccessKey| {
+            key.owner == account || source(key).is_some_and(|it| it.owner == account)
+        };
+        let (transaction, _) = self.end_credentials(Ending::Delete, of_root).await?;
+        self.commit_root_key(transaction, &key, "ResetRoot").await
+    }
+
+    /// Deactivates a long-term key or ends a session, and ends the sessions obtained with it.
+    pub async fn disable_access_key(&self, id: &str) -> Result<EndedByAccount> {
+        let named = self.database.get::<AccessKey>(id).await?;
+        let selected = |key: &AccessKey| {
+            key.id == id
+                || source(key).is_some_and(|it| it.access_key_id == id)
+                || named.as_ref().is_some_and(|named| may_follow(key, named))
+        };
+        let (transaction, ended) = self.end_credentials(Ending::Deactivate, selected).await?;
+        // A deleted key can still have sessions.
+        let account = named.map(|key| key.account).or_else(|| ended.keys().next().cloned());
+        let missing = || Error::new(Code::NoSuchEntity, "The access key does not exist.");
+        let event = Activity::operator("DisableAccessKey").account(&account.ok_or_else(missing)?);
+        event.details(json!({ "accessKeyId": id })).commit(transaction).await?;
+        Ok(ended)
+    }
+
+    /// Deletes the access keys and sessions of one account, or of all. A session belongs to each
+    /// account of its role chain.
+    pub async fn revoke_credentials(&self, account: Option<&str>) -> Result<EndedByAccount> {
+        if let Some(id) = account {
+            existing(id, self.database.get(id).await?)?;
+        }
+        let selected = |key: &AccessKey| {
+            let on_chain = |id: &str| key.session.iter().any(|it| it.suspensions.contains_key(id));
+            account.is_none_or(|id| key.account == id || on_chain(id))
+        };
+        let (transaction, mut ended) = self.end_credentials(Ending::Delete, selected).await?;
+        if let Some(id) = account {
+            ended.entry(id.into()).or_default();
+        }
+        let events = Vec::from_iter(ended.iter().map(|(account, ended)| {
+            let details = json!({ "accessKeys": ended.access_keys, "sessions": ended.sessions });
+            Activity::operator("RevokeCredentials").account(account).details(details).pending()
+        }));
+        PendingEvent::commit(transaction, &events).await?;
+        Ok(ended)
+    }
+}

@@ -1,0 +1,96 @@
+//! Which accounts are shut out, and which sessions a suspension has ended.
+//!
+//! A session stores how often each account of its role chain had been suspended when it began. It
+//! is valid while those numbers hold, so ending sessions needs neither a clock nor a deletion.
+
+use std::collections::BTreeMap;
+
+use casemate_aws_wire::{Error, Result};
+use casemate_database::View;
+
+use crate::Session;
+use crate::authentication::unrecognized;
+use crate::records::{Account, AccountState};
+
+/// The accounts that were ever suspended or closed, by id.
+#[derive(Clone, Default)]
+pub(crate) struct Suspensions(BTreeMap<String, (u32, AccountState)>);
+
+impl View for Suspensions {
+    type Record = Account;
+
+    fn insert(&mut self, account: Account) {
+        if account.suspensions > 0 || !account.is_active() {
+            self.0.insert(account.id, (account.suspensions, account.state));
+        }
+    }
+
+    fn remove(&mut self, id: &str) {
+        self.0.remove(id);
+    }
+}
+
+impl Suspensions {
+    pub(crate) fn of(accounts: Vec<Account>) -> Self {
+        let mut suspensions = Self::default();
+        accounts.into_iter().for_each(|account| suspensions.insert(account));
+        suspensions
+    }
+
+    /// The accounts whose deletion has begun, or is due at the time `now`.
+    pub(crate) fn due(&self, now: i64) -> Vec<String> {
+        let is_due = |state: AccountState| match state {
+            AccountState::Closed { delete_at } => delete_at <= now,
+            other => other == AccountState::Deleting,
+        };
+        self.0.iter().filter(|(_, (_, state))| is_due(*state)).map(|(id, _)| id.clone()).collect()
+    }
+
+    pub(crate) fn count(&self, account: &str) -> u32 {
+        self.0.get(account).map_or(0, |(count, _)| *count)
+    }
+
+    pub(crate) fn is_shut_out(&self, account: &str) -> bool {
+        self.0.get(account).is_some_and(|(_, state)| *state != AccountState::Active)
+    }
+
+    /// Fails if the account is shut out, or a suspension has ended the session.
+    pub(crate) fn admit(&self, account: &str, session: Option<&Session>) -> Result<()> {
+        if let Some((_, state)) = self.0.get(account).filter(|_| self.is_shut_out(account)) {
+            let state = if *state == AccountState::Suspended { "suspended" } else { "closed" };
+            let message = format!("The account {account} is {state}. Contact the operator.");
+            return Err(Error { message, ..unrecognized() });
+        }
+        let Some(Session { suspensions, .. }) = session else { return Ok(()) };
+        // The sessions of release 0.4.0 store no numbers.
+        let holds = |id: &str| suspensions.get(id).copied().unwrap_or(0) == self.count(id);
+        let valid = holds(account) && suspensions.keys().all(|id| holds(id));
+        valid.then_some(()).ok_or_else(unrecognized)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_session_ends_for_good_when_any_account_of_its_chain_is_suspended() {
+        let suspensions = |state| {
+            Suspensions::of(vec![Account { state, suspensions: 1, ..Account::new("a", "") }])
+        };
+        let session = |counts: &[(&str, u32)]| Session {
+            suspensions: counts.iter().map(|(id, count)| ((*id).into(), *count)).collect(),
+            ..Session::default()
+        };
+        let suspended = suspensions(AccountState::Suspended);
+        assert!(suspended.admit("a", None).unwrap_err().message.contains("is suspended"));
+        assert!(suspended.admit("b", Some(&session(&[("b", 0)]))).is_ok());
+        assert!(suspended.admit("b", Some(&session(&[("a", 0), ("b", 0)]))).is_err());
+
+        let resumed = suspensions(AccountState::Active);
+        assert!(resumed.admit("a", None).is_ok());
+        assert!(resumed.admit("a", Some(&session(&[]))).is_err());
+        assert!(resumed.admit("b", Some(&session(&[("a", 0), ("b", 0)]))).is_err());
+        assert!(resumed.admit("b", Some(&session(&[("a", 1), ("b", 0)]))).is_ok());
+    }
+}

@@ -1,0 +1,105 @@
+//! When each long-term access key and each role was last used. A call only notes its use in memory,
+//! and only if its credentials have not done so lately.
+
+use std::collections::HashMap;
+use std::sync::{MutexGuard, PoisonError};
+
+use casemate_aws_wire::validate;
+use casemate_database::{Migration, Record, Result, Schema};
+use serde::{Deserialize, Serialize};
+
+use crate::Iam;
+use crate::records::AccessKey;
+
+pub(crate) const SCHEMA: Schema =
+    Schema { component: "iam-uses", migrations: &[Migration::Tables(&[LastUse::TABLE])] };
+
+/// AWS's word for a service or region that is not known.
+pub(crate) const UNKNOWN: &str = "N/A";
+const PAGE: usize = 1_000;
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct LastUse {
+    /// An access key's id, or a role's unique id.
+    id: String,
+    account: String,
+    pub(crate) time: i64,
+    pub(crate) service: String,
+    pub(crate) region: String,
+}
+
+impl Record for LastUse {
+    const TABLE: &'static str = "iam_last_uses";
+
+    fn id(&self) -> String {
+        self.id.clone()
+    }
+
+    fn scope(&self) -> String {
+        self.account.clone()
+    }
+}
+
+impl Iam {
+    fn unsaved_uses(&self) -> MutexGuard<'_, HashMap<String, LastUse>> {
+        self.unsaved_uses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The signer chooses `service` and `region`, so anything but a plain name is dropped.
+    pub(crate) fn note_use(&self, account: &str, id: &str, time: i64, service: &str, region: &str) {
+        let name = |text: &str| if validate::is_region(text) { text } else { UNKNOWN }.to_owned();
+        let (service, region) = (name(service), name(region));
+        let used = LastUse { id: id.into(), account: account.into(), time, service, region };
+        self.unsaved_uses().insert(id.into(), used);
+    }
+
+    /// By id, for those that were ever used.
+    pub(crate) async fn last_uses(&self, ids: &[String]) -> Result<HashMap<String, LastUse>> {
+        // In this order, because a use leaves memory only once it is stored.
+        let mut uses =
+            Vec::from_iter(ids.iter().filter_map(|id| self.unsaved_uses().get(id).cloned()));
+        uses.extend(self.database.get_many::<LastUse>(ids).await?);
+        uses.sort_by_key(|used| used.time);
+        Ok(uses.into_iter().map(|used| (used.id.clone(), used)).collect())
+    }
+
+    /// Stores the uses that this process has noted.
+    pub async fn save_uses(&self) -> Result<()> {
+        let noted = Vec::from_iter(self.unsaved_uses().values().cloned());
+        for noted in noted.chunks(PAGE) {
+            let mut newer = Vec::new();
+            for used in noted {
+                if self.is_current(used).await {
+                    newer.push(used.clone());
+                }
+            }
+            let ids = Vec::from_iter(newer.iter().map(LastUse::id));
+            // All accounts share this lock, so that it delays none of their writes.
+            let mut transaction = self.database.begin_for(LastUse::TABLE).await?;
+            let saved = transaction.get_many::<LastUse>(&ids).await?;
+            let saved: HashMap<_, _> = saved.into_iter().map(|it| (it.id, it.time)).collect();
+            newer.retain(|used| saved.get(&used.id).is_none_or(|time| *time < used.time));
+            transaction.put_many(&newer).await?;
+            transaction.commit().await?;
+            let mut unsaved = self.unsaved_uses();
+            for used in noted {
+                if unsaved.get(&used.id) == Some(used) {
+                    unsaved.remove(&used.id);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the key or role still exists. A record that cannot be read counts as existing, so
+    /// that it does not keep other uses from being stored.
+    async fn is_current(&self, used: &LastUse) -> bool {
+        let exists = if used.id.starts_with("AROA") {
+            let directory = self.directories.get(&used.account).await;
+            directory.map(|it| it.by_unique_id(&used.id).is_some())
+        } else {
+            self.database.get::<AccessKey>(&used.id).await.map(|key| key.is_some())
+        };
+        exists.unwrap_or(true)
+    }
+}

@@ -1,0 +1,56 @@
+//! Deletes the keys and key stores of a closed account.
+
+use casemate_aws_wire::Result;
+use casemate_database::Record as _;
+use casemate_iam::Activity;
+use serde_json::json;
+
+use crate::model::key::Key;
+use crate::model::path;
+use crate::model::records::{KeyCount, Store};
+use crate::state::Kms;
+use crate::storage;
+
+const PAGE: usize = 100;
+
+impl Kms {
+    /// The caller has made sure that the account's waiting period is over. It is safe to repeat.
+    pub async fn delete_account(&self, account: &str) -> Result<()> {
+        let mut regions = self.database.all::<KeyCount>().await?;
+        regions.retain(|count| count.owner.starts_with(&path(account, "")));
+        // A primary key must outlive its replicas.
+        for selected in [Key::is_replica, |_: &Key| true] {
+            for region in &regions {
+                self.delete_keys(&region.owner, selected).await?;
+            }
+        }
+        let stores = self.database.all::<Store>().await?;
+        for store in stores.iter().filter(|store| store.account == account) {
+            let mut tx = self.database.begin_for(account).await?;
+            tx.delete::<KeyCount>(&store.id).await?;
+            tx.delete::<Store>(&store.id).await?;
+            let event = Activity::service("kms", "DeleteCustomKeyStore").account(account);
+            let details = json!({ "customKeyStoreId": store.id });
+            event.region(&store.region).details(details).commit(tx).await?;
+        }
+        Ok(())
+    }
+
+    async fn delete_keys(&self, scope: &str, selected: fn(&Key) -> bool) -> Result<()> {
+        let mut after = String::new();
+        loop {
+            let page = self.database.page::<Key>(scope, &after, PAGE).await?;
+            let Some(last) = page.last() else { return Ok(()) };
+            after = last.id();
+            for key in page.into_iter().filter(selected) {
+                let mut tx = self.database.begin_for(&key.account).await?;
+                let Some(key) = tx.get::<Key>(&key.id()).await? else { continue };
+                let event = Activity::service("kms", "DeleteKey").account(&key.account);
+                let event = event.region(&key.region).resource(&key.arn());
+                let event = event.details(json!({ "keyId": key.id }));
+                storage::remove(&mut tx, key).await?;
+                event.commit(tx).await?;
+            }
+        }
+    }
+}
