@@ -20,6 +20,7 @@ from kmip.core.enums import (
     BlockCipherMode,
     CryptographicAlgorithm,
     HashingAlgorithm,
+    KeyFormatType,
     PaddingMethod,
     RecommendedCurve,
     State,
@@ -55,6 +56,20 @@ def test_asymmetric_keys_convert_between_their_formats(alice, curve):
             for block in key_block(name, der[:-1], *size), key_block(name, der, size[0], ("CRYPTOGRAPHIC_LENGTH", 384)):
                 with pytest.raises(Refused, match="INVALID_FIELD"):
                     alice.register(kind, [block])
+            # Barbican and PyKMIP send keys under the name of another format.
+            for stated in {"RAW", *forms} - {name}:
+                identifier = alice.register(kind, [key_block(stated, der, *size)])
+                block = alice.call("GET", uid(identifier)).one(kind).one("KEY_BLOCK")
+                assert (block.one("KEY_FORMAT_TYPE"), block.one("KEY_VALUE").one("KEY_MATERIAL")) == (KeyFormatType[stated].value, der)
+                assert {other: alice.get(identifier, other) for other in forms} == forms
+        with pytest.raises(Refused, match="INVALID_FIELD"):
+            alice.register({"PRIVATE_KEY": "PUBLIC_KEY", "PUBLIC_KEY": "PRIVATE_KEY"}[kind], [key_block("PKCS_1", der, *size)])
+
+
+def test_an_index_of_0_is_stated_where_pykmip_expects_it(alice):
+    target = uid(alice.create(named(unique()), attribute("x-a", 1), attribute("x-a", 2)))
+    found = alice.call("GET_ATTRIBUTES", target, *[("ATTRIBUTE_NAME", name) for name in ("Name", "State", "x-a")]).all("ATTRIBUTE")
+    assert [it.all("ATTRIBUTE_INDEX") for it in found] == [[0], [], [], [1]]
 
 
 def test_the_halves_of_a_generated_pair_are_linked_and_destroyed_separately(alice):

@@ -140,8 +140,9 @@ func (s *scenario) compare(want, got node, isRandom bool) error {
 		rest = slices.Delete(rest, position, position+1)
 	}
 	for _, field := range rest {
-		// A server may add these.
-		if field.name() != "LocatedItems" && !slices.Contains(optional, field.key()) {
+		// A server may add these. An Attribute Index of 0 means the same as none.
+		isFirstIndex := field.name() == "AttributeIndex" && field.Value == "0"
+		if field.name() != "LocatedItems" && !isFirstIndex && !slices.Contains(optional, field.key()) {
 			return fmt.Errorf("%s also has %s", want.name(), field.key())
 		}
 	}
@@ -153,7 +154,7 @@ func (s *scenario) compare(want, got node, isRandom bool) error {
 func compareQuery(want, got node) error {
 	for _, field := range want.Children {
 		isListed := func(it node) bool { return it.name() == field.name() && it.Value == field.Value }
-		isRequired := field.name() == "Operation" || field.name() == "ObjectType" && field.Value != "Template"
+		isRequired := field.name() == "Operation" || field.name() == "ServerInformation" || field.name() == "ObjectType" && field.Value != "Template"
 		if isRequired && !slices.ContainsFunc(got.Children, isListed) {
 			return fmt.Errorf("Query lacks %s", field.Value)
 		}

@@ -8,7 +8,6 @@ use crate::enumerations::LinkType;
 use crate::error::{Detail, Failure, Reason, Result, quoted};
 use crate::limits::{ATTRIBUTES_BYTES_MAX, ATTRIBUTES_MAX, INDEXED_ATTRIBUTES_MAX};
 use crate::ttlv::{FromValue, Structure, Tag, Value, codec};
-use crate::version::Version;
 use filter::Term;
 use rules::Access;
 
@@ -194,7 +193,7 @@ impl AttributeList {
 
     /// Applies to a client's changes only, so that a full object can still be revoked and destroyed.
     pub(crate) fn check_limits(&self) -> Result<()> {
-        let size = |it: &Attribute| codec::encoded_len(&it.to_structure(Version::V2_1).into());
+        let size = |it: &Attribute| codec::encoded_len(&it.to_stored().into());
         let limit = if self.0.len() > ATTRIBUTES_MAX {
             format!("{ATTRIBUTES_MAX} attributes")
         } else if self.0.iter().map(size).sum::<usize>() > ATTRIBUTES_BYTES_MAX {

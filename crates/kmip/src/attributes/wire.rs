@@ -2,7 +2,8 @@
 //!
 //! The two forms cannot be confused, so a request of any version may use either.
 
-use super::{Attribute, rules};
+use super::Attribute;
+use super::rules::{self, Access, Rule};
 use crate::error::{Failure, Result};
 use crate::limits::ATTRIBUTES_MAX;
 use crate::ttlv::{Item, Structure, Tag, Value};
@@ -85,12 +86,23 @@ impl Attribute {
         value
     }
 
-    /// The fields of an Attribute structure of KMIP 1.
-    pub(crate) fn to_structure(&self, version: Version) -> Structure {
+    fn fields(&self, version: Version, has_index: bool) -> Structure {
         Structure::new()
             .with(Tag::ATTRIBUTE_NAME, self.name.as_str())
-            .with_each(Tag::ATTRIBUTE_INDEX, Some(self.index).filter(|index| *index != 0))
+            .with_each(Tag::ATTRIBUTE_INDEX, has_index.then_some(self.index))
             .with(Tag::ATTRIBUTE_VALUE, self.value_in(version))
+    }
+
+    /// The fields of an Attribute structure of KMIP 1. The standard makes an index of 0 optional, but
+    /// PyKMIP's clients expect it in the standard attributes that can have several instances.
+    pub(crate) fn to_structure(&self, version: Version) -> Structure {
+        let is_listed = |rule: Rule| rule.access == Access::Multiple && rule.tag.is_some();
+        self.fields(version, self.index != 0 || rules::rule(&self.name).is_some_and(is_listed))
+    }
+
+    /// The fields that a record holds.
+    pub(crate) fn to_stored(&self) -> Structure {
+        self.fields(Version::V2_1, self.index != 0)
     }
 
     fn to_item(&self, version: Version) -> Item {

@@ -5,6 +5,8 @@ use der::asn1::AnyRef;
 use der::{Decode as _, Encode as _, Tag, TagNumber, Tagged as _};
 use zeroize::Zeroizing;
 
+use crate::enumerations::KeyFormat;
+
 pub(super) type Der = Zeroizing<Vec<u8>>;
 
 const VERSION_0: &[u8] = b"\x02\x01\x00";
@@ -22,6 +24,18 @@ fn element(tag: Tag, parts: &[&[u8]]) -> Option<Der> {
 
 fn fields(sequence: &[u8]) -> Option<Vec<AnyRef<'_>>> {
     Vec::from_der(sequence).ok()
+}
+
+/// The format of a private or public key, which the types of its first two fields determine.
+pub(super) fn format_of(key: &[u8], is_private: bool) -> Option<KeyFormat> {
+    let fields = fields(key)?;
+    match (fields.first()?.tag(), fields.get(1)?.tag(), is_private) {
+        (Tag::Integer, Tag::Integer, _) => Some(KeyFormat::Pkcs1),
+        (Tag::Integer, Tag::Sequence, true) => Some(KeyFormat::Pkcs8),
+        (Tag::Integer, Tag::OctetString, true) => Some(KeyFormat::EcPrivateKey),
+        (Tag::Sequence, Tag::BitString, false) => Some(KeyFormat::X509),
+        _ => None,
+    }
 }
 
 fn pkcs8(algorithm: &[u8], key: &[u8]) -> Option<Der> {

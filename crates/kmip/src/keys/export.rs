@@ -49,11 +49,13 @@ pub(super) fn key_value(client: &Client, object: &Managed, format: KeyFormat) ->
     Ok(Structure::new().with(Tag::KEY_MATERIAL, value))
 }
 
-/// Returns the structure of the object's type, with `wrapped` in place of the plaintext.
+/// Returns the structure of the object's type, with `wrapped` in place of the plaintext. `stated`
+/// is the Key Format Type that it names for the material in `format`.
 pub(crate) fn item(
     client: &Client,
     object: &Managed,
     format: KeyFormat,
+    stated: KeyFormat,
     wrapped: Option<Wrapped>,
 ) -> Result<Item> {
     permit(object)?;
@@ -79,7 +81,7 @@ pub(crate) fn item(
                     .cloned()
             };
             let block = Structure::new()
-                .with(Tag::KEY_FORMAT_TYPE, format)
+                .with(Tag::KEY_FORMAT_TYPE, stated)
                 .with(Tag::KEY_VALUE, value)
                 .with_each(Tag::CRYPTOGRAPHIC_ALGORITHM, described(rules::ALGORITHM))
                 .with_each(Tag::CRYPTOGRAPHIC_LENGTH, described(rules::LENGTH))

@@ -22,6 +22,7 @@ use crate::ttlv::{Structure, Tag, Value, codec};
 pub(crate) struct Import {
     kind: ObjectType,
     format: KeyFormat,
+    stated_format: Option<KeyFormat>,
     secret_type: Option<u32>,
     content: Content,
     /// The key as it was given, if that was wrapped.
@@ -54,7 +55,15 @@ impl Import {
         let object: &Structure = payload.required(kind.tag())?;
         let plain = |format, secret_type, bytes: &[u8]| {
             let content = Content::Plaintext(bytes.to_vec().into());
-            Self { kind, format, secret_type, content, wrapped: None, attributes: Vec::new() }
+            Self {
+                kind,
+                format,
+                stated_format: None,
+                secret_type,
+                content,
+                wrapped: None,
+                attributes: Vec::new(),
+            }
         };
         match kind {
             ObjectType::Certificate => {
@@ -87,6 +96,7 @@ impl Import {
         let mut import = Self {
             kind,
             format: block.required(Tag::KEY_FORMAT_TYPE).ok().ok_or_else(unsupported_format)?,
+            stated_format: None,
             secret_type: secret_type.transpose()?,
             content: Content::Unknown,
             wrapped: None,
@@ -114,6 +124,17 @@ impl Import {
             }
             _ => value.required(Tag::KEY_MATERIAL)?,
         };
+        // With `pkcs1_only`, Barbican sends PKCS#1 and calls it PKCS#8 or X.509.
+        let found = match (self.kind, self.format) {
+            (ObjectType::PrivateKey, Raw | Pkcs1 | Pkcs8 | EcPrivateKey) => {
+                der_formats::format_of(bytes, true)
+            }
+            (ObjectType::PublicKey, Raw | Pkcs1 | X509) => der_formats::format_of(bytes, false),
+            _ => None,
+        };
+        if let Some(found) = found.filter(|found| *found != self.format) {
+            self.stated_format = Some(std::mem::replace(&mut self.format, found));
+        }
         let material = match (self.kind, self.format) {
             (ObjectType::SymmetricKey, Raw | Opaque | TransparentSymmetricKey)
             | (ObjectType::SecretData, Raw | Opaque)
@@ -173,10 +194,8 @@ impl Import {
         let (secret_type, wrapped) = (self.secret_type, self.wrapped.clone());
         // Get refuses a restricted key in any form, so its record needs no copy.
         let wrapped = wrapped.filter(|_| !attributes.is_restricted());
-        complete(
-            client,
-            Managed { secret_type, is_data, wrapped, ..object(&key, self.format, attributes)? },
-        )
+        let (stated_format, plain) = (self.stated_format, object(&key, self.format, attributes)?);
+        complete(client, Managed { stated_format, secret_type, is_data, wrapped, ..plain })
     }
 
     const fn is_data(&self, bytes: &[u8]) -> bool {

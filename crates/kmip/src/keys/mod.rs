@@ -154,6 +154,7 @@ fn complete(client: &Client, mut object: Managed) -> Result<Managed> {
         let wanted = object.attributes.get(rules::KEY_FORMAT_TYPE);
         let wanted = wanted.filter(|it| object.wrapped.is_none() || *it == object.format);
         object.format = wanted.ok_or_else(export::unsupported_format)?;
+        object.stated_format = None;
         object.attributes.0.retain(|it| it.name != rules::KEY_FORMAT_TYPE);
     }
     if !object.attributes.is_restricted() && !export::is_only_wrapped(&object) {

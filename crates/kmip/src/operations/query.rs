@@ -24,7 +24,9 @@ pub(super) fn query(context: &mut Context<'_>, payload: &Structure) -> Result<St
         response = response.with_each(Tag::OBJECT_TYPE, ObjectType::ALL);
     }
     if functions.contains(&QUERY_SERVER_INFORMATION) {
-        response = response.with(Tag::VENDOR_IDENTIFICATION, VENDOR);
+        response = response
+            .with(Tag::VENDOR_IDENTIFICATION, VENDOR)
+            .with(Tag::SERVER_INFORMATION, Structure::new());
     }
     Ok(response)
 }

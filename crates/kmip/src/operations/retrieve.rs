@@ -69,7 +69,10 @@ pub(super) fn get(context: &mut Context<'_>, payload: &Structure) -> Result<Stru
         payload.optional(Tag::KEY_FORMAT_TYPE).ok().ok_or_else(export::unsupported_format)?;
     let object = context.store.load(&uid, context.now)?;
     export::permit(&object)?;
+    // A client that asks for no particular form gets back what it registered.
+    let is_as_registered = format.is_none() && !payload.has(Tag::KEY_WRAPPING_SPECIFICATION);
     let format = format.unwrap_or(object.format);
+    let stated = object.stated_format.filter(|_| is_as_registered).unwrap_or(format);
     let wrapped = match (
         payload.optional(Tag::KEY_WRAPPING_SPECIFICATION)?,
         payload.optional(Tag::KEY_WRAP_TYPE)?,
@@ -88,7 +91,7 @@ pub(super) fn get(context: &mut Context<'_>, payload: &Structure) -> Result<Stru
     let mut response = Structure::new()
         .with(Tag::OBJECT_TYPE, export::object_type(&object)?)
         .with(Tag::UNIQUE_IDENTIFIER, uid.as_str());
-    response.0.push(export::item(context.client, &object, format, wrapped)?);
+    response.0.push(export::item(context.client, &object, format, stated, wrapped)?);
     if object.attributes.get(rules::FRESH) == Some(true) {
         context.fresh.clear(uid, context.now);
     }

@@ -11,7 +11,6 @@ use crate::attributes::{Attribute, AttributeList, rules};
 use crate::enumerations::{KeyFormat, SOFTWARE_STORAGE};
 use crate::error::{Failure, Reason, Result};
 use crate::ttlv::{Date, Item, Structure, Tag, Value, codec};
-use crate::version::Version;
 
 // A form that older gateways must not use gets another outer tag.
 const RECORD: Tag = Tag(0x54_0001);
@@ -27,6 +26,7 @@ const IS_DATA: Tag = Tag(0x54_0009);
 const WRAPPED: Tag = Tag(0x54_000a);
 const HANDOVER: Tag = Tag(0x54_000b);
 const REPLACED: Tag = Tag(0x54_000c);
+const STATED_FORMAT: Tag = Tag(0x54_000d);
 
 /// A managed object, as operations see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +35,8 @@ pub(crate) struct Managed {
     pub(crate) key: u64,
     /// The format that Get returns by default.
     pub(crate) format: KeyFormat,
+    /// What the registering client called that format, if it named another.
+    pub(crate) stated_format: Option<KeyFormat>,
     /// The Secret Data Type, or the Opaque Data Type.
     pub(crate) secret_type: Option<u32>,
     /// Whether the token object is a data object, which the HSM cannot use as a key.
@@ -59,7 +61,15 @@ pub(super) struct Handover {
 
 impl Managed {
     pub(crate) const fn new(key: u64, format: KeyFormat, attributes: AttributeList) -> Self {
-        Self { key, format, secret_type: None, is_data: false, wrapped: None, attributes }
+        Self {
+            key,
+            format,
+            stated_format: None,
+            secret_type: None,
+            is_data: false,
+            wrapped: None,
+            attributes,
+        }
     }
 
     /// The stored attributes, and those of KMIP 2 that follow from the object.
@@ -126,6 +136,7 @@ impl Record {
         Structure::new()
             .with_each(IS_DATA, self.object.is_data.then_some(true))
             .with_each(WRAPPED, wrapped)
+            .with_each(STATED_FORMAT, self.object.stated_format)
             .with_each(HANDOVER, handover)
             .with_each(REPLACED, self.replaced.as_ref().map(Uid::as_str))
     }
@@ -134,7 +145,7 @@ impl Record {
         let entries = self.entries.iter().map(|(label, number)| {
             Structure::new().with(LABEL, label.as_str()).with(ENTRY_NUMBER, number.cast_signed())
         });
-        let attributes = self.object.attributes.0.iter().map(|it| it.to_structure(Version::V2_1));
+        let attributes = self.object.attributes.0.iter().map(Attribute::to_stored);
         let extensions = self.extensions();
         let tag = if extensions.0.is_empty() { RECORD } else { EXTENDED_RECORD };
         let fields = extensions
@@ -175,6 +186,7 @@ impl Record {
                 object: Managed {
                     key: number(fields, KEY_NUMBER)?,
                     format: fields.required(Tag::KEY_FORMAT_TYPE)?,
+                    stated_format: fields.optional(STATED_FORMAT)?,
                     secret_type: fields.optional(Tag::SECRET_DATA_TYPE)?,
                     is_data: fields.has(IS_DATA),
                     wrapped: fields.optional(WRAPPED)?.map(wrapped).transpose()?,
