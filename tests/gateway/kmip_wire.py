@@ -177,3 +177,29 @@ class Kmip:
     def attributes(self, identifier, *names):
         found = self.call("GET_ATTRIBUTES", uid(identifier), *[("ATTRIBUTE_NAME", name) for name in names]).all("ATTRIBUTE")
         return Fields((it.one("ATTRIBUTE_NAME"), it.one("ATTRIBUTE_VALUE")) for it in found)
+
+
+class Kmip2(Kmip):
+    """Takes and returns attributes as `Kmip` does, but only in the encoding of KMIP 2."""
+
+    def __init__(self, connection, minor):
+        super().__init__(connection, minor, major=2)
+
+    @staticmethod
+    def tagged(attributes):
+        return "ATTRIBUTES", [(enums.convert_attribute_name_to_tag(name).name, value) for _, ((_, name), (_, value)) in attributes]
+
+    def create(self, *attributes, **size):
+        kind, (_, template) = creation(*attributes, **size)
+        return self.call("CREATE", kind, self.tagged(template)).one("UNIQUE_IDENTIFIER")
+
+    def locate(self, *attributes):
+        return super().locate(self.tagged(attributes))
+
+    def attributes(self, identifier):
+        def with_name(tag, value):
+            if tag == "ATTRIBUTE":
+                return f"{value.one('VENDOR_IDENTIFICATION')}-{value.one('ATTRIBUTE_NAME')}", value.one("ATTRIBUTE_VALUE")
+            return enums.convert_attribute_tag_to_name(Tags[tag]), value
+
+        return Fields(with_name(*it) for it in self.call("GET_ATTRIBUTES", uid(identifier)).one("ATTRIBUTES"))

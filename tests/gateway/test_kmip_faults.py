@@ -5,6 +5,7 @@ import contextlib
 import itertools
 import os
 import random
+import re
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -142,6 +143,68 @@ def test_killed_gateways_leave_whole_objects_and_a_sweep_removes_the_rest():
         # A key and a record for each object, and its two index entries.
         expected = dict.fromkeys(existing, 2) | {"name": len(existing), "group": len(existing)}
         wait_for(lambda: stored() == expected, stored)
+
+
+class Succession:
+    """The keys that have had one name, oldest first."""
+
+    def __init__(self, client):
+        self.name, self.group = named(unique()), attribute("Object Group", unique())
+        self.keys = [client.create(self.name, self.group, ACTIVE)]
+
+    def rekey_until_killed(self, gateway):
+        with Kmip(gateway.kmip_socket("alice")) as client:
+            while True:
+                self.keys.append(client.call("REKEY", uid(self.keys[-1])).one("UNIQUE_IDENTIFIER"))
+
+    def settle(self, client):
+        """Returns whether the interrupted Re-key took effect. A repetition decides it, if its last write is still on its way."""
+        try:
+            self.keys.append(client.call("REKEY", uid(self.keys[-1])).one("UNIQUE_IDENTIFIER"))
+            took_effect = False
+        except Refused as refusal:
+            self.keys.append(re.search('already replaced by "(.*)"', str(refusal))[1])
+            took_effect = True
+        assert (client.locate(self.name), client.locate(self.group)) == (self.keys[-1:], self.keys[::-1])
+        return took_effect
+
+
+def test_a_name_belongs_to_exactly_one_key_while_rekey_is_killed():
+    generator, outcomes, stop = random.Random(1), collections.Counter(), threading.Event()
+    with Cluster() as cluster, Gateway(cluster) as victim, Gateway(cluster) as other, Kmip(other.kmip_socket("alice")) as alice, ThreadPoolExecutor(5) as pool:
+        successions = [Succession(alice) for _ in range(4)]
+
+        def watch():
+            with Kmip(other.kmip_socket("alice")) as client:
+                while not stop.wait(0.01):
+                    (identifier,) = client.locate(random.choice(successions).name)
+                    assert len(client.get(identifier)) == 32
+
+        watcher = pool.submit(watch)
+        try:
+            for number in range(100):
+                if number >= 10 and len(outcomes) == 2:
+                    break
+                goal = len(successions[0].keys) + 1
+                workers = [pool.submit(it.rekey_until_killed, victim) for it in successions]
+                wait_for(lambda goal=goal, workers=workers: len(successions[0].keys) >= goal or any(it.done() for it in workers))
+                time.sleep(generator.random() / 5)
+                if number == 5:
+                    cluster.kill(cluster.leader())
+                victim.kill()
+                assert all(isinstance(it.exception(), OSError) for it in workers), [it.exception() for it in workers]
+                outcomes.update(it.settle(alice) for it in successions)
+                victim.start()
+        finally:
+            stop.set()
+            victim.kill()
+        watcher.result()
+        assert len(outcomes) == 2, outcomes
+        for succession in successions:
+            links = [[link.one("LINKED_OBJECT_IDENTIFIER") for link in alice.attributes(it).all("Link")] for it in succession.keys]
+            padded = [None, *succession.keys, None]
+            assert links == [list(filter(None, pair)) for pair in zip(padded, padded[2:])]
+            assert len({alice.get(it) for it in succession.keys}) == len(succession.keys)
 
 
 def test_no_request_fails_when_one_of_three_hsms_is_killed():

@@ -15,16 +15,16 @@ def blocks(page):
     return "".join(re.findall(r"```sh\n(.*?)```", (PAGES / f"{page}.md").read_text(), re.DOTALL))
 
 
-def run_page(page, cluster, directory, **environment):
-    """Each page continues kmip.md, on an address of its own."""
-    script = "trap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT\n" + blocks("kmip") + blocks(page)
+def run_page(page, cluster, directory, then="", **environment):
+    """Each page continues kmip.md, on an address of its own. `then` are further commands."""
+    script = "trap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT\n" + blocks("kmip") + blocks(page) + then
     (directory / "page.sh").write_text(script.replace("127.0.0.1", f"127.{cluster.network}.100.{next(cluster.gateway_numbers)}"))
     environment = {"PATH": f"{BIN}:{os.environ['PATH']}"} | cluster.environment("app") | environment
     return run("timeout", 900, "bash", "-eux", "-o", "pipefail", "page.sh", cwd=directory, env=environment, timeout=1000).stdout
 
 
 def test_every_page_is_run():
-    assert {page.stem for page in PAGES.glob("kmip-*.md")} == {"kmip-pykmip", "kmip-mongodb", "kmip-go"}
+    assert {page.stem for page in PAGES.glob("kmip-*.md")} == {"kmip-pykmip", "kmip-mongodb", "kmip-go", "kmip-barbican"}
 
 
 def test_pykmip(cluster, tmp_path):
@@ -41,6 +41,16 @@ def test_mongodb(cluster, tmp_path):
     assert "delegated=False: 4111" in output and "delegated=True: 4111" in output
     operations = re.findall(r'"operation": ?"(\w+)"', (tmp_path / "kmip/access.log").read_text())
     assert {"Register", "Get", "Create", "Activate", "Encrypt", "Decrypt"} <= set(operations)
+
+
+@pytest.mark.slow
+def test_barbican(cluster, tmp_path):
+    packages = Path(sys.prefix, "barbican-23.0.0")
+    if not packages.exists():
+        run(sys.executable, "-m", "pip", "install", "--quiet", "--no-compile", "--target", packages, "barbican==23.0.0", timeout=1800)
+    script = f"{sys.executable} {Path(__file__).with_name('barbican_secrets.py')}\n"
+    output = run_page("kmip-barbican", cluster, tmp_path, script, HOME=str(tmp_path), PYTHONPATH=str(packages))
+    assert set(re.findall(r"^stored (\w+)$", output, re.MULTILINE)) == {"symmetric", "private", "public", "certificate", "passphrase", "opaque"}
 
 
 @pytest.mark.slow

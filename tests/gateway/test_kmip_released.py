@@ -3,15 +3,16 @@
 import pytest
 from gateways import Gateway
 from kmip.core.enums import State
-from kmip_wire import Kmip, Refused, attribute, named, uid
+from kmip_wire import Kmip, Kmip2, Refused, attribute, named, uid
 from released_objects import FIXTURES, GCM, ReleasedCluster, plain
 
 
+@pytest.mark.parametrize(("client", "minor"), [(Kmip, 4), pytest.param(Kmip2, 0, marks=pytest.mark.slow), (Kmip2, 1)], ids=["1.4", "2.0", "2.1"])
 @pytest.mark.parametrize("fixture", sorted(FIXTURES.glob("*.tar.gz")), ids=lambda path: path.name)
-def test_the_objects_of_a_release_are_found_used_and_changed(fixture):
+def test_the_objects_of_a_release_are_found_used_and_changed(fixture, client, minor):
     with ReleasedCluster(fixture) as cluster:
         cluster.start()
-        with Gateway(cluster) as gateway, Kmip(gateway.kmip_socket("alice")) as alice, Kmip(gateway.kmip_socket("bob")) as bob:
+        with Gateway(cluster) as gateway, client(gateway.kmip_socket("alice"), minor) as alice, client(gateway.kmip_socket("bob"), minor) as bob:
             written = cluster.manifest
             ids = {name: it["id"] for name, it in written["objects"].items()}
             for name, it in written["objects"].items():
@@ -26,12 +27,15 @@ def test_the_objects_of_a_release_are_found_used_and_changed(fixture):
             assert alice.call("DECRYPT", uid(written["not_extractable"]), GCM, *encrypted).one("DATA") == b"text"
             with pytest.raises(Refused, match="NOT_EXTRACTABLE"):
                 alice.get(written["not_extractable"])
-            with pytest.raises(Refused, match="ITEM_NOT_FOUND"):
+            with pytest.raises(Refused, match="OBJECT_NOT_FOUND" if alice.major == 2 else "ITEM_NOT_FOUND"):
                 alice.get(written["destroyed"])
-            with pytest.raises(Refused):
+            with pytest.raises(Refused, match="already has this Name"):
                 alice.create(named("secret"))
 
             alice.call("ACTIVATE", uid(ids["pre-active"]))
             assert alice.attributes(ids["pre-active"]).one("State") == State.ACTIVE.value
             alice.call("DESTROY", uid(ids["secret"]))
             assert alice.locate(named("secret")) == []
+            replacement = alice.call("REKEY", uid(ids["active"])).one("UNIQUE_IDENTIFIER")
+            assert alice.locate(named("active")) == [replacement] and alice.attributes(replacement).one("x-Vendor") == "example"
+            assert alice.get(ids["active"]).hex() == written["objects"]["active"]["material"]
