@@ -112,6 +112,10 @@ def live(gateway, lives, goes_on):
             life.run(client)
 
 
+def writes(lives):
+    return sum(life.done for life in lives)
+
+
 def assert_consistent(gateway, lives):
     with Kmip(gateway.kmip_socket("alice")) as client:
         existing = sorted(it for life in lives for it in life.check(client))
@@ -123,17 +127,22 @@ def test_killed_gateways_leave_whole_objects_and_a_sweep_removes_the_rest():
     generator, lives = random.Random(1), []
     with Cluster() as cluster, Gateway(cluster) as gateway, ThreadPoolExecutor(8) as pool:
         gateway.identity("alice")
-        for _ in range(15):
-            before = len(lives)
+        wait_for(lambda: gateway.probe("/healthz")[0] == 200)
+        interrupted = collections.Counter()
+        for number in range(100):
+            if number >= 15 and len(interrupted) >= 4:
+                break
+            # Counting writes spreads the kills over an object's life, however fast the machine is.
+            goal = writes(lives) + generator.randrange(40)
             workers = [pool.submit(live, gateway, lives, lambda: True) for _ in range(8)]
-            wait_for(lambda before=before, workers=workers: len(lives) >= before + 10 or any(it.done() for it in workers))
+            wait_for(lambda goal=goal, workers=workers: writes(lives) >= goal or any(it.done() for it in workers))
             assert not [it.result() for it in workers if it.done()]
             time.sleep(generator.random() / 5)
             gateway.kill()
             assert all(isinstance(it.exception(), OSError) for it in workers)
-            gateway.start()
+            interrupted = collections.Counter(life.done for life in lives if life.done < 4 + life.destroys)
+            gateway.start(until="/healthz")
         existing = assert_consistent(gateway, lives)
-        interrupted = collections.Counter(life.done for life in lives if life.done < 4 + life.destroys)
         assert len(interrupted) >= 4, interrupted
 
         def stored():
@@ -172,6 +181,7 @@ class Succession:
 def test_a_name_belongs_to_exactly_one_key_while_rekey_is_killed():
     generator, outcomes, stop = random.Random(1), collections.Counter(), threading.Event()
     with Cluster() as cluster, Gateway(cluster) as victim, Gateway(cluster) as other, Kmip(other.kmip_socket("alice")) as alice, ThreadPoolExecutor(5) as pool:
+        wait_for(lambda: all(it.probe("/healthz")[0] == 200 for it in (victim, other)))
         successions = [Succession(alice) for _ in range(4)]
 
         def watch():
@@ -194,7 +204,7 @@ def test_a_name_belongs_to_exactly_one_key_while_rekey_is_killed():
                 victim.kill()
                 assert all(isinstance(it.exception(), OSError) for it in workers), [it.exception() for it in workers]
                 outcomes.update(it.settle(alice) for it in successions)
-                victim.start()
+                victim.start(until="/healthz")
         finally:
             stop.set()
             victim.kill()
