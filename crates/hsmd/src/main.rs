@@ -21,6 +21,7 @@ mod log;
 mod memory_lock;
 mod module;
 mod notify;
+mod passphrases;
 mod peers;
 mod probe;
 mod provider_port;

@@ -17,7 +17,7 @@
 //! replaced atomically and ends with a SHA-256 of its contents, so corruption is not mistaken for a wrong passphrase or
 //! for other keys.
 
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
@@ -30,6 +30,7 @@ use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 use casemate_protocol::identity::ClusterId;
 
 use crate::configuration::Sealing;
+use crate::passphrases::Passphrases;
 
 const FILE: &str = "module.sealed";
 /// The secrets of a cluster whose creation has not finished. No client has seen it.
@@ -90,7 +91,7 @@ impl From<CanonicalError> for SealingError {
 /// Where the key of the files comes from.
 enum Protection {
     Plain,
-    Passphrase(Secret),
+    Passphrase(Passphrases),
     Measured(Arc<Platform>),
 }
 
@@ -150,7 +151,8 @@ impl SealingProvider {
         if self.platform().is_some() {
             return self;
         }
-        Self { name: "passphrase", protection: Protection::Passphrase(passphrase), ..self }
+        let protection = Protection::Passphrase(Passphrases::parse(passphrase.expose()));
+        Self { name: "passphrase", protection, ..self }
     }
 
     /// Returns the source of evidence. There is one only if the same device seals the secrets.
@@ -245,12 +247,20 @@ impl SealingProvider {
             (form == BOUND).then(|| reader.fixed().map(ClusterId::from_bytes)).transpose()?;
         let contents = match (form, &self.protection) {
             (PLAIN, Protection::Plain) => Secret::from_slice(reader.bytes()?),
-            (PASSPHRASE, Protection::Passphrase(passphrase)) => {
+            (PASSPHRASE, Protection::Passphrase(Passphrases { current, earlier })) => {
                 let salt: [u8; 32] = reader.fixed()?;
-                let rounds = reader.u32()?;
-                let key = derive(passphrase, &salt, rounds)?;
-                let opened = aes::open_gcm_once(key.expose(), DOMAIN.as_bytes(), reader.bytes()?);
-                opened.map_err(|_error: casemate_crypto::Error| SealingError::WrongPassphrase)?
+                let (rounds, sealed) = (reader.u32()?, reader.bytes()?);
+                let open = |passphrase: &Secret| {
+                    let key = derive(passphrase, &salt, rounds).ok()?;
+                    aes::open_gcm_once(key.expose(), DOMAIN.as_bytes(), sealed).ok()
+                };
+                match open(current) {
+                    Some(contents) => contents,
+                    None => {
+                        let contents = earlier.iter().find_map(open);
+                        self.reseal(contents.ok_or(SealingError::WrongPassphrase)?, name)?
+                    }
+                }
             }
             (MEASURED | BOUND, Protection::Measured(platform)) => {
                 let key = match cluster {
@@ -267,6 +277,17 @@ impl SealingProvider {
         };
         reader.finish()?;
         Ok(Some(Unsealed { contents, cluster }))
+    }
+
+    /// Replaces a file that an earlier passphrase opened, and overwrites the blocks that it leaves.
+    fn reseal(&self, contents: Secret, name: &str) -> Result<Secret, SealingError> {
+        let mut replaced = std::fs::File::options().write(true).open(self.directory.join(name))?;
+        self.store(&contents, name)?;
+        let length = replaced.metadata()?.len();
+        io::copy(&mut io::repeat(0).take(length), &mut replaced)?;
+        replaced.sync_all()?;
+        tracing::info!(file = name, "sealed the secrets under the new passphrase");
+        Ok(contents)
     }
 
     /// Whether a cluster's creation was interrupted.
@@ -311,10 +332,10 @@ impl SealingProvider {
             Protection::Plain => {
                 writer.u8(PLAIN).bytes(secrets.expose());
             }
-            Protection::Passphrase(passphrase) => {
+            Protection::Passphrase(Passphrases { current, .. }) => {
                 let mut salt = [0; 32];
                 random::fill(&mut salt);
-                let sealed = encrypt(&derive(passphrase, &salt, ROUNDS)?, secrets)?;
+                let sealed = encrypt(&derive(current, &salt, ROUNDS)?, secrets)?;
                 writer.u8(PASSPHRASE).fixed(&salt).u32(ROUNDS).bytes(&sealed);
             }
             Protection::Measured(platform) => {
@@ -348,12 +369,12 @@ fn encrypt(key: &Secret, secrets: &Secret) -> Result<Vec<u8>, SealingError> {
     Ok(sealed)
 }
 
-fn read_passphrase(file: &Path) -> Result<Secret, SealingError> {
+fn read_passphrase(file: &Path) -> Result<Passphrases, SealingError> {
     let missing = || SealingError::NoPassphrase { path: file.to_owned() };
     let text = std::fs::read(file).map_err(|_error: io::Error| missing())?;
     let text = Secret::from_vec(text);
     let trimmed = text.expose().trim_ascii_end();
-    if trimmed.is_empty() { Err(missing()) } else { Ok(Secret::from_slice(trimmed)) }
+    if trimmed.is_empty() { Err(missing()) } else { Ok(Passphrases::parse(trimmed)) }
 }
 
 fn derive(passphrase: &Secret, salt: &[u8; 32], rounds: u32) -> Result<Secret, SealingError> {
