@@ -9,7 +9,7 @@ from processes import BIN, ROOT, loopback_network, run
 PAGES = [page for page in sorted(ROOT.glob("docs/cloud/*.md")) if re.search("```(sh|console)\n", page.read_text())]
 # What the pages of third-party programs install.
 CONDA = {"kms-cosign": "cosign=3.0.4", "kms-mariadb": "vault=2.0.1", "kms-s3": "seaweedfs=4.18", "kms-sops": "go-sops=3.13.1"}
-SLOW = {*CONDA, "kms-kubernetes", "backup", "trail"}
+SLOW = {*CONDA, "kms-kubernetes", "backup", "leaks", "trail"}
 DEBIAN = {"kms-mariadb": ["mariadb-server", "mariadb-plugin-hashicorp-key-management"]}
 # Those programs use fixed ports and know public services, so they get a network with only loopback.
 ISOLATED = ["unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]

@@ -1,10 +1,13 @@
 //! Reads what the store holds: generations, streams, chains and verified headers. It blocks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::runtime::Handle;
 
+use crate::endorsement::Endorsement;
 use crate::layout::{self, BACKUPS, CLAIMS, Stream};
 use crate::object::{self, Fault, Signer, Verified};
 use crate::store::Listed;
@@ -24,6 +27,8 @@ pub(crate) struct Catalog {
     pub(crate) store: Store,
     pub(crate) runtime: Handle,
     pub(crate) signer: Signer,
+    /// Read on first use.
+    endorsement: Arc<OnceLock<Endorsement>>,
 }
 
 #[derive(Default)]
@@ -38,6 +43,51 @@ pub(crate) fn has_gap(listing: &Listing) -> bool {
 }
 
 impl Catalog {
+    pub(crate) fn new(store: Store, runtime: Handle, signer: Signer) -> Self {
+        Self { store, runtime, signer, endorsement: Arc::default() }
+    }
+
+    /// What the signer's claims accept from its predecessors.
+    pub(crate) fn endorsement(&self) -> Result<&Endorsement> {
+        self.endorsement_or(|| Ok(Endorsement::default()))
+    }
+
+    /// `first` is asked if the signer has no claim yet. The answer is kept.
+    pub(crate) fn endorsement_or(
+        &self,
+        first: impl FnOnce() -> Result<Endorsement>,
+    ) -> Result<&Endorsement> {
+        if let Some(known) = self.endorsement.get() {
+            return Ok(known);
+        }
+        let found = match self.newest_own_claim()? {
+            Some(claim) => claim.header.endorsement.unwrap_or_default(),
+            None => first()?,
+        };
+        Ok(self.endorsement.get_or_init(|| found))
+    }
+
+    pub(crate) fn newest_own_claim(&self) -> Result<Option<Verified>> {
+        for generation in self.claims()?.claimed.into_iter().rev() {
+            let name = layout::claim(generation);
+            let bytes = self.get(&name)?;
+            if let Some(Ok(claim)) = bytes.map(|it| object::verify(&name, &it, self.signer)) {
+                return Ok(Some(claim));
+            }
+        }
+        Ok(None)
+    }
+
+    /// An object by a retired signer still has to pass [`Endorsement::limit`].
+    fn verify(&self, name: &str, start: &[u8], endorsement: &Endorsement) -> Checked {
+        match object::verify(name, start, self.signer) {
+            Err(Fault::Foreign(signer)) if endorsement.names(signer) => {
+                object::verify(name, start, signer)
+            }
+            checked => checked,
+        }
+    }
+
     pub(crate) fn claims(&self) -> Result<Claims> {
         let mut claims = Claims::default();
         for object in self.runtime.block_on(self.store.list(CLAIMS))? {
@@ -78,26 +128,46 @@ impl Catalog {
         Ok(objects.into_iter().filter_map(|it| Some((sequence(&it.name)?, it))).collect())
     }
 
-    async fn read_header(&self, object: &Listed) -> Result<Checked> {
+    async fn read_header(&self, object: &Listed, endorsement: &Endorsement) -> Result<Checked> {
         let mut start = self.store.read(object, FIRST_READ_BYTES).await?;
         if let Some(end) = object::header_end(&start).filter(|end| *end > start.len()) {
             start = self.store.read(object, end as u64).await?;
         }
-        Ok(object::verify(&object.name, &start, self.signer))
+        Ok(self.verify(&object.name, &start, endorsement))
     }
 
+    /// Of a retired signer's chain, only the last object can be checked alone.
     pub(crate) fn header(&self, object: &Listed) -> Result<Checked> {
-        self.runtime.block_on(self.read_header(object))
+        let endorsement = self.endorsement()?;
+        let mut checked = self.runtime.block_on(self.read_header(object, endorsement))?;
+        endorsement.limit(std::slice::from_mut(&mut checked));
+        Ok(checked)
     }
 
     pub(crate) fn headers(&self, listing: &Listing) -> Result<Vec<Checked>> {
-        let reads = stream::iter(listing.values()).map(|object| self.read_header(object));
-        self.runtime.block_on(reads.buffered(PARALLEL_REQUESTS).try_collect())
+        let endorsement = self.endorsement()?;
+        let reads = stream::iter(listing.values()).map(|it| self.read_header(it, endorsement));
+        let mut chain: Vec<_> =
+            self.runtime.block_on(reads.buffered(PARALLEL_REQUESTS).try_collect())?;
+        endorsement.limit(&mut chain);
+        Ok(chain)
+    }
+
+    fn get(&self, name: &str) -> Result<Option<Bytes>> {
+        self.runtime.block_on(self.store.get(name, object::OBJECT_BYTES_MAX))
     }
 
     /// Reads an object that is small and may be absent.
     pub(crate) fn find(&self, name: &str) -> Result<Checked> {
-        let bytes = self.runtime.block_on(self.store.get(name, object::OBJECT_BYTES_MAX))?;
-        Ok(bytes.ok_or(Fault::Missing).and_then(|it| object::verify(name, &it, self.signer)))
+        let (endorsement, bytes) = (self.endorsement()?, self.get(name)?.ok_or(Fault::Missing));
+        let mut checked = bytes.and_then(|it| self.verify(name, &it, endorsement));
+        endorsement.limit(std::slice::from_mut(&mut checked));
+        Ok(checked)
+    }
+
+    /// Whether a generation was claimed with retired credentials after their rotation.
+    pub(crate) fn is_disowned(&self, generation: u64) -> Result<bool> {
+        Ok(!self.endorsement()?.is_empty()
+            && matches!(self.find(&layout::claim(generation))?, Err(Fault::Retired)))
     }
 }

@@ -9,6 +9,7 @@
 
 mod catalog;
 mod divergence;
+mod endorsement;
 mod error;
 mod files;
 mod layout;

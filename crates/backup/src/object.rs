@@ -29,6 +29,7 @@ use flate2::write::DeflateEncoder;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
+use crate::endorsement::Endorsement;
 use crate::layout::Place;
 use crate::{Error, Result};
 
@@ -73,6 +74,9 @@ pub(crate) struct Header {
     /// In a claim: the public recovery key, in hexadecimal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) recovery_key: Option<String>,
+    /// In a claim, once the credentials have been rotated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) endorsement: Option<Endorsement>,
 }
 
 /// What an object completes.
@@ -126,6 +130,8 @@ pub(crate) enum Fault {
     Changed,
     #[error("was signed by another installation, {0}")]
     Foreign(Signer),
+    #[error("was signed with retired credentials, and their successor does not vouch for it")]
+    Retired,
     #[error("is out of order: it was written as {0}")]
     Misplaced(String),
     #[error("does not continue the object before it")]
@@ -152,6 +158,10 @@ pub struct Identity {
     reader: ReaderKey,
     signing_key: ed25519::PrivateKey,
     recovery_key: Vec<u8>,
+    /// The signers and reader keys that rotations have replaced, the newest first.
+    pub(crate) retired: Vec<(Signer, ReaderKey)>,
+    /// Whether it may still vouch for what they wrote.
+    pub(crate) is_succeeding: bool,
 }
 
 pub(crate) struct Sealed {
@@ -169,7 +179,17 @@ impl Identity {
     pub fn new(secret: &[u8], recovery_key: Vec<u8>) -> Self {
         let seed = Zeroizing::new(sha256(&[DOMAIN, secret]));
         let reader = ReaderKey(Zeroizing::new(sha256(&[READER_DOMAIN, secret])));
-        Self { reader, signing_key: ed25519::PrivateKey::from_seed(&seed), recovery_key }
+        let signing_key = ed25519::PrivateKey::from_seed(&seed);
+        Self { reader, signing_key, recovery_key, retired: Vec::new(), is_succeeding: false }
+    }
+
+    /// Adds the secrets that rotations have replaced, the newest first. Only while `is_succeeding`
+    /// does it vouch for their objects, so that a deleted claim cannot make it adopt later ones.
+    #[must_use]
+    pub fn replacing(self, secrets: &[Secret], is_succeeding: bool) -> Self {
+        let retired = secrets.iter().map(|secret| Self::new(secret.expose(), Vec::new()));
+        let retired = retired.map(|it| (it.signer(), it.reader)).collect();
+        Self { retired, is_succeeding, ..self }
     }
 
     /// What a restore must be told to trust.
@@ -230,6 +250,7 @@ impl Identity {
 pub(crate) struct Verified {
     pub(crate) header: Header,
     pub(crate) digest: String,
+    pub(crate) signer: Signer,
     body_offset: usize,
 }
 
@@ -261,7 +282,7 @@ pub(crate) fn verify(
     if header.name != name {
         return Err(Fault::Misplaced(header.name));
     }
-    Ok(Verified { header, digest: fingerprint(bytes), body_offset })
+    Ok(Verified { header, digest: fingerprint(bytes), signer, body_offset })
 }
 
 impl Verified {

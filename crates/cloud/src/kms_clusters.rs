@@ -99,6 +99,10 @@ impl Clusters for KmsClusters {
         self.installation.kms_client(name).map_err(Error::internal)
     }
 
+    fn login_epoch(&self) -> usize {
+        self.installation.login_epoch()
+    }
+
     fn describe(&self, account: &str, region: &str, id: &str) -> Result<Option<CustomerCluster>> {
         use ClusterState::{Active, Degraded, UpdateInProgress};
         let cluster = self.cluster(id)?.filter(|it| it.account == account && it.region == region);

@@ -13,6 +13,7 @@ mod error;
 mod events;
 mod files;
 mod front_end;
+mod front_ends;
 mod health;
 mod kms_clusters;
 mod server;

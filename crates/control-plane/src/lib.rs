@@ -32,8 +32,10 @@ pub use installation::deletions::DeletionState;
 pub use installation::health::{ClusterHealth, Failure, JobState, MaintenanceState};
 pub use installation::hosted::{BackupKeys, HostedCluster};
 pub use installation::obstacles::Obstacles;
+pub use installation::rotation::{CredentialsFile, Leftover};
 pub use reconciler::{
     Adoption, Reconciler, Recovery, RestoreOutcome, RestoredCredentials, WrittenBackup, copies,
 };
 pub use settings::{ApiSettings, Quotas};
+pub use site::credentials::RotationStage;
 pub use site::error::HostingError;

@@ -39,6 +39,19 @@ impl Database {
             .transpose()
     }
 
+    /// The valid leases whose names begin with `prefix`: the rest of each name, and the holder.
+    pub async fn leases(&self, prefix: &str) -> Result<Vec<(String, String)>> {
+        let now = self.shared.pool.dialect.now;
+        let select = format!("SELECT name, holder FROM leases WHERE expires > {now}");
+        let mut found = Vec::new();
+        for row in self.read(Statement::new(select)).await? {
+            if let Some(name) = row.text(0)?.strip_prefix(prefix) {
+                found.push((name.to_owned(), row.text(1)?.to_owned()));
+            }
+        }
+        Ok(found)
+    }
+
     async fn write_lease(&self, statement: Statement<'_>) -> Result<bool> {
         let mut writer = self.writer(Purpose::Write, Exclude::Nobody).await?;
         if writer.connection.fetch(statement).await?.is_empty() {

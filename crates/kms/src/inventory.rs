@@ -146,13 +146,14 @@ impl Comparison {
         }
         let mut missing: BTreeSet<_> =
             inventory.missing.iter().map(|it| fingerprint(&it.id)).collect();
+        let compared = Arc::new(self);
         let list_again = move |client: &Client| {
             let mut unknown = Vec::new();
             list(client, |entry| {
                 let id = fingerprint(&entry.id);
                 missing.remove(&id);
                 // `kmsuser` also sees a customer's public keys, and keys that were shared with it.
-                if entry.id.starts_with("kms-") && self.position(id).is_some() {
+                if entry.id.starts_with("kms-") && compared.position(id).is_some() {
                     unknown.push(entry);
                 }
             })?;

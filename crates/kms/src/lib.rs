@@ -38,5 +38,5 @@ pub use hsm::{Clusters, CustomerCluster};
 pub use inventory::{Inventory, InventoryEntry};
 pub use merge::merge_lost_writes;
 pub use state::{Kms, Quotas};
-pub use stored_secrets::reencrypt_secrets;
+pub use stored_secrets::{KeptPassword, reencrypt_secrets, replace_store_passwords};
 pub use tagged::key_tags;

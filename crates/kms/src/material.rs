@@ -25,7 +25,10 @@ impl Kms {
         key: &Key,
         location: Location,
         template: Attributes,
-        create: impl FnOnce(&Client, Attributes) -> casemate_sdk::Result<Created> + Send + 'static,
+        create: impl FnOnce(&Client, Attributes) -> casemate_sdk::Result<Created>
+        + Clone
+        + Send
+        + 'static,
     ) -> Result<Material> {
         let (id, due) = (ids::hex("kms-", 32), now_millis() + ADOPTION_MILLIS);
         let disposal = Disposal { id: id.clone(), location: location.clone(), due, started: false };

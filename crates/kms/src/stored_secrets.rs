@@ -1,8 +1,102 @@
-//! Moves the passwords of custom key stores to the key that is now in use.
+//! Replaces the passwords of custom key stores, or moves them to the key that is now in use.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use casemate_aws_wire::{Error, ids};
+use casemate_crypto::Secret;
 use casemate_database::{Database, Result, Secrets};
+use tokio::task::spawn_blocking;
 
-use crate::model::records::{SCHEMA, Store};
+use crate::hsm::{Clusters, kmsuser};
+use crate::maintenance::stores::rotate_password;
+use crate::model::records::{ConnectionState, SCHEMA, Store};
+
+/// Every front end that has its database sees a change within this time.
+const PROPAGATION: Duration = Duration::from_secs(1);
+
+/// A custom key store whose password was not replaced.
+pub struct KeptPassword {
+    /// The store's id.
+    pub store: String,
+    /// Its owner.
+    pub account: String,
+    /// The `ConnectionErrorCode` of the attempt. `None` if the store is not connected.
+    pub failure: Option<&'static str>,
+}
+
+/// Gives `kmsuser` a new password in each connected store that `is_wanted` accepts. The stores stay
+/// connected. Returns the others.
+pub async fn replace_store_passwords(
+    database: &Database,
+    secrets: &Secrets,
+    clusters: &Arc<dyn Clusters>,
+    is_wanted: impl Fn(&str) -> bool,
+) -> casemate_aws_wire::Result<Vec<KeptPassword>> {
+    database.migrate(&SCHEMA).await?;
+    let mut kept = Vec::new();
+    for Store { id, account, state, .. } in database.all().await? {
+        if !is_wanted(&id) {
+            continue;
+        }
+        let failure = match state {
+            ConnectionState::Connected => {
+                let failure = replace(database, secrets, clusters, &account, &id).await?;
+                if failure.is_none() {
+                    continue;
+                }
+                failure
+            }
+            _ => None,
+        };
+        kept.push(KeptPassword { store: id, account, failure });
+    }
+    Ok(kept)
+}
+
+/// A next password that is stored already may have been set by an interrupted attempt, and may have
+/// leaked. So that change is completed, and another follows.
+async fn replace(
+    database: &Database,
+    secrets: &Secrets,
+    clusters: &Arc<dyn Clusters>,
+    account: &str,
+    id: &str,
+) -> casemate_aws_wire::Result<Option<&'static str>> {
+    loop {
+        let fresh = secrets.encrypt(id, &Secret::from_vec(ids::base32("", 32).into())).await?;
+        let announce = |store: &mut Store| {
+            if store.state == ConnectionState::Connected {
+                store.next_password.get_or_insert_with(|| fresh.clone());
+            }
+        };
+        let Some(store) = database.update_for(account, id, announce).await? else {
+            return Ok(None);
+        };
+        let is_connected = store.state == ConnectionState::Connected;
+        let Some(next) = store.next_password.clone().filter(|_| is_connected) else {
+            return Ok(Some("INTERNAL_ERROR"));
+        };
+        tokio::time::sleep(PROPAGATION).await;
+        let (password, clusters) = (store.password.clone(), Arc::clone(clusters));
+        let (old, new) =
+            (kmsuser(secrets, id, &password).await?, kmsuser(secrets, id, &next).await?);
+        let change = spawn_blocking(move || rotate_password(&*clusters, &store, &old, &new));
+        if let Some(failure) = change.await.map_err(Error::internal)?? {
+            return Ok(Some(failure));
+        }
+        let finish = |store: &mut Store| {
+            // Otherwise the customer has supplied another password meanwhile.
+            if store.password == password {
+                (store.password, store.next_password) = (next.clone(), None);
+            }
+        };
+        database.update_for(account, id, finish).await?;
+        if next == fresh {
+            return Ok(None);
+        }
+    }
+}
 
 /// Encrypts every stored password anew, and returns their number.
 ///

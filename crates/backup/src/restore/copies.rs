@@ -11,8 +11,8 @@ use super::plan::Planner;
 use super::walk::Object;
 use super::{Archive, Damage, Selection};
 use crate::layout::{self, FILES, METADATA, Stream};
-use crate::object::End;
-use crate::{Files, Identity, Result};
+use crate::object::{End, Fault, Verified};
+use crate::{Files, Identity, Result, Signer};
 
 /// A cluster's full backup and increments up to one restore point.
 #[derive(Clone)]
@@ -55,7 +55,31 @@ pub struct LaterKeys {
 impl Archive {
     /// Also decrypts the objects that this installation wrote for its customers' clusters.
     pub fn read_as(&mut self, identity: &Identity) {
-        self.reader = Some(identity.reader().clone());
+        let retired = identity.retired.iter().map(|(_, reader)| reader);
+        self.readers = [identity.reader()].into_iter().chain(retired).cloned().collect();
+    }
+
+    /// The generations that were claimed with retired credentials. No restore uses them.
+    pub fn disowned_generations(&self) -> Result<Vec<u64>> {
+        let mut found = Vec::new();
+        for generation in self.catalog.claims()?.claimed {
+            found.extend(self.catalog.is_disowned(generation)?.then_some(generation));
+        }
+        Ok(found)
+    }
+
+    /// Who signed a generation's claim, by default the newest one that is intact and not disowned.
+    pub fn claimant(&self, generation: Option<u64>) -> Result<Option<Signer>> {
+        let claimed = self.catalog.claims()?.claimed.into_iter().rev();
+        for generation in claimed.filter(|it| generation.is_none_or(|wanted| wanted == *it)) {
+            match self.catalog.find(&layout::claim(generation))? {
+                Ok(Verified { signer, .. }) | Err(Fault::Foreign(signer)) => {
+                    return Ok(Some(signer));
+                }
+                Err(_) => {}
+            }
+        }
+        Ok(None)
     }
 
     /// Names the clusters that have a stream in any generation.
@@ -73,6 +97,9 @@ impl Archive {
         let mut found = StoredCopies::default();
         let newest = selection.generation.unwrap_or(u64::MAX);
         for &generation in self.catalog.generations()?.range(..=newest).rev() {
+            if self.catalog.is_disowned(generation)? {
+                continue;
+            }
             let mut damage = Vec::new();
             let copy =
                 self.copy_in(&Stream::new(generation, cluster), selection.at, &mut damage)?;

@@ -114,13 +114,13 @@ pub struct Archive {
     catalog: Catalog,
     /// By fingerprint.
     keys: BTreeMap<String, hybrid::PrivateKey>,
-    reader: Option<ReaderKey>,
+    readers: Vec<ReaderKey>,
     corrupt: BTreeMap<String, Fault>,
     last: Option<Download>,
 }
 
 impl Archive {
-    /// Trusts only objects by `signer`.
+    /// Trusts only objects by `signer`, and those of its predecessors for which it vouches.
     pub fn new(
         store: Store,
         runtime: Handle,
@@ -133,8 +133,8 @@ impl Archive {
             key.map(|key| (fingerprint(key.public_key()), key)).map_err(Error::other)
         };
         let keys = keys.iter().map(convert).collect::<crate::Result<_>>()?;
-        let catalog = Catalog { store, runtime, signer };
-        Ok(Self { catalog, keys, reader: None, corrupt: BTreeMap::new(), last: None })
+        let catalog = Catalog::new(store, runtime, signer);
+        Ok(Self { catalog, keys, readers: Vec::new(), corrupt: BTreeMap::new(), last: None })
     }
 
     /// Downloads a restore point into `directory`, and keeps what an earlier call has finished.
@@ -187,7 +187,7 @@ impl Archive {
 
     fn reader_of(&self, object: &Object) -> Option<&ReaderKey> {
         let named = object.verified.header.reader.as_ref()?;
-        self.reader.as_ref().filter(|reader| reader.fingerprint() == *named)
+        self.readers.iter().find(|reader| reader.fingerprint() == *named)
     }
 
     fn can_open(&self, object: &Object) -> bool {
@@ -202,6 +202,9 @@ impl Archive {
         generations.retain(|it| selection.generation.is_none_or(|wanted| wanted == *it));
         let mut skipped = Vec::new();
         for generation in generations.into_iter().rev() {
+            if selection.generation.is_none() && self.catalog.is_disowned(generation)? {
+                continue;
+            }
             let choice = self.planner(generation, selection.at).choose()?;
             let is_complete = [FILES, METADATA].iter().all(|it| choice.streams.contains_key(*it));
             if !is_complete && choice.damage.is_empty() {

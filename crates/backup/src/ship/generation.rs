@@ -8,6 +8,8 @@ use casemate_crypto::Secret;
 use casemate_database::Database;
 
 use super::chain::Writer;
+use crate::catalog::Catalog;
+use crate::endorsement::Endorsement;
 use crate::layout;
 use crate::object::{Fault, Header};
 use crate::{Error, Result};
@@ -25,25 +27,45 @@ pub async fn own_generation(database: &Database) -> Result<Option<u64>> {
     Ok(database.note(NOTE).await?.and_then(|note| note.split(' ').next()?.parse().ok()))
 }
 
-/// The generation that the database names, if this store has its claim and it is encrypted for the
-/// current recovery key.
+/// After a rotation of the credentials, vouches for what the previous signer has written so far. It
+/// must precede every other read of the store.
+pub(crate) fn succeed(writer: &Writer) -> Result<()> {
+    let (catalog, identity) = (&writer.catalog, &writer.identity);
+    let endorse = || {
+        for (signer, _) in identity.retired.iter().filter(|_| identity.is_succeeding) {
+            let retired = Catalog::new(catalog.store.clone(), catalog.runtime.clone(), *signer);
+            if retired.newest_own_claim()?.is_some() {
+                return Endorsement::of(&retired);
+            }
+        }
+        Ok(Endorsement::default())
+    };
+    catalog.endorsement_or(endorse).map(drop)
+}
+
+/// The generation that the database names, if this store has its claim and it has the current signer
+/// and recovery key.
 pub(super) fn current(writer: &Writer, database: &Database) -> Result<Option<u64>> {
     let note = writer.catalog.runtime.block_on(database.note(NOTE))?.unwrap_or_default();
     let (number, digest) = note.split_once(' ').unwrap_or_default();
     let Ok(generation) = number.parse() else { return Ok(None) };
     let claim = writer.catalog.find(&layout::claim(generation))?;
-    let recipient = writer.identity.recipient();
+    let (signer, recipient) = (writer.catalog.signer, writer.identity.recipient());
     Ok(claim
-        .is_ok_and(|it| it.digest == digest && it.header.recipient == recipient)
+        .is_ok_and(|it| {
+            it.digest == digest && it.signer == signer && it.header.recipient == recipient
+        })
         .then_some(generation))
 }
 
-fn marker(writer: &Writer, name: &str) -> Result<(Bytes, String)> {
+pub(crate) fn marker(writer: &Writer, name: &str) -> Result<(Bytes, String)> {
     // Makes the claims of two copies of an installation differ.
     let cursor = Some(hex::encode(Secret::random(16).expose()));
     let (time, recovery_key) =
         ((writer.clock)()?, Some(hex::encode(writer.identity.recovery_key())));
-    let header = Header { name: name.into(), time, cursor, recovery_key, ..Header::default() };
+    let endorsement = Some(writer.catalog.endorsement()?.clone()).filter(|it| !it.is_empty());
+    let header =
+        Header { name: name.into(), time, cursor, recovery_key, endorsement, ..Header::default() };
     let sealed = writer.identity.seal(header, &[], false)?;
     Ok((sealed.bytes.into(), sealed.digest))
 }
@@ -52,7 +74,9 @@ pub(super) fn claim(writer: &Writer, database: &Database) -> Result<u64> {
     let catalog = &writer.catalog;
     let claimed = catalog.claims()?.claimed.last().copied();
     let newest = claimed.map(|newest| catalog.find(&layout::claim(newest))).transpose()?;
-    if let Some(Err(Fault::Foreign(signer))) = newest {
+    if let Some(Err(Fault::Foreign(signer))) = newest
+        && writer.identity.retired.iter().all(|(retired, _)| *retired != signer)
+    {
         return Err(Error::Store(format!(
             "it holds the backups of another installation, {signer}: choose another `backup.url`"
         )));
@@ -84,6 +108,11 @@ pub(super) fn second_writer(writer: &Writer, generation: u64) -> Result<Option<S
             format!("this installation writes generation {generation}, and the one that writes generation {older} was still running: {REMEDY}")
         }));
     };
+    if writer.catalog.is_disowned(newer)? {
+        return Ok(Some(format!(
+            "someone has claimed generation {newer} with retired credentials, and no restore uses it: replace the store's own credentials, and run `casemate-cloud backup-store claim`"
+        )));
+    }
     if !claims.contested.contains_key(&newer) {
         let name = layout::contest(newer, generation);
         writer.put(&name, marker(writer, &name)?.0)?;

@@ -6,7 +6,7 @@
 mod board;
 pub(crate) mod chain;
 pub(crate) mod follower;
-mod generation;
+pub(crate) mod generation;
 pub(crate) mod permit;
 mod presence;
 pub(crate) mod retention;
@@ -46,6 +46,8 @@ pub struct HostedCluster {
 
 /// What the shipper needs of the installation besides its database. The methods block.
 pub trait Host: Send + Sync {
+    /// Signs and encrypts. It is never older than the credentials that `files` has returned.
+    fn identity(&self) -> Result<Identity>;
     /// The credentials and certificates.
     fn files(&self) -> Result<Files>;
     /// The clusters to back up.
@@ -68,8 +70,6 @@ pub struct Settings {
     pub store: Store,
     /// How far back a restore can go. Zero keeps everything.
     pub retention_days: u16,
-    /// Signs and encrypts.
-    pub identity: Arc<Identity>,
     /// The files and clusters.
     pub host: Box<dyn Host>,
     /// The metadata, and the lease.
@@ -149,7 +149,7 @@ impl LeaseHolder {
 
     fn tick(&mut self) -> Result<()> {
         let Settings { runtime, database, holder, .. } = &*self.settings;
-        self.held.take_if(|held| held.term.has_ended());
+        self.held.take_if(|held| held.term.has_ended() || held.term.is_outdated());
         if self.held.as_ref().is_some_and(|held| held.renewed.elapsed() < RENEWAL) {
             return Ok(());
         }

@@ -42,6 +42,11 @@ pub(super) struct FilesSource(pub(super) Arc<Term>);
 impl Source for FilesSource {
     fn read(&mut self, cursor: Option<&str>, out: &mut dyn Write) -> Result<Outcome> {
         let content = self.0.settings.host.files()?.encode();
+        // The retired recovery key must not open the new credentials.
+        if self.0.is_outdated() {
+            self.0.end();
+            return Err(Error::other("the credentials were rotated"));
+        }
         let digest = fingerprint(&content);
         Ok(match cursor {
             Some(cursor) if cursor == digest => Outcome::Unchanged,

@@ -60,14 +60,11 @@ impl Term {
         until: Instant,
         status: &Published,
     ) -> Result<Arc<Self>> {
-        let Settings { store, runtime, identity, .. } = &**settings;
-        let (catalog, source) = (
-            Catalog { store: store.clone(), runtime: runtime.clone(), signer: identity.signer() },
-            Arc::clone(settings),
-        );
+        let Settings { store, runtime, host, .. } = &**settings;
+        let (identity, source) = (host.identity()?, Arc::clone(settings));
         let writer = Writer {
-            catalog,
-            identity: Arc::clone(identity),
+            catalog: Catalog::new(store.clone(), runtime.clone(), identity.signer()),
+            identity: Arc::new(identity),
             clock: Box::new(move || Ok(source.runtime.block_on(source.database.now())?)),
             permit: Permit::until(until),
         };
@@ -108,6 +105,11 @@ impl Term {
         !self.writer.permit.is_valid()
     }
 
+    /// Whether a rotation of the credentials has replaced this term's keys.
+    pub(super) fn is_outdated(&self) -> bool {
+        !self.settings.host.identity().is_ok_and(|it| it.signer() == self.writer.catalog.signer)
+    }
+
     /// Ends the term so that the next one claims a generation of its own.
     fn diverge(&self, reason: &str) {
         if self.has_ended() {
@@ -134,6 +136,7 @@ impl Term {
     /// Finds the generation. No stream may add to one whose history the database does not share.
     fn open(self: &Arc<Self>) -> Result<u64> {
         let database = &self.settings.database;
+        generation::succeed(&self.writer)?;
         crate::divergence::detect(&self.writer.catalog, database)?;
         if let Some(generation) = generation::current(&self.writer, database)? {
             let stream = Stream::new(generation, METADATA);

@@ -3,6 +3,7 @@
 mod copies;
 mod damage;
 mod retention;
+mod rotation;
 mod shipping;
 
 use std::collections::BTreeMap;
@@ -93,11 +94,7 @@ impl Site {
         let clock = Arc::new(AtomicI64::new(0));
         let time = Arc::clone(&clock);
         let writer = Arc::new(Writer {
-            catalog: Catalog {
-                store,
-                runtime: runtime.handle().clone(),
-                signer: identity.signer(),
-            },
+            catalog: Catalog::new(store, runtime.handle().clone(), identity.signer()),
             identity,
             clock: Box::new(move || Ok(time.fetch_add(1, Ordering::Relaxed) + 1)),
             permit: Permit::until(Instant::now() + Duration::from_secs(3600)),

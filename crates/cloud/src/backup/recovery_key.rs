@@ -1,10 +1,10 @@
 //! The recovery key's file, which also names the signer of the installation's backups.
 
 use std::io::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use casemate_backup::{Identity, Signer};
-use casemate_control_plane::{HostingConfig, Installation};
+use casemate_control_plane::{BackupKeys, HostingConfig, Installation};
 use casemate_sdk::admin::backup::{KeyShare, RecoveryKey};
 
 use crate::error::{Context as _, Error, Result};
@@ -12,22 +12,34 @@ use crate::files;
 
 /// Readers of PEM ignore text outside a block.
 const SIGNER_LINE: &str = "Backup signer:";
+/// How often the credentials had been rotated. It tells which of several signers is the newest.
+const ROTATIONS_LINE: &str = "Rotations of the credentials:";
 
 pub(crate) fn identity(config: &HostingConfig) -> Result<Identity> {
-    let keys = Installation::backup_keys(config)?;
-    Ok(Identity::new(keys.signing_seed.expose(), keys.recovery_public_key))
+    Ok(identity_of(&Installation::backup_keys(config)?))
+}
+
+pub(crate) fn identity_of(keys: &BackupKeys) -> Identity {
+    Identity::new(keys.signing_seed.expose(), keys.recovery_public_key.clone())
+        .replacing(&keys.retired_seeds, keys.is_rotating)
 }
 
 /// Creates an installation's credentials and its recovery key.
 pub(crate) fn init(config: &HostingConfig, file: &Path) -> Result<()> {
     Installation::init(config, file)?;
-    add_signer(file, identity(config)?.signer())
+    add_signer(file, &Installation::backup_keys(config)?)
 }
 
-pub(crate) fn add_signer(file: &Path, signer: Signer) -> Result<()> {
+pub(crate) fn add_signer(file: &Path, keys: &BackupKeys) -> Result<()> {
     let mut opened = files::append(file, files::PRIVATE)?;
-    let line = format!("{SIGNER_LINE} {signer}\n");
-    opened.write_all(line.as_bytes()).and_then(|()| opened.sync_all()).context(file.display())
+    let mut lines = format!("{SIGNER_LINE} {}\n", identity_of(keys).signer());
+    if !keys.retired_seeds.is_empty() {
+        lines += &format!("{ROTATIONS_LINE} {}\n", keys.retired_seeds.len());
+    }
+    opened
+        .write_all(lines.as_bytes())
+        .and_then(|()| opened.sync_all())
+        .context(file.display())
 }
 
 pub(crate) fn read(file: &Path) -> Result<RecoveryKey> {
@@ -35,8 +47,18 @@ pub(crate) fn read(file: &Path) -> Result<RecoveryKey> {
     Ok(RecoveryKey::combine(vec![KeyShare::read(file, encrypted)?])?)
 }
 
-pub(crate) fn signer(file: &Path) -> Result<Option<Signer>> {
-    let text = zeroize::Zeroizing::new(casemate_keyfile::read_text(file)?);
-    let line = text.split(['\n', '\r']).find_map(|line| line.trim().strip_prefix(SIGNER_LINE));
-    line.map(str::parse).transpose().context(file.display())
+/// The newest signer that any of these files names. A retired one must not be trusted by itself.
+pub(crate) fn newest_signer(files: &[PathBuf]) -> Result<Option<Signer>> {
+    let mut newest: Option<(u32, Signer)> = None;
+    for file in files {
+        let text = zeroize::Zeroizing::new(casemate_keyfile::read_text(file)?);
+        let value = |name| text.split(['\n', '\r']).find_map(|line| line.trim().strip_prefix(name));
+        let Some(signer) = value(SIGNER_LINE) else { continue };
+        let rotations = value(ROTATIONS_LINE).map_or(Ok(0), |it| it.trim().parse());
+        let rotations = rotations.context(format!("{}: {ROTATIONS_LINE}", file.display()))?;
+        if newest.is_none_or(|(most, _)| rotations > most) {
+            newest = Some((rotations, signer.parse().context(file.display())?));
+        }
+    }
+    Ok(newest.map(|(_, signer)| signer))
 }

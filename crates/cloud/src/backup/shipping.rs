@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use casemate_backup::{Error, Files, Host, HostedCluster, Settings, Shipper, Store};
+use casemate_backup::{Error, Files, Host, HostedCluster, Identity, Settings, Shipper, Store};
 use casemate_control_plane::Installation;
 use casemate_iam::Activity;
 use casemate_sdk::provider::Connection;
@@ -34,7 +34,6 @@ pub(crate) fn start(backend: &Backend) -> Result<Option<Shipper>> {
     Ok(Some(Shipper::start(Settings {
         store: Store::open(config).exit(Exit::Configuration)?,
         retention_days: config.retention_days,
-        identity: Arc::new(recovery_key::identity(&backend.config.hsms)?),
         host: Box::new(host),
         database: backend.database.clone(),
         holder: backend.lease_holder()?,
@@ -48,8 +47,16 @@ struct InstallationHost {
 }
 
 impl Host for InstallationHost {
+    fn identity(&self) -> casemate_backup::Result<Identity> {
+        Ok(recovery_key::identity_of(
+            &self.installation.backup_keys_in_use().map_err(Error::other)?,
+        ))
+    }
+
     fn files(&self) -> casemate_backup::Result<Files> {
-        self.locations.read().map_err(Error::other)
+        let files = self.locations.read().map_err(Error::other)?;
+        self.installation.reload_credentials().map_err(Error::other)?;
+        Ok(files)
     }
 
     /// A service cluster counts as one once it is set up, because the metadata then waits for it.

@@ -44,7 +44,7 @@ impl CreateCredentials {
     fn write(&self) -> Result<Config> {
         let names = serde_json::to_string(&self.tls_names)?;
         let text = format!(
-            "# Only for `casemate-cloud rotate-ca`.\nlisten = \"127.0.0.1:8443\"\ntls.names = {names}\n\
+            "# For `rotate-ca` and `rotate-credentials --advance`.\nlisten = \"127.0.0.1:8443\"\ntls.names = {names}\n\
              hsms = {{ directory = \".\", network = \"127.0.128.0/17\" }}\n"
         );
         let file = self.output.join("cloud.toml");

@@ -20,6 +20,7 @@ mod recover;
 mod recoveries;
 mod restore;
 mod rotate;
+mod rotate_credentials;
 mod serve;
 mod status;
 mod verify_trail;
@@ -51,6 +52,8 @@ pub(crate) enum Command {
     Exec(exec::Exec),
     /// Raise the feature level now instead of a day after an upgrade, which rules out a rollback
     FinishUpgrade(ConfigFile),
+    /// Replace every secret of the credentials file, and those that its holder could have read
+    RotateCredentials(rotate_credentials::RotateCredentials),
     /// Replace the installation CA's key
     RotateCa(ConfigFile),
     /// Replace the key that opens the backup store and the service clusters' backups
@@ -113,6 +116,7 @@ impl Command {
             Self::Pool(pool) => pool.run()?,
             Self::Exec(exec) => return exec.run(),
             Self::FinishUpgrade(config) => finish_upgrade::run(&config.path)?,
+            Self::RotateCredentials(rotate) => rotate.run()?,
             Self::RotateCa(config) => installation::rotate_ca(&config.path)?,
             Self::RotateRecoveryKey(rotate) => rotate.run()?,
             Self::RotateEscrowKey(config) => rotate::escrow_key(&config.path)?,

@@ -7,6 +7,7 @@ use casemate_control_plane::copies::{CopyStore, Recovered};
 use casemate_control_plane::{HostingError, Recovery};
 use casemate_sdk::admin::backup::RecoveryKey;
 
+use super::rotate_credentials::catch_up;
 use super::{ConfigFile, check_keys, recoveries};
 use crate::backend::Backend;
 use crate::backup::recovery_key;
@@ -50,6 +51,7 @@ impl Recover {
 
     pub(super) fn run(self) -> Result<()> {
         let backend = Backend::open(&self.config.path)?;
+        backend.installation.accept_retired_logins()?;
         let keys = self.recovery_keys.iter().map(|file| recovery_key::read(file));
         let keys = keys.collect::<Result<Vec<_>>>()?;
         let (store, losses) = (self.store(&backend, &keys)?, Cell::new(0));
@@ -70,6 +72,10 @@ impl Recover {
         })?;
         if backend.installation.deletion_state()?.suspended.is_some() {
             println!("Scheduled deletions are suspended until `casemate-cloud deletions resume`.");
+        }
+        let is_behind = !recovered.is_empty() && catch_up::has_retired_logins(&backend)?;
+        if is_behind && !catch_up::after_restore(&backend) {
+            return Err("the cluster is restored, but retired secrets remain: see above".into());
         }
         let mut lost = 0;
         for inventory in

@@ -26,9 +26,9 @@ impl RotateRecoveryKey {
         if file.extension().is_none_or(|extension| extension != "key") {
             return Err("the recovery key's file name must end in .key".into());
         }
-        let (signer, key) = (recovery_key::identity(&hsms)?.signer(), RecoveryKey::generate()?);
+        let (keys, key) = (Installation::backup_keys(&hsms)?, RecoveryKey::generate()?);
         key.write(&file.with_extension(""), 1, 1, &[])?;
-        recovery_key::add_signer(file, signer)?;
+        recovery_key::add_signer(file, &keys)?;
         Installation::set_recovery_key(&hsms, &key.recipient("operator").key)
             .context(format!("{} is not in use", file.display()))?;
         println!("Wrote the new recovery key to {}. Move it offline.", file.display());
@@ -51,7 +51,11 @@ pub(super) fn escrow_key(config: &Path) -> Result<()> {
 }
 
 pub(super) fn secrets_key(config: &Path) -> Result<()> {
-    let Backend { config, database, installation, iam, runtime, .. } = &Backend::open(config)?;
+    replace_secrets_key(&Backend::open(config)?)
+}
+
+pub(super) fn replace_secrets_key(backend: &Backend) -> Result<()> {
+    let Backend { config, database, installation, iam, runtime, .. } = backend;
     let generation = installation.create_secrets_key()?;
     // No secret may depend on a key that has no backup.
     let backup = installation.back_up("service-1", &config.hsms.directory.join("backups"))?;

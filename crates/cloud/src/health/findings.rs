@@ -35,6 +35,7 @@ const JUDGES: &[Judge] = &[
     pool,
     backup,
     recoveries,
+    credentials,
     events,
     resources,
 ];
@@ -244,6 +245,17 @@ fn recoveries(seen: &Observation, found: &mut Findings) {
         let action = "Run `casemate-cloud check-keys` and tell the owners of what is missing. Then \
             run `casemate-cloud recoveries acknowledge`.";
         found.add(severity, summary, losses.as_ref(), action).run(&["recoveries", "acknowledge"]);
+    }
+}
+
+fn credentials(seen: &Observation, found: &mut Findings) {
+    if seen.rotating_credentials {
+        let summary =
+            "A rotation of the credentials is unfinished, so the old ones may still work.";
+        let action = "Unless it is running, run `casemate-cloud rotate-credentials --resume`.";
+        found
+            .add(Severity::Warning, summary, None, action)
+            .run(&["rotate-credentials", "--resume"]);
     }
 }
 

@@ -85,6 +85,7 @@ impl Monitor {
         let mut seen = lock(&self.polled).clone();
         seen.time = Timestamp::now().seconds();
         if let Some(sources) = self.sources.get() {
+            seen.rotating_credentials = sources.installation.rotation_stage().is_some();
             let state = sources.database.state();
             seen.records.unverified = !sources.database.verifies_records();
             seen.records.refusals = state.refusals;

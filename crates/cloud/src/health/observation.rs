@@ -27,6 +27,8 @@ pub(crate) struct Observation {
     pub(crate) backup: Option<Backup>,
     /// Each cluster's last recovery. Its times are in milliseconds.
     pub(crate) recoveries: Vec<Recovered>,
+    /// Whether `rotate-credentials` has begun and not finished.
+    pub(crate) rotating_credentials: bool,
     pub(crate) events: Option<Events>,
     /// `state`, `events`, and the fullest HSM of each service cluster.
     pub(crate) disks: BTreeMap<String, DiskSpace>,

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::Ipv4Addr;
+use std::path::Path;
 
 use casemate_sdk::provider::{Connection, Custody};
 use serde::{Deserialize, Serialize};
@@ -17,6 +18,10 @@ pub trait Inventory {
     fn zone(&self, address: Ipv4Addr) -> Option<char>;
     /// The state of every host.
     fn hosts(&self) -> io::Result<Vec<HostReport>>;
+    /// Whether a host last answered under an earlier installation CA than the current one.
+    fn is_outdated(&self, address: Ipv4Addr) -> bool;
+    /// Takes over the credentials file if a rotation has advanced in it.
+    fn reload_credentials(&self, file: &Path) -> io::Result<()>;
     /// Stops and zeroizes the daemons whose hosts did not answer when that was due. `is_safe` tells
     /// whether a cluster can still do without such a copy.
     fn catch_up(&self, is_safe: &dyn Fn(&str) -> bool) -> io::Result<()>;

@@ -101,7 +101,8 @@ impl Installation {
     pub(crate) fn examine(&self, UnknownDaemon { name, addresses, .. }: UnknownDaemon) -> Unknown {
         let credentials = &self.site.credentials;
         let silent = reading(&self.site, &name, None);
-        let mut generations = (0..=credentials.generation()).rev().filter(|_| silent.may_run());
+        let mut generations =
+            (0..credentials.trusted_authorities().end).rev().filter(|_| silent.may_run());
         let answer = generations.find_map(|generation| {
             let mut connection =
                 self.site.connect(&name, addresses.provider_ip, generation).ok()?;

@@ -28,8 +28,25 @@ pub struct HostedCluster {
 pub struct BackupKeys {
     /// 32 bytes from which the key that signs backups derives.
     pub signing_seed: Secret,
+    /// The seeds that rotations have replaced, the newest first.
+    pub retired_seeds: Vec<Secret>,
+    /// Whether the rotation that brought `signing_seed` is under way.
+    pub is_rotating: bool,
     /// The public half of the current recovery key.
     pub recovery_public_key: Vec<u8>,
+}
+
+impl BackupKeys {
+    /// A generation signs as soon as it is announced.
+    pub(crate) fn of(credentials: &Credentials) -> Result<Self> {
+        let mut seeds = credentials.generations().map(|it| it.derive_key("backup-signer"));
+        Ok(Self {
+            signing_seed: seeds.next().ok_or_else(|| invalid("the credentials have no secret"))?,
+            retired_seeds: seeds.collect(),
+            is_rotating: credentials.stage().is_some(),
+            recovery_public_key: credentials.recovery_key()?,
+        })
+    }
 }
 
 /// Whether `id` has the form of a service cluster's name.
@@ -40,11 +57,12 @@ pub(crate) fn is_service_cluster(id: &str) -> bool {
 impl Installation {
     /// Reads them from the credentials.
     pub fn backup_keys(config: &HostingConfig) -> Result<BackupKeys> {
-        let credentials = Credentials::read(&config.credentials_file())?;
-        Ok(BackupKeys {
-            signing_seed: credentials.derive_key("backup-signer"),
-            recovery_public_key: credentials.recovery_key()?,
-        })
+        BackupKeys::of(&Credentials::read(&config.credentials_file())?)
+    }
+
+    /// Those of the credentials that this process uses.
+    pub fn backup_keys_in_use(&self) -> Result<BackupKeys> {
+        BackupKeys::of(&self.site.credentials)
     }
 
     /// The clusters that have a member, service clusters first. It reads only the database.

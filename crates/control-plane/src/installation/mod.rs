@@ -10,6 +10,7 @@ mod hosts;
 mod kms_identity;
 mod merge;
 pub(crate) mod obstacles;
+pub(crate) mod rotation;
 mod secrets_key;
 pub(crate) mod service_access;
 mod tenant_access;
@@ -29,7 +30,7 @@ use crate::driver::Driver;
 use crate::files;
 use crate::reconciler::copies;
 use crate::site::Site;
-use crate::site::credentials::Credentials;
+use crate::site::credentials::{Credentials, LiveCredentials};
 use crate::site::error::{HostingError, Result, invalid};
 
 const SCHEMA: Schema = Schema {
@@ -79,14 +80,7 @@ impl Installation {
         }
         let recovery = RecoveryKey::generate()?;
         let credentials = Credentials::generate(&recovery.recipient("operator").key)?;
-        for (name, root) in [
-            ("provider-root.crt", &credentials.provider_root),
-            ("manufacturer-root.crt", &credentials.manufacturer_root),
-            ("service-root.crt", &credentials.service_root),
-            ("kms-client-root.crt", &credentials.kms_client_root),
-        ] {
-            files::write(&config.directory.join(name), files::PUBLIC, &root.certificate)?;
-        }
+        credentials.publish_roots(&config.directory)?;
         recovery.write(&recovery_key_file.with_extension(""), 1, 1, &[])?;
         credentials.write(&config.credentials_file())
     }
@@ -106,7 +100,7 @@ impl Installation {
         runtime: Handle,
     ) -> Result<Arc<Self>> {
         config.check().map_err(invalid)?;
-        let credentials = Credentials::read(&config.credentials_file())?;
+        let credentials = LiveCredentials::read(&config.credentials_file())?;
         database.use_record_keys(credentials.record_keys());
         let site = Site { config, credentials, database, driver, runtime };
         site.run(site.database.migrate(&SCHEMA))?;

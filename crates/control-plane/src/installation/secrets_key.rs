@@ -67,23 +67,25 @@ impl Installation {
         Ok(found.map_or(0, |key: KeyInUse| key.generation))
     }
 
-    /// Generates the key that follows the one in use, unless it exists, and returns its
-    /// generation. Back up the first service cluster before [`Self::use_secrets_key`].
+    /// Generates a key and returns its generation. Back up the first service cluster before
+    /// [`Self::use_secrets_key`].
     pub fn create_secrets_key(&self) -> Result<u32> {
         let session = self.session()?;
         // The lock keeps two commands from generating two keys under one label.
         let _lock = self.site.run(self.site.database.begin_for(KeyInUse::TABLE))?;
-        let generation = self.secrets_generation()? + 1;
-        let named = Attributes::new().label(&label(generation));
-        if session.client.count(named.clone())? == 0 {
-            let key = named
-                .token(true)
-                .extractable(false)
-                .with_flag(AttributeType::Destroyable, false)
-                .with_flag(AttributeType::Encrypt, true)
-                .with_flag(AttributeType::Decrypt, true);
-            session.client.generate_key(KeySpec::Aes256, key)?;
+        let named = |generation| Attributes::new().label(&label(generation));
+        let mut generation = self.secrets_generation()? + 1;
+        // A key that exists already may have been imported by a thief of the login.
+        while session.client.count(named(generation))? > 0 {
+            generation += 1;
         }
+        let key = named(generation)
+            .token(true)
+            .extractable(false)
+            .with_flag(AttributeType::Destroyable, false)
+            .with_flag(AttributeType::Encrypt, true)
+            .with_flag(AttributeType::Decrypt, true);
+        session.client.generate_key(KeySpec::Aes256, key)?;
         Ok(generation)
     }
 
@@ -94,10 +96,11 @@ impl Installation {
     }
 
     fn encrypt_secret(&self, context: &str, plaintext: &[u8]) -> Result<Vec<u8>> {
-        let (session, generation) = (self.session()?, self.secrets_generation()?);
-        let mechanism = Mechanism::aes_gcm(context.as_bytes());
-        let encrypted =
-            session.client.encrypt(&find(&session, generation)?, mechanism, plaintext)?;
+        let generation = self.secrets_generation()?;
+        let encrypted = self.with_session(|session| {
+            let mechanism = Mechanism::aes_gcm(context.as_bytes());
+            Ok(session.client.encrypt(&find(session, generation)?, mechanism, plaintext)?)
+        })?;
         let iv = encrypted.iv.ok_or(casemate_sdk::Error::UnexpectedReply)?;
         Ok([&*header(generation), &*iv, &*encrypted.data].concat())
     }
@@ -105,13 +108,11 @@ impl Installation {
     fn decrypt_secret(&self, context: &str, ciphertext: &[u8]) -> Result<Secret> {
         let (generation, iv, data) =
             parse(ciphertext).ok_or_else(|| invalid("the ciphertext is truncated"))?;
-        let (session, mechanism) =
-            (self.session()?, Mechanism::aes_gcm_with_iv(iv, context.as_bytes()));
-        Ok(Secret::from_slice(&session.client.decrypt(
-            &find(&session, generation)?,
-            mechanism,
-            data,
-        )?))
+        self.with_session(|session| {
+            let mechanism = Mechanism::aes_gcm_with_iv(iv, context.as_bytes());
+            let plaintext = session.client.decrypt(&find(session, generation)?, mechanism, data)?;
+            Ok(Secret::from_slice(&plaintext))
+        })
     }
 }
 

@@ -5,14 +5,15 @@ use std::time::{Duration, Instant};
 
 use casemate_database::Record;
 use casemate_sdk::provider::{Connection, Health};
-use casemate_sdk::{Client, Config, Credentials, MechanismType, SecretKey, Trust};
+use casemate_sdk::{Client, Config, Credentials, MechanismType, Refusal, SecretKey, Trust};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::Installation;
 use crate::deployment::record::Deployment;
 use crate::driver::CLIENT_PORT;
-use crate::site::error::{Result, invalid};
+use crate::site::credentials::Logins;
+use crate::site::error::{HostingError, Result, invalid};
 
 pub(crate) const FIRST_SERVICE_CLUSTER: &str = "service-1";
 /// Separate users, so that KMS cannot reach the control plane's keys.
@@ -20,6 +21,7 @@ pub(crate) const CONTROL_PLANE_USER: &str = "control-plane";
 pub(crate) const KMS_USER: &str = "kms";
 pub(crate) const SECRETS_KEY: &str = "stored-secrets";
 pub(crate) const SEALING_KEY: &str = "hsm-passphrases";
+const LOGIN_DELAY_MAX: Duration = Duration::from_secs(8);
 
 /// A service cluster whose users and keys exist and are backed up.
 #[derive(Serialize, Deserialize)]
@@ -45,6 +47,15 @@ pub(super) struct Session {
     pub(super) client: Client,
     pub(super) secrets_key: SecretKey,
     sealing_key: SecretKey,
+    login_epoch: usize,
+}
+
+pub(super) const fn refusal_of<T>(result: &Result<T>) -> Option<Refusal> {
+    match result {
+        Err(HostingError::Service(error)) => error.refusal(),
+        Err(HostingError::Admin(error)) => error.refusal(),
+        _ => None,
+    }
 }
 
 impl Installation {
@@ -57,6 +68,12 @@ impl Installation {
     /// Logs in to a service cluster as the crypto user of KMS. The client follows membership changes.
     pub fn kms_client(&self, service_cluster: &str) -> Result<Client> {
         self.log_in(&self.service_cluster(service_cluster)?, KMS_USER)
+    }
+
+    /// A client keeps the roots with which it was made, so replace it when this number changes.
+    #[must_use]
+    pub fn login_epoch(&self) -> usize {
+        self.site.credentials.login_epoch()
     }
 
     /// Waits until the first service cluster accepts a login. A reconciler must be running.
@@ -72,7 +89,7 @@ impl Installation {
         }
     }
 
-    fn service_cluster(&self, name: &str) -> Result<ServiceCluster> {
+    pub(super) fn service_cluster(&self, name: &str) -> Result<ServiceCluster> {
         let found = self.site.run(self.site.database.get(name))?;
         found.ok_or_else(|| {
             invalid(format!("the service cluster {name} is not set up: see the log"))
@@ -86,9 +103,11 @@ impl Installation {
     pub(crate) fn client_config(&self, cluster: &ServiceCluster) -> Result<Config> {
         let hsms =
             self.deployment(&cluster.name)?.instances.into_iter().filter(|it| !it.slot.witness);
+        let accepted = self.site.credentials.accepted();
+        let roots = accepted.iter().map(|it| it.service_root.certificate_der());
         let trust = Trust {
             cluster: cluster.cluster_id.parse().map_err(std::io::Error::other)?,
-            ca: self.site.credentials.service_root.certificate_der()?,
+            ca: roots.collect::<Result<Vec<_>>>()?.concat(),
             key_sha256: None,
         };
         Ok(Config {
@@ -102,32 +121,83 @@ impl Installation {
     }
 
     pub(crate) fn password(&self, cluster: &ServiceCluster, user: &str) -> Zeroizing<String> {
-        self.site.credentials.derive(&format!("password/{}/{user}", cluster.name))
+        self.site.credentials.current().password(&cluster.name, user)
     }
 
     pub(crate) fn log_in(&self, cluster: &ServiceCluster, user: &str) -> Result<Client> {
         let client = Client::new(self.client_config(cluster)?);
-        client.login(&Credentials::new(user, &self.password(cluster, user)))?;
-        Ok(client)
+        let attempt = |logins: Logins<'_>| {
+            Ok(client.login(&Credentials::new(user, &logins.password(&cluster.name, user)))?)
+        };
+        self.with_accepted_logins(attempt).map(|()| client)
+    }
+
+    /// During a rotation, a cluster may have the passwords of either generation.
+    pub(super) fn with_accepted_logins<T>(
+        &self,
+        attempt: impl Fn(Logins<'_>) -> Result<T>,
+    ) -> Result<T> {
+        let accepted = self.site.credentials.accepted();
+        let mut result = Err(invalid("the credentials have no login"));
+        for &logins in &accepted {
+            result = attempt(logins);
+            // Other front ends at this address may have used up the free attempts.
+            if let Some(Refusal::LogInDelayed(delay_ms)) = refusal_of(&result)
+                && accepted.len() > 1
+            {
+                std::thread::sleep(Duration::from_millis(delay_ms).min(LOGIN_DELAY_MAX));
+                result = attempt(logins);
+            }
+            if refusal_of(&result) != Some(Refusal::PasswordIncorrect) {
+                break;
+            }
+        }
+        result
+    }
+
+    /// Repeats `work` once if a change of the password has ended the login.
+    pub(super) fn with_session<T>(&self, work: impl Fn(&Session) -> Result<T>) -> Result<T> {
+        let session = self.session()?;
+        match work(&session) {
+            Err(_) if !session.client.is_logged_in() => work(&*self.session()?),
+            result => result,
+        }
     }
 
     pub(super) fn session(&self) -> Result<Arc<Session>> {
         let mut cached = self.session.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(session) = cached.as_ref().filter(|session| session.client.is_logged_in()) {
+        let login_epoch = self.login_epoch();
+        let is_usable =
+            |it: &&Arc<Session>| it.login_epoch == login_epoch && it.client.is_logged_in();
+        if let Some(session) = cached.as_ref().filter(is_usable) {
             return Ok(Arc::clone(session));
         }
         let client =
             self.log_in(&self.service_cluster(FIRST_SERVICE_CLUSTER)?, CONTROL_PLANE_USER)?;
         let secrets_key = client.find_secret_key(SECRETS_KEY)?;
         let sealing_key = client.find_secret_key(SEALING_KEY)?;
-        Ok(Arc::clone(cached.insert(Arc::new(Session { client, secrets_key, sealing_key }))))
+        let session = Session { client, secrets_key, sealing_key, login_epoch };
+        Ok(Arc::clone(cached.insert(Arc::new(session))))
     }
 
-    /// Derived rather than stored, so that restoring an old database locks no HSM out.
+    pub(crate) fn service_passphrase(&self, instance: &str) -> Result<Zeroizing<String>> {
+        let label = format!("passphrase/{instance}");
+        self.site.credentials.passphrases(|logins| Ok(logins.derive(&label)))
+    }
+
+    /// Derived rather than stored, so that restoring an old database locks no HSM out. After a
+    /// rotation it depends on the new secret too, so an earlier login could not compute it.
     pub(crate) fn tenant_passphrase(&self, instance: &str) -> Result<Zeroizing<String>> {
-        let Session { client, sealing_key, .. } = &*self.session()?;
-        let tag = client.sign(sealing_key, MechanismType::Sha256Hmac, instance.as_bytes())?;
-        Ok(Zeroizing::new(hex::encode(&*tag)))
+        self.site.credentials.passphrases(|logins| {
+            let input = match logins.number {
+                0 => instance.to_owned().into(),
+                _ => logins.derive(&format!("tenant-passphrase/{instance}")),
+            };
+            self.with_session(|Session { client, sealing_key, .. }| {
+                let tag = client.sign(sealing_key, MechanismType::Sha256Hmac, input.as_bytes())?;
+                Ok(Zeroizing::new(hex::encode(&*tag)))
+            })
+        })
     }
 
     /// Connects to an HSM that holds the escrow key and has its majority.

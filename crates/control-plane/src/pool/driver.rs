@@ -8,10 +8,11 @@ use casemate_sdk::provider::claims::{Create, Join, Start, UNIDENTIFIED};
 use casemate_sdk::provider::{Claim, Host};
 
 use super::PoolDriver;
-use super::hosts::claim_named;
+use super::hosts::{claim_named, takes_passphrase_lists};
 use super::orders::{Order, Task};
 use crate::driver::{Addresses, Bootstrap, Driver, Inventory, Launch, Presence};
 use crate::network::{PROVIDER_POOL, allocations};
+use crate::site::credentials::current_passphrase;
 
 /// A daemon finishes its requests, and its service manager starts the next process.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -94,7 +95,11 @@ impl Driver for PoolDriver {
         let stop = Order { task: Task::Stop, daemon: launch.name.clone(), address };
         self.run(stop.delete(&self.database))?;
         let host = self.hosts.describe(address)?;
-        let needs_passphrase = host.needs_passphrase;
+        let passphrase = match host.needs_passphrase {
+            true if takes_passphrase_lists(&host.version) => launch.passphrase.as_str(),
+            true => current_passphrase(&launch.passphrase),
+            false => "",
+        };
         // The record of an adopted cluster lacks its terms until an HSM runs.
         let held = || claim_named(&host, &launch.name)?.custody.clone();
         // A witness or a service HSM may have got a host in another zone.
@@ -112,7 +117,7 @@ impl Driver for PoolDriver {
             account: launch.account.clone().unwrap_or_default(),
             zone: format!("{region}{}", entry.zone),
             witness: launch.witness,
-            passphrase: if needs_passphrase { launch.passphrase.as_bytes().into() } else { vec![] },
+            passphrase: passphrase.into(),
             start: start_of(&launch.bootstrap).or(hints),
             custody,
         };

@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 use super::config::{HostEntry, PoolConfig};
 use crate::config::HostingConfig;
 use crate::driver::{CLIENT_PORT, PEER_PORT, PROVIDER_PORT, TlsFiles};
-use crate::site::credentials::Credentials;
+use crate::site::credentials::LiveCredentials;
 use crate::site::error::{Result, invalid};
 
 /// However many callers need them, the hosts are asked at most this often.
@@ -25,7 +25,7 @@ pub(super) type Survey = Vec<(HostEntry, std::result::Result<Host, String>)>;
 /// The hosts of a pool.
 pub struct Hosts {
     pub(super) config: PoolConfig,
-    credentials: Credentials,
+    pub(super) credentials: LiveCredentials,
     /// By host, the generation of the installation CA under which it last answered.
     generations: Mutex<BTreeMap<Ipv4Addr, usize>>,
     survey: Mutex<Option<(Instant, Arc<Survey>)>>,
@@ -37,6 +37,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 fn certificate_name(address: Ipv4Addr) -> String {
     format!("host-{address}").replace('.', "-")
+}
+
+/// Whether a host of this release can change its passphrase. An older one would take the whole
+/// list for one passphrase.
+pub(crate) fn takes_passphrase_lists(version: &str) -> bool {
+    !version.starts_with("0.4.")
 }
 
 /// The claim of a host, if it is `name`.
@@ -67,7 +73,7 @@ pub(super) fn ask_each<T: Send>(
 impl Hosts {
     /// Reads the credentials. It contacts no host.
     pub fn new(config: PoolConfig, hosting: &HostingConfig) -> Result<Self> {
-        let credentials = Credentials::read(&hosting.credentials_file())?;
+        let credentials = LiveCredentials::read(&hosting.credentials_file())?;
         Ok(Self { config, credentials, generations: Mutex::default(), survey: Mutex::default() })
     }
 
@@ -115,7 +121,8 @@ impl Hosts {
     }
 
     fn generation(&self, address: Ipv4Addr) -> Option<usize> {
-        lock(&self.generations).get(&address).copied()
+        let seen = lock(&self.generations).get(&address).copied();
+        seen.filter(|it| self.credentials.trusted_authorities().contains(it))
     }
 
     /// Whether a host's configuration dates from before a rotation of the installation CA.
@@ -136,7 +143,7 @@ impl Hosts {
     pub(super) fn describe(&self, address: Ipv4Addr) -> io::Result<Host> {
         let mut failure = None;
         let oldest = self.generation(address).unwrap_or_default();
-        for generation in (oldest..=self.credentials.generation()).rev() {
+        for generation in self.credentials.trusted_authorities().rev().filter(|it| *it >= oldest) {
             let error = match self.open(address, generation)?.describe_host() {
                 Ok(host) => {
                     lock(&self.generations).insert(address, generation);

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::Ipv4Addr;
+use std::path::Path;
 
 use casemate_iam::Activity;
 use casemate_sdk::provider::{Claim, Connection, Custody, Host};
@@ -127,6 +128,14 @@ impl Inventory for PoolDriver {
             }
         };
         Ok(survey.iter().map(report).collect())
+    }
+
+    fn is_outdated(&self, address: Ipv4Addr) -> bool {
+        self.hosts.is_outdated(address)
+    }
+
+    fn reload_credentials(&self, file: &Path) -> io::Result<()> {
+        self.hosts.credentials.reload(file, |_| Ok(())).map_err(io::Error::other)
     }
 
     fn catch_up(&self, is_safe: &dyn Fn(&str) -> bool) -> io::Result<()> {

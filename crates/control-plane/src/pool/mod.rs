@@ -14,6 +14,7 @@ use std::io;
 use casemate_database::Database;
 pub use config::{HostEntry, PoolConfig};
 pub use hosts::Hosts;
+pub(crate) use hosts::takes_passphrase_lists;
 use tokio::runtime::Handle;
 
 /// Runs daemons on hosts that are in standby.

@@ -5,6 +5,7 @@
 
 use zeroize::Zeroizing;
 
+use crate::installation::hosted::BackupKeys;
 use crate::site::credentials::Credentials;
 use crate::site::error::{Result, invalid};
 
@@ -34,6 +35,23 @@ impl RestoredCredentials {
     /// The current public recovery key, and then the retired ones.
     pub fn recovery_keys(&self) -> Result<Vec<Vec<u8>>> {
         Ok([vec![self.0.recovery_key()?], self.0.retired_recovery_keys()?].concat())
+    }
+
+    /// The oldest generation of the secrets that the database and the service clusters may be in.
+    #[must_use]
+    pub fn oldest_in_use(&self) -> usize {
+        self.0.oldest_in_use()
+    }
+
+    /// Whether every record of the database has a MAC.
+    #[must_use]
+    pub const fn has_record_macs(&self) -> bool {
+        self.0.records_authenticated
+    }
+
+    /// The keys with which these credentials write to the backup store.
+    pub fn backup_keys(&self) -> Result<BackupKeys> {
+        BackupKeys::of(&self.0)
     }
 
     /// The file's content.

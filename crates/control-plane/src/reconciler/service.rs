@@ -165,7 +165,7 @@ impl Service<'_> {
 
 impl Custodian for Service<'_> {
     fn passphrase(&self, instance: &str) -> Result<Zeroizing<String>> {
-        Ok(self.installation.site.credentials.derive(&format!("passphrase/{instance}")))
+        self.installation.service_passphrase(instance)
     }
 
     fn escrow_key(&self) -> Result<Vec<u8>> {

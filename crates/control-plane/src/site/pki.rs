@@ -1,9 +1,13 @@
 //! The installation's certificate authorities and what they issue.
 
+use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::os::fd::AsRawFd as _;
 
+use casemate_keyfile::{Identity, Reader};
 use casemate_local::{RootCa, ca_params, certificate_params};
+use casemate_sdk::admin::CustomerKey;
 use casemate_sdk::provider::{Authority, Connection};
 use rcgen::{
     BasicConstraints, CertificateSigningRequestParams, ExtendedKeyUsagePurpose as Purpose, IsCa,
@@ -56,6 +60,25 @@ impl Ca {
     pub(super) fn generate(name: &str) -> Result<Self> {
         let ca = RootCa::generate(name, valid_for(LONG_LIVED), BasicConstraints::Unconstrained)?;
         Ok(Self { certificate: ca.certificate().to_owned(), key: ca.key().to_string() })
+    }
+
+    /// A new root, and a certificate for its key by which it is trusted wherever this one is.
+    pub(super) fn successor(&self, name: &str) -> Result<(Self, String)> {
+        let next = Self::generate(name)?;
+        let params = ca_params(name, valid_for(LONG_LIVED), BasicConstraints::Unconstrained);
+        let link = params.signed_by(&KeyPair::from_pem(&next.key)?, &self.issuer()?)?;
+        Ok((next, link.pem()))
+    }
+
+    /// Signs what the customer of a cluster under this root would sign.
+    pub(crate) fn customer_key(&self) -> Result<CustomerKey> {
+        // Keys are read only from paths, and a pipe keeps this one off the disk.
+        let (input, mut output) = io::pipe()?;
+        output.write_all(self.key.as_bytes())?;
+        drop(output);
+        let path = format!("/proc/self/fd/{}", input.as_raw_fd());
+        let key = Reader::default().private_key(path.as_ref()).map_err(io::Error::other)?;
+        Ok(Identity { key, chain: vec![self.certificate_der()?] }.into())
     }
 
     fn issuer(&self) -> Result<Issuer<'static, KeyPair>> {

@@ -91,7 +91,7 @@ impl Kms {
         // A secret key's fingerprint is a MAC.
         functions.extend((key.spec == Spec::Symmetric).then_some(AttributeType::Sign));
         let template = keys::template(key.spec, &functions, &key.arn());
-        let (spec, value) = (key.spec, Secret::from_slice(value.expose()));
+        let (spec, value) = (key.spec, std::sync::Arc::new(Secret::from_slice(value.expose())));
         let load = move |client: &Client, template| {
             let mechanism = MechanismType::AesKeyWrapKwp;
             let usage = [AttributeType::Encrypt, AttributeType::Unwrap];

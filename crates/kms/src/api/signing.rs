@@ -129,9 +129,11 @@ async fn mac_key(request: &Request<'_>, input: &Mac) -> Result<Arc<LoadedKey>> {
 pub(super) async fn generate_mac(request: &Request<'_>, input: Mac) -> Result<Output> {
     let (key, algorithm) = (mac_key(request, &input).await?, input.mac_algorithm.0);
     let (object, mechanism) = (key.current_material()?.hsm_object()?, mechanisms::of(algorithm)?);
-    let mac = request.kms.hsms.with_key(object, |hsm, key| async move {
-        hsm.sign(&key, mechanism, &input.message).await
-    });
+    let message = &input.message;
+    let mac = request
+        .kms
+        .hsms
+        .with_key(object, |hsm, key| async move { hsm.sign(&key, mechanism, message).await });
     let mac = mac.await?;
     let fields =
         [("KeyId", Str(&key.arn)), ("Mac", Bytes(&mac)), ("MacAlgorithm", Str(algorithm.name()))];
@@ -142,12 +144,11 @@ pub(super) async fn verify_mac(request: &Request<'_>, mut input: Mac) -> Result<
     let mac = input.mac.take().ok_or_else(|| Error::validation("Mac is required."))?;
     let (key, algorithm) = (mac_key(request, &input).await?, input.mac_algorithm.0);
     let (object, mechanism) = (key.current_material()?.hsm_object()?, mechanisms::of(algorithm)?);
+    let (message, mac) = (&input.message, &mac);
     request
         .kms
         .hsms
-        .with_key(object, |hsm, key| async move {
-            hsm.verify(&key, mechanism, &input.message, &mac).await
-        })
+        .with_key(object, |hsm, key| async move { hsm.verify(&key, mechanism, message, mac).await })
         .await?;
     let fields =
         [("KeyId", Str(&key.arn)), ("MacValid", True), ("MacAlgorithm", Str(algorithm.name()))];

@@ -14,6 +14,9 @@ pub trait Clusters: Send + Sync {
     /// Logs in to a service cluster.
     fn service_client(&self, name: &str) -> Result<Client>;
 
+    /// Changes when a rotation of the credentials has outdated the clients that exist.
+    fn login_epoch(&self) -> usize;
+
     /// A cluster of this account in this region.
     fn describe(&self, account: &str, region: &str, id: &str) -> Result<Option<CustomerCluster>>;
 

@@ -23,6 +23,7 @@ const SERVICE_LIST_AGE: Duration = Duration::from_secs(1);
 struct Connection {
     /// The custom key store's password, which changes with every connect.
     password: Option<Encrypted>,
+    login_epoch: usize,
     client: OnceCell<Arc<AsyncClient>>,
     calls: Semaphore,
 }
@@ -105,38 +106,53 @@ impl Pool {
         Ok(self.store(id).await?.filter(|store| store.state == ConnectionState::Connected))
     }
 
-    /// Uses a key without holding a thread.
+    /// Uses a key without holding a thread. It logs in again if a new password has ended the login.
     pub(crate) async fn with_key<T, F: Future<Output = casemate_sdk::Result<T>>>(
         &self,
         object: &HsmObject,
-        call: impl FnOnce(Arc<AsyncClient>, Object) -> F,
+        call: impl FnOnce(Arc<AsyncClient>, Object) -> F + Clone,
     ) -> Result<T> {
-        let (connection, client) = self.open(&object.location).await?;
-        let result = call(client, Object::from_reference(object.reference)).await;
-        result.map_err(|error| self.translate(&object.location, &connection, &error))
+        let mut may_repeat = true;
+        loop {
+            let (connection, client) = self.open(&object.location).await?;
+            match call.clone()(client, Object::from_reference(object.reference)).await {
+                Ok(value) => return Ok(value),
+                Err(error) if has_ended_login(&error) && std::mem::take(&mut may_repeat) => {
+                    self.forget(&connection);
+                }
+                Err(error) => return Err(self.translate(&object.location, &connection, &error)),
+            }
+        }
     }
 
     pub(crate) async fn with_key_blocking<T: Send + 'static>(
         &self,
         object: &HsmObject,
-        call: impl FnOnce(&Client, &Object) -> casemate_sdk::Result<T> + Send + 'static,
+        call: impl FnOnce(&Client, &Object) -> casemate_sdk::Result<T> + Clone + Send + 'static,
     ) -> Result<T> {
         let key = Object::from_reference(object.reference);
         self.call(&object.location, move |client| call(client, &key)).await
     }
 
-    /// Runs calls of the blocking client on a thread.
+    /// Runs calls of the blocking client on a thread. It logs in again as [`Self::with_key`] does.
     pub(crate) async fn call<T: Send + 'static>(
         &self,
         location: &Location,
-        call: impl FnOnce(&Client) -> casemate_sdk::Result<T> + Send + 'static,
+        call: impl FnOnce(&Client) -> casemate_sdk::Result<T> + Clone + Send + 'static,
     ) -> Result<T> {
-        let (connection, client) = self.open(location).await?;
-        let permit = timeout(QUEUE_TIMEOUT, connection.calls.acquire()).await;
-        let _permit = permit.map_err(|elapsed| unavailable(location, &elapsed))?;
-        let result =
-            spawn_blocking(move || call(client.blocking())).await.map_err(Error::internal)?;
-        result.map_err(|error| self.translate(location, &connection, &error))
+        let mut may_repeat = true;
+        loop {
+            let (connection, client) = self.open(location).await?;
+            let permit = timeout(QUEUE_TIMEOUT, connection.calls.acquire()).await;
+            let (_permit, call) = (permit.map_err(|it| unavailable(location, &it))?, call.clone());
+            match spawn_blocking(move || call(client.blocking())).await.map_err(Error::internal)? {
+                Ok(value) => return Ok(value),
+                Err(error) if has_ended_login(&error) && std::mem::take(&mut may_repeat) => {
+                    self.forget(&connection);
+                }
+                Err(error) => return Err(self.translate(location, &connection, &error)),
+            }
+        }
     }
 
     async fn open(&self, location: &Location) -> Result<(Arc<Connection>, Arc<AsyncClient>)> {
@@ -187,12 +203,15 @@ impl Pool {
 
     fn connection(&self, location: &Location, store: Option<&Store>) -> Arc<Connection> {
         let (mut connections, password) = (self.connections(), store.map(|store| &store.password));
-        if let Some(open) = connections.get(location).filter(|it| it.password.as_ref() == password)
+        let login_epoch = self.clusters.login_epoch();
+        if let Some(open) = connections.get(location)
+            && (open.password.as_ref(), open.login_epoch) == (password, login_epoch)
         {
             return Arc::clone(open);
         }
         let connection = Arc::new(Connection {
             password: password.cloned(),
+            login_epoch,
             client: OnceCell::new(),
             calls: Semaphore::new(CALLS_PER_CLUSTER),
         });
@@ -209,7 +228,17 @@ impl Pool {
         let client = self.control_plane(move |clusters| clusters.attach(&name, &cluster)).await;
         let client = client.map_err(|error| unavailable(location, &error.message))?;
         let credentials = kmsuser(&self.secrets, &store.id, &store.password).await?;
-        let login = spawn_blocking(move || client.login(&credentials).map(|()| client));
+        let next = match &store.next_password {
+            Some(next) => Some(kmsuser(&self.secrets, &store.id, next).await?),
+            None => None,
+        };
+        let login = spawn_blocking(move || match (client.login(&credentials), next) {
+            // `rotate-credentials` has changed it, and is about to record that.
+            (Err(error), Some(next)) if error.refusal() == Some(Refusal::PasswordIncorrect) => {
+                client.login(&next).map(|()| client)
+            }
+            (result, _) => result.map(|()| client),
+        });
         let result = login.await.map_err(Error::internal)?;
         if let Some(code) = result.as_ref().err().and_then(rejected_login) {
             self.fail_store(store, code).await?;
@@ -227,6 +256,10 @@ impl Pool {
         };
         self.database.update_for(&used.account, &used.id, fail).await?;
         Ok(())
+    }
+
+    fn forget(&self, used: &Arc<Connection>) {
+        self.connections().retain(|_, open| !Arc::ptr_eq(open, used));
     }
 
     fn translate(
@@ -256,12 +289,16 @@ impl Pool {
                 | Refusal::UserLocked
                 | Refusal::LogInDelayed(_),
             ) => {
-                self.connections().retain(|_, open| !Arc::ptr_eq(open, used));
+                self.forget(used);
                 unavailable(location, error)
             }
             Some(_) => unavailable(location, error),
         }
     }
+}
+
+const fn has_ended_login(error: &casemate_sdk::Error) -> bool {
+    matches!(error.refusal(), Some(Refusal::LogInRequired | Refusal::TicketInvalid))
 }
 
 /// The `ConnectionErrorCode` of a login that only the customer can repair.

@@ -5,7 +5,7 @@
 //! none while the installation's clocks disagree or the operator has suspended deletions.
 
 mod disposals;
-mod stores;
+pub(crate) mod stores;
 mod timers;
 mod uses;
 

@@ -73,7 +73,7 @@ impl Kms {
 }
 
 /// Changes the password of `kmsuser`. Returns the `ConnectionErrorCode` on failure.
-fn rotate_password(
+pub(crate) fn rotate_password(
     clusters: &dyn Clusters,
     store: &Store,
     old: &Credentials,

@@ -1,11 +1,12 @@
-//! Keeps the current recovery key in use when the restore point is older than its rotation.
+//! Keeps the current recovery key and secrets in use when the restore point is older than their rotation.
 
 use casemate_backup::{Archive, Files, Plan};
-use casemate_control_plane::RestoredCredentials;
+use casemate_control_plane::{Installation, RestoredCredentials};
 use casemate_crypto::digest::sha256;
 use casemate_sdk::admin::backup::RecoveryKey;
 
 use crate::backup::installation_files::CREDENTIALS;
+use crate::backup::recovery_key;
 use crate::error::Result;
 
 fn credentials_in(files: &Files) -> Result<RestoredCredentials> {
@@ -13,15 +14,45 @@ fn credentials_in(files: &Files) -> Result<RestoredCredentials> {
     Ok(RestoredCredentials::parse(content)?)
 }
 
-/// Applies later rotations to the plan's credentials. Returns `false` if the store has seen a
-/// recovery key that it does not reveal, so that a retired one stays in use.
+const RETIRED_KEY: &str = "the recovery key was rotated after this point, and the store does not \
+    reveal the newer key, so a retired one is in use: run `casemate-cloud rotate-recovery-key`";
+const RETIRED_SECRETS: &str = "the credentials were rotated after this point, so retired ones are \
+    in use: restore again and also pass the newest recovery key, or else choose another \
+    `backup.url` and run `casemate-cloud rotate-credentials`";
+
+/// How the restore point relates to the credentials that the plan has now.
+#[derive(Clone, Copy)]
+pub(super) struct CaughtUp {
+    /// What is wrong, if the store has seen keys that it does not reveal.
+    pub(super) warning: Option<&'static str>,
+    /// If the point has retired secrets: their generation, and whether its records have MACs.
+    retired: Option<(usize, bool)>,
+}
+
+impl CaughtUp {
+    /// Lets this process use the restored database and service clusters.
+    pub(super) fn accept(self, installation: &Installation) -> Result<()> {
+        if let Some((oldest, has_macs)) = self.retired {
+            installation.accept_retired_records(oldest, has_macs);
+        }
+        // The best copy of a cluster can be older than the point.
+        Ok(installation.accept_retired_logins()?)
+    }
+
+    pub(super) const fn has_retired_secrets(self) -> bool {
+        self.retired.is_some()
+    }
+}
+
+/// Applies later rotations to the plan's credentials.
 pub(super) fn catch_up(
     plan: &mut Plan,
     archive: &mut Archive,
     keys: &[RecoveryKey],
-) -> Result<bool> {
+) -> Result<CaughtUp> {
     let mut credentials = credentials_in(&plan.files)?;
     let (before, old_keys) = (credentials.encode()?, credentials.recovery_keys()?);
+    let (oldest, has_macs) = (credentials.oldest_in_use(), credentials.has_record_macs());
     let later = archive.later_keys(plan.generation)?;
     for generation in &later {
         generation
@@ -48,5 +79,12 @@ pub(super) fn catch_up(
     }
     let is_known =
         |fingerprint: &str| new_keys.iter().any(|key| hex::encode(sha256(&[key])) == fingerprint);
-    Ok(later.last().is_none_or(|newest| is_known(&newest.fingerprint)))
+    let signer = recovery_key::identity_of(&credentials.backup_keys()?).signer();
+    let warning = if archive.claimant(None)?.is_some_and(|newest| newest != signer) {
+        Some(RETIRED_SECRETS)
+    } else {
+        later.last().filter(|newest| !is_known(&newest.fingerprint)).map(|_| RETIRED_KEY)
+    };
+    let retired = (oldest < credentials.oldest_in_use()).then_some((oldest, has_macs));
+    Ok(CaughtUp { warning, retired })
 }

@@ -77,10 +77,11 @@ impl Drill {
     fn restore(&self, directory: &Path) -> Result<()> {
         let (config, runtime) = (Config::load(&directory.join(CONFIG))?, Runtime::new()?);
         let store = table::load(&self.config.path)?;
-        let Downloaded { plan, archive, .. } =
+        let Downloaded { plan, archive, caught_up } =
             self.source.download(store.as_ref(), &runtime, &directory.join("restore"))?;
         let import = begin(&config, &runtime, &plan)?;
         let (backend, _import) = load(config, runtime, import, &plan)?;
+        caught_up.accept(&backend.installation)?;
         relocate_clusters(&backend)?;
         let is_whole = report_metadata(&plan);
         let mut shortfall = restore_clusters(&backend, &plan, archive, &self.source)?;

@@ -14,14 +14,38 @@ use serde_json::{Value, json};
 use super::source::Source;
 use crate::backend::Backend;
 use crate::commands::check_keys;
+use crate::commands::rotate_credentials::catch_up;
 use crate::error::{Context as _, Result};
 
 /// Tables that describe running processes and their progress.
 const TRANSIENT: [&str; 2] = ["cluster_histories", "console_sessions"];
 
-pub(super) fn run(config: &Path, source: &Source) -> Result<()> {
+/// With `is_behind`, the operator vouches for a database from before a rotation of the credentials.
+pub(super) fn run(config: &Path, source: &Source, is_behind: bool) -> Result<()> {
     let backend = Backend::open(config)?;
-    let Backend { database, runtime, .. } = &backend;
+    if is_behind {
+        catch_up::accept_retired(&backend)?;
+    } else if catch_up::has_retired_records(&backend)? {
+        return Err(
+            "the database has records under retired credentials: if it was rolled back to \
+            before `rotate-credentials`, add --catch-up; if not, they are forged, and \
+            `casemate-cloud check-records` lists them"
+                .into(),
+        );
+    }
+    let is_whole = merge(&backend, source)?;
+    if is_behind && !catch_up::after_restore(&backend) {
+        return Err("retired secrets remain: see above".into());
+    }
+    if !is_whole {
+        return Err("not every lost write is back: see above, and tell the accounts' owners".into());
+    }
+    Ok(())
+}
+
+/// Returns whether every lost write is back.
+fn merge(backend: &Backend, source: &Source) -> Result<bool> {
+    let Backend { database, runtime, .. } = backend;
     let archive = source.open(backend.config.backup.as_ref(), runtime)?;
     // No front end may have run on this database yet.
     runtime.block_on(database.migrate(&casemate_trail::SCHEMA))?;
@@ -29,11 +53,11 @@ pub(super) fn run(config: &Path, source: &Source) -> Result<()> {
     let Some(lost) = runtime.block_on(database.lost_writes())? else {
         println!("The database lacks no write that the store has.");
         println!("The merge is complete: 0 merged, 0 left.");
-        return Ok(());
+        return Ok(true);
     };
     backend.installation.suspend_deletions_for_lost_writes()?;
     let downloads = backend.config.hsms.directory.join(format!("merge-{}", std::process::id()));
-    let merged = merge_all(&backend, &archive, &lost, &downloads);
+    let merged = merge_all(backend, &archive, &lost, &downloads);
     super::remove(&downloads);
     let (lines, mut gaps) = merged?;
     for Reported { is_left, table, id, what } in &lines {
@@ -45,17 +69,14 @@ pub(super) fn run(config: &Path, source: &Source) -> Result<()> {
             .record();
     }
     if lines.iter().any(|line| line.table == "kms_keys") {
-        gaps.extend(missing_material(&backend));
+        gaps.extend(missing_material(backend));
     }
     gaps.iter().for_each(|gap| println!("loss metadata {gap}"));
     runtime.block_on(database.settle_lost_writes(&lost))?;
     println!("Scheduled deletions are suspended until `casemate-cloud deletions resume`.");
     let left = lines.iter().filter(|line| line.is_left).count();
     println!("The merge is complete: {} merged, {left} left.", lines.len() - left);
-    if left > 0 || !gaps.is_empty() {
-        return Err("not every lost write is back: see above, and tell the accounts' owners".into());
-    }
-    Ok(())
+    Ok(left == 0 && gaps.is_empty())
 }
 
 /// Returns the report, and why it may be incomplete.

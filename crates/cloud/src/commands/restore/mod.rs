@@ -20,9 +20,11 @@ use casemate_control_plane::pool::Hosts;
 use casemate_control_plane::{HostingConfig, RestoreOutcome};
 use casemate_database::{Database, Error as DatabaseError, Import};
 use casemate_kms::Inventory;
+use credentials::CaughtUp;
 use source::{Downloaded, Source, progress};
 use tokio::runtime::Runtime;
 
+use super::rotate_credentials::catch_up;
 use super::{ConfigFile, check_keys, recoveries};
 use crate::backend::Backend;
 use crate::backup::installation_files::Locations;
@@ -30,9 +32,6 @@ use crate::backup::stored_copies::StoredCopies;
 use crate::backup::{recovery_key, table};
 use crate::config::{Config, DriverKind};
 use crate::error::{Context as _, Error, Result};
-
-const RETIRED_KEY: &str = "the recovery key was rotated after this point, and the store does not \
-    reveal the newer key, so a retired one is in use: run `casemate-cloud rotate-recovery-key`";
 
 #[derive(clap::Args)]
 pub(crate) struct Restore {
@@ -46,6 +45,9 @@ pub(crate) struct Restore {
     /// Bring back the writes that a failover or rollback of the database lost; front ends may run
     #[arg(long, group = "part", conflicts_with_all = ["at", "generation", "partial"])]
     merge: bool,
+    /// The database was rolled back to before `rotate-credentials`: trust its retired MACs
+    #[arg(long, conflicts_with_all = ["extract_credentials", "extract_clusters"])]
+    catch_up: bool,
     /// Only write the credentials and certificates into this new directory
     #[arg(long, value_name = "DIRECTORY", group = "part")]
     extract_credentials: Option<PathBuf>,
@@ -57,12 +59,12 @@ pub(crate) struct Restore {
 impl Restore {
     pub(super) fn run(self) -> Result<()> {
         if self.merge {
-            return merge::run(&self.config.path, &self.source);
+            return merge::run(&self.config.path, &self.source, self.catch_up);
         }
         if let Some(directory) = &self.extract_credentials {
             return self.extract(directory, |found| {
                 Locations::inside(directory).write(&found.plan.files)?;
-                Ok((!found.has_current_key).then_some(RETIRED_KEY))
+                Ok(found.caught_up.warning)
             });
         }
         if let Some(directory) = &self.extract_clusters {
@@ -77,7 +79,7 @@ impl Restore {
         if !is_pool {
             self.check_no_hsms(&config, &runtime, &downloads)?;
         }
-        let Downloaded { plan, archive, has_current_key } =
+        let Downloaded { plan, archive, caught_up } =
             self.source.download(config.backup.as_ref(), &runtime, &downloads)?;
         if is_pool {
             let written = Locations::inside(&downloads).write(&plan.files);
@@ -86,16 +88,24 @@ impl Restore {
         }
         let import = begin(&config, &runtime, &plan).inspect_err(|_| remove(&downloads))?;
         let (backend, import) = load(config, runtime, import, &plan)?;
+        caught_up.accept(&backend.installation)?;
+        if self.catch_up {
+            backend.installation.accept_retired_records(0, true);
+        }
         backend.installation.suspend_deletions("the installation was restored")?;
         let is_whole = report_metadata(&plan);
         let restore = || restore_clusters(&backend, &plan, archive, &self.source);
         let shortfall = (!self.keep_hsms).then(restore).transpose()?;
+        let has_caught_up = self.leave_retired_secrets(&backend, caught_up)?;
         backend.runtime.block_on(import.finish(&plan.position))?;
         remove(&downloads);
         println!("The installation is restored. Start the front ends.");
         println!("Scheduled deletions are suspended until `casemate-cloud deletions resume`.");
-        if !has_current_key {
-            println!("Warning: {RETIRED_KEY}.");
+        caught_up.warning.inspect(|warning| println!("Warning: {warning}."));
+        if backend.installation.rotation_stage().is_some() {
+            println!(
+                "A rotation was under way. Finish it with `casemate-cloud rotate-credentials --resume`."
+            );
         }
         if let Some(mut shortfall) = shortfall {
             shortfall.check_keys(&backend).context("cannot check the keys")?;
@@ -103,10 +113,19 @@ impl Restore {
                 return Err("the installation works, but not every key is back: see above".into());
             }
         }
-        if !is_whole || !has_current_key {
+        if !is_whole || !has_caught_up || caught_up.warning.is_some() {
             return Err("the installation works, but not everything is back: see above".into());
         }
         Ok(())
+    }
+
+    /// Moves a restore point from before a rotation to the current credentials. Returns whether
+    /// nothing is left to do.
+    fn leave_retired_secrets(&self, backend: &Backend, caught_up: CaughtUp) -> Result<bool> {
+        let is_behind = self.catch_up
+            || caught_up.has_retired_secrets()
+            || !self.keep_hsms && catch_up::has_retired_logins(backend)?;
+        Ok(!is_behind || catch_up::after_restore(backend))
     }
 
     /// Returns what is wrong with the files, if anything.

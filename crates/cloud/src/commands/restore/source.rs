@@ -14,7 +14,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::runtime::Runtime;
 
-use super::credentials;
+use super::credentials::{self, CaughtUp};
 use crate::backup::recovery_key;
 use crate::error::{Context as _, Error, Result};
 
@@ -44,8 +44,7 @@ pub(crate) struct Source {
 pub(super) struct Downloaded {
     pub(super) plan: Plan,
     pub(super) archive: Archive,
-    /// Whether the plan's credentials name the recovery key that was in use last.
-    pub(super) has_current_key: bool,
+    pub(super) caught_up: CaughtUp,
 }
 
 fn parse_time(text: &str) -> Result<i64> {
@@ -71,8 +70,8 @@ impl Source {
     }
 
     fn signer(&self) -> Result<Signer> {
-        let mut named = self.recovery_keys.iter().map(|file| recovery_key::signer(file));
-        let signer = self.signer.map(Ok).or_else(|| named.find_map(Result::transpose));
+        let named = || recovery_key::newest_signer(&self.recovery_keys).transpose();
+        let signer = self.signer.map(Ok).or_else(named);
         signer.ok_or(
             "the recovery key names no signer: pass --signer with the fingerprint that \
              `casemate-cloud backup-store signer` printed",
@@ -118,6 +117,11 @@ impl Source {
         for generation in plan.skipped.iter().filter(|_| self.at.is_none()) {
             println!("Generation {generation} has no complete backup.");
         }
+        for generation in archive.disowned_generations()? {
+            println!(
+                "Generation {generation} was claimed with retired credentials, and is ignored."
+            );
+        }
         for damage in &plan.damage {
             println!("Left out: {damage}, and all that follows it in its chain.");
         }
@@ -127,14 +131,19 @@ impl Source {
             format_time(plan.time),
             (now_millis() - plan.time) / 1000
         );
-        let has_current_key = credentials::catch_up(&mut plan, &mut archive, &self.keys()?)?;
-        Ok(Downloaded { plan, archive, has_current_key })
+        let caught_up = credentials::catch_up(&mut plan, &mut archive, &self.keys()?)?;
+        Ok(Downloaded { plan, archive, caught_up })
     }
 
     fn explain(&self, error: RestoreError) -> Error {
         let advice = match &error {
             RestoreError::Empty if self.at.is_some() => " from that time".into(),
             RestoreError::Contested { .. } => ": choose one with --generation".into(),
+            RestoreError::Foreign(_) => {
+                ": after `rotate-credentials`, pass the recovery key that it \
+                wrote, unless the store has no backup from since then"
+                    .into()
+            }
             RestoreError::OtherKey(_) => ": pass that one with --recovery-key".into(),
             RestoreError::Damaged { damage, consistent } => {
                 let objects: String = damage.iter().map(|it| format!("\n  {it}")).collect();

@@ -1,13 +1,22 @@
 //! The front end's credentials, which are kept outside the database.
 
+mod generations;
+mod live;
+mod rotation;
+
+use std::ops::Range;
 use std::path::Path;
 
-use casemate_crypto::{Hash, Secret, hmac, hybrid};
-use casemate_database::RecordKeys;
+use casemate_crypto::{Secret, hybrid};
 use casemate_sdk::provider::Authority;
 use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize as _, Zeroizing};
 
+use self::generations::Generation;
+pub(crate) use self::generations::{Logins, current_passphrase};
+pub(crate) use self::live::LiveCredentials;
+use self::rotation::Rotation;
+pub use self::rotation::RotationStage;
 use super::error::{Result, invalid};
 use super::pki::Ca;
 use crate::files;
@@ -16,6 +25,9 @@ use crate::files;
 pub(crate) struct Credentials {
     /// Every generation of the installation CA, oldest first. Old backups pin old generations.
     authorities: Vec<Ca>,
+    /// How many of them a pool's hosts may no longer present.
+    #[serde(default)]
+    retired_authorities: usize,
     /// The roots of the HSM certificates. No port trusts them.
     pub(crate) provider_root: Ca,
     pub(crate) manufacturer_root: Ca,
@@ -23,6 +35,10 @@ pub(crate) struct Credentials {
     pub(crate) service_root: Ca,
     /// Issues KMS's client certificates and nothing else, so that customers can trust it.
     pub(crate) kms_client_root: Ca,
+    /// Certificates in PEM by which each earlier KMS client root vouches for its successor, the
+    /// newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) kms_client_links: Vec<String>,
     pub(crate) service_admin_password: String,
     /// The service clusters' passphrases and user passwords are derived from this.
     service_secret: String,
@@ -33,7 +49,15 @@ pub(crate) struct Credentials {
     retired_recovery_keys: Vec<String>,
     /// Whether every record of the database has a MAC, so that one without is refused.
     #[serde(default)]
-    records_authenticated: bool,
+    pub(crate) records_authenticated: bool,
+    /// What `rotate-credentials` has replaced, oldest first. Old backups and disks need it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    retired_generations: Vec<Generation>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    rotation: Option<Rotation>,
+    /// Set in the memory of a command that restores a service cluster from before a rotation.
+    #[serde(skip)]
+    pub(crate) accepts_retired_logins: bool,
 }
 
 impl Drop for Credentials {
@@ -56,6 +80,11 @@ impl Credentials {
             recovery_key: hex::encode(recovery_key),
             retired_recovery_keys: Vec::new(),
             records_authenticated: true,
+            retired_authorities: 0,
+            kms_client_links: Vec::new(),
+            retired_generations: Vec::new(),
+            rotation: None,
+            accepts_retired_logins: false,
         };
         credentials.add_authority()?;
         Ok(credentials)
@@ -78,6 +107,24 @@ impl Credentials {
         Ok(files::write(path, files::PRIVATE, Zeroizing::new(text))?)
     }
 
+    /// Writes the public roots into `directory`, unless they are there.
+    pub(crate) fn publish_roots(&self, directory: &Path) -> Result<()> {
+        let service: String =
+            self.in_use().map(|it| it.service_root.certificate.as_str()).collect();
+        for (name, content) in [
+            ("provider-root.crt", &self.provider_root.certificate),
+            ("manufacturer-root.crt", &self.manufacturer_root.certificate),
+            ("service-root.crt", &service),
+            ("kms-client-root.crt", &self.kms_client_root.certificate),
+        ] {
+            let path = directory.join(name);
+            if !std::fs::read_to_string(&path).is_ok_and(|present| present == *content) {
+                files::write(&path, files::PUBLIC, content)?;
+            }
+        }
+        Ok(())
+    }
+
     pub(crate) fn add_authority(&mut self) -> Result<()> {
         let name = format!("Casemate installation CA {}", self.authorities.len() + 1);
         self.authorities.push(Ca::generate(&name)?);
@@ -85,8 +132,14 @@ impl Credentials {
     }
 
     /// The current generation of the installation CA, counted from 0.
-    pub(crate) const fn generation(&self) -> usize {
-        self.authorities.len().saturating_sub(1)
+    pub(crate) fn generation(&self) -> usize {
+        let announced = self.rotation.as_ref().filter(|it| it.stage == RotationStage::Announced);
+        announced.map_or(self.authorities.len(), |it| it.authority).saturating_sub(1)
+    }
+
+    /// The generations of the installation CA that a pool's host may present.
+    pub(crate) const fn trusted_authorities(&self) -> Range<usize> {
+        self.retired_authorities..self.authorities.len()
     }
 
     pub(crate) fn ca(&self, generation: usize) -> Result<&Ca> {
@@ -126,7 +179,7 @@ impl Credentials {
         Ok(())
     }
 
-    /// Repeats the rotations of the recovery key and of the installation CA that `later` has seen.
+    /// Repeats the rotations that `later` has seen.
     pub(crate) fn catch_up(&mut self, later: &mut Self) -> Result<()> {
         for key in later.retired_recovery_keys()?.iter().chain([&later.recovery_key()?]) {
             self.advance_recovery_key(key)?;
@@ -135,6 +188,9 @@ impl Credentials {
         if pairs.all(|(ours, theirs)| ours.certificate == theirs.certificate) {
             let known = self.authorities.len().min(later.authorities.len());
             self.authorities.extend(later.authorities.drain(known..));
+            if later.progress() > self.progress() {
+                self.take_secrets_of(later);
+            }
         }
         Ok(())
     }
@@ -145,18 +201,8 @@ impl Credentials {
         if is_retired { Ok(()) } else { self.replace_recovery_key(public_key) }
     }
 
-    pub(crate) fn record_keys(&self) -> RecordKeys {
-        let (current, required) = (self.derive_key("record-mac"), self.records_authenticated);
-        RecordKeys { current, accepted: Vec::new(), required }
-    }
-
     pub(crate) fn derive_key(&self, label: &str) -> Secret {
-        let tag = hmac::sign(Hash::Sha256, self.service_secret.as_bytes(), &[label.as_bytes()]);
-        Secret::from_slice(tag.as_ref())
-    }
-
-    pub(crate) fn derive(&self, label: &str) -> Zeroizing<String> {
-        Zeroizing::new(hex::encode(self.derive_key(label).expose()))
+        self.current().derive_key(label)
     }
 }
 

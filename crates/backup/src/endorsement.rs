@@ -1,0 +1,77 @@
+//! What a signer accepts from the signers that it has replaced.
+//!
+//! A thief of a retired key can sign an object with any name and time. So each claim of the new
+//! signer lists the heads of the older chains, and an object by a retired key counts only if it is
+//! such a head, or if a head links back to it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::Result;
+use crate::catalog::{Catalog, Checked};
+use crate::layout::{self, Stream};
+use crate::object::{Fault, Signer};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Endorsement {
+    /// The fingerprints of the retired signers.
+    signers: BTreeSet<String>,
+    /// The digests of the claims and of the chains' last objects, by name.
+    heads: BTreeMap<String, String>,
+}
+
+impl Endorsement {
+    /// Lists everything in the store that the signer of `retired` vouches for.
+    pub(crate) fn of(retired: &Catalog) -> Result<Self> {
+        let mut signers = retired.endorsement()?.signers.clone();
+        signers.insert(retired.signer.to_string());
+        let mut heads = Vec::new();
+        for generation in retired.claims()?.claimed {
+            heads.extend(retired.find(&layout::claim(generation))?.ok());
+        }
+        for generation in retired.generations()? {
+            for name in retired.streams(generation)? {
+                let stream = Stream::new(generation, &name);
+                for chain in retired.chains(&stream)? {
+                    // The last object that a head links back to. A gap needs a head of its own.
+                    let mut linked = None;
+                    for (sequence, object) in retired.listing(&stream, chain)?.iter().rev() {
+                        if linked != Some(sequence + 1) {
+                            let Ok(head) = retired.header(object)? else { continue };
+                            heads.push(head);
+                        }
+                        linked = Some(*sequence);
+                    }
+                }
+            }
+        }
+        let heads = heads.into_iter().map(|it| (it.header.name, it.digest));
+        Ok(Self { signers, heads: heads.collect() })
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.signers.is_empty()
+    }
+
+    pub(crate) fn names(&self, signer: Signer) -> bool {
+        self.signers.contains(&signer.to_string())
+    }
+
+    /// Refuses the objects of retired signers that no head vouches for. `chain` is in order.
+    pub(crate) fn limit(&self, chain: &mut [Checked]) {
+        let mut expected = None;
+        for checked in chain.iter_mut().rev() {
+            let linked = expected.take();
+            let Some(object) = checked.as_ref().ok().filter(|it| self.names(it.signer)) else {
+                continue;
+            };
+            let digest = Some(&object.digest);
+            if linked.as_ref() == digest || self.heads.get(&object.header.name) == digest {
+                expected.clone_from(&object.header.previous);
+            } else {
+                *checked = Err(Fault::Retired);
+            }
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! What a retired signer can and cannot do to the store.
+
+use casemate_crypto::Secret;
+
+use super::*;
+use crate::layout;
+use crate::ship::generation;
+
+impl Site {
+    fn write_as(&mut self, secret: &[u8], retired: &[&[u8]], is_succeeding: bool) {
+        let retired = Vec::from_iter(retired.iter().map(|it| Secret::from_slice(it)));
+        let identity =
+            Identity::new(secret, self.key.recipient("").key).replacing(&retired, is_succeeding);
+        let (Catalog { store, runtime, .. }, time) =
+            (self.writer.catalog.clone(), Arc::clone(&self.clock));
+        self.writer = Arc::new(Writer {
+            catalog: Catalog::new(store, runtime, identity.signer()),
+            identity: Arc::new(identity),
+            clock: Box::new(move || Ok(time.fetch_add(1, Ordering::Relaxed) + 1)),
+            permit: Permit::until(Instant::now() + Duration::from_secs(3600)),
+        });
+        generation::succeed(&self.writer).unwrap();
+    }
+
+    fn claim(&self, number: u64) {
+        let name = layout::claim(number);
+        self.writer.put(&name, generation::marker(&self.writer, &name).unwrap().0).unwrap();
+    }
+
+    fn rotate(&mut self, secret: &[u8], retired: &[&[u8]]) {
+        self.write_as(secret, retired, true);
+        self.claim(self.generation + 1);
+        self.start_generation();
+    }
+
+    /// Has written `a` and `b`, rotated and written `c`. Returns the times of `a` and `b`.
+    fn rotated() -> (Self, [i64; 2]) {
+        let mut site = Self::new();
+        site.claim(1);
+        let times = ["a", "b"].map(|text| site.write(METADATA, text));
+        site.rotate(b"second", &[b"secret"]);
+        site.write(METADATA, "c");
+        (site, times)
+    }
+
+    /// Appends to the first generation's metadata with the retired key, dated `time`.
+    fn forge(&mut self, time: i64) {
+        self.write_as(b"secret", &[], false);
+        self.clock.store(time, Ordering::Relaxed);
+        self.generation = 1;
+        self.followers.clear();
+        self.restart(METADATA);
+        self.write(METADATA, "forged");
+        self.write_as(b"second", &[b"secret"], false);
+    }
+}
+
+fn assert_refused(result: std::result::Result<[String; 2], RestoreError>) {
+    let Err(RestoreError::Damaged { damage, .. }) = result else { panic!("{result:?}") };
+    assert!(damage[0].to_string().contains("retired credentials"), "{}", damage[0]);
+}
+
+#[test]
+fn backups_from_before_several_rotations_restore() {
+    let (mut site, [first, second]) = Site::rotated();
+    let third = site.now();
+    site.rotate(b"third", &[b"second", b"secret"]);
+    let texts = [first, second, third, site.now()].map(|time| site.at(time).unwrap()[0].clone());
+    assert_eq!(texts, ["a", "ab", "abc", "abc"]);
+}
+
+#[test]
+fn a_backdated_object_at_the_end_of_an_old_chain_is_refused() {
+    let (mut site, [_, last]) = Site::rotated();
+    site.forge(last);
+    assert_refused(site.at(last + 1));
+    assert_eq!([&site.at(last).unwrap()[0], &site.latest()[0]], ["ab", "abc"]);
+    // The next rotation does not adopt it either.
+    site.generation = 2;
+    site.clock.store(1_000, Ordering::Relaxed);
+    site.rotate(b"third", &[b"second", b"secret"]);
+    assert_refused(site.at(last + 1));
+}
+
+#[test]
+fn an_old_chain_that_was_cut_and_continued_is_refused() {
+    let (mut site, [first, last]) = Site::rotated();
+    site.generation = 1;
+    fs::remove_file(site.root().join(site.object(METADATA, 1, 2))).unwrap();
+    site.forge(first);
+    assert_refused(site.at(last));
+}
+
+#[test]
+fn a_generation_of_the_retired_signer_is_ignored() {
+    let (mut site, _) = Site::rotated();
+    site.write_as(b"secret", &[], false);
+    site.claim(3);
+    site.start_generation();
+    site.write(METADATA, "forged");
+    site.write_as(b"second", &[b"secret"], false);
+    assert_eq!(site.latest()[0], "abc");
+    assert_eq!(site.archive().disowned_generations().unwrap(), [3]);
+    let copies = site.archive().copies(CLUSTER, Selection::default()).unwrap();
+    assert!(copies.damage.is_empty() && copies.copies[0].generation == 2);
+    assert_refused(site.restore(Selection { generation: Some(3), ..Selection::default() }));
+}
+
+#[test]
+fn a_deleted_claim_does_not_make_a_finished_rotation_vouch_again() {
+    let (mut site, [_, last]) = Site::rotated();
+    fs::remove_file(site.root().join(layout::claim(2))).unwrap();
+    site.forge(last);
+    site.claim(3);
+    assert!(matches!(site.at(last + 1), Err(RestoreError::Foreign(_))));
+}
+
+#[test]
+fn a_front_end_reads_customers_chains_under_retired_reader_keys() {
+    let (site, _) = Site::rotated();
+    let Catalog { store, runtime, signer, .. } = site.writer.catalog.clone();
+    let mut archive = Archive::new(store, runtime, signer, &[]).unwrap();
+    let mut locked = |identity: &Identity| {
+        archive.read_as(identity);
+        let copies = archive.copies(CLUSTER, Selection::default()).unwrap().copies;
+        Vec::from_iter(copies.iter().map(|it| it.is_locked))
+    };
+    assert_eq!(locked(&site.writer.identity), [false, false]);
+    assert_eq!(locked(&Identity::new(b"secret", Vec::new())), [true, false]);
+}

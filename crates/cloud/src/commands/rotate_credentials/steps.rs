@@ -1,0 +1,267 @@
+//! The steps of a rotation. Each can be repeated.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use casemate_control_plane::{HostingError, Leftover};
+use casemate_database::{Secrets, Trust};
+use casemate_kms::{Clusters, KeptPassword};
+
+use super::store::{self, Streams};
+use crate::backend::Backend;
+use crate::commands::rotate;
+use crate::error::{Context as _, Result};
+use crate::front_ends;
+use crate::kms_clusters::KmsClusters;
+
+const PAUSE: Duration = Duration::from_millis(500);
+/// A step that failed may have ended logins or generated a key.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+pub(super) struct Steps<'a> {
+    pub(super) backend: &'a Backend,
+    ignored: &'a [String],
+    timeout: Duration,
+    /// What the rotation finishes without, by name.
+    kept: RefCell<BTreeMap<String, String>>,
+}
+
+impl<'a> Steps<'a> {
+    pub(super) const fn new(
+        backend: &'a Backend,
+        ignored: &'a [String],
+        timeout: Duration,
+    ) -> Self {
+        Self { backend, ignored, timeout, kept: RefCell::new(BTreeMap::new()) }
+    }
+
+    /// HSMs restart during a rotation, so most failures pass.
+    pub(super) fn retry<T>(&self, mut step: impl FnMut() -> Result<T>) -> Result<T> {
+        let start = Instant::now();
+        loop {
+            match step() {
+                Err(error) if start.elapsed() < self.timeout => {
+                    tracing::info!(%error, "repeating a step");
+                    sleep(RETRY_PAUSE);
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Polls until only the operator can help, or nothing has changed for the timeout.
+    pub(super) fn wait_for(
+        &self,
+        may_ignore: bool,
+        mut poll: impl FnMut() -> Result<Vec<Leftover>>,
+    ) -> Result<Vec<Leftover>> {
+        let (mut seen, mut changed) = (Vec::new(), Instant::now());
+        loop {
+            let left = self.retry(&mut poll)?;
+            let is_awaited = |it: &&Leftover| {
+                !(it.needs_operator || may_ignore && self.ignored.contains(&it.name))
+            };
+            // A daemon that keeps failing alternates between states, which is no progress.
+            for new in left.iter().filter(is_awaited) {
+                if !seen.contains(new) {
+                    seen.push(new.clone());
+                    changed = Instant::now();
+                }
+            }
+            if !left.iter().any(|it| is_awaited(&it)) || changed.elapsed() > self.timeout {
+                return Ok(left);
+            }
+            sleep(PAUSE);
+        }
+    }
+
+    /// Prints what is left and fails, unless the operator has chosen to ignore all of it.
+    fn stop_for(&self, left: Vec<Leftover>) -> Result<()> {
+        let (ignored, left): (Vec<_>, Vec<_>) =
+            left.into_iter().partition(|it| self.ignored.contains(&it.name));
+        self.kept.borrow_mut().extend(ignored.into_iter().map(|it| (it.name, it.what)));
+        for Leftover { name, what, .. } in &left {
+            println!("left {}: {what}", name.escape_debug());
+        }
+        if left.is_empty() {
+            return Ok(());
+        }
+        Err("resolve what is left above, or pass --ignore with its name".into())
+    }
+
+    pub(super) fn await_front_ends(&self) -> Result<()> {
+        let (wanted, start) = (self.backend.installation.credentials_fingerprint(), Instant::now());
+        loop {
+            let mut behind = self.retry(|| front_ends::running(self.backend))?;
+            let is_any_running = !behind.is_empty();
+            behind.retain(|(_, fingerprint)| *fingerprint != wanted);
+            if is_any_running && behind.is_empty() {
+                return Ok(());
+            }
+            // By then, one that shares the file has read it, and a dead one's lease has expired.
+            if start.elapsed() > (front_ends::LEASE_TERM + RETRY_PAUSE).min(self.timeout) {
+                let file = self.backend.config.hsms.credentials_file();
+                for (name, _) in &behind {
+                    println!("left {name}: this front end needs a copy of {}", file.display());
+                }
+                return Err(match is_any_running {
+                    true => {
+                        "replace the credentials of the front ends above, which need no restart"
+                    }
+                    false => "start a front end of this release",
+                }
+                .into());
+            }
+            sleep(PAUSE / 5);
+        }
+    }
+
+    pub(super) fn check_no_lost_writes(&self) -> Result<()> {
+        match self.backend.runtime.block_on(self.backend.database.lost_writes())? {
+            Some(_) => Err("the database has lost writes, which only the old secrets can verify: \
+                run `casemate-cloud restore --merge` first"
+                .into()),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn authenticate_records(&self) -> Result<()> {
+        let Backend { database, runtime, .. } = self.backend;
+        let review =
+            self.retry(|| Ok(runtime.block_on(database.authenticate_records(Trust::Authentic))?))?;
+        review.refused.iter().for_each(|refusal| println!("refused {refusal}"));
+        if review.refused_count > 0 {
+            return Err(format!(
+                "{} records are not authentic: repair them with the help of `casemate-cloud \
+                 check-records`",
+                review.refused_count
+            )
+            .into());
+        }
+        Ok(())
+    }
+
+    /// Shuts a thief out of the service clusters before it generates keys there.
+    pub(super) fn move_secrets(&self) -> Result<()> {
+        let Backend { config, installation, .. } = self.backend;
+        let (services, mut strangers) = (installation.service_clusters()?, Vec::new());
+        for name in &services {
+            let secure = || match installation.secure_service_cluster(name, self.ignored) {
+                Err(error @ HostingError::Invalid(_)) => Ok(Err(error)),
+                result => Ok(Ok(result?)),
+            };
+            strangers.extend(self.retry(secure).context(name)??);
+            println!("Replaced the passwords and the certificate of {name}.");
+        }
+        self.stop_for(strangers)?;
+        self.authenticate_records()?;
+        println!("Authenticated every record under the new key.");
+        self.retry(|| Ok(installation.rotate_escrow_key()?)).context("the escrow key")?;
+        self.retry(|| Ok(installation.replace_trail_key()?)).context("the trail's key")?;
+        println!("Replaced the escrow key and the trail's key.");
+        self.retry(|| rotate::replace_secrets_key(self.backend)).context("the secrets key")?;
+        let backups = config.hsms.directory.join("backups");
+        for name in &services {
+            self.retry(|| Ok(installation.back_up(name, &backups)?)).context(name)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the connected stores that it could not reach.
+    fn replace_store_passwords(&self) -> Result<Vec<Leftover>> {
+        let Backend { database, installation, runtime, .. } = self.backend;
+        let (secrets, own) =
+            (Secrets::new(installation.clone()), Arc::new(KmsClusters::new(self.backend)));
+        let (clusters, mut failed): (Arc<dyn Clusters>, Option<Vec<_>>) = (own.clone(), None);
+        let left = self.wait_for(true, || {
+            let is_wanted =
+                |id: &str| failed.as_ref().is_none_or(|it| it.iter().any(|it| it == id));
+            let replace =
+                casemate_kms::replace_store_passwords(database, &secrets, &clusters, is_wanted);
+            let mut left = Vec::new();
+            for KeptPassword { store, account, failure } in runtime.block_on(replace)? {
+                let remedy = format!("account {account} must change the password of `kmsuser`");
+                let Some(code) = failure else {
+                    let what = format!("this custom key store is not connected, so {remedy}");
+                    self.kept.borrow_mut().insert(store, what);
+                    continue;
+                };
+                let what =
+                    format!("this custom key store fails with {code}; repair it, or {remedy}");
+                let needs_operator = matches!(code, "INVALID_CREDENTIALS" | "USER_LOCKED_OUT");
+                left.push(Leftover { name: store, what, needs_operator });
+            }
+            let pending = left.iter().filter(|it| !it.needs_operator).count();
+            failed = Some(left.iter().map(|it| it.name.clone()).collect::<Vec<String>>());
+            sleep(if pending > 0 { RETRY_PAUSE } else { Duration::ZERO });
+            Ok(left)
+        });
+        own.close();
+        left
+    }
+
+    /// Everything that depends on customers' clusters, or on the operator.
+    pub(super) fn await_the_rest(&self) -> Result<()> {
+        println!("Waiting for every daemon to restart with its new CA and passphrase.");
+        let mut left = self.wait_for(true, || Ok(self.backend.installation.leftovers()?))?;
+        println!("Replacing the passwords of custom key stores.");
+        left.extend(self.replace_store_passwords()?);
+        store::await_shipped(self, Streams::Own)?;
+        if left.iter().all(|it| self.ignored.contains(&it.name)) {
+            left.extend(store::lagging(self, Streams::Customers)?);
+        }
+        self.stop_for(left)
+    }
+
+    /// Moves restored state to the current credentials. It needs no front end. The installation must
+    /// accept the retired logins and records.
+    pub(super) fn catch_up(&self) -> Result<()> {
+        let installation = &self.backend.installation;
+        installation.record_current_authority()?;
+        self.authenticate_records()?;
+        installation.publish_roots()?;
+        self.move_secrets()?;
+        let left = self.replace_store_passwords()?;
+        self.stop_for(left)?;
+        self.print_kept();
+        println!("The database and the service clusters have the current secrets.");
+        Ok(())
+    }
+
+    fn print_kept(&self) {
+        for (name, what) in self.kept.take() {
+            println!("not replaced: {}: {what}", name.escape_debug());
+        }
+    }
+
+    /// Names what the rotation has not replaced.
+    pub(super) fn report(&self) -> Result<()> {
+        let Backend { config, installation, .. } = self.backend;
+        self.print_kept();
+        for daemon in installation.unrecorded_daemons()?.iter().filter(|it| it.set_aside) {
+            let name = &daemon.name;
+            println!(
+                "not replaced: {name}: the old passphrase opens this daemon that was set aside"
+            );
+        }
+        let own = ["the API's TLS key", "the database's password"].into_iter();
+        let own = own.chain(config.backup.as_ref().map(|_| "the backup store's credentials"));
+        println!(
+            "not replaced: {}: replace them if they leaked too",
+            Vec::from_iter(own).join(", ")
+        );
+        println!(
+            "not replaced: tenants' access keys and sessions: if the database leaked too, run \
+             `casemate-cloud account revoke-credentials --all`"
+        );
+        println!(
+            "not replaced: the old kms-client-root.crt in customers' clusters: they must register \
+             the new one, and deregister the old one"
+        );
+        println!("not replaced: the clusters' own keys, and the material of KMS keys");
+        Ok(())
+    }
+}
