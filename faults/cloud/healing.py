@@ -5,6 +5,7 @@ import json
 import time
 from typing import Any
 
+import rotation
 from customer import Customer
 from history import Command, Problem
 from observer import Observer, View, active_hsms, describe
@@ -47,12 +48,12 @@ class Healer:
             if len(views) < len(self.bed.cloud.front_ends) or any(it.time < acted for it in views):
                 troubled = time.time()
                 continue
-            if not any(it.findings or not active_hsms(it.cluster) for it in views):
+            if not self.bed.catch_up and not any(it.findings or not active_hsms(it.cluster) for it in views):
                 if min(it.time for it in views) - troubled > CLEAN_SECONDS:
                     return True
                 continue
             troubled = time.time()
-            named = [json.dumps(it) for it in remedies(views) + self.customers_own(max(views, key=lambda it: it.time))]
+            named = [json.dumps(it) for it in self.operators_own() + remedies(views) + self.customers_own(max(views, key=lambda it: it.time))]
             due = {it: due.get(it, troubled + PATIENCE_SECONDS) for it in named}
             if remedy := next((it for it in named if due[it] <= troubled), None):
                 self.carry_out(json.loads(remedy))
@@ -60,6 +61,10 @@ class Healer:
                 due[remedy] = acted + REPEAT_SECONDS
         self.bed.recorder.add(Problem(time.time(), "not healed", self.complaints()))
         return False
+
+    def operators_own(self) -> list[list[Step]]:
+        """`status` cannot tell an old database from a forged one, so it never asks to trust retired credentials."""
+        return [[{"do": "run", "command": ["casemate-cloud", *self.bed.catch_up]}]] if self.bed.catch_up else []
 
     def customers_own(self, view: View) -> list[list[Step]]:
         """A customer whose cluster has no HSM wants one."""
@@ -82,6 +87,8 @@ class Healer:
         with contextlib.ExitStack() as stopped:
             for step in remedy:
                 match step["do"]:
+                    case "run" if step["command"][1] == "rotate-credentials":
+                        rotation.rotate(self.bed, *step["command"][2:], remedy=True)
                     case "run":
                         self.bed.command(*self.filled_in(step["command"][1:]), remedy=True)
                     case "ask_customer":

@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
+import rotation
 from customer import Customer
 from history import METADATA, SERVICE, Problem, Recovery
 from testbed import ZONES, Testbed, format_time
@@ -83,7 +84,7 @@ def kill_front_end(it: Occasion) -> str:
 def rewind_database(it: Occasion, cause: str, copy: Callable[[], float], prepare: Callable[[], None], rewind: Callable[[], None]) -> str:
     """The operator of a database knows how old its standby or dump is, so that time counts as reported."""
     with it.bed.operator:
-        epoch, copy_time = it.bed.database.epoch, copy()
+        epoch, credentials, copy_time = it.bed.database.epoch, it.bed.oldest_credentials_in_use(), copy()
     it.bed.pause(it.duration)
     with it.bed.operator:
         if it.bed.database.epoch != epoch:
@@ -92,6 +93,8 @@ def rewind_database(it: Occasion, cause: str, copy: Callable[[], float], prepare
         began = time.time()
         rewind()
         it.bed.recorder.add(Recovery(began, time.time(), METADATA, copy_time, cause))
+        if it.bed.oldest_credentials_in_use() > credentials:
+            it.bed.catch_up = ["restore", "--merge", "--catch-up", "--recovery-key", "RECOVERY_KEY"]
     return f"back by {began - copy_time:.0f} s"
 
 
@@ -143,6 +146,19 @@ def rotate_recovery_key(it: Occasion) -> str:
     return key.name
 
 
+def rotate_credentials(it: Occasion) -> str:
+    """Half of the runs are killed. `status` then names the command that resumes them."""
+    bed = it.bed
+    with bed.operator:
+        key = bed.cloud.directory / f"recovery-{it.chance.getrandbits(32):08x}.key"
+        code = rotation.rotate(bed, "--new-key", key, kill_after=it.chance.choice([None, it.duration])).code
+        if key.exists():
+            bed.recovery_keys.insert(0, key)
+            bed.needed_keys += 1
+            bed.newest_key_is_in_use = True
+    return f"exit code {code}"
+
+
 def lose_everything(it: Occasion, at: float | None = None) -> str:
     bed = it.bed
     with bed.operator, bed.front_ends_down(orderly=False):
@@ -162,12 +178,17 @@ def restore(bed: Testbed, at: float | None) -> str:
     """Repeats the command as the manual says, and adds only the options that it names."""
     keys = bed.recovery_keys[: bed.needed_keys] if at is None else bed.recovery_keys
     options = [] if at is None else ["--at", format_time(at)]
+    options += ["--catch-up"] if bed.catch_up else []
     for attempt in range(1, RESTORE_ATTEMPTS + 1):
         done = bed.command("restore", *options, *(word for key in keys for word in ("--recovery-key", key)), at=at)
         if "The installation is restored" in done.output:
             return " ".join([*options, f"attempt {attempt}, exit code {done.code}"])
         if "--partial" in done.output and "--partial" not in options:
             options.append("--partial")
+        elif "unless the store has no backup from since then" in done.output and bed.needed_keys > 1:
+            # The rotation that wrote the newest key was lost with the rest.
+            bed.recovery_keys, keys = bed.recovery_keys[1:], keys[1:]
+            bed.needed_keys -= 1
         elif "--recovery-key" in done.output and keys != bed.recovery_keys:
             bed.recorder.add(Problem(done.time, "recovery key", f"the newest backup needs a retired key: {done.output.splitlines()[-1]}"))
             keys = bed.recovery_keys
@@ -208,6 +229,7 @@ KINDS = {
     "store-throttle": Kind("the store answers `SlowDown`, and one upload hangs", throttle_store),
     "store-rollback": Kind("the store loses its newest objects", roll_back_store),
     "rotate-recovery-key": Kind("`rotate-recovery-key`, and a restart of the front ends", rotate_recovery_key),
+    "rotate-credentials": Kind("`rotate-credentials`, which may be killed, and a new configuration for every host", rotate_credentials),
     "rotate-escrow-key": Kind("`rotate-escrow-key`", operator_command("rotate-escrow-key")),
     "rotate-secrets-key": Kind("`rotate-secrets-key`", operator_command("rotate-secrets-key")),
     "new-generation": Kind("`backup-store claim`", operator_command("backup-store", "claim")),

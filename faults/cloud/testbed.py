@@ -3,8 +3,11 @@
 import collections
 import contextlib
 import datetime
+import json
 import re
 import shutil
+import signal
+import subprocess
 import threading
 import time
 from collections.abc import Iterable, Iterator
@@ -58,6 +61,8 @@ class Testbed(contextlib.ExitStack):
         # The daemons as `status` last listed them.
         self.daemons: list[Daemon] = []
         self.moves = 0
+        # The command that the operator owes a copy from before `rotate-credentials`.
+        self.catch_up: list[str] = []
 
     def start(self, s3: Any, backup: dict[str, Any], prefix: str) -> None:
         network = self.enter_context(loopback_network())
@@ -80,17 +85,30 @@ class Testbed(contextlib.ExitStack):
     def pause(self, seconds: float) -> None:
         self.is_ending.wait(seconds)
 
-    def command(self, *words: object, remedy: bool = False, at: float | None = None) -> Command:
+    def command(self, *words: object, remedy: bool = False, at: float | None = None, kill_after: float | None = None) -> Command:
         """Runs `casemate-cloud` as the operator, and records the recoveries that it reports."""
         with self.operator:
             began, arguments = time.time(), list(map(str, words))
-            done = self.cloud.command(*arguments, check=False, timeout=COMMAND_SECONDS)
+            try:
+                done = self.cloud.command(*arguments, check=False, timeout=kill_after or COMMAND_SECONDS)
+            except subprocess.TimeoutExpired as killed:
+                if not kill_after:
+                    raise
+                done = subprocess.CompletedProcess(arguments, -signal.SIGKILL, (killed.stdout or b"").decode(), "")
+            if "have the current secrets" in done.stdout:
+                self.catch_up = []
+            elif "`casemate-cloud rotate-credentials --catch-up`" in done.stdout:
+                self.catch_up = ["rotate-credentials", "--catch-up"]
             command = Command(began, time.time(), arguments, done.returncode, done.stdout + done.stderr, remedy)
         self.recorder.add(command)
         if arguments[0] in ("restore", "recover") and "--merge" not in arguments:
             for stream, copy_time in reported_copies(done.stdout).items():
                 self.recorder.add(Recovery(began, command.ended, stream, copy_time, arguments[0], at))
         return command
+
+    def oldest_credentials_in_use(self) -> int:
+        credentials = json.loads((self.cloud.directory / "credentials.json").read_text())
+        return len(credentials.get("retired_generations", [])) - int(credentials.get("rotation", {}).get("stage") == "moving")
 
     @contextlib.contextmanager
     def hosts_down(self, indexes: Iterable[int], lose_disks: bool = False) -> Iterator[None]:
