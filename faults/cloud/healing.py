@@ -16,13 +16,16 @@ HEALING_SECONDS = 240
 PATIENCE_SECONDS, REPEAT_SECONDS = 5, 20
 # Longer than `status` may take to notice a fault.
 CLEAN_SECONDS = 16
+# Every host is running again by the time of the healing.
+REPAIRS = ("repair_host", "repair_daemon")
 Step = dict[str, Any]
 
 
 def remedies(views: list[View]) -> list[list[Step]]:
-    """The most urgent comes first."""
+    """The most urgent comes first. Repairs alone are left out: they change nothing here, and many of them would take every turn."""
     findings = [finding for view in views for finding in view.findings]
-    return [remedy for remedy in (it["remedy"] if "remedy" in it else remedy_in_prose(it) for it in findings) if remedy]
+    named = (it["remedy"] if "remedy" in it else remedy_in_prose(it) for it in findings)
+    return [remedy for remedy in named if any(step["do"] not in REPAIRS for step in remedy or [])]
 
 
 def remedy_in_prose(finding: dict[str, Any]) -> list[Step]:
@@ -103,8 +106,8 @@ class Healer:
                         began = time.time()
                         self.bed.add_host(step["zone"])
                         self.bed.recorder.add(Command(began, time.time(), ["add-host", step["zone"]], 0, "", remedy=True))
-                    case "repair_host" | "repair_daemon":
-                        pass  # Every host is running again by now.
+                    case repair if repair in REPAIRS:
+                        pass
                     case _:
                         raise ValueError(f"unknown step of a remedy: {step}")
 

@@ -252,7 +252,10 @@ def test_a_second_writer_is_reported_and_harms_no_backup(cloud):
     wait_for(lambda: "generation=3" in logs(cloud) and not any(metric(cloud.front_end, "second_writer").values()))
     wait_until_shipped(cloud)
     lose(cloud)
-    restore(cloud)
+    # The copy's HSMs made writes of their own, which this history lacks.
+    done = restore(cloud, check=False)
+    (loss,) = re.findall("^loss .*", done.stdout + done.stderr, re.MULTILINE)
+    assert done.returncode == 1 and "generation 2" in loss and "another history" in loss
     cloud.front_end.start()
     assert_decrypts(kms, blob)
 
