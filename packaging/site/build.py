@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Builds the manual into target/docs with mdBook, and checks the site's links.
 
-The table in docs/README.md is the navigation: each row is a chapter with its pages.
+The lists in docs/README.md are the navigation: each heading is a part, and nested entries are folded.
 """
 
 import os
@@ -28,27 +28,23 @@ def local_links(page: Path, text: str) -> Iterator[tuple[str, Path]]:
             yield name, path
 
 
-def chapters() -> dict[str, list[tuple[str, Path]]]:
+def navigation() -> tuple[list[str], list[Path]]:
+    """Returns the lines of mdBook's SUMMARY.md, and the pages that they name."""
     index = Path("docs/README.md")
-    rows = (line.split("|") for line in (ROOT / index).read_text().splitlines() if line.startswith("|"))
-    found = {cells[1].strip(" *"): list(local_links(index, cells[2])) for cells in rows}
-    return {title: pages for title, pages in found.items() if pages}
-
-
-def title(page: Path) -> str:
-    return (ROOT / page).read_text().partition("\n")[0].removeprefix("# ")
+    summary, pages = ["[Casemate](README.md)", f"[All pages]({index})", ""], [Path("README.md"), index]
+    for line in (ROOT / index).read_text().splitlines():
+        if line.startswith("## "):
+            summary.append(line[1:])
+        elif entry := re.match(r" *- ", line):
+            name, page = next(local_links(index, line))
+            summary.append(f"{entry[0]}[{name}]({page})")
+            pages.append(page)
+    return summary, pages
 
 
 def stage(source: Path) -> None:
     """Copies the pages, and the files that they link to, in the repository's layout."""
-    pages = [Path("README.md"), Path("docs/README.md")]
-    summary = ["[Casemate](README.md)", "[All pages](docs/README.md)", ""]
-    for chapter, members in chapters().items():
-        summary.append(f"# {chapter}")
-        for _, page in members:
-            if page not in pages:
-                pages.append(page)
-                summary.append(f"- [{title(page)}]({page})")
+    summary, pages = navigation()
     unlisted = {page.relative_to(ROOT) for page in (ROOT / "docs").rglob("*.md")} - set(pages)
     if unlisted:
         sys.exit(f"docs/README.md does not list {', '.join(sorted(map(str, unlisted)))}")

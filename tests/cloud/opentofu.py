@@ -12,7 +12,7 @@ SOURCE = "example.test/local/aws"
 
 def documented(section):
     """The HCL of one section of the manual's page."""
-    text = (ROOT / "docs/cloud/opentofu.md").read_text().split(f"\n## {section}\n")[1].split("\n## ")[0]
+    text = (ROOT / "docs/use/cloud/opentofu.md").read_text().split(f"\n## {section}\n")[1].split("\n## ")[0]
     return "\n".join(re.findall(r"```hcl\n(.*?)```", text, re.DOTALL))
 
 

@@ -1,4 +1,4 @@
-"""docs/cloud/accounts.md: what an access review reads."""
+"""docs/operate/accounts.md: what an access review reads."""
 
 import csv
 import json
@@ -94,7 +94,7 @@ def test_cloud_custodian_deactivates_a_stale_key(sqlite_cloud, tmp_path):
             backdate = f"UPDATE {table} SET body = json_replace(body, :field, (body ->> :field) - :age) WHERE id = :id"
             assert database.execute(backdate, {"field": field, "age": 91 * DAY_MS, "id": key_id(stale)}).rowcount == 1
 
-    (tmp_path / "stale-keys.yml").write_text(re.search("```yaml\n(.*?)```", (ROOT / "docs/cloud/accounts.md").read_text(), re.DOTALL)[1])
+    (tmp_path / "stale-keys.yml").write_text(re.search("```yaml\n(.*?)```", (ROOT / "docs/operate/accounts.md").read_text(), re.DOTALL)[1])
     env = account.environment | {"PYTHONPATH": str(packages), "HOME": str(tmp_path)}
     run(sys.executable, packages / "bin/custodian", "run", "--output-dir", "out", "stale-keys.yml", env=env, cwd=tmp_path, timeout=900)
     keys = (key for name in ("stale", "busy") for key in account.iam.list_access_keys(UserName=name)["AccessKeyMetadata"])

@@ -1,4 +1,4 @@
-"""docs/cloud/accounts.md: shutting out a key or a tenant."""
+"""docs/operate/accounts.md: shutting out a key or a tenant."""
 
 import json
 import time

@@ -1,4 +1,4 @@
-"""Runs docs/cloud/attested-custody.md as a customer, on daemons with software TPMs and a stand-in for the image."""
+"""Runs docs/security/attested-custody.md as a customer, on daemons with software TPMs and a stand-in for the image."""
 
 import hashlib
 import json
@@ -12,7 +12,7 @@ from measured import MeasuredHost
 from pool import Host, Pool
 from processes import BIN, ROOT, run
 
-PAGE = (ROOT / "docs/cloud/attested-custody.md").read_text()
+PAGE = (ROOT / "docs/security/attested-custody.md").read_text()
 SEPARATOR, APPLICATION = 4, 0x80000003
 FIRMWARE = [(index, SEPARATOR, bytes(4)) for index in (0, 2, 4, 7)]
 OPTIONAL_HEADER, HEADERS_BYTES = 0x58, 0x400

@@ -13,7 +13,7 @@ from processes import ROOT
 from tenant import REGION, policy, refused
 
 DOCUMENTED = [line.split() for line in Path(__file__).with_name("condition_keys.txt").read_text().splitlines() if line[0] != "#"]
-NEVER = re.findall("`(.*?)`", (ROOT / "docs/cloud/identity.md").read_text().split("### Keys that never apply")[1].split("\n#")[0])
+NEVER = re.findall("`(.*?)`", (ROOT / "docs/use/cloud/identity.md").read_text().split("### Keys that never apply")[1].split("\n#")[0])
 TAGS = [{"Key": "team", "Value": "web"}]
 TAG_VALUES = {"aws:TagKeys": "team"} | dict.fromkeys(["aws:RequestTag/*", "aws:ResourceTag/*", "iam:ResourceTag/*", "ec2:ResourceTag/*"], "web")
 EVERYTHING = {"Action": "*", "Resource": "*"}

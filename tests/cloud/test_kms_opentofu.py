@@ -1,4 +1,4 @@
-"""Applies the KMS configuration of docs/cloud/opentofu.md."""
+"""Applies the KMS configuration of docs/use/cloud/opentofu.md."""
 
 import json
 import shutil

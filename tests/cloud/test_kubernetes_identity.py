@@ -1,4 +1,4 @@
-"""Runs docs/cloud/workload-identity.md against a real Kubernetes API server, which needs no node to issue tokens."""
+"""Runs docs/use/cloud/workload-identity.md against a real Kubernetes API server, which needs no node to issue tokens."""
 
 import contextlib
 import json
@@ -15,7 +15,7 @@ from processes import ROOT, loopback_network, run, wait_for
 pytestmark = pytest.mark.slow
 # The same list as in tests/deployment/kubernetes/run, with which this shares the environment.
 PACKAGES = [*(f"kubernetes-{part}=1.34.3" for part in ["server", "client", "node"]), "etcd=3.4.16", "kubernetes-helm=4.2.0"]
-EXPORT_KEYS, *GIVE_ROLE = re.findall(r"```bash\n(.*?)```", (ROOT / "docs/cloud/workload-identity.md").read_text(), re.DOTALL)
+EXPORT_KEYS, *GIVE_ROLE = re.findall(r"```sh with=kubernetes\n(.*?)```", (ROOT / "docs/use/cloud/workload-identity.md").read_text(), re.DOTALL)
 
 
 @contextlib.contextmanager

@@ -1,4 +1,4 @@
-"""docs/cloud/postgresql.md, "Recover lost writes": a failover to a lagging standby, a rollback and an older dump."""
+"""docs/operate/postgresql.md, "Recover lost writes": a failover to a lagging standby, a rollback and an older dump."""
 
 import contextlib
 import json

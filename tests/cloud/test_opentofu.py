@@ -1,4 +1,4 @@
-"""Applies the cluster configuration of docs/cloud/opentofu.md."""
+"""Applies the cluster configuration of docs/use/cloud/opentofu.md."""
 
 import pytest
 from opentofu import documented, workspace

@@ -1,4 +1,4 @@
-"""Runs the `sh` blocks of each page of docs/cloud in one shell."""
+"""Runs the `sh with=cloud` blocks of each page of the manual in one shell."""
 
 import os
 import re
@@ -6,10 +6,14 @@ import re
 import pytest
 from processes import BIN, ROOT, loopback_network, run
 
-PAGES = [page for page in sorted(ROOT.glob("docs/cloud/*.md")) if re.search("```(sh|console)\n", page.read_text())]
+PAGES = {
+    f"kms-{page.stem}" if page.parent.name == "kms" else page.stem: page
+    for page in sorted(ROOT.glob("docs/**/*.md"))
+    if "```sh with=cloud\n" in page.read_text()
+}
 # What the pages of third-party programs install.
 CONDA = {"kms-cosign": "cosign=3.0.4", "kms-mariadb": "vault=2.0.1", "kms-s3": "seaweedfs=4.18", "kms-sops": "go-sops=3.13.1"}
-SLOW = {*CONDA, "kms-kubernetes", "backup", "leaks", "trail"}
+SLOW = {*CONDA, "kms-kubernetes", "backup-cloud", "leaks", "trail"}
 DEBIAN = {"kms-mariadb": ["mariadb-server", "mariadb-plugin-hashicorp-key-management"]}
 # Those programs use fixed ports and know public services, so they get a network with only loopback.
 ISOLATED = ["unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
@@ -25,21 +29,20 @@ def install(name):
     return run(ROOT / "tests/support/setup/conda", name, CONDA[name], timeout=1800).stdout.strip() + "/bin"
 
 
-def commands(page):
-    text = page.read_text()
-    assert "```console" not in text, "only sh blocks are run"
-    if page.stem == "kms-s3":
-        first = page.with_stem("getting-started").read_text()
+def commands(name):
+    text = PAGES[name].read_text()
+    if name == "kms-s3":
+        first = PAGES["first-cloud"].read_text()
         text = first[: first.index("## Sign through PKCS#11")] + text
-    return "".join(re.findall(r"```sh\n(.*?)```", text, re.DOTALL))
+    return "".join(re.findall(r"```sh with=cloud\n(.*?)```", text, re.DOTALL))
 
 
-@pytest.mark.parametrize("page", [pytest.param(it, id=it.stem, marks=[pytest.mark.slow] if it.stem in SLOW else []) for it in PAGES])
-def test_page(page, tmp_path):
-    script = "trap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT\n" + commands(page)
+@pytest.mark.parametrize("name", [pytest.param(it, marks=[pytest.mark.slow] if it in SLOW else []) for it in PAGES])
+def test_page(name, tmp_path):
+    script = "trap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT\n" + commands(name)
     shell, path = ["bash", "-eux", "-o", "pipefail"], f"{BIN}:{os.environ['PATH']}"
-    if page.stem in CONDA:
-        shell, path = ISOLATED + shell, f"{install(page.stem)}:{path}"
+    if name in CONDA:
+        shell, path = ISOLATED + shell, f"{install(name)}:{path}"
     (tmp_path / "target").mkdir()
     (tmp_path / "target/release").symlink_to(BIN)
     with loopback_network() as network:

@@ -1,4 +1,4 @@
-"""Runs docs/cloud/pool.md on hosts in namespaces of their own, and then has each host die under load."""
+"""Runs docs/operate/pool.md on hosts in namespaces of their own, and then has each host die under load."""
 
 import contextlib
 import json
@@ -91,7 +91,7 @@ class Machine:
 
 
 def follow_page(machines, database):
-    text = (ROOT / "docs/cloud/pool.md").read_text()
+    text = (ROOT / "docs/operate/pool.md").read_text()
     first, spare = (re.search(f"```sh on={name}\n(.*?)```", text, re.DOTALL)[1] for name in ("pool", "spare"))
     assert len(re.sub(r"\n[^\n]*<<END.*\nEND", "\ncommand", first, flags=re.DOTALL).splitlines()) == 10
     for name in "client", "hsmd", "cloud":

@@ -1,4 +1,4 @@
-"""docs/cloud/postgresql.md: TLS, PgBouncer, failover under load, and a front end of the previous release."""
+"""docs/operate/postgresql.md: TLS, PgBouncer, failover under load, and a front end of the previous release."""
 
 import contextlib
 import itertools
@@ -17,7 +17,7 @@ from kms_keys import assert_decrypts, create, encrypt
 from postgres import USER, LossyProxy, PgBouncer, Postgres
 from processes import BIN, ROOT, loopback_network, run, wait_for
 
-PAGE = (ROOT / "docs/cloud/postgresql.md").read_text()
+PAGE = (ROOT / "docs/operate/postgresql.md").read_text()
 RESUME_SECONDS = 15
 
 

@@ -1,4 +1,4 @@
-"""docs/cloud/records.md: a writer of the database forges no record."""
+"""docs/security/records.md: a writer of the database forges no record."""
 
 import json
 

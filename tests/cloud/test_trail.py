@@ -1,4 +1,4 @@
-"""docs/cloud/trail.md: the trail is complete, and the AWS CLI and `verify-trail` name what was done to it."""
+"""docs/security/trail.md: the trail is complete, and the AWS CLI and `verify-trail` name what was done to it."""
 
 import base64
 import gzip

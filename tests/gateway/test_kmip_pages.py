@@ -8,27 +8,27 @@ from pathlib import Path
 import pytest
 from processes import BIN, ROOT, run
 
-PAGES = ROOT / "docs/gateway"
+PAGES = ROOT / "docs/use/kmip"
 
 
 def blocks(page):
-    return "".join(re.findall(r"```sh\n(.*?)```", (PAGES / f"{page}.md").read_text(), re.DOTALL))
+    return "".join(re.findall(r"```sh with=kmip\n(.*?)```", (PAGES / f"{page}.md").read_text(), re.DOTALL))
 
 
 def run_page(page, cluster, directory, then="", **environment):
-    """Each page continues kmip.md, on an address of its own. `then` are further commands."""
-    script = "trap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT\n" + blocks("kmip") + blocks(page) + then
+    """Each page continues README.md, on an address of its own. `then` are further commands."""
+    script = "trap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT\n" + blocks("README") + blocks(page) + then
     (directory / "page.sh").write_text(script.replace("127.0.0.1", f"127.{cluster.network}.100.{next(cluster.gateway_numbers)}"))
     environment = {"PATH": f"{BIN}:{os.environ['PATH']}"} | cluster.environment("app") | environment
     return run("timeout", 900, "bash", "-eux", "-o", "pipefail", "page.sh", cwd=directory, env=environment, timeout=1000).stdout
 
 
 def test_every_page_is_run():
-    assert {page.stem for page in PAGES.glob("kmip-*.md")} == {"kmip-pykmip", "kmip-mongodb", "kmip-go", "kmip-barbican"}
+    assert {page.stem for page in PAGES.glob("*.md")} == {"README", "pykmip", "mongodb", "go", "barbican"}
 
 
 def test_pykmip(cluster, tmp_path):
-    assert "b'a secret'" in run_page("kmip-pykmip", cluster, tmp_path)
+    assert "b'a secret'" in run_page("pykmip", cluster, tmp_path)
 
 
 @pytest.mark.slow
@@ -37,7 +37,7 @@ def test_mongodb(cluster, tmp_path):
     driver = Path(prefix, "pymongo-4.20.3")
     if not driver.exists():
         run(sys.executable, "-m", "pip", "install", "--quiet", "--target", driver, "pymongo[encryption]==4.20.3", timeout=1800)
-    output = run_page("kmip-mongodb", cluster, tmp_path, PATH=f"{BIN}:{os.environ['PATH']}:{prefix}/bin", PYTHONPATH=str(driver))
+    output = run_page("mongodb", cluster, tmp_path, PATH=f"{BIN}:{os.environ['PATH']}:{prefix}/bin", PYTHONPATH=str(driver))
     assert "delegated=False: 4111" in output and "delegated=True: 4111" in output
     operations = re.findall(r'"operation": ?"(\w+)"', (tmp_path / "kmip/access.log").read_text())
     assert {"Register", "Get", "Create", "Activate", "Encrypt", "Decrypt"} <= set(operations)
@@ -49,13 +49,13 @@ def test_barbican(cluster, tmp_path):
     if not packages.exists():
         run(sys.executable, "-m", "pip", "install", "--quiet", "--no-compile", "--target", packages, "barbican==23.0.0", timeout=1800)
     script = f"{sys.executable} {Path(__file__).with_name('barbican_secrets.py')}\n"
-    output = run_page("kmip-barbican", cluster, tmp_path, script, HOME=str(tmp_path), PYTHONPATH=str(packages))
+    output = run_page("barbican", cluster, tmp_path, script, HOME=str(tmp_path), PYTHONPATH=str(packages))
     assert set(re.findall(r"^stored (\w+)$", output, re.MULTILINE)) == {"symmetric", "private", "public", "certificate", "passphrase", "opaque"}
 
 
 @pytest.mark.slow
 def test_go(cluster, tmp_path):
-    assert "a secret" in run_page("kmip-go", cluster, tmp_path)
+    assert "a secret" in run_page("go", cluster, tmp_path)
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""One installation, made with the commands of docs/cloud/kubernetes.md."""
+"""One installation, made with the commands of docs/operate/kubernetes.md."""
 
 import json
 import os
@@ -18,7 +18,7 @@ from tenant import Account
 SERVICE_ADDRESS = "10.96.0.20"
 STORE = "s3://backups/casemate"
 CHART = ROOT / "packaging/helm/casemate-cloud"
-PAGE = (ROOT / "docs/cloud/kubernetes.md").read_text()
+PAGE = (ROOT / "docs/operate/kubernetes.md").read_text()
 
 
 class Installation:
@@ -28,8 +28,8 @@ class Installation:
         self.front_end = SimpleNamespace(url="https://127.0.0.1:8443")
 
     def run_page(self, section, only="", **env):
-        """Runs the `bash` block under a heading, or its lines that begin with `only`."""
-        script = re.search(rf"## {section}\n.*?```bash\n(.*?)```", PAGE, re.DOTALL)[1]
+        """Runs the shell block under a heading, or its lines that begin with `only`."""
+        script = re.search(rf"## {section}\n.*?```sh with=kubernetes\n(.*?)```", PAGE, re.DOTALL)[1]
         script = "\n".join(line for line in script.splitlines() if line.startswith(only))
         env |= {"ADDRESS": "127.0.0.1", "CHART": str(CHART), "STORE": STORE}
         run("bash", "-eux", "-c", script, cwd=self.directory, env=env, timeout=1200)
