@@ -5,7 +5,6 @@ import contextlib
 import json
 import sys
 import time
-from dataclasses import replace
 
 from installation import Cloud, FrontEnd
 from kms import Load, kms_loads, peak_mib
@@ -25,16 +24,26 @@ def copy_keys(cloud: Cloud, postgres: Postgres, copies: int) -> list[str]:
     return list(postgres.sql("SELECT right(id, 36) FROM kms_keys").split())
 
 
-def mac_cost(cloud: Cloud, many: Load, keys: int, rounds: int) -> float:
-    """The share by which verifying records slows an uncached Encrypt, against a second front end that verifies none."""
-    credentials = cloud.directory / "unverified-credentials.json"
+def further_front_end(cloud: Cloud, many: Load, keys: int, verifies: bool) -> Load:
+    """Starts a front end and fills its cache."""
+    number = len(cloud.front_ends)
+    credentials = cloud.directory / f"credentials-{number}.json"
     credentials.touch(mode=0o600)
-    credentials.write_text(json.dumps(json.loads((cloud.directory / "credentials.json").read_text()) | {"records_authenticated": False}))
+    credentials.write_text(json.dumps(json.loads((cloud.directory / "credentials.json").read_text()) | {"records_authenticated": verifies}))
     cloud.settings["hsms"]["credentials"] = str(credentials)
-    cloud.front_ends.append(second := FrontEnd(cloud, 1))
-    second.start()
-    verified, unverified = replace(many, samples=[]), Load(second.address, many.requests, [second.process.pid, *many.pids[1:]])
-    unverified.send(min(keys, CACHED_KEYS))
+    cloud.front_ends.append(front_end := FrontEnd(cloud, number))
+    front_end.start()
+    load = Load(front_end.address, many.requests, [front_end.process.pid, *many.pids[1:]])
+    load.send(min(keys, CACHED_KEYS))
+    return load
+
+
+def mac_cost(cloud: Cloud, many: Load, keys: int, rounds: int) -> float:
+    """The share by which verifying records slows an uncached Encrypt.
+
+    The first front end is not compared, because it also runs the reconciler and has recorded each key's use.
+    """
+    verified, unverified = (further_front_end(cloud, many, keys, verifies) for verifies in (True, False))
     for load in [verified, unverified, unverified, verified] * rounds:
         load.measure(seconds=5)
     print(f"requests per second and µs of CPU each: {verified['rate']:,.0f} and {verified['cpu']:.1f} with verification,", end=" ")

@@ -147,16 +147,16 @@ impl<'a> Steps<'a> {
     /// Shuts a thief out of the service clusters before it generates keys there.
     pub(super) fn move_secrets(&self) -> Result<()> {
         let Backend { config, installation, .. } = self.backend;
-        let (services, mut strangers) = (installation.service_clusters()?, Vec::new());
+        let (services, mut unknown) = (installation.service_clusters()?, Vec::new());
         for name in &services {
             let secure = || match installation.secure_service_cluster(name, self.ignored) {
                 Err(error @ HostingError::Invalid(_)) => Ok(Err(error)),
                 result => Ok(Ok(result?)),
             };
-            strangers.extend(self.retry(secure).context(name)??);
+            unknown.extend(self.retry(secure).context(name)??);
             println!("Replaced the passwords and the certificate of {name}.");
         }
-        self.stop_for(strangers)?;
+        self.stop_for(unknown)?;
         self.authenticate_records()?;
         println!("Authenticated every record under the new key.");
         self.retry(|| Ok(installation.rotate_escrow_key()?)).context("the escrow key")?;

@@ -11,7 +11,7 @@ use crate::site::error::Result;
 /// Something to which the old credentials may still give access.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leftover {
-    /// A cluster, daemon, host, key store or user. It has no spaces unless a stranger chose it.
+    /// A cluster, daemon, host, key store or user. It has no spaces unless an intruder chose it.
     pub name: String,
     /// What remains, and what to do.
     pub what: String,

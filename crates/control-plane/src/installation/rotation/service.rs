@@ -52,7 +52,7 @@ impl Installation {
             renewal.end_overlap = true;
             admin.renew_certificate(&renewal, &root.service_root.customer_key()?)?;
         }
-        self.strangers(name, &admin, kept)
+        self.unknown_principals(name, &admin, kept)
     }
 
     /// Whether a service cluster is in an earlier generation than the credentials, as after a restore.
@@ -117,7 +117,7 @@ impl Installation {
         Err(waiting(format!("{} does not answer under a root of the credentials", cluster.name)))
     }
 
-    fn strangers(&self, name: &str, admin: &Admin, kept: &[String]) -> Result<Vec<Leftover>> {
+    fn unknown_principals(&self, name: &str, admin: &Admin, kept: &[String]) -> Result<Vec<Leftover>> {
         let mut found = Vec::new();
         for user in admin.users()? {
             if !USERS.iter().any(|(known, role)| user.name == *known && user.role == Some(*role)) {
