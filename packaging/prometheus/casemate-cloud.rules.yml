@@ -225,3 +225,10 @@ groups:
         annotations:
           summary: A certificate of {{ $labels.certificate }} expires within 3 days
           description: Automatic renewal fails; see the logs of its HSMs.
+      - alert: CasemateCloudRotationUnfinished
+        expr: casemate_cloud_credentials_rotating == 1
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: A rotation of the credentials is unfinished, so the old ones may still work
+          description: Run `casemate-cloud rotate-credentials --resume`.

@@ -50,6 +50,7 @@ CASES = {
     "TrailBehind": ("trail_up", 1, 0),
     "CertificateExpires": ('certificate_expiry_timestamp_seconds{certificate="api"}', 15 * DAY, 13 * DAY),
     "HsmCertificateExpires": ('certificate_expiry_timestamp_seconds{certificate="service-1"}', 4 * DAY, 2 * DAY),
+    "RotationUnfinished": ("credentials_rotating", 0, 1),
 }
 CONSTANTS = {'requests_total{code="OK"}': "0+100", "service_cluster_hsms_wanted": 3, "disk_size_bytes": 100}
 

@@ -16,16 +16,21 @@ pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
 
 /// Replaces a file atomically, creating its directory if needed.
 pub(crate) fn write(path: &Path, mode: u32, content: impl AsRef<[u8]>) -> io::Result<()> {
-    write_from(path, mode, content.as_ref())
+    replace(path, "unfinished", mode, content.as_ref())
 }
 
-/// Like [`write`], for content that need not fit in memory.
-pub(crate) fn write_from(path: &Path, mode: u32, mut content: impl Read) -> io::Result<()> {
+/// Like [`write`], for a backup: it need not fit in memory, and a command and the reconciler may
+/// write the same one at once.
+pub(crate) fn write_from(path: &Path, mode: u32, content: impl Read) -> io::Result<()> {
+    replace(path, &casemate_aws_wire::ids::hex("unfinished-", 8), mode, content)
+}
+
+fn replace(path: &Path, extension: &str, mode: u32, mut content: impl Read) -> io::Result<()> {
     let mut write = || {
         let path = std::path::absolute(path)?;
         let directory = path.parent().ok_or(io::ErrorKind::IsADirectory)?;
         fs::create_dir_all(directory)?;
-        let mut file = PendingFile::create(&path, mode)?;
+        let mut file = PendingFile::create_as(path.with_added_extension(extension), &path, mode)?;
         io::copy(&mut content, &mut file)?;
         file.commit(&[])
     };
@@ -54,4 +59,27 @@ pub(crate) fn list(directory: &Path) -> io::Result<Vec<String>> {
     let mut names = names.collect::<io::Result<Vec<_>>>()?;
     names.sort();
     Ok(names)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Empty content, during whose copy another writer writes the same file.
+    struct Interruption<'a>(&'a Path);
+
+    impl Read for Interruption<'_> {
+        fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+            write_from(self.0, PRIVATE, &b"second"[..]).map(|()| 0)
+        }
+    }
+
+    #[test]
+    fn two_writers_of_one_backup_both_succeed() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("backup");
+        write_from(&path, PRIVATE, b"fir".chain(Interruption(&path)).chain(&b"st"[..])).unwrap();
+        assert_eq!(fs::read(&path).unwrap(), b"first");
+        assert_eq!(list(directory.path()).unwrap(), ["backup"]);
+    }
 }

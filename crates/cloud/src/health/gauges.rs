@@ -72,6 +72,8 @@ fn front_end(seen: &Observation, out: &mut Output<'_>) -> Result {
         disks().map(|(name, it)| (name, it.free)),
     )?;
     out.family(("disk_size_bytes", "disk"), "Capacity", disks().map(|(name, it)| (name, it.size)))?;
+    let rotating = seen.rotating_credentials;
+    out.gauge("credentials_rotating", "Whether `rotate-credentials` is unfinished", rotating)?;
     let expiry = ("certificate_expiry_timestamp_seconds", "certificate");
     out.family(expiry, "When a certificate expires", seen.certificates.clone())
 }
