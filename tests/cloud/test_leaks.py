@@ -281,6 +281,7 @@ def test_a_killed_rotation_resumes_at_every_stage_and_a_second_one_follows():
             cloud.front_end.start()
             assert_decrypts(kms, blob)
             assert [["casemate-cloud", "rotate-credentials", "--resume"]] == remedies(cloud, "A rotation")
+        assert "casemate_cloud_credentials_rotating 1" in cloud.front_end.request("GET", "/metrics")[1]
         assert COMPLETE in rotate(cloud, "--resume").stdout
         assert not remedies(cloud, "A rotation")
         second = credentials_of(cloud)

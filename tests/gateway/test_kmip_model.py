@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, padding
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from kmip.core import enums
-from kmip_wire import ACTIVE, Kmip, Refused, attribute, creation, described, encode, key_block, named, parameters, request, sized, uid, unique
+from kmip_wire import ACTIVE, Kmip, Kmip2, Refused, attribute, creation, described, encode, key_block, named, parameters, request, sized, uid, unique
 
 SHA256, KEY_WRAP = enums.HashingAlgorithm.SHA_256, enums.BlockCipherMode.NIST_KEY_WRAP
 NO_ENCODING = ("ENCODING_OPTION", enums.EncodingOption.NO_ENCODING)
@@ -95,15 +95,49 @@ def test_wrapping_and_derivation_expose_no_key_that_get_refuses(alice):
     how = wrapping(wrapping_key(alice, secret, SENSITIVE), NO_ENCODING)
     with pytest.raises(Refused, match="PERMISSION_DENIED.*must too"):
         register_wrapped(alice, keywrap.aes_key_wrap(secret, key), how)
-    hidden = register_wrapped(alice, keywrap.aes_key_wrap(secret, key), how, SENSITIVE, ACTIVE, mask("MAC_GENERATE", "DERIVE_KEY"))
-    assert alice.call("MAC", uid(hidden), parameters(hashing_algorithm=SHA256), TEXT).one("MAC_DATA") == hmac.digest(key, b"text", "sha256")
-    given = [parameters(hashing_algorithm=SHA256), ("DERIVATION_DATA", b"text")]
+    wrapped, given = keywrap.aes_key_wrap(secret, key), [parameters(hashing_algorithm=SHA256), ("DERIVATION_DATA", b"text")]
+    oracle = register_wrapped(alice, wrapped, how, SENSITIVE, ACTIVE, mask("MAC_GENERATE", "DERIVE_KEY"))
+    assert alice.call("MAC", uid(oracle), parameters(hashing_algorithm=SHA256), TEXT).one("MAC_DATA") == hmac.digest(key, b"text", "sha256")
+    # That MAC is the key which this would derive.
+    with pytest.raises(Refused, match="PERMISSION_DENIED.*may also compute a MAC"):
+        derive(alice, oracle, "HMAC", given, SENSITIVE)
+    decrypting = alice.register_aes(secret, SENSITIVE, ACTIVE, mask("UNWRAP_KEY", "DECRYPT"))
+    with pytest.raises(Refused, match="PERMISSION_DENIED.*may also decrypt"):
+        register_wrapped(alice, wrapped, wrapping(decrypting, NO_ENCODING), SENSITIVE)
+    hidden = register_wrapped(alice, wrapped, how, SENSITIVE, ACTIVE, mask("DERIVE_KEY"))
     with pytest.raises(Refused, match="PERMISSION_DENIED.*must too"):
         derive(alice, hidden, "HMAC", given)
     for identifier in hidden, derive(alice, hidden, "HMAC", given, SENSITIVE):
         for fields in [], [("KEY_WRAPPING_SPECIFICATION", how)]:
             with pytest.raises(Refused, match="^SENSITIVE"):
                 key_value(alice, identifier, *fields)
+
+
+def test_a_new_key_takes_the_attributes_of_its_templates(gateway, alice):
+    def reference(name):
+        return "NAME", named(name)[1][1][1]
+
+    first, second, group = unique(), unique(), unique()
+    fields = [named(first), SENSITIVE, attribute("Object Group", group), attribute("Contact Information", "first")]
+    template = alice.register("TEMPLATE", fields)
+    alice.register("TEMPLATE", [attribute("Contact Information", "second")], named(second))
+    assert len(alice.call("GET", uid(template)).one("TEMPLATE").all("ATTRIBUTE")) == len(fields)
+
+    key = alice.create(reference(first), reference(second))
+    assert alice.locate(attribute("Object Group", group)) == [key] and alice.locate(named(first)) == [template]
+    assert alice.attributes(key).one("Contact Information") == "second"
+    with pytest.raises(Refused, match="^SENSITIVE"):
+        alice.get(key)
+    own = alice.create(reference(second), attribute("Contact Information", "own"), named(name := unique()))
+    assert alice.attributes(own).one("Contact Information") == "own"
+
+    for absent in unique(), name:
+        with pytest.raises(Refused, match="ITEM_NOT_FOUND.*Template"):
+            alice.create(reference(absent))
+    with pytest.raises(Refused, match="INVALID_FIELD"):
+        alice.register("TEMPLATE", [attribute("State", enums.State.ACTIVE)])
+    with Kmip2(gateway.kmip_socket("alice"), 1) as newer, pytest.raises(Refused, match="Template object in KMIP 2"):
+        newer.call("GET", uid(template))
 
 
 def test_each_derivation_gives_the_standard_value(alice):

@@ -68,4 +68,4 @@ def test_the_mandatory_oasis_cases(gateway):
         "KMIP_KEY": str(key),
     }
     output = run("go", "test", "-count=1", "-v", cwd=Path(__file__).with_name("kmip_oasis"), env=environment, timeout=900).stdout
-    assert output.count("--- PASS: TestMandatoryCases/") == 132, output
+    assert output.count("--- PASS: TestMandatoryCases/") == 136, output

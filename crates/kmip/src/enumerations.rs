@@ -103,6 +103,7 @@ enumerations! {
         SymmetricKey = 2,
         PublicKey = 3,
         PrivateKey = 4,
+        Template = 6,
         SecretData = 7,
         OpaqueObject = 8,
     }
@@ -163,11 +164,12 @@ enumerations! {
 }
 
 impl ObjectType {
-    pub(crate) const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::Certificate,
         Self::SymmetricKey,
         Self::PublicKey,
         Self::PrivateKey,
+        Self::Template,
         Self::SecretData,
         Self::OpaqueObject,
     ];
@@ -181,6 +183,7 @@ impl ObjectType {
             Self::PublicKey => Tag::PUBLIC_KEY,
             Self::PrivateKey => Tag::PRIVATE_KEY,
             Self::SecretData => Tag::SECRET_DATA,
+            Self::Template => Tag::TEMPLATE,
         }
     }
 }

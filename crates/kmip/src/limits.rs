@@ -8,7 +8,7 @@ pub const RESPONSE_BYTES_MAX: usize = 16 << 20;
 pub const DEPTH_MAX: usize = 16;
 /// Operations in one batch.
 pub const BATCH_ITEMS_MAX: usize = 64;
-/// Bytes of Secret Data, a certificate or an opaque object.
+/// Bytes of Secret Data, a certificate, an opaque object or a template.
 pub const DATA_BYTES_MAX: usize = 64 << 10;
 /// Bytes of a wrapped key together with its Key Wrapping Data.
 pub const WRAPPED_BYTES_MAX: usize = 16 << 10;
@@ -22,6 +22,8 @@ pub const ATTRIBUTES_MAX: usize = 256;
 pub const ATTRIBUTES_BYTES_MAX: usize = 32 << 10;
 /// Names, alternative names, groups and application-specific entries of one object. Each is an index entry.
 pub const INDEXED_ATTRIBUTES_MAX: usize = 32;
+/// Template objects that a request names for one new object.
+pub const TEMPLATES_MAX: usize = 8;
 /// Bytes of a revocation message.
 pub const REVOCATION_MESSAGE_BYTES_MAX: usize = 4 << 10;
 /// Seconds of a lease, after which a client that honors leases asks again whether it may use a key.

@@ -25,9 +25,6 @@ import (
 // storage array, tape library and opaque objects.
 var mandatory = regexp.MustCompile(`^(SKLC|SKFF|AKLC|CS.BC|SASED|TL|OMOS).M.(\d+).1\d`)
 
-// Before KMIP 1.4, these cases register a Template object, which this server refuses.
-var needsTemplates = regexp.MustCompile(`SASED-M-[23]-1[03]$`)
-
 // kmip-go has its own names for these enumeration values.
 var spellings = map[string]string{"DES3": "TDES", "Byte": "UnitByte"}
 
@@ -149,12 +146,11 @@ func (s *scenario) compare(want, got node, isRandom bool) error {
 	return nil
 }
 
-// compareQuery permits further operations and object types. The cases also list Template, which
-// KMIP 1.3 deprecated and this server does not offer.
+// compareQuery permits further operations and object types.
 func compareQuery(want, got node) error {
 	for _, field := range want.Children {
 		isListed := func(it node) bool { return it.name() == field.name() && it.Value == field.Value }
-		isRequired := field.name() == "Operation" || field.name() == "ServerInformation" || field.name() == "ObjectType" && field.Value != "Template"
+		isRequired := field.name() == "Operation" || field.name() == "ServerInformation" || field.name() == "ObjectType"
 		if isRequired && !slices.ContainsFunc(got.Children, isListed) {
 			return fmt.Errorf("Query lacks %s", field.Value)
 		}
@@ -217,7 +213,7 @@ func TestMandatoryCases(t *testing.T) {
 	for _, file := range files {
 		id := strings.ReplaceAll(mandatory.FindString(filepath.Base(file)), "_", "-")
 		id = filepath.Base(filepath.Dir(file)) + "/" + id
-		if !strings.HasSuffix(id, "/") && !seen[id] && filepath.Base(file) != erroneous && !needsTemplates.MatchString(id) {
+		if !strings.HasSuffix(id, "/") && !seen[id] && filepath.Base(file) != erroneous {
 			seen[id] = true
 			t.Run(id, func(t *testing.T) { runCase(t, client, file) })
 		}

@@ -4,7 +4,7 @@ use casemate_crypto::{Secret, ec, rsa};
 use casemate_sdk::{AttributeType, Client, Curve, Object};
 
 use super::der_formats::{self, Der};
-use super::{CURVES, algorithm};
+use super::{CURVES, algorithm, template_object};
 use crate::attributes::rules;
 use crate::enumerations::{Algorithm, CertificateType, KeyFormat, ObjectType};
 use crate::error::{Failure, Reason, Result};
@@ -68,6 +68,7 @@ pub(crate) fn item(
         ObjectType::OpaqueObject => Structure::new()
             .with_each(Tag::OPAQUE_DATA_TYPE, object.secret_type)
             .with(Tag::OPAQUE_DATA_VALUE, content()?),
+        ObjectType::Template => template_object::fields(&material(client, object, format)?)?,
         _ => {
             let (value, wrapping) = match wrapped {
                 Some(Wrapped { value, data }) => (value, Some(data)),
@@ -94,7 +95,7 @@ pub(crate) fn item(
     Ok(Item::new(kind.tag(), fields))
 }
 
-pub(super) fn material(client: &Client, object: &Managed, format: KeyFormat) -> Result<Der> {
+pub(crate) fn material(client: &Client, object: &Managed, format: KeyFormat) -> Result<Der> {
     use KeyFormat::{EcPrivateKey, Opaque, Pkcs1, Pkcs8, Raw, TransparentSymmetricKey, X509};
     permit(object)?;
     if is_only_wrapped(object) {
@@ -105,7 +106,11 @@ pub(super) fn material(client: &Client, object: &Managed, format: KeyFormat) -> 
     let is_rsa = algorithm(&object.attributes) == Ok(Algorithm::Rsa);
     let encoded = match (object_type(object)?, format, is_rsa) {
         (ObjectType::SymmetricKey, Raw | Opaque | TransparentSymmetricKey, _)
-        | (ObjectType::SecretData | ObjectType::OpaqueObject, Raw | Opaque, _)
+        | (
+            ObjectType::SecretData | ObjectType::OpaqueObject | ObjectType::Template,
+            Raw | Opaque,
+            _,
+        )
         | (ObjectType::Certificate, Raw | X509, _) => {
             Some(client.attribute(&key, AttributeType::Value)?.to_vec().into())
         }

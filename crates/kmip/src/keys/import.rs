@@ -9,7 +9,7 @@ use super::export::unsupported_format;
 use super::wrapping::WrappingKey;
 use super::{
     CURVES, algorithm, certificate, complete, inherit_restrictions, object, symmetric_form,
-    template,
+    template, template_object,
 };
 use crate::attributes::{Attribute, AttributeList, rules};
 use crate::enumerations::{Algorithm, CertificateType, EncodingOption, KeyFormat, ObjectType};
@@ -27,7 +27,7 @@ pub(crate) struct Import {
     content: Content,
     /// The key as it was given, if that was wrapped.
     pub(crate) wrapped: Option<Wrapped>,
-    /// What the Key Block says about the key.
+    /// What the Key Block says about the key, or a Template about itself.
     pub(crate) attributes: Vec<Attribute>,
 }
 
@@ -75,6 +75,10 @@ impl Import {
                 object.only(&[Tag::OPAQUE_DATA_TYPE, Tag::OPAQUE_DATA_VALUE])?;
                 let data_type = Some(object.required(Tag::OPAQUE_DATA_TYPE)?);
                 Ok(plain(KeyFormat::Opaque, data_type, object.required(Tag::OPAQUE_DATA_VALUE)?))
+            }
+            ObjectType::Template => {
+                let (attributes, content) = template_object::split(object)?;
+                Ok(Self { attributes, ..plain(KeyFormat::Opaque, None, &content) })
             }
             _ => Self::read_key(kind, object.only(&[Tag::SECRET_DATA_TYPE, Tag::KEY_BLOCK])?),
         }
@@ -200,7 +204,7 @@ impl Import {
 
     const fn is_data(&self, bytes: &[u8]) -> bool {
         match self.kind {
-            ObjectType::Certificate | ObjectType::OpaqueObject => true,
+            ObjectType::Certificate | ObjectType::OpaqueObject | ObjectType::Template => true,
             ObjectType::SecretData => bytes.len() > SECRET_BYTES_MAX,
             _ => false,
         }

@@ -6,6 +6,7 @@ pub(crate) mod derivation;
 pub(crate) mod export;
 pub(crate) mod import;
 pub(crate) mod parameters;
+pub(crate) mod template_object;
 pub(crate) mod wrapping;
 
 use casemate_crypto::{digest, ec};
@@ -16,7 +17,7 @@ use casemate_sdk::{
 use crate::attributes::{AttributeList, rules};
 use crate::enumerations::{Algorithm, HashingAlgorithm, KeyFormat, ObjectType, RecommendedCurve};
 use crate::error::{Failure, Reason, Result};
-use crate::lifecycle::Use;
+use crate::lifecycle::{self, Use};
 use crate::store::cluster::pending_key;
 use crate::store::{Managed, Uid};
 use crate::ttlv::{Structure, Tag};
@@ -133,9 +134,21 @@ pub(crate) fn cannot(usage: Use) -> Failure {
     Failure::new(Reason::IllegalOperation, format!("such an object cannot {}", usage.verb()))
 }
 
-/// Otherwise a client could repeat the request without the restriction, and fetch the result.
+/// Otherwise a client could repeat the request without the restriction, and fetch the result, or
+/// compute the new key with the parent.
 pub(crate) fn inherit_restrictions(parent: &Managed, new: &AttributeList) -> Result<()> {
-    if parent.attributes.is_restricted() && !new.is_restricted() {
+    if !parent.attributes.is_restricted() {
+        return Ok(());
+    }
+    let permits = |usage: &Use| lifecycle::permit_usage(&parent.attributes, *usage as i32).is_ok();
+    if let Some(usage) = [Use::Encrypt, Use::Decrypt, Use::Mac].into_iter().find(permits) {
+        return Err(Failure::denied(format!(
+            "the key that this one comes from may also {}, which would reveal this one: \
+             use a key whose Usage Mask lacks Encrypt, Decrypt and MAC Generate",
+            usage.verb()
+        )));
+    }
+    if !new.is_restricted() {
         let message = "the key that this one comes from stays in the HSM, so this one must too: \
                        set Sensitive, or Extractable to false";
         return Err(Failure::denied(message));

@@ -98,7 +98,8 @@ impl WrappingKey {
         attributes: Structure,
     ) -> Result<Wrapped> {
         let kind = export::object_type(target)?;
-        if matches!(kind, ObjectType::Certificate | ObjectType::OpaqueObject) {
+        if matches!(kind, ObjectType::Certificate | ObjectType::OpaqueObject | ObjectType::Template)
+        {
             return Err(Failure::new(
                 Reason::IllegalOperation,
                 "only keys and secrets can be wrapped",

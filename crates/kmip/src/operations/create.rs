@@ -18,7 +18,7 @@ pub(super) fn create(context: &mut Context<'_>, payload: &Structure) -> Result<S
     if payload.required::<u32>(Tag::OBJECT_TYPE)? != kind as u32 {
         return Err(Failure::invalid_field("Create generates only symmetric keys"));
     }
-    let attributes = generated(context.now, kind, Template::SINGLE.read(payload)?)?;
+    let attributes = generated(context.now, kind, Template::SINGLE.read(context, payload)?)?;
     let uid = context.store.create(|uid| {
         context.store.check_names(&attributes)?;
         Ok(vec![keys::generate_symmetric(context.client, uid, attributes.clone())?])
@@ -29,11 +29,11 @@ pub(super) fn create(context: &mut Context<'_>, payload: &Structure) -> Result<S
 }
 
 pub(super) fn create_key_pair(context: &mut Context<'_>, payload: &Structure) -> Result<Structure> {
-    let mut common = Template::COMMON.read(payload)?;
-    let private = inherit(Template::PRIVATE.read(payload)?, &common);
+    let mut common = Template::COMMON.read(context, payload)?;
+    let private = inherit(Template::PRIVATE.read(context, payload)?, &common);
     // A pair whose public key could not be fetched would be useless.
     common.retain(|it| ![rules::SENSITIVE, rules::EXTRACTABLE].contains(&it.name.as_str()));
-    let public = inherit(Template::PUBLIC.read(payload)?, &common);
+    let public = inherit(Template::PUBLIC.read(context, payload)?, &common);
     let private = generated(context.now, ObjectType::PrivateKey, private)?;
     let public = generated(context.now, ObjectType::PublicKey, public)?;
     let uid = context.store.create(|uid| {
@@ -54,8 +54,11 @@ pub(super) fn create_key_pair(context: &mut Context<'_>, payload: &Structure) ->
 pub(super) fn register(context: &mut Context<'_>, payload: &Structure) -> Result<Structure> {
     payload.required::<u32>(Tag::OBJECT_TYPE)?;
     let kind: ObjectType = payload.required(Tag::OBJECT_TYPE).ok().ok_or_else(|| {
-        Failure::invalid_field("Register takes keys, Secret Data, certificates and opaque objects")
+        Failure::invalid_field(
+            "Register takes keys, Secret Data, certificates, opaque objects and templates",
+        )
     })?;
+    context.require_type(kind)?;
     if ObjectType::ALL.into_iter().any(|other| other != kind && payload.has(other.tag())) {
         return Err(Failure::invalid_field("the object is not of its Object Type"));
     }
@@ -65,7 +68,7 @@ pub(super) fn register(context: &mut Context<'_>, payload: &Structure) -> Result
     {
         import.unwrap_with(context.client, key)?;
     }
-    let mut given = Template::SINGLE.read(payload)?;
+    let mut given = Template::SINGLE.read(context, payload)?;
     given.extend_from_slice(&import.attributes);
     let attributes = initial(context.now, kind, given)?;
     let uid = context.store.create(|uid| {
@@ -105,7 +108,7 @@ pub(super) fn derive_key(context: &mut Context<'_>, payload: &Structure) -> Resu
         method: payload.required(Tag::DERIVATION_METHOD)?,
         given: payload.required(Tag::DERIVATION_PARAMETERS)?,
     };
-    let mut given = Template::SINGLE.read(payload)?;
+    let mut given = Template::SINGLE.read(context, payload)?;
     given.push(Attribute::link(LinkType::DerivationBase, base_uid.as_str()));
     let mut attributes = initial(context.now, kind, given)?;
     attributes.set(rules::FRESH, true);

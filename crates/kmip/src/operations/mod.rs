@@ -14,6 +14,7 @@ mod table;
 use casemate_sdk::Client;
 
 use crate::attributes::rules;
+use crate::enumerations::ObjectType;
 use crate::error::{Failure, Reason, Result};
 use crate::fresh::FreshWrites;
 use crate::lifecycle::{self, Use};
@@ -101,6 +102,14 @@ impl Context<'_> {
             return Err(Failure::unsupported("streaming"));
         }
         Ok((uid, object))
+    }
+
+    /// Checks that the request's version has an object type.
+    fn require_type(&self, kind: ObjectType) -> Result<()> {
+        if kind == ObjectType::Template && self.version.is_2() {
+            return Err(Failure::unsupported("a Template object in KMIP 2"));
+        }
+        Ok(())
     }
 
     /// Counts a use against the key's Usage Limits, before its result reaches the client.

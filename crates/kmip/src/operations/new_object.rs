@@ -1,11 +1,14 @@
 //! The attributes with which an object begins.
 
+use super::Context;
 use crate::attributes::rules::{self, Access};
 use crate::attributes::{Attribute, AttributeList};
 use crate::enumerations::{Algorithm, ObjectType, SOFTWARE_STORAGE, usage};
-use crate::error::{Detail, Failure, Reason, Result};
+use crate::error::{Detail, Failure, Reason, Result, quoted};
+use crate::keys::{export, template_object};
 use crate::lifecycle;
-use crate::ttlv::{Date, Structure, Tag};
+use crate::limits::TEMPLATES_MAX;
+use crate::ttlv::{Date, Item, Structure, Tag};
 
 const RNG_ALGORITHM_DRBG: u32 = 3;
 
@@ -39,7 +42,9 @@ impl Template {
         storage: Tag::PUBLIC_PROTECTION_STORAGE_MASKS,
     };
 
-    pub(super) fn read(self, payload: &Structure) -> Result<Vec<Attribute>> {
+    /// A request's own attributes replace those of the templates that it names, and a later
+    /// template's those of an earlier one.
+    pub(super) fn read(self, context: &Context<'_>, payload: &Structure) -> Result<Vec<Attribute>> {
         if let Some(masks) = payload.optional::<&Structure>(self.storage)? {
             let masks = masks
                 .only(&[Tag::PROTECTION_STORAGE_MASK])?
@@ -51,13 +56,33 @@ impl Template {
             }
         }
         let first = payload.optional::<&Structure>(self.version_1)?;
-        if first.is_some_and(|template| template.has(Tag::NAME)) {
-            let message = "Template objects are not supported: give the attributes themselves";
-            return Err(Failure::new(Reason::ItemNotFound, message));
+        let (names, own): (Vec<_>, Vec<_>) =
+            first.iter().flat_map(|list| &list.0).partition(|it| it.tag == Tag::NAME);
+        if names.len() > TEMPLATES_MAX {
+            return Err(Failure::invalid_field(format!("more than {TEMPLATES_MAX} templates")));
         }
-        let lists = first.into_iter().chain(payload.optional(self.version_2)?);
-        Attribute::read_all(lists.flat_map(|list| &list.0))
+        let second = payload.optional::<&Structure>(self.version_2)?;
+        let own = Attribute::read_all(own.into_iter().chain(second.iter().flat_map(|it| &it.0)))?;
+        names
+            .into_iter()
+            .rev()
+            .try_fold(own, |own, name| Ok(inherit(own, &named(context, name)?)))
     }
+}
+
+/// The attributes of the Template object with this Name.
+fn named(context: &Context<'_>, name: &Item) -> Result<Vec<Attribute>> {
+    // Without a value, the filter would match any template.
+    let text = name.read::<&Structure>()?.required::<&str>(Tag::NAME_VALUE)?;
+    let kind = Attribute::new(rules::OBJECT_TYPE, ObjectType::Template);
+    let filter = AttributeList(vec![Attribute::from_item(name)?, kind]);
+    let found = context.store.locate(&filter, 2, context.now)?;
+    let [uid] = found.uids.as_slice() else {
+        let message = format!("{} does not name exactly one Template object", quoted(text));
+        return Err(Failure::new(Reason::ItemNotFound, message));
+    };
+    let template = context.store.load(uid, context.now)?;
+    template_object::attributes(&export::material(context.client, &template, template.format)?)
 }
 
 /// An object's own attribute replaces an inherited one, unless the attribute can have several instances.

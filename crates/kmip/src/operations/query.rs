@@ -21,7 +21,8 @@ pub(super) fn query(context: &mut Context<'_>, payload: &Structure) -> Result<St
         response = response.with_each(Tag::OPERATION, known.map(|operation| operation.number));
     }
     if functions.contains(&QUERY_OBJECTS) {
-        response = response.with_each(Tag::OBJECT_TYPE, ObjectType::ALL);
+        let exists = |kind: &ObjectType| context.require_type(*kind).is_ok();
+        response = response.with_each(Tag::OBJECT_TYPE, ObjectType::ALL.into_iter().filter(exists));
     }
     if functions.contains(&QUERY_SERVER_INFORMATION) {
         response = response

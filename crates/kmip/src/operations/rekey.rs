@@ -18,7 +18,7 @@ pub(super) fn rekey(context: &mut Context<'_>, payload: &Structure) -> Result<St
         Some(&Value::Interval(seconds)) => Some(seconds),
         Some(_) => return Err(Failure::invalid_field("the Offset must be an interval")),
     };
-    let given = Template::SINGLE.read(payload)?;
+    let given = Template::SINGLE.read(context, payload)?;
     let uid = context.store.replace(&old_uid, now, |uid, old| {
         let mut attributes = inherit(given.clone(), &inheritance(&old.attributes, offset, now)?);
         attributes.push(Attribute::link(LinkType::Replaced, old_uid.as_str()));

@@ -69,6 +69,7 @@ pub(super) fn get(context: &mut Context<'_>, payload: &Structure) -> Result<Stru
         payload.optional(Tag::KEY_FORMAT_TYPE).ok().ok_or_else(export::unsupported_format)?;
     let object = context.store.load(&uid, context.now)?;
     export::permit(&object)?;
+    context.require_type(export::object_type(&object)?)?;
     // A client that asks for no particular form gets back what it registered.
     let is_as_registered = format.is_none() && !payload.has(Tag::KEY_WRAPPING_SPECIFICATION);
     let format = format.unwrap_or(object.format);

@@ -40,6 +40,7 @@ const CONTENT: &[Tag] = &[
     Tag::SECRET_DATA,
     Tag::CERTIFICATE,
     Tag::OPAQUE_OBJECT,
+    Tag::TEMPLATE,
 ];
 const OFFSET: &[Tag] = &[Tag::OFFSET];
 const DERIVATION: &[Tag] = &[Tag::DERIVATION_METHOD, Tag::DERIVATION_PARAMETERS];

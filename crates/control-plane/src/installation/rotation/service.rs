@@ -117,7 +117,12 @@ impl Installation {
         Err(waiting(format!("{} does not answer under a root of the credentials", cluster.name)))
     }
 
-    fn unknown_principals(&self, name: &str, admin: &Admin, kept: &[String]) -> Result<Vec<Leftover>> {
+    fn unknown_principals(
+        &self,
+        name: &str,
+        admin: &Admin,
+        kept: &[String],
+    ) -> Result<Vec<Leftover>> {
         let mut found = Vec::new();
         for user in admin.users()? {
             if !USERS.iter().any(|(known, role)| user.name == *known && user.role == Some(*role)) {
