@@ -88,6 +88,23 @@ def test_the_last_hsm_is_zeroized_after_a_backup_that_restores_and_clones(cloud,
     cluster.delete()
 
 
+@pytest.mark.slow
+def test_a_restored_cluster_grows_after_its_first_hsm_has_gone(account):
+    """The new HSM starts from the restored state, which does not know the leader."""
+    cluster = account.create_cluster().bring_up()
+    delete_hsms(cluster)
+    revive(cluster)
+    (first,) = cluster.describe()["Hsms"]
+    cluster.create_hsm("b")
+    cluster.wait("ACTIVE", 2)
+    account.hsm.delete_hsm(ClusterId=cluster.id, HsmId=first["HsmId"])
+    cluster.wait("ACTIVE", 1)
+    added = cluster.create_hsm("a")
+    cluster.wait("ACTIVE", 2)
+    assert "forged" not in (instance(account.cloud, added["HsmId"]) / "log").read_text()
+    cluster.delete()
+
+
 def test_deleting_the_only_hsm_before_activation_starts_over(account):
     cluster = account.create_cluster()
     cluster.create_hsm()

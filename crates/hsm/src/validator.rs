@@ -11,9 +11,12 @@ use std::io;
 use std::sync::Arc;
 
 use casemate_crypto::digest;
+use casemate_protocol::messages::provider::Change as ProviderChange;
 
+use crate::commands::custody::CustodyChange;
 use crate::commands::masking::MaskingChange;
 use crate::commands::members::MemberChange;
+use crate::commands::provider::may_admit;
 use crate::commands::{Change, Command};
 use crate::runtime::shared::Shared;
 use crate::state::State;
@@ -69,9 +72,21 @@ impl Validator {
     /// If the entry admits a member, returns the SHA-256 of that member's identity key.
     #[must_use]
     pub fn admitted_identity(&self, entry: &[u8]) -> Option<[u8; 32]> {
-        let change = self.open(entry)?.change;
-        let Change::Member(MemberChange::Admit(admission)) = change else { return None };
-        Some(digest::sha256(&[&admission.request?.identity]))
+        let request = match self.open(entry)?.change {
+            Change::Member(MemberChange::Admit(admission)) => admission.request?,
+            Change::Provider(change) => {
+                let ProviderChange::AddHsm(admission) = *change else { return None };
+                // Earlier releases also logged the admissions that the custody forbids.
+                may_admit(&self.0.state.load().state).ok()?;
+                admission.request?
+            }
+            Change::Custody(change) => {
+                let CustodyChange::Admit(request, _) = *change else { return None };
+                *request
+            }
+            _ => return None,
+        };
+        Some(digest::sha256(&[&request.identity]))
     }
 
     /// Checks that a snapshot is complete, belongs to this cluster, is no older than the published state, and has

@@ -19,6 +19,19 @@ use crate::limits;
 use crate::state::State;
 use crate::state::provider::{Binding, backup_recipients, check_signature, is_managed};
 
+/// Checks that the cluster's custody lets its provider add HSMs.
+pub(crate) fn may_admit(state: &State) -> Result<(), Error> {
+    if state.provider.is_none() {
+        Err(Error::ProviderMissing)
+    } else if state.custody.is_some() {
+        Err(Error::AttestedCustody)
+    } else if is_managed(state) {
+        Ok(())
+    } else {
+        Err(Error::CustomerCustody)
+    }
+}
+
 pub(crate) fn apply(
     state: &mut State,
     change: ProviderChange,
@@ -32,9 +45,6 @@ pub(crate) fn apply(
         }
         (ProviderChange::Bind(_), _) => return Err(Error::AlreadyInitialized),
         (_, None) => return Err(Error::ProviderMissing),
-        (ProviderChange::AddHsm(_), _) if state.custody.is_some() => {
-            return Err(Error::AttestedCustody);
-        }
         (ProviderChange::RotateAuthority(next), Some(binding)) => {
             check_authority(&next.authority)?;
             let statement = statements::authority_rotation(id, incarnation, &next.authority);
@@ -42,9 +52,7 @@ pub(crate) fn apply(
             state.provider = Some(Arc::new(Binding { authority: next.authority, ..binding }));
         }
         (ProviderChange::AddHsm(admission), _) => {
-            if !is_managed(state) {
-                return Err(Error::CustomerCustody);
-            }
+            may_admit(state)?;
             members::admit(state, admission, incarnation)?;
         }
         (ProviderChange::RemoveHsm(request), _) => {

@@ -9,7 +9,8 @@ use casemate_protocol::messages::provider::{self, Health, Operation, Stage};
 use casemate_protocol::messages::{Answer, Ask, BackUp, Lifecycle, Reply};
 
 use crate::commands::Change;
-use crate::commands::provider::hsm_id;
+use crate::commands::members::check_admission;
+use crate::commands::provider::{hsm_id, may_admit};
 use crate::entropy::Time;
 use crate::handlers::backup::{create, escrow};
 use crate::handlers::{custody, key_use, lifecycle, members, status};
@@ -107,6 +108,13 @@ fn write(context: &Context<'_>, mut change: provider::Change) -> Result<Outcome,
     }
     if let provider::Change::RemoveHsm(request) = &change {
         members::expect_majority_without(context, hsm_id(&request.hsm)?)?;
+    }
+    // A lagging HSM takes every admission in the log as valid, so a refused one must not get there.
+    if let provider::Change::AddHsm(admission) = &change {
+        may_admit(context.state)?;
+        let incarnation = context.reader.shared().secrets().incarnation();
+        let now = context.state.time.max(context.now);
+        check_admission(context.state, admission, incarnation, now)?;
     }
     let rewrapped = if let provider::Change::Rewrap(request) = &change {
         Some(escrow::rewrap(context.state, context.keyring, request)?)
