@@ -200,12 +200,12 @@ impl Archive {
         let claims = self.catalog.claims()?;
         let mut generations = &claims.claimed | &self.catalog.generations()?;
         generations.retain(|it| selection.generation.is_none_or(|wanted| wanted == *it));
-        let mut skipped = Vec::new();
+        let (mut skipped, mut passed_over) = (Vec::new(), Vec::new());
         for generation in generations.into_iter().rev() {
             if selection.generation.is_none() && self.catalog.is_disowned(generation)? {
                 continue;
             }
-            let choice = self.planner(generation, selection.at).choose()?;
+            let mut choice = self.planner(generation, selection.at).choose()?;
             let is_complete = [FILES, METADATA].iter().all(|it| choice.streams.contains_key(*it));
             if !is_complete && choice.damage.is_empty() {
                 skipped.push(generation);
@@ -216,12 +216,18 @@ impl Archive {
                 return Err(RestoreError::Contested { older, newer: generation });
             }
             if choice.damage.is_empty() || (selection.partial && is_complete) {
+                choice.damage.extend(passed_over);
                 return Ok((generation, skipped, choice));
             }
             if let Some(Fault::Foreign(signer)) = choice.damage.first().map(|it| &it.fault)
                 && choice.streams.is_empty()
             {
                 return Err(RestoreError::Foreign(*signer));
+            }
+            if selection.partial {
+                skipped.push(generation);
+                passed_over.extend(choice.damage);
+                continue;
             }
             let consistent = self.consistent_point(generation, selection.at, &choice.damage)?;
             return Err(RestoreError::Damaged { damage: choice.damage, consistent });

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::walk::{Object, Walk, walk};
 use crate::Result;
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, Listing};
 use crate::layout::{METADATA, Place, Stream};
 use crate::object::{End, Fault};
 
@@ -110,6 +110,13 @@ impl Planner<'_> {
             }
         }
         for (place, fault, intact_until) in faults {
+            let mut is_later = false;
+            for &earlier in chains.range(..place.chain).filter(|_| needed < Some(place)) {
+                is_later |= self.begins_later(&self.catalog.listing(&stream, earlier)?)?;
+            }
+            if is_later {
+                continue;
+            }
             let unaffected = needs(metadata, name).take_while(|(_, needs)| *needs < Some(place));
             let harmless_until = (unaffected.map(|(time, _)| time))
                 .chain(intact_until)
@@ -122,12 +129,15 @@ impl Planner<'_> {
         Ok(chosen)
     }
 
+    /// Whether a chain begins after the selected time, so that all later chains do too.
+    fn begins_later(&self, listing: &Listing) -> Result<bool> {
+        let Some(head) = listing.get(&0).filter(|_| self.at.is_some()) else { return Ok(false) };
+        Ok(self.catalog.header(head)?.is_ok_and(|it| !self.includes(it.header.time)))
+    }
+
     fn walk(&self, stream: &Stream, chain: u64, needed: Option<Place>) -> Result<Walk> {
         let listing = self.catalog.listing(stream, chain)?;
-        if let Some(head) = listing.get(&0).filter(|_| self.at.is_some())
-            && needed.is_none_or(|needed| needed.chain < chain)
-            && self.catalog.header(head)?.is_ok_and(|it| !self.includes(it.header.time))
-        {
+        if needed.is_none_or(|needed| needed.chain < chain) && self.begins_later(&listing)? {
             return Ok(Walk::default());
         }
         let headers = self.catalog.headers(&listing)?;

@@ -164,10 +164,11 @@ impl Chain {
         self.checked < self.length()
     }
 
-    /// Whether the store still has the last object, and those written since the previous call.
+    /// Whether the store still has the objects written since the previous call, and the one before
+    /// them: a store that returns from a snapshot loses that one, and accepts the later ones.
     pub(crate) fn has_newest(&mut self) -> Result<bool> {
         let (catalog, length) = (&self.writer.catalog, self.length());
-        for sequence in self.checked.min(length.saturating_sub(1))..length {
+        for sequence in self.checked.min(length).saturating_sub(1)..length {
             let name = self.stream.object(Place { sequence, ..self.next });
             if catalog.runtime.block_on(catalog.store.get(&name, 0))?.is_none() {
                 return Ok(false);

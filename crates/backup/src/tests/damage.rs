@@ -88,3 +88,27 @@ fn a_damaged_full_backup_falls_back_only_when_asked() {
     flip(&site.root().join(site.object(CLUSTER, 2, 0)), |length| length - 1);
     assert_eq!(diagnose(&site).1.unwrap(), ["abc", "abc"]);
 }
+
+#[test]
+fn a_damaged_chain_of_a_later_generation_does_not_stop_a_restore_of_an_earlier_time() {
+    let mut site = three_keys();
+    let before = site.now();
+    site.start_generation();
+    for key in ["d", "e"] {
+        site.log(CLUSTER).overflowed = true;
+        site.write(CLUSTER, key);
+    }
+    fs::write(site.root().join(site.object(CLUSTER, 2, 0)), "").unwrap();
+    assert_eq!(site.at(before).unwrap(), ["abc", "abc"]);
+}
+
+#[test]
+fn a_partial_restore_passes_over_a_generation_that_has_lost_its_metadata() {
+    let mut site = three_keys();
+    site.start_generation();
+    site.write(METADATA, "d");
+    fs::remove_file(site.root().join(site.object(METADATA, 1, 0))).unwrap();
+    assert!(matches!(site.restore(Selection::default()), Err(RestoreError::Damaged { .. })));
+    let partial = site.restore(Selection { partial: true, ..Selection::default() });
+    assert_eq!(partial.unwrap(), ["abc", "abc"]);
+}

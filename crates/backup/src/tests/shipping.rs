@@ -181,6 +181,21 @@ fn a_rollback_of_the_store_is_noticed_even_after_later_writes() {
 }
 
 #[test]
+fn a_new_object_does_not_hide_the_loss_of_one_that_was_checked() {
+    for restarts in [false, true] {
+        let mut site = Site::new();
+        site.write(CLUSTER, "a");
+        assert!(site.followers.get_mut(CLUSTER).unwrap().chain().has_newest().unwrap());
+        if restarts {
+            site.restart(CLUSTER);
+        }
+        fs::remove_file(site.root().join(site.object(CLUSTER, 1, 1))).unwrap();
+        site.write(CLUSTER, "b");
+        assert!(!site.followers.get_mut(CLUSTER).unwrap().chain().has_newest().unwrap());
+    }
+}
+
+#[test]
 fn a_chain_that_lost_an_object_is_replaced() {
     let mut site = Site::new();
     site.write(CLUSTER, "a");
