@@ -62,6 +62,8 @@ impl Backend {
             Activity::service("casemate", "RefuseRecord").details(details).failed(refusal).record();
         });
         runtime.block_on(database.migrate(&model::SCHEMA))?;
+        // A running front end needs it again after the database has returned to an older dump.
+        runtime.block_on(database.migrate_history())?;
         let process = || ProcessDriver::new(&config.hsms).exit(Exit::Configuration);
         let (driver, fabric): (Arc<dyn Driver>, _) = match config.driver {
             DriverKind::Process => (Arc::new(process()?), None),

@@ -16,11 +16,15 @@ pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
 
 /// Replaces a file atomically, creating its directory if needed.
 pub(crate) fn write(path: &Path, mode: u32, content: impl AsRef<[u8]>) -> io::Result<()> {
-    replace(path, "unfinished", mode, content.as_ref())
+    match mode {
+        PUBLIC => write_from(path, mode, content.as_ref()),
+        // With a fixed temporary name, the next writer removes the secrets that a crash has left.
+        _ => replace(path, "unfinished", mode, content.as_ref()),
+    }
 }
 
-/// Like [`write`], for a backup: it need not fit in memory, and a command and the reconciler may
-/// write the same one at once.
+/// Like [`write`], for content that need not fit in memory. A command and the front ends may write
+/// the same file at once.
 pub(crate) fn write_from(path: &Path, mode: u32, content: impl Read) -> io::Result<()> {
     replace(path, &casemate_aws_wire::ids::hex("unfinished-", 8), mode, content)
 }
