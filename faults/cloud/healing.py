@@ -45,6 +45,7 @@ class Healer:
         """Returns whether `status` became and stayed clean on both front ends, with the customer's cluster ACTIVE."""
         began = acted = troubled = time.time()
         due: dict[str, float] = {}
+        has_rotated = False
         while time.time() - began < HEALING_SECONDS or troubled < began + HEALING_SECONDS - CLEAN_SECONDS:
             time.sleep(0.5)
             views = list(self.observer.views.values())
@@ -61,6 +62,9 @@ class Healer:
             if remedy := next((it for it in named if due[it] <= troubled), None):
                 self.carry_out(json.loads(remedy))
                 acted = time.time()
+                # A rotation restarts every host in turn, which is the operator's time.
+                if "rotate-credentials" in remedy and not has_rotated:
+                    began, has_rotated = began + acted - troubled, True
                 due[remedy] = acted + REPEAT_SECONDS
         self.bed.recorder.add(Problem(time.time(), "not healed", self.complaints()))
         return False

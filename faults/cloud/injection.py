@@ -139,9 +139,7 @@ def rotate_recovery_key(it: Occasion) -> str:
         key = bed.cloud.directory / f"recovery-{it.chance.getrandbits(32):08x}.key"
         if code := bed.command("rotate-recovery-key", "--new-key", key).code:
             return f"exit code {code}"
-        bed.recovery_keys.insert(0, key)
-        bed.needed_keys += 1
-        bed.newest_key_is_in_use = True
+        bed.note_recovery_key(key)
         bed.restart_front_ends()
     return key.name
 
@@ -153,9 +151,7 @@ def rotate_credentials(it: Occasion) -> str:
         key = bed.cloud.directory / f"recovery-{it.chance.getrandbits(32):08x}.key"
         code = rotation.rotate(bed, "--new-key", key, kill_after=it.chance.choice([None, it.duration])).code
         if key.exists():
-            bed.recovery_keys.insert(0, key)
-            bed.needed_keys += 1
-            bed.newest_key_is_in_use = True
+            bed.note_recovery_key(key)
     return f"exit code {code}"
 
 

@@ -59,7 +59,7 @@ def section(histories: list[History], descriptions: dict[str, str]) -> str:
     kinds = collections.Counter(it.kind for history in histories for it in history.of(Fault))
     remedies = collections.Counter(name_of(it) for history in histories for it in history.of(Command) if it.remedy)
     programs = sorted({f"{it.build} builds of {it.version}" for history in histories for it in history.of(Started)})
-    first = {(seed, it.rule): it.text.splitlines()[-1] for seed, it in reversed(findings)}
+    first = {(seed, it.rule): it.text.rstrip().rpartition("\n")[2] for seed, it in reversed(findings)}
     verdict = "".join(f"- Seed {seed}, {rule}: {text}\n" for (seed, rule), text in sorted(first.items()))
     return f"""{HEADING}
 `make faults PARTS=cloud` generates this section. Each run has two front ends, PostgreSQL with an asynchronous standby, a pool of nine hosts in three zones, and an S3 store,

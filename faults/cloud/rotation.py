@@ -13,6 +13,9 @@ def rotate(bed: Testbed, *options: object, remedy: bool = False, kill_after: flo
     """Gives a new configuration to the hosts that the command names, and then resumes it once."""
     with bed.operator:
         done = bed.command("rotate-credentials", "--timeout", TIMEOUT_SECONDS, *options, remedy=remedy, kill_after=kill_after)
+        # A resumed rotation names a key that its interrupted run had not named yet.
+        for key in re.findall(r"^Wrote the new recovery key to (\S+)\. ", done.output, re.MULTILINE):
+            bed.note_recovery_key(bed.cloud.directory / key)
         outdated = re.findall(r"^left (\S+): the host trusts the old CA", done.output, re.MULTILINE)
         for index, host in enumerate(bed.cloud.hosts):
             if host.address in outdated:

@@ -158,6 +158,12 @@ class Testbed(contextlib.ExitStack):
                 if not self.front_end_faults[index] and front_end.process.poll() is not None:
                     front_end.start(wait=False)
 
+    def note_recovery_key(self, key: Path) -> None:
+        if key not in self.recovery_keys:
+            self.recovery_keys.insert(0, key)
+            self.needed_keys += 1
+            self.newest_key_is_in_use = True
+
     def restart_front_ends(self) -> None:
         for index in range(len(self.cloud.front_ends)):
             with self.front_ends_down([index]):
