@@ -134,7 +134,7 @@ def test_a_new_key_takes_the_attributes_of_its_templates(gateway, alice):
     for absent in unique(), name:
         with pytest.raises(Refused, match="ITEM_NOT_FOUND.*Template"):
             alice.create(reference(absent))
-    with pytest.raises(Refused, match="INVALID_FIELD"):
+    with pytest.raises(Refused, match="State is read-only"):
         alice.register("TEMPLATE", [attribute("State", enums.State.ACTIVE)])
     with Kmip2(gateway.kmip_socket("alice"), 1) as newer, pytest.raises(Refused, match="Template object in KMIP 2"):
         newer.call("GET", uid(template))
