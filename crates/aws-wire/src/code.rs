@@ -149,6 +149,14 @@ codes! {
     ValidationError,
     ValidationException,
     VpcLimitExceeded,
+    XksKeyAlreadyInUseException,
+    XksKeyInvalidConfigurationException,
+    XksKeyNotFoundException,
+    XksProxyIncorrectAuthenticationCredentialException,
+    XksProxyInvalidConfigurationException,
+    XksProxyInvalidResponseException,
+    XksProxyUriInUseException,
+    XksProxyUriUnreachableException,
 }
 
 impl fmt::Display for Code {

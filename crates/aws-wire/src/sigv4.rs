@@ -1,6 +1,6 @@
 //! AWS Signature Version 4, in its header and presigned forms.
 
-use std::borrow::Cow;
+use std::borrow::{Borrow, Cow};
 
 use casemate_crypto::{Hash, Secret, constant_time_eq, digest, hmac};
 use http::request::Parts;
@@ -205,6 +205,17 @@ pub struct Signer<'a> {
 impl Signer<'_> {
     /// Adds `X-Amz-Date` and an `Authorization` header that covers all headers of `request`.
     pub fn sign(&self, request: &mut Parts, body: &[u8], now: Timestamp) -> Result<()> {
+        self.sign_with(request, body, now, |scope| SigningKey::derive(self.secret, scope))
+    }
+
+    /// Like [`Self::sign`], for a caller that remembers the `key` of a scope.
+    pub fn sign_with<K: Borrow<SigningKey>>(
+        &self,
+        request: &mut Parts,
+        body: &[u8],
+        now: Timestamp,
+        key: impl FnOnce(&str) -> K,
+    ) -> Result<()> {
         let value = |text: &str| text.parse().map_err(|error| incomplete(format!("{error}")));
         let date = now.iso8601().replace(['-', ':'], "");
         request.headers.insert("x-amz-date", value(&date)?);
@@ -221,7 +232,7 @@ impl Signer<'_> {
             "{ALGORITHM} Credential={}, SignedHeaders={}, Signature={}",
             signature.credential,
             signature.signed_headers,
-            signature.compute(&SigningKey::derive(self.secret, &scope), request, body)
+            signature.compute(key(&scope).borrow(), request, body)
         );
         request.headers.insert("authorization", value(&authorization)?);
         Ok(())

@@ -3,39 +3,88 @@
 use casemate_aws_wire::Blob;
 use casemate_crypto::{constant_time_eq, digest};
 use casemate_sdk::{AsyncClient, Buffer, Mechanism, Refusal, Result, SecretKey};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 pub(crate) const TAG_BYTES: usize = 16;
 pub(crate) const CIPHERTEXT_METADATA_BYTES_MAX: usize = 20;
+/// In its place, the ciphertext of an ordinary KMS key has 1.
+const STORED_FORM: u8 = 2;
 
-/// What AWS stores of an encryption.
+/// What KMS stores of an encryption.
 #[derive(Clone, Copy)]
-pub(crate) struct Sealed<'a> {
-    /// This version writes none.
+pub struct Sealed<'a> {
+    /// Casemate's proxy writes none.
     pub(crate) metadata: &'a [u8],
     pub(crate) iv: &'a [u8],
     pub(crate) ciphertext: &'a [u8],
     pub(crate) tag: &'a [u8],
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Encrypted {
     ciphertext: Blob,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ciphertext_metadata: Option<Blob>,
     initialization_vector: Blob,
     authentication_tag: Blob,
     #[serde(skip_serializing_if = "Option::is_none")]
-    ciphertext_data_integrity_value: Option<Blob>,
+    pub(crate) ciphertext_data_integrity_value: Option<Blob>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 pub(crate) struct Decrypted {
-    plaintext: Blob,
+    pub(crate) plaintext: Blob,
 }
 
-impl Sealed<'_> {
-    fn integrity_value(&self, aad: &[u8]) -> Vec<u8> {
+impl Encrypted {
+    pub(crate) fn sealed(&self) -> Sealed<'_> {
+        Sealed {
+            metadata: self.ciphertext_metadata.as_deref().unwrap_or_default(),
+            iv: &self.initialization_vector,
+            ciphertext: &self.ciphertext,
+            tag: &self.authentication_tag,
+        }
+    }
+}
+
+impl<'a> Sealed<'a> {
+    pub(crate) fn integrity_value(&self, aad: &[u8]) -> Vec<u8> {
         digest::sha256(&[aad, self.metadata, self.iv, self.ciphertext, self.tag]).to_vec()
+    }
+
+    pub(crate) fn has_valid_lengths(&self) -> bool {
+        self.metadata.len() <= CIPHERTEXT_METADATA_BYTES_MAX
+            && [12, 16].contains(&self.iv.len())
+            && self.tag.len() == TAG_BYTES
+    }
+
+    /// The form inside a KMS ciphertext, which customers store indefinitely. `None` if the API
+    /// does not allow the length of a part.
+    ///
+    /// ```text
+    /// 0x02 ‖ length (1) ‖ metadata ‖ length (1) ‖ IV ‖ ciphertext ‖ tag (16)
+    /// ```
+    #[must_use]
+    pub fn encode(&self) -> Option<Vec<u8>> {
+        let Self { metadata, iv, ciphertext, tag } = *self;
+        let length = |part: &[u8]| u8::try_from(part.len()).ok();
+        let (start, iv_length) = ([STORED_FORM, length(metadata)?], [length(iv)?]);
+        self.has_valid_lengths()
+            .then(|| [&start[..], metadata, &iv_length, iv, ciphertext, tag].concat())
+    }
+
+    /// Reads what [`Self::encode`] wrote.
+    #[must_use]
+    pub fn parse(stored: &'a [u8]) -> Option<Self> {
+        let part = |bytes: &'a [u8]| {
+            let (length, rest) = bytes.split_first()?;
+            rest.split_at_checked(usize::from(*length))
+        };
+        let (metadata, rest) = part(stored.strip_prefix(&[STORED_FORM])?)?;
+        let (iv, rest) = part(rest)?;
+        let (ciphertext, tag) = rest.split_last_chunk::<TAG_BYTES>()?;
+        Some(Self { metadata, iv, ciphertext, tag }).filter(Self::has_valid_lengths)
     }
 }
 
@@ -75,6 +124,7 @@ pub(crate) async fn encrypt(
     }
     Ok(Encrypted {
         ciphertext: ciphertext.to_vec().into(),
+        ciphertext_metadata: None,
         initialization_vector: iv.to_vec().into(),
         authentication_tag: tag.to_vec().into(),
         ciphertext_data_integrity_value: value.map(Blob::from),

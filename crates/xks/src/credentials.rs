@@ -1,7 +1,9 @@
 //! SigV4 authentication of AWS KMS.
 
+use std::sync::{Arc, Mutex, PoisonError};
+
 use casemate_aws_wire::Timestamp;
-use casemate_aws_wire::sigv4::{Signature, SigningKey};
+use casemate_aws_wire::sigv4::{Signature, Signer, SigningKey};
 use casemate_crypto::Secret;
 use http::request::Parts;
 
@@ -14,6 +16,8 @@ const SERVICE: &str = "kms-xks-proxy";
 pub struct Credential {
     access_key_id: String,
     secret: Secret,
+    /// The scope that was used last, and its key.
+    derived: Mutex<Option<(String, Arc<SigningKey>)>>,
 }
 
 impl Credential {
@@ -27,7 +31,27 @@ impl Credential {
         if !(43..=64).contains(&secret.len()) || !secret.iter().all(is_base64) {
             return Err("a secret access key has 43 to 64 characters from A-Z, a-z, 0-9 and +/=");
         }
-        Ok(Self { access_key_id: access_key_id.to_owned(), secret: Secret::from_slice(secret) })
+        let (access_key_id, secret) = (access_key_id.to_owned(), Secret::from_slice(secret));
+        Ok(Self { access_key_id, secret, derived: Mutex::default() })
+    }
+
+    fn signing_key(&self, scope: &str) -> Arc<SigningKey> {
+        let mut derived = self.derived.lock().unwrap_or_else(PoisonError::into_inner);
+        derived.take_if(|(known, _)| known != scope);
+        let derive = || (scope.to_owned(), Arc::new(SigningKey::derive(&self.secret, scope)));
+        Arc::clone(&derived.get_or_insert_with(derive).1)
+    }
+
+    pub(crate) fn sign(
+        &self,
+        request: &mut Parts,
+        body: &[u8],
+        region: &str,
+        now: Timestamp,
+    ) -> Result<()> {
+        let Self { access_key_id, secret, .. } = self;
+        let signer = Signer { access_key_id, secret, region, service: SERVICE };
+        signer.sign_with(request, body, now, |scope| self.signing_key(scope))
     }
 }
 
@@ -55,15 +79,13 @@ pub fn authenticate<'a>(
     let credential = credentials.iter().find(|it| it.access_key_id == signature.access_key_id());
     let credential =
         credential.ok_or_else(|| authentication_failed("The access key id is unknown."))?;
-    let key = SigningKey::derive(&credential.secret, signature.scope());
+    let key = credential.signing_key(signature.scope());
     signature.verify(&key, request, body).map_err(failed)?;
     Ok(&credential.access_key_id)
 }
 
 #[cfg(test)]
 mod tests {
-    use casemate_aws_wire::sigv4::Signer;
-
     use super::*;
 
     const ID: &str = "ABCDEFGHIJKLMNOPQRST";
@@ -77,6 +99,19 @@ mod tests {
         signer.sign(&mut request, b"{}", Timestamp(NOW.0 - age_seconds * 1000)).unwrap();
         let credentials = [Credential::new(ID, secret.expose()).unwrap()];
         authenticate(&credentials, &request, b"{}", NOW) == Ok(ID)
+    }
+
+    #[test]
+    fn a_remembered_key_serves_only_its_own_day_and_region() {
+        let credential = || Credential::new(ID, &[b'a'; 43]).unwrap();
+        let signer = credential();
+        for (region, days) in [("a", 0), ("a", 0), ("b", 0), ("b", 1)] {
+            let now = Timestamp(NOW.0 + days * 86_400_000);
+            let request = http::Request::post("/").header("host", "xks.example.com");
+            let mut request = request.body(()).unwrap().into_parts().0;
+            signer.sign(&mut request, b"{}", region, now).unwrap();
+            assert_eq!(authenticate(&[credential()], &request, b"{}", now), Ok(ID));
+        }
     }
 
     #[test]

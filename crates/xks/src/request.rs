@@ -1,38 +1,62 @@
 //! Request bodies, and the rules for their members. Unknown members are ignored.
 
 use casemate_aws_wire::Blob;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::cipher::{CIPHERTEXT_METADATA_BYTES_MAX, Sealed, TAG_BYTES};
+use crate::cipher::{CIPHERTEXT_METADATA_BYTES_MAX, Sealed};
 use crate::error::{invalid_ciphertext, unsupported};
 use crate::{Error, Operation, Result, limits};
+
+const AES_GCM: &str = "AES_GCM";
+const SHA_256: &str = "SHA_256";
 
 /// AWS's `requestMetadata`, with any members that AWS adds later.
 pub type Metadata = serde_json::Map<String, Value>;
 
 /// A decoded body, whose members are not yet checked.
-#[derive(Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Request {
     /// Who asked AWS KMS for what.
     pub request_metadata: Option<Metadata>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     encryption_algorithm: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     additional_authenticated_data: Option<Blob>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     plaintext: Option<Blob>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     ciphertext_data_integrity_value_algorithm: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     ciphertext: Option<Blob>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     ciphertext_metadata: Option<Blob>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     initialization_vector: Option<Blob>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     authentication_tag: Option<Blob>,
 }
 
 /// A valid request.
-pub(crate) enum Call<'a> {
+#[derive(Clone, Copy)]
+#[expect(missing_docs, reason = "the names are those of the API")]
+pub enum Call<'a> {
     Health,
     Metadata,
     Encrypt { plaintext: &'a [u8], aad: &'a [u8], integrity_value: bool },
     Decrypt { sealed: Sealed<'a>, aad: &'a [u8] },
+}
+
+impl Call<'_> {
+    pub(crate) const fn operation(&self) -> Operation {
+        match self {
+            Self::Health => Operation::GetHealthStatus,
+            Self::Metadata => Operation::GetKeyMetadata,
+            Self::Encrypt { .. } => Operation::Encrypt,
+            Self::Decrypt { .. } => Operation::Decrypt,
+        }
+    }
 }
 
 fn required<'a>(name: &str, member: Option<&'a Blob>) -> Result<&'a [u8]> {
@@ -49,6 +73,30 @@ fn bounded<'a>(name: &str, bytes: &'a [u8], bytes_max: usize) -> Result<&'a [u8]
 }
 
 impl Request {
+    pub(crate) fn new(call: Call<'_>, metadata: Metadata) -> Self {
+        let blob = |bytes: &[u8]| Some(Blob::from(bytes.to_vec()));
+        let plain = Self { request_metadata: Some(metadata), ..Self::default() };
+        match call {
+            Call::Health | Call::Metadata => plain,
+            Call::Encrypt { plaintext, aad, integrity_value } => Self {
+                encryption_algorithm: Some(AES_GCM.into()),
+                additional_authenticated_data: blob(aad),
+                plaintext: blob(plaintext),
+                ciphertext_data_integrity_value_algorithm: integrity_value.then(|| SHA_256.into()),
+                ..plain
+            },
+            Call::Decrypt { sealed, aad } => Self {
+                encryption_algorithm: Some(AES_GCM.into()),
+                additional_authenticated_data: blob(aad),
+                ciphertext: blob(sealed.ciphertext),
+                ciphertext_metadata: blob(sealed.metadata).filter(|it| !it.is_empty()),
+                initialization_vector: blob(sealed.iv),
+                authentication_tag: blob(sealed.tag),
+                ..plain
+            },
+        }
+    }
+
     /// Decodes a JSON body.
     pub fn parse(body: &[u8]) -> Result<Self> {
         // Serde would also read an array as the members in order, and quote a string in its error.
@@ -90,7 +138,7 @@ impl Request {
     }
 
     fn aad(&self) -> Result<&[u8]> {
-        if self.encryption_algorithm.as_deref() != Some("AES_GCM") {
+        if self.encryption_algorithm.as_deref() != Some(AES_GCM) {
             return Err(Error::validation("'encryptionAlgorithm' must be AES_GCM."));
         }
         let aad = self.additional_authenticated_data.as_deref().unwrap_or_default();
@@ -99,7 +147,7 @@ impl Request {
 
     fn encryption(&self) -> Result<Call<'_>> {
         let algorithm = self.ciphertext_data_integrity_value_algorithm.as_deref();
-        if algorithm.is_some_and(|algorithm| algorithm != "SHA_256") {
+        if algorithm.is_some_and(|algorithm| algorithm != SHA_256) {
             let message = "'ciphertextDataIntegrityValueAlgorithm' must be SHA_256.";
             return Err(Error::validation(message));
         }
@@ -119,7 +167,7 @@ impl Request {
         if sealed.metadata.len() > CIPHERTEXT_METADATA_BYTES_MAX {
             return Err(Error::validation("'ciphertextMetadata' is larger than 20 bytes."));
         }
-        if ![12, 16].contains(&sealed.iv.len()) || sealed.tag.len() != TAG_BYTES {
+        if !sealed.has_valid_lengths() {
             return Err(invalid_ciphertext("The IV must have 12 or 16 bytes, and the tag 16."));
         }
         Ok(sealed)

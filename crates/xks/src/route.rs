@@ -32,6 +32,17 @@ impl Operation {
             Self::Decrypt => "Decrypt",
         }
     }
+
+    /// The path of this call. `uri_path` ends in `/kms/xks/v1`.
+    pub(crate) fn path(self, uri_path: &str, key_id: &str) -> String {
+        let last = match self {
+            Self::GetHealthStatus => return [uri_path, "/health"].concat(),
+            Self::GetKeyMetadata => "/metadata",
+            Self::Encrypt => "/encrypt",
+            Self::Decrypt => "/decrypt",
+        };
+        [uri_path, "/keys/", key_id, last].concat()
+    }
 }
 
 /// What a request's path names.
@@ -59,6 +70,18 @@ pub fn is_path_prefix(text: &str) -> bool {
         && segments.all(|segment| is_name(segment, b"-_"))
 }
 
+/// Whether this is a path prefix followed by `/kms/xks/v1`.
+#[must_use]
+pub fn is_uri_path(text: &str) -> bool {
+    text.strip_suffix(ROOT).is_some_and(is_path_prefix)
+}
+
+/// Whether this can be an external key id.
+#[must_use]
+pub fn is_key_id(text: &str) -> bool {
+    text.len() <= limits::KEY_ID_CHARACTERS && is_name(text, b"-._")
+}
+
 impl<'a> Route<'a> {
     /// A query is refused, and with it a presigned URL.
     pub fn parse(uri: &'a Uri) -> Result<Self> {
@@ -84,11 +107,7 @@ impl<'a> Route<'a> {
         };
         let (rest, key_id) = rest.rsplit_once('/')?;
         let path_prefix = rest.strip_suffix("/keys")?.strip_suffix(ROOT)?;
-        (key_id.len() <= limits::KEY_ID_CHARACTERS && is_name(key_id, b"-._")).then_some(Self {
-            path_prefix,
-            operation,
-            key_id,
-        })
+        is_key_id(key_id).then_some(Self { path_prefix, operation, key_id })
     }
 }
 
