@@ -21,9 +21,7 @@ UNSUPPORTED = {
     "SM2PKE": "No SM2",
     "SM2DSA": "No SM2",
     "RSAES_PKCS1_V1_5": "RSAES_PKCS1_V1_5",
-    "EXTERNAL_KEY_STORE": "No external",
-    "PUBLIC_ENDPOINT": "No external",
-    "VPC_ENDPOINT_SERVICE": "No external",
+    "VPC_ENDPOINT_SERVICE": "No `VPC_ENDPOINT_SERVICE`",
 }
 
 
@@ -70,6 +68,7 @@ def test_every_value_of_the_model_is_known_or_listed_as_unsupported(owner):
             request["KeyUsage"] = next(usage for start, usage in usages.items() if value.startswith(start))
         elif operation == "CreateKey":
             request |= {"KeySpec": specs.get(value, "SYMMETRIC_DEFAULT")} | ({"CustomKeyStoreId": "x"} if value == "AWS_CLOUDHSM" else {})
+            request |= {"CustomKeyStoreId": "x", "XksKeyId": "x"} if value == "EXTERNAL_KEY_STORE" else {}
         with pytest.raises(ClientError) as caught:
             getattr(kms, xform_name(operation))(**request | {member: [value] if is_list else value})
         assert caught.value.response["Error"]["Code"] == DENIED, (operation, member, value, caught.value)

@@ -13,7 +13,7 @@ PAGES = {
 }
 # What the pages of third-party programs install.
 CONDA = {"kms-cosign": "cosign=3.0.4", "kms-mariadb": "vault=2.0.1", "kms-s3": "seaweedfs=4.18", "kms-sops": "go-sops=3.13.1"}
-SLOW = {*CONDA, "kms-kubernetes", "backup-cloud", "leaks", "trail"}
+SLOW = {*CONDA, "kms-kubernetes", "kms-external-key-stores", "backup-cloud", "leaks", "trail"}
 DEBIAN = {"kms-mariadb": ["mariadb-server", "mariadb-plugin-hashicorp-key-management"]}
 # Those programs use fixed ports and know public services, so they get a network with only loopback.
 ISOLATED = ["unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
@@ -59,4 +59,5 @@ def test_page(name, tmp_path):
             run("timeout", 1200, *shell, "page.sh", cwd=tmp_path, env=env, timeout=1300)
         finally:
             run(BIN / "casemate-cloud", "dev", "wipe", cwd=tmp_path)
+            run(BIN / "casemate", "dev", "wipe", cwd=tmp_path, check=False)
             run(BIN / "casemate-cloud", "stop-hsms", cwd=tmp_path, check=False)

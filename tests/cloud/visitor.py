@@ -68,10 +68,10 @@ class Visitor:
     def get(self, path, **query):
         return self.request("GET", f"{path}?{urlencode(query)}" if query else path)
 
-    def post(self, path, headers=None, **fields):
+    def post(self, path, /, headers=None, **fields):
         return self.request("POST", path, urlencode({"csrf": self.csrf} | fields, doseq=True), headers)
 
-    def submit(self, path, **fields):
+    def submit(self, path, /, **fields):
         """Posts a form that must succeed, and returns the path to which it leads."""
         page = self.post(path, **fields)
         assert page.status == 303, page.text

@@ -47,6 +47,8 @@ pub(crate) struct Config {
     pub(crate) backup: Option<StoreConfig>,
     #[serde(default)]
     pub(crate) oidc_issuers: Vec<casemate_oidc::IssuerConfig>,
+    #[serde(default)]
+    pub(crate) xks_endpoints: Vec<casemate_kms::EndpointConfig>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
@@ -112,6 +114,7 @@ impl Config {
             *path = base.join(&*path).components().collect();
         }
         config.oidc_issuers.iter_mut().for_each(|issuer| issuer.resolve_paths(&base));
+        config.xks_endpoints.iter_mut().for_each(|endpoint| endpoint.resolve_paths(&base));
         if let Some(backup) = &mut config.backup {
             backup.resolve_paths(&base);
             backup.check().context(path.display())?;

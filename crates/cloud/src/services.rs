@@ -6,7 +6,7 @@ use std::time::Duration;
 use casemate_control_plane::{CloudHsm, Ec2};
 use casemate_database::Secrets;
 use casemate_iam::{Gateway, Iam, Sts};
-use casemate_kms::Kms;
+use casemate_kms::{Endpoints, Kms};
 use casemate_oidc::Issuers;
 use casemate_trail::CloudTrail;
 
@@ -42,7 +42,8 @@ pub(crate) fn start(backend: &Backend, events: &Events) -> Result<Services> {
 
     let secrets = Secrets::new(backend.installation.clone());
     let clusters = Arc::new(KmsClusters::new(backend));
-    let kms = Kms::open(database.clone(), secrets, clusters, config.kms.clone());
+    let endpoints = Endpoints::new(&config.xks_endpoints).exit(Exit::Configuration)?;
+    let kms = Kms::open(database.clone(), secrets, clusters, endpoints, config.kms.clone());
     let kms = runtime.block_on(kms)?;
     gateway.register(kms.clone(), config.kms.requests_per_second);
 

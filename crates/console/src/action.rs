@@ -36,7 +36,7 @@ const NOTICES: &[(&str, &str)] = &[
     ("RotateKeyOnDemand", "The key has new material."),
     ("ScheduleKeyDeletion", "The key is scheduled for deletion."),
     ("UpdateAlias", "The alias now points to this key."),
-    ("UpdateCustomKeyStore", "The key store has the new password."),
+    ("UpdateCustomKeyStore", "The key store was updated."),
     ("UpdateKeyDescription", "The description was saved."),
     ("ValidateKeyPolicy", "The policy is valid and does not lock you out. It is not saved yet."),
 ];

@@ -5,8 +5,11 @@
 //! header = "CMK" ‖ version (1) ‖ multi-Region flag (1) ‖ key id (16) ‖ material id (32)
 //! AAD    = header ‖ (length (u64) ‖ key ‖ length (u64) ‖ value)*       sorted by key
 //! ```
+//!
+//! For a key in an external key store, the envelope is encrypted again: see `casemate_xks::Sealed`.
 
 use casemate_aws_wire::{Error, Result, Tags};
+use casemate_crypto::digest::sha256;
 
 const MAGIC: &[u8] = b"CMK\x01";
 const HEADER_BYTES: usize = MAGIC.len() + 1 + 16 + 32;
@@ -47,6 +50,11 @@ pub(crate) fn aad(header: &[u8], context: &Tags) -> Vec<u8> {
         aad.extend(text.as_bytes());
     }
     aad
+}
+
+/// The AAD of an external key store's proxy, which need not accept the longest context.
+pub(crate) fn outer_aad(header: &[u8], context: &Tags) -> Vec<u8> {
+    [header, &sha256(&[&aad(header, context)])].concat()
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
 //! Deletes the keys and key stores of a closed account.
 
 use casemate_aws_wire::Result;
-use casemate_database::Record as _;
+use casemate_database::Record;
 use casemate_iam::Activity;
 use serde_json::json;
 
+use crate::model::external::ExternalStore;
 use crate::model::key::Key;
 use crate::model::path;
 use crate::model::records::{KeyCount, Store};
@@ -24,14 +25,19 @@ impl Kms {
                 self.delete_keys(&region.owner, selected).await?;
             }
         }
-        let stores = self.database.all::<Store>().await?;
-        for store in stores.iter().filter(|store| store.account == account) {
+        self.delete_stores::<Store>(account).await?;
+        self.delete_stores::<ExternalStore>(account).await
+    }
+
+    async fn delete_stores<S: Record>(&self, account: &str) -> Result<()> {
+        for store in self.database.all::<S>().await? {
+            let (id, scope) = (store.id(), store.scope());
+            let Some(region) = scope.strip_prefix(&path(account, "")) else { continue };
             let mut tx = self.database.begin_for(account).await?;
-            tx.delete::<KeyCount>(&store.id).await?;
-            tx.delete::<Store>(&store.id).await?;
+            tx.delete::<KeyCount>(&id).await?;
+            tx.delete::<S>(&id).await?;
             let event = Activity::service("kms", "DeleteCustomKeyStore").account(account);
-            let details = json!({ "customKeyStoreId": store.id });
-            event.region(&store.region).details(details).commit(tx).await?;
+            event.region(region).details(json!({ "customKeyStoreId": id })).commit(tx).await?;
         }
         Ok(())
     }

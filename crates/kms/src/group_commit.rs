@@ -10,13 +10,14 @@ use casemate_iam::Caller;
 use tokio::sync::oneshot;
 
 use crate::errors::invalid_store_state;
+use crate::model::external::{ExternalStore, OuterKey};
 use crate::model::key::Key;
 use crate::model::records::{Disposal, Store};
 use crate::storage;
 
 pub(crate) enum Write {
     Disposal(Disposal),
-    NewKey { key: Box<Key>, quota: usize, caller: Box<Caller> },
+    NewKey { key: Box<Key>, outer: Option<OuterKey>, quota: usize, caller: Box<Caller> },
 }
 
 impl Write {
@@ -36,13 +37,16 @@ impl Write {
     ) -> Result<()> {
         match self {
             Self::Disposal(disposal) => Ok(tx.put(disposal).await?),
-            Self::NewKey { key, quota, caller } => {
+            Self::NewKey { key, outer, quota, caller } => {
                 if !confirmed.iter().any(|it| it.has_same_basis(caller)) {
                     caller.confirm(tx).await?;
                     confirmed.push(caller);
                 }
-                if let Some(store) = &key.store {
-                    let deleted = || invalid_store_state("The custom key store was deleted.");
+                let deleted = || invalid_store_state("The custom key store was deleted.");
+                if let Some(outer) = outer {
+                    tx.get::<ExternalStore>(&outer.store).await?.ok_or_else(deleted)?;
+                    storage::claim(tx, outer).await?;
+                } else if let Some(store) = &key.store {
                     tx.get::<Store>(store).await?.ok_or_else(deleted)?;
                 }
                 for material in &key.materials {

@@ -7,7 +7,8 @@
 //! request              key lookup and authorization for one call
 //! material, state      creation and disposal of key material; caches
 //! group_commit         shared transactions for key creation
-//! hsm, storage         calls to clusters; database writes
+//! hsm, external        calls to clusters, and to the proxies of external key stores
+//! storage              database writes
 //! model, ciphertext    records, algorithms and formats, without I/O
 //! ```
 #![forbid(unsafe_code)]
@@ -17,6 +18,7 @@ mod api;
 mod ciphertext;
 mod closing;
 mod errors;
+mod external;
 mod group_commit;
 mod hsm;
 mod inventory;
@@ -34,9 +36,11 @@ mod stored_secrets;
 mod tagged;
 mod wire;
 
+pub use external::{EndpointConfig, Endpoints, ExternalKeys};
 pub use hsm::{Clusters, CustomerCluster};
 pub use inventory::{Inventory, InventoryEntry};
 pub use merge::merge_lost_writes;
+pub use model::external::EXTERNAL_SCHEMA;
 pub use state::{Kms, Quotas};
 pub use stored_secrets::{KeptPassword, reencrypt_secrets, replace_store_passwords};
 pub use tagged::key_tags;

@@ -8,3 +8,9 @@ pub(crate) const POLICY_BYTES_MAX: usize = 32_768;
 pub(crate) const REPLICAS_MAX: usize = 50;
 /// Valid import tokens per key. A new one replaces the oldest.
 pub(crate) const TOKENS_MAX: usize = 10;
+/// Calls of one account to one XKS endpoint at a time, each on its own connection. Further ones wait.
+pub(crate) const XKS_CONNECTIONS_MAX: usize = 128;
+/// Seconds after which an unused connection to an XKS endpoint is closed.
+pub(crate) const XKS_IDLE_SECONDS: u64 = 30;
+/// Bytes of the headers of an XKS proxy's response, and of its body.
+pub(crate) const XKS_RESPONSE_BYTES_MAX: usize = 32 * 1024;

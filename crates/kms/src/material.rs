@@ -51,7 +51,7 @@ impl Kms {
         self.generate(key, key.spec, keys::functions(key.spec, key.usage)).await
     }
 
-    /// Generates an HSM key for `key`, in its store or in the first service cluster that can.
+    /// Generates an HSM key for `key`, in its store's cluster or in the first service cluster that can.
     pub(crate) async fn generate(
         &self,
         key: &Key,
@@ -59,8 +59,8 @@ impl Kms {
         functions: &[AttributeType],
     ) -> Result<Material> {
         let locations = match &key.store {
-            Some(store) => vec![Location::Store(store.clone())],
-            None => self.hsms.service_locations().await?,
+            Some(store) if key.origin != Origin::Xks => vec![Location::Store(store.clone())],
+            _ => self.hsms.service_locations().await?,
         };
         let mut result = Err(Error::unavailable("No HSM cluster is available."));
         for location in locations {

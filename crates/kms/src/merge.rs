@@ -7,6 +7,7 @@ use casemate_aws_wire::Result;
 use casemate_database::{Merge, Record as _, Resolution, Transaction, Versions};
 use casemate_iam::narrows;
 
+use crate::model::external::{ExternalStore, OuterKey};
 use crate::model::grant::{Grant, Retirable};
 use crate::model::key::{Key, Material};
 use crate::model::records::{Alias, ConnectionState, Disposal, KeyCount, LastUse, Store, Timer};
@@ -108,6 +109,21 @@ fn merge_store(versions: &Versions<Store>) -> Resolution<Store> {
     Resolution::Put(store)
 }
 
+/// The proxy may accept only the credential that was set last. A store is not connected again.
+fn merge_external_store(versions: &Versions<ExternalStore>) -> Resolution<ExternalStore> {
+    let Some((base, lost, current)) = versions.all() else {
+        return versions.created().cloned().into();
+    };
+    let mut store = current.clone();
+    if base.proxy == store.proxy {
+        store.proxy = lost.proxy.clone();
+    }
+    if lost.state == ConnectionState::Disconnected && base.state != lost.state {
+        (store.state, store.error_code) = (lost.state, None);
+    }
+    Resolution::Put(store)
+}
+
 /// Adds a lost key, with those of its aliases whose names are still free.
 async fn add(merge: &Merge, tx: &mut Transaction, key: &mut Key) -> Result<()> {
     for name in std::mem::take(&mut key.aliases) {
@@ -170,9 +186,14 @@ async fn unite_regions(tx: &mut Transaction, written: Vec<Key>) -> Result<()> {
     storage::save_shared(tx, &mut key).await
 }
 
-/// Merges what a lost history did to keys, grants and key stores.
+/// Merges what a lost history did to keys, grants and key stores. The database must have
+/// [`crate::EXTERNAL_SCHEMA`] before `merge` is created.
 pub async fn merge_lost_writes(merge: &mut Merge) -> Result<()> {
     merge.resolve(Store::TABLE, merge_store).await?;
+    merge.resolve(ExternalStore::TABLE, merge_external_store).await?;
+    merge
+        .resolve(OuterKey::TABLE, |it: &Versions<OuterKey>| it.created().cloned().into())
+        .await?;
     let mut families = BTreeMap::<_, Vec<_>>::new();
     for id in merge.ids(Key::TABLE) {
         families.entry(id.rsplit('/').next().unwrap_or_default().to_owned()).or_default().push(id);

@@ -11,12 +11,14 @@ use casemate_iam::AccountLimiter;
 use casemate_iam::policy::{Policy, PolicyKind};
 use serde::{Deserialize, Serialize};
 
+use crate::external::{Endpoints, External};
 use crate::group_commit::GroupCommit;
 use crate::hsm::{Clusters, Pool};
 use crate::key_reader::{KeyReader, StoredKey};
+use crate::model::external::EXTERNAL_SCHEMA;
 use crate::model::grant::Grant;
 use crate::model::grant_index::Grants;
-use crate::model::key::{Key, KeyState};
+use crate::model::key::{Key, KeyState, Origin};
 use crate::model::records::{Alias, LastUse, SCHEMA};
 use crate::storage;
 
@@ -34,7 +36,7 @@ pub struct Quotas {
     pub aliases_per_key: usize,
     /// Grants on one key.
     pub grants_per_key: usize,
-    /// Custom key stores in a region.
+    /// Custom key stores of both types in a region.
     pub custom_key_stores: usize,
     /// All KMS requests.
     pub requests_per_second: u32,
@@ -67,6 +69,7 @@ pub struct Kms {
     pub(crate) group_commit: GroupCommit,
     pub(crate) secrets: Secrets,
     pub(crate) hsms: Pool,
+    pub(crate) external: External,
     pub(crate) quotas: Quotas,
     pub(crate) write_rate: AccountLimiter,
     pub(crate) asymmetric_rate: AccountLimiter,
@@ -105,14 +108,17 @@ impl Kms {
         database: Database,
         secrets: Secrets,
         clusters: Arc<dyn Clusters>,
+        endpoints: Endpoints,
         quotas: Quotas,
     ) -> Result<Arc<Self>> {
         database.migrate(&SCHEMA).await?;
+        database.migrate(&EXTERNAL_SCHEMA).await?;
         storage::complete_search_entries(&database).await?;
         let key_rules = [(Key::TABLE, Evict::Id), (Grant::TABLE, Evict::Scope)];
         Ok(Arc::new(Self {
             group_commit: GroupCommit::new(database.clone()),
             hsms: Pool::new(clusters, database.clone(), secrets.clone()),
+            external: External::new(endpoints, database.clone(), secrets.clone()),
             keys: Cache::new(&database, CACHED_KEYS, &key_rules),
             key_reader: KeyReader::new(database.clone()),
             grants: Views::new(&database, CACHED_KEYS),
@@ -158,12 +164,12 @@ impl Kms {
     }
 
     pub(crate) async fn key_state(&self, key: &Key) -> Result<KeyState> {
-        if let (Some(store), None) = (&key.store, key.deletion)
-            && self.hsms.connected_store(store).await?.is_none()
-        {
-            return Ok(KeyState::Unavailable);
-        }
-        Ok(key.state())
+        let (Some(store), None) = (&key.store, key.deletion) else { return Ok(key.state()) };
+        let is_connected = match key.origin {
+            Origin::Xks => self.external.connected_store(store).await?.is_some(),
+            _ => self.hsms.connected_store(store).await?.is_some(),
+        };
+        Ok(if is_connected { key.state() } else { KeyState::Unavailable })
     }
 
     pub(crate) fn unsaved_uses(&self) -> MutexGuard<'_, BTreeMap<String, LastUse>> {

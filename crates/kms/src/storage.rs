@@ -1,9 +1,10 @@
 //! Database writes that keep a key's dependent records consistent with it.
 
-use casemate_aws_wire::{Error, Result, now_millis};
+use casemate_aws_wire::{Code, Error, Result, now_millis};
 use casemate_database::{Database, Record, Transaction};
 
 use crate::errors::{ensure, key_not_found, limit_exceeded};
+use crate::model::external::OuterKey;
 use crate::model::grant::{Grant, Retirable};
 use crate::model::key::{Key, Material, Origin};
 use crate::model::records::{Alias, Disposal, HsmObject, KeyCount, LastUse, Timer};
@@ -69,6 +70,19 @@ pub(crate) async fn insert(tx: &mut Transaction, key: &mut Key, quota: usize) ->
     save(tx, key).await
 }
 
+/// Records the outer key of a new KMS key, unless another one of the store has it.
+pub(crate) async fn claim(tx: &mut Transaction, outer: &OuterKey) -> Result<()> {
+    for other in tx.list::<OuterKey>(&outer.scope()).await? {
+        // Release 0.4.0 deletes a key without this record.
+        ensure(tx.get::<Key>(&other.key).await?.is_none(), || {
+            let message = "Another KMS key of the external key store has this XksKeyId.";
+            Error::new(Code::XksKeyAlreadyInUseException, message)
+        })?;
+        tx.delete::<OuterKey>(&other.key).await?;
+    }
+    Ok(tx.put(outer).await?)
+}
+
 /// Adjusts the counts of the key's store and account, and returns the account's.
 async fn count(tx: &mut Transaction, key: &Key, change: isize) -> Result<usize> {
     let mut keys = 0;
@@ -132,6 +146,9 @@ pub(crate) async fn remove(tx: &mut Transaction, mut key: Key) -> Result<()> {
         for material in key.all_materials() {
             discard(tx, material).await?;
         }
+    }
+    if key.origin == Origin::Xks {
+        tx.delete::<OuterKey>(&key.id()).await?;
     }
     for alias in &key.aliases {
         tx.delete::<Alias>(&arn(&key.region, &key.account, alias)).await?;

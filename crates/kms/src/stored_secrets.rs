@@ -1,4 +1,4 @@
-//! Replaces the passwords of custom key stores, or moves them to the key that is now in use.
+//! Replaces the passwords of custom key stores, or moves their secrets to the key now in use.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use tokio::task::spawn_blocking;
 
 use crate::hsm::{Clusters, kmsuser};
 use crate::maintenance::stores::rotate_password;
+use crate::model::external::{EXTERNAL_SCHEMA, ExternalStore};
 use crate::model::records::{ConnectionState, SCHEMA, Store};
 
 /// Every front end that has its database sees a change within this time.
@@ -98,7 +99,7 @@ async fn replace(
     }
 }
 
-/// Encrypts every stored password anew, and returns their number.
+/// Encrypts every stored password and proxy secret anew, and returns their number.
 ///
 /// # Errors
 /// If the database or the service cluster fails. The call can be repeated.
@@ -119,6 +120,17 @@ pub async fn reencrypt_secrets(database: &Database, secrets: &Secrets) -> Result
             database.update_for(&account, &id, replace).await?;
             count += 1;
         }
+    }
+    database.migrate(&EXTERNAL_SCHEMA).await?;
+    for ExternalStore { id, account, proxy, .. } in database.all().await? {
+        let new = secrets.reencrypt(&id, &proxy.secret).await?;
+        let replace = |store: &mut ExternalStore| {
+            if store.proxy.secret == proxy.secret {
+                store.proxy.secret = new;
+            }
+        };
+        database.update_for(&account, &id, replace).await?;
+        count += 1;
     }
     Ok(count)
 }

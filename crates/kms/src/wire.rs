@@ -34,6 +34,16 @@ impl Member for Password {
     }
 }
 
+/// A part of an XKS proxy's credential.
+#[derive(Serialize)]
+pub(crate) struct Sensitive(#[serde(serialize_with = "redact")] pub(crate) Zeroizing<String>);
+
+impl Member for Sensitive {
+    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+        String::read(node, path).map(|text| Self(text.into()))
+    }
+}
+
 fn redact<T, S: Serializer>(secret: &T, serializer: S) -> std::result::Result<S::Ok, S::Error> {
     Hidden(secret).serialize(serializer)
 }

@@ -35,7 +35,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "crates/control-plane",
         &["iam", "database", "aws-wire", "local", "sdk", "keyfile", "x509", "crypto"],
     ),
-    ("crates/kms", &["iam", "events", "database", "aws-wire", "sdk", "keyfile", "crypto"]),
+    ("crates/kms", &["iam", "events", "database", "xks", "aws-wire", "sdk", "keyfile", "crypto"]),
     ("crates/backup", &["database", "aws-wire", "sdk", "keyfile", "crypto"]),
     ("crates/trail", &["backup", "iam", "events", "database", "aws-wire", "crypto"]),
     ("crates/console", &["iam", "oidc", "database", "aws-wire", "crypto"]),

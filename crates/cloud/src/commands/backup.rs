@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::ConfigFile;
+use super::{ConfigFile, check_keys};
 use crate::backend::Backend;
 use crate::error::Result;
 
@@ -40,6 +40,8 @@ impl Backup {
                 Err(error) => failures.push(format!("{cluster} has no backup: {error}")),
             }
         }
+        // The standard output is the list of files.
+        check_keys::outer_key_notes(&backend)?.iter().for_each(|note| tracing::warn!("{note}"));
         if failures.is_empty() { Ok(()) } else { Err(failures.join("; ").into()) }
     }
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use casemate_database::Secrets;
-use casemate_kms::Inventory;
+use casemate_kms::{ExternalKeys, Inventory};
 
 use crate::backend::Backend;
 use crate::error::Result;
@@ -35,6 +35,34 @@ pub(crate) fn differences(inventory: &Inventory) -> Vec<String> {
     lines.collect()
 }
 
+pub(crate) fn external_keys(backend: &Backend) -> Result<Vec<ExternalKeys>> {
+    Ok(backend.runtime.block_on(ExternalKeys::list(&backend.database))?)
+}
+
+/// One line for each external key store that has keys.
+pub(crate) fn outer_key_notes(backend: &Backend) -> Result<Vec<String>> {
+    let note = |ExternalKeys { store, account, endpoint, keys }| {
+        format!(
+            "Not covered: the outer keys of the external key store {store} ({keys}). Account \
+             {account} keeps them behind {endpoint}, and must back them up."
+        )
+    };
+    Ok(external_keys(backend)?.into_iter().filter(|it| it.keys > 0).map(note).collect())
+}
+
+/// Names the external key stores whose keys cannot work with this configuration.
+pub(crate) fn warn_of_unlisted_endpoints(backend: &Backend) -> Result<()> {
+    for ExternalKeys { store, account, endpoint, .. } in external_keys(backend)? {
+        if !backend.config.xks_endpoints.iter().any(|it| it.permits(&endpoint, &account)) {
+            println!(
+                "Warning: {store} cannot be used, because `xks_endpoints` does not permit \
+                 {endpoint} for account {account}."
+            );
+        }
+    }
+    Ok(())
+}
+
 pub(super) fn run(config: &Path) -> Result<()> {
     let backend = Backend::open(config)?;
     if backend.installation.service_clusters()?.is_empty() {
@@ -54,6 +82,8 @@ pub(super) fn run(config: &Path) -> Result<()> {
             ),
         }
     }
+    outer_key_notes(&backend)?.iter().for_each(|note| println!("{note}"));
+    warn_of_unlisted_endpoints(&backend)?;
     if !failures.is_empty() {
         return Err(failures.join("; ").into());
     }

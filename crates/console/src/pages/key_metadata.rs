@@ -37,8 +37,15 @@ pub(super) struct Key {
     pub(super) origin: String,
     pub(super) multi_region: bool,
     pub(super) custom_key_store_id: Option<String>,
+    pub(super) xks_key_configuration: Option<ExternalKey>,
     pub(super) creation_date: Time,
     pub(super) deletion_date: Option<Time>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct ExternalKey {
+    pub(super) id: String,
 }
 
 impl Key {

@@ -1,14 +1,16 @@
-//! Custom key stores. Their password is that of the crypto user `kmsuser`, as in the API.
+//! Custom key stores. Their secret is the password of `kmsuser` or the credential of an XKS proxy,
+//! as in the API.
 
 use askama::Template;
 use casemate_aws_wire::Result;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::clusters::{Cluster, Clusters};
 use super::content::Content;
 use crate::action::{Action, unknown_action};
 use crate::context::{CLOUDHSM, Context, KMS, Pager};
+use crate::fields::Fields;
 use crate::format::{State, Time};
 
 #[derive(Deserialize)]
@@ -25,8 +27,18 @@ pub(super) struct Store {
     pub(super) custom_key_store_name: String,
     pub(super) connection_state: State,
     connection_error_code: Option<State>,
-    cloud_hsm_cluster_id: String,
+    cloud_hsm_cluster_id: Option<String>,
+    /// Set for an external key store.
+    pub(super) xks_proxy_configuration: Option<Proxy>,
     creation_date: Time,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Proxy {
+    uri_endpoint: String,
+    uri_path: String,
+    access_key_id: String,
 }
 
 #[derive(Template)]
@@ -42,6 +54,12 @@ struct List<'a> {
 struct Form<'a> {
     cx: &'a Context<'a>,
     clusters: Vec<Cluster>,
+}
+
+#[derive(Template)]
+#[template(path = "key_store_external.html")]
+struct ExternalForm<'a> {
+    cx: &'a Context<'a>,
 }
 
 pub(super) async fn describe(cx: &Context<'_>) -> Result<Stores> {
@@ -66,6 +84,17 @@ pub(super) async fn form(cx: &Context<'_>) -> Result<Content> {
     }
 }
 
+pub(super) fn external_form(cx: &Context<'_>) -> Result<Content> {
+    Content::new("Create an external key store", &ExternalForm { cx })
+}
+
+fn credential(form: &Fields) -> Value {
+    json!({
+        "AccessKeyId": form.text("proxy_access_key_id"),
+        "RawSecretAccessKey": form.text("proxy_secret"),
+    })
+}
+
 pub(super) fn action(cx: &Context<'_>) -> Result<Action> {
     let (form, id) = (cx.form, cx.form.text("store"));
     let password = form.verbatim("kmsuser_password");
@@ -80,6 +109,28 @@ pub(super) fn action(cx: &Context<'_>) -> Result<Action> {
             });
             Action::new(KMS, "CreateCustomKeyStore", input).open("key-stores")
         }
+        "create-external" => {
+            let input = json!({
+                "CustomKeyStoreName": form.text("name"),
+                "CustomKeyStoreType": "EXTERNAL_KEY_STORE",
+                "XksProxyConnectivity": "PUBLIC_ENDPOINT",
+                "XksProxyUriEndpoint": form.text("endpoint"),
+                "XksProxyUriPath": form.text("path"),
+                "XksProxyAuthenticationCredential": credential(form),
+            });
+            Action::new(KMS, "CreateCustomKeyStore", input).open("key-stores")
+        }
+        "proxy" => {
+            let given =
+                form.optional("proxy_access_key_id").or_else(|| form.optional("proxy_secret"));
+            let input = json!({
+                "CustomKeyStoreId": id,
+                "XksProxyUriEndpoint": form.optional("endpoint"),
+                "XksProxyUriPath": form.optional("path"),
+                "XksProxyAuthenticationCredential": given.map(|_| credential(form)),
+            });
+            Action::new(KMS, "UpdateCustomKeyStore", input)
+        }
         "password" => {
             let input = json!({ "CustomKeyStoreId": id, "KeyStorePassword": password });
             Action::new(KMS, "UpdateCustomKeyStore", input)
@@ -92,8 +143,9 @@ pub(super) fn action(cx: &Context<'_>) -> Result<Action> {
              connect it again.",
         ),
         "delete" => {
-            let consequence = "KMS forgets the key store and the password of kmsuser. The cluster \
-                               is kept. A key store that still has keys cannot be deleted.";
+            let consequence = "KMS forgets the key store and its password or credential. The \
+                               cluster or key manager is kept. A key store that still has keys \
+                               cannot be deleted.";
             call("DeleteCustomKeyStore").confirm("Delete key store", id, consequence).by_typing()
         }
         _ => return Err(unknown_action()),

@@ -61,6 +61,7 @@ struct Form<'a> {
     cx: &'a Context<'a>,
     types: &'a [(&'a str, &'a str, &'a str)],
     stores: Vec<Store>,
+    has_external_store: bool,
 }
 
 pub(super) async fn form(cx: &Context<'_>) -> Result<Content> {
@@ -68,7 +69,8 @@ pub(super) async fn form(cx: &Context<'_>) -> Result<Content> {
     let mut stores =
         key_stores::describe(cx).await.map(|it| it.custom_key_stores).unwrap_or_default();
     stores.retain(|store| store.connection_state.is("CONNECTED"));
-    Content::new("Create a key", &Form { cx, types: &TYPES, stores })
+    let has_external_store = stores.iter().any(|store| store.xks_proxy_configuration.is_some());
+    Content::new("Create a key", &Form { cx, types: &TYPES, stores, has_external_store })
 }
 
 pub(super) async fn create(cx: &Context<'_>) -> Result<Outcome> {
@@ -79,12 +81,14 @@ pub(super) async fn create(cx: &Context<'_>) -> Result<Outcome> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "/_-".contains(c);
     let valid = alias.iter().all(|name| name.len() <= 256 && name.chars().all(allowed));
     validate::require("alias", valid, "have at most 250 letters, digits, /, _ and -")?;
+    let xks_key_id = form.optional("xks_key_id");
     let input = json!({
         "Description": form.optional("description"),
         "KeySpec": spec,
         "KeyUsage": usage,
         "CustomKeyStoreId": store,
-        "Origin": store.map(|_| "AWS_CLOUDHSM"),
+        "XksKeyId": xks_key_id,
+        "Origin": xks_key_id.map(|_| "EXTERNAL_KEY_STORE").or_else(|| store.map(|_| "AWS_CLOUDHSM")),
     });
     let Described { key_metadata: key } = cx.call(KMS, "CreateKey", input).await?;
     let mut done = "CreateKey";

@@ -67,6 +67,7 @@ enum Page<'a> {
     Aliases,
     KeyStores,
     NewKeyStore,
+    NewExternalKeyStore,
     Events,
 }
 
@@ -90,6 +91,7 @@ impl<'a> Page<'a> {
             ["aliases"] => Self::Aliases,
             ["key-stores"] => Self::KeyStores,
             ["key-stores", "new"] => Self::NewKeyStore,
+            ["key-stores", "new", "external"] => Self::NewExternalKeyStore,
             ["events"] => Self::Events,
             _ => return None,
         })
@@ -106,7 +108,9 @@ impl<'a> Page<'a> {
             Self::Key(id, Tab::Grants) => grants::action(cx, id),
             Self::Key(id, Tab::Rotation) => rotation::action(cx, id),
             Self::Aliases => aliases::action(cx),
-            Self::KeyStores | Self::NewKeyStore => key_stores::action(cx),
+            Self::KeyStores | Self::NewKeyStore | Self::NewExternalKeyStore => {
+                key_stores::action(cx)
+            }
             Self::Clusters | Self::Csr(_) | Self::Keys | Self::Events => Err(unknown_action()),
         };
         action?.perform(cx).await
@@ -124,6 +128,7 @@ impl<'a> Page<'a> {
             Self::Aliases => aliases::list(cx).await,
             Self::KeyStores => key_stores::list(cx).await,
             Self::NewKeyStore => key_stores::form(cx).await,
+            Self::NewExternalKeyStore => key_stores::external_form(cx),
             Self::Events => events::list(cx).await,
         }
     }

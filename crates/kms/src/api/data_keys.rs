@@ -4,6 +4,7 @@ use casemate_aws_wire::{Error, Output, Result};
 use casemate_sdk::{Client, SecretKey};
 use zeroize::Zeroizing;
 
+use super::store_requests::StoreId;
 use super::{encryption, stores};
 use crate::ciphertext;
 use crate::errors::{ensure, stop_dry_run, unsupported};
@@ -40,7 +41,7 @@ input! {
     }
     struct Random {
         number_of_bytes: Option<Number<1, 1024>>,
-        custom_key_store_id: Option<stores::StoreId>,
+        custom_key_store_id: Option<StoreId>,
         recipient: Option<Unsupported>,
     }
 }
@@ -75,7 +76,7 @@ pub(super) async fn key<const PLAINTEXT: bool>(
         }
     });
     let (envelope, plaintext) = generated.await?;
-    let blob = [&header[..], &envelope].concat();
+    let blob = request.complete_blob(&key, &header, context, &envelope).await?;
     let fields = [
         ("KeyId", Str(&key.arn)),
         ("KeyMaterialId", Str(&material.id)),
@@ -106,7 +107,8 @@ pub(super) async fn pair<const PLAINTEXT: bool>(
     let generate = move |hsm: &Client| keys::generate_data_key_pair(hsm, pair);
     let (public, private) = kms.hsms.call(&material.hsm_object()?.location, generate).await?;
     let blob =
-        encryption::encrypt_with(kms, &key, Algorithm::Symmetric, context, private.clone()).await?;
+        encryption::encrypt_with(request, &key, Algorithm::Symmetric, context, private.clone())
+            .await?;
     let fields = [
         ("KeyId", Str(&key.arn)),
         ("KeyMaterialId", Str(&material.id)),

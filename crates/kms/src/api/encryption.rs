@@ -8,15 +8,15 @@ use casemate_sdk::{Buffer, Mechanism};
 use serde_json::json;
 
 use crate::ciphertext::{self, Ciphertext};
-use crate::errors::{ensure, invalid_ciphertext, stop_dry_run};
+use crate::errors::{ensure, invalid_ciphertext, invalid_state, stop_dry_run};
 use crate::hsm::mechanisms;
 use crate::model::algorithms::{Algorithm, EncryptionAlgorithm, Spec, Usage};
 use crate::model::grant::GrantTokens;
-use crate::model::key::Key;
+use crate::model::key::Origin;
 use crate::model::path;
 use crate::public_key;
 use crate::request::{Found, KeyUse, Permission, Request};
-use crate::state::Kms;
+use crate::state::LoadedKey;
 use crate::wire::Field::{Absent, Bytes, Str};
 use crate::wire::{Data, EncryptionContext, KeyId, Unsupported, enumeration, input};
 
@@ -82,8 +82,8 @@ fn check_length(spec: Spec, algorithm: Algorithm, length: usize) -> Result<()> {
 }
 
 pub(super) async fn encrypt_with(
-    kms: &Kms,
-    key: &Key,
+    request: &Request<'_>,
+    key: &LoadedKey,
     algorithm: Algorithm,
     context: &Tags,
     plaintext: Buffer,
@@ -94,11 +94,11 @@ pub(super) async fn encrypt_with(
     }
     let header = ciphertext::header(&key.id, &material.id)?;
     let mechanism = Mechanism::envelope(&ciphertext::aad(&header, context));
-    let envelope = kms.hsms.with_key(material.hsm_object()?, |hsm, key| async move {
+    let envelope = request.kms.hsms.with_key(material.hsm_object()?, |hsm, key| async move {
         hsm.encrypt(&key, mechanism, plaintext).await
     });
     let envelope = envelope.await?.data;
-    Ok([&header[..], &envelope].concat())
+    request.complete_blob(key, &header, context, &envelope).await
 }
 
 /// The input of a decryption.
@@ -161,24 +161,40 @@ impl<'a> Source<'a> {
         KeyUse { key_id, ..key_use }
     }
 
-    async fn decrypt(&self, kms: &Kms, key: &Key, context: &Tags) -> Result<Buffer> {
+    async fn decrypt(
+        &self,
+        request: &Request<'_>,
+        key: &LoadedKey,
+        context: &Tags,
+    ) -> Result<Buffer> {
+        // The key decides this, not the blob, so that nobody can leave out the outer layer.
+        let has_outer_layer = key.origin == Origin::Xks;
         let (material, mechanism, data) = match self {
             Self::Ignored => return Ok(Buffer::default()),
             Self::Rsa(algorithm, data) => {
-                (key.current_material()?, mechanisms::of(*algorithm)?, *data)
+                (key.current_material()?, mechanisms::of(*algorithm)?, Buffer::from(*data))
             }
             Self::Symmetric(blob) => {
                 let material = key.materials.iter().find(|it| it.id == blob.material_id);
                 let mechanism = Mechanism::envelope(&ciphertext::aad(blob.header, context));
-                (material.ok_or_else(invalid_ciphertext)?, mechanism, blob.envelope)
+                let material = material.ok_or_else(invalid_ciphertext)?;
+                let envelope = if has_outer_layer {
+                    Box::pin(request.remove_outer_layer(key, blob, context)).await?
+                } else {
+                    blob.envelope.into()
+                };
+                (material, mechanism, envelope)
             }
         };
-        let data = Buffer::from(data);
-        kms.hsms
-            .with_key(material.hsm_object()?, |hsm, key| async move {
-                hsm.decrypt(&key, mechanism, data).await
-            })
-            .await
+        let decrypted = request.kms.hsms.with_key(material.hsm_object()?, |hsm, key| async move {
+            hsm.decrypt(&key, mechanism, data).await
+        });
+        match decrypted.await {
+            Err(error) if has_outer_layer && error == invalid_ciphertext() => Err(invalid_state(
+                "The external key store proxy returned data that this KMS key did not encrypt.",
+            )),
+            result => result,
+        }
     }
 
     fn material_id(&self) -> Option<&str> {
@@ -193,7 +209,7 @@ pub(super) async fn encrypt(request: &Request<'_>, input: Encrypt) -> Result<Out
     check_length(key.spec, algorithm, input.plaintext.len())?;
     stop_dry_run(input.dry_run)?;
     let plaintext = Buffer::from(&*input.plaintext);
-    let blob = encrypt_with(request.kms, &key, algorithm, context, plaintext).await?;
+    let blob = encrypt_with(request, &key, algorithm, context, plaintext).await?;
     let fields = [
         ("KeyId", Str(&key.arn)),
         ("CiphertextBlob", Bytes(&blob)),
@@ -209,7 +225,7 @@ pub(super) async fn decrypt(request: &Request<'_>, input: Decrypt) -> Result<Out
     let source = Source::new(blob, key_use.algorithm, input.dry_run, modifiers)?;
     let found = source.find_key(request, request.action, input.key_id.as_deref()).await?;
     let key = request.admit_use(found, source.key_use(key_use)).await?;
-    let plaintext = source.decrypt(request.kms, &key, context).await?;
+    let plaintext = source.decrypt(request, &key, context).await?;
     stop_dry_run(input.dry_run)?;
     let fields = [
         ("KeyId", Str(&key.arn)),
@@ -248,10 +264,10 @@ pub(super) async fn re_encrypt(request: &Request<'_>, input: ReEncrypt) -> Resul
     let (old, new) =
         (request.admit_use(old, source.key_use(from)).await?, request.admit_use(new, to).await?);
 
-    let plaintext = source.decrypt(request.kms, &old, old_context).await?;
+    let plaintext = source.decrypt(request, &old, old_context).await?;
     check_length(new.spec, to.algorithm, plaintext.len())?;
     stop_dry_run(input.dry_run)?;
-    let blob = encrypt_with(request.kms, &new, to.algorithm, new_context, plaintext).await?;
+    let blob = encrypt_with(request, &new, to.algorithm, new_context, plaintext).await?;
     let material = new.materials.last().filter(|_| new.spec == Spec::Symmetric);
     let fields = [
         ("KeyId", Str(&new.arn)),

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use casemate_aws_wire::{Error, Output, Result, Tags, Timestamp, ids};
 use serde_json::json;
 
+use super::store_requests::StoreId;
 use super::tags::{self, Tag};
-use super::{metadata, policies, stores};
+use super::{external_stores, metadata, policies, stores};
 use crate::errors::{ensure, unsupported};
 use crate::group_commit::Write;
 use crate::model::algorithms::{Spec, Usage};
@@ -14,7 +15,7 @@ use crate::model::grant::GrantTokens;
 use crate::model::key::{Key, Origin, Regions};
 use crate::model::{arn, path};
 use crate::request::{Permission, Request, page};
-use crate::wire::{KeyId, Limit, Marker, Text, Unsupported, enumeration, input};
+use crate::wire::{KeyId, Limit, Marker, Text, enumeration, input};
 
 enumeration! {
     enum Owner { Own = "SELF", Shared = "OTHER_ACCOUNTS_VIA_RAM" }
@@ -29,10 +30,10 @@ input! {
         customer_master_key_spec: Option<Spec>,
         key_usage: Option<Usage>,
         origin: Option<Origin>,
-        custom_key_store_id: Option<stores::StoreId>,
+        custom_key_store_id: Option<StoreId>,
         multi_region: Option<bool>,
         tags: Option<Vec<Tag>>,
-        xks_key_id: Option<Unsupported>,
+        xks_key_id: Option<Text<1, 128>>,
     }
     struct Describe { key_id: KeyId, grant_tokens: GrantTokens }
     struct LastUsage { key_id: KeyId }
@@ -43,6 +44,7 @@ input! {
 pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Output> {
     let bypass = input.bypass_policy_lockout_safety_check;
     let policy_given = input.policy.is_some();
+    let xks_key_id = input.xks_key_id.as_deref().map(str::to_owned);
     let mut key = requested_key(request, input)?;
     request.call.record_defaults(json!({
         "bypassPolicyLockoutSafetyCheck": false,
@@ -54,9 +56,13 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
         "origin": key.origin,
     }));
     authorize_creation(request, &mut key, bypass, policy_given).await?;
-    if let Some(store) = &key.store {
-        stores::check_ready_for_keys(request, store).await?;
-    }
+    let outer = match (&key.store, xks_key_id) {
+        (Some(store), Some(id)) => {
+            Some(Box::pin(external_stores::check_key(request, &key, store, id)).await?)
+        }
+        (Some(store), None) => stores::check_ready_for_keys(request, store).await.map(|()| None)?,
+        (None, _) => None,
+    };
     let kms = request.kms;
     if key.origin != Origin::External {
         if key.spec.is_rsa() {
@@ -64,11 +70,14 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
         }
         key.materials.push(kms.generate_material(&key).await?);
     }
-    let result = json!({ "KeyMetadata": metadata::describe(kms, &key).await? });
+    let mut result = json!({ "KeyMetadata": metadata::describe(kms, &key).await? });
+    if let Some(outer) = &outer {
+        result["KeyMetadata"]["XksKeyConfiguration"] = outer.configuration();
+    }
     request.call.record_resource(&key.arn());
     request.call.record_result(&result);
     let caller = request.call.caller.clone().into();
-    let write = Write::NewKey { key: key.into(), quota: kms.quotas.keys, caller };
+    let write = Write::NewKey { key: key.into(), outer, quota: kms.quotas.keys, caller };
     request.call.commit_by(|events| kms.group_commit.write(write, events)).await?;
     request.reply(result)
 }
@@ -84,7 +93,6 @@ fn requested_key(request: &Request<'_>, input: Create) -> Result<Key> {
     let multi_region = input.multi_region == Some(true);
     valid(new.and(old).is_none(), "Specify KeySpec or CustomerMasterKeySpec, not both.")?;
     supported(spec != Spec::Sm2, "KeySpec SM2 is not supported.")?;
-    supported(origin != Origin::Xks, "External key stores are not supported.")?;
     valid(
         input.key_usage.is_some() || spec == Spec::Symmetric,
         "You must specify a KeyUsage value for all KMS keys except for symmetric encryption keys.",
@@ -94,8 +102,20 @@ fn requested_key(request: &Request<'_>, input: Create) -> Result<Key> {
         &format!("KeyUsage {usage} is not compatible with KeySpec {spec}"),
     )?;
     valid(
-        store.is_some() == (origin == Origin::CloudHsm),
-        "CustomKeyStoreId and the Origin AWS_CLOUDHSM require each other.",
+        store.is_some() == matches!(origin, Origin::CloudHsm | Origin::Xks),
+        "CustomKeyStoreId and the Origin AWS_CLOUDHSM or EXTERNAL_KEY_STORE require each other.",
+    )?;
+    valid(
+        input.xks_key_id.is_some() == (origin == Origin::Xks),
+        "XksKeyId and the Origin EXTERNAL_KEY_STORE require each other.",
+    )?;
+    // A server would take `.` and `..` for steps in the path.
+    valid(
+        input
+            .xks_key_id
+            .iter()
+            .all(|id| casemate_xks::is_key_id(id) && !matches!(&**id, "." | "..")),
+        "XksKeyId must consist of letters, digits, '-', '_' and '.', and must not be '.' or '..'.",
     )?;
     supported(
         store.is_none() || (spec == Spec::Symmetric && !multi_region),

@@ -4,14 +4,15 @@ use casemate_aws_wire::{Result, Timestamp};
 use serde_json::{Value, json};
 
 use crate::model::algorithms::Spec;
-use crate::model::key::{Key, KeyState};
+use crate::model::key::{Key, KeyState, Origin};
 use crate::state::Kms;
 
 pub(super) async fn describe(kms: &Kms, key: &Key) -> Result<Value> {
     let state = kms.key_state(key).await?;
-    let store = match &key.store {
-        Some(id) => kms.hsms.store(id).await?,
-        None => None,
+    let (store, outer) = match &key.store {
+        Some(_) if key.origin == Origin::Xks => (None, kms.external.outer_key(key).await?),
+        Some(id) => (kms.hsms.store(id).await?, None),
+        None => (None, None),
     };
     let member = |region: &String| json!({ "Arn": key.arn_in(region), "Region": region });
     let regions = key.regions.as_ref().map(|regions| {
@@ -40,6 +41,7 @@ pub(super) async fn describe(kms: &Kms, key: &Key) -> Result<Value> {
         "Origin": key.origin,
         "CustomKeyStoreId": key.store,
         "CloudHsmClusterId": store.as_ref().map(|store| &store.cluster_id),
+        "XksKeyConfiguration": outer.map(|it| it.configuration()),
         "CurrentKeyMaterialId": current.filter(|_| key.spec == Spec::Symmetric).map(|it| &it.id),
         "ExpirationModel": earliest_expiry.and_then(|it| key.expiration_model(it)),
         "ValidTo": earliest_expiry.and_then(|it| it.valid_to).map(Timestamp),

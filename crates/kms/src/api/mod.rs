@@ -4,6 +4,7 @@ mod agreement;
 mod aliases;
 mod data_keys;
 mod encryption;
+mod external_stores;
 mod grants;
 mod import;
 mod keys;
@@ -18,6 +19,7 @@ mod rotation;
 mod search;
 mod seed;
 mod signing;
+mod store_requests;
 mod stores;
 mod tags;
 

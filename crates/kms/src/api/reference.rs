@@ -12,7 +12,11 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "ConnectCustomKeyStore",
         "A missing `kmsuser` gives `INVALID_CREDENTIALS`. Other logins of `kmsuser` are ended instead of causing `USER_LOGGED_IN`.",
     ),
-    ("CreateCustomKeyStore UpdateCustomKeyStore CreateKey", "No external (XKS) key stores."),
+    ("ConnectCustomKeyStore", "An external key store is `CONNECTED` or `FAILED` on return."),
+    (
+        "CreateCustomKeyStore UpdateCustomKeyStore",
+        "The operator must permit the endpoint of an [external key store](../use/kms/external-key-stores.md). No `VPC_ENDPOINT_SERVICE`.",
+    ),
     (
         "CreateGrant",
         "A service principal is an access key that is [registered](../cloud/kms.md#services) in the key's account. `SourceArn` has no wildcards.",

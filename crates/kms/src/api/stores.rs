@@ -1,5 +1,7 @@
-//! Custom key stores, which keep KMS keys in the customer's own cluster.
+//! Custom key stores that keep KMS keys in the customer's own cluster. A call that concerns an
+//! external key store is passed on.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use casemate_aws_wire::{Code, Error, Output, Result, Timestamp, ids, now_millis};
@@ -7,60 +9,20 @@ use casemate_crypto::Secret;
 use casemate_database::{Encrypted, Transaction};
 use serde_json::json;
 
-use crate::errors::{ensure, invalid_store_state, limit_exceeded, unsupported};
+use super::external_stores;
+use super::store_requests::{
+    Create, Describe, Named, StoreType, Update, check_name_and_quota, check_no_keys, require_state,
+    store_not_found,
+};
+use crate::errors::{ensure, unsupported};
 use crate::hsm::CustomerCluster;
+use crate::model::external::ExternalStore;
 use crate::model::records::{ConnectionState, KeyCount, Store};
 use crate::request::{Request, page};
-use crate::wire::{Limit, Marker, Password, Text, Unsupported, enumeration, input};
-
-pub(super) type StoreId = Text<1, 64>;
-
-enumeration! {
-    enum StoreType { CloudHsm = "AWS_CLOUDHSM", External = "EXTERNAL_KEY_STORE" }
-}
-
-input! {
-    struct Named { custom_key_store_id: StoreId }
-    struct Create {
-        custom_key_store_name: Text<1, 256>,
-        custom_key_store_type: Option<StoreType>,
-        cloud_hsm_cluster_id: Option<Text<19, 24>>,
-        trust_anchor_certificate: Option<Text<1, 5000>>,
-        key_store_password: Option<Password>,
-    }
-    struct Update {
-        custom_key_store_id: StoreId,
-        new_custom_key_store_name: Option<Text<1, 256>>,
-        cloud_hsm_cluster_id: Option<Text<19, 24>>,
-        key_store_password: Option<Password>,
-        xks_proxy_uri_endpoint: Option<Unsupported>,
-        xks_proxy_uri_path: Option<Unsupported>,
-        xks_proxy_connectivity: Option<Unsupported>,
-        xks_proxy_authentication_credential: Option<Unsupported>,
-    }
-    struct Describe {
-        custom_key_store_id: Option<StoreId>,
-        custom_key_store_name: Option<Text<1, 256>>,
-        marker: Marker,
-        limit: Limit,
-    }
-}
-
-fn store_not_found(name: &str) -> Error {
-    Error::new(
-        Code::CustomKeyStoreNotFoundException,
-        format!("Custom key store {name} is not found."),
-    )
-}
+use crate::wire::Password;
 
 fn is_visible(request: &Request<'_>, store: &Store) -> bool {
     store.account == request.account() && store.region == request.call.region
-}
-
-fn require_state(store: &Store, allowed: &[ConnectionState]) -> Result<()> {
-    ensure(allowed.contains(&store.state), || {
-        invalid_store_state(format!("Custom key store {} is {}.", store.id, store.state))
-    })
 }
 
 async fn load(request: &Request<'_>, tx: &mut Transaction, id: &str) -> Result<Store> {
@@ -71,9 +33,15 @@ async fn load(request: &Request<'_>, tx: &mut Transaction, id: &str) -> Result<S
 }
 
 pub(super) async fn connected(request: &Request<'_>, id: &str) -> Result<Arc<Store>> {
+    ensure(!external_stores::exists(request, id).await?, || {
+        unsupported(format!(
+            "{id} is an external key store. It generates no random bytes, and its keys need an \
+             XksKeyId and the Origin EXTERNAL_KEY_STORE."
+        ))
+    })?;
     let store = request.kms.hsms.store(id).await?.filter(|store| is_visible(request, store));
     let store = store.ok_or_else(|| store_not_found(id))?;
-    require_state(&store, &[ConnectionState::Connected]).map(|()| store)
+    require_state(&store.id, store.state, &[ConnectionState::Connected]).map(|()| store)
 }
 
 pub(super) async fn check_ready_for_keys(request: &Request<'_>, id: &str) -> Result<()> {
@@ -104,22 +72,15 @@ async fn encrypt(request: &Request<'_>, store_id: &str, password: &Password) -> 
 
 /// Saves a store whose name or cluster may be new.
 async fn save_unique(request: &Request<'_>, mut tx: Transaction, store: &Store) -> Result<()> {
-    let mut others = tx.list::<Store>(&request.scope()).await?;
-    others.retain(|other| other.id != store.id);
-    ensure(others.iter().all(|other| other.name != store.name), || {
-        Error::new(
-            Code::CustomKeyStoreNameInUseException,
-            "Another custom key store has this name.",
-        )
-    })?;
-    ensure(others.iter().all(|other| other.lineage != store.lineage), || {
-        let message = "Another custom key store uses this cluster or a clone of it.";
-        Error::new(Code::CloudHsmClusterInUseException, message)
-    })?;
-    let quota = request.kms.quotas.custom_key_stores;
-    ensure(others.len() < quota, || {
-        limit_exceeded(format!("An account has at most {quota} custom key stores in a region."))
-    })?;
+    let others = tx.list::<Store>(&request.scope()).await?;
+    check_name_and_quota(request, &mut tx, &store.id, &store.name).await?;
+    ensure(
+        others.iter().all(|other| other.id == store.id || other.lineage != store.lineage),
+        || {
+            let message = "Another custom key store uses this cluster or a clone of it.";
+            Error::new(Code::CloudHsmClusterInUseException, message)
+        },
+    )?;
     tx.put(store).await?;
     commit(request, tx, store).await
 }
@@ -141,9 +102,10 @@ fn same_certificate(one: &str, other: &str) -> bool {
 
 pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Output> {
     request.authorize_operation()?;
-    ensure(input.custom_key_store_type != Some(StoreType::External), || {
-        unsupported("External key stores are not supported.")
-    })?;
+    if input.custom_key_store_type == Some(StoreType::External) {
+        return external_stores::create(request, input).await;
+    }
+    input.check_type(StoreType::CloudHsm)?;
     let (Some(cluster_id), Some(trust_anchor), Some(password)) =
         (input.cloud_hsm_cluster_id, input.trust_anchor_certificate, input.key_store_password)
     else {
@@ -187,6 +149,10 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
 
 pub(super) async fn update(request: &Request<'_>, input: Update) -> Result<Output> {
     request.authorize_operation()?;
+    if external_stores::exists(request, &input.custom_key_store_id).await? {
+        return external_stores::update(request, input).await;
+    }
+    let members_fit = input.check_type(StoreType::CloudHsm);
     let (id, mut cluster, mut password) = (&input.custom_key_store_id, None, None);
     if let Some(cluster_id) = input.cloud_hsm_cluster_id {
         cluster = Some((redundant_cluster(request, &cluster_id).await?, cluster_id.0));
@@ -196,8 +162,9 @@ pub(super) async fn update(request: &Request<'_>, input: Update) -> Result<Outpu
     }
     let mut tx = request.begin(request.account()).await?;
     let mut store = load(request, &mut tx, id).await?;
+    members_fit?;
     if cluster.is_some() || password.is_some() {
-        require_state(&store, &[ConnectionState::Disconnected])?;
+        require_state(&store.id, store.state, &[ConnectionState::Disconnected])?;
     }
     if let Some((cluster, cluster_id)) = cluster {
         ensure(cluster.lineage == store.lineage, || {
@@ -218,10 +185,13 @@ pub(super) async fn connect(request: &Request<'_>, input: Named) -> Result<Outpu
     use ConnectionState::{Connected, Connecting, Disconnected};
     request.authorize_operation()?;
     let id = &input.custom_key_store_id;
+    if external_stores::exists(request, id).await? {
+        return external_stores::connect(request, id).await;
+    }
     let next_password = encrypt(request, id, &ids::base32("", 32).into()).await?;
     let mut tx = request.begin(request.account()).await?;
     let mut store = load(request, &mut tx, id).await?;
-    require_state(&store, &[Disconnected, Connecting, Connected])?;
+    require_state(&store.id, store.state, &[Disconnected, Connecting, Connected])?;
     if store.state == Disconnected {
         store.state = Connecting;
         store.next_password.get_or_insert(next_password);
@@ -234,9 +204,12 @@ pub(super) async fn connect(request: &Request<'_>, input: Named) -> Result<Outpu
 pub(super) async fn disconnect(request: &Request<'_>, input: Named) -> Result<Output> {
     use ConnectionState::{Connected, Connecting, Disconnected, Failed};
     request.authorize_operation()?;
+    if external_stores::exists(request, &input.custom_key_store_id).await? {
+        return external_stores::disconnect(request, &input.custom_key_store_id).await;
+    }
     let mut tx = request.begin(request.account()).await?;
     let store = load(request, &mut tx, &input.custom_key_store_id).await?;
-    require_state(&store, &[Connecting, Connected, Failed])?;
+    require_state(&store.id, store.state, &[Connecting, Connected, Failed])?;
     let store = Store { state: Disconnected, error_code: None, ..store };
     tx.put(&store).await?;
     commit(request, tx, &store).await?;
@@ -245,12 +218,13 @@ pub(super) async fn disconnect(request: &Request<'_>, input: Named) -> Result<Ou
 
 pub(super) async fn delete(request: &Request<'_>, input: Named) -> Result<Output> {
     request.authorize_operation()?;
+    if external_stores::exists(request, &input.custom_key_store_id).await? {
+        return external_stores::delete(request, &input.custom_key_store_id).await;
+    }
     let mut tx = request.begin(request.account()).await?;
     let store = load(request, &mut tx, &input.custom_key_store_id).await?;
-    ensure(tx.get::<KeyCount>(&store.id).await?.is_none_or(|count| count.keys == 0), || {
-        Error::new(Code::CustomKeyStoreHasCMKsException, "The custom key store contains KMS keys.")
-    })?;
-    require_state(&store, &[ConnectionState::Disconnected])?;
+    check_no_keys(&mut tx, &store.id).await?;
+    require_state(&store.id, store.state, &[ConnectionState::Disconnected])?;
     tx.delete::<KeyCount>(&store.id).await?;
     tx.delete::<Store>(&store.id).await?;
     commit(request, tx, &store).await?;
@@ -262,11 +236,6 @@ pub(super) async fn describe(request: &Request<'_>, input: Describe) -> Result<O
     let (id, name) = (input.custom_key_store_id.as_deref(), input.custom_key_store_name.as_deref());
     ensure(id.and(name).is_none(), || Error::validation("Specify an id or a name, not both."))?;
     request.authorize_operation()?;
-    let mut stores = request.kms.database.list::<Store>(&request.scope()).await?;
-    if let Some(wanted) = id.or(name) {
-        stores.retain(|store| id == Some(&store.id) || name == Some(&store.name));
-        ensure(!stores.is_empty(), || store_not_found(wanted))?;
-    }
     let entry = |store: &Store| {
         json!({
             "CustomKeyStoreId": store.id,
@@ -279,5 +248,18 @@ pub(super) async fn describe(request: &Request<'_>, input: Describe) -> Result<O
             "CreationDate": Timestamp(store.created),
         })
     };
-    request.reply_page("CustomKeyStores", &page, stores.iter().map(|it| (it.id.clone(), entry(it))))
+    let (database, scope) = (&request.kms.database, request.scope());
+    let mut stores = BTreeMap::new();
+    for store in database.list::<Store>(&scope).await? {
+        stores.insert(store.id.clone(), entry(&store));
+    }
+    for store in database.list::<ExternalStore>(&scope).await? {
+        stores.insert(store.id.clone(), external_stores::entry(&store));
+    }
+    if let Some(wanted) = id.or(name) {
+        let member = if id.is_some() { "CustomKeyStoreId" } else { "CustomKeyStoreName" };
+        stores.retain(|_, entry| entry[member] == wanted);
+        ensure(!stores.is_empty(), || store_not_found(wanted))?;
+    }
+    request.reply_page("CustomKeyStores", &page, stores)
 }

@@ -53,6 +53,7 @@ impl Kms {
     async fn close_disconnected_stores(self: Arc<Self>) {
         loop {
             tokio::time::sleep(INTERVAL).await;
+            self.external.endpoints.close_idle();
             report(self.hsms.close_disconnected().await);
         }
     }

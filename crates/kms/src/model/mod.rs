@@ -1,6 +1,7 @@
 //! Records and algorithms. Times are Unix milliseconds.
 
 pub(crate) mod algorithms;
+pub(crate) mod external;
 pub(crate) mod grant;
 pub(crate) mod grant_index;
 pub(crate) mod key;

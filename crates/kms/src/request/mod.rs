@@ -3,6 +3,7 @@
 mod authorization;
 mod lookup;
 mod managed_keys;
+mod outer_layer;
 
 use std::sync::atomic::Ordering;
 

@@ -18,7 +18,7 @@ use super::source::{Downloaded, Source};
 use super::{begin, load, report_metadata, restore_clusters};
 use crate::backend::Backend;
 use crate::backup::table;
-use crate::commands::ConfigFile;
+use crate::commands::{ConfigFile, check_keys};
 use crate::config::Config;
 use crate::error::{Context as _, Result};
 use crate::files;
@@ -86,6 +86,7 @@ impl Drill {
         let is_whole = report_metadata(&plan);
         let mut shortfall = restore_clusters(&backend, &plan, archive, &self.source)?;
         shortfall.check_keys(&backend)?;
+        check_keys::outer_key_notes(&backend)?.iter().for_each(|note| println!("{note}"));
         if shortfall.lost > 0 || !is_whole {
             return Err("the drill failed: see above".into());
         }

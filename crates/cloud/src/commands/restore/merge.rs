@@ -49,6 +49,7 @@ fn merge(backend: &Backend, source: &Source) -> Result<bool> {
     let archive = source.open(backend.config.backup.as_ref(), runtime)?;
     // No front end may have run on this database yet.
     runtime.block_on(database.migrate(&casemate_trail::SCHEMA))?;
+    runtime.block_on(database.migrate(&casemate_kms::EXTERNAL_SCHEMA))?;
     archive.detect_lost_writes(database)?;
     let Some(lost) = runtime.block_on(database.lost_writes())? else {
         println!("The database lacks no write that the store has.");

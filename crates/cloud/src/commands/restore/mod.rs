@@ -107,6 +107,8 @@ impl Restore {
                 "A rotation was under way. Finish it with `casemate-cloud rotate-credentials --resume`."
             );
         }
+        check_keys::outer_key_notes(&backend)?.iter().for_each(|note| println!("{note}"));
+        check_keys::warn_of_unlisted_endpoints(&backend)?;
         if let Some(mut shortfall) = shortfall {
             shortfall.check_keys(&backend).context("cannot check the keys")?;
             if shortfall.lost > 0 {

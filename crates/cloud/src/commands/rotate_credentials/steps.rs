@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use casemate_control_plane::{HostingError, Leftover};
 use casemate_database::{Secrets, Trust};
-use casemate_kms::{Clusters, KeptPassword};
+use casemate_kms::{Clusters, ExternalKeys, KeptPassword};
 
 use super::store::{self, Streams};
 use crate::backend::Backend;
-use crate::commands::rotate;
+use crate::commands::{check_keys, rotate};
 use crate::error::{Context as _, Result};
 use crate::front_ends;
 use crate::kms_clusters::KmsClusters;
@@ -246,6 +246,9 @@ impl<'a> Steps<'a> {
             println!(
                 "not replaced: {name}: the old passphrase opens this daemon that was set aside"
             );
+        }
+        for ExternalKeys { store, account, .. } in check_keys::external_keys(self.backend)? {
+            println!("not replaced: {store}: account {account} must rotate its proxy's credential");
         }
         let own = ["the API's TLS key", "the database's password"].into_iter();
         let own = own.chain(config.backup.as_ref().map(|_| "the backup store's credentials"));

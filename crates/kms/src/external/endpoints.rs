@@ -1,0 +1,68 @@
+//! The endpoints that the operator permits. Accounts share no connection and no queue, so a slow
+//! proxy delays only the account that calls it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use casemate_xks::client::Failure;
+use http_body_util::Full;
+
+use super::config::EndpointConfig;
+use super::connections::{Connections, Response, Server};
+
+struct Endpoint {
+    config: EndpointConfig,
+    server: Arc<Server>,
+    by_account: Mutex<BTreeMap<String, Arc<Connections>>>,
+}
+
+impl Endpoint {
+    fn by_account(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Connections>>> {
+        self.by_account.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn connections(&self, account: &str) -> Arc<Connections> {
+        let new = || Arc::new(Connections::new(Arc::clone(&self.server)));
+        Arc::clone(self.by_account().entry(account.into()).or_insert_with(new))
+    }
+}
+
+/// All permitted XKS endpoints.
+pub struct Endpoints(Vec<Endpoint>);
+
+impl Endpoints {
+    /// Checks the configuration and reads its files. It contacts no proxy.
+    pub fn new(configs: &[EndpointConfig]) -> Result<Self, String> {
+        let mut endpoints = Vec::<Endpoint>::new();
+        for (position, config) in (1..).zip(configs) {
+            let named = |error| format!("`xks_endpoints` entry {position}: {error}");
+            let server = config.server().map_err(named)?.into();
+            if endpoints.iter().any(|it| it.config.url.eq_ignore_ascii_case(&config.url)) {
+                return Err(named(format!("{} is listed twice", config.url)));
+            }
+            endpoints.push(Endpoint {
+                config: config.clone(),
+                server,
+                by_account: Mutex::default(),
+            });
+        }
+        Ok(Self(endpoints))
+    }
+
+    pub(super) async fn send(
+        &self,
+        url: &str,
+        account: &str,
+        request: http::Request<Vec<u8>>,
+    ) -> Result<Response, Failure> {
+        let endpoint = self.0.iter().find(|it| it.config.permits(url, account));
+        let connections = endpoint.ok_or(Failure::NotPermitted)?.connections(account);
+        connections.send(request.map(Full::from)).await
+    }
+
+    pub(crate) fn close_idle(&self) {
+        for endpoint in &self.0 {
+            endpoint.by_account().retain(|_, it| it.close_idle() || Arc::strong_count(it) > 1);
+        }
+    }
+}

@@ -1,0 +1,22 @@
+//! Calls to the XKS proxies of external key stores.
+//!
+//! ```text
+//! stores        cached records and credentials; one call to a store's proxy
+//! endpoints     the operator's list, and each account's share of an endpoint
+//! connections   HTTPS to fixed addresses, bounded in number, time and size
+//! config        an entry of the list
+//! errors        what KMS's callers see of a failure
+//! ```
+
+mod config;
+mod connections;
+mod endpoints;
+pub(crate) mod errors;
+mod stores;
+mod summary;
+
+pub use config::EndpointConfig;
+pub(crate) use config::host;
+pub use endpoints::Endpoints;
+pub(crate) use stores::{External, LoadedStore};
+pub use summary::ExternalKeys;

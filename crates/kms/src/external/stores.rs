@@ -1,0 +1,96 @@
+//! The external key stores that this front end uses, and calls to their proxies.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use casemate_aws_wire::{Error, Result, Timestamp};
+use casemate_database::{Cache, Database, Evict, Record, Secrets};
+use casemate_xks::client::reply::Reply;
+use casemate_xks::client::{Failure, Target};
+use casemate_xks::{Call, Credential, Metadata};
+use tokio::sync::OnceCell;
+
+use super::config::host;
+use super::endpoints::Endpoints;
+use crate::model::external::{ExternalStore, OuterKey};
+use crate::model::key::Key;
+use crate::model::records::ConnectionState;
+
+const CACHED_STORES: usize = 10_000;
+const CACHED_KEYS: usize = 131_072;
+
+/// A store whose secret is decrypted at its first use.
+pub(crate) struct LoadedStore {
+    record: ExternalStore,
+    credential: OnceCell<Credential>,
+}
+
+impl From<ExternalStore> for LoadedStore {
+    fn from(record: ExternalStore) -> Self {
+        Self { record, credential: OnceCell::new() }
+    }
+}
+
+impl Deref for LoadedStore {
+    type Target = ExternalStore;
+
+    fn deref(&self) -> &ExternalStore {
+        &self.record
+    }
+}
+
+pub(crate) struct External {
+    pub(crate) endpoints: Endpoints,
+    database: Database,
+    secrets: Secrets,
+    stores: Cache<LoadedStore>,
+    outer_keys: Cache<OuterKey>,
+}
+
+impl External {
+    pub(crate) fn new(endpoints: Endpoints, database: Database, secrets: Secrets) -> Self {
+        let stores = Cache::new(&database, CACHED_STORES, &[(ExternalStore::TABLE, Evict::Id)]);
+        let outer_keys = Cache::new(&database, CACHED_KEYS, &[(OuterKey::TABLE, Evict::Id)]);
+        Self { endpoints, database, secrets, stores, outer_keys }
+    }
+
+    pub(crate) async fn store(&self, id: &str) -> Result<Option<Arc<LoadedStore>>> {
+        let load = || async { Ok(self.database.get::<ExternalStore>(id).await?.map(Into::into)) };
+        self.stores.get_or_load(id, load).await
+    }
+
+    pub(crate) async fn connected_store(&self, id: &str) -> Result<Option<Arc<LoadedStore>>> {
+        Ok(self.store(id).await?.filter(|store| store.state == ConnectionState::Connected))
+    }
+
+    pub(crate) async fn outer_key(&self, key: &Key) -> Result<Option<Arc<OuterKey>>> {
+        let id = key.id();
+        Ok(self.outer_keys.get_or_load(&id, || self.database.get(&id)).await?)
+    }
+
+    async fn credential<'a>(&self, store: &'a LoadedStore) -> Result<&'a Credential> {
+        let decrypt = || async {
+            let secret = self.secrets.decrypt(&store.id, &store.proxy.secret).await?;
+            Credential::new(&store.proxy.access_key_id, secret.expose()).map_err(Error::internal)
+        };
+        store.credential.get_or_try_init(decrypt).await
+    }
+
+    /// Calls the store's proxy, and has `check` read the reply. The outer error is KMS's own.
+    pub(crate) async fn call<T>(
+        &self,
+        store: &LoadedStore,
+        key_id: &str,
+        call: Call<'_>,
+        metadata: Metadata,
+        check: impl FnOnce(Reply<'_>) -> std::result::Result<T, Failure>,
+    ) -> Result<std::result::Result<T, Failure>> {
+        let ExternalStore { account, region, proxy, .. } = &store.record;
+        let Some(host) = host(&proxy.endpoint) else { return Ok(Err(Failure::NotPermitted)) };
+        let credential = self.credential(store).await?;
+        let target = Target { host, uri_path: &proxy.path, region, credential };
+        let request = target.request(key_id, call, metadata, Timestamp::now())?;
+        let response = self.endpoints.send(&proxy.endpoint, account, request).await;
+        Ok(response.and_then(|(status, body)| check((status, &body))))
+    }
+}

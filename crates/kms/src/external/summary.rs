@@ -1,0 +1,33 @@
+//! What the operator's commands report about external key stores.
+
+use casemate_aws_wire::Result;
+use casemate_database::Database;
+
+use crate::model::external::{EXTERNAL_SCHEMA, ExternalStore};
+use crate::model::records::{KeyCount, SCHEMA};
+
+/// The keys of one external key store. The installation has only their inner keys.
+pub struct ExternalKeys {
+    /// The store's id.
+    pub store: String,
+    /// Its owner.
+    pub account: String,
+    /// Its `XksProxyUriEndpoint`.
+    pub endpoint: String,
+    /// The number of its KMS keys.
+    pub keys: usize,
+}
+
+impl ExternalKeys {
+    /// Lists every external key store. It contacts no proxy.
+    pub async fn list(database: &Database) -> Result<Vec<Self>> {
+        database.migrate(&SCHEMA).await?;
+        database.migrate(&EXTERNAL_SCHEMA).await?;
+        let mut all = Vec::new();
+        for ExternalStore { id, account, proxy, .. } in database.all().await? {
+            let keys = database.get::<KeyCount>(&id).await?.map_or(0, |count| count.keys);
+            all.push(Self { store: id, account, endpoint: proxy.endpoint, keys });
+        }
+        Ok(all)
+    }
+}

@@ -1,0 +1,59 @@
+//! The records of external key stores.
+//!
+//! They have a schema and tables of their own, because release 0.4.0 may share the database. It
+//! does not find such a store, so it refuses to use the store's keys, and it cannot drop a member
+//! that it does not know when it writes a key.
+
+use casemate_database::{Encrypted, Migration, Schema};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::records::ConnectionState;
+use super::{path, record};
+
+/// The tables of external key stores.
+pub const EXTERNAL_SCHEMA: Schema = Schema {
+    component: "kms-external",
+    migrations: &[Migration::Tables(&["kms_external_stores", "kms_outer_keys"])],
+};
+
+/// A custom key store whose keys encrypt twice: in a service cluster, and then behind an XKS proxy.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ExternalStore {
+    pub(crate) id: String,
+    pub(crate) account: String,
+    pub(crate) region: String,
+    pub(crate) name: String,
+    pub(crate) created: i64,
+    pub(crate) state: ConnectionState,
+    pub(crate) error_code: Option<String>,
+    pub(crate) proxy: Proxy,
+}
+record!(ExternalStore, "kms_external_stores", |it| id: it.id.clone(),
+    scope: path(&it.account, &it.region));
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Proxy {
+    pub(crate) endpoint: String,
+    pub(crate) path: String,
+    pub(crate) access_key_id: String,
+    pub(crate) secret: Encrypted,
+}
+
+/// The external key of a KMS key.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct OuterKey {
+    /// The id of the KMS key's record.
+    pub(crate) key: String,
+    pub(crate) store: String,
+    pub(crate) xks_key_id: String,
+}
+record!(OuterKey, "kms_outer_keys", |it| id: it.key.clone(),
+    scope: path(&it.store, &it.xks_key_id));
+
+impl OuterKey {
+    /// The `XksKeyConfiguration` structure.
+    pub(crate) fn configuration(&self) -> Value {
+        json!({ "Id": self.xks_key_id })
+    }
+}

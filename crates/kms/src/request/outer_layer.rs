@@ -1,0 +1,79 @@
+//! The second encryption of a key in an external key store, which the store's proxy performs.
+
+use casemate_aws_wire::{Error, Result, Tags};
+use casemate_sdk::Buffer;
+use casemate_xks::client::Failure;
+use casemate_xks::client::reply::{self, Reply};
+use casemate_xks::{Call, Metadata, Sealed};
+
+use super::Request;
+use crate::ciphertext::{Ciphertext, outer_aad};
+use crate::errors::invalid_ciphertext;
+use crate::external::errors;
+use crate::model::key::{KeyState, Origin};
+use crate::state::LoadedKey;
+
+impl Request<'_> {
+    /// The `requestMetadata` of a call to a proxy, with the `further` members.
+    pub(crate) fn proxy_metadata<'a>(
+        &'a self,
+        further: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> Metadata {
+        let common =
+            [("kmsOperation", self.call.operation), ("kmsRequestId", &self.call.origin.request_id)];
+        common.into_iter().chain(further).map(|(name, it)| (name.into(), it.into())).collect()
+    }
+
+    /// Returns the `CiphertextBlob` for an envelope that the key's material has encrypted.
+    pub(crate) async fn complete_blob(
+        &self,
+        key: &LoadedKey,
+        header: &[u8],
+        context: &Tags,
+        envelope: &[u8],
+    ) -> Result<Vec<u8>> {
+        if key.origin != Origin::Xks {
+            return Ok([header, envelope].concat());
+        }
+        let aad = &outer_aad(header, context);
+        let call = Call::Encrypt { plaintext: envelope, aad, integrity_value: true };
+        let sealed = self.use_outer_key(key, call, |it| reply::encryption(it, envelope, aad));
+        Ok([header, &Box::pin(sealed).await?].concat())
+    }
+
+    /// Returns the envelope for the key's material to decrypt.
+    pub(crate) async fn remove_outer_layer(
+        &self,
+        key: &LoadedKey,
+        blob: &Ciphertext<'_>,
+        context: &Tags,
+    ) -> Result<Buffer> {
+        let sealed = Sealed::parse(blob.envelope).ok_or_else(invalid_ciphertext)?;
+        let call = Call::Decrypt { sealed, aad: &outer_aad(blob.header, context) };
+        Ok(Buffer::from(&*self.use_outer_key(key, call, |it| reply::decryption(it, sealed)).await?))
+    }
+
+    async fn use_outer_key<T>(
+        &self,
+        key: &LoadedKey,
+        call: Call<'_>,
+        check: impl FnOnce(Reply<'_>) -> std::result::Result<T, Failure>,
+    ) -> Result<T> {
+        let (external, caller) = (&self.kms.external, self.call.caller);
+        let outer = external.outer_key(key).await?;
+        let outer =
+            outer.ok_or_else(|| Error::internal(format!("{} has no outer key", key.arn)))?;
+        let store = external.connected_store(&outer.store).await?;
+        let store = store.ok_or_else(|| key.state_error(KeyState::Unavailable))?;
+        // Its event concerns two keys, whose owners must not learn of each other's store.
+        if self.call.operation != "ReEncrypt" {
+            self.call.record_additional("customKeyStoreId", &outer.store);
+            self.call.record_additional("xksKeyId", &outer.xks_key_id);
+        }
+        let who = [("awsPrincipalArn", &*caller.principal_arn), ("kmsKeyArn", &key.arn)];
+        let service = caller.via_service.as_deref().map(|it| ("kmsViaService", it));
+        let metadata = self.proxy_metadata(who.into_iter().chain(service));
+        let answer = external.call(&store, &outer.xks_key_id, call, metadata, check).await?;
+        answer.map_err(errors::of_use)
+    }
+}
