@@ -30,6 +30,15 @@ oidcIssuers: []
 # A Secret with the files that those tables name, mounted at /run/secrets/oidc.
 oidcSecret: ""
 
+# The [[xks_endpoints]] tables of cloud.toml: the proxies that external key stores may use.
+#   - url: https://xks.example.com
+#     addresses: [192.0.2.10]
+#     ca_file: /run/secrets/xks/ca.crt
+#     accounts: ["111122223333"]
+xksEndpoints: []
+# A Secret with the CA files that those tables name, mounted at /run/secrets/xks.
+xksSecret: ""
+
 # Continuous backup to S3 or a compatible store.
 backup:
   # s3://BUCKET/PREFIX

@@ -13,7 +13,7 @@ def render(settings, **options):
 
 
 def test_an_upgrade_that_reuses_the_values_of_the_first_chart_changes_no_behavior():
-    newer = ["assignedIds", "backup", "oidcIssuers", "oidcSecret", "databaseCaSecret", "serviceAccount", "trail", "recovery.from", "hsms.securityGroups", "frontEnd.logFormat", "frontEnd.podAnnotations"]
+    newer = ["assignedIds", "backup", "oidcIssuers", "oidcSecret", "xksEndpoints", "xksSecret", "databaseCaSecret", "serviceAccount", "trail", "recovery.from", "hsms.securityGroups", "frontEnd.logFormat", "frontEnd.podAnnotations"]
     rendered = render(",".join(f"{key}=null" for key in newer)).stdout
     assert rendered == render("frontEnd.replicas=2").stdout
     assert "runAsUser: 65532" in rendered and "security_groups" not in rendered and "[backup]" not in rendered
@@ -23,6 +23,15 @@ def test_issuers_become_tables_of_the_configuration():
     documents = yaml.safe_load_all(render("oidcIssuers[0].url=https://a.test,oidcIssuers[0].console.name=A,oidcIssuers[1].url=https://b.test").stdout)
     (config,) = (tomllib.loads(it["data"]["cloud.toml"]) for it in documents if it["kind"] == "ConfigMap")
     assert config["oidc_issuers"] == [{"url": "https://a.test", "console": {"name": "A"}}, {"url": "https://b.test"}]
+
+
+def test_xks_endpoints_become_tables_and_their_secret_is_mounted(tmp_path):
+    endpoint = {"url": "https://a.test", "addresses": ["192.0.2.1:443"], "ca_file": "/run/secrets/xks/ca.crt", "accounts": ["011122223333"], "timeout_ms": 250}
+    (tmp_path / "values.yaml").write_text(yaml.safe_dump({"xksEndpoints": [endpoint, endpoint], "xksSecret": "proxies"}))
+    rendered = run("helm", "template", "casemate", CHART, "--set=hsms.network=10.96.0.128/25", "--values", tmp_path / "values.yaml").stdout
+    (config,) = (tomllib.loads(it["data"]["cloud.toml"]) for it in yaml.safe_load_all(rendered) if it["kind"] == "ConfigMap")
+    assert config["xks_endpoints"] == [endpoint, endpoint] and type(config["xks_endpoints"][0]["timeout_ms"]) is int
+    assert 'secretName: "proxies"' in rendered and "mountPath: /run/secrets/xks" in rendered
 
 
 def test_the_trail_is_reached_as_the_backup_store_is() -> None:

@@ -39,6 +39,10 @@ volumes:
   - name: oidc
     secret: {secretName: {{ quote . }}, defaultMode: 0440}
   {{- end }}
+  {{- with .Values.xksSecret }}
+  - name: xks
+    secret: {secretName: {{ quote . }}, defaultMode: 0440}
+  {{- end }}
   {{- with .Values.tlsSecret }}
   - name: tls
     secret: {secretName: {{ quote . }}, defaultMode: 0440}
@@ -84,6 +88,9 @@ volumeMounts:
   {{- end }}
   {{- if .Values.oidcSecret }}
   - {name: oidc, mountPath: /run/secrets/oidc, readOnly: true}
+  {{- end }}
+  {{- if .Values.xksSecret }}
+  - {name: xks, mountPath: /run/secrets/xks, readOnly: true}
   {{- end }}
   {{- if .Values.tlsSecret }}
   - {name: tls, mountPath: /run/secrets/tls, readOnly: true}

@@ -67,6 +67,13 @@ data:
     {{- with .Values.oidcIssuers }}
     {{- dict "oidc_issuers" . | toToml | nindent 4 }}
     {{- end }}
+    {{- range .Values.xksEndpoints }}
+    [[xks_endpoints]]
+    {{- /* Helm reads numbers as floats, which TOML would get with a decimal point. */}}
+    {{- range $key, $value := . }}
+    {{ $key }} = {{ toJson $value }}
+    {{- end }}
+    {{- end }}
   kubeconfig: |
     apiVersion: v1
     kind: Config
