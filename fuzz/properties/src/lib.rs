@@ -43,13 +43,13 @@ pub use module::{log_entry, request, sealed, snapshot};
 pub use store::store;
 pub use trail::trail;
 pub use wire::{frame, template};
-pub use xks::xks_request;
+pub use xks::{xks_reply, xks_request};
 
 /// A target: its name, which is that of its folders and of its file in `fuzz_targets`, and its property.
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
-pub const TARGETS: [Target; 27] = [
+pub const TARGETS: [Target; 28] = [
     ("abi_calls", abi_calls),
     ("accept_list", accept_list),
     ("appliance", appliance),
@@ -76,5 +76,6 @@ pub const TARGETS: [Target; 27] = [
     ("template", template),
     ("trail", trail),
     ("ttlv", ttlv),
+    ("xks_reply", xks_reply),
     ("xks_request", xks_request),
 ];

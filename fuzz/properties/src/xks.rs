@@ -1,7 +1,10 @@
-//! What the XKS proxy reads: a path, a signature and a body.
+//! What the XKS proxy reads: a path, a signature and a body. What KMS reads of its replies.
 
 use casemate_aws_wire::Timestamp;
-use casemate_xks::{Credential, Operation, Request, Route, authenticate, error, is_path_prefix};
+use casemate_xks::client::reply;
+use casemate_xks::{
+    Credential, Operation, Request, Route, Sealed, authenticate, error, is_path_prefix,
+};
 
 use crate::aws::http_request;
 
@@ -28,5 +31,30 @@ pub fn xks_request(input: &[u8]) {
         let reply: serde_json::Value = serde_json::from_slice(&error::encode(&refusal)).unwrap();
         let message = reply["errorMessage"].as_str().unwrap();
         assert!(message.len() < 512 && message.bytes().all(|byte| (b' '..=b'~').contains(&byte)));
+    }
+}
+
+/// An accepted encryption can be read again, the stored form round-trips, and no failure quotes
+/// the reply.
+pub fn xks_reply(input: &[u8]) {
+    let (plaintext, aad) = (b"Hello World!", b"project=nile,department=marketing");
+    if let Some(sealed) = Sealed::parse(input) {
+        assert_eq!(sealed.encode().unwrap(), input);
+    }
+    let stored = [&[2, 0, 12][..], &[0; 12 + 12 + 16]].concat();
+    for status in [200, 400] {
+        let encrypted = reply::encryption((status, input), plaintext, aad);
+        let decrypted = reply::decryption((status, input), Sealed::parse(&stored).unwrap());
+        for result in [
+            reply::health((status, input)),
+            reply::metadata((status, input)),
+            encrypted.map(|stored| assert!(Sealed::parse(&stored).is_some())),
+            decrypted.map(|opened| assert_eq!(opened.len(), plaintext.len())),
+        ] {
+            match result {
+                Ok(()) => assert_eq!(status, 200),
+                Err(failure) => assert!(!failure.to_string().contains("QUOTED")),
+            }
+        }
     }
 }

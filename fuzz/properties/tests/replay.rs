@@ -80,6 +80,7 @@ targets!(
     template,
     trail,
     ttlv,
+    xks_reply,
     xks_request
 );
 
@@ -113,6 +114,7 @@ fn parsers_withstand_seeded_mutations() {
         "sigv4",
         "trail",
         "ttlv",
+        "xks_reply",
         "xks_request",
     ];
     for (name, property) in TARGETS.into_iter().filter(|(name, _)| names.contains(name)) {
