@@ -120,6 +120,11 @@ impl Context {
         }
     }
 
+    /// Reports a missing login before the user is asked for a passphrase.
+    pub(crate) fn ensure_credentials(&self) -> Result {
+        if self.is_interactive() { Ok(()) } else { self.variables.credentials().map(drop) }
+    }
+
     fn open(
         &self,
         credentials: Credentials,

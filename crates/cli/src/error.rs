@@ -33,6 +33,11 @@ pub(crate) fn failed(text: impl Into<String>) -> CliError {
     CliError::Failed(text.into())
 }
 
+/// The error that the cluster would return.
+pub(crate) const fn refused(refusal: Refusal) -> CliError {
+    CliError::Sdk(SdkError::Refused(refusal))
+}
+
 pub(crate) fn file_error(path: &Path, cause: impl std::fmt::Display) -> CliError {
     failed(format!("{}: {cause}", path.display()))
 }

@@ -18,6 +18,7 @@ use toml::{Table, Value};
 
 use crate::config::{Bootstrap, DaemonConfig};
 use crate::error::{Error, at, removed};
+use crate::leftovers::config_of;
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -145,9 +146,7 @@ impl Daemon {
 
     /// After a reboot, the recorded id may belong to the daemon of another directory.
     fn is_other_daemon(&self, pid: i32) -> bool {
-        let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        let config = line.split(|byte| *byte == 0).skip_while(|word| *word != b"--config").nth(1);
-        let config = PathBuf::from(OsString::from_vec(config.unwrap_or_default().to_vec()));
+        let config = config_of(pid).unwrap_or_default();
         config.is_absolute()
             && config
                 .canonicalize()

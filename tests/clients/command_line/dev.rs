@@ -1,6 +1,7 @@
 //! `casemate dev …`.
 
 use std::path::Path;
+use std::process::Command;
 
 use casemate_tests::{Network, program};
 
@@ -52,6 +53,12 @@ fn up_refuses_options_that_conflict_with_the_existing_cluster() {
         sandbox.up(options).refused(cause);
     }
     sandbox.dev("up --hsms 3").refused("with one HSM: ");
+    let network = sandbox.network.number();
+    sandbox.dev("up --network 255").refused(&format!("exists at 127.{network}.1.1:2223: "));
+    sandbox.up("--daemon /bin/true").refused("with another daemon");
+    sandbox.dev("status --cluster-id other").exited(2, "with --dir");
+    // The variable is only a default for new clusters.
+    casemate(sandbox.path(), &[("CASEMATE_NETWORK", "255")], &["dev", "up"]).done();
 }
 
 #[test]
@@ -145,6 +152,51 @@ fn wipe_removes_its_own_files_only() {
     sandbox.up("").done();
     sandbox.dev("wipe").done();
     assert!(!sandbox.path().join(".casemate").exists());
+}
+
+#[test]
+fn daemons_of_a_deleted_directory_are_named() {
+    let sandbox = Sandbox::new();
+    sandbox.up("").done();
+    let directory = sandbox.path().join(".casemate");
+    let pid = std::fs::read_to_string(directory.join("hsm-1/pid")).unwrap();
+    std::fs::remove_dir_all(directory).unwrap();
+    let outcomes = ["wipe", "down", "status", "up"].map(|command| sandbox.dev(command));
+    assert!(Command::new("kill").args(["-KILL", &pid]).status().unwrap().success());
+    for outcome in outcomes {
+        outcome.refused(&format!("stop them with `kill {pid}`"));
+    }
+}
+
+#[test]
+fn configure_keeps_the_file_of_a_development_cluster() {
+    let (ours, other) = (Sandbox::new(), Sandbox::new());
+    ours.up("").done();
+    let id = other.up("").done().split(' ').next().unwrap().to_owned();
+    let [config, other_config] =
+        [&ours, &other].map(|it| it.path().join(".casemate/casemate.toml").display().to_string());
+    let before = std::fs::read_to_string(&config).unwrap();
+    let pinned = std::fs::read_to_string(&other_config).unwrap();
+    let key = pinned.split("cluster_key_sha256 = \"").nth(1).unwrap().get(..64).unwrap();
+    let ca = other_config.replace("casemate.toml", "customerCA.crt");
+    let target = format!("--hsm-ca-cert {ca} -a 127.{}.1.1", other.network.number());
+    let configure = |file: &str, options: &str| {
+        let words: Vec<_> = ["configure"].into_iter().chain(options.split(' ')).collect();
+        casemate(ours.path(), &[("CASEMATE_CONFIG", file)], &words)
+    };
+    for options in [
+        target.clone(),
+        format!("{target} --cluster-key-sha256 {key}"),
+        format!("{target}:1 --cluster-key-sha256 {key}"),
+        format!("--hsm-ca-cert {ca}"),
+    ] {
+        configure(&config, &options).refused("unset CASEMATE_CONFIG");
+        assert_eq!(std::fs::read_to_string(&config).unwrap(), before);
+    }
+    configure(&other_config, &format!("remove-cluster --cluster-id {id}"))
+        .refused("unset CASEMATE_CONFIG");
+    configure(&config, &format!("add-cluster --cluster-id other {target}")).done();
+    configure(&config, &format!("{target} --cluster-key-sha256 {key} --config {config}")).done();
 }
 
 #[test]

@@ -120,6 +120,26 @@ fn password_prompt_does_not_echo() {
 }
 
 #[test]
+fn a_command_that_cannot_succeed_does_not_prompt() {
+    let shell = Shell::start();
+    for (line, cause) in [
+        ("user create --username app --role crypto-user", "exists"),
+        ("user change-password --username nobody --role crypto-user", "no user of that name"),
+        ("cluster activate", "already activ"),
+    ] {
+        let (code, outcome) = on_a_terminal(&shell, line, &[]);
+        assert!(code == Some(1) && outcome.contains(cause), "{outcome}");
+        assert!(!outcome.contains("password:"), "{outcome}");
+    }
+    // Without a terminal, a prompt would fail with another cause.
+    for line in ["create --username bob", "change-password --username bob"] {
+        let line = format!("user {line} --role crypto-user");
+        shell.run(&line).refused("the user's role may not do this");
+        shell.run_as("admin", "admin:wrong-password", &line).refused("the password is wrong");
+    }
+}
+
+#[test]
 fn waiting_for_the_cluster_is_shown_only_on_a_terminal() {
     let shell = Shell::start();
     shell.cluster.dev(&["kill", "1"]).unwrap();

@@ -1,4 +1,4 @@
-//! The help of every command of `casemate`.
+//! The help of every command of every program.
 
 use std::fmt::Write as _;
 use std::process::Command;
@@ -6,9 +6,10 @@ use std::process::Command;
 use casemate_tests::{Build, program};
 
 fn help(path: &[String]) -> String {
-    let mut command = Command::new(program(Build::Plain, "casemate"));
-    command.env_remove("COLUMNS").env_remove("CASEMATE_NETWORK");
-    let output = command.args(path).arg("--help").output().unwrap();
+    let mut command = Command::new(program(Build::Plain, &path[0]));
+    // Help shows the values of variables, and wraps at the terminal's width.
+    command.env_clear().env("COLUMNS", "100");
+    let output = command.args(&path[1..]).arg("--help").output().unwrap();
     assert!(output.status.success(), "{path:?}");
     String::from_utf8(output.stdout).unwrap()
 }
@@ -24,7 +25,7 @@ fn subcommands(help: &str) -> Vec<String> {
 fn walk(path: &[String], page: &mut String) {
     let text = help(path);
     let trimmed: Vec<_> = text.lines().map(str::trim_end).collect();
-    let title = ["casemate".to_owned()].iter().chain(path).cloned().collect::<Vec<_>>().join(" ");
+    let title = path.join(" ");
     write!(page, "\n## {title}\n\n```text\n{}\n```\n", trimmed.join("\n").trim_end()).unwrap();
     for name in subcommands(&text) {
         let path: Vec<_> = path.iter().cloned().chain([name]).collect();
@@ -32,11 +33,30 @@ fn walk(path: &[String], page: &mut String) {
     }
 }
 
+fn check(name: &str, introduction: &str, programs: &[&str]) {
+    let mut page =
+        format!("{introduction}\nExit codes are in [their own page](../operate/exit-codes.md).\n");
+    for program in programs {
+        walk(&[(*program).to_owned()], &mut page);
+    }
+    crate::check(name, &page);
+}
+
 #[test]
 fn command_line_page_is_current() {
-    let mut page = String::from(
-        "# Command line\n\nThe help of every command. Exit codes are in [their own page](../operate/exit-codes.md); `casemate man --directory DIR`\nwrites the same as manual pages, `casemate completions SHELL` a completion script.\n",
-    );
-    walk(&[], &mut page);
-    crate::check("command-line.md", &page);
+    let introduction = "# Command line\n\nThe help of every command of `casemate`. `casemate man --directory DIR` writes the same as manual pages, and\n`casemate completions SHELL` writes a completion script.";
+    check("command-line.md", introduction, &["casemate"]);
+}
+
+#[test]
+fn cloud_commands_page_is_current() {
+    let introduction = "# The cloud's commands\n\nThe help of every command of `casemate-cloud`.";
+    check("cloud-commands.md", introduction, &["casemate-cloud"]);
+}
+
+#[test]
+fn server_commands_page_is_current() {
+    let introduction = "# The daemon, the gateway and the exporter\n\nThe help of each program.";
+    let programs = ["casemate-hsmd", "casemate-gateway", "casemate-exporter"];
+    check("server-commands.md", introduction, &programs);
 }

@@ -1,7 +1,7 @@
 //! `casemate user`.
 
-use casemate_sdk::admin::{KeyChange, User, UserKeysChange};
-use casemate_sdk::{Refusal, Role};
+use casemate_sdk::admin::{Admin, KeyChange, User, UserKeysChange};
+use casemate_sdk::{Credentials, Refusal, Role};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -10,9 +10,10 @@ use super::quorum::user_keys::{ChangeMfa, ChangeQuorum};
 use super::replicate::Clones;
 use super::restrict::Restrict;
 use crate::context::Context;
-use crate::error::Result;
+use crate::error::{Result, refused};
 use crate::input::credentials::RoleName;
-use crate::input::prompt::new_password;
+use crate::input::prompt::{new_password_after, secret};
+use crate::input::token_signing::with_mfa_key;
 use crate::revocation::Wait;
 
 #[derive(Debug, Args)]
@@ -30,12 +31,33 @@ impl Target {
         (&self.username, self.role.into())
     }
 
+    fn is(&self, name: &str, role: Option<Role>) -> bool {
+        role == Some(self.role.into()) && name.eq_ignore_ascii_case(&self.username)
+    }
+
+    fn exists(&self, admin: &Admin) -> Result<bool> {
+        Ok(admin.users()?.iter().any(|user| self.is(&user.name, user.role)))
+    }
+
     /// Whether this is the user of an interactive session.
     pub(super) fn is_session_user(&self, context: &Context) -> bool {
-        let (name, role) = self.name_and_role();
         let own = context.credentials().ok().filter(|_| context.is_interactive());
-        own.is_some_and(|own| own.role() == role && own.user().eq_ignore_ascii_case(name))
+        own.is_some_and(|own| self.is(own.user(), Some(own.role())))
     }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Create {
+    #[command(flatten)]
+    user: Target,
+    /// Password; prompted for if omitted
+    #[arg(long)]
+    password: Option<String>,
+    /// Log in as this admin and prompt for their password, instead of using CASEMATE_PIN
+    #[arg(long, value_name = "NAME")]
+    admin: Option<String>,
+    #[command(flatten)]
+    approval: Approval,
 }
 
 #[derive(Debug, Args)]
@@ -60,15 +82,7 @@ pub(crate) struct ChangePassword {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Create a user (admin)
-    Create {
-        #[command(flatten)]
-        user: Target,
-        /// Password; prompted for if omitted
-        #[arg(long)]
-        password: Option<String>,
-        #[command(flatten)]
-        approval: Approval,
-    },
+    Create(Create),
     /// List users
     List,
     /// Change your own password, or reset and unlock another user's (admin)
@@ -102,15 +116,7 @@ pub(crate) enum Command {
 impl Command {
     pub(super) fn run(self, context: &Context) -> Result {
         match self {
-            Self::Create { user, password, approval } => {
-                let (password, admin) = (new_password(password)?, context.admin()?);
-                let (name, role) = user.name_and_role();
-                let user = approval
-                    .run(admin.quorum(), || Ok(admin.create_user(name, role, &password)?))?;
-                let (text, data) = describe("created", &user);
-                context.output.result(&text, data);
-                Ok(())
-            }
+            Self::Create(command) => command.run(context),
             Self::ChangePassword(command) => command.run(context),
             Self::ChangeMfa(command) => command.run(context),
             Self::ChangeQuorum(command) => command.run(context),
@@ -138,9 +144,55 @@ impl Command {
     }
 }
 
+/// Logs in as an admin whose password is typed.
+fn log_in(context: &Context, name: &str) -> Result<Admin> {
+    let config = context.config()?;
+    let password = secret(&format!("Enter {name}'s password"), "CASEMATE_PIN instead of --admin")?;
+    let credentials = with_mfa_key(Credentials::new(name, &password).with_role(Role::Admin));
+    Ok(context.waiting(|| Admin::log_in(config, credentials))?)
+}
+
+impl Create {
+    fn run(self, context: &Context) -> Result {
+        let (name, role) = self.user.name_and_role();
+        let (password, admin) = new_password_after(self.password, |prompts| {
+            let admin = match &self.admin {
+                Some(admin) => log_in(context, admin)?,
+                None if prompts && context.credentials()?.role() != Role::Admin => {
+                    return Err(refused(Refusal::RoleRefused));
+                }
+                None => context.admin()?,
+            };
+            if prompts {
+                if self.user.exists(&admin)? {
+                    return Err(refused(Refusal::UserExists));
+                }
+                context.output.progress(&format!("choose the password of the user `{name}`"));
+            }
+            Ok(admin)
+        })?;
+        let user =
+            self.approval.run(admin.quorum(), || Ok(admin.create_user(name, role, &password)?))?;
+        let (text, data) = describe("created", &user);
+        context.output.result(&text, data);
+        Ok(())
+    }
+}
+
 impl ChangePassword {
     fn run(self, context: &Context) -> Result {
-        let (password, admin) = (new_password(self.password)?, context.admin()?);
+        let (password, admin) = new_password_after(self.password, |prompts| {
+            let (admin, own) = (context.admin()?, context.credentials()?);
+            if prompts && !self.user.is(own.user(), Some(own.role())) {
+                if own.role() != Role::Admin {
+                    return Err(refused(Refusal::RoleRefused));
+                }
+                if !self.user.exists(&admin)? {
+                    return Err(refused(Refusal::UserNotFound));
+                }
+            }
+            Ok(admin)
+        })?;
         let (name, role) = self.user.name_and_role();
         let removal = |remove| if remove { KeyChange::Remove } else { KeyChange::Keep };
         let with_keys = UserKeysChange {

@@ -54,6 +54,20 @@ pub(crate) fn new_password(given: Option<String>) -> Result<Password> {
     )
 }
 
+/// Runs `prepare` before anybody types a password, and tells it whether a prompt follows.
+///
+/// A script's answers are read first, so that a failure does not run them as commands.
+pub(crate) fn new_password_after<T>(
+    given: Option<String>,
+    prepare: impl FnOnce(bool) -> Result<T>,
+) -> Result<(Password, T)> {
+    if given.is_some() || script::is_running() {
+        return Ok((new_password(given)?, prepare(false)?));
+    }
+    let prepared = prepare(true)?;
+    Ok((new_password(None)?, prepared))
+}
+
 pub(crate) fn new_passphrase(prompt: &str, option: &str) -> Result<Passphrase> {
     Ok(Passphrase::new(new_secret(prompt, "passphrase", option)?.as_bytes()))
 }

@@ -84,6 +84,18 @@ impl ClusterOptions<'_> {
     }
 }
 
+/// The `M` of a new cluster's or cloud's addresses 127.M.x.x: `CASEMATE_NETWORK`, or else 0.
+///
+/// # Errors
+/// If the variable is not a number from 0 to 255.
+pub fn default_network() -> Result<u8, Error> {
+    let Some(value) = std::env::var_os("CASEMATE_NETWORK") else { return Ok(0) };
+    value.to_str().and_then(|text| text.parse().ok()).ok_or_else(|| {
+        let value = value.display();
+        Error::Invalid(format!("CASEMATE_NETWORK is `{value}`, not a number from 0 to 255"))
+    })
+}
+
 fn ensure_free(address: &str) -> Result<(), Error> {
     TcpListener::bind(address).map(drop).map_err(|error| {
         Error::Invalid(match error.kind() {

@@ -6,7 +6,7 @@ mod replace;
 mod restore;
 mod upgrade;
 
-pub use create::ClusterOptions;
+pub use create::{ClusterOptions, default_network};
 pub use directory::{LocalCluster, Progress};
 pub use replace::Replaced;
 pub use upgrade::Upgraded;

@@ -2,15 +2,15 @@
 
 use std::path::PathBuf;
 
-use casemate_sdk::admin::Admin;
-use casemate_sdk::{Credentials, Role};
+use casemate_sdk::admin::{Admin, Lifecycle};
+use casemate_sdk::{Credentials, Refusal, Role};
 use clap::Args;
 use serde_json::json;
 
 use crate::context::Context;
-use crate::error::Result;
+use crate::error::{Result, refused};
 use crate::input::customer::CustomerArgs;
-use crate::input::prompt::new_password;
+use crate::input::prompt::new_password_after;
 use crate::input::recovery::read_recipients;
 
 #[derive(Debug, Args)]
@@ -32,7 +32,14 @@ impl Activate {
         let cluster = context.anonymous()?;
         let customer = self.customer.read_if_given()?;
         let recipients = read_recipients(&self.recipient)?;
-        let password = new_password(self.password)?;
+        let (password, ()) = new_password_after(self.password, |prompts| {
+            let status = prompts.then(|| context.waiting(|| cluster.status())).transpose()?;
+            match status.and_then(|status| status.lifecycle) {
+                Some(Lifecycle::Active) => Err(refused(Refusal::AlreadyActivated)),
+                Some(Lifecycle::Uninitialized) => Err(refused(Refusal::NotInitialized)),
+                _ => Ok(()),
+            }
+        })?;
         context.waiting(|| cluster.activate(&password, customer.as_ref()))?;
         if let Some(customer) = customer.filter(|_| !recipients.is_empty()) {
             let admin = Credentials::new("admin", &password).with_role(Role::Admin);

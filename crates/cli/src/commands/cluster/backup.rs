@@ -27,6 +27,7 @@ pub(crate) struct NameRecipients {
 
 impl NameRecipients {
     pub(super) fn run(self, context: &Context) -> Result {
+        context.ensure_credentials()?;
         let (recipients, customer) = (read_recipients(&self.recipients)?, self.customer.read()?);
         let admin = context.admin()?;
         self.approval

@@ -90,6 +90,7 @@ pub(crate) struct AddHsm {
 
 impl AddHsm {
     pub(super) fn run(self, context: &Context) -> Result {
+        context.ensure_credentials()?;
         let (id, customer) = (parse_id(&self.hsm)?, self.customer.read()?);
         let admin = context.admin()?;
         let hsm = admin.pending_hsm(id)?;
@@ -156,6 +157,7 @@ impl ReplaceHsm {
         if old == new {
             return Err(usage("an HSM cannot replace itself"));
         }
+        context.ensure_credentials()?;
         let (customer, cluster) = (self.customer.read()?, context.anonymous()?);
         let before = context.waiting(|| cluster.status())?;
         if before.member(old).is_none() {

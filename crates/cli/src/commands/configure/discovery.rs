@@ -38,13 +38,23 @@ impl Api {
         self.region.is_some() || self.endpoint.is_some()
     }
 
+    /// AWS CLIs before 1.29 and 2.13 ignore these variables, and would call Amazon.
+    fn endpoint(&self) -> Option<String> {
+        let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let ignored = variable("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS")
+            .is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        let configured =
+            ["AWS_ENDPOINT_URL_CLOUDHSM_V2", "AWS_ENDPOINT_URL"].into_iter().find_map(variable);
+        self.endpoint.clone().or_else(|| configured.filter(|_| !ignored))
+    }
+
     /// The AWS CLI makes the call, so every source of credentials that it knows works here too.
     fn describe(&self, id: &str) -> Result<Value> {
         let output = Command::new("aws")
             .args(["cloudhsmv2", "describe-clusters", "--output=json", "--query=Clusters[0]"])
             .arg(format!("--filters={}", json!({ "clusterIds": [id] })))
             .args(self.region.iter().map(|region| format!("--region={region}")))
-            .args(self.endpoint.iter().map(|url| format!("--endpoint-url={url}")))
+            .args(self.endpoint().map(|url| format!("--endpoint-url={url}")))
             .output()
             .map_err(|error| {
                 failed(format!("cannot run `aws`: {error}; install it, or pass -a"))

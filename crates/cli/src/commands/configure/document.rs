@@ -18,8 +18,11 @@ const PATHS: [(&str, &str); 5] = [
     ("client", "log_file"),
 ];
 
+#[derive(Clone)]
 pub(super) struct Document {
     pub(super) path: PathBuf,
+    /// Whether it is a development cluster's own file, and the user has not named it.
+    pub(super) is_protected: bool,
     table: Table,
 }
 
@@ -31,7 +34,16 @@ impl Document {
         } else {
             Table::from_iter([(SEARCH.to_owned(), false.into())])
         };
-        Ok(Self { path: path.to_owned(), table })
+        Ok(Self { path: path.to_owned(), is_protected: false, table })
+    }
+
+    /// Call this before the file is pointed away from its cluster, which `dev up` could then not start.
+    pub(super) fn ensure_replaceable(&self) -> Result {
+        if !self.is_protected {
+            return Ok(());
+        }
+        let cause = "CASEMATE_CONFIG names this file, which belongs to a cluster of `casemate dev up`. Nothing was changed. Run `unset CASEMATE_CONFIG`, or set it to another file, and repeat the command";
+        Err(file_error(&self.path, cause))
     }
 
     pub(super) fn text(&self, section: &str, key: &str) -> Option<&str> {

@@ -72,6 +72,19 @@ const fn is_root() -> bool {
     false
 }
 
+#[cfg(unix)]
+fn belongs_to_dev_cluster(path: &Path) -> bool {
+    path.canonicalize().is_ok_and(|path| {
+        let cluster = casemate_local::LocalCluster::at(path.with_file_name(""));
+        cluster.config_path() == path && cluster.daemons().is_ok()
+    })
+}
+
+#[cfg(not(unix))]
+const fn belongs_to_dev_cluster(_path: &Path) -> bool {
+    false
+}
+
 impl ConfigureTool {
     /// Like AWS's tools under `sudo`, this configures all users, unless root's own file hides that.
     pub(crate) fn run(self, output: Output) -> Result {
@@ -90,12 +103,14 @@ impl Configure {
         if self.change.is_some() && !self.settings.is_empty() {
             return Err(usage("put the options after the subcommand"));
         }
+        let is_named = self.config.is_some();
         let path = self.config.or_else(|| variable("CASEMATE_CONFIG")).or(default);
-        let main = Document::open(&path.ok_or_else(|| usage("pass --config"))?)?;
+        let mut main = Document::open(&path.ok_or_else(|| usage("pass --config"))?)?;
+        main.is_protected = !is_named && belongs_to_dev_cluster(&main.path);
         let required = || id.ok_or_else(|| usage("pass --cluster-id"));
         match self.change {
             None => {
-                let configured = id.map(|id| find(&main.path, id)).transpose()?.flatten();
+                let configured = id.map(|id| find(&main, id)).transpose()?.flatten();
                 save(configured.unwrap_or(main), &self.settings, id, output)
             }
             Some(Change::AddCluster(settings)) => add(main, &settings, required()?, output),
@@ -105,12 +120,15 @@ impl Configure {
 }
 
 /// The file of a configured cluster, in the order of [`clusters::choose`].
-fn find(main: &Path, id: &str) -> Result<Option<Document>> {
-    let others = ConfigFile::further_paths(main);
+fn find(main: &Document, id: &str) -> Result<Option<Document>> {
+    let others = ConfigFile::further_paths(&main.path);
     if let Some(path) = clusters::named(&others, id) {
         return Document::open(path).map(Some);
     }
-    for path in [main].into_iter().chain(others.iter().map(PathBuf::as_path)) {
+    if main.has_id(id) {
+        return Ok(Some(main.clone()));
+    }
+    for path in &others {
         let document = Document::open(path)?;
         if document.has_id(id) {
             return Ok(Some(document));
@@ -140,7 +158,7 @@ fn add(main: Document, settings: &Settings, id: &str, output: Output) -> Result 
     if id.is_empty() || !id.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_') {
         return Err(usage("a cluster id consists of letters, digits, - and _"));
     }
-    let document = match find(&main.path, id)? {
+    let document = match find(&main, id)? {
         Some(configured) => configured,
         None if !main.has_cluster() => main,
         None => {
@@ -158,7 +176,8 @@ fn add(main: Document, settings: &Settings, id: &str, output: Output) -> Result 
 
 /// If the default cluster goes, the first of the others takes its place.
 fn remove(mut main: Document, id: &str, output: Output) -> Result {
-    let removed = find(&main.path, id)?.ok_or_else(|| failed(format!("{id} is not configured")))?;
+    let removed = find(&main, id)?.ok_or_else(|| failed(format!("{id} is not configured")))?;
+    removed.ensure_replaceable()?;
     match ConfigFile::further_paths(&main.path).first().filter(|_| removed.path == main.path) {
         Some(successor) => {
             let successor = Document::open(successor)?;

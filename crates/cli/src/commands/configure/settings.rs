@@ -116,6 +116,7 @@ impl Settings {
                 return Err(usage("--cluster-key-sha256 needs either --cluster-id or -a"));
             }
             (None, Some(ca)) if given.is_empty() => {
+                document.ensure_replaceable()?;
                 read_certificates(ca)?;
                 document.set_file("cluster", "ca", Some(ca))?;
                 return Ok(given);
@@ -128,6 +129,7 @@ impl Settings {
         }
         let anchors = read_certificates(&self.ca(document)?)?;
         if !given.is_empty() && !is_reachable(&given) {
+            document.ensure_replaceable()?;
             set_unreachable_cluster(document, (id, self.key), &given, &anchors, output)?;
             return Ok(given);
         }
@@ -152,8 +154,11 @@ impl Settings {
                 identity.cluster
             )));
         }
-        self.key.check(&document.path, document.text("cluster", PIN), identity.key_sha256)?;
         let cluster = identity.cluster.to_string();
+        if !document.has_id(&cluster) {
+            document.ensure_replaceable()?;
+        }
+        self.key.check(&document.path, document.text("cluster", PIN), identity.key_sha256)?;
         set_cluster(document, &cluster, id, &addresses, &anchors)?;
         document.set("cluster", PIN, Some(hex::encode(identity.key_sha256)));
         Ok(addresses)

@@ -2,8 +2,10 @@
 
 use std::path::PathBuf;
 
-use casemate_local::LocalCluster;
+use casemate_local::{LocalCluster, ensure_no_leftovers};
 use clap::Args;
+
+use crate::error::Result;
 
 #[derive(Debug, Args)]
 pub(crate) struct Directory {
@@ -13,7 +15,11 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    pub(super) fn cluster(&self) -> LocalCluster {
-        LocalCluster::at(&self.dir)
+    pub(super) fn cluster(&self) -> Result<LocalCluster> {
+        let cluster = LocalCluster::at(&self.dir);
+        if !cluster.exists() {
+            ensure_no_leftovers(&self.dir)?;
+        }
+        Ok(cluster)
     }
 }

@@ -32,7 +32,7 @@ impl Replace {
     pub(super) fn run(self, context: &Context) -> Result {
         let (number, timeout) = (self.number, Duration::from_secs(self.timeout));
         let progress = |step: &str| context.output.progress(step);
-        let Replaced { old, new } = self.directory.cluster().replace(
+        let Replaced { old, new } = self.directory.cluster()?.replace(
             number,
             &context.credentials()?,
             timeout,
@@ -59,7 +59,7 @@ pub(crate) struct Upgrade {
 
 impl Upgrade {
     pub(super) fn run(self, output: &Output) -> Result {
-        let (cluster, timeout) = (self.directory.cluster(), Duration::from_secs(self.timeout));
+        let (cluster, timeout) = (self.directory.cluster()?, Duration::from_secs(self.timeout));
         let Upgraded { order, versions } =
             cluster.upgrade(self.daemon.as_deref(), timeout, &|step| output.progress(step))?;
         let text = format!("upgraded {} HSMs; they run {}", order.len(), versions.join(", "));
@@ -81,7 +81,7 @@ pub(crate) struct Restore {
 
 impl Restore {
     pub(super) fn run(mut self, context: &Context) -> Result {
-        let (cluster, output) = (self.directory.cluster(), &context.output);
+        let (cluster, output) = (self.directory.cluster()?, &context.output);
         let mut waiting = cluster.daemons()?.len() - 1;
         let config = cluster.config()?;
         if self.recovery.keys.is_empty() {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use self::directory::Directory;
 use crate::context::Context;
-use crate::error::Result;
+use crate::error::{Result, usage};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -45,6 +45,9 @@ pub(crate) enum Command {
 
 impl Command {
     pub(super) fn run(self, context: &Context) -> Result {
+        if context.cluster_id().is_some() && !context.is_interactive() {
+            return Err(usage("`dev` selects a cluster with --dir, not with --cluster-id"));
+        }
         let (text, data) = match self {
             Self::Up(command) => return command.run(&context.output),
             Self::Replace(command) => return command.run(context),
@@ -52,21 +55,21 @@ impl Command {
             Self::Restore(command) => return command.run(context),
             Self::Status(directory) => status(&directory)?,
             Self::Down(directory) => {
-                directory.cluster().stop()?;
+                directory.cluster()?.stop()?;
                 ("stopped".to_owned(), json!("stopped"))
             }
             Self::Kill { number, directory } => {
-                directory.cluster().daemon(number)?.kill()?;
+                directory.cluster()?.daemon(number)?.kill()?;
                 (format!("HSM {number} was killed"), json!({ "killed": number }))
             }
             Self::Start { number, directory } => {
-                let daemon = directory.cluster().daemon(number)?;
+                let daemon = directory.cluster()?.daemon(number)?;
                 daemon.start()?;
-                daemon.wait_until_ready(&directory.cluster().config()?)?;
+                daemon.wait_until_ready(&directory.cluster()?.config()?)?;
                 (format!("HSM {number} is running"), json!({ "started": number }))
             }
             Self::Wipe(directory) => {
-                directory.cluster().wipe()?;
+                directory.cluster()?.wipe()?;
                 ("wiped".to_owned(), json!("wiped"))
             }
         };
@@ -77,7 +80,7 @@ impl Command {
 
 fn status(directory: &Directory) -> Result<(String, Value)> {
     let (mut lines, mut data) = (Vec::new(), Vec::new());
-    for (number, daemon) in directory.cluster().daemons()? {
+    for (number, daemon) in directory.cluster()?.daemons()? {
         let (pid, witness) = (daemon.pid(), daemon.is_witness());
         let state = if pid.is_some() { "running" } else { "stopped" };
         lines.push(format!("HSM {number}{}  {state}", if witness { " (witness)" } else { "" }));

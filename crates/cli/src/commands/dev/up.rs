@@ -1,15 +1,16 @@
 //! `casemate dev up`.
 
+use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
 
-use casemate_local::{ClusterOptions, Daemon, LocalCluster, installed_daemon};
+use casemate_local::{ClusterOptions, Daemon, LocalCluster, default_network, installed_daemon};
 use casemate_sdk::admin::Admin;
 use casemate_sdk::{Credentials, Refusal, Role};
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
 use super::directory::Directory;
-use crate::error::{CliError, Result, failed, usage};
+use crate::error::{CliError, Result, failed, file_error, usage};
 use crate::output::Output;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -28,9 +29,9 @@ pub(crate) struct Up {
     /// Add a witness, which votes but holds no keys, so that two HSMs survive the loss of either; it is numbered after the last HSM
     #[arg(long)]
     witness: bool,
-    /// Listen on 127.NETWORK.x.1, so that several clusters can run side by side
-    #[arg(long, env = "CASEMATE_NETWORK", default_value_t = 0)]
-    network: u8,
+    /// Listen on 127.NETWORK.x.1, so that several clusters can run side by side [default: $CASEMATE_NETWORK, or 0]
+    #[arg(long)]
+    network: Option<u8>,
     /// Mode of a new cluster [default: non-fips]
     #[arg(long, value_enum)]
     mode: Option<Mode>,
@@ -53,10 +54,11 @@ fn conflict(how: &str) -> CliError {
 
 impl Up {
     pub(super) fn run(self, output: &Output) -> Result {
-        let cluster = self.directory.cluster();
+        let cluster = self.directory.cluster()?;
         let config = std::path::absolute(cluster.config_path())?.display().to_string();
         if cluster.exists() {
             self.check_members(&cluster)?;
+            self.check_network_and_daemon(&cluster)?;
             output.progress("starting the cluster");
             cluster.start()?;
             self.check_mode_and_passwords(&cluster)?;
@@ -71,7 +73,10 @@ impl Up {
         let options = ClusterOptions {
             hsms: self.hsms.unwrap_or(3),
             witness: self.witness,
-            network: self.network,
+            network: self
+                .network
+                .map_or_else(default_network, Ok)
+                .map_err(|error| usage(error.to_string()))?,
             fips: self.mode == Some(Mode::Fips),
             program: self.daemon.as_deref(),
             admin_password: &self.admin_password.unwrap_or_else(password),
@@ -96,6 +101,27 @@ impl Up {
             let hsms = if count == 1 { "one HSM".to_owned() } else { format!("{count} HSMs") };
             let witness = if witness { " and a witness" } else { "" };
             return Err(conflict(&format!("with {hsms}{witness}")));
+        }
+        Ok(())
+    }
+
+    fn check_network_and_daemon(&self, cluster: &LocalCluster) -> Result {
+        let daemons = cluster.daemons()?;
+        let address = daemons.values().find_map(|daemon| daemon.address().ok()?.parse().ok());
+        if let Some(address) = address.filter(|address: &SocketAddrV4| address.ip().is_loopback())
+            && self.network.is_some_and(|network| network != address.ip().octets()[1])
+        {
+            return Err(conflict(&format!("at {address}")));
+        }
+        if let Some(wanted) = &self.daemon {
+            let wanted = wanted.canonicalize().map_err(|error| file_error(wanted, error))?;
+            let runs_it = |daemon: &Daemon| {
+                let program = daemon.program().unwrap_or_else(installed_daemon);
+                program.canonicalize().is_ok_and(|program| program == wanted)
+            };
+            if !daemons.values().all(runs_it) {
+                return Err(conflict("with another daemon, which `casemate dev upgrade` changes"));
+            }
         }
         Ok(())
     }

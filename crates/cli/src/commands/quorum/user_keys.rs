@@ -10,7 +10,7 @@ use super::{Approval, warnings};
 use crate::commands::user::{Target, describe};
 use crate::context::Context;
 use crate::error::Result;
-use crate::input::prompt::{key_reader, new_password};
+use crate::input::prompt::{key_reader, new_password_after};
 use crate::input::token_signing::{ask_for_path, have_signed};
 use crate::revocation::Wait;
 
@@ -76,8 +76,11 @@ pub(crate) enum QuorumKey {
 impl ChangeMfa {
     pub(crate) fn run(self, context: &Context) -> Result {
         let Self::TokenSign(command) = self;
-        let password = command.change_password.then(|| new_password(None)).transpose()?;
-        let admin = context.admin()?;
+        let (password, admin) = if command.change_password {
+            new_password_after(None, |_| context.admin()).map(|(new, admin)| (Some(new), admin))?
+        } else {
+            (None, context.admin()?)
+        };
         let (name, role) = command.user.name_and_role();
         if !command.deregister
             && let Some(warning) = warnings::of_second_factor((name, role), &admin.users()?)

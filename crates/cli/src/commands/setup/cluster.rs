@@ -75,7 +75,6 @@ impl Cluster {
             ));
         }
         let recipients = read_recipients(&self.recipients)?;
-        let password = self.password(output)?;
 
         // Nothing authenticates this answer, so it only selects the next step.
         let first = Admin::connect(Config::uninitialized(&self.address()).for_command());
@@ -90,6 +89,7 @@ impl Cluster {
                 config_path.display()
             )));
         }
+        let password = self.password(output)?;
         let authority = self.authority(cluster, is_new)?;
         if is_new {
             output.progress("initializing the cluster");

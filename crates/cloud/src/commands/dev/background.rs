@@ -22,6 +22,7 @@ const POLL: Duration = Duration::from_millis(50);
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) fn up(directory: &Directory, options: &Options) -> Result<()> {
+    directory.check_network(options)?;
     let (stopped, log) =
         (files::pid_file_holder(&directory.pid_file).is_none(), directory.path.join("log"));
     if stopped {

@@ -1,7 +1,8 @@
 //! The directory of a local cloud, and its one account.
 
 use std::fs;
-use std::net::SocketAddr;
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -9,6 +10,7 @@ use casemate_console::Sessions;
 use casemate_control_plane::{Installation, network};
 use casemate_crypto::Secret;
 use casemate_iam::{Credentials, Origin};
+use casemate_local::{default_network, ensure_no_leftovers};
 
 use super::environment::{self, AccessKey};
 use super::{ACCOUNT, REGION};
@@ -25,9 +27,9 @@ const MARKER: &str = "created-by-dev-up";
 
 #[derive(clap::Args)]
 pub(super) struct Options {
-    /// A new cloud uses the addresses 127.M.x.x
-    #[arg(long, value_name = "M", env = "CASEMATE_NETWORK", default_value_t = 0)]
-    network: u8,
+    /// A new cloud uses the addresses 127.M.x.x [default: $CASEMATE_NETWORK, or 0]
+    #[arg(long, value_name = "M")]
+    network: Option<u8>,
     /// The root user's access key id [default: random]
     #[arg(long, value_name = "ID", requires = "secret_access_key", value_parser = parse_key_id)]
     access_key_id: Option<String>,
@@ -44,6 +46,17 @@ fn parse_key_id(id: &str) -> Result<String> {
     Ok(id.into())
 }
 
+/// Runs before the address is stored, so that the command can be repeated with another one.
+fn ensure_free(listen: SocketAddr) -> Result<()> {
+    match TcpListener::bind(listen) {
+        Ok(_) => Ok(()),
+        Err(error) if error.kind() == ErrorKind::AddrInUse => Err(Exit::InUse.because(format!(
+            "{listen} is in use, perhaps by another local cloud: choose another --network"
+        ))),
+        Err(error) => Err(format!("cannot listen on {listen}: {error}").into()),
+    }
+}
+
 pub(super) struct Directory {
     pub(super) path: PathBuf,
     pub(super) config_file: PathBuf,
@@ -58,6 +71,9 @@ impl Directory {
         let [config_file, pid_file, env_file] =
             ["cloud.toml", "pid", "env"].map(|it| path.join(it));
         let directory = Self { path, config_file, pid_file, env_file };
+        if !directory.exists() {
+            ensure_no_leftovers(&directory.path)?;
+        }
         let mut entries = fs::read_dir(&directory.path).into_iter().flatten().flatten();
         if !directory.exists() && entries.any(|entry| entry.file_name() != "lost+found") {
             let shown = directory.path.display();
@@ -78,6 +94,22 @@ impl Directory {
         fs::remove_dir_all(&self.path).context(self.path.display())
     }
 
+    /// An existing cloud cannot move, because its HSMs have their addresses.
+    pub(super) fn check_network(&self, options: &Options) -> Result<()> {
+        let Some(wanted) = options.network.filter(|_| self.config_file.exists()) else {
+            return Ok(());
+        };
+        let network = Config::load(&self.config_file)?.hsms.network;
+        if network.addr().octets()[..2] == [127, wanted] {
+            return Ok(());
+        }
+        Err(Exit::Configuration.because(format!(
+            "the local cloud in {} uses {network}: start it without --network, delete it and its \
+             keys with `casemate-cloud dev wipe`, or create another with --dir",
+            self.path.display()
+        )))
+    }
+
     /// Creates what is missing. No server may be running.
     pub(super) fn prepare(
         &self,
@@ -86,7 +118,9 @@ impl Directory {
         listen: Option<SocketAddr>,
     ) -> Result<Config> {
         if !self.config_file.exists() {
-            let network = options.network;
+            let network = options.network.map_or_else(default_network, Ok);
+            let network = network.exit(Exit::Configuration)?;
+            ensure_free(listen.unwrap_or_else(|| ([127, network, 1, 1], 8443).into()))?;
             let text = format!(
                 include_str!("cloud.toml.in"),
                 network = network,

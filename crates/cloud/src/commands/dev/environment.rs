@@ -8,13 +8,17 @@ use casemate_iam::Credentials;
 use super::directory::Directory;
 use super::{REGION, trust_store};
 use crate::config::Config;
-use crate::error::Result;
+use crate::error::{Context as _, Result};
 use crate::files;
 use crate::front_end::Transport;
 use crate::server::tls;
 
 const ID: &str = "export AWS_ACCESS_KEY_ID=";
 const SECRET: &str = "export AWS_SECRET_ACCESS_KEY=";
+
+/// The output of `aws --version` from the releases that read `AWS_ENDPOINT_URL`: 1.29, 2.13 and later.
+const CURRENT_CLI: &str = "*aws-cli/1.29.* | *aws-cli/1.[3-9][0-9].* | *aws-cli/2.1[3-9].* | \
+                           *aws-cli/2.[2-9][0-9].* | *aws-cli/[12].[1-9][0-9][0-9].* | *aws-cli/[3-9].*";
 
 /// The root user's access key.
 pub(super) struct AccessKey {
@@ -60,6 +64,17 @@ pub(super) fn url(config: &Config, transport: Transport) -> String {
     format!("{}://{address}", if transport == Transport::Tls { "https" } else { "http" })
 }
 
+/// Writes `bin/aws`, and returns the lines that use it unless a current AWS CLI is installed already.
+fn provide_cli_wrapper(directory: &Directory) -> Result<String> {
+    let bin = directory.path.join("bin");
+    std::fs::create_dir_all(&bin).context(bin.display())?;
+    files::write(&bin.join("aws"), 0o755, include_str!("aws.sh"))?;
+    let bin = quoted(&bin.to_string_lossy());
+    Ok(format!(
+        "case $(aws --version 2>&1) in\n    {CURRENT_CLI}) ;;\n    *) export PATH={bin}:\"$PATH\" ;;\nesac"
+    ))
+}
+
 pub(super) fn write(
     directory: &Directory,
     config: &Config,
@@ -89,5 +104,6 @@ pub(super) fn write(
             ),
         ]);
     }
+    lines.push(provide_cli_wrapper(directory)?);
     files::write(&directory.env_file, files::PRIVATE, &(lines.join("\n") + "\n"))
 }

@@ -32,6 +32,7 @@ pub(super) struct Run {
 impl Run {
     pub(super) fn run(self, directory: &Directory) -> Result<()> {
         let seed = self.seed.as_deref().map(Seed::read).transpose().exit(Exit::Configuration)?;
+        directory.check_network(&self.options)?;
         directory.mark()?;
         let _pid_file = files::hold_pid_file(&directory.pid_file)?;
         let config = directory.prepare(&self.options, SERVICE_HSMS, self.listen)?;
