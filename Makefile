@@ -1,5 +1,5 @@
 # `make up` starts a local cluster and signs something; `make test` is what CI runs.
-.PHONY: up cloud java windows release dist appliance docs check test test-all test-windows simulate bench faults faults-cluster faults-cloud fuzz fix install
+.PHONY: up cloud java windows release tools dist image appliance draft-release docs check test test-all test-windows simulate bench faults faults-cluster faults-cloud fuzz fix install
 
 up:
 	tests/support/up
@@ -24,13 +24,27 @@ test-windows:
 release:
 	cargo build --release $(addprefix --package casemate-,cli hsmd pkcs11 exporter cloud gateway)
 
+# Installs the Debian packages that `dist`, `image` and `appliance` need.
+tools:
+	tests/support/setup/install packaging/tools.txt
+	tests/support/setup/install packaging/appliance/tools.txt
+
 # Writes Debian packages, RPMs, tarballs, the jars, an OCI image, an SBOM and checksums to target/dist.
 dist:
 	packaging/dist
 
+# Writes only the OCI image to target/dist: for this machine, or for MACHINE=aarch64.
+image:
+	packaging/compile-image $(MACHINE)
+
 # Writes the unified kernel image, a boot disk and the expected measurements to target/dist.
 appliance:
 	PYTHONDONTWRITEBYTECODE=1 packaging/appliance/assemble.py
+
+# Uploads target/dist to a draft release on GitHub, with the GitHub CLI.
+draft-release:
+	grep -qx 'version = "$(TAG:v%=%)"' Cargo.toml || { echo "TAG must be v and the version in Cargo.toml" >&2; exit 2; }
+	gh release create '$(TAG)' --draft --verify-tag --notes-file CHANGELOG.md $$(find target/dist -type f)
 
 # Builds the manual into a searchable site in target/docs.
 docs:

@@ -1,0 +1,39 @@
+# Checked with actionlint; it has not run on GitHub.
+name: Slow stages
+on:
+  schedule:
+    - cron: 17 3 * * 0
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  stages:
+    timeout-minutes: 360
+    strategy:
+      fail-fast: false
+      matrix:
+        # All slow stages of tests/support/stages except `kubernetes`, which needs cgroup v1.
+        parts:
+          - supply-chain semver rustdoc docs workflows sdk-by-git
+          - slow-tests mixed-versions injected-bugs long-simulation
+          - fips
+          - real-faults cloud-faults benchmarks
+          - release jdks java-memory
+          - cloud-slow
+          - gateway-slow
+          - windows
+          - packages
+          - appliance
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95-bookworm
+      # Tests create namespaces and boot systems with systemd.
+      options: --init --privileged
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+          # Earlier releases are built from their commits.
+          fetch-depth: 0
+      - uses: ./.github/actions/setup
+      - run: make test-all PARTS='${{ matrix.parts }}'
