@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Builds the appliance into target/dist, on Debian 12 for x86-64 (docs/cloud/appliance.md).
+"""Builds the appliance into target/dist, on Debian 12 for x86-64 (docs/operate/appliance.md).
 
 CASEMATE_BIN        programs that are already built; then nothing is compiled (default: build them in release mode)
 APPLIANCE_DRIVERS   kernel modules for disks and network cards, separated by spaces (default: drivers.txt)

@@ -1,4 +1,4 @@
-"""docs/cloud/events.md: a change and its event survive together, and nothing else evicts it."""
+"""docs/operate/events.md: a change and its event survive together, and nothing else evicts it."""
 
 import contextlib
 import json

@@ -1,4 +1,4 @@
-//! The provider's configuration of an appliance (docs/cloud/appliance.md).
+//! The provider's configuration of an appliance (docs/operate/appliance.md).
 //!
 //! It is not measured, so it must be unable to weaken the daemon: only an IP address and numbers
 //! reach `hsmd.toml`, and the PEM values become files of their own.

@@ -1,6 +1,6 @@
 //! Obtains a TPM quote for joining a cluster whose join policy is `attested`.
 //!
-//! The attestation key is persistent and certified by the customer's CA (docs/operate/attested.md).
+//! The attestation key is persistent and certified by the customer's CA (docs/security/remote-attestation.md).
 
 use casemate_platform::{PlatformError, SignedQuote};
 use casemate_protocol::messages::{Challenge, Evidence};

@@ -1,4 +1,4 @@
-//! The format of symmetric ciphertexts (`docs/cloud/kms.md`). Customers store them indefinitely.
+//! The format of symmetric ciphertexts (`docs/use/kms/README.md`). Customers store them indefinitely.
 //!
 //! ```text
 //! blob   = header ‖ envelope

@@ -3,7 +3,7 @@
 //! Each page runs in one shell, in a directory that mirrors the checkout, so later blocks see what earlier ones export.
 //! A block is fenced as `sh`, or as `console` with `$ ` before each command and the expected output after it, where `…`
 //! is a wildcard. A guide, `docs/use/<program>.md`, is run by `tests/clients/guides/<program>/run` instead, which
-//! counts the blocks that it ran.
+//! counts the blocks that it ran. A fence with a further word, such as `sh with=cloud`, belongs to another suite.
 #![forbid(unsafe_code)]
 #![expect(clippy::unwrap_used, reason = "a test fails by a panic")]
 
@@ -63,10 +63,6 @@ fn blocks_of(page: &Path) -> Vec<Block> {
 #[test]
 fn every_block_is_run() {
     let mut pages: Vec<_> = pages().into_iter().filter(|page| program_of(page).is_none()).collect();
-    // tests/cloud runs these.
-    pages.retain(|page| !name(page).starts_with("docs/cloud/"));
-    // tests/gateway runs these.
-    pages.retain(|page| !name(page).starts_with("docs/gateway/kmip"));
     // `CASEMATE_PAGE=docs/start` runs only the pages whose paths contain that text.
     let wanted = std::env::var("CASEMATE_PAGE").ok();
     pages.retain(|page| wanted.as_ref().is_none_or(|wanted| name(page).contains(wanted)));

@@ -76,13 +76,13 @@ fn page() -> String {
         table(&format!("crates/{folder}/src/limits.rs"), &mut page);
     }
     page.push_str(
-        "\nThe cloud's rates and quotas are keys of [cloud.toml](../cloud/installation.md#cloudtoml) \
-         and of its [`[kms]` table](../cloud/kms.md#quotas).\n",
+        "\nThe cloud's rates and quotas are keys of [cloud.toml](../operate/production-cloud.md#cloudtoml) \
+         and of its [`[kms]` table](../use/kms/README.md#quotas).\n",
     );
     page.push_str("\n## Gateway\n\n");
     table("crates/gateway/src/limits.rs", &mut page);
     page.push_str(
-        "\nIts connection limits and idle times are keys of [gateway.toml](../gateway/README.md#gatewaytoml).\n\
+        "\nIts connection limits and idle times are keys of [gateway.toml](../operate/gateway.md#gatewaytoml).\n\
          \n## KMIP\n\n",
     );
     table("crates/kmip/src/limits.rs", &mut page);

@@ -19,7 +19,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "CreateGrant",
-        "A service principal is an access key that is [registered](../cloud/kms.md#services) in the key's account. `SourceArn` has no wildcards.",
+        "A service principal is an access key that is [registered](../use/kms/README.md#services) in the key's account. `SourceArn` has no wildcards.",
     ),
     (
         "CreateKey GenerateDataKeyPair GenerateDataKeyPairWithoutPlaintext GetParametersForImport",
@@ -52,9 +52,9 @@ const DIFFERENCES: &[(&str, &str)] = &[
 #[test]
 fn the_page_lists_every_operation() {
     let mut page = String::from(
-        "# KMS operations\n\nEvery operation of the [KMS API](../cloud/kms.md), with its differences from AWS. \
+        "# KMS operations\n\nEvery operation of the [KMS API](../use/kms/README.md), with its differences from AWS. \
          Unsupported features return `UnsupportedOperationException`.\n\
-         An operation that writes commits its [event](../cloud/events.md) in the same transaction.\n\n\
+         An operation that writes commits its [event](../operate/events.md) in the same transaction.\n\n\
          | operation | writes | `readOnly` | cross-account | in a grant | differences |\n\
          | --- | --- | --- | --- | --- | --- |\n",
     );
