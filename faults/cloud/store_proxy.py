@@ -14,7 +14,7 @@ from typing import Any
 from history import Recorder, Removed, Stored
 
 BUCKET = "faults"
-# An object begins with a magic number, a public key and a signature (docs/operate/backup-cloud.md).
+# An object begins with a magic number, a public key and a signature (docs/internals/formats.md).
 HEADER_OFFSET = 8 + 32 + 64
 SLOW_DOWN = b"<Error><Code>SlowDown</Code><Message>Please reduce your request rate.</Message></Error>"
 HANG_SECONDS = 60

@@ -1,4 +1,4 @@
-# Alerts on the front ends of the cloud. A `page` needs action now, a `ticket` within days. See docs/operate/monitoring-cloud.md.
+# Alerts on the front ends of the cloud. A `page` needs action now, a `ticket` within days. See docs/operate/monitoring.md.
 groups:
   - name: casemate-cloud
     rules:

@@ -84,7 +84,8 @@ def main() -> None:
         prefix = subprocess.check_output([ROOT / "tests/support/setup/conda", "mdbook", "mdbook=0.5.2"], text=True)
         mdbook = f"{prefix.strip()}/bin/mdbook"
     with tempfile.TemporaryDirectory() as book:
-        shutil.copy(Path(__file__).with_name("book.toml"), book)
+        for name in ("book.toml", "manual.css"):
+            shutil.copy(Path(__file__).with_name(name), book)
         stage(Path(book) / "src")
         subprocess.run([mdbook, "build", "--dest-dir", SITE.absolute(), book], check=True)
     if broken := list(broken_links()):

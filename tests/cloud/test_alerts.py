@@ -71,7 +71,7 @@ def test_each_alert_fires_on_its_fault_alone(tmp_path):
 
 
 def test_the_manual_names_every_alert():
-    page = (ROOT / "docs/operate/monitoring-cloud.md").read_text()
+    page = (ROOT / "docs/operate/monitoring.md").read_text()
     assert [name for name in CASES if f"`{name}`" not in page] == []
 
 

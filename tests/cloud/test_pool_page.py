@@ -91,7 +91,7 @@ class Machine:
 
 
 def follow_page(machines, database):
-    text = (ROOT / "docs/operate/pool.md").read_text()
+    text = (ROOT / "docs/operate/pool.md").read_text().replace("\\\n", "")
     first, spare = (re.search(f"```sh on={name}\n(.*?)```", text, re.DOTALL)[1] for name in ("pool", "spare"))
     assert len(re.sub(r"\n[^\n]*<<END.*\nEND", "\ncommand", first, flags=re.DOTALL).splitlines()) == 10
     for name in "client", "hsmd", "cloud":

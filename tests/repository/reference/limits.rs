@@ -76,7 +76,7 @@ fn page() -> String {
         table(&format!("crates/{folder}/src/limits.rs"), &mut page);
     }
     page.push_str(
-        "\nThe cloud's rates and quotas are keys of [cloud.toml](../operate/production-cloud.md#cloudtoml) \
+        "\nThe cloud's rates and quotas are keys of [cloud.toml](../operate/configuration.md#cloudtoml) \
          and of its [`[kms]` table](../use/kms/README.md#quotas).\n",
     );
     page.push_str("\n## Gateway\n\n");
