@@ -1,6 +1,7 @@
 """Draws the charts of docs/performance.md from its tables, so that each figure is written once.
 
 A line `<!-- chart: NAME COLUMNS -->` draws the first COLUMNS figures of each row of the next table into docs/charts/NAME.svg.
+Each bar also states its multiple of the first bar in its group, which is the baseline.
 """
 
 import re
@@ -9,8 +10,9 @@ from pathlib import Path
 
 DOCS = Path(__file__).resolve().parents[1] / "docs"
 CHART = re.compile(r"<!-- chart: ([\w-]+) (\d+) -->\n\n((?:\|.*\n)+)")
+UNITS = {"pkcs11": "Operations per second", "hsms": "Signatures per second", "kms": "Requests per second", "fairness": "Milliseconds"}
 LABEL_WIDTH, BAR_WIDTH = 290, 380
-PEERS = ("AWS-LC", "SoftHSM2", "Vault", "PyKMIP", "one HSM", "key file", "alone")
+PEERS = ("AWS-LC", "SoftHSM2", "Vault", "one HSM", "nothing")
 Group = tuple[str, list[tuple[str, str]]]
 
 
@@ -22,8 +24,8 @@ def groups(table: str, columns: int) -> list[Group]:
     return [(row[0], [it for it in zip(header[1:], row[1 : columns + 1], strict=False) if it[1] != "–"]) for row in rows]
 
 
-def draw(chart: list[Group]) -> str:
-    shapes, y = [], 0
+def draw(chart: list[Group], unit: str) -> str:
+    shapes, y = [f"<text x='12' y='22' font-size='15'>{escape(unit)}, and the multiple of each group's first bar</text>"], 24
     for title, bars in chart:
         values = [float(text.replace(",", "")) for _, text in bars]
         y += 30
@@ -32,12 +34,14 @@ def draw(chart: list[Group]) -> str:
             y, width = y + 19, round(BAR_WIDTH * value / max(values))
             color = "#afb8c1" if label.startswith(PEERS) else "#1f6feb"
             bar = f"<rect x='{LABEL_WIDTH}' y='{y - 12}' width='{width}' height='15' fill='{color}'/>"
-            shapes.append(f"<text x='12' y='{y}'>{escape(label)}</text>{bar}<text x='{LABEL_WIDTH + width + 6}' y='{y}'>{text}</text>")
-    size = f"width='{LABEL_WIDTH + BAR_WIDTH + 70}' height='{y + 16}'"
+            ratio = value / values[0]
+            figure = f"{text} ({ratio:.2g}×)" if ratio < 10 else f"{text} ({ratio:,.0f}×)"
+            shapes.append(f"<text x='12' y='{y}'>{escape(label)}</text>{bar}<text x='{LABEL_WIDTH + width + 6}' y='{y}'>{figure}</text>")
+    size = f"width='{LABEL_WIDTH + BAR_WIDTH + 140}' height='{y + 16}'"
     head = f"<svg xmlns='http://www.w3.org/2000/svg' {size} font-family='sans-serif' font-size='13'>"
     return "\n".join([head, "<rect width='100%' height='100%' fill='white'/>", *shapes, "</svg>\n"])
 
 
 if __name__ == "__main__":
     for name, columns, table in CHART.findall((DOCS / "performance.md").read_text()):
-        (DOCS / "charts" / f"{name}.svg").write_text(draw(groups(table, int(columns))))
+        (DOCS / "charts" / f"{name}.svg").write_text(draw(groups(table, int(columns)), UNITS[name]))
