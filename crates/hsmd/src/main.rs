@@ -25,6 +25,7 @@ mod passphrases;
 mod peers;
 mod probe;
 mod provider_port;
+mod reseal;
 mod resolver;
 mod restore;
 mod sandboxing;
@@ -44,7 +45,7 @@ use probe::Probe;
 use start::StartError;
 
 const USAGE: &str = "\
-usage: casemate-hsmd [--config FILE] [--witness] [--probe live|ready]
+usage: casemate-hsmd [--config FILE] [--witness] [--probe live|ready] [--reseal]
 
 Runs one Casemate HSM, or a witness.
 
@@ -52,6 +53,7 @@ Options:
       --config FILE  Configuration file [default: /etc/casemate/hsmd.toml]
       --witness      Run as a witness, which votes but holds no keys
       --probe KIND   Ask the running daemon at `probe_socket`; exit with 0 if it is live or ready
+      --reseal       Move the secrets from `previous_sealing` to `sealing`, check them, and exit
   -h, --help         Print help
       --version      Print version
 
@@ -63,6 +65,7 @@ enum Command {
     /// The configuration file, and whether `--witness` was given.
     Serve(PathBuf, bool),
     Probe(PathBuf, bool, Probe),
+    Reseal(PathBuf, bool),
     /// The daemon's own child process, with the user to switch to.
     Resolver(Option<String>),
     Version,
@@ -78,6 +81,9 @@ fn parse_arguments() -> Command {
     let all = arguments.len();
     arguments.retain(|argument| argument != "--witness");
     let witness = arguments.len() != all;
+    let others = arguments.len();
+    arguments.retain(|argument| argument != "--reseal");
+    let reseal = arguments.len() != others;
     let (mut path, mut probe) = (None, None);
     for option in arguments.chunks(2) {
         match (option[0].to_str(), option.get(1)) {
@@ -93,6 +99,8 @@ fn parse_arguments() -> Command {
     }
     let path = path.unwrap_or_else(|| PathBuf::from("/etc/casemate/hsmd.toml"));
     match probe {
+        Some(_) if reseal => Command::Invalid,
+        None if reseal => Command::Reseal(path, witness),
         Some(probe) => Command::Probe(path, witness, probe),
         None => Command::Serve(path, witness),
     }
@@ -111,8 +119,10 @@ fn version() -> String {
     reason = "before the log is set up there is no other output"
 )]
 fn main() -> ExitCode {
-    let (path, witness, probe) = match parse_arguments() {
-        Command::Serve(path, witness) => (path, witness, None),
+    let command = parse_arguments();
+    let reseal = matches!(command, Command::Reseal(..));
+    let (path, witness, probe) = match command {
+        Command::Serve(path, witness) | Command::Reseal(path, witness) => (path, witness, None),
         Command::Probe(path, witness, probe) => (path, witness, Some(probe)),
         Command::Resolver(user) => {
             return ExitCode::from(u8::from(resolver::child::run(user.as_deref()).is_err()));
@@ -148,6 +158,7 @@ fn main() -> ExitCode {
     }
     log::start(&configuration);
     let outcome = match (&configuration.standby, configuration.witness) {
+        _ if reseal => reseal::run(&configuration),
         (Some(_), _) => standby::run(configuration),
         (None, true) => witness::run(&configuration),
         (None, false) => start::run(&configuration),
@@ -156,7 +167,9 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let chain = log::chain(&error);
-            tracing::error!("{chain}");
+            if !reseal {
+                tracing::error!("{chain}");
+            }
             eprintln!("casemate-hsmd: {chain}");
             ExitCode::from(StartError::exit_code(&error))
         }

@@ -6,6 +6,7 @@ use nix::unistd::User;
 
 use crate::configuration::Configuration;
 use crate::resolver::Resolver;
+use crate::sealing_provider::{LockedProvider, SealingProvider};
 use crate::start::StartError;
 use crate::{hardening, probe};
 
@@ -26,6 +27,16 @@ impl<'a> Unconfined<'a> {
         let user = hardening::find_user(configuration.user.as_deref())?;
         let resolver = configuration.peer_listen.and_then(|_| Resolver::spawn(user.as_ref()));
         Ok(Self { configuration, user, resolver })
+    }
+
+    /// Obtains the sealing key. The data directory must be locked.
+    pub(crate) fn unlock(&self, provider: LockedProvider) -> Result<SealingProvider, StartError> {
+        let previous = self.configuration.previous_sealing.as_ref();
+        let provider = provider.unlock(previous, self.user.as_ref())?;
+        if previous.is_some() {
+            tracing::warn!("`previous_sealing` is no longer needed: remove it");
+        }
+        Ok(provider)
     }
 
     /// Drops privileges and enters the sandbox. Must run before any other thread starts.

@@ -25,7 +25,7 @@ use crate::peers::{
 };
 use crate::provider_port::{Phase, Progress, ProviderPort, ProviderPortError};
 use crate::sandboxing::Unconfined;
-use crate::sealing_provider::{SealingError, SealingProvider};
+use crate::sealing_provider::{LockedProvider, SealingError, SealingProvider};
 use crate::server::{Running, Server, ServerError};
 use crate::tls::{Tls, TlsError, client_verifier};
 use crate::tpm::{Tpm, TpmError};
@@ -129,8 +129,9 @@ impl StopReason {
 
 impl StartError {
     /// Returns the exit code that scripts rely on.
-    pub(crate) const fn exit_code(error: &Self) -> u8 {
+    pub(crate) fn exit_code(error: &Self) -> u8 {
         match error {
+            Self::Sealing(error) => error.exit_code(),
             Self::InUse { .. } | Self::Store(StoreError::InUse) => 4,
             Self::Store(StoreError::NewerVersion { .. } | StoreError::NewerEntry { .. }) => 5,
             Self::Store(
@@ -140,8 +141,7 @@ impl StartError {
             )
             | Self::SecretsMissing
             | Self::LogMissing
-            | Self::Fenced(_)
-            | Self::Sealing(SealingError::Damaged) => 3,
+            | Self::Fenced(_) => 3,
             Self::Empty { .. }
             | Self::HoldsAnHsm { .. }
             | Self::HoldsAWitness { .. }
@@ -152,19 +152,9 @@ impl StartError {
             | Self::ProbeSocket { .. }
             | Self::DevNotOnLoopback(_)
             | Self::Tls(TlsError::ClientCa { .. })
-            | Self::Hardening(HardeningError::UnknownUser(_))
-            | Self::Sealing(
-                SealingError::OtherProvider
-                | SealingError::NoPassphrase { .. }
-                | SealingError::NoCredential
-                | SealingError::OtherMeasurement
-                | SealingError::OtherCluster(_)
-                | SealingError::WrongPassphrase
-                | SealingError::Platform(_),
-            ) => 2,
+            | Self::Hardening(HardeningError::UnknownUser(_)) => 2,
             Self::Directory { .. }
             | Self::Store(_)
-            | Self::Sealing(SealingError::Io(_))
             | Self::Module(_)
             | Self::Create(_)
             | Self::Hardening(_)
@@ -217,12 +207,13 @@ pub(crate) fn run(configuration: &Configuration) -> Result<(), StartError> {
     let signals = block_signals()?;
     let process = Unconfined::begin(configuration, configuration.limits.connections)?;
     // Settings are checked before anything is written.
-    let provider = SealingProvider::new(&configuration.data_directory, &configuration.sealing)?;
+    let provider = LockedProvider::new(&configuration.data_directory, &configuration.sealing)?;
     let clients = configuration.client_certificates.as_ref();
     let clients = clients.map(|clients| client_verifier(&clients.ca)).transpose()?;
     expect_loopback(configuration, configuration.create.as_ref().is_some_and(|create| create.dev))?;
     check_files_of_new_member(configuration)?;
     let disk = open_disk(configuration)?;
+    let provider = process.unlock(provider)?;
     if provider.read_witness()?.is_some() {
         let path = configuration.data_directory.display().to_string();
         return Err(StartError::HoldsAWitness { path });

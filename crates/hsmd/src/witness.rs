@@ -22,7 +22,7 @@ use crate::peers::{
 };
 use crate::provider_port::{Phase, Progress, ProviderPort};
 use crate::sandboxing::Unconfined;
-use crate::sealing_provider::{SealingError, SealingProvider};
+use crate::sealing_provider::{LockedProvider, SealingError, SealingProvider};
 use crate::start::{
     StartError, bind, block_signals, check_files_of_new_member, open_disk, wait_for_signals,
 };
@@ -39,9 +39,10 @@ pub(crate) fn run(configuration: &Configuration) -> Result<(), StartError> {
     let signals = block_signals()?;
     let process = Unconfined::begin(configuration, CONNECTIONS)?;
     let directory = &configuration.data_directory;
-    let provider = SealingProvider::new(directory, &configuration.sealing)?;
+    let provider = LockedProvider::new(directory, &configuration.sealing)?;
     check_files_of_new_member(configuration)?;
     let disk: Arc<dyn Disk> = Arc::new(open_disk(configuration)?);
+    let provider = process.unlock(provider)?;
     let listener = bind(configuration.peer_socket())?;
     let provider_port = configuration.provider.as_ref().map(ProviderPort::bind).transpose()?;
     process.confine()?;

@@ -17,6 +17,7 @@ mod aws;
 mod backup;
 mod client;
 mod custody_report;
+mod device_key;
 mod evidence;
 mod fixture;
 mod import;
@@ -36,6 +37,7 @@ pub use backup::backup;
 pub use casemate_fuzz_calls::abi_calls;
 pub use client::{chain, configuration, reply};
 pub use custody_report::custody_report;
+pub use device_key::device_key;
 pub use evidence::{accept_list, boot_log, evidence};
 pub use import::{certificate, import};
 pub use kmip::ttlv;
@@ -49,7 +51,7 @@ pub use xks::{xks_reply, xks_request};
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
-pub const TARGETS: [Target; 28] = [
+pub const TARGETS: [Target; 29] = [
     ("abi_calls", abi_calls),
     ("accept_list", accept_list),
     ("appliance", appliance),
@@ -60,6 +62,7 @@ pub const TARGETS: [Target; 28] = [
     ("chain", chain),
     ("configuration", configuration),
     ("custody_report", custody_report),
+    ("device_key", device_key),
     ("evidence", evidence),
     ("frame", frame),
     ("import", import),

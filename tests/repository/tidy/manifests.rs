@@ -11,7 +11,11 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("crates/platform", &["evidence", "crypto", "protocol"]),
     ("crates/hsm", &["evidence", "x509", "crypto", "protocol"]),
     ("crates/cluster", &["hsm", "crypto", "protocol"]),
-    ("crates/hsmd", &["cluster", "hsm", "platform", "evidence", "keyfile", "crypto", "protocol"]),
+    ("crates/device-key", &["crypto", "protocol"]),
+    (
+        "crates/hsmd",
+        &["device-key", "cluster", "hsm", "platform", "evidence", "keyfile", "crypto", "protocol"],
+    ),
     ("crates/appliance", &["platform", "keyfile", "crypto"]),
     ("crates/keyfile", &["crypto"]),
     ("crates/client", &["x509", "keyfile", "crypto", "protocol"]),
@@ -21,7 +25,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("crates/pkcs11", &["sdk"]),
     ("crates/jni", &["sdk", "crypto"]),
     ("crates/ksp", &["sdk", "crypto"]),
-    ("crates/cli", &["local", "ksp", "sdk", "client", "keyfile", "crypto", "protocol"]),
+    (
+        "crates/cli",
+        &["device-key", "local", "ksp", "sdk", "client", "keyfile", "crypto", "protocol"],
+    ),
     ("crates/exporter", &["sdk", "client", "protocol"]),
     ("crates/aws-wire", &["crypto"]),
     ("crates/service", &["aws-wire", "local", "keyfile"]),
@@ -66,6 +73,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "fuzz/properties",
         &[
             "appliance",
+            "device-key",
             "trail",
             "iam",
             "events",

@@ -2,6 +2,7 @@
 
 mod address;
 mod custody;
+mod sealing;
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::{Path, PathBuf};
@@ -12,6 +13,7 @@ use serde::Deserialize;
 
 pub(crate) use self::address::Address;
 pub(crate) use self::custody::CustodyTerms;
+pub(crate) use self::sealing::{Device, Sealing};
 use crate::provider_port::ProviderConfig;
 
 /// Why the configuration cannot be used.
@@ -85,6 +87,9 @@ pub(crate) struct Configuration {
     /// How the HSM's secrets are protected on disk.
     #[serde(default)]
     pub(crate) sealing: Sealing,
+    /// What may have sealed them instead. They are then sealed again under `sealing`.
+    #[serde(default)]
+    pub(crate) previous_sealing: Option<Sealing>,
     /// The CA for client certificates, and whether one is required.
     #[serde(default)]
     pub(crate) client_certificates: Option<ClientCertificates>,
@@ -99,26 +104,6 @@ pub(crate) struct Configuration {
     pub(crate) log: Log,
     #[serde(default)]
     pub(crate) sandbox: Sandbox,
-}
-
-/// How the HSM's secrets are protected on disk. The empty braces make serde reject extra keys.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case", tag = "provider")]
-pub(crate) enum Sealing {
-    /// File permissions only: a stolen disk reveals them.
-    File {},
-    /// Encrypted under a passphrase from a file, such as a systemd credential or a pipe.
-    Passphrase { file: PathBuf },
-    /// Encrypted under a passphrase that systemd unseals with the TPM, if the PCR values match.
-    Tpm {},
-    /// Encrypted under a key that the TPM or the SEV-SNP processor derives from the measured boot.
-    Measured { device: Option<PathBuf> },
-}
-
-impl Default for Sealing {
-    fn default() -> Self {
-        Self::File {}
-    }
 }
 
 /// Settings of a pool host.
@@ -379,6 +364,7 @@ impl Configuration {
         ];
         match [self.standby_rule(), custody::rule(self)]
             .into_iter()
+            .chain(sealing::rules(self))
             .chain(checks)
             .chain(self.ranges())
             .find(|(_, valid, _)| !valid)

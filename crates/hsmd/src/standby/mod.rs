@@ -28,7 +28,7 @@ use crate::configuration::{Address, Configuration, Create, CustodyTerms, Join, S
 use crate::notify::notify;
 use crate::provider_port::{Gate, ProviderPort};
 use crate::sandboxing::Unconfined;
-use crate::sealing_provider::SealingProvider;
+use crate::sealing_provider::LockedProvider;
 use crate::start::{self, Confined, Ports, StartError};
 use crate::tls::client_verifier;
 use crate::tpm::Tpm;
@@ -39,11 +39,12 @@ pub(crate) fn run(configuration: Configuration) -> Result<(), StartError> {
     let signals = start::block_signals()?;
     let process = Unconfined::begin(&configuration, configuration.limits.connections)?;
     let directory = &configuration.data_directory;
-    let provider = SealingProvider::new(directory, &configuration.sealing)?;
+    let provider = LockedProvider::new(directory, &configuration.sealing)?;
     let clients = configuration.client_certificates.as_ref();
     let clients = clients.map(|clients| client_verifier(&clients.ca)).transpose()?;
     start::check_files_of_new_member(&configuration)?;
     let disk: Arc<dyn Disk> = Arc::new(open_disk(&configuration)?);
+    let provider = process.unlock(provider)?;
     let port = configuration.provider.as_ref().map(ProviderPort::bind).transpose()?;
     let tpm = configuration.attestation.as_ref().map(Tpm::open).transpose()?;
     process.confine()?;

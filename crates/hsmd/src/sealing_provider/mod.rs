@@ -5,31 +5,41 @@
 //! | `file` | reveals them | can read them | only as the daemon's user or root |
 //! | `passphrase` | does not | if the passphrase is stored there too | likewise |
 //! | `tpm` | does not | only by booting it with the same PCR values | likewise |
+//! | `pkcs11` | does not | with the PIN and access to the device | likewise |
 //! | `measured` | does not | only by booting the same image | if it may open the TPM or the SEV guest device |
 //!
 //! `tpm` uses a passphrase too, which systemd unseals and passes as a credential (docs/operate/tpm.md). The daemon
 //! therefore needs no access to the TPM, and the file format is the same. `measured` uses a key that no one else
 //! knows, so a file that opens was also written by this image on this host (docs/internals/evidence.md). Under attested
 //! custody that key is *bound*: the TPM derives it from the cluster's id, so nobody can have obtained it earlier.
+//! `pkcs11` uses a random key, which each file carries encrypted under the device's key.
 //!
 //! **Invariant:** a directory with only one of `module.sealed` and a log has lost the other; it is never a cluster in
 //! the making. A new cluster's secrets stay in `module.creating` until its first log entry is durable. Each file is
 //! replaced atomically and ends with a SHA-256 of its contents, so corruption is not mistaken for a wrong passphrase or
 //! for other keys.
 
+mod device;
+mod error;
+mod pin;
+mod unlocking;
+
+use std::fs::{File, Metadata};
 use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use casemate_cluster::testing;
 use casemate_crypto::{Hash, Secret, aes, digest, kdf, random};
-use casemate_evidence::Kind;
+use casemate_device_key::Wrapped;
 use casemate_keyfile::PendingFile;
-use casemate_platform::{Platform, PlatformError};
-use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
+use casemate_platform::Platform;
+use casemate_protocol::canonical::{Reader, Writer};
 use casemate_protocol::identity::ClusterId;
 
-use crate::configuration::Sealing;
+pub(crate) use self::error::SealingError;
+pub(crate) use self::unlocking::LockedProvider;
 use crate::passphrases::Passphrases;
 
 const FILE: &str = "module.sealed";
@@ -41,8 +51,6 @@ const UNFINISHED: &str = "module.unfinished";
 const JOINING: &str = "module.joining";
 /// A witness's identity and membership.
 const WITNESS: &str = "witness.sealed";
-/// The name of the systemd credential.
-const CREDENTIAL: &str = "casemate-passphrase";
 const DIGEST: usize = 32;
 const DOMAIN: &str = "casemate/module-secrets/v1";
 const ROUNDS: u32 = 600_000;
@@ -50,49 +58,14 @@ const PLAIN: u8 = 0;
 const PASSPHRASE: u8 = 1;
 const MEASURED: u8 = 2;
 const BOUND: u8 = 3;
-
-/// Why the secrets cannot be read or written.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum SealingError {
-    #[error("cannot read or write the HSM's secrets")]
-    Io(#[from] io::Error),
-    #[error(
-        "module.sealed is corrupt: restore it, or the whole HSM, from a copy; nothing was changed"
-    )]
-    Damaged,
-    #[error("`sealing.provider` differs from the provider that sealed the HSM's secrets")]
-    OtherProvider,
-    #[error("the passphrase is wrong")]
-    WrongPassphrase,
-    #[error("`sealing.file`: the passphrase file {path} cannot be read or is empty")]
-    NoPassphrase { path: PathBuf },
-    #[error(
-        "systemd provided no credential `casemate-passphrase`: seal one to the TPM and load it in the unit"
-    )]
-    NoCredential,
-    #[error("`sealing.device`: {0}")]
-    Platform(PlatformError),
-    #[error(
-        "the HSM's secrets were not sealed by this image on this host: boot the earlier image and firmware, or replace the HSM; nothing was changed"
-    )]
-    OtherMeasurement,
-    #[error(
-        "the HSM's secrets are sealed for {0} but belong to another cluster, so this image did not write them: replace the HSM; nothing was changed"
-    )]
-    OtherCluster(ClusterId),
-}
-
-impl From<CanonicalError> for SealingError {
-    fn from(_: CanonicalError) -> Self {
-        Self::Damaged
-    }
-}
+const DEVICE: u8 = 4;
 
 /// Where the key of the files comes from.
 enum Protection {
     Plain,
     Passphrase(Passphrases),
     Measured(Arc<Platform>),
+    Device { key: Secret, wrapped: Wrapped },
 }
 
 /// The contents of a file.
@@ -120,30 +93,9 @@ pub(crate) struct SealingProvider {
 }
 
 impl SealingProvider {
-    /// Reads the passphrase or opens the device now, because the sandbox later blocks both.
-    pub(crate) fn new(directory: &Path, sealing: &Sealing) -> Result<Self, SealingError> {
-        let (name, protection) = match sealing {
-            Sealing::File {} => ("file", Protection::Plain),
-            Sealing::Passphrase { file } => {
-                ("passphrase", Protection::Passphrase(read_passphrase(file)?))
-            }
-            Sealing::Tpm {} => {
-                let credentials = std::env::var_os("CREDENTIALS_DIRECTORY");
-                let file = credentials.map(|directory| Path::new(&directory).join(CREDENTIAL));
-                let file = file.filter(|file| file.exists()).ok_or(SealingError::NoCredential)?;
-                ("tpm", Protection::Passphrase(read_passphrase(&file)?))
-            }
-            Sealing::Measured { device } => {
-                let platform = Platform::open(device.as_deref()).map_err(SealingError::Platform)?;
-                let name = match platform.kind() {
-                    Kind::Tpm => "measured-tpm",
-                    Kind::Snp => "measured-sev-snp",
-                };
-                (name, Protection::Measured(Arc::new(platform)))
-            }
-        };
+    fn new(directory: &Path, name: &'static str, protection: Protection) -> Self {
         let (bound, writing) = Default::default();
-        Ok(Self { directory: directory.to_owned(), name, protection, bound, writing })
+        Self { directory: directory.to_owned(), name, protection, bound, writing }
     }
 
     /// Seals under a passphrase that arrived after the start. It never replaces the measured key.
@@ -159,7 +111,7 @@ impl SealingProvider {
     pub(crate) const fn platform(&self) -> Option<&Arc<Platform>> {
         match &self.protection {
             Protection::Measured(platform) => Some(platform),
-            Protection::Plain | Protection::Passphrase(_) => None,
+            Protection::Plain | Protection::Passphrase(_) | Protection::Device { .. } => None,
         }
     }
 
@@ -227,21 +179,12 @@ impl SealingProvider {
     /// Marks the join as complete, once the cluster's state has arrived.
     pub(crate) fn joined(&self) -> Result<(), SealingError> {
         std::fs::remove_file(self.directory.join(JOINING))?;
-        Ok(std::fs::File::open(&self.directory)?.sync_all()?)
+        Ok(File::open(&self.directory)?.sync_all()?)
     }
 
     fn load(&self, name: &str) -> Result<Option<Unsealed>, SealingError> {
-        let bytes = match std::fs::read(self.directory.join(name)) {
-            Ok(bytes) => Secret::from_vec(bytes),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error.into()),
-        };
-        let (content, found) =
-            bytes.expose().split_last_chunk::<DIGEST>().ok_or(SealingError::Damaged)?;
-        if digest::sha256(&[content]) != *found {
-            return Err(SealingError::Damaged);
-        }
-        let mut reader = Reader::new(content, DOMAIN)?;
+        let Some(content) = read_intact(&self.directory.join(name))? else { return Ok(None) };
+        let mut reader = Reader::new(content.expose(), DOMAIN)?;
         let form = reader.u8()?;
         let cluster =
             (form == BOUND).then(|| reader.fixed().map(ClusterId::from_bytes)).transpose()?;
@@ -258,7 +201,10 @@ impl SealingProvider {
                     Some(contents) => contents,
                     None => {
                         let contents = earlier.iter().find_map(open);
-                        self.reseal(contents.ok_or(SealingError::WrongPassphrase)?, name)?
+                        let contents = contents.ok_or(SealingError::WrongPassphrase)?;
+                        self.reseal(&contents, name, None)?;
+                        tracing::info!(file = name, "sealed the secrets under the new passphrase");
+                        contents
                     }
                 }
             }
@@ -272,22 +218,31 @@ impl SealingProvider {
                 let opened = aes::open_gcm_once(key.expose(), DOMAIN.as_bytes(), reader.bytes()?);
                 opened.map_err(|_error: casemate_crypto::Error| SealingError::OtherMeasurement)?
             }
-            (PLAIN | PASSPHRASE | MEASURED | BOUND, _) => return Err(SealingError::OtherProvider),
+            (DEVICE, Protection::Device { key, .. }) => {
+                Wrapped::decode(&mut reader)?;
+                decrypt_under_device(key, reader.bytes()?)?
+            }
+            (PLAIN | PASSPHRASE | MEASURED | BOUND | DEVICE, _) => {
+                return Err(SealingError::OtherProvider);
+            }
             _ => return Err(SealingError::Damaged),
         };
         reader.finish()?;
         Ok(Some(Unsealed { contents, cluster }))
     }
 
-    /// Replaces a file that an earlier passphrase opened, and overwrites the blocks that it leaves.
-    fn reseal(&self, contents: Secret, name: &str) -> Result<Secret, SealingError> {
-        let mut replaced = std::fs::File::options().write(true).open(self.directory.join(name))?;
-        self.store(&contents, name)?;
+    /// Replaces a file that another key opened, and overwrites the blocks that it leaves.
+    fn reseal(
+        &self,
+        contents: &Secret,
+        name: &str,
+        owner: Option<&Metadata>,
+    ) -> Result<(), SealingError> {
+        let mut replaced = File::options().write(true).open(self.directory.join(name))?;
+        self.store_for(contents, name, owner)?;
         let length = replaced.metadata()?.len();
         io::copy(&mut io::repeat(0).take(length), &mut replaced)?;
-        replaced.sync_all()?;
-        tracing::info!(file = name, "sealed the secrets under the new passphrase");
-        Ok(contents)
+        Ok(replaced.sync_all()?)
     }
 
     /// Whether a cluster's creation was interrupted.
@@ -304,7 +259,7 @@ impl SealingProvider {
     pub(crate) fn created(&self) -> Result<(), SealingError> {
         testing::pass("cluster-written");
         std::fs::rename(self.directory.join(CREATING), self.directory.join(FILE))?;
-        std::fs::File::open(&self.directory)?.sync_all()?;
+        File::open(&self.directory)?.sync_all()?;
         testing::pass("cluster-created");
         Ok(())
     }
@@ -315,10 +270,23 @@ impl SealingProvider {
     }
 
     fn store(&self, secrets: &Secret, name: &str) -> Result<(), SealingError> {
+        self.store_for(secrets, name, None)
+    }
+
+    /// The sandbox forbids setting an `owner`.
+    fn store_for(
+        &self,
+        secrets: &Secret,
+        name: &str,
+        owner: Option<&Metadata>,
+    ) -> Result<(), SealingError> {
         let bytes = self.seal(secrets)?;
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let unfinished = self.directory.join(UNFINISHED);
         let mut file = PendingFile::create_as(unfinished, &self.directory.join(name), 0o600)?;
+        if let Some(owner) = owner {
+            fchown(file.file(), Some(owner.uid()), Some(owner.gid()))?;
+        }
         file.write_all(bytes.expose())?;
         testing::pass("secrets-written");
         file.commit(&[])?;
@@ -351,6 +319,10 @@ impl SealingProvider {
                 };
                 writer.bytes(&sealed);
             }
+            Protection::Device { key, wrapped } => {
+                wrapped.encode(writer.u8(DEVICE));
+                writer.bytes(&encrypt(key, secrets)?);
+            }
         }
         let content = Secret::from_vec(writer.finish());
         let digest = digest::sha256(&[content.expose()]);
@@ -362,19 +334,28 @@ impl SealingProvider {
     }
 }
 
+/// Reads a file, if it exists, and removes its checksum.
+fn read_intact(path: &Path) -> Result<Option<Secret>, SealingError> {
+    let bytes = match std::fs::read(path) {
+        Ok(bytes) => Secret::from_vec(bytes),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(error.into()),
+    };
+    let intact = bytes.expose().split_last_chunk::<DIGEST>();
+    let intact = intact.filter(|(content, found)| digest::sha256(&[content]) == **found);
+    intact.map(|(content, _)| Some(Secret::from_slice(content))).ok_or(SealingError::Damaged)
+}
+
+fn decrypt_under_device(key: &Secret, sealed: &[u8]) -> Result<Secret, SealingError> {
+    aes::open_gcm_once(key.expose(), DOMAIN.as_bytes(), sealed)
+        .map_err(|_error| SealingError::OtherDeviceKey("it yields another secret".to_owned()))
+}
+
 fn encrypt(key: &Secret, secrets: &Secret) -> Result<Vec<u8>, SealingError> {
     let mut sealed = Vec::new();
     aes::seal_gcm_once(key.expose(), DOMAIN.as_bytes(), secrets.expose(), &mut sealed)
         .map_err(|_error: casemate_crypto::Error| SealingError::Damaged)?;
     Ok(sealed)
-}
-
-fn read_passphrase(file: &Path) -> Result<Passphrases, SealingError> {
-    let missing = || SealingError::NoPassphrase { path: file.to_owned() };
-    let text = std::fs::read(file).map_err(|_error: io::Error| missing())?;
-    let text = Secret::from_vec(text);
-    let trimmed = text.expose().trim_ascii_end();
-    if trimmed.is_empty() { Err(missing()) } else { Ok(Passphrases::parse(trimmed)) }
 }
 
 fn derive(passphrase: &Secret, salt: &[u8; 32], rounds: u32) -> Result<Secret, SealingError> {
@@ -387,6 +368,11 @@ fn derive(passphrase: &Secret, salt: &[u8; 32], rounds: u32) -> Result<Secret, S
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::configuration::Sealing;
+
+    fn open(directory: &Path, sealing: &Sealing) -> Result<SealingProvider, SealingError> {
+        LockedProvider::new(directory, sealing)?.unlock(None, None)
+    }
 
     #[test]
     fn secrets_read_back_under_the_same_provider_only() {
@@ -394,9 +380,9 @@ mod tests {
         let phrase = |name: &str, text: &str| {
             let file = directory.path().join(name);
             std::fs::write(&file, text).unwrap();
-            SealingProvider::new(directory.path(), &Sealing::Passphrase { file })
+            open(directory.path(), &Sealing::Passphrase { file })
         };
-        let file = SealingProvider::new(directory.path(), &Sealing::File {}).unwrap();
+        let file = open(directory.path(), &Sealing::File {}).unwrap();
         let right = phrase("right", "open sesame\n").unwrap();
         let wrong = phrase("wrong", "open barley").unwrap();
         assert!(file.read().unwrap().is_none());
@@ -418,7 +404,7 @@ mod tests {
         let [right, wrong] = [0xe0_u8, 0xe1].map(|letter| {
             let file = directory.path().join("passphrase");
             std::fs::write(&file, [letter; 14]).unwrap();
-            SealingProvider::new(directory.path(), &Sealing::Passphrase { file }).unwrap()
+            open(directory.path(), &Sealing::Passphrase { file }).unwrap()
         });
         right.write(&Secret::from_slice(b"pebble")).unwrap();
         assert!(matches!(wrong.read(), Err(SealingError::WrongPassphrase)));
@@ -428,7 +414,7 @@ mod tests {
     #[test]
     fn any_bit_flip_or_truncation_is_reported_as_corruption() {
         let directory = tempfile::tempdir().unwrap();
-        let provider = SealingProvider::new(directory.path(), &Sealing::File {}).unwrap();
+        let provider = open(directory.path(), &Sealing::File {}).unwrap();
         provider.write(&Secret::from_slice(b"pebble")).unwrap();
         let path = directory.path().join(FILE);
         let right = std::fs::read(&path).unwrap();
