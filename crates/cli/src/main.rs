@@ -16,6 +16,8 @@ use crate::output::Output;
 mod clusters;
 mod commands;
 mod context;
+#[cfg(target_os = "linux")]
+mod device_key;
 mod error;
 mod input;
 mod interactive;
@@ -23,10 +25,16 @@ mod invocation;
 mod keys;
 mod output;
 mod pin;
+mod return_code;
 mod revocation;
 mod session;
 
 fn main() -> ExitCode {
+    #[cfg(target_os = "linux")]
+    if std::env::args_os().skip(1).eq([casemate_device_key::HELPER_FLAG]) {
+        return device_key::serve()
+            .map_or_else(|error| Output::new(false).error(&error.into()), |()| ExitCode::SUCCESS);
+    }
     let (output, result) = if invocation::is_configure_tool() {
         let output = Output::new(false);
         (output, ConfigureTool::parse().run(output))

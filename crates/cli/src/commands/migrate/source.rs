@@ -13,6 +13,7 @@ use cryptoki::types::RawAuthPin;
 
 use crate::error::{CliError, Result, failed, file_error, usage};
 use crate::input::prompt;
+pub(super) use crate::return_code::describe;
 
 #[derive(Debug, Args)]
 pub(super) struct SourceArgs {
@@ -29,19 +30,6 @@ pub(super) struct SourceArgs {
 
 pub(super) struct Source {
     pub(super) session: Session,
-}
-
-/// Names the function and the return code. The library's own text is a paragraph of the standard.
-pub(super) fn describe(error: &Error) -> String {
-    let Error::Pkcs11(code, function) = error else { return error.to_string() };
-    let mut name = String::from("CKR");
-    for letter in format!("{code:?}").chars() {
-        if letter.is_ascii_uppercase() {
-            name.push('_');
-        }
-        name.push(letter.to_ascii_uppercase());
-    }
-    format!("C_{function:?} returned {name}")
 }
 
 fn source_error(error: Error) -> CliError {

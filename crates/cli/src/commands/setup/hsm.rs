@@ -1,32 +1,27 @@
 //! `casemate setup hsm`.
 
 use std::net::{SocketAddr, TcpListener};
-use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use casemate_sdk::{ClusterId, HsmId};
 use clap::{ArgGroup, Args};
 use serde_json::json;
-use toml::{Table, Value};
+use toml::Table;
 
-use super::files::{self, PUBLIC, SECRET};
-use super::systemd::{self, Service, systemctl};
-use super::{CLIENT_PORT, PEER_PORT, address};
+use super::files::{self, PUBLIC};
+use super::sealing::{Generation, Provider, table};
+use super::systemd::{Service, systemctl};
+use super::{CLIENT_PORT, HSM_CONFIG as CONFIG, HSM_UNIT as UNIT, PEER_PORT, address};
 use crate::error::{Result, failed, file_error, usage};
 use crate::output::Output;
 
-const UNIT: &str = "casemate-hsmd.service";
-const CONFIG: &str = "/etc/casemate/hsmd.toml";
 const DATA: &str = "/var/lib/casemate";
-const DROP_IN: &str = "/etc/systemd/system/casemate-hsmd.service.d/sealing.conf";
-const CREDENTIAL: &str = "casemate-passphrase";
-const TPM_CREDENTIAL: &str = "/etc/credstore.encrypted/casemate-passphrase";
 const ID_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("membership").required(true).args(["create", "join"])))]
-#[command(group(ArgGroup::new("sealing").required(true).args(["tpm", "passphrase_file"])))]
+#[command(group(ArgGroup::new("sealing").required(true).args(["tpm", "passphrase_file", "pkcs11_key"])))]
 pub(crate) struct Hsm {
     /// This host's address for clients; other HSMs connect to the next port [default port: 2223]
     #[arg(long, value_name = "IP[:PORT]", value_parser = address::<CLIENT_PORT>)]
@@ -43,19 +38,8 @@ pub(crate) struct Hsm {
     /// Create the cluster in FIPS mode, which cannot be changed later
     #[arg(long, conflicts_with = "join")]
     fips: bool,
-    /// Seal the HSM's secrets to this host's TPM
-    #[arg(long)]
-    tpm: bool,
-    /// The PCRs that the TPM checks before unsealing
-    #[arg(long, default_value = "0+2+4+7+8+9", conflicts_with = "passphrase_file")]
-    pcrs: String,
-    /// Seal the HSM's secrets with the passphrase in this file, which is generated if missing
-    #[arg(long, value_name = "FILE")]
-    passphrase_file: Option<PathBuf>,
-}
-
-fn table<const N: usize>(entries: [(&str, Value); N]) -> Table {
-    entries.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+    #[command(flatten)]
+    provider: Provider,
 }
 
 impl Hsm {
@@ -71,7 +55,8 @@ impl Hsm {
             }
         }
         if !configured {
-            self.seal(output)?;
+            self.provider.prepare(Path::new(DATA), output)?;
+            self.provider.install(Generation::FIRST, output)?;
             let mut first = config.clone();
             if self.create {
                 first.insert("create".to_owned(), table([("fips_mode", self.fips.into())]).into());
@@ -79,7 +64,14 @@ impl Hsm {
             files::create_directory(Path::new("/etc/casemate"), 0o755)?;
             files::write(Path::new(CONFIG), first.to_string(), PUBLIC)?;
         }
-        output.waiting("starting the HSM", || service.start(!configured))?;
+        let started = output.waiting("starting the HSM", || service.start(!configured));
+        if started.is_err() && !configured && self.provider.is_device() {
+            // Only the daemon can try the device, and the next run may have corrected options.
+            systemctl(&["stop", UNIT])?;
+            std::fs::remove_file(CONFIG)?;
+            Generation::FIRST.remove()?;
+        }
+        started?;
         systemctl(&["enable", UNIT])?;
         let (hsm, cluster) = wait_for_ids(&service)?;
         if self.create && read_config()?.contains_key("create") {
@@ -119,18 +111,12 @@ impl Hsm {
         if !(1..=64).contains(&self.zone.len()) || self.zone.contains(char::is_control) {
             return Err(usage("--zone must be 1 to 64 bytes without control characters"));
         }
-        let sealing = if self.tpm {
-            table([("provider", "tpm".into())])
-        } else {
-            let file = format!("/run/credentials/{UNIT}/{CREDENTIAL}");
-            table([("provider", "passphrase".into()), ("file", file.into())])
-        };
         let mut config = table([
             ("data_directory", DATA.into()),
             ("listen", self.address.to_string().into()),
             ("peer_listen", peer.to_string().into()),
             ("zone", self.zone.as_str().into()),
-            ("sealing", sealing.into()),
+            ("sealing", self.provider.setting(Some(Generation::FIRST))?.into()),
         ]);
         let join = self.join.map(|first| table([("addresses", vec![first.to_string()].into())]));
         config.extend(join.map(|join| ("join".to_owned(), join.into())));
@@ -144,88 +130,20 @@ impl Hsm {
         }
         let mut existing = read_config()?;
         let fips = existing.remove("create").and_then(|create| create.get("fips_mode")?.as_bool());
-        let same_unit = std::fs::read_to_string(DROP_IN).ok() == Some(self.drop_in()?);
+        let same_unit = std::fs::read_to_string(Generation::FIRST.drop_in()).ok()
+            == Some(self.provider.drop_in(Generation::FIRST)?);
         if existing == *wanted && same_unit && fips.is_none_or(|fips| fips == self.fips) {
             return Ok(true);
         }
         Err(failed(format!(
-            "this host is already set up with other settings: edit {CONFIG} and restart {UNIT}, or delete that file and run this command again"
+            "this host is already set up with other settings: edit {CONFIG} and restart {UNIT}, or delete that file and run this command again. `casemate setup reseal` changes the sealing"
         )))
-    }
-
-    /// The unit settings that hand the passphrase to the daemon.
-    fn drop_in(&self) -> Result<String> {
-        let Some(file) = &self.passphrase_file else {
-            return Ok(format!(
-                "[Service]\nLoadCredentialEncrypted={CREDENTIAL}:{TPM_CREDENTIAL}\n"
-            ));
-        };
-        let file = std::path::absolute(file).map_err(|cause| file_error(file, cause))?;
-        let plain = |text: &&str| text.chars().all(|c| c.is_alphanumeric() || "/._-+@".contains(c));
-        let file = file.to_str().filter(plain).ok_or_else(|| {
-            usage("the path of --passphrase-file may contain only letters, digits and /._-+@")
-        })?;
-        Ok(format!(
-            "[Unit]\nRequiresMountsFor={file}\n\n[Service]\nLoadCredential={CREDENTIAL}:{file}\n"
-        ))
-    }
-
-    fn seal(&self, output: &Output) -> Result {
-        let drop_in = self.drop_in()?;
-        match &self.passphrase_file {
-            Some(file) => prepare_passphrase(file, output)?,
-            None => seal_to_tpm(&self.pcrs, output)?,
-        }
-        files::create_directory(&Path::new(DROP_IN).with_file_name(""), 0o755)?;
-        files::write(Path::new(DROP_IN), drop_in, PUBLIC)?;
-        systemctl(&["daemon-reload"]).map(drop)
     }
 }
 
 fn read_config() -> Result<Table> {
     let path = Path::new(CONFIG);
     casemate_keyfile::read_text(path)?.parse().map_err(|cause| file_error(path, cause))
-}
-
-fn prepare_passphrase(file: &Path, output: &Output) -> Result {
-    if !file.exists() {
-        files::write(file, &*files::random_secret(), SECRET)?;
-        output.warning(&format!(
-            "generated {}: keep an offline copy, because this HSM cannot start without it",
-            file.display()
-        ));
-    }
-    casemate_keyfile::Passphrase::read(file)?;
-    let metadata = file.metadata().map_err(|cause| file_error(file, cause))?;
-    if metadata.mode() & 0o007 != 0 {
-        return Err(file_error(file, "other users can access it: run `chmod 600` on it"));
-    }
-    let data = Path::new(DATA).ancestors().find_map(|path| path.metadata().ok());
-    if data.is_some_and(|data| data.dev() == metadata.dev()) {
-        output.warning(&format!(
-            "{} is on the same file system as {DATA}, so it does not protect a stolen disk",
-            file.display()
-        ));
-    }
-    Ok(())
-}
-
-fn seal_to_tpm(pcrs: &str, output: &Output) -> Result {
-    let credential = Path::new(TPM_CREDENTIAL);
-    if credential.exists() {
-        return Ok(());
-    }
-    files::create_directory(&credential.with_file_name(""), 0o700)?;
-    let pcrs = format!("--tpm2-pcrs={pcrs}");
-    let arguments = ["encrypt", "--with-key=tpm2", &pcrs, "-", TPM_CREDENTIAL];
-    let (_, notes) =
-        systemd::run("systemd-creds", &arguments, files::random_secret().as_bytes())
-            .map_err(|error| failed(format!("{error}\nWithout a TPM, use --passphrase-file.")))?;
-    notes.lines().for_each(|note| output.warning(note));
-    output.warning(&format!(
-        "keep an offline copy of the passphrase, which `systemd-creds decrypt {TPM_CREDENTIAL} -` prints: resealing after a kernel or firmware update needs it"
-    ));
-    Ok(())
 }
 
 /// Reads the ids from the daemon's own log, which nobody on the network can influence.

@@ -7,6 +7,9 @@ mod backups;
 mod cluster;
 mod files;
 mod hsm;
+mod reseal;
+mod sealing;
+mod sealing_edit;
 mod systemd;
 
 use std::net::{IpAddr, SocketAddr};
@@ -20,6 +23,8 @@ const CLIENT_PORT: u16 = 2223;
 const PEER_PORT: u16 = 2224;
 const CLIENT_CONFIG: &str = "casemate.toml";
 const CA_CERTIFICATE: &str = "customerCA.crt";
+const HSM_UNIT: &str = "casemate-hsmd.service";
+const HSM_CONFIG: &str = "/etc/casemate/hsmd.toml";
 const BACKUP_LOGIN: &str = "backup.env";
 
 #[derive(Debug, Args)]
@@ -36,6 +41,8 @@ enum Command {
     Cluster(cluster::Cluster),
     /// Take a backup now, and back up continuously on this host (root)
     Backups(backups::Backups),
+    /// Move this host's HSM to another sealing provider, passphrase or device key
+    Reseal(reseal::Reseal),
 }
 
 impl Setup {
@@ -43,6 +50,7 @@ impl Setup {
         match self.command {
             Command::Hsm(command) => command.run(&context.output),
             Command::Cluster(command) => command.run(context),
+            Command::Reseal(command) => command.run(&context.output),
             Command::Backups(command) => command.run(&context.output),
         }
     }
