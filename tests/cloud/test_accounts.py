@@ -198,6 +198,7 @@ def test_closing_can_be_undone_until_it_deletes_the_keys_and_clusters():
         tenant.kms.replicate_key(KeyId=key, ReplicaRegion="eu-west-1")
         tenant.kms.create_alias(AliasName="alias/key", TargetKeyId=key)
         tenant.create_user("user", EVERYTHING).kms.list_keys()
+        tenant.iam.create_instance_profile(InstanceProfileName="web")
         wait_for(cluster.backups)
         blob, spared = encrypt(tenant.kms, key), encrypt(neighbor.kms, create(neighbor.kms))
         named = "--account-id", tenant.id
@@ -218,7 +219,7 @@ def test_closing_can_be_undone_until_it_deletes_the_keys_and_clusters():
         operate(cloud, "close", *named, "--waiting-days", 7)
         edit_account(cloud, tenant, "$.state.Closed.delete_at", 1)
         wait_for(lambda: listed()["State"] == "DELETED", listed, timeout=300)
-        for table in "kms_keys", "kms_aliases", "kms_stores", "access_keys", "iam_entities", "iam_last_uses":
+        for table in "kms_keys", "kms_aliases", "kms_stores", "access_keys", "iam_entities", "iam_instance_profiles", "iam_last_uses":
             assert query(cloud, f"SELECT id FROM {table} WHERE instr(body, :id)", id=tenant.id) == [], table
         assert query(cloud, "SELECT body ->> 'state' FROM clusters") == [("DELETED",)]
         wait_for(lambda: not query(cloud, "SELECT id FROM kms_disposals"))

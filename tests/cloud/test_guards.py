@@ -63,7 +63,7 @@ def test_iam_tag_keys_ignore_case(owner):
         ]:
             with refused("InvalidInput", "Duplicate tag keys"):
                 call(**request, Tags=repeated)
-    with refused("ValidationError", "repeat"):
+    with refused("InvalidParameterValue", "Duplicate tag keys"):
         owner.sts.assume_role(RoleArn=role, RoleSessionName="one", Tags=twice)
     for key in ("Team", "team"):
         user.iam.tag_user(UserName="tagger", Tags=tags((key, "web")))

@@ -134,7 +134,7 @@ def test_invalid_entities_and_policies_are_refused(account, other_account):
     with refused("ValidationError"):
         iam.create_user(UserName="a/b")
     with refused("NoSuchEntity", "<app>&"):
-        iam.get_user(UserName="<app>&\1")
+        iam.get_policy(PolicyArn=f"arn:aws:iam::{account.id}:policy/<app>&\1")
     with refused("NoSuchEntity"):
         other_account.iam.get_user(UserName="app")
     with refused("MalformedPolicyDocument", "Resource"):

@@ -142,6 +142,7 @@ codes! {
     ThrottlingException,
     UnauthorizedOperation,
     UnknownOperationException,
+    UnmodifiableEntity,
     UnrecognizedClientException,
     Unsupported,
     UnsupportedOperationException,

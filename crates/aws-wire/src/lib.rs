@@ -30,5 +30,5 @@ pub use input::{Data, Hidden, Member, Node, Number, Path, Text};
 pub use page::PageRequest;
 pub use params::Params;
 pub use protocol::{Input, Output, Protocol};
-pub use tags::{Tags, add_tags};
+pub use tags::{Tags, add_tags, is_tag_text};
 pub use timestamp::{Timestamp, now_millis};

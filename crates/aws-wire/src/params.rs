@@ -25,6 +25,11 @@ impl Params {
         Ok(Self(params))
     }
 
+    /// Encodes a form, for a call from this process.
+    pub fn encode(pairs: impl IntoIterator<Item = (String, String)>) -> Vec<u8> {
+        form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish().into_bytes()
+    }
+
     /// Every name with its value.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))

@@ -30,7 +30,9 @@ impl Protocol {
         match self {
             Self::Json => "application/x-amz-json-1.1",
             Self::Cbor => "application/cbor",
-            Self::Query(_) | Self::Ec2(_) => "text/xml; charset=utf-8",
+            // Vault's AWS login accepts no parameter here.
+            Self::Query(_) => "text/xml",
+            Self::Ec2(_) => "text/xml;charset=UTF-8",
         }
     }
 

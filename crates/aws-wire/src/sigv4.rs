@@ -239,11 +239,19 @@ impl Signer<'_> {
     }
 }
 
+/// The path without repeated slashes at its start, as clients sign it. They arise where a client
+/// appends a path to an endpoint that ends in a slash.
+#[must_use]
+pub fn normalized_path(path: &str) -> &str {
+    let slashes = path.len() - path.trim_start_matches('/').len();
+    &path[slashes.saturating_sub(1)..]
+}
+
 fn canonical_request(request: &Parts, signed_headers: &str, body: &[u8]) -> String {
     const RESERVED_IN_PATH: &AsciiSet = &RESERVED.remove(b'/');
     let mut out = String::with_capacity(512);
     out.extend([request.method.as_str(), "\n"]);
-    out.extend(utf8_percent_encode(request.uri.path(), RESERVED_IN_PATH));
+    out.extend(utf8_percent_encode(normalized_path(request.uri.path()), RESERVED_IN_PATH));
     out.extend(["\n", &canonical_query(request.uri.query().unwrap_or_default()), "\n"]);
     for name in signed_headers.split(';') {
         out.extend([name, ":"]);
@@ -301,6 +309,16 @@ mod tests {
         let expected = b"5fa00fa31553b73ebf1942676e86291e8372ff2a2260956d9b8aae1d763fbf31";
         assert!(signed().headers["authorization"].as_bytes().ends_with(expected));
         assert_eq!(verified_key(&signed()).unwrap(), "AKIDEXAMPLE");
+    }
+
+    /// The case `get-slash` of the same suite has the signature of `get-vanilla`.
+    #[test]
+    fn repeated_slashes_are_signed_as_one() {
+        let mut request = signed();
+        request.uri = "//".parse().unwrap();
+        assert_eq!(verified_key(&request).unwrap(), "AKIDEXAMPLE");
+        request.uri = "//x".parse().unwrap();
+        assert!(verified_key(&request).is_err());
     }
 
     #[test]

@@ -22,6 +22,16 @@ pub fn require(member: impl Display, satisfied: bool, constraint: impl Display) 
     if satisfied { Ok(()) } else { Err(violation(member, "", constraint)) }
 }
 
+/// Fails unless `matches`, and quotes the `pattern` of AWS's model.
+pub fn pattern(member: impl Display, matches: bool, pattern: &str) -> Result<()> {
+    require(member, matches, format_args!("satisfy regular expression pattern: {pattern}"))
+}
+
+/// Returns a required member.
+pub fn present<T>(member: impl Display, value: Option<T>) -> Result<T> {
+    value.ok_or_else(|| violation(member, " null", "not be null"))
+}
+
 /// Checks the length of a string, blob or list.
 pub fn length(member: impl Display, length: usize, allowed: RangeInclusive<usize>) -> Result<()> {
     length_of(member, "", length, allowed)

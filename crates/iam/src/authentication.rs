@@ -7,11 +7,12 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use casemate_aws_wire::sigv4::{Signature, SigningKey};
 use casemate_aws_wire::{Code, Error, Result};
 use casemate_crypto::{Secret, constant_time_eq, digest};
-use casemate_database::{Cache, Database, Evict, Record as _, Secrets, Views};
+use casemate_database::{Cache, Database, Evict, Record as _, Secrets, Sorted, Views};
 
 use crate::call::Origin;
 use crate::caller::{Caller, CallerKind};
 use crate::directory::Directory;
+use crate::instance_profiles::{self, InstanceProfile};
 use crate::limits::{LAST_USE_MINUTES, LOOKUPS_PER_SECOND};
 use crate::rate::RateLimiter;
 use crate::records::{AccessKey, Account, Entity, SCHEMA};
@@ -84,6 +85,7 @@ pub struct Iam {
     pub(crate) secrets: Secrets,
     credentials: Cache<Credential>,
     pub(crate) directories: Views<Directory>,
+    pub(crate) instance_profiles: Views<Sorted<InstanceProfile>>,
     /// Its only scope is the empty one, which has all accounts.
     pub(crate) suspensions: Views<Suspensions>,
     pub(crate) issuers: OnceLock<casemate_oidc::Issuers>,
@@ -102,6 +104,7 @@ impl Iam {
         database.migrate(&sessions::SCHEMA).await?;
         database.migrate(&uses::SCHEMA).await?;
         database.migrate(&crate::federation::SCHEMA).await?;
+        database.migrate(&instance_profiles::SCHEMA).await?;
         Ok(Arc::new(Self {
             credentials: Cache::new(
                 &database,
@@ -109,6 +112,7 @@ impl Iam {
                 &[(AccessKey::TABLE, Evict::Id)],
             ),
             directories: Views::new(&database, ACCOUNTS_CACHED),
+            instance_profiles: Views::new(&database, ACCOUNTS_CACHED),
             suspensions: Views::new(&database, 1),
             issuers: OnceLock::new(),
             lookups: RateLimiter::new(LOOKUPS_PER_SECOND),
@@ -166,7 +170,7 @@ impl Iam {
         self.resolve(&*self.credential(access_key_id, origin).await?, origin).await
     }
 
-    /// A role's session uses the role. A session from `GetSessionToken` uses nothing that is tracked.
+    /// A role's session uses the role. Other sessions use nothing that is tracked.
     fn note_call(
         &self,
         key: &AccessKey,
@@ -224,7 +228,7 @@ impl Iam {
         }
         let key = &credential.key;
         suspensions.admit(&key.account, key.session.as_ref())?;
-        if let Some(name) = directory.missing_guard(&key.owner) {
+        if let Some(name) = directory.missing_guard(key.principal_id()) {
             return Err(self.database.refuse_missing(Entity::TABLE, name).into());
         }
         let caller = Arc::new(directory.caller(key, suspensions)?.ok_or_else(unrecognized)?);

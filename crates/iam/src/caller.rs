@@ -21,6 +21,8 @@ pub enum CallerKind {
     User,
     /// A session of a role.
     AssumedRole,
+    /// A session that a user or the root user has obtained for somebody else.
+    FederatedUser,
     /// The holder of an OIDC token, who can only ask for a role.
     WebIdentity,
 }
@@ -50,6 +52,14 @@ pub struct Session {
     /// How often each account of the role chain had been suspended.
     #[serde(default)]
     pub(crate) suspensions: BTreeMap<String, u32>,
+}
+
+impl Session {
+    /// The ARN and the user id that it has as a federated user of `account`.
+    pub(crate) fn federated_names(&self, account: &str) -> (String, String) {
+        let name = &self.name;
+        (format!("arn:aws:sts::{account}:federated-user/{name}"), format!("{account}:{name}"))
+    }
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -100,12 +110,14 @@ pub struct Caller {
     pub kind: CallerKind,
     /// The account id.
     pub account: String,
-    /// The ARN of the root user, user or role session.
+    /// The ARN of the root user, user, role session or federated user.
     pub arn: String,
-    /// The same, except that a session has its role's ARN.
+    /// The same, except that a session has the ARN of its role, or of who federated it.
     pub principal_arn: String,
     /// The value of `aws:userid`.
     pub user_id: String,
+    /// For a federated user, the `user_id` of who obtained the session.
+    pub federated_by: Option<String>,
     /// The name of an IAM user.
     pub user_name: Option<String>,
     /// The access key that signed.
@@ -142,6 +154,7 @@ impl Caller {
             principal_arn: arn.clone(),
             arn,
             user_id: account.into(),
+            federated_by: None,
             user_name: None,
             access_key_id: String::new(),
             access_key_version: (0, 0),
@@ -154,6 +167,19 @@ impl Caller {
             boundary: None,
             basis: Basis::default(),
         }
+    }
+
+    /// The unique id of the user or role that `principal_arn` names, or the account id.
+    #[must_use]
+    pub fn principal_id(&self) -> &str {
+        // A role session's user id is its role's id, a colon and the session name.
+        let own = || self.user_id.split(':').next().unwrap_or_default();
+        self.federated_by.as_deref().unwrap_or_else(own)
+    }
+
+    /// Whether it has the root user's permissions, before session policies narrow them.
+    pub(crate) fn draws_on_root(&self) -> bool {
+        self.kind == CallerKind::Root || self.federated_by.as_ref() == Some(&self.account)
     }
 
     /// Whether [`Self::confirm`] checks the same for both.
@@ -177,12 +203,14 @@ impl Caller {
         let session = self.session.as_ref();
         Some(match key {
             _ if self.kind == CallerKind::WebIdentity => return None,
+            "aws:principalarn" if self.kind == CallerKind::FederatedUser => self.arn.clone(),
             "aws:principalarn" => self.principal_arn.clone(),
             "aws:principalaccount" => self.account.clone(),
             "aws:principaltype" => String::from(match self.kind {
                 CallerKind::Root => "Account",
                 CallerKind::User | CallerKind::WebIdentity => "User",
                 CallerKind::AssumedRole => "AssumedRole",
+                CallerKind::FederatedUser => "FederatedUser",
             }),
             "aws:principalisawsservice" => false.to_string(),
             "aws:userid" => self.user_id.clone(),

@@ -5,6 +5,7 @@ use serde_json::json;
 
 use crate::accounts::existing;
 use crate::federation::Provider;
+use crate::instance_profiles::InstanceProfile;
 use crate::records::{Account, AccountState, Entity};
 use crate::uses::LastUse;
 use crate::{Activity, Iam};
@@ -81,6 +82,7 @@ impl Iam {
         }
         transaction.delete_scope::<Entity>(id).await?;
         transaction.delete_scope::<Provider>(id).await?;
+        transaction.delete_scope::<InstanceProfile>(id).await?;
         transaction.delete_scope::<LastUse>(id).await?;
         transaction.put(&Account { state: AccountState::Deleted, ..account }).await?;
         Ok(Activity::service("casemate", "DeleteAccount").account(id).commit(transaction).await?)

@@ -46,15 +46,33 @@ pub(crate) struct Directory {
     by_arn: HashMap<Arc<str>, Arc<Entry>>,
     by_unique_id: HashMap<Arc<str>, Arc<Entry>>,
     /// The number of identities to which a policy is attached, by its ARN.
-    attachments: HashMap<Arc<str>, usize>,
+    attachments: Counts,
+    boundaries: Counts,
+}
+
+type Counts = HashMap<Arc<str>, usize>;
+
+fn count<'a>(counts: &mut Counts, arns: impl IntoIterator<Item = &'a String>) {
+    for arn in arns {
+        *counts.entry(arn.as_str().into()).or_default() += 1;
+    }
+}
+
+fn discount<'a>(counts: &mut Counts, arns: impl IntoIterator<Item = &'a String>) {
+    for arn in arns {
+        match counts.get_mut(arn.as_str()) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(counts.remove(arn.as_str())),
+        }
+    }
 }
 
 impl Default for Directory {
     fn default() -> Self {
         static BUILT_IN: LazyLock<Directory> = LazyLock::new(|| {
-            let (by_arn, by_unique_id, attachments) = Default::default();
+            let (by_arn, by_unique_id, attachments, boundaries) = Default::default();
             let mut directory =
-                Directory { by_id: BTreeMap::new(), by_arn, by_unique_id, attachments };
+                Directory { by_id: BTreeMap::new(), by_arn, by_unique_id, attachments, boundaries };
             builtin::POLICIES.iter().for_each(|policy| directory.insert(policy.clone()));
             directory
         });
@@ -66,9 +84,8 @@ impl View for Directory {
     type Record = Entity;
 
     fn insert(&mut self, entity: Entity) {
-        for arn in &entity.attached {
-            *self.attachments.entry(arn.as_str().into()).or_default() += 1;
-        }
+        count(&mut self.attachments, &entity.attached);
+        count(&mut self.boundaries, &entity.boundary);
         let entry = Arc::new(Entry { entity, parsed: OnceLock::new() });
         self.by_id.insert(entry.entity.id().into(), Arc::clone(&entry));
         self.by_arn.insert(entry.entity.arn().into(), Arc::clone(&entry));
@@ -79,12 +96,8 @@ impl View for Directory {
         let Some(entry) = self.by_id.remove(id) else { return };
         self.by_arn.remove(entry.entity.arn().as_str());
         self.by_unique_id.remove(entry.entity.unique_id.as_str());
-        for arn in &entry.entity.attached {
-            match self.attachments.get_mut(arn.as_str()) {
-                Some(count) if *count > 1 => *count -= 1,
-                _ => drop(self.attachments.remove(arn.as_str())),
-            }
-        }
+        discount(&mut self.attachments, &entry.entity.attached);
+        discount(&mut self.boundaries, &entry.entity.boundary);
     }
 }
 
@@ -116,6 +129,11 @@ impl Directory {
     /// In the order of their record ids.
     pub(crate) fn entities(&self) -> impl Iterator<Item = &Entity> {
         self.by_id.values().map(|entry| &entry.entity)
+    }
+
+    /// The number of identities that have a policy as their permissions boundary.
+    pub(crate) fn boundaries(&self, policy: &Entity) -> usize {
+        self.boundaries.get(policy.arn().as_str()).copied().unwrap_or_default()
     }
 
     pub(crate) fn attachments(&self, policy: &Entity) -> usize {
@@ -154,14 +172,21 @@ impl Directory {
             session: key.session.clone(),
             ..Caller::root(&key.account)
         };
-        if key.owner == key.account {
-            return Ok(Some(caller));
+        if key.principal_id() != key.account {
+            let Some(owner) = self.by_unique_id(key.principal_id()) else { return Ok(None) };
+            self.apply_identity(&mut caller, owner)?;
+            if let (Kind::Role, Some(session)) = (owner.kind, &key.session) {
+                (caller.arn, caller.user_id) = owner.session_names(&session.name);
+                self.apply_session(&mut caller, session)?;
+            }
         }
-        let Some(entry) = self.by_unique_id.get(key.owner.as_str()) else { return Ok(None) };
-        let owner = &entry.entity;
-        self.apply_identity(&mut caller, owner)?;
-        if let (Kind::Role, Some(session)) = (owner.kind, &key.session) {
-            (caller.arn, caller.user_id) = owner.session_names(&session.name);
+        if key.is_federated() {
+            let Some(session) = &key.session else { return Ok(None) };
+            (caller.kind, caller.user_name) = (CallerKind::FederatedUser, None);
+            (caller.arn, caller.user_id) = session.federated_names(&key.account);
+            caller.federated_by = Some(key.principal_id().into());
+            // Unlike a role session, it has no permissions without a session policy.
+            caller.session_policies = Some(Vec::new());
             self.apply_session(&mut caller, session)?;
         }
         Ok(Some(caller))

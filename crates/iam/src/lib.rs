@@ -14,6 +14,7 @@ mod directory;
 mod events;
 mod federation;
 mod gateway;
+mod instance_profiles;
 pub mod limits;
 mod merge;
 mod operation;

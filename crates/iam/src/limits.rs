@@ -1,6 +1,6 @@
 //! Limits of IAM, STS and events. `docs/reference/limits.md` is generated from this file.
 
-/// Users, groups, roles or managed policies per account.
+/// Users, groups, roles, managed policies or instance profiles per account.
 pub const ENTITIES_PER_KIND: usize = 1000;
 /// Access keys per user.
 pub const KEYS_PER_USER: usize = 2;

@@ -20,6 +20,10 @@ pub(crate) const DAY_MILLIS: i64 = 24 * 3600 * 1000;
 /// The scope of all temporary credentials.
 pub(crate) const SESSIONS: &str = "sessions";
 
+/// Precedes the owner of a federated user's credentials. A front end of release 0.4.0 then finds no
+/// owner and refuses them, where it would otherwise ignore their session policies.
+pub(crate) const FEDERATED_BY: &str = "federated-by:";
+
 /// A tenant.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Account {
@@ -147,6 +151,9 @@ pub(crate) struct Entity {
     pub(crate) trusted_ids: PrincipalIds,
     pub(crate) max_session_seconds: Option<i64>,
     pub(crate) versions: Versions,
+    /// The service principal of a service-linked role.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) linked_service: Option<String>,
 }
 
 /// The documents of a managed policy.
@@ -198,6 +205,7 @@ impl Entity {
             trusted_ids: PrincipalIds::default(),
             max_session_seconds: None,
             versions: Versions::default(),
+            linked_service: None,
         }
     }
 
@@ -228,7 +236,7 @@ impl Record for Entity {
 pub(crate) struct AccessKey {
     pub(crate) id: String,
     pub(crate) account: String,
-    /// The unique id of a user or role, or the account id for the root user.
+    /// The unique id of a user or role, or the account id for the root user. See [`FEDERATED_BY`].
     pub(crate) owner: String,
     pub(crate) secret: Encrypted,
     pub(crate) active: bool,
@@ -243,6 +251,15 @@ impl AccessKey {
     /// Binds the encrypted secret to its key and its owner.
     pub(crate) fn secret_context(id: &str, account: &str, owner: &str) -> String {
         format!("access-key/{account}/{owner}/{id}")
+    }
+
+    /// The user, role or root user whose permissions the credentials draw on.
+    pub(crate) fn principal_id(&self) -> &str {
+        self.owner.strip_prefix(FEDERATED_BY).unwrap_or(&self.owner)
+    }
+
+    pub(crate) fn is_federated(&self) -> bool {
+        self.owner.starts_with(FEDERATED_BY)
     }
 
     /// Its console sessions stay ended if it is activated again.

@@ -32,7 +32,7 @@ struct Expiry {
 impl Expiry {
     fn of(key: &AccessKey) -> Self {
         let expires = key.session.as_ref().map_or(0, |session| session.expires);
-        let (account, owner) = (key.account.clone(), key.owner.clone());
+        let (account, owner) = (key.account.clone(), key.principal_id().into());
         Self { account, owner, expires, access_key_id: key.id.clone() }
     }
 }
@@ -82,7 +82,8 @@ impl AccessKey {
     }
 }
 
-/// Deletes the sessions that an account's root user has from `GetSessionToken`.
+/// Deletes the sessions that an account's root user has from `GetSessionToken` and
+/// `GetFederationToken`.
 pub(crate) async fn delete_root_sessions(
     transaction: &mut Transaction,
     account: &str,
@@ -104,8 +105,7 @@ fn source(caller: &Caller, key: &AccessKey) -> Source {
     }
     Source {
         access_key_id: caller.access_key_id.clone(),
-        // A session's user id is its role's id, a colon and the session name.
-        owner: caller.user_id.split(':').next().unwrap_or_default().into(),
+        owner: caller.principal_id().into(),
         steps: 0,
         holder: caller.access_key_id.clone(),
     }
@@ -127,8 +127,9 @@ impl Iam {
         let valid = transaction.count_between::<Expiry>(None, &after, &before).await?;
         check_quota(valid, SESSIONS_PER_ACCOUNT, "An account")?;
         if valid >= SESSIONS_PER_PRINCIPAL {
-            let own =
-                transaction.count_between::<Expiry>(Some(&key.owner), &after, &before).await?;
+            let own = transaction
+                .count_between::<Expiry>(Some(key.principal_id()), &after, &before)
+                .await?;
             check_quota(own, SESSIONS_PER_PRINCIPAL, "A role or user")?;
         }
         let caller = call.caller;

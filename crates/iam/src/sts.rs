@@ -4,23 +4,47 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use casemate_aws_wire::{
-    Arn, Error, Hidden, Member, Node, Path, Protocol, Result, Timestamp, ids, input, validate,
+    Arn, Code, Error, Hidden, Member, Node, Number, Path, Protocol, Result, Tags, Text, Timestamp,
+    ids, input, validate,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::api::input::{NoMembers, Tag, check_document, check_name, tag_map};
+use crate::api::input::{
+    NoMembers, Tag, check_document, check_name, document_size, requested_tags, tag_keys,
+};
 use crate::authentication::token_sha256;
 use crate::directory::Directory;
 use crate::federation::assume_role_with_web_identity;
 use crate::limits::SESSION_POLICY_SIZE;
 use crate::policy::{Access, Denial, Policy, PolicyKind, ResourcePolicy, same_key, tag_context};
-use crate::records::{Entity, Kind};
+use crate::records::{Entity, FEDERATED_BY, Kind};
 use crate::{
     Call, CallerKind, Credentials, Effect, Iam, Operation, Reply, Service, ServiceInfo, Session,
 };
 
 const HOUR: i64 = 3600;
+pub(crate) const SOURCE_IDENTITY_LENGTH: usize = 256;
+const TOKEN_BYTES_MAX: i64 = 4096;
+
+pub(crate) type TokenSize = Option<Number<0, TOKEN_BYTES_MAX>>;
+type UserDuration = Option<Number<900, { 36 * HOUR }>>;
+
+/// What a request asks of its credentials.
+#[derive(Clone, Copy)]
+pub(crate) struct Terms {
+    pub(crate) seconds: Option<i64>,
+    pub(crate) token_size: TokenSize,
+}
+
+/// Whose permissions a session draws on.
+#[derive(Clone, Copy)]
+enum Owner<'a> {
+    Caller,
+    /// The caller's, as far as the session policies allow.
+    FederatedUser,
+    Role(&'a Entity),
+}
 
 type Pending<'a> = Pin<Box<dyn Future<Output = Result<Value>> + Send + 'a>>;
 type Handler = for<'a> fn(&'a Iam, &'a Call<'a>) -> Pending<'a>;
@@ -39,23 +63,40 @@ operations! {
     AssumeRole                Prepare assume_role;
     AssumeRoleWithWebIdentity Prepare assume_role_with_web_identity;
     GetCallerIdentity         Read    get_caller_identity;
+    GetFederationToken        Write   get_federation_token;
     GetSessionToken           Write   get_session_token;
 }
 
 input! {
     struct AssumeRole {
-        role_arn: String,
+        role_arn: Text<20, 2048>,
         role_session_name: String,
-        duration_seconds: Option<i64>,
+        duration_seconds: Option<Number<900, { 12 * HOUR }>>,
         source_identity: Option<String>,
         policy: Option<String>,
         policy_arns: Option<Vec<PolicyArn>>,
         tags: Option<Vec<Tag>>,
         transitive_tag_keys: Option<Vec<String>>,
         external_id: Option<Hidden<String>>,
-        serial_number: Option<String>,
+        serial_number: Option<Text<9, 256>>,
+        token_code: Option<Hidden<String>>,
+        provided_contexts: Option<Hidden<Vec<NoMembers>>>,
+        minimum_session_token_size: TokenSize,
     }
-    struct GetSessionToken { duration_seconds: Option<i64>, serial_number: Option<String> }
+    struct GetFederationToken {
+        name: String,
+        duration_seconds: UserDuration,
+        policy: Option<String>,
+        policy_arns: Option<Vec<PolicyArn>>,
+        tags: Option<Vec<Tag>>,
+        minimum_session_token_size: TokenSize,
+    }
+    struct GetSessionToken {
+        duration_seconds: UserDuration,
+        serial_number: Option<Text<9, 256>>,
+        token_code: Option<Hidden<String>>,
+        minimum_session_token_size: TokenSize,
+    }
 }
 
 #[derive(Serialize)]
@@ -69,6 +110,10 @@ impl Member for PolicyArn {
         let Node::Map(mut members) = node else { return Err(path.mismatch(&node, "a structure")) };
         let arn = members.remove("arn").unwrap_or_default();
         Ok(Self { arn: String::read(arn, &Path::Field(path, "arn"))? })
+    }
+
+    fn check(&self, path: &Path<'_>) -> Result<()> {
+        validate::length(Path::Field(path, "arn"), self.arn.len(), 20..=2048)
     }
 }
 
@@ -98,8 +143,29 @@ impl Service for Sts {
     }
 }
 
-fn refuse_mfa_device(serial_number: Option<&str>) -> Result<()> {
+fn refuse_mfa_device(serial_number: Option<&str>, code: Option<&Hidden<String>>) -> Result<()> {
+    if let Some(Hidden(code)) = code {
+        validate::length("tokenCode", code.len(), 6..=6)?;
+        validate::pattern("tokenCode", code.bytes().all(|it| it.is_ascii_digit()), r"[\d]*")?;
+    }
+    if let Some(serial_number) = serial_number {
+        check_identifier("serialNumber", serial_number)?;
+    }
     serial_number.map_or(Ok(()), |_| Err(Error::access_denied("MFA devices are not supported.")))
+}
+
+fn check_identifier(member: &str, text: &str) -> Result<()> {
+    let valid = text.chars().all(|it| it.is_ascii_alphanumeric() || "_+=,.@:/-".contains(it));
+    validate::pattern(member, valid, r"[\w+=,.@:\/-]*")
+}
+
+fn invalid_value(message: impl Into<String>) -> Error {
+    Error::new(Code::InvalidParameterValue, message)
+}
+
+fn require_long_term_key(call: &Call<'_>) -> Result<()> {
+    let message = || format!("Cannot call {} with session credentials.", call.operation);
+    call.caller.session.as_ref().map_or(Ok(()), |_| Err(Error::access_denied(message())))
 }
 
 fn get_caller_identity(
@@ -114,17 +180,33 @@ fn get_caller_identity(
 }
 
 async fn assume_role(iam: &Iam, call: &Call<'_>, mut input: AssumeRole) -> Result<Value> {
-    refuse_mfa_device(input.serial_number.as_deref())?;
+    refuse_mfa_device(input.serial_number.as_deref(), input.token_code.as_ref())?;
+    if call.caller.kind == CallerKind::FederatedUser {
+        return Err(Error::access_denied(
+            "Credentials from GetFederationToken cannot assume a role.",
+        ));
+    }
+    if input.provided_contexts.as_ref().is_some_and(|it| !it.0.is_empty()) {
+        return Err(Error::validation("ProvidedContexts is not supported."));
+    }
     let session = requested_session(call, &mut input)?;
-    let (arn, external_id) = (&input.role_arn, input.external_id.as_ref().map(|id| id.0.as_str()));
-    validate::length("roleArn", arn.len(), 0..=2048)?;
+    let (arn, external_id) = (&*input.role_arn, input.external_id.as_ref().map(|id| id.0.as_str()));
     validate::length("externalId", external_id.map_or(0, str::len), 0..=1224)?;
     let account = Arn::parse(arn).map(|arn| arn.account).filter(|id| validate::is_account(id));
     let account = account.ok_or_else(|| Error::validation("RoleArn is not a role's ARN."))?;
     let directory = iam.directory(account).await?;
-    let role = authorize(call, arn, external_id, directory.find(arn), &session)?;
-    start_role_session(iam, call, (&directory, role), session, input.duration_seconds, json!({}))
-        .await
+    let role = authorize(call, arn, external_id, directory.find(arn), &session);
+    // Release 0.4.0 took any external id, so one that the trust policy asks for stays valid.
+    let trust = role.as_ref().ok().and_then(|role| role.trust_policy.as_deref());
+    if let Some(id) = external_id
+        && trust.is_none_or(|trust| !trust.contains(&json!(id).to_string()))
+    {
+        validate::length("externalId", id.len(), 2..=1224)?;
+        check_identifier("externalId", id)?;
+    }
+    let seconds = input.duration_seconds.map(|it| it.0);
+    let terms = Terms { seconds, token_size: input.minimum_session_token_size };
+    start_role_session(iam, call, (&directory, role?), session, terms, json!({})).await
 }
 
 /// Issues the credentials of a session that the trust policy has allowed, and adds them to `result`.
@@ -133,48 +215,88 @@ pub(crate) async fn start_role_session(
     call: &Call<'_>,
     (directory, role): (&Directory, &Entity),
     session: Session,
-    seconds: Option<i64>,
+    terms: Terms,
     mut result: Value,
 ) -> Result<Value> {
-    for policy in &session.policy_arns {
-        let exists = directory.find(policy).is_some_and(|found| found.kind == Kind::Policy);
-        validate::require("policyArns", exists, "name policies of the role's account")?;
-    }
+    require_session_policies(directory, &session)?;
     let chained = call.caller.kind == CallerKind::AssumedRole;
     let longest = role.max_session_seconds.filter(|_| !chained).unwrap_or(HOUR);
-    let seconds = validate::range("durationSeconds", seconds.unwrap_or(HOUR), 900..=longest)?;
+    let seconds = validate::range("durationSeconds", terms.seconds.unwrap_or(HOUR), 900..=longest)?;
     let (arn, id) = role.session_names(&session.name);
     result["AssumedRoleUser"] = json!({ "Arn": arn, "AssumedRoleId": id });
     result["SourceIdentity"] = json!(session.source_identity);
-    issue(iam, call, Some(role), session, seconds, result).await
+    issue(iam, call, Owner::Role(role), session, (seconds, terms.token_size), result).await
 }
 
 async fn get_session_token(iam: &Iam, call: &Call<'_>, input: GetSessionToken) -> Result<Value> {
-    refuse_mfa_device(input.serial_number.as_deref())?;
-    if call.caller.session.is_some() {
-        return Err(Error::access_denied("Cannot call GetSessionToken with session credentials."));
-    }
-    let seconds = input.duration_seconds.unwrap_or(12 * HOUR);
-    validate::range("durationSeconds", seconds, 900..=36 * HOUR)?;
-    let seconds = if call.caller.kind == CallerKind::Root { seconds.min(HOUR) } else { seconds };
-    issue(iam, call, None, Session::default(), seconds, json!({})).await
+    refuse_mfa_device(input.serial_number.as_deref(), input.token_code.as_ref())?;
+    require_long_term_key(call)?;
+    let terms = (user_seconds(call, input.duration_seconds), input.minimum_session_token_size);
+    issue(iam, call, Owner::Caller, Session::default(), terms, json!({})).await
 }
 
-/// Without a role, the session is the caller's own.
+async fn get_federation_token(
+    iam: &Iam,
+    call: &Call<'_>,
+    input: GetFederationToken,
+) -> Result<Value> {
+    let name = check_name("name", &input.name, 2..=32)?.into();
+    let mut session = Session { name, tags: session_tags(input.tags)?, ..Session::default() };
+    add_session_policies(&mut session, input.policy.as_deref(), input.policy_arns)?;
+    require_long_term_key(call)?;
+    let (arn, id) = session.federated_names(&call.caller.account);
+    let (context, none) = (&session.tags, Tags::new());
+    let context = |key: &str| tag_context(key, &none, context);
+    let tagging = (!session.tags.is_empty()).then_some("sts:TagSession");
+    for action in ["sts:GetFederationToken"].into_iter().chain(tagging) {
+        call.authorize(&Access { context: &context, ..Access::new(action, &arn) })?;
+    }
+    require_session_policies(&*iam.directory(&call.caller.account).await?, &session)?;
+    let terms = (user_seconds(call, input.duration_seconds), input.minimum_session_token_size);
+    let result = json!({ "FederatedUser": { "Arn": arn, "FederatedUserId": id } });
+    issue(iam, call, Owner::FederatedUser, session, terms, result).await
+}
+
+/// The lifetime of a session that a user or the root user asks for without a role.
+fn user_seconds(call: &Call<'_>, requested: UserDuration) -> i64 {
+    let seconds = requested.map_or(12 * HOUR, |it| it.0);
+    if call.caller.kind == CallerKind::Root { seconds.min(HOUR) } else { seconds }
+}
+
+fn require_session_policies(directory: &Directory, session: &Session) -> Result<()> {
+    let exists = |arn: &String| directory.find(arn).is_some_and(|it| it.kind == Kind::Policy);
+    let all_exist = session.policy_arns.iter().all(exists);
+    validate::require("policyArns", all_exist, "name policies of the session's account")
+}
+
 async fn issue(
     iam: &Iam,
     call: &Call<'_>,
-    role: Option<&Entity>,
+    owner: Owner<'_>,
     session: Session,
-    seconds: i64,
+    (seconds, token_size): (i64, TokenSize),
     mut result: Value,
 ) -> Result<Value> {
-    let (credentials, token) = (Credentials::with_prefix("ASIA"), ids::base32("", 64));
+    let token_bytes = token_size.map_or(0, |it| it.0).max(64);
+    let token = ids::base32("", usize::try_from(token_bytes).map_err(Error::internal)?);
+    let percent = (100 * token_bytes + TOKEN_BYTES_MAX - 1) / TOKEN_BYTES_MAX;
+    (result["SessionTokenSize"], result["SessionTokenUtilization"]) =
+        (token_bytes.into(), percent.into());
+    let has_policies = session.policy.is_some() || !session.policy_arns.is_empty();
+    if has_policies || !session.tags.is_empty() || matches!(owner, Owner::FederatedUser) {
+        result["PackedPolicySize"] = percent.into();
+    }
     let issued = call.origin.time.0;
     let expires = issued + seconds * 1000;
-    let own = (&call.caller.account, &call.caller.user_id);
-    let (account, owner) = role.map_or(own, |role| (&role.account, &role.unique_id));
-    let key = iam.access_key(account, owner, &credentials).await?;
+    let (caller, credentials) = (call.caller, Credentials::with_prefix("ASIA"));
+    let (account, owner, role) = match owner {
+        Owner::Caller => (&caller.account, caller.user_id.clone(), None),
+        Owner::FederatedUser => {
+            (&caller.account, format!("{FEDERATED_BY}{}", caller.user_id), None)
+        }
+        Owner::Role(role) => (&role.account, role.unique_id.clone(), Some(role)),
+    };
+    let key = iam.access_key(account, &owner, &credentials).await?;
     let session = Session { token_sha256: token_sha256(&token), issued, expires, ..session };
     result["Credentials"] =
         json!({ "AccessKeyId": key.id, "Expiration": Timestamp(expires).iso8601() });
@@ -182,7 +304,7 @@ async fn issue(
     call.record_result(&result);
     call.commit(transaction).await?;
     if role.is_some() {
-        iam.note_use(account, owner, issued, "sts", call.region);
+        iam.note_use(account, &owner, issued, "sts", call.region);
     }
     result["Credentials"]["SecretAccessKey"] = credentials.expose_secret().into();
     result["Credentials"]["SessionToken"] = token.into();
@@ -201,16 +323,26 @@ fn requested_session(call: &Call<'_>, input: &mut AssumeRole) -> Result<Session>
         ..Session::default()
     };
     if let Some(identity) = input.source_identity.as_deref() {
-        check_name("sourceIdentity", identity, 2..=64)?;
+        check_name("sourceIdentity", identity, 2..=SOURCE_IDENTITY_LENGTH)?;
         let kept = session.source_identity.get_or_insert_with(|| identity.into()) == identity;
         validate::require("sourceIdentity", kept, "not change in a role chain")?;
     }
     add_session_policies(&mut session, input.policy.as_deref(), input.policy_arns.take())?;
-    let transitive = input.transitive_tag_keys.as_deref().unwrap_or_default();
-    validate::length("transitiveTagKeys", transitive.len(), 0..=casemate_aws_wire::limits::TAGS)?;
-    for (key, value) in tag_map(input.tags.as_deref().unwrap_or_default())? {
-        let unique = !session.tags.keys().any(|other| same_key(other, &key));
-        validate::require("tags", unique, "not repeat a key or replace a transitive tag")?;
+    let transitive =
+        tag_keys("transitiveTagKeys", input.transitive_tag_keys.take().unwrap_or_default())?;
+    let tags = session_tags(input.tags.take())?;
+    let has = |tags: &Tags, key: &str| tags.keys().any(|other| same_key(other, key));
+    if transitive.iter().any(|key| !has(&tags, key) && !has(&session.tags, key)) {
+        return Err(invalid_value(
+            "The specified transitive tag key must be included in the requested tags.",
+        ));
+    }
+    for (key, value) in tags {
+        if has(&session.tags, &key) {
+            return Err(invalid_value(format!(
+                "The tag {key} conflicts with a transitive tag key from the calling session."
+            )));
+        }
         if transitive.iter().any(|other| same_key(other, &key)) {
             session.transitive_tags.insert(key.clone(), value.clone());
         }
@@ -220,12 +352,21 @@ fn requested_session(call: &Call<'_>, input: &mut AssumeRole) -> Result<Session>
     Ok(session)
 }
 
+/// STS reports with another code what IAM calls `InvalidInput`.
+fn session_tags(list: Option<Vec<Tag>>) -> Result<Tags> {
+    requested_tags(list).map_err(|error| match error.code {
+        Code::InvalidInput | Code::TagException => invalid_value(error.message),
+        _ => error,
+    })
+}
+
 pub(crate) fn add_session_policies(
     session: &mut Session,
     policy: Option<&str>,
     arns: Option<Vec<PolicyArn>>,
 ) -> Result<()> {
     if let Some(document) = policy {
+        validate::length("policy", document_size(document), 1..=SESSION_POLICY_SIZE)?;
         session.policy = Some(check_document(document, PolicyKind::Identity, SESSION_POLICY_SIZE)?);
     }
     session.policy_arns.extend(arns.into_iter().flatten().map(|descriptor| descriptor.arn));

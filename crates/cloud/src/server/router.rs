@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use casemate_aws_wire::sigv4::normalized_path;
 use casemate_console::Console;
 use casemate_iam::Gateway;
 use http::Method;
@@ -57,7 +58,7 @@ impl Router {
         match (request.method(), request.uri().path()) {
             (&Method::GET, "/") if console::is_from_browser(&request) => console::redirect(),
             (&Method::GET | &Method::POST, path)
-                if path == "/" || path.starts_with("/service/") =>
+                if normalized_path(path) == "/" || path.starts_with("/service/") =>
             {
                 api.handle(request, peer, secure).await
             }

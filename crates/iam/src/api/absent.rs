@@ -1,11 +1,10 @@
 //! Kinds of credentials and resources that do not exist here. OpenTofu lists them before it
-//! deletes a user or role.
+//! deletes a user.
 
 use casemate_aws_wire::Result;
 
 use super::input::NoMembers;
 use super::request::{Outcome, Request, missing};
-use crate::records::Kind;
 
 fn none(request: &Request<'_>, member: &str) -> Result<Outcome> {
     request.page(member, std::iter::empty())
@@ -21,14 +20,9 @@ fn none_of_account(request: &Request<'_>, member: &str) -> Result<Outcome> {
     none(request, member)
 }
 
-pub(super) fn instance_profiles(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
-    request.target(Kind::Role)?;
-    none(request, "InstanceProfiles")
-}
-
 pub(super) fn login_profile(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
     let user = request.user_or_caller()?;
-    Err(missing("login profile of", user.as_ref().map_or("root", |user| &user.name)))
+    Err(missing("login profile of the user", user.as_ref().map_or("root", |user| &user.name)))
 }
 
 pub(super) fn mfa_devices(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {

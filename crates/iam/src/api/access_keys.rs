@@ -1,11 +1,11 @@
 //! Long-term access keys of users and of the root user.
 
-use casemate_aws_wire::{Result, Timestamp, enumeration, input};
+use casemate_aws_wire::{Error, Result, Timestamp, enumeration, input, validate};
 use casemate_database::Transaction;
 use serde_json::{Value, json};
 
 use super::input::{NoMembers, check_quota};
-use super::request::{Conditions, Outcome, Request, missing};
+use super::request::{Conditions, Outcome, Request, not_found};
 use crate::limits::KEYS_PER_USER;
 use crate::records::{AccessKey, Entity};
 use crate::uses::UNKNOWN;
@@ -32,6 +32,15 @@ fn view(key: &AccessKey, owner: &Owner) -> Value {
         "Status": if key.active { "Active" } else { "Inactive" },
         "CreateDate": Timestamp(key.created).iso8601(),
     })
+}
+
+/// Only the id of an unknown key is held to AWS's form, because a seed file can choose any.
+fn missing(id: &str) -> Error {
+    let is_word = id.chars().all(|it| it.is_ascii_alphanumeric() || it == '_');
+    let form = validate::length("accessKeyId", id.len(), 16..=128)
+        .and_then(|()| validate::pattern("accessKeyId", is_word, r"[\w]+"));
+    form.err()
+        .unwrap_or_else(|| not_found(format!("The Access Key with id {id} cannot be found.")))
 }
 
 fn authorized_owner(request: &Request<'_>) -> Result<Owner> {
@@ -66,7 +75,7 @@ async fn begin(request: &Request<'_>, id: &str) -> Result<(Transaction, AccessKe
     let mut transaction = request.begin().await?;
     let key = transaction.get::<AccessKey>(id).await?;
     let key = key.filter(|key| key.owner == owner.id && key.session.is_none());
-    Ok((transaction, key.ok_or_else(|| missing("access key", id))?))
+    Ok((transaction, key.ok_or_else(|| missing(id))?))
 }
 
 /// When the root user gives up its last active key, its sessions end too.
@@ -105,7 +114,7 @@ pub(super) async fn last_used(request: &Request<'_>, input: Named) -> Result<Out
     let key = request.iam.database.get::<AccessKey>(id).await?;
     let Some(key) = key.filter(|key| key.account == account && key.session.is_none()) else {
         request.authorize_operation()?;
-        return Err(missing("access key", id));
+        return Err(missing(id));
     };
     let user = request.directory.by_unique_id(&key.owner);
     let arn = user.map_or_else(|| format!("arn:aws:iam::{account}:root"), Entity::arn);

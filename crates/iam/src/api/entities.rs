@@ -1,15 +1,14 @@
 //! Creating, reading, tagging and deleting users, groups, roles and managed policies.
 
-use casemate_aws_wire::{
-    Code, Error, Number, Result, Text, Timestamp, enumeration, input, validate,
-};
+use casemate_aws_wire::{Code, Error, Number, Result, Text, Timestamp, enumeration, input};
 use casemate_database::Record as _;
 use serde_json::{Value, json};
 
 use super::input::{
-    NoMembers, Tag, check_document, check_name, check_quota, remove_tags, removed_tag_keys,
-    replace_tags, requested_tags,
+    NoMembers, PolicyUsage, Tag, check_document, check_name, check_quota, remove_tags,
+    replace_tags, requested_tags, tag_keys,
 };
+use super::names::check_policy_path;
 use super::request::{Conditions, Outcome, Request, conflict};
 use super::{versions, view};
 use crate::limits::{ENTITIES_PER_KIND, TRUST_POLICY_SIZE};
@@ -43,19 +42,13 @@ input! {
     struct Description { description: Text<0, 1000> }
     struct Rename { new_path: EntityPath, new_user_name: Option<Text<1, 64>>, new_group_name: Option<Text<1, 128>> }
     struct Trust { policy_document: String }
-    struct List { path_prefix: EntityPath, scope: Option<Scope>, only_attached: Option<bool> }
-    struct Tagging { tags: Option<Vec<Tag>> }
-    struct Untagging { tag_keys: Option<Vec<String>> }
+    struct List { path_prefix: EntityPath, scope: Option<Scope>, only_attached: Option<bool>, policy_usage_filter: Option<PolicyUsage> }
+    struct Tagging { tags: Vec<Tag> }
+    struct Untagging { tag_keys: Vec<String> }
 }
 
 enumeration! {
     enum Scope { All = "All", Aws = "AWS", Local = "Local" }
-}
-
-fn check_path<'a>(member: &str, path: &'a str) -> Result<&'a str> {
-    check_name(member, &path.replace('/', "_"), 1..=512)?;
-    let enclosed = path.starts_with('/') && path.ends_with('/');
-    validate::require(member, enclosed, "begin and end with /").map(|()| path)
 }
 
 fn require_free_name(request: &Request<'_>, entity: &Entity) -> Result<()> {
@@ -64,7 +57,13 @@ fn require_free_name(request: &Request<'_>, entity: &Entity) -> Result<()> {
         .get(&entity.id())
         .is_some_and(|other| other.unique_id != entity.unique_id)
     {
-        let message = format!("{} with name {} already exists.", entity.kind.noun(), entity.name);
+        let name = &entity.name;
+        let message = match entity.kind {
+            Kind::Policy => {
+                format!("A policy called {name} already exists. Duplicate names are not allowed.")
+            }
+            kind => format!("{} with name {name} already exists.", kind.noun()),
+        };
         return Err(Error::new(Code::EntityAlreadyExists, message).with_status(409));
     }
     Ok(())
@@ -78,9 +77,8 @@ fn new_entity(
     boundary: Option<&str>,
 ) -> Result<Entity> {
     let longest = if matches!(kind, Kind::User | Kind::Role) { 64 } else { 128 };
-    let name = check_name(&format!("{}Name", kind.noun()), name, 1..=longest)?;
-    let path = check_path("path", path.as_deref().unwrap_or("/"))?;
-    let mut entity = Entity::new(kind, request.account(), path, name);
+    let name = check_name(&format!("{}Name", kind.noun().to_ascii_lowercase()), name, 1..=longest)?;
+    let mut entity = Entity::new(kind, request.account(), path.as_deref().unwrap_or("/"), name);
     entity.tags = requested_tags(tags)?;
     let tagging = format!("Tag{}", kind.noun());
     request.authorize_creation(&tagging, &entity.arn(), &entity.tags, boundary)?;
@@ -98,7 +96,7 @@ fn described(request: &Request<'_>, entity: &Entity) -> Value {
     json!({ entity.kind.noun(): view::entity(request, entity) })
 }
 
-fn store_and_describe(request: &Request<'_>, entity: Entity) -> Outcome {
+pub(super) fn store_and_describe(request: &Request<'_>, entity: Entity) -> Outcome {
     let result = described(request, &entity);
     Outcome::Store(entity, result)
 }
@@ -124,6 +122,7 @@ pub(super) async fn create_role(request: &Request<'_>, input: NewRole) -> Result
 }
 
 pub(super) fn create_policy(request: &Request<'_>, input: NewPolicy) -> Result<Outcome> {
+    check_policy_path("path", input.path.as_deref().unwrap_or("/"))?;
     let named = (Kind::Policy, &*input.policy_name, input.path);
     let mut policy = new_entity(request, named, input.tags, None)?;
     policy.versions.default = versions::add(&mut policy, &input.policy_document)?;
@@ -159,29 +158,43 @@ pub(super) async fn get_role(request: &Request<'_>, _: NoMembers) -> Result<Outc
 }
 
 pub(super) fn get_policy(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
-    Ok(Outcome::Done(described(request, &request.target(Kind::Policy)?)))
+    let policy = request.target(Kind::Policy)?;
+    let mut result = described(request, &policy);
+    result["Policy"]["Tags"] = policy.tags.iter().map(view::tag).collect();
+    Ok(Outcome::Done(result))
 }
 
 pub(super) async fn delete(request: &Request<'_>, kind: Kind, _: NoMembers) -> Result<Outcome> {
     let entity = request.target(kind)?;
     require_unused(request, &entity)?;
     if request.iam.database.count::<AccessKey>(&entity.unique_id).await? > 0 {
-        return Err(conflict("Delete the user's access keys first."));
+        return Err(conflict("Cannot delete entity, must delete access keys first."));
     }
-    Ok(Outcome::Delete(entity))
+    if kind == Kind::Role {
+        let profiles = request.iam.instance_profiles.latest(request.account()).await?;
+        if profiles.records().any(|profile| profile.has(&entity)) {
+            return Err(conflict(
+                "Cannot delete entity, must remove roles from instance profile first.",
+            ));
+        }
+    }
+    Ok(Outcome::Delete(entity, json!({})))
 }
 
 fn require_unused(request: &Request<'_>, entity: &Entity) -> Result<()> {
     let arn = entity.arn();
     let any = |test: &dyn Fn(&Entity) -> bool| request.directory.entities().any(test);
-    if !entity.inline.is_empty() || !entity.attached.is_empty() {
-        return Err(conflict("Delete or detach the entity's policies first."));
+    if !entity.attached.is_empty() {
+        return Err(conflict("Cannot delete entity, must detach all policies first."));
+    }
+    if !entity.inline.is_empty() {
+        return Err(conflict("Cannot delete entity, must delete policies first."));
     }
     if !entity.groups.is_empty() || any(&|user| user.groups.contains(&entity.unique_id)) {
-        return Err(conflict("Remove the group memberships first."));
+        return Err(conflict("Cannot delete entity, must remove users from group first."));
     }
     if any(&|other| other.attached.contains(&arn) || other.boundary.as_ref() == Some(&arn)) {
-        return Err(conflict("Detach the policy from all entities first."));
+        return Err(conflict("Cannot delete a policy attached to entities."));
     }
     if entity.versions.by_id.len() > 1 {
         return Err(conflict("Delete the policy's other versions first."));
@@ -190,22 +203,24 @@ fn require_unused(request: &Request<'_>, entity: &Entity) -> Result<()> {
 }
 
 pub(super) fn list(request: &Request<'_>, kind: Kind, input: List) -> Result<Outcome> {
-    let List { path_prefix, scope, only_attached } = input;
+    let List { path_prefix, scope, only_attached, policy_usage_filter: usage } = input;
     let prefix = path_prefix.as_deref().unwrap_or("/");
     request.authorize(&kind.arn(request.account(), prefix, ""), Conditions::default())?;
-    let only_attached = only_attached == Some(true);
+    let is_used = |policy: &Entity| match usage {
+        Some(PolicyUsage::Boundary) => request.directory.boundaries(policy) > 0,
+        None if only_attached != Some(true) => true,
+        _ => request.directory.attachments(policy) > 0,
+    };
     let selected = request.all(kind).filter(|entity| {
         let other_scope =
             if entity.account == builtin::ACCOUNT { Scope::Local } else { Scope::Aws };
-        entity.path.starts_with(prefix)
-            && scope != Some(other_scope)
-            && (!only_attached || request.directory.attachments(entity) > 0)
+        entity.path.starts_with(prefix) && scope != Some(other_scope) && is_used(entity)
     });
     request.entity_page(&plural(kind), selected).map(Outcome::Done)
 }
 
 pub(super) fn tag(request: &Request<'_>, kind: Kind, input: Tagging) -> Result<Outcome> {
-    let added = requested_tags(input.tags)?;
+    let added = requested_tags(Some(input.tags))?;
     let conditions = Conditions { added_tags: Some(&added), ..Conditions::default() };
     let mut entity = request.target_with(kind, conditions)?;
     replace_tags(&mut entity.tags, &added)?;
@@ -213,7 +228,7 @@ pub(super) fn tag(request: &Request<'_>, kind: Kind, input: Tagging) -> Result<O
 }
 
 pub(super) fn untag(request: &Request<'_>, kind: Kind, input: Untagging) -> Result<Outcome> {
-    let removed = removed_tag_keys(input.tag_keys)?;
+    let removed = tag_keys("tagKeys", input.tag_keys)?;
     let conditions = Conditions { removed_tag_keys: Some(&removed), ..Conditions::default() };
     let mut entity = request.target_with(kind, conditions)?;
     remove_tags(&mut entity.tags, &removed);
@@ -257,10 +272,10 @@ pub(super) fn rename(request: &Request<'_>, kind: Kind, input: Rename) -> Result
         new_group_name.as_deref()
     };
     if let Some(name) = name {
-        entity.name = check_name(&format!("new{}Name", entity.kind.noun()), name, 1..=128)?.into();
+        entity.name = name.into();
     }
-    if let Some(path) = &new_path {
-        entity.path = check_path("newPath", path)?.into();
+    if let Some(path) = new_path {
+        entity.path = path.0;
     }
     request.authorize(&entity.arn(), Conditions::default().on(Some(&entity)))?;
     require_free_name(request, &entity)?;

@@ -8,8 +8,10 @@ use super::view;
 use crate::limits::GROUPS_PER_USER;
 use crate::records::{Entity, Kind};
 
-fn named_user(request: &Request<'_>) -> Result<Entity> {
-    request.find(Kind::User, request.params.required("UserName")?).cloned()
+/// The group and the user that the request names.
+fn membership(request: &Request<'_>) -> Result<(Entity, Entity)> {
+    let user = request.name(Kind::User)?;
+    Ok((request.target(Kind::Group)?, request.find(Kind::User, user)?.clone()))
 }
 
 pub(super) fn get(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
@@ -21,14 +23,14 @@ pub(super) fn get(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
 }
 
 pub(super) fn add_user(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
-    let (group, mut user) = (request.target(Kind::Group)?, named_user(request)?);
+    let (group, mut user) = membership(request)?;
     user.groups.insert(group.unique_id);
     check_quota("GroupsPerUser", user.groups.len(), GROUPS_PER_USER)?;
     Ok(Outcome::store(user))
 }
 
 pub(super) fn remove_user(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
-    let (group, mut user) = (request.target(Kind::Group)?, named_user(request)?);
+    let (group, mut user) = membership(request)?;
     user.groups.remove(&group.unique_id);
     Ok(Outcome::store(user))
 }

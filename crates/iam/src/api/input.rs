@@ -3,11 +3,15 @@
 use std::ops::RangeInclusive;
 
 use casemate_aws_wire::{
-    Code, Error, Member, Node, Path, Result, Tags, add_tags, enumeration, limits, members, validate,
+    Code, Error, Member, Node, Path, Result, Tags, add_tags, enumeration, is_tag_text, limits,
+    members, validate,
 };
 use serde::Serialize;
 
 use crate::policy::{Policy, PolicyKind, same_key};
+
+/// What AWS's model allows a document, before any quota applies.
+const DOCUMENT_BYTES: usize = 131_072;
 
 /// The input of an operation that has at most a target and a page.
 #[derive(Serialize)]
@@ -31,6 +35,7 @@ enumeration! {
     enum EntityType {
         User = "User", Role = "Role", Group = "Group", Local = "LocalManagedPolicy", Aws = "AWSManagedPolicy",
     }
+    enum PolicyUsage { Policy = "PermissionsPolicy", Boundary = "PermissionsBoundary" }
 }
 
 pub(crate) fn check_name<'a>(
@@ -40,33 +45,35 @@ pub(crate) fn check_name<'a>(
 ) -> Result<&'a str> {
     validate::length(member, name.len(), length)?;
     let valid = name.chars().all(|c| c.is_ascii_alphanumeric() || "_+=,.@-".contains(c));
-    validate::require(member, valid, "contain only letters, digits and _+=,.@-")?;
+    validate::pattern(member, valid, r"[\w+=,.@-]+")?;
     Ok(name)
 }
 
 /// The valid tags of a list. A repeated key keeps its last value.
-pub(crate) fn tag_map(list: &[Tag]) -> Result<Tags> {
+fn tag_map(list: &[Tag]) -> Result<Tags> {
+    validate::length("tags", list.len(), 0..=limits::TAGS)?;
     let pair = |tag: &Tag| (tag.key.clone(), tag.value.clone().unwrap_or_default());
     add_tags(Tags::new(), &list.iter().map(pair).collect())
 }
 
 /// A request's `Tags`, whose keys must differ in more than case.
-pub(super) fn requested_tags(list: Option<Vec<Tag>>) -> Result<Tags> {
+pub(crate) fn requested_tags(list: Option<Vec<Tag>>) -> Result<Tags> {
     let list = list.unwrap_or_default();
     let tags = tag_map(&list)?;
     let repeats = |(at, key): (usize, &String)| tags.keys().take(at).any(|it| same_key(it, key));
     if tags.len() < list.len() || tags.keys().enumerate().any(repeats) {
-        let message = "Duplicate tag keys found. Tag keys are case insensitive.";
+        let message = "Duplicate tag keys found. Please note that Tag keys are case insensitive.";
         return Err(Error::new(Code::InvalidInput, message));
     }
     Ok(tags)
 }
 
-pub(super) fn removed_tag_keys(keys: Option<Vec<String>>) -> Result<Vec<String>> {
-    let keys = keys.unwrap_or_default();
-    validate::length("tagKeys", keys.len(), 0..=limits::TAGS)?;
-    keys.iter()
-        .try_for_each(|key| validate::length("tagKeys", key.chars().count(), 1..=128))?;
+pub(crate) fn tag_keys(member: &str, keys: Vec<String>) -> Result<Vec<String>> {
+    validate::length(member, keys.len(), 0..=limits::TAGS)?;
+    for key in &keys {
+        validate::length(member, key.chars().count(), 1..=128)?;
+        validate::pattern(member, is_tag_text(key), r"[\p{L}\p{Z}\p{N}_.:/=+\-@]+")?;
+    }
     Ok(keys)
 }
 
@@ -90,11 +97,12 @@ pub(crate) fn check_quota(what: &str, wanted: usize, quota: usize) -> Result<()>
 }
 
 /// As at AWS, white space does not count toward a policy's size.
-pub(super) fn document_size(document: &str) -> usize {
+pub(crate) fn document_size(document: &str) -> usize {
     document.chars().filter(|symbol| !symbol.is_whitespace()).count()
 }
 
 pub(crate) fn check_document(document: &str, kind: PolicyKind, quota: usize) -> Result<String> {
+    validate::length("policyDocument", document.len(), 1..=DOCUMENT_BYTES.max(quota * 8))?;
     check_quota("PolicySize", document_size(document), quota)?;
     validate::length("policyDocument", document.len(), 1..=quota * 8)?;
     match Policy::parse(document, kind) {

@@ -6,6 +6,9 @@ mod access_keys;
 mod entities;
 mod groups;
 pub(crate) mod input;
+mod instance_profiles;
+mod linked_roles;
+mod names;
 mod permissions;
 mod providers;
 #[cfg(test)]
@@ -23,6 +26,7 @@ use casemate_database::Record as _;
 use serde_json::{Value, json};
 
 use self::request::{Outcome, Request};
+use crate::instance_profiles::InstanceProfile;
 use crate::records::{Entity, Kind};
 use crate::uses::LastUse;
 use crate::{Call, CallerKind, Effect, Iam, Operation, Reply, Service, ServiceInfo};
@@ -45,20 +49,24 @@ macro_rules! operations {
 
 operations! {
     AddClientIDToOpenIDConnectProvider      Write providers::add_client_id().await;
+    AddRoleToInstanceProfile                Write instance_profiles::add_role().await;
     AddUserToGroup                          Write groups::add_user();
     AttachGroupPolicy                       Write permissions::attach(Group);
     AttachRolePolicy                        Write permissions::attach(Role);
     AttachUserPolicy                        Write permissions::attach(User);
     CreateAccessKey                         Write access_keys::create().await;
     CreateGroup                             Write entities::create_group();
+    CreateInstanceProfile                   Write instance_profiles::create().await;
     CreateOpenIDConnectProvider             Write providers::create().await;
     CreatePolicy                            Write entities::create_policy();
     CreatePolicyVersion                     Write versions::create();
     CreateRole                              Write entities::create_role().await;
+    CreateServiceLinkedRole                 Write linked_roles::create();
     CreateUser                              Write entities::create_user();
     DeleteAccessKey                         Write access_keys::delete().await;
     DeleteGroup                             Write entities::delete(Group).await;
     DeleteGroupPolicy                       Write permissions::delete_inline(Group);
+    DeleteInstanceProfile                   Write instance_profiles::delete().await;
     DeleteLoginProfile                      Write absent::login_profile();
     DeleteOpenIDConnectProvider             Write providers::delete().await;
     DeletePolicy                            Write entities::delete(Policy).await;
@@ -66,6 +74,7 @@ operations! {
     DeleteRole                              Write entities::delete(Role).await;
     DeleteRolePermissionsBoundary           Write permissions::delete_boundary(Role);
     DeleteRolePolicy                        Write permissions::delete_inline(Role);
+    DeleteServiceLinkedRole                 Write linked_roles::delete();
     DeleteUser                              Write entities::delete(User).await;
     DeleteUserPermissionsBoundary           Write permissions::delete_boundary(User);
     DeleteUserPolicy                        Write permissions::delete_inline(User);
@@ -78,12 +87,14 @@ operations! {
     GetCredentialReport                     Read  reviews::report().await;
     GetGroup                                Read  groups::get();
     GetGroupPolicy                          Read  permissions::get_inline(Group);
+    GetInstanceProfile                      Read  instance_profiles::get().await;
     GetLoginProfile                         Read  absent::login_profile();
     GetOpenIDConnectProvider                Read  providers::get().await;
     GetPolicy                               Read  entities::get_policy();
     GetPolicyVersion                        Read  versions::get();
     GetRole                                 Read  entities::get_role().await;
     GetRolePolicy                           Read  permissions::get_inline(Role);
+    GetServiceLinkedRoleDeletionStatus      Read  linked_roles::deletion_status();
     GetUser                                 Read  entities::get_user();
     GetUserPolicy                           Read  permissions::get_inline(User);
     ListAccessKeys                          Read  access_keys::list().await;
@@ -95,7 +106,9 @@ operations! {
     ListGroupPolicies                       Read  permissions::list_inline(Group);
     ListGroups                              Read  entities::list(Group);
     ListGroupsForUser                       Read  groups::list_for_user();
-    ListInstanceProfilesForRole             Read  absent::instance_profiles();
+    ListInstanceProfileTags                 Read  instance_profiles::list_tags().await;
+    ListInstanceProfiles                    Read  instance_profiles::list().await;
+    ListInstanceProfilesForRole             Read  instance_profiles::list_for_role().await;
     ListMFADevices                          Read  absent::mfa_devices();
     ListOpenIDConnectProviderTags           Read  providers::list_tags().await;
     ListOpenIDConnectProviders              Read  providers::list().await;
@@ -118,13 +131,16 @@ operations! {
     PutUserPermissionsBoundary              Write permissions::put_boundary(User);
     PutUserPolicy                           Write permissions::put_inline(User);
     RemoveClientIDFromOpenIDConnectProvider Write providers::remove_client_id().await;
+    RemoveRoleFromInstanceProfile           Write instance_profiles::remove_role().await;
     RemoveUserFromGroup                     Write groups::remove_user();
     SetDefaultPolicyVersion                 Write versions::set_default();
     SimulatePrincipalPolicy                 Read  simulation::simulate();
+    TagInstanceProfile                      Write instance_profiles::tag().await;
     TagOpenIDConnectProvider                Write providers::tag().await;
     TagPolicy                               Write entities::tag(Policy);
     TagRole                                 Write entities::tag(Role);
     TagUser                                 Write entities::tag(User);
+    UntagInstanceProfile                    Write instance_profiles::untag().await;
     UntagOpenIDConnectProvider              Write providers::untag().await;
     UntagPolicy                             Write entities::untag(Policy);
     UntagRole                               Write entities::untag(Role);
@@ -157,7 +173,7 @@ impl Service for Iam {
         Box::pin(async move {
             if call.caller.session.is_some() && call.caller.kind != CallerKind::AssumedRole {
                 return Err(Error::access_denied(
-                    "Credentials from GetSessionToken cannot call IAM.",
+                    "Credentials from GetSessionToken or GetFederationToken cannot call IAM.",
                 ));
             }
             call.reply_tree(self.perform(call, Operation::find(OPERATIONS, call.operation)?).await?)
@@ -185,9 +201,17 @@ impl Iam {
                 transaction.put(&entity).await?;
                 json!({})
             }
-            Outcome::Delete(entity) => {
+            Outcome::Delete(entity, result) => {
                 transaction.delete::<Entity>(&entity.id()).await?;
                 transaction.delete::<LastUse>(&entity.unique_id).await?;
+                result
+            }
+            Outcome::StoreProfile(profile, result) => {
+                transaction.put(&profile).await?;
+                result
+            }
+            Outcome::DeleteProfile(id) => {
+                transaction.delete::<InstanceProfile>(&id).await?;
                 json!({})
             }
         };

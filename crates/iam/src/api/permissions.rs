@@ -1,11 +1,13 @@
 //! An identity's inline policies, attached policies and permissions boundary.
 
-use casemate_aws_wire::{Result, Text, enumeration, input};
+use casemate_aws_wire::{Error, Result, Text, input};
 use casemate_database::Record as _;
 use serde_json::json;
 
-use super::input::{EntityType, NoMembers, check_document, check_name, check_quota, document_size};
-use super::request::{Conditions, Outcome, Request, missing};
+use super::input::{
+    EntityType, NoMembers, PolicyUsage, check_document, check_quota, document_size,
+};
+use super::request::{Conditions, Outcome, Request, missing, not_found};
 use super::view;
 use crate::limits::{ATTACHED_PER_IDENTITY, INLINE_SIZE};
 use crate::policy::PolicyKind;
@@ -20,26 +22,24 @@ input! {
     struct Holders { path_prefix: Option<Text<1, 512>>, entity_filter: Option<EntityType>, policy_usage_filter: Option<PolicyUsage> }
 }
 
-enumeration! {
-    enum PolicyUsage { Policy = "PermissionsPolicy", Boundary = "PermissionsBoundary" }
-}
-
 pub(super) fn put_inline(request: &Request<'_>, kind: Kind, input: Put) -> Result<Outcome> {
     let mut entity = request.target(kind)?;
     let Put { policy_name, policy_document } = input;
-    let name = check_name("policyName", &policy_name, 1..=128)?;
-    entity
-        .inline
-        .insert(name.into(), check_document(&policy_document, PolicyKind::Identity, INLINE_SIZE)?);
+    let document = check_document(&policy_document, PolicyKind::Identity, INLINE_SIZE)?;
+    entity.inline.insert(policy_name.0, document);
     let size = entity.inline.values().map(|document| document_size(document)).sum();
     check_quota("PolicySize", size, INLINE_SIZE)?;
     check_quota("PolicyBytes", entity.inline.values().map(String::len).sum(), INLINE_SIZE * 8)?;
     Ok(Outcome::store(entity))
 }
 
+fn missing_inline(kind: Kind, name: &str) -> Error {
+    missing(&format!("{} policy", kind.noun()), name)
+}
+
 pub(super) fn get_inline(request: &Request<'_>, kind: Kind, input: Named) -> Result<Outcome> {
     let (entity, name) = (request.target(kind)?, &input.policy_name.0);
-    let document = entity.inline.get(name).ok_or_else(|| missing("inline policy", name))?;
+    let document = entity.inline.get(name).ok_or_else(|| missing_inline(kind, name))?;
     Ok(Outcome::Done(json!({
         format!("{}Name", entity.kind.noun()): entity.name,
         "PolicyName": name,
@@ -49,7 +49,7 @@ pub(super) fn get_inline(request: &Request<'_>, kind: Kind, input: Named) -> Res
 
 pub(super) fn delete_inline(request: &Request<'_>, kind: Kind, input: Named) -> Result<Outcome> {
     let (mut entity, name) = (request.target(kind)?, &input.policy_name.0);
-    entity.inline.remove(name).ok_or_else(|| missing("inline policy", name))?;
+    entity.inline.remove(name).ok_or_else(|| missing_inline(kind, name))?;
     Ok(Outcome::store(entity))
 }
 
@@ -72,7 +72,10 @@ pub(super) fn attach(request: &Request<'_>, kind: Kind, input: Managed) -> Resul
 
 pub(super) fn detach(request: &Request<'_>, kind: Kind, input: Managed) -> Result<Outcome> {
     let (mut entity, arn) = (holder(request, kind, &input)?, &input.policy_arn);
-    entity.attached.take(arn).ok_or_else(|| missing("attached policy", arn))?;
+    entity
+        .attached
+        .take(arn)
+        .ok_or_else(|| not_found(format!("Policy {arn} was not found.")))?;
     Ok(Outcome::store(entity))
 }
 

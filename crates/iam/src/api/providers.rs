@@ -7,7 +7,7 @@ use casemate_database::Record as _;
 use serde_json::{Value, json};
 
 use super::input::{
-    NoMembers, Tag, check_quota, remove_tags, removed_tag_keys, replace_tags, requested_tags,
+    NoMembers, Tag, check_quota, remove_tags, replace_tags, requested_tags, tag_keys,
 };
 use super::request::{Conditions, Outcome, Request};
 use super::view;
@@ -19,15 +19,15 @@ type ProviderArn = Text<20, 2048>;
 input! {
     struct Create {
         url: Text<1, 255>,
-        client_i_d_list: Option<Vec<String>>,
+        client_i_d_list: Option<Vec<Text<1, 255>>>,
         thumbprint_list: Option<Vec<String>>,
         tags: Option<Vec<Tag>>,
     }
     struct Named { open_i_d_connect_provider_arn: ProviderArn }
-    struct ClientId { open_i_d_connect_provider_arn: ProviderArn, client_i_d: String }
-    struct Thumbprints { open_i_d_connect_provider_arn: ProviderArn, thumbprint_list: Option<Vec<String>> }
-    struct Tagging { open_i_d_connect_provider_arn: ProviderArn, tags: Option<Vec<Tag>> }
-    struct Untagging { open_i_d_connect_provider_arn: ProviderArn, tag_keys: Option<Vec<String>> }
+    struct ClientId { open_i_d_connect_provider_arn: ProviderArn, client_i_d: Text<1, 255> }
+    struct Thumbprints { open_i_d_connect_provider_arn: ProviderArn, thumbprint_list: Vec<String> }
+    struct Tagging { open_i_d_connect_provider_arn: ProviderArn, tags: Vec<Tag> }
+    struct Untagging { open_i_d_connect_provider_arn: ProviderArn, tag_keys: Vec<String> }
 }
 
 fn invalid(message: impl Into<String>) -> Error {
@@ -39,7 +39,6 @@ fn tag_list(provider: &Provider) -> Vec<Value> {
 }
 
 fn insert_client_id(provider: &mut Provider, id: String) -> Result<()> {
-    validate::length("clientID", id.chars().count(), 1..=255)?;
     provider.client_ids.insert(id);
     let count = provider.client_ids.len();
     check_quota("ClientIdsPerOpenIdConnectProvider", count, CLIENT_IDS_PER_PROVIDER)
@@ -125,7 +124,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outco
         )));
     }
     for id in input.client_i_d_list.unwrap_or_default() {
-        insert_client_id(&mut provider, id)?;
+        insert_client_id(&mut provider, id.0)?;
     }
     let mut transaction = request.begin().await?;
     if transaction.get::<Provider>(&provider.id()).await?.is_some() {
@@ -168,7 +167,7 @@ pub(super) async fn delete(request: &Request<'_>, input: Named) -> Result<Outcom
 
 pub(super) async fn add_client_id(request: &Request<'_>, input: ClientId) -> Result<Outcome> {
     let edit = |mut provider| {
-        insert_client_id(&mut provider, input.client_i_d)?;
+        insert_client_id(&mut provider, input.client_i_d.0)?;
         Ok(Some(provider))
     };
     change(request, &input.open_i_d_connect_provider_arn, Conditions::default(), edit).await
@@ -176,7 +175,7 @@ pub(super) async fn add_client_id(request: &Request<'_>, input: ClientId) -> Res
 
 pub(super) async fn remove_client_id(request: &Request<'_>, input: ClientId) -> Result<Outcome> {
     let edit = |mut provider: Provider| {
-        provider.client_ids.remove(&input.client_i_d);
+        provider.client_ids.remove(&input.client_i_d.0);
         Ok(Some(provider))
     };
     change(request, &input.open_i_d_connect_provider_arn, Conditions::default(), edit).await
@@ -186,13 +185,13 @@ pub(super) async fn update_thumbprints(
     request: &Request<'_>,
     input: Thumbprints,
 ) -> Result<Outcome> {
-    let thumbprints = thumbprints(input.thumbprint_list)?;
+    let thumbprints = thumbprints(Some(input.thumbprint_list))?;
     let edit = |provider| Ok(Some(Provider { thumbprints, ..provider }));
     change(request, &input.open_i_d_connect_provider_arn, Conditions::default(), edit).await
 }
 
 pub(super) async fn tag(request: &Request<'_>, input: Tagging) -> Result<Outcome> {
-    let added = requested_tags(input.tags)?;
+    let added = requested_tags(Some(input.tags))?;
     let edit = |mut provider: Provider| {
         replace_tags(&mut provider.tags, &added)?;
         Ok(Some(provider))
@@ -202,7 +201,7 @@ pub(super) async fn tag(request: &Request<'_>, input: Tagging) -> Result<Outcome
 }
 
 pub(super) async fn untag(request: &Request<'_>, input: Untagging) -> Result<Outcome> {
-    let removed = removed_tag_keys(input.tag_keys)?;
+    let removed = tag_keys("tagKeys", input.tag_keys)?;
     let edit = |mut provider: Provider| {
         remove_tags(&mut provider.tags, &removed);
         Ok(Some(provider))

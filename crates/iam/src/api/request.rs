@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use casemate_aws_wire::{Code, Error, Member, PageRequest, Params, Result, Tags};
-use casemate_database::{Record as _, Transaction};
+use casemate_aws_wire::{Code, Error, Member, PageRequest, Params, Result, Tags, validate};
+use casemate_database::{Record, Transaction};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::view;
+use super::{linked_roles, names, view};
 use crate::directory::Directory;
+use crate::instance_profiles::InstanceProfile;
 use crate::limits::PAGE_BYTES;
 use crate::policy::{Access, tag_context};
 use crate::records::{Entity, Kind};
@@ -23,7 +24,10 @@ pub(super) enum Outcome {
     Store(Entity, Value),
     /// Stores an entity in place of the record with this id.
     Move(String, Entity),
-    Delete(Entity),
+    Delete(Entity, Value),
+    StoreProfile(InstanceProfile, Value),
+    /// By its record id.
+    DeleteProfile(String),
 }
 
 impl Outcome {
@@ -33,11 +37,14 @@ impl Outcome {
 }
 
 pub(super) fn missing(what: &str, name: &str) -> Error {
-    let message = format!("The {} {name} cannot be found.", what.to_ascii_lowercase());
+    not_found(format!("The {} with name {name} cannot be found.", what.to_ascii_lowercase()))
+}
+
+pub(super) fn not_found(message: String) -> Error {
     Error::new(Code::NoSuchEntity, message).with_status(404)
 }
 
-pub(super) fn conflict(message: &str) -> Error {
+pub(super) fn conflict(message: impl Into<String>) -> Error {
     Error::new(Code::DeleteConflict, message).with_status(409)
 }
 
@@ -50,6 +57,8 @@ pub(super) struct Conditions<'a> {
     pub(super) policy_arn: Option<&'a str>,
     /// The boundary that is being set, or else the one that the entity has.
     pub(super) boundary: Option<&'a str>,
+    /// The service of a service-linked role, or the one to which a role is passed.
+    pub(super) service: Option<&'a str>,
 }
 
 impl<'a> Conditions<'a> {
@@ -64,6 +73,9 @@ impl<'a> Conditions<'a> {
         match (key, self.removed_tag_keys) {
             ("iam:policyarn", _) => Vec::from_iter(self.policy_arn.map(str::to_owned)),
             ("iam:permissionsboundary", _) => Vec::from_iter(self.boundary.map(str::to_owned)),
+            ("iam:awsservicename" | "iam:passedtoservice", _) => {
+                Vec::from_iter(self.service.map(str::to_owned))
+            }
             ("aws:tagkeys", Some(keys)) => keys.to_vec(),
             _ => tag_context(
                 &key.replacen("iam:resourcetag", "aws:resourcetag", 1),
@@ -95,7 +107,8 @@ impl<'a> Request<'a> {
 
     /// Decodes and checks the operation's own members. The event gets no other parameter.
     pub(super) fn input<T: Member + Serialize>(&self) -> Result<T> {
-        self.call.read_query(&self.params, &COMMON)
+        let input = self.call.read_query(&self.params, &COMMON)?;
+        names::check_parameters(&self.params).map(|()| input)
     }
 
     pub(super) async fn begin(&self) -> Result<Transaction> {
@@ -118,7 +131,19 @@ impl<'a> Request<'a> {
             Kind::Policy => self.directory.find(name).filter(|entity| entity.kind == kind),
             _ => self.directory.get(&kind.key(self.account(), name)),
         };
-        found.ok_or_else(|| missing(kind.noun(), name))
+        found.ok_or_else(|| match kind {
+            Kind::Policy => {
+                not_found(format!("Policy {name} does not exist or is not attachable."))
+            }
+            _ => missing(kind.noun(), name),
+        })
+    }
+
+    /// The parameter that names a user, group, role or policy.
+    pub(super) fn name(&self, kind: Kind) -> Result<&str> {
+        let (noun, suffix) = (kind.noun(), if kind == Kind::Policy { "Arn" } else { "Name" });
+        let value = self.params.get(&format!("{noun}{suffix}"));
+        validate::present(format!("{}{suffix}", noun.to_ascii_lowercase()), value)
     }
 
     /// Authorizes the operation on the entity that the request names, and returns a copy of it.
@@ -127,9 +152,7 @@ impl<'a> Request<'a> {
     }
 
     pub(super) fn target_with(&self, kind: Kind, conditions: Conditions<'_>) -> Result<Entity> {
-        let suffix = if kind == Kind::Policy { "Arn" } else { "Name" };
-        let name = self.params.required(&format!("{}{suffix}", kind.noun()))?;
-        self.named_target(kind, name, conditions)
+        self.named_target(kind, self.name(kind)?, conditions)
     }
 
     /// Like `target`, for operations whose user defaults to the caller. `None` is the root user.
@@ -138,7 +161,9 @@ impl<'a> Request<'a> {
         match self.params.get("UserName").or(caller.user_name.as_deref()) {
             Some(name) => self.named_target(Kind::User, name, Conditions::default()).map(Some),
             None if caller.kind == CallerKind::Root => Ok(None),
-            None => Err(Error::validation("A role session must specify UserName.")),
+            None => Err(Error::validation(
+                "Must specify userName when calling with non-User credentials",
+            )),
         }
     }
 
@@ -153,6 +178,9 @@ impl<'a> Request<'a> {
         let entity = found?;
         if self.effect == Effect::Write && entity.account == builtin::ACCOUNT {
             return Err(Error::access_denied("A built-in policy cannot be changed."));
+        }
+        if self.effect == Effect::Write {
+            linked_roles::protect(entity, self.call.operation)?;
         }
         Ok(entity.clone())
     }
@@ -180,7 +208,12 @@ impl<'a> Request<'a> {
         if tags.is_empty() { Ok(()) } else { self.authorize_action(tagging, arn, conditions) }
     }
 
-    fn authorize_action(&self, action: &str, arn: &str, conditions: Conditions<'_>) -> Result<()> {
+    pub(super) fn authorize_action(
+        &self,
+        action: &str,
+        arn: &str,
+        conditions: Conditions<'_>,
+    ) -> Result<()> {
         let (action, context) = (format!("iam:{action}"), |key: &str| conditions.values(key));
         self.call.authorize(&Access { context: &context, ..Access::new(&action, arn) })
     }
@@ -202,11 +235,11 @@ impl<'a> Request<'a> {
     }
 
     /// The entities of the requested page, which is shorter if they are large, and its marker.
-    pub(super) fn select<'e>(
+    pub(super) fn select<'e, R: Record>(
         &self,
-        entities: impl Iterator<Item = &'e Entity>,
-        size: fn(&Entity) -> usize,
-    ) -> Result<(Vec<&'e Entity>, Option<String>)> {
+        entities: impl Iterator<Item = &'e R>,
+        size: impl Fn(&R) -> usize,
+    ) -> Result<(Vec<&'e R>, Option<String>)> {
         let (mut page, mut bytes) = (self.page_request()?, 0);
         let later = entities.skip_while(|entity| entity.id() <= page.after);
         let entities = Vec::from_iter(later.take(page.limit + 1));
@@ -234,7 +267,7 @@ impl<'a> Request<'a> {
     }
 }
 
-fn page_of(member: &str, items: Vec<Value>, marker: Option<String>) -> Value {
+pub(super) fn page_of(member: &str, items: Vec<Value>, marker: Option<String>) -> Value {
     let mut page = json!({ "IsTruncated": marker.is_some(), "Marker": marker });
     // `json!` would copy the items.
     page[member] = items.into();

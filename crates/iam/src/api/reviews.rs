@@ -10,6 +10,7 @@ use super::input::{EntityType, NoMembers};
 use super::request::{Outcome, Request};
 use super::{versions, view};
 use crate::builtin;
+use crate::instance_profiles::InstanceProfile;
 use crate::limits::KEYS_PER_USER;
 use crate::records::{AccessKey, Account, Entity, Kind};
 use crate::uses::{LastUse, UNKNOWN};
@@ -37,9 +38,13 @@ fn report_time(millis: i64) -> String {
     Timestamp(millis).iso8601().replace('Z', "+00:00")
 }
 
-/// Names can have commas, but neither quotes nor line breaks.
+/// Names can have commas and paths can have quotes, but neither has line breaks.
 fn quoted(name: &str) -> String {
-    if name.contains(',') { format!("\"{name}\"") } else { name.into() }
+    if name.contains([',', '"']) {
+        format!("\"{}\"", name.replace('"', "\"\""))
+    } else {
+        name.into()
+    }
 }
 
 fn key_columns(key: Option<&AccessKey>, uses: &HashMap<String, LastUse>) -> String {
@@ -115,7 +120,12 @@ fn size(entity: &Entity) -> usize {
     view::size(entity) + documents.sum::<usize>() + 300 * entity.attached.len()
 }
 
-fn identity_details(request: &Request<'_>, identity: &Entity, used: Option<&LastUse>) -> Value {
+fn identity_details(
+    request: &Request<'_>,
+    identity: &Entity,
+    used: Option<&LastUse>,
+    profiles: &[&InstanceProfile],
+) -> Value {
     let inline = |(name, document): (&String, &String)| json!({ "PolicyName": name, "PolicyDocument": view::document(document) });
     let attached = identity.attached.iter().filter_map(|arn| request.directory.find(arn));
     let mut details = view::entity(request, identity);
@@ -129,8 +139,9 @@ fn identity_details(request: &Request<'_>, identity: &Entity, used: Option<&Last
     }
     details["Tags"] = identity.tags.iter().map(view::tag).collect();
     if identity.kind == Kind::Role {
-        (details["InstanceProfileList"], details["RoleLastUsed"]) =
-            (json!([]), view::role_use(used));
+        details["InstanceProfileList"] =
+            profiles.iter().map(|it| view::instance_profile(request, it)).collect();
+        details["RoleLastUsed"] = view::role_use(used);
     } else {
         let groups = identity.groups.iter().filter_map(|id| request.directory.by_unique_id(id));
         details["GroupList"] = groups.map(|group| group.name.as_str()).collect();
@@ -138,11 +149,11 @@ fn identity_details(request: &Request<'_>, identity: &Entity, used: Option<&Last
     details
 }
 
-fn policy_details(request: &Request<'_>, policy: &Entity, boundaries: usize) -> Value {
+fn policy_details(request: &Request<'_>, policy: &Entity) -> Value {
     let mut details = view::entity(request, policy);
     let ids = policy.versions.by_id.keys();
     details["PolicyVersionList"] = ids.map(|id| versions::with_document(policy, id)).collect();
-    (details["PermissionsBoundaryUsageCount"], details["Tags"]) = (boundaries.into(), Value::Null);
+    details["Tags"] = Value::Null;
     details
 }
 
@@ -150,26 +161,30 @@ fn policy_details(request: &Request<'_>, policy: &Entity, boundaries: usize) -> 
 pub(super) async fn details(request: &Request<'_>, input: Details) -> Result<Outcome> {
     request.authorize_operation()?;
     let (directory, filter) = (&request.directory, input.filter.unwrap_or_default());
-    let mut boundaries = HashMap::<&str, usize>::new();
-    for arn in directory.entities().filter_map(|entity| entity.boundary.as_deref()) {
-        *boundaries.entry(arn).or_default() += 1;
+    let profiles = request.iam.instance_profiles.latest(request.account()).await?;
+    let mut by_role = HashMap::<&str, Vec<&InstanceProfile>>::new();
+    for profile in profiles.records() {
+        by_role.entry(profile.role.as_deref().unwrap_or_default()).or_default().push(profile);
     }
-    let bounded = |policy: &Entity| boundaries.get(policy.arn().as_str()).copied().unwrap_or(0);
+    let profiles_of = |it: &Entity| by_role.get(&*it.unique_id).map_or(&[][..], Vec::as_slice);
     let wanted = directory.entities().filter(|entity| {
         (filter.is_empty() || filter.contains(&entity_type(entity)))
             && (entity.account != builtin::ACCOUNT
-                || directory.attachments(entity) + bounded(entity) > 0)
+                || directory.attachments(entity) + directory.boundaries(entity) > 0)
     });
-    let (entities, marker) = request.select(wanted, size)?;
+    let (entities, marker) = request.select(wanted, |entity| {
+        let profiles = profiles_of(entity).iter().map(|it| view::profile_size(request, it));
+        size(entity) + profiles.sum::<usize>()
+    })?;
     let of_kind = |kind| entities.iter().copied().filter(move |entity| entity.kind == kind);
     let roles = Vec::from_iter(of_kind(Kind::Role).map(|role| role.unique_id.clone()));
     let uses = request.iam.last_uses(&roles).await?;
     let mut result = json!({ "IsTruncated": marker.is_some(), "Marker": marker });
     for kind in [Kind::User, Kind::Group, Kind::Role] {
-        let details = |it: &Entity| identity_details(request, it, uses.get(&it.unique_id));
+        let details =
+            |it: &Entity| identity_details(request, it, uses.get(&it.unique_id), profiles_of(it));
         result[format!("{}DetailList", kind.noun())] = of_kind(kind).map(details).collect();
     }
-    result["Policies"] =
-        of_kind(Kind::Policy).map(|it| policy_details(request, it, bounded(it))).collect();
+    result["Policies"] = of_kind(Kind::Policy).map(|it| policy_details(request, it)).collect();
     Ok(Outcome::Done(result))
 }

@@ -1,10 +1,10 @@
 //! The versions of a managed policy.
 
-use casemate_aws_wire::{Result, Text, Timestamp, input, now_millis};
+use casemate_aws_wire::{Result, Timestamp, input, now_millis};
 use serde_json::{Value, json};
 
 use super::input::{NoMembers, check_document, check_quota};
-use super::request::{Outcome, Request, conflict, missing};
+use super::request::{Outcome, Request, conflict, not_found};
 use super::view;
 use crate::limits::{POLICY_SIZE, VERSIONS_PER_POLICY};
 use crate::policy::PolicyKind;
@@ -12,7 +12,7 @@ use crate::records::{Entity, Kind};
 
 input! {
     struct Create { policy_document: String, set_as_default: Option<bool> }
-    struct Named { version_id: Text<1, 128> }
+    struct Named { version_id: String }
 }
 
 /// Returns the id of the new version.
@@ -38,8 +38,13 @@ pub(super) fn with_document(policy: &Entity, id: &str) -> Value {
 
 /// The policy and the id of one of its versions.
 fn target(request: &Request<'_>, input: Named) -> Result<(Entity, String)> {
-    let (policy, id) = (request.target(Kind::Policy)?, input.version_id.0);
-    policy.versions.by_id.get(&id).ok_or_else(|| missing("policy version", &id))?;
+    let (policy, id) = (request.target(Kind::Policy)?, input.version_id);
+    if !policy.versions.by_id.contains_key(&id) {
+        let arn = policy.arn();
+        return Err(not_found(format!(
+            "Policy {arn} version {id:.128} does not exist or is not attachable."
+        )));
+    }
     Ok((policy, id))
 }
 
@@ -61,15 +66,17 @@ pub(super) fn get(request: &Request<'_>, input: Named) -> Result<Outcome> {
 pub(super) fn delete(request: &Request<'_>, input: Named) -> Result<Outcome> {
     let (mut policy, id) = target(request, input)?;
     if policy.versions.default == id {
-        return Err(conflict("The default version of a policy cannot be deleted."));
+        return Err(conflict("Cannot delete the default version of a policy."));
     }
     policy.versions.by_id.remove(&id);
     Ok(Outcome::store(policy))
 }
 
+/// The newest version comes first.
 pub(super) fn list(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
     let policy = request.target(Kind::Policy)?;
-    let items = policy.versions.by_id.keys().map(|id| (id.clone(), summary(&policy, id)));
+    let order = |id: &str| format!("{:020}", u64::MAX - id[1..].parse::<u64>().unwrap_or_default());
+    let items = policy.versions.by_id.keys().map(|id| (order(id), summary(&policy, id)));
     request.page("Versions", items)
 }
 

@@ -5,6 +5,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
 use super::request::Request;
+use crate::instance_profiles::InstanceProfile;
 use crate::records::{Entity, Kind};
 use crate::uses::LastUse;
 
@@ -57,10 +58,38 @@ pub(super) fn entity(request: &Request<'_>, entity: &Entity) -> Value {
         let updated = entity.versions.by_id.values().map(|version| version.created).max();
         view["DefaultVersionId"] = json!(entity.versions.default);
         view["AttachmentCount"] = json!(request.directory.attachments(entity));
+        view["PermissionsBoundaryUsageCount"] = json!(request.directory.boundaries(entity));
         view["IsAttachable"] = json!(true);
         view["UpdateDate"] = json!(updated.map(|time| Timestamp(time).iso8601()));
     }
     view
+}
+
+/// The profile with its role, which has fewer members than elsewhere, and without tags.
+pub(super) fn instance_profile(request: &Request<'_>, profile: &InstanceProfile) -> Value {
+    let role = profile.role_in(&request.directory).map(|role| {
+        json!({
+            "RoleName": role.name,
+            "RoleId": role.unique_id,
+            "Arn": role.arn(),
+            "Path": role.path,
+            "CreateDate": Timestamp(role.created).iso8601(),
+            "AssumeRolePolicyDocument": trust_policy(request, role),
+        })
+    });
+    json!({
+        "InstanceProfileName": profile.name,
+        "InstanceProfileId": profile.unique_id,
+        "Arn": profile.arn(),
+        "Path": profile.path,
+        "CreateDate": Timestamp(profile.created).iso8601(),
+        "Roles": Vec::from_iter(role),
+    })
+}
+
+/// The approximate bytes of an instance profile's view.
+pub(super) fn profile_size(request: &Request<'_>, profile: &InstanceProfile) -> usize {
+    600 + 2 * profile.path.len() + profile.role_in(&request.directory).map_or(0, size)
 }
 
 /// The approximate bytes of an entity's view.

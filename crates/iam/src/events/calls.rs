@@ -47,6 +47,7 @@ fn identity(caller: &Caller) -> Identity<'_> {
             CallerKind::Root => "Root",
             CallerKind::User => "IAMUser",
             CallerKind::AssumedRole => "AssumedRole",
+            CallerKind::FederatedUser => "FederatedUser",
             CallerKind::WebIdentity => "WebIdentityUser",
         }),
         principal_id: &caller.user_id,
@@ -63,15 +64,22 @@ fn identity(caller: &Caller) -> Identity<'_> {
 
 fn session_context(caller: &Caller) -> Option<SessionContext<'_>> {
     let session = caller.session.as_ref()?;
-    let issuer = || SessionIssuer {
-        principal_id: caller.user_id.split(':').next().unwrap_or_default(),
+    let issuer_kind = match caller.kind {
+        CallerKind::AssumedRole => Some("Role"),
+        CallerKind::FederatedUser if caller.draws_on_root() => Some("Root"),
+        CallerKind::FederatedUser => Some("IAMUser"),
+        _ => None,
+    };
+    let issuer = |kind| SessionIssuer {
+        kind,
+        principal_id: caller.principal_id(),
         arn: &caller.principal_arn,
         account_id: &caller.account,
-        user_name: caller.principal_arn.rsplit('/').next().unwrap_or_default(),
+        user_name: caller.principal_arn.rsplit_once('/').map(|(_, name)| name),
     };
     let provider = session.web_identity_keys.get("aws:federatedprovider").and_then(|it| it.first());
     Some(SessionContext {
-        session_issuer: (caller.kind == CallerKind::AssumedRole).then(issuer),
+        session_issuer: issuer_kind.map(issuer),
         web_id_federation_data: provider.map(|arn| FederationData { federated_provider: arn }),
         attributes: SessionAttributes {
             creation_date: Timestamp(session.issued).iso8601(),

@@ -49,12 +49,15 @@ pub(super) struct SessionContext<'a> {
 }
 
 #[derive(Clone, Serialize)]
-#[serde(tag = "type", rename = "Role", rename_all = "camelCase")]
+#[serde(rename_all = "camelCase")]
 pub(super) struct SessionIssuer<'a> {
+    #[serde(rename = "type")]
+    pub(super) kind: &'static str,
     pub(super) principal_id: &'a str,
     pub(super) arn: &'a str,
     pub(super) account_id: &'a str,
-    pub(super) user_name: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) user_name: Option<&'a str>,
 }
 
 #[derive(Clone, Serialize)]
@@ -100,6 +103,7 @@ fn resource_type(arn: Arn<'_>) -> Option<&'static str> {
         ("iam", "group") => "AWS::IAM::Group",
         ("iam", "role") => "AWS::IAM::Role",
         ("iam", "policy") => "AWS::IAM::Policy",
+        ("iam", "instance-profile") => "AWS::IAM::InstanceProfile",
         ("iam", "oidc-provider") => "AWS::IAM::OIDCProvider",
         ("cloudhsm", "cluster") => "AWS::CloudHSM::Cluster",
         ("cloudhsm", "backup") => "AWS::CloudHSM::Backup",

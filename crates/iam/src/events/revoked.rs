@@ -38,7 +38,7 @@ impl Record for KeyOwner {
 
 impl KeyOwner {
     fn of(key: &AccessKey) -> Self {
-        let (account, principal_id) = (key.account.clone(), key.owner.clone());
+        let (account, principal_id) = (key.account.clone(), key.principal_id().into());
         Self { access_key_id: key.id.clone(), account, principal_id, deleted: None }
     }
 

@@ -11,7 +11,9 @@ use crate::caller::Mfa;
 use crate::directory::Directory;
 use crate::policy::{Access, Denial, Policy, PolicyKind, ResourcePolicy};
 use crate::records::Entity;
-use crate::sts::{PolicyArn, add_session_policies, session_context, start_role_session};
+use crate::sts::{
+    PolicyArn, Terms, TokenSize, add_session_policies, session_context, start_role_session,
+};
 use crate::{Call, Iam, Session};
 
 const ACTION: &str = "sts:AssumeRoleWithWebIdentity";
@@ -25,9 +27,18 @@ pub(crate) struct Request {
     duration_seconds: Option<i64>,
     policy: Option<String>,
     policy_arns: Option<Vec<PolicyArn>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    minimum_session_token_size: TokenSize,
 }
 
-members!(Request { role_arn, role_session_name, duration_seconds, policy, policy_arns });
+members!(Request {
+    role_arn,
+    role_session_name,
+    duration_seconds,
+    policy,
+    policy_arns,
+    minimum_session_token_size
+});
 
 fn identity<'a>(call: &Call<'a>) -> Result<&'a WebIdentity> {
     call.caller.web_identity.as_deref().ok_or_else(|| not_authorized(ACTION))
@@ -129,6 +140,7 @@ pub(crate) async fn assume_role_with_web_identity(
         "Provider": identity.provider.arn(),
         "Audience": identity.audience(),
     });
-    start_role_session(iam, call, (&directory, role), session, request.duration_seconds, result)
-        .await
+    let terms =
+        Terms { seconds: request.duration_seconds, token_size: request.minimum_session_token_size };
+    start_role_session(iam, call, (&directory, role), session, terms, result).await
 }

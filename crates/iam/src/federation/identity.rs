@@ -11,6 +11,7 @@ use super::providers::Provider;
 use crate::api::input::check_name;
 use crate::caller::Mfa;
 use crate::policy::same_key;
+use crate::sts::SOURCE_IDENTITY_LENGTH;
 use crate::{Caller, CallerKind, Session};
 
 const ROLES: &str = "https://aws.amazon.com/roles";
@@ -117,8 +118,9 @@ impl WebIdentity {
 
     /// A claim that must be a valid session name if it is present.
     fn name_claim(&self, claim: &str) -> Result<Option<&str>> {
+        let longest = if claim == SOURCE_IDENTITY { SOURCE_IDENTITY_LENGTH } else { 64 };
         let Some(value) = self.claims.all().get(claim) else { return Ok(None) };
-        let checked = check_name(claim, value.as_str().unwrap_or_default(), 2..=64);
+        let checked = check_name(claim, value.as_str().unwrap_or_default(), 2..=longest);
         checked.map(Some).map_err(|error| invalid_token(error.message))
     }
 

@@ -12,6 +12,7 @@ use serde_json::Value;
 
 pub use self::narrowing::narrows;
 use crate::events::DELETED_KEYS;
+use crate::instance_profiles::InstanceProfile;
 use crate::records::{AccessKey, Account, Entity, Kind, SESSIONS};
 use crate::sessions;
 use crate::uses::LastUse;
@@ -36,6 +37,18 @@ fn merge_provider(versions: &Versions<Value>) -> Resolution<Value> {
     provider["client_ids"] =
         ids.iter().filter(|id| has(lost, *id) || !has(base, *id)).cloned().collect();
     Some(provider).filter(|it| it != current).into()
+}
+
+fn merge_instance_profile(versions: &Versions<InstanceProfile>) -> Resolution<InstanceProfile> {
+    let (Some(base), Some(current)) = (&versions.base, &versions.current) else {
+        return Resolution::Keep;
+    };
+    match versions.lost.as_ref().filter(|lost| lost.unique_id == base.unique_id) {
+        _ if base.unique_id != current.unique_id || base.role != current.role => Resolution::Keep,
+        None => Resolution::Delete,
+        Some(lost) if lost.role == base.role || base.role.is_none() => Resolution::Keep,
+        Some(_) => Resolution::Put(InstanceProfile { role: None, ..current.clone() }),
+    }
 }
 
 /// Whether the key is active, and its deactivations, each of which ends its console sessions.
@@ -163,6 +176,7 @@ pub async fn merge_lost_writes(merge: &mut Merge) -> Result<()> {
     }
     Box::pin(merge_entities(merge)).await?;
     merge.resolve("iam_oidc_providers", merge_provider).await?;
+    merge.resolve(InstanceProfile::TABLE, merge_instance_profile).await?;
     // The holder of a lost session asks for another.
     merge.ignore_scope(AccessKey::TABLE, SESSIONS);
     merge.add_created(DELETED_KEYS).await?;
@@ -228,6 +242,22 @@ mod tests {
         let boundary = policy("Allow");
         let bounded = Entity { boundary: Some(boundary.arn()), ..new_user() };
         assert!(!is_deleted(&boundary, None, &[boundary.clone(), bounded]));
+    }
+
+    #[test]
+    fn an_instance_profile_loses_its_role_or_is_deleted_and_gains_nothing() {
+        let empty = InstanceProfile::new("1", "/", "web");
+        let with = |role: &str| InstanceProfile { role: Some(role.into()), ..empty.clone() };
+        let resolve = |base: &InstanceProfile, lost: Option<InstanceProfile>, current| {
+            let (base, current) = (Some(base.clone()), Some(current));
+            merge_instance_profile(&Versions { base, lost, current })
+        };
+        let emptied = Resolution::Put(empty.clone());
+        assert_eq!(resolve(&with("a"), Some(with("b")), with("a")), emptied);
+        assert_eq!(resolve(&with("a"), None, with("a")), Resolution::Delete);
+        assert_eq!(resolve(&empty, Some(with("a")), empty.clone()), Resolution::Keep);
+        assert_eq!(resolve(&with("a"), None, with("b")), Resolution::Keep);
+        assert_eq!(resolve(&empty, None, InstanceProfile::new("1", "/", "web")), Resolution::Keep);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::document::Verdict;
 use super::evaluation::Evaluation;
 use super::{Budget, Context, Denial, Policy, PolicyType, PrincipalIds, PrincipalMatch};
-use crate::caller::{Caller, CallerKind};
+use crate::caller::Caller;
 
 /// The policy attached to a resource.
 #[derive(Clone, Copy)]
@@ -89,7 +89,7 @@ fn unless_denied(request: &Evaluation<'_>, resource: &Verdict) -> Result<Allowed
     };
     let allowed = Allowed {
         identity: any_allows(request, &caller.policies, PolicyType::Identity)?
-            || caller.kind == CallerKind::Root,
+            || caller.draws_on_root(),
         session: within(&caller.session_policies, PolicyType::Session)?,
         boundary: within(&caller.boundary, PolicyType::Boundary)?,
     };

@@ -12,7 +12,7 @@ pub enum PolicyType {
     Identity,
     /// A key policy, trust policy or backup's policy.
     Resource,
-    /// Passed to `AssumeRole`.
+    /// Passed to STS for a session.
     Session,
     /// A permissions boundary.
     Boundary,

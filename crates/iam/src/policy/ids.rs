@@ -18,13 +18,17 @@ impl PrincipalIds {
 
     /// Whether `caller`, whom `arn` names, is the user or role that it was bound to.
     pub(super) fn admit(&self, arn: &str, caller: &Caller) -> bool {
-        // A session's user id is its role's id, a colon and the session name.
-        self.0.get(arn).is_none_or(|id| caller.user_id.split(':').next() == Some(id))
+        self.0.get(arn).is_none_or(|id| caller.principal_id() == id)
     }
 
     /// Whether `caller` is the user that `arn` was bound to, perhaps under a new name.
     pub(super) fn is_bound_to_user(&self, arn: &str, caller: &Caller) -> bool {
         caller.user_name.is_some() && self.0.get(arn) == Some(&caller.user_id)
+    }
+
+    /// Whether the user that `arn` was bound to has federated `caller`.
+    pub(super) fn is_bound_to_issuer(&self, arn: &str, caller: &Caller) -> bool {
+        caller.federated_by.is_some() && self.0.get(arn) == caller.federated_by.as_ref()
     }
 
     /// Replaces an ARN that has an entry with its unique id, as AWS shows a deleted principal.

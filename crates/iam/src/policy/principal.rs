@@ -27,7 +27,8 @@ pub enum PrincipalMatch {
     None,
     /// It names the caller's account, whose identity policies then decide.
     Account,
-    /// It names the caller's role, or everyone. Session policies and boundaries still apply.
+    /// It names the caller's role, the user who federated it, or everyone. Session policies and
+    /// boundaries still apply.
     Role,
     /// It names this very user or session.
     Exact,
@@ -92,6 +93,7 @@ impl Principal {
             Self::Account(_) if caller.kind == CallerKind::Root => PrincipalMatch::Exact,
             Self::Account(_) => PrincipalMatch::Account,
             Self::Arn(arn) if ids.is_bound_to_user(arn, caller) => PrincipalMatch::Exact,
+            Self::Arn(arn) if ids.is_bound_to_issuer(arn, caller) => PrincipalMatch::Role,
             Self::Arn(arn) if !ids.admit(arn, caller) => PrincipalMatch::None,
             Self::Arn(arn) if *arn == caller.arn => PrincipalMatch::Exact,
             Self::Arn(arn) if *arn == caller.principal_arn => PrincipalMatch::Role,

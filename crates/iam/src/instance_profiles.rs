@@ -1,0 +1,65 @@
+//! Instance profiles. No instance can use one here, but tools create one with each role.
+
+use casemate_aws_wire::{Tags, ids, now_millis};
+use casemate_database::{Migration, Record, Schema};
+use serde::{Deserialize, Serialize};
+
+use crate::directory::Directory;
+use crate::records::Entity;
+
+pub(crate) const SCHEMA: Schema = Schema {
+    component: "iam-instance-profiles",
+    migrations: &[Migration::Tables(&[InstanceProfile::TABLE])],
+};
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct InstanceProfile {
+    pub(crate) account: String,
+    pub(crate) name: String,
+    pub(crate) path: String,
+    pub(crate) unique_id: String,
+    pub(crate) created: i64,
+    pub(crate) tags: Tags,
+    /// The role's unique id.
+    pub(crate) role: Option<String>,
+}
+
+impl InstanceProfile {
+    pub(crate) fn new(account: &str, path: &str, name: &str) -> Self {
+        Self {
+            account: account.into(),
+            name: name.into(),
+            path: path.into(),
+            unique_id: ids::base32("AIPA", 17).to_ascii_uppercase(),
+            created: now_millis(),
+            tags: Tags::new(),
+            role: None,
+        }
+    }
+
+    pub(crate) fn arn(&self) -> String {
+        format!("arn:aws:iam::{}:instance-profile{}{}", self.account, self.path, self.name)
+    }
+
+    pub(crate) fn has(&self, role: &Entity) -> bool {
+        self.role.as_ref() == Some(&role.unique_id)
+    }
+
+    /// A merge, or a front end of release 0.4.0, can delete a role that a profile still names.
+    pub(crate) fn role_in<'a>(&self, directory: &'a Directory) -> Option<&'a Entity> {
+        directory.by_unique_id(self.role.as_ref()?)
+    }
+}
+
+impl Record for InstanceProfile {
+    const TABLE: &'static str = "iam_instance_profiles";
+
+    /// Names are unique regardless of case.
+    fn id(&self) -> String {
+        format!("{}/{}", self.account, self.name.to_ascii_lowercase())
+    }
+
+    fn scope(&self) -> String {
+        self.account.clone()
+    }
+}
