@@ -24,6 +24,9 @@ def check_json(value, shape):
     # KMS repeats every KeySpec in the deprecated member, and lists an unnamed grant with an empty name.
     if shape.name == "CustomerMasterKeySpec" or (shape.name, value) == ("GrantNameType", ""):
         return
+    # The tagging API passes on the error codes of other services, which its enumeration lacks.
+    if shape.name == "ErrorCode":
+        return
     limits = shape.metadata
     if shape.type_name in ("string", "list"):
         assert limits.get("min", 0) <= len(value) <= limits.get("max", len(value)) or value == [], (

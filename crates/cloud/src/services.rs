@@ -36,7 +36,8 @@ pub(crate) fn start(backend: &Backend, events: &Events) -> Result<Services> {
     let installation = Arc::clone(&backend.installation);
     let cloud_hsm = CloudHsm::new(database.clone(), config.api_settings(), installation);
     gateway.register(Arc::new(cloud_hsm), rate);
-    gateway.register(Arc::new(Tagging(database.clone())), rate);
+    let tagging = Arc::new(Tagging::new(database.clone()));
+    gateway.register(tagging.clone(), rate);
     let cloud_trail = CloudTrail::new(database.clone(), Arc::clone(&events.history));
     gateway.register(Arc::new(cloud_trail), CloudTrail::CALLS_PER_SECOND);
 
@@ -60,7 +61,9 @@ pub(crate) fn start(backend: &Backend, events: &Events) -> Result<Services> {
     if let Some(fabric) = &backend.fabric {
         runtime.spawn(Arc::clone(fabric).follow_security_groups());
     }
-    Ok(Services { gateway: Arc::new(gateway), kms })
+    let gateway = Arc::new(gateway);
+    tagging.connect(&gateway);
+    Ok(Services { gateway, kms })
 }
 
 async fn delete_expired_sessions(iam: Arc<Iam>) {

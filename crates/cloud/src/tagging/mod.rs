@@ -1,4 +1,8 @@
-//! `GetResources` of the Resource Groups Tagging API, which spans KMS, CloudHSM and EC2.
+//! The Resource Groups Tagging API, which spans the other services, and its `GetResources`.
+
+mod changes;
+
+use std::sync::{Arc, OnceLock, Weak};
 
 use casemate_aws_wire::{
     Code, Number, Output, PageRequest, Protocol, Result, Tags, Text, input, validate,
@@ -7,7 +11,7 @@ use casemate_control_plane::model::{Backup, BackupState, Cluster, ClusterState, 
 use casemate_control_plane::network::{NetworkInterface, SecurityGroup, Subnet, Vpc};
 use casemate_database::{Database, Record};
 use casemate_iam::policy::Access;
-use casemate_iam::{Call, Effect, Operation, Reply, Service, ServiceInfo};
+use casemate_iam::{Call, Effect, Gateway, Operation, Reply, Service, ServiceInfo};
 use serde_json::{Value, json};
 
 /// In the order in which they are listed.
@@ -129,9 +133,22 @@ fn mapping(arn: &str, tags: &Tags) -> Value {
     json!({ "ResourceARN": arn, "Tags": Vec::from_iter(tags) })
 }
 
-pub(crate) struct Tagging(pub(crate) Database);
+pub(crate) struct Tagging {
+    database: Database,
+    /// Changes go through it to the resource's service.
+    gateway: OnceLock<Weak<Gateway>>,
+}
 
 impl Tagging {
+    pub(crate) fn new(database: Database) -> Self {
+        Self { database, gateway: OnceLock::new() }
+    }
+
+    /// Names the gateway that this service is registered with.
+    pub(crate) fn connect(&self, gateway: &Arc<Gateway>) {
+        self.gateway.get_or_init(|| Arc::downgrade(gateway));
+    }
+
     async fn get_resources(&self, call: &Call<'_>, input: GetResources) -> Result<Output> {
         input.check_filters()?;
         call.authorize(&Access::new("tag:GetResources", "*"))?;
@@ -148,7 +165,7 @@ impl Tagging {
             }
             let after = if name == first_type { last_id } else { "" };
             for (id, arn, tags) in
-                (Scan { database: &self.0, call, name, after, limit }).run().await?
+                (Scan { database: &self.database, call, name, after, limit }).run().await?
             {
                 found.extend(input.wants(&arn, &tags).then(|| mapping(&arn, &tags)));
                 limit -= 1;
@@ -163,28 +180,40 @@ impl Tagging {
 
 type Handler = for<'a> fn(&'a Tagging, &'a Call<'a>) -> Reply<'a>;
 
-const OPERATIONS: &[Operation<Handler>] = &[Operation {
-    name: "GetResources",
-    effect: Effect::Read,
-    handler: |service, call| {
-        Box::pin(async move { service.get_resources(call, call.read()?).await })
-    },
-}];
+macro_rules! operations {
+    ($($name:ident $effect:ident $handler:ident;)*) => {
+        const OPERATIONS: &[Operation<Handler>] = &[$(Operation {
+            name: stringify!($name),
+            effect: Effect::$effect,
+            handler: |service, call| {
+                Box::pin(async move { service.$handler(call, call.read()?).await })
+            },
+        }),*];
+    };
+}
+
+operations! {
+    GetResources   Read  get_resources;
+    TagResources   Write tag_resources;
+    UntagResources Write untag_resources;
+}
+
+const INFO: ServiceInfo = ServiceInfo {
+    name: "tagging",
+    protocol: Protocol::Json,
+    target: "ResourceGroupsTaggingAPI_20170126",
+    message_member: "Message",
+    error_codes: &[
+        (Code::InternalFailure, Code::InternalServiceException),
+        (Code::InvalidMarkerException, Code::InvalidParameterException),
+        (Code::ThrottlingException, Code::ThrottledException),
+        (Code::ValidationException, Code::InvalidParameterException),
+    ],
+};
 
 impl Service for Tagging {
     fn info(&self) -> &'static ServiceInfo {
-        &ServiceInfo {
-            name: "tagging",
-            protocol: Protocol::Json,
-            target: "ResourceGroupsTaggingAPI_20170126",
-            message_member: "Message",
-            error_codes: &[
-                (Code::InternalFailure, Code::InternalServiceException),
-                (Code::InvalidMarkerException, Code::InvalidParameterException),
-                (Code::ThrottlingException, Code::ThrottledException),
-                (Code::ValidationException, Code::InvalidParameterException),
-            ],
-        }
+        &INFO
     }
 
     fn effect(&self, operation: &str) -> Option<Effect> {
