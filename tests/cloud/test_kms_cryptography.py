@@ -38,7 +38,9 @@ def test_every_byte_and_the_context_are_authenticated(kms, key):
             kms.decrypt(CiphertextBlob=blob, EncryptionContext=wrong)
     flipped = [blob[:at] + bytes([blob[at] ^ 1]) + blob[at + 1 :] for at in range(len(blob))]
     for changed in [*flipped, blob[:1], blob[:53], blob[:-1], blob + b"\0"]:
-        with refused("InvalidCiphertextException"):
+        # A change in bytes 4 to 20 names another key, which cannot be told from one in another region.
+        names_other_key = len(changed) == len(blob) and changed[4:21] != blob[4:21]
+        with refused("AccessDeniedException" if names_other_key else "InvalidCiphertextException"):
             kms.decrypt(CiphertextBlob=changed, EncryptionContext=context)
     with refused("IncorrectKeyException"):
         kms.decrypt(CiphertextBlob=blob, EncryptionContext=context, KeyId=create(kms))

@@ -85,9 +85,11 @@ def test_a_failover_to_a_lagging_standby_is_reported_and_merged_while_the_servic
         kms.schedule_key_deletion(KeyId=doomed, PendingWindowInDays=7)
         leaked, demoted = (account.create_user(name, {"Action": "kms:*", "Resource": "*"}) for name in ("leaked", "demoted"))
         grant = kms.create_grant(KeyId=granted, GranteePrincipal=demoted.identity[0], Operations=["Encrypt"])["GrantId"]
+        iam.create_instance_profile(InstanceProfileName="deleted")
         wait_until_shipped(cloud)
         pair.fall_behind()
 
+        iam.delete_instance_profile(InstanceProfileName="deleted")
         created, imported = create(kms), create(kms, Origin="EXTERNAL")
         kms.create_alias(AliasName="alias/created", TargetKeyId=created)
         import_material(kms, imported, os.urandom(32))
@@ -114,7 +116,7 @@ def test_a_failover_to_a_lagging_standby_is_reported_and_merged_while_the_servic
         for front_end in cloud.front_ends:
             wait_for(lambda it=front_end: it.metrics()["database_lost_writes"] == it.metrics()["deletions_suspended"] == 1)
         assert "restore --merge" in cloud.command("deletions", "resume", check=False).stderr
-        with refused("InvalidCiphertextException"):
+        with refused("AccessDeniedException", "does not exist in this Region"):
             assert_decrypts(kms, blobs[0])
         # Both histories rotate one key, and only the new one rotates the replica's primary.
         for key in rotated, primary:
@@ -133,6 +135,7 @@ def test_a_failover_to_a_lagging_standby_is_reported_and_merged_while_the_servic
         assert kms.describe_key(KeyId="alias/created")["KeyMetadata"]["Arn"] == created
         assert len(kms.list_key_rotations(KeyId=rotated)["Rotations"]) == 2
         assert (state(kms, doomed), state(kms, disabled)) == ("Disabled", "Disabled")
+        assert iam.list_instance_profiles()["InstanceProfiles"] == []
         assert fails(demoted.kms.list_keys) == "AccessDeniedException"
         for user in leaked, newcomer:
             assert fails(user.sts.get_caller_identity) == "InvalidClientTokenId"

@@ -140,7 +140,7 @@ impl<'a> Source<'a> {
             (Some(name), _) => request.find_for(action, name).await?,
             (None, Self::Symmetric(blob)) => {
                 let key = request.kms.key(&path(request.call.region, &blob.key_id)).await?;
-                Found::unnamed(key.ok_or_else(invalid_ciphertext)?)
+                Found::unnamed(key.ok_or_else(|| request.unknown_ciphertext_key(action))?)
             }
             (None, _) => return Err(Error::validation("A key id is required for this request.")),
         };

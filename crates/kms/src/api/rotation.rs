@@ -24,11 +24,11 @@ input! {
 
 fn require_rotatable(key: &Key, origins: &[Origin]) -> Result<()> {
     key.require_origin(origins)?;
+    key.require_enabled()?;
     ensure(key.spec == Spec::Symmetric, || {
         unsupported("Only symmetric encryption keys can be rotated.")
     })?;
-    ensure(!key.is_replica(), || key.not_primary())?;
-    key.require_enabled()
+    ensure(!key.is_replica(), || key.not_primary())
 }
 
 async fn set_period(request: &Request<'_>, key: &Key, days: Option<i64>) -> Result<Output> {

@@ -140,8 +140,7 @@ impl Request<'_> {
         }
         let operation = permission.action.unwrap_or(self.action).trim_start_matches("kms:");
         let caller = self.call.caller;
-        // A session's user id is its role's id, a colon and the session name.
-        let principal_id = caller.user_id.split(':').next().unwrap_or_default();
+        let principal_id = caller.principal_id();
         let wanted = Wanted {
             operation,
             context: permission.context,

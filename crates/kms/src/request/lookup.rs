@@ -109,6 +109,17 @@ impl Request<'_> {
         Ok(Found { key, name, alias: alias.map(|_| resource), stored: true })
     }
 
+    /// A ciphertext whose key is not in this region may well be sound, so it is denied, as at AWS.
+    pub(crate) fn unknown_ciphertext_key(&self, action: &str) -> Error {
+        let message = format!(
+            "User: {} is not authorized to perform: {action} on the resource associated with this \
+             ciphertext because the resource does not exist in this Region. The key may be in \
+             another Region, or deleted.",
+            self.call.caller.arn
+        );
+        Error { message, ..self.call.deny(action, "*", Denial::NOT_SHARED) }
+    }
+
     /// Finds a key and authorizes the operation on it.
     pub(crate) async fn key(&self, name: &str) -> Result<Arc<LoadedKey>> {
         self.key_with(name, Permission::default()).await
