@@ -1,4 +1,5 @@
-//! Login: once by password, on each connection by ticket, and by password again if the ticket expired while idle.
+//! Login: once by password, on each connection by ticket, and by password again if the ticket expired while idle. The
+//! cluster then continues the same login if it can, so that session keys stay valid.
 //!
 //! Each login has a generation number, and a connection carries requests only while it has the current one.
 //! [Maintenance](crate::maintenance) presents the ticket, ahead of need where it can. A thread that logs in holds the
@@ -9,9 +10,10 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, TryLockError};
 use std::time::{Duration, Instant};
 
-use casemate_crypto::{Hash, Secret, Wiped, hmac, random};
+use casemate_crypto::{Hash, Secret, Wiped, constant_time_eq, hmac, random};
 use casemate_protocol::messages::{
-    Answer, Ask, ChangePassword, Empty, LogIn, LoggedIn as WireLoggedIn, Request, UseTicket,
+    Answer, Ask, ChangePassword, ContinueLogIn, Empty, LogIn, LoggedIn as WireLoggedIn, Request,
+    UseTicket,
 };
 use casemate_protocol::{Error, Role, statements};
 use prost::Message as _;
@@ -39,6 +41,27 @@ fn lock_by<T>(mutex: &Mutex<T>, deadline: Instant) -> Option<MutexGuard<'_, T>> 
     }
 }
 
+/// Returns the login's ticket, with the proof that is valid on this connection.
+fn prove_ticket(link: &Link, session: &Session) -> UseTicket {
+    let mut nonce = [0; 32];
+    random::fill(&mut nonce);
+    let message = statements::ticket_proof(link.exporter(), &nonce);
+    let proof = hmac::sign(Hash::Sha256, session.secret.expose(), &[&message]);
+    UseTicket {
+        ticket: session.ticket.clone(),
+        nonce: nonce.to_vec(),
+        proof: proof.as_ref().to_vec(),
+    }
+}
+
+/// Encodes a request that holds a password.
+fn encode_wiped(ask: Ask) -> Wiped {
+    let mut request = Request { ask: Some(ask), ..Request::default() };
+    let message = Wiped::from(request.encode_to_vec());
+    wipe_password(&mut request);
+    message
+}
+
 impl Client {
     /// Presents the ticket on a connection, without waiting for the reply.
     pub(crate) fn present_ticket(
@@ -46,15 +69,7 @@ impl Client {
         link: &Arc<Link>,
         session: &Session,
     ) -> Result<Pending, AttemptError> {
-        let mut nonce = [0; 32];
-        random::fill(&mut nonce);
-        let message = statements::ticket_proof(link.exporter(), &nonce);
-        let proof = hmac::sign(Hash::Sha256, session.secret.expose(), &[&message]);
-        let ask = Ask::UseTicket(UseTicket {
-            ticket: session.ticket.clone(),
-            nonce: nonce.to_vec(),
-            proof: proof.as_ref().to_vec(),
-        });
+        let ask = Ask::UseTicket(prove_ticket(link, session));
         let request = Request { ask: Some(ask), ..Request::default() }.encode_to_vec();
         Arc::clone(link).ask_detached(self.next_sequence(), &request)
     }
@@ -133,12 +148,13 @@ impl Client {
                 self.log_in.end(session.number);
                 return Err(ENDED);
             };
-            let role = Some(session.who.role);
-            let message = self.log_in_request(&session.who.user, password, role);
-            match self.log_in_on(&link, &message, deadline) {
+            match self.continue_on(&link, &session, password, deadline) {
                 Ok(Answer::LoggedIn(answer)) => {
-                    self.renew(&link, &session, self.log_in.next(), answer)?;
+                    let continued = constant_time_eq(&answer.secret, session.secret.expose());
+                    let number = if continued { session.number } else { self.log_in.next() };
+                    self.renew(&link, &session, number, answer)?;
                     tracing::info!(
+                        session_keys = if continued { "kept" } else { "lost" },
                         "logged in again with the password: the ticket expired while idle"
                     );
                     endpoint.mark_healthy();
@@ -185,17 +201,32 @@ impl Client {
         }
     }
 
-    fn log_in_request(&self, user: &str, password: &str, role: Option<Role>) -> Wiped {
-        let ask = LogIn {
+    /// Asks to continue a login whose ticket was rejected. An HSM before release 0.5 can only start a new one.
+    fn continue_on(
+        &self,
+        link: &Arc<Link>,
+        session: &Session,
+        password: &str,
+        deadline: Instant,
+    ) -> Result<Answer, AttemptError> {
+        let credentials = || self.credentials(&session.who.user, password, Some(session.who.role));
+        let (log_in, ticket) = (Some(credentials()), Some(prove_ticket(link, session)));
+        let message = encode_wiped(Ask::ContinueLogIn(ContinueLogIn { log_in, ticket }));
+        match self.log_in_on(link, &message, deadline) {
+            Err(AttemptError::Refused(Error::UnknownRequest)) => {
+                self.log_in_on(link, &encode_wiped(Ask::LogIn(credentials())), deadline)
+            }
+            answer => answer,
+        }
+    }
+
+    fn credentials(&self, user: &str, password: &str, role: Option<Role>) -> LogIn {
+        LogIn {
             user: user.to_owned(),
             password: password.to_owned(),
             role: role.map_or(0, Role::number),
             client: self.instance.to_vec(),
-        };
-        let mut request = Request { ask: Some(Ask::LogIn(ask)), ..Request::default() };
-        let message = Wiped::from(request.encode_to_vec());
-        wipe_password(&mut request);
-        message
+        }
     }
 
     /// Logs in by password. The login survives lost connections through its ticket. The password is kept for when the
@@ -216,14 +247,7 @@ impl Client {
         if self.is_logged_in() {
             return Err(ClientError::Refused(Error::AlreadyLoggedIn));
         }
-        let ask = || {
-            Ask::LogIn(LogIn {
-                user: user.to_owned(),
-                password: password.to_owned(),
-                role: role.map_or(0, Role::number),
-                client: self.instance.to_vec(),
-            })
-        };
+        let ask = || Ask::LogIn(self.credentials(user, password, role));
         let answered = match self.ask(ask(), self.config().deadline) {
             // The first attempt's reply was lost: the connection is logged in, but the client has no ticket.
             Err(ClientError::Refused(Error::AlreadyLoggedIn)) => {

@@ -56,6 +56,12 @@ pub const CLOCK_TOLERANCE_MS: u64 = 60_000;
 pub const CLOCK_OFF_MS: u64 = 30_000;
 /// Milliseconds for which a logout is remembered: longer than any earlier ticket is valid.
 pub const REVOCATION_MS: u64 = TICKET_MS + 2 * CLOCK_TOLERANCE_MS;
+/// Logouts that are remembered beyond that. An idle login keeps its session objects until this many others have logged out.
+pub const LOGOUTS_KEPT: usize = 65_536;
+/// Idle logins that have changed or destroyed a session object. The longest idle lose their session objects first.
+pub const IDLE_LOG_INS_MAX: usize = 4_096;
+/// Changed or destroyed session objects tracked for those logins: 16 MiB.
+pub const IDLE_SESSION_FLOORS_MAX: u64 = 131_072;
 /// Milliseconds for which a login's older tickets stay valid after it changes its own password.
 pub const KEPT_LOG_IN_MS: u64 = 60_000;
 /// Masking key versions, out of 512, reserved for rotations after an HSM is removed.

@@ -233,7 +233,7 @@ pub const fn action_of(ask: &Ask) -> Action {
         Ask::ChangeSettings(_) | Ask::SetAcceptList(_) | Ask::RaiseFeatureLevel(_) => {
             Action::ManageSettings
         }
-        Ask::LogIn(_) | Ask::UseTicket(_) => Action::LogIn,
+        Ask::LogIn(_) | Ask::ContinueLogIn(_) | Ask::UseTicket(_) => Action::LogIn,
         Ask::LogOut(_) => Action::LogOut,
         Ask::ListUsers(_) => Action::ListUsers,
         Ask::CreateUser(_) | Ask::DeleteUser(_) | Ask::RestrictUser(_) | Ask::ReviewUser(_) => {

@@ -206,6 +206,9 @@ fn settings(change: &ChangeSettings) -> String {
         change
             .audit_key_use
             .map(|on| format!("audit of key use {}", if on { "on" } else { "off" })),
+        change
+            .public_objects
+            .map(|on| format!("public objects {}", if on { "on" } else { "off" })),
         change.public_users.map(|on| format!("public users {}", if on { "on" } else { "off" })),
     ];
     named.into_iter().flatten().collect::<Vec<_>>().join(", ")

@@ -48,6 +48,9 @@ pub(crate) fn raise_to(state: &mut State, level: u32) -> Result<Answer, Error> {
     if !state.supports(Feature::NewMaskingKey) || level == Feature::NewMaskingKey.level() {
         state.masking.wanted |= state.members.has_removed_any();
     }
+    if !state.supports(Feature::IdleLogIns) && level >= Feature::IdleLogIns.level() {
+        state.log_ins_forgotten_until = state.time;
+    }
     state.level = state.level.max(level);
     Ok(Answer::Done(Empty {}))
 }

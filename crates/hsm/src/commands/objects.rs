@@ -131,7 +131,11 @@ impl ObjectCommand {
                     return Err(Error::RoleRefused);
                 }
                 let until = state.time.after_ms(limits::REVOCATION_MS);
+                let is_first = !state.objects.session_floors.has(log_in);
                 state.objects.session_floors.raise((log_in, object), floor, until);
+                if is_first {
+                    state.end_surplus_idle_log_ins();
+                }
                 Ok(Answer::Done(Empty {}))
             }
             Self::KeepSessionFloors => {

@@ -17,6 +17,7 @@ use zeroize::Zeroizing;
 use crate::commands::{Change, feature_level, members};
 use crate::limits;
 use crate::state::State;
+use crate::state::features::Feature;
 use crate::state::provider::{Binding, backup_recipients, check_signature, is_managed};
 
 /// Checks that the cluster's custody lets its provider add HSMs.
@@ -94,6 +95,12 @@ fn bind(state: &mut State, request: Bind) -> Result<(), Error> {
     check_recipient(&escrow_key)?;
     if let Some(cluster) = state.cluster.as_mut().filter(|_| managed) {
         Arc::make_mut(cluster).settings.join_policy = JoinPolicy::Managed;
+    }
+    // AWS CloudHSM shows stored certificates without a login. Under attested custody the customer decides.
+    let like_aws =
+        !service && state.custody.is_none() && state.supports(Feature::MutablePublicObjects);
+    if let Some(cluster) = state.cluster.as_mut().filter(|_| like_aws) {
+        Arc::make_mut(cluster).settings.public_objects = true;
     }
     let binding =
         Binding { authority, escrow_key, escrow_seeds: Vec::new(), service, closed: false };

@@ -13,6 +13,7 @@ use crate::state::features::{Feature, NEWEST};
 
 /// Returns the feature that a change needs; `None` if the first release supports it. A new kind of change does not
 /// compile until it is listed here.
+#[expect(clippy::too_many_lines, reason = "one arm for each kind of change")]
 fn needed_by(change: &Change) -> Option<Feature> {
     let flags = [
         (AttributeType::NeedsMajority, Feature::Majority),
@@ -33,6 +34,11 @@ fn needed_by(change: &Change) -> Option<Feature> {
         Change::Mtls(_) | Change::Zeroize | Change::Replica(_) => Some(Feature::ClusterControls),
         Change::User(UserChange::Create { role: Role::Auditor, .. }) => {
             Some(Feature::ClusterControls)
+        }
+        Change::Lifecycle(LifecycleChange::Settings(settings))
+            if settings.public_objects.is_some() =>
+        {
+            Some(Feature::MutablePublicObjects)
         }
         Change::Lifecycle(LifecycleChange::Settings(settings))
             if settings.public_users.is_some() =>

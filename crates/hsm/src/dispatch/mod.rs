@@ -206,7 +206,11 @@ impl Reader {
             Ask::AuditExported(export) => Ok(audit::acknowledge(context, export)),
             Ask::RenewCertificate(request) => Ok(certificate::renew(context, request)),
             Ask::Module(_) | Ask::Restore(_) => Err(Error::ClusterPresent),
-            Ask::LogIn(request) => Ok(password::handle(context, caller, &request)),
+            Ask::LogIn(request) => Ok(password::handle(context, caller, &request, None)),
+            Ask::ContinueLogIn(request) => {
+                let log_in = request.log_in.ok_or(Error::Malformed)?;
+                Ok(password::handle(context, caller, &log_in, request.ticket))
+            }
             Ask::UseTicket(request) => Ok(ticket::handle(context, caller, &request)),
             Ask::LogOut(_) => log_out(context),
             Ask::ConfirmPassword(password) => {

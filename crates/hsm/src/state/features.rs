@@ -87,6 +87,10 @@ pub(crate) enum Feature {
     AttestedCustody,
     /// A crypto user can be limited to what a KMS key store needs.
     RestrictedUsers,
+    /// An admin can change the `public_objects` setting, and a hosted cluster starts with it on.
+    MutablePublicObjects,
+    /// A login whose ticket has expired continues after a password check ([`super::login::idle`]).
+    IdleLogIns,
 }
 
 impl Feature {
@@ -118,7 +122,7 @@ impl Feature {
             Self::CertificateChains | Self::AuditRetention => 2,
             Self::FreeFormZones | Self::TripleDes | Self::MutableData => 2,
             Self::IncrementalBackups | Self::ProviderKeyRotation | Self::AttestedCustody => 3,
-            Self::RestrictedUsers => 4,
+            Self::RestrictedUsers | Self::MutablePublicObjects | Self::IdleLogIns => 4,
         }
     }
 }

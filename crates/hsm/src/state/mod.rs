@@ -85,7 +85,9 @@ pub(crate) struct State {
     pub(crate) kept_log_ins: KeptLogIns,
     pub(crate) delays: Delays,
     pub(crate) quorum: Quorum,
-    /// Logged-out logins, each kept until its last ticket has expired.
+    /// A login whose last ticket expired by this time may have ended without a trace ([`login::idle`]).
+    pub(crate) log_ins_forgotten_until: Time,
+    /// Logged-out logins, each kept at least until its last ticket has expired.
     revoked: MapM<LogInId, Time>,
     /// The same, ordered by expiry.
     revoked_until: SetM<(Time, LogInId)>,
@@ -167,19 +169,6 @@ impl State {
         self.revoked_until.insert_cow((until, log_in));
     }
 
-    /// Drops revocations and session floors of expired logins, a few per command so that `apply` does not stall.
-    pub(crate) fn forget_log_ins(&mut self) {
-        self.objects.session_floors.forget(self.time);
-        for _ in 0..8 {
-            let first = self.revoked_until.into_iter().next().copied();
-            let Some((until, log_in)) = first.filter(|(until, _)| *until < self.time) else {
-                break;
-            };
-            self.revoked_until.remove_cow(&(until, log_in));
-            self.revoked.remove_cow(&log_in);
-        }
-    }
-
     /// Returns the state without what is valid only in this incarnation: revoked and kept logins, login delays, replies
     /// for retries, session floors, quorum tokens, and the last key rotation.
     pub(crate) fn for_backup(&self) -> Self {
@@ -191,6 +180,7 @@ impl State {
             kept_log_ins: KeptLogIns::default(),
             delays: Delays::default(),
             quorum: self.quorum.for_backup(),
+            log_ins_forgotten_until: Time(0),
             revoked: MapM::default(),
             revoked_until: SetM::default(),
             ..self.clone()

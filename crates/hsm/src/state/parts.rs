@@ -25,6 +25,7 @@ use super::provider::Binding;
 use super::quorum::Quorum;
 use super::quorum::permits::Permits;
 use super::{State, features, recipients};
+use crate::entropy::Time;
 
 /// The numbers of the parts.
 mod number {
@@ -50,6 +51,7 @@ mod number {
     pub(super) const PROVIDER: u32 = 100;
     pub(super) const CUSTODY: u32 = 110;
     pub(super) const RESTRICTED_USERS: u32 = 111;
+    pub(super) const FORGOTTEN_LOG_INS: u32 = 112;
     pub(super) const MTLS: u32 = 130;
     pub(super) const PUBLIC_USERS: u32 = 131;
 }
@@ -88,6 +90,11 @@ impl State {
         part(number::PUBLIC_USERS, &|writer| {
             if let Some(public) = self.public_users {
                 writer.u8(u8::from(public));
+            }
+        });
+        part(number::FORGOTTEN_LOG_INS, &|writer| {
+            if self.log_ins_forgotten_until > Time(0) {
+                writer.u64(self.log_ins_forgotten_until.0);
             }
         });
         part(number::AUDIT_EXPORTS, &|writer| {
@@ -154,6 +161,7 @@ impl State {
                     self.mtls = Arc::new(policy.map_err(|_error| CanonicalError::Value)?);
                 }
                 (number::PUBLIC_USERS, _) => self.public_users = Some(part.u8()? == 1),
+                (number::FORGOTTEN_LOG_INS, _) => self.log_ins_forgotten_until = Time(part.u64()?),
                 (number::MASKING, _) => self.masking = Masking::decode(&mut part)?,
                 (number::INTERNAL_COMMANDS, _) => {
                     self.internal_commands = InternalCommands::decode(&mut part)?;

@@ -151,6 +151,7 @@ impl Settings {
             }
             next.isolation_limit_seconds = seconds;
         }
+        next.public_objects = change.public_objects.unwrap_or(next.public_objects);
         next.audit_key_use = change.audit_key_use.unwrap_or(next.audit_key_use);
         if change.join_policy == Some(JoinPolicy::Attested as u32) && next.good_machines.is_none() {
             return Err(Error::SettingInvalid);

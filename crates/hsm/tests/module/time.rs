@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use casemate_hsm::{Time, limits};
 use casemate_protocol::messages::{
-    Answer, Ask, Empty, GenerateKey, LogIn, LoggedIn, MechanismUse, ObjectReference, Operation,
+    Answer, Ask, ChangePassword, ContinueLogIn, Empty, GenerateKey, LogIn, LoggedIn, MechanismUse,
+    ObjectReference, Operation,
 };
 use casemate_protocol::{Attribute, AttributeType, Error, Mechanism, Role, Template};
 
@@ -81,9 +82,9 @@ fn renew(hsm: &mut Hsm, ticket: &LoggedIn) -> (Connection, LoggedIn) {
 }
 
 /// A destroyed session key stays invalid however often its login's ticket is renewed, and its floor is dropped once the
-/// login expires.
+/// login ends.
 #[test]
-fn destroyed_session_key_stays_invalid_until_its_login_expires() {
+fn destroyed_session_key_stays_invalid_until_its_login_ends() {
     let mut hsm = Hsm::active();
     let start = hsm.now;
     let mut first = hsm.connect();
@@ -107,9 +108,95 @@ fn destroyed_session_key_stays_invalid_until_its_login_expires() {
         ticket = renewed;
     }
     let with = hsm.snapshot_bytes();
+    expect_done(renew(&mut hsm, &ticket).0.ask(&mut hsm, Ask::LogOut(Empty {})));
     hsm.now = start.after_ms(400 * MINUTE_MS);
     hsm.create_user("other400", Role::CryptoUser);
-    hsm.create_user("other401", Role::CryptoUser);
     let without = hsm.snapshot_bytes();
     assert!(without < with, "{without} bytes of state, {with} before the login ended");
+}
+
+/// A login with a session key, and another that it has destroyed.
+struct Idle {
+    hsm: Hsm,
+    connection: Connection,
+    ticket: LoggedIn,
+    key: ObjectReference,
+    destroyed: ObjectReference,
+}
+
+impl Idle {
+    fn new() -> Self {
+        let mut hsm = Hsm::active();
+        let mut connection = hsm.connect();
+        let answer = connection.ask(&mut hsm, log_in("app", Role::CryptoUser));
+        let Answer::LoggedIn(ticket) = answer else { panic!() };
+        let [key, destroyed] = [(); 2].map(|()| session_key(&mut hsm, &mut connection));
+        expect_done(connection.ask(&mut hsm, Ask::DestroyObject(destroyed.clone())));
+        Self { hsm, connection, ticket, key, destroyed }
+    }
+
+    /// Lets a month pass, with a write and a restart, and then asks to continue the login.
+    fn continue_as(&mut self, user: &str, password: &str) -> Answer {
+        self.hsm.now = self.hsm.now.after_ms(30 * 24 * 60 * MINUTE_MS);
+        self.hsm.create_user(&format!("other{}", self.hsm.now.0), Role::CryptoUser);
+        self.hsm = self.hsm.restart(true);
+        let Self { hsm, ticket, .. } = self;
+        self.connection = hsm.connect();
+        let expired = self.connection.use_ticket(hsm, &ticket.ticket, &ticket.secret);
+        expect_error(expired, Error::TicketInvalid);
+        let asks = (
+            log_in(user, Role::CryptoUser),
+            self.connection.ticket(&ticket.ticket, &ticket.secret),
+        );
+        let (Ask::LogIn(credentials), Ask::UseTicket(proof)) = asks else { panic!() };
+        let log_in = Some(LogIn { password: password.to_owned(), ..credentials });
+        self.connection
+            .ask(hsm, Ask::ContinueLogIn(ContinueLogIn { log_in, ticket: Some(proof) }))
+    }
+
+    fn expect_new_login(&mut self, user: &str) {
+        let Answer::LoggedIn(new) = self.continue_as(user, PASSWORD) else { panic!() };
+        assert!(new.log_in != self.ticket.log_in && new.secret != self.ticket.secret);
+        expect_error(
+            encrypt(&mut self.hsm, &mut self.connection, &self.key),
+            Error::SessionKeyVoid,
+        );
+    }
+}
+
+#[test]
+fn idle_login_continues_with_the_session_keys_that_it_had() {
+    let mut idle = Idle::new();
+    expect_error(idle.continue_as("app", "not-the-password"), Error::PasswordIncorrect);
+    for _ in 0..2 {
+        let Answer::LoggedIn(ticket) = idle.continue_as("app", PASSWORD) else { panic!() };
+        let Idle { hsm, connection, key, destroyed, .. } = &mut idle;
+        assert!(matches!(encrypt(hsm, connection, key), Answer::Data(_)));
+        expect_error(encrypt(hsm, connection, destroyed), Error::SessionKeyVoid);
+        idle.ticket = ticket;
+    }
+}
+
+#[test]
+fn login_that_has_ended_does_not_continue() {
+    let mut idle = Idle::new();
+    expect_done(idle.connection.ask(&mut idle.hsm, Ask::LogOut(Empty {})));
+    idle.expect_new_login("app");
+
+    let mut idle = Idle::new();
+    let (user, role, password) = ("app".to_owned(), Role::CryptoUser.number(), PASSWORD.to_owned());
+    let reset =
+        Ask::ChangePassword(ChangePassword { user, role, password, present: String::new() });
+    let answer = idle.hsm.log_in("admin", Role::Admin).ask(&mut idle.hsm, reset);
+    assert!(matches!(answer, Answer::User(_)));
+    idle.expect_new_login("app");
+}
+
+#[test]
+fn only_its_user_and_ticket_holder_continues_a_login() {
+    let mut idle = Idle::new();
+    idle.hsm.create_user("second", Role::CryptoUser);
+    idle.expect_new_login("second");
+    idle.ticket.secret = vec![0; 32];
+    idle.expect_new_login("app");
 }

@@ -1,6 +1,6 @@
 //! Properties of requests that both clients and HSMs need.
 
-use super::{Ask, QuorumAsk, QuorumRequest};
+use super::{Ask, ContinueLogIn, QuorumAsk, QuorumRequest};
 use crate::attributes::AttributeType;
 use crate::template::Template;
 
@@ -59,7 +59,10 @@ impl Ask {
     #[expect(clippy::wildcard_enum_match_arm, reason = "few requests carry a secret")]
     pub fn take_secret(&mut self) -> Option<Vec<u8>> {
         let password = match self {
-            Self::LogIn(log_in) => &mut log_in.password,
+            Self::LogIn(log_in)
+            | Self::ContinueLogIn(ContinueLogIn { log_in: Some(log_in), .. }) => {
+                &mut log_in.password
+            }
             Self::Activate(activate) => &mut activate.password,
             Self::CreateUser(user) => &mut user.password,
             Self::ChangePassword(change) if !change.present.is_empty() => &mut change.present,
@@ -126,6 +129,10 @@ mod tests {
             .with(Attribute::new(AttributeType::Value, password()));
         for mut ask in [
             Ask::LogIn(LogIn { password: password(), ..LogIn::default() }),
+            Ask::ContinueLogIn(ContinueLogIn {
+                log_in: Some(LogIn { password: password(), ..LogIn::default() }),
+                ticket: None,
+            }),
             Ask::Activate(Activate { password: password(), ..Activate::default() }),
             Ask::CreateUser(user()),
             Ask::ChangePassword(change()),

@@ -286,6 +286,9 @@ pub struct ChangeSettings {
     /// Whether users can be listed without a login.
     #[prost(bool, optional, tag = "60")]
     pub public_users: Option<bool>,
+    /// Whether public objects are visible without a login.
+    #[prost(bool, optional, tag = "61")]
+    pub public_objects: Option<bool>,
 }
 
 /// The TPM measurements that a joining HSM's machine must show.

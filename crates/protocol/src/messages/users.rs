@@ -35,6 +35,18 @@ pub struct UseTicket {
     pub proof: Vec<u8>,
 }
 
+/// A login by password that continues an earlier login whose ticket has expired.
+#[derive(Clone, PartialEq, Message)]
+#[prost(skip_debug)]
+pub struct ContinueLogIn {
+    /// The credentials.
+    #[prost(message, optional, tag = "1")]
+    pub log_in: Option<LogIn>,
+    /// The earlier login's last ticket.
+    #[prost(message, optional, tag = "2")]
+    pub ticket: Option<UseTicket>,
+}
+
 /// A user with a password.
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]

@@ -46,6 +46,8 @@ pub struct SettingsChange {
     pub audit_key_use: Option<bool>,
     /// See [`Settings::public_users`].
     pub public_users: Option<bool>,
+    /// See [`Settings::public_objects`]. Changing it needs feature level 4.
+    pub public_objects: Option<bool>,
 }
 
 /// Values of a TPM's SHA-256 PCR bank, by index.
@@ -102,6 +104,7 @@ impl Admin {
             isolation_limit_seconds: change.isolation_limit.map(|limit| limit.as_secs()),
             audit_key_use: change.audit_key_use,
             public_users: change.public_users,
+            public_objects: change.public_objects,
             ..ChangeSettings::default()
         }))
     }

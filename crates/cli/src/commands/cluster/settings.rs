@@ -37,6 +37,9 @@ pub(crate) struct Settings {
     /// Whether to log who uses which key
     #[arg(long, value_enum, value_name = "ON|OFF")]
     audit_key_use: Option<Switch>,
+    /// Whether certificates and other objects that are not private are visible without a login
+    #[arg(long, value_enum, value_name = "ON|OFF")]
+    public_objects: Option<Switch>,
     /// Whether `user list` works without a login
     #[arg(long, value_enum, value_name = "ON|OFF")]
     public_users: Option<Switch>,
@@ -53,6 +56,7 @@ impl Settings {
         });
         change.isolation_limit = self.isolation_limit.map(Duration::from_secs);
         change.audit_key_use = self.audit_key_use.map(|switch| switch == Switch::On);
+        change.public_objects = self.public_objects.map(|switch| switch == Switch::On);
         change.public_users = self.public_users.map(|switch| switch == Switch::On);
         let (settings, unconfirmed) = if change == SettingsChange::default() {
             (context.anonymous()?.settings()?, Vec::new())

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use casemate_crypto::{Hash, Secret, hmac};
 use casemate_protocol::canonical::Writer;
 use casemate_protocol::identity::{ClientInstance, Epoch, LogInId, UserId, UserName};
-use casemate_protocol::messages::{Answer, Approval, LogIn as Request, Reply};
+use casemate_protocol::messages::{Answer, Approval, LogIn as Request, Reply, UseTicket};
 use casemate_protocol::{Error, Role, limits as wire};
 
 use super::{second_factor, ticket};
@@ -40,12 +40,20 @@ pub(crate) fn check_form(password: &str) -> Result<Secret, Error> {
     }
 }
 
-pub(crate) fn handle(context: &Context<'_>, caller: &Caller, request: &Request) -> Outcome {
+/// Logs in. `earlier` is the ticket of a login to continue, if that is still possible.
+pub(crate) fn handle(
+    context: &Context<'_>,
+    caller: &Caller,
+    request: &Request,
+    earlier: Option<UseTicket>,
+) -> Outcome {
     if caller.log_in.is_some() {
         return Outcome::error(Error::AlreadyLoggedIn);
     }
     let attempt = match Attempt::read(caller, request, second_factor::proof(context.approvals)) {
-        Ok(attempt) => attempt,
+        Ok(attempt) => {
+            Attempt { earlier: earlier.map(|ticket| (caller.clone(), ticket)), ..attempt }
+        }
         Err(error) => return Outcome::error(error),
     };
     // A failed attempt goes into the log with its role, which older HSMs could not read.
@@ -204,6 +212,8 @@ struct Attempt {
     certificate: Option<[u8; 32]>,
     /// The signed token of a second factor.
     proof: Option<Approval>,
+    /// The ticket of the login to continue, and the connection to which its proof is bound.
+    earlier: Option<(Caller, UseTicket)>,
 }
 
 impl Attempt {
@@ -219,7 +229,7 @@ impl Attempt {
         let client = ClientInstance::try_from(request.client.as_slice())
             .map_err(|_error: casemate_protocol::identity::IdentityError| Error::Malformed)?;
         let source = Source { user: name, role, prefix: caller.prefix() };
-        Ok(Self { source, password, client, certificate: caller.certificate, proof })
+        Ok(Self { source, password, client, certificate: caller.certificate, proof, earlier: None })
     }
 
     fn check(
@@ -251,20 +261,34 @@ impl Attempt {
         (verified && !user.locked).then(|| Arc::clone(user))
     }
 
+    /// Returns the earlier login, if it belongs to this user and client and may continue. Its ticket may be sealed under
+    /// a retired masking key, because the password, not the ticket, authenticates the user.
+    fn continued(&self, reader: &Reader, user: &User) -> Option<LogIn> {
+        let (caller, request) = self.earlier.as_ref()?;
+        let (earlier, _) = ticket::open(&reader.keyring(), caller, request).ok()?;
+        let is_own =
+            (earlier.user, earlier.epoch, earlier.client) == (user.id, user.epoch, self.client);
+        (is_own && earlier.may_continue(&reader.state())).then_some(earlier)
+    }
+
     fn grant(&self, reader: &Reader, user: &User, now: Time) -> Outcome {
         if let Err(error) =
             second_factor::check(reader, user, self.client, self.proof.as_ref(), now)
         {
             return Outcome::error(error);
         }
+        let (id, secret) = match self.continued(reader, user) {
+            Some(earlier) => (earlier.id, earlier.secret),
+            None => (LogInId::from_bytes(random_bytes(reader.entropy())), Secret::random(32)),
+        };
         let log_in = LogIn {
-            id: LogInId::from_bytes(random_bytes(reader.entropy())),
+            id,
             user: user.id,
             role: user.role,
             epoch: user.epoch,
             client: self.client,
             certificate: self.certificate,
-            secret: Secret::random(32),
+            secret,
             expires: now.after_ms(limits::TICKET_MS),
             began: reader.state().supports(Feature::LoginStartTime).then_some(now),
         };

@@ -6,7 +6,7 @@
 //! The login is then checked against the state after a ReadIndex, so that a lagging HSM misses no revocation. A ticket
 //! lasts an hour and is renewed on use. It never satisfies a context-specific login or a quorum.
 //!
-//! An isolated HSM skips the ReadIndex and may miss a logout, which the others forget after about an hour. So it
+//! An isolated HSM skips the ReadIndex and may miss a logout, which the others may forget after about an hour. So it
 //! extends no ticket, which could then outlast the record of the logout. In exchange no ticket expires there: the
 //! expiry clock stops when contact is lost ([`crate::state::login::LoginTime`]).
 
@@ -198,6 +198,22 @@ fn check(
     request: &UseTicket,
     moment: LoginTime,
 ) -> Result<LogIn, Error> {
+    let (log_in, masking_version) = open(keyring, caller, request)?;
+    // A removed HSM can still forge tickets under an old masking key.
+    if !state.masking.accepts_ticket(masking_version, log_in.role, moment.now) {
+        return Err(Error::TicketInvalid);
+    }
+    log_in.check(state, moment)?;
+    Ok(log_in)
+}
+
+/// Unseals a ticket and checks that the caller holds it. Returns its login, which may have ended, and the version of
+/// the masking key that sealed it.
+pub(super) fn open(
+    keyring: &Keyring,
+    caller: &Caller,
+    request: &UseTicket,
+) -> Result<(LogIn, u32), Error> {
     let opened = keyring.open(Purpose::Ticket, &request.ticket);
     let opened = opened.map_err(|error| match error {
         SealError::Incarnation => Error::ClusterRestored,
@@ -212,11 +228,8 @@ fn check(
     let message = statements::ticket_proof(&caller.exporter, nonce);
     let proof = hmac::sign(Hash::Sha256, log_in.secret.expose(), &[&message]);
     let proven = constant_time_eq(proof.as_ref(), &request.proof);
-    // A removed HSM can still forge tickets under an old masking key.
-    let current = state.masking.accepts_ticket(opened.version, log_in.role, moment.now);
-    if !proven || !current || log_in.certificate != caller.certificate {
+    if !proven || log_in.certificate != caller.certificate {
         return Err(Error::TicketInvalid);
     }
-    log_in.check(state, moment)?;
-    Ok(log_in)
+    Ok((log_in, opened.version))
 }

@@ -65,6 +65,7 @@ pub(crate) fn handle(context: &Context<'_>, ask: Ask) -> Result<Outcome, Error> 
         | Ask::Custody(_)
         | Ask::SetAcceptList(_)
         | Ask::LogIn(_)
+        | Ask::ContinueLogIn(_)
         | Ask::UseTicket(_)
         | Ask::LogOut(_)
         | Ask::ConfirmPassword(_)

@@ -5,9 +5,10 @@
 //! logins. Every request and every command compares the login with the state. A deleted user is not found. A password
 //! change increases the user's epoch, which only the login that made the change survives ([`kept`]). A logout is
 //! recorded for at least [`limits::REVOCATION_MS`], longer than any ticket issued before it is valid. Locking a user
-//! does not end their logins.
+//! does not end their logins. An expired login can continue after another password check ([`idle`]).
 
 pub(crate) mod delays;
+pub(crate) mod idle;
 pub(crate) mod kept;
 pub(crate) mod source;
 

@@ -3,7 +3,8 @@
 //! A session object is a sealed blob in the client, so someone may have kept a copy from before it was restricted or
 //! destroyed. Invariant: once a floor is raised, older blobs are rejected for the rest of their login, within the
 //! bounds below. Every lookup compares the blob's generation with the floor, and a login's floors outlast its tickets:
-//! they are kept for [`crate::limits::REVOCATION_MS`] after the last raise or ticket renewal.
+//! they are kept for [`crate::limits::REVOCATION_MS`] after the last raise or ticket renewal, and then while the login
+//! can continue ([`crate::state::login::idle`]).
 //!
 //! Only the newest [`crate::limits::SESSION_FLOORS_MAX`] floors of a login are kept. Beyond
 //! [`crate::limits::SESSION_FLOORS_TOTAL_MAX`] in total, the login with the most loses its oldest, so a flood evicts
@@ -140,6 +141,22 @@ impl SessionFloors {
         }
     }
 
+    /// Returns the logins that expired before `now`, except the most recent ones that fit into the given numbers of
+    /// logins and floors.
+    pub(crate) fn surplus_idle(
+        &self,
+        now: Time,
+        (log_ins_max, floors_max): (usize, u64),
+    ) -> impl Iterator<Item = LogInId> {
+        let idle = self.ends.into_iter().rev().skip_while(move |(until, _)| *until >= now);
+        let mut floors = 0_u64;
+        let not_ended = idle.take_while(|(until, _)| *until > Time(0));
+        not_ended.enumerate().filter_map(move |(newer, (_, log_in))| {
+            floors = floors.saturating_add(self.log_ins.get(log_in)?.count);
+            (newer >= log_ins_max || floors > floors_max).then_some(*log_in)
+        })
+    }
+
     fn forget_oldest(&mut self, log_in: LogInId) {
         let all = (log_in, 0, ObjectId::from_bytes([0; 16]))
             ..=(log_in, u64::MAX, ObjectId::from_bytes([255; 16]));
@@ -268,6 +285,22 @@ mod tests {
         assert_eq!(floors.of(OTHER, object(5)), Generation::default());
         let counts: Vec<_> = floors.by_count.into_iter().copied().collect();
         assert_eq!(counts, [(2, LOG_IN), (4, OTHER)]);
+    }
+
+    #[test]
+    fn only_the_longest_idle_logins_are_surplus() {
+        let log_in = |number| LogInId::from_bytes([number; 16]);
+        let mut floors = SessionFloors::default();
+        for number in 1..=5 {
+            for key in 0..2 {
+                floors.raise((log_in(number), object(key)), Generation(1), Time(number.into()));
+            }
+        }
+        floors.log_in_ended(log_in(1));
+        let surplus = |kept| Vec::from_iter(floors.surplus_idle(Time(5), kept));
+        assert_eq!(surplus((3, 6)), []);
+        assert_eq!(surplus((2, 6)), [log_in(2)]);
+        assert_eq!(surplus((3, 3)), [log_in(3), log_in(2)]);
     }
 
     #[test]
