@@ -45,6 +45,7 @@ headers, the backup services and the manual.
 /usr/include/casemate*
 /usr/lib/casemate
 /usr/share/bash-completion/completions/*
+/usr/share/casemate-client
 /usr/share/doc/casemate
 /usr/share/fish/vendor_completions.d/*
 /usr/share/man/man1/*
@@ -54,7 +55,7 @@ headers, the backup services and the manual.
 %package cloudhsm-compat
 Summary: Open cloud HSM - AWS CloudHSM's paths and the JCE provider
 Requires: casemate-client = %{version}-%{release}
-Conflicts: cloudhsm-cli, cloudhsm-jce, cloudhsm-pkcs11
+Conflicts: cloudhsm-cli, cloudhsm-dyn, cloudhsm-jce, cloudhsm-openssl-provider, cloudhsm-pkcs11
 
 %description cloudhsm-compat
 The programs, library, headers and jars under /opt/cloudhsm, for applications

@@ -14,6 +14,11 @@ pub(crate) fn is_configure_tool() -> bool {
     program_name().is_some_and(|name| name.starts_with("configure-"))
 }
 
+/// Whether it runs as one of AWS's tools for OpenSSL.
+pub(crate) fn configures_openssl() -> bool {
+    matches!(program_name().as_deref(), Some("configure-dyn" | "configure-openssl-provider"))
+}
+
 /// Whether it behaves as the CloudHSM CLI. As for the PKCS#11 module, `CASEMATE_PROFILE` takes
 /// precedence over the file name, and the file name over `casemate.toml`.
 pub(crate) fn is_cloudhsm() -> bool {

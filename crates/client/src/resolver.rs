@@ -2,12 +2,14 @@
 //!
 //! A lookup cannot be cancelled, and takes seconds if no name server answers. So it runs in a thread of its own, the
 //! only kind that the client starts, and no call waits for it past its deadline. Lookups are rate-limited by their own
-//! duration, and the last result stays in use until a new one arrives.
+//! duration, and the last result stays in use until a new one arrives. It is also kept for the whole process, because a
+//! worker that a server forks into a chroot has a new client and no name service.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
-use std::sync::mpsc;
+use std::sync::{Mutex, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -23,6 +25,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(600);
 const TIMEOUT: Duration = Duration::from_millis(100);
 /// How long it waits if there are none, before it reports that no name server answers.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The last addresses of each name. Nobody waits for this lock, because another thread may have held it at `fork`.
+static KNOWN: Mutex<BTreeMap<String, Vec<SocketAddr>>> = Mutex::new(BTreeMap::new());
+const KNOWN_MAX: usize = 1_024;
 
 type Found = io::Result<Vec<SocketAddr>>;
 /// The lookup function, which tests replace.
@@ -140,9 +146,23 @@ impl Resolver {
     }
 
     fn found(&mut self, (found, took): (Found, Duration)) {
+        let known = (!self.name.is_empty()).then(|| KNOWN.try_lock().ok()).flatten();
         match found {
-            Ok(found) => self.addresses = found,
-            Err(error) => self.cause = error.to_string(),
+            Ok(found) => {
+                if let Some(mut known) = known {
+                    if known.len() >= KNOWN_MAX {
+                        known.pop_first();
+                    }
+                    known.insert(self.name.clone(), found.clone());
+                }
+                self.addresses = found;
+            }
+            Err(error) => {
+                if let Some(known) = known.filter(|_| self.addresses.is_empty()) {
+                    self.addresses = known.get(&self.name).cloned().unwrap_or_default();
+                }
+                self.cause = error.to_string();
+            }
         }
         self.looked_up = Some((Instant::now(), took));
         self.failed = false;
@@ -195,6 +215,16 @@ mod tests {
         name.mark_reached(Some(at(2)));
         assert_eq!(name.resolve("", false).unwrap().unwrap(), [at(2), at(1)]);
         assert_eq!(name.resolve("127.0.0.1:1", false).unwrap().unwrap(), [at(1)]);
+    }
+
+    #[test]
+    fn a_new_client_without_a_name_service_uses_what_an_earlier_one_found() {
+        let named = |name: &str| Resolver { name: name.to_owned(), ..Resolver::default() };
+        look_up(&mut named("hsm.test:2223"), two);
+        let [mut same, mut other] = ["hsm.test:2223", "other.test:2223"].map(named);
+        look_up(&mut same, nothing);
+        look_up(&mut other, nothing);
+        assert_eq!((same.addresses, other.addresses), (vec![at(1), at(2)], vec![]));
     }
 
     #[test]

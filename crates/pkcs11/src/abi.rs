@@ -12,7 +12,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use cryptoki_sys as ck;
 
 use crate::code::{Code, Result};
-use crate::handles::slot_of;
 use crate::library::Library;
 use crate::process;
 use crate::sessions::Session;
@@ -38,7 +37,7 @@ pub(crate) fn enter_session(
     call: impl FnOnce(&Token, &Session) -> Result<()>,
 ) -> ck::CK_RV {
     enter(|library| {
-        let token = library.token(slot_of(handle)).ok_or(Code::SESSION_HANDLE_INVALID)?;
+        let token = library.token_of_session(handle).ok_or(Code::SESSION_HANDLE_INVALID)?;
         call(token, &*token.session(handle)?)
     })
 }

@@ -34,12 +34,22 @@ impl Code {
     pub(crate) fn instead_of(self, general: Self, exact: ck::CK_RV) -> Self {
         if self == general { Self(exact) } else { self }
     }
+
+    /// Converts the error of an operation with the key that has this reference.
+    pub(crate) fn of_key_use(error: Error, key: Option<u64>) -> Self {
+        if matches!(error, Error::Refused(Refusal::QuorumRequired)) {
+            log::needs_approval(key);
+            return Refusal::QuorumRequired.into();
+        }
+        error.into()
+    }
 }
 
 impl From<Error> for Code {
     fn from(error: Error) -> Self {
         #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is non-exhaustive")]
         match error {
+            Error::Refused(Refusal::QuorumRequired) => Self::of_key_use(error, None),
             Error::Refused(refusal) => {
                 log::refused(&refusal);
                 refusal.into()

@@ -39,6 +39,7 @@ mod platform;
 mod process;
 mod profile;
 mod sessions;
+mod slots;
 mod token;
 mod ulong;
 

@@ -1,60 +1,53 @@
-//! The library between `C_Initialize` and `C_Finalize`: one slot for each configured cluster.
+//! The library between `C_Initialize` and `C_Finalize`: one token for each configured cluster.
 
-use std::collections::BTreeMap;
-
-use casemate_sdk::ConfigFile;
 use cryptoki_sys as ck;
 
 use crate::code::{Code, Result};
-use crate::handles::SLOTS_MAX;
+use crate::handles::token_of;
+use crate::slots::Slots;
 use crate::token::Token;
 
-/// The label of slot 0, unless its configuration sets one.
-const DEFAULT_LABEL: &str = "casemate";
-
-/// Slot 0 is the cluster of `casemate.toml`. The files in `casemate.d` follow, sorted by name.
-pub(crate) struct Library(BTreeMap<ck::CK_SLOT_ID, Token>);
+/// The tokens, in the order of their slots.
+pub(crate) struct Library {
+    tokens: Vec<Token>,
+    /// Never changes, so that a forked child can read it without a lock.
+    configuration: Slots,
+}
 
 impl Library {
-    /// Reads the configuration, without connecting.
+    /// Reads the configuration, without connecting. `parent` is the library of the process that forked this one.
     ///
     /// # Errors
     /// `CKR_GENERAL_ERROR` without a usable configuration: the log says what is wrong with it.
-    pub(crate) fn new() -> Result<Self> {
-        let file = ConfigFile::find();
-        let first = crate::log::start(file.as_ref().ok().map(|file| &file.config));
-        let file = file.map_err(|cause| {
+    pub(crate) fn new(parent: Option<&Self>) -> Result<Self> {
+        let configuration = Slots::read_or_inherit(parent.map(|parent| &parent.configuration));
+        let main = configuration.as_ref().ok().and_then(|it| it.slots.first());
+        let first = crate::log::start(main.map(|slot| &slot.file.config));
+        // The search logs this too, but the first time there is no log yet.
+        if let Some(warning) = main.filter(|_| first).and_then(|slot| slot.file.warning.as_ref()) {
+            tracing::warn!("{warning}");
+        }
+        let configuration = configuration.map_err(|cause| {
             tracing::error!(%cause, "casemate cannot start");
             Code::GENERAL_ERROR
         })?;
-        // `find` logs this too, but the first time there is no log yet.
-        if first && let Some(warning) = &file.warning {
-            tracing::warn!("{warning}");
+        for cause in &configuration.problems {
+            tracing::error!(%cause, "a configured cluster gets no slot");
         }
-        let further = ConfigFile::further_paths(&file.path);
-        let mut tokens = BTreeMap::from([(0, Token::new(0, file, DEFAULT_LABEL))]);
-        for (slot, path) in (1..).zip(further) {
-            if slot == SLOTS_MAX {
-                tracing::warn!(file = %path.display(), "only {SLOTS_MAX} clusters get a slot");
-                break;
-            }
-            // A broken file leaves a gap, so that the other slots keep their ids.
-            match ConfigFile::load(&path) {
-                Ok(file) => {
-                    let name = path.file_stem().unwrap_or_default().to_string_lossy();
-                    tokens.insert(slot, Token::new(slot, file, &name));
-                }
-                Err(cause) => tracing::error!(%cause, slot, "a configured cluster gets no slot"),
-            }
-        }
-        Ok(Self(tokens))
+        let slots = configuration.slots.iter().cloned().enumerate();
+        let tokens = slots.map(|(index, slot)| Token::new(index, slot)).collect();
+        Ok(Self { tokens, configuration })
     }
 
     pub(crate) fn slots(&self) -> Vec<ck::CK_SLOT_ID> {
-        self.0.keys().copied().collect()
+        self.tokens.iter().map(|token| token.slot).collect()
     }
 
     pub(crate) fn token(&self, slot: ck::CK_SLOT_ID) -> Option<&Token> {
-        self.0.get(&slot)
+        self.tokens.iter().find(|token| token.slot == slot)
+    }
+
+    pub(crate) fn token_of_session(&self, session: ck::CK_SESSION_HANDLE) -> Option<&Token> {
+        self.tokens.get(token_of(session)?)
     }
 }

@@ -22,13 +22,33 @@ fn open(path: &Path) -> Box<dyn Write> {
     }
 }
 
-/// Logs why an HSM rejected a call, in more detail than the return code. At most once a second, because programs may
-/// retry in a loop.
+/// Limits a message to once a second, because programs may retry in a loop.
+fn is_due(last_second: &AtomicU64) -> bool {
+    let second = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs());
+    last_second.swap(second, Ordering::Relaxed) != second
+}
+
+/// Logs why an HSM rejected a call, in more detail than the return code.
 pub(crate) fn refused(cause: &Refusal) {
     static LAST: AtomicU64 = AtomicU64::new(0);
-    let second = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs());
-    if LAST.swap(second, Ordering::Relaxed) != second {
+    if is_due(&LAST) {
         tracing::info!(%cause, "refused");
+    }
+}
+
+/// Names the command that lifts a quorum's refusal, because programs show only `CKR_ACTION_PROHIBITED`. `used_key` is
+/// the key's reference, if the call was a use of one key.
+pub(crate) fn needs_approval(used_key: Option<u64>) {
+    const OPTIONS: &str = "--operations N --minutes N --request-approval FILE";
+    static LAST: AtomicU64 = AtomicU64::new(0);
+    match used_key {
+        _ if !is_due(&LAST) => {}
+        Some(key) => tracing::warn!(
+            "the key needs a quorum's approval: run `casemate key open --filter key-reference=0x{key:016x} {OPTIONS}`"
+        ),
+        None => tracing::warn!(
+            "the key needs a quorum's approval: to use it, run `casemate key open --filter attr.label=LABEL {OPTIONS}`; to change, export or delete it, run that `casemate key` command with --request-approval"
+        ),
     }
 }
 

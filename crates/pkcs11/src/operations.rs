@@ -34,6 +34,8 @@ pub(crate) struct Digesting {
 
 pub(crate) struct Signing {
     pub(crate) signer: Signer,
+    /// A token key's reference, for the log.
+    pub(crate) reference: Option<u64>,
     pub(crate) length: usize,
     pub(crate) multi_part: bool,
     /// A context-specific login is still required.
@@ -50,6 +52,8 @@ pub(crate) struct Verifying {
 pub(crate) struct Ciphering {
     pub(crate) cipher: Cipher,
     pub(crate) key: KeyInfo,
+    /// A token key's reference, for the log.
+    pub(crate) reference: Option<u64>,
     pub(crate) multi_part: bool,
     /// A context-specific login is still required.
     pub(crate) needs_login: bool,

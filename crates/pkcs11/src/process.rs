@@ -3,7 +3,8 @@
 //! A child inherits locks that other threads held, and sockets that the parent still uses, so it must touch neither. An
 //! `atfork` handler increments a counter, a record with an older count is ignored, and `C_Initialize` creates a new
 //! one. Until then, the child's calls return `CKR_CRYPTOKI_NOT_INITIALIZED` (PKCS#11 3.2 §5.4). Records are never
-//! freed: each load or fork that initializes leaks a few dozen bytes.
+//! freed: each load or fork that initializes leaks a few dozen bytes. Only the configuration is read from an older
+//! record, for a child that has lost access to the files.
 
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -16,8 +17,15 @@ use crate::library::Library;
 struct Process {
     forks: u64,
     library: RwLock<Option<Arc<Library>>>,
-    /// Keeps the parent's record reachable, so that leak checkers do not report it.
-    _parent: AtomicPtr<Self>,
+    parent: Option<&'static Self>,
+}
+
+impl Process {
+    /// Returns the library of the nearest ancestor that had one. It never waits for a lock.
+    fn inherited(&self) -> Option<Arc<Library>> {
+        let mut ancestors = std::iter::successors(self.parent, |process| process.parent);
+        ancestors.find_map(|process| process.library.try_read().ok()?.clone())
+    }
 }
 
 static PROCESS: AtomicPtr<Process> = AtomicPtr::new(std::ptr::null_mut());
@@ -47,8 +55,9 @@ fn current_or_new() -> Result<&'static Process> {
         }
         let before = PROCESS.load(Ordering::Acquire);
         let forks = FORKS.load(Ordering::Relaxed);
-        let (library, _parent) = (RwLock::new(None), AtomicPtr::new(before));
-        let fresh = Box::into_raw(Box::new(Process { forks, library, _parent }));
+        // SAFETY: the pointer is null, or was published by the exchange below and is never freed.
+        let parent = unsafe { before.as_ref() };
+        let fresh = Box::into_raw(Box::new(Process { forks, library: RwLock::new(None), parent }));
         let set = PROCESS.compare_exchange(before, fresh, Ordering::AcqRel, Ordering::Acquire);
         if set.is_err() {
             // SAFETY: `fresh` came from `Box::into_raw` above, and was never shared.
@@ -65,13 +74,13 @@ pub(crate) fn library() -> Result<Arc<Library>> {
 }
 
 /// Installs the library, or returns `CKR_CRYPTOKI_ALREADY_INITIALIZED`.
-pub(crate) fn initialize(make: impl FnOnce() -> Result<Library>) -> Result<()> {
+pub(crate) fn initialize(make: impl FnOnce(Option<&Library>) -> Result<Library>) -> Result<()> {
     let process = current_or_new()?;
     let mut library = process.library.write().unwrap_or_else(PoisonError::into_inner);
     if library.is_some() {
         return Err(Code(ck::CKR_CRYPTOKI_ALREADY_INITIALIZED));
     }
-    *library = Some(Arc::new(make()?));
+    *library = Some(Arc::new(make(process.inherited().as_deref())?));
     Ok(())
 }
 

@@ -37,8 +37,8 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
-    pub(crate) fn new(slot: ck::CK_SLOT_ID) -> Self {
-        Self { open: RwLock::default(), counter: Counter::in_slot(slot) }
+    pub(crate) fn new(token_index: usize) -> Self {
+        Self { open: RwLock::default(), counter: Counter::of_token(token_index) }
     }
 
     pub(crate) fn open(&self, writes: bool) -> Result<ck::CK_SESSION_HANDLE> {

@@ -3,18 +3,20 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use casemate_sdk::{AttributeType, Client, ConfigFile, KeyInfo, MechanismRow, Object};
+use casemate_sdk::{AttributeType, Client, KeyInfo, MechanismRow, Object};
 use cryptoki_sys as ck;
 
 use crate::code::{Code, Result};
 use crate::gcm_iv::IvPolicy;
 use crate::objects::Objects;
 use crate::sessions::{Session, Sessions};
+use crate::slots::Slot;
 
 /// One configured cluster.
 pub(crate) struct Token {
     pub(crate) slot: ck::CK_SLOT_ID,
     pub(crate) label: String,
+    pub(crate) serial: String,
     pub(crate) client: Client,
     pub(crate) sessions: Sessions,
     pub(crate) objects: Objects,
@@ -25,12 +27,13 @@ pub(crate) struct Token {
 
 impl Token {
     /// Does not connect yet.
-    pub(crate) fn new(slot: ck::CK_SLOT_ID, file: ConfigFile, default_label: &str) -> Self {
+    pub(crate) fn new(index: usize, Slot { id, label, file }: Slot) -> Self {
         Self {
-            slot,
-            label: file.token_label.unwrap_or_else(|| default_label.to_owned()),
+            slot: id,
+            label,
+            serial: file.token_serial().unwrap_or_default(),
             client: Client::new(file.config).with_profile(crate::profile::select(file.profile)),
-            sessions: Sessions::new(slot),
+            sessions: Sessions::new(index),
             objects: Objects::default(),
             ivs: IvPolicy::default(),
             log_in_seen: AtomicU64::new(0),

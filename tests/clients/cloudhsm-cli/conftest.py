@@ -12,7 +12,7 @@ def pytest_collection_modifyitems(items):
 @pytest.fixture(scope="session", autouse=True)
 def links(tmp_path_factory):
     directory = tmp_path_factory.mktemp("bin")
-    for name in ("cloudhsm-cli", "configure-cli", "configure-pkcs11", "configure-jce"):
+    for name in ("cloudhsm-cli", "configure-cli", "configure-pkcs11", "configure-jce", "configure-dyn", "configure-openssl-provider"):
         (directory / name).symlink_to(shutil.which("casemate"))
     os.environ["PATH"] = f"{directory}:{os.environ['PATH']}"
     for name in ("CLOUDHSM_ROLE", "CLOUDHSM_PIN"):

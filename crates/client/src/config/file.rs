@@ -13,6 +13,8 @@ use super::search;
 use super::settings::{Config, Trust};
 
 const POLLING_US: u64 = 40;
+const DEFAULT_TOKEN_LABEL: &str = "casemate";
+const TOKEN_LABEL_BYTES: usize = 32;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -33,6 +35,7 @@ struct ClusterSection {
     ca: Option<PathBuf>,
     cluster_key_sha256: Option<String>,
     token_label: Option<String>,
+    slot: Option<u64>,
 }
 
 #[derive(Default, Deserialize)]
@@ -47,6 +50,15 @@ struct ClientSection {
     passphrase_file: Option<PathBuf>,
     profile: Profile,
     clear_key_extraction: bool,
+    unstored_keys: UnstoredKeys,
+}
+
+#[derive(Default, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "lowercase")]
+enum UnstoredKeys {
+    #[default]
+    Token,
+    Session,
 }
 
 /// Which behaviour applications expect where PKCS#11 and AWS CloudHSM differ.
@@ -95,6 +107,11 @@ pub struct ConfigFile {
     pub api_id: Option<String>,
     /// `cluster.token_label`: the label of the cluster's PKCS#11 token.
     pub token_label: Option<String>,
+    /// `cluster.slot`: the id of the cluster's PKCS#11 slot.
+    pub slot: Option<u64>,
+    /// Whether `client.unstored_keys` is `session`: the `CloudHSM` JCE provider then imports a key as a session key
+    /// until its key store is stored.
+    pub unstored_session_keys: bool,
     /// `client.clear_key_extraction`: whether the `CloudHSM` JCE provider reveals extractable keys.
     pub clear_key_extraction: bool,
     /// Set if `./casemate.toml` competed with another file. [`Self::find`] also logs it.
@@ -128,13 +145,32 @@ impl ConfigFile {
     /// # Errors
     /// The rule that it breaks.
     pub fn check_token_label(label: &str) -> Result<(), &'static str> {
-        if (1..=32).contains(&label.len())
+        if (1..=TOKEN_LABEL_BYTES).contains(&label.len())
             && !label.ends_with(' ')
             && !label.contains(char::is_control)
         {
             return Ok(());
         }
         Err("a label has 1 to 32 bytes, without control characters or a trailing space")
+    }
+
+    /// Returns the label that the PKCS#11 module gives this cluster's token when it reads the configuration `main`.
+    #[must_use]
+    pub fn token_label_under(&self, main: &Path) -> String {
+        let label = match &self.token_label {
+            Some(label) => label.into(),
+            None if self.path == main => DEFAULT_TOKEN_LABEL.into(),
+            None => self.path.file_stem().unwrap_or_default().to_string_lossy(),
+        };
+        let fitting = label.get(..label.floor_char_boundary(TOKEN_LABEL_BYTES));
+        fitting.unwrap_or_default().trim_end_matches(' ').to_owned()
+    }
+
+    /// Returns the serial number of the cluster's PKCS#11 token, which has none if any cluster is accepted.
+    #[must_use]
+    pub fn token_serial(&self) -> Option<String> {
+        let cluster = self.config.trust.as_ref()?.cluster_id()?.to_string();
+        cluster.strip_prefix("cluster-").map(str::to_owned)
     }
 
     /// Returns the directory of further clusters: `casemate.d` beside `casemate.toml`.
@@ -254,6 +290,8 @@ impl Config {
             profile: file.client.profile,
             api_id: file.cluster.api_id,
             token_label,
+            slot: file.cluster.slot,
+            unstored_session_keys: file.client.unstored_keys == UnstoredKeys::Session,
             clear_key_extraction: file.client.clear_key_extraction,
             warning: None,
         })

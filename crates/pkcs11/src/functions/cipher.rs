@@ -46,8 +46,9 @@ pub(crate) fn begin(
         }
         Direction::Decrypt => (None, Cipher::decrypt(&object, chosen)),
     };
-    let needs_login = key.always_authenticate;
-    *slot = Some(Ciphering { cipher, key, multi_part: false, needs_login, iv, ready: None });
+    let (needs_login, reference) = (key.always_authenticate, object.reference());
+    *slot =
+        Some(Ciphering { cipher, key, reference, multi_part: false, needs_login, iv, ready: None });
     Ok(())
 }
 
@@ -85,7 +86,8 @@ pub(crate) fn part(
         return end_on_error(slot, Err(Code::USER_NOT_LOGGED_IN));
     }
     operation.multi_part = true;
-    let outcome = operation.cipher.update(&token.client, &data).map_err(Code::from);
+    let outcome = operation.cipher.update(&token.client, &data);
+    let outcome = outcome.map_err(|error| Code::of_key_use(error, operation.reference));
     end_on_error(slot, outcome.and_then(|result| output.write(&result)))
 }
 
@@ -138,7 +140,10 @@ fn deliver(
     let result = match operation.ready.take() {
         Some(ready) => ready,
         None if operation.needs_login => return Err(Code::USER_NOT_LOGGED_IN),
-        None => operation.cipher.finish(&token.client, last)?,
+        None => {
+            let result = operation.cipher.finish(&token.client, last);
+            result.map_err(|error| Code::of_key_use(error, operation.reference))?
+        }
     };
     if let Some(buffer) = operation.iv.take() {
         token.ivs.deliver(buffer, operation.cipher.generated_iv())?;

@@ -1,6 +1,5 @@
 //! Library, slot, token and mechanism information (PKCS#11 3.2 §5.4 and §5.5).
 
-use casemate_sdk::admin::Trust;
 use casemate_sdk::{Credentials, Functions, KeyType, MECHANISMS, MechanismType};
 use cryptoki_sys as ck;
 
@@ -57,15 +56,12 @@ pub(crate) fn slot_info() -> ck::CK_SLOT_INFO {
 
 /// `C_GetTokenInfo`, without contacting an HSM.
 pub(crate) fn token_info(token: &Token) -> ck::CK_TOKEN_INFO {
-    let cluster = token.client.config().trust.as_ref().and_then(Trust::cluster_id);
-    let cluster = cluster.map(|id| id.to_string());
-    let serial = cluster.as_deref().and_then(|id| id.strip_prefix("cluster-")).unwrap_or_default();
     let (sessions, writing) = token.sessions.count();
     ck::CK_TOKEN_INFO {
         label: padded(&token.label),
         manufacturerID: padded(MANUFACTURER),
         model: padded("Casemate HSM"),
-        serialNumber: padded(serial),
+        serialNumber: padded(&token.serial),
         flags: ck::CKF_RNG
             | ck::CKF_LOGIN_REQUIRED
             | ck::CKF_USER_PIN_INITIALIZED

@@ -25,6 +25,7 @@ pub(crate) fn begin_sign(
     active.sign = Some(Signing {
         length: info.signature_len(&mechanism),
         signer: Signer::new(&key, mechanism),
+        reference: key.reference(),
         multi_part: false,
         needs_login: info.always_authenticate,
     });
@@ -46,7 +47,8 @@ pub(crate) fn sign_part(token: &Token, session: &Session, given: Result<&[u8]>) 
     let (signing, data) = arguments(slot, given)?;
     signing.multi_part = true;
     let outcome = signing.signer.update(&token.client, data);
-    end_on_error(slot, outcome.map_err(Code::from))
+    let outcome = outcome.map_err(|error| Code::of_key_use(error, signing.reference));
+    end_on_error(slot, outcome)
 }
 
 /// `C_SignFinal`
@@ -64,7 +66,8 @@ fn finish_signing(
         return Ok(());
     }
     let signing = slot.take().filter(|it| !it.needs_login).ok_or(Code::USER_NOT_LOGGED_IN)?;
-    output.write(&signing.signer.finish(&token.client, last)?)
+    let signature = signing.signer.finish(&token.client, last);
+    output.write(&signature.map_err(|error| Code::of_key_use(error, signing.reference))?)
 }
 
 /// `C_VerifyInit`, and `C_VerifySignatureInit`, which passes the signature first.

@@ -54,6 +54,10 @@ impl Document {
         Some(self.path.with_file_name("").join(self.text(section, key)?))
     }
 
+    pub(super) fn slot(&self) -> Option<i64> {
+        self.table.get("cluster")?.get("slot")?.as_integer()
+    }
+
     /// False for a file that holds only settings so far.
     pub(super) fn has_cluster(&self) -> bool {
         self.text("cluster", "id").is_some()
@@ -89,11 +93,12 @@ impl Document {
         Ok(())
     }
 
-    /// Drops everything that describes the cluster, except the label by which programs find it.
+    /// Drops everything that describes the cluster, except the label and the slot by which programs find it.
     pub(super) fn clear_cluster(&mut self) {
-        let label = self.text("cluster", "token_label").map(str::to_owned);
+        let (label, slot) = (self.text("cluster", "token_label").map(str::to_owned), self.slot());
         self.table.retain(|key, _| key == "client" || key == SEARCH);
         self.set("cluster", "token_label", label);
+        self.set("cluster", "slot", slot);
     }
 
     /// Takes the cluster and the client settings of a file in another directory.

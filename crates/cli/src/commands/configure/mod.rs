@@ -1,8 +1,9 @@
-//! `casemate configure`, which also runs as `configure-cli`, `configure-pkcs11` and `configure-jce`.
+//! `casemate configure`, which also runs under the names of AWS's tools, such as `configure-pkcs11`.
 
 mod discovery;
 mod document;
 mod ignored;
+mod openssl;
 mod settings;
 
 use std::path::{Path, PathBuf};
@@ -13,10 +14,12 @@ use clap::{Args, Parser, Subcommand};
 use serde_json::json;
 
 use self::document::Document;
+use self::openssl::OpensslConfig;
 use self::settings::Settings;
 use crate::clusters;
 use crate::context::Context;
 use crate::error::{Result, failed, usage};
+use crate::invocation::configures_openssl;
 use crate::output::Output;
 
 /// Write or change the configuration that all Casemate clients share
@@ -38,6 +41,9 @@ pub(crate) struct Configure {
     /// The file to write [default: $CASEMATE_CONFIG, or ~/.config/casemate/casemate.toml]
     #[arg(long, value_name = "FILE", global = true)]
     config: Option<PathBuf>,
+    /// Also write an OpenSSL configuration that loads the module through pkcs11-provider
+    #[arg(long, value_name = "FILE")]
+    openssl_config: Option<PathBuf>,
     #[command(subcommand)]
     change: Option<Change>,
 }
@@ -107,15 +113,43 @@ impl Configure {
         let path = self.config.or_else(|| variable("CASEMATE_CONFIG")).or(default);
         let mut main = Document::open(&path.ok_or_else(|| usage("pass --config"))?)?;
         main.is_protected = !is_named && belongs_to_dev_cluster(&main.path);
+        let is_openssl_only = self.change.is_none() && self.settings.is_empty() && id.is_none();
+        let implied = configures_openssl().then(|| main.path.with_file_name(openssl::FILE));
+        let openssl = self.openssl_config.or(implied).map(OpensslConfig::prepare).transpose()?;
         let required = || id.ok_or_else(|| usage("pass --cluster-id"));
-        match self.change {
+        let main_path = main.path.clone();
+        let mut report = match &self.change {
+            None if is_openssl_only
+                && openssl.is_some()
+                && (main.has_cluster() || !configures_openssl()) =>
+            {
+                (String::new(), json!({}))
+            }
             None => {
                 let configured = id.map(|id| find(&main, id)).transpose()?.flatten();
-                save(configured.unwrap_or(main), &self.settings, id, output)
+                save(configured.unwrap_or(main), &main_path, &self.settings, id, output)?
             }
-            Some(Change::AddCluster(settings)) => add(main, &settings, required()?, output),
-            Some(Change::RemoveCluster) => remove(main, required()?, output),
+            Some(Change::AddCluster(settings)) => add(main, settings, required()?, output)?,
+            Some(Change::RemoveCluster) => remove(main, required()?)?,
+        };
+        if let Some(openssl) = openssl {
+            openssl.write(&mut report, output)?;
         }
+        output.result(report.0.trim_start(), report.1);
+        Ok(())
+    }
+}
+
+/// The command's result, as text and as JSON.
+type Report = (String, serde_json::Value);
+
+/// Refuses a slot id that another cluster's file claims. A file that cannot be parsed gets no slot.
+fn check_slot(main: &Path, document: &Document, slot: i64) -> Result {
+    let all = [main.to_owned()].into_iter().chain(ConfigFile::further_paths(main));
+    let mut others = all.filter(|path| *path != document.path);
+    match others.find(|path| Document::open(path).is_ok_and(|other| other.slot() == Some(slot))) {
+        Some(path) => Err(failed(format!("slot {slot} is taken by {}", path.display()))),
+        None => Ok(()),
     }
 }
 
@@ -137,7 +171,14 @@ fn find(main: &Document, id: &str) -> Result<Option<Document>> {
     Ok(None)
 }
 
-fn save(mut document: Document, settings: &Settings, id: Option<&str>, output: Output) -> Result {
+fn save(
+    mut document: Document,
+    main: &Path,
+    settings: &Settings,
+    id: Option<&str>,
+    output: Output,
+) -> Result<Report> {
+    settings.slot.map_or(Ok(()), |slot| check_slot(main, &document, slot))?;
     let addresses = settings.apply(&mut document, id, output)?;
     document.save()?;
     let (cluster, path) = (document.text("cluster", "id"), document.path.display().to_string());
@@ -150,14 +191,14 @@ fn save(mut document: Document, settings: &Settings, id: Option<&str>, output: O
     if !addresses.is_empty() {
         data["addresses"] = addresses.into();
     }
-    output.result(&text, data);
-    Ok(())
+    Ok((text, data))
 }
 
-fn add(main: Document, settings: &Settings, id: &str, output: Output) -> Result {
+fn add(main: Document, settings: &Settings, id: &str, output: Output) -> Result<Report> {
     if id.is_empty() || !id.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_') {
         return Err(usage("a cluster id consists of letters, digits, - and _"));
     }
+    let main_path = main.path.clone();
     let document = match find(&main, id)? {
         Some(configured) => configured,
         None if !main.has_cluster() => main,
@@ -171,11 +212,11 @@ fn add(main: Document, settings: &Settings, id: &str, output: Output) -> Result 
             new
         }
     };
-    save(document, settings, Some(id), output)
+    save(document, &main_path, settings, Some(id), output)
 }
 
 /// If the default cluster goes, the first of the others takes its place.
-fn remove(mut main: Document, id: &str, output: Output) -> Result {
+fn remove(mut main: Document, id: &str) -> Result<Report> {
     let removed = find(&main, id)?.ok_or_else(|| failed(format!("{id} is not configured")))?;
     removed.ensure_replaceable()?;
     match ConfigFile::further_paths(&main.path).first().filter(|_| removed.path == main.path) {
@@ -193,6 +234,5 @@ fn remove(mut main: Document, id: &str, output: Output) -> Result {
         }
         None => removed.retire()?,
     }
-    output.result(&format!("removed {id} from the configuration"), json!({ "cluster-id": id }));
-    Ok(())
+    Ok((format!("removed {id} from the configuration"), json!({ "cluster-id": id })))
 }

@@ -33,6 +33,14 @@ enum LogType {
     File,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum UnstoredKeys {
+    /// A token key at once
+    Token,
+    /// A session key, as at AWS
+    Session,
+}
+
 #[derive(Debug, Args)]
 pub(super) struct Settings {
     /// Addresses of HSMs; by default the AWS CLI looks them up by cluster id
@@ -60,6 +68,12 @@ pub(super) struct Settings {
     /// The label of the cluster's PKCS#11 token, up to 32 bytes [default: casemate]
     #[arg(long, value_name = "LABEL", value_parser = token_label)]
     token_label: Option<String>,
+    /// The id of the cluster's PKCS#11 slot, in decimal or as 0x… [default: 0]
+    #[arg(long, value_name = "ID", value_parser = slot_id)]
+    pub(super) slot: Option<i64>,
+    /// What the CloudHSM JCE provider makes of a key that setKeyEntry imports, until store()
+    #[arg(long, value_enum)]
+    unstored_keys: Option<UnstoredKeys>,
     /// Let the CloudHSM JCE provider return extractable keys in plaintext
     #[arg(long, conflicts_with = "disable_clear_key_extraction_in_software")]
     enable_clear_key_extraction_in_software: bool,
@@ -72,6 +86,13 @@ pub(super) struct Settings {
 
 fn token_label(label: &str) -> std::result::Result<String, &'static str> {
     ConfigFile::check_token_label(label).map(|()| label.to_owned())
+}
+
+/// TOML's integers are signed.
+fn slot_id(text: &str) -> std::result::Result<i64, &'static str> {
+    let id =
+        text.strip_prefix("0x").map_or_else(|| text.parse(), |hex| i64::from_str_radix(hex, 16));
+    id.ok().filter(|id| *id >= 0).ok_or("a slot id is a number from 0 to 0x7fffffffffffffff")
 }
 
 fn client_identity(document: &Document) -> Result<Option<ClientIdentity>> {
@@ -96,6 +117,8 @@ impl Settings {
         files
             || extraction
             || self.token_label.is_some()
+            || self.slot.is_some()
+            || self.unstored_keys.is_some()
             || self.log_type.is_some()
             || !self.ignored.0.is_empty()
     }
@@ -180,7 +203,14 @@ impl Settings {
         if let Some(label) = &self.token_label {
             document.set("cluster", "token_label", Some(label.as_str()));
         }
-        // Off is the absence of the key, which older clients do not know.
+        if self.slot.is_some() {
+            document.set("cluster", "slot", self.slot);
+        }
+        // A default is the absence of the key, which older clients do not know.
+        if let Some(kind) = self.unstored_keys {
+            let value = (kind == UnstoredKeys::Session).then_some("session");
+            document.set("client", "unstored_keys", value);
+        }
         let enable = self.enable_clear_key_extraction_in_software;
         if enable || self.disable_clear_key_extraction_in_software {
             document.set("client", "clear_key_extraction", enable.then_some(true));

@@ -5,17 +5,17 @@ use std::io::{ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
 use casemate_keyfile::to_pem;
-use casemate_sdk::{AttributeType, Attributes, Client, Object, ObjectClass};
+use casemate_sdk::{AttributeType, Attributes, Client, Config, Object, ObjectClass};
 use clap::{Args, ValueEnum};
 use der::asn1::AnyRef;
 use der::{Encode as _, Tag};
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use serde_json::json;
 
+use crate::context::Context;
 use crate::error::{Result, failed, file_error};
 use crate::input::key_filter::{only, parse};
 use crate::keys::{Key, Keys};
-use crate::output::Output;
 
 #[derive(Debug, Args)]
 pub(crate) struct GenerateFile {
@@ -40,19 +40,37 @@ enum Encoding {
 }
 
 impl GenerateFile {
-    pub(super) fn run(self, keys: &Keys<'_>, output: &Output) -> Result {
+    pub(super) fn run(self, keys: &Keys<'_>, context: &Context) -> Result {
         let (client, key) = (keys.client, self.key(keys)?);
-        let pem = match self.encoding {
-            Encoding::Pem => to_pem("PUBLIC KEY", &client.public_key_der(&key)?),
-            Encoding::ReferencePem => {
-                let der = provider_reference(&uri(client, &key)?);
-                to_pem("PKCS#11 PROVIDER URI", &der.map_err(|error| file_error(&self.path, error))?)
+        match self.encoding {
+            Encoding::Pem => {
+                create(&self.path, to_pem("PUBLIC KEY", &client.public_key_der(&key)?).expose())?;
             }
-        };
-        create(&self.path, pem.expose())?;
+            Encoding::ReferencePem => self.write_reference(&key_path(client, &key)?, context)?,
+        }
         let text = format!("wrote {} for key {key}", self.path.display());
-        output.result(&text, json!({ "message": "Successfully generated key file" }));
+        context.output.result(&text, json!({ "message": "Successfully generated key file" }));
         Ok(())
+    }
+
+    /// Writes a PKCS#11 URI (RFC 7512). Two clusters' tokens can have one label, so it also has the serial number.
+    fn write_reference(&self, key: &str, context: &Context) -> Result {
+        let pem = |token: &str| -> Result<_> {
+            let der = provider_reference(&format!("pkcs11:{token};type=private;{key}"));
+            Ok(to_pem("PKCS#11 PROVIDER URI", &der.map_err(|error| file_error(&self.path, error))?))
+        };
+        let (file, main) =
+            (context.config_file()?, Config::path().map_err(casemate_sdk::Error::from)?);
+        let label = file.token_label_under(&main);
+        let label = format!("token={}", percent_encode(label.as_bytes(), NON_ALPHANUMERIC));
+        let by_label = pem(&label)?;
+        match file.token_serial() {
+            // Release 0.4 wrote no serial number, and a script may repeat the command for its file.
+            Some(serial) if !holds(&self.path, by_label.expose()) => {
+                create(&self.path, pem(&format!("{label};serial={serial}"))?.expose())
+            }
+            _ => create(&self.path, by_label.expose()),
+        }
     }
 
     /// If the filter matches both halves of a pair, the encoding chooses between them.
@@ -74,8 +92,8 @@ impl GenerateFile {
     }
 }
 
-/// The PKCS#11 URI (RFC 7512) that matches this private key and no other.
-fn uri(client: &Client, key: &Object) -> Result<String> {
+/// The attributes of a PKCS#11 URI that match this private key and no other on its token.
+fn key_path(client: &Client, key: &Object) -> Result<String> {
     if key.reference().is_none() {
         return Err(failed(
             "other programs cannot use a session key: set its attribute token=true",
@@ -95,7 +113,7 @@ fn uri(client: &Client, key: &Object) -> Result<String> {
             "the reference could match another private key: give this key a unique label or ID with `casemate key set-attribute`",
         ));
     }
-    Ok(format!("pkcs11:token=casemate;type=private;{}", names.join(";")))
+    Ok(names.join(";"))
 }
 
 /// The ASN.1 SEQUENCE that pkcs11-provider decodes in place of a private key.
@@ -107,11 +125,13 @@ fn provider_reference(uri: &str) -> der::Result<Vec<u8>> {
 /// An existing file may be the only copy of a private key, so it is accepted only if it is identical.
 fn create(path: &Path, content: &[u8]) -> Result {
     match File::create_new(path).and_then(|mut file| file.write_all(content)) {
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            let same = path.is_file() && std::fs::read(path).is_ok_and(|old| old == content);
-            same.then_some(())
-                .ok_or_else(|| file_error(path, "already exists; remove it or choose another path"))
-        }
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => holds(path, content)
+            .then_some(())
+            .ok_or_else(|| file_error(path, "already exists; remove it or choose another path")),
         written => written.map_err(|error| file_error(path, error)),
     }
+}
+
+fn holds(path: &Path, content: &[u8]) -> bool {
+    path.is_file() && std::fs::read(path).is_ok_and(|old| old == content)
 }

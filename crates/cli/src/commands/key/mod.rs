@@ -62,7 +62,7 @@ impl Command {
         match self {
             Self::GenerateSymmetric(command) => context.with_keys(|keys| command.run(keys, output)),
             Self::GenerateAsymmetricPair(pair) => context.with_keys(|keys| pair.run(keys, output)),
-            Self::GenerateFile(command) => context.with_keys(|keys| command.run(keys, output)),
+            Self::GenerateFile(command) => context.with_keys(|keys| command.run(keys, context)),
             Self::Import(command) => context.with_keys(|keys| command.run(keys, output)),
             Self::List(command) => context.with_keys(|keys| command.run(keys, output)),
             Self::SetAttribute(command) => context.with_keys(|keys| command.run(keys, context)),
