@@ -13,6 +13,7 @@ PAGES = {
 }
 # What the pages of third-party programs install.
 CONDA = {"kms-cosign": "cosign=3.0.4", "kms-mariadb": "vault=2.0.1", "kms-s3": "seaweedfs=4.18", "kms-sops": "go-sops=3.13.1"}
+CONDA["kms-vault"] = CONDA["kms-mariadb"]
 SLOW = {*CONDA, "kms-kubernetes", "kms-external-key-stores", "backup-cloud", "leaks", "trail"}
 DEBIAN = {"kms-mariadb": ["mariadb-server", "mariadb-plugin-hashicorp-key-management"]}
 # Those programs use fixed ports and know public services, so they get a network with only loopback.

@@ -1,7 +1,7 @@
 # Sourced by tests/clients/guides/<program>/run: a fresh cluster of one HSM in a directory of its own, the page
 # docs/use/<program>.md as the script of the test, and the few words the tests are written in.
 #
-#   harness PROGRAM     starts the cluster; sets CASEMATE_CONFIG, MODULE, PIN, WORK (the current directory)
+#   harness PROGRAM     starts the cluster; sets CASEMATE_CONFIG, MODULE, PIN, ADMIN_PIN, WORK (the current directory)
 #   page                splits the ```sh blocks of the page; done_page fails unless each of them ran
 #   step WHAT           runs the next block in this shell, its output in the file $OUT
 #   check WHAT COMMAND  the command must succeed;  refuse WHAT COMMAND  must fail
@@ -12,6 +12,9 @@
 # CASEMATE_BIN is the directory of the programs (default: the newest of target/debug and target/release).
 # CLUSTER_MODE is the mode of the cluster: fips or non-fips (default).
 # HSMS is the number of its HSMs (default: 1).
+# CLUSTER_KIND is how it is made: production, as docs/operate/production.md says but without systemd (the default for
+# the pages of docs/use); dev, by `casemate dev up`; or hosted, the running cluster whose casemate.toml and
+# customerCA.crt are in the directory HOSTED_CLUSTER. `casemate dev kill` and `start` work on the first two.
 # CASEMATE_TEST_CONTROL=softhsm runs a test against SoftHSM: a control which tells whether our module or
 # the test is at fault.
 
@@ -60,9 +63,48 @@ start_cluster() {
     [[ -n $bin ]] || bin=$(dirname "$(ls -t "$target"/{debug,release}/casemate 2>/dev/null | head -n 1)")
     [[ -x $bin/casemate && -e $bin/libcasemate_pkcs11.so ]] || die "no programs in '$bin': build, or set CASEMATE_BIN"
     export PATH=$bin:$PATH MODULE=$bin/libcasemate_pkcs11.so PIN=app:letmein-app CASEMATE_CONFIG=$WORK/cluster/casemate.toml
+    export ADMIN_PIN=admin:letmein-admin
     take_network
+    case $here in
+        */clients/guides/* | */clients/cloudhsm-cli | */clients/sdk) : "${CLUSTER_KIND:=production}" ;;
+    esac
+    "start_${CLUSTER_KIND:=dev}_cluster" >"$OUT" 2>&1
+}
+
+as_admin() { CASEMATE_ROLE=admin CASEMATE_PIN=$ADMIN_PIN casemate "$@"; }
+
+start_dev_cluster() {
     casemate dev up --hsms "${HSMS:-1}" --network "$NETWORK" --dir "$WORK/cluster" --mode "${CLUSTER_MODE:-non-fips}" \
-        --admin-password letmein-admin --user-password "${PIN#*:}" >"$OUT" 2>&1 || die "casemate dev up"
+        --admin-password "${ADMIN_PIN#*:}" --user-password "${PIN#*:}"
+}
+
+start_hosted_cluster() { cp -r "$HOSTED_CLUSTER" "$WORK/cluster"; }
+
+# The daemons get the configuration that `casemate setup hsm` writes, in the directories of `casemate dev`.
+start_production_cluster() {
+    local number directory bootstrap ids=() fips=false
+    [[ ${CLUSTER_MODE:-} != fips ]] || fips=true
+    for ((number = 1; number <= ${HSMS:-1}; number++)); do
+        directory=$WORK/cluster/hsm-$number bootstrap="join = { addresses = ['127.$NETWORK.1.1:2224'] }"
+        ((number > 1)) || bootstrap="create = { fips_mode = $fips }"
+        mkdir -p "$directory"
+        (umask 077 && openssl rand -hex 32 >"$directory/passphrase")
+        printf '%s\n' "data_directory = '$directory/data'" "listen = '127.$NETWORK.$number.1:2223'" \
+            "peer_listen = '127.$NETWORK.$number.1:2224'" "zone = '$number'" "$bootstrap" \
+            "sealing = { provider = 'passphrase', file = '$directory/passphrase' }" >"$directory/hsmd.toml"
+        # The subshell keeps the daemon out of this shell's jobs.
+        (casemate-hsmd --config "$directory/hsmd.toml" </dev/null >/dev/null 2>>"$directory/log" & echo $! >"$directory/pid")
+        wait_for "the start of HSM $number" grep -Eq ' (ready|waiting to join) ' "$directory/log"
+        if ((number == 1)); then
+            ids+=(--cluster-id "$(grep -oEm 1 'cluster-[a-z0-9]{16}' "$directory/log" | sed -n 1p)")
+        else
+            ids+=(--hsm "$(grep -oEm 1 'hsm-[a-z0-9]{16}' "$directory/log" | sed -n 1p)")
+        fi
+    done
+    echo "${ADMIN_PIN#*:}" >"$WORK/admin-password"
+    casemate setup cluster --address "127.$NETWORK.1.1" "${ids[@]}" --password-file "$WORK/admin-password" --directory "$WORK/setup"
+    cp "$WORK"/setup/client/* "$WORK/cluster"
+    as_admin user create --username "${PIN%%:*}" --role crypto-user --password "${PIN#*:}"
 }
 
 start_control() {
@@ -82,7 +124,7 @@ harness() {
     trap 'exit 143' TERM INT
     # Nothing of the caller's own set-up may decide a test.
     export HOME=$WORK LC_ALL=C.UTF-8
-    unset DISPLAY SSH_AUTH_SOCK GNUPGHOME OPENSSL_CONF PKCS11_MODULE_PATH
+    unset DISPLAY SSH_AUTH_SOCK GNUPGHOME OPENSSL_CONF PKCS11_MODULE_PATH PKCS11_PROVIDER_MODULE
     if [[ ${CASEMATE_TEST_CONTROL:-} == softhsm ]]; then start_control; else start_cluster; fi
     mkdir "$WORK/work"
     cd "$WORK/work"
