@@ -14,6 +14,8 @@ PAGES = {
 # What the pages of third-party programs install.
 CONDA = {"kms-cosign": "cosign=3.0.4", "kms-mariadb": "vault=2.0.1", "kms-s3": "seaweedfs=4.18", "kms-sops": "go-sops=3.13.1"}
 CONDA["kms-vault"] = CONDA["kms-mariadb"]
+CONDA["aws-tools"] = CONDA["kms-mariadb"]
+PIP = {"aws-tools": ["ansible==12.3.0", "c7n==0.9.53"]}
 SLOW = {*CONDA, "kms-kubernetes", "kms-external-key-stores", "backup-cloud", "leaks", "trail"}
 DEBIAN = {"kms-mariadb": ["mariadb-server", "mariadb-plugin-hashicorp-key-management"]}
 # Those programs use fixed ports and know public services, so they get a network with only loopback.
@@ -21,13 +23,18 @@ ISOLATED = ["unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo u
 
 
 def install(name):
-    """Returns the directory of the page's conda programs."""
+    """Returns the directories of the page's programs, for PATH."""
     missing = [it for it in DEBIAN.get(name, []) if run("dpkg-query", "-Wf", "${db:Status-Status}", it, check=False).stdout != "installed"]
     if missing:
         apt = [*(["sudo"] if os.getuid() else []), "env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-qq"]
         run(*apt, "update")
         run(*apt, "install", "--no-install-recommends", *missing, timeout=1800)
-    return run(ROOT / "tests/support/setup/conda", name, CONDA[name], timeout=1800).stdout.strip() + "/bin"
+    prefix = run(ROOT / "tests/support/setup/conda", name, CONDA[name], timeout=1800).stdout.strip()
+    if name not in PIP:
+        return f"{prefix}/bin"
+    run("/usr/bin/python3", "-m", "venv", f"{prefix}/venv")
+    run(f"{prefix}/venv/bin/pip", "install", "--quiet", "--no-compile", *PIP[name], timeout=1800)
+    return f"{prefix}/venv/bin:{prefix}/bin"
 
 
 def commands(name):
