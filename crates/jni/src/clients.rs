@@ -14,19 +14,29 @@ use crate::failure::{Failure, Result};
 static CLIENTS: RwLock<BTreeMap<u64, Arc<Client>>> = RwLock::new(BTreeMap::new());
 static NEXT_HANDLE: AtomicU64 = AtomicU64::new(1);
 
-/// Opens a client for what `Configuration.java` wrote. Also returns `client.clear_key_extraction`.
-pub(crate) fn open(request: &mut Request<'_>) -> Result<(u64, bool)> {
-    let from_file = |file: ConfigFile| (file.config, file.clear_key_extraction);
-    let (config, clear_key_extraction) = match request.number()? {
+/// The settings of `casemate.toml` that Java applies.
+#[derive(Default)]
+pub(crate) struct Options {
+    pub(crate) clear_key_extraction: bool,
+    pub(crate) unstored_session_keys: bool,
+}
+
+/// Opens a client for what `Configuration.java` wrote.
+pub(crate) fn open(request: &mut Request<'_>) -> Result<(u64, Options)> {
+    let from_file = |file: ConfigFile| {
+        let ConfigFile { config, clear_key_extraction, unstored_session_keys, .. } = file;
+        (config, Options { clear_key_extraction, unstored_session_keys })
+    };
+    let (config, options) = match request.number()? {
         0 => from_file(ConfigFile::find()?),
         1 => from_file(ConfigFile::load(Path::new(request.text()?))?),
-        2 => (configured_in_code(request)?, false),
+        2 => (configured_in_code(request)?, Options::default()),
         _ => return Err(Failure::malformed()),
     };
     let client = Arc::new(Client::new(config));
     let handle = NEXT_HANDLE.fetch_add(1, Ordering::Relaxed);
     CLIENTS.write().unwrap_or_else(PoisonError::into_inner).insert(handle, client);
-    Ok((handle, clear_key_extraction))
+    Ok((handle, options))
 }
 
 pub(crate) fn get(handle: u64) -> Result<Arc<Client>> {

@@ -39,8 +39,9 @@ pub(crate) fn execute(bytes: &[u8]) -> Result<Reply> {
     let request = &mut Request(bytes);
     match (request.number()?, request.number()?) {
         (OPEN, _) => {
-            let (handle, clear_key_extraction) = clients::open(request)?;
-            Ok(Reply::success().number(handle).number(clear_key_extraction.into()))
+            let (handle, options) = clients::open(request)?;
+            let reply = Reply::success().number(handle).number(options.clear_key_extraction.into());
+            Ok(reply.number(options.unstored_session_keys.into()))
         }
         (CLOSE, handle) => {
             clients::close(handle);

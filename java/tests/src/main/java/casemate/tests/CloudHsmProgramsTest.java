@@ -13,12 +13,18 @@ import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import casemate.jce.hsm.Attribute;
+import casemate.jce.hsm.Template;
+import casemate.jce.key.HsmKey;
+import com.amazonaws.cloudhsm.jce.jni.exception.AddAttributeException;
 import com.amazonaws.cloudhsm.jce.jni.exception.KeyUsageException;
 import com.amazonaws.cloudhsm.jce.provider.CloudHsmProvider;
 import com.amazonaws.cloudhsm.jce.provider.attributes.EcParams;
 import com.amazonaws.cloudhsm.jce.provider.attributes.KeyAttribute;
 import com.amazonaws.cloudhsm.jce.provider.attributes.KeyAttributesMap;
+import com.amazonaws.cloudhsm.jce.provider.attributes.KeyAttributesMapBuilder;
 import com.amazonaws.cloudhsm.jce.provider.attributes.KeyPairAttributesMap;
+import com.amazonaws.cloudhsm.jce.provider.attributes.KeyPairAttributesMapBuilder;
 import java.io.ByteArrayInputStream;
 import java.io.ByteArrayOutputStream;
 import java.io.IOException;
@@ -36,6 +42,7 @@ import java.security.Signature;
 import java.security.cert.Certificate;
 import java.util.Collections;
 import java.util.List;
+import java.util.concurrent.Callable;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import java.util.jar.JarFile;
@@ -213,6 +220,80 @@ class CloudHsmProgramsTest {
     assertArrayEquals(bytes(32), aes(provider.configure(config.toString()), "").getEncoded());
     configure(config, "--disable-clear-key-extraction-in-software");
     assertNull(aes(provider.configure(config.toString()), "").getEncoded());
+  }
+
+  /** Each provider object has its own login, as each start of a program does. */
+  @Test
+  void aKeyThatIsSetAtEachStartNeedsUnstoredSessionKeys(@TempDir Path directory) throws Exception {
+    Path config = directory.resolve("casemate.toml");
+    String address = Fixtures.configured("addresses");
+    configure(config, "-a", address, "--hsm-ca-cert", Fixtures.CA.toString());
+    SecretKey software = new SecretKeySpec(bytes(32), "AES");
+    Callable<KeyStore> start =
+        () -> {
+          KeyStore store = load(provider.configure(config.toString()), null);
+          store.setKeyEntry("at-each-start", software, PASSWORD, null);
+          return store;
+        };
+    start.call();
+    String refusal = assertThrows(KeyStoreException.class, start::call).getMessage();
+    assertTrue(refusal.contains("configure-jce --unstored-keys session"), refusal);
+
+    configure(config, "--unstored-keys", "session");
+    assertTrue(assertThrows(KeyStoreException.class, start::call).getMessage().contains("delete"));
+    ((Destroyable) load(provider, null).getKey("at-each-start", null)).destroy();
+    start.call();
+    KeyStore second = start.call();
+    byte[] expected = mac(provider, aes(provider, ""));
+    assertArrayEquals(
+        expected, mac(second.getProvider(), (SecretKey) second.getKey("at-each-start", null)));
+    assertNull(load(provider, null).getKey("at-each-start", null));
+
+    KeyPair pair = softwarePair("secp256r1");
+    second.setKeyEntry("unstored-pair", pair.getPrivate(), PASSWORD, selfSigned(pair, Fixtures.BC));
+    second.setKeyEntry("unstored-copy", aes(second.getProvider(), "original"), PASSWORD, null);
+    assertFalse(load(provider, null).containsAlias("unstored-copy"));
+    KeyStore reopened = load(provider, save(second));
+    for (String alias : List.of("at-each-start", "unstored-copy")) {
+      assertArrayEquals(expected, mac(provider, (SecretKey) reopened.getKey(alias, null)));
+    }
+    assertTrue(reopened.getEntry("unstored-pair", null) instanceof KeyStore.PrivateKeyEntry);
+
+    configure(config, "--unstored-keys", "token");
+    load(provider.configure(config.toString()), null).setKeyEntry("at-once", software, null, null);
+    assertNotNull(load(provider, null).getKey("at-once", null));
+  }
+
+  @Test
+  void aPropertySelectsUnstoredSessionKeys() throws Exception {
+    SecretKey software = new SecretKeySpec(bytes(32), "AES");
+    KeyStore store = load(provider, null);
+    try {
+      System.setProperty("casemate.unstoredKeys", "sesion");
+      assertThrows(KeyStoreException.class, () -> store.setKeyEntry("held", software, null, null));
+      System.setProperty("casemate.unstoredKeys", "session");
+      store.setKeyEntry("held", software, null, null);
+    } finally {
+      System.clearProperty("casemate.unstoredKeys");
+    }
+    assertNotNull(store.getKey("held", null));
+    assertNull(load(new CloudHsmProvider(), null).getKey("held", null));
+  }
+
+  @Test
+  void thePairBuilderTakesSingleAttributesBesideMaps() throws Exception {
+    KeyAttributesMap usage = new KeyAttributesMapBuilder().put(KeyAttribute.DERIVE, true).build();
+    KeyPairAttributesMapBuilder builder =
+        new KeyPairAttributesMapBuilder()
+            .withPublic(KeyAttribute.LABEL, "built-public")
+            .withPrivate(KeyAttribute.EXTRACTABLE, false)
+            .withPrivate(usage);
+    KeyPair pair = generate("EC", builder.build());
+    Template attributes = ((HsmKey) pair.getPrivate()).attributes();
+    assertTrue(attributes.flag(Attribute.DERIVE) && !attributes.flag(Attribute.EXTRACTABLE));
+    assertEquals(pair.getPublic(), load(provider, null).getKey("built-public", null));
+    assertFalse(usage.containsKey(KeyAttribute.EXTRACTABLE));
+    assertThrows(AddAttributeException.class, () -> builder.withPublic(KeyAttribute.TOKEN, "yes"));
   }
 
   @Test

@@ -5,21 +5,29 @@ import static casemate.tests.Fixtures.hsmPair;
 import static casemate.tests.Fixtures.keyStore;
 import static casemate.tests.Fixtures.selfSigned;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import casemate.jce.CasemateProvider;
 import casemate.jce.hsm.Configuration;
+import casemate.jce.hsm.Template;
 import com.amazonaws.cloudhsm.jce.provider.CloudHsmProvider;
 import jakarta.servlet.http.HttpServlet;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import java.io.IOException;
+import java.io.OutputStream;
 import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.security.KeyPair;
+import java.security.KeyStore;
 import java.security.Provider;
 import java.security.Security;
+import java.security.UnrecoverableKeyException;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
@@ -29,6 +37,8 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.logging.Level;
 import java.util.logging.Logger;
+import javax.crypto.KeyGenerator;
+import javax.crypto.SecretKey;
 import javax.net.ssl.KeyManager;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLSocket;
@@ -143,6 +153,47 @@ class TomcatTest {
     }
   }
 
+  @ParameterizedTest
+  @ValueSource(strings = {"Casemate", "CloudHSM"})
+  void twoKeysWithOneLabelLeaveTheOtherAliasesUsable(String type, @TempDir Path directory)
+      throws Exception {
+    Provider provider = type.equals("Casemate") ? HSM : new CloudHsmProvider();
+    boolean added = Security.addProvider(provider) != -1;
+    KeyGenerator generator = KeyGenerator.getInstance("AES", HSM);
+    generator.init(Template.token("twins"));
+    List<SecretKey> twins = List.of(generator.generateKey(), generator.generateKey());
+    Tomcat tomcat = server(directory);
+    try {
+      KeyStore store = KeyStore.getInstance(type, provider);
+      store.load(null, null);
+      KeyPair pair = Fixtures.softwarePair("secp256r1");
+      char[] password = "changeit".toCharArray();
+      store.setKeyEntry(type, pair.getPrivate(), password, selfSigned(pair, Fixtures.BC));
+      Path file = directory.resolve("keystore");
+      try (OutputStream output = Files.newOutputStream(file)) {
+        store.store(output, password);
+      }
+      assertFalse(Collections.list(store.aliases()).contains("twins"));
+      assertEquals(Collections.list(store.aliases()).size(), store.size());
+      assertThrows(UnrecoverableKeyException.class, () -> store.getKey("twins", null));
+
+      tomcat.getService().addConnector(connector(type, type, file.toString()));
+      TrustManagerFactory trust = TrustManagerFactory.getInstance("PKIX");
+      trust.init(store);
+      tomcat.start();
+      request(tomcat.getConnector().getLocalPort(), "TLSv1.3", trust);
+    } finally {
+      tomcat.stop();
+      tomcat.destroy();
+      for (SecretKey twin : twins) {
+        twin.destroy();
+      }
+      if (added) {
+        Security.removeProvider(provider.getName());
+      }
+    }
+  }
+
   private static Tomcat server(Path directory) {
     Tomcat tomcat = new Tomcat();
     LOG.setLevel(Level.SEVERE);
@@ -159,11 +210,15 @@ class TomcatTest {
 
   /** The settings of the server.xml in docs/use/jce.md. */
   private static Connector connector(String alias) {
+    return connector(alias, "Casemate", "");
+  }
+
+  private static Connector connector(String alias, String type, String file) {
     SSLHostConfig host = new SSLHostConfig();
     SSLHostConfigCertificate certificate =
         new SSLHostConfigCertificate(host, SSLHostConfigCertificate.Type.UNDEFINED);
-    certificate.setCertificateKeystoreType("Casemate");
-    certificate.setCertificateKeystoreFile("");
+    certificate.setCertificateKeystoreType(type);
+    certificate.setCertificateKeystoreFile(file);
     certificate.setCertificateKeyAlias(alias);
     host.addCertificate(certificate);
     Connector connector = new Connector();

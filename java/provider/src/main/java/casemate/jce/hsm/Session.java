@@ -22,6 +22,7 @@ public final class Session {
   private volatile long handle;
   private volatile String user;
   private volatile boolean clearKeyExtraction;
+  private volatile boolean unstoredSessionKeys;
   private Cleaner.Cleanable cleanable;
   private boolean closed;
   private boolean implicit = true;
@@ -46,6 +47,7 @@ public final class Session {
       Reply reply = send(request);
       long opened = reply.number();
       clearKeyExtraction = reply.number() == 1;
+      unstoredSessionKeys = reply.hasMore() && reply.number() == 1;
       cleanable = CLEANER.register(this, () -> new Request(Function.CLOSE, opened).send());
       handle = opened;
     }
@@ -63,6 +65,11 @@ public final class Session {
   /** Whether the open configuration sets {@code client.clear_key_extraction}. */
   public boolean clearKeyExtraction() {
     return clearKeyExtraction;
+  }
+
+  /** Whether the open configuration sets {@code client.unstored_keys} to {@code session}. */
+  public boolean unstoredSessionKeys() {
+    return unstoredSessionKeys;
   }
 
   public boolean isLoggedIn() {

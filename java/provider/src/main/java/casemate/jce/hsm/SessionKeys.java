@@ -14,7 +14,7 @@ final class SessionKeys {
   private final Set<HsmObject> keys = new LinkedHashSet<>();
   private long generation;
 
-  /** Drops the keys of earlier logins: after an idle hour the native client logs in again. */
+  /** Drops the keys of earlier logins: the native client logs in again if it cannot continue one. */
   synchronized SessionKeys ofLogin(long current) {
     if (current != 0 && current != generation) {
       generation = current;

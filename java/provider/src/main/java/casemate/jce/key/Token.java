@@ -129,6 +129,12 @@ public record Token(Connection connection, Profile profile) {
         .orElseGet(() -> connection.copy(object, stored));
   }
 
+  /** Returns a new session key with this label, which is a copy or an import of {@code key}. */
+  public HsmKey sessionCopy(Key key, String label) throws InvalidKeyException {
+    Template named = Template.EMPTY.with(Attribute.TOKEN, false).with(Attribute.LABEL, label);
+    return owns(key) ? key(connection.copy(((HsmKey) key).object(), named)) : translate(key, named);
+  }
+
   boolean extractsSensitiveKeys() {
     return profile.extractsSensitiveKeys()
         || (profile.honorsClearKeyExtraction() && connection.session().clearKeyExtraction());

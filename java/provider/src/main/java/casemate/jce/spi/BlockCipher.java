@@ -25,25 +25,36 @@ final class BlockCipher extends HsmCipher {
     CTR
   }
 
+  enum Padding {
+    NONE,
+    PKCS5,
+    /** XML Encryption's: only the last byte counts, so PKCS#5 padding is a valid form of it. */
+    ISO10126
+  }
+
   private static final int REQUEST_BYTES = 512 << 10;
 
   private final Mode mode;
+  private final Padding padding;
   private final boolean padded;
   private final int block;
   private byte[] iv;
   private byte[] chain;
 
-  BlockCipher(Token token, KeyAlgorithm algorithm, Mode mode, boolean padded) {
+  BlockCipher(Token token, KeyAlgorithm algorithm, Mode mode, Padding padding) {
     super(token, algorithm, IvParameterSpec.class);
     this.mode = mode;
-    this.padded = padded;
+    this.padding = padding;
+    this.padded = padding != Padding.NONE;
     this.block = algorithm == KeyAlgorithm.AES ? 16 : 8;
   }
 
   @Override
   boolean supports(int operation) {
     boolean wraps =
-        algorithm == KeyAlgorithm.AES && (mode == Mode.CBC || (mode == Mode.ECB && !padded));
+        algorithm == KeyAlgorithm.AES
+            && padding != Padding.ISO10126
+            && (mode == Mode.CBC || (mode == Mode.ECB && !padded));
     return wraps || operation == Cipher.ENCRYPT_MODE || operation == Cipher.DECRYPT_MODE;
   }
 
@@ -178,7 +189,7 @@ final class BlockCipher extends HsmCipher {
   private byte[] unpad(byte[] data) throws BadPaddingException {
     int count = Byte.toUnsignedInt(data[data.length - 1]);
     int wrong = ((count - 1) | (block - count)) >> 31;
-    for (int i = 0; i < block; i++) {
+    for (int i = 0; padding == Padding.PKCS5 && i < block; i++) {
       wrong |= ((i - count) >> 31) & (Byte.toUnsignedInt(data[data.length - 1 - i]) ^ count);
     }
     if (wrong != 0) {

@@ -7,6 +7,7 @@ import casemate.jce.hsm.HsmObject;
 import casemate.jce.hsm.ObjectClass;
 import casemate.jce.hsm.Template;
 import casemate.jce.key.KeyAlgorithm;
+import casemate.jce.key.Labels;
 import casemate.jce.key.Token;
 import java.io.IOException;
 import java.io.InputStream;
@@ -28,6 +29,7 @@ import java.util.Date;
 import java.util.Enumeration;
 import java.util.List;
 import java.util.Optional;
+import java.util.Set;
 import java.util.stream.Stream;
 import javax.crypto.SecretKey;
 
@@ -40,6 +42,7 @@ final class HsmKeyStore extends KeyStoreSpi {
   private final Connection connection;
   private final StoredCertificates chains;
   private final StoredCertificates trusted;
+  private final Labels labels = new Labels();
 
   HsmKeyStore(Token token) {
     this.token = token;
@@ -76,7 +79,7 @@ final class HsmKeyStore extends KeyStoreSpi {
   public Key engineGetKey(String alias, char[] password) throws UnrecoverableKeyException {
     List<HsmObject> keys = keys(alias);
     if (keys.size() > 1) {
-      throw new UnrecoverableKeyException(ambiguous(alias));
+      throw new UnrecoverableKeyException(Labels.explain(alias));
     }
     return keys.isEmpty() ? null : token.key(keys.get(0));
   }
@@ -247,7 +250,10 @@ final class HsmKeyStore extends KeyStoreSpi {
   }
 
   private List<String> aliases() {
-    return Stream.concat(keys(Template.EMPTY).stream().map(HsmObject::label), trusted.aliases())
+    List<String> keys = keys(Template.EMPTY).stream().map(HsmObject::label).toList();
+    Set<String> ambiguous = labels.ambiguous(keys);
+    return Stream.concat(keys.stream(), trusted.aliases())
+        .filter(alias -> !ambiguous.contains(alias))
         .distinct()
         .sorted()
         .toList();
@@ -270,7 +276,7 @@ final class HsmKeyStore extends KeyStoreSpi {
   private Optional<HsmObject> onlyKey(String alias) throws KeyStoreException {
     List<HsmObject> keys = keys(alias);
     if (keys.size() > 1) {
-      throw new KeyStoreException(ambiguous(alias));
+      throw new KeyStoreException(Labels.explain(alias));
     }
     return keys.stream().findFirst();
   }
@@ -298,9 +304,5 @@ final class HsmKeyStore extends KeyStoreSpi {
     return StoredCertificates.newest(
         connection.findOwned(
             ObjectClass.CERTIFICATE.template().with(link, key.attributes().bytes(link))));
-  }
-
-  private static String ambiguous(String alias) {
-    return "several keys have the label \"" + alias + "\": relabel all but one";
   }
 }

@@ -6,6 +6,8 @@ import casemate.jce.hsm.Mechanism;
 import casemate.jce.hsm.Template;
 import casemate.jce.key.KeyAlgorithm;
 import casemate.jce.key.Token;
+import casemate.jce.spi.BlockCipher.Mode;
+import casemate.jce.spi.BlockCipher.Padding;
 import java.security.Key;
 import java.security.Provider;
 import java.util.ArrayList;
@@ -96,12 +98,13 @@ public final class Services {
   private void addCiphers() {
     for (KeyAlgorithm algorithm : List.of(KeyAlgorithm.AES, KeyAlgorithm.DESEDE)) {
       String name = algorithm.standardName;
-      addBlockCipher(algorithm, BlockCipher.Mode.ECB, false, name + "/ECB/NoPadding");
-      addBlockCipher(algorithm, BlockCipher.Mode.ECB, true, name + "/ECB/PKCS5Padding", name);
-      addBlockCipher(algorithm, BlockCipher.Mode.CBC, false, name + "/CBC/NoPadding");
-      addBlockCipher(algorithm, BlockCipher.Mode.CBC, true, name + "/CBC/PKCS5Padding");
+      addBlockCipher(algorithm, Mode.ECB, Padding.NONE, name + "/ECB/NoPadding");
+      addBlockCipher(algorithm, Mode.ECB, Padding.PKCS5, name + "/ECB/PKCS5Padding", name);
+      addBlockCipher(algorithm, Mode.CBC, Padding.NONE, name + "/CBC/NoPadding");
+      addBlockCipher(algorithm, Mode.CBC, Padding.PKCS5, name + "/CBC/PKCS5Padding");
+      addBlockCipher(algorithm, Mode.CBC, Padding.ISO10126, name + "/CBC/ISO10126Padding");
     }
-    addBlockCipher(KeyAlgorithm.AES, BlockCipher.Mode.CTR, false, "AES/CTR/NoPadding");
+    addBlockCipher(KeyAlgorithm.AES, Mode.CTR, Padding.NONE, "AES/CTR/NoPadding");
     add("Cipher", () -> new GcmCipher(token), "AES/GCM/NoPadding");
     add(
         "Cipher",
@@ -130,11 +133,11 @@ public final class Services {
 
   private void addBlockCipher(
       KeyAlgorithm algorithm,
-      BlockCipher.Mode mode,
-      boolean padded,
+      Mode mode,
+      Padding padding,
       String name,
       String... aliases) {
-    add("Cipher", () -> new BlockCipher(token, algorithm, mode, padded), name, aliases);
+    add("Cipher", () -> new BlockCipher(token, algorithm, mode, padding), name, aliases);
   }
 
   private void addOaep(String padding, Digest digest) {

@@ -5,6 +5,7 @@ import casemate.jce.hsm.HsmException;
 import casemate.jce.hsm.Template;
 import casemate.jce.key.HsmKey;
 import casemate.jce.key.KeyAlgorithm;
+import casemate.jce.key.Labels;
 import casemate.jce.key.Token;
 import com.amazonaws.cloudhsm.jce.provider.attributes.KeyAttribute;
 import com.amazonaws.cloudhsm.jce.provider.attributes.KeyAttributesMap;
@@ -31,6 +32,8 @@ import java.util.Enumeration;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
+import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import javax.crypto.SecretKey;
 
@@ -39,9 +42,12 @@ import javax.crypto.SecretKey;
  * deletes a key; {@code Destroyable.destroy} does.
  */
 public final class CloudHsmKeyStore extends KeyStoreSpi {
-  private final Token token;
+  private static final String UNSTORED_KEYS = "casemate.unstoredKeys";
 
-  /** Session keys that were set under their own label, which {@code store} makes token keys. */
+  private final Token token;
+  private final Labels labels = new Labels();
+
+  /** The session keys that were set, which {@code store} makes token keys. */
   private final Map<String, HsmKey> unsaved = new LinkedHashMap<>();
 
   private CertificateFile file;
@@ -127,18 +133,24 @@ public final class CloudHsmKeyStore extends KeyStoreSpi {
 
   /**
    * A session key that has the alias as its label becomes a token key at {@code store}, as at AWS.
-   * Any other key is copied or imported at once.
+   * Any other key is copied or imported: as a token key, or if so configured as such a session key.
    */
   @Override
   public synchronized void engineSetKeyEntry(
       String alias, Key key, char[] password, Certificate[] chain) throws KeyStoreException {
     List<HsmKey> existing = keys(alias);
     boolean isNew = !existing.contains(key);
-    if (alias.isEmpty() || file.isTrusted(alias) || (isNew && !existing.isEmpty())) {
-      throw new KeyStoreException("the alias \"" + alias + "\" is empty or names another entry");
+    if (alias.isEmpty() || file.isTrusted(alias)) {
+      throw new KeyStoreException("the alias \"" + alias + "\" is empty or names a certificate");
+    }
+    boolean waitsForStore = waitsForStore();
+    if (isNew && !existing.isEmpty()) {
+      throw taken(alias, existing.get(0), waitsForStore);
     }
     try {
-      if (isNew) {
+      if (isNew && waitsForStore) {
+        unsaved.put(alias, token.sessionCopy(key, alias));
+      } else if (isNew) {
         token.persist(key, alias);
       } else if (key instanceof HsmKey held && !held.object().isToken()) {
         unsaved.put(alias, held);
@@ -149,6 +161,32 @@ public final class CloudHsmKeyStore extends KeyStoreSpi {
     } catch (GeneralSecurityException | HsmException e) {
       throw new KeyStoreException("cannot store \"" + alias + "\": " + e.getMessage(), e);
     }
+  }
+
+  private boolean waitsForStore() throws KeyStoreException {
+    String value = System.getProperty(UNSTORED_KEYS);
+    if (value != null && !value.equals("session") && !value.equals("token")) {
+      throw new KeyStoreException(UNSTORED_KEYS + " must be session or token, not " + value);
+    }
+    return value == null
+        ? token.connection().session().unstoredSessionKeys()
+        : value.equals("session");
+  }
+
+  private static KeyStoreException taken(String alias, HsmKey holder, boolean waitsForStore) {
+    String message = "the alias \"" + alias + "\" names another key: " + holder;
+    if (!holder.object().isToken()) {
+      return new KeyStoreException(message);
+    }
+    return new KeyStoreException(
+        message
+            + (waitsForStore
+                ? ". If an earlier run left it there, and this program sets it at each start,"
+                    + " delete it once"
+                : ". If this program sets it at each start and never calls store(), run"
+                    + " `configure-jce --unstored-keys session` (or set -D"
+                    + UNSTORED_KEYS
+                    + "=session), and delete the stored key once"));
   }
 
   @Override
@@ -239,16 +277,29 @@ public final class CloudHsmKeyStore extends KeyStoreSpi {
 
   /** If both halves of a pair have the label, it means the private key. */
   private List<HsmKey> keys(String alias) {
-    List<HsmKey> all = token.findKeys(Template.EMPTY.with(Attribute.LABEL, alias));
+    return entries(token.findKeys(Template.EMPTY.with(Attribute.LABEL, alias)));
+  }
+
+  private static List<HsmKey> entries(List<HsmKey> all) {
     List<HsmKey> secret = all.stream().filter(key -> !(key instanceof PublicKey)).toList();
     return secret.isEmpty() ? all : secret;
   }
 
   /** Aliases in the file come first, because servers take the first key when none is configured. */
   private List<String> aliases() {
-    return Stream.concat(
-            file.aliases(), token.findKeys(Template.EMPTY).stream().map(key -> key.object().label()))
-        .filter(alias -> !alias.isEmpty())
+    Map<String, List<HsmKey>> byLabel =
+        token.findKeys(Template.EMPTY).stream()
+            .collect(
+                Collectors.groupingBy(
+                    key -> key.object().label(), LinkedHashMap::new, Collectors.toList()));
+    Set<String> ambiguous =
+        labels.ambiguous(
+            byLabel.values().stream()
+                .flatMap(keys -> entries(keys).stream())
+                .map(key -> key.object().label())
+                .toList());
+    return Stream.concat(file.aliases(), byLabel.keySet().stream())
+        .filter(alias -> !alias.isEmpty() && !ambiguous.contains(alias))
         .distinct()
         .toList();
   }

@@ -41,6 +41,10 @@ public class KeyAttributesMap implements AlgorithmParameterSpec, KeySpec {
     return values.containsKey(attribute);
   }
 
+  public boolean isEmpty() {
+    return values.isEmpty();
+  }
+
   public Object remove(KeyAttribute attribute) {
     return values.remove(attribute);
   }
