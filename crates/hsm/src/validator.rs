@@ -84,7 +84,21 @@ impl Validator {
                 let CustodyChange::Admit(request, _) = *change else { return None };
                 *request
             }
-            _ => return None,
+            Change::Lifecycle(_)
+            | Change::User(_)
+            | Change::LogOut { .. }
+            | Change::Objects(_)
+            | Change::Member(_)
+            | Change::Masking(_)
+            | Change::Mtls(_)
+            | Change::Zeroize
+            | Change::Replica(_)
+            | Change::Recipients(_)
+            | Change::Certificate(_)
+            | Change::AuditExported(_)
+            | Change::Refused(_)
+            | Change::UsageCounters(_)
+            | Change::Quorum(_) => return None,
         };
         Some(digest::sha256(&[&request.identity]))
     }
