@@ -230,6 +230,8 @@ impl Said {
                 // So the client renews it after one second.
                 seconds: 2,
             }),
+            // As release 0.4 does, so the client falls back to a new login.
+            (_, Ask::ContinueLogIn(_)) => Answer::Error(Refusal::UnknownRequest.into()),
             _ => Answer::Done(Empty {}),
         };
         Some(Reply { answer: Some(answer), ..Reply::default() }.encode_to_vec())
