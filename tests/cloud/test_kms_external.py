@@ -55,7 +55,7 @@ def account(cloud):
 
 
 @pytest.fixture(scope="module")
-def stranger(cloud):
+def second_account(cloud):
     return cloud.create_account()
 
 
@@ -86,7 +86,7 @@ def revoked(proxy, pair):
         proxy.credentials.update([pair])
 
 
-def test_the_life_of_an_external_key_store(cloud, proxy, account, stranger):
+def test_the_life_of_an_external_key_store(cloud, proxy, account, second_account):
     kms = account.kms
     store = create_external_store(kms, URL, "/life", FIRST)
     named = {"CustomKeyStoreId": store}
@@ -102,8 +102,8 @@ def test_the_life_of_an_external_key_store(cloud, proxy, account, stranger):
     assert connect(kms, store) == "CONNECTED"
     for verb in "connect", "disconnect", "update", "delete":
         with refused("CustomKeyStoreNotFoundException"):
-            getattr(stranger.kms, f"{verb}_custom_key_store")(**named)
-    for client in stranger.kms, account.client("kms", "eu-west-1"):
+            getattr(second_account.kms, f"{verb}_custom_key_store")(**named)
+    for client in second_account.kms, account.client("kms", "eu-west-1"):
         with refused("CustomKeyStoreNotFoundException"):
             external_key(client, store)
 
@@ -221,10 +221,10 @@ def test_bad_requests_and_unlisted_endpoints_reach_no_proxy(proxy, victim):
     assert (proxy.connections, len(proxy.requests)) == before
 
 
-def test_a_proxy_that_is_dead_silent_or_not_authentic_is_named(stranger):
+def test_a_proxy_that_is_dead_silent_or_not_authentic_is_named(second_account):
     for name, message in [("dead", "connection refused"), ("mute", "in time"), ("unnamed", "not valid for name"), ("foreign", "UnknownIssuer")]:
         with refused(UNREACHABLE, message):
-            create_external_store(stranger.kms, f"https://{name}.test", "/a", FIRST)
+            create_external_store(second_account.kms, f"https://{name}.test", "/a", FIRST)
 
 
 def refusing(name):
@@ -235,8 +235,8 @@ def changing(**members):
     return lambda handler, reply: handler.reply(reply | members)
 
 
-def test_a_failed_health_check_has_the_codes_of_aws(proxy, stranger):
-    kms = stranger.kms
+def test_a_failed_health_check_has_the_codes_of_aws(proxy, second_account):
+    kms = second_account.kms
     store = create_external_store(kms, URL, "/health", FIRST)
     for action, error, code in [
         (refusing("AuthenticationFailedException"), "XksProxyIncorrectAuthenticationCredentialException", "INVALID_CREDENTIALS"),

@@ -99,7 +99,7 @@ async fn replace(
     }
 }
 
-/// Encrypts every stored password and proxy secret anew, and returns their number.
+/// Re-encrypts every stored password and proxy secret, and returns their number.
 ///
 /// # Errors
 /// If the database or the service cluster fails. The call can be repeated.
