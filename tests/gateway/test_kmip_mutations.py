@@ -50,6 +50,7 @@ def requests(key, hidden, rsa, curve, certificate):
     return [
         register("CERTIFICATE", ("CERTIFICATE_TYPE", enums.CertificateType.X_509), ("CERTIFICATE_VALUE", certificate)),
         register("OPAQUE_DATA", ("OPAQUE_DATA_TYPE", enums.OpaqueDataType.NONE), ("OPAQUE_DATA_VALUE", b"text"), tag="OPAQUE_OBJECT"),
+        register("TEMPLATE", attribute("Object Group", "shared"), *sized("AES", 256)),
         register("SECRET_DATA", ("SECRET_DATA_TYPE", enums.SecretDataType.PASSWORD), key_block("OPAQUE", bytes(1025))),
         register("PRIVATE_KEY", key_block("PKCS_8", sec1, *described("EC", 256))),
         register_wrapped(KEY, bare),
