@@ -5,8 +5,10 @@ up:
 	tests/support/up
 
 # Starts a local cloud that serves the cloudhsmv2 and KMS APIs. CASEMATE_BIN names programs that are already built.
-cloud: $(if $(CASEMATE_BIN),,release)
-	$(or $(CASEMATE_BIN),$(or $(CARGO_TARGET_DIR),target)/release)/casemate-cloud dev up
+# Optimizing them would take several times as long as this build, and a trial does not need it.
+cloud:
+	$(if $(CASEMATE_BIN),,cargo build $(addprefix --package casemate-,cloud hsmd cli pkcs11))
+	$(or $(CASEMATE_BIN),$(or $(CARGO_TARGET_DIR),target)/debug)/casemate-cloud dev up
 
 # Writes the JCE provider's jars to java/target.
 java:

@@ -52,7 +52,7 @@ def test_page(name, tmp_path):
     if name in CONDA:
         shell, path = ISOLATED + shell, f"{install(name)}:{path}"
     (tmp_path / "target").mkdir()
-    (tmp_path / "target/release").symlink_to(BIN)
+    (tmp_path / "target/debug").symlink_to(BIN)
     with loopback_network() as network:
         address = f"127.{network}.1.1"
         env = {
