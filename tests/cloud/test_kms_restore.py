@@ -1,4 +1,4 @@
-"""The procedure of docs/operate/backup-cloud.md on PostgreSQL, and backups that do not match."""
+"""The procedure of docs/operate/backup.md on PostgreSQL, and backups that do not match."""
 
 import re
 import shutil
@@ -23,7 +23,7 @@ def cloud():
 
 
 def run_documented(program, cloud, directory):
-    (command,) = re.findall(rf"`({program} .*?)`", (ROOT / "docs/operate/backup-cloud.md").read_text())
+    (command,) = re.findall(rf"`({program} .*?)`", (ROOT / "docs/operate/backup.md").read_text())
     run("sh", "-c", command, cwd=directory, env={"DATABASE": cloud.settings["database"]})
 
 
