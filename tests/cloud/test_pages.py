@@ -42,6 +42,8 @@ def commands(name):
     if name == "kms-s3":
         first = PAGES["first-cloud"].read_text()
         text = first[: first.index("## Sign through PKCS#11")] + text
+    if name == "kms-mariadb":
+        text = PAGES["kms-vault"].read_text() + text
     return "".join(re.findall(r"```sh with=cloud\n(.*?)```", text, re.DOTALL))
 
 
