@@ -4,6 +4,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::limits::POLICY_STEPS;
 
+/// After this many steps, about 0.1 ms, the thread offers its processor to others. The kernel would
+/// let another account's call wait for a whole time slice of several milliseconds.
+const STEPS_PER_TURN: usize = 32_768;
+
 /// The steps that remain. A step takes about as long as comparing one character.
 ///
 /// Comparisons fail once it is exhausted, so their results count only while it is not.
@@ -19,8 +23,13 @@ impl Budget {
     /// Returns whether the steps were available.
     pub fn spend(&self, steps: usize) -> bool {
         // One task uses a budget at a time.
-        let remaining = self.remaining().saturating_sub(steps);
+        let before = self.remaining();
+        let remaining = before.saturating_sub(steps);
         self.0.store(remaining, Ordering::Relaxed);
+        let turn = |remaining| (POLICY_STEPS - remaining) / STEPS_PER_TURN;
+        if turn(remaining) != turn(before) {
+            std::thread::yield_now();
+        }
         remaining > 0
     }
 
@@ -28,6 +37,11 @@ impl Budget {
     #[must_use]
     pub fn is_exhausted(&self) -> bool {
         self.remaining() == 0
+    }
+
+    /// The most steps that a loop may take before it must call [`Self::spend`].
+    pub(super) fn next_batch(&self) -> usize {
+        self.remaining().min(STEPS_PER_TURN)
     }
 
     pub(super) fn remaining(&self) -> usize {

@@ -73,11 +73,14 @@ pub(super) fn matches(
     mut text: impl Iterator<Item = char> + Clone,
     budget: &Budget,
 ) -> bool {
-    let (mut retry, mut steps, limit) = (None, 2, budget.remaining());
+    let (mut retry, mut steps, mut limit) = (None, 2, budget.next_batch());
     let matched = loop {
         steps += 1;
         if steps >= limit {
-            break false;
+            if !budget.spend(steps) {
+                return false;
+            }
+            (steps, limit) = (0, budget.next_batch());
         }
         if let [Token::AnyRun, rest @ ..] = pattern {
             if rest.is_empty() {
