@@ -18,6 +18,13 @@ impl From<Vec<u8>> for Blob {
     }
 }
 
+impl Blob {
+    /// The caller becomes responsible for wiping the bytes.
+    pub(crate) fn into_vec(mut self) -> Vec<u8> {
+        std::mem::take(&mut *self.0)
+    }
+}
+
 impl std::ops::Deref for Blob {
     type Target = [u8];
 

@@ -3,14 +3,13 @@
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use casemate_crypto::{digest, random};
+use aws_lc_rs::digest::{SHA256, digest};
+use casemate_crypto::random;
 
-/// Several times as fast as `hex::encode`, which matters in every request.
-pub(crate) fn to_hex(bytes: &[u8]) -> String {
-    let mut digits = vec![0; bytes.len() * 2];
-    hex::encode_to_slice(bytes, &mut digits).unwrap_or_default();
-    String::from_utf8(digits).unwrap_or_default()
-}
+use crate::SmallString;
+
+/// A UUID in its usual form, with hyphens.
+pub type Uuid = SmallString<36>;
 
 fn from_alphabet(prefix: &str, alphabet: &[u8], length: usize) -> String {
     let mut bytes = vec![0; length];
@@ -37,16 +36,35 @@ pub fn account() -> String {
     from_alphabet("", b"0123456789", 12)
 }
 
-/// A version 4 UUID. Hashing a counter under a random seed is cheaper than calling the DRBG on
-/// every request.
+/// A version 4 UUID.
 #[must_use]
 pub fn uuid() -> String {
-    static SEED: LazyLock<String> = LazyLock::new(|| base32("", 40));
+    small_uuid().as_str().into()
+}
+
+/// Like [`uuid`], without allocating. Hashing a counter under a random seed is cheaper than calling
+/// the DRBG on every request.
+#[must_use]
+pub fn small_uuid() -> Uuid {
+    static SEED: LazyLock<[u8; 40]> = LazyLock::new(|| {
+        let mut seed = [0; 40];
+        random::fill(&mut seed);
+        seed
+    });
     static COUNTER: AtomicU64 = AtomicU64::new(0);
-    let count = COUNTER.fetch_add(1, Ordering::Relaxed);
-    let mut bytes = digest::sha256(&[SEED.as_bytes(), &count.to_le_bytes()]);
+    let (mut input, mut bytes) = (*SEED, [0; 16]);
+    input[32..].copy_from_slice(&COUNTER.fetch_add(1, Ordering::Relaxed).to_le_bytes());
+    bytes.copy_from_slice(&digest(&SHA256, &input).as_ref()[..16]);
     bytes[6] = (bytes[6] & 0x0f) | 0x40;
     bytes[8] = (bytes[8] & 0x3f) | 0x80;
-    let text = to_hex(&bytes[..16]);
-    [&text[..8], &text[8..12], &text[12..16], &text[16..20], &text[20..]].join("-")
+    format_uuid(&bytes)
+}
+
+/// Writes any 16 bytes as a UUID.
+#[must_use]
+pub fn format_uuid(bytes: &[u8; 16]) -> Uuid {
+    let hex = SmallString::<32>::hex(bytes);
+    let parts =
+        [&hex[..8], "-", &hex[8..12], "-", &hex[12..16], "-", &hex[16..20], "-", &hex[20..]];
+    Uuid::from_iter(parts)
 }

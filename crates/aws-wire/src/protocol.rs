@@ -1,10 +1,11 @@
 //! Decoding requests and encoding responses in each protocol.
 
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
+use crate::input::OwnedNode;
 use crate::{Code, Error, Member, Node, Params, Path, Result, limits, validate, xml};
 
 /// How a request and its response are encoded.
@@ -158,12 +159,17 @@ pub struct Input<'a> {
     pub body: &'a [u8],
 }
 
-impl Input<'_> {
+impl<'a> Input<'a> {
     /// Decodes a typed request, which is yet to be checked.
     pub fn read<T: Member>(&self) -> Result<T> {
+        let params;
         let node = match self.protocol {
-            Protocol::Json | Protocol::Cbor => self.parse()?,
-            Protocol::Query(_) | Protocol::Ec2(_) => Node::from_params(&self.params()?),
+            Protocol::Json => self.parse_json()?,
+            Protocol::Cbor => self.parse::<OwnedNode>()?.0,
+            Protocol::Query(_) | Protocol::Ec2(_) => {
+                params = self.params()?;
+                Node::from_params(&params)
+            }
         };
         T::read(node, &Path::Root)
     }
@@ -178,6 +184,10 @@ impl Input<'_> {
                     _ => Error::serialization("The body is not valid CBOR."),
                 });
         }
+        self.parse_json()
+    }
+
+    fn parse_json<T: Deserialize<'a>>(&self) -> Result<T> {
         let body = self.body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(self.body).trim_ascii();
         let body = if body.is_empty() { b"{}" } else { body };
         if !body.starts_with(b"{") {

@@ -2,16 +2,26 @@
 
 use std::borrow::{Borrow, Cow};
 
-use casemate_crypto::{Hash, Secret, constant_time_eq, digest, hmac};
+use aws_lc_rs::{digest, hmac};
+use casemate_crypto::{Secret, constant_time_eq};
 use http::request::Parts;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use crate::ids::to_hex;
-use crate::{Code, Error, Params, Result, Timestamp, limits, validate};
+use crate::{Code, Error, Params, Result, SmallString, Timestamp, limits, validate};
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const PRESIGNED_SECONDS_MAX: i64 = 7 * 24 * 3600;
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+
+/// The SHA-256 digest in hexadecimal digits.
+#[must_use]
+pub fn sha256_hex(bytes: &[u8]) -> SmallString<64> {
+    SmallString::hex(digest::digest(&digest::SHA256, bytes).as_ref())
+}
+
+fn hmac_sha256(key: &Secret, text: &str) -> hmac::Tag {
+    hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key.expose()), text.as_bytes())
+}
 
 /// The key derived from a secret access key for one day, region and service.
 pub struct SigningKey(Secret);
@@ -21,9 +31,8 @@ impl SigningKey {
     #[must_use]
     pub fn derive(secret: &Secret, scope: &str) -> Self {
         let first = Secret::from_vec([b"AWS4", secret.expose()].concat());
-        Self(scope.split('/').fold(first, |key, part| {
-            Secret::from_slice(hmac::sign(Hash::Sha256, key.expose(), &[part.as_bytes()]).as_ref())
-        }))
+        let next = |key, part| Secret::from_slice(hmac_sha256(&key, part).as_ref());
+        Self(scope.split('/').fold(first, next))
     }
 }
 
@@ -31,6 +40,8 @@ impl SigningKey {
 #[derive(Default)]
 pub struct Signature<'a> {
     credential: Cow<'a, str>,
+    /// Where each of the first four parts of `credential` ends.
+    part_ends: [usize; 4],
     signed_headers: Cow<'a, str>,
     value: Cow<'a, str>,
     date: Cow<'a, str>,
@@ -55,7 +66,7 @@ impl<'a> Signature<'a> {
     /// Reads the signature from the `Authorization` header or the query string.
     pub fn parse(request: &'a Parts) -> Result<Self> {
         let query = Params::parse(request.uri.query().unwrap_or_default().as_bytes())?;
-        let signature = match (header(request, "authorization"), query.get("X-Amz-Algorithm")) {
+        let mut signature = match (header(request, "authorization"), query.get("X-Amz-Algorithm")) {
             (Some(authorization), None) => Self::from_header(request, authorization)?,
             (None, Some(ALGORITHM)) => Self::from_query(&query)?,
             (None, None) => {
@@ -64,7 +75,8 @@ impl<'a> Signature<'a> {
             }
             _ => return Err(incomplete("A request needs exactly one AWS4-HMAC-SHA256 signature.")),
         };
-        if !signature.credential.split('/').skip(4).eq(["aws4_request"])
+        signature.find_parts();
+        if &signature.credential[signature.part_ends[3]..] != "/aws4_request"
             || signature.credential.len() > 256
             || !validate::is_region(signature.region())
         {
@@ -99,7 +111,7 @@ impl<'a> Signature<'a> {
             value: field("Signature")?.into(),
             date: date.ok_or_else(|| incomplete("The header X-Amz-Date is required."))?.into(),
             token: header(request, "x-amz-security-token").map(Cow::from),
-            expires: None,
+            ..Self::default()
         })
     }
 
@@ -116,11 +128,18 @@ impl<'a> Signature<'a> {
             date: field("X-Amz-Date")?,
             token: field("X-Amz-Security-Token").ok(),
             expires: Some(validate::range("X-Amz-Expires", expires, 1..=PRESIGNED_SECONDS_MAX)?),
+            ..Self::default()
         })
     }
 
+    fn find_parts(&mut self) {
+        let mut slashes = self.credential.match_indices('/').map(|(at, _)| at);
+        self.part_ends = [(); 4].map(|()| slashes.next().unwrap_or(self.credential.len()));
+    }
+
     fn part(&self, index: usize) -> &str {
-        self.credential.split('/').nth(index).unwrap_or_default()
+        let start = index.checked_sub(1).map_or(0, |previous| self.part_ends[previous] + 1);
+        self.credential.get(start..self.part_ends[index]).unwrap_or_default()
     }
 
     /// The access key that claims to have signed.
@@ -182,11 +201,10 @@ impl<'a> Signature<'a> {
         ))
     }
 
-    fn compute(&self, key: &SigningKey, request: &Parts, body: &[u8]) -> String {
-        let canonical = canonical_request(request, &self.signed_headers, body);
-        let hash = to_hex(&digest::sha256(&[canonical.as_bytes()]));
-        let text = [ALGORITHM, &self.date, self.scope(), &hash].join("\n");
-        to_hex(hmac::sign(Hash::Sha256, key.0.expose(), &[text.as_bytes()]).as_ref())
+    fn compute(&self, key: &SigningKey, request: &Parts, body: &[u8]) -> SmallString<64> {
+        let hash = canonical_request_hash(request, &self.signed_headers, body);
+        let lines = [ALGORITHM, "\n", &self.date, "\n", self.scope(), "\n", &hash];
+        SmallString::hex(hmac_sha256(&key.0, &SmallString::<192>::from_iter(lines)).as_ref())
     }
 }
 
@@ -247,12 +265,12 @@ pub fn normalized_path(path: &str) -> &str {
     &path[slashes.saturating_sub(1)..]
 }
 
-fn canonical_request(request: &Parts, signed_headers: &str, body: &[u8]) -> String {
+fn canonical_request_hash(request: &Parts, signed_headers: &str, body: &[u8]) -> SmallString<64> {
     const RESERVED_IN_PATH: &AsciiSet = &RESERVED.remove(b'/');
-    let mut out = String::with_capacity(512);
+    let mut out = SmallString::<1024>::default();
     out.extend([request.method.as_str(), "\n"]);
     out.extend(utf8_percent_encode(normalized_path(request.uri.path()), RESERVED_IN_PATH));
-    out.extend(["\n", &canonical_query(request.uri.query().unwrap_or_default()), "\n"]);
+    out.extend(["\n", &request.uri.query().map(canonical_query).unwrap_or_default(), "\n"]);
     for name in signed_headers.split(';') {
         out.extend([name, ":"]);
         for (index, value) in request.headers.get_all(name).iter().enumerate() {
@@ -261,10 +279,10 @@ fn canonical_request(request: &Parts, signed_headers: &str, body: &[u8]) -> Stri
             let value = value.to_str().map_or_else(lossy, Cow::from);
             out.extend(value.split_ascii_whitespace().flat_map(|word| [" ", word]).skip(1));
         }
-        out.push('\n');
+        out.push_str("\n");
     }
-    out.extend(["\n", signed_headers, "\n", &to_hex(&digest::sha256(&[body]))]);
-    out
+    out.extend(["\n", signed_headers, "\n", &sha256_hex(body)]);
+    sha256_hex(out.as_bytes())
 }
 
 fn canonical_query(query: &str) -> String {

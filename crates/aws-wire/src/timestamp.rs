@@ -7,6 +7,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use time::format_description::well_known::{Iso8601, Rfc3339};
 use time::{Date, OffsetDateTime, PrimitiveDateTime};
 
+use crate::SmallString;
+
 /// The current time in Unix milliseconds.
 #[must_use]
 pub fn now_millis() -> i64 {
@@ -34,8 +36,16 @@ impl Timestamp {
     /// As in `2030-01-31T12:00:00Z`.
     #[must_use]
     pub fn iso8601(self) -> String {
+        self.small_iso8601().as_str().into()
+    }
+
+    /// Like [`Self::iso8601`], without allocating.
+    #[must_use]
+    pub fn small_iso8601(self) -> SmallString<20> {
+        let mut text = [0; 20];
         let time = OffsetDateTime::from_unix_timestamp(self.seconds()).ok();
-        time.and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_default()
+        let written = time.and_then(|time| time.format_into(&mut &mut text[..], &Rfc3339).ok());
+        written.and_then(|_| str::from_utf8(&text).ok()).unwrap_or_default().into()
     }
 
     /// Reads an ISO 8601 date, or date and time. The default offset is UTC.

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
-use casemate_aws_wire::sigv4::{Signature, SigningKey};
+use casemate_aws_wire::sigv4::{Signature, SigningKey, sha256_hex};
 use casemate_aws_wire::{Code, Error, Result};
-use casemate_crypto::{Secret, constant_time_eq, digest};
+use casemate_crypto::{Secret, constant_time_eq};
 use casemate_database::{Cache, Database, Evict, Record as _, Secrets, Sorted, Views};
 
 use crate::call::Origin;
@@ -45,7 +45,7 @@ pub(crate) fn unrecognized() -> Error {
 }
 
 pub(crate) fn token_sha256(token: &str) -> String {
-    hex::encode(digest::sha256(&[token.as_bytes()]))
+    sha256_hex(token.as_bytes()).as_str().into()
 }
 
 impl Credential {
@@ -74,8 +74,9 @@ impl Credential {
     }
 
     fn check_token(&self, token: Option<&str>) -> Result<()> {
-        let expected = self.key.session.as_ref().map(|session| &session.token_sha256);
-        (token.map(token_sha256).as_ref() == expected).then_some(()).ok_or_else(unrecognized)
+        let expected = self.key.session.as_ref().map(|session| session.token_sha256.as_str());
+        let presented = token.map(|token| sha256_hex(token.as_bytes()));
+        (presented.as_deref() == expected).then_some(()).ok_or_else(unrecognized)
     }
 }
 

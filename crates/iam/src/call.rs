@@ -1,7 +1,7 @@
 //! One authenticated API call, as a service sees it.
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use casemate_aws_wire::{Error, Input, Member, Output, Path, Result, Timestamp, ids};
 use serde::Serialize;
@@ -25,7 +25,7 @@ pub struct Origin<'a> {
     /// The time of arrival.
     pub time: Timestamp,
     /// Identifies the request in the response and in its event.
-    pub request_id: String,
+    pub request_id: ids::Uuid,
     /// Whether the console makes the call. Only the console can call operations that AWS lacks.
     pub console: bool,
 }
@@ -34,7 +34,7 @@ impl<'a> Origin<'a> {
     /// A request that arrives now.
     #[must_use]
     pub fn new(source_ip: IpAddr, user_agent: &'a str, secure: bool) -> Self {
-        let (time, request_id) = (Timestamp::now(), ids::uuid());
+        let (time, request_id) = (Timestamp::now(), ids::small_uuid());
         // A dual-stack listener reports an IPv4 client as IPv6, which no IPv4 condition matches.
         let source_ip = source_ip.to_canonical();
         Self {
@@ -68,7 +68,9 @@ pub struct Call<'a> {
     pub origin: &'a Origin<'a>,
     /// The request body.
     pub input: Input<'a>,
-    progress: Arc<Progress>,
+    progress: Progress,
+    /// The progress of the call that this one is a part of, which then counts instead.
+    shared: Option<&'a Progress>,
 }
 
 impl<'a> Call<'a> {
@@ -81,13 +83,25 @@ impl<'a> Call<'a> {
         origin: &'a Origin<'a>,
         input: Input<'a>,
     ) -> Self {
-        Self { operation, region, caller, origin, input, progress: Arc::default() }
+        Self {
+            operation,
+            region,
+            caller,
+            origin,
+            input,
+            progress: Progress::default(),
+            shared: None,
+        }
     }
 
     /// The same call, with the same event, as if it were made in `region`.
     #[must_use]
-    pub fn in_region(&self, region: &'a str) -> Self {
-        Self { region, progress: Arc::clone(&self.progress), ..*self }
+    pub fn in_region(&'a self, region: &'a str) -> Self {
+        Self { region, progress: Progress::default(), shared: Some(self.progress()), ..*self }
+    }
+
+    fn progress(&self) -> &Progress {
+        self.shared.unwrap_or(&self.progress)
     }
 
     /// Decodes and checks the request, and makes it the event's `requestParameters`.
@@ -116,7 +130,7 @@ impl<'a> Call<'a> {
     /// What the call may still spend on policies.
     #[must_use]
     pub fn budget(&self) -> &Budget {
-        &self.progress.budget
+        &self.progress().budget
     }
 
     /// Evaluates the policies with the global condition keys added.
@@ -165,7 +179,7 @@ impl<'a> Call<'a> {
     }
 
     pub(crate) fn details(&self) -> MutexGuard<'_, Details> {
-        self.progress.details.lock().unwrap_or_else(PoisonError::into_inner)
+        self.progress().details.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn condition_values(&self, key: &str, access: &Access<'_>) -> Vec<String> {

@@ -1,6 +1,6 @@
 //! The one way into the services, for the HTTP listener and for callers in this process.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -122,7 +122,11 @@ impl Gateway {
         let (service, limiter) = found.ok_or_else(|| Error::unknown_operation(call.operation))?;
         let caller = call.caller;
         let result = match self.check_health().and_then(|()| limiter.admit(caller)) {
-            Ok(()) => self.pacer.run(caller, call.operation, self.perform(&**service, call)).await,
+            Ok(()) => {
+                // Pinned here, so that the large future is not copied into the pacer's.
+                let performed = pin!(self.perform(&**service, call));
+                self.pacer.run(caller, call.operation, performed).await
+            }
             Err(error) => Err(error),
         };
         if result.as_ref().is_err_and(|error| error.code == Code::ThrottlingException) {

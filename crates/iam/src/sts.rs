@@ -106,7 +106,7 @@ pub(crate) struct PolicyArn {
 
 /// Unlike all other members, `arn` is not capitalized.
 impl Member for PolicyArn {
-    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+    fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
         let Node::Map(mut members) = node else { return Err(path.mismatch(&node, "a structure")) };
         let arn = members.remove("arn").unwrap_or_default();
         Ok(Self { arn: String::read(arn, &Path::Field(path, "arn"))? })

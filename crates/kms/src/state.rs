@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{Error, Result, SmallString};
 use casemate_database::{Cache, Database, Evict, Record, Secrets, Views};
 use casemate_iam::AccountLimiter;
 use casemate_iam::policy::{Policy, PolicyKind};
@@ -137,6 +137,11 @@ impl Kms {
 
     pub(crate) async fn key(&self, record_id: &str) -> Result<Option<Arc<LoadedKey>>> {
         self.keys.get_or_load(record_id, || self.load_key(record_id)).await
+    }
+
+    pub(crate) async fn key_in(&self, region: &str, id: &str) -> Result<Option<Arc<LoadedKey>>> {
+        let record_id = SmallString::<72>::from_iter([region, "/", id]);
+        self.key(&record_id).await
     }
 
     /// Bypasses the cache, which can lag another front end's write by up to a second.

@@ -1,16 +1,18 @@
 //! The members of requests and responses that only KMS has.
 
+use std::fmt;
+
 use base64::display::Base64Display;
 use base64::prelude::BASE64_STANDARD;
 pub(crate) use casemate_aws_wire::{Data, Number, Text, enumeration, input};
-use casemate_aws_wire::{Hidden, Member, Node, Path, Result, Tags, validate};
+use casemate_aws_wire::{Hidden, Member, Node, Path, Result, SmallText, Tags, validate};
 use serde::{Serialize, Serializer};
 use zeroize::Zeroizing;
 
 use crate::errors::unsupported;
 use crate::limits::CONTEXT_BYTES_MAX;
 
-pub(crate) type KeyId = Text<1, 2048>;
+pub(crate) type KeyId = SmallText<1, 2048>;
 pub(crate) type Marker = Option<Text<1, 1024>>;
 pub(crate) type Limit = Option<Number<1, 1000>>;
 
@@ -25,7 +27,7 @@ impl From<String> for Password {
 }
 
 impl Member for Password {
-    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+    fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
         String::read(node, path).map(Self::from)
     }
 
@@ -39,7 +41,7 @@ impl Member for Password {
 pub(crate) struct Sensitive(#[serde(serialize_with = "redact")] pub(crate) Zeroizing<String>);
 
 impl Member for Sensitive {
-    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+    fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
         String::read(node, path).map(|text| Self(text.into()))
     }
 }
@@ -53,7 +55,7 @@ fn redact<T, S: Serializer>(secret: &T, serializer: S) -> std::result::Result<S:
 pub(crate) struct Unsupported(Hidden<()>);
 
 impl Member for Unsupported {
-    fn read(_node: Node, _path: &Path<'_>) -> Result<Self> {
+    fn read(_node: Node<'_>, _path: &Path<'_>) -> Result<Self> {
         Ok(Self(Hidden(())))
     }
 
@@ -67,7 +69,7 @@ impl Member for Unsupported {
 pub(crate) struct EncryptionContext(pub(crate) Tags);
 
 impl Member for EncryptionContext {
-    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+    fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
         Ok(Self(Option::read(node, path)?.unwrap_or_default()))
     }
 
@@ -85,6 +87,8 @@ impl Member for EncryptionContext {
 pub(crate) enum Field<'a> {
     Str(&'a str),
     Bytes(&'a [u8]),
+    /// The concatenation of two parts.
+    Joined(&'a [u8], &'a [u8]),
     True,
     Absent,
 }
@@ -96,9 +100,26 @@ impl Serialize for Field<'_> {
             Self::Bytes(bytes) => {
                 serializer.collect_str(&Base64Display::new(bytes, &BASE64_STANDARD))
             }
+            Self::Joined(first, second) => serializer.collect_str(&JoinedBase64(first, second)),
             Self::True => serializer.serialize_bool(true),
             Self::Absent => serializer.serialize_none(),
         }
+    }
+}
+
+struct JoinedBase64<'a>(&'a [u8], &'a [u8]);
+
+impl fmt::Display for JoinedBase64<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Base64 encodes groups of three bytes, and one group can span both parts.
+        let (before, end) = self.0.split_at(self.0.len() / 3 * 3);
+        let (start, after) = self.1.split_at(self.1.len().min(3 - end.len()));
+        let mut group = [0; 3];
+        group.iter_mut().zip(end.iter().chain(start)).for_each(|(slot, byte)| *slot = *byte);
+        let parts = [before, &group[..end.len() + start.len()], after];
+        parts
+            .into_iter()
+            .try_for_each(|it| Base64Display::new(it, &BASE64_STANDARD).fmt(formatter))
     }
 }
 
@@ -108,5 +129,22 @@ impl Serialize for Fields<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
         let present = self.0.iter().filter(|(_, value)| !matches!(value, Field::Absent));
         serializer.collect_map(present.map(|(name, value)| (name, value)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::Field;
+
+    #[test]
+    fn joined_parts_are_encoded_as_their_concatenation() {
+        for length in 0..10 {
+            let whole = &b"abcdefghi"[..length];
+            for (first, second) in (0..=length).map(|cut| whole.split_at(cut)) {
+                assert_eq!(json!(Field::Joined(first, second)), json!(Field::Bytes(whole)));
+            }
+        }
     }
 }

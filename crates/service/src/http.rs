@@ -1,14 +1,15 @@
 //! HTTP/1.1 on one connection.
 
 use std::convert::Infallible;
+use std::io::Cursor;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use casemate_aws_wire::limits::HEADER_BYTES;
-use casemate_aws_wire::{Code, Error};
-use http::{HeaderValue, StatusCode, header};
-use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
+use casemate_aws_wire::{Code, Error, Output};
+use http::{HeaderMap, HeaderValue, StatusCode, header};
+use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
@@ -26,21 +27,60 @@ pub const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; cha
 /// A request whose body is not yet read.
 pub type Request = http::Request<Incoming>;
 /// A complete response.
-pub type Response = http::Response<Full<Bytes>>;
+pub type Response = http::Response<Full<Content>>;
+
+/// The body of a response.
+pub enum Content {
+    /// Nothing that must be wiped.
+    Public(Bytes),
+    /// It is wiped once it is sent.
+    Secret(Cursor<Output>),
+}
+
+impl Buf for Content {
+    fn remaining(&self) -> usize {
+        self.chunk().len()
+    }
+
+    fn chunk(&self) -> &[u8] {
+        match self {
+            Self::Public(bytes) => bytes,
+            Self::Secret(bytes) => bytes.chunk(),
+        }
+    }
+
+    fn advance(&mut self, count: usize) {
+        match self {
+            Self::Public(bytes) => bytes.advance(count),
+            Self::Secret(bytes) => bytes.advance(count),
+        }
+    }
+}
 
 /// Builds a response.
 pub fn response(status: u16, content_type: &'static str, body: impl Into<Bytes>) -> Response {
-    let mut response = Response::new(Full::new(body.into()));
+    response_in(HeaderMap::new(), status, content_type, Content::Public(body.into()))
+}
+
+/// Builds a response in the memory of its request's `headers`, of which none remains.
+#[must_use]
+pub fn response_in(
+    mut headers: HeaderMap,
+    status: u16,
+    content_type: &'static str,
+    body: Content,
+) -> Response {
+    headers.clear();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    let mut response = Response::new(Full::new(body));
     *response.status_mut() =
         StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    response
-        .headers_mut()
-        .insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    *response.headers_mut() = headers;
     response
 }
 
 /// Reads a body. One that is larger than `bytes_max` fails at once, with status 413.
-pub async fn read_body(body: Incoming, bytes_max: usize) -> casemate_aws_wire::Result<Bytes> {
+pub async fn read_body(mut body: Incoming, bytes_max: usize) -> casemate_aws_wire::Result<Bytes> {
     let too_large = || {
         let message = format!("The request body is larger than {bytes_max} bytes.");
         Error::new(Code::RequestEntityTooLargeException, message).with_status(413)
@@ -48,11 +88,23 @@ pub async fn read_body(body: Incoming, bytes_max: usize) -> casemate_aws_wire::R
     if body.size_hint().lower() > bytes_max as u64 {
         return Err(too_large());
     }
-    match Limited::new(body, bytes_max).collect().await {
-        Ok(collected) => Ok(collected.to_bytes()),
-        Err(error) if error.is::<LengthLimitError>() => Err(too_large()),
-        Err(error) => Err(Error::serialization(error.to_string())),
+    // Most bodies arrive in one piece, which is not copied.
+    let (mut first, mut rest) = (Bytes::new(), Vec::new());
+    while !body.is_end_stream()
+        && let Some(frame) = body.frame().await
+    {
+        let frame = frame.map_err(|error| Error::serialization(error.to_string()))?;
+        let Ok(data) = frame.into_data() else { continue };
+        if first.len() + rest.len() + data.len() > bytes_max {
+            return Err(too_large());
+        }
+        if first.is_empty() {
+            first = data;
+        } else {
+            rest.extend_from_slice(&data);
+        }
     }
+    Ok(if rest.is_empty() { first } else { [&first[..], &rest[..]].concat().into() })
 }
 
 /// When a connection ends.

@@ -12,4 +12,4 @@ pub mod socket;
 pub mod tls;
 
 pub use error::{Context, Error, Exit, Result};
-pub use log::Log;
+pub use log::{Log, with_request_id};

@@ -1,18 +1,19 @@
 //! The types of members.
 
 use std::collections::BTreeMap;
-use std::ops::Deref;
+use std::ops::{Deref, RangeInclusive};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde::{Serialize, Serializer};
 
 use super::{Member, Node, Path};
-use crate::{Blob, Result, Timestamp, limits, validate};
+use crate::{Blob, Result, SmallString, Timestamp, limits, validate};
 
 impl Member for String {
-    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+    fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
         match node {
             Node::Text(mut text) => Ok(std::mem::take(&mut *text)),
+            Node::Borrowed(text) => Ok(text.into()),
             Node::Parameter(text) => Ok(text),
             other => Err(path.mismatch(&other, "a string")),
         }
@@ -20,7 +21,7 @@ impl Member for String {
 }
 
 impl Member for bool {
-    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+    fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
         match node {
             Node::Bool(value) => Ok(value),
             Node::Parameter(text) => parsed(&text, path, "be true or false"),
@@ -30,7 +31,7 @@ impl Member for bool {
 }
 
 impl Member for i64 {
-    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+    fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
         match node {
             Node::Integer(value) => Ok(value),
             Node::Parameter(text) => parsed(&text, path, "be an integer"),
@@ -46,7 +47,7 @@ fn parsed<T: std::str::FromStr>(text: &str, path: &Path<'_>, constraint: &str) -
 
 impl Member for Timestamp {
     #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
-    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+    fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
         match node {
             Node::Integer(seconds) => Ok(Self(seconds.saturating_mul(1000))),
             Node::Float(seconds) => Ok(Self((seconds * 1000.0).round() as i64)),
@@ -56,7 +57,7 @@ impl Member for Timestamp {
 }
 
 impl<T: Member> Member for Option<T> {
-    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+    fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
         if matches!(node, Node::Absent) { Ok(None) } else { T::read(node, path).map(Some) }
     }
 
@@ -70,7 +71,7 @@ impl<T: Member> Member for Option<T> {
 }
 
 impl<T: Member> Member for Vec<T> {
-    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+    fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
         let items = (1..).zip(node.into_list(path)?);
         items.map(|(position, item)| T::read(item, &Path::Item(path, position))).collect()
     }
@@ -82,10 +83,14 @@ impl<T: Member> Member for Vec<T> {
 }
 
 impl<T: Member> Member for BTreeMap<String, T> {
-    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+    fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
         let Node::Map(entries) = node else { return Err(path.mismatch(&node, "a map")) };
-        let path = Path::Field(path, "value");
-        entries.into_iter().map(|(key, value)| Ok((key, T::read(value, &path)?))).collect()
+        // `collect` would first copy the entries into a vector, to sort them.
+        let mut map = Self::new();
+        for (key, value) in entries {
+            map.insert(key.into_owned(), T::read(value, &Path::Field(path, "value"))?);
+        }
+        Ok(map)
     }
 
     fn check(&self, path: &Path<'_>) -> Result<()> {
@@ -98,17 +103,42 @@ impl<T: Member> Member for BTreeMap<String, T> {
 pub struct Text<const MIN: usize, const MAX: usize>(pub String);
 
 impl<const MIN: usize, const MAX: usize> Member for Text<MIN, MAX> {
-    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+    fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
         String::read(node, path).map(Self)
     }
 
     fn check(&self, path: &Path<'_>) -> Result<()> {
-        let value = format_args!(" '{:.300}'", self.0);
-        validate::length_of(path, value, self.0.chars().count(), MIN..=MAX)
+        check_length(self, path, MIN..=MAX)
     }
 }
 
+fn check_length(text: &str, path: &Path<'_>, allowed: RangeInclusive<usize>) -> Result<()> {
+    validate::length_of(path, format_args!(" '{text:.300}'"), text.chars().count(), allowed)
+}
+
 impl<const MIN: usize, const MAX: usize> Deref for Text<MIN, MAX> {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
+
+/// Like [`Text`], without allocating for a value as short as an ARN.
+#[derive(Serialize)]
+pub struct SmallText<const MIN: usize, const MAX: usize>(SmallString<96>);
+
+impl<const MIN: usize, const MAX: usize> Member for SmallText<MIN, MAX> {
+    fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
+        node.text(path).map(|text| Self(text.into()))
+    }
+
+    fn check(&self, path: &Path<'_>) -> Result<()> {
+        check_length(self, path, MIN..=MAX)
+    }
+}
+
+impl<const MIN: usize, const MAX: usize> Deref for SmallText<MIN, MAX> {
     type Target = str;
 
     fn deref(&self) -> &str {
@@ -121,7 +151,7 @@ impl<const MIN: usize, const MAX: usize> Deref for Text<MIN, MAX> {
 pub struct Number<const MIN: i64, const MAX: i64>(pub i64);
 
 impl<const MIN: i64, const MAX: i64> Member for Number<MIN, MAX> {
-    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+    fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
         i64::read(node, path).map(Self)
     }
 
@@ -134,7 +164,7 @@ impl<const MIN: i64, const MAX: i64> Member for Number<MIN, MAX> {
 pub struct Hidden<T>(pub T);
 
 impl<T: Member> Member for Hidden<T> {
-    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+    fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
         T::read(node, path).map(Self)
     }
 
@@ -153,11 +183,20 @@ impl<T> Serialize for Hidden<T> {
 #[derive(Serialize)]
 pub struct Data<const MAX: usize>(Hidden<Blob>);
 
+impl<const MAX: usize> Data<MAX> {
+    /// The caller becomes responsible for wiping the bytes.
+    #[must_use]
+    pub fn into_vec(self) -> Vec<u8> {
+        self.0.0.into_vec()
+    }
+}
+
 impl<const MAX: usize> Member for Data<MAX> {
-    fn read(mut node: Node, path: &Path<'_>) -> Result<Self> {
+    fn read(mut node: Node<'_>, path: &Path<'_>) -> Result<Self> {
         let bytes = match &mut node {
             Node::Bytes(bytes) => Some(std::mem::take(&mut **bytes)),
             Node::Text(text) => BASE64_STANDARD.decode(text.as_bytes()).ok(),
+            Node::Borrowed(text) => BASE64_STANDARD.decode(text.as_bytes()).ok(),
             _ => None,
         };
         let bytes = bytes.ok_or_else(|| path.mismatch(&node, "binary data in Base64"))?;

@@ -8,14 +8,15 @@ mod tests;
 
 use std::fmt;
 
-pub use self::members::{Data, Hidden, Number, Text};
+pub use self::members::{Data, Hidden, Number, SmallText, Text};
 pub use self::node::Node;
+pub(crate) use self::node::OwnedNode;
 use crate::{Error, Result};
 
 /// A request, or a member of one.
 pub trait Member: Sized {
     /// Fails if the member has another type, or is required and absent.
-    fn read(node: Node, path: &Path<'_>) -> Result<Self>;
+    fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self>;
 
     /// Checks lengths and ranges. A request that fails only here can still be recorded.
     fn check(&self, _path: &Path<'_>) -> Result<()> {
@@ -65,7 +66,7 @@ impl Path<'_> {
     /// The error for a member that is `node` but must be `expected`. It does not quote the value,
     /// which may be a plaintext.
     #[must_use]
-    pub fn mismatch(&self, node: &Node, expected: &str) -> Error {
+    pub fn mismatch(&self, node: &Node<'_>, expected: &str) -> Error {
         match node {
             Node::Absent => crate::validate::violation(self, " null", "not be null"),
             _ => Error::serialization(format!("The value at '{self}' must be {expected}.")),
@@ -78,7 +79,7 @@ impl Path<'_> {
 macro_rules! members {
     ($name:ident { $($field:ident),* $(,)? }) => {
         impl $crate::Member for $name {
-            fn read(node: $crate::Node, path: &$crate::Path<'_>) -> $crate::Result<Self> {
+            fn read(node: $crate::Node<'_>, path: &$crate::Path<'_>) -> $crate::Result<Self> {
                 let mut structure = node.into_structure(path)?;
                 Ok(Self { $($field: structure.take(stringify!($field), path)?),* })
             }
@@ -127,7 +128,7 @@ macro_rules! enumeration {
         }
 
         impl $crate::Member for $name {
-            fn read(node: $crate::Node, path: &$crate::Path<'_>) -> $crate::Result<Self> {
+            fn read(node: $crate::Node<'_>, path: &$crate::Path<'_>) -> $crate::Result<Self> {
                 node.into_one_of(path, &[$(Self::$variant),*], Self::name)
             }
         }

@@ -44,6 +44,18 @@ fn each_protocol_gives_the_same_request() {
 }
 
 #[test]
+fn escapes_in_names_and_values_change_nothing() {
+    let plain = br#"{"KeyId": "old", "KeyId": "k", "Usage": "MAC", "Plaintext": "/w=="}"#;
+    let escaped =
+        br#"{"KeyId": "old", "\u004beyId": "\u006b", "Usage": "\u004dAC", "Plaintext": "\/w=="}"#;
+    for body in [&plain[..], escaped] {
+        assert_eq!(read(Protocol::Json, body), Ok(json!({ "keyId": "k", "usage": "MAC" })));
+        let sample: Sample = Input { protocol: Protocol::Json, body }.read().unwrap();
+        assert_eq!(sample.plaintext.unwrap().into_vec(), [0xff]);
+    }
+}
+
+#[test]
 fn a_fault_names_its_member() {
     for (members, value, constraint) in [
         (json!({ "KeyId": null }), "null at 'keyId'", "not be null"),

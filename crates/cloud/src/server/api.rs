@@ -1,27 +1,31 @@
 //! Turns an HTTP request into an authenticated call, and its result into a response.
 
 use std::borrow::Cow;
+use std::io::Cursor;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
 
-use bytes::Bytes;
+use casemate_aws_wire::ids::{self, Uuid};
 use casemate_aws_wire::limits::BODY_BYTES;
 use casemate_aws_wire::sigv4::Signature;
 use casemate_aws_wire::{Code, Error, Input, Output, Protocol, Result};
 use casemate_control_plane::ApiSettings;
 use casemate_iam::{Call, Federation, Gateway, Iam, Origin, RateLimiter, ServiceInfo};
-use casemate_service::http::read_body;
-use http::HeaderValue;
+use casemate_service::http::{Content, read_body, response_in};
+use casemate_service::with_request_id;
 use http::request::Parts;
-use tracing::Instrument as _;
+use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::metrics::Metrics;
-use super::{Request, Response, request_span, response};
+use super::{Request, Response};
 use crate::backend::Backend;
 
 /// Per client address. Bounds what unauthenticated clients add to the event log.
 const REJECTIONS_RECORDED_PER_SECOND: u32 = 10;
+
+static REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 
 /// Shapes the error for a request that names no service of ours.
 const UNKNOWN: ServiceInfo = ServiceInfo {
@@ -88,20 +92,36 @@ impl<'a> Route<'a> {
         Input { protocol: self.protocol, body: if body.is_empty() { query } else { body } }
     }
 
-    fn respond(&self, result: Result<Output>, request_id: &str) -> Response {
-        let Self { protocol, service, .. } = self;
+    fn answer(&self, result: Result<Output>, request_id: Uuid) -> Answer {
+        let Self { protocol, service, .. } = *self;
         let (status, body) = match result {
             Ok(body) => (200, body),
             Err(error) => {
-                (error.status, protocol.encode_error(&error, service.message_member, request_id))
+                (error.status, protocol.encode_error(&error, service.message_member, &request_id))
             }
         };
-        let mut response = response(status, protocol.content_type(), Bytes::from_owner(body));
+        Answer { protocol, status, body, request_id }
+    }
+}
+
+/// A response that no longer borrows from its request.
+struct Answer {
+    protocol: Protocol,
+    status: u16,
+    body: Output,
+    request_id: Uuid,
+}
+
+impl Answer {
+    fn into_response(self, request_headers: HeaderMap) -> Response {
+        let Self { protocol, status, body, request_id } = self;
+        let body = Content::Secret(Cursor::new(body));
+        let mut response = response_in(request_headers, status, protocol.content_type(), body);
         let headers = response.headers_mut();
-        if let Ok(id) = HeaderValue::from_str(request_id) {
-            headers.insert("x-amzn-requestid", id);
+        if let Ok(id) = HeaderValue::from_str(&request_id) {
+            headers.insert(&REQUEST_ID, id);
         }
-        if *protocol == Protocol::Cbor {
+        if protocol == Protocol::Cbor {
             headers.insert("smithy-protocol", HeaderValue::from_static("rpc-v2-cbor"));
         }
         if status == 413 {
@@ -120,7 +140,9 @@ pub(super) fn unavailable(request: Request, message: &str) -> Response {
         None => UNKNOWN_QUERY.protocol,
     };
     let route = Route { request, service: &UNKNOWN, protocol, target: None };
-    route.respond(Err(Error::unavailable(message)), &casemate_aws_wire::ids::uuid())
+    route
+        .answer(Err(Error::unavailable(message)), ids::small_uuid())
+        .into_response(HeaderMap::new())
 }
 
 impl Api {
@@ -133,31 +155,42 @@ impl Api {
 
     pub(super) async fn handle(&self, request: Request, peer: IpAddr, secure: bool) -> Response {
         let (request, body) = request.into_parts();
-        let (body, started) = (read_body(body, BODY_BYTES).await, Instant::now());
-        let origin = Origin::new(peer, header(&request, "user-agent").unwrap_or_default(), secure);
+        let body = read_body(body, BODY_BYTES).await;
+        let answer = self.answer(&request, body.as_deref(), peer, secure).await;
+        answer.into_response(request.headers)
+    }
+
+    async fn answer(
+        &self,
+        request: &Parts,
+        body: std::result::Result<&[u8], &Error>,
+        peer: IpAddr,
+        secure: bool,
+    ) -> Answer {
+        let started = Instant::now();
+        let origin = Origin::new(peer, header(request, "user-agent").unwrap_or_default(), secure);
         let (referer, source_arn) =
-            (header(&request, "referer"), header(&request, "x-amz-source-arn"));
+            (header(request, "referer"), header(request, "x-amz-source-arn"));
         let origin = Origin { referer, source_arn, ..origin };
-        let signature = Signature::parse(&request);
+        let signature = Signature::parse(request);
         let signed_for = signature.as_ref().ok().map(Signature::service);
         // Some clients sign `AssumeRoleWithWebIdentity`, but only its token counts.
-        if let (Ok(body), None | Some("sts")) = (&body, signed_for) {
-            let route = Route::of(&request, Some("sts"), &self.gateway);
+        if let (Ok(body), None | Some("sts")) = (body, signed_for) {
+            let route = Route::of(request, Some("sts"), &self.gateway);
             let input = route.query_input(body);
             if Federation::serves(input) {
                 let result = Box::pin(self.federation.assume_role(input, &origin));
-                let result = result.instrument(request_span(&origin)).await;
+                let result = with_request_id(origin.request_id.clone(), result).await;
                 return self.finish(&route, result, &origin, started);
             }
         }
-        let route = Route::of(&request, signed_for, &self.gateway);
-        let result = match (body, signature) {
+        let route = Route::of(request, signed_for, &self.gateway);
+        let result = match (body, &signature) {
             (Ok(body), Ok(signature)) => {
-                self.call(&route, &signature, &body, &origin)
-                    .instrument(request_span(&origin))
-                    .await
+                let call = pin!(self.call(&route, signature, body, &origin));
+                with_request_id(origin.request_id.clone(), call).await
             }
-            (Err(error), _) | (_, Err(error)) => Err(error),
+            (Err(error), _) | (_, Err(error)) => Err(error.clone()),
         };
         self.finish(
             &route,
@@ -173,10 +206,10 @@ impl Api {
         result: Result<Output>,
         origin: &Origin<'_>,
         started: Instant,
-    ) -> Response {
+    ) -> Answer {
         let code = result.as_ref().map_or_else(|error| error.code.as_str(), |_| "OK");
         self.metrics.observe(route.service.name, code, started.elapsed());
-        route.respond(result, &origin.request_id)
+        route.answer(result, origin.request_id.clone())
     }
 
     async fn call(

@@ -9,14 +9,14 @@ use casemate_aws_wire::limits::BODY_BYTES;
 use casemate_console::{Console, Services, Sessions};
 use casemate_control_plane::ApiSettings;
 use casemate_iam::{Call, CallLog, Federation, Gateway, Origin, Reply};
-use casemate_service::http::read_body;
+use casemate_service::http::{Content, read_body};
+use casemate_service::with_request_id;
 use http::header::{ACCEPT, AUTHORIZATION, HeaderValue, LOCATION};
 use http_body_util::Full;
-use tracing::Instrument as _;
 
 use super::api::header;
 use super::metrics::Metrics;
-use super::{Request, Response, request_span, response};
+use super::{Request, Response, response};
 use crate::backend::Backend;
 
 struct GatewayServices {
@@ -90,6 +90,7 @@ pub(super) async fn handle(
     let (request, body) = request.into_parts();
     let body = read_body(body, BODY_BYTES).await;
     let origin = Origin::new(peer, header(&request, "user-agent").unwrap_or_default(), secure);
-    let span = request_span(&origin);
-    console.handle(&request, body.as_deref(), origin).instrument(span).await.map(Full::from)
+    let id = origin.request_id.clone();
+    let page = with_request_id(id, console.handle(&request, body.as_deref(), origin)).await;
+    page.map(|body| Full::new(Content::Public(body.into())))
 }

@@ -19,7 +19,7 @@ pub(super) fn answer(request: &Request, monitor: &Monitor, metrics: &Metrics) ->
         return None;
     }
     Some(match request.uri().path() {
-        "/livez" => reply(true, &json!({ "status": "ok" })),
+        "/livez" => response(200, "application/json", "{\"status\":\"ok\"}\n"),
         path @ ("/healthz" | "/readyz") => {
             let seen = monitor.observe();
             let found = findings::of(&seen);

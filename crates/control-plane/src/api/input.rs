@@ -44,7 +44,7 @@ pub(super) fn require_state<S: Serialize + PartialEq>(
 }
 
 impl Member for Mode {
-    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+    fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
         let name = |mode| if mode == Self::Fips { "FIPS" } else { "NON_FIPS" };
         node.into_one_of(path, &[Self::Fips, Self::NonFips], name)
     }

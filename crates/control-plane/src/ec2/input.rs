@@ -1,5 +1,6 @@
 //! The members that EC2's requests share.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Deref;
 
@@ -11,8 +12,8 @@ use serde::Serialize;
 pub(super) struct List<T>(Vec<T>);
 
 impl<T: Member> Member for List<T> {
-    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
-        let indexed = |(index, item): (String, _)| Some((index.parse::<u32>().ok()?, item));
+    fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
+        let indexed = |(index, item): (Cow<'_, str>, _)| Some((index.parse::<u32>().ok()?, item));
         let items: BTreeMap<_, _> = match node {
             Node::Map(members) => members.into_iter().filter_map(indexed).collect(),
             _ => BTreeMap::new(),
@@ -42,7 +43,7 @@ pub(super) fn required<'a>(name: &str, value: Option<&'a String>) -> Result<&'a 
 pub(super) struct Nothing;
 
 impl Member for Nothing {
-    fn read(_: Node, _: &Path<'_>) -> Result<Self> {
+    fn read(_: Node<'_>, _: &Path<'_>) -> Result<Self> {
         Ok(Self)
     }
 }

@@ -170,7 +170,7 @@ impl<'a> Request<'a> {
         ];
         created.iter().flatten().for_each(|arn| self.call.record_resource(arn));
         let mut elements = result.as_object().cloned().unwrap_or_default();
-        elements.insert("requestId".into(), self.call.origin.request_id.clone().into());
+        elements.insert("requestId".into(), self.call.origin.request_id.as_str().into());
         elements.extend(result.get("return").map(|done| ("_return".into(), done.clone())));
         self.call.record_response(&elements);
     }

@@ -41,7 +41,7 @@ pub(super) struct Rules {
 }
 
 impl Member for Rules {
-    fn read(mut node: Node, path: &Path<'_>) -> Result<Self> {
+    fn read(mut node: Node<'_>, path: &Path<'_>) -> Result<Self> {
         let (group_id, group_name) = (node.take("group_id", path)?, node.take("group_name", path)?);
         Ok(Self {
             group: groups::Named { group_id, group_name },

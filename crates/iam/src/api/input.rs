@@ -18,7 +18,7 @@ const DOCUMENT_BYTES: usize = 131_072;
 pub(crate) struct NoMembers;
 
 impl Member for NoMembers {
-    fn read(_: Node, _: &Path<'_>) -> Result<Self> {
+    fn read(_: Node<'_>, _: &Path<'_>) -> Result<Self> {
         Ok(Self)
     }
 }

@@ -7,9 +7,8 @@ use casemate_aws_wire::{Timestamp, ids};
 use casemate_database::Transaction;
 use casemate_events::{EventLog, PendingEvent};
 use serde_json::Value;
-use serde_json::value::to_raw_value;
 
-use super::record::{Event, Identity, Resource};
+use super::record::{Event, Identity, ResourceList, ResourceName};
 use super::shorten;
 use crate::limits::{EVENT_READ_BYTES, EVENT_RESOURCES, EVENT_TEXT_BYTES};
 
@@ -26,7 +25,7 @@ pub struct Activity {
     request_id: String,
     account: String,
     region: String,
-    resources: Vec<String>,
+    resources: Vec<ResourceName>,
     details: Value,
     error: Option<String>,
 }
@@ -106,9 +105,9 @@ impl Activity {
     }
 
     fn with_event<T>(&self, store: impl FnOnce(&Event<'_>) -> T) -> T {
-        let details = to_raw_value(&self.details).ok();
-        let details = details.as_ref().map(|it| shorten::json(it, EVENT_READ_BYTES));
-        let resources = self.resources.iter().take(EVENT_RESOURCES);
+        let details = self.details.to_string();
+        let details = Some(shorten::json(&details, EVENT_READ_BYTES));
+        let names = self.resources.get(..EVENT_RESOURCES).unwrap_or(&self.resources);
         let event = Event {
             user_identity: Identity {
                 kind: Some(if self.by_operator { "Operator" } else { "AWSService" }),
@@ -120,7 +119,7 @@ impl Activity {
             error_message: self.error.as_ref().map(|text| shorten::text(text, EVENT_TEXT_BYTES)),
             service_event_details: details.clone().filter(|_| !self.by_operator),
             request_parameters: details,
-            resources: resources.map(|arn| Resource::new(arn)).collect(),
+            resources: ResourceList { names, owner: None },
             event_id: ids::uuid().into(),
             event_type: "AwsServiceEvent",
             recipient_account_id: &self.account,

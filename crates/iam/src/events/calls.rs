@@ -7,12 +7,11 @@ use casemate_aws_wire::{Error, Result, Timestamp, ids};
 use casemate_database::Transaction;
 use casemate_events::{EventLog, PendingEvent};
 use serde_json::json;
-use serde_json::value::to_raw_value;
 
 use super::details::{Commit, Details};
 use super::record::{
-    AdditionalData, Event, FederationData, Identity, Resource, SessionAttributes, SessionContext,
-    SessionIssuer,
+    AdditionalData, Event, FederationData, Identity, ResourceList, SessionAttributes,
+    SessionContext, SessionIssuer,
 };
 use super::revoked::KeyOwner;
 use super::shorten;
@@ -82,8 +81,8 @@ fn session_context(caller: &Caller) -> Option<SessionContext<'_>> {
         session_issuer: issuer_kind.map(issuer),
         web_id_federation_data: provider.map(|arn| FederationData { federated_provider: arn }),
         attributes: SessionAttributes {
-            creation_date: Timestamp(session.issued).iso8601(),
-            mfa_authenticated: caller.condition_value(MFA_KEY).unwrap_or_else(|| "false".into()),
+            creation_date: Timestamp(session.issued).small_iso8601(),
+            mfa_authenticated: if session.mfa.is_some() { "true" } else { "false" },
         },
         source_identity: session.source_identity.as_deref(),
     })
@@ -97,12 +96,12 @@ fn for_owner<'a>(mut event: Event<'a>, owner: &'a str, details: &'a Details) -> 
         session_context: None,
         ..event.user_identity
     };
-    event.resources.retain(|resource| resource.account == Some(owner));
+    event.resources.owner = Some(owner);
     if let Some(visible) = &details.response_for_owners {
-        event.response_elements = Some(shorten::json(visible, EVENT_READ_BYTES));
+        event.response_elements = Some(shorten::json(visible.get(), EVENT_READ_BYTES));
     }
     if let Some(visible) = details.visible_parameters.get(owner) {
-        event.request_parameters = Some(shorten::json(visible, parameter_bytes(&event)));
+        event.request_parameters = Some(shorten::json(visible.get(), parameter_bytes(&event)));
         event.error_message = None;
     }
     Event { recipient_account_id: owner, ..event }
@@ -137,9 +136,9 @@ fn each_event(
         user_identity: identity(call.caller),
         aws_region: call.region,
         request_parameters: parameters.map(|it| shorten::json(it, parameter_bytes(&event))),
-        response_elements: response.map(|it| shorten::json(it, EVENT_READ_BYTES)),
+        response_elements: response.map(|it| shorten::json(it.get(), EVENT_READ_BYTES)),
         additional_event_data: has_additions.then_some(AdditionalData { denial, others }),
-        resources: details.resources.iter().map(|arn| Resource::new(arn)).collect(),
+        resources: ResourceList { names: details.resources.as_slice(), owner: None },
         recipient_account_id: &call.caller.account,
         ..event
     };
@@ -238,12 +237,11 @@ impl CallLog {
         error: &Error,
     ) {
         let owner = KeyOwner::of_rejected(iam, access_key_id, error).await;
-        let response = to_raw_value(&json!({ "ConsoleLogin": "Failure" })).ok();
         let event = Event {
             user_identity: owner.identity(access_key_id),
             // Detection rules match this text.
             error_message: Some("Failed authentication".into()),
-            response_elements: response.map(std::borrow::Cow::Owned),
+            response_elements: Some(r#"{"ConsoleLogin":"Failure"}"#.into()),
             recipient_account_id: &owner.account,
             ..event(SIGN_IN, "ConsoleLogin", origin, Some(error))
         };

@@ -7,7 +7,9 @@ use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value, json};
 
+use super::json::{self, Json};
 use super::members;
+use super::record::ResourceName;
 use crate::limits::EVENT_RESOURCES;
 use crate::policy::{Access, Denial};
 use crate::{Call, Effect};
@@ -21,6 +23,27 @@ pub(super) enum Commit {
     Done,
 }
 
+/// A list that allocates only for a second entry.
+#[derive(Default)]
+pub(super) struct Resources {
+    only: Option<ResourceName>,
+    several: Vec<ResourceName>,
+}
+
+impl Resources {
+    pub(super) fn as_slice(&self) -> &[ResourceName] {
+        if self.several.is_empty() { self.only.as_slice() } else { &self.several }
+    }
+
+    fn push(&mut self, name: ResourceName) {
+        if self.as_slice().is_empty() {
+            self.only = Some(name);
+        } else {
+            self.several.extend(self.only.take().into_iter().chain([name]));
+        }
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct Details {
     /// The service, and the effect if the service has the operation. The gateway sets it.
@@ -29,10 +52,10 @@ pub(crate) struct Details {
     /// Whether the caller was checked again in the call's transaction.
     pub(crate) is_confirmed: bool,
     pub(super) commit: Commit,
-    pub(super) parameters: Option<Box<RawValue>>,
+    pub(super) parameters: Option<Json>,
     pub(super) response: Option<Box<RawValue>>,
     pub(super) additional: Map<String, Value>,
-    pub(super) resources: Vec<String>,
+    pub(super) resources: Resources,
     /// Other accounts whose resources the call was allowed to use.
     pub(super) owners: BTreeSet<String>,
     /// For an owner that must not see all parameters, those that it may see.
@@ -60,8 +83,9 @@ impl Call<'_> {
     /// Names a resource in the event, such as the one that the call creates.
     pub fn record_resource(&self, arn: &str) {
         let resources = &mut self.details().resources;
-        let is_new = arn != "*" && !resources.iter().any(|known| known == arn);
-        if is_new && resources.len() < EVENT_RESOURCES {
+        let known = resources.as_slice();
+        let is_new = arn != "*" && !known.iter().any(|name| name.as_str() == arn);
+        if is_new && known.len() < EVENT_RESOURCES {
             resources.push(arn.into());
         }
     }
@@ -69,16 +93,16 @@ impl Call<'_> {
     /// Sets the event's `requestParameters`. Never pass a secret, or a member that the operation
     /// does not know, which may be one.
     pub fn record_parameters(&self, parameters: &impl Serialize) {
-        self.details().parameters = to_raw_value(parameters).ok();
+        self.details().parameters = json::serialize(parameters);
     }
 
     /// Adds to `requestParameters` those members of an object that it lacks, such as defaults.
     pub fn record_defaults(&self, defaults: Value) {
         let parameters = &mut self.details().parameters;
-        let given = parameters.as_ref().and_then(|it| serde_json::from_str(it.get()).ok());
+        let given = parameters.as_deref().and_then(|it| serde_json::from_str(it).ok());
         let Value::Object(mut members) = defaults else { return };
         members.extend::<Map<_, _>>(given.unwrap_or_default());
-        *parameters = to_raw_value(&members).ok();
+        *parameters = json::serialize(&members);
     }
 
     /// Like [`Self::read`] for a Query request. The event has the parameters that `T` has and those
@@ -152,7 +176,9 @@ fn has_parameter(input: &Value, parts: &[&str]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{has_parameter, json};
+    use serde_json::json;
+
+    use super::has_parameter;
 
     #[test]
     fn only_the_members_of_the_typed_input_are_parameters() {

@@ -4,6 +4,7 @@
 mod activity;
 mod calls;
 mod details;
+mod json;
 mod members;
 mod record;
 mod revoked;

@@ -3,15 +3,18 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-use casemate_aws_wire::{Arn, Timestamp};
+use casemate_aws_wire::{Arn, SmallString, Timestamp};
 use casemate_events::{EventLog, Kind, PendingEvent};
-use serde::Serialize;
-use serde_json::value::RawValue;
+use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
+use super::json::{self, Object};
 use super::shorten;
 use crate::limits::EVENT_TEXT_BYTES;
 use crate::policy::Denial;
+
+/// An ARN, or whatever a denied request gave in its place.
+pub(super) type ResourceName = SmallString<96>;
 
 #[derive(Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -69,15 +72,29 @@ pub(super) struct FederationData<'a> {
 #[derive(Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct SessionAttributes {
-    pub(super) creation_date: String,
+    pub(super) creation_date: SmallString<20>,
     /// `true` or `false`, as a string.
-    pub(super) mfa_authenticated: String,
+    pub(super) mfa_authenticated: &'static str,
 }
 
-#[derive(Clone, Serialize)]
-pub(super) struct Resource<'a> {
+#[derive(Clone, Copy, Default)]
+pub(super) struct ResourceList<'a> {
+    pub(super) names: &'a [ResourceName],
+    /// If set, the resources of other accounts are left out.
+    pub(super) owner: Option<&'a str>,
+}
+
+impl Serialize for ResourceList<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let all = self.names.iter().map(|name| Resource::new(name));
+        serializer.collect_seq(all.filter(|it| self.owner.is_none() || it.account == self.owner))
+    }
+}
+
+#[derive(Serialize)]
+struct Resource<'a> {
     #[serde(rename = "accountId")]
-    pub(super) account: Option<&'a str>,
+    account: Option<&'a str>,
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     kind: Option<&'static str>,
     #[serde(rename = "ARN")]
@@ -85,7 +102,7 @@ pub(super) struct Resource<'a> {
 }
 
 impl<'a> Resource<'a> {
-    pub(super) fn new(text: &'a str) -> Self {
+    fn new(text: &'a str) -> Self {
         let arn = Arn::parse(text);
         Self {
             account: arn.map(|arn| arn.account).filter(|account| account.len() <= 12),
@@ -123,77 +140,155 @@ pub(super) struct AdditionalData<'a> {
     pub(super) others: &'a Map<String, Value>,
 }
 
-/// The history and the trail read lines without parsing them, and rely on the order of these members.
-#[derive(Clone, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Clone, Default)]
 pub(super) struct Event<'a> {
-    pub(super) event_version: &'a str,
     pub(super) user_identity: Identity<'a>,
-    pub(super) event_time: String,
-    pub(super) event_source: String,
+    pub(super) event_time: SmallString<20>,
+    pub(super) event_source: SmallString<32>,
     pub(super) event_name: Cow<'a, str>,
     pub(super) aws_region: &'a str,
-    #[serde(rename = "sourceIPAddress")]
     pub(super) source_ip: Option<IpAddr>,
     pub(super) user_agent: Cow<'a, str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) error_code: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) error_message: Option<Cow<'a, str>>,
-    pub(super) request_parameters: Option<Cow<'a, RawValue>>,
-    pub(super) response_elements: Option<Cow<'a, RawValue>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// Serialized JSON, as are `response_elements` and `service_event_details`.
+    pub(super) request_parameters: Option<Cow<'a, str>>,
+    pub(super) response_elements: Option<Cow<'a, str>>,
     pub(super) additional_event_data: Option<AdditionalData<'a>>,
-    #[serde(rename = "requestID")]
     pub(super) request_id: &'a str,
-    #[serde(rename = "eventID")]
     pub(super) event_id: Cow<'a, str>,
     /// The same in each account's record of one call.
-    #[serde(rename = "sharedEventID", skip_serializing_if = "Option::is_none")]
     pub(super) shared_event_id: Option<&'a str>,
     pub(super) read_only: bool,
-    pub(super) resources: Vec<Resource<'a>>,
+    pub(super) resources: ResourceList<'a>,
     pub(super) event_type: &'a str,
-    pub(super) management_event: bool,
-    pub(super) event_category: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) service_event_details: Option<Cow<'a, RawValue>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) service_event_details: Option<Cow<'a, str>>,
     pub(super) session_credential_from_console: Option<&'a str>,
-    /// Must stay last.
     pub(super) recipient_account_id: &'a str,
 }
 
 impl<'a> Event<'a> {
     pub(super) fn new(service: &str, name: &'a str, time: Timestamp, request_id: &'a str) -> Self {
+        let service = service.char_indices().nth(64).map_or(service, |(end, _)| &service[..end]);
         Self {
-            event_version: "1.08",
-            event_time: time.iso8601(),
-            event_source: format!("{service:.64}.amazonaws.com"),
+            event_time: time.small_iso8601(),
+            event_source: SmallString::from_iter([service, ".amazonaws.com"]),
             event_name: shorten::text(name, 128),
-            management_event: true,
-            event_category: "Management",
             request_id,
             event_id: request_id.into(),
             ..Self::default()
         }
     }
 
-    pub(super) fn append_to(&self, log: &EventLog) {
-        let mut line = Vec::with_capacity(2048);
-        if serde_json::to_writer(&mut line, self).is_ok() {
-            log.store(self.recipient_account_id, self.kind(), &line);
+    /// The history and the trail read lines without parsing them, and rely on the order of the members.
+    fn write(&self, line: &mut Vec<u8>) {
+        let mut object = Object::new(line);
+        object.serialized("eventVersion", Some(r#""1.08""#));
+        object.member("userIdentity", &self.user_identity);
+        object.member("eventTime", &self.event_time);
+        object.member("eventSource", &self.event_source);
+        object.member("eventName", &self.event_name);
+        object.member("awsRegion", &self.aws_region);
+        object.member("sourceIPAddress", &self.source_ip);
+        object.member("userAgent", &self.user_agent);
+        object.optional("errorCode", self.error_code.as_ref());
+        object.optional("errorMessage", self.error_message.as_ref());
+        object.serialized("requestParameters", self.request_parameters.as_deref());
+        object.serialized("responseElements", self.response_elements.as_deref());
+        object.optional("additionalEventData", self.additional_event_data.as_ref());
+        object.member("requestID", &self.request_id);
+        object.member("eventID", &self.event_id);
+        object.optional("sharedEventID", self.shared_event_id.as_ref());
+        object.member("readOnly", &self.read_only);
+        object.member("resources", &self.resources);
+        object.member("eventType", &self.event_type);
+        object.serialized("managementEvent", Some("true"));
+        object.serialized("eventCategory", Some(r#""Management""#));
+        if let Some(details) = &self.service_event_details {
+            object.serialized("serviceEventDetails", Some(details));
         }
+        let console = self.session_credential_from_console.as_ref();
+        object.optional("sessionCredentialFromConsole", console);
+        // It must stay last.
+        object.member("recipientAccountId", &self.recipient_account_id);
+        object.end();
+    }
+
+    pub(super) fn append_to(&self, log: &EventLog) {
+        json::with_buffer(|line| {
+            self.write(line);
+            log.store(self.recipient_account_id, self.kind(), line);
+        });
+    }
+
+    fn line(&self) -> String {
+        json::with_buffer(|line| {
+            self.write(line);
+            str::from_utf8(line).unwrap_or_default().into()
+        })
     }
 
     /// The event as a record for the transaction of its change.
     pub(super) fn pending(&self) -> PendingEvent {
-        // No member has a type that JSON cannot express.
-        let line = serde_json::to_string(self).unwrap_or_default();
-        PendingEvent::new(self.recipient_account_id, self.kind(), line)
+        PendingEvent::new(self.recipient_account_id, self.kind(), self.line())
     }
 
     fn kind(&self) -> Kind {
         Kind::of(&self.event_source, &self.event_name, self.read_only, self.error_code.is_some())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const IDENTITY: &str = r#"{"eventVersion":"1.08","userIdentity":{"type":null,"principalId":"","arn":"","accountId":"","accessKeyId":""},"#;
+
+    #[test]
+    fn an_event_without_optional_members_keeps_its_nulls() {
+        let expected = [
+            IDENTITY,
+            r#""eventTime":"1970-01-01T00:00:01Z","eventSource":"kms.amazonaws.com","eventName":"Encrypt","#,
+            r#""awsRegion":"","sourceIPAddress":null,"userAgent":"","requestParameters":null,"#,
+            r#""responseElements":null,"requestID":"r","eventID":"r","readOnly":false,"resources":[],"#,
+            r#""eventType":"","managementEvent":true,"eventCategory":"Management","recipientAccountId":""}"#,
+        ];
+        assert_eq!(Event::new("kms", "Encrypt", Timestamp(1999), "r").line(), expected.concat());
+    }
+
+    #[test]
+    fn every_member_has_its_place_and_a_clients_text_is_escaped() {
+        let names = ["arn:aws:kms:r:1:key/\"", "arn:aws:kms:r:2:key/b"].map(ResourceName::from);
+        let (denial, others) = (Some(&Denial::TooComplex), &Map::new());
+        let event = Event {
+            aws_region: "r",
+            source_ip: Some([127, 0, 0, 1].into()),
+            user_agent: "\n".into(),
+            error_code: Some("Code"),
+            error_message: Some("\\".into()),
+            request_parameters: Some(r#"{"a":1}"#.into()),
+            response_elements: Some("[2]".into()),
+            additional_event_data: Some(AdditionalData { denial, others }),
+            shared_event_id: Some("s"),
+            read_only: true,
+            resources: ResourceList { names: &names, owner: Some("1") },
+            event_type: "t",
+            service_event_details: Some("3".into()),
+            session_credential_from_console: Some("true"),
+            recipient_account_id: "1",
+            ..Event::new("\"", "\"", Timestamp(0), "r")
+        };
+        let expected = [
+            IDENTITY,
+            r#""eventTime":"1970-01-01T00:00:00Z","eventSource":"\".amazonaws.com","eventName":"\"","#,
+            r#""awsRegion":"r","sourceIPAddress":"127.0.0.1","userAgent":"\n","errorCode":"Code","#,
+            r#""errorMessage":"\\","requestParameters":{"a":1},"responseElements":[2],"#,
+            r#""additionalEventData":{"denial":{"reason":"tooComplex"}},"requestID":"r","eventID":"r","#,
+            r#""sharedEventID":"s","readOnly":true,"#,
+            r#""resources":[{"accountId":"1","type":"AWS::KMS::Key","ARN":"arn:aws:kms:r:1:key/\""}],"#,
+            r#""eventType":"t","managementEvent":true,"eventCategory":"Management","serviceEventDetails":3,"#,
+            r#""sessionCredentialFromConsole":"true","recipientAccountId":"1"}"#,
+        ];
+        assert_eq!(event.line(), expected.concat());
     }
 }

@@ -4,7 +4,6 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};
 
 const MARK: &str = "…";
@@ -41,15 +40,15 @@ pub(super) fn text(text: &str, bytes: usize) -> Cow<'_, str> {
 }
 
 /// As much of `json` as fits into `bytes`.
-pub(super) fn json(json: &RawValue, bytes: usize) -> Cow<'_, RawValue> {
-    if json.get().len() <= bytes {
+pub(super) fn json(json: &str, bytes: usize) -> Cow<'_, str> {
+    if json.len() <= bytes {
         return Cow::Borrowed(json);
     }
-    let fitted = match serde_json::from_str(json.get()).unwrap_or_default() {
+    let fitted = match serde_json::from_str(json).unwrap_or_default() {
         Value::Object(members) => fit_parameters(members, bytes),
         other => fit(other, bytes, 0),
     };
-    to_raw_value(&fitted).map_or(Cow::Borrowed(RawValue::NULL), Cow::Owned)
+    fitted.to_string().into()
 }
 
 /// The Query parameters `Tags.member.1.Key`, `Tags.member.2.Key` and so on have one share together.
@@ -149,16 +148,15 @@ fn fit(value: Value, bytes: usize, depth: usize) -> Value {
 mod tests {
     use proptest::collection::{btree_map, vec};
     use proptest::prelude::{ProptestConfig, Strategy, any, prop_oneof, proptest};
-    use serde_json::value::to_raw_value;
     use serde_json::{Value, json};
 
     const TEXT: &str = r#"[a "\\\x01\né.]{0,80}"#;
 
     fn shortened(value: &Value, bytes: usize) -> Value {
-        let raw = to_raw_value(value).unwrap();
+        let raw = value.to_string();
         let fitted = super::json(&raw, bytes);
-        assert!(fitted.get().len() <= bytes, "{} of {bytes} bytes", fitted.get().len());
-        serde_json::from_str(fitted.get()).unwrap()
+        assert!(fitted.len() <= bytes, "{} of {bytes} bytes", fitted.len());
+        serde_json::from_str(&fitted).unwrap()
     }
 
     fn values() -> impl Strategy<Value = Value> {

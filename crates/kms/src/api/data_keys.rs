@@ -62,25 +62,25 @@ pub(super) async fn key<const PLAINTEXT: bool>(
     stop_dry_run(input.dry_run)?;
     let material = key.current_material()?;
     let header = ciphertext::header(&key.id, &material.id)?;
-    let aad = ciphertext::aad(&header, context);
+    let aad = &ciphertext::aad(&header, context);
     let object = material.hsm_object()?;
     let reference = object.reference;
     let generated = request.kms.hsms.with_key(object, |hsm, _| async move {
         let key = &SecretKey::from_reference(reference);
         if PLAINTEXT {
-            hsm.generate_data_key(key, &aad, length)
+            hsm.generate_data_key(key, aad, length)
                 .await
                 .map(|it| (it.ciphertext, Some(it.plaintext)))
         } else {
-            hsm.generate_data_key_without_plaintext(key, &aad, length).await.map(|it| (it, None))
+            hsm.generate_data_key_without_plaintext(key, aad, length).await.map(|it| (it, None))
         }
     });
     let (envelope, plaintext) = generated.await?;
-    let blob = request.complete_blob(&key, &header, context, &envelope).await?;
+    let blob = request.complete_blob(&key, header, context, envelope).await?;
     let fields = [
         ("KeyId", Str(&key.arn)),
         ("KeyMaterialId", Str(&material.id)),
-        ("CiphertextBlob", Bytes(&blob)),
+        ("CiphertextBlob", blob.field()),
         ("Plaintext", plaintext.as_deref().map_or(Absent, Bytes)),
     ];
     request.reply_used(&key, &fields)
@@ -114,7 +114,7 @@ pub(super) async fn pair<const PLAINTEXT: bool>(
         ("KeyMaterialId", Str(&material.id)),
         ("KeyPairSpec", Str(spec.name())),
         ("PublicKey", Bytes(&public)),
-        ("PrivateKeyCiphertextBlob", Bytes(&blob)),
+        ("PrivateKeyCiphertextBlob", blob.field()),
         ("PrivateKeyPlaintext", if PLAINTEXT { Bytes(&private) } else { Absent }),
     ];
     request.reply_used(&key, &fields)

@@ -4,16 +4,15 @@ use std::sync::Arc;
 
 use casemate_aws_wire::{Error, Output, Result, Tags};
 use casemate_database::Record;
-use casemate_sdk::{Buffer, Mechanism};
+use casemate_sdk::Buffer;
 use serde_json::json;
 
-use crate::ciphertext::{self, Ciphertext};
+use crate::ciphertext::{self, Ciphertext, NewBlob};
 use crate::errors::{ensure, invalid_ciphertext, invalid_state, stop_dry_run};
 use crate::hsm::mechanisms;
 use crate::model::algorithms::{Algorithm, EncryptionAlgorithm, Spec, Usage};
 use crate::model::grant::GrantTokens;
 use crate::model::key::Origin;
-use crate::model::path;
 use crate::public_key;
 use crate::request::{Found, KeyUse, Permission, Request};
 use crate::state::LoadedKey;
@@ -87,18 +86,18 @@ pub(super) async fn encrypt_with(
     algorithm: Algorithm,
     context: &Tags,
     plaintext: Buffer,
-) -> Result<Vec<u8>> {
+) -> Result<NewBlob> {
     let material = key.current_material()?;
     if algorithm != Algorithm::Symmetric {
-        return public_key::encrypt(&material.public_key, algorithm, &plaintext);
+        let body = public_key::encrypt(&material.public_key, algorithm, &plaintext)?.into();
+        return Ok(NewBlob { header: None, body });
     }
-    let header = ciphertext::header(&key.id, &material.id)?;
-    let mechanism = Mechanism::envelope(&ciphertext::aad(&header, context));
+    let header = &ciphertext::header(&key.id, &material.id)?;
     let envelope = request.kms.hsms.with_key(material.hsm_object()?, |hsm, key| async move {
-        hsm.encrypt(&key, mechanism, plaintext).await
+        hsm.encrypt(&key, ciphertext::mechanism(header, context), plaintext).await
     });
     let envelope = envelope.await?.data;
-    request.complete_blob(key, &header, context, &envelope).await
+    request.complete_blob(key, *header, context, envelope).await
 }
 
 /// The input of a decryption.
@@ -139,15 +138,15 @@ impl<'a> Source<'a> {
         let mut found = match (name, self) {
             (Some(name), _) => request.find_for(action, name).await?,
             (None, Self::Symmetric(blob)) => {
-                let key = request.kms.key(&path(request.call.region, &blob.key_id)).await?;
+                let key = request.kms.key_in(request.call.region, &blob.key_id).await?;
                 Found::unnamed(key.ok_or_else(|| request.unknown_ciphertext_key(action))?)
             }
             (None, _) => return Err(Error::validation("A key id is required for this request.")),
         };
         // Another front end may have rotated the key a moment ago.
         if let Self::Symmetric(blob) = self
-            && blob.key_id == found.key.id
-            && found.key.materials.iter().all(|material| material.id != blob.material_id)
+            && *blob.key_id == found.key.id
+            && found.key.materials.iter().all(|material| material.id != *blob.material_id)
         {
             let reloaded = Box::pin(request.kms.load_key(&found.key.id())).await?;
             found.key = reloaded.map_or(found.key, Arc::new);
@@ -175,8 +174,8 @@ impl<'a> Source<'a> {
                 (key.current_material()?, mechanisms::of(*algorithm)?, Buffer::from(*data))
             }
             Self::Symmetric(blob) => {
-                let material = key.materials.iter().find(|it| it.id == blob.material_id);
-                let mechanism = Mechanism::envelope(&ciphertext::aad(blob.header, context));
+                let material = key.materials.iter().find(|it| it.id == *blob.material_id);
+                let mechanism = ciphertext::mechanism(blob.header, context);
                 let material = material.ok_or_else(invalid_ciphertext)?;
                 let envelope = if has_outer_layer {
                     Box::pin(request.remove_outer_layer(key, blob, context)).await?
@@ -208,11 +207,11 @@ pub(super) async fn encrypt(request: &Request<'_>, input: Encrypt) -> Result<Out
     let (key, algorithm) = (request.usable_key(&input.key_id, key_use).await?, key_use.algorithm);
     check_length(key.spec, algorithm, input.plaintext.len())?;
     stop_dry_run(input.dry_run)?;
-    let plaintext = Buffer::from(&*input.plaintext);
+    let plaintext = Buffer::from(input.plaintext.into_vec());
     let blob = encrypt_with(request, &key, algorithm, context, plaintext).await?;
     let fields = [
         ("KeyId", Str(&key.arn)),
-        ("CiphertextBlob", Bytes(&blob)),
+        ("CiphertextBlob", blob.field()),
         ("EncryptionAlgorithm", Str(algorithm.name())),
     ];
     request.reply_used(&key, &fields)
@@ -271,7 +270,7 @@ pub(super) async fn re_encrypt(request: &Request<'_>, input: ReEncrypt) -> Resul
     let material = new.materials.last().filter(|_| new.spec == Spec::Symmetric);
     let fields = [
         ("KeyId", Str(&new.arn)),
-        ("CiphertextBlob", Bytes(&blob)),
+        ("CiphertextBlob", blob.field()),
         ("SourceKeyId", Str(&old.arn)),
         ("SourceEncryptionAlgorithm", Str(from.algorithm.name())),
         ("SourceKeyMaterialId", source.material_id().map_or(Absent, Str)),

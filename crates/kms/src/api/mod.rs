@@ -23,7 +23,7 @@ mod store_requests;
 mod stores;
 mod tags;
 
-use casemate_aws_wire::{Code, Error, Protocol};
+use casemate_aws_wire::{Code, Error, Protocol, Result};
 use casemate_iam::{Call, Effect, Reply, Service, ServiceInfo};
 
 use crate::model::grant::Grantable;
@@ -37,7 +37,7 @@ struct Operation {
     reach: Reach,
     effect: Effect,
     grantable: Grantable,
-    handler: for<'a> fn(&'a Request<'a>) -> Reply<'a>,
+    handler: for<'a> fn(Request<'a>) -> Reply<'a>,
 }
 
 macro_rules! operations {
@@ -48,7 +48,7 @@ macro_rules! operations {
             reach: Reach::$reach,
             effect: Effect::$effect,
             grantable: Grantable::$grantable,
-            handler: |request| Box::pin(async move { $handler(request, request.call.read()?).await }),
+            handler: |request| Box::pin(async move { $handler(&request, request.call.read()?).await }),
         }),*];
     };
 }
@@ -121,7 +121,7 @@ const CONSOLE_OPERATIONS: &[Operation] = &[
         effect: Effect::Read,
         grantable: Grantable::Never,
         handler: |request| {
-            Box::pin(async move { search::keys(request, request.call.read()?).await })
+            Box::pin(async move { search::keys(&request, request.call.read()?).await })
         },
     },
     Operation {
@@ -131,7 +131,7 @@ const CONSOLE_OPERATIONS: &[Operation] = &[
         effect: Effect::Read,
         grantable: Grantable::Never,
         handler: |request| {
-            Box::pin(async move { policies::validate(request, request.call.read()?).await })
+            Box::pin(async move { policies::validate(&request, request.call.read()?).await })
         },
     },
 ];
@@ -149,6 +149,18 @@ fn is_grantable(operation: &str, key: &Key) -> bool {
         name => name,
     };
     find(name, false).is_some_and(|row| row.grantable.on(key))
+}
+
+impl Kms {
+    fn admit_operation(&self, call: &Call<'_>) -> Result<&'static Operation> {
+        let operation = find(call.operation, call.origin.console);
+        let operation = operation.filter(|_| call.input.protocol == Protocol::Json);
+        let operation = operation.ok_or_else(|| Error::unknown_operation(call.operation))?;
+        if operation.effect != Effect::Read {
+            self.write_rate.admit(call.caller)?;
+        }
+        Ok(operation)
+    }
 }
 
 impl Service for Kms {
@@ -170,15 +182,11 @@ impl Service for Kms {
     }
 
     fn call<'a>(&'a self, call: &'a Call<'a>) -> Reply<'a> {
-        Box::pin(async move {
-            let operation = find(call.operation, call.origin.console);
-            let operation = operation.filter(|_| call.input.protocol == Protocol::Json);
-            let operation = operation.ok_or_else(|| Error::unknown_operation(call.operation))?;
-            if operation.effect != Effect::Read {
-                self.write_rate.admit(call.caller)?;
+        match self.admit_operation(call) {
+            Ok(&Operation { action, reach, handler, .. }) => {
+                handler(Request { kms: self, call, action, reach })
             }
-            let Operation { action, reach, handler, .. } = *operation;
-            handler(&Request { kms: self, call, action, reach }).await
-        })
+            Err(error) => Box::pin(std::future::ready(Err(error))),
+        }
     }
 }

@@ -26,7 +26,7 @@ input! {
 }
 
 /// The same call as if it were made in `region`, for the permissions that it needs there.
-fn call_in<'a>(call: &Call<'a>, member: &str, region: &'a str) -> Result<Call<'a>> {
+fn call_in<'a>(call: &'a Call<'a>, member: &str, region: &'a str) -> Result<Call<'a>> {
     validate::require(member, validate::is_region(region), "be a region name")?;
     Ok(call.in_region(region))
 }

@@ -47,7 +47,7 @@ macro_rules! algorithms {
         pub(crate) struct $name(pub(crate) Algorithm);
 
         impl Member for $name {
-            fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+            fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
                 node.into_one_of(path, &[$(Algorithm::$algorithm),*], Algorithm::name).map(Self)
             }
         }

@@ -147,7 +147,7 @@ impl Serialize for RequestedConstraints {
 }
 
 impl Member for RequestedConstraints {
-    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+    fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
         let mut members = node.into_structure(path)?;
         Ok(Self(Constraints {
             equals: members.take("encryption_context_equals", path)?,
@@ -224,7 +224,7 @@ impl GrantToken {
 }
 
 impl Member for GrantToken {
-    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+    fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
         String::read(node, path).map(Self)
     }
 
@@ -237,7 +237,7 @@ impl Member for GrantToken {
 pub(crate) struct GrantTokens(pub(crate) Vec<GrantToken>);
 
 impl Member for GrantTokens {
-    fn read(node: Node, path: &Path<'_>) -> Result<Self> {
+    fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
         Ok(Self(Option::read(node, path)?.unwrap_or_default()))
     }
 

@@ -23,6 +23,8 @@ pub(crate) struct Permission<'a> {
     pub(crate) action: Option<&'a str>,
     /// Condition keys in lower case. A multivalued key is repeated.
     pub(crate) conditions: &'a [(&'a str, &'a str)],
+    /// One more condition key and its value, for the algorithm of a cryptographic operation.
+    pub(crate) algorithm: Option<(&'a str, &'a str)>,
     pub(crate) alias: Option<&'a str>,
     /// What a denial calls the key, if the caller must not learn its ARN.
     pub(crate) shown_as: Option<&'a str>,
@@ -203,7 +205,8 @@ impl Request<'_> {
     }
 
     fn condition(&self, name: &str, key: Option<&Key>, permission: &Permission<'_>) -> Vec<String> {
-        let given = permission.conditions.iter().filter(|(known, _)| *known == name);
+        let given = permission.conditions.iter().chain(&permission.algorithm);
+        let given = given.filter(|(known, _)| *known == name);
         let given: Vec<_> = given.map(|(_, value)| (*value).to_owned()).collect();
         if !given.is_empty() {
             return given;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use casemate_aws_wire::{Arn, Code, Error, Result};
+use casemate_aws_wire::{Arn, Code, Error, Result, SmallString};
 use casemate_database::Record;
 use casemate_iam::policy::Denial;
 
@@ -91,7 +91,8 @@ impl Request<'_> {
                     "Key Aliases are not supported for this operation.",
                 )
             })?;
-            let arn = arn(region, account, resource);
+            let parts = ["arn:aws:kms:", region, ":", account, ":", resource];
+            let arn = SmallString::<128>::from_iter(parts);
             alias = self.kms.alias(&arn).await?;
             if alias.is_none()
                 && own
@@ -103,7 +104,7 @@ impl Request<'_> {
         }
         let id = alias.as_ref().map_or(resource, |alias| &alias.key_id);
         ensure(is_key_id(id), || not_found(format!("Invalid keyId '{id}'")))?;
-        let key = self.kms.key(&path(region, id)).await?.filter(|key| key.account == account);
+        let key = self.kms.key_in(region, id).await?.filter(|key| key.account == account);
         let key =
             key.ok_or_else(|| hide(key_not_found(&arn(region, account, &path("key", id)))))?;
         Ok(Found { key, name, alias: alias.map(|_| resource), stored: true })
@@ -192,10 +193,9 @@ impl Request<'_> {
         key_use: KeyUse<'_>,
     ) -> Result<Arc<LoadedKey>> {
         let KeyUse { usage, algorithm, tokens, permission, key_id } = key_use;
-        let conditions =
-            [permission.conditions, &[(usage.condition_key(), algorithm.name())]].concat();
+        let condition = Some((usage.condition_key(), algorithm.name()));
         let key =
-            self.admit(found, Permission { conditions: &conditions, ..permission }, tokens).await?;
+            self.admit(found, Permission { algorithm: condition, ..permission }, tokens).await?;
         ensure(key_id.is_none_or(|id| id == key.id), incorrect_key)?;
         let state = self.kms.key_state(&key).await?;
         ensure(state == KeyState::Enabled, || key.state_error(state))?;

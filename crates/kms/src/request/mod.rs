@@ -136,7 +136,7 @@ impl Request<'_> {
         let time = self.call.origin.time.0;
         if time - key.use_recorded_at.load(Ordering::Relaxed) >= LAST_USE_MILLIS {
             key.use_recorded_at.store(time, Ordering::Relaxed);
-            let request_id = self.call.origin.request_id.clone();
+            let request_id = self.call.origin.request_id.to_string();
             let used =
                 LastUse { key: key.id(), operation: self.call.operation.into(), time, request_id };
             self.kms.unsaved_uses().insert(key.id(), used);

@@ -7,7 +7,7 @@ use casemate_xks::client::reply::{self, Reply};
 use casemate_xks::{Call, Metadata, Sealed};
 
 use super::Request;
-use crate::ciphertext::{Ciphertext, outer_aad};
+use crate::ciphertext::{Ciphertext, Header, NewBlob, outer_aad};
 use crate::errors::invalid_ciphertext;
 use crate::external::errors;
 use crate::model::key::{KeyState, Origin};
@@ -28,17 +28,18 @@ impl Request<'_> {
     pub(crate) async fn complete_blob(
         &self,
         key: &LoadedKey,
-        header: &[u8],
+        header: Header,
         context: &Tags,
-        envelope: &[u8],
-    ) -> Result<Vec<u8>> {
+        envelope: Buffer,
+    ) -> Result<NewBlob> {
         if key.origin != Origin::Xks {
-            return Ok([header, envelope].concat());
+            return Ok(NewBlob { header: Some(header), body: envelope });
         }
-        let aad = &outer_aad(header, context);
+        let (envelope, aad) = (&*envelope, &outer_aad(&header, context));
         let call = Call::Encrypt { plaintext: envelope, aad, integrity_value: true };
-        let sealed = self.use_outer_key(key, call, |it| reply::encryption(it, envelope, aad));
-        Ok([header, &Box::pin(sealed).await?].concat())
+        let check = |it: Reply<'_>| reply::encryption(it, envelope, aad);
+        let sealed = Box::pin(self.use_outer_key(key, call, check)).await?;
+        Ok(NewBlob { header: Some(header), body: Buffer::from(&sealed[..]) })
     }
 
     /// Returns the envelope for the key's material to decrypt.
