@@ -45,6 +45,20 @@ def test_a_data_object_takes_a_new_value(t, token):
     assert t.count(VALUE=value) == 1
 
 
+@pytest.mark.parametrize("key_type", ["SHA_1", "SHA224", "SHA256", "SHA384", "SHA512"])
+def test_crypto11_falls_back_from_a_vendors_hmac_key_generation(t, key_type):
+    nshield, sha256_key_gen = words(0xDE436997, 0, 0), words(0x4005, 0, 0)
+    hmac = {"KEY_TYPE": getattr(p11, f"CKK_{key_type}_HMAC"), "VALUE_LEN": 32}
+    with pytest.raises(Refused, match="TEMPLATE_INCONSISTENT"):
+        t.new("GenerateKey", nshield, **hmac)
+    generic = hmac | {"KEY_TYPE": p11.CKK_GENERIC_SECRET, "SIGN": True, "ENCRYPT": False, "DECRYPT": False}
+    key = t.new("GenerateKey", mechanism("GENERIC_SECRET_KEY_GEN"), **generic)
+    assert len(t.once("Sign", mechanism("SHA256_HMAC"), key, b"message")) == 32
+    for unknown, attributes in ((nshield, generic), (sha256_key_gen, hmac)):
+        with pytest.raises(Refused, match="MECHANISM_INVALID"):
+            t.new("GenerateKey", unknown, **attributes)
+
+
 def test_a_message_needs_an_iv(t):
     t.MessageEncryptInit(mechanism("AES_GCM"), t.secret())
     parameter = words(bytes(12), 0, 0, 0, bytes(16), 128)

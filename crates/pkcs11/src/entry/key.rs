@@ -4,7 +4,7 @@ use casemate_sdk::Functions;
 use cryptoki_sys as ck;
 
 use super::copied;
-use crate::abi::{Capacity, Output, Place, enter_session};
+use crate::abi::{self, Capacity, Output, Place, enter_session};
 use crate::attributes;
 use crate::code::{Code, Result};
 use crate::functions::key::{self, Wrapped};
@@ -19,10 +19,19 @@ pub(crate) unsafe extern "C" fn C_GenerateKey(
 ) -> ck::CK_RV {
     enter_session(session, |token, session| {
         // SAFETY: the caller's contract.
-        let (chosen, template, place) = unsafe {
-            let chosen = mechanism::read(token, mechanism, Functions::GENERATE)?;
-            (chosen, attributes::read(template, count)?, Place::new(handle)?)
+        let (number, chosen, template) = unsafe {
+            let number = abi::reference(mechanism.cast_const())?.mechanism;
+            let chosen = mechanism::read(token, mechanism, Functions::GENERATE);
+            (number, chosen, attributes::read(template, count))
         };
+        let chosen = chosen.map_err(|code| match &template {
+            Ok(template) if key::is_vendor_hmac_generation(number, template) => {
+                code.instead_of(Code::MECHANISM_INVALID, ck::CKR_TEMPLATE_INCONSISTENT)
+            }
+            _ => code,
+        })?;
+        // SAFETY: the caller's contract.
+        let (template, place) = (template?, unsafe { Place::new(handle) }?);
         place.set(key::generate(token, session, chosen, template)?);
         Ok(())
     })

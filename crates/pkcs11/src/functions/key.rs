@@ -1,6 +1,6 @@
 //! Keys: generated, wrapped, unwrapped, derived, encapsulated (PKCS#11 3.2 §5.18).
 
-use casemate_sdk::{Attributes, Buffer, Object};
+use casemate_sdk::{AttributeType, Attributes, Buffer, Object};
 use cryptoki_sys as ck;
 
 use super::object::{adopt, check_writes};
@@ -9,6 +9,7 @@ use crate::code::{Code, Result};
 use crate::mechanism::Chosen;
 use crate::sessions::Session;
 use crate::token::Token;
+use crate::ulong::narrow;
 
 /// `C_GenerateKey`
 pub(crate) fn generate(
@@ -19,6 +20,23 @@ pub(crate) fn generate(
 ) -> Result<ck::CK_OBJECT_HANDLE> {
     check_writes(session, &template)?;
     adopt(token, session, token.client.generate_key_with(chosen, template)?)
+}
+
+/// Whether a vendor's mechanism is asked for an HMAC key. Go's crypto11 tries nShield's mechanisms first, and goes on to
+/// `CKM_GENERIC_SECRET_KEY_GEN` only if the error blames the template.
+pub(crate) fn is_vendor_hmac_generation(
+    mechanism: ck::CK_MECHANISM_TYPE,
+    template: &Attributes,
+) -> bool {
+    const HMAC_TYPES: [ck::CK_KEY_TYPE; 5] = [
+        ck::CKK_SHA_1_HMAC,
+        ck::CKK_SHA224_HMAC,
+        ck::CKK_SHA256_HMAC,
+        ck::CKK_SHA384_HMAC,
+        ck::CKK_SHA512_HMAC,
+    ];
+    let key_type = template.number(AttributeType::KeyType).map(narrow);
+    mechanism >= ck::CKM_VENDOR_DEFINED && key_type.is_some_and(|it| HMAC_TYPES.contains(&it))
 }
 
 /// `C_GenerateKeyPair`
