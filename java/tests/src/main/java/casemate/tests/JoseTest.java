@@ -54,7 +54,7 @@ class JoseTest extends LibraryKeys {
     return forBothProviders("RS256", "PS256", "ES256", "ES512", "EdDSA", "HS256");
   }
 
-  // The libraries' other algorithms read the bytes of a secret or unwrapped key.
+  // The libraries' other algorithms read the bytes of a secret or unwrapped key; see JoseKeyWrapTest.
   static Stream<Arguments> nimbusDecrypts() {
     return forBothProviders("RSA-OAEP", "RSA-OAEP-256", "ECDH-ES", "ECDH-ES+A256KW", "dir");
   }

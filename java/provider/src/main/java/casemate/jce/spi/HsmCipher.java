@@ -27,12 +27,15 @@ import javax.crypto.CipherSpi;
 import javax.crypto.IllegalBlockSizeException;
 import javax.crypto.NoSuchPaddingException;
 import javax.crypto.ShortBufferException;
+import javax.crypto.spec.SecretKeySpec;
 
 /**
  * Adapts CipherSpi's many overloads to a few methods. By default the input is collected and sent at
  * doFinal. A ShortBufferException leaves the state unchanged, so the call can be repeated.
  */
 abstract class HsmCipher extends CipherSpi {
+  private static final int AES_KEY_BYTES_MAX = 32;
+
   final Token token;
   final KeyAlgorithm algorithm;
   final InputBuffer pending = new InputBuffer();
@@ -213,7 +216,8 @@ abstract class HsmCipher extends CipherSpi {
 
   @Override
   protected byte[] engineWrap(Key target) throws IllegalBlockSizeException, InvalidKeyException {
-    HsmObject object = token.translate(target, Template.flags(Attribute.EXTRACTABLE)).object();
+    HsmObject object =
+        token.translate(importable(target), Template.flags(Attribute.EXTRACTABLE)).object();
     try {
       return accept(token.connection().wrap(key.object(), mechanism(), object));
     } catch (HsmException e) {
@@ -253,6 +257,17 @@ abstract class HsmCipher extends CipherSpi {
     byte[] bytes = new byte[input.remaining()];
     input.duplicate().get(bytes);
     return bytes;
+  }
+
+  /** JOSE libraries name the 48 or 64 bytes of an AES-CBC-HMAC key "AES", and the JDK wraps them. */
+  private static Key importable(Key key) {
+    if (key instanceof SecretKeySpec && "AES".equalsIgnoreCase(key.getAlgorithm())) {
+      byte[] value = key.getEncoded();
+      if (value.length > AES_KEY_BYTES_MAX) {
+        return new SecretKeySpec(value, KeyAlgorithm.GENERIC_SECRET.standardName);
+      }
+    }
+    return key;
   }
 
   private byte[] finishOrReset(byte[] last) throws IllegalBlockSizeException, BadPaddingException {
