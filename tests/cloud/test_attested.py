@@ -224,6 +224,7 @@ def test_a_key_store_works_with_the_restricted_kmsuser_of_an_attested_cluster():
     hosts = [MeasuredHost(zone) for zone in "abc"]
     with pool(hosts) as cloud:
         cluster = bring_up(cloud, hosts, "ab")
+        assert re.search(r"public objects: +no\n", cluster.casemate("cluster", "settings").stdout)
         store = create_store(cluster)
         assert "extractable" in generate_extractable(cluster, check=False).stderr.lower()
         assert "kmsuser (crypto-user, restricted)" in cluster.casemate("user", "list", env=ADMIN).stdout
