@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 from backups import tagged_backup
 from botocore import xform_name
+from installation import Cloud
+from issuer import Server
 from kms_keys import create, encrypt
 from processes import ROOT
 from tenant import REGION, policy, refused
@@ -54,9 +56,9 @@ def expect(owner, action, resource, values, attempt):
         attempt()
 
 
-def check(owner, client, service, members, values, variants):
+def check(owner, client, service, members, values, variants, wants=lambda resource: True):
     """`variants` has, for some operations, the operations that need their permission, with other members and values (None: absent)."""
-    for name, resource, keys in rows(service):
+    for name, resource, keys in (row for row in rows(service) if wants(row[1])):
         for operation, other_members, other_values in variants.get((name, resource)) or variants.get(name) or [(name, {}, {})]:
             request = {member: value for member, value in (members | other_members).items() if value is not None}
             wanted = {key: (TAG_VALUES | values | other_values)[key] for key in keys}
@@ -141,20 +143,51 @@ def test_iam_and_sts(owner, user):
     trust = policy({"Principal": {"AWS": owner.id}, "Action": "sts:*"})
     role = owner.iam.create_role(RoleName="target", AssumeRolePolicyDocument=trust, PermissionsBoundary=arn, Tags=TAGS)["Role"]["Arn"]
     owner.iam.create_user(UserName="target", PermissionsBoundary=arn, Tags=TAGS)
-    members = dict.fromkeys(["UserName", "RoleName", "GroupName", "PolicyName"], "target") | {"Tags": TAGS, "TagKeys": ["team"]}
+    owner.iam.create_instance_profile(InstanceProfileName="target", Tags=TAGS)
+    members = dict.fromkeys(["UserName", "RoleName", "GroupName", "PolicyName", "InstanceProfileName"], "target")
+    members |= {"Tags": TAGS, "TagKeys": ["team"], "AWSServiceName": "rds.amazonaws.com"}
+    members |= {"DeletionTaskId": "task/aws-service-role/rds.amazonaws.com/AWSServiceRoleForRDS/AROA"}
     members |= {"PolicyArn": arn, "PermissionsBoundary": arn, "VersionId": "v1", "Description": "x", "ActionNames": ["kms:Sign"]}
-    members |= {"PolicyDocument": document, "AssumeRolePolicyDocument": trust, "AccessKeyId": "AKIA" + "A" * 16, "Status": "Active"}
+    members |= {"PolicyDocument": document, "AssumeRolePolicyDocument": trust, "Status": "Active"}
+    members["AccessKeyId"] = owner.iam.create_access_key(UserName="target")["AccessKey"]["AccessKeyId"]
     sources = {kind: {"PolicySourceArn": f"arn:aws:iam::{owner.id}:{kind}/target"} for kind in ("user", "role")}
     variants = {("SimulatePrincipalPolicy", kind): [("SimulatePrincipalPolicy", source, {})] for kind, source in sources.items()}
-    check(owner, user.iam, "iam", members, {"iam:PolicyARN": arn, "iam:PermissionsBoundary": arn}, variants)
+    # A service-linked role has no tags before it is created or after it is deleted.
+    untagged = dict.fromkeys(["aws:ResourceTag/*", "iam:ResourceTag/*"])
+    variants |= {name: [(name, {}, untagged)] for name in ("CreateServiceLinkedRole", "GetServiceLinkedRoleDeletionStatus")}
+    variants["PassRole"] = [("AddRoleToInstanceProfile", {}, {})]
+    values = {"iam:PolicyARN": arn, "iam:PermissionsBoundary": arn}
+    values |= {"iam:AWSServiceName": "rds.amazonaws.com", "iam:PassedToService": "ec2.amazonaws.com"}
+    check(owner, user.iam, "iam", members, values, variants, lambda resource: resource != "oidc-provider")
 
     copied = {"ExternalId": "shared", "RoleSessionName": "session", "SourceIdentity": "alice"}
-    members = copied | {"RoleArn": role, "Tags": TAGS, "TransitiveTagKeys": ["team"]}
+    members = copied | {"RoleArn": role, "Name": "visitor", "Tags": TAGS, "TransitiveTagKeys": ["team"]}
     values = {f"sts:{name}": value for name, value in copied.items()} | {"sts:TransitiveTagKeys": "team"}
     # Only the session of a token has its claims.
     issuers = ["accounts.google.com", "cognito-identity.amazonaws.com"]
     values |= {f"{issuer}:{claim}": None for issuer in issuers for claim in ["amr", "aud", "sub"]}
     check(owner, user.sts, "sts", members, values, dict.fromkeys(["TagSession", "SetSourceIdentity"], (("AssumeRole", {}, {}),)))
+
+
+@pytest.mark.slow
+def test_oidc_providers(tmp_path):
+    with Server(tmp_path) as server:
+        cloud, url = Cloud(), server.url("main")
+        cloud.settings["oidc_issuers"] = [{"url": url, "ca_file": str(server.ca)}]
+        with cloud:
+            owner = cloud.create_account()
+            arn = owner.iam.create_open_id_connect_provider(Url=url, Tags=TAGS)["OpenIDConnectProviderArn"]
+            members = {"Url": url, "OpenIDConnectProviderArn": arn, "ClientID": "x", "ThumbprintList": ["0" * 40]}
+            members |= {"Tags": TAGS, "TagKeys": ["team"]}
+            check(owner, owner.create_user("probe").iam, "iam", members, {}, {}, lambda resource: resource == "oidc-provider")
+
+
+def test_tagging(owner, user):
+    """AWS's reference lists no keys for these actions. They have those of the services' own tagging actions."""
+    tagging = user.client("resourcegroupstaggingapi")
+    members = {"ResourceARNList": [user.identity[0]], "Tags": {"team": "web"}, "TagKeys": ["team"]}
+    expect(owner, "tag:TagResources", "*", {"aws:TagKeys": "team", "aws:RequestTag/*": "web"}, lambda: call(tagging, "TagResources", members))
+    expect(owner, "tag:UntagResources", "*", {"aws:TagKeys": "team"}, lambda: call(tagging, "UntagResources", members))
 
 
 def test_cloudhsm(owner, user):
