@@ -11,6 +11,7 @@ import json
 import socket
 import ssl
 import struct
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -68,7 +69,7 @@ def allocations(caller, operation, members):
             assert response.status == 200, reply
             request_ids.add(response.headers["x-amzn-requestid"])
     wait_for(lambda: request_ids <= {event["requestID"] for event in cloud.events()})
-    return sorted(after - before for before, after in zip(totals, totals[1:]))[SAMPLES // 10]
+    return sorted(after - before for before, after in pairwise(totals))[SAMPLES // 10]
 
 
 def encryption(key):
