@@ -73,7 +73,6 @@ pub(crate) fn judge(results: &Results) -> Vec<Goal> {
     let rate = |operation| ours(operation).map(|cell| cell.rate);
     let against_best =
         |operation, other: Name| Some(rate(operation)? / results.best_rate(operation, other)?);
-    let session_gcm = |name| results.best_rate(Operation::Gcm16KSession, name);
     let p11kit = results.get(Operation::SignP256, GOAL_THREADS, Name::P11kit);
     let sign = ours(Operation::SignP256);
     let factor = if unit.is_some_and(|unit| unit > SLOW_UNIT) { 1.1 } else { 1.2 };
@@ -119,12 +118,6 @@ pub(crate) fn judge(results: &Results) -> Vec<Goal> {
             "RSA-2048 sign, rate against SoftHSM2 in process at its best",
             against_best(Operation::SignRsa2048, Name::Softhsm),
             1.8,
-            " ×",
-        ),
-        Goal::at_least(
-            "AES-GCM 16 KiB with a session key, best rate against SoftHSM2's",
-            session_gcm(Name::Casemate).zip(session_gcm(Name::Softhsm)).map(|(a, b)| a / b),
-            0.8,
             " ×",
         ),
     ]

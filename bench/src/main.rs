@@ -9,6 +9,7 @@
 
 mod changes;
 mod document;
+mod echo;
 mod error;
 #[expect(unsafe_code, reason = "calls C libraries, as the applications do that it stands for")]
 mod ffi;
