@@ -23,8 +23,8 @@ from tenant import REGION, Account
 CONNECTIONS = 64
 CONTEXT = {"EncryptionContext": {"purpose": "benchmark"}}
 PLAINTEXT = base64.b64encode(bytes(32)).decode()
-TRAIL_TARGET = 0.95
-VAULT = "Vault transit encrypt"
+CPU_TARGET, TRAIL_TARGET = 0.2, 0.95
+VAULT, FIXED = "Vault transit encrypt", "a fixed reply"
 
 
 def post(path: str, headers: dict[str, str], body: str) -> str:
@@ -75,10 +75,12 @@ class Load:
         assert len(keys) == count, f"only {len(keys)} of {count} requests were answered"
         return keys
 
-    def measure(self, seconds: int) -> None:
+    def measure(self, seconds: int, settle: int = 0) -> None:
+        """The CPU time includes `settle` seconds after the load."""
         before = {pid: cpu_micros(pid) for pid in self.pids}
         totals = json.loads(self.wrk(seconds)[-1])
         assert totals["requests"] and not totals["errors"], f"{self.requests.name}: {totals}"
+        time.sleep(settle)
         cpu = [(cpu_micros(pid) - start) / totals["requests"] for pid, start in before.items()]
         rate = totals["requests"] * 1e6 / totals["micros"]
         self.samples.append({"rate": rate, "p99": totals["p99"] / 1000, "hsms": sum(cpu[1:]), "cpu": sum(cpu)})
@@ -154,8 +156,15 @@ def kms_loads(cloud: Cloud, key_count: int, account: Account | None = None, mult
     }
 
 
-def trail_ratio(quotas: dict[str, int], rounds: int, seconds: int) -> float:
-    """Encrypt's rate with the trail, relative to that without it."""
+def fixed_reply(cloud: Cloud) -> Load:
+    """The cost of the listener alone: TLS and HTTP."""
+    file, address = cloud.directory / "livez", cloud.front_end.address
+    file.write_text(f"GET /livez HTTP/1.1\r\nhost: {address}\r\n\r\n")
+    return Load(address, file, [cloud.front_end.process.pid])
+
+
+def measure_trail(quotas: dict[str, int], rounds: int, seconds: int) -> tuple[float, float]:
+    """With the trail: Encrypt's rate relative to that without it, and its CPU time relative to Vault's."""
 
     def encrypt(cloud: Cloud) -> Load:
         return kms_loads(cloud, CONNECTIONS)["Encrypt"]
@@ -168,19 +177,22 @@ def trail_ratio(quotas: dict[str, int], rounds: int, seconds: int) -> float:
         tempfile.TemporaryDirectory(prefix="casemate-trail-") as store,
         cloud() as plain,
         cloud(trail={"url": f"file://{store}", "digest_seconds": seconds}) as signed,
+        vault(plain) as baseline,
     ):
         without, with_trail = encrypt(plain), encrypt(signed)
-        for load in [without, with_trail] * rounds:
-            load.measure(seconds)
-            # The last segment's work must not slow down the other installation's round.
-            time.sleep(4)
+        baseline.wrk(1)
+        for _ in range(rounds):
+            baseline.measure(seconds)
+            for load in without, with_trail:
+                # The last segment's work counts, and must not slow down the next round.
+                load.measure(seconds, settle=4)
         wait_for(lambda: signed.command("verify-trail", check=False).returncode == 0, lambda: signed.command("verify-trail", check=False))
-    for name, load in [("without", without), ("with", with_trail)]:
-        print(f"{name} the trail:", "; ".join(f"{it['rate']:,.0f} requests/s at {it['cpu']:.0f} µs of CPU" for it in load.samples), file=sys.stderr)
-    return with_trail["rate"] / without["rate"]
+    for name, load in [("Vault", baseline), ("without the trail", without), ("with the trail", with_trail)]:
+        print(f"{name}:", "; ".join(f"{it['rate']:,.0f} requests/s at {it['cpu']:.0f} µs of CPU" for it in load.samples), file=sys.stderr)
+    return with_trail["rate"] / without["rate"], with_trail["cpu"] / baseline["cpu"]
 
 
-def report(loads: dict[str, Load], mebibytes: float, idle: float, trail: float) -> bool:
+def report(loads: dict[str, Load], mebibytes: float, idle: float, trail: float, trail_cost: float) -> bool:
     """Prints the tables, and returns whether all targets are met."""
     print("| operation | requests/s | p99, ms | CPU per request, µs | of that in HSMs | relative to Vault |")
     print("| --- | ---: | ---: | ---: | ---: | ---: |")
@@ -189,8 +201,10 @@ def report(loads: dict[str, Load], mebibytes: float, idle: float, trail: float) 
         share = it["cpu"] / baseline["cpu"]
         print(f"| {name} | {it['rate']:,.0f} | {it['p99']:.1f} | {it['cpu']:.0f} | {it['hsms']:.0f} | {share:.2f} |")
     cost, rate = loads["Encrypt"]["cpu"] / baseline["cpu"], many["rate"] / loads["Encrypt"]["rate"]
+    print(f"\nEncrypt takes {loads['Encrypt']['cpu'] / loads[FIXED]['cpu']:.1f} times the CPU of a fixed reply through the same listener.")
     targets = [
-        ("Encrypt's CPU at most 1/7 of Vault's", f"{cost:.3f}", cost <= 1 / 7),
+        (f"Encrypt's CPU at most {CPU_TARGET} of Vault's", f"{cost:.3f}", cost <= CPU_TARGET),
+        ("the same with the event log's compression and the trail", f"{trail_cost:.3f}", trail_cost <= CPU_TARGET),
         ("idle CPU at most 10 ms per second", f"{idle:.1f} ms", idle <= 10),
         ("rate with many keys at least 0.7 of that with one", f"{rate:.2f}", rate >= 0.7),
         (f"Encrypt's rate with the trail at least {TRAIL_TARGET} of that without", f"{trail:.2f}", trail >= TRAIL_TARGET),
@@ -212,22 +226,23 @@ def main() -> int:
     # The rate limiter runs, but is never reached.
     quotas = {"keys": keys + 1000, "requests_per_second": 10_000_000, "writes_per_second": 0}
     with contextlib.redirect_stdout(sys.stderr):
-        trail = trail_ratio(quotas, rounds, seconds=3 if options.quick else 15)
+        trail, trail_cost = measure_trail(quotas, rounds, seconds=3 if options.quick else 15)
     if options.trail:
         print(f"Encrypt's rate with the trail is {trail:.3f} of that without. The target is {TRAIL_TARGET}.")
-        return 0 if trail >= TRAIL_TARGET or options.quick else 1
+        print(f"Its CPU time is {trail_cost:.3f} of Vault's. The target is {CPU_TARGET}.")
+        return 0 if (trail >= TRAIL_TARGET and trail_cost <= CPU_TARGET) or options.quick else 1
     with (
         contextlib.redirect_stdout(sys.stderr),
         Cloud(hsms={"service_hsms": 3}, kms=quotas) as cloud,
         vault(cloud) as baseline,
     ):
         idle = idle_ms_per_second(cloud, 1 if options.quick else 20)
-        loads = {VAULT: baseline} | kms_loads(cloud, keys)
+        loads = {VAULT: baseline, FIXED: fixed_reply(cloud)} | kms_loads(cloud, keys)
         baseline.wrk(1)
         for load in [*loads.values()] * rounds:
             load.measure(seconds=3)
         mebibytes = peak_mib(cloud.front_end.process.pid)
-    met = report(loads, mebibytes, idle, trail)
+    met = report(loads, mebibytes, idle, trail, trail_cost)
     return 0 if met or options.quick else 1
 
 

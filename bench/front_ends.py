@@ -1,0 +1,72 @@
+"""Measures KMS Encrypt on one front end and on two, with equal CPU quotas and PostgreSQL. Run it through bench/front-ends."""
+
+import argparse
+import contextlib
+import sys
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from statistics import median
+
+from installation import Cloud
+from kms import CONNECTIONS, Load, kms_loads
+from postgres import Postgres
+
+TARGET = 1.8
+PERIOD_MICROS = 100_000
+CGROUPS_V1, CGROUPS_V2 = Path("/sys/fs/cgroup/cpu"), Path("/sys/fs/cgroup")
+
+
+@contextlib.contextmanager
+def cpu_quota(pid: int, percent: int) -> Iterator[None]:
+    """Limits a process to a share of one core. The children that it already has are not limited."""
+    root, quota = (CGROUPS_V1, "cpu.cfs_quota_us") if CGROUPS_V1.exists() else (CGROUPS_V2, "cpu.max")
+    group = root / f"casemate-bench-{pid}"
+    try:
+        group.mkdir()
+    except OSError as error:
+        sys.exit(f"cannot create a cgroup, which needs root: {error}")
+    try:
+        (group / quota).write_text(str(PERIOD_MICROS * percent // 100))
+        (group / "cgroup.procs").write_text(str(pid))
+        yield
+    finally:
+        for member in (group / "cgroup.procs").read_text().split():
+            (root / "cgroup.procs").write_text(member)
+        group.rmdir()
+
+
+def total_rate(loads: list[Load], seconds: int) -> float:
+    with ThreadPoolExecutor(len(loads)) as pool:
+        list(pool.map(lambda load: load.measure(seconds), loads))
+    return sum(load.samples[-1]["rate"] for load in loads)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser("bench/front-ends", description=__doc__)
+    parser.add_argument("--percent", type=int, default=30, help="each front end's share of one core; the rest must suffice for wrk and the HSMs")
+    parser.add_argument("--quick", action="store_true", help="one short round, which is not judged")
+    options = parser.parse_args()
+    rounds, seconds = (1, 5) if options.quick else (5, 8)
+    quotas = {"requests_per_second": 10_000_000, "writes_per_second": 0}
+    with (
+        contextlib.redirect_stdout(sys.stderr),
+        Postgres() as postgres,
+        Cloud(database=postgres.url, front_ends=2, hsms={"service_hsms": 1 if options.quick else 3}, kms=quotas) as cloud,
+        contextlib.ExitStack() as limits,
+    ):
+        requests = kms_loads(cloud, CONNECTIONS)["Encrypt"].requests
+        loads = [Load(it.address, requests, [it.process.pid]) for it in cloud.front_ends]
+        for load in loads:
+            load.send(CONNECTIONS)
+            limits.enter_context(cpu_quota(load.pids[0], options.percent))
+        # One of them also runs the reconciler, so each takes its turn alone.
+        samples = [(sum(total_rate([load], seconds) for load in loads) / 2, total_rate(loads, seconds)) for _ in range(rounds)]
+    one, two = map(median, zip(*samples, strict=True))
+    print(f"| front ends with {options.percent}% of a core each | Encrypt per second |\n| --- | ---: |\n| one | {one:,.0f} |\n| two | {two:,.0f} |")
+    print(f"\nratio: {two / one:.2f} (target {TARGET})")
+    return 0 if options.quick or two >= TARGET * one else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
