@@ -28,11 +28,13 @@ class Installation:
         self.front_end = SimpleNamespace(url="https://127.0.0.1:8443")
 
     def run_page(self, section, only="", **env):
-        """Runs the shell block under a heading, or its lines that begin with `only`."""
-        script = re.search(rf"## {section}\n.*?```sh with=kubernetes\n(.*?)```", PAGE, re.DOTALL)[1]
+        """Runs the shell blocks under a heading, or their lines that begin with `only`, and returns the output."""
+        text = PAGE.split(f"## {section}\n")[1].split("\n## ")[0]
+        script = "".join(re.findall(r"```sh with=kubernetes\n(.*?)```", text, re.DOTALL))
+        assert script, section
         script = "\n".join(line for line in script.splitlines() if line.startswith(only))
         env |= {"ADDRESS": "127.0.0.1", "CHART": str(CHART), "STORE": STORE}
-        run("bash", "-eux", "-c", script, cwd=self.directory, env=env, timeout=1200)
+        return run("bash", "-eux", "-c", script, cwd=self.directory, env=env, timeout=1500).stdout
 
     def kubectl(self, *arguments, **options):
         return run("kubectl", "--namespace=casemate", *arguments, cwd=self.directory, **options)

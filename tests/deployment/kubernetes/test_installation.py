@@ -3,6 +3,7 @@
 import base64
 import json
 import os
+import re
 import shutil
 import signal
 import time
@@ -235,9 +236,53 @@ def test_front_ends_stay_reachable_without_a_service_cluster_and_the_job_recover
     cloud.upgrade("hsms.graceSeconds=300")
     eventually(lambda: cloud.health() == 503, cloud.health)
     assert [pod.container["restartCount"] for pod in cloud.front_ends()] == [0, 0]
-    cloud.run_page("Recover a service cluster from a file", BACKUP=saved)
+    log = cloud.run_page("Recover a service cluster from a file", BACKUP=saved)
+    assert "The service cluster service-1 is restored." in log and log.count(" loss service-1 ") == 3
     eventually(lambda: cloud.health() == 200, cloud.health)
     assert account.client("kms").decrypt(CiphertextBlob=blob)["Plaintext"] == b"a secret"
+
+
+def test_credentials_are_rotated_through_the_secret_while_keys_stay_usable(cloud, cluster):
+    """Follows "Read-only credentials" in docs/security/leaks.md. The next test restores with the new recovery key."""
+
+    def secrets():
+        items = get("/api/v1/namespaces/casemate/secrets")["items"]
+        return {it["metadata"]["name"]: it["data"] for it in items if it["metadata"]["name"].startswith((*SERVICE_SLOTS, *slots(cluster)))}
+
+    def resume(after):
+        """Repeats the command until the kubelet has updated the Secret in every pod, and the rotation has left a state."""
+
+        def moved():
+            # A change of a pod makes the kubelet update its volumes at once.
+            cloud.kubectl("annotate", "--overwrite", "pods", "casemate-0", "casemate-1", f"attempt={len(attempts)}")
+            attempts.append(done := cloud.command("rotate-credentials", "--resume", check=False, timeout=1200))
+            assert kms.decrypt(CiphertextBlob=blob)["Plaintext"] == b"a secret"
+            return (done.returncode == 0 or named_state(done) not in (None, after)) and done
+
+        attempts = []
+        return eventually(moved, lambda: attempts[-1].stdout + attempts[-1].stderr)
+
+    def named_state(done):
+        return (found := re.search(r"--advance (\S+)`", done.stdout)) and found[1]
+
+    kms, before, old = cluster.account.client("kms"), members(cluster), secrets()
+    blob = kms.encrypt(KeyId=kms.create_key()["KeyMetadata"]["KeyId"], Plaintext=b"a secret")["CiphertextBlob"]
+    done, states = cloud.command("rotate-credentials", check=False), []
+    while done.returncode != 0:
+        states.append(named_state(done))
+        assert states[-1] and len(states) <= 4, done.stdout + done.stderr
+        run("casemate-cloud", "rotate-credentials", "--config", "credentials/cloud.toml", "--advance", states[-1], cwd=cloud.directory)
+        secret = cloud.kubectl("create", "secret", "generic", "casemate-credentials", "--from-file=credentials", "--dry-run=client", "--output=yaml")
+        cloud.kubectl("replace", "--filename=-", input=secret.stdout)
+        done = resume(after=states[-1])
+    assert len(states) == 4 and "The rotation is complete." in done.stdout, done.stdout
+    new = secrets()
+    assert len(old) == 6 and new.keys() == old.keys()
+    assert [name for name in old if old[name].items() & new[name].items()] == []
+    assert members(cluster) == before
+    signs(cluster)
+    kms.create_key()
+    (cloud.directory / "recovery-2.key").replace(cloud.directory / "recovery.key")
 
 
 def test_the_store_restores_a_deleted_namespace_into_a_new_database(cloud, cluster):
@@ -253,7 +298,7 @@ def test_the_store_restores_a_deleted_namespace_into_a_new_database(cloud, clust
     eventually(is_shipped, lambda: cloud.command("status", check=False).stdout)
     cloud.kubectl("delete", "namespace", "casemate")
     cloud.create_secrets("restored", only="kubectl")
-    cloud.run_page("Restore from the backup store")
+    assert "The installation is restored." in cloud.run_page("Restore from the backup store")
     eventually(lambda: cloud.health() == 200, cloud.health)
     assert account.client("kms").decrypt(CiphertextBlob=blob)["Plaintext"] == b"a secret"
     cluster.wait("ACTIVE", 2)

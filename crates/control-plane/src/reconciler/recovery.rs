@@ -174,7 +174,7 @@ impl Installation {
                     seen.reading(it).presence.as_ref().is_some_and(|it| it.has_keys)
                 };
                 let unread = silent.iter().filter(has_data).map(|it| {
-                    format!("{} has data, which may be more advanced, but does not start", it.name)
+                    format!("{} may have a more advanced copy, but does not start", it.name)
                 });
                 let best = most_advanced(&self.site, &record, &seen);
                 return Ok(Survivors { best, unread: unread.collect() });
