@@ -90,9 +90,10 @@ def frozen(directories):
 
 @pytest.mark.slow
 def test_the_alerts_fire_in_real_faults_and_end_with_them(tmp_path):
-    store = tmp_path / "store"
+    store, trail = tmp_path / "store", tmp_path / "trail"
     store.mkdir()
-    settings = {"backup": {"url": store.as_uri()}, "event_log": {"segment_seconds": 1}}
+    trail.mkdir()
+    settings = {"backup": {"url": store.as_uri()}, "trail": {"url": trail.as_uri()}, "event_log": {"segment_seconds": 1}}
     hsms = {"service_hsms": 3, "grace_seconds": 3600}
     with (
         Postgres() as postgres,

@@ -35,7 +35,7 @@ def certificate(directory, days):
 def test_a_healthy_front_end_says_so(sqlite_cloud):
     front_end = sqlite_cloud.front_end
     assert [front_end.health(path) for path in ("/livez", "/readyz", "/healthz")] == [(200, "ok")] * 3
-    wait_for(lambda: "1 of 1 HSMs healthy" in sqlite_cloud.command("status", check=False).stdout)
+    wait_for(lambda: (done := sqlite_cloud.command("status", check=False)).returncode == 0 and "1 of 1 HSMs healthy" in done.stdout)
     assert "WARNING: There is no backup store" in sqlite_cloud.command("status").stdout
     metrics = front_end.metrics()
     assert metrics["healthy"] == metrics['service_cluster_up{cluster="service-1"}'] == metrics["database_up"] == 1
