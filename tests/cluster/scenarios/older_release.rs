@@ -122,18 +122,19 @@ fn current_release_leads_the_previous_one() {
     // The highest node id wins a tie.
     restart(&cluster, 3);
     assert_eq!(version(&cluster, 3), NEW);
+    // Each attempt is a matter of chance and includes a restart, so they are counted and not timed.
     let elect_upgraded_hsm = || {
-        until("the upgraded HSM is the leader", || {
+        for _ in 0..40 {
             let leader_number = leader(&cluster);
             if leader_number == 3 {
-                return Some(());
+                return;
             }
             // An HSM picks a random election timeout at startup, and never wins with the longest.
             restart(&cluster, 3);
             let _stopped = Stopped::stop(&cluster, leader_number);
             std::thread::sleep(Duration::from_millis(1_500));
-            None
-        });
+        }
+        assert_eq!(leader(&cluster), 3, "the upgraded HSM is the leader");
     };
     elect_upgraded_hsm();
     let users = [1, 2, 3].map(|number| user_of(&cluster, number));
