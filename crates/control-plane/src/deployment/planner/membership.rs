@@ -158,12 +158,18 @@ pub(super) fn retire(situation: &Situation<'_>) -> Decision {
             && has_survivor(situation, it)
     };
     let grace = situation.setting.grace;
+    // A failed upgrade replaces nobody, but the release is not why a former member stays out.
+    let halts_upgrade = |it: &Instance| {
+        let was_removed =
+            it.member_id.is_some() && situation.view.is_some_and(|view| view.member(it).is_none());
+        it.upgrading && !was_removed
+    };
     let dead = |it: &Instance| match it.phase {
         Phase::Joining if situation.setting.on_hosts && seen.silent_for(it, grace) => true,
         Phase::Member if situation.is_host_down(it) && plan.wants(&it.slot) => {
             seen.dead_for(it, grace) && situation.successor_of(it).is_some()
         }
-        _ => !it.upgrading && seen.dead_for(it, grace),
+        _ => !halts_upgrade(it) && seen.dead_for(it, grace),
     };
     // A witness stays until the HSM that makes it redundant has joined.
     let hsm_joins = situation.find(|it| it.phase == Phase::Joining && !it.slot.witness).is_some();

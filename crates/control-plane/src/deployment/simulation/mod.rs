@@ -9,6 +9,7 @@ mod scenarios;
 mod world;
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use self::hsms::DAY;
@@ -197,18 +198,25 @@ impl Run {
 
 #[test]
 fn no_best_copy_is_destroyed_and_the_cluster_converges() {
-    simulate(false);
+    simulate(false, chosen_seeds());
 }
 
 #[test]
 fn the_same_holds_on_a_pool_of_hosts() {
-    simulate(true);
+    simulate(true, chosen_seeds());
 }
 
-fn simulate(on_hosts: bool) {
+#[test]
+fn a_removed_witness_in_an_old_dump_does_not_halt_an_upgrade() {
+    simulate(false, 2078..2079);
+}
+
+fn chosen_seeds() -> Range<u64> {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
-    let seeds =
-        number("SEED").map_or_else(|| 0..number("SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
+    number("SEED").map_or_else(|| 0..number("SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1)
+}
+
+fn simulate(on_hosts: bool, seeds: Range<u64>) {
     let mut steps = BTreeSet::new();
     for seed in seeds.clone() {
         let pools = ["aaabbbccc", "aabbcc", "aabc", "aaaabbbbcccc"];
