@@ -21,6 +21,7 @@ mod small_string;
 mod tags;
 mod timestamp;
 pub mod validate;
+mod wiping_writer;
 mod xml;
 
 pub use arn::Arn;

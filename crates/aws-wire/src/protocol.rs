@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use crate::input::OwnedNode;
+use crate::wiping_writer::WipingWriter;
 use crate::{Code, Error, Member, Node, Params, Path, Result, limits, validate, xml};
 
 /// How a request and its response are encoded.
@@ -44,16 +45,16 @@ impl Protocol {
         request_id: &str,
         result: &impl Serialize,
     ) -> Result<Output> {
-        let mut body = Output::new(Vec::with_capacity(512));
+        let mut body = WipingWriter(Output::new(Vec::with_capacity(512)));
         match self {
-            Self::Json => serde_json::to_writer(&mut *body, result).map_err(Error::internal)?,
-            Self::Cbor => ciborium::into_writer(result, &mut *body).map_err(Error::internal)?,
+            Self::Json => serde_json::to_writer(&mut body, result).map_err(Error::internal)?,
+            Self::Cbor => ciborium::into_writer(result, &mut body).map_err(Error::internal)?,
             Self::Query(_) | Self::Ec2(_) => {
                 let tree = serde_json::to_value(result).map_err(Error::internal)?;
                 return self.encode_tree(operation, request_id, tree);
             }
         }
-        Ok(body)
+        Ok(body.0)
     }
 
     /// Like [`Self::encode`], without copying the tree.
