@@ -158,11 +158,12 @@ pub(super) fn retire(situation: &Situation<'_>) -> Decision {
             && has_survivor(situation, it)
     };
     let grace = situation.setting.grace;
-    // A failed upgrade replaces nobody, but the release is not why a former member stays out.
+    // A failed upgrade replaces no HSM that is still a member. A witness has no keys, and may have
+    // lost its disk unnoticed. If the release is at fault, its successor halts the upgrade too.
     let halts_upgrade = |it: &Instance| {
         let was_removed =
             it.member_id.is_some() && situation.view.is_some_and(|view| view.member(it).is_none());
-        it.upgrading && !was_removed
+        it.upgrading && !was_removed && !it.slot.witness
     };
     let dead = |it: &Instance| match it.phase {
         Phase::Joining if situation.setting.on_hosts && seen.silent_for(it, grace) => true,

@@ -211,6 +211,11 @@ fn a_removed_witness_in_an_old_dump_does_not_halt_an_upgrade() {
     simulate(false, 2078..2079);
 }
 
+#[test]
+fn a_witness_that_loses_its_disk_does_not_halt_an_upgrade() {
+    simulate(false, 2761..2762);
+}
+
 fn chosen_seeds() -> Range<u64> {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     number("SEED").map_or_else(|| 0..number("SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1)
