@@ -1,6 +1,7 @@
 //! The object store: an S3 bucket or a directory. An object is written once and never replaced.
 
 mod config;
+mod directory;
 mod events;
 mod hedging;
 mod s3;
@@ -14,10 +15,9 @@ use bytes::Bytes;
 use config::Location;
 pub use config::StoreConfig;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use object_store::{ObjectStore, ObjectStoreExt as _, PutMode};
+use object_store::{Attributes, ObjectStore, ObjectStoreExt as _, PutMode, PutOptions};
 
 use crate::{Error, Result};
 
@@ -63,9 +63,7 @@ impl Store {
                 Self { objects: Arc::new(objects), directory: None }
             }
             Location::Directory(directory) => {
-                let prefix = Path::from_absolute_path(&directory).map_err(failed)?;
-                let files = LocalFileSystem::new().with_fsync(true);
-                let objects = Arc::new(PrefixStore::new(files, prefix));
+                let objects = Arc::new(directory::objects(&directory).map_err(failed)?);
                 Self { objects, directory: Some(directory) }
             }
         })
@@ -96,16 +94,30 @@ impl Store {
         self.request(hedging::hedge(delays, attempt)).await
     }
 
+    /// Fails if the name is taken. A directory drops the attributes.
+    async fn write_new(
+        &self,
+        path: &Path,
+        bytes: Bytes,
+        attributes: Attributes,
+    ) -> object_store::Result<()> {
+        if let Some(directory) = &self.directory {
+            return directory::create(directory.clone(), path.clone(), bytes).await;
+        }
+        let options = PutOptions { attributes, ..PutMode::Create.into() };
+        self.objects.put_opts(path, bytes.into(), options).await.map(drop)
+    }
+
     /// Returns `false` if the name is taken, possibly by an earlier attempt of this call.
     pub(crate) async fn create(&self, name: &str, bytes: Bytes) -> Result<bool> {
         let path = Path::from(name);
         self.hedged(bytes.len() as u64, || async {
-            match self.objects.put_opts(&path, bytes.clone().into(), PutMode::Create.into()).await {
+            match self.write_new(&path, bytes.clone(), Attributes::new()).await {
                 // S3 also reports a conflict with an upload that is under way and may yet fail.
                 Err(conflict @ object_store::Error::AlreadyExists { .. }) => {
                     self.objects.head(&path).await.map(|_| false).or(Err(conflict))
                 }
-                result => result.map(|_| true),
+                result => result.map(|()| true),
             }
         })
         .await

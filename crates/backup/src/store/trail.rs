@@ -1,7 +1,7 @@
 //! Plain objects under names that the caller chooses, for a store that holds the audit trail.
 
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use object_store::{Attribute, PutMode, PutOptions};
+use object_store::{Attribute, Attributes};
 
 use super::Store;
 use crate::Result;
@@ -17,13 +17,13 @@ impl Store {
         bytes: Vec<u8>,
         metadata: &[(&'static str, &str)],
     ) -> Result<bool> {
-        let mut options = PutOptions::from(PutMode::Create);
-        for (key, value) in metadata.iter().filter(|_| self.directory.is_none()) {
-            options.attributes.insert(Attribute::Metadata((*key).into()), value.to_string().into());
+        let mut attributes = Attributes::new();
+        for (key, value) in metadata {
+            attributes.insert(Attribute::Metadata((*key).into()), value.to_string().into());
         }
-        let put = async { self.objects.put_opts(&name.into(), bytes.into(), options).await };
+        let put = async { self.write_new(&name.into(), bytes.into(), attributes).await };
         match self.request(put).await {
-            Ok(_) => Ok(true),
+            Ok(()) => Ok(true),
             // A write-once bucket may deny a repeated upload instead of reporting the conflict.
             Err(error) => self.get(name, 0).await.ok().flatten().map(|_| false).ok_or(error),
         }
