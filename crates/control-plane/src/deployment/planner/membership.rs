@@ -174,8 +174,17 @@ pub(super) fn retire(situation: &Situation<'_>) -> Decision {
     };
     // A witness stays until the HSM that makes it redundant has joined.
     let hsm_joins = situation.find(|it| it.phase == Phase::Joining && !it.slot.witness).is_some();
+    // An older dump can bring back an HSM whose address has since gone to the witness.
+    let blocks_an_hsm = |it: &Instance| {
+        let waits = |hsm: &Instance| {
+            hsm.phase == Phase::Joining && !hsm.slot.witness && hsm.uses(it.provider_ip)
+        };
+        it.slot.witness && !situation.setting.on_hosts && situation.find(waits).is_some()
+    };
     let unwanted = |it: &Instance| {
-        !(plan.wants(&it.slot) || it.slot.witness && hsm_joins) || situation.is_superseded(it)
+        !(plan.wants(&it.slot) || it.slot.witness && hsm_joins)
+            || situation.is_superseded(it)
+            || blocks_an_hsm(it)
     };
     // Removing a healthy member while another is down could cost the majority.
     let one_is_down = situation.find(|it| it.phase == Phase::Member && !seen.is_healthy(it));

@@ -216,6 +216,11 @@ fn a_witness_that_loses_its_disk_does_not_halt_an_upgrade() {
     simulate(false, 2761..2762);
 }
 
+#[test]
+fn a_witness_gives_up_the_address_of_an_hsm_in_an_old_dump() {
+    simulate(false, 4179..4180);
+}
+
 fn chosen_seeds() -> Range<u64> {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     number("SEED").map_or_else(|| 0..number("SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1)
