@@ -28,14 +28,15 @@ struct OpenDirectory {
 }
 
 impl OpenDirectory {
-    fn open(directory: PathBuf) -> Result<Self> {
-        let descriptor = File::open(&directory).map_err(failed)?;
+    fn open(directory: &std::path::Path) -> Result<Self> {
+        let descriptor = File::open(directory).map_err(failed)?;
         let opened = descriptor.metadata().map_err(failed)?;
         let link = PathBuf::from(format!("/proc/self/fd/{}", descriptor.as_raw_fd()));
-        // A chroot may have no `/proc`.
-        let works =
-            link.metadata().is_ok_and(|it| (it.dev(), it.ino()) == (opened.dev(), opened.ino()));
-        Ok(Self { path: if works { link } else { directory }, _descriptor: descriptor })
+        // Without `/proc`, a write would create this path as ordinary directories.
+        if !link.metadata().is_ok_and(|it| (it.dev(), it.ino()) == (opened.dev(), opened.ino())) {
+            return Err(failed(std::io::Error::other("a directory store needs /proc mounted")));
+        }
+        Ok(Self { path: link, _descriptor: descriptor })
     }
 
     async fn create(self, name: Path, bytes: Bytes) -> Result<()> {
@@ -46,7 +47,7 @@ impl OpenDirectory {
 }
 
 pub(super) async fn create(directory: PathBuf, name: Path, bytes: Bytes) -> Result<()> {
-    let open = tokio::task::spawn_blocking(|| OpenDirectory::open(directory));
+    let open = tokio::task::spawn_blocking(move || OpenDirectory::open(&directory));
     let directory = open.await.map_err(failed)??;
     // The write goes on after a timeout, so a task of its own keeps the descriptor open until it ends.
     tokio::spawn(directory.create(name, bytes)).await.map_err(failed)?
@@ -61,7 +62,7 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let [store, away] = ["store", "away"].map(|name| parent.path().join(name));
         std::fs::create_dir(&store).unwrap();
-        let open = OpenDirectory::open(store.clone()).unwrap();
+        let open = OpenDirectory::open(&store).unwrap();
         std::fs::rename(&store, &away).unwrap();
         open.create("a/b".into(), "first".into()).await.unwrap();
         assert!(create(store.clone(), "a/c".into(), "second".into()).await.is_err());
