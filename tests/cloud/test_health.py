@@ -8,6 +8,7 @@ import socket
 import sqlite3
 import ssl
 import subprocess
+import tempfile
 
 import pytest
 from botocore.exceptions import ClientError
@@ -42,6 +43,13 @@ def test_a_healthy_front_end_says_so(sqlite_cloud):
     page = (ROOT / "docs/operate/monitoring.md").read_text()
     names = {name.split("{")[0] for name in metrics if not name.startswith("request_duration")}
     assert [name for name in names if f"`{name}`" not in page] == []
+
+
+def test_status_says_when_the_credentials_are_on_the_hsms_disk(sqlite_cloud):
+    assert "on the HSMs' disk" in sqlite_cloud.command("status", check=False).stdout
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as other, Cloud(hsms={"credentials": f"{other}/credentials.json"}) as cloud:
+        status = cloud.command("status", check=False).stdout
+        assert "serving" in status and "on the HSMs' disk" not in status
 
 
 def test_a_closed_pipe_causes_no_panic(sqlite_cloud):

@@ -22,6 +22,8 @@ const CERTIFICATE_SECONDS: i64 = 14 * 86_400;
 const HSM_CERTIFICATE_SECONDS: i64 = 3 * 86_400;
 /// How long `/readyz` waits for a service cluster, so that a rolling restart loses no calls.
 const READY_GRACE_SECONDS: i64 = 30;
+/// A front end that has just started is about to take the reconciler's lease.
+const LEASE_GRACE_SECONDS: i64 = 10;
 
 type Judge = fn(&Observation, &mut Findings);
 
@@ -128,7 +130,8 @@ fn service_clusters(seen: &Observation, found: &mut Findings) {
 
 fn reconciler(seen: &Observation, found: &mut Findings) {
     let Some(reconciler) = &seen.reconciler else { return };
-    if reconciler.holder.is_none() && seen.database.failure.is_none() {
+    let is_new = seen.phase != Phase::NotRunning && seen.age(seen.started) < LEASE_GRACE_SECONDS;
+    if reconciler.holder.is_none() && seen.database.failure.is_none() && !is_new {
         let action = "Start a front end. Until then, no HSM is restarted or replaced.";
         found
             .add(Severity::Critical, "No front end runs the reconciler.", None, action)
@@ -378,6 +381,18 @@ mod tests {
                 "{pointer}: {found:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_new_front_end_has_time_to_take_the_lease() {
+        let found = |phase: &str, started: i64| {
+            let vacant = ("/reconciler/holder", ().into());
+            of(&observation(&[vacant, ("/phase", phase.into()), ("/started", started.into())]))
+                .iter()
+                .any(|it| it.summary == "No front end runs the reconciler.")
+        };
+        assert!(!found("serving", 9_991));
+        assert!(found("serving", 9_990) && found("not_running", 10_000));
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! Keeps an observation current.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -17,7 +18,7 @@ use tokio::task::spawn_blocking;
 
 use super::observation::{self, Backup, Job, Members, Observation, Phase, Reconciler, Stream};
 use crate::backend::Backend;
-use crate::config::Config;
+use crate::config::{Config, DriverKind};
 use crate::error::Result;
 use crate::events::Events;
 
@@ -31,6 +32,13 @@ const RECONCILER_LEASE: &str = "reconciler";
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn has_credentials_beside_hsms(config: &Config) -> bool {
+    let device = |path: &Path| path.metadata().ok().map(|metadata| metadata.dev());
+    matches!(config.driver, DriverKind::Process | DriverKind::Netns)
+        && device(&config.hsms.credentials_file())
+            .is_some_and(|credentials| Some(credentials) == device(&config.hsms.directory))
 }
 
 /// What the polls need of a [`Backend`].
@@ -64,6 +72,7 @@ impl Monitor {
                 version: env!("CARGO_PKG_VERSION").into(),
                 phase,
                 started: Timestamp::now().seconds(),
+                credentials_beside_hsms: has_credentials_beside_hsms(config),
                 ..Observation::default()
             }),
             probes: Mutex::default(),

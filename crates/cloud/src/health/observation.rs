@@ -29,6 +29,8 @@ pub(crate) struct Observation {
     pub(crate) recoveries: Vec<Recovered>,
     /// Whether `rotate-credentials` has begun and not finished.
     pub(crate) rotating_credentials: bool,
+    /// Whether one file system holds both the HSMs' data and the credentials that open it.
+    pub(crate) credentials_beside_hsms: bool,
     pub(crate) events: Option<Events>,
     /// `state`, `events`, and the fullest HSM of each service cluster.
     pub(crate) disks: BTreeMap<String, DiskSpace>,

@@ -79,6 +79,10 @@ fn rows(seen: &Observation) -> Vec<(String, String)> {
     for (name, disk) in &seen.disks {
         row(&format!("{name} disk"), format!("{} free of {}", size(disk.free), size(disk.size)));
     }
+    // This is no finding, because the encryption of a disk cannot always be seen from here.
+    if seen.credentials_beside_hsms {
+        row("credentials", "on the HSMs' disk, so its theft reveals keys unless encrypted".into());
+    }
     for (name, expires) in &seen.certificates {
         let left = (expires - seen.time).max(0);
         row(&format!("{name} certificate"), format!("valid for {}", duration(left)));
