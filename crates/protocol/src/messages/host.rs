@@ -125,7 +125,7 @@ pub struct Host {
     /// Whether its disk holds a cluster's secrets.
     #[prost(bool, tag = "3")]
     pub has_keys: bool,
-    /// Why the claim's daemon failed; empty if it did not.
+    /// Why the claim's daemon failed or declines an accept list; empty if neither holds.
     #[prost(string, tag = "4")]
     pub failure: String,
     /// Whether it serves attested clusters, and no others.
