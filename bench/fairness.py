@@ -23,6 +23,8 @@ CPU_TARGET_MS = 20
 SLOWDOWN_TARGET = 3
 ACCOUNTS, CONCURRENCY_TARGET = 16, 4
 FLOOD_CONNECTIONS = 32
+# It never waits for the database, so it delays others more than costlier requests do.
+DENIED = "Encrypt, denied by 210 policies"
 Request = tuple[dict[str, str], str]
 
 
@@ -113,7 +115,8 @@ def measure_isolation(database: str | None, scale: float, rounds: int, seconds: 
         costs = [measure_cpu(cloud, case, rounds) for case in cases]
         victim.kms.encrypt(KeyId=key, Plaintext=b"warm")
         worst = {cost.case.service: cost.case for cost in sorted(costs, key=lambda cost: cost.later)}
-        floods = {"nothing": [], "all of the above": cases} | {worst[it].name: [worst[it]] for it in ("kms", "iam", "ec2")}
+        chosen = [case for case in cases if case.name == DENIED] + [worst[it] for it in ("kms", "iam", "ec2")]
+        floods = {"nothing": [], "all of the above": cases} | {case.name: [case] for case in chosen}
         return costs, {name: encrypt_p99(victim, key, flood, seconds) for name, flood in floods.items()}
 
 
