@@ -44,7 +44,7 @@ class Cluster(contextlib.ExitStack):
         return self
 
     def dev(self, *arguments, check=True):
-        return run(BIN / "casemate", "dev", *arguments, "--dir", self.config.parent, check=check)
+        return run(BIN / "casemate", "dev", *arguments, "--dir", self.config.parent, check=check, env={"CASEMATE_PASSWORD_ROUNDS": "1000"})
 
     def environment(self, user):
         role = "admin" if user == "admin" else "crypto-user"

@@ -12,6 +12,7 @@
 # CASEMATE_BIN is the directory of the programs (default: the newest of target/debug and target/release).
 # CLUSTER_MODE is the mode of the cluster: fips or non-fips (default).
 # HSMS is the number of its HSMs (default: 1).
+# CASEMATE_PASSWORD_ROUNDS is the cost of a login (default: 1000, because production's would dominate the tests' time).
 # CLUSTER_KIND is how it is made: production, as docs/operate/production.md says but without systemd (the default for
 # the pages of docs/use); dev, by `casemate dev up`; or hosted, the running cluster whose casemate.toml and
 # customerCA.crt are in the directory HOSTED_CLUSTER. `casemate dev kill` and `start` work on the first two.
@@ -63,7 +64,7 @@ start_cluster() {
     [[ -n $bin ]] || bin=$(dirname "$(ls -t "$target"/{debug,release}/casemate 2>/dev/null | head -n 1)")
     [[ -x $bin/casemate && -e $bin/libcasemate_pkcs11.so ]] || die "no programs in '$bin': build, or set CASEMATE_BIN"
     export PATH=$bin:$PATH MODULE=$bin/libcasemate_pkcs11.so PIN=app:letmein-app CASEMATE_CONFIG=$WORK/cluster/casemate.toml
-    export ADMIN_PIN=admin:letmein-admin
+    export ADMIN_PIN=admin:letmein-admin CASEMATE_PASSWORD_ROUNDS=${CASEMATE_PASSWORD_ROUNDS:-1000}
     take_network
     case $here in
         */clients/guides/* | */clients/cloudhsm-cli | */clients/sdk) : "${CLUSTER_KIND:=production}" ;;
@@ -86,7 +87,7 @@ start_production_cluster() {
     [[ ${CLUSTER_MODE:-} != fips ]] || fips=true
     for ((number = 1; number <= ${HSMS:-1}; number++)); do
         directory=$WORK/cluster/hsm-$number bootstrap="join = { addresses = ['127.$NETWORK.1.1:2224'] }"
-        ((number > 1)) || bootstrap="create = { fips_mode = $fips }"
+        ((number > 1)) || bootstrap="create = { fips_mode = $fips, password_rounds = $CASEMATE_PASSWORD_ROUNDS }"
         mkdir -p "$directory"
         (umask 077 && openssl rand -hex 32 >"$directory/passphrase")
         printf '%s\n' "data_directory = '$directory/data'" "listen = '127.$NETWORK.$number.1:2223'" \

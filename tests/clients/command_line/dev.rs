@@ -62,6 +62,21 @@ fn up_refuses_options_that_conflict_with_the_existing_cluster() {
 }
 
 #[test]
+fn up_takes_the_cost_of_a_login_from_the_environment() {
+    let sandbox = Sandbox::new();
+    let network = sandbox.network.number().to_string();
+    let up = |rounds| {
+        let environment = [("CASEMATE_PASSWORD_ROUNDS", rounds), ("CASEMATE_NETWORK", &*network)];
+        casemate(sandbox.path(), &environment, &["dev", "up", "--hsms", "1"])
+    };
+    up("few").refused("CASEMATE_PASSWORD_ROUNDS is `few`");
+    up("0").refused("create.password_rounds");
+    up("7").done();
+    let config = std::fs::read_to_string(sandbox.path().join(".casemate/hsm-1/hsmd.toml")).unwrap();
+    assert!(config.contains("password_rounds = 7\n"), "{config}");
+}
+
+#[test]
 fn commands_that_up_suggests_work() {
     let sandbox = Sandbox::new();
     let printed = sandbox.up("").done();

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use casemate_tests::{ADMIN_PASSWORD, Build, Cluster, USER_PASSWORD, program};
+use casemate_tests::{ADMIN_PASSWORD, Build, Cluster, PASSWORD_ROUNDS, USER_PASSWORD, program};
 use serde_json::Value;
 
 /// A development cluster of its own, and the login that commands use.
@@ -58,7 +58,7 @@ pub(crate) fn casemate(
     arguments: &[&str],
 ) -> Outcome {
     let mut command = Command::new(program(Build::Plain, "casemate"));
-    command.current_dir(directory).env("HOME", directory);
+    command.current_dir(directory).env("HOME", directory).envs([PASSWORD_ROUNDS]);
     for name in ["CASEMATE_CONFIG", "CASEMATE_ROLE", "CASEMATE_PIN"] {
         command.env_remove(name);
     }

@@ -1,11 +1,13 @@
 //! Many processes log in at once, as the workers of a forking server do.
 
 mod slow {
-    use casemate_tests::{Build, Cluster, USER_PASSWORD};
+    use casemate_tests::{Build, Cluster, PASSWORD_ROUNDS, USER_PASSWORD};
 
     #[test]
     fn two_hundred_processes_log_in_within_the_default_deadline() {
-        let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
+        let mut cluster = Cluster::empty(Build::Plain).unwrap();
+        cluster.unset_environment(PASSWORD_ROUNDS.0);
+        cluster.up(&["--hsms", "3"]).unwrap();
         cluster.become_user("crypto-user", &format!("app:{USER_PASSWORD}"));
         std::thread::scope(|scope| {
             for _ in 0..200 {

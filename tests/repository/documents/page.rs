@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use casemate_tests::{Build, Network, Tpm, program};
+use casemate_tests::{Build, Network, PASSWORD_ROUNDS, Tpm, program};
 
 use crate::blocks::{Block, matches};
 
@@ -84,7 +84,7 @@ pub(crate) fn run_page(root: &Path, blocks: &[Block]) -> Outcome {
     }
     command.env("PATH", format!("{}:{path}", programs.display())).env("HOME", home);
     command.env("AWS_EC2_METADATA_DISABLED", "true").env_remove("AWS_PROFILE");
-    command.env("CASEMATE_NETWORK", network.number().to_string());
+    command.env("CASEMATE_NETWORK", network.number().to_string()).envs([PASSWORD_ROUNDS]);
     // Pages that install or package use this build.
     command.env("CASEMATE_BIN", &programs);
     // Values that the pages leave to the reader: where to install, and the addresses.

@@ -47,6 +47,8 @@ pub fn is_application() -> bool {
     std::env::var_os(APPLICATION).is_some()
 }
 
+/// The variable and value that make password hashing cheap in a new [`Cluster`]. A test of a login's cost unsets it.
+pub const PASSWORD_ROUNDS: (&str, &str) = ("CASEMATE_PASSWORD_ROUNDS", "1000");
 /// The password of `admin`.
 pub const ADMIN_PASSWORD: &str = "letmein-admin";
 /// The password of `app`.
@@ -77,7 +79,8 @@ impl Cluster {
     /// [`TestError`].
     pub fn empty(build: Build) -> Result<Self, TestError> {
         let (directory, network) = (tempfile::tempdir()?, Network::take()?);
-        Ok(Self { directory, network, build, environment: Vec::new() })
+        let environment = vec![(PASSWORD_ROUNDS.0.to_owned(), PASSWORD_ROUNDS.1.to_owned())];
+        Ok(Self { directory, network, build, environment })
     }
 
     /// Runs `casemate dev up` with further arguments.

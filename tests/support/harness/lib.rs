@@ -12,7 +12,9 @@ mod shim;
 mod tpm;
 mod waiting;
 
-pub use cluster::{ADMIN_PASSWORD, Cluster, TestError, USER_PASSWORD, is_application};
+pub use cluster::{
+    ADMIN_PASSWORD, Cluster, PASSWORD_ROUNDS, TestError, USER_PASSWORD, is_application,
+};
 pub use network::Network;
 pub use programs::{Build, program};
 pub use shim::Shim;

@@ -64,9 +64,12 @@ impl ClusterOptions<'_> {
         format!("127.{}.{number}.1:2223", self.network)
     }
 
-    fn daemon_config(&self, number: u8) -> DaemonConfig {
+    fn daemon_config(&self, number: u8, password_rounds: Option<u32>) -> DaemonConfig {
         let peer = |number: u8| format!("127.{}.{number}.1:2224", self.network);
-        let create = [("dev", true), ("public_objects", true), ("fips_mode", self.fips)];
+        let flags = [("dev", true), ("public_objects", true), ("fips_mode", self.fips)];
+        let mut create: toml::Table =
+            flags.into_iter().map(|(key, flag)| (key.to_owned(), flag.into())).collect();
+        create.extend(password_rounds.map(|rounds| ("password_rounds".to_owned(), rounds.into())));
         let witness = number > self.hsms;
         DaemonConfig {
             listen: (!witness).then(|| self.address(number)),
@@ -74,9 +77,7 @@ impl ClusterOptions<'_> {
             zone: Some(number.to_string()),
             witness,
             bootstrap: match number {
-                1 => Bootstrap::Create(
-                    create.into_iter().map(|(key, flag)| (key.to_owned(), flag.into())).collect(),
-                ),
+                1 => Bootstrap::Create(create),
                 _ => Bootstrap::Join(vec![peer(1)]),
             },
             ..DaemonConfig::default()
@@ -96,6 +97,15 @@ pub fn default_network() -> Result<u8, Error> {
     })
 }
 
+/// `CASEMATE_PASSWORD_ROUNDS`, which makes logins cheaper for a test suite. The daemon checks its range.
+fn password_rounds() -> Result<Option<u32>, Error> {
+    let Some(value) = std::env::var_os("CASEMATE_PASSWORD_ROUNDS") else { return Ok(None) };
+    value.to_str().and_then(|text| text.parse().ok()).map(Some).ok_or_else(|| {
+        let value = value.display();
+        Error::Invalid(format!("CASEMATE_PASSWORD_ROUNDS is `{value}`, not a number of iterations"))
+    })
+}
+
 fn ensure_free(address: &str) -> Result<(), Error> {
     TcpListener::bind(address).map(drop).map_err(|error| {
         Error::Invalid(match error.kind() {
@@ -109,6 +119,7 @@ fn ensure_free(address: &str) -> Result<(), Error> {
 
 impl LocalCluster {
     /// Creates an active cluster with the users `admin` and `app`, replacing the remains of an interrupted attempt.
+    /// The variable `CASEMATE_PASSWORD_ROUNDS` sets its `create.password_rounds`.
     ///
     /// # Errors
     /// If a cluster exists, an address is in use, or a step fails. No new daemon is left running.
@@ -139,10 +150,11 @@ impl LocalCluster {
         options: &ClusterOptions<'_>,
         progress: Progress<'_>,
     ) -> Result<ClusterId, Error> {
+        let password_rounds = password_rounds()?;
         progress("starting the HSMs");
         for number in 1..=options.members() {
             let daemon = self.slot(number);
-            daemon.configure(&options.daemon_config(number))?;
+            daemon.configure(&options.daemon_config(number, password_rounds))?;
             daemon.set_program(options.program)?;
             daemon.start()?;
         }
