@@ -16,9 +16,10 @@ jobs:
         parts:
           - supply-chain semver rustdoc docs workflows sdk-by-git
           - slow-tests mixed-versions injected-bugs long-simulation
-          - fips
+          - fips sealing
           - real-faults cloud-faults benchmarks
-          - release jdks java-memory
+          - release regression jdks java-memory
+          - clients-slow
           - cloud-slow
           - gateway-slow
           - windows
