@@ -1,4 +1,6 @@
 # What a Prometheus needs to watch a cluster: one exporter for all its HSMs.
+global:
+  evaluation_interval: 15s
 rule_files:
   - casemate.rules.yml
 scrape_configs:

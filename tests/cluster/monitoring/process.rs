@@ -57,7 +57,6 @@ pub(crate) fn prometheus(cluster: &Cluster, exporter: &str, root: &Path) -> Proc
     let text = std::fs::read_to_string(shipped.join("prometheus.yml")).unwrap();
     let adapted = text.replace("127.0.0.1:9817", exporter).replace("15s", "2s");
     assert_ne!(text, adapted);
-    let adapted = format!("global: {{evaluation_interval: 1s}}\n{adapted}");
     std::fs::write(directory.join("prometheus.yml"), adapted).unwrap();
     let rules = "casemate.rules.yml";
     std::fs::copy(shipped.join(rules), directory.join(rules)).unwrap();
