@@ -63,6 +63,7 @@ def promtool_case(alert):
     return {"name": alert or "calm", "interval": "1m", "input_series": series, "promql_expr_test": [firing]}
 
 
+@pytest.mark.slow
 def test_each_alert_fires_on_its_fault_alone(tmp_path):
     assert re.findall(r"alert: CasemateCloud(\w+)", RULES.read_text()) == list(CASES)
     tests = {"rule_files": [str(RULES)], "tests": [promtool_case(alert) for alert in [None, *CASES]]}

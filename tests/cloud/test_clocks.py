@@ -24,6 +24,7 @@ def rotates(cloud, kms):
     return wait_for(lambda: any(event["resources"][0]["ARN"] == key for event in service_events(cloud, "RotateKey")))
 
 
+@pytest.mark.slow
 def test_no_single_clock_and_no_jump_deletes_anything():
     with Cloud() as cloud:
         kms = cloud.create_account().kms

@@ -83,6 +83,7 @@ def in_environment(directory, script):
     return run("bash", "-euc", f'. "$0"; {script}', directory / "env", cwd=directory.parent).stdout
 
 
+@pytest.mark.slow
 def test_seeded_keys_survive_a_fresh_start(tmp_path, network):
     signer = ec.generate_private_key(ec.SECP256R1())
     formats = (serialization.Encoding.PEM, serialization.PrivateFormat.TraditionalOpenSSL)

@@ -41,6 +41,7 @@ def advice(cluster, pattern):
     return wait_for(lambda: re.search(pattern, cluster.describe().get("StateMessage", "")), cluster.describe)[1].split()
 
 
+@pytest.mark.slow
 def test_two_hsms_survive_the_loss_of_either_and_get_a_replacement(cloud, account):
     cluster = account.create_cluster().bring_up("ab")
     witness = tomllib.loads((instance(cloud, f"{cluster.id}-witness") / "hsmd.toml").read_text())

@@ -90,9 +90,11 @@ fn check_scripts(tree: &Tree) -> Vec<Violation> {
         called || by_name
     };
     let scripts = tree.0.iter().filter(|file| file.is_script() && file.path != ".ci/run");
+    // Most callers are scripts, so searching those first avoids reading the whole tree for each one.
+    let mut callers: Vec<_> = tree.0.iter().filter(|file| !file.is_page()).collect();
+    callers.sort_by_key(|file| (!file.is_script(), file.text.len()));
     let dead = scripts.filter(|script| {
-        let others = tree.0.iter().filter(|file| file.path != script.path && !file.is_page());
-        !others.into_iter().any(|file| calls(file, script))
+        !callers.iter().any(|file| file.path != script.path && calls(file, script))
     });
     dead.map(|script| script.violation(1, "nothing calls this script")).collect()
 }
