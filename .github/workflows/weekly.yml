@@ -19,7 +19,7 @@ jobs:
           - fips sealing
           - real-faults cloud-faults benchmarks
           - release regression jdks java-memory
-          - clients-slow
+          - abi-sanitizers cloudhsm-cli clients-slow
           - cloud-slow
           - gateway-slow
           - windows

@@ -124,6 +124,7 @@ def survive_a_disaster(cloud, new_database=None):
     assert_decrypts(account.kms, encrypt(account.kms, create(account.kms, Origin="AWS_CLOUDHSM", CustomKeyStoreId=store)))
 
 
+@pytest.mark.slow
 def test_keys_and_revocations_older_than_ten_seconds_survive():
     with directory_store() as backup, Cloud(backup=backup) as cloud:
         survive_a_disaster(cloud)

@@ -68,6 +68,7 @@ def test_two_hsms_survive_the_loss_of_either_and_get_a_replacement(cloud, accoun
     cluster.delete()
 
 
+@pytest.mark.slow
 def test_the_last_hsm_is_zeroized_after_a_backup_that_restores_and_clones(cloud, account):
     cluster = account.create_cluster().bring_up()
     wait_for(cluster.backups)

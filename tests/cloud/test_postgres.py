@@ -83,6 +83,7 @@ def create_certificates(directory):
         shutil.chown(directory / "server.key", USER)
 
 
+@pytest.mark.slow
 def test_the_documented_role_connects_and_a_given_ca_is_verified(address):
     with Postgres(address(1)) as server, contextlib.closing(Cloud()) as cloud:
         data = Path(server.directory, "data")

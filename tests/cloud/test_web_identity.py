@@ -431,6 +431,7 @@ def test_a_sign_in_works_once_and_only_in_the_browser_that_began_it(cloud, serve
     assert unthrottled(lambda: visitor.get(back)).status == 403
 
 
+@pytest.mark.slow
 def test_a_browser_signs_in_through_the_issuer(cloud, account, server, directory, trust, tmp_path):
     role, server.person = trust("people"), {"sub": "auth0|2", "email": "unverified@example.com"}
     permit(account, role, {"Action": "*", "Resource": "*"})
