@@ -163,6 +163,8 @@ def test_the_memory_for_a_burst_of_events_is_returned():
         kms = cloud.create_account().kms
         key = kms.create_key()["KeyMetadata"]["KeyId"]
         policy = kms.get_key_policy(KeyId=key)["Policy"] + " " * 30_000
+        # A write that races with a change of the policy is refused, so the burst must change nothing.
+        kms.put_key_policy(KeyId=key, Policy=policy)
         status = Path(f"/proc/{cloud.front_end.process.pid}/status")
 
         def mebibytes():
