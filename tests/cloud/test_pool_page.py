@@ -142,7 +142,16 @@ def lose(victim, machines, account, sealed):
         states = sorted(watcher.pool().values())
         return states == ["running"] * 3 + ["unusable"] and "3 of 3 HSMs healthy" in watcher.cloud("status")
 
-    wait_for(lambda: sorted(watcher.pool().values()) == ["free"] + ["running"] * 3, watcher.pool)
+    def is_spread():
+        """Each zone has one HSM, so one of the two hosts in the first zone is free."""
+        states = watcher.pool()
+        first, second, third, spare = (states[it] for it in ADDRESSES)
+        return {first, spare} == {"free", "running"} and second == third == "running"
+
+    def zeroizations():
+        return (victim.directory / "lib/casemate-standby.log").read_text().count("zeroized at the provider's request")
+
+    wait_for(is_spread, watcher.pool)
     assert watcher.pool()[victim.address] == "running"
     with load([machine.kms(account) for machine in survivors], sealed):
         more_keys()
@@ -150,10 +159,14 @@ def lose(victim, machines, account, sealed):
         more_keys()
         wait_for(is_repaired, lambda: watcher.cloud("status"))
         more_keys()
+    secrets = victim.directory / "lib/casemate-standby/module.sealed"
+    old_secrets, count = secrets.read_bytes(), zeroizations()
     victim.boot()
-    wait_for(lambda: watcher.pool()[victim.address] == "free", watcher.pool)
+    # The only host of a zone is free for just a moment, because an HSM moves back to it.
+    wait_for(lambda: zeroizations() > count and is_spread(), watcher.pool)
     wait_for(lambda: "serving" in victim.cloud("status"), lambda: victim.cloud("status"))
-    assert not (victim.directory / "lib/casemate-standby/module.sealed").exists()
+    assert secrets.exists() == (watcher.pool()[victim.address] == "running")
+    assert not secrets.exists() or secrets.read_bytes() != old_secrets
 
 
 def scenario(directory, database):
