@@ -116,3 +116,22 @@ def test_the_consoles_commands_for_clients_run_as_shown(sqlite_cloud):
     for user in ("app", "kmsuser"):
         run(BIN / "casemate", "login", "--username", user, "--password", "one password", cwd=cluster.directory, env=env)
     cluster.delete()
+
+
+@pytest.mark.slow
+def test_a_daemon_that_is_not_next_to_the_front_end_comes_from_path_and_never_from_the_working_directory(tmp_path):
+    programs, planted = tmp_path / "bin", tmp_path / "casemate-hsmd"
+    programs.mkdir()
+    front_end = shutil.copy(BIN / "casemate-cloud", programs)
+    planted.write_text(f"#!/bin/sh\n: >'{tmp_path}/ran'\n")
+    planted.chmod(0o755)
+    with loopback_network() as network:
+        up = [front_end, "dev", "up", "--dir", tmp_path / "cloud", "--network", network]
+        try:
+            missing = run(*up, cwd=tmp_path, env={"PATH": str(programs)}, check=False)
+            assert not (tmp_path / "ran").exists()
+            assert missing.returncode != 0 and "neither next to this program nor on PATH" in missing.stderr, missing.stderr
+            assert f"https://127.{network}.1.1:8443" in run(*up, cwd=tmp_path, env={"PATH": f"{programs}:{BIN}"}).stdout
+            assert not (tmp_path / "ran").exists()
+        finally:
+            dev("wipe", tmp_path / "cloud")

@@ -15,7 +15,7 @@ pub struct HostingConfig {
     pub network: Ipv4Net,
     /// The front end's credentials; by default `credentials.json` in `directory`.
     pub credentials: Option<PathBuf>,
-    /// The daemon; by default `casemate-hsmd` next to this program.
+    /// The daemon; by default `casemate-hsmd` next to this program, or else on `PATH`.
     pub program: Option<PathBuf>,
     /// HSMs in each service cluster.
     #[serde(default = "defaults::service_hsms")]

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
 use std::net::TcpStream;
 use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -32,11 +33,23 @@ const PROGRAM_FILE: &str = "daemon";
 const DATA: &str = "data";
 const STASH: &str = "data.before";
 
-/// The daemon next to the running program, or else the one on `PATH`.
+/// The absolute path of the daemon next to the running program, or else of the one on `PATH`.
+#[must_use]
+pub fn find_daemon() -> Option<PathBuf> {
+    let beside = std::env::current_exe().ok().map(|path| path.with_file_name(PROGRAM));
+    let is_executable =
+        |path: &PathBuf| path.metadata().is_ok_and(|it| it.is_file() && it.mode() & 0o111 != 0);
+    beside.filter(|path| path.exists()).or_else(|| {
+        std::env::split_paths(&std::env::var_os("PATH")?)
+            .filter_map(|directory| std::path::absolute(directory.join(PROGRAM)).ok())
+            .find(is_executable)
+    })
+}
+
+/// The result of [`find_daemon`], or else the daemon's bare name, which is not a path.
 #[must_use]
 pub fn installed_daemon() -> PathBuf {
-    let beside = std::env::current_exe().ok().map(|path| path.with_file_name(PROGRAM));
-    beside.filter(|path| path.exists()).unwrap_or_else(|| PROGRAM.into())
+    find_daemon().unwrap_or_else(|| PROGRAM.into())
 }
 
 /// A daemon that outlives the program that starts it. All state is in its directory.

@@ -16,7 +16,7 @@ mod temporary;
 pub use ca::{DevCa, RootCa, ca_params, certificate_params};
 pub use cluster::{ClusterOptions, LocalCluster, Progress, Replaced, Upgraded, default_network};
 pub use config::{Bootstrap, DaemonConfig};
-pub use daemon::{Daemon, installed_daemon};
+pub use daemon::{Daemon, find_daemon, installed_daemon};
 pub use error::Error;
 pub use leftovers::ensure_no_leftovers;
 pub use temporary::TemporaryHsm;

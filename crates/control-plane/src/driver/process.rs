@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use casemate_crypto::digest;
-use casemate_local::{Daemon, DaemonConfig, installed_daemon};
+use casemate_local::{Daemon, DaemonConfig, find_daemon};
 use serde::{Deserialize, Serialize};
 
 use super::{Addresses, CLIENT_PORT, Driver, Launch, PEER_PORT, PROVIDER_PORT, Presence};
@@ -20,6 +20,8 @@ use crate::files;
 const OWNER_FILE: &str = "owner.json";
 /// A log that has grown past this becomes `log.1`, which replaces the previous one.
 const LOG_BYTES_MAX: u64 = 16 << 20;
+const NO_DAEMON: &str = "casemate-hsmd is neither next to this program nor on PATH: \
+    install the package or crate casemate-hsmd, or set hsms.program";
 
 /// Whose daemon a directory holds.
 #[derive(Default, Serialize, Deserialize)]
@@ -38,7 +40,9 @@ pub struct ProcessDriver {
 impl ProcessDriver {
     /// Fails if the daemon's program cannot be read.
     pub fn new(config: &HostingConfig) -> io::Result<Self> {
-        let program = std::path::absolute(config.program.clone().unwrap_or_else(installed_daemon))?;
+        let missing = || io::Error::new(io::ErrorKind::NotFound, NO_DAEMON);
+        let program = config.program.clone().or_else(find_daemon).ok_or_else(missing)?;
+        let program = std::path::absolute(program)?;
         let release = fingerprint(&program).map_err(files::at(&program))?;
         let directory = std::path::absolute(config.directory.join("instances"))?;
         Ok(Self { directory, program, release })

@@ -3,7 +3,7 @@
 use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
 
-use casemate_local::{ClusterOptions, Daemon, LocalCluster, default_network, installed_daemon};
+use casemate_local::{ClusterOptions, Daemon, LocalCluster, default_network, find_daemon};
 use casemate_sdk::admin::Admin;
 use casemate_sdk::{Credentials, Refusal, Role};
 use clap::{Args, ValueEnum};
@@ -83,7 +83,7 @@ impl Up {
             user_password: &self.user_password.unwrap_or_else(password),
         };
         options.validate().map_err(|error| usage(error.to_string()))?;
-        if self.daemon.is_none() && !is_daemon_installed() {
+        if self.daemon.is_none() && find_daemon().is_none() {
             return Err(failed(
                 "casemate-hsmd is neither next to this program nor on PATH: install the package or crate casemate-hsmd, or pass --daemon",
             ));
@@ -116,8 +116,8 @@ impl Up {
         if let Some(wanted) = &self.daemon {
             let wanted = wanted.canonicalize().map_err(|error| file_error(wanted, error))?;
             let runs_it = |daemon: &Daemon| {
-                let program = daemon.program().unwrap_or_else(installed_daemon);
-                program.canonicalize().is_ok_and(|program| program == wanted)
+                let program = daemon.program().or_else(find_daemon);
+                program.is_some_and(|it| it.canonicalize().is_ok_and(|it| it == wanted))
             };
             if !daemons.values().all(runs_it) {
                 return Err(conflict("with another daemon, which `casemate dev upgrade` changes"));
@@ -146,11 +146,6 @@ impl Up {
         }
         Ok(())
     }
-}
-
-fn is_daemon_installed() -> bool {
-    let (daemon, path) = (installed_daemon(), std::env::var_os("PATH").unwrap_or_default());
-    daemon.is_absolute() || std::env::split_paths(&path).any(|entry| entry.join(&daemon).is_file())
 }
 
 fn password() -> String {
