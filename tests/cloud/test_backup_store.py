@@ -187,6 +187,16 @@ def test_an_unreachable_store_or_a_stalled_cluster_stops_nothing_else(cloud):
         assert_decrypts(kms, blob)
 
 
+def test_without_proc_a_directory_store_is_refused_and_nothing_is_written_elsewhere(cloud):
+    kms, front_end = cloud.create_account().kms, cloud.front_end
+    front_end.kill()
+    front_end.wrapper = ["unshare", "--map-root-user", "--mount", "sh", "-c", 'mount -t tmpfs tmpfs /proc && exec "$@"', "sh"]
+    front_end.start()
+    create(kms)
+    wait_for(lambda: "a directory store needs /proc mounted" in logs(cloud), lambda: logs(cloud))
+    assert os.listdir(f"/proc/{front_end.process.pid}/root/proc") == []
+
+
 def test_a_lost_database_or_service_cluster_comes_back_alone(cloud, tmp_path):
     kms = cloud.create_account().kms
     blob = ship_key(cloud, kms)
