@@ -21,7 +21,7 @@ use crate::module::{self, Module};
 use crate::notify::notify;
 use crate::peers::{
     FenceReason, History, HsmHandler, JoinError, Limits, Links, PeerTransport, compare_clocks,
-    discover_members, follow, listen,
+    discover_members, follow, has_majority, listen,
 };
 use crate::provider_port::{Phase, Progress, ProviderPort, ProviderPortError};
 use crate::sandboxing::Unconfined;
@@ -398,6 +398,11 @@ fn open_cluster(
     reader.ask_contact(move || asked.contact());
     let log = Arc::downgrade(&cluster);
     reader.ask_unapplied(move || log.upgrade().map(|log| log.unapplied()).unwrap_or_default());
+    let peers = (Arc::downgrade(&cluster), Arc::downgrade(&links));
+    reader.ask_majority(move |members| {
+        let peers = peers.0.upgrade().zip(peers.1.upgrade());
+        peers.is_some_and(|(cluster, links)| has_majority(&cluster, &links, members))
+    });
     handler.open(Arc::clone(&cluster));
     if let Some(listener) = listener {
         cluster.spawn(async move {

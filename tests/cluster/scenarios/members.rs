@@ -1,12 +1,14 @@
 //! Membership changes: HSMs are added, removed, replaced and moved to other addresses.
 
-use casemate_client::{Client, Config};
-use casemate_protocol::Role;
+use casemate_client::{Client, ClientError, Config};
 use casemate_protocol::identity::HsmId;
-use casemate_protocol::messages::HsmStatus;
-use casemate_tests::{Build, Cluster, USER_PASSWORD, until};
+use casemate_protocol::messages::{Ask, HsmStatus, RemoveHsm};
+use casemate_protocol::{Error, Role};
+use casemate_tests::{ADMIN_PASSWORD, Build, Cluster, Shim, USER_PASSWORD, until};
 
+use crate::clocks::restart_third_with;
 use crate::load::Load;
+use crate::revocation::Stopped;
 use crate::{
     client_for, count_labeled, generate_key, leader, status, wait_for_convergence, with_one_address,
 };
@@ -220,17 +222,52 @@ fn invalid_membership_changes_are_refused_with_their_cause() {
     refused(&["remove-hsm", "--hsm", unknown], "no such HSM");
     // An unreachable HSM does not count toward the majority that must remain after a removal.
     cluster.dev(&["kill", "3"]).unwrap();
-    until("the cause", || {
-        let printed = cluster.casemate(&["cluster", "status"]).unwrap();
-        printed.contains("zone 3: unreachable").then_some(())
-    });
-    let other = if leader(&cluster) == 1 { &two } else { &one };
-    until("a refusal", || {
-        let refused = cluster.casemate(&["cluster", "remove-hsm", "--hsm", other]).unwrap_err();
-        refused.to_string().contains("would lose its majority").then_some(())
-    });
+    for needed in [&one, &two] {
+        refused(&["remove-hsm", "--hsm", needed], "would lose its majority");
+    }
     cluster.casemate(&["cluster", "remove-hsm", "--hsm", &three]).unwrap();
     generate_key(&cluster.user().unwrap(), "with the remaining two");
+}
+
+/// Logs in to one HSM, and returns a function that asks it to remove another.
+fn remover(cluster: &Cluster, through: u8, removed: u8) -> impl Fn() -> Option<Error> + use<> {
+    let admin = client_for(cluster, through);
+    admin.log_in("admin", ADMIN_PASSWORD, Some(Role::Admin)).unwrap();
+    let hsm = of_zone(&admin, removed).hsm;
+    move || match admin.call(Ask::RemoveHsm(RemoveHsm { hsm: hsm.clone() })) {
+        Ok(_) => None,
+        Err(ClientError::Refused(error)) => Some(error),
+        Err(error) => panic!("{error}"),
+    }
+}
+
+/// Its peers notice a silent HSM only after seconds.
+#[test]
+fn removal_is_refused_if_a_remaining_hsm_has_just_fallen_silent() {
+    let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
+    let leader = leader(&cluster);
+    let (follower, silent) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let remove = remover(&cluster, leader, follower);
+    let stopped = Stopped::stop(&cluster, silent);
+    assert_eq!(remove(), Some(Error::HsmNeeded));
+    generate_key(&cluster.user().unwrap(), "with the same members");
+    drop(stopped);
+    until("the removal", || remove().is_none().then_some(()));
+}
+
+#[test]
+fn removal_is_refused_if_a_remaining_hsm_answers_but_cannot_write() {
+    let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
+    let shim = Shim::build(cluster.work()).unwrap();
+    restart_third_with(&shim, &mut cluster);
+    wait_for_convergence(&cluster, &[1, 2, 3]);
+    shim.make_read_only(true).unwrap();
+    let user = cluster.user().unwrap();
+    generate_key(&user, "that the third HSM cannot store");
+    until("the failure", || (of_zone(&client_for(&cluster, 3), 3).health != "ok").then_some(()));
+    assert_eq!(remover(&cluster, 1, 2)(), Some(Error::HsmNeeded));
+    assert_eq!(remover(&cluster, 1, 3)(), None);
+    generate_key(&user, "with the remaining two");
 }
 
 /// Kills member 5, replaces HSMs 2 to 4, and makes sure that one of the replacements is the leader.
@@ -245,7 +282,10 @@ pub(crate) fn elect_a_new_member(cluster: &mut Cluster) {
         until("a new leader", || (leader(cluster) != 1).then_some(()));
         cluster.dev(&["start", "1"]).unwrap();
         // Until it hears of the election, the restarted HSM reports itself as the leader.
-        until("the old leader to follow", || (leader(cluster) != 1).then_some(()));
+        let old = client_for(cluster, 1);
+        until("the old leader to follow", || {
+            status(&old).hsms.iter().any(|hsm| hsm.leader && !hsm.this).then_some(())
+        });
     }
 }
 
@@ -257,6 +297,9 @@ fn returning_hsm_follows_a_leader_admitted_during_its_absence() {
     let leader_number = leader(&cluster);
     cluster.dev(&["start", "5"]).unwrap();
     wait_for_convergence(&cluster, &[1, 2, 3, 4, 5]);
+    // For a moment it still reports the leader that it knew before.
+    let returned = client_for(&cluster, 5);
+    until("it names the leader", || of_zone(&returned, leader_number).leader.then_some(()));
     assert_eq!(leader(&cluster), leader_number);
 }
 

@@ -106,9 +106,11 @@ fn write(context: &Context<'_>, mut change: provider::Change) -> Result<Outcome,
     if let provider::Change::RotateEscrowKey(request) = &mut change {
         request.seed = Secret::random(32).expose().to_vec();
     }
-    if let provider::Change::RemoveHsm(request) = &change {
-        members::expect_majority_without(context, hsm_id(&request.hsm)?)?;
-    }
+    let removed = if let provider::Change::RemoveHsm(request) = &change {
+        Some(hsm_id(&request.hsm)?)
+    } else {
+        None
+    };
     // A lagging HSM takes every admission in the log as valid, so a refused one must not get there.
     if let provider::Change::AddHsm(admission) = &change {
         may_admit(context.state)?;
@@ -128,7 +130,11 @@ fn write(context: &Context<'_>, mut change: provider::Change) -> Result<Outcome,
         (Some(key), Some(Answer::Done(_))) => Answered::new(Reply::new(Answer::Rewrapped(key))),
         _ => Answered::new(reply),
     };
-    Ok(context.reader.propose_internal(change, context.now, finish))
+    let proposal = context.reader.propose_internal(change, context.now, finish);
+    Ok(match removed {
+        Some(id) => members::if_majority_remains(context, id, proposal),
+        None => proposal,
+    })
 }
 
 fn back_up(context: &Context<'_>, request: provider::BackUp) -> Result<Outcome, Error> {

@@ -15,6 +15,7 @@ use super::state_hash::StateHashCache;
 use crate::entropy::{Entropy, Time};
 use crate::sealing::keyring::Keyring;
 use crate::state::State;
+use crate::state::members::MemberAddress;
 use crate::state::objects::key::OpenKeys;
 
 /// The read side of the module, which serves requests. Cloning increments a reference count.
@@ -136,6 +137,12 @@ impl Reader {
     pub fn ask_contact(&self, ask: impl Fn() -> Contact + Send + Sync + 'static) {
         // Only the first registration, at startup, takes effect.
         let _first = self.shared().contact.set(Box::new(ask)).is_ok();
+    }
+
+    /// Registers the callback that tells whether a cluster of only the given members would have a majority that can
+    /// write now. It runs in the thread pool before a removal, and may block. Without one, no removal is refused.
+    pub fn ask_majority(&self, ask: impl Fn(Vec<MemberAddress>) -> bool + Send + Sync + 'static) {
+        let _first = self.shared().write_check.set(Arc::new(ask)).is_ok();
     }
 
     /// Returns whether this HSM is in contact with the majority now.

@@ -23,6 +23,7 @@ use crate::sealing::keyring::Keyring;
 use crate::sealing::secrets::Secrets;
 use crate::state::State;
 use crate::state::masking::Renewed;
+use crate::state::members::MemberAddress;
 use crate::state::objects::gcm_usage::UnreportedGcmKeys;
 use crate::state::objects::key::OpenKeys;
 
@@ -49,6 +50,7 @@ pub(crate) struct Shared {
     pub(crate) self_tests: SelfTests,
     pub(crate) contact: OnceLock<Box<AskContact>>,
     pub(crate) log_end: OnceLock<Box<StateAtLogEnd>>,
+    pub(crate) write_check: OnceLock<Arc<WriteCheck>>,
     pub(crate) attester: OnceLock<Arc<dyn Attester>>,
     /// Held while the device answers a user's challenge, so that such challenges occupy only one thread.
     pub(crate) challenged: Mutex<()>,
@@ -56,6 +58,9 @@ pub(crate) struct Shared {
 
 /// Returns the state after all entries in this HSM's log, and how many of them are not applied yet.
 pub(crate) type StateAtLogEnd = dyn Fn(&Arc<Shared>) -> (Arc<Published>, u64) + Send + Sync;
+
+/// Returns whether a cluster of only these members would have a majority that can write now.
+pub(crate) type WriteCheck = dyn Fn(Vec<MemberAddress>) -> bool + Send + Sync;
 
 /// A state with its index token and the keys as of that index. They are published together, so that a reader at that
 /// index has the keys it needs, and an HSM that was still a member there is never handed later keys.
@@ -90,6 +95,7 @@ impl Shared {
             self_tests: SelfTests::default(),
             contact: OnceLock::new(),
             log_end: OnceLock::new(),
+            write_check: OnceLock::new(),
             attester: OnceLock::new(),
             challenged: Mutex::default(),
         })

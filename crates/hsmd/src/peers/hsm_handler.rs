@@ -18,7 +18,9 @@ use super::discovery::{self, Discovering, Discovery};
 use super::fencing::FencingReports;
 use super::history::{FenceReason, HelloError, History, own_clock};
 use super::link::{Endpoint, LinkError, Links, Outbound};
-use super::{Began, BoxFuture, DiskVersions, Identity, Inbound, Peer, Refusal, clocks};
+use super::{
+    Began, BoxFuture, DiskVersions, Identity, Inbound, Peer, Refusal, clocks, write_check,
+};
 use crate::clock::Clock;
 
 /// The hello's version, which never changes. Additions go into fields that older versions ignore, and wait for the
@@ -317,6 +319,9 @@ impl Inbound for HsmHandler {
         }
         if let Some(members) = discovery::answer(&request, || self.reader.members()) {
             return Box::pin(async { members });
+        }
+        if let Some(reply) = write_check::answer(&request, self.cluster.get()) {
+            return Box::pin(async { reply });
         }
         match self.cluster.get() {
             // An empty request is a keepalive.

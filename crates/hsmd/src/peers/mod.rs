@@ -28,6 +28,7 @@ mod tests;
 mod tls;
 mod wire;
 mod witness_handler;
+mod write_check;
 
 pub(crate) use clocks::compare_clocks;
 pub(crate) use discovery::discover_members;
@@ -39,6 +40,7 @@ pub(crate) use listener::{Limits, listen};
 pub(crate) use membership::follow;
 pub(crate) use tls::{Identity, PeerTls, identity};
 pub(crate) use witness_handler::{WitnessHandler, send_keepalives};
+pub(crate) use write_check::has_majority;
 
 pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 

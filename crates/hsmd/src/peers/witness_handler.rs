@@ -14,7 +14,7 @@ use super::fencing::FencingReports;
 use super::history::FenceReason;
 use super::hsm_handler::{PROTOCOL, START_BYTES};
 use super::link::{Endpoint, LinkError, Outbound};
-use super::{Began, BoxFuture, DiskVersions, Identity, Inbound, Peer, Refusal};
+use super::{Began, BoxFuture, DiskVersions, Identity, Inbound, Peer, Refusal, write_check};
 
 pub(crate) struct WitnessHandler {
     seat: Seat,
@@ -127,6 +127,9 @@ impl Inbound for WitnessHandler {
     }
 
     fn serve(&self, from: u64, request: Vec<u8>) -> BoxFuture<Vec<u8>> {
+        if let Some(reply) = write_check::answer(&request, self.cluster.get()) {
+            return Box::pin(async { reply });
+        }
         match self.cluster.get() {
             // An empty request is a keepalive.
             Some(cluster) if !request.is_empty() => {

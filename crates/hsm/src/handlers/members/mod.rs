@@ -30,27 +30,22 @@ pub(crate) fn add(context: &Context<'_>, admission: AddHsm) -> Result<Outcome, E
     Ok(context.propose(Action::ManageHsms, change))
 }
 
-/// Checks that a majority of the remaining voters would be reachable, as far as this HSM knows.
-pub(crate) fn expect_majority_without(context: &Context<'_>, id: HsmId) -> Result<(), Error> {
-    let daemon_status = context.reader.daemon_status();
-    let (away, voters) = (&daemon_status.away, &daemon_status.voters);
-    let remaining = || context.state.members.iter().filter(|hsm| hsm.id != id);
-    // If no voter remains, one of the learners has to be promoted.
-    let none_votes = !remaining().any(|hsm| voters.contains(&hsm.node));
-    let left = || remaining().filter(|hsm| none_votes || voters.contains(&hsm.node));
-    let (all, unreachable) =
-        (left().count(), left().filter(|hsm| away.contains(&hsm.node)).count());
-    if unreachable > 0 && unreachable.saturating_mul(2) >= all {
-        Err(Error::HsmNeeded)
-    } else {
-        Ok(())
-    }
+/// Continues with `removal` only if the members other than `id` have a majority that can write.
+pub(crate) fn if_majority_remains(context: &Context<'_>, id: HsmId, removal: Outcome) -> Outcome {
+    let Some(has_majority) = context.reader.shared().write_check.get().cloned() else {
+        return removal;
+    };
+    let remaining = context.state.members.iter().filter(|hsm| hsm.id != id);
+    let remaining = remaining.map(|hsm| hsm.address()).collect();
+    Outcome::offload(move || {
+        if has_majority(remaining) { removal } else { Outcome::error(Error::HsmNeeded) }
+    })
 }
 
 /// Proposes to remove an HSM.
 pub(crate) fn remove(context: &Context<'_>, request: &RemoveHsm) -> Result<Outcome, Error> {
     let id = request.hsm.as_slice().try_into().map(HsmId::from_bytes);
     let id = id.map_err(|_error: std::array::TryFromSliceError| Error::HsmNotFound)?;
-    expect_majority_without(context, id)?;
-    Ok(context.propose(Action::ManageHsms, Change::Member(MemberChange::Remove(id))))
+    let removal = context.propose(Action::ManageHsms, Change::Member(MemberChange::Remove(id)));
+    Ok(if_majority_remains(context, id, removal))
 }
