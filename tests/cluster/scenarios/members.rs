@@ -230,7 +230,11 @@ fn invalid_membership_changes_are_refused_with_their_cause() {
 }
 
 /// Logs in to one HSM, and returns a function that asks it to remove another.
-fn remover(cluster: &Cluster, through: u8, removed: u8) -> impl Fn() -> Option<Error> + use<> {
+pub(crate) fn remover(
+    cluster: &Cluster,
+    through: u8,
+    removed: u8,
+) -> impl Fn() -> Option<Error> + use<> {
     let admin = client_for(cluster, through);
     admin.log_in("admin", ADMIN_PASSWORD, Some(Role::Admin)).unwrap();
     let hsm = of_zone(&admin, removed).hsm;

@@ -8,6 +8,7 @@ use casemate_protocol::messages::Status;
 use casemate_tests::{Build, Cluster, USER_PASSWORD, program, until};
 
 use crate::load::Load;
+use crate::members::remover;
 use crate::revocation::Stopped;
 use crate::{client_for, generate_key, leader, sign, status, wait_for_convergence};
 
@@ -73,6 +74,16 @@ fn has_new_snapshot(cluster: &Cluster, number: u8) -> bool {
     });
     snapshots
         .any(|file| std::fs::read(file).is_ok_and(|bytes| bytes.get(8..12) == Some(&[0, 0, 0, 5])))
+}
+
+#[test]
+fn an_older_hsm_counts_toward_the_majority_after_a_removal() {
+    let cluster = older_cluster();
+    restart(&cluster, 3);
+    wait_for_convergence(&cluster, &[1, 2, 3]);
+    assert_eq!([1, 3].map(|number| version(&cluster, number) == NEW), [false, true]);
+    assert_eq!(remover(&cluster, 3, 2)(), None);
+    generate_key(&user_of(&cluster, 3), "with the remaining two");
 }
 
 #[test]
