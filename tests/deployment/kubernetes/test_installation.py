@@ -277,8 +277,11 @@ def test_credentials_are_rotated_through_the_secret_while_keys_stay_usable(cloud
         done = resume(after=states[-1])
     assert len(states) == 4 and "The rotation is complete." in done.stdout, done.stdout
     new = secrets()
-    assert len(old) == 6 and new.keys() == old.keys()
-    assert [name for name in old if old[name].items() & new[name].items()] == []
+    assert new.keys() == old.keys()
+    running = {pod.name.removesuffix("-0") for pod in ready_pods(SERVICE_SLOTS + slots(cluster))}
+    assert len(running) == 6 and {name for name in old if not old[name].items() & new[name].items()} == running
+    # An earlier recovery has set the other daemons aside.
+    assert set(re.findall(r"not replaced: (\S+): the old passphrase opens", done.stdout)) == old.keys() - running, done.stdout
     assert members(cluster) == before
     signs(cluster)
     kms.create_key()
