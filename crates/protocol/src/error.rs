@@ -124,7 +124,7 @@ pub enum Error {
     #[error("the cluster has reached its HSM limit")]
     HsmLimit,
     #[error(
-        "cannot remove this HSM: the cluster would lose its majority and reject writes; remove or restart an unreachable HSM first"
+        "cannot remove this HSM: the cluster would lose its majority and reject writes; first repair or remove an HSM that is unreachable or cannot write"
     )]
     HsmNeeded,
     #[error("attestation failed: the HSM's TPM quote does not satisfy the join policy")]
