@@ -16,6 +16,7 @@
 pub mod attributes;
 pub mod canonical;
 pub mod error;
+pub mod feature_levels;
 pub mod frame;
 pub mod identity;
 pub mod limits;

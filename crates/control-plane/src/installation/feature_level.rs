@@ -1,10 +1,12 @@
 //! Ends the day after an upgrade early, in which the old release can still be installed again.
 
 use casemate_iam::Activity;
+use casemate_sdk::provider::{Status, level_of_version};
 use serde_json::json;
 
 use super::Installation;
 use crate::deployment::monitor::Monitor;
+use crate::deployment::observation::own_status;
 use crate::deployment::record::{Instance, Phase};
 use crate::model::Cluster;
 use crate::site::error::{Result, invalid};
@@ -24,7 +26,10 @@ impl Installation {
             }
         }
         let view = seen.view.as_ref().ok_or_else(|| invalid("no HSM answers"))?;
-        let (current, level) = (view.status.feature_level, view.status.possible_feature_level);
+        let members = record.instances.iter().filter(|it| it.phase == Phase::Member);
+        let running = members.filter_map(|it| own_status(seen.reading(it).health.as_ref()?));
+        let level = agreed_level(&view.status, running.map(|own| own.version.as_str()))?;
+        let current = view.status.feature_level;
         if level <= current {
             return Ok((current, current));
         }
@@ -36,5 +41,35 @@ impl Installation {
         }
         event.record();
         Ok((current, level))
+    }
+}
+
+/// The highest level that the HSMs' `running` versions support. The cluster records a version only a moment after
+/// its HSM has started, and cannot reach that level before.
+fn agreed_level<'a>(status: &Status, running: impl Iterator<Item = &'a str>) -> Result<u32> {
+    let recorded = status.possible_feature_level;
+    match running.map(level_of_version).min() {
+        Some(supported) if supported > recorded => {
+            Err(invalid("it has not recorded its HSMs' new version yet; try again in a moment"))
+        }
+        Some(supported) => Ok(supported),
+        None => Ok(recorded),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_level_counts_once_the_running_and_the_recorded_versions_support_it() {
+        let level = |possible_feature_level, running: [&str; 2]| {
+            let status = Status { possible_feature_level, ..Status::default() };
+            agreed_level(&status, running.into_iter()).ok()
+        };
+        assert_eq!(level(4, ["0.5.0", "0.5.0"]), Some(4));
+        assert_eq!(level(2, ["0.5.0", "0.5.0"]), None, "just upgraded");
+        assert_eq!(level(3, ["0.5.0", "0.4.0"]), Some(3));
+        assert_eq!(level(4, ["0.5.0", "0.4.0"]), Some(3), "just downgraded");
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
+use casemate_protocol::feature_levels::level_of_version;
 use casemate_protocol::identity::{HsmId, Incarnation};
 use casemate_protocol::messages::{AddHsm, Answer, Empty, JoinPolicy, JoinRequest, Lifecycle};
 use casemate_protocol::{Error, statements};
@@ -14,7 +15,7 @@ use super::join_request::{check_level, check_request, hsm_of, id_of_keys, policy
 use crate::entropy::Time;
 use crate::permissions::{Action, Asker, permits};
 use crate::state::State;
-use crate::state::features::{self, Feature};
+use crate::state::features::Feature;
 use crate::state::members::read_request;
 use crate::state::provider;
 use crate::{limits, x509};
@@ -122,7 +123,7 @@ pub(crate) fn remove_member(state: &mut State, id: HsmId) -> Result<(), Error> {
 
 /// Checks that an HSM's version supports the cluster's feature level.
 fn expect_version(state: &State, descriptor: &JoinRequest) -> Result<(), Error> {
-    let known = features::level_of_version(&descriptor.version);
+    let known = level_of_version(&descriptor.version);
     if known >= state.level { Ok(()) } else { Err(Error::HsmTooOld) }
 }
 

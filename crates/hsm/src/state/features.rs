@@ -6,10 +6,12 @@
 //!
 //! To add a feature, give it a variant of [`Feature`] and a level, and name the changes that need it in
 //! [`crate::commands::required_feature::needed_by`]. That is checked before a proposal and again in `apply`. New state
-//! becomes a part in `parts.rs`. A new level (one per release) is a row of [`LEVELS`]. Test clusters have the newest
-//! level, so nothing else is needed.
+//! becomes a part in `parts.rs`. A new level (one per release) is a row in [`casemate_protocol::feature_levels`].
+//! Test clusters have the newest level, so nothing else is needed.
 
 use casemate_protocol::Error;
+pub use casemate_protocol::feature_levels::NEWEST;
+use casemate_protocol::feature_levels::level_of_version;
 
 use super::State;
 
@@ -127,20 +129,6 @@ impl Feature {
     }
 }
 
-/// The newest feature level that this build supports.
-pub const NEWEST: u32 = 4;
-
-/// Each level, and the first version (major, minor) that supports it. Earlier versions support level 0.
-const LEVELS: [(u32, (u64, u64)); 4] = [(1, (0, 2)), (2, (0, 3)), (3, (0, 4)), (NEWEST, (0, 5))];
-
-/// Returns the newest level that a software version supports.
-pub(crate) fn level_of_version(version: &str) -> u32 {
-    let mut numbers = version.split('.').map(|part| part.parse().unwrap_or(0));
-    let version = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
-    let known = LEVELS.iter().rev().find(|(_, since)| version >= *since);
-    known.map_or(0, |(level, _)| *level)
-}
-
 impl State {
     /// Whether the cluster's level enables a feature.
     pub(crate) const fn supports(&self, feature: Feature) -> bool {
@@ -160,33 +148,5 @@ impl State {
         // A witness applies no commands, and cannot report that it was upgraded.
         let known = self.members.hsms().map(|hsm| level_of_version(&hsm.descriptor.version));
         known.min().unwrap_or(0).min(NEWEST)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn this_version_supports_the_newest_level() {
-        assert_eq!(level_of_version(env!("CARGO_PKG_VERSION")), NEWEST);
-        assert!(LEVELS.is_sorted_by(|one, next| one.0 < next.0 && one.1 < next.1));
-    }
-
-    #[test]
-    fn each_version_maps_to_its_feature_level() {
-        for (version, level) in [
-            ("0.1.0", 0),
-            ("0.1.99", 0),
-            ("0.2.0", 1),
-            ("0.2.0-rc.1", 1),
-            ("0.3.0", 2),
-            ("0.4.0", 3),
-            ("0.5.0", 4),
-            ("1.0", 4),
-            ("", 0),
-        ] {
-            assert_eq!(level_of_version(version), level, "{version}");
-        }
     }
 }

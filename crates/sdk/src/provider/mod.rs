@@ -10,6 +10,7 @@ mod restore;
 
 pub use authority::Authority;
 pub use backup::{EncryptedBackup, Source};
+pub use casemate_protocol::feature_levels::level_of_version;
 use casemate_protocol::identity::Incarnation;
 use casemate_protocol::identity::{ClusterId, HsmId};
 pub use casemate_protocol::messages::host::{self as claims, Claim, Host};
