@@ -89,11 +89,12 @@ class CloudHsmProgramsTest {
     store.setKeyEntry("withdrawn", aes(provider, "withdrawn"), PASSWORD, null);
     store.deleteEntry("withdrawn");
     // Another provider has another login, and sees only what another process would.
-    Provider next = new CloudHsmProvider();
-    assertNull(load(next, null).getKey("stored-secret", null));
+    assertNull(load(new CloudHsmProvider(), null).getKey("stored-secret", null));
 
     save(store);
     store.setKeyEntry("stored-pair", pair.getPrivate(), PASSWORD, chain);
+    // Only a login after a write is sure to see it at once.
+    Provider next = new CloudHsmProvider();
     KeyStore reopened = load(next, save(store));
     assertArrayEquals(
         mac(provider, secret), mac(next, (SecretKey) reopened.getKey("stored-secret", null)));
@@ -241,27 +242,28 @@ class CloudHsmProgramsTest {
 
     configure(config, "--unstored-keys", "session");
     assertTrue(assertThrows(KeyStoreException.class, start::call).getMessage().contains("delete"));
-    ((Destroyable) load(provider, null).getKey("at-each-start", null)).destroy();
+    ((Destroyable) load(new CloudHsmProvider(), null).getKey("at-each-start", null)).destroy();
     start.call();
     KeyStore second = start.call();
     byte[] expected = mac(provider, aes(provider, ""));
     assertArrayEquals(
         expected, mac(second.getProvider(), (SecretKey) second.getKey("at-each-start", null)));
-    assertNull(load(provider, null).getKey("at-each-start", null));
+    assertNull(load(new CloudHsmProvider(), null).getKey("at-each-start", null));
 
     KeyPair pair = softwarePair("secp256r1");
     second.setKeyEntry("unstored-pair", pair.getPrivate(), PASSWORD, selfSigned(pair, Fixtures.BC));
     second.setKeyEntry("unstored-copy", aes(second.getProvider(), "original"), PASSWORD, null);
-    assertFalse(load(provider, null).containsAlias("unstored-copy"));
-    KeyStore reopened = load(provider, save(second));
+    assertFalse(load(new CloudHsmProvider(), null).containsAlias("unstored-copy"));
+    Provider next = new CloudHsmProvider();
+    KeyStore reopened = load(next, save(second));
     for (String alias : List.of("at-each-start", "unstored-copy")) {
-      assertArrayEquals(expected, mac(provider, (SecretKey) reopened.getKey(alias, null)));
+      assertArrayEquals(expected, mac(next, (SecretKey) reopened.getKey(alias, null)));
     }
     assertTrue(reopened.getEntry("unstored-pair", null) instanceof KeyStore.PrivateKeyEntry);
 
     configure(config, "--unstored-keys", "token");
     load(provider.configure(config.toString()), null).setKeyEntry("at-once", software, null, null);
-    assertNotNull(load(provider, null).getKey("at-once", null));
+    assertNotNull(load(new CloudHsmProvider(), null).getKey("at-once", null));
   }
 
   @Test

@@ -118,8 +118,10 @@ class KeyStoreTest {
                 "42")
             .start()
             .waitFor());
-    assertArrayEquals(chain, keyStore().getCertificateChain("provisioned"));
-    keyStore().deleteEntry("provisioned");
+    // Only a login after the other process's write is sure to see it at once.
+    KeyStore later = open(Fixtures.PIN);
+    assertArrayEquals(chain, later.getCertificateChain("provisioned"));
+    later.deleteEntry("provisioned");
   }
 
   private static KeyStore open(String pin) throws Exception {
