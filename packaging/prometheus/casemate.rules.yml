@@ -50,6 +50,13 @@ groups:
         annotations:
           summary: The HSM of zone {{ $labels.zone }} is {{ $value }} entries behind
           description: Its machine or its network is slower than what the applications write.
+      - alert: CasemateBackupBehind
+        expr: casemate_backup_lag_seconds > 60
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: The continuous backup has stopped or is falling behind
+          description: A disaster would lose the newest keys. See `journalctl -u casemate-backup-follow`.
       - alert: CasemateNotDurable
         expr: casemate_cluster_hsms < 3
         for: 1h

@@ -5,10 +5,12 @@
 //! depends on what a key is.
 #![forbid(unsafe_code)]
 
+mod heartbeat;
 mod metrics;
 mod scrape;
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,6 +37,9 @@ struct Arguments {
     /// How long to wait for the cluster; keep it below Prometheus's scrape timeout
     #[arg(long, alias = "patience", value_name = "SECONDS", default_value_t = 5)]
     timeout: u64,
+    /// Report the backup's lag, from the file of `casemate cluster backup --heartbeat`
+    #[arg(long, value_name = "FILE", env = "CASEMATE_EXPORTER_BACKUP_HEARTBEAT")]
+    backup_heartbeat: Option<PathBuf>,
 }
 
 /// Why it does not start, or ended.
@@ -59,7 +64,7 @@ async fn run(arguments: Arguments) -> Result<(), ExporterError> {
     let address = arguments.listen;
     let listener = tokio::net::TcpListener::bind(address).await;
     let listener = listener.map_err(|cause| ExporterError::Listen { address, cause })?;
-    let scrapes = Scrapes::new(Duration::from_secs(arguments.timeout));
+    let scrapes = Scrapes::new(Duration::from_secs(arguments.timeout), arguments.backup_heartbeat);
     tracing::info!(address = %listener.local_addr()?, "ready");
     let routes = Router::new().route("/metrics", get(metrics)).with_state(Arc::new(scrapes));
     // It holds nothing, so a signal may end it at any moment.

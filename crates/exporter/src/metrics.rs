@@ -10,7 +10,7 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::{Registry, Unit};
 
 /// The text format of OpenMetrics.
@@ -168,7 +168,7 @@ fn register_cluster(registry: &mut Registry, survey: &Survey) {
 }
 
 /// Writes what was found; none if the cluster does not answer.
-pub(crate) fn text(survey: Option<&Survey>, took: Duration) -> String {
+pub(crate) fn text(survey: Option<&Survey>, took: Duration, backup_lag: Option<f64>) -> String {
     let mut registry = Registry::with_prefix("casemate");
     let state = survey.map_or(UNREACHABLE, |survey| survey.health().0.name());
     let health = Family::<OfState, One>::default();
@@ -180,6 +180,10 @@ pub(crate) fn text(survey: Option<&Survey>, took: Duration) -> String {
     duration.set(took.as_secs_f64());
     let help = "How long the cluster took to answer this scrape";
     registry.register_with_unit("scrape_duration", help, Unit::Seconds, duration);
+    if let Some(seconds) = backup_lag {
+        let help = "The continuous backup holds every write that is older than this";
+        registry.register_with_unit("backup_lag", help, Unit::Seconds, ConstGauge::new(seconds));
+    }
     if let Some(survey) = survey {
         register_cluster(&mut registry, survey);
         register_hsms(&mut registry, &survey.hsms);

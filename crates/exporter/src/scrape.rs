@@ -1,12 +1,13 @@
 //! Scrapes: each asks the cluster, and those that come together share one answer.
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use casemate_client::Config;
 use casemate_client::survey::{Survey, survey};
 use tokio::sync::Mutex;
 
-use crate::metrics;
+use crate::{heartbeat, metrics};
 
 /// An answer serves all scrapes for so long, so that nobody loads the HSMs through the exporter.
 const FRESH: Duration = Duration::from_secs(1);
@@ -15,6 +16,7 @@ const FRESH: Duration = Duration::from_secs(1);
 pub(crate) struct Scrapes {
     last: Mutex<Option<(Instant, String)>>,
     timeout: Duration,
+    backup_heartbeat: Option<PathBuf>,
 }
 
 fn ask(timeout: Duration) -> Result<Survey, String> {
@@ -25,8 +27,8 @@ fn ask(timeout: Duration) -> Result<Survey, String> {
 }
 
 impl Scrapes {
-    pub(crate) fn new(timeout: Duration) -> Self {
-        Self { last: Mutex::default(), timeout }
+    pub(crate) fn new(timeout: Duration, backup_heartbeat: Option<PathBuf>) -> Self {
+        Self { last: Mutex::default(), timeout, backup_heartbeat }
     }
 
     /// Returns the metrics as they are now, in the text format.
@@ -44,7 +46,8 @@ impl Scrapes {
         if let Err(error) = &asked {
             tracing::warn!(%error, "the cluster does not answer");
         }
-        let text = metrics::text(asked.as_ref().ok(), start.elapsed());
+        let backup_lag = self.backup_heartbeat.as_deref().map(heartbeat::lag_seconds);
+        let text = metrics::text(asked.as_ref().ok(), start.elapsed(), backup_lag);
         *last = Some((Instant::now(), text.clone()));
         text
     }

@@ -11,7 +11,7 @@ use std::process::Command;
 use casemate_tests::{Build, Cluster, program, until};
 use serde_json::Value;
 
-use process::{Process, exporter, get, prometheus};
+use process::{Process, exporter, follower, get, prometheus};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
@@ -117,6 +117,7 @@ fn prometheus_reports_each_hsms_health() {
     for query in queries {
         until(&query, || series(&prometheus, &query).filter(|found| *found > 0));
     }
+    until("the missing backup", || is_alerted(&prometheus, "CasemateBackupBehind").then_some(()));
     assert!(!is_alerted(&prometheus, "CasemateHsmAway"));
     cluster.dev(&["kill", "2"]).unwrap();
     until("the alert", || is_alerted(&prometheus, "CasemateHsmAway").then_some(()));
@@ -131,6 +132,46 @@ fn prometheus_reports_each_hsms_health() {
         metrics().filter(|text| text.contains("casemate_cluster_health{state=\"unreachable\"} 1"))
     });
     until("the other alert", || is_alerted(&prometheus, "CasemateUnreachable").then_some(()));
+}
+
+#[test]
+fn backup_lag_grows_while_the_follower_cannot_write() {
+    let mut cluster = Cluster::start(Build::Plain).unwrap();
+    cluster.become_admin();
+    let user = ["--username=nightly", "--role=appliance-user", "--password=nightly-password"];
+    cluster.casemate(&[&["user", "create"][..], &user].concat()).unwrap();
+    let path = |name: &str| cluster.work().join(name);
+    let exporter = exporter(&cluster);
+    let lag = || -> Option<f64> {
+        let metrics = get(exporter.address(), "/metrics")?;
+        metrics
+            .lines()
+            .find_map(|line| line.strip_prefix("casemate_backup_lag_seconds "))?
+            .parse()
+            .ok()
+    };
+    let warns = |text: &str| {
+        let log = || std::fs::read_to_string(path("follower.log")).unwrap();
+        until(text, || log().contains(text).then_some(()));
+    };
+
+    std::fs::create_dir(path("backups")).unwrap();
+    std::os::unix::fs::symlink("missing/heartbeat", path("heartbeat")).unwrap();
+    let _follower = follower(&cluster);
+    warns("cannot update the heartbeat");
+    assert_eq!(until("a scrape", lag), f64::INFINITY);
+    std::fs::remove_file(path("heartbeat")).unwrap();
+    until("a heartbeat", || lag().filter(|seconds| seconds.is_finite()));
+
+    std::fs::rename(path("backups"), path("unmounted")).unwrap();
+    warns("the backup is falling behind");
+    let heartbeat = || path("heartbeat").metadata().unwrap().modified().unwrap();
+    let last = heartbeat();
+    // The follower retries within this time.
+    until("the lag grows", || lag().filter(|seconds| *seconds > 7.0));
+    assert_eq!(heartbeat(), last);
+    std::fs::rename(path("unmounted"), path("backups")).unwrap();
+    until("the backup catches up", || lag().filter(|seconds| *seconds < 7.0));
 }
 
 #[test]

@@ -44,9 +44,25 @@ pub(crate) fn exporter(cluster: &Cluster) -> Process {
     let address = address(cluster, 9817);
     let mut command = Command::new(program(Build::Plain, "casemate-exporter"));
     command
-        .args(["--listen", &address, "--patience", "1"])
+        .args(["--listen", &address, "--patience", "1", "--backup-heartbeat"])
+        .arg(cluster.work().join("heartbeat"))
         .env("CASEMATE_CONFIG", cluster.config_path());
     Process::start(&mut command, address)
+}
+
+/// Backs up into `backups` of the work directory, as the user `nightly`, and logs to `follower.log`.
+pub(crate) fn follower(cluster: &Cluster) -> Process {
+    let child = Command::new(program(Build::Plain, "casemate"))
+        .args(["cluster", "backup", "--follow", "--directory=backups", "--heartbeat=heartbeat"])
+        .current_dir(cluster.work())
+        .env("CASEMATE_CONFIG", cluster.config_path())
+        .env("CASEMATE_ROLE", "appliance-user")
+        .env("CASEMATE_PIN", "nightly:nightly-password")
+        .stdout(Stdio::null())
+        .stderr(std::fs::File::create(cluster.work().join("follower.log")).unwrap())
+        .spawn()
+        .unwrap();
+    Process { child, address: String::new() }
 }
 
 /// Starts Prometheus with the shipped configuration, except for the exporter's address and shorter intervals.

@@ -24,6 +24,20 @@ tests:
       - {alertname: CasemateHsmBehind, eval_time: 5m}
       - {alertname: CasemateExporterAbsent, eval_time: 5m}
       - {alertname: CasemateCertificateEnds, eval_time: 5m}
+  - name: the backup restarts, and later falls behind
+    interval: 15s
+    input_series:
+      - {series: 'casemate_backup_lag_seconds', values: '2 2 Inf Inf 2x12 17+15x20'}
+    alert_rule_test:
+      - {alertname: CasemateBackupBehind, eval_time: 45s}
+      - {alertname: CasemateBackupBehind, eval_time: 4m}
+      - alertname: CasemateBackupBehind
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: page}
+            exp_annotations:
+              summary: The continuous backup has stopped or is falling behind
+              description: A disaster would lose the newest keys. See `journalctl -u casemate-backup-follow`.
   - name: an HSM goes away for a moment, and later for long
     interval: 15s
     input_series:

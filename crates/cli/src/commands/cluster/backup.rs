@@ -60,6 +60,9 @@ pub(crate) struct Backup {
     /// Keep running: append each change to the newest backup within seconds, and start a new file daily
     #[arg(long, requires = "directory", conflicts_with_all = ["output", "customer_key"])]
     follow: bool,
+    /// Set this file's modification time whenever the backup is up to date, for casemate-exporter
+    #[arg(long, value_name = "FILE", requires = "follow", conflicts_with_all = ["output", "customer_key"])]
+    heartbeat: Option<PathBuf>,
     #[command(flatten)]
     customer: CustomerArgs,
 }
@@ -70,7 +73,7 @@ impl Backup {
         if let Some(directory) = self.directory.as_ref().filter(|_| self.follow) {
             let follower =
                 BackupFollower::new(config, context.credentials()?, directory, self.keep)?;
-            return follow(follower, &context.output);
+            return follow(follower, self.heartbeat.as_deref(), &context.output);
         }
         let destination = match (&self.output, &self.directory) {
             (Some(path), _) => Destination::File(path),

@@ -1,6 +1,8 @@
 //! `casemate cluster backup --follow`.
 
-use std::time::Duration;
+use std::fs::File;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
 
 use casemate_sdk::admin::backup::{BackupFollower, Created, Step};
 use casemate_sdk::admin::{AdminError, Refusal};
@@ -13,9 +15,14 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(30);
 
 /// Runs until the login is rejected. Every other failure is waited out.
-pub(super) fn follow(mut follower: BackupFollower, output: &Output) -> Result {
+pub(super) fn follow(
+    mut follower: BackupFollower,
+    heartbeat: Option<&Path>,
+    output: &Output,
+) -> Result {
     let (mut pause, mut warned) = (INTERVAL, None);
     loop {
+        let started = SystemTime::now();
         let step = follower.step();
         pause = match &step {
             // Each attempt may download a full backup.
@@ -43,12 +50,22 @@ pub(super) fn follow(mut follower: BackupFollower, output: &Output) -> Result {
             Err(error) if rejects_login(&error) => return Err(error.into()),
             Err(error) => Some(format!("the backup is falling behind: {error}; retrying")),
         };
+        // A step without a warning has stored every write from before its start.
+        let warning = warning.or_else(|| touch(heartbeat?, started).err());
         if warning != warned {
             output.warning(warning.as_deref().unwrap_or("the backup has caught up"));
             warned = warning;
         }
         std::thread::sleep(pause);
     }
+}
+
+/// Sets a file's modification time, and creates the file if it is missing.
+fn touch(path: &Path, time: SystemTime) -> std::result::Result<(), String> {
+    let file = File::options().write(true).create(true).truncate(false).open(path);
+    file.and_then(|file| file.set_modified(time)).map_err(|cause| {
+        format!("cannot update the heartbeat {}: {cause}; the backup continues", path.display())
+    })
 }
 
 /// Prints where a full backup was written.
