@@ -36,10 +36,11 @@ The casemate command, the PKCS#11 module with its p11-kit registration and
 headers, the backup services and the manual.
 
 %preun client
-[ "$1" != 0 ] || %{if_systemd} systemctl disable --now casemate-backup.timer casemate-backup-follow.service || :
+[ "$1" != 0 ] || %{if_systemd} systemctl disable --now casemate-audit-export.timer casemate-backup.timer casemate-backup-follow.service || :
 
 %files client
 %dir /etc/casemate
+%{units}/casemate-audit-export.*
 %{units}/casemate-backup*
 /usr/bin/casemate
 /usr/include/casemate*
