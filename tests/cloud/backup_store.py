@@ -36,11 +36,13 @@ def s3_store(*identities):
     weed = run(ROOT / "tests/support/setup/conda", "kms-s3", "seaweedfs=4.18", timeout=1800).stdout.strip() + "/bin/weed"
     with loopback_network() as network, tempfile.TemporaryDirectory(prefix="casemate-s3-") as directory:
         home, host, secret = Path(directory), f"127.{network}.1.1", os.urandom(20).hex()
-        endpoint = f"http://{host}:8333"
+        # SeaweedFS names its Unix sockets in /tmp after its ports, so servers with the same ports would join each other.
+        ports = {part: 12000 + 4 * network + offset for offset, part in enumerate(["master", "volume", "filer", "s3"])}
+        endpoint = f"http://{host}:{ports['s3']}"
         identity = {"name": "backup", "credentials": [{"accessKey": "backup", "secretKey": secret}], "actions": ["Admin"]}
         (home / "s3.json").write_text(json.dumps({"identities": [identity, *identities]}))
         (home / "credentials").write_text(f"[default]\naws_access_key_id = backup\naws_secret_access_key = {secret}\n")
-        addresses = [f"-ip={host}", f"-ip.bind={host}", f"-s3.ip.bind={host}"]
+        addresses = [f"-ip={host}", f"-ip.bind={host}", f"-s3.ip.bind={host}", *(f"-{part}.port={port}" for part, port in ports.items())]
         volumes = ["-volume.max=20", "-master.volumeSizeLimitMB=256", "-volume.minFreeSpace=0"]
         command = [weed, "server", *addresses, *volumes, "-dir=.", "-master.telemetry=false", "-s3", "-s3.config=s3.json"]
         keys = {"aws_access_key_id": "backup", "aws_secret_access_key": secret}
