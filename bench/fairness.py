@@ -155,11 +155,11 @@ def main() -> int:
     parser.add_argument("--only", choices=["isolation", "writes"])
     parser.add_argument("--quick", action="store_true", help="a short run at a fiftieth of the quotas, which is not judged")
     options = parser.parse_args()
-    scale, rounds, seconds = (0.02, 1, 1) if options.quick else (1.0, 5, 5)
+    scale, rounds = (0.02, 1) if options.quick else (1.0, 5)
     targets = []
     if options.only != "writes":
         with contextlib.redirect_stdout(sys.stderr), contextlib.nullcontext() if options.sqlite else Postgres() as server:
-            measured = measure_isolation(server and server.url, scale, rounds, seconds)
+            measured = measure_isolation(server and server.url, scale, rounds, seconds=5)
         targets += report_isolation(*measured)
     if options.only != "isolation":
         with contextlib.redirect_stdout(sys.stderr):
