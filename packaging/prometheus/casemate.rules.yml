@@ -57,6 +57,19 @@ groups:
         annotations:
           summary: The continuous backup has stopped or is falling behind
           description: A disaster would lose the newest keys. See `journalctl -u casemate-backup-follow`.
+      - alert: CasemateServiceFailed
+        expr: node_systemd_unit_state{job="casemate-services",name=~"casemate-.+",state="failed"} == 1
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.name }} has failed"
+          description: See `journalctl -u {{ $labels.name }}`, remove the cause, and start the service again.
+      - alert: CasemateServicesUnmonitored
+        expr: up{job="casemate-services"} unless on (job, instance) node_systemd_unit_state
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: A failed daily backup or audit export would go unnoticed
+          description: Start the node exporter with its systemd collector, which needs D-Bus.
       - alert: CasemateNotDurable
         expr: casemate_cluster_hsms < 3
         for: 1h

@@ -8,3 +8,9 @@ scrape_configs:
     scrape_interval: 15s
     static_configs:
       - targets: ['127.0.0.1:9817']
+  # The node exporter on the machine that runs the backups and audit exports.
+  - job_name: casemate-services
+    scrape_interval: 15s
+    params: {'collect[]': [systemd]}
+    static_configs:
+      - targets: ['127.0.0.1:9100']

@@ -65,13 +65,16 @@ pub(crate) fn follower(cluster: &Cluster) -> Process {
     Process { child, address: String::new() }
 }
 
-/// Starts Prometheus with the shipped configuration, except for the exporter's address and shorter intervals.
+/// Starts Prometheus with the shipped configuration, except for the targets' addresses and shorter intervals.
 pub(crate) fn prometheus(cluster: &Cluster, exporter: &str, root: &Path) -> Process {
     let directory = cluster.work().join("prometheus");
     std::fs::create_dir_all(&directory).unwrap();
     let shipped = root.join("packaging/prometheus");
     let text = std::fs::read_to_string(shipped.join("prometheus.yml")).unwrap();
-    let adapted = text.replace("127.0.0.1:9817", exporter).replace("15s", "2s");
+    let adapted = text
+        .replace("127.0.0.1:9817", exporter)
+        .replace("127.0.0.1:9100", &address(cluster, 9100))
+        .replace("15s", "2s");
     assert_ne!(text, adapted);
     std::fs::write(directory.join("prometheus.yml"), adapted).unwrap();
     let rules = "casemate.rules.yml";

@@ -38,6 +38,29 @@ tests:
             exp_annotations:
               summary: The continuous backup has stopped or is falling behind
               description: A disaster would lose the newest keys. See `journalctl -u casemate-backup-follow`.
+  - name: a scheduled service fails, and later the node exporter loses systemd
+    interval: 1m
+    input_series:
+      - {series: 'up{job="casemate-services"}', values: '1x20'}
+      - {series: 'node_systemd_unit_state{job="casemate-services",name="casemate-backup.service",state="failed"}', values: '0x6 1 1 stale'}
+      - {series: 'node_systemd_unit_state{job="casemate-services",name="other.service",state="failed"}', values: '1x8 stale'}
+    alert_rule_test:
+      - {alertname: CasemateServiceFailed, eval_time: 6m}
+      - {alertname: CasemateServicesUnmonitored, eval_time: 8m}
+      - alertname: CasemateServiceFailed
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: casemate-services, name: casemate-backup.service, state: failed}
+            exp_annotations:
+              summary: casemate-backup.service has failed
+              description: See `journalctl -u casemate-backup.service`, remove the cause, and start the service again.
+      - alertname: CasemateServicesUnmonitored
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: casemate-services}
+            exp_annotations:
+              summary: A failed daily backup or audit export would go unnoticed
+              description: Start the node exporter with its systemd collector, which needs D-Bus.
   - name: an HSM goes away for a moment, and later for long
     interval: 15s
     input_series:
