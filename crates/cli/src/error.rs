@@ -83,7 +83,7 @@ impl CliError {
                 "set CASEMATE_ROLE and CASEMATE_PIN=user:password"
             }
             SdkError::Timeout { .. } | SdkError::Unavailable { .. } if cfg!(unix) => {
-                "`casemate dev status` shows which local HSMs are running; `casemate dev start 1` starts one"
+                "`casemate doctor` checks each HSM; in a development cluster, `casemate dev start 1` starts one"
             }
             SdkError::Config(ConfigError::NotFound { .. }) if cfg!(unix) => {
                 "`casemate dev up` creates a local cluster and its configuration"

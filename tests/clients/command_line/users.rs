@@ -152,6 +152,7 @@ fn waiting_for_the_cluster_is_shown_only_on_a_terminal() {
     // Without a terminal there is no progress message.
     let outcome = shell.run("user list");
     assert!(outcome.code == Some(1) && !outcome.error.contains("waiting"), "{outcome:?}");
+    assert!(outcome.error.contains("hint: `casemate doctor`"), "{outcome:?}");
 }
 
 fn read_json(shell: &Shell, name: &str) -> Value {
