@@ -63,6 +63,25 @@ groups:
         annotations:
           summary: "{{ $labels.name }} has failed"
           description: See `journalctl -u {{ $labels.name }}`, remove the cause, and start the service again.
+      # systemd does not list a disabled unit, so these two rules look for the absence of an active one.
+      - alert: CasemateBackupsOff
+        expr: >-
+          count without (name, state, type) (node_systemd_unit_state{job="casemate-services"}) unless on (job, instance)
+          node_systemd_unit_state{name=~"casemate-backup-follow.service|casemate-backup.timer",state="active"} == 1
+        for: 2m
+        labels: {severity: ticket}
+        annotations:
+          summary: Neither the continuous nor the daily backup is running
+          description: Run `systemctl enable --now casemate-backup-follow`.
+      - alert: CasemateAuditExportsOff
+        expr: >-
+          count without (name, state, type) (node_systemd_unit_state{job="casemate-services"}) unless on (job, instance)
+          node_systemd_unit_state{name="casemate-audit-export.timer",state="active"} == 1
+        for: 2m
+        labels: {severity: ticket}
+        annotations:
+          summary: The hourly audit export is not scheduled
+          description: Give it an auditor's login (docs/operate/audit.md), and run `systemctl enable --now casemate-audit-export.timer`.
       - alert: CasemateServicesUnmonitored
         expr: up{job="casemate-services"} unless on (job, instance) node_systemd_unit_state
         for: 5m

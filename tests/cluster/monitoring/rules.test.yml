@@ -61,6 +61,30 @@ tests:
             exp_annotations:
               summary: A failed daily backup or audit export would go unnoticed
               description: Start the node exporter with its systemd collector, which needs D-Bus.
+  - name: daily backups replace the follower, and later one timer is stopped and the other disabled
+    interval: 1m
+    input_series:
+      - {series: 'node_systemd_unit_state{job="casemate-services",name="casemate-backup-follow.service",state="active",type="exec"}', values: '1x4 0x15'}
+      - {series: 'node_systemd_unit_state{job="casemate-services",name="casemate-backup.timer",state="active"}', values: '0x4 1x5 0x9'}
+      - {series: 'node_systemd_unit_state{job="casemate-services",name="casemate-audit-export.timer",state="active"}', values: '1x10 stale'}
+    alert_rule_test:
+      - {alertname: CasemateBackupsOff, eval_time: 4m}
+      - {alertname: CasemateBackupsOff, eval_time: 10m}
+      - {alertname: CasemateAuditExportsOff, eval_time: 10m}
+      - alertname: CasemateBackupsOff
+        eval_time: 14m
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: casemate-services}
+            exp_annotations:
+              summary: Neither the continuous nor the daily backup is running
+              description: Run `systemctl enable --now casemate-backup-follow`.
+      - alertname: CasemateAuditExportsOff
+        eval_time: 14m
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: casemate-services}
+            exp_annotations:
+              summary: The hourly audit export is not scheduled
+              description: Give it an auditor's login (docs/operate/audit.md), and run `systemctl enable --now casemate-audit-export.timer`.
   - name: an HSM goes away for a moment, and later for long
     interval: 15s
     input_series:
