@@ -94,10 +94,7 @@ def cloud(hosts):
 
 @pytest.fixture(scope="module")
 def cluster(cloud):
-    cluster = AttestedCluster(cloud.create_account())
-    # Under emulation, hashing a password takes much of the default deadline.
-    cluster.config.write_text("[client]\ndeadline_ms = 100000\n")
-    return cluster
+    return AttestedCluster(cloud.create_account())
 
 
 def test_the_customer_verifies_the_first_hsm_and_it_signs(cluster, hosts, image):
