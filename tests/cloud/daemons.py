@@ -36,14 +36,19 @@ def pid(directory):
     return int((directory / "pid").read_text())
 
 
-def lose(*directories):
-    """Kills daemons together with their disks."""
-    processes = [pid(directory) for directory in directories]
+def freeze(*processes):
+    """Stops processes, so that their directories can be deleted."""
     for process in processes:
         os.kill(process, signal.SIGSTOP)
     # A thread that is still in a system call can create another file.
     threads = [thread / "stat" for process in processes for thread in Path(f"/proc/{process}/task").iterdir()]
     wait_for(lambda: all(not thread.exists() or thread.read_text().rsplit(") ", 1)[1][0] in "TZ" for thread in threads))
+
+
+def lose(*directories):
+    """Kills daemons together with their disks."""
+    processes = [pid(directory) for directory in directories]
+    freeze(*processes)
     for process, directory in zip(processes, directories, strict=True):
         shutil.rmtree(directory / "data")
         os.kill(process, signal.SIGKILL)

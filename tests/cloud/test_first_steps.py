@@ -10,7 +10,7 @@ import sys
 import types
 
 import pytest
-from daemons import running
+from daemons import freeze, running
 from processes import BIN, ROOT, loopback_network, run, wait_for
 from visitor import visit
 
@@ -64,10 +64,10 @@ def test_a_local_cloud_applies_or_refuses_its_network_and_names_its_processes(tm
 
         cloud = types.SimpleNamespace(directory=directory)
         front_end = int((directory / "pid").read_text())
-        # A running front end would write new files during the deletion.
-        os.kill(front_end, signal.SIGSTOP)
+        freeze(front_end)
         processes = {front_end, *running(cloud)}
         try:
+            freeze(*processes)
             shutil.rmtree(directory)
             for action in ("wipe", "down", "up"):
                 named = re.search(r"`kill ([\d ]+)`", dev(action, directory, check=False).stderr)[1]

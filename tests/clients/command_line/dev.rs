@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use casemate_tests::{Network, program};
+use casemate_tests::{Network, program, until};
 
 use crate::shell::{Outcome, Shell, casemate};
 
@@ -175,7 +175,8 @@ fn daemons_of_a_deleted_directory_are_named() {
     sandbox.up("").done();
     let directory = sandbox.path().join(".casemate");
     let pid = std::fs::read_to_string(directory.join("hsm-1/pid")).unwrap();
-    std::fs::remove_dir_all(directory).unwrap();
+    // The daemon may create a file during the deletion.
+    until("the deletion", || std::fs::remove_dir_all(&directory).ok());
     let outcomes = ["wipe", "down", "status", "up"].map(|command| sandbox.dev(command));
     assert!(Command::new("kill").args(["-KILL", &pid]).status().unwrap().success());
     for outcome in outcomes {

@@ -10,6 +10,7 @@ import time
 from pathlib import Path
 
 import pytest
+from daemons import freeze
 from kubernetes import eventually, find_pods, get, ready_pods, start_idle_pod
 from processes import run, wait_for
 from tenant import ADMIN, REGION, USER, Cluster, refused
@@ -207,8 +208,7 @@ def test_security_groups_decide_which_of_the_tenants_pods_connect(cloud, cluster
 
 
 def lose_volumes(pods):
-    for pod in pods:
-        os.kill(pod.pid, signal.SIGSTOP)
+    freeze(*(pod.pid for pod in pods))
     for pod in pods:
         shutil.rmtree(pod.volume / "data")
         os.kill(pod.pid, signal.SIGKILL)
