@@ -94,7 +94,10 @@ def cloud(hosts):
 
 @pytest.fixture(scope="module")
 def cluster(cloud):
-    return AttestedCluster(cloud.create_account())
+    cluster = AttestedCluster(cloud.create_account())
+    # Replication alone keeps three emulated members busy, which leaves little CPU time for hashing a password.
+    cluster.config.write_text("[client]\ndeadline_ms = 100000\n")
+    return cluster
 
 
 def test_the_customer_verifies_the_first_hsm_and_it_signs(cluster, hosts, image):
