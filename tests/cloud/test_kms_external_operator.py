@@ -125,23 +125,23 @@ def test_another_front_end_follows_a_new_credential_and_a_disconnection(proxy):
         wait_for(lambda: state(other, key) == "Unavailable")
 
 
-def test_the_previous_release_neither_uses_nor_damages_such_a_key(proxy):
+def test_the_previous_release_uses_such_a_key_and_does_not_damage_it(proxy):
     programs = Path(os.environ.get("CASEMATE_PREVIOUS_BIN", BIN / "previous"))
     if not (programs / "casemate-cloud").exists():
         run(ROOT / "tests/support/build-previous-release", timeout=3600)
     with contextlib.ExitStack() as stack:
         with mock.patch("installation.BIN", programs):
-            cloud = stack.enter_context(Cloud(front_ends=2))
+            cloud = stack.enter_context(Cloud(front_ends=2, xks_endpoints=[proxy.endpoint()]))
             account = cloud.create_account()
         old, new = account.client("kms", front_end=cloud.front_ends[0]), account.kms
-        cloud.settings["xks_endpoints"] = [proxy.endpoint()]
         cloud.front_end.kill()
         cloud.front_end.start()
         key = external_key(new, connected_store(new, URL, "/a", FIRST))
         blob = encrypt(new, key)
-        with refused("KMSInvalidStateException", "is unavailable"):
-            encrypt(old, key)
-        assert old.describe_custom_key_stores()["CustomKeyStores"] == []
+        wait_for(lambda: state(old, key) == "Enabled")
+        assert_decrypts(old, blob)
+        assert_decrypts(new, encrypt(old, key))
+        assert old.describe_custom_key_stores()["CustomKeyStores"] == new.describe_custom_key_stores()["CustomKeyStores"]
         old.update_key_description(KeyId=key, Description="rewritten")
         wait_for(lambda: new.describe_key(KeyId=key)["KeyMetadata"]["Description"])
         assert_decrypts(new, blob)

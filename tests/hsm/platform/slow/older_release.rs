@@ -33,11 +33,10 @@ fn its_list_admits_a_new_member_and_its_disks_still_open() {
 
     drop((founder, joined));
     let upgraded = [&first, &old].map(|machine| Running::on_tpm(Build::Plain, machine, ""));
-    for machine in [&first, &old] {
+    for machine in [&first, &old, &new] {
         site.user(machine);
-        assert!(machine.log().contains("the sealing key does not depend on the cluster"));
+        assert!(!machine.log().contains("the sealing key does not depend"));
     }
-    assert!(!new.log().contains("the sealing key does not depend"));
 
     // The files have kept their form.
     drop(upgraded);
