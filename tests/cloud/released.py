@@ -1,31 +1,39 @@
-"""Installations and a backup store as a release wrote them. All their keys and credentials are test data.
+"""Installations, backup stores and a trail as a release wrote them. All their keys and credentials are test data.
 
-To write a release's fixtures: CASEMATE_BIN=DIRECTORY_OF_PROGRAMS python tests/cloud/released.py
+To write a release's fixtures: CASEMATE_BIN=DIRECTORY_OF_PROGRAMS PYTHONPATH=tests/gateway python tests/cloud/released.py
 """
 
 import base64
+import contextlib
 import json
 import os
 import shutil
 import tarfile
+import tempfile
+from pathlib import Path
 
 import conftest  # noqa: F401 (clears the AWS clients' environment)
 from backup_store import directory_store, store_directory, wait_until_shipped
 from daemons import generate_key, instances
 from disasters import stop
+from external_stores import connected_store, external_key
+from faulty_proxy import FIRST, URL, faulty_proxy
 from installation import Cloud
 from kms_keys import connect, create, create_store, encrypt, import_material
 from measured import AttestedCluster, MeasuredHost, tables
 from pool import Host, Pool
 from processes import BIN, ROOT, run, wait_for
 from tenant import policy
+from test_trail import SEGMENTS, change, table, wait_until_signed
 
 FIXTURES = ROOT / "tests/cluster/compatibility/cloud"
-STORES, ATTESTED = FIXTURES / "store", FIXTURES / "attested"
+STORES, ATTESTED, ROTATED = FIXTURES / "store", FIXTURES / "attested", FIXTURES / "rotated"
 # Stored data holds addresses, so fixtures have a network that no other test takes.
 NETWORK = 9
 CONTEXT = {"EncryptionContext": {"purpose": "fixture"}}
 MANIFEST = "fixture.json"
+# In the directory of a rotated installation. `delete_state` leaves these.
+NEW_KEY, OWN_STORE, OWN_TRAIL, CUSTOMER = "recovery-2.key", "tmp-store", "tmp-trail", "tmp-customer"
 
 
 def encode(data):
@@ -75,6 +83,33 @@ def archive(directory, folder):
     shutil.make_archive(str(folder / version), "xztar", directory, owner="root", group="root")
 
 
+def write_cluster(account, manifest):
+    """Returns a cluster with a key of its own and a custom key store, and adds them to the manifest."""
+    cluster = account.create_cluster().bring_up("ab")
+    wait_until_shipped(account.cloud, cluster)
+    generate_key(cluster, "tenant-key")
+    store = create_store(cluster)
+    assert connect(account.kms, store) == "CONNECTED"
+    in_store = create(account.kms, Origin="AWS_CLOUDHSM", CustomKeyStoreId=store)
+    manifest["ciphertexts"].append(encode(encrypt(account.kms, in_store, **CONTEXT)))
+    manifest |= {"cluster": cluster.id, "store": store, "backup": wait_for(cluster.backups)[0]["BackupId"]}
+    return cluster
+
+
+def shut_down(cloud, cluster, manifest):
+    (cloud.directory / MANIFEST).write_text(json.dumps(manifest, indent=1))
+    wait_until_shipped(cloud, cluster)
+    stop(cloud)
+    cloud.command("stop-hsms")
+    # The front end writes these again at each start, and they name this machine's paths.
+    for directory in instances(cloud):
+        for file in directory.iterdir():
+            if file.name != "data":
+                file.unlink()
+    for file in [*cloud.directory.glob("log-*"), *cloud.directory.glob("*customer/*.bak")]:
+        file.unlink()
+
+
 def write_installation():
     """Its store has two generations. The second has full backups and increments."""
     with directory_store() as backup, Cloud(network=NETWORK, backup=backup) as cloud:
@@ -84,29 +119,50 @@ def write_installation():
         cloud.command("backup-store", "claim")
         wait_for(lambda: len(list(store_directory(cloud).glob("backups/*/metadata"))) == 2)
         manifest |= write_principals(account, manifest["rotated"])
-        cluster = account.create_cluster().bring_up("ab")
-        wait_until_shipped(cloud, cluster)
-        generate_key(cluster, "tenant-key")
-        store = create_store(cluster)
-        assert connect(account.kms, store) == "CONNECTED"
-        in_store = create(account.kms, Origin="AWS_CLOUDHSM", CustomKeyStoreId=store)
-        manifest["ciphertexts"].append(encode(encrypt(account.kms, in_store, **CONTEXT)))
-        manifest |= {"cluster": cluster.id, "store": store, "backup": wait_for(cluster.backups)[0]["BackupId"]}
+        cluster = write_cluster(account, manifest)
         cluster.directory.rename(cloud.directory / "customer")
         cloud.command("backup", "--output", cloud.directory / "saved")
-        (cloud.directory / MANIFEST).write_text(json.dumps(manifest, indent=1))
-        wait_until_shipped(cloud, cluster)
-        stop(cloud)
-        cloud.command("stop-hsms")
-        # The front end writes these again at each start, and they name this machine's paths.
-        for directory in instances(cloud):
-            for file in directory.iterdir():
-                if file.name != "data":
-                    file.unlink()
-        for file in [*cloud.directory.glob("log-*"), *cloud.directory.glob("customer/*.bak")]:
-            file.unlink()
+        shut_down(cloud, cluster, manifest)
         archive(cloud.directory, FIXTURES)
         archive(store_directory(cloud), STORES)
+
+
+@contextlib.contextmanager
+def self_contained_cloud():
+    """Yields a cloud that has not started, with an XKS proxy, and with its backup store and trail in its own directory."""
+    with (
+        tempfile.TemporaryDirectory() as scratch,
+        faulty_proxy(Path(scratch)) as proxy,
+        contextlib.closing(Cloud(network=NETWORK, event_log=SEGMENTS, xks_endpoints=[proxy.endpoint()])) as cloud,
+    ):
+        for name in OWN_STORE, OWN_TRAIL:
+            (cloud.directory / name).mkdir()
+        cloud.settings |= {"backup": {"url": (cloud.directory / OWN_STORE).as_uri()}, "trail": table(cloud.directory / OWN_TRAIL)}
+        cloud.front_end.configure()
+        yield cloud
+
+
+def write_rotated():
+    """It has external keys and signed events from before and after `rotate-credentials`."""
+    with self_contained_cloud() as cloud:
+        cloud.initialize()
+        cloud.front_end.start()
+        account = cloud.create_account()
+        manifest = {"account": account.id, "external_ciphertexts": [], "requests": []} | write_keys(account)
+        manifest |= write_principals(account, manifest["rotated"])
+        cluster, store = write_cluster(account, manifest), connected_store(account.kms, URL, "/a", FIRST)
+
+        def write(name):
+            manifest["external_ciphertexts"].append(encode(encrypt(account.kms, external_key(account.kms, store, name), **CONTEXT)))
+            manifest["requests"].append(change(account))
+            wait_until_signed(cloud.directory / OWN_TRAIL, account, *manifest["requests"])
+
+        write("before")
+        cloud.command("rotate-credentials", "--new-key", cloud.directory / NEW_KEY, timeout=900)
+        write("after")
+        cluster.directory.rename(cloud.directory / CUSTOMER)
+        shut_down(cloud, cluster, manifest)
+        archive(cloud.directory, ROTATED)
 
 
 def attested_pool():
@@ -148,9 +204,11 @@ def unpack(fixture, cloud):
     """Fills the directory of a cloud that has not started, and returns the fixture's manifest."""
     extract(fixture, cloud.directory)
     cloud.front_end.configure()
-    return json.loads((cloud.directory / MANIFEST).read_text())
+    release = tuple(map(int, fixture.name.split(".")[:2]))
+    return json.loads((cloud.directory / MANIFEST).read_text()) | {"release": release}
 
 
 if __name__ == "__main__":
     write_installation()
+    write_rotated()
     write_attested()

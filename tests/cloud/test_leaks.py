@@ -467,9 +467,9 @@ def test_a_front_end_with_a_file_of_its_own_is_named_and_follows_without_a_resta
         assert_decrypts(kms, blob)
 
 
-def test_an_installation_of_the_last_release_is_rotated_and_verifies_its_records():
+def test_an_installation_without_authenticated_records_is_rotated_and_then_verifies_them():
     with contextlib.closing(Cloud(network=NETWORK)) as cloud:
-        written = unpack(max(FIXTURES.glob("*.tar.*")), cloud)
+        written = unpack(FIXTURES / "0.4.0.tar.xz", cloud)
         assert "start a front end" in rotate(cloud, "--timeout", 1, check=False).stderr
         cloud.front_end.start()
         assert "finish-upgrade" in rotate(cloud, check=False).stderr

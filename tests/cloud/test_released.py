@@ -13,8 +13,23 @@ from installation import Cloud
 from kms_keys import assert_decrypts, create, encrypt, state
 from measured import tables
 from processes import wait_for
-from released import ATTESTED, CONTEXT, FIXTURES, NETWORK, STORES, attested_pool, extract, unpack
+from released import (
+    ATTESTED,
+    CONTEXT,
+    CUSTOMER,
+    FIXTURES,
+    NETWORK,
+    NEW_KEY,
+    OWN_TRAIL,
+    ROTATED,
+    STORES,
+    attested_pool,
+    extract,
+    self_contained_cloud,
+    unpack,
+)
 from tenant import ADMIN, Account, Cluster, refused
+from test_trail import change, faults, wait_until_signed
 
 
 def fixture_for_each(folder):
@@ -36,6 +51,12 @@ def released_with_store(request):
         written = unpack(FIXTURES / request.param.name, cloud)
         # A disaster leaves directories of this name, which are the customer's.
         yield cloud, written, (cloud.directory / "customer").rename(cloud.directory / "tmp-customer")
+
+
+@fixture_for_each(ROTATED)
+def rotated(request):
+    with self_contained_cloud() as cloud:
+        yield cloud, unpack(request.param, cloud)
 
 
 @fixture_for_each(ATTESTED)
@@ -79,7 +100,7 @@ def assert_everything_works(cloud, written, customer):
     shutil.copytree(customer, cluster.directory, dirs_exist_ok=True)
     cluster.wait("ACTIVE", 2)
     assert has_key(cluster, "tenant-key")
-    wait_for(lambda: root.kms.describe_custom_key_stores()["CustomKeyStores"][0]["ConnectionState"] == "CONNECTED")
+    wait_for(lambda: root.kms.describe_custom_key_stores(CustomKeyStoreId=written["store"])["CustomKeyStores"][0]["ConnectionState"] == "CONNECTED")
     assert_decrypts(root.kms, base64.b64decode(written["ciphertexts"][-1]), **CONTEXT)
     cloud.command("check-keys")
     return cluster
@@ -89,8 +110,27 @@ def test_keys_principals_and_clusters_of_a_release_work(released):
     cloud, written = released
     cloud.front_end.start()
     assert_everything_works(cloud, written, cloud.directory / "customer")
-    assert "Records are not authenticated" in cloud.command("status", check=False).stdout
-    assert "rotate-credentials" in cloud.command("check-records", check=False).stderr
+    if written["release"] < (0, 5):
+        assert "Records are not authenticated" in cloud.command("status", check=False).stdout
+        assert "rotate-credentials" in cloud.command("check-records", check=False).stderr
+    else:
+        assert "are authentic" in cloud.command("check-records").stdout
+
+
+@pytest.mark.parametrize("source", ["disk", pytest.param("store", marks=pytest.mark.slow)])
+def test_a_rotated_installation_of_a_release_has_its_external_keys_and_continues_its_trail(rotated, source):
+    cloud, written = rotated
+    if source == "store":
+        delete_state(cloud)
+        drill(cloud, key=cloud.directory / NEW_KEY)
+        restore(cloud, key=cloud.directory / NEW_KEY)
+    cloud.front_end.start()
+    account = assert_everything_works(cloud, written, cloud.directory / CUSTOMER).account
+    for blob in written["external_ciphertexts"]:
+        assert_decrypts(account.kms, base64.b64decode(blob), **CONTEXT)
+    assert "are authentic" in cloud.command("check-records").stdout
+    wait_until_signed(cloud.directory / OWN_TRAIL, account, *written["requests"], change(account))
+    assert faults(cloud.command("verify-trail")) == {}
 
 
 def test_the_backup_and_recovery_key_of_a_release_recover_its_service_cluster(released):
@@ -137,6 +177,10 @@ def test_an_attested_cluster_of_a_release_unseals_and_admits_a_listed_host(attes
     shutil.copytree(cloud.directory / "customer", cluster.directory, dirs_exist_ok=True)
     cluster.wait("ACTIVE", 2)
     assert has_key(cluster, "tenant-key")
+    for hsm in cluster.describe()["Hsms"]:
+        log = (cloud.host(hsm["EniIp"]).directory / "log").read_text
+        wait_for(lambda log=log: " ready " in log(), log)
+        assert ("the sealing key does not depend on the cluster" in log()) == (written["release"] < (0, 5))
 
     # The stored list names the spare, so it joins without its customer.
     cluster.create_hsm("a")

@@ -9,16 +9,20 @@ import json
 import os
 import re
 import shutil
+import ssl
 import subprocess
 import tarfile
 import tempfile
 from pathlib import Path
 
+from cryptography.hazmat.primitives import keywrap, serialization
+from cryptography.hazmat.primitives.asymmetric import rsa
 from gateways import Cluster, Gateway
-from kmip.core.enums import BlockCipherMode
-from kmip_wire import ACTIVE, Kmip, attribute, named, parameters, revocation, sized, uid
+from kmip.core.enums import BlockCipherMode, CertificateType, ObjectType, OpaqueDataType
+from kmip_wire import ACTIVE, Kmip, attribute, described, key_block, named, parameters, revocation, sized, uid
 from pki import Pki
 from processes import BIN, ROOT, loopback_network, run, wait_for
+from test_kmip_model import NO_ENCODING, SHA256, derive, mask, register_wrapped, wrapping, wrapping_key
 
 FIXTURES = ROOT / "tests/cluster/compatibility/kmip"
 MANIFEST = "fixture.json"
@@ -59,11 +63,36 @@ def write_objects(alice, bob):
     }
 
 
+def write_further_kinds(client, certificate):
+    """The kinds that release 0.5.0 added, each with the whole reply to Get."""
+    secret, key = os.urandom(32), os.urandom(32)
+    by, base, replaced = wrapping_key(client, secret), client.register_aes(key, mask("DERIVE_KEY")), client.create(named("re-keyed"), ACTIVE)
+    opaque = ("OPAQUE_OBJECT", [("OPAQUE_DATA_TYPE", OpaqueDataType.NONE), ("OPAQUE_DATA_VALUE", b"text")])
+    private = rsa.generate_private_key(65537, 2048)
+    pkcs8 = private.private_bytes(serialization.Encoding.DER, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+    objects = {
+        "certificate": client.register("CERTIFICATE", [("CERTIFICATE_TYPE", CertificateType.X_509), ("CERTIFICATE_VALUE", certificate)]),
+        "opaque": client.call("REGISTER", ("OBJECT_TYPE", ObjectType.OPAQUE_DATA), ("TEMPLATE_ATTRIBUTE", []), opaque).one("UNIQUE_IDENTIFIER"),
+        "template": client.register("TEMPLATE", [attribute("Contact Information", "from the template")], named("template")),
+        "large secret": client.register_secret(os.urandom(20_000)),
+        "mislabelled": client.register("PRIVATE_KEY", [key_block("PKCS_1", pkcs8, *described("RSA", 2048))]),
+        "wrapping": by,
+        "wrapped": register_wrapped(client, keywrap.aes_key_wrap(secret, key), wrapping(by, NO_ENCODING)),
+        "wrapped elsewhere": register_wrapped(client, os.urandom(40), wrapping("elsewhere")),
+        "base": base,
+        "derived": derive(client, base, "HMAC", [parameters(hashing_algorithm=SHA256), ("DERIVATION_DATA", b"text")]),
+        "replaced": replaced,
+        "replacement": client.call("REKEY", uid(replaced)).one("UNIQUE_IDENTIFIER"),
+    }
+    return {name: {"id": it, "reply": plain(client.call("GET", uid(it))), "attributes": plain(client.attributes(it))} for name, it in objects.items()}
+
+
 def write():
     version = run(BIN / "casemate-gateway", "--version").stdout.split()[1]
     with Cluster(hsms=1) as cluster:
         with Gateway(cluster) as gateway, Kmip(gateway.kmip_socket("alice")) as alice, Kmip(gateway.kmip_socket("bob")) as bob:
             manifest = write_objects(alice, bob)
+            manifest["further_kinds"] = write_further_kinds(bob, ssl.PEM_cert_to_DER_cert(gateway.ca.read_text()))
         cluster.dev("down")
         fixture = cluster.directory / "fixture"
         shutil.copytree(cluster.config.parent / "hsm-1/data", fixture / "data")

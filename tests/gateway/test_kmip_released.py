@@ -2,9 +2,10 @@
 
 import pytest
 from gateways import Gateway
-from kmip.core.enums import State
+from kmip.core.enums import KeyWrapType, State
 from kmip_wire import Kmip, Kmip2, Refused, attribute, named, uid
 from released_objects import FIXTURES, GCM, ReleasedCluster, plain
+from test_kmip_model import key_value
 
 
 @pytest.mark.parametrize(("client", "minor"), [(Kmip, 4), pytest.param(Kmip2, 0, marks=pytest.mark.slow), (Kmip2, 1)], ids=["1.4", "2.0", "2.1"])
@@ -39,3 +40,21 @@ def test_the_objects_of_a_release_are_found_used_and_changed(fixture, client, mi
             replacement = alice.call("REKEY", uid(ids["active"])).one("UNIQUE_IDENTIFIER")
             assert alice.locate(named("active")) == [replacement] and alice.attributes(replacement).one("x-Vendor") == "example"
             assert alice.get(ids["active"]).hex() == written["objects"]["active"]["material"]
+
+
+@pytest.mark.parametrize("fixture", sorted(set(FIXTURES.glob("*.tar.gz")) - {FIXTURES / "0.4.0.tar.gz"}), ids=lambda path: path.name)
+def test_certificates_templates_large_secrets_and_linked_keys_of_a_release_are_whole(fixture):
+    with ReleasedCluster(fixture) as cluster:
+        cluster.start()
+        with Gateway(cluster) as gateway, Kmip(gateway.kmip_socket("bob")) as bob:
+            written = cluster.manifest["further_kinds"]
+            ids = {name: it["id"] for name, it in written.items()}
+            for name, it in written.items():
+                assert plain(bob.call("GET", uid(it["id"]))) == it["reply"], name
+                found = plain(bob.attributes(it["id"]))
+                assert [pair for pair in it["attributes"] if pair not in found] == [], name
+            assert sorted(bob.locate()) == sorted([*ids.values(), cluster.manifest["bobs"]])
+            assert bob.locate(named("re-keyed")) == [ids["replacement"]]
+            assert key_value(bob, ids["wrapped"], ("KEY_WRAP_TYPE", KeyWrapType.NOT_WRAPPED)).one("KEY_MATERIAL") == bob.get(ids["base"])
+            from_template = bob.create(("NAME", named("template")[1][1][1]))
+            assert bob.attributes(from_template).one("Contact Information") == "from the template"
