@@ -37,7 +37,8 @@ def test_replaced_service_hsms_are_adopted(replaced, reboot):
         assert_decrypts(kms, blob)
         wait_for(lambda: sorted(running(cloud).values()) == instances(cloud) == members, cloud.front_end.log.read_text)
         create(kms)
-        assert "knows every daemon" in cloud.command("adopt").stdout
+        # Daemons that kept running serve KMS before the reconciler has adopted them.
+        wait_for(lambda: "knows every daemon" in cloud.command("adopt").stdout, cloud.front_end.log.read_text)
         assert "the database is older" in deletions(cloud)
         assert "Address already in use" not in cloud.front_end.log.read_text()
 

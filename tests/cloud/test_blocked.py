@@ -165,7 +165,7 @@ def test_hosts_that_get_other_addresses_return_with_all_their_keys(change):
 
         cloud.front_end.kill()
         old = [host.address for host in cloud.hosts]
-        addresses = old[1:] + old[:1] if change == "exchanged" else [it.replace(".128.", ".129.") for it in old]
+        addresses = old[1:] + old[:1] if change == "exchanged" else [f"127.{cloud.network}.129.{it.split('.')[3]}" for it in old]
         for host, entry, address in zip(cloud.hosts, cloud.settings["pool"]["hosts"], addresses, strict=True):
             host.kill()
             host.address = entry["address"] = address
