@@ -98,7 +98,7 @@ fn setting(
     let may_raise =
         view.is_some_and(|it| it.status.possible_feature_level > it.status.feature_level);
     Ok(Setting {
-        release: site.driver.release().to_owned(),
+        release: site.driver.release()?.to_owned(),
         generation: site.credentials.generation(),
         authority: site.credentials.newest_authority()?.public_key().to_vec(),
         network: site.config.network,

@@ -30,7 +30,7 @@ pub trait Driver: Send + Sync {
     /// How tenants are separated, for the status.
     fn isolation(&self) -> &'static str;
     /// Identifies the software that `start` runs. A change triggers a rolling upgrade.
-    fn release(&self) -> &str;
+    fn release(&self) -> io::Result<&str>;
     /// Starts a daemon on its existing data, if it has any.
     fn start(&self, launch: &Launch) -> io::Result<()>;
     /// Called when a daemon has become a member. If something other than `start` restarts it, it

@@ -2,12 +2,13 @@
 
 use std::ffi::OsStr;
 use std::fs::{self, File, Permissions};
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::OnceLock;
 
 use casemate_crypto::digest;
 use casemate_local::{Daemon, DaemonConfig, find_daemon};
@@ -34,7 +35,10 @@ struct Owner {
 pub struct ProcessDriver {
     directory: PathBuf,
     program: PathBuf,
-    release: String,
+    /// The program as it was at the start, even after a package has replaced it.
+    opened: File,
+    /// Computed at first use, because most commands do not need it.
+    release: OnceLock<String>,
 }
 
 impl ProcessDriver {
@@ -43,9 +47,10 @@ impl ProcessDriver {
         let missing = || io::Error::new(io::ErrorKind::NotFound, NO_DAEMON);
         let program = config.program.clone().or_else(find_daemon).ok_or_else(missing)?;
         let program = std::path::absolute(program)?;
-        let release = fingerprint(&program).map_err(files::at(&program))?;
+        let opened = File::open(&program).map_err(files::at(&program))?;
+        opened.read_exact_at(&mut [0], 0).map_err(files::at(&program))?;
         let directory = std::path::absolute(config.directory.join("instances"))?;
-        Ok(Self { directory, program, release })
+        Ok(Self { directory, program, opened, release: OnceLock::new() })
     }
 
     /// Starts a daemon that serves applications on `listen`. `command` gets the daemon's prepared
@@ -90,11 +95,12 @@ fn is_inherited(variable: &OsStr) -> bool {
 }
 
 /// A hash chain over the file, which keeps it out of memory.
-fn fingerprint(program: &Path) -> io::Result<String> {
-    let (file, mut hash, mut block) = (File::open(program)?, [0; 32], Vec::new());
-    while (&file).take(1 << 20).read_to_end(&mut block)? > 0 {
-        hash = digest::sha256(&[&hash, &block]);
-        block.clear();
+fn fingerprint(program: &File) -> io::Result<String> {
+    let (length, mut hash, mut buffer) = (program.metadata()?.len(), [0; 32], vec![0; 1 << 20]);
+    for offset in (0..length).step_by(buffer.len()) {
+        buffer.truncate(usize::try_from(length - offset).unwrap_or(usize::MAX));
+        program.read_exact_at(&mut buffer, offset)?;
+        hash = digest::sha256(&[&hash, &buffer]);
     }
     Ok(hex::encode(&hash[..8]))
 }
@@ -165,8 +171,12 @@ impl Driver for ProcessDriver {
         "none: all HSMs run as one user and listen on loopback addresses"
     }
 
-    fn release(&self) -> &str {
-        &self.release
+    fn release(&self) -> io::Result<&str> {
+        if let Some(release) = self.release.get() {
+            return Ok(release);
+        }
+        let release = fingerprint(&self.opened).map_err(files::at(&self.program))?;
+        Ok(self.release.get_or_init(|| release))
     }
 
     fn start(&self, launch: &Launch) -> io::Result<()> {
@@ -220,6 +230,21 @@ impl Driver for ProcessDriver {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_release_is_that_of_the_program_at_the_start() {
+        let directory = tempfile::tempdir().unwrap();
+        let program = directory.path().join("casemate-hsmd");
+        let mut config = HostingConfig::new(directory.path(), "127.0.128.0/17".parse().unwrap());
+        config.program = Some(program.clone());
+        fs::write(&program, vec![7; (1 << 20) + 3]).unwrap();
+        let driver = ProcessDriver::new(&config).unwrap();
+        fs::remove_file(&program).unwrap();
+        fs::create_dir(&program).unwrap();
+        // Records store this value, so a change of the hash would restart every daemon.
+        assert_eq!(driver.release().unwrap(), "5b4feaea06113936");
+        assert!(ProcessDriver::new(&config).is_err());
+    }
 
     #[test]
     fn a_daemon_goes_on_appending_to_its_rotated_log() {

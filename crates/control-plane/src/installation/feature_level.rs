@@ -17,7 +17,8 @@ impl Installation {
     pub fn raise_feature_level(&self, cluster: &str) -> Result<(u32, u32)> {
         let (site, record) = (&self.site, self.deployment(cluster)?);
         let seen = Monitor::default().poll(site, &record)?;
-        let is_upgraded = |it: &Instance| it.release == site.driver.release() && !it.upgrading;
+        let release = site.driver.release()?;
+        let is_upgraded = |it: &Instance| it.release == release && !it.upgrading;
         for member in record.instances.iter().filter(|it| it.phase == Phase::Member) {
             if let Some(complaint) = seen.complaint(member) {
                 return Err(invalid(complaint));

@@ -85,8 +85,8 @@ impl Driver for PoolDriver {
     }
 
     /// The operator installs the hosts' software. A new front end restarts them in turn.
-    fn release(&self) -> &str {
-        env!("CARGO_PKG_VERSION")
+    fn release(&self) -> io::Result<&str> {
+        Ok(env!("CARGO_PKG_VERSION"))
     }
 
     fn start(&self, launch: &Launch) -> io::Result<()> {

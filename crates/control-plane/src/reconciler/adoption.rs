@@ -40,7 +40,7 @@ impl Installation {
         if self.view_of(id).is_ok_and(|view| view.health.has_majority) {
             return Err(invalid(format!("{id} has a majority, and adopts its members by itself")));
         }
-        let daemons = self.daemons_to_adopt(request)?;
+        let (daemons, release) = (self.daemons_to_adopt(request)?, site.driver.release()?);
         site.suspend_deletions(&format!("the database was older than the daemons of {id}"))?;
         let old = site.runtime.block_on(async {
             let mut transaction = site.database.begin().await?;
@@ -53,7 +53,7 @@ impl Installation {
                 let hsms = cluster.iter().flat_map(|it| &it.hsms);
                 let slot = hsms.map(Slot::from).find(|slot| slot.id == daemon.slot_id());
                 let slot = slot.unwrap_or_else(|| Slot::without_interface(daemon));
-                Instance::adopted(daemon, slot, site.driver.release(), now_millis())
+                Instance::adopted(daemon, slot, release, now_millis())
             };
             let members = daemons.iter().map(member).collect();
             let mut next = Deployment { id: id.to_owned(), ..old.taken_over_by(members) };

@@ -145,8 +145,8 @@ impl Driver for KubernetesDriver {
         "each HSM has its own pod and volume, and each cluster a NetworkPolicy"
     }
 
-    fn release(&self) -> &str {
-        &self.release
+    fn release(&self) -> io::Result<&str> {
+        Ok(&self.release)
     }
 
     fn start(&self, launch: &Launch) -> io::Result<()> {

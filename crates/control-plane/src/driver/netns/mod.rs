@@ -68,7 +68,7 @@ impl Driver for NetnsDriver {
         "each HSM has its own user and network namespace"
     }
 
-    fn release(&self) -> &str {
+    fn release(&self) -> io::Result<&str> {
         self.process.release()
     }
 
