@@ -1,5 +1,6 @@
 //! Takes a request through the session and CSRF checks to its page.
 
+use std::pin::Pin;
 use std::sync::Arc;
 
 use askama::Template;
@@ -39,7 +40,17 @@ impl Console {
     }
 
     /// Answers a request. `body` is an error if it could not be read.
-    pub async fn handle(
+    // Without the `dyn`, the caller's crate would compile every page.
+    pub fn handle<'a>(
+        &'a self,
+        parts: &'a Parts,
+        body: std::result::Result<&'a [u8], &'a Error>,
+        origin: Origin<'a>,
+    ) -> Pin<Box<dyn Future<Output = http::Response<Vec<u8>>> + Send + 'a>> {
+        Box::pin(self.answer(parts, body, origin))
+    }
+
+    async fn answer(
         &self,
         parts: &Parts,
         body: std::result::Result<&[u8], &Error>,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use casemate_crypto::digest::sha256;
 use tokio::sync::{Mutex as Queue, OwnedMutexGuard, RwLock, Semaphore};
 
-use crate::engine::{Connection, Engine, Purpose};
+use crate::engine::{Boxed, Connection, Engine, Purpose};
 use crate::error::within;
 use crate::{Database, Result, lock};
 
@@ -104,12 +104,12 @@ impl Database {
         self.unchecked_writer(purpose, exclude).await
     }
 
-    pub(crate) async fn unchecked_writer(
-        &self,
+    pub(crate) fn unchecked_writer<'a>(
+        &'a self,
         purpose: Purpose,
-        exclude: Exclude<'_>,
-    ) -> Result<Writer> {
-        let begin = async {
+        exclude: Exclude<'a>,
+    ) -> Boxed<'a, Writer> {
+        let begin = async move {
             let turn = self.shared.queues.wait(self.engine(), exclude).await;
             loop {
                 let mut connection = self.shared.pool.acquire().await?;
@@ -119,7 +119,7 @@ impl Database {
                 }
             }
         };
-        Box::pin(within(LOCK_DEADLINE, "waiting for the write lock", begin)).await
+        Box::pin(within(LOCK_DEADLINE, "waiting for the write lock", begin))
     }
 
     /// A connection that is in no transaction, but whose owner may need another like a writer.

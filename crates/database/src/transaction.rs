@@ -1,6 +1,6 @@
 //! Writing records.
 
-use crate::engine::{Connection, Engine, Purpose, Statement};
+use crate::engine::{Boxed, Connection, Engine, Purpose, Statement};
 use crate::journal::{self, Change};
 use crate::locks::{Exclude, Writer, advisory_lock};
 use crate::records::{BATCH_ROWS, Selection, Stored, count, placeholders, select, select_many};
@@ -276,7 +276,11 @@ impl Transaction {
     }
 
     /// Makes the writes durable, and invalidates this process's caches before it returns.
-    pub async fn commit(mut self) -> Result<()> {
+    pub fn commit(self) -> Boxed<'static, ()> {
+        Box::pin(self.finish())
+    }
+
+    async fn finish(mut self) -> Result<()> {
         if self.mode == Mode::Rehearsal {
             return Ok(());
         }

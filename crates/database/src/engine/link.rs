@@ -1,7 +1,6 @@
 //! One connection of either engine, without deadlines.
 
 use std::borrow::Cow;
-use std::pin::Pin;
 
 use sqlx::postgres::PgRow;
 use sqlx::sqlite::SqliteRow;
@@ -124,7 +123,7 @@ impl Link {
         &'a mut self,
         statement: &'a Statement<'a>,
         in_transaction: bool,
-    ) -> Pin<Box<dyn Future<Output = Result<Vec<Row>>> + Send + 'a>> {
+    ) -> super::Boxed<'a, Vec<Row>> {
         Box::pin(async move {
             let cached = statement.kind == Kind::Cached;
             match self {

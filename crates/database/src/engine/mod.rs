@@ -5,10 +5,14 @@ mod pool;
 mod postgres;
 mod url;
 
+use std::pin::Pin;
 use std::time::Duration;
 
 pub(crate) use self::link::{Row, Statement};
 pub(crate) use self::pool::{Connection, Pool};
+
+/// A future without its type. Each crate that awaits an `async fn` compiles all the code behind it again.
+pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = crate::Result<T>> + Send + 'a>>;
 
 /// The database system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]

@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use super::link::{Link, Row, Statement};
 use super::postgres::Servers;
-use super::{BULK_DEADLINE, Dialect, Engine, POSTGRES, Purpose, SQLITE, url};
+use super::{BULK_DEADLINE, Boxed, Dialect, Engine, POSTGRES, Purpose, SQLITE, url};
 use crate::error::within;
 use crate::{Error, Result, lock};
 
@@ -184,8 +184,8 @@ impl Connection {
         (self.link, self.unused) = (None, false);
     }
 
-    pub(crate) async fn fetch(&mut self, statement: Statement<'_>) -> Result<Vec<Row>> {
-        Box::pin(self.send(&statement)).await
+    pub(crate) fn fetch<'a>(&'a mut self, statement: Statement<'a>) -> Boxed<'a, Vec<Row>> {
+        Box::pin(async move { self.send(&statement).await })
     }
 
     pub(crate) async fn one(&mut self, statement: Statement<'_>) -> Result<Row> {
