@@ -65,6 +65,7 @@ start_cluster() {
     [[ -x $bin/casemate && -e $bin/libcasemate_pkcs11.so ]] || die "no programs in '$bin': build, or set CASEMATE_BIN"
     export PATH=$bin:$PATH MODULE=$bin/libcasemate_pkcs11.so PIN=app:letmein-app CASEMATE_CONFIG=$WORK/cluster/casemate.toml
     export ADMIN_PIN=admin:letmein-admin CASEMATE_PASSWORD_ROUNDS=${CASEMATE_PASSWORD_ROUNDS:-1000}
+    export CASEMATE_TEST_ROUNDS=${CASEMATE_TEST_ROUNDS-1000}
     take_network
     case $here in
         */clients/guides/* | */clients/cloudhsm-cli | */clients/sdk) : "${CLUSTER_KIND:=production}" ;;

@@ -17,6 +17,7 @@ mod clock;
 mod configuration;
 mod hardening;
 mod isolation;
+mod key_stretching;
 mod log;
 mod memory_lock;
 mod module;

@@ -167,12 +167,17 @@ fn create_cluster(
     custody: Option<&CustodyTerms>,
 ) -> Result<(Secrets, Kind), StartError> {
     let default = Settings::default();
+    // Attested custody refuses fewer rounds than the default.
+    let rounds = match custody {
+        Some(_) => default.password_rounds,
+        None => crate::key_stretching::rounds(default.password_rounds),
+    };
     let settings = Settings {
         fips_mode: create.fips_mode,
         dev: create.dev,
         public_objects: create.public_objects,
         activation_open: create.activation_open,
-        password_rounds: create.password_rounds.unwrap_or(default.password_rounds),
+        password_rounds: create.password_rounds.unwrap_or(rounds),
         ..default
     };
     let now = Clock::machine();

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use casemate_protocol::canonical::Reader;
 use casemate_tests::{Build, Network, program};
 
 use crate::daemon::run_to_exit;
@@ -120,6 +121,49 @@ fn daemon_reports_an_unusable_port_or_data_directory() {
     assert_eq!(std::fs::read_to_string(&file).unwrap(), "a file");
 }
 
+/// Returns once the daemon has been ready and is stopped.
+fn run_until_ready(directory: &Path, configuration: &str, environment: &[(&str, &str)]) {
+    let file = directory.join("hsmd.toml");
+    std::fs::write(&file, configuration).unwrap();
+    let mut command = Command::new(program(Build::Plain, "casemate-hsmd"));
+    command.env_clear().envs(environment.iter().copied());
+    let errors = std::fs::File::create(directory.join("log")).unwrap();
+    let mut child = command.arg("--config").arg(file).stderr(errors).spawn().unwrap();
+    let start = std::time::Instant::now();
+    let log = || std::fs::read_to_string(directory.join("log")).unwrap();
+    while !log().contains("ready") {
+        assert!(child.try_wait().unwrap().is_none(), "{}", log());
+        assert!(start.elapsed() < crate::connection::TIMEOUT, "{}", log());
+        std::thread::sleep(std::time::Duration::from_millis(10));
+    }
+    child.kill().unwrap();
+    child.wait().unwrap();
+}
+
+#[test]
+fn key_stretching_is_lowered_only_on_request_and_only_in_a_debug_build() {
+    let is_release = program(Build::Plain, "casemate-hsmd").ends_with("release/casemate-hsmd");
+    let lowered = if is_release { 600_000_u32 } else { 1000 };
+    let network = Network::take().unwrap();
+    for (environment, rounds) in
+        [(&[][..], 600_000), (&[("CASEMATE_TEST_ROUNDS", "1000")], lowered)]
+    {
+        let directory = tempfile::tempdir().unwrap();
+        let [data, file] = ["data", "passphrase"].map(|name| directory.path().join(name));
+        std::fs::write(&file, "open sesame").unwrap();
+        let configuration = format!(
+            "data_directory = {data:?}\nlisten = '127.{}.1.1:2223'\n[create]\n[sealing]\nprovider = 'passphrase'\nfile = {file:?}\n",
+            network.number()
+        );
+        run_until_ready(directory.path(), &configuration, environment);
+        let sealed = std::fs::read(data.join("module.sealed")).unwrap();
+        let mut reader = Reader::new(&sealed, "casemate/module-secrets/v1").unwrap();
+        let _form_and_salt: [u8; 33] = reader.fixed().unwrap();
+        assert_eq!(reader.u32().unwrap(), rounds);
+        run_until_ready(directory.path(), &configuration, &[]);
+    }
+}
+
 #[test]
 fn sealed_secrets_open_only_with_their_passphrase() {
     let directory = tempfile::tempdir().unwrap();
@@ -140,22 +184,7 @@ fn sealed_secrets_open_only_with_their_passphrase() {
         configuration(&format!("[sealing]\nprovider = 'passphrase'\nfile = '{}'\n", file.display()))
     };
     let right = with_passphrase("right", "open sesame\n");
-    let start_and_stop = |text: &str| {
-        let file = path.join("hsmd.toml");
-        std::fs::write(&file, text).unwrap();
-        let mut command = Command::new(program(Build::Plain, "casemate-hsmd"));
-        let errors = std::fs::File::create(path.join("log")).unwrap();
-        let mut child = command.arg("--config").arg(file).stderr(errors).spawn().unwrap();
-        let start = std::time::Instant::now();
-        let log = || std::fs::read_to_string(path.join("log")).unwrap();
-        while !log().contains("ready") {
-            assert!(child.try_wait().unwrap().is_none(), "{}", log());
-            assert!(start.elapsed() < crate::connection::TIMEOUT, "{}", log());
-            std::thread::sleep(std::time::Duration::from_millis(10));
-        }
-        child.kill().unwrap();
-        child.wait().unwrap();
-    };
+    let start_and_stop = |text: &str| run_until_ready(path, text, &[]);
     start_and_stop(&right);
     let sealed = std::fs::read(data.join("module.sealed")).unwrap();
     for (case, text, cause) in [

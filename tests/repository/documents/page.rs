@@ -85,6 +85,7 @@ pub(crate) fn run_page(root: &Path, blocks: &[Block]) -> Outcome {
     command.env("PATH", format!("{}:{path}", programs.display())).env("HOME", home);
     command.env("AWS_EC2_METADATA_DISABLED", "true").env_remove("AWS_PROFILE");
     command.env("CASEMATE_NETWORK", network.number().to_string()).envs([PASSWORD_ROUNDS]);
+    command.env("CASEMATE_TEST_ROUNDS", "1000");
     // Pages that install or package use this build.
     command.env("CASEMATE_BIN", &programs);
     // Values that the pages leave to the reader: where to install, and the addresses.

@@ -40,6 +40,7 @@ use casemate_protocol::identity::ClusterId;
 
 pub(crate) use self::error::SealingError;
 pub(crate) use self::unlocking::LockedProvider;
+use crate::key_stretching;
 use crate::passphrases::Passphrases;
 
 const FILE: &str = "module.sealed";
@@ -303,8 +304,9 @@ impl SealingProvider {
             Protection::Passphrase(Passphrases { current, .. }) => {
                 let mut salt = [0; 32];
                 random::fill(&mut salt);
-                let sealed = encrypt(&derive(current, &salt, ROUNDS)?, secrets)?;
-                writer.u8(PASSPHRASE).fixed(&salt).u32(ROUNDS).bytes(&sealed);
+                let rounds = key_stretching::rounds(ROUNDS);
+                let sealed = encrypt(&derive(current, &salt, rounds)?, secrets)?;
+                writer.u8(PASSPHRASE).fixed(&salt).u32(rounds).bytes(&sealed);
             }
             Protection::Measured(platform) => {
                 let sealed = match self.bound.get() {
