@@ -33,7 +33,7 @@ FLAGS = [
 
 def program(name):
     path = shutil.which(name)
-    assert path, f"{name} is not installed: run tests/support/setup/install"
+    assert path, f"{name} is not installed: run tests/support/setup/install tests/cloud/packages.txt"
     return path
 
 

@@ -17,18 +17,12 @@ CONDA["kms-vault"] = CONDA["kms-mariadb"]
 CONDA["aws-tools"] = CONDA["kms-mariadb"]
 PIP = {"aws-tools": ["ansible==12.3.0", "c7n==0.9.53"]}
 SLOW = {*CONDA, "first-cloud", "production-cloud", "kms-python", "kms-kubernetes", "kms-external-key-stores", "backup", "leaks", "trail"}
-DEBIAN = {"kms-mariadb": ["mariadb-server", "mariadb-plugin-hashicorp-key-management"]}
 # Those programs use fixed ports and know public services, so they get a network with only loopback.
 ISOLATED = ["unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
 
 
 def install(name):
     """Returns the directories of the page's programs, for PATH."""
-    missing = [it for it in DEBIAN.get(name, []) if run("dpkg-query", "-Wf", "${db:Status-Status}", it, check=False).stdout != "installed"]
-    if missing:
-        apt = [*(["sudo"] if os.getuid() else []), "env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-qq"]
-        run(*apt, "update")
-        run(*apt, "install", "--no-install-recommends", *missing, timeout=1800)
     prefix = run(ROOT / "tests/support/setup/conda", name, CONDA[name], timeout=1800).stdout.strip()
     if name not in PIP:
         return f"{prefix}/bin"
