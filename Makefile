@@ -1,12 +1,17 @@
 # `make up` starts a local cluster and signs something; `make test` is what CI runs.
-.PHONY: up cloud java windows release tools dist image appliance draft-release docs check test test-all test-windows simulate bench faults faults-cluster faults-cloud fuzz fix install
+.PHONY: linux up cloud java windows release tools dist image appliance draft-release docs check test test-file test-all test-release test-windows simulate bench faults faults-cluster faults-cloud fuzz fix install
 
 up:
-	tests/support/up
+	@tests/support/up
+
+up cloud java release dist image appliance check test test-file test-all test-release test-windows simulate bench faults-cluster faults-cloud fuzz: linux
+linux:
+	@$(if $(filter Linux,$(shell uname -s)),:,$(error Casemate needs Linux: use a virtual machine or a container))
 
 # Starts a local cloud that serves the cloudhsmv2 and KMS APIs. CASEMATE_BIN names programs that are already built.
 # Optimizing them would take several times as long as this build, and a trial does not need it.
 cloud:
+	$(if $(CASEMATE_BIN),,@tests/support/setup/require rust cc)
 	$(if $(CASEMATE_BIN),,cargo build $(addprefix --package casemate-,cloud hsmd cli pkcs11))
 	$(or $(CASEMATE_BIN),$(or $(CARGO_TARGET_DIR),target)/debug)/casemate-cloud dev up
 
@@ -22,9 +27,9 @@ windows:
 test-windows:
 	tests/support/stages windows
 
-# The programs that are installed, optimized.
+# The programs that are installed, optimized. ALSO names further packages: selecting those alone would compile their dependencies again.
 release:
-	cargo build --release $(addprefix --package casemate-,cli hsmd pkcs11 exporter cloud gateway)
+	cargo build --release $(addprefix --package casemate-,cli hsmd pkcs11 exporter cloud gateway $(ALSO))
 
 # Installs the Debian packages that `dist`, `image` and `appliance` need.
 tools:
@@ -59,9 +64,17 @@ check:
 test:
 	tests/support/stages test
 
-# Adds the slow suites. To choose some: `make test-all PARTS='fips mixed-versions'`.
+# Runs one file's tests: `make test-file FILE=tests/cloud/test_pool.py ARGUMENTS='-k witness'`.
+test-file:
+	tests/support/test-file '$(FILE)' $(ARGUMENTS)
+
+# Adds the slow suites, and resumes an interrupted run. To choose some: `make test-all PARTS='fips mixed-versions'`.
 test-all:
 	tests/support/stages $(or $(PARTS),all)
+
+# The part of `test-all` that builds and installs what is published.
+test-release:
+	tests/support/stages release-checks
 
 # Runs ten thousand seeds of the simulation, or replays one: `make simulate SEED=7`.
 simulate:
@@ -77,7 +90,7 @@ faults: $(addprefix faults-,$(or $(PARTS),cluster))
 
 faults-cluster:
 	tests/support/setup/install
-	cargo build --workspace --quiet
+	tests/support/stages --run programs
 	target/debug/casemate-faults --minutes $(or $(MINUTES),10) --report docs
 
 faults-cloud: $(if $(CASEMATE_BIN),,release)

@@ -23,7 +23,7 @@ jobs:
           - cloud-slow
           - gateway-slow
           - windows
-          - packages
+          - workstation packages
           - appliance
     runs-on: ubuntu-24.04
     container:

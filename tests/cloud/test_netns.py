@@ -24,7 +24,6 @@ print(json.dumps(list(concurrent.futures.ThreadPoolExecutor(9).map(connects, jso
 """
 
 
-@pytest.mark.slow
 def test_tenants_and_the_provider_are_isolated():
     unshare = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
     if run(*unshare, "true", check=False).returncode != 0:

@@ -20,7 +20,6 @@ def address_of(cluster, index=0):
     return cluster.describe()["Hsms"][index]["EniIp"]
 
 
-@pytest.mark.slow
 def test_a_host_is_claimed_and_returns_to_the_pool():
     with pool("ab") as cloud:
         _, host = cloud.hosts

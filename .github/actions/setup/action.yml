@@ -1,5 +1,5 @@
 name: Set up the container
-description: Installs micromamba, and lets Git use the checkout. The make targets install the rest.
+description: Installs micromamba, restores the compiled tools, and lets Git use the checkout. The make targets install the rest.
 runs:
   using: composite
   steps:
@@ -9,3 +9,7 @@ runs:
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none
+    - uses: actions/cache@v4
+      with:
+        path: ~/.cache/casemate
+        key: tools-${{ github.job }}-${{ strategy.job-index }}-${{ hashFiles('tests/support/cargo', 'tests/support/stages', 'tests/repository/semver') }}

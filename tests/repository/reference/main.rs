@@ -1,6 +1,6 @@
 //! The pages of `docs/reference` are generated from the code's own tables. A page that differs fails its test.
 //!
-//! `UPDATE=1 cargo test -p casemate-tests --test reference` writes them.
+//! `UPDATE=1 make test-file FILE=tests/repository/reference/main.rs` writes them.
 #![forbid(unsafe_code)]
 #![expect(clippy::expect_used, clippy::unwrap_used, reason = "a test fails by a panic")]
 
@@ -33,6 +33,6 @@ fn check(name: &str, generated: &str) {
     let line = differs.unwrap_or_else(|| page.lines().count().min(generated.lines().count())) + 1;
     assert!(
         page == generated,
-        "docs/reference/{name} differs from line {line} on: run `UPDATE=1 cargo test -p casemate-tests --test reference`"
+        "docs/reference/{name} differs from line {line} on: run `UPDATE=1 make test-file FILE=tests/repository/reference/main.rs`"
     );
 }
