@@ -81,14 +81,31 @@ impl Authority {
             request: self.request,
             change,
         };
+        let (entry, reader) = (command.seal(keyring), self.reader);
         let finish = move |applied: Result<&[u8], Error>| {
             let reply = applied.and_then(|bytes| {
                 Reply::decode(bytes).map_err(|_error: prost::DecodeError| Error::Internal)
             });
-            let answered = finish(reply.unwrap_or_else(Reply::error));
+            let answered =
+                finish(name_missing_token(reply.unwrap_or_else(Reply::error), &command, &reader));
             if revokes { answered.settled() } else { answered }
         };
-        Proposal { entry: command.seal(keyring), persist: None, finish: Box::new(finish) }
+        Proposal { entry, persist: None, finish: Box::new(finish) }
+    }
+}
+
+/// Completes the refusal of a command whose quorum took effect between its proposal and `apply`.
+fn name_missing_token(reply: Reply, command: &Command, reader: &Reader) -> Reply {
+    let Some(Answer::Error(error)) = reply.answer else { return reply };
+    let error @ (Error::QuorumRequired | Error::QuorumTokenMismatch) = error.into() else {
+        return reply;
+    };
+    let signed = command.request.as_ref().map_or(&[][..], |request| &request.approvals.signed);
+    match Guard::of(&command.change, command.author.as_ref(), &reader.state()) {
+        Some(guard) if guard.candidates(signed).is_err() => {
+            Reply { needed_token: guard.refusal(error).needed_token, ..reply }
+        }
+        _ => reply,
     }
 }
 

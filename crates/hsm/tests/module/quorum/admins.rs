@@ -278,3 +278,15 @@ fn one_user_cannot_exhaust_the_tokens_of_another() {
     let listed = fixture.done("admin", quorum(QuorumAsk::ListTokens(Empty {})), &[]);
     assert!(matches!(listed, Answer::QuorumTokens(list) if list.tokens.len() == 1));
 }
+
+/// The same happens on a follower that has not applied the new value yet.
+#[test]
+fn a_command_that_a_new_quorum_overtakes_names_the_token_that_it_needs() {
+    let mut fixture = Fixture::new();
+    let overtaken = fixture.begin("second", set_value(Service::User, 1), &[]);
+    fixture.done("admin", set_value(Service::User, 2), &[]);
+    let late = fixture.finish(overtaken);
+    assert_eq!(refusal(&late), Some(Error::QuorumRequired));
+    let early = fixture.ask("second", set_value(Service::User, 1), &[]);
+    assert!(early.needed_token.is_some() && late.needed_token == early.needed_token);
+}
