@@ -142,6 +142,9 @@ fn current_release_leads_the_previous_one() {
             }
             // An HSM picks a random election timeout at startup, and never wins with the longest.
             restart(&cluster, 3);
+            // Nor does it win before it has caught up with the leader.
+            generate_key(&user_of(&cluster, 3), "after a restart");
+            wait_for_convergence(&cluster, &[1, 2, 3]);
             let _stopped = Stopped::stop(&cluster, leader_number);
             std::thread::sleep(Duration::from_millis(1_500));
         }
