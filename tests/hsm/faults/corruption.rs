@@ -15,8 +15,8 @@ const NEWER: i32 = 5;
 
 type Files = BTreeMap<String, Vec<u8>>;
 
-/// Files that the daemon rewrites on every run and does not need.
-const VOLATILE_FILES: [&str; 2] = ["lock", "last-contact"];
+/// Files that the daemon rewrites on every run and does not need. It may exit in the middle of that.
+const VOLATILE_FILES: [&str; 3] = ["lock", "last-contact", "last-contact.unfinished"];
 
 fn read_all(directory: &Path) -> Files {
     let files = std::fs::read_dir(directory).unwrap().map(Result::unwrap);
@@ -89,6 +89,7 @@ impl Populated {
         let mut files = self.files.clone();
         change(&mut files);
         write_all(&self.fixture.data(), &files);
+        println!("{case}");
         let (exit_code, log) = self.fixture.expect_startup_failure();
         assert_eq!(exit_code, code, "{case}: {log}");
         for name in expected_text {

@@ -103,8 +103,9 @@ fn check_contiguous(contents: &Contents, segments: &[u64]) -> Result<(), StoreEr
     }
     let next = purged.map_or(0, |purged| purged + 1);
     let first = contents.entries.first_index();
-    if first.is_some_and(|first| first != next) {
-        let oldest = segments.first().copied().unwrap_or(0);
+    let oldest = segments.first().copied().unwrap_or(0);
+    // A segment that has just begun has no entry that would show the gap.
+    if first.map_or(oldest > 1 && covered > purged, |first| first != next) {
         return Err(if oldest > 1 {
             StoreError::Missing { file: segment_name(oldest - 1) }
         } else {
