@@ -82,15 +82,27 @@ def clean_status_meets_the_recovery_point(history: History) -> Iterator[Finding]
     points = restore_points(history)
     for stream in sorted({stream for write in history.of(Write) for stream in write.streams}):
         writes = sorted((it for it in history.of(Write) if stream in it.streams), key=lambda it: it.acknowledged)
+        recoveries = [it for it in history.of(Recovery) if it.stream == stream]
+        is_customers, emptied = stream not in (METADATA, SERVICE), -math.inf
         for sample in history.of(Sample):
-            due = bisect.bisect(writes, sample.time - RECOVERY_POINT - STATUS_AGE, key=lambda it: it.acknowledged)
-            # A cluster without HSMs has its last backup in the database.
-            if sample.findings or not due or not (stream in (METADATA, SERVICE) or sample.active_hsms):
+            emptied = sample.time if sample.is_empty else emptied
+            write = last_due_write(writes, recoveries, sample)
+            if sample.findings or not write or is_customers and not sample.active_hsms:
                 continue
-            write, noticed = writes[due - 1], sample.time - NOTICE - STATUS_AGE
-            if not any(write.time < it.stored <= sample.ended and it.broken > max(noticed, it.stored) for it in points.get(stream, [])):
+            # The deletion of a cluster's last HSM ends its chain, and puts its final backup into the database.
+            holders = [stream, METADATA] if is_customers and write.acknowledged < emptied else [stream]
+            noticed = sample.time - NOTICE - STATUS_AGE
+            intact = (it for holder in holders for it in points.get(holder, []) if it.broken > max(noticed, it.stored))
+            if not any(write.time < it.stored <= sample.ended for it in intact):
                 age = sample.time - write.acknowledged
                 yield Finding(sample.time, "recovery point", f"status is clean, but no restore of {stream} has a write from {age:.0f} s ago")
+
+
+def last_due_write(writes: list[Write], recoveries: list[Recovery], sample: Sample) -> Write | None:
+    """The newest write that the store must have. One that a recovery may have undone is left to the rule "lost write"."""
+    due = bisect.bisect(writes, sample.time - RECOVERY_POINT - STATUS_AGE, key=lambda it: it.acknowledged)
+    undone = [(it.copy_time - COPY_TIME_ERROR, it.time) for it in recoveries if it.time <= sample.ended]
+    return next((it for it in reversed(writes[:due]) if not any(start <= it.acknowledged and it.time <= end for start, end in undone)), None)
 
 
 def clean_status_survives_a_zone(history: History) -> Iterator[Finding]:

@@ -154,6 +154,8 @@ class Sample(Event):
     daemons: list[Daemon]
     # The number of the customer's HSMs, if the cluster and all of them are ACTIVE, and otherwise 0.
     active_hsms: int
+    # Whether the customer saw the cluster without any HSM.
+    is_empty: bool = False
 
 
 @dataclass(frozen=True)

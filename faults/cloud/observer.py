@@ -66,7 +66,8 @@ class Observer:
         daemons = self.daemons(status["state"].get("hosts") or [])
         self.bed.daemons = daemons or self.bed.daemons
         self.views[index] = View(began, status["findings"], cluster)
-        self.bed.recorder.add(Sample(began, time.time(), list(map(describe, status["findings"])), daemons, active_hsms(cluster)))
+        is_empty = cluster is not None and not cluster["Hsms"]
+        self.bed.recorder.add(Sample(began, time.time(), list(map(describe, status["findings"])), daemons, active_hsms(cluster), is_empty))
 
     def daemons(self, hosts: list[dict[str, Any]]) -> list[Daemon]:
         indexes = {host.address: index for index, host in enumerate(self.bed.cloud.hosts)}

@@ -145,6 +145,22 @@ def test_status_must_notice_lost_objects_until_a_new_chain_replaces_them() -> No
     assert check(history(*hole, *shipped(METADATA, 130, chain=2), sample(140))) == []
 
 
+def test_the_database_has_the_writes_of_a_cluster_whose_last_hsm_was_deleted() -> None:
+    def found(emptied: float, *metadata: float) -> set[str]:
+        empty = dataclasses.replace(sample(emptied, active_hsms=0), is_empty=True)
+        return rules(history(*shipped(CUSTOMER, 95), *shipped(METADATA, *metadata), empty, sample(150), verification(200), stream=CUSTOMER))
+
+    assert found(140, 95, 103) == set()
+    assert found(140, 95) == found(92, 95, 103) == found(160, 95, 103) == {"recovery point"}
+
+
+def test_the_store_need_not_have_a_write_that_a_recovery_undid() -> None:
+    stalled = [*shipped(METADATA, 95), sample(150)]
+    assert check(history(*stalled, recovery(95), LOST)) == []
+    for other in recovery(105), recovery(95, SERVICE), recovery(95, time=160), recovery(80, time=85):
+        assert rules(history(*stalled, other, verification(200))) == {"recovery point"}
+
+
 def test_status_must_not_stay_clean_while_a_zone_has_a_majority() -> None:
     def lasting(*events: Event, until: int = 140, **fields: object) -> set[str]:
         samples = [dataclasses.replace(sample(time), **fields) for time in range(110, until, 2)]  # type: ignore[arg-type]
