@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from event_rules import with_events_as_writes, writes_without_events
-from history import METADATA, SERVICE, Finished, History, HostDown, HostUp, Problem, Recovery, Sample, Verification, Write
+from history import METADATA, NO_STATUS, SERVICE, Finished, History, HostDown, HostUp, Problem, Recovery, Sample, Verification, Write
 from surviving_copies import Copies, holds, restore_points
 
 # The manual's promises, in seconds: a restore has every older write, and `status` notices a fault that soon.
@@ -18,6 +18,8 @@ STATUS_AGE = 5
 COPY_TIME_ERROR = 1
 # Of a cluster of three voters. No cluster of a run has more.
 MAJORITY = 2
+# How the findings begin which say that no backup is known to be current.
+DOUBTS_OF_ALL_BACKUPS = (NO_STATUS, "Backups fail.", "Another installation writes to the backup store.", "The backup of metadata is not confirmed.")
 
 
 @dataclass(frozen=True)
@@ -77,7 +79,7 @@ def acknowledged_changes_have_events(history: History) -> Iterator[Finding]:
         yield Finding(audit.time, "lost event", f"{write.kind} {write.subject} (write {write.id}) holds, but has no event")
 
 
-def clean_status_meets_the_recovery_point(history: History) -> Iterator[Finding]:
+def status_reports_a_missed_recovery_point(history: History) -> Iterator[Finding]:
     """A stream whose chains have no intact point from after a write cannot have that write."""
     points = restore_points(history)
     for stream in sorted({stream for write in history.of(Write) for stream in write.streams}):
@@ -87,15 +89,21 @@ def clean_status_meets_the_recovery_point(history: History) -> Iterator[Finding]
         for sample in history.of(Sample):
             emptied = sample.time if sample.is_empty else emptied
             write = last_due_write(writes, recoveries, sample)
-            if sample.findings or not write or is_customers and not sample.active_hsms:
+            if not write or is_customers and not sample.active_hsms:
                 continue
             # The deletion of a cluster's last HSM ends its chain, and puts its final backup into the database.
             holders = [stream, METADATA] if is_customers and write.acknowledged < emptied else [stream]
+            if any(doubts_backup(sample, it) for it in holders):
+                continue
             noticed = sample.time - NOTICE - STATUS_AGE
             intact = (it for holder in holders for it in points.get(holder, []) if it.broken > max(noticed, it.stored))
             if not any(write.time < it.stored <= sample.ended for it in intact):
                 age = sample.time - write.acknowledged
-                yield Finding(sample.time, "recovery point", f"status is clean, but no restore of {stream} has a write from {age:.0f} s ago")
+                yield Finding(sample.time, "recovery point", f"status trusts the backup of {stream}, but no restore has a write from {age:.0f} s ago")
+
+
+def doubts_backup(sample: Sample, stream: str) -> bool:
+    return any(it.startswith((f"The backup of {stream} ", *DOUBTS_OF_ALL_BACKUPS)) for it in sample.findings)
 
 
 def last_due_write(writes: list[Write], recoveries: list[Recovery], sample: Sample) -> Write | None:
@@ -144,7 +152,7 @@ def the_run_ends_in_order(history: History) -> Iterator[Finding]:
 CHECKS: list[Callable[[History], Iterator[Finding]]] = [
     acknowledged_writes_hold,
     acknowledged_changes_have_events,
-    clean_status_meets_the_recovery_point,
+    status_reports_a_missed_recovery_point,
     clean_status_survives_a_zone,
     the_run_ends_in_order,
 ]

@@ -10,6 +10,8 @@ from typing import TypeVar
 
 # The streams of the backup store that every installation has. A customer's cluster has one under its id.
 METADATA, SERVICE = "metadata", "service-1"
+# Stands for the findings of a `status` that printed no report.
+NO_STATUS = "`status` failed."
 
 
 @dataclass(frozen=True)

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from customer import Customer
-from history import SERVICE, Daemon, Recovery, Sample
+from history import NO_STATUS, SERVICE, Daemon, Recovery, Sample
 from processes import BIN, run
 from testbed import TIME, Testbed, parse_time
 
@@ -62,7 +62,7 @@ class Observer:
                 return
             began = time.time()
             done = run(BIN / "casemate-cloud", "status", "--json", "--config", self.bed.cloud.front_ends[index].config, check=False)
-        status: dict[str, Any] = json.loads(done.stdout) if done.stdout else {"findings": [{"summary": done.stderr or "status failed"}], "state": {}}
+        status: dict[str, Any] = json.loads(done.stdout) if done.stdout else {"findings": [{"summary": NO_STATUS, "cause": done.stderr}], "state": {}}
         daemons = self.daemons(status["state"].get("hosts") or [])
         self.bed.daemons = daemons or self.bed.daemons
         self.views[index] = View(began, status["findings"], cluster)

@@ -9,6 +9,7 @@ import schedule
 from checker import check, losses
 from history import (
     METADATA,
+    NO_STATUS,
     SERVICE,
     Daemon,
     DiskLost,
@@ -29,6 +30,7 @@ from history import (
 )
 
 CUSTOMER = "cluster-a"
+BEHIND = f"The backup of {SERVICE} is 20 s behind."
 
 
 def layout(zones: str, stream: str = SERVICE, first_host: int = 0) -> list[Daemon]:
@@ -125,17 +127,26 @@ def test_a_write_that_an_earlier_recovery_kept_is_in_the_next_chain() -> None:
 
 
 def test_a_recovery_does_not_excuse_a_write_that_a_surviving_disk_had() -> None:
-    events = [sample(119, findings=["lag"]), DiskLost(120, 0), DiskLost(120, 1), recovery(95, SERVICE), LOST]
+    events = [sample(119, findings=[BEHIND]), DiskLost(120, 0), DiskLost(120, 1), recovery(95, SERVICE), LOST]
     (finding,) = check(history(*events, stream=SERVICE))
     assert "on host 2" in finding.text
-    for reason in DiskLost(121, 2), HostDown(98, 2), sample(119.5, layout("ab"), ["lag"]):
+    for reason in DiskLost(121, 2), HostDown(98, 2), sample(119.5, layout("ab"), [BEHIND]):
         assert check(history(*events, reason, stream=SERVICE)) == []
 
 
 def test_status_must_not_be_clean_while_the_store_lacks_an_old_write() -> None:
     stalled = [*shipped(METADATA, 95), verification(200)]
-    assert check(history(*stalled, sample(110), sample(120, findings=["The backup is behind."]))) == []
+    assert check(history(*stalled, sample(110), sample(120, findings=["The backup of metadata is 20 s behind."]))) == []
     assert rules(history(*stalled, sample(120))) == {"recovery point"}
+
+
+def test_only_a_finding_about_its_backup_excuses_a_stream_that_is_behind() -> None:
+    def found(finding: str) -> set[str]:
+        return rules(history(*shipped(SERVICE, 95), sample(120, findings=[finding]), verification(200), stream=SERVICE))
+
+    assert found(BEHIND) == found("Backups fail. timed out") == found(NO_STATUS) == set()
+    for other in "Deletions are suspended.", f"{SERVICE} has 2 of 3 healthy HSMs.", f"The backup of {CUSTOMER} is 20 s behind.":
+        assert found(other) == {"recovery point"}
 
 
 def test_status_must_notice_lost_objects_until_a_new_chain_replaces_them() -> None:
