@@ -47,6 +47,11 @@ def holds(write: Write, verification: Verification) -> bool:
     return str(write.id) not in verification.lost and write.id not in verification.moot
 
 
+def hsms(sample: Sample, stream: str) -> set[tuple[str, int]]:
+    """Their names and hosts."""
+    return {(it.name, it.host) for it in sample.daemons if it.stream == stream and not it.is_witness}
+
+
 class Copies:
     def __init__(self, history: History) -> None:
         self.history, self.points = history, restore_points(history)
@@ -71,20 +76,36 @@ class Copies:
             if write.acknowledged < verification.time < cutoff:
                 proofs = [*proofs, (verification.time, verification.ended)] if holds(write, verification) else []
         risks = [it.time for it in self.history.of(Recovery) if it.stream == stream]
-        risks += [it.time for it in self.history.of(DiskLost) if stream != METADATA]
+        risks += [it.time for it in self.history.of(DiskLost) if stream != METADATA and self.may_undo_writes(it, stream)]
         return [(proven, min((time for time in risks if time > began), default=math.inf)) for began, proven in proofs]
 
+    def may_undo_writes(self, disk: DiskLost, stream: str) -> bool:
+        """Whether the disk may be the cluster's, and most of its HSMs are not known to have kept theirs in this round."""
+        began = self.round_start(disk.time)
+        samples = [it for it in self.history.of(Sample) if it.time <= disk.time and it.daemons]
+        first = max((index for index, it in enumerate(samples) if it.time <= began), default=None)
+        if first is None:
+            return True
+        layouts = [{host for _, host in hsms(it, stream)} for it in samples[first:]]
+        used = set().union(*layouts)
+        if disk.host not in used and any(it.host == disk.host and it.stream != stream for it in samples[-1].daemons):
+            return False
+        lost = used & {it.host for it in self.history.of(DiskLost) if began <= it.time <= disk.time}
+        return len((layouts[0] & layouts[-1]) - lost) <= len(lost)
+
     def on_disk(self, write: Write, recovery: Recovery, until: float) -> str | None:
-        """Considers the HSMs that were healthy when the round began, and still were members when its last disk was lost."""
-        began = max((it.time for it in self.history.of(Round) if it.time <= recovery.time), default=math.inf)
-        disks = [it for it in self.history.of(DiskLost) if began <= it.time <= until]
-        if not disks:
-            return None
-        replicated = write.acknowledged + REPLICATION_SECONDS
+        """Considers the HSMs that were healthy when the round began, and still were members when the last of their disks was lost."""
+        began = self.round_start(recovery.time)
+        members = self.hsms_at(began, recovery.stream)
+        disks = [it for it in self.history.of(DiskLost) if began <= it.time <= until and any(it.host == host for _, host in members)]
+        end, replicated = disks[-1].time if disks else recovery.time, write.acknowledged + REPLICATION_SECONDS
         absent = {it.host for it in disks} | {it.host for it in self.history.of(HostDown) if began <= it.time <= replicated}
-        members = self.hsms_at(began, recovery.stream) & self.hsms_at(disks[-1].time, recovery.stream)
-        return next((f"{name} had it on host {host}" for name, host in sorted(members) if host not in absent and replicated < disks[-1].time), None)
+        members &= self.hsms_at(end, recovery.stream)
+        return next((f"{name} had it on host {host}" for name, host in sorted(members) if host not in absent and replicated < end), None)
+
+    def round_start(self, time: float) -> float:
+        return max((it.time for it in self.history.of(Round) if it.time <= time), default=-math.inf)
 
     def hsms_at(self, time: float, stream: str) -> set[tuple[str, int]]:
         samples = [it for it in self.history.of(Sample) if time - SAMPLE_AGE_MAX <= it.time <= time and it.daemons]
-        return {(it.name, it.host) for sample in samples[-1:] for it in sample.daemons if it.stream == stream and not it.is_witness}
+        return hsms(samples[-1], stream) if samples else set()

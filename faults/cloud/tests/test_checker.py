@@ -134,6 +134,21 @@ def test_a_recovery_does_not_excuse_a_write_that_a_surviving_disk_had() -> None:
         assert check(history(*events, reason, stream=SERVICE)) == []
 
 
+def test_a_lost_disk_excuses_a_write_only_if_it_may_have_undone_it_before_it_was_shipped() -> None:
+    def found(stream: str, *hosts: int) -> set[str]:
+        disks = [*(DiskLost(100.5, host) for host in hosts), *(DiskLost(125, host) for host in range(9))]
+        clusters = sample(89.5, layout("abc") + layout("a", CUSTOMER, 3))
+        return rules(history(clusters, *disks, *shipped(stream, 95, 101, 103), recovery(95, stream), LOST, stream=stream))
+
+    assert found(SERVICE, 0, 1) == found(CUSTOMER, 3) == set()
+    assert found(SERVICE, 3) == found(SERVICE, 8) == found(SERVICE, 0) == found(SERVICE, 0, 3) == found(CUSTOMER, 0, 1, 2) == {"lost write"}
+
+
+def test_the_loss_of_an_unrelated_disk_does_not_hide_a_surviving_one() -> None:
+    events = [sample(119, findings=[BEHIND]), DiskLost(120, 0), DiskLost(120, 1), recovery(95, SERVICE), DiskLost(140, 8), LOST]
+    assert rules(history(*events, stream=SERVICE)) == {"lost write"}
+
+
 def test_status_must_not_be_clean_while_the_store_lacks_an_old_write() -> None:
     stalled = [*shipped(METADATA, 95), verification(200)]
     assert check(history(*stalled, sample(110), sample(120, findings=["The backup of metadata is 20 s behind."]))) == []
