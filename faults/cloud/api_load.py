@@ -75,6 +75,18 @@ class ApiLoad:
 
         return revoke
 
+    def create_subject(self, clients: Clients) -> str:
+        """A revocation is moot once its key is gone, so the key's existence is a write of its own."""
+        began, created = time.time(), clients["kms"].create_key()
+        key = created["KeyMetadata"]["KeyId"]
+
+        def exists() -> str:
+            self.kms.describe_key(KeyId=key)
+            return HOLDS
+
+        self.ledger.add(began, "CreateKey", key, [METADATA], exists, created)
+        return key
+
     def of_key(self, probe: Callable[[Any], str]) -> Probe:
         def guarded() -> str:
             kms = self.kms
@@ -86,7 +98,7 @@ class ApiLoad:
         return guarded
 
     def key_to_disable(self, clients: Clients) -> Revocation:
-        key = clients["kms"].create_key()["KeyMetadata"]["KeyId"]
+        key = self.create_subject(clients)
 
         def probe(kms: Any) -> str:
             with contextlib.suppress(kms.exceptions.DisabledException):
@@ -97,7 +109,7 @@ class ApiLoad:
         return self.revocation("kms", "disable_key", self.of_key(probe), KeyId=key)
 
     def deletion_to_cancel(self, clients: Clients) -> Revocation:
-        key = clients["kms"].create_key()["KeyMetadata"]["KeyId"]
+        key = self.create_subject(clients)
         clients["kms"].schedule_key_deletion(KeyId=key)
 
         def probe(kms: Any) -> str:
@@ -107,7 +119,7 @@ class ApiLoad:
         return self.revocation("kms", "cancel_key_deletion", self.of_key(probe), KeyId=key)
 
     def grant_to_revoke(self, clients: Clients) -> Revocation:
-        key, grantee = clients["kms"].create_key()["KeyMetadata"]["KeyId"], f"arn:aws:iam::{self.customer.account.id}:root"
+        key, grantee = self.create_subject(clients), f"arn:aws:iam::{self.customer.account.id}:root"
         grant = clients["kms"].create_grant(KeyId=key, GranteePrincipal=grantee, Operations=["Decrypt"])["GrantId"]
         probe = self.of_key(lambda kms: "the grant exists" if kms.list_grants(KeyId=key)["Grants"] else HOLDS)
         return self.revocation("kms", "revoke_grant", probe, KeyId=key, GrantId=grant)
