@@ -85,7 +85,7 @@ bench:
 	bench/run "$(or $(PARTS),$(if $(ARGUMENTS),core))" $(ARGUMENTS)
 
 # Breaks three HSMs under real applications for ten minutes, or MINUTES, and writes docs/reliability.md. Needs root.
-# `make faults PARTS=cloud` breaks whole installations instead, one for each of SEEDS (faults/cloud/README.md).
+# `make faults PARTS=cloud` breaks whole installations instead, with six fresh seeds or with SEEDS (faults/cloud/README.md).
 faults: $(addprefix faults-,$(or $(PARTS),cluster))
 
 faults-cluster:
@@ -95,7 +95,7 @@ faults-cluster:
 
 faults-cloud: $(if $(CASEMATE_BIN),,release)
 	tests/support/setup/install
-	faults/cloud/run --minutes $(or $(MINUTES),10) --seeds $(or $(SEEDS),1 2 3 4 5 6) --report docs/reliability.md
+	faults/cloud/run --minutes $(or $(MINUTES),10) $(if $(SEEDS),--seeds $(SEEDS),--runs 6) --report docs/reliability.md
 
 # Installs what `make up` or `make release` built, as the packages lay it out: under DESTDIR, or on this machine.
 install:

@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 import report
+import schedule
 import seed_run
 from checker import check
 from history import History
@@ -21,19 +22,26 @@ def kinds(text: str) -> list[str]:
     return list(dict.fromkeys(text.split(",")))
 
 
-def arguments() -> argparse.Namespace:
+def arguments(words: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser("faults/cloud/run", description=__doc__)
-    parser.add_argument("--seeds", type=int, nargs="+", default=[1], metavar="SEED", help="they run side by side (default: 1)")
+    seeds = parser.add_mutually_exclusive_group()
+    seeds.add_argument("--seeds", type=int, nargs="+", metavar="SEED", help="they run side by side (default: fresh ones)")
+    seeds.add_argument("--runs", type=int, default=1, metavar="COUNT", help="the number of fresh seeds (default: 1)")
     parser.add_argument("--minutes", type=float, default=10, help="no round starts later; a last restore follows (default: 10)")
     parser.add_argument("--kinds", type=kinds, default=list(KINDS), help=f"the faults, with commas between them: {', '.join(KINDS)}")
     parser.add_argument("--output", type=Path, required=True, metavar="DIRECTORY", help="for histories and logs (default: target/faults)")
     parser.add_argument("--check", type=Path, nargs="+", metavar="HISTORY", help="run nothing, and check these files")
     parser.add_argument("--report", type=Path, metavar="PAGE", help="replace the cloud's section of this page")
-    return parser.parse_args()
+    given = parser.parse_args(words)
+    if given.runs < 1:
+        parser.error("--runs must be at least 1")
+    given.seeds = given.seeds or schedule.fresh_seeds(given.runs)
+    return given
 
 
 def run_seeds(given: argparse.Namespace) -> list[Path]:
     """Returns the histories. The runs share one S3 server."""
+    print("seeds:", *given.seeds, flush=True)
     directories = {seed: given.output / f"cloud-{seed}" for seed in given.seeds}
     with store_server() as (backup, keys):
         workers = []
@@ -60,7 +68,7 @@ def run_seeds(given: argparse.Namespace) -> list[Path]:
 
 def main() -> int:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    given = arguments()
+    given = arguments(sys.argv[1:])
     histories = [History.load(path) for path in given.check or run_seeds(given)]
     findings = [check(history) for history in histories]
     print(*map(report.summary, histories, findings), sep="\n\n")

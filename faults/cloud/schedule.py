@@ -36,6 +36,12 @@ def rounds(seed: int, kinds: Sequence[str]) -> Iterator[list[Planned]]:
         yield sorted(planned, key=lambda it: it.start)
 
 
+def fresh_seeds(count: int) -> list[int]:
+    """They are consecutive, so that any three have clusters of all three sizes."""
+    first = random.SystemRandom().randrange(1_000, 1_000_000_000)
+    return list(range(first, first + count))
+
+
 def first_zones(seed: int) -> str:
     """The zones of the customer's first HSMs."""
     return "abc"[: (seed - 1) % 3 + 1]
