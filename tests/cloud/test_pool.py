@@ -1,6 +1,8 @@
 """The pool driver, with standby daemons on loopback addresses."""
 
+import contextlib
 import re
+import sqlite3
 
 import pytest
 from backup_store import wait_until_shipped
@@ -155,6 +157,35 @@ def test_daemons_that_an_old_database_does_not_know_are_kept():
         assert cloud.command("pool", "release", released.address, "--daemon", "other", check=False).returncode == 1
         cloud.command("pool", "release", released.address, "--daemon", cloud.report()[released.address]["daemon"])
         cloud.wait_for_state(released, "free")
+
+
+@pytest.mark.slow
+def test_hosts_are_found_again_when_the_database_loses_their_new_addresses(tmp_path):
+    with pool("ab", backup={"url": f"file://{tmp_path}"}) as cloud:
+        cluster = cloud.create_account().create_cluster().bring_up("b")
+        generate_key(cluster, "kept")
+        dump = dump_database(cloud)
+        cloud.front_end.kill()
+        for host, entry in zip(cloud.hosts, cloud.settings["pool"]["hosts"], strict=True):
+            host.kill()
+            host.address = entry["address"] = f"127.{cloud.network}.129.{host.address.split('.')[3]}"
+            cloud.front_end.configure()
+            cloud.configure(host)
+            host.start()
+        cloud.front_end.start()
+
+        def wait_until_followed(times):
+            wait_for(lambda: [step for _, step in steps(cloud)].count("follow") >= times * len(cloud.hosts), cluster.describe)
+            wait_until_shipped(cloud, cluster)
+            wait_for(lambda: cluster.wait("ACTIVE", 1)["Hsms"][0]["EniIp"] == cloud.hosts[1].address, cluster.describe)
+
+        wait_until_followed(1)
+        # As in a failover, the front end keeps running, and keeps its connections to the HSMs.
+        with contextlib.closing(sqlite3.connect(dump)) as old, contextlib.closing(sqlite3.connect(cloud.directory / "metadata.sqlite")) as live:
+            old.backup(live)
+        wait_until_followed(2)
+        cluster.configure()
+        assert has_key(cluster, "kept")
 
 
 @pytest.mark.slow

@@ -30,7 +30,9 @@ impl Lease {
 }
 
 pub(crate) struct Monitor {
-    connections: BTreeMap<String, Connection>,
+    /// By daemon and recorded address. If the database loses a host's new address, a connection to
+    /// it must not hide that nobody else can reach the daemon.
+    connections: BTreeMap<(String, Ipv4Addr), Connection>,
     pub(super) history: History,
     created: Instant,
     /// By daemon, the failure that was last logged.
@@ -83,7 +85,7 @@ fn new_host(site: &Site, instance: &Instance) -> Option<Ipv4Addr> {
 
 impl Monitor {
     pub(crate) fn connection(&mut self, site: &Site, to: &Instance) -> Result<&mut Connection> {
-        Ok(match self.connections.entry(to.name.clone()) {
+        Ok(match self.connections.entry((to.name.clone(), to.provider_ip)) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => entry.insert(to.connect(site)?),
         })
@@ -91,13 +93,15 @@ impl Monitor {
 
     /// Asks every daemon for its health.
     pub(crate) fn poll(&mut self, site: &Site, record: &Deployment) -> Result<Observation> {
-        self.connections.retain(|name, _| record.instances.iter().any(|it| it.name == *name));
+        self.connections.retain(|(name, address), _| {
+            record.instances.iter().any(|it| it.name == *name && it.provider_ip == *address)
+        });
         let mut readings = BTreeMap::new();
         for instance in &record.instances {
             let health = self.connection(site, instance)?.health();
             if let Err(error) = &health {
                 tracing::debug!(instance = instance.name, %error, "health check failed");
-                self.connections.remove(&instance.name);
+                self.connections.remove(&(instance.name.clone(), instance.provider_ip));
             }
             let mut reading = reading(site, &instance.name, Some(health));
             if reading.health.is_none() && reading.presence.is_some() {
