@@ -114,17 +114,23 @@ def last_due_write(writes: list[Write], recoveries: list[Recovery], sample: Samp
 
 
 def clean_status_survives_a_zone(history: History) -> Iterator[Finding]:
-    """A customer who has one HSM, or who sees that the cluster is not ACTIVE, has no such promise."""
+    """A customer who has one HSM or several in one zone, or who sees that the cluster is not ACTIVE, has no such promise."""
     unsafe_since: dict[str, float] = {}
     for sample in history.of(Sample):
         down = hosts_down_at(history, sample.time)
-        promised = {SERVICE} | {it.stream for it in sample.daemons if sample.active_hsms > 1}
+        promised = {SERVICE} | {it.stream for it in sample.daemons if sample.active_hsms > 1 and not customer_chose_a_zone_twice(sample)}
         layouts = {stream: sorted(it.zone for it in sample.daemons if it.stream == stream and it.is_running and it.host not in down) for stream in promised}
         unsafe = {stream: zones for stream, zones in layouts.items() if len(zones) - max(map(zones.count, zones), default=0) < MAJORITY}
         unsafe_since = {stream: unsafe_since.get(stream, sample.time) for stream in unsafe}
         for stream, zones in unsafe.items():
             if not sample.findings and sample.time - unsafe_since[stream] > NOTICE + STATUS_AGE:
                 yield Finding(sample.time, "zones", f"status is clean, but {stream} runs in the zones [{', '.join(zones)}]")
+
+
+def customer_chose_a_zone_twice(sample: Sample) -> bool:
+    """The product chooses only the witness's zone. An HSM that is moving has two daemons."""
+    zones = [it.zone for it in sample.daemons if it.stream != SERVICE and not it.is_witness]
+    return len(set(zones)) < len(zones) == sample.active_hsms
 
 
 def hosts_down_at(history: History, time: float) -> set[int]:

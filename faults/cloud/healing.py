@@ -99,7 +99,9 @@ class Healer:
                     case "run":
                         self.bed.command(*self.filled_in(step["command"][1:]), remedy=True)
                     case "ask_customer":
-                        self.ask_customer(*step["command"][2:])
+                        # `status` may still name an HSM that is replaced already.
+                        if not self.ask_customer(*step["command"][2:]):
+                            return
                     case "add_hsm":
                         self.customer.add_hsm()
                     case "stop_front_ends":
@@ -121,9 +123,8 @@ class Healer:
         values = {"RECOVERY_KEY": [word for key in keys for word in ("--recovery-key", str(key))][1:], "BACKUP_URL": [self.bed.store.settings["url"]]}
         return [it for word in words for it in values.get(word, [word])]
 
-    def ask_customer(self, operation: str, *options: str) -> None:
+    def ask_customer(self, operation: str, *options: str) -> bool:
         request = {name.removeprefix("--").title().replace("-", ""): value for name, value in zip(options[::2], options[1::2], strict=True)}
         if operation == "create-hsm" and request.get("AvailabilityZone", "ZONE").isupper():
-            self.customer.add_hsm(remedy=True)
-        else:
-            self.customer.call(operation, remedy=True, **request)
+            return self.customer.add_hsm(remedy=True)
+        return self.customer.call(operation, remedy=True, **request)

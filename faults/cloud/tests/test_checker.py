@@ -198,6 +198,9 @@ def test_status_must_not_stay_clean_while_a_zone_has_a_majority() -> None:
     customers = layout("abc") + layout("abb", CUSTOMER, 3)
     assert lasting(daemons=customers, active_hsms=2) == {"zones"}
     assert lasting(daemons=customers, active_hsms=1) == set()
+    others = [*layout("abc"), Daemon("witness", CUSTOMER, 5, "b", True, True)]
+    assert lasting(daemons=others + layout("ab", CUSTOMER, 3), active_hsms=2) == {"zones"}
+    assert lasting(daemons=others + layout("aa", CUSTOMER, 3), active_hsms=2) == set()
 
 
 def test_a_run_that_checked_nothing_or_had_a_problem_fails() -> None:
