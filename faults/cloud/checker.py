@@ -7,7 +7,22 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from event_rules import with_events_as_writes, writes_without_events
-from history import METADATA, NO_STATUS, SERVICE, Finished, History, HostDown, HostUp, Problem, Recovery, Sample, Verification, Write
+from history import (
+    METADATA,
+    NO_STATUS,
+    SERVICE,
+    SNAPSHOT,
+    Finished,
+    History,
+    HostDown,
+    HostUp,
+    Merged,
+    Problem,
+    Recovery,
+    Sample,
+    Verification,
+    Write,
+)
 from surviving_copies import Copies, holds, restore_points
 
 # The manual's promises, in seconds: a restore has every older write, and `status` notices a fault that soon.
@@ -60,6 +75,13 @@ def objection(copies: Copies, write: Write, recovery: Recovery, verification: Ve
     subject = f"{recovery.cause} of {recovery.stream}"
     if (margin := recovery.copy_time - write.acknowledged) > COPY_TIME_ERROR:
         return f"the {subject} reported a copy from {margin:.0f} s after the write"
+    for merged in copies.history.of(Merged) if recovery.cause == SNAPSHOT else []:
+        if merged.stream == recovery.stream and recovery.time <= merged.time <= verification.time:
+            margin = merged.copy_time - write.acknowledged
+            if merged.offered and margin >= 0:
+                return None
+            if not merged.offered and margin > COPY_TIME_ERROR:
+                return f"after the {subject}, the merge reported a copy from {margin:.0f} s after the write"
     survivor = copies.survivor(write, recovery, verification.time)
     return survivor and f"at the {subject}, {survivor}"
 

@@ -29,12 +29,16 @@ def arguments(words: list[str]) -> argparse.Namespace:
     seeds.add_argument("--runs", type=int, default=1, metavar="COUNT", help="the number of fresh seeds (default: 1)")
     parser.add_argument("--minutes", type=float, default=10, help="no round starts later; a last restore follows (default: 10)")
     parser.add_argument("--kinds", type=kinds, default=list(KINDS), help=f"the faults, with commas between them: {', '.join(KINDS)}")
+    parser.add_argument("--without", type=kinds, default=[], metavar="KINDS", help="leave these out, as in a schedule from before they existed")
     parser.add_argument("--output", type=Path, required=True, metavar="DIRECTORY", help="for histories and logs (default: target/faults)")
     parser.add_argument("--check", type=Path, nargs="+", metavar="HISTORY", help="run nothing, and check these files")
     parser.add_argument("--report", type=Path, metavar="PAGE", help="replace the cloud's section of this page")
     given = parser.parse_args(words)
     if given.runs < 1:
         parser.error("--runs must be at least 1")
+    given.kinds = [it for it in given.kinds if it not in given.without]
+    if not given.kinds:
+        parser.error("--without leaves no fault")
     given.seeds = given.seeds or schedule.fresh_seeds(given.runs)
     return given
 

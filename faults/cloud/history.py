@@ -12,6 +12,8 @@ from typing import TypeVar
 METADATA, SERVICE = "metadata", "service-1"
 # Stands for the findings of a `status` that printed no report.
 NO_STATUS = "`status` failed."
+# The cause of a recovery in which all disks of a cluster roll back.
+SNAPSHOT = "snapshot"
 
 
 @dataclass(frozen=True)
@@ -57,6 +59,8 @@ class HostUp(Event):
 
 @dataclass(frozen=True)
 class DiskLost(Event):
+    """An empty disk or a snapshot takes its place."""
+
     host: int
 
 
@@ -122,6 +126,16 @@ class Recovery(Event):
     cause: str
     # The time that the operator passed as `--at`.
     at: float | None = None
+
+
+@dataclass(frozen=True)
+class Merged(Event):
+    """`restore --merge` read a cluster's abandoned chain, which is said to have every write before `copy_time`."""
+
+    stream: str
+    copy_time: float
+    # The id of the backup as which a customer got it. That customer's cluster stays as it is.
+    offered: str | None = None
 
 
 @dataclass(frozen=True)

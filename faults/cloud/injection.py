@@ -1,13 +1,16 @@
 """The faults and operator commands of a run. To add one, write a function and put it in `KINDS`."""
 
 import random
+import tempfile
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from pathlib import Path
 
+import disk_snapshots
 import rotation
 from customer import Customer
-from history import METADATA, SERVICE, Problem, Recovery
+from history import METADATA, SERVICE, SNAPSHOT, DiskLost, Problem, Recovery
 from testbed import ZONES, Testbed, format_time
 
 RESTORE_ATTEMPTS, RESTORE_PAUSE_SECONDS = 6, 5
@@ -66,6 +69,29 @@ def lose_customer_disks(it: Occasion) -> str:
 
 def lose_service_disks(it: Occasion) -> str:
     return it.take_down(it.some(it.hosts_of(SERVICE), it.chance.randint(1, 3)), 1, lose_disks=True)
+
+
+def roll_back_cluster(it: Occasion, stream: str) -> str:
+    """The operator knows how old the snapshot is, so that time counts as reported. A disk that was lost since stays lost."""
+    bed, hosts = it.bed, it.bed.cloud.hosts
+    with tempfile.TemporaryDirectory(prefix="casemate-snapshot-") as directory:
+        with bed.operator, bed.hosts_lock:
+            credentials, copy_time = bed.oldest_credentials_in_use(), time.time()
+            copied = disk_snapshots.take(stream, hosts, Path(directory))
+        bed.pause(it.duration)
+        with bed.operator, bed.hosts_lock:
+            daemons = disk_snapshots.daemons_of(stream, hosts)
+            if not daemons or daemons.items() - copied.items():
+                return "overtaken by a change of members"
+            if bed.oldest_credentials_in_use() != credentials:
+                return "overtaken by new passphrases"
+            with bed.hosts_down(daemons):
+                began = time.time()
+                for index, daemon in daemons.items():
+                    bed.recorder.add(DiskLost(began, index))
+                    disk_snapshots.put_back(daemon, hosts[index], Path(directory))
+                bed.recorder.add(Recovery(began, time.time(), stream, copy_time, SNAPSHOT))
+    return f"hosts {list(daemons)}, back by {began - copy_time:.0f} s"
 
 
 def move_hosts(it: Occasion) -> str:
@@ -217,6 +243,8 @@ KINDS = {
     "cluster-outage": Kind("all hosts of the customer's cluster are down", stop_customer_hosts),
     "customer-disks": Kind("some or all of the customer's HSMs lose their disks", lose_customer_disks),
     "service-disks": Kind("some or all service HSMs lose their disks", lose_service_disks),
+    "customer-rollback": Kind("all disks of the customer's cluster return to a snapshot", lambda it: roll_back_cluster(it, it.customer.cluster.id)),
+    "service-rollback": Kind("all disks of the service cluster return to a snapshot", lambda it: roll_back_cluster(it, SERVICE)),
     "new-addresses": Kind("all hosts get new addresses and keep their disks", move_hosts),
     "front-end": Kind("a front end is killed", kill_front_end),
     "failover": Kind("the database fails over to a lagging standby", fail_over),

@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 from checker import Finding, check, losses
-from history import Command, Fault, Finished, History, Recovery, Round, Sample, Started, Write
+from history import Command, Fault, Finished, History, Merged, Recovery, Round, Sample, Started, Write
 
 HEADING = "## The whole cloud\n"
 EXAMPLES = 3
@@ -18,6 +18,7 @@ def timeline(history: History) -> list[str]:
     lines += [(it.time, f"  {it.kind} for {it.ended - it.time:.0f} s {it.detail}".rstrip()) for it in history.of(Fault)]
     lines += [(it.time, f"  remedy: {name_of(it)}, exit code {it.code}") for it in history.of(Command) if it.remedy]
     lines += [(it.ended, f"  {it.stream} is as of {it.copy_time - start:.0f} s, by {it.cause}") for it in history.of(Recovery)]
+    lines += [(it.time, f"  {it.stream} up to {it.copy_time - start:.0f} s is {'offered' if it.offered else 'merged'}") for it in history.of(Merged)]
     return [f"{time - start:5.0f} s {text}" for time, text in sorted(lines)]
 
 
@@ -69,7 +70,7 @@ key and revocation. [The method](../faults/cloud/README.md) has the rules.
 Here: {kinds.total()} faults in {sum(map(minutes, histories)):.0f} minutes, with **{len(findings)}** findings. The runs shared {os.cpu_count()} cores, on {" and ".join(programs)}.
 {verdict and chr(10) + verdict}
 {table(["seed", "minutes", "rounds", "faults", "acknowledged writes", "excused losses", "`status` clean", "findings"], runs)}
-A loss is excused if a recovery reported a copy from before the write, and either no surviving copy had the write or `--at` left it out.
+A loss is excused if a recovery reported a copy from before the write, and no surviving copy had the write, `--at` left it out, or the customer was offered a backup that has it.
 
 {table(["fault", "what happens", "count"], [[f"`{kind}`", text, kinds[kind]] for kind, text in descriptions.items()])}
 {table(["remedy that `status` named", "count"], [[f"`{name}`", count] for name, count in remedies.most_common()])}"""

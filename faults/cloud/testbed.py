@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
-from history import METADATA, SERVICE, Command, Daemon, DiskLost, HostDown, HostUp, Recorder, Recovery
+from history import METADATA, SERVICE, Command, Daemon, DiskLost, HostDown, HostUp, Merged, Recorder, Recovery
 from pool import Host, Pool
 from processes import loopback_network
 from replicated_database import ReplicatedDatabase
@@ -27,6 +27,7 @@ HOSTS_PER_ZONE = 3
 GRACE_SECONDS = 8
 COMMAND_SECONDS = 700
 TIME = r"\d{4}-\d\d-\d\dT[\d:.]+Z"
+COPY = re.compile(rf"^copy (\S+) ({TIME}) ", re.MULTILINE)
 
 
 def parse_time(text: str) -> float:
@@ -39,11 +40,20 @@ def format_time(seconds: float) -> str:
 
 def reported_copies(output: str) -> dict[str, float]:
     """The times of the copies that `restore` or `recover` has used, by stream."""
-    times = dict(re.findall(rf"^copy (\S+) ({TIME}) ", output, re.MULTILINE))
+    times = dict(COPY.findall(output))
     # Release 0.4.0 reports one time for everything.
     if not times and (whole := re.search(rf"up to ({TIME})", output)):
         times = dict.fromkeys([METADATA, SERVICE, *re.findall(r"\bcluster-[a-z2-7]+", output)], whole[1])
     return {stream: parse_time(text) for stream, text in times.items()}
+
+
+def reported_merges(began: float, output: str) -> list[Merged]:
+    """The clusters' chains that `restore --merge` has read. A cluster's offers come in the order of its copies."""
+    offers = collections.defaultdict(list)
+    for stream, backup in re.findall(r"^offered (\S+) (\S+)", output, re.MULTILINE):
+        offers[stream].append(backup)
+    copies = [(stream, parse_time(text)) for stream, text in COPY.findall(output) if stream != METADATA]
+    return [Merged(began, stream, copy_time, offers[stream].pop(0) if offers[stream] else None) for stream, copy_time in copies]
 
 
 class Testbed(contextlib.ExitStack):
@@ -101,7 +111,10 @@ class Testbed(contextlib.ExitStack):
                 self.catch_up = ["rotate-credentials", "--catch-up"]
             command = Command(began, time.time(), arguments, done.returncode, done.stdout + done.stderr, remedy)
         self.recorder.add(command)
-        if arguments[0] in ("restore", "recover") and "--merge" not in arguments:
+        if "--merge" in arguments:
+            for merged in reported_merges(began, done.stdout):
+                self.recorder.add(merged)
+        elif arguments[0] in ("restore", "recover"):
             for stream, copy_time in reported_copies(done.stdout).items():
                 self.recorder.add(Recovery(began, command.ended, stream, copy_time, arguments[0], at))
         return command

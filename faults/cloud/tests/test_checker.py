@@ -11,6 +11,7 @@ from history import (
     METADATA,
     NO_STATUS,
     SERVICE,
+    SNAPSHOT,
     Daemon,
     DiskLost,
     Event,
@@ -18,6 +19,7 @@ from history import (
     History,
     HostDown,
     HostUp,
+    Merged,
     Problem,
     Recorder,
     Recovery,
@@ -28,6 +30,7 @@ from history import (
     Verification,
     Write,
 )
+from testbed import format_time, reported_merges
 
 CUSTOMER = "cluster-a"
 BEHIND = f"The backup of {SERVICE} is 20 s behind."
@@ -147,6 +150,32 @@ def test_a_lost_disk_excuses_a_write_only_if_it_may_have_undone_it_before_it_was
 def test_the_loss_of_an_unrelated_disk_does_not_hide_a_surviving_one() -> None:
     events = [sample(119, findings=[BEHIND]), DiskLost(120, 0), DiskLost(120, 1), recovery(95, SERVICE), DiskLost(140, 8), LOST]
     assert rules(history(*events, stream=SERVICE)) == {"lost write"}
+
+
+def after_rollback(stream: str, *events: Event, snapshot: float = 95) -> set[str]:
+    disks = [DiskLost(130, host) for host in range(3)]
+    return rules(history(*disks, Recovery(130, 131, stream, snapshot, SNAPSHOT), *events, LOST, stream=stream))
+
+
+@pytest.mark.parametrize("stream", [SERVICE, CUSTOMER])
+def test_a_rollback_of_hsms_excuses_only_later_writes_that_never_reached_the_store(stream: str) -> None:
+    assert after_rollback(stream) == after_rollback(stream, *shipped(stream, 95, 99), Merged(140, stream, 99)) == set()
+    assert after_rollback(stream, snapshot=105) == after_rollback(stream, *shipped(stream, 95, 101, 103)) == {"lost write"}
+    assert after_rollback(stream, Merged(140, stream, 103)) == {"lost write"}
+
+
+def test_an_offered_backup_excuses_the_writes_between_the_snapshot_and_its_own_time() -> None:
+    stored, offer = shipped(CUSTOMER, 95, 101, 103), Merged(140, CUSTOMER, 103, "backup-a")
+    assert after_rollback(CUSTOMER, *stored, offer) == set()
+    assert after_rollback(CUSTOMER, *stored, offer, snapshot=105) == {"lost write"}
+    for time, stream, copy_time in (140, CUSTOMER, 99), (140, "cluster-b", 103), (120, CUSTOMER, 103), (300, CUSTOMER, 103):
+        assert after_rollback(CUSTOMER, *stored, Merged(time, stream, copy_time, "backup-a")) == {"lost write"}
+    assert rules(history(*stored, recovery(95, CUSTOMER), offer, LOST, stream=CUSTOMER)) == {"lost write"}
+
+
+def test_the_output_of_a_merge_names_its_copies_and_offers() -> None:
+    output = "".join(f"copy {stream} {format_time(103)} store\n" for stream in (METADATA, SERVICE, CUSTOMER)) + f"offered {CUSTOMER} backup-a\n"
+    assert reported_merges(140, output) == [Merged(140, SERVICE, 103), Merged(140, CUSTOMER, 103, "backup-a")]
 
 
 def test_status_must_not_be_clean_while_the_store_lacks_an_old_write() -> None:
