@@ -92,7 +92,7 @@ fn manage(client: &Client, function: u64, request: &mut Request<'_>) -> Result<R
         )?,
         DESTROY => client.destroy(&request.object()?).map(|()| reply)?,
         FIND => find(client, request.attributes()?, request.flag()?)?,
-        GET => describe(client, &Object::from_reference(request.number()?), reply)?,
+        GET => describe(client, &client.pin(request.number()?)?, reply)?,
         VALUE => reply.bytes(&client.attribute(&request.object()?, AttributeType::Value)?),
         _ => return Err(Failure::malformed()),
     })

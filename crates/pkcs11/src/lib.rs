@@ -41,6 +41,7 @@ mod profile;
 mod sessions;
 mod slots;
 mod token;
+mod token_handles;
 mod ulong;
 
 use cryptoki_sys::{

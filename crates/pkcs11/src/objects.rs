@@ -9,7 +9,8 @@ use casemate_sdk::{Attributes, KeyInfo, Object};
 use cryptoki_sys as ck;
 
 use crate::code::{Code, Result};
-use crate::handles::{Counter, TokenHandles};
+use crate::handles::Counter;
+use crate::token_handles::TokenHandles;
 
 struct SessionObject {
     session: ck::CK_SESSION_HANDLE,
@@ -38,7 +39,7 @@ impl Objects {
             return Err(invalid);
         }
         if !Self::is_session_object(handle) {
-            return self.token.reference(handle).map(Object::from_reference).ok_or(invalid);
+            return self.token.object(handle).ok_or(invalid);
         }
         let all = self.session.read().unwrap_or_else(PoisonError::into_inner);
         all.get(&handle).map(|entry| entry.object.clone()).ok_or(invalid)
@@ -55,8 +56,8 @@ impl Objects {
         login_generation: u64,
         object: Object,
     ) -> ck::CK_OBJECT_HANDLE {
-        if let Some(reference) = object.reference() {
-            return self.token.handle(reference);
+        if let Some(handle) = self.token.handle(&object) {
+            return handle;
         }
         let mut all = self.session.write().unwrap_or_else(PoisonError::into_inner);
         let handle =
@@ -77,6 +78,7 @@ impl Objects {
 
     pub(crate) fn forget(&self, handle: ck::CK_OBJECT_HANDLE) {
         self.session.write().unwrap_or_else(PoisonError::into_inner).remove(&handle);
+        self.token.forget(handle);
         self.uncache(handle);
     }
 

@@ -47,6 +47,10 @@ impl Token {
             return Ok((key, info));
         }
         let info = self.client.key_info(&key)?;
+        // The application may have the handle from elsewhere, such as the CLI's `key-reference`.
+        if let (Some(reference), None) = (key.reference(), key.fingerprint()) {
+            self.objects.token.handle(&self.client.pin(reference)?);
+        }
         self.objects.cache(handle, info);
         Ok((key, info))
     }

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use casemate_crypto::Wiped;
-use casemate_protocol::messages::{Answer, Ask, Request};
+use casemate_protocol::messages::{Answer, Ask, PROTOCOL_PINS, Request};
 use prost::Message as _;
 
 use crate::client::{Client, final_error, wipe_password};
@@ -110,6 +110,12 @@ impl Client {
         let outcome = self.number_and_send(&mut request, begun + within);
         wipe_password(&mut request);
         self.conclude(&request, outcome, within)
+    }
+
+    /// Counts the calls that were sent without their pins, because the HSM was too old to check them.
+    #[must_use]
+    pub fn unpinned_calls(&self) -> u64 {
+        self.unpinned.load(Ordering::Relaxed)
     }
 
     fn conclude(
@@ -274,6 +280,11 @@ impl<'a> Calling<'a> {
         let waits = !self.request.seen.is_empty() && client.hsms.are_several_ready();
         self.request.wait_ms = if waits { CATCH_UP_MS } else { 0 };
         self.request.repeated = self.call.is_repeated();
+        if link.hello().protocol < PROTOCOL_PINS
+            && self.request.ask.iter_mut().flat_map(Ask::take_pins).any(|pin| pin.is_some())
+        {
+            client.unpinned.fetch_add(1, Ordering::Relaxed);
+        }
         let message = Wiped::from(self.request.encode_to_vec());
         match transmit(link, self.sequence, &message) {
             Ok(pending) => {

@@ -215,7 +215,7 @@ pub(super) fn insert(state: &mut State, object: Sealed) -> ObjectNumber {
 
 pub(super) fn made(number: ObjectNumber) -> MadeObject {
     let object = ObjectReference { number: number.0, session: bytes::Bytes::new() };
-    MadeObject { object: Some(object), attributes: None }
+    MadeObject { object: Some(object), ..MadeObject::default() }
 }
 
 fn replace(

@@ -77,7 +77,7 @@ impl Reader {
         // Sampled before the state is loaded, so that a held lease covers that state.
         let contact = if confirmed { Contact::Held } else { self.contact() };
         let published = self.shared().state.load();
-        let request = match decode_request(call.request.clone()) {
+        let mut request = match decode_request(call.request.clone()) {
             Ok(request) => request,
             Err(error) => return Outcome::error(error),
         };
@@ -95,6 +95,7 @@ impl Reader {
             sent_before: request.repeated,
             confirmed,
             approvals: &request.approvals,
+            pins: request.ask.as_mut().map(Ask::take_pins).unwrap_or_default(),
             key_guards: RefCell::default(),
         };
         if !request.seen.is_empty()
@@ -103,7 +104,9 @@ impl Reader {
             return self.wait_for(index, request.wait_ms, caller, call);
         }
         let Some(ask) = request.ask else { return Outcome::error(Error::UnknownRequest) };
-        self.authorize_and_dispatch(&context, caller, ask).into()
+        let may_create = objects::may_create(&ask);
+        let outcome = self.authorize_and_dispatch(&context, caller, ask).into();
+        if may_create { objects::with_fingerprints(self.clone(), outcome) } else { outcome }
     }
 
     /// Returns the index in a client's token, if this HSM has not reached it.

@@ -1,6 +1,7 @@
 //! Routes requests that manage or use objects.
 
-use casemate_protocol::messages::Ask;
+use casemate_protocol::identity::ObjectNumber;
+use casemate_protocol::messages::{Answer, Ask};
 
 use crate::handlers::objects::{
     copy, create, destroy, get_attributes, search, set_attributes, sharing, size,
@@ -9,6 +10,7 @@ use crate::handlers::operations;
 use crate::handlers::quorum::key_guard;
 use crate::runtime::context::Context;
 use crate::runtime::outcome::Outcome;
+use crate::runtime::reader::Reader;
 
 /// Answers a request about objects or their use.
 #[expect(clippy::wildcard_enum_match_arm, reason = "all other requests use a key")]
@@ -25,4 +27,31 @@ pub(crate) fn handle(context: &Context<'_>, ask: Ask) -> Outcome {
         ask => operations::handle(context, ask),
     };
     key_guard::finish(context, result.into())
+}
+
+/// Whether the answer can name a new token object. A key's own template can make one of a derived or unwrapped key.
+pub(super) fn may_create(ask: &Ask) -> bool {
+    ask.changes_state()
+        || matches!(
+            ask,
+            Ask::UnwrapKey(_) | Ask::DeriveKey(_) | Ask::Encapsulate(_) | Ask::Decapsulate(_)
+        )
+}
+
+/// Adds the fingerprints of new token objects. `apply` cannot, because its replies are part of the replicated state,
+/// which must be the same on older HSMs.
+pub(super) fn with_fingerprints(reader: Reader, outcome: Outcome) -> Outcome {
+    outcome.amended(move |reply| {
+        let made = match &mut reply.answer {
+            Some(Answer::Made(made)) => [Some(made), None],
+            Some(Answer::PairMade(pair)) => [pair.public.as_mut(), pair.private.as_mut()],
+            Some(Answer::Encapsulated(it)) => [it.made.as_mut(), None],
+            _ => return,
+        };
+        let published = reader.shared().state.load();
+        for made in made.into_iter().flatten() {
+            let number = ObjectNumber(made.object.as_ref().map_or(0, |it| it.number));
+            made.fingerprint = published.state.objects.get(number).map_or(0, |it| it.fingerprint());
+        }
+    })
 }

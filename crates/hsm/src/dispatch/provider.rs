@@ -6,13 +6,13 @@ use std::net::IpAddr;
 use casemate_crypto::Secret;
 use casemate_protocol::Error;
 use casemate_protocol::messages::provider::{self, Health, Operation, Stage};
-use casemate_protocol::messages::{Answer, Ask, BackUp, Lifecycle, Reply};
+use casemate_protocol::messages::{Answer, Ask, BackUp, Lifecycle, Pins, Reply};
 
 use crate::commands::Change;
 use crate::commands::members::check_admission;
 use crate::commands::provider::{hsm_id, may_admit};
 use crate::entropy::Time;
-use crate::handlers::backup::{create, escrow};
+use crate::handlers::backup::{ancestry, create, escrow};
 use crate::handlers::{custody, key_use, lifecycle, members, status};
 use crate::runtime::context::{Caller, Context};
 use crate::runtime::outcome::{Answered, Outcome};
@@ -50,6 +50,7 @@ impl Reader {
             sent_before: false,
             confirmed: false,
             approvals: &[],
+            pins: Pins::default(),
             key_guards: RefCell::default(),
         })
     }
@@ -69,6 +70,12 @@ fn dispatch(context: &Context<'_>, operation: Operation) -> Result<Outcome, Erro
         Operation::Csr(_) => lifecycle::csr(context).map(Outcome::answer),
         Operation::Initialize(request) => lifecycle::initialize(context, &request),
         Operation::BackUp(request) => back_up(context, request),
+        Operation::CompareBackup(header) => ancestry::compare(context, &header),
+        Operation::ExportEscrowSeeds(destination) => {
+            let sealed = escrow::export_seeds(context.state, context.keyring, &destination)?;
+            Ok(Outcome::answer(Answer::Rewrapped(sealed)))
+        }
+        Operation::ImportEscrowSeed(request) => import_escrow_seed(context, request),
         Operation::OfferBackup(_) | Operation::Restore(_) | Operation::ListDrilled(_) => {
             Err(Error::ClusterPresent)
         }
@@ -135,6 +142,19 @@ fn write(context: &Context<'_>, mut change: provider::Change) -> Result<Outcome,
         Some(id) => members::if_majority_remains(context, id, proposal),
         None => proposal,
     })
+}
+
+fn import_escrow_seed(
+    context: &Context<'_>,
+    mut request: provider::RotateEscrowKey,
+) -> Result<Outcome, Error> {
+    let Some(seed) = escrow::new_seed(context.state, context.keyring, &request.seed)? else {
+        return Ok(Outcome::answer(Answer::Number(0)));
+    };
+    request.seed = seed.expose().to_vec();
+    let change = Change::Provider(Box::new(provider::Change::RotateEscrowKey(request)));
+    context.state.expect_supported(&change)?;
+    Ok(context.reader.propose_internal(change, context.now, Answered::new))
 }
 
 fn back_up(context: &Context<'_>, request: provider::BackUp) -> Result<Outcome, Error> {

@@ -138,7 +138,10 @@ fn seal_cursor(
 ) -> Vec<u8> {
     let mut writer = Writer::new(CURSOR_DOMAIN);
     Position::of(state).encode(writer.fixed(&invariants(published)));
-    let cursor = Secret::from_vec(writer.bytes(key.expose()).finish());
+    // Release 0.5.0 ignores what follows the key. It is appended to a copy, because a buffer that grows is not wiped.
+    let start = Secret::from_vec(writer.bytes(key.expose()).finish());
+    let audit = Writer::default().u64(state.audit.last()).fixed(&state.audit.head()).finish();
+    let cursor = Secret::from_vec([start.expose(), &audit].concat());
     let link = digest::sha256(&[&statements::backup(header)]);
     published.keyring.seal(Purpose::Backup, &link, cursor.expose())
 }
@@ -151,4 +154,17 @@ fn open_cursor(published: &Published, header: &BackupHeader) -> Option<(Secret, 
         && reader.fixed().ok()? == invariants(published);
     let position = Position::decode(&mut reader).ok().filter(|_| continues)?;
     Some((Secret::from_slice(reader.bytes().ok()?), position))
+}
+
+/// Returns the number of the link's last audit entry and the head after it, also if the chain has ended.
+pub(crate) fn audit_position(
+    published: &Published,
+    header: &BackupHeader,
+) -> Option<(u64, [u8; 32])> {
+    let opened = published.keyring.open(Purpose::Backup, &header.cursor).ok()?;
+    let mut reader = Reader::new(opened.plaintext.expose(), CURSOR_DOMAIN).ok()?;
+    let _invariants: [u8; 32] = reader.fixed().ok()?;
+    Position::decode(&mut reader).ok()?;
+    let _key = reader.bytes().ok()?;
+    reader.u64().ok().zip(reader.fixed().ok())
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use casemate_crypto::digest;
-use casemate_protocol::messages::{Approval, Ask, Reply, decode_request};
+use casemate_protocol::messages::{Approval, Ask, Pins, Reply, decode_request};
 use casemate_protocol::{AttributeType, Error};
 use prost::Message;
 
@@ -74,6 +74,8 @@ pub(crate) struct Context<'a> {
     pub(crate) confirmed: bool,
     /// The signed tokens that came with the request.
     pub(crate) approvals: &'a [Approval],
+    /// Which objects the request's references must name.
+    pub(crate) pins: Pins,
     pub(crate) key_guards: RefCell<KeyGuards>,
 }
 
@@ -197,7 +199,9 @@ impl Context<'_> {
 
 /// The digest that identifies a retry. It covers the operation, but not the fields that vary between attempts.
 fn request_digest(request: &Bytes) -> [u8; 32] {
-    let ask = decode_request(request.clone()).map(|request| {
+    let ask = decode_request(request.clone()).map(|mut request| {
+        // An attempt at an older HSM has no pins.
+        request.ask.as_mut().map(Ask::take_pins);
         casemate_protocol::messages::Request { ask: request.ask, ..Default::default() }
             .encode_to_vec()
     });

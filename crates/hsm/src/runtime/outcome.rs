@@ -157,6 +157,20 @@ impl Outcome {
         })
     }
 
+    /// Lets `amend` change the eventual reply.
+    pub(crate) fn amended(self, amend: impl FnOnce(&mut Reply) + Send + 'static) -> Self {
+        let amended = |mut answered: Answered| {
+            amend(&mut answered.reply);
+            answered
+        };
+        self.on_completion(|end| match end {
+            End::Answered(answered) => Self::Reply(amended(answered)),
+            End::Proposed(proposal) => {
+                Self::Propose(proposal.finished_by(|finish, applied| amended(finish(applied))))
+            }
+        })
+    }
+
     /// Calls `watch` with the eventual reply and its origin, before the reply is sent.
     pub(crate) fn watched(self, watch: impl FnOnce(&Reply, Origin) + Send + 'static) -> Self {
         let watched = |answered: Answered, origin| {

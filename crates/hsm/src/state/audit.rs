@@ -80,6 +80,12 @@ impl AuditLog {
         }
     }
 
+    /// Whether the chain had this head after that entry; none if the entry is too old.
+    pub(crate) fn has_passed(&self, number: u64, head: &[u8; 32]) -> Option<bool> {
+        let is_known = number >= self.last || self.kept.get(&number).is_some();
+        is_known.then(|| self.head_after(number) == *head)
+    }
+
     /// Writes where the retained entries begin; nothing if the log is empty.
     pub(crate) fn encode_front(&self, writer: &mut Writer) {
         if self.last > 0 {

@@ -24,6 +24,7 @@ use crate::limits;
 use crate::sealing::keyring::Keyring;
 
 const DOMAIN: &str = "casemate/replica/v1";
+const LABEL: &[u8] = b"casemate replica v1";
 
 pub(crate) enum Replica {
     /// `number` is the key's reference in the source.
@@ -61,7 +62,7 @@ impl Replica {
             Self::User(user) => user.encode(writer.u8(2)),
         }
         let plaintext = Zeroizing::new(writer.finish());
-        let wrapped = transport_key(state, keyring, destination)?.wrap_padded(&plaintext);
+        let wrapped = transport_key(state, keyring, LABEL, destination)?.wrap_padded(&plaintext);
         wrapped.map_err(|_error| Error::Internal)
     }
 
@@ -71,7 +72,8 @@ impl Replica {
         wrapped: &[u8],
         now: Time,
     ) -> Result<Self, Error> {
-        let plaintext = transport_key(state, keyring, keyring.incarnation)?.unwrap_padded(wrapped);
+        let plaintext =
+            transport_key(state, keyring, LABEL, keyring.incarnation)?.unwrap_padded(wrapped);
         let decoded = plaintext.ok().and_then(|plaintext| Self::decode(plaintext.expose()).ok());
         let unexpired = decoded.filter(|(expiry, _)| now < *expiry);
         unexpired.map(|(_, replica)| replica).ok_or(Error::ReplicaInvalid)
@@ -110,13 +112,14 @@ impl UserReplica {
     }
 }
 
-fn transport_key(
+pub(crate) fn transport_key(
     state: &State,
     keyring: &Keyring,
+    label: &[u8],
     destination: Incarnation,
 ) -> Result<aes::Key, Error> {
     let cluster_key = state.cluster.as_ref().ok_or(Error::NotInitialized)?.open_key(keyring)?;
-    let (label, mut key) = (b"casemate replica v1", Zeroizing::new([0; 32]));
+    let mut key = Zeroizing::new([0; 32]);
     kdf::counter_hmac(
         Hash::Sha512,
         cluster_key.expose(),

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use casemate_crypto::{Secret, hybrid};
 use casemate_hsm::{EmptyModule, EmptyModuleReply, SystemEntropy};
 use casemate_protocol::messages::provider::{
-    BackUp, Bind, Change, ListDrilled, Operation, RotateEscrowKey, RotateRecipient,
+    Ancestry, BackUp, Bind, Change, ESCROW_SEEDS_CONTEXT, ListDrilled, Operation, RotateEscrowKey,
+    RotateRecipient, WRAPPED_SEED_BYTES,
 };
 use casemate_protocol::messages::{
     Answer, Ask, BackupHeader, ChangeSettings, Empty, GenerateKey, JoinPolicy, ObjectAndTemplate,
-    ObjectReference, Restore,
+    ObjectReference, Pin, Restore,
 };
 use casemate_protocol::{Attribute, AttributeType, Error, Mechanism, Role, Template, statements};
 use prost::Message as _;
@@ -385,4 +386,92 @@ fn an_old_copy_of_the_service_cluster_cannot_derive_a_rotated_escrow_key() {
     assert_eq!(fixture.drill().len(), 1);
     let request = fixture.ca.rewrap(&fixture.chain[0][0], &fixture.empty());
     expect_error(write(&mut copy, request), Error::BackupNotEscrowed);
+}
+
+impl Fixture {
+    fn run_on(&mut self, hsm: Hsm) {
+        self.hsm = hsm;
+        self.user = self.hsm.log_in("app", Role::CryptoUser);
+    }
+
+    fn ancestry_of_the_links(&mut self) -> Vec<u64> {
+        let compare =
+            |link: &Link| match ask(&mut self.hsm, Operation::CompareBackup(link[0].clone())) {
+                Answer::Number(number) => number,
+                answer => panic!("{}", describe(&answer)),
+            };
+        self.chain.iter().map(compare).collect()
+    }
+}
+
+#[test]
+fn a_rollback_is_told_from_progress_at_any_index_and_after_a_snapshot() {
+    let mut fixture = Fixture::new();
+    let earlier = fixture.hsm.restart(false);
+    for label in [b"a", b"b", b"c"] {
+        fixture.generate(label);
+    }
+    assert!(fixture.follow().unwrap());
+    assert_eq!(fixture.ancestry_of_the_links(), [Ancestry::Ancestor as u64; 2]);
+    fixture.run_on(earlier);
+    let expected = [Ancestry::Ancestor as u64, Ancestry::Diverged as u64];
+    for _ in 0..5 {
+        assert_eq!(fixture.ancestry_of_the_links(), expected);
+        fixture.generate(b"other");
+    }
+    fixture.run_on(fixture.hsm.restart(true));
+    assert_eq!(fixture.ancestry_of_the_links(), expected);
+}
+
+#[test]
+fn a_pin_reaches_only_its_own_object_after_a_rollback() {
+    let mut fixture = Fixture::new();
+    let earlier = fixture.hsm.restart(false);
+    let generate = |it: &mut Fixture| {
+        it.generate(b"key");
+        let Answer::Found(found) = it.user.ask(&mut it.hsm, Ask::FindObjects(<_>::default()))
+        else {
+            panic!()
+        };
+        ObjectReference::token(found.numbers[0], Some(Pin::Fingerprint(found.fingerprints[0])))
+    };
+    let old = generate(&mut fixture);
+    fixture.run_on(earlier);
+    let new = generate(&mut fixture);
+    assert_eq!(old.number, new.number);
+    let mut destroy = |it| fixture.user.ask(&mut fixture.hsm, Ask::DestroyObject(it));
+    expect_error(
+        destroy(ObjectReference::token(new.number, Some(Pin::Id(0)))),
+        Error::ObjectNotFound,
+    );
+    expect_error(destroy(old), Error::ObjectNotFound);
+    expect_done(destroy(new));
+}
+
+#[test]
+fn an_escrow_key_reaches_a_clone_only_through_the_recovery_key_and_the_authority() {
+    let (ca, recovery) = (Ca::new(), hybrid::PrivateKey::generate().unwrap());
+    let escrow_key = recovery.public_key().to_vec();
+    let mut service = hosted(Bind { service: true, escrow_key, ..ca.binding(true) });
+    let (mut earlier, rotation) = (service.restart(true), escrow_rotation(&service, &ca, 1));
+    expect_done(write(&mut service, rotation));
+    let mut export = |destination: &[u8]| {
+        let answer = ask(&mut service, Operation::ExportEscrowSeeds(destination.to_vec()));
+        let Answer::Rewrapped(sealed) = answer else { panic!("{}", describe(&answer)) };
+        recovery.open(ESCROW_SEEDS_CONTEXT, &sealed).unwrap().expose().to_vec()
+    };
+    let (own, foreign) = (export(earlier.incarnation().as_bytes()), export(&[0; 16]));
+    assert_eq!(own.len(), WRAPPED_SEED_BYTES);
+    let mut import = |ca: &Ca, seed: &[u8]| {
+        let Change::RotateEscrowKey(request) = escrow_rotation(&earlier, ca, 1) else { panic!() };
+        ask(
+            &mut earlier,
+            Operation::ImportEscrowSeed(RotateEscrowKey { seed: seed.to_vec(), ..request }),
+        )
+    };
+    expect_error(import(&ca, &foreign), Error::ReplicaInvalid);
+    expect_error(import(&Ca::new(), &own), Error::ProviderSignatureInvalid);
+    expect_done(import(&ca, &own));
+    assert!(matches!(import(&ca, &own), Answer::Number(_)));
+    assert_eq!(health(&mut earlier).escrow_key, health(&mut service).escrow_key);
 }

@@ -136,8 +136,7 @@ pub(crate) fn find(
     while !search.is_done() && found.len() < most {
         let wanted = most.saturating_sub(found.len()).max(PAGE_MIN);
         let page = search.next_page(&token.client, wanted)?;
-        let references = page.iter().filter_map(|it| it.object.reference());
-        found.extend(references.map(|reference| token.objects.token.handle(reference)));
+        found.extend(page.iter().filter_map(|it| token.objects.token.handle(&it.object)));
     }
     Ok(found.drain(..most.min(found.len())).collect())
 }

@@ -27,6 +27,7 @@ mod mtls;
 mod objects;
 mod operations;
 mod parameters;
+mod pin;
 pub mod provider;
 mod quorum;
 mod replica;
@@ -65,6 +66,7 @@ pub use parameters::{
     CbcData, Counter, CounterKdf, CounterKdfField, Ecdh, Eddsa, Envelope, Gcm, Hkdf, MechanismUse,
     MlDsa, Oaep, Parameter, Pbkdf2, Pss, RsaAes,
 };
+pub use pin::{PROTOCOL_PINS, Pin, Pins};
 pub use quorum::{
     Approval, ApproverSignature, ChangeUserKeys, HsmReplacement, KeyOpening, LoginChallenge,
     QuorumAsk, QuorumRequest, QuorumSettings, QuorumToken, QuorumTokens, QuorumValue, ShareObject,
@@ -80,7 +82,7 @@ pub use users::{
 pub const PROTOCOL_MIN: u32 = 1;
 
 /// The newest version of the protocol that this build speaks.
-pub const PROTOCOL_MAX: u32 = 1;
+pub const PROTOCOL_MAX: u32 = 2;
 
 /// One request.
 #[derive(Clone, PartialEq, Message)]

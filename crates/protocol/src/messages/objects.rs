@@ -13,7 +13,7 @@ pub struct ObjectReference {
     /// The number of a token object; 0 for a session object.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    /// The sealed form of a session object; empty for a token object.
+    /// The sealed form of a session object. For a token object it is empty, or a [`Pin`](super::Pin).
     #[prost(bytes = "bytes", tag = "2")]
     pub session: Bytes,
 }
@@ -96,6 +96,9 @@ pub struct MadeObject {
     /// For a session object: its readable attributes, for searches in the client.
     #[prost(message, optional, tag = "2")]
     pub attributes: Option<Template>,
+    /// A token object's [`Pin::Fingerprint`](super::Pin::Fingerprint), or 0.
+    #[prost(fixed64, tag = "3")]
+    pub fingerprint: u64,
 }
 
 /// A new key pair.
@@ -132,6 +135,9 @@ pub struct Attributes {
     /// The attributes.
     #[prost(message, repeated, tag = "1")]
     pub attributes: Vec<AttributeAnswer>,
+    /// The object's [`Pin::Fingerprint`](super::Pin::Fingerprint), or 0.
+    #[prost(fixed64, tag = "2")]
+    pub fingerprint: u64,
 }
 
 /// One object that was found.
@@ -162,4 +168,7 @@ pub struct Found {
     /// Whether more follow.
     #[prost(bool, tag = "3")]
     pub more: bool,
+    /// The [`Pin::Fingerprint`](super::Pin::Fingerprint) of each, in the same order. Empty from an older HSM.
+    #[prost(fixed64, repeated, tag = "4")]
+    pub fingerprints: Vec<u64>,
 }

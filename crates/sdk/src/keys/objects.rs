@@ -97,6 +97,25 @@ impl Client {
         }
     }
 
+    /// Returns a handle that is pinned to the token object that has this reference now.
+    ///
+    /// # Errors
+    /// [`Refusal::ObjectNotFound`].
+    pub fn pin(&self, reference: u64) -> Result<Object> {
+        let object = Some(Object::from_reference(reference).to_wire());
+        let request = GetAttributes { object, attributes: vec![AttributeType::Label.number()] };
+        let Answer::Attributes(answer) = self.call(Ask::GetAttributes(request))? else {
+            return Err(Error::UnexpectedReply);
+        };
+        Ok(Object::with_fingerprint(reference, answer.fingerprint))
+    }
+
+    /// Counts the calls whose pins were not checked, because the HSM is older than release 0.6.0.
+    #[must_use]
+    pub fn unpinned_calls(&self) -> u64 {
+        self.transport.unpinned_calls()
+    }
+
     /// Changes attributes. A session object is sealed again, which invalidates its earlier clones.
     ///
     /// # Errors

@@ -74,11 +74,12 @@ impl Search {
         };
         let bare = page.numbers.into_iter().map(|number| (number, None, String::new()));
         let full = page.objects.into_iter().map(|it| (it.number, it.attributes, it.owner));
-        let mut found = Vec::new();
+        let (mut found, mut fingerprints) = (Vec::new(), page.fingerprints.into_iter());
         for (number, attributes, owner) in bare.chain(full) {
             self.after = number;
             let attributes = Attributes(attributes.unwrap_or_default());
-            found.push(Found { object: Object::from_reference(number), attributes, owner });
+            let object = Object::with_fingerprint(number, fingerprints.next().unwrap_or_default());
+            found.push(Found { object, attributes, owner });
         }
         self.done = !page.more || found.is_empty();
         Ok(found)

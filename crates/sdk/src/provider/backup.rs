@@ -5,7 +5,7 @@ use std::io::{self, Read as _};
 
 use casemate_crypto::digest;
 use casemate_protocol::identity::ClusterId;
-use casemate_protocol::messages::provider::{BackUp, Change, Operation, Rewrap};
+use casemate_protocol::messages::provider::{Ancestry, BackUp, Change, Operation, Rewrap};
 use casemate_protocol::messages::{Answer, JoinRequest};
 use casemate_protocol::statements;
 
@@ -83,6 +83,19 @@ impl Connection {
             Ok(Answer::Number(index)) => Ok(Next::Unchanged { index }),
             Ok(first) => Ok(self.download(first)?.following(after)),
             Err(ProviderError::Refused(Refusal::BackupChainEnded)) => Ok(Next::NewChain),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Whether the cluster has every write of a link of its own incarnation. `None` if the HSM cannot tell, which one
+    /// before release 0.6.0 never can. It needs the majority.
+    pub fn descends_from(&mut self, link: &Link) -> Result<Option<bool>> {
+        match self.call(Operation::CompareBackup(link.header().to_vec())) {
+            Ok(Answer::Number(it)) if it == Ancestry::Ancestor as u64 => Ok(Some(true)),
+            Ok(Answer::Number(it)) if it == Ancestry::Diverged as u64 => Ok(Some(false)),
+            Ok(_) | Err(ProviderError::Refused(Refusal::UnknownRequest | Refusal::Malformed)) => {
+                Ok(None)
+            }
             Err(error) => Err(error),
         }
     }

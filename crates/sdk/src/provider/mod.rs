@@ -5,6 +5,7 @@ mod authority;
 mod backup;
 mod connection;
 mod custody;
+mod escrow;
 mod host;
 mod restore;
 

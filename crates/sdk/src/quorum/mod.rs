@@ -207,6 +207,10 @@ impl Client {
     }
 
     fn set_shared(&self, object: &Object, user: &str, shared: bool) -> crate::Result<()> {
+        // The request has no room for a pin.
+        if object.to_wire().pin().is_some() {
+            self.attributes(object, &[crate::AttributeType::Label])?;
+        }
         let object = object.reference().ok_or(Refusal::ShareInvalid)?;
         let request = messages::ShareObject { object, user: user.to_owned(), shared };
         self.call(Ask::ShareObject(request)).map(drop)

@@ -5,7 +5,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use casemate_protocol::messages::{MadeObject, ObjectReference};
+use casemate_protocol::messages::{MadeObject, ObjectReference, Pin};
 use prost::Message as _;
 
 use super::attributes::Attributes;
@@ -16,12 +16,17 @@ use crate::{Error, Refusal, Result};
 /// A *token object* is stored in the cluster, and its [reference](Self::reference) is the same in
 /// every process. A *session object* exists only in its handle, sealed by the cluster: it works on
 /// every HSM until the login that created it ends.
+///
+/// A cluster whose disks were rolled back assigns references again. A handle that a search or a
+/// creation returned is *pinned*: it then works with its own object, or fails.
 #[derive(Clone)]
 pub struct Object(Storage);
 
 #[derive(Clone)]
 enum Storage {
-    Token(u64),
+    Token(u64, Option<Pin>),
+    /// A token object whose pin is encoded already, so that using it allocates nothing.
+    Encoded(u64, Arc<ObjectReference>),
     Session(Arc<SessionObject>),
 }
 
@@ -34,14 +39,37 @@ impl Object {
     /// The token object with a stored reference. Its existence is checked when it is used.
     #[must_use]
     pub const fn from_reference(reference: u64) -> Self {
-        Self(Storage::Token(reference))
+        Self(Storage::Token(reference, None))
+    }
+
+    /// Like [`Self::from_reference`], but only for the object with this [`fingerprint`](Self::fingerprint). 0 stands
+    /// for none.
+    #[must_use]
+    pub fn with_fingerprint(reference: u64, fingerprint: u64) -> Self {
+        Self(Storage::Token(reference, (fingerprint != 0).then_some(Pin::Fingerprint(fingerprint))))
+    }
+
+    /// Like [`Self::from_reference`], but only for an object with this `CKA_ID`.
+    #[must_use]
+    pub fn with_id(reference: u64, id: &[u8]) -> Self {
+        let hash =
+            casemate_crypto::digest::sha256(&[id]).first_chunk().copied().unwrap_or_default();
+        let pin = Pin::Id(u64::from_be_bytes(hash));
+        Self(Storage::Encoded(reference, Arc::new(ObjectReference::token(reference, Some(pin)))))
+    }
+
+    /// A random value that tells a token object from any other with the same reference. It reveals nothing about a
+    /// key. A handle has one if an HSM of release 0.6.0 or later returned it.
+    #[must_use]
+    pub const fn fingerprint(&self) -> Option<u64> {
+        if let Storage::Token(_, Some(Pin::Fingerprint(it))) = self.0 { Some(it) } else { None }
     }
 
     /// The reference of a token object: its PKCS#11 handle, and the CLI's `key-reference`.
     #[must_use]
     pub const fn reference(&self) -> Option<u64> {
         match self.0 {
-            Storage::Token(reference) => Some(reference),
+            Storage::Token(reference, _) | Storage::Encoded(reference, _) => Some(reference),
             Storage::Session(_) => None,
         }
     }
@@ -50,7 +78,7 @@ impl Object {
     #[must_use]
     pub fn session_attributes(&self) -> Option<&Attributes> {
         match &self.0 {
-            Storage::Token(_) => None,
+            Storage::Token(..) | Storage::Encoded(..) => None,
             Storage::Session(object) => object.attributes.as_ref(),
         }
     }
@@ -74,15 +102,18 @@ impl Object {
     /// [`Refusal::KeyHandleInvalid`] if the bytes are malformed.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self> {
         let object = ObjectReference::decode(bytes).map_err(|_error| Refusal::KeyHandleInvalid)?;
-        Self::from_wire(Some(MadeObject { object: Some(object), attributes: None }))
+        if let Some(pin) = object.pin() {
+            return Ok(Self(Storage::Token(object.number, Some(pin))));
+        }
+        Self::from_wire(Some(MadeObject { object: Some(object), ..MadeObject::default() }))
     }
 
     pub(crate) fn from_wire(made: Option<MadeObject>) -> Result<Self> {
-        let Some(MadeObject { object: Some(object), attributes }) = made else {
+        let Some(MadeObject { object: Some(object), attributes, fingerprint }) = made else {
             return Err(Error::UnexpectedReply);
         };
         if object.session.is_empty() {
-            return Ok(Self::from_reference(object.number));
+            return Ok(Self::with_fingerprint(object.number, fingerprint));
         }
         let attributes = attributes.map(Attributes);
         Ok(Self(Storage::Session(Arc::new(SessionObject { sealed: object.session, attributes }))))
@@ -90,7 +121,8 @@ impl Object {
 
     pub(crate) fn to_wire(&self) -> ObjectReference {
         match &self.0 {
-            Storage::Token(number) => ObjectReference { number: *number, session: Bytes::new() },
+            Storage::Token(number, pin) => ObjectReference::token(*number, *pin),
+            Storage::Encoded(_, it) => ObjectReference::clone(it),
             Storage::Session(it) => ObjectReference { number: 0, session: it.sealed.clone() },
         }
     }

@@ -4,15 +4,18 @@
 //! that a user could export, use or delete. A rotation adds a random seed, which no earlier backup
 //! of the service cluster contains.
 
-use casemate_crypto::{Hash, digest, hybrid, kdf};
+use casemate_crypto::{Hash, Secret, constant_time_eq, digest, hybrid, kdf};
+use casemate_protocol::identity::Incarnation;
 use casemate_protocol::messages::BackupHeader;
-use casemate_protocol::messages::provider::Rewrap;
+use casemate_protocol::messages::provider::{ESCROW_SEEDS_CONTEXT, Rewrap};
 use casemate_protocol::{Error, statements};
 use prost::Message as _;
 
 use crate::commands::provider::authorize_rewrap;
 use crate::sealing::keyring::Keyring;
 use crate::state::State;
+use crate::state::provider::is_managed;
+use crate::state::replica::transport_key;
 
 const DOMAIN: &[u8] = b"casemate/escrow-key/v1";
 
@@ -52,4 +55,32 @@ pub(crate) fn rewrap(state: &State, keyring: &Keyring, request: &Rewrap) -> Resu
         .map_err(|_error| Error::BackupDamaged)?;
     hybrid::seal(&target.receiving_key, &statement, key.expose())
         .map_err(|_error| Error::JoinInvalid)
+}
+
+pub(crate) fn export_seeds(
+    state: &State,
+    keyring: &Keyring,
+    destination: &[u8],
+) -> Result<Vec<u8>, Error> {
+    let binding = state.provider.as_ref().filter(|it| it.service && is_managed(state));
+    let binding = binding.ok_or(Error::BackupNotEscrowed)?;
+    let destination = Incarnation::try_from(destination).or(Err(Error::Malformed))?;
+    let key = transport_key(state, keyring, ESCROW_SEEDS_CONTEXT, destination)?;
+    let wrapped: Result<Vec<_>, _> =
+        binding.escrow_seeds.iter().map(|it| key.wrap_padded(it.as_slice())).collect();
+    let sealed = wrapped
+        .and_then(|it| hybrid::seal(&binding.escrow_key, ESCROW_SEEDS_CONTEXT, &it.concat()));
+    sealed.or(Err(Error::Internal))
+}
+
+/// Unwraps a clone's seed. Returns none if the cluster has it.
+pub(crate) fn new_seed(
+    state: &State,
+    keyring: &Keyring,
+    wrapped: &[u8],
+) -> Result<Option<Secret>, Error> {
+    let key = transport_key(state, keyring, ESCROW_SEEDS_CONTEXT, keyring.incarnation)?;
+    let seed = key.unwrap_padded(wrapped).or(Err(Error::ReplicaInvalid))?;
+    let mut known = state.provider.iter().flat_map(|it| &it.escrow_seeds);
+    Ok((!known.any(|it| constant_time_eq(it.as_slice(), seed.expose()))).then_some(seed))
 }

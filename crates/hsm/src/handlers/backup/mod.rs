@@ -20,6 +20,7 @@
 //! That HSM reseals every key under a new masking key and incarnation, so the old cluster's secrets unseal nothing in
 //! the new one.
 
+pub(crate) mod ancestry;
 pub(crate) mod create;
 pub(crate) mod drill;
 pub(crate) mod empty_module;

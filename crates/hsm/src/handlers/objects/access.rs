@@ -68,7 +68,9 @@ pub(crate) fn find(
         (number, []) => {
             let object = context.state.objects.get(ObjectNumber(number)).ok_or(missing)?;
             let seen = may_see(context.state, context.log_in.map(Arc::as_ref), object);
-            if seen { Ok(Arc::clone(object)) } else { Err(missing) }
+            let mut pins = context.pins.iter().flatten();
+            let is_meant = pins.all(|(pinned, pin)| *pinned != number || object.satisfies(*pin));
+            if seen && is_meant { Ok(Arc::clone(object)) } else { Err(missing) }
         }
         _ => Err(Error::Malformed),
     }

@@ -64,7 +64,7 @@ impl ObjectFactory {
         let session = access::seal_session(&state, &self.keyring, log_in, &mut draft)?;
         let attributes = draft.header.all_visible(ObjectNumber(0));
         let object = ObjectReference { number: 0, session: session.into() };
-        Ok(MadeObject { object: Some(object), attributes: Some(attributes) })
+        Ok(MadeObject { object: Some(object), attributes: Some(attributes), fingerprint: 0 })
     }
 
     fn token(&self, draft: &Draft) -> Result<Sealed, Error> {
@@ -332,7 +332,7 @@ pub(crate) fn get_attributes(
         };
         attributes.push(AttributeAnswer { number, value, error });
     }
-    Ok(Answer::Attributes(Attributes { attributes }))
+    Ok(Answer::Attributes(Attributes { attributes, fingerprint: object.fingerprint() }))
 }
 
 pub(crate) fn size(context: &Context<'_>, reference: &ObjectReference) -> Result<Answer, Error> {

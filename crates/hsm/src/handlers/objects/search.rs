@@ -103,6 +103,7 @@ impl Search {
                 return true;
             }
             self.remaining = self.remaining.saturating_sub(1);
+            self.found.fingerprints.push(object.fingerprint());
             if let Some(wanted) = &self.wanted {
                 self.bytes = self.bytes.saturating_add(object.bytes().len());
                 self.found.objects.push(self.describe(object, wanted));

@@ -49,6 +49,12 @@ impl Journal {
         }
     }
 
+    /// Whether an earlier state had this index and head; none if it is too old.
+    pub(crate) fn has_passed(&self, index: LogIndex, head: &[u8]) -> Option<bool> {
+        self.heads.range(..=index).next()?;
+        Some(self.heads.get(&index).is_some_and(|known| head.starts_with(known)))
+    }
+
     /// Returns the objects that were created, changed or destroyed since an earlier state; none if
     /// that state is too old or belongs to another history.
     pub(crate) fn since(&self, index: LogIndex, head: &[u8; 32]) -> Option<BTreeSet<ObjectNumber>> {

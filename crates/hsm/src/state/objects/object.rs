@@ -13,10 +13,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwapOption;
+use casemate_crypto::digest;
 use casemate_protocol::attributes::ValueForm;
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 use casemate_protocol::identity::{Generation, LogInId, ObjectId, ObjectNumber, UserId};
 use casemate_protocol::mechanisms::{MechanismRow, ParameterForm};
+use casemate_protocol::messages::Pin;
 use casemate_protocol::{Attribute, AttributeType, KeyType, Mechanism, ObjectClass, Template};
 
 use super::flags::Flags;
@@ -232,6 +234,12 @@ fn unique_id(number: ObjectNumber, id: ObjectId) -> String {
     if number.0 == 0 { id.to_string() } else { format!("0x{:016x}", number.0) }
 }
 
+/// The first 8 bytes of a SHA-256, as the indexes and [`Pin::Id`] use them.
+pub(super) fn short_hash(value: &[u8]) -> u64 {
+    let [a, b, c, d, e, f, g, h, ..] = digest::sha256(&[value]);
+    u64::from_be_bytes([a, b, c, d, e, f, g, h])
+}
+
 pub(crate) struct Object {
     number: ObjectNumber,
     /// A sealed blob whose fields are the header, or the bare header for an object without secrets.
@@ -244,6 +252,8 @@ pub(crate) struct Object {
     flags: Flags,
     owner: UserId,
     log_in: Option<LogInId>,
+    /// See [`short_hash`]. It is 0 for a session object.
+    id_hash: u64,
     shared: bool,
     /// Whether the key has validity dates, allowed mechanisms or a quorum, which every use must check.
     restricted: bool,
@@ -272,6 +282,11 @@ impl Object {
             flags: header.flags,
             owner: header.owner,
             log_in: header.log_in,
+            id_hash: if number.0 == 0 {
+                0
+            } else {
+                short_hash(header.value(AttributeType::Id).unwrap_or_default())
+            },
             shared: !header.shared_with.is_empty(),
             restricted: RESTRICTIONS
                 .iter()
@@ -285,6 +300,19 @@ impl Object {
     /// Returns the number; 0 for a session object.
     pub(crate) const fn number(&self) -> ObjectNumber {
         self.number
+    }
+
+    /// The start of the header's random id.
+    pub(crate) fn fingerprint(&self) -> u64 {
+        Form::of(self.header_bytes()).and_then(|(_, mut fields)| fields.u64()).unwrap_or_default()
+    }
+
+    pub(super) const fn id_hash(&self) -> u64 {
+        self.id_hash
+    }
+
+    pub(crate) fn satisfies(&self, pin: Pin) -> bool {
+        pin == Pin::Id(self.id_hash) || pin == Pin::Fingerprint(self.fingerprint())
     }
 
     pub(crate) const fn class(&self) -> ObjectClass {

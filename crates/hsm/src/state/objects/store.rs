@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use casemate_crypto::digest;
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 use casemate_protocol::identity::{ObjectNumber, UserId};
 use casemate_protocol::{AttributeType, ObjectClass, Template};
@@ -15,7 +14,7 @@ use immutable_chunkmap::set::SetM;
 
 use super::gcm_usage::GcmUsage;
 use super::journal::Journal;
-use super::object::Object;
+use super::object::{Object, short_hash};
 use super::session_floors::SessionFloors;
 use super::sum::Sum;
 
@@ -41,15 +40,9 @@ pub(crate) struct Objects {
     pub(crate) journal: Journal,
 }
 
-fn key(value: &[u8]) -> u64 {
-    let [a, b, c, d, e, f, g, h, ..] = digest::sha256(&[value]);
-    u64::from_be_bytes([a, b, c, d, e, f, g, h])
-}
-
 fn index_keys(object: &Object) -> (u64, u64, u64) {
-    let header = object.header();
-    let hash = |attribute| key(header.value(attribute).unwrap_or_default());
-    (hash(AttributeType::Label), hash(AttributeType::Id), object.class().number())
+    let label = short_hash(object.header().value(AttributeType::Label).unwrap_or_default());
+    (label, object.id_hash(), object.class().number())
 }
 
 impl Objects {
@@ -61,7 +54,7 @@ impl Objects {
         self.by_number.len()
     }
 
-    /// Assigns the next object number. Numbers are never reused.
+    /// Assigns the next object number. Only a rollback of the whole cluster reuses one.
     pub(crate) fn next_number(&mut self) -> ObjectNumber {
         self.last_number = ObjectNumber(self.last_number.0.saturating_add(1));
         self.last_number
@@ -173,8 +166,9 @@ impl Objects {
     }
 
     fn index_for(&self, template: &Template, class: Option<ObjectClass>) -> Option<(&Index, u64)> {
-        let label = template.bytes(AttributeType::Label).map(|value| (&self.by_label, key(value)));
-        let id = template.bytes(AttributeType::Id).map(|value| (&self.by_id, key(value)));
+        let label =
+            template.bytes(AttributeType::Label).map(|value| (&self.by_label, short_hash(value)));
+        let id = template.bytes(AttributeType::Id).map(|value| (&self.by_id, short_hash(value)));
         let class = class.map(|class| (&self.by_class, class.number()));
         label.or(id).or(class)
     }

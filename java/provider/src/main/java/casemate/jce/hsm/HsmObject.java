@@ -44,11 +44,13 @@ public final class HsmObject {
 
   @Override
   public boolean equals(Object other) {
-    return other instanceof HsmObject object && Arrays.equals(reference, object.reference);
+    // An older HSM returns the same token object without its pin.
+    return other instanceof HsmObject object
+        && (isToken() ? number == object.number : Arrays.equals(reference, object.reference));
   }
 
   @Override
   public int hashCode() {
-    return Arrays.hashCode(reference);
+    return isToken() ? Long.hashCode(number) : Arrays.hashCode(reference);
   }
 }
