@@ -51,7 +51,40 @@ groups:
         labels: {severity: page}
         annotations:
           summary: The database has lost writes
-          description: Keys can be missing, and revocations undone. Run `casemate-cloud restore --merge`.
+          description: Keys can be missing, and revocations undone. `casemate-cloud status` says whether to merge them.
+      - alert: CasemateCloudClusterLostWrites
+        expr: casemate_cloud_abandoned_chains > 0
+        labels: {severity: page}
+        annotations:
+          summary: A cluster or the credentials are older than their backup
+          description: Keys can be missing. `casemate-cloud status` says whether to merge them.
+      - alert: CasemateCloudKeyMaterialMissing
+        expr: casemate_cloud_missing_key_materials{owner="provider"} > 0
+        labels: {severity: page}
+        annotations:
+          summary: A service cluster lacks the material of KMS keys
+          description: Those keys fail. Run `casemate-cloud status`.
+      - alert: CasemateCloudKeysDiffer
+        expr: casemate_cloud_unknown_key_materials > 0 or casemate_cloud_missing_key_materials{owner="customers"} > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: Material has no record, or a custom key store lacks material
+          description: Run `casemate-cloud check-keys`.
+      - alert: CasemateCloudCheckOverdue
+        expr: casemate_cloud_check_overdue == 1
+        for: 15m
+        labels: {severity: page}
+        annotations:
+          summary: The keys or the backup have not been verified in time
+          description: Run `casemate-cloud status`.
+      - alert: CasemateCloudBackupDamaged
+        expr: casemate_cloud_backup_read_back_failed == 1
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: The backup store does not return what was written
+          description: A new chain replaces a damaged one. Check the store's disks, and run `casemate-cloud drill`.
       - alert: CasemateCloudRecordsRefused
         expr: casemate_cloud_database_refused_records > 0 or increase(casemate_cloud_database_refusals_total[1h]) > 0
         labels: {severity: page}

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use casemate_database::Database;
+use casemate_database::{Branch, Database};
 
 use crate::catalog::Catalog;
-use crate::layout::{METADATA, Stream};
+use crate::layout::METADATA;
 use crate::{Result, Status};
 
 /// How long ago a shipper last found the store to hold the database's history, if that is known.
@@ -14,30 +14,20 @@ pub async fn metadata_lag(database: &Database) -> Option<Duration> {
     Duration::try_from_secs_f64(streams.iter().find(|it| it.name == METADATA)?.lag_seconds).ok()
 }
 
-/// The cursor of the newest intact restore point of a generation's metadata.
-fn newest_cursor(catalog: &Catalog, generation: u64) -> Result<Option<String>> {
-    let stream = Stream::new(generation, METADATA);
-    for chain in catalog.chains(&stream)?.into_iter().rev() {
-        for object in catalog.listing(&stream, chain)?.values().rev() {
-            // Each header repeats the cursor of its chain's newest restore point.
-            match catalog.header(object)?.map(|it| it.header.cursor) {
-                Ok(Some(cursor)) => return Ok(Some(cursor)),
-                Ok(None) => break,
-                Err(_) => {}
-            }
-        }
-    }
-    Ok(None)
+/// The store's newest history, if the database lacks it.
+pub(crate) fn lost_branch(
+    catalog: &Catalog,
+    database: &Database,
+    is_own_store: bool,
+) -> Result<Option<Branch>> {
+    let Some(tip) = catalog.tips(METADATA, u64::MAX, 1)?.pop() else { return Ok(None) };
+    let end = (tip.generation, serde_json::from_str(&tip.cursor)?, tip.writer);
+    Ok(catalog.runtime.block_on(database.branch_to(end, is_own_store))?)
 }
 
 /// Records the loss in the database, if there is one. It must precede each term of shipping,
 /// because the next shipment replaces the database's record of the last shared one.
 pub(crate) fn detect(catalog: &Catalog, database: &Database) -> Result<()> {
-    for generation in catalog.generations()?.into_iter().rev() {
-        if let Some(cursor) = newest_cursor(catalog, generation)? {
-            let compared = database.compare_with_store(generation, serde_json::from_str(&cursor)?);
-            return Ok(catalog.runtime.block_on(compared)?);
-        }
-    }
-    Ok(())
+    let Some(branch) = lost_branch(catalog, database, true)? else { return Ok(()) };
+    Ok(catalog.runtime.block_on(database.record_branch(branch))?)
 }

@@ -12,6 +12,9 @@ pub enum Error {
     /// The store holds a history that this installation did not write.
     #[error("{0}")]
     Diverged(String),
+    /// The store's newest signer has replaced this one.
+    #[error("the backup store has a later rotation of the credentials than this front end")]
+    Retired,
     /// The metadata database failed.
     #[error(transparent)]
     Database(#[from] casemate_database::Error),

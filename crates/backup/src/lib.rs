@@ -20,6 +20,7 @@ mod status;
 mod store;
 #[cfg(test)]
 mod tests;
+mod tips;
 
 pub use divergence::metadata_lag;
 pub use error::{Error, Result};
@@ -30,5 +31,6 @@ pub use restore::copies::{LaterKeys, StoredCopies, StoredCopy};
 pub use restore::history::{LostGeneration, LostHistory};
 pub use restore::{Archive, Damage, Plan, RestoreError, Selection, import_metadata};
 pub use ship::{Host, HostedCluster, Settings, Shipper, claim_new_generation, own_generation};
-pub use status::{Status, StreamStatus};
+pub use status::{ReadBack, Status, StreamStatus};
 pub use store::{Store, StoreConfig};
+pub use tips::Tip;

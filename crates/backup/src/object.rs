@@ -68,9 +68,13 @@ pub(crate) struct Header {
     /// SHA-256 of the reader key, if that opens the body too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reader: Option<String>,
-    /// In a chain's first restore point: the incarnations from which the cluster was restored.
+    /// In a chain's first restore point: the incarnations from which the cluster was restored, the
+    /// version of the credentials, or the stored position from which the database descends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) lineage: Option<String>,
+    /// The host and the listen address of the front end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) writer: Option<String>,
     /// In a claim: the public recovery key, in hexadecimal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) recovery_key: Option<String>,
@@ -310,7 +314,8 @@ impl Verified {
         deflated.as_ref().and_then(inflate).ok_or(Fault::Changed)
     }
 
-    fn body<'a>(&self, object: &'a [u8]) -> Option<&'a [u8]> {
+    /// `None` unless it has the digest in the header.
+    pub(crate) fn body<'a>(&self, object: &'a [u8]) -> Option<&'a [u8]> {
         object.get(self.body_offset..).filter(|it| fingerprint(it) == self.header.body)
     }
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use casemate_database::Database;
 use serde::{Deserialize, Serialize};
 
-use crate::Result;
 use crate::layout::Place;
+use crate::{Error, Result};
 
 const NOTE: &str = "backup/status";
 
@@ -19,6 +19,26 @@ pub struct Status {
     pub second_writer: Option<String>,
     /// A failure that concerns all streams.
     pub error: Option<String>,
+    /// Whether the store returns what was written.
+    pub read_back: ReadBack,
+}
+
+/// The verification of the newest backup. Times are the database's, in Unix milliseconds.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ReadBack {
+    /// When every stream was last found intact.
+    pub completed: Option<i64>,
+    /// Why a later pass did not find that.
+    pub failure: Option<String>,
+    /// When an object was last found unusable, and which.
+    pub damage: Option<(i64, String)>,
+}
+
+impl ReadBack {
+    pub(crate) fn update(&mut self, pass: Self) {
+        self.completed = pass.completed.or(self.completed);
+        (self.failure, self.damage) = (pass.failure, pass.damage.or_else(|| self.damage.take()));
+    }
 }
 
 /// The state of one stream.
@@ -36,6 +56,8 @@ pub struct StreamStatus {
 pub(crate) struct Published {
     pub(crate) streams: BTreeMap<String, PublishedStream>,
     pub(crate) second_writer: Option<String>,
+    #[serde(default)]
+    pub(crate) read_back: ReadBack,
     pub(crate) error: Option<String>,
 }
 
@@ -60,16 +82,22 @@ impl Published {
 }
 
 impl Status {
+    /// Whether the shipper stands still because its credentials are older than the store's.
+    #[must_use]
+    pub fn is_retired(&self) -> bool {
+        self.error == Some(Error::Retired.to_string())
+    }
+
     /// Returns `None` if no front end has shipped from this database.
     pub async fn read(database: &Database) -> Result<Option<Self>> {
         let Some(published) = Published::read(database).await? else { return Ok(None) };
-        let Published { streams, second_writer, error } = published;
+        let Published { streams, second_writer, error, read_back } = published;
         let now = database.now().await?;
         let streams = streams.into_iter().map(|(name, stream)| StreamStatus {
             name,
             lag_seconds: stream.confirmed.map_or(f64::INFINITY, |it| now.abs_diff(it) as f64 / 1e3),
             error: stream.error,
         });
-        Ok(Some(Self { streams: streams.collect(), second_writer, error }))
+        Ok(Some(Self { streams: streams.collect(), second_writer, error, read_back }))
     }
 }

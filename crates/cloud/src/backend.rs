@@ -43,9 +43,18 @@ impl Backend {
     /// The configuration of an installation that exists.
     pub(crate) fn load_config(config_file: &Path) -> Result<Config> {
         let config = Config::load(config_file)?;
-        if !Installation::exists(&config.hsms) {
-            let message = "there is no installation yet: run `casemate-cloud init`";
-            return Err(Exit::Configuration.because(message));
+        let file = config.hsms.credentials_file();
+        if !Installation::exists(&config.hsms) || file.metadata().is_ok_and(|it| it.len() == 0) {
+            let has_run = config.hsms.directory.join("backups").exists();
+            return Err(Exit::Configuration.because(match has_run {
+                true => format!(
+                    "{} is missing or empty: put it back, or run `casemate-cloud restore --merge --recovery-key RECOVERY_KEY`",
+                    file.display()
+                ),
+                false => "there is no installation yet: run `casemate-cloud init`, or bring a lost one \
+                    back with `casemate-cloud restore --recovery-key RECOVERY_KEY`"
+                    .into(),
+            }));
         }
         Ok(config)
     }
@@ -104,6 +113,13 @@ impl Backend {
 
     /// Stable across restarts, so that a front end resumes its leases at once.
     pub(crate) fn lease_holder(&self) -> Result<String> {
-        Ok(format!("{}/{}", nix::unistd::gethostname()?.display(), self.config.listen))
+        self.config.front_end_name()
+    }
+
+    /// The streams of the backup store whose lost writes await a merge.
+    pub(crate) fn diverged_streams(&self) -> Result<Vec<String>> {
+        let lost = self.runtime.block_on(self.database.lost_writes())?;
+        let chains = self.installation.open_chains()?.into_iter().map(|it| it.stream);
+        Ok(lost.map(|_| casemate_backup::METADATA.into()).into_iter().chain(chains).collect())
     }
 }

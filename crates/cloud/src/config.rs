@@ -15,6 +15,9 @@ use serde::Deserialize;
 use crate::error::{Context as _, Exit, Result};
 use crate::files;
 
+/// In `hsms.directory`, so that the original's `cloud.toml` cannot connect a copy again.
+const COPY_MARKER: &str = "staging-copy";
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Config {
@@ -49,6 +52,9 @@ pub(crate) struct Config {
     pub(crate) oidc_issuers: Vec<casemate_oidc::IssuerConfig>,
     #[serde(default)]
     pub(crate) xks_endpoints: Vec<casemate_kms::EndpointConfig>,
+    /// Whether `restore --as-copy` made this installation.
+    #[serde(skip)]
+    pub(crate) is_copy: bool,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
@@ -127,7 +133,39 @@ impl Config {
         if let Some(pool) = &config.pool {
             pool.check(config.hsms.network).context(path.display())?;
         }
+        if config.hsms.directory.join(COPY_MARKER).exists() {
+            config.isolate()?;
+        }
         Ok(config)
+    }
+
+    pub(crate) fn mark_as_copy(&mut self) -> Result<()> {
+        let text =
+            "This installation is a staging copy. Without this file, it can damage the original.\n";
+        files::write(&self.hsms.directory.join(COPY_MARKER), files::PUBLIC, text)?;
+        self.isolate()
+    }
+
+    /// A pool's hosts would obey a copy, and the original's front ends would read its files.
+    pub(crate) fn check_copy(&self) -> Result<()> {
+        let is_local = self.driver == DriverKind::Process
+            && self.database.is_none()
+            && self.database_file.is_none()
+            && self.events.is_none()
+            && self.hsms.credentials.is_none();
+        let fault = "a staging copy keeps everything in `hsms.directory`: use the process driver, and \
+                     remove `database`, `database_file`, `events` and `hsms.credentials`";
+        if is_local { Ok(()) } else { Err(fault.into()) }
+    }
+
+    fn isolate(&mut self) -> Result<()> {
+        (self.is_copy, self.backup, self.trail) = (true, None, None);
+        self.xks_endpoints.clear();
+        self.check_copy()
+    }
+
+    pub(crate) fn front_end_name(&self) -> Result<String> {
+        Ok(format!("{}/{}", nix::unistd::gethostname()?.display(), self.listen))
     }
 
     fn check(&self) -> std::result::Result<(), &'static str> {

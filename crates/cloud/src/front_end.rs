@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::backend::Backend;
-use crate::backup::shipping;
+use crate::backup::{empty_database, shipping};
 use crate::config::Config;
 use crate::error::{Context as _, Exit, Result};
 use crate::events::Events;
@@ -68,6 +68,12 @@ pub(crate) fn run(
     // The runtime lasts as long as the process: background threads use it, and shutting it down
     // would wait for calls to unreachable HSMs.
     let backend = ManuallyDrop::new(Backend::with_database(config, runtime, database)?);
+    // A database that cannot be read is reported by the health checks.
+    if let Ok(Some(restore)) = empty_database::needed_restore(&backend) {
+        return Err(Exit::Configuration.because(format!(
+            "the database is empty, but the backup store has this installation: put the database back, or run `{restore}`"
+        )));
+    }
     let events = Events::start(&backend)?;
     front_end.monitor.update(|seen| seen.phase = Phase::WaitingForSetUp);
     front_end.monitor.follow(&backend, &events)?;

@@ -16,6 +16,7 @@ mod front_end;
 mod front_ends;
 mod health;
 mod kms_clusters;
+mod recovery;
 mod server;
 mod services;
 mod store_interface;

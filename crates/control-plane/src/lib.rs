@@ -27,6 +27,7 @@ pub use deployment::reason::Obstacle;
 pub use deployment::remedy::Remedy;
 pub use ec2::Ec2;
 pub use installation::Installation;
+pub use installation::abandoned::{AbandonedChain, ChainState};
 pub use installation::census::UnknownDaemon;
 pub use installation::deletions::DeletionState;
 pub use installation::health::{ClusterHealth, Failure, JobState, MaintenanceState};
@@ -34,7 +35,8 @@ pub use installation::hosted::{BackupKeys, HostedCluster};
 pub use installation::obstacles::Obstacles;
 pub use installation::rotation::{CredentialsFile, Leftover};
 pub use reconciler::{
-    Adoption, Reconciler, Recovery, RestoreOutcome, RestoredCredentials, WrittenBackup, copies,
+    Adoption, Reconciler, Recovery, RestoreOutcome, RestoredCredentials, Salvaged, WrittenBackup,
+    copies,
 };
 pub use settings::{ApiSettings, Quotas};
 pub use site::credentials::RotationStage;

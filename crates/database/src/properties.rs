@@ -9,6 +9,8 @@ pub(crate) enum Property<'a> {
     Note(&'a str),
     Incarnation,
     Shipped,
+    /// The position from which the database was restored.
+    Origin,
     ImportSource,
     ImportCheckpoint,
     WriteProbe,
@@ -20,6 +22,7 @@ impl Property<'_> {
             Self::Note(name) => format!("note/{name}"),
             Self::Incarnation => "incarnation".into(),
             Self::Shipped => "shipped".into(),
+            Self::Origin => "origin".into(),
             Self::ImportSource => "import-source".into(),
             Self::ImportCheckpoint => "import-checkpoint".into(),
             Self::WriteProbe => "write-probe".into(),

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! api, maintenance     one function per operation; deletion, rotation and expiry in the background
-//! inventory            compares a service cluster with the database
+//! inventory            compares the clusters with the database
 //! request              key lookup and authorization for one call
 //! material, state      creation and disposal of key material; caches
 //! group_commit         shared transactions for key creation
@@ -38,8 +38,8 @@ mod wire;
 
 pub use external::{EndpointConfig, Endpoints, ExternalKeys};
 pub use hsm::{Clusters, CustomerCluster};
-pub use inventory::{Inventory, InventoryEntry};
-pub use merge::merge_lost_writes;
+pub use inventory::{Inventory, InventoryEntry, KeyCheck, LocationCheck, Remark};
+pub use merge::{LostMaterial, merge_lost_writes};
 pub use model::external::EXTERNAL_SCHEMA;
 pub use state::{Kms, Quotas};
 pub use stored_secrets::{KeptPassword, reencrypt_secrets, replace_store_passwords};

@@ -1,5 +1,5 @@
-//! Creating key material so that a crash leaves no orphan: its disposal is recorded first, and
-//! cancelled in the transaction that stores the key (`storage::adopt`).
+//! Creating key material. The creation is recorded first, and that record ends in the transaction that
+//! stores the key (`storage::adopt`). Only a creation that is known to have failed destroys its material.
 
 use casemate_aws_wire::{Code, Error, Result, ids, now_millis};
 use casemate_crypto::digest::sha256;
@@ -30,21 +30,42 @@ impl Kms {
         + Send
         + 'static,
     ) -> Result<Material> {
-        let (id, due) = (ids::hex("kms-", 32), now_millis() + ADOPTION_MILLIS);
-        let disposal = Disposal { id: id.clone(), location: location.clone(), due, started: false };
+        let (id, expires) = (ids::hex("kms-", 32), Some(now_millis() + ADOPTION_MILLIS));
+        let disposal = Disposal { expires, ..Disposal::at(i64::MAX, id.clone(), location.clone()) };
         self.group_commit.write(Write::Disposal(disposal), Vec::new()).await?;
         let template = template.id(id.as_bytes());
-        let created = self.hsms.call(&location, move |client| create(client, template)).await?;
+        let created = self.hsms.call(&location, move |client| create(client, template)).await;
+        let created = created.inspect_err(|_| self.give_up(id.clone()))?;
         let reference = created.key.reference();
         let reference =
             reference.ok_or_else(|| Error::internal("the HSM created a session key"))?;
         let identity = created.fingerprint.as_deref().unwrap_or(id.as_bytes());
         Ok(Material {
             id: hex::encode(sha256(&[key.id.as_bytes(), identity])),
-            object: Some(HsmObject { location, id, reference }),
+            object: Some(HsmObject::new(location, id, reference)),
             public_key: created.public_key.into(),
             ..Material::default()
         })
+    }
+
+    /// Runs the transaction that stores new material, and disposes of the material if that fails.
+    pub(crate) async fn storing<T>(
+        &self,
+        object: Option<HsmObject>,
+        store: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        store.await.inspect_err(|_| object.into_iter().for_each(|it| self.give_up(it.id)))
+    }
+
+    /// A commit that succeeded after all has deleted the record, so its material stays.
+    fn give_up(&self, id: String) {
+        let database = self.database.clone();
+        let schedule = |it: &mut Disposal| it.due = it.expires.take().unwrap_or(it.due);
+        tokio::spawn(async move {
+            if let Err(error) = database.update(&id, schedule).await {
+                tracing::warn!(id, %error, "the material of a failed call stays in its cluster");
+            }
+        });
     }
 
     pub(crate) async fn generate_material(&self, key: &Key) -> Result<Material> {

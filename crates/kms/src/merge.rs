@@ -7,10 +7,13 @@ use casemate_aws_wire::Result;
 use casemate_database::{Merge, Record as _, Resolution, Transaction, Versions};
 use casemate_iam::narrows;
 
+use crate::inventory::remarks::Remarked;
 use crate::model::external::{ExternalStore, OuterKey};
 use crate::model::grant::{Grant, Retirable};
-use crate::model::key::{Key, Material};
-use crate::model::records::{Alias, ConnectionState, Disposal, KeyCount, LastUse, Store, Timer};
+use crate::model::key::{Key, Material, Origin};
+use crate::model::records::{
+    Alias, ConnectionState, Disposal, KeyCount, LastUse, Location, Store, Timer,
+};
 use crate::model::search::SearchEntry;
 use crate::model::{DAY, arn};
 use crate::storage;
@@ -186,6 +189,50 @@ async fn unite_regions(tx: &mut Transaction, written: Vec<Key>) -> Result<()> {
     storage::save_shared(tx, &mut key).await
 }
 
+/// What lost histories did to key material, which is named by its `CKA_ID`.
+#[derive(Default)]
+pub struct LostMaterial {
+    /// What a merge adds to records, each with its service cluster and the ARN of its key.
+    pub added: BTreeMap<String, (String, String)>,
+    /// What was deleted on purpose.
+    pub deleted: BTreeSet<String>,
+    /// The records that a newer generation has deleted.
+    deleted_keys: BTreeSet<String>,
+}
+
+impl LostMaterial {
+    /// Adds one generation, before it is merged. The newest comes first.
+    pub fn add(&mut self, merge: &Merge) -> Result<()> {
+        for id in merge.ids(Key::TABLE) {
+            let versions = merge.initial_versions(&id)?;
+            self.add_key(id, &versions, merge.end_time());
+        }
+        Ok(())
+    }
+
+    fn add_key(&mut self, id: String, versions: &Versions<Key>, end_time: i64) {
+        let ids = |key: &Option<Key>| -> BTreeSet<_> {
+            key.iter().flat_map(materials).filter_map(object_id).cloned().collect()
+        };
+        let Versions { base, lost, current } = versions;
+        // A replica shares the material of its primary key, unless it was imported.
+        let owns = |key: &Key| !key.is_replica() || key.origin == Origin::External;
+        if base.iter().chain(lost).all(owns) {
+            self.deleted.extend(&ids(base) - &ids(lost));
+            self.deleted.extend(ids(lost).into_iter().filter(|_| self.deleted_keys.contains(&id)));
+        }
+        self.deleted_keys.extend(lost.is_none().then_some(id));
+        let (Some(merged), known) = (merge_key(versions, end_time), ids(current)) else { return };
+        for object in materials(&merged).filter_map(|it| it.object.as_ref()) {
+            if let (Location::Service(cluster), false) =
+                (&object.location, known.contains(&object.id))
+            {
+                self.added.insert(object.id.clone(), (cluster.clone(), merged.arn()));
+            }
+        }
+    }
+}
+
 /// Merges what a lost history did to keys, grants and key stores. The database must have
 /// [`crate::EXTERNAL_SCHEMA`] before `merge` is created.
 pub async fn merge_lost_writes(merge: &mut Merge) -> Result<()> {
@@ -215,7 +262,7 @@ pub async fn merge_lost_writes(merge: &mut Merge) -> Result<()> {
     }
     let derived = [Retirable::TABLE, SearchEntry::TABLE, Timer::TABLE, KeyCount::TABLE];
     merge.ignore_tables(&derived);
-    merge.ignore_tables(&[Disposal::TABLE, LastUse::TABLE]);
+    merge.ignore_tables(&[Disposal::TABLE, LastUse::TABLE, Remarked::TABLE]);
     merge.ignore_members(Key::TABLE, &["timer", "imports"]);
     Ok(())
 }
@@ -224,7 +271,7 @@ pub async fn merge_lost_writes(merge: &mut Merge) -> Result<()> {
 mod tests {
     use super::*;
     use crate::model::key::{Deletion, RotationType};
-    use crate::model::records::{HsmObject, Location};
+    use crate::model::records::HsmObject;
 
     const END: i64 = 1_000;
 
@@ -232,11 +279,11 @@ mod tests {
     fn key(times: &[i64]) -> Key {
         let material = |time: &i64| Material {
             id: time.to_string(),
-            object: Some(HsmObject {
-                location: Location::Service(String::new()),
-                id: format!("object-{time}"),
-                reference: 0,
-            }),
+            object: Some(HsmObject::new(
+                Location::Service(String::new()),
+                format!("object-{time}"),
+                0,
+            )),
             rotated: (*time > 0).then_some((*time, RotationType::OnDemand)),
             ..Material::default()
         };
@@ -264,6 +311,23 @@ mod tests {
         assert_eq!(ids(merged(Some(&base), &lost, &base)), ["0", "1", "2"]);
         let both = merged(None, &lost, &key(&[0, 3]));
         assert_eq!(ids(merged(Some(&base), &lost, &both)), ["0", "1", "2", "3"]);
+    }
+
+    #[test]
+    fn material_is_wanted_unless_either_history_has_deleted_its_key() {
+        let found = |generations: &[[Option<&[i64]>; 3]]| {
+            let mut found = LostMaterial::default();
+            for times in generations {
+                let [base, lost, current] = times.map(|it| it.map(key));
+                found.add_key("key".into(), &Versions { base, lost, current }, END);
+            }
+            Vec::from_iter(found.added.into_keys().filter(|it| !found.deleted.contains(it)))
+        };
+        let (first, rotated) = (Some(&[0][..]), Some(&[0, 1][..]));
+        assert_eq!(found(&[[first, rotated, first]]), ["object-1"]);
+        assert_eq!(found(&[[None, first, None]]), ["object-0"]);
+        assert!(found(&[[first, rotated, None]]).is_empty());
+        assert!(found(&[[None, None, None], [None, first, None]]).is_empty());
     }
 
     #[test]

@@ -113,6 +113,7 @@ impl Kms {
     ) -> Result<Arc<Self>> {
         database.migrate(&SCHEMA).await?;
         database.migrate(&EXTERNAL_SCHEMA).await?;
+        database.migrate(&crate::inventory::remarks::SCHEMA).await?;
         storage::complete_search_entries(&database).await?;
         let key_rules = [(Key::TABLE, Evict::Id), (Grant::TABLE, Evict::Scope)];
         Ok(Arc::new(Self {

@@ -200,5 +200,5 @@ pub(crate) async fn discard(tx: &mut Transaction, material: &mut Material) -> Re
 
 pub(crate) async fn dispose(tx: &mut Transaction, object: HsmObject, due: i64) -> Result<()> {
     let HsmObject { id, location, .. } = object;
-    Ok(tx.put(&Disposal { id, location, due, started: false }).await?)
+    Ok(tx.put(&Disposal::at(due, id, location)).await?)
 }

@@ -30,6 +30,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &["device-key", "local", "ksp", "sdk", "client", "keyfile", "crypto", "protocol"],
     ),
     ("crates/exporter", &["sdk", "client", "protocol"]),
+    ("crates/recovery", &[]),
     ("crates/aws-wire", &["crypto"]),
     ("crates/service", &["aws-wire", "local", "keyfile"]),
     ("crates/xks", &["aws-wire", "sdk", "crypto"]),
@@ -40,7 +41,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("crates/iam", &["events", "oidc", "database", "aws-wire", "crypto"]),
     (
         "crates/control-plane",
-        &["iam", "database", "aws-wire", "local", "sdk", "keyfile", "x509", "crypto"],
+        &["recovery", "iam", "database", "aws-wire", "local", "sdk", "keyfile", "x509", "crypto"],
     ),
     ("crates/kms", &["iam", "events", "database", "xks", "aws-wire", "sdk", "keyfile", "crypto"]),
     ("crates/backup", &["database", "aws-wire", "sdk", "keyfile", "crypto"]),
@@ -49,6 +50,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "crates/cloud",
         &[
+            "recovery",
             "trail",
             "events",
             "backup",

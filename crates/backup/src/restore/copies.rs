@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use zeroize::Zeroizing;
 
 use super::plan::Planner;
 use super::walk::Object;
-use super::{Archive, Damage, Selection};
+use super::{Archive, Damage, RestoreError, Selection};
 use crate::layout::{self, FILES, METADATA, Stream};
 use crate::object::{End, Fault, Verified};
-use crate::{Files, Identity, Result, Signer};
+use crate::{Error, Files, Identity, Result, Signer, Tip};
 
 /// A cluster's full backup and increments up to one restore point.
 #[derive(Clone)]
@@ -158,6 +158,52 @@ impl Archive {
         }
     }
 
+    /// The end of each of a stream's chains, the newest first, up to `count`.
+    pub fn tips(&self, stream: &str, count: usize) -> Result<Vec<Tip>> {
+        self.catalog.tips(stream, u64::MAX, count)
+    }
+
+    /// The intact restore points of a chain, and what follows them if it is damaged.
+    fn chain(&self, tip: &Tip) -> Result<(Vec<Object>, Option<String>)> {
+        let stream = Stream::new(tip.generation, &tip.stream);
+        let mut walk = self.planner(tip.generation, None).walk(&stream, tip.chain, None)?;
+        walk.objects
+            .truncate(walk.objects.iter().rposition(Object::is_point).map_or(0, |it| it + 1));
+        Ok((
+            walk.objects,
+            walk.fault.map(|(place, fault)| format!("{} {fault}", stream.object(place))),
+        ))
+    }
+
+    /// Writes a cluster's chain as far as it is intact, which can leave the file empty. Returns the damage.
+    pub fn write_chain(&mut self, tip: &Tip, path: &Path) -> Result<Option<String>> {
+        loop {
+            let (objects, damage) = self.chain(tip)?;
+            if !objects.iter().all(|it| self.can_open(it)) {
+                let error = RestoreError::OtherKey(tip.generation);
+                return Err(Error::Other(format!(
+                    "{error}: pass that one too with --recovery-key"
+                )));
+            }
+            if self.copy(&objects, &mut File::create(path)?, &mut |_| {})? {
+                return Ok(damage);
+            }
+        }
+    }
+
+    /// The content of a chain of the files, if it is intact and the archive can decrypt it.
+    pub fn files(&mut self, tip: &Tip) -> Result<Option<Files>> {
+        let (objects, _) = self.chain(tip)?;
+        if objects.is_empty() { Ok(None) } else { self.read_files(&objects) }
+    }
+
+    fn read_files(&mut self, objects: &[Object]) -> Result<Option<Files>> {
+        let mut content = Zeroizing::new(Vec::new());
+        let is_read = objects.iter().all(|it| self.can_open(it))
+            && self.copy(objects, &mut *content, &mut |_| {})?;
+        is_read.then(|| Files::decode(&content)).transpose()
+    }
+
     /// Describes `first` and each later generation, the oldest first.
     pub fn later_keys(&mut self, first: u64) -> Result<Vec<LaterKeys>> {
         let mut later = Vec::new();
@@ -169,10 +215,7 @@ impl Archive {
             let recovery_key = recorded.or_else(held);
             let planner = self.planner(generation, None);
             let objects = planner.choose_point(FILES, None, &[], &mut Vec::new())?;
-            let mut content = Zeroizing::new(Vec::new());
-            let is_read = objects.iter().all(|it| self.can_open(it))
-                && self.copy(&objects, &mut *content, &mut |_| {})?;
-            let files = is_read.then(|| Files::decode(&content)).transpose()?;
+            let files = self.read_files(&objects)?;
             later.push(LaterKeys { recovery_key, fingerprint, files });
         }
         Ok(later)

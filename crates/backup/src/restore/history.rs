@@ -20,6 +20,8 @@ struct Backup {
     generation: u64,
     kind: BackupKind,
     position: Position,
+    /// For a full backup since release 0.6.0: the last stored state of its database.
+    parent: Option<Position>,
     objects: Vec<Object>,
 }
 
@@ -27,12 +29,16 @@ struct Backup {
 pub struct LostHistory {
     /// Oldest first.
     pub generations: Vec<LostGeneration>,
+    /// Whether the store has a state that both histories share.
+    pub has_base: bool,
     /// Why the history is incomplete.
     pub gaps: Vec<String>,
 }
 
 /// The writes of one generation after the histories diverged.
 pub struct LostGeneration {
+    /// Its number.
+    pub number: u64,
     /// Whether the histories diverged in this generation.
     pub has_fork: bool,
     /// The positions of its lost backups, in order.
@@ -70,17 +76,31 @@ impl Spool<'_> {
     }
 }
 
-/// Whether a backup is in the history that ends at `base`.
-fn is_shared(position: &Position, base: &Position) -> bool {
-    position.incarnation == base.incarnation
-        && position.number <= base.number
-        && position.time <= base.time
-}
-
 impl Archive {
-    /// Records in the database that it lacks writes of the store, as a shipper would.
-    pub fn detect_lost_writes(&self, database: &Database) -> Result<()> {
-        divergence::detect(&self.catalog, database)
+    /// The store's newest history, if the database lacks it.
+    pub fn lost_branch(&self, database: &Database, is_own_store: bool) -> Result<Option<Branch>> {
+        divergence::lost_branch(&self.catalog, database, is_own_store)
+    }
+
+    /// How many of a chain's backups are in the history that ends at the branch's base. A copy of the
+    /// database uses the same revision numbers, so the journal decides where it can.
+    fn count_shared(
+        &self,
+        chain: &[Backup],
+        branch: &Branch,
+        database: &Database,
+    ) -> Result<usize> {
+        let runtime = &self.catalog.runtime;
+        let incarnation = runtime.block_on(database.incarnation())?;
+        for (index, Backup { position, .. }) in chain.iter().enumerate().rev() {
+            if branch.base.iter().any(|base| position.precedes(base))
+                && (position.incarnation != incarnation
+                    || !runtime.block_on(database.lacks(position))?)
+            {
+                return Ok(index + 1);
+            }
+        }
+        Ok(0)
     }
 
     fn metadata_chain(
@@ -103,6 +123,13 @@ impl Archive {
                 generation: stream.generation,
                 kind: if backups.is_empty() { BackupKind::Full } else { BackupKind::Increment },
                 position: serde_json::from_str(cursor)?,
+                parent: last
+                    .verified
+                    .header
+                    .lineage
+                    .as_deref()
+                    .map(serde_json::from_str)
+                    .transpose()?,
                 objects: objects.to_vec(),
             });
         }
@@ -110,16 +137,18 @@ impl Archive {
     }
 
     /// The chain up to the branch's base, and all later backups of the branch.
-    fn split(&self, branch: &Branch, gaps: &mut Vec<String>) -> Result<[Vec<Backup>; 2]> {
+    fn split(
+        &self,
+        branch: &Branch,
+        database: &Database,
+        gaps: &mut Vec<String>,
+    ) -> Result<[Vec<Backup>; 2]> {
         let mut lost = Vec::new();
         for &generation in self.catalog.generations()?.range(..=branch.generation).rev() {
             let stream = Stream::new(generation, METADATA);
             for chain in self.catalog.chains(&stream)?.into_iter().rev() {
                 let mut shared = self.metadata_chain(&stream, chain, gaps)?;
-                let is_base =
-                    |it: &Backup| branch.base.iter().any(|base| is_shared(&it.position, base));
-                let mut later =
-                    shared.split_off(shared.iter().rposition(is_base).map_or(0, |it| it + 1));
+                let mut later = shared.split_off(self.count_shared(&shared, branch, database)?);
                 later.append(&mut lost);
                 lost = later;
                 if !shared.is_empty() {
@@ -209,6 +238,7 @@ impl Archive {
             Ok(())
         })?;
         Ok(LostGeneration {
+            number: lost.first().map_or(0, |it| it.generation),
             has_fork: shared.last().map(|it| it.generation) == lost.first().map(|it| it.generation),
             positions: lost.iter().map(|it| it.position.clone()).collect(),
             changes,
@@ -217,9 +247,14 @@ impl Archive {
     }
 
     /// Reads and verifies a branch. Its blobs go into `directory`, which must exist and be empty.
-    pub fn lost_history(&self, branch: &Branch, directory: &Path) -> Result<LostHistory> {
+    pub fn lost_history(
+        &self,
+        branch: &Branch,
+        database: &Database,
+        directory: &Path,
+    ) -> Result<LostHistory> {
         let mut gaps = Vec::new();
-        let [shared, mut lost] = self.split(branch, &mut gaps)?;
+        let [mut shared, mut lost] = self.split(branch, database, &mut gaps)?;
         if let Some(head) = lost.iter().position(|it| it.position == branch.head) {
             // Uploads that were under way can follow the head, but a later chain is the database's.
             let late = lost[head + 1..].iter().take_while(|it| it.kind == BackupKind::Increment);
@@ -232,6 +267,22 @@ impl Archive {
         let mut generations = Vec::new();
         for lost in lost.chunk_by_mut(|a, b| a.generation == b.generation) {
             let generation = lost[0].generation;
+            // A copy from before the base still has what this database has deleted since.
+            let is_earlier = |it: &Position| {
+                shared
+                    .last()
+                    .is_some_and(|last| *it != last.position && it.precedes(&last.position))
+            };
+            if let base @ Some(_) = lost[0].parent.clone().filter(is_earlier) {
+                match self.split(
+                    &Branch { base, generation, ..branch.clone() },
+                    database,
+                    &mut gaps,
+                )? {
+                    [earlier, _] if !earlier.is_empty() => shared = earlier,
+                    _ => {}
+                }
+            }
             if shared.last().is_some_and(|base| base.generation != generation) {
                 lost[0].kind = BackupKind::NewGeneration;
             }
@@ -241,6 +292,6 @@ impl Archive {
                 &directory.join(generation.to_string()),
             )?);
         }
-        Ok(LostHistory { generations, gaps })
+        Ok(LostHistory { generations, has_base: !shared.is_empty(), gaps })
     }
 }

@@ -135,7 +135,7 @@ impl Planner<'_> {
         Ok(self.catalog.header(head)?.is_ok_and(|it| !self.includes(it.header.time)))
     }
 
-    fn walk(&self, stream: &Stream, chain: u64, needed: Option<Place>) -> Result<Walk> {
+    pub(super) fn walk(&self, stream: &Stream, chain: u64, needed: Option<Place>) -> Result<Walk> {
         let listing = self.catalog.listing(stream, chain)?;
         if needed.is_none_or(|needed| needed.chain < chain) && self.begins_later(&listing)? {
             return Ok(Walk::default());

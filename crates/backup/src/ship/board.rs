@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 use super::presence::Surroundings;
 use crate::layout::{METADATA, Place};
 use crate::object::Needs;
-use crate::status::Published;
+use crate::status::{Published, ReadBack};
 
 /// After this time, a stream whose first attempt has not ended shows as having no backup.
 const FIRST_ATTEMPT: Duration = Duration::from_secs(5);
-const LOST: &str = "objects have left the backup store, and a new chain is replacing them";
+const LOST: &str =
+    "the backup store has lost or damaged objects, and a new chain is replacing them";
 
 /// Whether a restore would find what a stream has shipped.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -49,6 +50,8 @@ struct State {
     /// When a stream last found objects missing.
     loss: Option<Instant>,
     second_writer: Option<String>,
+    /// As of this term's passes.
+    read_back: Option<ReadBack>,
     error: Option<String>,
 }
 
@@ -196,6 +199,33 @@ impl Board {
         self.lock().streams.get(stream)?.place
     }
 
+    /// `None` while the stream's chain is being replaced.
+    pub(super) fn intact_place(&self, stream: &str) -> Option<Place> {
+        self.lock().streams.get(stream).filter(|it| it.integrity == Integrity::Intact)?.place
+    }
+
+    /// Whether every stream has a restore point, or needs none.
+    pub(super) fn have_all_begun(&self) -> bool {
+        let state = self.lock();
+        state.is_complete && state.streams.values().all(|it| it.place.is_some() || it.inactive)
+    }
+
+    /// Whether the metadata has a restore point, which implies those of the files and service clusters.
+    pub(super) fn is_restorable(&self) -> bool {
+        self.intact_place(METADATA).is_some()
+    }
+
+    pub(super) fn note_read_back(&self, pass: ReadBack) {
+        self.lock().read_back.get_or_insert_default().update(pass);
+    }
+
+    /// Whether this term has read the newest backup back, and knows of no damage since.
+    pub(super) fn is_verified(&self) -> bool {
+        let state = self.lock();
+        state.read_back.as_ref().is_some_and(|it| it.completed.is_some() && it.failure.is_none())
+            && state.streams.values().all(|it| it.integrity == Integrity::Intact)
+    }
+
     pub(super) fn places(&self) -> Needs {
         self.lock()
             .streams
@@ -213,6 +243,7 @@ impl Board {
             status.second_writer.clone_from(&state.second_writer);
         }
         status.error.clone_from(&state.error);
+        state.read_back.iter().for_each(|passes| status.read_back.update(passes.clone()));
         status.streams.entry(METADATA.into()).or_default();
         for (name, progress) in &state.streams {
             let is_overdue = progress.registered.is_some_and(|it| it.elapsed() > FIRST_ATTEMPT);

@@ -21,6 +21,8 @@ const INCREMENTS_MAX: u64 = 5_000;
 pub(crate) struct Writer {
     pub(crate) catalog: Catalog,
     pub(crate) identity: Arc<Identity>,
+    /// Names this front end in what it writes.
+    pub(crate) name: String,
     /// Reads the database's clock.
     pub(crate) clock: Box<dyn Fn() -> Result<i64> + Send + Sync>,
     pub(crate) permit: Permit,
@@ -178,13 +180,6 @@ impl Chain {
         Ok(true)
     }
 
-    /// Whether the store still has all objects, judging by their number and size.
-    pub(crate) fn is_complete(&self) -> Result<bool> {
-        let listing = self.writer.catalog.listing(&self.stream, self.next.chain)?;
-        let sizes = listing.range(..self.next.sequence).map(|(_, object)| object.size);
-        Ok(sizes.sum::<u64>() == self.bytes)
-    }
-
     /// Uploads the last object if that has failed before.
     pub(crate) fn confirm(&mut self) -> Result<()> {
         if let Some((name, bytes)) = &self.unconfirmed {
@@ -211,6 +206,7 @@ impl Chain {
         let (needs, end) = (header.needs.clone(), header.end);
         let cursor = point.as_ref().map(|(_, cursor)| cursor.clone());
         let (previous, reader) = (self.previous.clone(), self.reader.clone());
+        header.writer = Some(self.writer.name.clone());
         let header = Header { name: name.clone(), time, previous, cursor, base, reader, ..header };
         // The other streams are encrypted already, or small.
         let sealed = self.writer.identity.seal(header, content, self.stream.name == METADATA)?;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::chain::{Chain, Writer};
 use crate::layout::{Place, Stream};
 use crate::object::Needs;
-use crate::{Error, Result};
+use crate::{Error, Result, Tip};
 
 /// A full backup that fails halfway leaves objects behind, so it is not repeated at once.
 const RENEWAL_RETRY: Duration = Duration::from_secs(300);
@@ -28,6 +28,11 @@ pub(crate) trait Source: Send {
 
     /// Fails if a full backup must not supersede the chain that ends at `cursor`.
     fn check_history(&self, _cursor: &str) -> Result<()> {
+        Ok(())
+    }
+
+    /// Called before the state at `cursor` becomes the first restore point of a chain after `tip`.
+    fn supersede(&self, _tip: &Tip, _cursor: &str) -> Result<()> {
         Ok(())
     }
 
@@ -72,6 +77,14 @@ impl Drop for Turn {
     fn drop(&mut self) {
         self.0.store(false, Ordering::Release);
     }
+}
+
+/// Shows the source the store's newest history of its stream. A restore takes the newest chain, so
+/// none may begin without this.
+fn supersede(writer: &Writer, stream: &Stream, source: &dyn Source, cursor: &str) -> Result<()> {
+    let tip = writer.catalog.tips(&stream.name, stream.generation, 1)?.pop();
+    tip.filter(|it| !it.cursor.is_empty())
+        .map_or(Ok(()), |tip| source.supersede(&tip, cursor))
 }
 
 pub(crate) struct Follower {
@@ -148,6 +161,12 @@ impl Follower {
             let cursor = self.chain.cursor().map(String::from);
             let mut upload = self.chain.upload();
             let outcome = self.source.read(cursor.as_deref(), &mut upload);
+            let outcome = outcome.and_then(|outcome| match (&outcome, &cursor) {
+                (Outcome::Written { cursor, .. }, None) => {
+                    supersede(&self.writer, &self.stream, &*self.source, cursor).map(|()| outcome)
+                }
+                _ => Ok(outcome),
+            });
             if outcome.is_ok() {
                 self.broken_off = None;
             } else if upload.has_stored() {
@@ -195,11 +214,13 @@ impl Follower {
     fn switch_to(&mut self, renewed: Renewed) -> Result<()> {
         let Renewed { mut chain, cursor, needs } = renewed;
         let (mut upload, lineage) = (chain.upload(), self.source.lineage(&cursor)?);
-        let finished = match self.source.read(Some(&cursor), &mut upload)? {
-            Outcome::Written { cursor, needs } => upload.finish(cursor, needs, lineage),
-            Outcome::Unchanged => upload.finish(cursor, needs, lineage),
+        let (cursor, needs) = match self.source.read(Some(&cursor), &mut upload)? {
+            Outcome::Written { cursor, needs } => (cursor, needs),
+            Outcome::Unchanged => (cursor, needs),
             _ => return Err(Error::other("the source changed too much during the full backup")),
         };
+        supersede(&self.writer, &self.stream, &*self.source, &cursor)?;
+        let finished = upload.finish(cursor, needs, lineage);
         // Even an upload that failed may have arrived, and then the old chain is superseded.
         if chain.place().is_some() {
             self.chain = chain;

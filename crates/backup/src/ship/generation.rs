@@ -4,6 +4,7 @@
 //! report the other, and a restore asks which one is meant.
 
 use bytes::Bytes;
+use casemate_aws_wire::Timestamp;
 use casemate_crypto::Secret;
 use casemate_database::Database;
 
@@ -43,6 +44,19 @@ pub(crate) fn succeed(writer: &Writer) -> Result<()> {
     catalog.endorsement_or(endorse).map(drop)
 }
 
+/// Fails if the newest claim is by the successor of this signer.
+pub(super) fn check_not_retired(writer: &Writer) -> Result<()> {
+    let Catalog { store, runtime, signer, .. } = &writer.catalog;
+    let newest = writer.catalog.claims()?.claimed.last().copied().map(layout::claim);
+    if let Some(Err(Fault::Foreign(other))) =
+        newest.map(|it| writer.catalog.find(&it)).transpose()?
+        && Catalog::new(store.clone(), runtime.clone(), other).endorsement()?.names(*signer)
+    {
+        return Err(Error::Retired);
+    }
+    Ok(())
+}
+
 /// The generation that the database names, if this store has its claim and it has the current signer
 /// and recovery key.
 pub(super) fn current(writer: &Writer, database: &Database) -> Result<Option<u64>> {
@@ -66,6 +80,7 @@ pub(crate) fn marker(writer: &Writer, name: &str) -> Result<(Bytes, String)> {
     let endorsement = Some(writer.catalog.endorsement()?.clone()).filter(|it| !it.is_empty());
     let header =
         Header { name: name.into(), time, cursor, recovery_key, endorsement, ..Header::default() };
+    let header = Header { writer: Some(writer.name.clone()), ..header };
     let sealed = writer.identity.seal(header, &[], false)?;
     Ok((sealed.bytes.into(), sealed.digest))
 }
@@ -98,15 +113,30 @@ pub(super) fn claim(writer: &Writer, database: &Database) -> Result<u64> {
     Ok(generation)
 }
 
+/// A generation with its last writer, and the times of its claim and its last write.
+fn describe(Writer { catalog, .. }: &Writer, generation: u64) -> Result<String> {
+    let Ok(claim) = catalog.find(&layout::claim(generation))?.map(|it| it.header) else {
+        return Ok(format!("generation {generation}"));
+    };
+    let tip = catalog.tips(layout::METADATA, generation, 1)?.pop();
+    let tip = tip.filter(|it| it.generation == generation);
+    let (host, last) = tip.map_or((claim.writer, claim.time), |it| (it.writer, it.time));
+    let [first, last] = [claim.time, last].map(|it| Timestamp(it).iso8601());
+    let host = host.unwrap_or_else(|| "an earlier release".into());
+    Ok(format!("generation {generation} (from {first} to {last}, last by {host})"))
+}
+
 /// Describes the second writer, if there is one, and tells it of this one.
 pub(super) fn second_writer(writer: &Writer, generation: u64) -> Result<Option<String>> {
     const REMEDY: &str =
         "stop one of them, and run `casemate-cloud backup-store claim` on the other";
     let claims = writer.catalog.claims()?;
     let Some(&newer) = claims.claimed.last().filter(|newest| **newest > generation) else {
-        return Ok(claims.contested.get(&generation).map(|older| {
-            format!("this installation writes generation {generation}, and the one that writes generation {older} was still running: {REMEDY}")
-        }));
+        let Some(&older) = claims.contested.get(&generation) else { return Ok(None) };
+        let (own, other) = (describe(writer, generation)?, describe(writer, older)?);
+        return Ok(Some(format!(
+            "this installation writes {own}, and the one that writes {other} was still running: {REMEDY}"
+        )));
     };
     if writer.catalog.is_disowned(newer)? {
         return Ok(Some(format!(
@@ -117,7 +147,6 @@ pub(super) fn second_writer(writer: &Writer, generation: u64) -> Result<Option<S
         let name = layout::contest(newer, generation);
         writer.put(&name, marker(writer, &name)?.0)?;
     }
-    Ok(Some(format!(
-        "this installation writes generation {generation}, and another has claimed generation {newer}: {REMEDY}"
-    )))
+    let (own, other) = (describe(writer, generation)?, describe(writer, newer)?);
+    Ok(Some(format!("this installation writes {own}, and another has claimed {other}: {REMEDY}")))
 }

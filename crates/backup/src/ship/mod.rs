@@ -9,9 +9,11 @@ pub(crate) mod follower;
 pub(crate) mod generation;
 pub(crate) mod permit;
 mod presence;
+pub(crate) mod read_back;
 pub(crate) mod retention;
 mod sources;
 mod term;
+mod upkeep;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,7 +27,7 @@ use term::Term;
 use tokio::runtime::Handle;
 
 use crate::status::Published;
-use crate::{Files, Identity, Result, Store};
+use crate::{Files, Identity, Result, Store, Tip};
 
 const LEASE: &str = "backup";
 const LEASE_TERM: Duration = Duration::from_secs(5);
@@ -56,6 +58,16 @@ pub trait Host: Send + Sync {
     fn connect(&self, cluster: &str) -> Result<Option<Connection>>;
     /// Describes the incarnations from which `incarnation` of a cluster was restored.
     fn lineage(&self, cluster: &str, incarnation: &str) -> Result<String>;
+    /// Describes how far the credentials among `files` have been rotated.
+    fn credentials_version(&self, files: &Files) -> Result<String>;
+
+    /// Records `tip` as abandoned, unless the state that is about to supersede it continues it. That
+    /// state is a cluster's cursor, or the version of the credentials.
+    fn supersede(&self, tip: &Tip, state: &str) -> Result<()>;
+
+    /// The folders of the chains that retention must spare.
+    fn kept_chains(&self) -> Result<Vec<String>>;
+
     /// The time in Unix milliseconds, if several clocks agree on it and deletions may run.
     fn deletion_time(&self) -> Option<i64>;
     /// Records that retention has deleted this folder.

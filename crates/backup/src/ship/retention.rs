@@ -18,6 +18,8 @@ pub(crate) struct Retention<'a> {
     pub(crate) deleted: &'a dyn Fn(&str),
     /// Whether a stream's cluster has HSMs.
     pub(crate) is_hosted: &'a dyn Fn(&str) -> bool,
+    /// The folders of chains that never expire.
+    pub(crate) kept: &'a [String],
 }
 
 impl Retention<'_> {
@@ -73,6 +75,9 @@ impl Retention<'_> {
             let listing = self.catalog.listing(stream, chain)?;
             let names: Vec<_> = listing.into_values().map(|object| object.name).collect();
             let folder = stream.chain_folder(chain);
+            if self.kept.contains(&folder) {
+                continue;
+            }
             // The head goes first, so that the rest is never mistaken for a shorter chain.
             if let Some((head, rest)) = names.split_at_checked(1) {
                 runtime.block_on(store.delete(head))?;

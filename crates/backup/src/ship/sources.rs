@@ -12,7 +12,7 @@ use super::follower::{Outcome, Source};
 use super::term::Term;
 use crate::layout::{FILES, METADATA};
 use crate::object::{Needs, fingerprint};
-use crate::{Error, Result};
+use crate::{Error, Result, Tip};
 
 /// How long metadata waits for the material that it refers to. A revocation must ship even while
 /// a service cluster is down.
@@ -37,14 +37,25 @@ fn await_streams(term: &Term, streams: &[String]) {
     }
 }
 
-pub(super) struct FilesSource(pub(super) Arc<Term>);
+pub(super) struct FilesSource {
+    term: Arc<Term>,
+    /// Of the credentials that it has written last.
+    version: String,
+}
+
+impl FilesSource {
+    pub(super) fn new(term: &Arc<Term>) -> Self {
+        Self { term: Arc::clone(term), version: String::new() }
+    }
+}
 
 impl Source for FilesSource {
     fn read(&mut self, cursor: Option<&str>, out: &mut dyn Write) -> Result<Outcome> {
-        let content = self.0.settings.host.files()?.encode();
+        let files = self.term.settings.host.files()?;
+        let content = files.encode();
         // The retired recovery key must not open the new credentials.
-        if self.0.is_outdated() {
-            self.0.end();
+        if self.term.is_outdated() {
+            self.term.end();
             return Err(Error::other("the credentials were rotated"));
         }
         let digest = fingerprint(&content);
@@ -52,14 +63,23 @@ impl Source for FilesSource {
             Some(cursor) if cursor == digest => Outcome::Unchanged,
             Some(_) => Outcome::NewChain,
             None => {
+                self.version = self.term.settings.host.credentials_version(&files)?;
                 out.write_all(&content)?;
                 Outcome::Written { cursor: digest, needs: Needs::new() }
             }
         })
     }
 
+    fn supersede(&self, tip: &Tip, _cursor: &str) -> Result<()> {
+        self.term.settings.host.supersede(tip, &self.version)
+    }
+
+    fn lineage(&self, _cursor: &str) -> Result<Option<String>> {
+        Ok(Some(self.version.clone()))
+    }
+
     fn duplicate(&self) -> Box<dyn Source> {
-        Box::new(Self(Arc::clone(&self.0)))
+        Box::new(Self::new(&self.term))
     }
 }
 
@@ -83,6 +103,11 @@ impl MetadataSource {
     /// database's snapshot has the material of every key in it. Customers' clusters are not awaited.
     fn await_material(&self) -> Result<Needs> {
         let services = service_clusters(&self.0)?;
+        if services.is_empty() {
+            return Err(Error::other(
+                "the database has no service cluster, so it is not backed up",
+            ));
+        }
         await_streams(&self.0, &services);
         let mut needs = self.0.board.places();
         needs.remove(METADATA);
@@ -125,6 +150,10 @@ impl Source for MetadataSource {
     fn check_history(&self, cursor: &str) -> Result<()> {
         let _context = self.0.settings.runtime.enter();
         self.since(cursor).map(drop)
+    }
+
+    fn lineage(&self, _cursor: &str) -> Result<Option<String>> {
+        Ok(self.0.settings.runtime.block_on(self.0.settings.database.last_stored())?)
     }
 
     fn shipped(&mut self, cursor: &str) -> Result<()> {
@@ -215,6 +244,10 @@ impl Source for ClusterSource {
         let outcome = self.read_from(&mut hsm, cursor, out)?;
         self.connection = Some(hsm);
         Ok(outcome)
+    }
+
+    fn supersede(&self, tip: &Tip, cursor: &str) -> Result<()> {
+        self.term.settings.host.supersede(tip, cursor)
     }
 
     fn lineage(&self, cursor: &str) -> Result<Option<String>> {

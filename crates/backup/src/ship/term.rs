@@ -12,7 +12,6 @@ use super::chain::Writer;
 use super::follower::{Follower, Source};
 use super::permit::Permit;
 use super::presence::Schedule;
-use super::retention::Retention;
 use super::sources::{ClusterSource, FilesSource, MetadataSource};
 use super::{Settings, generation};
 use crate::catalog::Catalog;
@@ -20,13 +19,13 @@ use crate::layout::{FILES, METADATA, Place, Stream};
 use crate::status::Published;
 use crate::{Error, Result, claim_new_generation};
 
-const TICK: Duration = Duration::from_secs(1);
+pub(super) const TICK: Duration = Duration::from_secs(1);
 /// Between two reads of a source.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Between two checks for a second writer.
-const WATCH_INTERVAL: Duration = Duration::from_secs(10);
-const HOUR: Duration = Duration::from_secs(3600);
-const DAY_MILLIS: i64 = 86_400_000;
+pub(super) const WATCH_INTERVAL: Duration = Duration::from_secs(10);
+pub(super) const HOUR: Duration = Duration::from_secs(3600);
+pub(super) const DAY_MILLIS: i64 = 86_400_000;
 /// A chain with increments is replaced at this age, so that deleted keys leave the store.
 const CHAIN_DAYS_MAX: u16 = 7;
 /// Staggers the first full backups of a large installation.
@@ -35,7 +34,7 @@ const THREADS_PER_TICK: usize = 64;
 pub(super) struct Term {
     pub(super) settings: Arc<Settings>,
     pub(super) board: Board,
-    writer: Arc<Writer>,
+    pub(super) writer: Arc<Writer>,
     /// The clusters that have HSMs.
     hosted: Mutex<BTreeSet<String>>,
     renewing: Arc<AtomicBool>,
@@ -44,10 +43,10 @@ pub(super) struct Term {
 }
 
 /// Is due at first, and then at an interval.
-struct Timer(Option<Instant>);
+pub(super) struct Timer(pub(super) Option<Instant>);
 
 impl Timer {
-    fn is_due(&mut self, interval: Duration) -> bool {
+    pub(super) fn is_due(&mut self, interval: Duration) -> bool {
         let due = self.0.is_none_or(|last| last.elapsed() >= interval);
         self.0 = if due { Some(Instant::now()) } else { self.0 };
         due
@@ -65,6 +64,7 @@ impl Term {
         let writer = Writer {
             catalog: Catalog::new(store.clone(), runtime.clone(), identity.signer()),
             identity: Arc::new(identity),
+            name: settings.holder.clone(),
             clock: Box::new(move || Ok(source.runtime.block_on(source.database.now())?)),
             permit: Permit::until(until),
         };
@@ -82,7 +82,7 @@ impl Term {
         Ok(term)
     }
 
-    fn spawn(
+    pub(super) fn spawn(
         self: &Arc<Self>,
         name: &str,
         work: impl FnOnce(&Arc<Self>) + Send + 'static,
@@ -137,6 +137,7 @@ impl Term {
     fn open(self: &Arc<Self>) -> Result<u64> {
         let database = &self.settings.database;
         generation::succeed(&self.writer)?;
+        generation::check_not_retired(&self.writer)?;
         crate::divergence::detect(&self.writer.catalog, database)?;
         if let Some(generation) = generation::current(&self.writer, database)? {
             let stream = Stream::new(generation, METADATA);
@@ -159,6 +160,7 @@ impl Term {
         // A cluster may have gone while no front end shipped.
         let mut stored = self.writer.catalog.streams(generation)?;
         self.spawn("backup-watch", move |term| term.watch(generation))?;
+        self.spawn("backup-verify", move |term| term.keep_reading_back(generation))?;
         let mut threads = BTreeMap::<String, JoinHandle<()>>::new();
         while !self.has_ended() {
             threads.retain(|_, thread| !thread.is_finished());
@@ -201,7 +203,7 @@ impl Term {
 
     fn source(self: &Arc<Self>, stream: &str) -> Box<dyn Source> {
         match stream {
-            FILES => Box::new(FilesSource(Arc::clone(self))),
+            FILES => Box::new(FilesSource::new(self)),
             METADATA => Box::new(MetadataSource(Arc::clone(self))),
             cluster => Box::new(ClusterSource::new(self, cluster)),
         }
@@ -272,7 +274,7 @@ impl Term {
         Ok(follower)
     }
 
-    fn report_loss(&self, stream: &Stream) {
+    pub(super) fn report_loss(&self, stream: &Stream) {
         tracing::error!(stream = stream.name, "objects have left the backup store");
         self.board.lose(&stream.name);
         self.board.announce_loss();
@@ -319,61 +321,12 @@ impl Term {
             return Ok(());
         }
         // A copy of the installation soon writes metadata, so the other streams need fewer checks.
-        let is_audit = audit.is_due(HOUR);
-        if is_audit || name == METADATA {
+        if audit.is_due(HOUR) || name == METADATA {
             follower.check_sole_writer()?;
-        }
-        if is_audit && !follower.chain().is_complete()? {
-            self.report_loss(stream);
         }
         let days = self.settings.retention_days;
         let days = if days == 0 { CHAIN_DAYS_MAX } else { days.min(CHAIN_DAYS_MAX) };
         follower.renew_if_due(&self.renewing, (self.writer.clock)()?, i64::from(days) * DAY_MILLIS);
         Ok(())
-    }
-
-    /// Watches for a second writer and for the operator's request of a new generation, and prunes.
-    fn watch(self: &Arc<Self>, generation: u64) {
-        let (mut check, mut prune) = (Timer(None), Timer(None));
-        while !self.has_ended() {
-            if check.is_due(WATCH_INTERVAL) {
-                let checked = self.check_generation(generation);
-                let may_prune = checked.is_ok() && self.settings.retention_days > 0;
-                self.board.set_error(checked.err().map(|error| error.to_string()));
-                let now = may_prune.then(|| self.settings.host.deletion_time()).flatten();
-                if let Some(now) = now.filter(|_| !self.has_ended() && prune.is_due(HOUR)) {
-                    drop(self.spawn("backup-prune", move |term| term.prune(generation, now)));
-                }
-            }
-            std::thread::sleep(TICK);
-        }
-    }
-
-    fn check_generation(&self, generation: u64) -> Result<()> {
-        if generation::current(&self.writer, &self.settings.database)? == Some(generation) {
-            self.board.set_second_writer(generation::second_writer(&self.writer, generation)?);
-        } else {
-            self.end();
-        }
-        Ok(())
-    }
-
-    fn prune(&self, generation: u64, now: i64) {
-        let Settings { host, retention_days, .. } = &*self.settings;
-        let hosted = match host.clusters() {
-            Ok(hosted) => hosted,
-            Err(error) => {
-                return tracing::warn!(%error, "expired backups stay in the store for now");
-            }
-        };
-        let retention = Retention {
-            catalog: &self.writer.catalog,
-            cutoff: now - i64::from(*retention_days) * DAY_MILLIS,
-            deleted: &|chain| host.chain_deleted(chain),
-            is_hosted: &|stream| hosted.iter().any(|it| it.id == stream),
-        };
-        if let Err(error) = retention.prune(generation, !self.board.has_second_writer()) {
-            tracing::warn!(%error, "expired backups stay in the store for now");
-        }
     }
 }

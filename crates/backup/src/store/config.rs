@@ -90,6 +90,12 @@ impl StoreConfig {
         Err(Error::other(fault))
     }
 
+    /// The directory of a `file:` URL.
+    #[must_use]
+    pub fn directory(&self) -> Option<PathBuf> {
+        if let Ok(Location::Directory(path)) = self.location() { Some(path) } else { None }
+    }
+
     pub(super) fn location(&self) -> Result<Location> {
         let location = match self.url.split_once("://") {
             Some(("s3", rest)) => {

@@ -94,6 +94,7 @@ impl Site {
         let clock = Arc::new(AtomicI64::new(0));
         let time = Arc::clone(&clock);
         let writer = Arc::new(Writer {
+            name: String::new(),
             catalog: Catalog::new(store, runtime.handle().clone(), identity.signer()),
             identity,
             clock: Box::new(move || Ok(time.fetch_add(1, Ordering::Relaxed) + 1)),
@@ -148,6 +149,12 @@ impl Site {
         self.log(name).bytes.extend(text.bytes());
         self.ship(name).unwrap();
         self.now()
+    }
+
+    fn read_back(&self, name: &str) -> Option<String> {
+        let (stream, last) =
+            (Stream::new(self.generation, name), self.followers[name].place().unwrap());
+        crate::ship::read_back::first_damage(&self.writer.catalog, &stream, last, || true).unwrap()
     }
 
     fn now(&self) -> i64 {

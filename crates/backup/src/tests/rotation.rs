@@ -14,6 +14,7 @@ impl Site {
         let (Catalog { store, runtime, .. }, time) =
             (self.writer.catalog.clone(), Arc::clone(&self.clock));
         self.writer = Arc::new(Writer {
+            name: String::new(),
             catalog: Catalog::new(store, runtime, identity.signer()),
             identity: Arc::new(identity),
             clock: Box::new(move || Ok(time.fetch_add(1, Ordering::Relaxed) + 1)),

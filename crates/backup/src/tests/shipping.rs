@@ -199,10 +199,10 @@ fn a_new_object_does_not_hide_the_loss_of_one_that_was_checked() {
 fn a_chain_that_lost_an_object_is_replaced() {
     let mut site = Site::new();
     site.write(CLUSTER, "a");
-    assert!(site.followers.get_mut(CLUSTER).unwrap().chain().is_complete().unwrap());
+    assert_eq!(site.read_back(CLUSTER), None);
     fs::remove_file(site.root().join(site.object(CLUSTER, 1, 0))).unwrap();
+    assert_eq!(site.read_back(CLUSTER), Some(site.object(CLUSTER, 1, 0) + " is missing"));
     let follower = site.followers.get_mut(CLUSTER).unwrap();
-    assert!(!follower.chain().is_complete().unwrap());
     assert_eq!(follower.replace_chain().unwrap(), None);
     site.write(CLUSTER, "b");
     site.write(CLUSTER, "c");
@@ -211,4 +211,22 @@ fn a_chain_that_lost_an_object_is_replaced() {
     site.restart(CLUSTER);
     site.ship(CLUSTER).unwrap();
     assert_eq!(site.latest()[1], "abc");
+}
+
+#[test]
+fn the_read_back_notices_a_flipped_bit_in_any_part_of_any_object() {
+    let mut site = Site::new();
+    site.write(CLUSTER, "a");
+    for name in [0, 1].map(|sequence| site.object(CLUSTER, 1, sequence)) {
+        let path = site.root().join(&name);
+        let intact = fs::read(&path).unwrap();
+        for position in (0..intact.len()).step_by(31).chain([intact.len() - 1]) {
+            let mut flipped = intact.clone();
+            flipped[position] ^= 1;
+            fs::write(&path, flipped).unwrap();
+            assert!(site.read_back(CLUSTER).is_some_and(|it| it.starts_with(&name)), "{position}");
+        }
+        fs::write(&path, intact).unwrap();
+    }
+    assert_eq!(site.read_back(CLUSTER), None);
 }

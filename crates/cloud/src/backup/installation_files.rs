@@ -82,3 +82,10 @@ impl Locations {
         Ok(())
     }
 }
+
+/// Leaves out what would let a copy pass for the original's API.
+pub(crate) fn remove_api_identity(backup: &mut Files) {
+    backup.0.retain(|name, _| {
+        !["api.pem", "api-ca.crt", TLS_KEY, TLS_CERTIFICATE].contains(&name.as_str())
+    });
+}

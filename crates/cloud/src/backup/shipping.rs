@@ -2,14 +2,17 @@
 
 use std::sync::Arc;
 
-use casemate_backup::{Error, Files, Host, HostedCluster, Identity, Settings, Shipper, Store};
-use casemate_control_plane::Installation;
+use casemate_backup::{Error, Files, Host, HostedCluster, Identity, Settings, Shipper, Store, Tip};
+use casemate_control_plane::{ChainState, Installation};
+use casemate_database::Database;
 use casemate_iam::Activity;
+use casemate_kms::KeyCheck;
 use casemate_sdk::provider::Connection;
+use tokio::runtime::Handle;
 
 use super::installation_files::Locations;
-use super::recovery_key;
 use super::stored_copies::StoredCopies;
+use super::{continuity, recovery_key};
 use crate::backend::Backend;
 use crate::error::{Context as _, Exit, Result};
 
@@ -30,6 +33,8 @@ pub(crate) fn start(backend: &Backend) -> Result<Option<Shipper>> {
     let host = InstallationHost {
         installation: Arc::clone(&backend.installation),
         locations: Locations::of(&backend.config),
+        database: backend.database.clone(),
+        runtime: backend.runtime.handle().clone(),
     };
     Ok(Some(Shipper::start(Settings {
         store: Store::open(config).exit(Exit::Configuration)?,
@@ -44,6 +49,8 @@ pub(crate) fn start(backend: &Backend) -> Result<Option<Shipper>> {
 struct InstallationHost {
     installation: Arc<Installation>,
     locations: Locations,
+    database: Database,
+    runtime: Handle,
 }
 
 impl Host for InstallationHost {
@@ -78,8 +85,24 @@ impl Host for InstallationHost {
         self.installation.lineage(cluster, incarnation).map_err(Error::other)
     }
 
+    fn credentials_version(&self, files: &Files) -> casemate_backup::Result<String> {
+        Ok(continuity::version_of(files).map_err(Error::other)?.to_string())
+    }
+
+    fn supersede(&self, tip: &Tip, state: &str) -> casemate_backup::Result<()> {
+        continuity::supersede(&self.installation, tip, state).map_err(Error::other)
+    }
+
+    fn kept_chains(&self) -> casemate_backup::Result<Vec<String>> {
+        let all = self.installation.abandoned_chains().map_err(Error::other)?.into_iter();
+        Ok(all.filter(|it| it.state != ChainState::Settled).map(|it| it.folder).collect())
+    }
+
+    /// An older chain may be the only copy of material that a service cluster lacks, whatever the cause.
     fn deletion_time(&self) -> Option<i64> {
-        self.installation.deletion_time().ok().flatten()
+        let time = self.installation.deletion_time().ok().flatten()?;
+        let check = self.runtime.block_on(KeyCheck::read(&self.database)).ok()?;
+        check.has_passed(self.runtime.block_on(self.database.now()).ok()?).then_some(time)
     }
 
     fn chain_deleted(&self, folder: &str) {

@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
-use super::{ConfigFile, check_keys};
+use super::ConfigFile;
 use crate::backend::Backend;
 use crate::error::Result;
+use crate::recovery::keys;
 
 #[derive(clap::Args)]
 pub(crate) struct Backup {
@@ -41,7 +42,7 @@ impl Backup {
             }
         }
         // The standard output is the list of files.
-        check_keys::outer_key_notes(&backend)?.iter().for_each(|note| tracing::warn!("{note}"));
+        keys::outer_key_notes(&backend)?.iter().for_each(|note| tracing::warn!("{note}"));
         if failures.is_empty() { Ok(()) } else { Err(failures.join("; ").into()) }
     }
 }

@@ -1,78 +1,69 @@
 //! `check-keys`.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use casemate_database::Secrets;
-use casemate_kms::{ExternalKeys, Inventory};
+use casemate_kms::Inventory;
 
+use super::ConfigFile;
 use crate::backend::Backend;
 use crate::error::Result;
 use crate::kms_clusters::KmsClusters;
+use crate::recovery::keys;
 
-/// Compares the database with the service clusters and custom key stores that `is_wanted` accepts.
-pub(crate) fn inventories(
-    backend: &Backend,
-    is_wanted: impl Fn(&str) -> bool,
-) -> Result<Vec<Inventory>> {
-    let secrets = Secrets::new(backend.installation.clone());
-    let clusters = Arc::new(KmsClusters::new(backend));
-    let take = Inventory::take(&backend.database, secrets, clusters.clone(), is_wanted);
-    let inventories = backend.runtime.block_on(take);
-    clusters.close();
-    Ok(inventories?)
+#[derive(clap::Args)]
+pub(crate) struct CheckKeys {
+    #[command(flatten)]
+    config: ConfigFile,
+    /// End the findings of `status` about the present differences; retention then resumes
+    #[arg(long, group = "action")]
+    acknowledge: bool,
+    /// Destroy this material, which is listed as unknown; may be repeated
+    #[arg(long, value_name = "ID", group = "action")]
+    release: Vec<String>,
+    /// List the keys for which a release before 0.6.0 uses another key's material
+    #[arg(long, group = "action")]
+    collisions: bool,
 }
 
-/// One line per key material: `unknown`, `missing` or `unreachable`, the cluster or store, the
-/// `CKA_ID` and the ARN.
-pub(crate) fn differences(inventory: &Inventory) -> Vec<String> {
-    let Inventory { location, unknown, missing, unchecked, failure, .. } = inventory;
-    let unreachable = if failure.is_some() { &unchecked[..] } else { &[] };
-    let kinds = [("unknown", &unknown[..]), ("missing", missing), ("unreachable", unreachable)];
-    let lines = kinds.into_iter().flat_map(|(kind, entries)| {
-        entries.iter().map(move |entry| format!("{kind} {location} {} {}", entry.id, entry.arn))
-    });
-    lines.collect()
-}
-
-pub(crate) fn external_keys(backend: &Backend) -> Result<Vec<ExternalKeys>> {
-    Ok(backend.runtime.block_on(ExternalKeys::list(&backend.database))?)
-}
-
-/// One line for each external key store that has keys.
-pub(crate) fn outer_key_notes(backend: &Backend) -> Result<Vec<String>> {
-    let note = |ExternalKeys { store, account, endpoint, keys }| {
-        format!(
-            "Not covered: the outer keys of the external key store {store} ({keys}). Account \
-             {account} keeps them behind {endpoint}, and must back them up."
-        )
-    };
-    Ok(external_keys(backend)?.into_iter().filter(|it| it.keys > 0).map(note).collect())
-}
-
-/// Names the external key stores whose keys cannot work with this configuration.
-pub(crate) fn warn_of_unlisted_endpoints(backend: &Backend) -> Result<()> {
-    for ExternalKeys { store, account, endpoint, .. } in external_keys(backend)? {
-        if !backend.config.xks_endpoints.iter().any(|it| it.permits(&endpoint, &account)) {
-            println!(
-                "Warning: {store} cannot be used, because `xks_endpoints` does not permit \
-                 {endpoint} for account {account}."
-            );
+impl CheckKeys {
+    pub(super) fn run(self) -> Result<()> {
+        let backend = Backend::open(&self.config.path)?;
+        if backend.installation.service_clusters()?.is_empty() {
+            return Err("the database knows no service cluster".into());
         }
+        if (self.acknowledge || !self.release.is_empty())
+            && let Some(stream) = backend.diverged_streams()?.first()
+        {
+            let advice = "run `casemate-cloud restore --merge` first";
+            return Err(format!(
+                "{stream} has lost writes, which may explain the differences: {advice}"
+            )
+            .into());
+        }
+        if !self.release.is_empty() {
+            return release(&backend, &self.release);
+        }
+        let found = match self.acknowledge {
+            true => keys::acknowledge(&backend)?,
+            false => keys::inventories(&backend, |_| true)?,
+        };
+        let collisions = if self.collisions { list_collisions(&backend, &found)? } else { 0 };
+        match list(&backend, &found)? + collisions {
+            0 => println!("The database and the clusters hold the same keys."),
+            count if self.acknowledge => println!("Acknowledged {count} differences."),
+            _ => return Err("the database and the clusters differ; no key was changed".into()),
+        }
+        Ok(())
     }
-    Ok(())
 }
 
-pub(super) fn run(config: &Path) -> Result<()> {
-    let backend = Backend::open(config)?;
-    if backend.installation.service_clusters()?.is_empty() {
-        return Err("the database knows no service cluster".into());
-    }
-    let (mut differ, mut failures) = (false, Vec::new());
-    for inventory in inventories(&backend, |_| true)? {
-        let (lines, Inventory { location, unchecked, .. }) = (differences(&inventory), &inventory);
-        differ |= !lines.is_empty();
-        lines.iter().for_each(|line| println!("{line}"));
+/// Returns the number of differences.
+fn list(backend: &Backend, found: &[Inventory]) -> Result<usize> {
+    let (mut count, mut failures) = (0, Vec::new());
+    for inventory in found {
+        let Inventory { location, unchecked, .. } = inventory;
+        count += keys::differences(inventory).inspect(|line| println!("{line}")).count();
         match &inventory.failure {
             Some(cause) => failures.push(format!("cannot examine {location}: {cause}")),
             None if unchecked.is_empty() => {}
@@ -82,14 +73,40 @@ pub(super) fn run(config: &Path) -> Result<()> {
             ),
         }
     }
-    outer_key_notes(&backend)?.iter().for_each(|note| println!("{note}"));
-    warn_of_unlisted_endpoints(&backend)?;
-    if !failures.is_empty() {
-        return Err(failures.join("; ").into());
+    keys::external_store_notes(backend)?.iter().for_each(|note| println!("{note}"));
+    if failures.is_empty() { Ok(count) } else { Err(failures.join("; ").into()) }
+}
+
+fn list_collisions(backend: &Backend, found: &[Inventory]) -> Result<usize> {
+    let mut count = 0;
+    for inventory in found.iter().filter(|it| it.held > 0 && it.failure.is_none()) {
+        let (secrets, clusters) =
+            (Secrets::new(backend.installation.clone()), Arc::new(KmsClusters::new(backend)));
+        let collisions = backend.runtime.block_on(inventory.collisions(
+            &backend.database,
+            secrets,
+            clusters.clone(),
+        ));
+        clusters.close();
+        for (entry, other) in collisions? {
+            println!("collision {} {} {} {other}", inventory.location, entry.id, entry.arn);
+            count += 1;
+        }
     }
-    if differ {
-        return Err("the database and the clusters differ; no key was changed".into());
-    }
-    println!("The database and the clusters hold the same keys.");
+    Ok(count)
+}
+
+fn release(backend: &Backend, ids: &[String]) -> Result<()> {
+    keys::review(backend, |found| {
+        let is_unknown =
+            |id: &String| found.iter().flat_map(|it| &it.unknown).any(|it| it.id == *id);
+        if let Some(id) = ids.iter().find(|id| !is_unknown(id)) {
+            return Err(format!("{id} is not listed as unknown, so nothing was released").into());
+        }
+        found
+            .iter_mut()
+            .try_for_each(|it| Ok(backend.runtime.block_on(it.release(&backend.database, ids))?))
+    })?;
+    println!("A front end destroys the material as soon as deletions run.");
     Ok(())
 }

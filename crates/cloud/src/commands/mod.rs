@@ -7,14 +7,16 @@ mod arguments;
 mod audit;
 mod backup;
 mod backup_store;
-pub(crate) mod check_keys;
+mod check_keys;
 mod check_records;
 mod credentials;
 mod deletions;
 mod dev;
+mod drill;
 mod exec;
 mod finish_upgrade;
 mod installation;
+mod outcome;
 mod pool;
 mod recover;
 mod recoveries;
@@ -65,9 +67,9 @@ pub(crate) enum Command {
     /// Rebuild the installation from the backup store, on an empty machine
     Restore(restore::Restore),
     /// Prove that the backup store restores, without touching the installation
-    Drill(restore::drill::Drill),
+    Drill(drill::Drill),
     /// Destroy the HSMs and files of a drill that was killed
-    RemoveDrill(restore::drill::RemoveDrill),
+    RemoveDrill(drill::RemoveDrill),
     /// Show the backup store's signer, or claim the store
     BackupStore(Configured<backup_store::Action>),
     /// Back up all clusters; dump the database first
@@ -75,7 +77,7 @@ pub(crate) enum Command {
     /// Check the trail's signatures, and name each changed, missing or inserted file
     VerifyTrail(verify_trail::VerifyTrail),
     /// List KMS keys that only the database or only a cluster holds
-    CheckKeys(ConfigFile),
+    CheckKeys(check_keys::CheckKeys),
     /// List the database's records that are not authentic
     CheckRecords(check_records::CheckRecords),
     /// Rebuild a cluster that has lost its majority; stop the front ends first
@@ -99,8 +101,11 @@ impl Command {
         // The event log has a thread, which must inherit the mask.
         if self.is_server() {
             crate::signals::block()?;
-        } else if matches!(self, Self::Drill(_)) {
-            restore::drill::signals().thread_block()?;
+        } else if matches!(
+            self,
+            Self::Drill(_) | Self::Restore(restore::Restore { merge: true, .. })
+        ) {
+            crate::recovery::scratch::signals().thread_block()?;
         }
         audit::record(|| self.dispatch())
     }
@@ -127,7 +132,7 @@ impl Command {
             Self::BackupStore(store) => store.run()?,
             Self::Backup(backup) => backup.run()?,
             Self::VerifyTrail(verify) => verify.run()?,
-            Self::CheckKeys(config) => check_keys::run(&config.path)?,
+            Self::CheckKeys(check) => check.run()?,
             Self::CheckRecords(check) => check.run()?,
             Self::Recover(recover) => recover.run()?,
             Self::Recoveries(recoveries) => recoveries.run()?,

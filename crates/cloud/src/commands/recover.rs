@@ -1,18 +1,20 @@
 //! `recover`.
 
-use std::cell::Cell;
 use std::path::PathBuf;
 
-use casemate_control_plane::copies::{CopyStore, Recovered};
+use casemate_control_plane::copies::CopyStore;
 use casemate_control_plane::{HostingError, Recovery};
+use casemate_recovery::Operation;
 use casemate_sdk::admin::backup::RecoveryKey;
 
-use super::rotate_credentials::catch_up;
-use super::{ConfigFile, check_keys, recoveries};
+use super::{ConfigFile, outcome};
 use crate::backend::Backend;
 use crate::backup::recovery_key;
 use crate::backup::stored_copies::StoredCopies;
 use crate::error::{Error, Result};
+use crate::recovery::keys;
+use crate::recovery::report::{Report, SUSPENDED};
+use crate::recovery::rotation::catch_up;
 
 const WITHOUT_STORE: &str = "repair that, or pass --without-store to give the store's copy up";
 
@@ -50,53 +52,40 @@ impl Recover {
     }
 
     pub(super) fn run(self) -> Result<()> {
+        outcome::run(Operation::Recover, |report| self.recover(report))
+    }
+
+    fn recover(&self, report: &Report) -> Result<()> {
         let backend = Backend::open(&self.config.path)?;
         backend.installation.accept_retired_logins()?;
         let keys = self.recovery_keys.iter().map(|file| recovery_key::read(file));
         let keys = keys.collect::<Result<Vec<_>>>()?;
-        let (store, losses) = (self.store(&backend, &keys)?, Cell::new(0));
+        let store = self.store(&backend, &keys)?;
         let request = Recovery {
             backup: self.backup.as_deref(),
             exact: self.exact,
             recovery_keys: &keys,
             store: store.as_ref().map(|it| -> &dyn CopyStore { it }),
-            progress: &|line| println!("{line}."),
-            chosen: &|copy: &Recovered| {
-                recoveries::print(copy);
-                losses.set(losses.get() + copy.losses.len());
-            },
+            progress: &|line| report.note(format!("{line}.")),
+            chosen: &|copy| report.recovered(copy),
         };
         let recovered = backend.installation.recover(&request).map_err(|error| match error {
             HostingError::StoreUnreadable(_) => Error::from(format!("{error}; {WITHOUT_STORE}")),
             error => error.into(),
         })?;
         if backend.installation.deletion_state()?.suspended.is_some() {
-            println!("Scheduled deletions are suspended until `casemate-cloud deletions resume`.");
+            report.note(SUSPENDED);
         }
-        let is_behind = !recovered.is_empty() && catch_up::has_retired_logins(&backend)?;
-        if is_behind && !catch_up::after_restore(&backend) {
-            return Err("the cluster is restored, but retired secrets remain: see above".into());
+        if !recovered.is_empty() && catch_up::has_retired_logins(&backend)? {
+            catch_up::after_restore(&backend, report);
         }
-        let mut lost = 0;
-        for inventory in
-            check_keys::inventories(&backend, |name| recovered.iter().any(|it| it == name))?
+        for inventory in keys::inventories(&backend, |name| recovered.iter().any(|it| it == name))?
         {
-            check_keys::differences(&inventory).iter().for_each(|line| println!("{line}"));
+            keys::differences(&inventory).for_each(|it| report.add(it));
             if let Some(cause) = inventory.failure {
                 return Err(format!("cannot examine {}: {cause}", inventory.location).into());
             }
-            lost += inventory.missing.len();
-            println!("The service cluster {} is restored.", inventory.location);
-        }
-        if lost > 0 {
-            return Err(format!(
-                "{lost} key materials, listed as missing, were not in the copy that was restored; \
-                 a newer backup may have them"
-            )
-            .into());
-        }
-        if losses.get() > 0 {
-            return Err("the copy that was restored lacks writes: see the losses above".into());
+            report.note(format!("The service cluster {} is restored.", inventory.location));
         }
         Ok(())
     }

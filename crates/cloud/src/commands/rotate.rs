@@ -3,13 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use casemate_control_plane::Installation;
-use casemate_database::Secrets;
+use casemate_recovery::Operation;
 use casemate_sdk::admin::backup::RecoveryKey;
 
-use super::ConfigFile;
+use super::{ConfigFile, outcome};
 use crate::backend::Backend;
 use crate::backup::recovery_key;
 use crate::error::{Context as _, Result};
+use crate::recovery::rotation::replace_secrets_key;
 
 #[derive(clap::Args)]
 pub(crate) struct RotateRecoveryKey {
@@ -51,21 +52,7 @@ pub(super) fn escrow_key(config: &Path) -> Result<()> {
 }
 
 pub(super) fn secrets_key(config: &Path) -> Result<()> {
-    replace_secrets_key(&Backend::open(config)?)
-}
-
-pub(super) fn replace_secrets_key(backend: &Backend) -> Result<()> {
-    let Backend { config, database, installation, iam, runtime, .. } = backend;
-    let generation = installation.create_secrets_key()?;
-    // No secret may depend on a key that has no backup.
-    let backup = installation.back_up("service-1", &config.hsms.directory.join("backups"))?;
-    if !backup.is_some_and(|backup| backup.has_majority) {
-        return Err("service-1 has no backup with the new key, so the key is not in use".into());
-    }
-    installation.use_secrets_key(generation)?;
-    let secrets = Secrets::new(installation.clone());
-    let count = runtime.block_on(iam.reencrypt_secrets())?
-        + runtime.block_on(casemate_kms::reencrypt_secrets(database, &secrets))?;
-    println!("Encrypted {count} secrets under secrets key {generation}.");
-    Ok(())
+    outcome::run(Operation::RotatePart, |report| {
+        replace_secrets_key(&Backend::open(config)?, report)
+    })
 }

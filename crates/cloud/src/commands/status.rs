@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::ConfigFile;
 use crate::backend::Backend;
+use crate::backup::empty_database;
 use crate::error::{Context as _, Exit, Result};
 use crate::health::findings::{self, Severity};
 use crate::health::monitor::Monitor;
@@ -43,6 +44,8 @@ impl Status {
         let _backend = match Backend::open(&self.config.path) {
             Ok(backend) => {
                 monitor.poll_once(&backend);
+                let restore = empty_database::needed_restore(&backend).unwrap_or_default();
+                monitor.update(|seen| seen.needed_restore = restore);
                 Some(backend)
             }
             Err(error) if matches!(crate::error::exit_of(&error), Exit::Failed) => {

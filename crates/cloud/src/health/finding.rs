@@ -24,6 +24,9 @@ pub(crate) struct Finding {
     pub(crate) action: String,
     /// The steps of `action` that a program can follow, in order.
     pub(crate) remedy: Vec<Remedy>,
+    /// The commands among which a person can choose, if the fault has several explanations.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) choices: Vec<Remedy>,
 }
 
 impl Finding {
@@ -50,7 +53,14 @@ impl Findings {
         action: impl Into<String>,
     ) -> &mut Finding {
         let (summary, action, index) = (summary.into(), action.into(), self.0.len());
-        self.0.push(Finding { severity, summary, cause: cause.cloned(), action, remedy: vec![] });
+        self.0.push(Finding {
+            severity,
+            summary,
+            cause: cause.cloned(),
+            action,
+            remedy: vec![],
+            choices: vec![],
+        });
         &mut self.0[index]
     }
 }

@@ -10,7 +10,7 @@ use super::finding::Findings;
 pub(crate) use super::finding::{Finding, Severity};
 use super::observation::{Observation, Phase, is_customers};
 use super::summary::{behind, duration, size};
-use super::{obstacles, records};
+use super::{continuity, obstacles, records, verification};
 
 /// It has no alert, because one slow upload exceeds it.
 const RECOVERY_POINT_SECONDS: f64 = 10.0;
@@ -33,9 +33,11 @@ const JUDGES: &[Judge] = &[
     records::judge,
     service_clusters,
     reconciler,
+    continuity::judge,
     obstacles::judge,
     pool,
     backup,
+    verification::judge,
     recoveries,
     credentials,
     events,
@@ -151,28 +153,6 @@ fn reconciler(seen: &Observation, found: &mut Findings) {
         let action = "Correct the clock. See \"Maintenance\" in the manual.";
         found.add(Severity::Critical, "The clock is not trusted.", Some(cause), action);
     }
-    if let Some(cause) = &reconciler.lost_writes {
-        let action = match seen.backup {
-            Some(_) => "Run `casemate-cloud restore --merge --recovery-key FILE`.",
-            None => {
-                "Without a backup store, nothing brings them back. Tell the tenants, then run \
-                `casemate-cloud deletions resume --accept-loss`."
-            }
-        };
-        let command: &[&str] = match seen.backup {
-            Some(_) => &["restore", "--merge", "--recovery-key", "RECOVERY_KEY"],
-            None => &["deletions", "resume", "--accept-loss"],
-        };
-        found
-            .add(Severity::Critical, "The database has lost writes.", Some(cause), action)
-            .run(command);
-    } else if let Some(cause) = &reconciler.deletions_suspended {
-        let action =
-            "Review `casemate-cloud deletions`, then run `casemate-cloud deletions resume`.";
-        found
-            .add(Severity::Warning, "Deletions are suspended.", Some(cause), action)
-            .run(&["deletions", "resume"]);
-    }
 }
 
 fn pool(seen: &Observation, found: &mut Findings) {
@@ -207,6 +187,9 @@ fn pool(seen: &Observation, found: &mut Findings) {
 
 fn backup(seen: &Observation, found: &mut Findings) {
     const CHECK: &str = "Check the backup store, its credentials and the network to it.";
+    if seen.is_copy {
+        return;
+    }
     let Some(backup) = &seen.backup else {
         let summary = "There is no backup store, so losing this machine's disks loses all keys.";
         found.add(Severity::Warning, summary, None, "Set `url` in the [backup] table.");
@@ -214,9 +197,12 @@ fn backup(seen: &Observation, found: &mut Findings) {
     };
     if let Some(cause) = &backup.second_writer {
         let summary = "Another installation writes to the backup store.";
-        let action = "Stop one of the two, or give it a store of its own.";
-        found.add(Severity::Critical, summary, Some(cause), action);
-    } else if backup.failure.is_some() {
+        let action = "Stop one of the two, or give it a store of its own. Then run `casemate-cloud \
+            backup-store claim` on the other, and merge or discard the stopped one's writes. For tests, \
+            make a copy with `casemate-cloud restore --as-copy`.";
+        found.add(Severity::Critical, summary, Some(cause), action).choices =
+            vec![Remedy::run(&["backup-store", "claim"])];
+    } else if backup.failure.is_some() && !backup.is_retired {
         found.add(Severity::Critical, "Backups fail.", backup.failure.as_ref(), CHECK);
     }
     for (name, stream) in &backup.streams {
@@ -342,7 +328,9 @@ mod tests {
             "service_clusters": { "service-1": { "serving": true, "members":
                 { "set_up": true, "has_majority": true, "wanted": 3, "healthy": 3 } } },
             "reconciler": { "holder": "a", "jobs": [{ "name": "service-1", "last_pass": 9_999 }] },
-            "backup": { "streams": {
+            "checks": { "time": 10_000_000, "keys": { "completed": 9_990_000 } },
+            "store_beside_hsms": false,
+            "backup": { "read_back": { "completed": 7_000_000, "failure": null }, "streams": {
                 "metadata": { "lag_seconds": 2 }, "cluster-a": { "lag_seconds": 9 } } },
             "events": { "log": { "failure": null, "dropped": 0 }, "refuses_when_full": false },
             "disks": { "state": { "free": 10, "size": 100 } },
@@ -357,7 +345,11 @@ mod tests {
     #[test]
     fn each_fault_has_its_severity() {
         assert!(of(&observation(&[])).is_empty());
-        let faults: [(_, serde_json::Value, Severity); 15] = [
+        let faults: [(_, serde_json::Value, Severity); 19] = [
+            ("/checks/keys/completed", 9_000_000.into(), Critical),
+            ("/backup/read_back/completed", 0.into(), Critical),
+            ("/backup/read_back/failure", "changed".into(), Warning),
+            ("/store_beside_hsms", true.into(), Warning),
             ("/phase", "waiting_for_set_up".into(), Unavailable),
             ("/database/too_stale", true.into(), Unavailable),
             ("/database/failure", "read-only".into(), Degraded),
@@ -381,6 +373,36 @@ mod tests {
                 "{pointer}: {found:?}"
             );
         }
+    }
+
+    fn remedies(change: impl FnOnce(&mut Observation)) -> Vec<String> {
+        let mut seen = observation(&[]);
+        change(&mut seen);
+        of(&seen).iter().flat_map(|it| &it.remedy).map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn no_remedy_merges_what_a_clone_has_written() {
+        for were_concurrent in [false, true] {
+            let found = remedies(|seen| {
+                let state = seen.reconciler.as_mut().unwrap();
+                (state.lost_writes, state.were_concurrent) = (Some(String::new()), were_concurrent);
+            });
+            assert!(matches!(&found[..], [one] if one.ends_with("--dry-run") == were_concurrent));
+        }
+    }
+
+    #[test]
+    fn differences_are_acknowledged_only_after_a_merge_has_searched() {
+        let after = |not_found| {
+            let locations = serde_json::json!([{ "is_service": true, "missing": 2, "not_found": not_found }, { "unknown": 1 }]);
+            remedies(|seen| {
+                seen.checks.as_mut().unwrap().keys.locations =
+                    serde_json::from_value(locations).unwrap()
+            })
+        };
+        assert_eq!(after(1), ["casemate-cloud restore --merge --recovery-key RECOVERY_KEY"]);
+        assert_eq!(after(2), ["casemate-cloud check-keys --acknowledge"; 2]);
     }
 
     #[test]

@@ -11,9 +11,9 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-use super::findings;
 use super::monitor::Monitor;
 use super::observation::{Members, Observation, is_customers};
+use super::{findings, verification};
 
 pub(crate) struct Gauges(pub(crate) Arc<Monitor>);
 
@@ -26,7 +26,7 @@ impl std::fmt::Debug for Gauges {
 impl Collector for Gauges {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result {
         let (seen, out) = (&self.0.observe(), &mut Output(encoder));
-        [front_end, database, service_clusters, reconciler, pool, backup, events]
+        [front_end, database, service_clusters, reconciler, pool, backup, checks, events]
             .into_iter()
             .try_for_each(|part| part(seen, out))
     }
@@ -137,6 +137,11 @@ fn reconciler(seen: &Observation, out: &mut Output<'_>) -> Result {
         "Whether lost writes await a merge",
         state.lost_writes.is_some(),
     )?;
+    out.gauge(
+        "abandoned_chains",
+        "Lost states of clusters or credentials that await a merge",
+        state.abandoned.len(),
+    )?;
     out.gauge("unknown_daemons", "HSMs that the database lacks", state.unknown_daemons.len())
 }
 
@@ -173,6 +178,44 @@ fn backup(seen: &Observation, out: &mut Output<'_>) -> Result {
     lags.into_iter().try_for_each(|(stream, lag)| {
         ConstGauge::new(lag).encode(family.encode_family(&[("stream", stream)])?)
     })
+}
+
+fn checks(seen: &Observation, out: &mut Output<'_>) -> Result {
+    let Some(checks) = &seen.checks else { return Ok(()) };
+    let read_back = seen.backup.as_ref().map(|it| &it.read_back);
+    let times = [
+        ("keys", checks.keys.completed),
+        ("read_back", read_back.and_then(|it| it.completed)),
+        ("drill", checks.last_drill),
+    ];
+    let ages = times.into_iter().filter_map(|(check, time)| Some((check, checks.age(time)?)));
+    out.family(("check_age_seconds", "check"), "The time since a check last completed", ages)?;
+    let overdue = [
+        ("keys", verification::is_key_check_overdue(seen)),
+        ("read_back", verification::is_read_back_overdue(seen)),
+    ];
+    out.family(("check_overdue", "check"), "Whether it should have completed again", overdue)?;
+    let damaged = checks.age(read_back.and_then(|it| it.damage.as_ref()).map(|(time, _)| *time));
+    let failed =
+        read_back.is_some_and(|it| it.failure.is_some()) || damaged.is_some_and(|it| it < 3600);
+    out.gauge(
+        "backup_read_back_failed",
+        "Whether it fails, or found damage within an hour",
+        failed,
+    )?;
+    let locations = || checks.keys.locations.iter();
+    let missing = [("provider", true), ("customers", false)].map(|(owner, is_service)| {
+        (
+            owner,
+            locations()
+                .filter(|it| it.is_service == is_service)
+                .map(|it| it.missing)
+                .sum::<usize>(),
+        )
+    });
+    out.family(("missing_key_materials", "owner"), "Materials that their cluster lacks", missing)?;
+    let unknown: usize = locations().map(|it| it.unknown).sum();
+    out.gauge("unknown_key_materials", "Materials without a record", unknown)
 }
 
 fn events(seen: &Observation, out: &mut Output<'_>) -> Result {

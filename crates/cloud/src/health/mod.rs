@@ -7,6 +7,7 @@
 //!
 //! Background threads do everything that can wait, so the endpoints answer from memory.
 
+mod continuity;
 mod finding;
 pub(crate) mod findings;
 pub(crate) mod gauges;
@@ -16,3 +17,4 @@ mod obstacles;
 mod records;
 pub(crate) mod socket;
 pub(crate) mod summary;
+mod verification;

@@ -11,13 +11,14 @@ use casemate_control_plane::model::Cluster;
 use casemate_control_plane::{Failure, Installation};
 use casemate_database::Database;
 use casemate_events::DiskSpace;
-use casemate_kms::Kms;
+use casemate_kms::{KeyCheck, Kms};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
-use super::observation::{self, Backup, Job, Members, Observation, Phase, Reconciler, Stream};
+use super::observation::{self, Backup, Checks, Job, Members, Observation, Phase, Stream};
 use crate::backend::Backend;
+use crate::backup::last_drill;
 use crate::config::{Config, DriverKind};
 use crate::error::Result;
 use crate::events::Events;
@@ -34,11 +35,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn has_credentials_beside_hsms(config: &Config) -> bool {
+fn is_beside_hsms(config: &Config, path: &Path) -> bool {
     let device = |path: &Path| path.metadata().ok().map(|metadata| metadata.dev());
     matches!(config.driver, DriverKind::Process | DriverKind::Netns)
-        && device(&config.hsms.credentials_file())
-            .is_some_and(|credentials| Some(credentials) == device(&config.hsms.directory))
+        && device(path).is_some_and(|own| Some(own) == device(&config.hsms.directory))
 }
 
 /// What the polls need of a [`Backend`].
@@ -67,12 +67,16 @@ impl Monitor {
             .backup
             .as_ref()
             .map(|_| (Instant::now(), Backup { streams, ..Backup::default() }));
+        let store = config.backup.as_ref().and_then(casemate_backup::StoreConfig::directory);
         let monitor = Self {
             polled: Mutex::new(Observation {
                 version: env!("CARGO_PKG_VERSION").into(),
                 phase,
                 started: Timestamp::now().seconds(),
-                credentials_beside_hsms: has_credentials_beside_hsms(config),
+                credentials_beside_hsms: is_beside_hsms(config, &config.hsms.credentials_file()),
+                store_beside_hsms: store.is_some_and(|it| is_beside_hsms(config, &it)),
+                front_end: config.front_end_name().unwrap_or_default(),
+                is_copy: config.is_copy,
                 ..Observation::default()
             }),
             probes: Mutex::default(),
@@ -223,10 +227,11 @@ impl Monitor {
 
 type Poll = fn(&Monitor, &Sources) -> Result<()>;
 
-const POLLS: [(Poll, Duration); 7] = [
+const POLLS: [(Poll, Duration); 8] = [
     (poll_service_clusters, POLL_PAUSE),
     (poll_reconciler, POLL_PAUSE),
     (poll_records, POLL_PAUSE),
+    (poll_checks, POLL_PAUSE),
     (poll_hosts, POLL_PAUSE),
     (poll_backup, PROBE_PAUSE),
     (poll_daemons, DAEMONS_PAUSE),
@@ -272,10 +277,11 @@ fn poll_reconciler(monitor: &Monitor, sources: &Sources) -> Result<()> {
     });
     let deletions = sources.installation.deletion_state()?;
     monitor.update(|seen| {
-        let Reconciler { clock_alarm, deletions_suspended, .. } =
-            seen.reconciler.get_or_insert_default();
-        (*clock_alarm, *deletions_suspended) = (deletions.clock_alarm, deletions.suspended);
-        seen.reconciler.get_or_insert_default().lost_writes = deletions.lost_writes;
+        let state = seen.reconciler.get_or_insert_default();
+        (state.clock_alarm, state.deletions_suspended) =
+            (deletions.clock_alarm, deletions.suspended);
+        (state.lost_writes, state.abandoned) = (deletions.lost_writes, deletions.abandoned);
+        state.were_concurrent = deletions.were_concurrent;
     });
     Ok(())
 }
@@ -316,6 +322,16 @@ fn poll_records(monitor: &Monitor, sources: &Sources) -> Result<()> {
     Ok(())
 }
 
+fn poll_checks(monitor: &Monitor, Sources { database, runtime, .. }: &Sources) -> Result<()> {
+    let checks = Checks {
+        keys: runtime.block_on(KeyCheck::read(database))?,
+        last_drill: runtime.block_on(last_drill::read(database))?,
+        time: runtime.block_on(database.now())?,
+    };
+    monitor.update(|seen| seen.checks = Some(checks));
+    Ok(())
+}
+
 fn poll_refusals(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let refused = sources.runtime.block_on(sources.database.refused_records())?;
     monitor.update(|seen| seen.records.refused = refused.iter().map(ToString::to_string).collect());
@@ -332,13 +348,20 @@ fn poll_backup(monitor: &Monitor, sources: &Sources) -> Result<()> {
     else {
         return Ok(());
     };
+    let is_retired = status.is_retired();
     let streams = status.streams.into_iter().map(|stream| {
         let lag_seconds = Some(stream.lag_seconds).filter(|lag| lag.is_finite());
         (stream.name, Stream { lag_seconds, failure: stream.error })
     });
     let mut streams: BTreeMap<_, _> = streams.collect();
     streams.entry("metadata".into()).or_default();
-    let backup = Backup { streams, second_writer: status.second_writer, failure: status.error };
+    let backup = Backup {
+        streams,
+        second_writer: status.second_writer,
+        is_retired,
+        read_back: status.read_back,
+        failure: status.error,
+    };
     *lock(&monitor.backup) = Some((read, backup));
     Ok(())
 }

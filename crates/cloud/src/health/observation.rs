@@ -2,22 +2,31 @@
 
 use std::collections::BTreeMap;
 
+use casemate_backup::ReadBack;
 use casemate_control_plane::copies::Recovered;
 use casemate_control_plane::driver::HostReport;
-use casemate_control_plane::{Obstacle, Remedy};
+use casemate_control_plane::{AbandonedChain, Obstacle, Remedy};
 use casemate_events::{ArchiveState, DiskSpace, EventLogState};
+use casemate_kms::KeyCheck;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent members of the JSON")]
 pub(crate) struct Observation {
     pub(crate) time: i64,
     pub(crate) version: String,
+    /// Its host and listen address.
+    pub(crate) front_end: String,
+    pub(crate) is_copy: bool,
     pub(crate) phase: Phase,
     pub(crate) started: i64,
     pub(crate) isolation: String,
     pub(crate) database: Database,
+    /// Set if the database is empty although the backup store is not.
+    pub(crate) needed_restore: Option<Remedy>,
     pub(crate) records: Records,
+    pub(crate) checks: Option<Checks>,
     pub(crate) service_clusters: BTreeMap<String, ServiceCluster>,
     pub(crate) reconciler: Option<Reconciler>,
     /// Absent unless the driver is `pool`.
@@ -31,6 +40,7 @@ pub(crate) struct Observation {
     pub(crate) rotating_credentials: bool,
     /// Whether one file system holds both the HSMs' data and the credentials that open it.
     pub(crate) credentials_beside_hsms: bool,
+    pub(crate) store_beside_hsms: bool,
     pub(crate) events: Option<Events>,
     /// `state`, `events`, and the fullest HSM of each service cluster.
     pub(crate) disks: BTreeMap<String, DiskSpace>,
@@ -64,6 +74,23 @@ pub(crate) struct Database {
     pub(crate) reconnects: u64,
     pub(crate) timeouts: u64,
     pub(crate) warnings: Vec<String>,
+}
+
+/// The times here and in [`Backup::read_back`] are the database's, in Unix milliseconds.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Checks {
+    /// When they were read.
+    pub(crate) time: i64,
+    pub(crate) keys: KeyCheck,
+    pub(crate) last_drill: Option<i64>,
+}
+
+impl Checks {
+    /// In seconds.
+    pub(crate) fn age(&self, time: Option<i64>) -> Option<i64> {
+        time.map(|time| (self.time - time).max(0) / 1000)
+    }
 }
 
 /// The authentication of the database's records.
@@ -107,6 +134,9 @@ pub(crate) struct Reconciler {
     pub(crate) clock_alarm: Option<String>,
     pub(crate) deletions_suspended: Option<String>,
     pub(crate) lost_writes: Option<String>,
+    /// Whether a copy of the database must have made them.
+    pub(crate) were_concurrent: bool,
+    pub(crate) abandoned: Vec<AbandonedChain>,
     pub(crate) unknown_daemons: Vec<String>,
     /// What adopts them, or gives them up.
     pub(crate) unknown_remedy: Vec<Remedy>,
@@ -130,6 +160,9 @@ pub(crate) struct Job {
 pub(crate) struct Backup {
     pub(crate) streams: BTreeMap<String, Stream>,
     pub(crate) second_writer: Option<String>,
+    /// Whether the store has later credentials than the front end that ships.
+    pub(crate) is_retired: bool,
+    pub(crate) read_back: ReadBack,
     pub(crate) failure: Option<String>,
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use casemate_control_plane::driver::HostState;
+use casemate_kms::KeyCheck;
 
 use super::findings::{Finding, Severity};
 use super::observation::{Backup, Observation, Phase, Stream};
@@ -30,6 +31,23 @@ pub(super) fn size(bytes: u64) -> String {
         mebibytes @ 1..10_240 => format!("{mebibytes} MiB"),
         _ => format!("{} GiB", bytes >> 30),
     }
+}
+
+fn check_rows(seen: &Observation, row: &mut impl FnMut(&str, String)) {
+    let Some(checks) = &seen.checks else { return };
+    let ago = |time| checks.age(time).map_or_else(|| "never".into(), |it| duration(it) + " ago");
+    let KeyCheck { completed, materials, acknowledged, .. } = checks.keys;
+    let known = (acknowledged > 0).then(|| format!(", {acknowledged} acknowledged differences"));
+    row(
+        "keys checked",
+        format!("{}; {materials} materials{}", ago(completed), known.unwrap_or_default()),
+    );
+    let Some(Backup { read_back, .. }) = &seen.backup else { return };
+    row("backup read back", ago(read_back.completed));
+    if let Some((time, damage)) = &read_back.damage {
+        row("last damage", format!("{}; {damage}", ago(Some(*time))));
+    }
+    row("last drill", ago(checks.last_drill));
 }
 
 fn rows(seen: &Observation) -> Vec<(String, String)> {
@@ -68,6 +86,10 @@ fn rows(seen: &Observation) -> Vec<(String, String)> {
     }
     let lag = |backup: &Backup| backup.streams.values().map(Stream::lag).fold(0.0, f64::max);
     row("backup", seen.backup.as_ref().map(lag).map_or_else(|| "not configured".into(), behind));
+    if seen.is_copy {
+        row("staging copy", "ignores `backup`, `trail` and `xks_endpoints`".into());
+    }
+    check_rows(seen, &mut row);
     if let Some(events) = &seen.events {
         let shipped = match (events.ships, events.archive.unshipped_since) {
             (false, _) => "not shipped".into(),

@@ -10,6 +10,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::Installation;
+use super::abandoned::{AbandonedChain, ChainState};
 use super::service_access::FIRST_SERVICE_CLUSTER;
 use crate::clock::{Clocks, Mark, Verdict};
 use crate::site::error::{Result, invalid};
@@ -27,17 +28,27 @@ pub struct DeletionState {
     pub suspended: Option<String>,
     /// Describes the writes that the database has lost, until the operator merges or accepts them.
     pub lost_writes: Option<String>,
+    /// Whether they were made while this database was in use, and so by a copy of it.
+    pub were_concurrent: bool,
+    /// The same for the clusters and the credentials.
+    pub abandoned: Vec<AbandonedChain>,
 }
 
 /// How long ago the backup store was last known to hold exactly the database's history.
 pub(super) type ShippingLag = Box<dyn Fn() -> Option<Duration> + Send + Sync>;
 
 fn describe(lost: &LostWrites) -> String {
-    let until = Timestamp(lost.until().unwrap_or_default()).iso8601();
-    let witness = if lost.branches.is_empty() { "a front end saw" } else { "the backup store has" };
-    format!(
-        "it failed over, was rolled back or is an older copy, and lacks writes up to {until} that {witness}"
-    )
+    let time = |millis| Timestamp(millis).iso8601();
+    let until = time(lost.until().unwrap_or_default());
+    let Some(branch) = lost.branches.last() else {
+        return format!(
+            "it failed over, was rolled back or is an older copy, and lacks writes up to {until} that a front end saw"
+        );
+    };
+    let since =
+        branch.base.as_ref().map(|it| format!("from {} ", time(it.time))).unwrap_or_default();
+    let writer = branch.writer.as_deref().unwrap_or("an earlier release");
+    format!("it lacks writes {since}up to {until} that the backup store has from {writer}")
 }
 
 #[derive(Default)]
@@ -75,6 +86,7 @@ impl Installation {
         // In this order, because a loss is recorded before the history counts as confirmed.
         let may_delete = self.is_history_confirmed()
             && self.lost_writes()?.is_none()
+            && self.open_chains()?.is_empty()
             && self.site.suspension()?.is_none();
         Ok(time.filter(|_| may_delete))
     }
@@ -110,8 +122,17 @@ impl Installation {
             Verdict::Alarm(cause) => Some(cause),
             Verdict::Trusted(_) | Verdict::Unconfirmed => None,
         };
-        let lost_writes = self.lost_writes()?.as_ref().map(describe);
-        Ok(DeletionState { clock_alarm, suspended: self.site.suspension()?, lost_writes })
+        let lost = self.lost_writes()?;
+        let is_concurrent = |it: &LostWrites| {
+            it.seen_until.is_none() && it.branches.iter().any(|it| it.is_concurrent)
+        };
+        Ok(DeletionState {
+            clock_alarm,
+            suspended: self.site.suspension()?,
+            lost_writes: lost.as_ref().map(describe),
+            were_concurrent: lost.as_ref().is_some_and(is_concurrent),
+            abandoned: self.open_chains()?,
+        })
     }
 
     /// By how many milliseconds this process's clock is slow. Add it to the end of a waiting period.
@@ -125,7 +146,7 @@ impl Installation {
     }
 
     /// Ends a suspension, and accepts a jump of the clocks. It fails while they disagree, and if
-    /// the database has lost writes, unless `accept_loss` gives those up.
+    /// anything has lost writes, unless `accept_loss` gives those up.
     pub fn resume_deletions(&self, accept_loss: bool) -> Result<()> {
         let lost = self.lost_writes()?;
         if lost.is_some() && !accept_loss {
@@ -133,6 +154,13 @@ impl Installation {
                 "the database has lost writes, which can include cancelled deletions: run \
                  `casemate-cloud restore --merge` first, or give them up with --accept-loss",
             ));
+        }
+        let abandoned = self.open_chains()?;
+        if let Some(AbandonedChain { stream, .. }) = abandoned.first().filter(|_| !accept_loss) {
+            return Err(invalid(format!(
+                "{stream} has lost writes that only the backup store has: run `casemate-cloud \
+                 restore --merge` first, or give them up with --accept-loss"
+            )));
         }
         let mut watch = self.clock_watch();
         match self.read_clocks()?.agreed() {
@@ -146,6 +174,7 @@ impl Installation {
         if let Some(lost) = lost {
             self.site.run(self.site.database.settle_lost_writes(&lost))?;
         }
+        abandoned.iter().try_for_each(|it| self.settle_chain(it, ChainState::Settled))?;
         self.site.resume_deletions()
     }
 

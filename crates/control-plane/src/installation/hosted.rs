@@ -90,6 +90,16 @@ impl Installation {
         Ok(records.filter(|it| !it.instances.is_empty()).map(|it| it.id).collect())
     }
 
+    /// Where the database has daemons.
+    pub fn daemon_addresses(&self) -> Result<Vec<std::net::Ipv4Addr>> {
+        Ok(self
+            .deployments()?
+            .iter()
+            .flat_map(|it| &it.instances)
+            .map(|it| it.provider_ip)
+            .collect())
+    }
+
     pub(crate) fn deployments(&self) -> Result<Vec<Deployment>> {
         let mut records = self.site.run(self.site.database.all::<Deployment>())?;
         records.sort_by_key(|it| !is_service_cluster(&it.id));

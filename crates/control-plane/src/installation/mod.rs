@@ -1,6 +1,7 @@
 //! Creates and opens an installation: its credentials and its service clusters.
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
+pub(crate) mod abandoned;
 pub(crate) mod census;
 pub(crate) mod deletions;
 mod feature_level;
@@ -106,6 +107,7 @@ impl Installation {
         site.run(site.database.migrate(&SCHEMA))?;
         site.run(site.database.migrate(&secrets_key::SCHEMA))?;
         site.run(site.database.migrate(&copies::SCHEMA))?;
+        site.run(site.database.migrate(&abandoned::SCHEMA))?;
         Ok(Arc::new(Self {
             site,
             session: Mutex::default(),

@@ -5,7 +5,7 @@
 
 use casemate_crypto::Secret;
 use casemate_database::{Migration, Record, Schema, SecretCipher};
-use casemate_sdk::{AttributeType, Attributes, KeySpec, Mechanism, SecretKey};
+use casemate_sdk::{AttributeType, Attributes, KeySpec, Mechanism, ObjectClass, SecretKey};
 use serde::{Deserialize, Serialize};
 
 use super::Installation;
@@ -54,11 +54,21 @@ fn parse(ciphertext: &[u8]) -> Option<(u32, &[u8], &[u8])> {
     rest.split_at_checked(IV_BYTES).map(|(iv, data)| (generation, iv, data))
 }
 
-fn find(session: &Session, generation: u32) -> Result<SecretKey> {
+/// A generation has two keys if both histories of a merge have rotated.
+fn find_all(session: &Session, generation: u32) -> Result<Vec<SecretKey>> {
     if generation == 0 {
-        return Ok(session.secrets_key.clone());
+        return Ok(vec![session.secrets_key.clone()]);
     }
-    Ok(session.client.find_secret_key(&label(generation))?)
+    let filter = Attributes::new().class(ObjectClass::SecretKey).label(&label(generation));
+    Ok(session.client.find(filter)?.into_iter().map(SecretKey::from_object).collect())
+}
+
+fn missing(generation: u32) -> HostingError {
+    invalid(format!("the first service cluster lacks secrets key {generation}"))
+}
+
+fn find(session: &Session, generation: u32) -> Result<SecretKey> {
+    find_all(session, generation)?.into_iter().next().ok_or_else(|| missing(generation))
 }
 
 impl Installation {
@@ -109,9 +119,12 @@ impl Installation {
         let (generation, iv, data) =
             parse(ciphertext).ok_or_else(|| invalid("the ciphertext is truncated"))?;
         self.with_session(|session| {
-            let mechanism = Mechanism::aes_gcm_with_iv(iv, context.as_bytes());
-            let plaintext = session.client.decrypt(&find(session, generation)?, mechanism, data)?;
-            Ok(Secret::from_slice(&plaintext))
+            let mut result = Err(missing(generation));
+            for key in find_all(session, generation)? {
+                let mechanism = Mechanism::aes_gcm_with_iv(iv, context.as_bytes());
+                result = result.or_else(|_| Ok(session.client.decrypt(&key, mechanism, data)?));
+            }
+            result.map(|plaintext| Secret::from_slice(&plaintext))
         })
     }
 }

@@ -89,7 +89,7 @@ impl Installation {
         }
     }
 
-    pub(super) fn service_cluster(&self, name: &str) -> Result<ServiceCluster> {
+    pub(crate) fn service_cluster(&self, name: &str) -> Result<ServiceCluster> {
         let found = self.site.run(self.site.database.get(name))?;
         found.ok_or_else(|| {
             invalid(format!("the service cluster {name} is not set up: see the log"))
@@ -160,6 +160,12 @@ impl Installation {
         let session = self.session()?;
         match work(&session) {
             Err(_) if !session.client.is_logged_in() => work(&*self.session()?),
+            // It may wait for a log index that a rollback has undone, or know only former addresses.
+            Err(HostingError::Service(error)) if error.refusal().is_none() => {
+                let mut cached = self.session.lock().unwrap_or_else(PoisonError::into_inner);
+                cached.take_if(|it| Arc::ptr_eq(it, &session));
+                Err(error.into())
+            }
             result => result,
         }
     }

@@ -10,6 +10,7 @@ mod restoration;
 mod restored_credentials;
 mod retention;
 mod rotation;
+mod salvage;
 mod service;
 mod service_backups;
 mod tenant;
@@ -28,6 +29,7 @@ pub use manual_backup::WrittenBackup;
 pub use recovery::Recovery;
 pub use restoration::RestoreOutcome;
 pub use restored_credentials::RestoredCredentials;
+pub use salvage::Salvaged;
 use worker::{Job, Shared, Worker};
 
 use crate::installation::Installation;

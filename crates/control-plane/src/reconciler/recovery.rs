@@ -76,6 +76,22 @@ impl Installation {
         Ok(clusters)
     }
 
+    /// Starts the service clusters' stopped HSMs, unless a front end is there to do that.
+    pub fn wake_service_clusters(&self, progress: &dyn Fn(&str)) -> Result<()> {
+        for name in self.service_clusters()? {
+            if self.view_of(&name).is_ok_and(|view| view.health.has_majority) {
+                continue;
+            }
+            progress(&format!("Waiting for the HSMs of {name}"));
+            if let Err(error) =
+                self.while_holding_lease(|| self.wake_survivors(&name, &[], progress))
+            {
+                tracing::debug!(name, %error, "the HSMs were not started");
+            }
+        }
+        Ok(())
+    }
+
     fn cluster_of_backup(&self, path: &Path) -> Result<String> {
         let id = read_link(path)?.cluster().to_string();
         let services = self.site.run(self.site.database.all::<ServiceCluster>())?;

@@ -43,6 +43,11 @@ impl RestoredCredentials {
         self.0.oldest_in_use()
     }
 
+    /// Counts the stages of `rotate-credentials`, the installation CAs and the recovery keys.
+    pub fn rotations(&self) -> Result<[usize; 3]> {
+        Ok([self.0.progress(), self.0.trusted_authorities().end, self.recovery_keys()?.len()])
+    }
+
     /// Whether every record of the database has a MAC.
     #[must_use]
     pub const fn has_record_macs(&self) -> bool {

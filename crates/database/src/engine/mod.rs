@@ -83,19 +83,35 @@ const SQLITE: Dialect = Dialect {
     },
 };
 
+/// Some providers default to commits that a crash loses. Any other setting stays.
+macro_rules! begin_durable {
+    ($settings:literal) => {
+        concat!(
+            "BEGIN ISOLATION LEVEL READ COMMITTED; \
+             SELECT set_config('synchronous_commit', 'on', true) \
+             WHERE current_setting('synchronous_commit') = 'off'; ",
+            $settings
+        )
+    };
+}
+
 // Settings and locks last for one transaction, so that a pooler may share server connections.
 const POSTGRES: Dialect = Dialect {
     engine: Engine::Postgres,
     deadline: Duration::from_secs(10),
     // A front end that is frozen or partitioned can obtain a lock for 4 s more, and then keeps it
     // for 8 s. Other writers therefore resume within 12 s.
-    begin_write: "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '4s'; \
+    begin_write: begin_durable!(
+        "SET LOCAL lock_timeout = '4s'; \
                   SET LOCAL idle_in_transaction_session_timeout = '8s'; \
-                  SET LOCAL statement_timeout = '9s'",
-    begin_bulk: "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '20s'; \
+                  SET LOCAL statement_timeout = '9s'"
+    ),
+    begin_bulk: begin_durable!(
+        "SET LOCAL lock_timeout = '20s'; \
                  SET LOCAL idle_in_transaction_session_timeout = '15s'; \
                  SET LOCAL statement_timeout = '60s'; SET LOCAL client_min_messages = warning; \
-                 SELECT pg_advisory_xact_lock(2223)",
+                 SELECT pg_advisory_xact_lock(2223)"
+    ),
     begin_snapshot: "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; \
                      SET LOCAL idle_in_transaction_session_timeout = '5min'; \
                      SET LOCAL statement_timeout = '9s'",

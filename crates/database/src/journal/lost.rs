@@ -36,6 +36,12 @@ pub struct Branch {
     pub generation: u64,
     /// The end of that generation.
     pub head: Position,
+    /// The front end that wrote it.
+    #[serde(default)]
+    pub writer: Option<String>,
+    /// Whether the database was in uninterrupted use by then, so that a copy of it must have written.
+    #[serde(default)]
+    pub is_concurrent: bool,
 }
 
 /// A record, so that a restore before the merge does not forget the loss.
@@ -68,9 +74,10 @@ impl LostWrites {
 
 impl Ledger {
     fn add_branch(&mut self, branch: Branch) {
-        if self.settled.branches.iter().all(|it| it.head != branch.head) {
+        if self.settled.branches.iter().chain(&self.open.branches).all(|it| it.head != branch.head)
+        {
             // A branch includes the generations between its base and its head.
-            self.open.branches.retain(|it| it.base != branch.base && it.head != branch.head);
+            self.open.branches.retain(|it| it.base != branch.base);
             self.open.branches.push(branch);
         }
     }
@@ -122,15 +129,48 @@ impl Database {
         Ok(properties::get(connection, Property::Incarnation).await?.unwrap_or_default())
     }
 
-    /// Records a loss if the database lacks `head`, the newest export in the backup store. A
-    /// database that was imported and has shipped nothing has left that history on purpose.
-    pub async fn compare_with_store(&self, generation: u64, head: Position) -> Result<()> {
-        let base = shipped(&mut self.shared.pool.acquire().await?).await?;
-        let is_restored = base.is_none() && head.incarnation != self.incarnation().await?;
-        if is_restored || !self.lacks(&head).await? {
-            return Ok(());
-        }
-        self.change_ledger(|ledger| ledger.add_branch(Branch { base, generation, head })).await
+    /// The [`Position`], as JSON, of its last shipment, or else its restore point.
+    pub async fn last_stored(&self) -> Result<Option<String>> {
+        let connection = &mut self.shared.pool.acquire().await?;
+        let shipped = properties::get(connection, Property::Shipped).await?;
+        Ok(shipped.or(properties::get(connection, Property::Origin).await?))
+    }
+
+    /// The branch that ends at `head`, the newest export in a backup store, if the database lacks it.
+    /// In its own store, a restore that has shipped nothing yet has left that history on purpose.
+    pub async fn branch_to(
+        &self,
+        (generation, head, writer): (u64, Position, Option<String>),
+        is_own_store: bool,
+    ) -> Result<Option<Branch>> {
+        let (shipped, origin) = {
+            let connection = &mut self.shared.pool.acquire().await?;
+            (shipped(connection).await?, properties::get(connection, Property::Origin).await?)
+        };
+        let origin: Option<Position> = origin.map(|it| serde_json::from_str(&it)).transpose()?;
+        let is_other = head.incarnation != self.incarnation().await?;
+        let base = match origin.filter(|_| is_other) {
+            Some(_) if is_own_store && shipped.is_none() => return Ok(None),
+            Some(origin) if head.precedes(&origin) => return Ok(None),
+            Some(origin) if !is_own_store || origin.incarnation == head.incarnation => Some(origin),
+            _ => shipped,
+        };
+        let age = u128::try_from(self.now().await? - head.time).unwrap_or(u128::MAX);
+        let is_concurrent = self.continuous_for().is_some_and(|it| it.as_millis() > age);
+        let is_lost = self.lacks(&head).await?;
+        Ok(is_lost.then_some(Branch { base, generation, head, writer, is_concurrent }))
+    }
+
+    /// Records a loss, unless it is known.
+    pub async fn record_branch(&self, branch: Branch) -> Result<()> {
+        self.change_ledger(|ledger| ledger.add_branch(branch)).await
+    }
+
+    /// What [`Self::lost_writes`] would hold after [`Self::record_branch`].
+    pub async fn lost_writes_with(&self, branch: Option<Branch>) -> Result<LostWrites> {
+        let mut ledger = self.get::<Ledger>(LEDGER_ID).await?.unwrap_or_default();
+        branch.into_iter().for_each(|branch| ledger.add_branch(branch));
+        Ok(ledger.open)
     }
 
     /// Stores the loss that the feed has noticed, if any.

@@ -58,6 +58,14 @@ fn digest(number: Option<String>, bound: Option<String>) -> Option<String> {
 }
 
 impl Position {
+    /// Whether this snapshot is no later than `other`, if both are of one history.
+    #[must_use]
+    pub fn precedes(&self, other: &Self) -> bool {
+        self.incarnation == other.incarnation
+            && self.number <= other.number
+            && self.time <= other.time
+    }
+
     /// Whether this snapshot may have been taken after that revision, in another history.
     pub(super) const fn may_follow(&self, revision: u64, time: i64) -> bool {
         revision < self.bound && time <= self.time

@@ -152,7 +152,9 @@ impl Merge {
     /// journal shows to be unchanged since is its own exact base. Call it only for the generation
     /// in which they diverged, with the same positions.
     pub async fn refine_bases(&mut self, lost: &[Position]) -> Result<()> {
-        for position in lost {
+        // The journal of a restored database begins after the fork.
+        let incarnation = self.database.incarnation().await?;
+        for position in lost.iter().filter(|it| it.incarnation == incarnation) {
             if self.database.lacks(position).await? {
                 let written = self.database.written_since_fork(position).await?;
                 for (name, change) in &mut self.changes {
@@ -220,6 +222,17 @@ impl Merge {
     /// Starts a transaction that excludes every other writer. End it with [`Self::commit`].
     pub async fn begin(&self) -> Result<Transaction> {
         self.database.begin().await
+    }
+
+    /// The versions of a record that the lost history changed, as they were when the merge began.
+    pub fn initial_versions<R: Record>(&self, id: &str) -> Result<Versions<R>> {
+        let name = name(R::TABLE, id);
+        self.versions_with(&name, self.before.get(&name))
+    }
+
+    /// Makes the merge write to a copy of its database, for a rehearsal.
+    pub fn redirect(&mut self, copy: &Database) {
+        self.database = copy.clone();
     }
 
     /// The versions of a record.

@@ -79,6 +79,7 @@ impl Import {
             properties::remove(connection, property).await?;
         }
         properties::set(connection, Property::Incarnation, &ids::hex("", 32)).await?;
+        properties::set(connection, Property::Origin, &serde_json::to_string(position)?).await?;
         journal::restart(connection, position.number).await?;
         self.database.commit(&mut writer).await?;
         Ok(self.database)

@@ -64,9 +64,8 @@ pub(super) async fn key<const PLAINTEXT: bool>(
     let header = ciphertext::header(&key.id, &material.id)?;
     let aad = &ciphertext::aad(&header, context);
     let object = material.hsm_object()?;
-    let reference = object.reference;
-    let generated = request.kms.hsms.with_key(object, |hsm, _| async move {
-        let key = &SecretKey::from_reference(reference);
+    let generated = request.kms.hsms.with_key(object, |hsm, key| async move {
+        let key = &SecretKey::from_object(key);
         if PLAINTEXT {
             hsm.generate_data_key(key, aad, length)
                 .await

@@ -2,11 +2,11 @@
 
 use casemate_aws_wire::{Blob, Code, Error, Output, Result, Timestamp, now_millis};
 use casemate_database::{Record, Transaction};
-use casemate_sdk::{AttributeType, Client, Object};
+use casemate_sdk::{AttributeType, Client};
 use serde_json::json;
 
 use crate::errors::{ensure, invalid_state, not_found, unsupported};
-use crate::hsm::{keys, mechanisms};
+use crate::hsm::{identity, keys, mechanisms};
 use crate::limits::TOKENS_MAX;
 use crate::model::DAY;
 use crate::model::algorithms::{Spec, WrappingAlgorithm};
@@ -57,15 +57,18 @@ pub(super) async fn parameters(request: &Request<'_>, input: Parameters) -> Resu
     let (wrapping_key, valid_to) = (pair.hsm_object()?.clone(), now_millis() + DAY);
     let token = Blob::from(wrapping_key.id.clone().into_bytes());
 
-    let mut tx = request.begin(request.account()).await?;
-    let mut key = storage::reload(&mut tx, &key).await?;
-    storage::dispose(&mut tx, wrapping_key.clone(), valid_to).await?;
-    key.imports.push(ImportParameters { wrapping_key, algorithm, valid_to });
-    if key.imports.len() > TOKENS_MAX {
-        storage::dispose(&mut tx, key.imports.remove(0).wrapping_key, now_millis()).await?;
-    }
-    storage::save(&mut tx, &mut key).await?;
-    request.call.commit(tx).await?;
+    let store = async {
+        let mut tx = request.begin(request.account()).await?;
+        let mut key = storage::reload(&mut tx, &key).await?;
+        storage::dispose(&mut tx, wrapping_key.clone(), valid_to).await?;
+        key.imports.push(ImportParameters { wrapping_key, algorithm, valid_to });
+        if key.imports.len() > TOKENS_MAX {
+            storage::dispose(&mut tx, key.imports.remove(0).wrapping_key, now_millis()).await?;
+        }
+        storage::save(&mut tx, &mut key).await?;
+        request.call.commit(tx).await
+    };
+    request.kms.storing(pair.object.clone(), store).await?;
     request.reply(json!({
         "KeyId": key.arn(),
         "ImportToken": token,
@@ -85,16 +88,20 @@ pub(super) async fn import(request: &Request<'_>, input: Import) -> Result<Outpu
     let mut material = Material { valid_to, ..unwrap(request.kms, &key, &input).await? };
     material.description = input.key_material_description.as_deref().map(Into::into);
 
-    let mut tx = request.begin(request.account()).await?;
-    let mut key = storage::reload(&mut tx, &key).await?;
-    if let Err(refusal) = check_import(&mut key, &material, &input) {
-        storage::discard(&mut tx, &mut material).await?;
-        tx.commit().await?;
-        return Err(refusal);
-    }
-    let result = json!({ "KeyId": key.arn(), "KeyMaterialId": material.id });
-    install(&mut tx, &mut key, material).await?;
-    request.commit(tx, result).await
+    let object = material.object.clone();
+    let store = async {
+        let mut tx = request.begin(request.account()).await?;
+        let mut key = storage::reload(&mut tx, &key).await?;
+        if let Err(refusal) = check_import(&mut key, &material, &input) {
+            storage::discard(&mut tx, &mut material).await?;
+            tx.commit().await?;
+            return Err(refusal);
+        }
+        let result = json!({ "KeyId": key.arn(), "KeyMaterialId": material.id });
+        install(&mut tx, &mut key, material).await?;
+        request.commit(tx, result).await
+    };
+    request.kms.storing(object, store).await
 }
 
 fn expiry(model: ExpirationModel, valid_to: Option<Timestamp>) -> Result<Option<i64>> {
@@ -130,11 +137,13 @@ async fn unwrap(kms: &Kms, key: &Key, input: &Import) -> Result<Material> {
     let template = keys::template(key.spec, &functions, &key.arn());
     let (mechanism, spec) = (mechanisms::unwrapping(algorithm)?, key.spec);
     let wrapped = input.encrypted_key_material.to_vec();
-    let by = Object::from_reference(wrapping_key.reference);
+    let location = wrapping_key.location.clone();
     let unwrap = move |client: &Client, template| {
-        keys::unwrap(client, &by, mechanism, &wrapped, spec, template)
+        identity::with_material(client, &wrapping_key, |client, by| {
+            keys::unwrap(client, by, mechanism, &wrapped, spec, template)
+        })
     };
-    kms.create_material(key, wrapping_key.location, template, unwrap).await
+    kms.create_material(key, location, template, unwrap).await
 }
 
 fn check_import(key: &mut Key, material: &Material, input: &Import) -> Result<()> {

@@ -77,8 +77,10 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     request.call.record_resource(&key.arn());
     request.call.record_result(&result);
     let caller = request.call.caller.clone().into();
+    let object = key.materials.first().and_then(|it| it.object.clone());
     let write = Write::NewKey { key: key.into(), outer, quota: kms.quotas.keys, caller };
-    request.call.commit_by(|events| kms.group_commit.write(write, events)).await?;
+    let store = request.call.commit_by(|events| kms.group_commit.write(write, events));
+    kms.storing(object, store).await?;
     request.reply(result)
 }
 

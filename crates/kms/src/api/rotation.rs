@@ -72,9 +72,13 @@ pub(super) async fn on_demand(request: &Request<'_>, input: Named) -> Result<Out
     let key = request.key(&input.key_id).await?;
     require_rotatable(&key, &[Origin::Kms, Origin::External])?;
     let material = request.kms.next_material(&key, RotationType::OnDemand).await?;
-    let mut tx = request.begin(&key.account).await?;
-    rotate(&mut tx, &key, material, RotationType::OnDemand).await?;
-    request.commit(tx, json!({ "KeyId": key.arn })).await
+    let object = material.as_ref().and_then(|it| it.object.clone());
+    let store = async {
+        let mut tx = request.begin(&key.account).await?;
+        rotate(&mut tx, &key, material, RotationType::OnDemand).await?;
+        request.commit(tx, json!({ "KeyId": key.arn })).await
+    };
+    request.kms.storing(object, store).await
 }
 
 pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {

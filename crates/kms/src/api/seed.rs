@@ -67,7 +67,6 @@ impl Kms {
         material: &Secret,
     ) -> Result<bool> {
         let mut key = new_key(arn, spec, usage)?;
-        // Material that no key adopts is destroyed later.
         let mut material = self.load_material(&key, material).await?;
         let mut tx = self.database.begin().await?;
         if let Some(existing) = tx.get::<Key>(&key.id()).await? {

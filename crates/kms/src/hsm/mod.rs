@@ -1,6 +1,7 @@
 //! Calls to the service clusters and to the clusters of custom key stores.
 
 mod clusters;
+pub(crate) mod identity;
 pub(crate) mod keys;
 pub(crate) mod mechanisms;
 mod pool;

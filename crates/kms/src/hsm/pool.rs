@@ -1,7 +1,7 @@
 //! One logged-in client per cluster.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use casemate_aws_wire::{Code, Error, Result};
@@ -12,6 +12,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::clusters::Clusters;
+use super::identity;
 use crate::errors::{invalid_ciphertext, invalid_state, limit_exceeded};
 use crate::model::records::{ConnectionState, HsmObject, Location, Store};
 
@@ -19,6 +20,7 @@ use crate::model::records::{ConnectionState, HsmObject, Location, Store};
 const CALLS_PER_CLUSTER: usize = 32;
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 const SERVICE_LIST_AGE: Duration = Duration::from_secs(1);
+const MOVED_MAX: usize = 100_000;
 
 struct Connection {
     /// The custom key store's password, which changes with every connect.
@@ -26,6 +28,23 @@ struct Connection {
     login_epoch: usize,
     client: OnceCell<Arc<AsyncClient>>,
     calls: Semaphore,
+    /// By `CKA_ID`, the references that differ from those in the records.
+    moved: RwLock<BTreeMap<String, u64>>,
+}
+
+impl Connection {
+    fn reference_of(&self, object: &HsmObject) -> u64 {
+        let moved = self.moved.read().unwrap_or_else(PoisonError::into_inner);
+        moved.get(&object.id).copied().unwrap_or(object.reference)
+    }
+
+    fn note_move(&self, id: &str, reference: u64) {
+        let mut moved = self.moved.write().unwrap_or_else(PoisonError::into_inner);
+        if moved.len() >= MOVED_MAX {
+            moved.pop_first();
+        }
+        moved.insert(id.into(), reference);
+    }
 }
 
 pub(crate) struct Pool {
@@ -112,10 +131,23 @@ impl Pool {
         object: &HsmObject,
         call: impl FnOnce(Arc<AsyncClient>, Object) -> F + Clone,
     ) -> Result<T> {
-        let mut may_repeat = true;
+        let (mut may_repeat, mut located) = (true, None);
         loop {
             let (connection, client) = self.open(&object.location).await?;
-            match call.clone()(client, Object::from_reference(object.reference)).await {
+            let reference = located.unwrap_or_else(|| connection.reference_of(object));
+            let unpinned = client.blocking().unpinned_calls();
+            let result = call.clone()(Arc::clone(&client), object.at(reference)).await;
+            let was_checked = client.blocking().unpinned_calls() == unpinned;
+            if located.is_none() && identity::is_doubtful(&result, was_checked) {
+                let id = object.id.clone();
+                let search = self.call(&object.location, move |it| identity::locate(it, &id));
+                let found = *located.insert(Box::pin(search).await?);
+                if found != reference {
+                    connection.note_move(&object.id, found);
+                    continue;
+                }
+            }
+            match result {
                 Ok(value) => return Ok(value),
                 Err(error) if has_ended_login(&error) && std::mem::take(&mut may_repeat) => {
                     self.forget(&connection);
@@ -130,8 +162,9 @@ impl Pool {
         object: &HsmObject,
         call: impl FnOnce(&Client, &Object) -> casemate_sdk::Result<T> + Clone + Send + 'static,
     ) -> Result<T> {
-        let key = Object::from_reference(object.reference);
-        self.call(&object.location, move |client| call(client, &key)).await
+        let key = object.clone();
+        self.call(&object.location, move |client| identity::with_material(client, &key, call))
+            .await
     }
 
     /// Runs calls of the blocking client on a thread. It logs in again as [`Self::with_key`] does.
@@ -214,6 +247,7 @@ impl Pool {
             login_epoch,
             client: OnceCell::new(),
             calls: Semaphore::new(CALLS_PER_CLUSTER),
+            moved: RwLock::default(),
         });
         connections.insert(location.clone(), Arc::clone(&connection));
         connection

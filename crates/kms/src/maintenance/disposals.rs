@@ -44,6 +44,15 @@ impl ShippingGate {
 }
 
 impl Kms {
+    /// Ends a creation whose outcome is unknown. The key check lists its material, if there is any.
+    pub(super) async fn forget_creation(&self, id: &str) -> Result<()> {
+        let mut tx = self.database.begin().await?;
+        if tx.get::<Disposal>(id).await?.is_some_and(|it| it.expires.is_some()) {
+            tx.delete::<Disposal>(id).await?;
+        }
+        Ok(tx.commit().await?)
+    }
+
     pub(super) async fn destroy(self: Arc<Self>, id: String, now: i64) -> Result<()> {
         let start = |disposal: &mut Disposal| {
             disposal.started = true;

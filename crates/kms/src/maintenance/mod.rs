@@ -5,6 +5,7 @@
 //! none while the installation's clocks disagree or the operator has suspended deletions.
 
 mod disposals;
+mod key_check;
 pub(crate) mod stores;
 mod timers;
 mod uses;
@@ -43,6 +44,7 @@ impl Kms {
         others.spawn(Arc::clone(&self).close_disconnected_stores());
         others.spawn(Arc::clone(&self).watch_connected_stores());
         others.spawn(Arc::clone(&self).keep_saving_uses());
+        others.spawn(Arc::clone(&self).keep_checking_keys(holder.clone()));
         let mut progress = Progress::default();
         loop {
             tokio::time::sleep(INTERVAL).await;
@@ -68,6 +70,9 @@ impl Kms {
         timers.retain(|timer| timer.due <= now);
         progress.after = timers.get(BATCH - 1).map(Timer::id).unwrap_or_default();
         let mut disposals = self.database.all::<Disposal>().await?;
+        for ended in disposals.iter().filter(|it| it.expires.is_some_and(|end| end <= now)) {
+            self.forget_creation(&ended.id).await?;
+        }
         disposals.retain(|disposal| disposal.due <= now);
         let mut stores = self.database.all::<Store>().await?;
         stores.retain(|store| store.state == ConnectionState::Connecting);

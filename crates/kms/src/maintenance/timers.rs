@@ -72,9 +72,14 @@ impl Kms {
         PendingEvent::commit(tx, &events).await?;
         if rotate {
             let generated = self.next_material(&key, RotationType::Automatic).await?;
-            let mut tx = self.database.begin_for(&key.account).await?;
-            material::rotate(&mut tx, &key, generated, RotationType::Automatic).await?;
-            event("RotateKey", &key, json!({ "rotationType": "AUTOMATIC" })).commit(tx).await?;
+            let object = generated.as_ref().and_then(|it| it.object.clone());
+            let store = async {
+                let mut tx = self.database.begin_for(&key.account).await?;
+                material::rotate(&mut tx, &key, generated, RotationType::Automatic).await?;
+                event("RotateKey", &key, json!({ "rotationType": "AUTOMATIC" })).commit(tx).await?;
+                Ok(())
+            };
+            self.storing(object, store).await?;
         }
         Ok(())
     }

@@ -1,6 +1,9 @@
 //! The schema, and the records besides keys and grants.
 
+use std::sync::OnceLock;
+
 use casemate_database::{Encrypted, Migration, Schema};
+use casemate_sdk::Object;
 use serde::{Deserialize, Serialize};
 
 use super::{arn, path, record};
@@ -36,7 +39,22 @@ pub(crate) struct HsmObject {
     pub(crate) location: Location,
     /// `CKA_ID`, chosen before the object is created.
     pub(crate) id: String,
+    /// Where the object was created. Only the id says which object is meant.
     pub(crate) reference: u64,
+    #[serde(skip)]
+    handle: OnceLock<Object>,
+}
+
+impl HsmObject {
+    pub(crate) const fn new(location: Location, id: String, reference: u64) -> Self {
+        Self { location, id, reference, handle: OnceLock::new() }
+    }
+
+    /// A handle that reaches the object under `reference` only if it is this one.
+    pub(crate) fn at(&self, reference: u64) -> Object {
+        let pinned = || Object::with_id(reference, self.id.as_bytes());
+        if reference == self.reference { self.handle.get_or_init(pinned).clone() } else { pinned() }
+    }
 }
 
 /// The intent to destroy the HSM object with this `CKA_ID`. Nothing else is ever destroyed.
@@ -47,6 +65,16 @@ pub(crate) struct Disposal {
     pub(crate) due: i64,
     /// Once set, no key can adopt the object.
     pub(crate) started: bool,
+    /// Set while the object is being created, and the disposal is then never due. At this time the
+    /// record is deleted and the object is kept, because a crash and a lost commit look the same.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) expires: Option<i64>,
+}
+
+impl Disposal {
+    pub(crate) const fn at(due: i64, id: String, location: Location) -> Self {
+        Self { id, location, due, started: false, expires: None }
+    }
 }
 record!(Disposal, "kms_disposals", |it| id: it.id.clone());
 

@@ -79,9 +79,14 @@ impl Request<'_> {
         self.kms.write_rate.admit(self.call.caller)?;
         let mut key = future.clone();
         let alias = key.aliases.pop_first().unwrap_or_default();
-        let material = self.kms.generate_material(&key).await?;
-        let mut tx = self.begin(&key.account).await?;
-        if tx.get::<Alias>(&arn(&key.region, &key.account, &alias)).await?.is_none() {
+        let mut material = self.kms.generate_material(&key).await?;
+        let object = material.object.clone();
+        let store = async {
+            let mut tx = self.begin(&key.account).await?;
+            if tx.get::<Alias>(&arn(&key.region, &key.account, &alias)).await?.is_some() {
+                storage::discard(&mut tx, &mut material).await?;
+                return Ok(tx.commit().await?);
+            }
             storage::adopt(&mut tx, &material).await?;
             key.materials.push(material);
             storage::attach_alias(&mut tx, &mut key, &alias, now_millis()).await?;
@@ -89,7 +94,8 @@ impl Request<'_> {
             let event = Activity::service("kms", "CreateKey").account(&key.account);
             let details = json!({ "aliasName": alias, "description": key.description });
             event.region(&key.region).resource(&key.arn()).details(details).commit(tx).await?;
-        }
-        Ok(())
+            Ok(())
+        };
+        self.kms.storing(object, store).await
     }
 }

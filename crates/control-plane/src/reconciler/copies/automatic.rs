@@ -16,8 +16,23 @@ use crate::site::error::{HostingError, Result};
 const NOTICE_MILLIS: i64 = 7 * 86_400_000;
 
 impl History {
-    /// What the customer should know about the cluster's last recovery.
+    /// What the customer should know about the cluster's lost writes.
     pub(crate) fn notice(&self) -> Option<String> {
+        let offer = self.offer.as_ref().filter(|it| now_millis() - it.made < NOTICE_MILLIS);
+        let offer = offer.map(|it| {
+            format!(
+                "The HSMs have lost writes up to {}, which {} has.",
+                format_time(it.time),
+                it.backup
+            )
+        });
+        offer
+            .into_iter()
+            .chain(self.recovery_notice())
+            .reduce(|all, next| format!("{all} {next}"))
+    }
+
+    fn recovery_notice(&self) -> Option<String> {
         let recovered = self.recovered.as_ref();
         let recovered = recovered.filter(|it| now_millis() - it.chosen < NOTICE_MILLIS)?;
         let verb = if recovered.losses.is_empty() { "may be" } else { "are" };

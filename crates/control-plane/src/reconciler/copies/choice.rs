@@ -90,6 +90,25 @@ impl Catalog {
         stored.or(self.recorded.as_deref()).map(whole)
     }
 
+    /// Whether a copy is of a history that its incarnation has left by a rollback. Its log index then
+    /// says nothing, and its writes are a matter for a merge.
+    fn is_superseded(&self, copy: &Candidate) -> bool {
+        let incarnation = &copy.position.incarnation;
+        let mut stored = self.candidates.iter().filter(|it| it.source == CopySource::Store);
+        let newest = stored.find(|it| it.position.incarnation == *incarnation);
+        let rollback = self.lineage.rollback_of(incarnation);
+        let is_earlier = rollback.is_some_and(|time| copy.time < time);
+        // A clone may have gone on writing to an older generation.
+        let went_back = |it: &Candidate| {
+            it.position.index < copy.position.index && (it.time > copy.time || rollback.is_some())
+        };
+        match copy.source {
+            CopySource::Survivor => false,
+            CopySource::Store => is_earlier || newest.is_some_and(went_back),
+            CopySource::Database | CopySource::File => is_earlier,
+        }
+    }
+
     /// Whether the operator's file has writes that `incarnation` lacks.
     pub(super) fn given_diverges_from(&self, incarnation: &str) -> bool {
         self.given.as_ref().is_some_and(|given| {
@@ -119,7 +138,8 @@ pub(super) fn choose(catalog: &Catalog) -> Option<Choice> {
     let (index, chosen) = usable.max_by_key(|(_, it)| {
         // Only their times can order incarnations whose descent is unknown.
         let incarnation = (distance(it).map(Reverse), last_time(it));
-        (!lineage.is_abandoned(&it.position), incarnation, it.position.progress(), it.source)
+        let progress = (!catalog.is_superseded(it), it.position.progress());
+        (!lineage.is_abandoned(&it.position), incarnation, progress, it.source)
     })?;
 
     let contained = catalog.candidates.iter().filter(|it| {
@@ -134,6 +154,7 @@ pub(super) fn choose(catalog: &Catalog) -> Option<Choice> {
         is_relevant
             && !lineage.contains(&chosen.position, &it.position)
             && !lineage.is_abandoned(&it.position)
+            && !catalog.is_superseded(it)
     };
     let mut lost: Vec<_> = catalog.candidates.iter().filter(is_lost).collect();
     lost.sort_by_key(|it| Reverse(it.position.progress()));

@@ -59,6 +59,17 @@ pub(crate) struct History {
     /// The last backup that was taken without a majority, and the time of the one before it.
     pub(super) survivor: Option<(Position, i64)>,
     pub(crate) recovered: Option<Recovered>,
+    #[serde(default)]
+    pub(crate) offer: Option<Offer>,
+}
+
+/// A backup with writes that the cluster has lost. Times are Unix milliseconds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Offer {
+    pub(crate) backup: String,
+    /// It has the writes up to this time.
+    pub(crate) time: i64,
+    pub(crate) made: i64,
 }
 
 impl Record for History {
@@ -100,7 +111,7 @@ impl Installation {
         Ok(History { id: id.to_owned(), ..stored.unwrap_or_default() })
     }
 
-    pub(super) fn update_history(&self, id: &str, change: impl FnOnce(&mut History)) -> Result<()> {
+    pub(crate) fn update_history(&self, id: &str, change: impl FnOnce(&mut History)) -> Result<()> {
         self.site.run(async {
             let mut transaction = self.site.database.begin().await?;
             let mut history =

@@ -45,6 +45,9 @@ pub(super) struct Lineage {
     pub(super) forks: Vec<Fork>,
     /// What follows each of these positions was given up on purpose, or its loss has been reported.
     ends: Vec<Position>,
+    /// The incarnations that went back in time, each with the time of its first copy after that.
+    #[serde(default)]
+    rollbacks: Vec<(String, i64)>,
 }
 
 fn push_bounded<T>(list: &mut Vec<T>, item: T) {
@@ -80,6 +83,14 @@ impl Lineage {
         let theirs = self.ancestry(second);
         let mut ours = self.ancestry(first).into_iter();
         ours.any(|our| theirs.iter().any(|their| their.incarnation == our.incarnation))
+    }
+
+    pub(super) fn rollback_of(&self, incarnation: &str) -> Option<i64> {
+        self.rollbacks.iter().rfind(|(it, _)| it == incarnation).map(|(_, time)| *time)
+    }
+
+    pub(super) fn note_rollback(&mut self, incarnation: &str, time: i64) {
+        push_bounded(&mut self.rollbacks, (incarnation.to_owned(), time));
     }
 
     pub(super) fn end_of(&self, incarnation: &str) -> Option<&Position> {

@@ -10,6 +10,7 @@
 mod automatic;
 mod catalog;
 mod choice;
+mod continuity;
 mod history;
 mod import;
 mod lineage;
@@ -19,8 +20,8 @@ mod tests;
 
 pub(super) use catalog::{Search, last_link_of};
 pub use choice::CopySource;
-pub(super) use history::History;
 pub(crate) use history::SCHEMA;
+pub(super) use history::{History, Offer};
 pub use history::{Recovered, format_time};
 pub(super) use import::Imported;
 pub(super) use lineage::Position;

@@ -112,3 +112,14 @@ fn forks_that_form_a_circle_end_the_search() {
     let copies = catalog("a", &[("a", "b1"), ("b", "a1")], &[(File, "a5")]);
     assert_eq!(outcome(&copies), "a5");
 }
+
+#[test]
+fn a_copy_from_before_a_rollback_does_not_win_by_its_higher_index() {
+    for source in [Store, Database, File] {
+        let mut copies = catalog("a", &[], &[(Store, "a20"), (source, "a90")]);
+        copies.candidates[0].time += 100;
+        assert_eq!(outcome(&copies), if source == Store { "a20" } else { "a90" });
+        copies.lineage.note_rollback("a", copies.candidates[0].time);
+        assert_eq!(outcome(&copies), "a20");
+    }
+}

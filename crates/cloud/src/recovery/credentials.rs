@@ -1,18 +1,15 @@
 //! Keeps the current recovery key and secrets in use when the restore point is older than their rotation.
 
-use casemate_backup::{Archive, Files, Plan};
-use casemate_control_plane::{Installation, RestoredCredentials};
+use casemate_backup::{Archive, Plan};
+use casemate_control_plane::Installation;
 use casemate_crypto::digest::sha256;
 use casemate_sdk::admin::backup::RecoveryKey;
 
+use super::report::Report;
+use crate::backup::continuity::credentials_in;
 use crate::backup::installation_files::CREDENTIALS;
 use crate::backup::recovery_key;
 use crate::error::Result;
-
-fn credentials_in(files: &Files) -> Result<RestoredCredentials> {
-    let content = files.0.get(CREDENTIALS).ok_or("the backup has no credentials")?;
-    Ok(RestoredCredentials::parse(content)?)
-}
 
 const RETIRED_KEY: &str = "the recovery key was rotated after this point, and the store does not \
     reveal the newer key, so a retired one is in use: run `casemate-cloud rotate-recovery-key`";
@@ -49,6 +46,7 @@ pub(super) fn catch_up(
     plan: &mut Plan,
     archive: &mut Archive,
     keys: &[RecoveryKey],
+    report: &Report,
 ) -> Result<CaughtUp> {
     let mut credentials = credentials_in(&plan.files)?;
     let (before, old_keys) = (credentials.encode()?, credentials.recovery_keys()?);
@@ -70,11 +68,9 @@ pub(super) fn catch_up(
         plan.files.0.insert(CREDENTIALS.into(), after);
     }
     if new_keys != old_keys {
-        println!("The recovery key was rotated after this point. The newer key stays in use.");
+        report.note("The recovery key was rotated after this point. The newer key stays in use.");
         if !keys.iter().any(|key| new_keys.first() == Some(&key.recipient("").key)) {
-            println!(
-                "You did not pass that key. If it is lost, run `casemate-cloud rotate-recovery-key`."
-            );
+            report.note("You did not pass that key. If it is lost, run `casemate-cloud rotate-recovery-key`.");
         }
     }
     let is_known =

@@ -5,10 +5,13 @@
 
 use std::time::Duration;
 
+use casemate_recovery::Fact;
+
 use super::steps::Steps;
 use super::store;
 use crate::backend::Backend;
 use crate::error::Result;
+use crate::recovery::report::Report;
 
 /// The HSMs have just been restored, so a step that keeps failing needs the operator.
 const TIMEOUT_AFTER_RESTORE: Duration = Duration::from_secs(30);
@@ -21,7 +24,7 @@ pub(crate) fn accept_retired(backend: &Backend) -> Result<()> {
 }
 
 /// `rotate-credentials --catch-up`.
-pub(super) fn run(steps: &Steps<'_>) -> Result<()> {
+pub(crate) fn run(steps: &Steps<'_>) -> Result<()> {
     let backend = steps.backend;
     let is_behind = has_retired_records(backend)?;
     accept_retired(backend)?;
@@ -59,13 +62,11 @@ pub(crate) fn has_retired_logins(backend: &Backend) -> Result<bool> {
     Ok(is_behind)
 }
 
-/// Returns whether it succeeded. If not, it has told the operator what to do.
-pub(crate) fn after_restore(backend: &Backend) -> bool {
-    println!("The copy is from before a rotation of the credentials. Replacing its secrets.");
-    let result = Steps::new(backend, &[], TIMEOUT_AFTER_RESTORE).catch_up();
-    if let Err(error) = &result {
-        println!("Retired secrets remain: {error}.");
-        println!("Run `casemate-cloud rotate-credentials --catch-up` once the HSMs run.");
+/// A failure does not undo the restore, so it is only reported.
+pub(crate) fn after_restore(backend: &Backend, report: &Report) {
+    report.note("The copy is from before a rotation of the credentials. Replacing its secrets.");
+    if let Err(error) = Steps::new(backend, &[], TIMEOUT_AFTER_RESTORE, report).catch_up() {
+        report.add(Fact::Retired(&format!("retired secrets remain: {error}")));
+        report.note("Run `casemate-cloud rotate-credentials --catch-up` once the HSMs run.");
     }
-    result.is_ok()
 }

@@ -22,9 +22,9 @@ pub(super) fn has_lost_writes(backend: &Backend) -> Result<bool> {
     let Backend { config, database, runtime, .. } = backend;
     let Some(store) = &config.backup else { return Ok(false) };
     let signer = recovery_key::identity(&config.hsms)?.signer();
-    Archive::new(Store::open(store)?, runtime.handle().clone(), signer, &[])?
-        .detect_lost_writes(database)?;
-    Ok(runtime.block_on(database.lost_writes())?.is_some())
+    let archive = Archive::new(Store::open(store)?, runtime.handle().clone(), signer, &[])?;
+    let branch = archive.lost_branch(database, true)?;
+    Ok(runtime.block_on(database.lost_writes_with(branch))?.until().is_some())
 }
 
 pub(super) fn await_shipped(steps: &Steps<'_>, streams: Streams) -> Result<()> {

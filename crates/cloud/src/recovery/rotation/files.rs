@@ -12,6 +12,7 @@ use nix::unistd::{AccessFlags, access};
 
 use crate::backup::recovery_key;
 use crate::error::{Context as _, Result};
+use crate::recovery::report::Report;
 
 /// The public key comes first, because the private key's name marks the end.
 const EXTENSIONS: [&str; 2] = ["pub", "key"];
@@ -23,8 +24,13 @@ pub(super) fn can_advance(hsms: &HostingConfig) -> Result<bool> {
 }
 
 /// Begins a rotation or enters its next stage, if the file has the fingerprint `from`.
-pub(super) fn advance(hsms: &HostingConfig, from: &str, new_key: Option<&Path>) -> Result<()> {
-    name_key(hsms)?;
+pub(super) fn advance(
+    hsms: &HostingConfig,
+    from: &str,
+    new_key: Option<&Path>,
+    report: &Report,
+) -> Result<()> {
+    name_key(hsms, report)?;
     let mut credentials = CredentialsFile::read(hsms)?;
     let (found, path) = (credentials.fingerprint(), hsms.credentials_file());
     if found != from {
@@ -35,11 +41,33 @@ pub(super) fn advance(hsms: &HostingConfig, from: &str, new_key: Option<&Path>) 
         .into());
     }
     match credentials.new_key_file() {
-        Some(_) => credentials.advance_rotation()?,
+        Some(written) => {
+            check_key_exists(&credentials, written, new_key)?;
+            credentials.advance_rotation()?;
+        }
         None => begin(&mut credentials, new_key).context("nothing was changed")?,
     }
     credentials.write(hsms)?;
-    name_key(hsms)
+    name_key(hsms, report)
+}
+
+/// Every new backup needs this key.
+fn check_key_exists(
+    credentials: &CredentialsFile,
+    written: &Path,
+    given: Option<&Path>,
+) -> Result<()> {
+    let in_use = credentials.backup_keys()?.recovery_public_key;
+    let fits = |file| recovery_key::read(file).is_ok_and(|it| it.recipient("").key == in_use);
+    if given.into_iter().chain([written]).any(fits) {
+        return Ok(());
+    }
+    Err(format!(
+        "{} does not hold the new recovery key, without which no new backup opens: name the key with \
+         --new-key; if it is lost, first run `casemate-cloud rotate-recovery-key` and restart the front ends",
+        given.unwrap_or(written).display()
+    )
+    .into())
 }
 
 fn pending(file: &Path, extension: &str) -> PathBuf {
@@ -75,7 +103,7 @@ fn begin(credentials: &mut CredentialsFile, file: Option<&Path>) -> Result<()> {
 }
 
 /// Gives the key of the rotation that is under way its name, unless an earlier run has.
-pub(super) fn name_key(hsms: &HostingConfig) -> Result<()> {
+pub(super) fn name_key(hsms: &HostingConfig, report: &Report) -> Result<()> {
     let credentials = CredentialsFile::read(hsms)?;
     let Some(file) = credentials.new_key_file().filter(|it| pending(it, "key").exists()) else {
         return Ok(());
@@ -88,6 +116,6 @@ pub(super) fn name_key(hsms: &HostingConfig) -> Result<()> {
             fs::rename(from, &to).context(to.display())?;
         }
     }
-    println!("Wrote the new recovery key to {}. New backups need it.", file.display());
+    report.note(format!("Wrote the new recovery key to {}. New backups need it.", file.display()));
     Ok(())
 }

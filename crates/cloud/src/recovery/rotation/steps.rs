@@ -9,20 +9,23 @@ use std::time::{Duration, Instant};
 use casemate_control_plane::{HostingError, Leftover};
 use casemate_database::{Secrets, Trust};
 use casemate_kms::{Clusters, ExternalKeys, KeptPassword};
+use casemate_recovery::Fact;
 
 use super::store::{self, Streams};
 use crate::backend::Backend;
-use crate::commands::{check_keys, rotate};
 use crate::error::{Context as _, Result};
 use crate::front_ends;
 use crate::kms_clusters::KmsClusters;
+use crate::recovery::keys;
+use crate::recovery::report::Report;
 
 const PAUSE: Duration = Duration::from_millis(500);
 /// A step that failed may have ended logins or generated a key.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-pub(super) struct Steps<'a> {
+pub(crate) struct Steps<'a> {
     pub(super) backend: &'a Backend,
+    pub(super) report: &'a Report,
     ignored: &'a [String],
     timeout: Duration,
     /// What the rotation finishes without, by name.
@@ -30,12 +33,13 @@ pub(super) struct Steps<'a> {
 }
 
 impl<'a> Steps<'a> {
-    pub(super) const fn new(
+    pub(crate) const fn new(
         backend: &'a Backend,
         ignored: &'a [String],
         timeout: Duration,
+        report: &'a Report,
     ) -> Self {
-        Self { backend, ignored, timeout, kept: RefCell::new(BTreeMap::new()) }
+        Self { backend, report, ignored, timeout, kept: RefCell::new(BTreeMap::new()) }
     }
 
     /// HSMs restart during a rotation, so most failures pass.
@@ -84,7 +88,7 @@ impl<'a> Steps<'a> {
             left.into_iter().partition(|it| self.ignored.contains(&it.name));
         self.kept.borrow_mut().extend(ignored.into_iter().map(|it| (it.name, it.what)));
         for Leftover { name, what, .. } in &left {
-            println!("left {}: {what}", name.escape_debug());
+            self.report.add(Fact::Leftover { name, what });
         }
         if left.is_empty() {
             return Ok(());
@@ -105,7 +109,8 @@ impl<'a> Steps<'a> {
             if start.elapsed() > (front_ends::LEASE_TERM + RETRY_PAUSE).min(self.timeout) {
                 let file = self.backend.config.hsms.credentials_file();
                 for (name, _) in &behind {
-                    println!("left {name}: this front end needs a copy of {}", file.display());
+                    let what = &format!("this front end needs a copy of {}", file.display());
+                    self.report.add(Fact::Leftover { name, what });
                 }
                 return Err(match is_any_running {
                     true => {
@@ -132,7 +137,7 @@ impl<'a> Steps<'a> {
         let Backend { database, runtime, .. } = self.backend;
         let review =
             self.retry(|| Ok(runtime.block_on(database.authenticate_records(Trust::Authentic))?))?;
-        review.refused.iter().for_each(|refusal| println!("refused {refusal}"));
+        review.refused.iter().for_each(|refusal| self.report.note(format!("refused {refusal}")));
         if review.refused_count > 0 {
             return Err(format!(
                 "{} records are not authentic: repair them with the help of `casemate-cloud \
@@ -154,15 +159,15 @@ impl<'a> Steps<'a> {
                 result => Ok(Ok(result?)),
             };
             unknown.extend(self.retry(secure).context(name)??);
-            println!("Replaced the passwords and the certificate of {name}.");
+            self.report.note(format!("Replaced the passwords and the certificate of {name}."));
         }
         self.stop_for(unknown)?;
         self.authenticate_records()?;
-        println!("Authenticated every record under the new key.");
+        self.report.note("Authenticated every record under the new key.");
         self.retry(|| Ok(installation.rotate_escrow_key()?)).context("the escrow key")?;
         self.retry(|| Ok(installation.replace_trail_key()?)).context("the trail's key")?;
-        println!("Replaced the escrow key and the trail's key.");
-        self.retry(|| rotate::replace_secrets_key(self.backend)).context("the secrets key")?;
+        self.report.note("Replaced the escrow key and the trail's key.");
+        self.retry(|| replace_secrets_key(self.backend, self.report)).context("the secrets key")?;
         let backups = config.hsms.directory.join("backups");
         for name in &services {
             self.retry(|| Ok(installation.back_up(name, &backups)?)).context(name)?;
@@ -205,9 +210,9 @@ impl<'a> Steps<'a> {
 
     /// Everything that depends on customers' clusters, or on the operator.
     pub(super) fn await_the_rest(&self) -> Result<()> {
-        println!("Waiting for every daemon to restart with its new CA and passphrase.");
+        self.report.note("Waiting for every daemon to restart with its new CA and passphrase.");
         let mut left = self.wait_for(true, || Ok(self.backend.installation.leftovers()?))?;
-        println!("Replacing the passwords of custom key stores.");
+        self.report.note("Replacing the passwords of custom key stores.");
         left.extend(self.replace_store_passwords()?);
         store::await_shipped(self, Streams::Own)?;
         if left.iter().all(|it| self.ignored.contains(&it.name)) {
@@ -226,45 +231,55 @@ impl<'a> Steps<'a> {
         self.move_secrets()?;
         let left = self.replace_store_passwords()?;
         self.stop_for(left)?;
-        self.print_kept();
-        println!("The database and the service clusters have the current secrets.");
+        self.list_kept();
+        self.report.note("The database and the service clusters have the current secrets.");
         Ok(())
     }
 
-    fn print_kept(&self) {
-        for (name, what) in self.kept.take() {
-            println!("not replaced: {}: {what}", name.escape_debug());
+    fn list_kept(&self) {
+        for (name, what) in &self.kept.take() {
+            self.report.add(Fact::NotReplaced { name, what });
         }
     }
 
-    /// Names what the rotation has not replaced.
-    pub(super) fn report(&self) -> Result<()> {
+    pub(super) fn list_not_replaced(&self) -> Result<()> {
         let Backend { config, installation, .. } = self.backend;
-        self.print_kept();
+        let list = |name: &str, what: &str| self.report.add(Fact::NotReplaced { name, what });
+        self.list_kept();
         for daemon in installation.unrecorded_daemons()?.iter().filter(|it| it.set_aside) {
-            let name = &daemon.name;
-            println!(
-                "not replaced: {name}: the old passphrase opens this daemon that was set aside"
-            );
+            list(&daemon.name, "the old passphrase opens this daemon that was set aside");
         }
-        for ExternalKeys { store, account, .. } in check_keys::external_keys(self.backend)? {
-            println!("not replaced: {store}: account {account} must rotate its proxy's credential");
+        for ExternalKeys { store, account, .. } in keys::external_keys(self.backend)? {
+            list(&store, &format!("account {account} must rotate its proxy's credential"));
         }
         let own = ["the API's TLS key", "the database's password"].into_iter();
         let own = own.chain(config.backup.as_ref().map(|_| "the backup store's credentials"));
-        println!(
-            "not replaced: {}: replace them if they leaked too",
-            Vec::from_iter(own).join(", ")
+        list(&Vec::from_iter(own).join(", "), "replace them if they leaked too");
+        list(
+            "tenants' access keys and sessions",
+            "if the database leaked too, run `casemate-cloud account revoke-credentials --all`",
         );
-        println!(
-            "not replaced: tenants' access keys and sessions: if the database leaked too, run \
-             `casemate-cloud account revoke-credentials --all`"
+        list(
+            "the old kms-client-root.crt in customers' clusters",
+            "they must register the new one, and deregister the old one",
         );
-        println!(
-            "not replaced: the old kms-client-root.crt in customers' clusters: they must register \
-             the new one, and deregister the old one"
-        );
-        println!("not replaced: the clusters' own keys, and the material of KMS keys");
+        self.report.note("not replaced: the clusters' own keys, and the material of KMS keys");
         Ok(())
     }
+}
+
+pub(crate) fn replace_secrets_key(backend: &Backend, report: &Report) -> Result<()> {
+    let Backend { config, database, installation, iam, runtime, .. } = backend;
+    let generation = installation.create_secrets_key()?;
+    // No secret may depend on a key that has no backup.
+    let backup = installation.back_up("service-1", &config.hsms.directory.join("backups"))?;
+    if !backup.is_some_and(|backup| backup.has_majority) {
+        return Err("service-1 has no backup with the new key, so the key is not in use".into());
+    }
+    installation.use_secrets_key(generation)?;
+    let secrets = Secrets::new(installation.clone());
+    let count = runtime.block_on(iam.reencrypt_secrets())?
+        + runtime.block_on(casemate_kms::reencrypt_secrets(database, &secrets))?;
+    report.note(format!("Encrypted {count} secrets under secrets key {generation}."));
+    Ok(())
 }

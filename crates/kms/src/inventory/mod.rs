@@ -1,4 +1,8 @@
-//! Compares the clusters' keys with the database, for use after a restore. It changes no key.
+//! Compares the clusters' keys with the database. It changes no key.
+
+mod collisions;
+pub(crate) mod remarks;
+mod summary;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,11 +10,14 @@ use std::sync::Arc;
 use casemate_aws_wire::Result;
 use casemate_crypto::digest;
 use casemate_database::{Database, Record as _, Secrets};
-use casemate_sdk::{AttributeType, Attributes, Client, Search};
+use casemate_sdk::{AttributeType, Attributes, Client, Refusal, Search};
 
+pub use self::remarks::Remark;
+use self::remarks::Remarked;
+pub use self::summary::{KeyCheck, LocationCheck};
 use crate::hsm::{Clusters, Pool};
 use crate::model::key::Key;
-use crate::model::records::{ConnectionState, Disposal, Location, SCHEMA, Store};
+use crate::model::records::{ConnectionState, Disposal, HsmObject, Location, SCHEMA, Store};
 
 const KEYS_PER_READ: usize = 1_000;
 /// A group of clusters is complete with this many objects, which take 17 bytes each.
@@ -23,6 +30,14 @@ pub struct InventoryEntry {
     pub arn: String,
     /// Its `CKA_ID`.
     pub id: String,
+    /// What is known about its difference.
+    pub remark: Option<Remark>,
+}
+
+impl InventoryEntry {
+    const fn new(arn: String, id: String) -> Self {
+        Self { arn, id, remark: None }
+    }
 }
 
 /// The differences between the database and a service cluster or custom key store.
@@ -30,6 +45,12 @@ pub struct InventoryEntry {
 pub struct Inventory {
     /// The cluster's name or the store's id.
     pub location: String,
+    /// Whether it is a service cluster.
+    pub is_service: bool,
+    /// How many materials the cluster has.
+    pub held: usize,
+    /// How many the records name. Replicas of a key name the same ones.
+    pub named: usize,
     /// A store's cluster.
     pub cluster_id: Option<String>,
     /// In the cluster only.
@@ -52,7 +73,16 @@ impl Inventory {
         is_wanted: impl Fn(&str) -> bool,
     ) -> Result<Vec<Self>> {
         database.migrate(&SCHEMA).await?;
-        let pool = Pool::new(clusters, database.clone(), secrets);
+        database.migrate(&remarks::SCHEMA).await?;
+        Self::take_with(database, &Pool::new(clusters, database.clone(), secrets), is_wanted).await
+    }
+
+    pub(crate) async fn take_with(
+        database: &Database,
+        pool: &Pool,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<Vec<Self>> {
+        let remarks = database.all::<Remarked>().await?;
         let services = pool.control_plane(|it| it.service_clusters()).await?;
         let stores = database.all::<Store>().await?;
         let mut locations: BTreeSet<_> = services.into_iter().map(Location::Service).collect();
@@ -61,9 +91,11 @@ impl Inventory {
         // Reading the database adds the locations that only its keys name.
         for round in 0.. {
             let (mut group, mut objects) = (Group::new(), 0);
-            let open = |it: &&Location| !done.contains_key(*it) && is_wanted(name(it));
-            for location in locations.iter().filter(open) {
-                let comparison = Comparison::begin(&pool, location, &stores).await;
+            for location in &locations {
+                if done.contains_key(location) || !is_wanted(name(location)) {
+                    continue;
+                }
+                let comparison = Comparison::begin(pool, location, &stores).await;
                 objects += comparison.held.len();
                 group.insert(location.clone(), comparison);
                 if objects >= GROUP_OBJECTS {
@@ -75,11 +107,29 @@ impl Inventory {
             }
             read_database(database, &mut group, &mut locations).await?;
             for (location, comparison) in group {
-                let inventory = comparison.confirm(&pool, &location).await;
+                let is_listed = comparison.is_listed;
+                let mut inventory = comparison.confirm(pool, &location).await;
+                if is_listed && inventory.failure.is_none() {
+                    for ended in inventory.add_remarks(&remarks) {
+                        database.delete::<Remarked>(&ended).await?;
+                    }
+                }
                 done.insert(location, inventory);
             }
         }
         Ok(done.into_values().collect())
+    }
+
+    /// Returns the ids of this location's remarks whose differences have ended.
+    fn add_remarks(&mut self, all: &[Remarked]) -> Vec<String> {
+        let own = all.iter().filter(|it| it.location == self.location);
+        let own: BTreeMap<_, _> = own.map(|it| (it.material.as_str(), it)).collect();
+        let mut ended = own.clone();
+        for entry in self.missing.iter_mut().chain(&mut self.unknown) {
+            entry.remark = own.get(entry.id.as_str()).map(|it| it.remark);
+            ended.remove(entry.id.as_str());
+        }
+        ended.into_values().map(Remarked::id).collect()
     }
 }
 
@@ -117,6 +167,8 @@ impl Comparison {
         };
         let inventory = Inventory {
             location: name(location).into(),
+            is_service: matches!(location, Location::Service(_)),
+            held: held.as_ref().map_or(0, Vec::len),
             cluster_id: store.map(|store| store.cluster_id.clone()),
             failure: held.as_ref().err().cloned().flatten(),
             ..Inventory::default()
@@ -149,11 +201,10 @@ impl Comparison {
         let compared = Arc::new(self);
         let list_again = move |client: &Client| {
             let mut unknown = Vec::new();
-            list(client, |entry| {
+            list(client, |_, entry| {
                 let id = fingerprint(&entry.id);
                 missing.remove(&id);
-                // `kmsuser` also sees a customer's public keys, and keys that were shared with it.
-                if entry.id.starts_with("kms-") && compared.position(id).is_some() {
+                if compared.position(id).is_some() {
                     unknown.push(entry);
                 }
             })?;
@@ -182,26 +233,21 @@ async fn read_database(
     locations: &mut BTreeSet<Location>,
 ) -> Result<()> {
     let mut disposals = database.all::<Disposal>().await?;
-    let mut after = String::new();
-    loop {
-        let keys = database.scan::<Key>(&after, KEYS_PER_READ).await?;
-        let Some(last) = keys.last() else { break };
-        after = last.id();
-        for mut key in keys {
-            let arn = key.arn();
-            for object in key.all_materials().filter_map(|material| material.object.take()) {
-                let id = fingerprint(&object.id);
-                // Two stores can be on copies of one cluster, so any cluster may have the object.
-                for (location, comparison) in group.iter_mut() {
-                    if !comparison.mark_known(id) && *location == object.location {
-                        let entry = InventoryEntry { arn: arn.clone(), id: object.id.clone() };
-                        comparison.inventory.missing.push(entry);
-                    }
-                }
-                locations.insert(object.location);
+    read_materials(database, |arn, object| {
+        let id = fingerprint(&object.id);
+        // Two stores can be on copies of one cluster, so any cluster may have the object.
+        for (location, comparison) in group.iter_mut() {
+            comparison.inventory.named += usize::from(*location == object.location);
+            if !comparison.mark_known(id) && *location == object.location {
+                comparison
+                    .inventory
+                    .missing
+                    .push(InventoryEntry::new(arn.into(), object.id.clone()));
             }
         }
-    }
+        locations.insert(object.location);
+    })
+    .await?;
     disposals.extend(database.all().await?);
     for disposal in disposals {
         for comparison in group.values_mut() {
@@ -211,26 +257,45 @@ async fn read_database(
     Ok(())
 }
 
+/// Visits each material of each key, with the key's ARN.
+async fn read_materials(database: &Database, mut visit: impl FnMut(&str, HsmObject)) -> Result<()> {
+    let mut after = String::new();
+    loop {
+        let keys = database.scan::<Key>(&after, KEYS_PER_READ).await?;
+        let Some(last) = keys.last() else { return Ok(()) };
+        after = last.id();
+        for mut key in keys {
+            let arn = key.arn();
+            key.all_materials().filter_map(|it| it.object.take()).for_each(|it| visit(&arn, it));
+        }
+    }
+}
+
 fn fingerprints(client: &Client) -> casemate_sdk::Result<Vec<(Fingerprint, bool)>> {
     let mut held = Vec::new();
-    list(client, |entry| held.push((fingerprint(&entry.id), false)))?;
+    list(client, |_, entry| held.push((fingerprint(&entry.id), false)))?;
     held.sort_unstable();
     // Both halves of a key pair can have the id.
     held.dedup();
     Ok(held)
 }
 
-fn list(client: &Client, mut visit: impl FnMut(InventoryEntry)) -> casemate_sdk::Result<()> {
+fn list(client: &Client, mut visit: impl FnMut(u64, InventoryEntry)) -> casemate_sdk::Result<()> {
+    let user = client.user().ok_or(Refusal::LogInRequired)?;
     let wanted = [AttributeType::Label, AttributeType::Id];
     let mut search = Search::new(Attributes::new()).with_attributes(&wanted);
     while !search.is_done() {
         for found in search.next_page(client, usize::MAX)? {
             let [arn, id] = wanted.map(|attribute| {
                 String::from_utf8_lossy(found.attributes.bytes(attribute).unwrap_or_default())
-                    .into_owned()
+                    .replace(char::is_control, "?")
             });
-            visit(InventoryEntry { arn, id });
+            // `kmsuser` also sees a customer's public keys, and keys that were shared with it.
+            if id.starts_with("kms-") && found.owner.eq_ignore_ascii_case(&user) {
+                visit(found.object.reference().unwrap_or_default(), InventoryEntry::new(arn, id));
+            }
         }
     }
-    Ok(())
+    // Without a login, a search succeeds and finds nothing.
+    Ok(client.user().map(drop).ok_or(Refusal::LogInRequired)?)
 }

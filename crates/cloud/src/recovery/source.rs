@@ -1,10 +1,8 @@
 //! The options that choose a restore point, and downloading it.
 
-use std::cell::Cell;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use casemate_aws_wire::now_millis;
 use casemate_backup::{Archive, Plan, RestoreError, Selection, Signer, Store, StoreConfig};
@@ -15,6 +13,7 @@ use time::format_description::well_known::Rfc3339;
 use tokio::runtime::Runtime;
 
 use super::credentials::{self, CaughtUp};
+use super::report::Report;
 use crate::backup::recovery_key;
 use crate::error::{Context as _, Error, Result};
 
@@ -53,17 +52,6 @@ fn parse_time(text: &str) -> Result<i64> {
     Ok(i64::try_from(time.unix_timestamp_nanos() / 1_000_000)?)
 }
 
-/// Prints a percentage every two seconds.
-pub(super) fn progress(step: &str) -> impl Fn(u64, u64) {
-    let last = Cell::new(Instant::now());
-    move |done, total| {
-        if last.get().elapsed() > Duration::from_secs(2) {
-            last.set(Instant::now());
-            println!("{step}: {}% of {} MB", done * 100 / total.max(1), total / 1_000_000);
-        }
-    }
-}
-
 impl Source {
     pub(super) fn keys(&self) -> Result<Vec<RecoveryKey>> {
         self.recovery_keys.iter().map(|file| recovery_key::read(file)).collect()
@@ -88,6 +76,21 @@ impl Source {
         Ok(Store::open(&config)?)
     }
 
+    pub(super) const fn has_store(&self, configured: Option<&StoreConfig>) -> bool {
+        self.from.is_some() || configured.is_some()
+    }
+
+    /// Whether `--from` names a store to which this installation does not write.
+    pub(super) fn differs_from(&self, configured: Option<&StoreConfig>) -> bool {
+        let own = configured.map(|it| it.url.trim_end_matches('/'));
+        self.from.as_ref().is_some_and(|from| Some(from.trim_end_matches('/')) != own)
+    }
+
+    /// Whether it selects the newest backup in that store.
+    pub(super) fn is_newest_of(&self, configured: Option<&StoreConfig>) -> bool {
+        !self.differs_from(configured) && self.at.is_none() && self.generation.is_none()
+    }
+
     pub(super) const fn selection(&self) -> Selection {
         Selection { at: self.at, generation: self.generation, partial: self.partial }
     }
@@ -107,31 +110,40 @@ impl Source {
         configured: Option<&StoreConfig>,
         runtime: &Runtime,
         directory: &Path,
+        report: &Report,
     ) -> Result<Downloaded> {
         let mut archive = self.open(configured, runtime)?;
         let mut builder = DirBuilder::new();
         builder.recursive(true).mode(0o700).create(directory).context(directory.display())?;
-        println!("Reading the backup store.");
-        let plan = archive.download(self.selection(), directory, &progress("Downloading"));
-        let mut plan = plan.map_err(|error| self.explain(error))?;
+        report.note("Reading the backup store.");
+        let mut download =
+            |selection| archive.download(selection, directory, &report.progress("Downloading"));
+        let mut plan = download(self.selection()).map_err(|error| self.explain(error))?;
+        // Release 0.5.0 backed up an empty database.
+        let mut older = (1..plan.generation).rev().filter(|_| self.generation.is_none());
+        while plan.clusters.is_empty() && plan.damage.is_empty() {
+            let generation = older.next().ok_or("the backup has only an empty database")?;
+            report.note(format!("Generation {} has no keys.", generation + 1));
+            match download(Selection { generation: Some(generation), ..self.selection() }) {
+                Err(RestoreError::Empty) => {}
+                earlier => plan = earlier.map_err(|error| self.explain(error))?,
+            }
+        }
         for generation in plan.skipped.iter().filter(|_| self.at.is_none()) {
-            println!("Generation {generation} has no complete backup.");
+            report.note(format!("Generation {generation} has no complete backup."));
         }
         for generation in archive.disowned_generations()? {
-            println!(
+            report.note(format!(
                 "Generation {generation} was claimed with retired credentials, and is ignored."
-            );
+            ));
         }
-        for damage in &plan.damage {
-            println!("Left out: {damage}, and all that follows it in its chain.");
-        }
-        println!(
+        report.note(format!(
             "Verified generation {} up to {}, {} s ago.",
             plan.generation,
             format_time(plan.time),
             (now_millis() - plan.time) / 1000
-        );
-        let caught_up = credentials::catch_up(&mut plan, &mut archive, &self.keys()?)?;
+        ));
+        let caught_up = credentials::catch_up(&mut plan, &mut archive, &self.keys()?, report)?;
         Ok(Downloaded { plan, archive, caught_up })
     }
 

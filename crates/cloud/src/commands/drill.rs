@@ -1,0 +1,49 @@
+//! `drill` and `remove-drill`.
+
+use std::path::PathBuf;
+
+use casemate_recovery::Operation;
+use ipnet::Ipv4Net;
+
+use super::{ConfigFile, outcome};
+use crate::error::Result;
+use crate::recovery::source::Source;
+use crate::recovery::{drill, scratch};
+
+#[derive(clap::Args)]
+pub(crate) struct Drill {
+    #[command(flatten)]
+    config: ConfigFile,
+    #[command(flatten)]
+    source: Source,
+    /// Where to create the scratch installation [default: the temporary directory]
+    #[arg(long, value_name = "DIRECTORY")]
+    scratch: Option<PathBuf>,
+    /// Unused loopback addresses for the scratch HSMs
+    #[arg(long, value_name = "CIDR", default_value = "127.255.128.0/17")]
+    network: Ipv4Net,
+}
+
+impl Drill {
+    pub(super) fn run(self) -> Result<()> {
+        let parent = self.scratch.unwrap_or_else(std::env::temp_dir);
+        outcome::run(Operation::Drill, |report| {
+            drill::run(&self.config.path, &self.source, (&parent, self.network.trunc()), report)
+        })
+    }
+}
+
+#[derive(clap::Args)]
+pub(crate) struct RemoveDrill {
+    /// The directory that the drill printed, or a merge's in `hsms.directory`
+    directory: PathBuf,
+    #[arg(long, hide = true)]
+    interrupted: bool,
+}
+
+impl RemoveDrill {
+    pub(super) fn run(self) -> Result<()> {
+        scratch::remove(&self.directory)?;
+        if self.interrupted { Err("the command was interrupted".into()) } else { Ok(()) }
+    }
+}

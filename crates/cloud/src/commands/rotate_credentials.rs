@@ -1,0 +1,61 @@
+//! `rotate-credentials`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use casemate_recovery::Operation;
+
+use super::{ConfigFile, outcome};
+use crate::backend::Backend;
+use crate::config::Config;
+use crate::error::Result;
+use crate::files::hold_pid_file;
+use crate::recovery::rotation::{self, Steps, catch_up};
+
+#[derive(clap::Args)]
+pub(crate) struct RotateCredentials {
+    #[command(flatten)]
+    config: ConfigFile,
+    /// Where to write the new recovery key, or where it is by now [default: recovery-NUMBER.key]
+    #[arg(long, value_name = "FILE")]
+    new_key: Option<PathBuf>,
+    /// Finish the last rotation, and do not begin another
+    #[arg(long, group = "part")]
+    resume: bool,
+    /// Finish although this is left, as an earlier run has named it; may be repeated
+    #[arg(long = "ignore", value_name = "NAME")]
+    ignored: Vec<String>,
+    /// How long to wait for a step that makes no progress
+    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    timeout: u64,
+    /// Only change the credentials file, as a run with a read-only copy of it has asked
+    #[arg(long, value_name = "STATE", group = "part")]
+    advance: Option<String>,
+    /// Only move a database or service cluster from before a rotation to the current credentials
+    #[arg(long, group = "part", conflicts_with = "new_key")]
+    catch_up: bool,
+}
+
+impl RotateCredentials {
+    pub(super) fn run(self) -> Result<()> {
+        let new_key = self.new_key.as_deref();
+        if let Some(state) = &self.advance {
+            let hsms = Config::load(&self.config.path)?.hsms;
+            return outcome::run(Operation::RotatePart, |report| {
+                rotation::advance_file(&hsms, state, new_key, report)
+            });
+        }
+        let backend = Backend::open(&self.config.path)?;
+        let _lock = hold_pid_file(&backend.config.hsms.directory.join("rotate-credentials.pid"))?;
+        let operation = if self.catch_up { Operation::RotatePart } else { Operation::Rotate };
+        outcome::run(operation, |report| {
+            let steps =
+                Steps::new(&backend, &self.ignored, Duration::from_secs(self.timeout), report);
+            if self.catch_up {
+                catch_up::run(&steps)
+            } else {
+                rotation::run(&steps, self.resume, new_key)
+            }
+        })
+    }
+}

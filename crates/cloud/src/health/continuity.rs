@@ -1,0 +1,96 @@
+//! Findings about state that has come back older, empty or twice.
+
+use casemate_backup::FILES;
+use casemate_control_plane::copies::format_time;
+use casemate_control_plane::{AbandonedChain, Remedy};
+
+use super::finding::{Findings, Severity};
+use super::observation::{Observation, Reconciler};
+
+pub(super) const MERGE: [&str; 4] = ["restore", "--merge", "--recovery-key", "RECOVERY_KEY"];
+const DISCARD: [&str; 3] = ["deletions", "resume", "--accept-loss"];
+const EXPLANATIONS: &str = "If it was rolled back or has failed over, run `casemate-cloud restore \
+    --merge --recovery-key FILE`. If a clone of this installation made those writes, stop the clone \
+    and discard them with `casemate-cloud deletions resume --accept-loss`, because a merge would \
+    repeat its changes here. `restore --merge --dry-run` lists them.";
+const OLD_CREDENTIALS: &str = "The credentials are older than those in the backup store.";
+const CATCH_UP: &str = "Give every front end the newest credentials.json. If none has it, stop them \
+    and run `casemate-cloud restore --merge --recovery-key FILE` with the newest recovery key too.";
+
+/// Whether a merge is due, which explains other differences.
+pub(super) fn has_diverged(seen: &Observation) -> bool {
+    seen.reconciler.iter().any(|it| it.lost_writes.is_some() || !it.abandoned.is_empty())
+        || seen.backup.iter().any(|it| it.is_retired)
+}
+
+pub(super) fn judge(seen: &Observation, found: &mut Findings) {
+    if let Some(restore) = &seen.needed_restore {
+        let summary = "The database is empty, but the backup store has this installation.";
+        let action = format!("Put the database back, or run `{restore}`.");
+        found
+            .add(Severity::Unavailable, summary, None, action)
+            .then(restore.clone())
+            .then(Remedy::StartFrontEnds);
+    }
+    if let Some(backup) = seen.backup.as_ref().filter(|it| it.is_retired) {
+        // A database that these credentials authenticate is as old as they are.
+        let option = seen.records.refused.is_empty().then_some("--catch-up");
+        let action = format!(
+            "{CATCH_UP} Add --catch-up if the database was rolled back with them. If a clone has \
+             rotated them, choose another `backup.url`."
+        );
+        (found.add(Severity::Critical, OLD_CREDENTIALS, backup.failure.as_ref(), action))
+            .then(Remedy::StopFrontEnds)
+            .run(&[&MERGE, option.as_slice()].concat())
+            .then(Remedy::StartFrontEnds);
+    }
+    let Some(state) = &seen.reconciler else { return };
+    if let Some(cause) = &state.lost_writes {
+        lost_writes(seen, state, ("The database", cause), found);
+    }
+    for AbandonedChain { stream, folder, time, writer, .. } in &state.abandoned {
+        let (time, writer) =
+            (format_time(*time), writer.as_deref().unwrap_or("an earlier release"));
+        let cause = format!(
+            "it lacks writes up to {time} that the backup store has in {folder} from {writer}"
+        );
+        if stream == FILES {
+            let finding = found.add(Severity::Critical, OLD_CREDENTIALS, Some(&cause), CATCH_UP);
+            finding.then(Remedy::StopFrontEnds).run(&MERGE).then(Remedy::StartFrontEnds);
+        } else {
+            lost_writes(seen, state, (stream, &cause), found);
+        }
+    }
+    if let Some(cause) = state.deletions_suspended.as_ref().filter(|_| !has_diverged(seen)) {
+        let action =
+            "Review `casemate-cloud deletions`, then run `casemate-cloud deletions resume`.";
+        found
+            .add(Severity::Warning, "Deletions are suspended.", Some(cause), action)
+            .run(&["deletions", "resume"]);
+    }
+}
+
+fn lost_writes(
+    seen: &Observation,
+    state: &Reconciler,
+    (name, cause): (&str, &String),
+    found: &mut Findings,
+) {
+    let summary = format!("{name} has lost writes.");
+    let Some(backup) = &seen.backup else {
+        let action = "Without a backup store, nothing brings them back. Tell the tenants, then run \
+                      `casemate-cloud deletions resume --accept-loss`.";
+        found.add(Severity::Critical, summary, Some(cause), action).run(&DISCARD);
+        return;
+    };
+    let (own, started) = (&seen.front_end, format_time(seen.started * 1000));
+    let mut cause = format!("{cause}; this front end is {own}, and started at {started}");
+    let is_clone = state.were_concurrent || backup.second_writer.is_some();
+    if is_clone {
+        cause += "; two copies of the installation seem to have run at the same time";
+    }
+    let finding = found.add(Severity::Critical, summary, Some(&cause), EXPLANATIONS);
+    // No program should apply a clone's writes without a person's decision.
+    finding.run(&[&MERGE, is_clone.then_some("--dry-run").as_slice()].concat());
+    finding.choices = vec![Remedy::run(&MERGE), Remedy::run(&DISCARD)];
+}

@@ -1,0 +1,77 @@
+//! A restore into a scratch installation.
+
+use std::path::Path;
+
+use casemate_control_plane::Installation;
+use casemate_database::Database;
+use casemate_recovery::Fact;
+use ipnet::Ipv4Net;
+use tokio::runtime::Runtime;
+
+use super::keys;
+use super::report::Report;
+use super::restore::{self, Loaded};
+use super::scratch::{self, Scratch, Settings};
+use super::source::{Downloaded, Source};
+use crate::backup::{last_drill, table};
+use crate::config::Config;
+use crate::error::Result;
+
+pub(crate) fn run(
+    file: &Path,
+    source: &Source,
+    (parent, network): (&Path, Ipv4Net),
+    report: &Report,
+) -> Result<()> {
+    let production = Config::load(file).ok();
+    if !network.addr().is_loopback() || !(16..=26).contains(&network.prefix_len()) {
+        return Err("--network must be a /16 to a /26 inside 127.0.0.0/8".into());
+    }
+    let overlaps = |other: Ipv4Net| other.contains(&network) || network.contains(&other);
+    if production.as_ref().is_some_and(|it| overlaps(it.hsms.network)) {
+        return Err("--network overlaps `hsms.network`: choose another".into());
+    }
+    let program = production.as_ref().and_then(|it| it.hsms.program.as_deref());
+    let settings = Settings {
+        prefix: &parent.join("casemate-drill"),
+        state: ".",
+        network,
+        program,
+        credentials: None,
+    };
+    Scratch::with(&settings, |scratch| {
+        report.note(format!("Working in {}.", scratch.directory.display()));
+        scratch::unrecorded(|| restore_into(scratch, file, source, report))
+    })?;
+    let is_own =
+        |it: &Config| Installation::exists(&it.hsms) && source.is_newest_of(it.backup.as_ref());
+    if let Some(config) = production.filter(|it| report.outcome().failure().is_none() && is_own(it))
+        && let Err(error) = record(&config)
+    {
+        report.note(format!("`status` will not show this drill: {error}."));
+    }
+    Ok(())
+}
+
+fn restore_into(scratch: &Scratch, file: &Path, source: &Source, report: &Report) -> Result<()> {
+    let (config, runtime, store) = (scratch.config()?, Runtime::new()?, table::load(file)?);
+    let Downloaded { plan, archive, caught_up } =
+        source.download(store.as_ref(), &runtime, &scratch.directory.join("restore"), report)?;
+    let import = restore::begin(&config, &runtime, &plan)?;
+    let Loaded { backend, import: _import } =
+        restore::load(config, runtime, import, &plan, report)?;
+    caught_up.accept(&backend.installation)?;
+    restore::relocate_clusters(&backend)?;
+    let waiting = restore::restore_clusters(&backend, &plan, archive, source, report)?;
+    restore::check_keys(&backend, &waiting, report)?;
+    keys::outer_key_notes(&backend)?.iter().for_each(|note| report.note(note));
+    for stream in &backend.diverged_streams()? {
+        report.add(Fact::Loss { stream, what: "it awaits `casemate-cloud restore --merge`" });
+    }
+    Ok(())
+}
+
+fn record(config: &Config) -> Result<()> {
+    let url = config.prepare_database_url()?;
+    Runtime::new()?.block_on(async { last_drill::record(&Database::open(&url).await?).await })
+}

@@ -1,0 +1,70 @@
+//! Writes a part of a restore point into a new directory.
+
+use std::path::Path;
+
+use casemate_control_plane::copies::{CopySource, extract_copy};
+use casemate_recovery::Fact;
+use tokio::runtime::Runtime;
+
+use super::report::Report;
+use super::restore::remove;
+use super::source::{Downloaded, Source};
+use crate::backup::installation_files::Locations;
+use crate::backup::stored_copies::StoredCopies;
+use crate::backup::table;
+use crate::error::Result;
+
+#[derive(Clone, Copy)]
+pub(crate) enum Part {
+    Credentials,
+    Clusters,
+}
+
+pub(crate) fn run(
+    config: &Path,
+    source: &Source,
+    (part, directory): (Part, &Path),
+    report: &Report,
+) -> Result<()> {
+    if directory.symlink_metadata().is_ok() {
+        return Err(format!("{} exists", directory.display()).into());
+    }
+    let (configured, downloads) = (table::load(config)?, directory.join("downloads"));
+    let runtime = Runtime::new()?;
+    let write = |found: Downloaded| {
+        // Damage counts only where it affects the part.
+        for damage in &found.plan.damage {
+            report.note(Fact::Damage(&damage.to_string()).to_string());
+        }
+        match part {
+            Part::Clusters => write_clusters(found, source, directory, report),
+            Part::Credentials => {
+                found.caught_up.warning.inspect(|it| report.add(Fact::Retired(it)));
+                Locations::inside(directory).write(&found.plan.files)
+            }
+        }
+    };
+    let found = source.download(configured.as_ref(), &runtime, &downloads, report);
+    found.and_then(write).inspect_err(|_| remove(directory))?;
+    remove(&downloads);
+    report.note(format!("Wrote {}. Keep it secret.", directory.display()));
+    Ok(())
+}
+
+fn write_clusters(
+    found: Downloaded,
+    source: &Source,
+    directory: &Path,
+    report: &Report,
+) -> Result<()> {
+    let store = StoredCopies::selected(found.archive, source.selection());
+    for stream in &store.running_clusters()? {
+        let path = directory.join(format!("{stream}.{}.backup", found.plan.time));
+        let what = "its copies are encrypted for another recovery key";
+        match extract_copy(&store, stream, &path)? {
+            Some((time, losses)) => report.copy(stream, time, CopySource::Store, &losses),
+            None => report.add(Fact::Loss { stream, what }),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,73 @@
+//! Brings a credentials file that is missing or older than the store's up to date.
+
+use casemate_backup::{Archive, FILES};
+use casemate_control_plane::Installation;
+use casemate_sdk::admin::backup::RecoveryKey;
+
+use crate::backup::continuity::{credentials_in, version_of};
+use crate::backup::installation_files::{CREDENTIALS, Locations};
+use crate::config::Config;
+use crate::error::{Context as _, Result};
+use crate::files;
+use crate::recovery::report::Report;
+
+/// Older chains of the files are not searched for a rotation.
+const CHAINS_MAX: usize = 64;
+
+/// Returns whether the file was behind. It takes only credentials whose recovery key the operator has
+/// passed, so that no later backup depends on a key that is lost.
+pub(super) fn catch_up(
+    config: &Config,
+    archive: &mut Archive,
+    keys: &[RecoveryKey],
+    is_dry_run: bool,
+    report: &Report,
+) -> Result<bool> {
+    let (locations, path) = (Locations::of(config), config.hsms.credentials_file());
+    let is_present = Installation::exists(&config.hsms) && path.metadata()?.len() > 0;
+    let (mut own, mut is_behind) = (is_present.then(|| locations.read()).transpose()?, false);
+    for tip in archive.tips(FILES, CHAINS_MAX)? {
+        let Some(mut stored) = archive.files(&tip)? else { continue };
+        let (later, version) = (credentials_in(&stored)?, version_of(&stored)?);
+        let is_held = |key: &Vec<u8>| keys.iter().any(|it| it.recipient("").key == *key);
+        if !later.recovery_keys()?.first().is_some_and(is_held) {
+            continue;
+        }
+        if let Some(own) = &own {
+            let mut credentials = credentials_in(own)?;
+            if credentials
+                .recovery_keys()?
+                .iter()
+                .all(|it| !later.recovery_keys().is_ok_and(|all| all.contains(it)))
+            {
+                return Err(format!(
+                    "{} and the backup store belong to different installations",
+                    path.display()
+                )
+                .into());
+            }
+            if !version_of(own)?.lacks(version) {
+                continue;
+            }
+            credentials.catch_up(later)?;
+            stored.0.insert(CREDENTIALS.into(), credentials.encode()?);
+        }
+        (own, is_behind) = (Some(stored), true);
+    }
+    let own =
+        own.ok_or("there are no credentials, and the store has none for this recovery key")?;
+    let Some(content) = own.0.get(CREDENTIALS).filter(|_| is_behind) else { return Ok(false) };
+    if is_dry_run {
+        report.note("The store has later credentials. A merge takes them first, and the rest depends on them.");
+        return Ok(true);
+    }
+    files::write(&path, files::PRIVATE, content).context(
+        "the store has later credentials, which `restore --extract-credentials` writes elsewhere",
+    )?;
+    locations.write(&own)?;
+    report.note(format!(
+        "Took the store's credentials. Give {} to every front end, and restart it.",
+        path.display()
+    ));
+    Ok(true)
+}

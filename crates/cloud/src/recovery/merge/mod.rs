@@ -1,0 +1,208 @@
+//! Brings back what the credentials, the service clusters, the database and the customers' clusters
+//! have lost, in that order, so that nothing returns before what it depends on.
+
+mod clusters;
+mod credentials;
+mod records;
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::path::Path;
+
+use casemate_backup::{Archive, FILES};
+use casemate_kms::{Inventory, InventoryEntry, LostMaterial, Remark};
+use casemate_recovery::{Excuse, Fact};
+use ipnet::Ipv4Net;
+use tokio::runtime::Runtime;
+
+use self::clusters::Copies;
+use self::records::History;
+use super::keys;
+use super::report::{Report, SUSPENDED};
+use super::rotation::catch_up;
+use super::scratch::{Scratch, Settings};
+use super::source::Source;
+use crate::backend::Backend;
+use crate::backup::continuity;
+use crate::backup::installation_files::Locations;
+use crate::config::Config;
+use crate::error::Result;
+
+pub(crate) struct Request<'a> {
+    pub(crate) config: &'a Path,
+    pub(crate) source: &'a Source,
+    /// The operator vouches for a database from before a rotation of the credentials.
+    pub(crate) is_behind: bool,
+    pub(crate) is_dry_run: bool,
+    pub(crate) report: &'a Report,
+}
+
+/// Random, so that two merges on one machine do not meet, and outside `hsms.network`.
+fn scratch_network(production: Ipv4Net) -> Result<Ipv4Net> {
+    let mut random = [0; 2];
+    casemate_crypto::random::fill(&mut random);
+    let second =
+        if production.contains(&Ipv4Addr::new(127, 254, random[0], random[1])) { 253 } else { 254 };
+    Ok(Ipv4Net::new(Ipv4Addr::new(127, second, random[0], random[1]), 26)?.trunc())
+}
+
+impl Request<'_> {
+    pub(crate) fn run(&self) -> Result<()> {
+        let (config, runtime) = (Config::load(self.config)?, Runtime::new()?);
+        let settings = Settings {
+            prefix: &config.hsms.directory.join("merge"),
+            state: "clone",
+            network: scratch_network(config.hsms.network)?,
+            program: config.hsms.program.as_deref(),
+            credentials: Some(&config.hsms.credentials_file()),
+        };
+        Scratch::with(&settings, |scratch| {
+            let (source, store) = (self.source, config.backup.as_ref());
+            let mut archive =
+                source.has_store(store).then(|| source.open(store, &runtime)).transpose()?;
+            if let Some(archive) = &mut archive
+                && credentials::catch_up(
+                    &config,
+                    archive,
+                    &source.keys()?,
+                    self.is_dry_run,
+                    self.report,
+                )?
+                && self.is_dry_run
+            {
+                return Ok(());
+            }
+            self.merge(&self.open()?, archive, scratch)
+        })
+    }
+
+    fn open(&self) -> Result<Backend> {
+        let backend = Backend::open(self.config)?;
+        backend.installation.accept_retired_logins()?;
+        if self.is_behind && self.is_dry_run {
+            backend.installation.accept_retired_records(0, true);
+        } else if self.is_behind {
+            catch_up::accept_retired(&backend)?;
+        } else if catch_up::has_retired_records(&backend)? {
+            return Err(
+                "the database has records under retired credentials: if it was rolled back to \
+                before `rotate-credentials`, add --catch-up; if not, they are forged, and \
+                `casemate-cloud check-records` lists them"
+                    .into(),
+            );
+        }
+        if backend.installation.service_clusters()?.is_empty() {
+            return Err(
+                "the database is empty: run `casemate-cloud restore` without --merge".into()
+            );
+        }
+        Ok(backend)
+    }
+
+    fn merge(&self, backend: &Backend, archive: Option<Archive>, scratch: &Scratch) -> Result<()> {
+        let (&Self { report, is_dry_run, .. }, installation) = (self, &backend.installation);
+        let is_own_store = !self.source.differs_from(backend.config.backup.as_ref());
+        if !is_dry_run {
+            installation.wake_service_clusters(&|step| report.note(format!("{step}.")))?;
+        }
+        let services = installation.service_clusters()?;
+        let before = keys::inventories(backend, |it| services.iter().any(|name| name == it))?;
+        let mut history = History::read(backend, archive.as_ref(), is_own_store, scratch, report)?;
+        let material = history.material()?;
+        if !is_dry_run {
+            history.hold_deletions()?;
+        }
+        let (keys, generations) = (self.source.keys()?, history.generations());
+        let mut copies = Copies {
+            backend,
+            archive,
+            is_own_store,
+            generations,
+            keys,
+            scratch,
+            is_dry_run,
+            report,
+        };
+        let mut searched = Vec::new();
+        for inventory in &before {
+            let wanted = wanted(inventory, &material);
+            if let Some(cause) = &inventory.failure {
+                // The records come back all the same, because revocations must not wait.
+                let (location, keys) = (&inventory.location, wanted.len());
+                report.add(Fact::Unchecked { location, keys, excuse: Excuse::None(cause) });
+            } else if copies.salvage(&inventory.location, wanted)? {
+                searched.push(&inventory.location);
+            }
+        }
+        if is_dry_run {
+            history.rehearse(scratch)?;
+            return copies.offer_to_customers();
+        }
+        history.apply()?;
+        copies.offer_to_customers()?;
+        let own = continuity::version_of(&Locations::of(&backend.config).read()?)?;
+        continuity::settle_credentials(installation, own)?;
+        self.check_result(backend, &material, &searched)?;
+        history.settle()?;
+        let all_answer = before.iter().all(|it| it.failure.is_none());
+        if self.is_behind || all_answer && catch_up::has_retired_logins(backend)? {
+            catch_up::after_restore(backend, report);
+        }
+        if installation.deletion_state()?.suspended.is_some() {
+            report.note(SUSPENDED);
+        }
+        Ok(())
+    }
+
+    /// Names what is still missing. `searched` has the clusters of which every copy was read.
+    fn check_result(
+        &self,
+        backend: &Backend,
+        lost: &LostMaterial,
+        searched: &[&String],
+    ) -> Result<()> {
+        self.report.note("Checking that every KMS key has its material.");
+        let found = keys::review(backend, |found| {
+            for inventory in found {
+                let otherwise = searched.contains(&&inventory.location).then_some(Remark::NotFound);
+                let remark = |it: &InventoryEntry| {
+                    lost.deleted.contains(&it.id).then_some(Remark::Deleted).or(otherwise)
+                };
+                backend.runtime.block_on(inventory.remark(&backend.database, remark, None))?;
+            }
+            Ok(())
+        })?;
+        for inventory in &found {
+            let (location, keys) = (&inventory.location, inventory.unchecked.len());
+            match &inventory.failure {
+                Some(cause) => self.report.add(Fact::Unchecked {
+                    location,
+                    keys,
+                    excuse: Excuse::Unrelated(cause),
+                }),
+                None => keys::differences(inventory).for_each(|it| self.report.add(it)),
+            }
+        }
+        for chain in backend.installation.open_chains()? {
+            let remedy = match chain.stream.as_str() {
+                FILES => "with the newest recovery key",
+                _ => "from this installation's store, while the cluster runs",
+            };
+            let what = format!("{} is not merged: repeat the merge {remedy}", chain.folder);
+            self.report.add(Fact::Loss { stream: &chain.stream, what: &what });
+        }
+        Ok(())
+    }
+}
+
+/// The material that a service cluster lacks now or would lack after the merge, with each key's ARN.
+fn wanted(inventory: &Inventory, lost: &LostMaterial) -> BTreeMap<String, String> {
+    let missing = inventory.missing.iter().filter(|it| it.remark != Some(Remark::Deleted));
+    let added = lost.added.iter().filter(|(_, (cluster, _))| *cluster == inventory.location);
+    let all = missing.map(|it| (&it.id, &it.arn)).chain(added.map(|(id, (_, arn))| (id, arn)));
+    let mut wanted: BTreeMap<_, _> = all.map(|(id, arn)| (id.clone(), arn.clone())).collect();
+    for id in inventory.unknown.iter().map(|it| &it.id).chain(&lost.deleted) {
+        wanted.remove(id);
+    }
+    wanted
+}

@@ -1,0 +1,12 @@
+//! The I/O of restores, merges and rotations. `casemate-recovery` has their decisions.
+
+mod credentials;
+pub(crate) mod drill;
+pub(crate) mod extract;
+pub(crate) mod keys;
+pub(crate) mod merge;
+pub(crate) mod report;
+pub(crate) mod restore;
+pub(crate) mod rotation;
+pub(crate) mod scratch;
+pub(crate) mod source;

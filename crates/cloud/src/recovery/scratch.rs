@@ -1,0 +1,112 @@
+//! A scratch installation on the loopback network, which ends with its command.
+
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use casemate_aws_wire::ids;
+use casemate_control_plane::driver::{self, ProcessDriver};
+use casemate_iam::Activity;
+use ipnet::Ipv4Net;
+use nix::sys::signal::{SigSet, Signal};
+
+use crate::backend::Backend;
+use crate::config::Config;
+use crate::error::{Context as _, Result};
+use crate::files;
+
+/// Also marks the directory, so that `remove-drill` deletes no other.
+const CONFIG: &str = "drill.toml";
+
+pub(super) struct Settings<'a> {
+    /// The path of the directory, without its random end.
+    pub(super) prefix: &'a Path,
+    /// The installation's place in that directory. [`Scratch::use_once`] deletes it.
+    pub(super) state: &'a str,
+    pub(super) network: Ipv4Net,
+    pub(super) program: Option<&'a Path>,
+    /// Without them, the installation has yet to get its own.
+    pub(super) credentials: Option<&'a Path>,
+}
+
+pub(super) struct Scratch {
+    pub(super) directory: PathBuf,
+}
+
+impl Scratch {
+    /// Removes the installation after `work`, and on one of the [`signals`].
+    pub(super) fn with<T>(
+        settings: &Settings<'_>,
+        work: impl FnOnce(&Self) -> Result<T>,
+    ) -> Result<T> {
+        let mut hsms = toml::Table::new();
+        hsms.insert("directory".into(), settings.state.into());
+        hsms.insert("network".into(), settings.network.to_string().into());
+        hsms.insert("service_hsms".into(), 1.into());
+        for (key, path) in [("program", settings.program), ("credentials", settings.credentials)] {
+            hsms.extend(path.map(|path| (key.into(), path.display().to_string().into())));
+        }
+        let mut directory = std::path::absolute(settings.prefix)?;
+        directory.as_mut_os_string().push(ids::hex("-", 8));
+        DirBuilder::new().mode(0o700).create(&directory).context(directory.display())?;
+        fs::create_dir_all(directory.join(settings.state))?;
+        let text = format!("listen = \"127.0.0.1:0\"\n[hsms]\n{hsms}");
+        files::write(&directory.join(CONFIG), files::PRIVATE, &text)?;
+        remove_on_signal(&directory)?;
+        let scratch = Self { directory };
+        let (result, removed) = (work(&scratch), remove(&scratch.directory));
+        result.and_then(|value| removed.map(|()| value))
+    }
+
+    pub(super) fn config(&self) -> Result<Config> {
+        Config::load(&self.directory.join(CONFIG))
+    }
+
+    /// Opens the installation for `work`, and leaves it empty again.
+    pub(super) fn use_once<T>(&self, work: impl FnOnce(&Backend) -> Result<T>) -> Result<T> {
+        let result = unrecorded(|| work(&Backend::open(&self.directory.join(CONFIG))?));
+        let config = self.config()?;
+        destroy_daemons(&config)?;
+        fs::remove_dir_all(&config.hsms.directory)?;
+        fs::create_dir(&config.hsms.directory)?;
+        result
+    }
+}
+
+/// Keeps the events of `work` out of the real installation's log, and marks its warnings.
+pub(super) fn unrecorded<T>(work: impl FnOnce() -> T) -> T {
+    tracing::warn_span!("scratch installation").in_scope(|| Activity::unrecorded(work))
+}
+
+/// They must be blocked before the process has threads.
+pub(crate) fn signals() -> SigSet {
+    SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP])
+}
+
+/// Replaces this process, so that no thread starts another daemon during the removal.
+fn remove_on_signal(directory: &Path) -> Result<()> {
+    let mut removal = Command::new(std::env::current_exe()?);
+    removal.args(["remove-drill", "--interrupted"]).arg(directory);
+    std::thread::spawn(move || {
+        if signals().wait().is_ok() {
+            tracing::error!(error = %removal.exec(), "cannot remove the scratch HSMs");
+        }
+    });
+    Ok(())
+}
+
+fn destroy_daemons(config: &Config) -> Result<()> {
+    if config.hsms.directory.join("instances").exists() {
+        driver::destroy_all(&ProcessDriver::new(&config.hsms)?)?;
+    }
+    Ok(())
+}
+
+pub(crate) fn remove(directory: &Path) -> Result<()> {
+    destroy_daemons(
+        &Config::load(&directory.join(CONFIG)).context("this is no drill's directory")?,
+    )?;
+    fs::remove_dir_all(directory).context(directory.display())
+}

@@ -1,0 +1,63 @@
+//! Uses key material only if it has the `CKA_ID` in its record. The record's reference is a hint: a
+//! rollback can give it to another key, and a merge brings the material back under a new one.
+
+use casemate_sdk::{AttributeType, Attributes, Client, Object, Refusal, Result, Search};
+
+use crate::model::records::HsmObject;
+
+/// Whether a result may be due to another key under the reference. `was_checked` is false if the HSM
+/// was too old to compare the id.
+pub(super) fn is_doubtful<T>(result: &Result<T>, was_checked: bool) -> bool {
+    match result.as_ref().map_err(casemate_sdk::Error::refusal) {
+        Err(Some(Refusal::KeyHandleInvalid | Refusal::ObjectNotFound)) => true,
+        Err(None) => false,
+        _ => !was_checked,
+    }
+}
+
+/// Searches for the material's present reference. It blocks.
+pub(super) fn locate(client: &Client, id: &str) -> Result<u64> {
+    let search = Search::new(Attributes::new().id(id.as_bytes()));
+    let mut search = search.with_attributes(&[AttributeType::Id]);
+    while !search.is_done() {
+        let page = search.next_page(client, usize::MAX)?;
+        // Another user of a customer's cluster can share a key with any id.
+        let user = client.user().ok_or(Refusal::LogInRequired)?;
+        let own = page.iter().find(|it| it.owner.eq_ignore_ascii_case(&user));
+        if let Some(reference) = own.and_then(|it| it.object.reference()) {
+            return Ok(reference);
+        }
+    }
+    Err(Refusal::KeyHandleInvalid.into())
+}
+
+/// Runs blocking calls with the material.
+pub(crate) fn with_material<T>(
+    client: &Client,
+    object: &HsmObject,
+    call: impl FnOnce(&Client, &Object) -> Result<T> + Clone,
+) -> Result<T> {
+    let unpinned = client.unpinned_calls();
+    let result = call.clone()(client, &object.at(object.reference));
+    if !is_doubtful(&result, client.unpinned_calls() == unpinned) {
+        return result;
+    }
+    match locate(client, &object.id)? {
+        found if found == object.reference => result,
+        found => call(client, &object.at(found)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_answer_of_an_older_hsm_is_doubtful() {
+        for result in [Ok(()), Err(Refusal::SignatureInvalid.into())] {
+            assert!(is_doubtful(&result, false) && !is_doubtful(&result, true));
+        }
+        assert!(is_doubtful::<()>(&Err(Refusal::KeyHandleInvalid.into()), true));
+        assert!(!is_doubtful::<()>(&Err(casemate_sdk::Error::UnexpectedReply), false));
+    }
+}

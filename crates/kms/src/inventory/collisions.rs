@@ -1,0 +1,47 @@
+//! Finds the records whose reference names another key. Releases before 0.6.0 used that other key.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use casemate_aws_wire::Result;
+use casemate_database::{Database, Secrets};
+use casemate_sdk::{AttributeType, Client, Object};
+
+use super::{Inventory, InventoryEntry, fingerprint, list, name, read_materials};
+use crate::hsm::{Clusters, Pool};
+use crate::model::records::Location;
+
+impl Inventory {
+    /// Each such material of this location, with the label of the other key, which is its ARN.
+    pub async fn collisions(
+        &self,
+        database: &Database,
+        secrets: Secrets,
+        clusters: Arc<dyn Clusters>,
+    ) -> Result<Vec<(InventoryEntry, String)>> {
+        let (pool, own) = (Pool::new(clusters, database.clone(), secrets), self.location.clone());
+        let location = if self.is_service { Location::Service(own) } else { Location::Store(own) };
+        let by_reference = |client: &Client| {
+            let mut held = BTreeMap::new();
+            list(client, |reference, it| held.extend([(reference, fingerprint(&it.id))]))?;
+            Ok(held)
+        };
+        let (held, mut found) = (pool.call(&location, by_reference).await?, Vec::new());
+        read_materials(database, |arn, object| {
+            let other = held.get(&object.reference).filter(|it| **it != fingerprint(&object.id));
+            if other.is_some() && name(&object.location) == self.location {
+                found.push((InventoryEntry::new(arn.into(), object.id), object.reference));
+            }
+        })
+        .await?;
+        let describe = move |client: &Client| {
+            let labelled = found.into_iter().map(|(entry, reference)| {
+                let label =
+                    client.attribute(&Object::from_reference(reference), AttributeType::Label)?;
+                Ok((entry, String::from_utf8_lossy(&label).escape_debug().to_string()))
+            });
+            labelled.collect()
+        };
+        pool.call(&location, describe).await
+    }
+}

@@ -1,0 +1,85 @@
+//! What is already known about a difference between the database and a cluster.
+
+use casemate_aws_wire::{Result, now_millis};
+use casemate_database::{Database, Migration, Record, Schema};
+use serde::{Deserialize, Serialize};
+
+use super::{Inventory, InventoryEntry};
+use crate::model::records::{Disposal, Location};
+
+pub(crate) const SCHEMA: Schema =
+    Schema { component: "kms-remarks", migrations: &[Migration::Tables(&[Remarked::TABLE])] };
+const WRITES_PER_TRANSACTION: usize = 200;
+
+/// A remark is only ever replaced by a greater one, and ends with its difference.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Remark {
+    /// A merge has found the missing material in no copy.
+    NotFound,
+    /// The operator knows of it.
+    Acknowledged,
+    /// A lost history deleted the material on purpose, so no merge brings it back.
+    Deleted,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Remarked {
+    pub(super) location: String,
+    pub(super) material: String,
+    pub(super) remark: Remark,
+}
+
+impl Record for Remarked {
+    const TABLE: &'static str = "kms_remarks";
+
+    fn id(&self) -> String {
+        format!("{}/{}", self.location, self.material)
+    }
+
+    fn scope(&self) -> String {
+        self.location.clone()
+    }
+}
+
+async fn put_all<R: Record>(database: &Database, records: &[R]) -> Result<()> {
+    for records in records.chunks(WRITES_PER_TRANSACTION) {
+        let mut tx = database.begin_for(R::TABLE).await?;
+        for record in records {
+            tx.put(record).await?;
+        }
+        tx.commit().await?;
+    }
+    Ok(())
+}
+
+impl Inventory {
+    /// Stores the remarks that `on_missing` and `on_unknown` give.
+    pub async fn remark(
+        &mut self,
+        database: &Database,
+        on_missing: impl Fn(&InventoryEntry) -> Option<Remark>,
+        on_unknown: Option<Remark>,
+    ) -> Result<()> {
+        let missing = self.missing.iter_mut().map(|it| (on_missing(it), it));
+        let mut records = Vec::new();
+        for (remark, entry) in missing.chain(self.unknown.iter_mut().map(|it| (on_unknown, it))) {
+            if let Some(remark) = remark.filter(|it| Some(*it) > entry.remark) {
+                entry.remark = Some(remark);
+                let (location, material) = (self.location.clone(), entry.id.clone());
+                records.push(Remarked { location, material, remark });
+            }
+        }
+        put_all(database, &records).await
+    }
+
+    /// Schedules the destruction of the unknown material with these ids.
+    pub async fn release(&mut self, database: &Database, ids: &[String]) -> Result<()> {
+        let name = self.location.clone();
+        let location =
+            if self.is_service { Location::Service(name) } else { Location::Store(name) };
+        let released = self.unknown.extract_if(.., |it| ids.contains(&it.id));
+        let disposals = released.map(|it| Disposal::at(now_millis(), it.id, location.clone()));
+        put_all(database, &Vec::from_iter(disposals)).await
+    }
+}

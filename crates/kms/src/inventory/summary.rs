@@ -1,0 +1,171 @@
+//! The result of the last comparison of all keys, which every front end reads from the database.
+
+use casemate_aws_wire::Result;
+use casemate_database::Database;
+use serde::{Deserialize, Serialize};
+
+use super::{Inventory, InventoryEntry, Remark};
+
+const NOTE: &str = "kms/key-check";
+/// The pause grows with the work, which keeps the check at a fixed share of a core.
+const PAUSE_MILLIS: i64 = 15_000;
+const PAUSE_MILLIS_PER_MATERIAL: i64 = 5;
+const PAUSE_MILLIS_PER_LOCATION: i64 = 500;
+const GRACE_MILLIS: i64 = 120_000;
+const LOCATIONS_MAX: usize = 300;
+
+/// Times are the database's, in Unix milliseconds.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct KeyCheck {
+    /// When the last complete check began.
+    pub began: i64,
+    /// When it ended.
+    pub completed: Option<i64>,
+    /// From then until the next check.
+    pub pause: i64,
+    /// The materials that it found in the clusters.
+    pub materials: usize,
+    /// The differences that need no more attention.
+    pub acknowledged: usize,
+    /// The clusters and stores with other differences, service clusters first.
+    pub locations: Vec<LocationCheck>,
+    /// Why a later attempt failed.
+    pub failure: Option<String>,
+}
+
+/// What needs attention in one service cluster or custom key store.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LocationCheck {
+    /// The cluster's name or the store's id.
+    pub location: String,
+    /// Whether it is a service cluster.
+    pub is_service: bool,
+    /// Materials that a record names and the cluster lacks.
+    pub missing: usize,
+    /// Those of them that a merge has found in no copy.
+    pub not_found: usize,
+    /// Materials without a record.
+    pub unknown: usize,
+    /// The ARN of one of those keys.
+    pub example: Option<String>,
+    /// Why the keys could not be checked.
+    pub failure: Option<String>,
+    /// Whether the check before had failed too.
+    pub failed_before: bool,
+}
+
+fn open(entries: &[InventoryEntry]) -> impl Iterator<Item = &InventoryEntry> {
+    entries.iter().filter(|it| it.remark < Some(Remark::Acknowledged))
+}
+
+impl KeyCheck {
+    /// The default value if no check has run.
+    pub async fn read(database: &Database) -> Result<Self> {
+        let note = database.note(NOTE).await?;
+        Ok(note.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
+    }
+
+    /// Stores the result of a check of every location, unless one that began later has ended.
+    pub async fn publish(database: &Database, began: i64, found: &[Inventory]) -> Result<()> {
+        let (last, now) = (Self::read(database).await?, database.now().await?);
+        if (began + 1..=now).contains(&last.began) {
+            return Ok(());
+        }
+        last.followed_by(found, began, now).write(database).await
+    }
+
+    pub(crate) async fn write(&self, database: &Database) -> Result<()> {
+        Ok(database.set_note(NOTE, Some(&serde_json::json!(self).to_string())).await?)
+    }
+
+    fn followed_by(self, found: &[Inventory], began: i64, now: i64) -> Self {
+        let services = found.iter().filter(|it| it.is_service);
+        let mut failures = services.filter_map(|it| Some((&it.location, it.failure.as_ref()?)));
+        if let Some((location, cause)) = failures.next() {
+            return Self { failure: Some(format!("cannot examine {location}: {cause}")), ..self };
+        }
+        let failed = |name: &str| {
+            self.locations.iter().any(|it| it.location == name && it.failure.is_some())
+        };
+        let locations = found.iter().map(|it| LocationCheck {
+            location: it.location.clone(),
+            is_service: it.is_service,
+            missing: open(&it.missing).count(),
+            not_found: open(&it.missing).filter(|it| it.remark.is_some()).count(),
+            unknown: open(&it.unknown).count(),
+            example: open(&it.missing)
+                .chain(open(&it.unknown))
+                .next()
+                .map(|it| format!("{:.200}", it.arn)),
+            failure: it.failure.clone().filter(|_| !it.unchecked.is_empty()),
+            failed_before: failed(&it.location),
+        });
+        let locations = locations.filter(|it| it.missing + it.unknown > 0 || it.failure.is_some());
+        let differences = found.iter().flat_map(|it| it.missing.iter().chain(&it.unknown));
+        let work = found.iter().map(|it| {
+            let count = i64::try_from(it.held.max(it.named)).unwrap_or(0);
+            PAUSE_MILLIS_PER_LOCATION + count * PAUSE_MILLIS_PER_MATERIAL
+        });
+        Self {
+            began,
+            completed: Some(now),
+            pause: PAUSE_MILLIS + work.sum::<i64>(),
+            materials: found.iter().map(|it| it.held).sum(),
+            acknowledged: differences.filter(|it| it.remark >= Some(Remark::Acknowledged)).count(),
+            locations: locations.take(LOCATIONS_MAX).collect(),
+            failure: None,
+        }
+    }
+
+    /// A result from the future is as doubtful as an old one.
+    fn is_older_than(&self, age: i64, now: i64) -> bool {
+        self.completed.is_none_or(|completed| (now - completed).abs() >= age)
+    }
+
+    pub(crate) fn is_due(&self, now: i64) -> bool {
+        self.failure.is_some() || self.is_older_than(self.pause, now)
+    }
+
+    /// Whether another check should have ended by now.
+    #[must_use]
+    pub fn is_overdue(&self, now: i64) -> bool {
+        self.is_older_than(2 * self.pause + GRACE_MILLIS, now)
+    }
+
+    /// Whether the service clusters were lately seen to have all material, so that no older backup is needed.
+    #[must_use]
+    pub fn has_passed(&self, now: i64) -> bool {
+        !self.is_overdue(now) && self.locations.iter().all(|it| !it.is_service || it.missing == 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn service(remarks: &[Option<Remark>]) -> Inventory {
+        let entry = |&remark| InventoryEntry { remark, arn: String::new(), id: String::new() };
+        let missing = remarks.iter().map(entry).collect();
+        Inventory { is_service: true, missing, ..Inventory::default() }
+    }
+
+    #[test]
+    fn missing_material_fails_the_check_until_it_is_acknowledged() {
+        let passes =
+            |remark| KeyCheck::default().followed_by(&[service(&[remark])], 0, 0).has_passed(0);
+        assert!(!passes(None) && !passes(Some(Remark::NotFound)));
+        assert!(passes(Some(Remark::Acknowledged)) && passes(Some(Remark::Deleted)));
+        assert!(!KeyCheck::default().has_passed(0));
+    }
+
+    #[test]
+    fn an_unreachable_service_cluster_leaves_the_last_result_to_become_overdue() {
+        let last = KeyCheck::default().followed_by(&[service(&[None])], 0, 0);
+        let down = Inventory { failure: Some("down".into()), ..service(&[]) };
+        let next = last.followed_by(&[down], 5, 5);
+        assert_eq!((next.completed, next.locations[0].missing), (Some(0), 1));
+        assert!(next.is_due(5) && !next.is_overdue(5) && next.is_overdue(200_000));
+    }
+}

@@ -1,0 +1,52 @@
+//! Compares every key's record with the HSMs: when a front end starts, and then at a bounded rate.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use casemate_aws_wire::{Error, Result};
+
+use crate::inventory::{Inventory, KeyCheck};
+use crate::state::Kms;
+
+const POLL: Duration = Duration::from_secs(2);
+const LEASE_NAME: &str = "key-check";
+/// A longer check may be repeated by another front end.
+const LEASE: Duration = Duration::from_secs(60);
+const RETRY_MAX: Duration = Duration::from_secs(60);
+
+impl Kms {
+    pub(super) async fn keep_checking_keys(self: Arc<Self>, holder: String) {
+        let mut is_first = true;
+        loop {
+            let began = Instant::now();
+            let Err(error) = Box::pin(self.check_keys_if_due(&holder, is_first)).await else {
+                is_first = false;
+                tokio::time::sleep(POLL).await;
+                continue;
+            };
+            tracing::debug!(%error, "the key check failed");
+            if let Ok(last) = KeyCheck::read(&self.database).await {
+                drop(KeyCheck { failure: Some(error.message), ..last }.write(&self.database).await);
+            }
+            tokio::time::sleep(began.elapsed().clamp(POLL, RETRY_MAX)).await;
+        }
+    }
+
+    async fn check_keys_if_due(&self, holder: &str, is_first: bool) -> Result<()> {
+        let (database, began) = (&self.database, self.database.now().await?);
+        if !is_first && !KeyCheck::read(database).await?.is_due(began) {
+            return Ok(());
+        }
+        // An outage must not make it read the whole database again and again.
+        for name in self.hsms.control_plane(|it| it.service_clusters()).await? {
+            let probed = self.probe(&name).await;
+            probed.map_err(|_error| Error::unavailable(format!("{name} does not answer")))?;
+        }
+        if !database.acquire_lease(LEASE_NAME, holder, LEASE).await? && !is_first {
+            return Ok(());
+        }
+        let found = Inventory::take_with(database, &self.hsms, |_| true).await?;
+        KeyCheck::publish(database, began, &found).await?;
+        Ok(database.release_lease(LEASE_NAME, holder).await?)
+    }
+}

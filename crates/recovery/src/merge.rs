@@ -1,0 +1,87 @@
+//! Which copies of a cluster a merge opens.
+
+/// What is on record about a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// A front end has found that the cluster lacks its writes.
+    Abandoned,
+    /// It ends a history that the database has lost. In another site's store, no restore can have
+    /// given it up on purpose.
+    EndsLostHistory {
+        /// Whether this installation writes to that store.
+        is_own_store: bool,
+    },
+    /// Nothing, or that it was merged or given up.
+    Other,
+}
+
+/// What the running cluster says about a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Continuity {
+    /// It has every write of the copy.
+    Continues,
+    /// A recorded restore has left the copy's last writes out.
+    Left,
+    /// The copy has writes that it lacks, and nobody has decided so.
+    Diverged,
+    /// It cannot tell.
+    Unknown,
+}
+
+/// What a merge does with a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Treatment {
+    /// Nothing.
+    Skip,
+    /// It closes the record, because the cluster has the writes again.
+    Settle,
+    /// It looks for missing material, and goes on if the copy is unusable.
+    Search,
+    /// It must bring back what the copy has.
+    Merge,
+}
+
+/// `continuity` is asked only if it matters. Material that a cluster lacks although it continues a copy
+/// was destroyed on purpose.
+pub fn treatment(
+    standing: Standing,
+    lacks_material: bool,
+    continuity: impl FnOnce() -> Continuity,
+) -> Treatment {
+    if standing == Standing::Other && !lacks_material {
+        return Treatment::Skip;
+    }
+    match (standing, continuity()) {
+        (Standing::Abandoned, Continuity::Continues) => Treatment::Settle,
+        (_, Continuity::Continues) => Treatment::Skip,
+        (Standing::Abandoned | Standing::EndsLostHistory { is_own_store: false }, _)
+        | (Standing::EndsLostHistory { .. }, Continuity::Diverged) => Treatment::Merge,
+        _ if lacks_material => Treatment::Search,
+        _ => Treatment::Skip,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Continuity::{Continues, Diverged, Left, Unknown};
+    use super::Treatment::{Merge, Search, Settle, Skip};
+    use super::*;
+
+    #[test]
+    fn a_copy_is_opened_for_lost_writes_or_missing_material_and_never_if_it_is_an_ancestor() {
+        let [own, foreign] =
+            [true, false].map(|is_own_store| Standing::EndsLostHistory { is_own_store });
+        for (standing, lacks_material, expected) in [
+            (Standing::Abandoned, false, [Settle, Merge, Merge, Merge]),
+            (foreign, false, [Skip, Merge, Merge, Merge]),
+            (own, false, [Skip, Skip, Merge, Skip]),
+            (own, true, [Skip, Search, Merge, Search]),
+            (Standing::Other, true, [Skip, Search, Search, Search]),
+            (Standing::Other, false, [Skip; 4]),
+        ] {
+            let found = [Continues, Left, Diverged, Unknown]
+                .map(|it| treatment(standing, lacks_material, || it));
+            assert_eq!(found, expected, "{standing:?}");
+        }
+    }
+}
