@@ -1,0 +1,58 @@
+"""Measures what the key check and the read-back of the backup cost. Run it through bench/checks."""
+
+import argparse
+import contextlib
+import sys
+import time
+
+from backup_store import directory_store, wait_until_shipped
+from disasters import stop
+from installation import Cloud
+from kms import Load, cpu_micros, server_pids, signed
+from processes import wait_for
+from remedies import status
+
+SHARE_TARGET = 0.02
+# A signature expires.
+KEYS_PER_SIGNATURE = 10_000
+
+
+def create_keys(cloud: Cloud, count: int) -> None:
+    address, credentials, file = cloud.front_end.address, cloud.create_account().credentials, cloud.directory / "requests"
+    while count > 0:
+        file.write_text("\0".join(signed(address, credentials, "CreateKey", [{}])))
+        count -= len(Load(address, file, []).send(min(count, KEYS_PER_SIGNATURE)))
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser("bench/checks", description=__doc__)
+    parser.add_argument("--quick", action="store_true", help="100 keys instead of 100,000, which is not judged")
+    is_quick = parser.parse_args().quick
+    keys = 100 if is_quick else 100_000
+    quotas = {"keys": keys + 1000, "requests_per_second": 10_000_000, "writes_per_second": 0}
+    with contextlib.redirect_stdout(sys.stderr), directory_store() as store, Cloud(backup=store, kms=quotas) as cloud:
+        create_keys(cloud, keys)
+        wait_until_shipped(cloud, timeout=600)
+        hsms = server_pids(cloud)[1:]
+        stop(cloud)
+        started, before = time.time(), sum(map(cpu_micros, hsms))
+        cloud.front_end.start()
+
+        def have_completed() -> bool:
+            time.sleep(0.5)
+            state = status(cloud)["state"]
+            times = [state["checks"] and state["checks"]["keys"]["completed"], state["backup"]["read_back"]["completed"]]
+            return all(it and it > started * 1000 for it in times)
+
+        wait_for(have_completed, timeout=600)
+        elapsed, cpu = time.time() - started, (sum(map(cpu_micros, server_pids(cloud))) - before) / 1e6
+        check = status(cloud)["state"]["checks"]["keys"]
+        assert check["materials"] >= keys and not check["locations"], check
+    pause = check["pause"] / 1000
+    print(f"{keys:,} keys: both checks complete {elapsed:.0f} s after the start, with {cpu:.1f} s of CPU")
+    print(f"share of a core, at one pass in {pause:.0f} s: {cpu / pause:.1%} (target {SHARE_TARGET:.0%})")
+    return int(not is_quick and cpu / pause >= SHARE_TARGET)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
