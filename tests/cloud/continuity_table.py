@@ -1,20 +1,21 @@
-"""Each part of an installation comes back older, empty or twice, and the operator only follows `status`."""
+"""Each part of an installation comes back older, empty or twice, and the operator only follows `status`.
+
+Each column has its own test file, so that the columns run side by side.
+"""
 
 import re
+from contextlib import contextmanager
 
-import pytest
 from backup_store import directory_store, wait_until_shipped
 from daemons import generate_key, revive
 from disasters import query
 from installation import Cloud
 from kms_keys import assert_decrypts, create, encrypt, make_due
 from processes import wait_for
-from remedies import follow_status, run_remedy
+from remedies import follow_status
 from signers import Signer, error_of
-from snapshots import PARTS, Snapshot, empty
+from snapshots import Snapshot, empty
 from tenant import USER
-
-pytestmark = pytest.mark.slow
 
 
 class Tenants:
@@ -83,8 +84,8 @@ class Tenants:
         return found
 
 
-@pytest.fixture
-def tenants():
+@contextmanager
+def two_tenants():
     with directory_store() as store, Cloud(backup=store, hsms={"grace_seconds": 10}) as cloud:
         yield Tenants(cloud)
 
@@ -106,9 +107,7 @@ def assert_all_comes_back(tenants, newest_key):
     assert tenants.labels_in(tenants.cluster) == running
 
 
-@pytest.mark.parametrize("fault", ["older", "empty", "twice"])
-@pytest.mark.parametrize("part", PARTS)
-def test_following_status_brings_every_key_back(tenants, part, fault):
+def assert_following_status_brings_every_key_back(tenants, part, fault):
     cloud, newest_key = tenants.cloud, tenants.cloud.recovery_key
     snapshot = Snapshot(cloud, part)
     if part == "credentials":
@@ -127,15 +126,3 @@ def test_following_status_brings_every_key_back(tenants, part, fault):
             tenants.write()
             tenants.assert_no_key_is_mistaken()
     assert_all_comes_back(tenants, newest_key)
-
-
-@pytest.mark.parametrize("part", ["service HSMs", "credentials", "machine"])
-def test_the_same_from_before_a_rotation_of_the_credentials(tenants, part):
-    cloud = tenants.cloud
-    snapshot = Snapshot(cloud, part)
-    tenants.start()
-    tenants.delete_keys()
-    assert "is complete" in run_remedy(cloud, ["casemate-cloud", "rotate-credentials", "--new-key", cloud.directory / "new.key"])
-    tenants.write()
-    snapshot.roll_back()
-    assert_all_comes_back(tenants, cloud.directory / "new.key")
