@@ -46,6 +46,13 @@ groups:
         annotations:
           summary: A front end cannot read or write its database
           description: Check the database server, its disk and the network to it.
+      - alert: CasemateCloudCacheOverflows
+        expr: casemate_cloud_cache_overflows == 1
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: Not all {{ $labels.cache }} fit in a front end's cache
+          description: The others fail while the database is down. `casemate-cloud status` names the limit.
       - alert: CasemateCloudDatabaseLostWrites
         expr: casemate_cloud_database_lost_writes == 1
         labels: {severity: page}

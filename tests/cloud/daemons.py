@@ -36,6 +36,19 @@ def pid(directory):
     return int((directory / "pid").read_text())
 
 
+@contextlib.contextmanager
+def frozen(directories):
+    processes = [pid(directory) for directory in directories]
+    try:
+        for process in processes:
+            os.kill(process, signal.SIGSTOP)
+        yield
+    finally:
+        for process in processes:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(process, signal.SIGCONT)
+
+
 def freeze(*processes):
     """Stops processes, so that their directories can be deleted."""
     for process in processes:

@@ -2,14 +2,12 @@
 
 import contextlib
 import json
-import os
 import re
 import shutil
-import signal
 
 import pytest
 from botocore.exceptions import ClientError
-from daemons import instances, pid
+from daemons import frozen, instances
 from installation import Cloud
 from postgres import Postgres
 from processes import ROOT, run, wait_for
@@ -24,6 +22,7 @@ CASES = {
     "NoMajority": ("service_cluster_majority", 1, 0),
     "HsmDown": ("service_cluster_hsms_healthy", 3, 2),
     "DatabaseDown": ("database_up", 1, 0),
+    "CacheOverflows": ("cache_overflows", 0, 1),
     "DatabaseLostWrites": ("database_lost_writes", 0, 1),
     "ClusterLostWrites": ("abandoned_chains", 0, 1),
     "KeyMaterialMissing": ('missing_key_materials{owner="provider"}', 0, 1),
@@ -79,19 +78,6 @@ def test_each_alert_fires_on_its_fault_alone(tmp_path):
 def test_the_manual_names_every_alert():
     page = (ROOT / "docs/operate/monitoring.md").read_text()
     assert [name for name in CASES if f"`{name}`" not in page] == []
-
-
-@contextlib.contextmanager
-def frozen(directories):
-    processes = [pid(directory) for directory in directories]
-    try:
-        for process in processes:
-            os.kill(process, signal.SIGSTOP)
-        yield
-    finally:
-        for process in processes:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(process, signal.SIGCONT)
 
 
 @pytest.mark.slow

@@ -85,12 +85,14 @@ def test_two_spellings_of_a_tag_key_gain_nothing(owner):
     with refused(DENIED):
         user.kms.tag_resource(KeyId=key, Tags=[{"TagKey": "Team", "TagValue": "web"}, {"TagKey": "team", "TagValue": "x"}])
 
-    # After this write, the next call reads the user again, with the edits below.
     owner.iam.tag_user(UserName="twice", Tags=tags(("other", "")))
     # Release 0.3.0 stored both. They still load, and one call removes them.
     assert edit(owner.cloud, "iam_entities", f"{owner.id}/user/twice", "$.tags.Team", "web")
     assert edit(owner.cloud, "iam_entities", f"{owner.id}/user/twice", "$.tags.team", "payments")
-    assert len(owner.iam.list_user_tags(UserName="twice")["Tags"]) == 3
+    with editor(owner.cloud.directory) as database:
+        change = {"table": "iam_entities", "id": f"{owner.id}/user/twice", "scope": owner.id}
+        database.execute("INSERT INTO unsealed VALUES (?)", [json.dumps([change])])
+    wait_for(lambda: len(owner.iam.list_user_tags(UserName="twice")["Tags"]) == 3)
     with refused(DENIED):
         encrypt(user.kms, key)
     owner.iam.tag_user(UserName="twice", Tags=tags(("team", "payments")))

@@ -85,6 +85,8 @@ pub(crate) struct Limits {
     pub(crate) cpu_percent: u8,
     pub(crate) connections: NonZeroU16,
     pub(crate) cache_staleness_seconds: NonZeroU32,
+    /// The memory of the records that are cached ahead of use.
+    pub(crate) preload_mib: u16,
 }
 
 impl Default for Limits {
@@ -94,6 +96,7 @@ impl Default for Limits {
             cpu_percent: 5,
             connections: const { NonZeroU16::new(4096).unwrap() },
             cache_staleness_seconds: const { NonZeroU32::new(30).unwrap() },
+            preload_mib: 448,
         }
     }
 }

@@ -171,6 +171,7 @@ impl FrontEnd {
         let Some(service_clusters) = self.wait_for_set_up(backend) else { return Ok(()) };
         let services = services::start(backend, events)?;
         self.monitor.follow_kms(backend, Arc::clone(&services.kms), service_clusters);
+        self.monitor.follow_caches(services.preload(backend));
         prepare(backend, &services)?;
         self.router.admit_calls(backend, &services.gateway)?;
         self.monitor.update(|seen| seen.phase = Phase::Serving);

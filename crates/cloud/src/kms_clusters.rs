@@ -8,7 +8,7 @@ use casemate_control_plane::driver::Fabric;
 use casemate_control_plane::model::{Cluster, ClusterState, HsmState};
 use casemate_control_plane::network::Subnet;
 use casemate_control_plane::{ApiSettings, Installation};
-use casemate_database::Database;
+use casemate_database::{Database, LastKnown};
 use casemate_kms::{Clusters, CustomerCluster};
 use casemate_sdk::{Client, Config};
 use tokio::runtime::Handle;
@@ -20,6 +20,7 @@ pub(crate) struct KmsClusters {
     installation: Arc<Installation>,
     settings: ApiSettings,
     database: Database,
+    known: LastKnown<Option<Cluster>>,
     runtime: Handle,
     fabric: Option<Arc<Fabric>>,
     /// By store id. An interface is deleted once it has left this map and its clients are gone.
@@ -32,6 +33,7 @@ impl KmsClusters {
             installation: Arc::clone(&backend.installation),
             settings: backend.config.api_settings(),
             database: backend.database.clone(),
+            known: LastKnown::new(&backend.database),
             runtime: backend.runtime.handle().clone(),
             fabric: backend.fabric.clone(),
             interfaces: Mutex::default(),
@@ -80,8 +82,12 @@ impl KmsClusters {
         Err(Error::internal(failure))
     }
 
-    fn cluster(&self, id: &str) -> Result<Option<Cluster>> {
-        let cluster = self.runtime.block_on(self.database.get::<Cluster>(id))?;
+    fn last_known(&self, id: &str) -> casemate_database::Result<Option<Cluster>> {
+        self.runtime.block_on(self.known.read(id, self.cluster(id)))
+    }
+
+    async fn cluster(&self, id: &str) -> casemate_database::Result<Option<Cluster>> {
+        let cluster = self.database.get::<Cluster>(id).await?;
         Ok(cluster.filter(|cluster| cluster.state != ClusterState::Deleted))
     }
 }
@@ -92,7 +98,7 @@ impl Clusters for KmsClusters {
     }
 
     fn service_clusters(&self) -> Result<Vec<String>> {
-        self.installation.service_clusters().map_err(Error::internal)
+        self.installation.known_service_clusters().map_err(Error::internal)
     }
 
     fn service_client(&self, name: &str) -> Result<Client> {
@@ -105,7 +111,8 @@ impl Clusters for KmsClusters {
 
     fn describe(&self, account: &str, region: &str, id: &str) -> Result<Option<CustomerCluster>> {
         use ClusterState::{Active, Degraded, UpdateInProgress};
-        let cluster = self.cluster(id)?.filter(|it| it.account == account && it.region == region);
+        let cluster = self.runtime.block_on(self.cluster(id))?;
+        let cluster = cluster.filter(|it| it.account == account && it.region == region);
         Ok(cluster.map(|cluster| {
             let hsms = cluster.hsms.iter().filter(|hsm| hsm.state == HsmState::Active);
             CustomerCluster {
@@ -119,7 +126,7 @@ impl Clusters for KmsClusters {
 
     fn attach(&self, store_id: &str, cluster_id: &str) -> Result<Client> {
         let no_hsm = || Error::unavailable("the cluster has no HSM");
-        let cluster = self.cluster(cluster_id)?.ok_or_else(no_hsm)?;
+        let cluster = self.last_known(cluster_id)?.ok_or_else(no_hsm)?;
         let config =
             cluster.client_config().filter(|it| !it.addresses.is_empty()).ok_or_else(no_hsm)?;
         let identity = self.installation.kms_identity(store_id).map_err(Error::internal)?;
@@ -128,6 +135,10 @@ impl Clusters for KmsClusters {
         // A VPC address must never be dialed from the provider's network.
         let interface = self.interface(fabric, store_id, &cluster)?;
         Ok(client.with_sockets(Arc::new(move |_| interface.socket())))
+    }
+
+    fn remember(&self, cluster_id: &str) -> casemate_database::Result<()> {
+        self.last_known(cluster_id).map(drop)
     }
 
     fn attached(&self) -> Vec<String> {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use casemate_control_plane::{CloudHsm, Ec2};
-use casemate_database::Secrets;
+use casemate_control_plane::{CloudHsm, Ec2, Installation};
+use casemate_database::{Preloader, Secrets};
 use casemate_iam::{Gateway, Iam, Sts};
 use casemate_kms::{Endpoints, Kms};
 use casemate_oidc::Issuers;
@@ -20,6 +20,19 @@ use crate::tagging::Tagging;
 pub(crate) struct Services {
     pub(crate) gateway: Arc<Gateway>,
     pub(crate) kms: Arc<Kms>,
+}
+
+impl Services {
+    /// Starts loading what calls need while the database is down, credentials first.
+    pub(crate) fn preload(&self, backend: &Backend) -> Arc<Preloader> {
+        let _runtime = backend.runtime.enter();
+        let bytes_max = usize::from(backend.config.limits.preload_mib) << 20;
+        let preloader = Preloader::new(&backend.database, bytes_max);
+        backend.iam.preload(&preloader);
+        self.kms.preload(&preloader);
+        tokio::spawn(remember_service_clusters(Arc::clone(&backend.installation)));
+        preloader
+    }
 }
 
 pub(crate) fn start(backend: &Backend, events: &Events) -> Result<Services> {
@@ -64,6 +77,17 @@ pub(crate) fn start(backend: &Backend, events: &Events) -> Result<Services> {
     let gateway = Arc::new(gateway);
     tagging.connect(&gateway);
     Ok(Services { gateway, kms })
+}
+
+async fn remember_service_clusters(installation: Arc<Installation>) {
+    loop {
+        let installation = Arc::clone(&installation);
+        let read = tokio::task::spawn_blocking(move || installation.remember_service_clusters());
+        if let Ok(Err(error)) = read.await {
+            tracing::debug!(%error, "cannot read the service clusters' addresses");
+        }
+        tokio::time::sleep(Duration::from_secs(2)).await;
+    }
 }
 
 async fn delete_expired_sessions(iam: Arc<Iam>) {

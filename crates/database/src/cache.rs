@@ -1,10 +1,11 @@
 //! Bounded caches that the journal invalidates.
 
-use std::collections::HashMap;
+use std::borrow::Borrow;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use crate::Database;
 use crate::journal::Change;
+use crate::{Database, Loaded, Record, footprint};
 
 /// Which entry a write to a table invalidates.
 #[derive(Clone, Copy)]
@@ -15,6 +16,26 @@ pub enum Evict {
     Scope,
     /// Every entry.
     All,
+}
+
+impl Evict {
+    /// Calls `evict` with each key that `changes` invalidate, or with `None` for all keys.
+    pub(crate) fn for_each(
+        rules: &[(&str, Self)],
+        changes: Option<&[Change]>,
+        mut evict: impl FnMut(Option<&str>),
+    ) {
+        let Some(changes) = changes else { return evict(None) };
+        for change in changes {
+            for (_, rule) in rules.iter().filter(|(table, _)| *table == change.table) {
+                evict(match rule {
+                    Self::Id => Some(&change.id),
+                    Self::Scope => Some(&change.scope),
+                    Self::All => None,
+                });
+            }
+        }
+    }
 }
 
 struct Entries<V> {
@@ -49,19 +70,6 @@ impl<V> Entries<V> {
         } else {
             self.values.clear();
             self.loading.clear();
-        }
-    }
-
-    fn apply(&mut self, rules: &[(&str, Evict)], changes: Option<&[Change]>) {
-        let Some(changes) = changes else { return self.evict(None) };
-        for change in changes {
-            for (_, rule) in rules.iter().filter(|(table, _)| *table == change.table) {
-                self.evict(match rule {
-                    Evict::Id => Some(&change.id),
-                    Evict::Scope => Some(&change.scope),
-                    Evict::All => None,
-                });
-            }
         }
     }
 }
@@ -110,7 +118,8 @@ impl<V: Send + Sync + 'static> Cache<V> {
         let (weak, rules) = (Arc::downgrade(&entries), rules.to_vec());
         database.shared.feed.subscribe(Box::new(move |changes| {
             let Some(entries) = weak.upgrade() else { return false };
-            entries.write().unwrap_or_else(PoisonError::into_inner).apply(&rules, changes);
+            let mut entries = entries.write().unwrap_or_else(PoisonError::into_inner);
+            Evict::for_each(&rules, changes, |key| entries.evict(key));
             true
         }));
         Self { entries, capacity }
@@ -139,6 +148,54 @@ impl<V: Send + Sync + 'static> Cache<V> {
             entries.insert(key.to_owned(), Arc::clone(&value), self.capacity);
         }
         Ok(Some(value))
+    }
+
+    /// Announces a load of those `keys` that are not cached. Read their records afterwards.
+    #[must_use]
+    pub fn reserve<'a>(&'a self, keys: &'a [String]) -> Reservation<'a, V> {
+        let missing = keys.iter().filter(|key| self.get(key).is_none());
+        let loads = missing.map(|key| (key.as_str(), Load::start(&self.entries, key))).collect();
+        Reservation { loads, capacity: self.capacity }
+    }
+
+    /// Loads values that consist of one record each, for a [`crate::Preloader`].
+    pub async fn preload<R: Record>(
+        &self,
+        database: &Database,
+        ids: &[String],
+    ) -> crate::Result<Loaded>
+    where
+        V: From<R> + Borrow<R>,
+    {
+        let reservation = self.reserve(ids);
+        for record in database.get_many::<R>(&reservation.keys()).await? {
+            reservation.store(&record.id(), record.into());
+        }
+        let bytes = |value: Arc<V>| footprint::<V>(Borrow::<R>::borrow(&*value));
+        Ok(ids.iter().map(|id| self.get(id).map(bytes)).collect())
+    }
+}
+
+/// Keys that are being loaded ahead of use.
+pub struct Reservation<'a, V> {
+    loads: BTreeMap<&'a str, Load<'a, V>>,
+    capacity: usize,
+}
+
+impl<V> Reservation<'_, V> {
+    /// The keys to load.
+    #[must_use]
+    pub fn keys(&self) -> Vec<String> {
+        self.loads.keys().map(|key| (*key).to_owned()).collect()
+    }
+
+    /// Caches a value, unless a write has invalidated it since the reservation.
+    pub fn store(&self, key: &str, value: V) {
+        let Some(load) = self.loads.get(key) else { return };
+        let mut entries = load.entries.write().unwrap_or_else(PoisonError::into_inner);
+        if load.is_current(&entries) && !entries.values.contains_key(key) {
+            entries.insert(key.to_owned(), Arc::new(value), self.capacity);
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{Cache, Database, Error, Evict, Migration, Record, Schema};
+use crate::{Cache, Database, Error, Evict, LastKnown, Migration, Record, Schema};
 
 #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 struct Counter(u32);
@@ -93,6 +93,27 @@ async fn a_load_that_overlaps_a_write_to_another_key_is_cached() {
     let load = || async { database.put(&Counter(1)).await.map(|()| Some(Counter(0))) };
     cache.get_or_load("other", load).await.unwrap();
     assert!(cache.get("other").is_some());
+}
+
+#[tokio::test]
+async fn a_preload_that_overlaps_a_write_is_not_cached() {
+    let (_directory, database, _) = front_ends().await;
+    let cache = Cache::new(&database, 8, &[("counters", Evict::Id)]);
+    let keys = ["only".to_owned(), "other".to_owned()];
+    let reservation = cache.reserve(&keys);
+    database.put(&Counter(1)).await.unwrap();
+    keys.iter().for_each(|key| reservation.store(key, Counter(0)));
+    assert_eq!(cache.reserve(&keys).keys(), ["only"]);
+}
+
+#[tokio::test]
+async fn the_last_known_value_stands_in_for_a_failed_read() {
+    let (_directory, database, _) = front_ends().await;
+    let known = LastKnown::new(&database);
+    let outage = || async { Err(Error::Unavailable("down".into())) };
+    assert_eq!(known.read("a", async { Ok(1) }).await.unwrap(), 1);
+    assert_eq!(known.read("a", outage()).await.unwrap(), 1);
+    assert!(known.read("b", outage()).await.is_err());
 }
 
 #[tokio::test]

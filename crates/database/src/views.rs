@@ -139,6 +139,14 @@ impl<V: View> Views<V> {
             .current()
     }
 
+    /// The last view, and the ids of the records that were written since.
+    #[must_use]
+    pub fn outdated(&self, scope: &str) -> Option<(Arc<V>, Vec<String>)> {
+        let scopes = self.scopes.read().unwrap_or_else(PoisonError::into_inner);
+        let state = lock(&scopes.get(scope)?.state);
+        Some((state.view.clone()?, state.changed.keys().cloned().collect()))
+    }
+
     /// The view with all writes of this process, and those of others up to a second ago.
     pub async fn get(&self, scope: &str) -> Result<Arc<V>> {
         match self.cached(scope) {

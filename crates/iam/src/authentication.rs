@@ -1,32 +1,34 @@
 //! From a signature to a caller. With warm caches this makes no query and derives no key.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use casemate_aws_wire::sigv4::{Signature, SigningKey, sha256_hex};
 use casemate_aws_wire::{Code, Error, Result};
 use casemate_crypto::{Secret, constant_time_eq};
-use casemate_database::{Cache, Database, Evict, Record as _, Secrets, Sorted, Views};
+use casemate_database::{Cache, Database, Preload, Record as _, Secrets, Sorted, Views};
 
 use crate::call::Origin;
 use crate::caller::{Caller, CallerKind};
 use crate::directory::Directory;
 use crate::instance_profiles::{self, InstanceProfile};
-use crate::limits::{LAST_USE_MINUTES, LOOKUPS_PER_SECOND};
+use crate::limits::{ACCOUNTS_CACHED, CREDENTIALS_CACHED, LAST_USE_MINUTES, LOOKUPS_PER_SECOND};
 use crate::rate::RateLimiter;
 use crate::records::{AccessKey, Account, Entity, SCHEMA};
 use crate::sessions;
 use crate::suspensions::Suspensions;
 use crate::uses::{self, LastUse, UNKNOWN};
 
-const CREDENTIALS_CACHED: usize = 50_000;
-const ACCOUNTS_CACHED: usize = 10_000;
 const SCOPES_CACHED: usize = 8;
+/// Credentials that are younger may depend on writes that this front end has not heard of.
+const NEW_MILLIS: i64 = 5_000;
 
-struct Credential {
-    key: AccessKey,
-    secret: Secret,
+pub(crate) struct Credential {
+    pub(crate) key: AccessKey,
+    /// Decrypted at the first use, which needs an HSM but no database.
+    secret: OnceLock<Secret>,
+    decryption_failed: AtomicBool,
     derived: Mutex<Derived>,
     use_noted_at: AtomicI64,
 }
@@ -49,16 +51,21 @@ pub(crate) fn token_sha256(token: &str) -> String {
 }
 
 impl Credential {
+    pub(crate) fn new(key: AccessKey) -> Self {
+        let (secret, decryption_failed, derived, use_noted_at) = Default::default();
+        Self { key, secret, decryption_failed, derived, use_noted_at }
+    }
+
     fn derived(&self) -> MutexGuard<'_, Derived> {
         self.derived.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn signing_key(&self, scope: &str) -> Arc<SigningKey> {
+    fn signing_key(&self, secret: &Secret, scope: &str) -> Arc<SigningKey> {
         let keys = &mut self.derived().signing_keys;
         if let Some((_, key)) = keys.iter().find(|(known, _)| known == scope) {
             return Arc::clone(key);
         }
-        let key = Arc::new(SigningKey::derive(&self.secret, scope));
+        let key = Arc::new(SigningKey::derive(secret, scope));
         keys.insert(0, (scope.into(), Arc::clone(&key)));
         keys.truncate(SCOPES_CACHED);
         key
@@ -84,7 +91,9 @@ impl Credential {
 pub struct Iam {
     pub(crate) database: Database,
     pub(crate) secrets: Secrets,
-    credentials: Cache<Credential>,
+    pub(crate) credentials: Cache<Credential>,
+    /// Fills `credentials`.
+    pub(crate) preload: OnceLock<Arc<Preload>>,
     pub(crate) directories: Views<Directory>,
     pub(crate) instance_profiles: Views<Sorted<InstanceProfile>>,
     /// Its only scope is the empty one, which has all accounts.
@@ -110,8 +119,9 @@ impl Iam {
             credentials: Cache::new(
                 &database,
                 CREDENTIALS_CACHED,
-                &[(AccessKey::TABLE, Evict::Id)],
+                crate::preload::CREDENTIALS.rules,
             ),
+            preload: OnceLock::new(),
             directories: Views::new(&database, ACCOUNTS_CACHED),
             instance_profiles: Views::new(&database, ACCOUNTS_CACHED),
             suspensions: Views::new(&database, 1),
@@ -134,7 +144,8 @@ impl Iam {
         signature.check_time(origin.time)?;
         let credential = self.credential(signature.access_key_id(), origin).await?;
         credential.check_token(signature.session_token())?;
-        signature.verify(&credential.signing_key(signature.scope()), request, body)?;
+        let secret = self.secret(&credential, origin).await?;
+        signature.verify(&credential.signing_key(secret, signature.scope()), request, body)?;
         let caller = self.resolve(&credential, origin).await?;
         if credential.is_use_due(origin) {
             self.note_call(
@@ -158,7 +169,7 @@ impl Iam {
     ) -> Result<Arc<Caller>> {
         let credential = self.credential(access_key_id, origin).await?;
         credential.check_token(token)?;
-        if !constant_time_eq(credential.secret.expose(), secret.expose()) {
+        if !constant_time_eq(self.secret(&credential, origin).await?.expose(), secret.expose()) {
             return Err(unrecognized());
         }
         let caller = self.resolve(&credential, origin).await?;
@@ -168,7 +179,9 @@ impl Iam {
 
     /// The current state of a caller who signed in earlier. This checks no secret.
     pub async fn resume(&self, access_key_id: &str, origin: &Origin<'_>) -> Result<Arc<Caller>> {
-        self.resolve(&*self.credential(access_key_id, origin).await?, origin).await
+        let credential = self.credential(access_key_id, origin).await?;
+        self.secret(&credential, origin).await?;
+        self.resolve(&credential, origin).await
     }
 
     /// A role's session uses the role. Other sessions use nothing that is tracked.
@@ -190,18 +203,49 @@ impl Iam {
 
     async fn credential(&self, id: &str, origin: &Origin<'_>) -> Result<Arc<Credential>> {
         let load = || async {
-            self.lookups.admit(&origin.source_ip.to_string())?;
+            if !self.preload.get().is_some_and(|it| it.is_reloading(id)) {
+                self.lookups.admit(&origin.source_ip.to_string())?;
+            }
             let key = self.database.get::<AccessKey>(id).await?;
             let Some(key) = key.filter(|key| key.active) else { return Ok::<_, Error>(None) };
             // Removing the account's record must not lift its suspension.
             if self.database.get::<Account>(&key.account).await?.is_none() {
                 return Err(self.database.refuse_missing(Account::TABLE, &key.account).into());
             }
-            let context = AccessKey::secret_context(id, &key.account, &key.owner);
-            let secret = self.secrets.decrypt(&context, &key.secret).await?;
-            Ok(Some(Credential { key, secret, derived: Mutex::default(), use_noted_at: 0.into() }))
+            if origin.time.0 - key.created < NEW_MILLIS {
+                self.directories.latest(&key.account).await?;
+            }
+            Ok(Some(Credential::new(key)))
         };
         self.credentials.get_or_load(id, load).await?.ok_or_else(unrecognized)
+    }
+
+    /// The decryption also proves that the secret was issued to the key's owner.
+    async fn secret<'a>(&self, of: &'a Credential, origin: &Origin<'_>) -> Result<&'a Secret> {
+        if let Some(secret) = of.secret.get() {
+            return Ok(secret);
+        }
+        if of.decryption_failed.load(Ordering::Relaxed) {
+            self.lookups.admit(&origin.source_ip.to_string())?;
+        }
+        let context = AccessKey::secret_context(&of.key.id, &of.key.account, &of.key.owner);
+        let secret = Box::pin(self.secrets.decrypt(&context, &of.key.secret)).await;
+        let secret = secret.inspect_err(|_| of.decryption_failed.store(true, Ordering::Relaxed))?;
+        Ok(of.secret.get_or_init(|| secret))
+    }
+
+    /// All accounts share one view. If the database fails just after one of them has changed, the
+    /// others must still be served.
+    async fn updated_suspensions(&self, key: &AccessKey) -> Result<Arc<Suspensions>> {
+        if let Some(view) = self.database.unless_silent(self.suspensions.get("")).await? {
+            return Ok(view);
+        }
+        let outdated = self.suspensions.outdated("");
+        let session = key.session.as_ref();
+        match outdated.and_then(|(view, changed)| view.despite(changed, &key.account, session)) {
+            Some(view) => Ok(Arc::new(view)),
+            None => Ok(self.suspensions.get("").await?),
+        }
     }
 
     /// The directory of an account that a request names. Invented ids do not fill the cache.
@@ -220,7 +264,10 @@ impl Iam {
             return Err(Error::new(Code::ExpiredTokenException, message));
         }
         let directory = self.directories.get(&credential.key.account).await?;
-        let suspensions = self.suspensions.get("").await?;
+        let suspensions = match self.suspensions.cached("") {
+            Some(suspensions) => suspensions,
+            None => Box::pin(self.updated_suspensions(&credential.key)).await?,
+        };
         if let Some((source, caller)) = &credential.derived().caller
             && source.as_ptr() == Arc::as_ptr(&directory)
             && Arc::ptr_eq(&caller.basis.suspensions, &suspensions)

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, LazyLock, OnceLock};
 
 use casemate_aws_wire::{Error, Result};
-use casemate_database::{Record as _, View};
+use casemate_database::{Record as _, View, footprint};
 
 use crate::builtin;
 use crate::caller::{Basis, Caller, CallerKind, Session};
@@ -24,6 +24,7 @@ pub(crate) struct Entry {
     pub(crate) entity: Entity,
     /// Parsed on first use and shared by all callers.
     parsed: OnceLock<Result<Policies>>,
+    bytes: OnceLock<usize>,
 }
 
 impl Entry {
@@ -86,7 +87,7 @@ impl View for Directory {
     fn insert(&mut self, entity: Entity) {
         count(&mut self.attachments, &entity.attached);
         count(&mut self.boundaries, &entity.boundary);
-        let entry = Arc::new(Entry { entity, parsed: OnceLock::new() });
+        let entry = Arc::new(Entry { entity, parsed: OnceLock::new(), bytes: OnceLock::new() });
         self.by_id.insert(entry.entity.id().into(), Arc::clone(&entry));
         self.by_arn.insert(entry.entity.arn().into(), Arc::clone(&entry));
         self.by_unique_id.insert(entry.entity.unique_id.as_str().into(), entry);
@@ -102,6 +103,14 @@ impl View for Directory {
 }
 
 impl Directory {
+    /// Estimates its memory. All directories share the built-in entries.
+    pub(crate) fn footprint(&self) -> usize {
+        const INDEX_BYTES: usize = 160;
+        let own = self.by_id.values().filter(|it| it.entity.account != builtin::ACCOUNT);
+        let own = own.map(|it| it.bytes.get_or_init(|| footprint::<Entry>(&it.entity)));
+        size_of::<Self>() + self.by_id.len() * INDEX_BYTES + own.sum::<usize>()
+    }
+
     pub(crate) fn find(&self, arn: &str) -> Option<&Entity> {
         self.by_arn.get(arn).map(|entry| &entry.entity)
     }

@@ -20,6 +20,7 @@ mod merge;
 mod operation;
 mod pacing;
 pub mod policy;
+mod preload;
 pub mod principals;
 mod rate;
 mod records;

@@ -39,6 +39,11 @@ pub const CPU_BURST_MILLIS: u64 = 500;
 /// Lookups of uncached access keys per second and client address, which bounds the queries that
 /// unauthenticated requests cause.
 pub const LOOKUPS_PER_SECOND: u32 = 200;
+/// Access keys and sessions that a front end caches. A session counts until it is deleted, about an
+/// hour after it expires.
+pub const CREDENTIALS_CACHED: usize = 65_536;
+/// Accounts whose users, roles and policies a front end caches.
+pub const ACCOUNTS_CACHED: usize = 10_000;
 /// Client ids of an OIDC provider.
 pub const CLIENT_IDS_PER_PROVIDER: usize = 100;
 /// Thumbprints of an OIDC provider.

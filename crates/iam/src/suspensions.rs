@@ -46,6 +46,24 @@ impl Suspensions {
         self.0.iter().filter(|(_, (_, state))| is_due(*state)).map(|(id, _)| id.clone()).collect()
     }
 
+    /// A stand-in for a caller, while the `changed` accounts cannot be read: they count as shut out.
+    /// `None` if the caller depends on one of them.
+    pub(crate) fn despite(
+        &self,
+        changed: Vec<String>,
+        account: &str,
+        session: Option<&Session>,
+    ) -> Option<Self> {
+        let mut view = self.clone();
+        for id in changed {
+            if id == account || session.is_some_and(|it| it.suspensions.contains_key(&id)) {
+                return None;
+            }
+            view.0.entry(id).or_default().1 = AccountState::Suspended;
+        }
+        Some(view)
+    }
+
     pub(crate) fn count(&self, account: &str) -> u32 {
         self.0.get(account).map_or(0, |(count, _)| *count)
     }
@@ -72,6 +90,16 @@ impl Suspensions {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_account_that_cannot_be_read_stops_only_what_depends_on_it() {
+        let despite =
+            |account, session| Suspensions::default().despite(vec!["a".into()], account, session);
+        let chained = Session { suspensions: [("a".into(), 0)].into(), ..Session::default() };
+        assert!(despite("a", None).is_none() && despite("b", Some(&chained)).is_none());
+        let view = despite("b", None).unwrap();
+        assert!(view.admit("b", None).is_ok() && view.is_shut_out("a"));
+    }
 
     #[test]
     fn a_session_ends_for_good_when_any_account_of_its_chain_is_suspended() {

@@ -78,7 +78,11 @@ impl KeyReader {
         }
     }
 
-    async fn query(&self, ids: &[String]) -> casemate_database::Result<HashMap<String, StoredKey>> {
+    /// By record id.
+    pub(crate) async fn query(
+        &self,
+        ids: &[String],
+    ) -> casemate_database::Result<HashMap<String, StoredKey>> {
         let (keys, granted, uses): (Vec<Key>, BTreeSet<String>, Vec<LastUse>) = tokio::try_join!(
             self.database.get_many(ids),
             self.database.occupied_scopes::<Grant>(ids),

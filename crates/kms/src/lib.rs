@@ -4,6 +4,7 @@
 //! ```text
 //! api, maintenance     one function per operation; deletion, rotation and expiry in the background
 //! inventory            compares the clusters with the database
+//! preload              fills the caches ahead of use
 //! request              key lookup and authorization for one call
 //! material, state      creation and disposal of key material; caches
 //! group_commit         shared transactions for key creation
@@ -28,6 +29,7 @@ mod maintenance;
 mod material;
 mod merge;
 mod model;
+mod preload;
 mod public_key;
 mod request;
 mod state;

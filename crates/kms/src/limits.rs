@@ -14,3 +14,7 @@ pub(crate) const XKS_CONNECTIONS_MAX: usize = 128;
 pub(crate) const XKS_IDLE_SECONDS: u64 = 30;
 /// Bytes of the headers of an XKS proxy's response, and of its body.
 pub(crate) const XKS_RESPONSE_BYTES_MAX: usize = 32 * 1024;
+/// KMS keys that a front end caches, and aliases.
+pub(crate) const KEYS_CACHED: usize = 131_072;
+/// Custom key stores of each type that a front end caches.
+pub(crate) const STORES_CACHED: usize = 10_000;

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use casemate_aws_wire::{Error, Result, SmallString};
-use casemate_database::{Cache, Database, Evict, Record, Secrets, Views};
+use casemate_database::{Cache, Database, Record, Secrets, Views};
 use casemate_iam::AccountLimiter;
 use casemate_iam::policy::{Policy, PolicyKind};
 use serde::{Deserialize, Serialize};
@@ -15,14 +15,13 @@ use crate::external::{Endpoints, External};
 use crate::group_commit::GroupCommit;
 use crate::hsm::{Clusters, Pool};
 use crate::key_reader::{KeyReader, StoredKey};
+use crate::limits::KEYS_CACHED;
 use crate::model::external::EXTERNAL_SCHEMA;
-use crate::model::grant::Grant;
 use crate::model::grant_index::Grants;
 use crate::model::key::{Key, KeyState, Origin};
 use crate::model::records::{Alias, LastUse, SCHEMA};
-use crate::storage;
+use crate::{preload, storage};
 
-const CACHED_KEYS: usize = 131_072;
 /// Per account. A search can occupy a database connection for as long as reading all its keys takes.
 const SEARCHES_PER_SECOND: u32 = 10;
 
@@ -75,11 +74,11 @@ pub struct Kms {
     pub(crate) asymmetric_rate: AccountLimiter,
     pub(crate) rsa_generation_rate: AccountLimiter,
     pub(crate) search_rate: AccountLimiter,
-    keys: Cache<LoadedKey>,
-    key_reader: Arc<KeyReader>,
+    pub(crate) keys: Cache<LoadedKey>,
+    pub(crate) key_reader: Arc<KeyReader>,
     /// Of the keys that have any. They outlast the entries of `keys`.
     pub(crate) grants: Views<Grants>,
-    aliases: Cache<Alias>,
+    pub(crate) aliases: Cache<Alias>,
     /// By document, because most keys of an account have the same policy.
     policies: Cache<Policy>,
     unsaved_uses: Mutex<BTreeMap<String, LastUse>>,
@@ -115,15 +114,14 @@ impl Kms {
         database.migrate(&EXTERNAL_SCHEMA).await?;
         database.migrate(&crate::inventory::remarks::SCHEMA).await?;
         storage::complete_search_entries(&database).await?;
-        let key_rules = [(Key::TABLE, Evict::Id), (Grant::TABLE, Evict::Scope)];
         Ok(Arc::new(Self {
             group_commit: GroupCommit::new(database.clone()),
             hsms: Pool::new(clusters, database.clone(), secrets.clone()),
             external: External::new(endpoints, database.clone(), secrets.clone()),
-            keys: Cache::new(&database, CACHED_KEYS, &key_rules),
+            keys: Cache::new(&database, KEYS_CACHED, preload::KEYS.rules),
             key_reader: KeyReader::new(database.clone()),
-            grants: Views::new(&database, CACHED_KEYS),
-            aliases: Cache::new(&database, CACHED_KEYS, &[(Alias::TABLE, Evict::Id)]),
+            grants: Views::new(&database, KEYS_CACHED),
+            aliases: Cache::new(&database, KEYS_CACHED, preload::ALIASES.rules),
             policies: Cache::new(&database, 1_024, &[]),
             write_rate: AccountLimiter::new(quotas.writes_per_second),
             asymmetric_rate: AccountLimiter::new(quotas.asymmetric_per_second),
@@ -150,18 +148,29 @@ impl Kms {
         // In this order, because a use leaves memory only once it is stored.
         let unsaved = self.unsaved_uses().get(record_id).map(|used| used.time);
         let Some(stored) = self.key_reader.read(record_id).await? else { return Ok(None) };
+        let key = self.assemble(stored, unsaved).await?;
+        key.map(Some).ok_or_else(|| Error::internal("a stored key policy is malformed"))
+    }
+
+    /// Adds a key's grants. `None` if its policy is malformed.
+    pub(crate) async fn assemble(
+        &self,
+        stored: StoredKey,
+        unsaved_use: Option<i64>,
+    ) -> casemate_database::Result<Option<LoadedKey>> {
         let StoredKey { mut record, has_grants, used_at } = stored;
         record.materials.shrink_to_fit();
-        let parse =
-            || async { Ok::<_, Error>(Policy::parse(&record.policy, PolicyKind::Resource).ok()) };
-        let parsed_policy = self.policies.get_or_load(&record.policy, parse).await?;
-        let parsed_policy =
-            parsed_policy.ok_or_else(|| Error::internal("a stored key policy is malformed"))?;
+        let parse = || async {
+            casemate_database::Result::Ok(Policy::parse(&record.policy, PolicyKind::Resource).ok())
+        };
+        let Some(parsed_policy) = self.policies.get_or_load(&record.policy, parse).await? else {
+            return Ok(None);
+        };
         let mut grants = Grants::default();
         if has_grants {
-            grants.clone_from(&*self.grants.latest(record_id).await?);
+            grants.clone_from(&*self.grants.latest(&record.id()).await?);
         }
-        let (arn, use_recorded_at) = (record.arn(), unsaved.max(used_at).unwrap_or(0).into());
+        let (arn, use_recorded_at) = (record.arn(), unsaved_use.max(used_at).unwrap_or(0).into());
         Ok(Some(LoadedKey { record, arn, parsed_policy, grants, use_recorded_at }))
     }
 

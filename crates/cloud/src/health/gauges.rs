@@ -5,6 +5,7 @@ use std::fmt::Result;
 use std::sync::Arc;
 
 use casemate_control_plane::driver::HostState;
+use casemate_database::CacheState;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
@@ -26,7 +27,7 @@ impl std::fmt::Debug for Gauges {
 impl Collector for Gauges {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result {
         let (seen, out) = (&self.0.observe(), &mut Output(encoder));
-        [front_end, database, service_clusters, reconciler, pool, backup, checks, events]
+        [front_end, database, caches, service_clusters, reconciler, pool, backup, checks, events]
             .into_iter()
             .try_for_each(|part| part(seen, out))
     }
@@ -91,6 +92,18 @@ fn database(seen: &Observation, out: &mut Output<'_>) -> Result {
     let (name, help) = ("cache_staleness_seconds", "Age of the last poll");
     let metric = out.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
     ConstGauge::new(database.staleness_seconds).encode(metric)
+}
+
+fn caches(seen: &Observation, out: &mut Output<'_>) -> Result {
+    let mut each = |name, help, value: fn(&CacheState) -> usize| {
+        out.family((name, "cache"), help, seen.caches.iter().map(|(name, it)| (name, value(it))))
+    };
+    each("cache_entries", "Records that are loaded ahead of use", |it| it.entries)?;
+    each("cache_bytes", "An estimate of their memory", |it| it.bytes)?;
+    each("cache_loading", "Whether records await loading", |it| {
+        (it.filling || it.updating).into()
+    })?;
+    each("cache_overflows", "Whether records do not fit", |it| it.overflows.into())
 }
 
 fn service_clusters(seen: &Observation, out: &mut Output<'_>) -> Result {

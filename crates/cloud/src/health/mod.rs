@@ -7,6 +7,7 @@
 //!
 //! Background threads do everything that can wait, so the endpoints answer from memory.
 
+mod caches;
 mod continuity;
 mod finding;
 pub(crate) mod findings;

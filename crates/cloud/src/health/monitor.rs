@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use casemate_aws_wire::Timestamp;
 use casemate_control_plane::model::Cluster;
 use casemate_control_plane::{Failure, Installation};
-use casemate_database::Database;
+use casemate_database::{Database, Preloader};
 use casemate_events::DiskSpace;
 use casemate_kms::{KeyCheck, Kms};
 use serde_json::{Value, json};
@@ -56,6 +56,7 @@ pub(crate) struct Monitor {
     backup: Mutex<Option<(Instant, Backup)>>,
     sources: OnceLock<Sources>,
     events: OnceLock<Arc<Events>>,
+    preloader: OnceLock<Arc<Preloader>>,
     directories: [(&'static str, PathBuf); 2],
     max_staleness: Duration,
 }
@@ -83,6 +84,7 @@ impl Monitor {
             backup: Mutex::new(backup),
             sources: OnceLock::new(),
             events: OnceLock::new(),
+            preloader: OnceLock::new(),
             directories: [
                 ("state", config.hsms.directory.clone()),
                 ("events", config.events_directory()),
@@ -122,6 +124,7 @@ impl Monitor {
             lags.for_each(|lag| *lag += read.elapsed().as_secs_f64());
             backup
         });
+        seen.caches = self.preloader.get().map(|it| it.states()).unwrap_or_default();
         seen.events = self.events.get().map(|events| events.observe());
         seen
     }
@@ -168,6 +171,10 @@ impl Monitor {
             })?;
         }
         Ok(())
+    }
+
+    pub(crate) fn follow_caches(&self, preloader: Arc<Preloader>) {
+        self.preloader.get_or_init(|| preloader);
     }
 
     /// Probes the service clusters in `names`, and those that are set up later.

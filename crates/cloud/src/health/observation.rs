@@ -6,6 +6,7 @@ use casemate_backup::ReadBack;
 use casemate_control_plane::copies::Recovered;
 use casemate_control_plane::driver::HostReport;
 use casemate_control_plane::{AbandonedChain, Obstacle, Remedy};
+use casemate_database::CacheState;
 use casemate_events::{ArchiveState, DiskSpace, EventLogState};
 use casemate_kms::KeyCheck;
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,8 @@ pub(crate) struct Observation {
     pub(crate) started: i64,
     pub(crate) isolation: String,
     pub(crate) database: Database,
+    /// What is loaded ahead of use, by cache.
+    pub(crate) caches: BTreeMap<String, CacheState>,
     /// Set if the database is empty although the backup store is not.
     pub(crate) needed_restore: Option<Remedy>,
     pub(crate) records: Records,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use casemate_control_plane::driver::HostState;
 use casemate_kms::KeyCheck;
 
+use super::caches;
 use super::findings::{Finding, Severity};
 use super::observation::{Backup, Observation, Phase, Stream};
 
@@ -65,6 +66,9 @@ fn rows(seen: &Observation) -> Vec<(String, String)> {
     let database = &seen.database;
     let works = database.open && database.failure.is_none() && !database.too_stale;
     row("database", format!("{} {}", if works { "ok" } else { "failing" }, database.server));
+    if let Some(text) = caches::describe(seen) {
+        row("caches", text);
+    }
     for (name, cluster) in &seen.service_clusters {
         if let Some(members) = &cluster.members {
             row(name, format!("{} of {} HSMs healthy", members.healthy, members.wanted));

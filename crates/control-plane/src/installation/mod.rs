@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use casemate_database::{Database, Migration, Schema};
+use casemate_database::{Database, LastKnown, Migration, Schema};
 use casemate_sdk::admin::backup::RecoveryKey;
 use tokio::runtime::Handle;
 
@@ -43,6 +43,8 @@ const SCHEMA: Schema = Schema {
 pub struct Installation {
     pub(crate) site: Site,
     session: Mutex<Option<Arc<service_access::Session>>>,
+    service_names: LastKnown<Vec<String>>,
+    routes: LastKnown<Option<service_access::Route>>,
     /// The reconciler's lease.
     pub(crate) lease: Arc<Lease>,
     jobs: Mutex<BTreeMap<String, health::JobState>>,
@@ -109,6 +111,8 @@ impl Installation {
         site.run(site.database.migrate(&copies::SCHEMA))?;
         site.run(site.database.migrate(&abandoned::SCHEMA))?;
         Ok(Arc::new(Self {
+            service_names: LastKnown::new(&site.database),
+            routes: LastKnown::new(&site.database),
             site,
             session: Mutex::default(),
             lease: Arc::default(),

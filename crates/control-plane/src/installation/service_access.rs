@@ -24,7 +24,7 @@ pub(crate) const SEALING_KEY: &str = "hsm-passphrases";
 const LOGIN_DELAY_MAX: Duration = Duration::from_secs(8);
 
 /// A service cluster whose users and keys exist and are backed up.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct ServiceCluster {
     pub(crate) name: String,
     /// The id that its certificate names.
@@ -41,6 +41,18 @@ impl Record for ServiceCluster {
     fn scope(&self) -> String {
         String::new()
     }
+}
+
+/// A service cluster and the addresses of its HSMs.
+pub(super) type Route = (ServiceCluster, Vec<String>);
+
+fn addresses(deployment: &Deployment) -> Vec<String> {
+    let hsms = deployment.instances.iter().filter(|it| !it.slot.witness);
+    hsms.map(|hsm| format!("{}:{CLIENT_PORT}", hsm.provider_ip)).collect()
+}
+
+fn not_set_up(name: &str) -> HostingError {
+    invalid(format!("the service cluster {name} is not set up: see the log"))
 }
 
 pub(super) struct Session {
@@ -65,9 +77,31 @@ impl Installation {
         Ok(all.into_iter().map(|cluster| cluster.name).collect())
     }
 
+    /// Like [`Self::service_clusters`], but repeats its last answer while the database is down.
+    pub fn known_service_clusters(&self) -> Result<Vec<String>> {
+        self.site.run(self.service_names.read("", async {
+            let all = self.site.database.all::<ServiceCluster>().await?;
+            Ok(all.into_iter().map(|cluster| cluster.name).collect())
+        }))
+    }
+
+    /// Reads where the service clusters are, so that logins find them while the database is down.
+    pub fn remember_service_clusters(&self) -> Result<()> {
+        self.known_service_clusters()?.iter().try_for_each(|name| self.route(name).map(drop))
+    }
+
+    fn route(&self, name: &str) -> Result<Route> {
+        let database = &self.site.database;
+        let route = self.site.run(self.routes.read(name, async {
+            let Some(cluster) = database.get(name).await? else { return Ok(None) };
+            Ok(Some((cluster, addresses(&database.get(name).await?.unwrap_or_default()))))
+        }))?;
+        route.ok_or_else(|| not_set_up(name))
+    }
+
     /// Logs in to a service cluster as the crypto user of KMS. The client follows membership changes.
     pub fn kms_client(&self, service_cluster: &str) -> Result<Client> {
-        self.log_in(&self.service_cluster(service_cluster)?, KMS_USER)
+        self.log_in_at(self.route(service_cluster)?, KMS_USER)
     }
 
     /// A client keeps the roots with which it was made, so replace it when this number changes.
@@ -91,9 +125,7 @@ impl Installation {
 
     pub(crate) fn service_cluster(&self, name: &str) -> Result<ServiceCluster> {
         let found = self.site.run(self.site.database.get(name))?;
-        found.ok_or_else(|| {
-            invalid(format!("the service cluster {name} is not set up: see the log"))
-        })
+        found.ok_or_else(|| not_set_up(name))
     }
 
     pub(crate) fn deployment(&self, id: &str) -> Result<Deployment> {
@@ -101,8 +133,10 @@ impl Installation {
     }
 
     pub(crate) fn client_config(&self, cluster: &ServiceCluster) -> Result<Config> {
-        let hsms =
-            self.deployment(&cluster.name)?.instances.into_iter().filter(|it| !it.slot.witness);
+        self.config_at(cluster, addresses(&self.deployment(&cluster.name)?))
+    }
+
+    fn config_at(&self, cluster: &ServiceCluster, addresses: Vec<String>) -> Result<Config> {
         let accepted = self.site.credentials.accepted();
         let roots = accepted.iter().map(|it| it.service_root.certificate_der());
         let trust = Trust {
@@ -111,7 +145,7 @@ impl Installation {
             key_sha256: None,
         };
         Ok(Config {
-            addresses: hsms.map(|hsm| format!("{}:{CLIENT_PORT}", hsm.provider_ip)).collect(),
+            addresses,
             every_hsm: true,
             trust: Some(trust),
             keep_password: true,
@@ -125,7 +159,11 @@ impl Installation {
     }
 
     pub(crate) fn log_in(&self, cluster: &ServiceCluster, user: &str) -> Result<Client> {
-        let client = Client::new(self.client_config(cluster)?);
+        self.log_in_at((cluster.clone(), addresses(&self.deployment(&cluster.name)?)), user)
+    }
+
+    fn log_in_at(&self, (cluster, addresses): Route, user: &str) -> Result<Client> {
+        let client = Client::new(self.config_at(&cluster, addresses)?);
         let attempt = |logins: Logins<'_>| {
             Ok(client.login(&Credentials::new(user, &logins.password(&cluster.name, user)))?)
         };
@@ -178,8 +216,7 @@ impl Installation {
         if let Some(session) = cached.as_ref().filter(is_usable) {
             return Ok(Arc::clone(session));
         }
-        let client =
-            self.log_in(&self.service_cluster(FIRST_SERVICE_CLUSTER)?, CONTROL_PLANE_USER)?;
+        let client = self.log_in_at(self.route(FIRST_SERVICE_CLUSTER)?, CONTROL_PLANE_USER)?;
         let secrets_key = client.find_secret_key(SECRETS_KEY)?;
         let sealing_key = client.find_secret_key(SEALING_KEY)?;
         let session = Session { client, secrets_key, sealing_key, login_epoch };

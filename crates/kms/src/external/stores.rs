@@ -1,5 +1,6 @@
 //! The external key stores that this front end uses, and calls to their proxies.
 
+use std::borrow::Borrow;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -12,12 +13,10 @@ use tokio::sync::OnceCell;
 
 use super::config::host;
 use super::endpoints::Endpoints;
+use crate::limits::{KEYS_CACHED, STORES_CACHED};
 use crate::model::external::{ExternalStore, OuterKey};
 use crate::model::key::Key;
 use crate::model::records::ConnectionState;
-
-const CACHED_STORES: usize = 10_000;
-const CACHED_KEYS: usize = 131_072;
 
 /// A store whose secret is decrypted at its first use.
 pub(crate) struct LoadedStore {
@@ -28,6 +27,12 @@ pub(crate) struct LoadedStore {
 impl From<ExternalStore> for LoadedStore {
     fn from(record: ExternalStore) -> Self {
         Self { record, credential: OnceCell::new() }
+    }
+}
+
+impl Borrow<ExternalStore> for LoadedStore {
+    fn borrow(&self) -> &ExternalStore {
+        &self.record
     }
 }
 
@@ -43,14 +48,14 @@ pub(crate) struct External {
     pub(crate) endpoints: Endpoints,
     database: Database,
     secrets: Secrets,
-    stores: Cache<LoadedStore>,
-    outer_keys: Cache<OuterKey>,
+    pub(crate) stores: Cache<LoadedStore>,
+    pub(crate) outer_keys: Cache<OuterKey>,
 }
 
 impl External {
     pub(crate) fn new(endpoints: Endpoints, database: Database, secrets: Secrets) -> Self {
-        let stores = Cache::new(&database, CACHED_STORES, &[(ExternalStore::TABLE, Evict::Id)]);
-        let outer_keys = Cache::new(&database, CACHED_KEYS, &[(OuterKey::TABLE, Evict::Id)]);
+        let stores = Cache::new(&database, STORES_CACHED, &[(ExternalStore::TABLE, Evict::Id)]);
+        let outer_keys = Cache::new(&database, KEYS_CACHED, &[(OuterKey::TABLE, Evict::Id)]);
         Self { endpoints, database, secrets, stores, outer_keys }
     }
 

@@ -23,6 +23,9 @@ pub trait Clusters: Send + Sync {
     /// A client of a customer's cluster, not logged in. A store's clients share one network path.
     fn attach(&self, store_id: &str, cluster_id: &str) -> Result<Client>;
 
+    /// Reads a customer's cluster, so that [`Self::attach`] finds it while the database is down.
+    fn remember(&self, cluster_id: &str) -> casemate_database::Result<()>;
+
     /// The stores that have such a path on this front end.
     fn attached(&self) -> Vec<String>;
 

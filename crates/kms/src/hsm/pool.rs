@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use super::clusters::Clusters;
 use super::identity;
 use crate::errors::{invalid_ciphertext, invalid_state, limit_exceeded};
+use crate::limits::STORES_CACHED;
 use crate::model::records::{ConnectionState, HsmObject, Location, Store};
 
 /// Threads that may wait for one cluster, so that an unreachable one cannot take them all.
@@ -51,7 +52,7 @@ pub(crate) struct Pool {
     clusters: Arc<dyn Clusters>,
     database: Database,
     secrets: Secrets,
-    stores: Cache<Store>,
+    pub(crate) stores: Cache<Store>,
     /// The names of the service clusters, and when they were read.
     services: Mutex<Option<(Instant, Vec<String>)>>,
     connections: Mutex<BTreeMap<Location, Arc<Connection>>>,
@@ -69,7 +70,7 @@ pub(crate) async fn kmsuser(
 
 impl Pool {
     pub(crate) fn new(clusters: Arc<dyn Clusters>, database: Database, secrets: Secrets) -> Self {
-        let stores = Cache::new(&database, 10_000, &[(Store::TABLE, Evict::Id)]);
+        let stores = Cache::new(&database, STORES_CACHED, &[(Store::TABLE, Evict::Id)]);
         Self {
             clusters,
             database,
@@ -119,6 +120,16 @@ impl Pool {
 
     pub(crate) async fn store(&self, id: &str) -> Result<Option<Arc<Store>>> {
         Ok(self.stores.get_or_load(id, || self.database.get(id)).await?)
+    }
+
+    /// Prepares for a login to a connected store's cluster while the database is down.
+    pub(crate) async fn remember_cluster(&self, store: &Store) -> casemate_database::Result<()> {
+        if store.state != ConnectionState::Connected {
+            return Ok(());
+        }
+        let (clusters, id) = (Arc::clone(&self.clusters), store.cluster_id.clone());
+        let task = spawn_blocking(move || clusters.remember(&id)).await;
+        task.map_err(|error| casemate_database::Error::Unavailable(error.to_string()))?
     }
 
     pub(crate) async fn connected_store(&self, id: &str) -> Result<Option<Arc<Store>>> {

@@ -28,10 +28,11 @@ impl Kms {
         let mut stores = self.database.all::<Store>().await?;
         stores.retain(|store| store.state == ConnectionState::Connected);
         let mut probes = JoinSet::new();
-        for Store { id, .. } in stores {
+        for store in stores {
             let kms = Arc::clone(self);
             probes.spawn(async move {
-                let location = Location::Store(id);
+                report(kms.hsms.remember_cluster(&store).await.map_err(Into::into));
+                let location = Location::Store(store.id);
                 let probe = |client: &Client| client.count(Attributes::new().id(b"kms-probe"));
                 // The first failure may only have ended a session from before the restore.
                 if kms.hsms.call(&location, probe).await.is_err()

@@ -7,7 +7,7 @@ use std::ops::Bound;
 use std::sync::{Arc, LazyLock};
 
 use casemate_aws_wire::Tags;
-use casemate_database::View;
+use casemate_database::{View, footprint};
 use immutable_chunkmap::map::Map;
 
 use super::grant::{Constraints, Grant, Terms, folded, is_service};
@@ -121,12 +121,15 @@ pub(crate) struct Grants {
     by_id: Map<Arc<str>, Arc<Grant>, CHUNK>,
     /// By the hash of the grantee, and the id.
     by_grantee: Map<(u32, Arc<str>), Summary, CHUNK>,
+    /// The footprints of the grants.
+    bytes: usize,
 }
 
 impl View for Grants {
     type Record = Grant;
 
     fn insert(&mut self, grant: Grant) {
+        self.bytes += footprint::<(Grant, Summary)>(&grant);
         let (id, grant) = (Arc::<str>::from(&*grant.id), Arc::new(grant));
         self.by_id.insert_cow(Arc::clone(&id), Arc::clone(&grant));
         self.by_grantee.insert_cow((hash(grantee(&grant.terms)), id), Summary::of(grant));
@@ -135,12 +138,19 @@ impl View for Grants {
     fn remove(&mut self, id: &str) {
         let id = Arc::<str>::from(id);
         if let Some(grant) = self.by_id.remove_cow(&id) {
+            self.bytes -= footprint::<(Grant, Summary)>(&*grant);
             self.by_grantee.remove_cow(&(hash(grantee(&grant.terms)), id));
         }
     }
 }
 
 impl Grants {
+    /// Estimates their memory.
+    pub(crate) const fn footprint(&self) -> usize {
+        const FIRST_CHUNKS_BYTES: usize = 2_560;
+        if self.bytes == 0 { 0 } else { FIRST_CHUNKS_BYTES + self.bytes }
+    }
+
     pub(crate) fn get(&self, id: &str) -> Option<&Grant> {
         self.by_id.get(id).map(Arc::as_ref)
     }

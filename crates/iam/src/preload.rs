@@ -1,0 +1,61 @@
+//! Loads what authentication needs ahead of use.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use casemate_database::{Evict, Loaded, Preloader, Record as _, Result, Source, footprint};
+
+use crate::Iam;
+use crate::authentication::Credential;
+use crate::limits::{ACCOUNTS_CACHED, CREDENTIALS_CACHED};
+use crate::records::{AccessKey, Account, Entity};
+
+pub(crate) const CREDENTIALS: Source = Source {
+    name: "credentials",
+    table: AccessKey::TABLE,
+    rules: &[(AccessKey::TABLE, Evict::Id)],
+    capacity: CREDENTIALS_CACHED,
+    is_bulk: false,
+};
+
+const ACCOUNTS: Source = Source {
+    name: "accounts",
+    table: Account::TABLE,
+    rules: &[(Account::TABLE, Evict::Id), (Entity::TABLE, Evict::Scope)],
+    capacity: ACCOUNTS_CACHED,
+    is_bulk: false,
+};
+
+impl Iam {
+    /// Keeps all credentials and accounts in memory, as far as they fit.
+    pub fn preload(self: &Arc<Self>, preloader: &Arc<Preloader>) {
+        self.preload.get_or_init(|| preloader.fill(CREDENTIALS, self, load_credentials));
+        preloader.fill(ACCOUNTS, self, load_accounts);
+    }
+}
+
+async fn load_credentials(iam: Arc<Iam>, ids: Vec<String>, _room: usize) -> Result<Loaded> {
+    let reservation = iam.credentials.reserve(&ids);
+    let keys = iam.database.get_many::<AccessKey>(&reservation.keys()).await?;
+    let accounts = BTreeSet::from_iter(keys.iter().map(|key| key.account.clone()));
+    let accounts = iam.database.get_many::<Account>(&Vec::from_iter(accounts)).await?;
+    // A key whose account has no record is refused when it is used.
+    let accounts = BTreeSet::from_iter(accounts.into_iter().map(|account| account.id));
+    for key in keys.into_iter().filter(|key| key.active && accounts.contains(&key.account)) {
+        reservation.store(&key.id(), Credential::new(key));
+    }
+    let bytes = |id: &String| Some(footprint::<Credential>(&iam.credentials.get(id)?.key));
+    Ok(ids.iter().map(bytes).collect())
+}
+
+async fn load_accounts(iam: Arc<Iam>, ids: Vec<String>, mut room: usize) -> Result<Loaded> {
+    iam.suspensions.get("").await?;
+    let mut loaded = Vec::new();
+    for id in &ids {
+        let bytes = iam.directories.get(id).await?.footprint();
+        loaded.push(Some(bytes));
+        let Some(left) = room.checked_sub(bytes) else { break };
+        room = left;
+    }
+    Ok(loaded)
+}

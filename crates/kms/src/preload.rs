@@ -1,0 +1,110 @@
+//! Loads what the use of a key needs ahead of that use.
+
+use std::sync::Arc;
+
+use casemate_database::{Evict, Loaded, Preloader, Record as _, Result, Source, footprint};
+
+use crate::limits::{KEYS_CACHED, STORES_CACHED};
+use crate::model::external::{ExternalStore, OuterKey};
+use crate::model::grant::Grant;
+use crate::model::key::Key;
+use crate::model::records::{Alias, Store};
+use crate::state::{Kms, LoadedKey};
+
+/// The memory of a parsed policy, for each byte of its text.
+const PARSED_POLICY_FACTOR: usize = 6;
+
+const STORES: Source = Source {
+    name: "key_stores",
+    table: Store::TABLE,
+    rules: &[(Store::TABLE, Evict::Id)],
+    capacity: STORES_CACHED,
+    is_bulk: false,
+};
+
+const EXTERNAL_STORES: Source = Source {
+    name: "external_key_stores",
+    table: ExternalStore::TABLE,
+    rules: &[(ExternalStore::TABLE, Evict::Id)],
+    capacity: STORES_CACHED,
+    is_bulk: false,
+};
+
+pub(crate) const KEYS: Source = Source {
+    name: "keys",
+    table: Key::TABLE,
+    rules: &[(Key::TABLE, Evict::Id), (Grant::TABLE, Evict::Scope)],
+    capacity: KEYS_CACHED,
+    is_bulk: true,
+};
+
+const OUTER_KEYS: Source = Source {
+    name: "external_keys",
+    table: OuterKey::TABLE,
+    rules: &[(OuterKey::TABLE, Evict::Id)],
+    capacity: KEYS_CACHED,
+    is_bulk: true,
+};
+
+pub(crate) const ALIASES: Source = Source {
+    name: "aliases",
+    table: Alias::TABLE,
+    rules: &[(Alias::TABLE, Evict::Id)],
+    capacity: KEYS_CACHED,
+    is_bulk: true,
+};
+
+impl Kms {
+    /// Keeps all custom key stores, keys, grants and aliases in memory, as far as they fit.
+    pub fn preload(self: &Arc<Self>, preloader: &Arc<Preloader>) {
+        preloader.fill(STORES, self, load_stores);
+        preloader.fill(EXTERNAL_STORES, self, |kms, ids, _| async move {
+            kms.external.stores.preload::<ExternalStore>(&kms.database, &ids).await
+        });
+        preloader.fill(KEYS, self, load_keys);
+        preloader.fill(OUTER_KEYS, self, |kms, ids, _| async move {
+            kms.external.outer_keys.preload::<OuterKey>(&kms.database, &ids).await
+        });
+        preloader.fill(ALIASES, self, |kms, ids, _| async move {
+            kms.aliases.preload::<Alias>(&kms.database, &ids).await
+        });
+    }
+}
+
+async fn load_stores(kms: Arc<Kms>, ids: Vec<String>, _room: usize) -> Result<Loaded> {
+    let loaded = kms.hsms.stores.preload::<Store>(&kms.database, &ids).await?;
+    for id in &ids {
+        if let Some(store) = kms.hsms.stores.get(id) {
+            kms.hsms.remember_cluster(&store).await?;
+        }
+    }
+    Ok(loaded)
+}
+
+/// It checks the room after each key, because one key can have 50,000 grants.
+async fn load_keys(kms: Arc<Kms>, ids: Vec<String>, mut room: usize) -> Result<Loaded> {
+    let reservation = kms.keys.reserve(&ids);
+    // Before the query, because a use leaves memory only once it is stored.
+    let unsaved_uses = Vec::from_iter(ids.iter().map(|id| Some(kms.unsaved_uses().get(id)?.time)));
+    let mut stored = kms.key_reader.query(&reservation.keys()).await?;
+    let mut loaded = Vec::new();
+    for (id, unsaved_use) in ids.iter().zip(unsaved_uses) {
+        if let Some(stored) = stored.remove(id)
+            && let Some(key) = kms.assemble(stored, unsaved_use).await?
+        {
+            reservation.store(id, key);
+        }
+        let bytes = kms.keys.get(id).map(|key| key_footprint(&key));
+        loaded.push(bytes);
+        let Some(left) = room.checked_sub(bytes.unwrap_or(0)) else { break };
+        room = left;
+    }
+    Ok(loaded)
+}
+
+/// A parsed policy is charged to its first key, whose only co-owner is the cache of policies.
+fn key_footprint(key: &LoadedKey) -> usize {
+    let is_first = Arc::strong_count(&key.parsed_policy) <= 2;
+    let policy = if is_first { PARSED_POLICY_FACTOR * key.policy.len() } else { 0 };
+    footprint::<LoadedKey>(&key.record) + policy + key.grants.footprint()
+}
