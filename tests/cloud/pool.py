@@ -47,8 +47,8 @@ class Host:
     # A command that ends by executing its arguments.
     wrapper = ()
 
-    def __init__(self, zone):
-        self.zone, self.directory, self.supervisor = zone, None, None
+    def __init__(self, zone, machine=None):
+        self.zone, self.machine, self.directory, self.supervisor = zone, machine, None, None
 
     def configure(self, text):
         """Installs the output of `pool host-config`."""
@@ -80,7 +80,7 @@ class Pool(Cloud):
             host.directory = self.directory / "hosts" / host.address
             host.directory.mkdir(parents=True)
             self.callback(host.kill)
-        entries = [{"address": host.address, "zone": host.zone, "attested": host.attested} for host in hosts]
+        entries = [{"address": host.address, "zone": host.zone, "attested": host.attested} | ({"machine": host.machine} if host.machine else {}) for host in hosts]
         self.settings |= {"driver": "pool", "pool": {"hosts": entries}}
         for front_end in self.front_ends:
             front_end.configure()

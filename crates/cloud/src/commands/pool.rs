@@ -110,7 +110,8 @@ fn row(host: &HostReport) -> String {
     let fault = fault.as_ref().map(|fault| format!(" ({fault})")).unwrap_or_default();
     let draining = if *drained && host.daemon.is_some() { " (draining)" } else { "" };
     let declined = host.declined.as_ref().map(|it| format!(" (declined {it})")).unwrap_or_default();
+    let machine = host.machine.as_ref().map(|it| format!(" (on {it})")).unwrap_or_default();
     format!(
-        "{address:15} {zone} {kind:8} {state:8} {version:7} {daemon}{draining}{fault}{declined}"
+        "{address:15} {zone} {kind:8} {state:8} {version:7} {daemon}{machine}{draining}{fault}{declined}"
     )
 }

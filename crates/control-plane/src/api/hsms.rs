@@ -13,7 +13,7 @@ use super::clusters::require_not_deleted;
 use super::input::{check_quota, invalid, not_found};
 use super::output::Shape;
 use super::{CloudHsm, output};
-use crate::driver::Vacancy;
+use crate::driver::{Machines, Vacancy};
 use crate::limits::HSMS_PER_CLUSTER;
 use crate::model::{Cluster, ClusterState, Hsm, HsmState};
 use crate::network::{self, InterfaceRequest, NetworkInterface, Subnet};
@@ -33,19 +33,22 @@ casemate_aws_wire::input! {
     }
 }
 
+type FreeHosts = (Vec<Vacancy>, Machines);
+
 /// Sets a host aside for the HSM `id`.
 async fn reserve_host(
     transaction: &mut Transaction,
+    cluster: &Cluster,
     id: &str,
-    vacancies: &[Vacancy],
+    (vacancies, machines): &FreeHosts,
     zone: &str,
     wanted: Option<Ipv4Addr>,
 ) -> Result<Ipv4Addr> {
     let taken = network::lock_allocations(transaction, network::PROVIDER_POOL).await?;
-    let host = vacancies.iter().find(|host| {
-        zone.ends_with(host.zone)
-            && wanted.is_none_or(|wanted| wanted == host.address)
-            && taken.values().all(|address| *address != host.address)
+    let staying = cluster.hsms.iter().filter(|hsm| hsm.state != HsmState::DeleteInProgress);
+    let members = Vec::from_iter(staying.map(|hsm| hsm.eni_ip));
+    let host = machines.choose_for_customer(vacancies, &taken, &members, |host| {
+        zone.ends_with(host.zone) && wanted.is_none_or(|wanted| wanted == host.address)
     });
     let host = host.ok_or_else(|| match wanted {
         Some(address) => invalid(format!("{address} is not a free host in {zone}.")),
@@ -54,8 +57,8 @@ async fn reserve_host(
             HostingError::NoCapacity(zone.into()).to_string(),
         ),
     })?;
-    network::reserve_address(transaction, network::PROVIDER_POOL, id, host.address).await?;
-    Ok(host.address)
+    network::reserve_address(transaction, network::PROVIDER_POOL, id, host).await?;
+    Ok(host)
 }
 
 impl CloudHsm {
@@ -80,7 +83,8 @@ impl CloudHsm {
         let id = ids::base32("hsm-", 11);
         let (eni_id, eni_ip) = match vacancies {
             Some(hosts) => {
-                (String::new(), reserve_host(&mut transaction, &id, &hosts, zone, address).await?)
+                let host = reserve_host(&mut transaction, &cluster, &id, &hosts, zone, address);
+                (String::new(), host.await?)
             }
             None => {
                 let interface =
@@ -104,7 +108,7 @@ impl CloudHsm {
     }
 
     /// The free hosts, if there is a pool. They are asked outside a transaction, because that takes time.
-    async fn vacancies(&self, call: &Call<'_>, cluster: &str) -> Result<Option<Vec<Vacancy>>> {
+    async fn vacancies(&self, call: &Call<'_>, cluster: &str) -> Result<Option<FreeHosts>> {
         let driver = Arc::clone(&self.driver);
         if driver.inventory().is_none() {
             return Ok(None);
@@ -117,7 +121,9 @@ impl CloudHsm {
                  signed list as SignedCert.",
             ));
         }
-        let ask = move || driver.inventory().map(|pool| pool.vacancies(terms.as_ref()));
+        let ask = move || {
+            driver.inventory().map(|pool| (pool.vacancies(terms.as_ref()), pool.machines()))
+        };
         tokio::task::spawn_blocking(ask).await.map_err(Error::internal)
     }
 

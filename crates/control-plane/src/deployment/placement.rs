@@ -25,6 +25,7 @@ pub(super) fn read_pool(
     let hosts = || record.instances.iter().map(|it| it.provider_ip);
     Ok(Pool {
         zones: hosts().filter_map(|host| Some((host, inventory.zone(host)?))).collect(),
+        machines: inventory.machines(),
         drained: site.run(drains::among(&site.database, hosts().collect()))?,
         ..Pool::default()
     })

@@ -7,6 +7,8 @@ use std::path::Path;
 use casemate_sdk::provider::{Connection, Custody};
 use serde::{Deserialize, Serialize};
 
+use super::Machines;
+
 /// Hosts that each run at most one daemon, at an address that the operator chose.
 pub trait Inventory {
     /// Prepares a connection that reaches only the daemon `name`.
@@ -16,6 +18,8 @@ pub trait Inventory {
     fn vacancies(&self, terms: Option<&Custody>) -> Vec<Vacancy>;
     /// The letter of a host's availability zone.
     fn zone(&self, address: Ipv4Addr) -> Option<char>;
+    /// Which hosts share a machine.
+    fn machines(&self) -> Machines;
     /// The state of every host.
     fn hosts(&self) -> io::Result<Vec<HostReport>>;
     /// Whether a host last answered under an earlier installation CA than the current one.
@@ -90,6 +94,9 @@ pub struct HostReport {
     pub address: Ipv4Addr,
     /// The letter of its availability zone.
     pub zone: char,
+    /// The machine that it runs on, if the inventory names one.
+    #[serde(default)]
+    pub machine: Option<String>,
     /// Whether it serves attested clusters.
     pub attested: bool,
     /// What it is doing.

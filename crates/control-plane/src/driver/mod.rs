@@ -3,6 +3,7 @@
 
 mod inventory;
 mod kubernetes;
+mod machines;
 mod netns;
 mod process;
 
@@ -13,6 +14,7 @@ pub use casemate_local::Bootstrap;
 use casemate_sdk::provider::Custody;
 pub use inventory::{HostReport, HostState, Inventory, Vacancy};
 pub use kubernetes::{KubernetesConfig, KubernetesDriver};
+pub use machines::Machines;
 pub use netns::{Endpoint, Fabric, NetnsDriver};
 pub use process::ProcessDriver;
 use serde::{Deserialize, Serialize};

@@ -57,14 +57,14 @@ pub(super) fn ask_each<T: Send>(
 ) -> Vec<(HostEntry, std::result::Result<T, String>)> {
     std::thread::scope(|scope| {
         let (mut threads, ask) = (Vec::new(), &ask);
-        for &entry in hosts {
+        for entry in hosts {
             let thread = std::thread::Builder::new().name("survey".into());
             threads.push((entry, thread.spawn_scoped(scope, move || ask(entry.address))));
         }
         let answers = threads.into_iter().map(|(entry, thread)| {
             let panicked = |_| Err(io::Error::other("the survey panicked"));
             let answer = thread.and_then(|it| it.join().unwrap_or_else(panicked));
-            (entry, answer.map_err(|error| error.to_string()))
+            (entry.clone(), answer.map_err(|error| error.to_string()))
         });
         answers.collect()
     })

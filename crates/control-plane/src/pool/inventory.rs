@@ -12,7 +12,7 @@ use super::config::HostEntry;
 use super::hosts::{ask_each, claim_named};
 use super::orders::{Order, Task};
 use super::{PoolDriver, drains};
-use crate::driver::{HostReport, HostState, Inventory, Vacancy};
+use crate::driver::{HostReport, HostState, Inventory, Machines, Vacancy};
 use crate::network::{PROVIDER_POOL, allocations};
 
 impl PoolDriver {
@@ -72,7 +72,7 @@ impl Inventory for PoolDriver {
             let is_free = |it: &Host| it.claim.is_none() && self.objection(entry, it).is_none();
             entry.attested == terms.is_some() && host.as_ref().is_ok_and(is_free)
         });
-        let mut free: Vec<_> = free.map(|(entry, _)| *entry).collect();
+        let mut free: Vec<_> = free.map(|(entry, _)| entry.clone()).collect();
         if let Some(terms) = terms {
             let answers = ask_each(&free, |address| self.check(address, terms));
             free =
@@ -85,6 +85,16 @@ impl Inventory for PoolDriver {
         self.hosts.entry(address).ok().map(|entry| entry.zone)
     }
 
+    fn machines(&self) -> Machines {
+        let mut machines = Machines::default();
+        for host in &self.hosts.config.hosts {
+            if let Some(name) = &host.machine {
+                machines.add(host.address, name, host.attested);
+            }
+        }
+        machines
+    }
+
     fn hosts(&self) -> io::Result<Vec<HostReport>> {
         let survey = self.hosts.survey();
         let allocated = self.run(allocations(&self.database, PROVIDER_POOL))?;
@@ -92,7 +102,7 @@ impl Inventory for PoolDriver {
         let is_retired =
             |name: &str| orders.iter().any(|it| it.task == Task::Zeroize && it.daemon == name);
         let report = |(entry, answer): &(HostEntry, Result<Host, String>)| {
-            let HostEntry { address, zone, attested } = *entry;
+            let HostEntry { address, zone, attested, .. } = *entry;
             let host = answer.as_ref().ok();
             let daemon = host.and_then(|it| Some(it.claim.as_ref()?.name.clone()));
             let fault = match answer {
@@ -117,6 +127,7 @@ impl Inventory for PoolDriver {
             HostReport {
                 address,
                 zone,
+                machine: entry.machine.clone(),
                 attested,
                 state,
                 daemon,

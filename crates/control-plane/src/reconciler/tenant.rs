@@ -82,6 +82,9 @@ pub(super) fn reconcile(
         next.certificates.cluster_certificate = Some(certificate);
     }
     tenant_status::apply(&mut next, &report);
+    if let Some(pool) = site.driver.inventory() {
+        tenant_status::note_shared_machines(&mut next, &pool.machines());
+    }
     if next.state == ClusterState::Active && next.state_message.is_empty() {
         next.state_message = notice.unwrap_or_default();
     }

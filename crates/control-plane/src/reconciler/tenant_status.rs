@@ -5,6 +5,7 @@ use casemate_sdk::provider::{Health, Lifecycle};
 use crate::deployment::observation::View;
 use crate::deployment::reason::NO_MAJORITY;
 use crate::deployment::report::{Condition, Overall, Report};
+use crate::driver::Machines;
 use crate::model::{Certificates, Cluster, ClusterState, Custody, Hsm, HsmState, Mode};
 
 pub(super) const fn custody(health: &Health) -> Custody {
@@ -49,6 +50,15 @@ pub(super) fn apply(cluster: &mut Cluster, report: &Report) {
             hsm.eni_ip = *address;
         }
         update_hsm(hsm, report.slots.get(&hsm.id), &cluster.state_message, report.lacks_capacity());
+    }
+}
+
+/// Tells the customer which of their active HSMs do not have a machine to themselves.
+pub(super) fn note_shared_machines(cluster: &mut Cluster, machines: &Machines) {
+    for hsm in &mut cluster.hsms {
+        if hsm.state == HsmState::Active && machines.is_shared(hsm.eni_ip) {
+            "Runs on a machine that it shares with other HSMs.".clone_into(&mut hsm.state_message);
+        }
     }
 }
 

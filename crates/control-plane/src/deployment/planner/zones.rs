@@ -10,7 +10,7 @@ use crate::deployment::observation::{View, is_serving};
 use crate::deployment::plan::ClusterKind;
 use crate::deployment::reason::{Cure, Reason, letter};
 use crate::deployment::record::{Instance, Phase, Slot};
-use crate::driver::Vacancy;
+use crate::driver::{Machines, Vacancy};
 
 /// What the planner knows of a pool. It is empty under the other drivers.
 #[derive(Default)]
@@ -19,6 +19,7 @@ pub(in crate::deployment) struct Pool {
     pub(in crate::deployment) zones: BTreeMap<Ipv4Addr, char>,
     /// Those of them that the operator wants emptied.
     pub(in crate::deployment) drained: BTreeSet<Ipv4Addr>,
+    pub(in crate::deployment) machines: Machines,
     /// The hosts in standby that suit this cluster. Asking takes time, so this and `allocated` are
     /// filled in only if [`Situation::needs_vacancies`].
     pub(in crate::deployment) standby: Vec<Vacancy>,
@@ -29,6 +30,12 @@ pub(in crate::deployment) struct Pool {
 /// A customer's HSM stays in the zone that the API shows. A service HSM's zone names no region.
 fn may_change_zone(kind: ClusterKind, slot: &Slot) -> bool {
     slot.witness || kind == ClusterKind::Service
+}
+
+/// A machine gets only a minority of a cluster. With more, its loss would stop the cluster, even
+/// after the machine whose member moved there has come back.
+fn members_per_machine(members: usize) -> usize {
+    (members.saturating_sub(1) / 2).max(1)
 }
 
 /// Whether members in these zones keep a majority without any one of them. The HSMs spread their
@@ -48,32 +55,43 @@ impl<'a> Situation<'a> {
         host.copied().unwrap_or_else(|| letter(&instance.slot.zone))
     }
 
-    /// The number of wanted members in a zone, besides those of `slot`.
-    fn others_in(&self, zone: char, slot: &Slot) -> usize {
-        let counts = |it: &&Instance| {
+    /// The members that are wanted, besides those of `slot`.
+    fn others(&self, slot: &Slot) -> impl Iterator<Item = &'a Instance> {
+        self.record.instances.iter().filter(move |it| {
             let stays = !matches!(it.phase, Phase::Leaving | Phase::Removed | Phase::Destroying);
-            stays && it.slot.id != slot.id && self.plan.wants(&it.slot) && self.zone_of(it) == zone
-        };
-        self.record.instances.iter().filter(counts).count()
+            stays && it.slot.id != slot.id && self.plan.wants(&it.slot)
+        })
+    }
+
+    fn others_in(&self, zone: char, slot: &Slot) -> usize {
+        self.others(slot).filter(|it| self.zone_of(it) == zone).count()
     }
 
     /// The best free host for `slot`, among the zones that have fewer than `limit` other members.
     pub(super) fn host_for(&self, slot: &Slot, limit: usize) -> Option<&'a Vacancy> {
-        let Pool { standby, allocated, .. } = &self.setting.pool;
+        let Pool { standby, allocated, machines, .. } = &self.setting.pool;
         let is_home = |host: &Vacancy| host.zone == letter(&slot.zone);
-        let suits = |host: &&Vacancy| {
-            let is_free =
-                allocated.iter().all(|(owner, it)| *it != host.address || *owner == slot.id);
-            is_free
-                && if may_change_zone(self.plan.kind, slot) {
-                    self.others_in(host.zone, slot) < limit
-                } else {
-                    is_home(host)
-                }
+        let is_reserved = |host: &Vacancy| allocated.get(&slot.id) == Some(&host.address);
+        let neighbors = |host: &Vacancy| {
+            self.others(slot)
+                .filter(|it| machines.are_together(it.provider_ip, host.address))
+                .count()
         };
-        standby.iter().filter(suits).min_by_key(|host| {
-            let is_reserved = allocated.get(&slot.id) == Some(&host.address);
-            (!is_reserved, self.others_in(host.zone, slot), !is_home(host))
+        let is_free = |host: &&Vacancy| {
+            let may_be_spare = self.plan.kind == ClusterKind::Service || is_reserved(host);
+            allocated.iter().all(|(owner, it)| *it != host.address || *owner == slot.id)
+                && (may_be_spare || !machines.is_spare(host.address, standby, allocated))
+        };
+        let suits = |host: &&Vacancy| {
+            if may_change_zone(self.plan.kind, slot) {
+                self.others_in(host.zone, slot) < limit
+                    && neighbors(host) < members_per_machine(self.plan.slots.len())
+            } else {
+                is_home(host)
+            }
+        };
+        standby.iter().filter(suits).filter(is_free).min_by_key(|host| {
+            (!is_reserved(host), self.others_in(host.zone, slot), neighbors(host), !is_home(host))
         })
     }
 
@@ -168,7 +186,12 @@ impl<'a> Situation<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::survives_any_zone;
+    use super::{members_per_machine, survives_any_zone};
+
+    #[test]
+    fn no_machine_may_hold_half_of_the_members() {
+        assert_eq!([1, 3, 5, 7, 8].map(members_per_machine), [1, 1, 2, 3, 3]);
+    }
 
     #[test]
     fn no_zone_may_hold_half_of_the_voters() {
