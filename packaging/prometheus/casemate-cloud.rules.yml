@@ -25,6 +25,27 @@ groups:
         annotations:
           summary: More than 5% of calls fail through faults of the service
           description: Search the log for `request failed`.
+      - alert: CasemateCloudSettingsDiffer
+        expr: casemate_cloud_differing_settings > 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: The front ends differ in a shared setting
+          description: "`casemate-cloud status` names it."
+      - alert: CasemateCloudAuthoritiesDiffer
+        expr: casemate_cloud_certificate_authorities > 1
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: The front ends' certificates have different CAs
+          description: Clients may reject some of them. `casemate-cloud status` names the CAs.
+      - alert: CasemateCloudCertificateLacksName
+        expr: casemate_cloud_certificate_missing_names > 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: A front end's certificate lacks a configured name
+          description: Clients that use the name fail. `casemate-cloud status` shows it.
       - alert: CasemateCloudNoMajority
         expr: casemate_cloud_service_cluster_majority == 0
         for: 1m

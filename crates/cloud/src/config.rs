@@ -1,5 +1,6 @@
 //! `cloud.toml`. Relative paths in it are relative to the file.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::num::{NonZeroU16, NonZeroU32};
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
 use crate::error::{Context as _, Exit, Result};
-use crate::files;
+use crate::{files, shared_settings};
 
 /// In `hsms.directory`, so that the original's `cloud.toml` cannot connect a copy again.
 const COPY_MARKER: &str = "staging-copy";
@@ -55,6 +56,9 @@ pub(crate) struct Config {
     /// Whether `restore --as-copy` made this installation.
     #[serde(skip)]
     pub(crate) is_copy: bool,
+    /// See [`shared_settings::digests`].
+    #[serde(skip)]
+    pub(crate) shared: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
@@ -72,7 +76,7 @@ pub(crate) enum DriverKind {
 pub(crate) struct Tls {
     pub(crate) certificate: Option<PathBuf>,
     pub(crate) key: Option<PathBuf>,
-    /// Further names for the certificate that is generated if none is configured.
+    /// The names that clients use. A generated certificate gets them.
     pub(crate) names: Vec<String>,
 }
 
@@ -108,6 +112,7 @@ impl Config {
 
     fn read(path: &Path) -> Result<Self> {
         let mut config: Self = parse(path)?;
+        config.shared = shared_settings::digests(&config, &parse(path)?);
         let base = std::path::absolute(path)?.with_file_name("");
         let Self { database_file, events, tls, hsms, kubernetes, .. } = &mut config;
         let kubeconfig = kubernetes.as_mut().map(|table| &mut table.kubeconfig);

@@ -25,7 +25,7 @@ use crate::server::listener::Listener;
 use crate::server::router::Router;
 use crate::server::tls::Certificate;
 use crate::services::{self, Services};
-use crate::signals;
+use crate::{announcement, signals};
 
 const DATABASE_PAUSE: Duration = Duration::from_secs(1);
 const SET_UP_PAUSE: Duration = Duration::from_millis(25);
@@ -43,6 +43,7 @@ pub(crate) enum Transport {
 
 struct FrontEnd {
     monitor: Arc<Monitor>,
+    certificate: Arc<Certificate>,
     router: Arc<Router>,
     /// Each listener and connection holds a receiver.
     open: watch::Sender<()>,
@@ -77,6 +78,7 @@ pub(crate) fn run(
     let events = Events::start(&backend)?;
     front_end.monitor.update(|seen| seen.phase = Phase::WaitingForSetUp);
     front_end.monitor.follow(&backend, &events)?;
+    announcement::start(&backend, Arc::clone(&front_end.certificate))?;
     let presence = Presence::start(&backend)?;
     let shipper = shipping::start(&backend)?;
     let reconciler = backend.start_reconciler()?;
@@ -100,10 +102,13 @@ impl FrontEnd {
             tracing::warn!(%error, "`casemate-cloud status` cannot reach this front end");
         }
 
-        let watched = Arc::clone(&monitor);
+        let (watched, presented) = (Arc::clone(&monitor), Arc::clone(&certificate));
         let reload = move || {
-            certificate.reload();
-            watched.update(|seen| seen.certificates.extend([("api".into(), certificate.expiry())]));
+            presented.reload();
+            watched.update(|seen| {
+                seen.certificates.insert("api".into(), presented.expiry());
+                seen.missing_names = presented.missing_names();
+            });
         };
         reload();
         let periodic = reload.clone();
@@ -119,7 +124,7 @@ impl FrontEnd {
         for listener in listeners {
             runtime.spawn(listener.run(Arc::clone(&router), open.subscribe()));
         }
-        Ok(Self { monitor, router, open, stopping })
+        Ok(Self { monitor, certificate, router, open, stopping })
     }
 
     /// Returns `None` if the front end must stop first.

@@ -8,20 +8,20 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use casemate_control_plane::Installation;
+use casemate_control_plane::pool::FRONT_END_LEASES;
 use casemate_database::Database;
 use tokio::runtime::Handle;
 
 use crate::backend::Backend;
 use crate::error::Result;
 
-const LEASE_PREFIX: &str = "front-end/";
 pub(crate) const LEASE_TERM: Duration = Duration::from_secs(10);
 const RENEWAL: Duration = Duration::from_secs(3);
 const RELOAD_PAUSE: Duration = Duration::from_millis(500);
 
 /// The name of each running front end, and the fingerprint of its credentials.
 pub(crate) fn running(backend: &Backend) -> Result<Vec<(String, String)>> {
-    Ok(backend.runtime.block_on(backend.database.leases(LEASE_PREFIX))?)
+    Ok(backend.runtime.block_on(backend.database.leases(FRONT_END_LEASES))?)
 }
 
 /// This front end's entry among the running ones.
@@ -38,7 +38,7 @@ impl Presence {
             installation: Arc::clone(&backend.installation),
             database: backend.database.clone(),
             runtime: backend.runtime.handle().clone(),
-            lease: format!("{LEASE_PREFIX}{}", backend.lease_holder()?),
+            lease: format!("{FRONT_END_LEASES}{}", backend.lease_holder()?),
             renewed: None,
             complaint: None,
         };

@@ -4,6 +4,7 @@
 #![deny(unsafe_code)]
 
 mod allocator;
+mod announcement;
 mod backend;
 mod backup;
 mod closed_accounts;
@@ -19,6 +20,7 @@ mod kms_clusters;
 mod recovery;
 mod server;
 mod services;
+mod shared_settings;
 mod store_interface;
 mod tagging;
 

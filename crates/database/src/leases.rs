@@ -19,6 +19,28 @@ impl Database {
         self.write_lease(upsert.text(name).text(holder).integer(term)).await
     }
 
+    /// Shows `text` to the other front ends for a `term`, as the holder of a lease that only this
+    /// one writes. Unlike a record, it is neither authenticated nor backed up. Expired announcements
+    /// under `prefix` are deleted.
+    pub async fn announce(
+        &self,
+        prefix: &str,
+        name: &str,
+        text: &str,
+        term: Duration,
+    ) -> Result<()> {
+        let (now, name) = (self.shared.pool.dialect.now, format!("{prefix}{name}"));
+        let upsert = Statement::new(format!(
+            "INSERT INTO leases VALUES ($1, $2, {now} + $3) ON CONFLICT (name) DO UPDATE \
+             SET holder = excluded.holder, expires = excluded.expires RETURNING name"
+        ));
+        let term = u32::try_from(term.as_millis()).unwrap_or(u32::MAX);
+        self.write_lease(upsert.text(&name).text(text).integer(term)).await?;
+        let prune =
+            format!("DELETE FROM leases WHERE name LIKE $1 AND expires <= {now} RETURNING name");
+        self.write_lease(Statement::new(prune).text(&format!("{prefix}%"))).await.map(drop)
+    }
+
     /// Ends a lease if `holder` has it.
     pub async fn release_lease(&self, name: &str, holder: &str) -> Result<()> {
         let delete =

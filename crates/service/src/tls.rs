@@ -11,6 +11,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::server::danger::ClientCertVerifier;
 use time::{Duration, OffsetDateTime};
+use x509_parser::extensions::ParsedExtension;
 use zeroize::Zeroizing;
 
 use crate::Result;
@@ -34,6 +35,20 @@ pub fn server(identity: &Identity, clients: Arc<dyn ClientCertVerifier>) -> Resu
 pub fn expiry(identity: &Identity) -> Result<i64> {
     let leaf = identity.chain.first().map(Vec::as_slice).unwrap_or_default();
     Ok(x509_parser::parse_x509_certificate(leaf)?.1.validity().not_after.timestamp())
+}
+
+/// Describes the CA at the end of a chain by its name and key identifier, whether or not the chain
+/// includes that CA's certificate.
+pub fn authority(identity: &Identity) -> Result<String> {
+    let last = identity.chain.last().map(Vec::as_slice).unwrap_or_default();
+    let (_, last) = x509_parser::parse_x509_certificate(last)?;
+    let is_root = last.subject() == last.issuer();
+    let key = last.extensions().iter().find_map(|it| match it.parsed_extension() {
+        ParsedExtension::AuthorityKeyIdentifier(it) => it.key_identifier.as_ref(),
+        ParsedExtension::SubjectKeyIdentifier(own) if is_root => Some(own),
+        _ => None,
+    });
+    Ok(format!("{}{}", last.issuer(), key.map(|it| format!(" ({it:x})")).unwrap_or_default()))
 }
 
 /// A CA whose certificates are valid for ten years. Unless its key is stored, trusting it means

@@ -10,7 +10,7 @@ use super::finding::Findings;
 pub(crate) use super::finding::{Finding, Severity};
 use super::observation::{Observation, Phase, is_customers};
 use super::summary::{behind, duration, size};
-use super::{caches, continuity, obstacles, records, verification};
+use super::{agreement, caches, continuity, obstacles, records, verification};
 
 /// It has no alert, because one slow upload exceeds it.
 const RECOVERY_POINT_SECONDS: f64 = 10.0;
@@ -30,6 +30,7 @@ type Judge = fn(&Observation, &mut Findings);
 const JUDGES: &[Judge] = &[
     front_end,
     database,
+    agreement::judge,
     caches::judge,
     records::judge,
     service_clusters,

@@ -14,7 +14,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 
 use super::monitor::Monitor;
 use super::observation::{Members, Observation, is_customers};
-use super::{findings, verification};
+use super::{agreement, findings, verification};
 
 pub(crate) struct Gauges(pub(crate) Arc<Monitor>);
 
@@ -73,6 +73,13 @@ fn front_end(seen: &Observation, out: &mut Output<'_>) -> Result {
         disks().map(|(name, it)| (name, it.free)),
     )?;
     out.family(("disk_size_bytes", "disk"), "Capacity", disks().map(|(name, it)| (name, it.size)))?;
+    out.gauge("front_ends", "The running front ends", seen.front_ends.len())?;
+    let differing = agreement::differing_settings(seen).len();
+    out.gauge("differing_settings", "Shared settings in which they differ", differing)?;
+    let authorities = agreement::authorities(seen).len();
+    out.gauge("certificate_authorities", "The CAs of their API certificates", authorities)?;
+    let missing = seen.missing_names.len();
+    out.gauge("certificate_missing_names", "Names that the API certificate lacks", missing)?;
     let rotating = seen.rotating_credentials;
     out.gauge("credentials_rotating", "Whether `rotate-credentials` is unfinished", rotating)?;
     let expiry = ("certificate_expiry_timestamp_seconds", "certificate");

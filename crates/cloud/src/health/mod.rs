@@ -7,6 +7,7 @@
 //!
 //! Background threads do everything that can wait, so the endpoints answer from memory.
 
+mod agreement;
 mod caches;
 mod continuity;
 mod finding;

@@ -17,6 +17,7 @@ use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
 use super::observation::{self, Backup, Checks, Job, Members, Observation, Phase, Stream};
+use crate::announcement;
 use crate::backend::Backend;
 use crate::backup::last_drill;
 use crate::config::{Config, DriverKind};
@@ -234,11 +235,12 @@ impl Monitor {
 
 type Poll = fn(&Monitor, &Sources) -> Result<()>;
 
-const POLLS: [(Poll, Duration); 8] = [
+const POLLS: [(Poll, Duration); 9] = [
     (poll_service_clusters, POLL_PAUSE),
     (poll_reconciler, POLL_PAUSE),
     (poll_records, POLL_PAUSE),
     (poll_checks, POLL_PAUSE),
+    (poll_front_ends, POLL_PAUSE),
     (poll_hosts, POLL_PAUSE),
     (poll_backup, PROBE_PAUSE),
     (poll_daemons, DAEMONS_PAUSE),
@@ -301,6 +303,12 @@ fn poll_daemons(monitor: &Monitor, sources: &Sources) -> Result<()> {
         reconciler.unknown_daemons = unknown.into_iter().map(|it| it.name).collect();
         reconciler.unknown_remedy = remedy;
     });
+    Ok(())
+}
+
+fn poll_front_ends(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let front_ends = sources.runtime.block_on(announcement::read(&sources.database))?;
+    monitor.update(|seen| seen.front_ends = front_ends);
     Ok(())
 }
 

@@ -11,6 +11,8 @@ use casemate_events::{ArchiveState, DiskSpace, EventLogState};
 use casemate_kms::KeyCheck;
 use serde::{Deserialize, Serialize};
 
+use crate::announcement::Announcement;
+
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent members of the JSON")]
@@ -19,6 +21,10 @@ pub(crate) struct Observation {
     pub(crate) version: String,
     /// Its host and listen address.
     pub(crate) front_end: String,
+    /// All that run, by that name.
+    pub(crate) front_ends: BTreeMap<String, Announcement>,
+    /// The configured names that the API's certificate lacks.
+    pub(crate) missing_names: Vec<String>,
     pub(crate) is_copy: bool,
     pub(crate) phase: Phase,
     pub(crate) started: i64,

@@ -63,6 +63,12 @@ fn rows(seen: &Observation) -> Vec<(String, String)> {
             Phase::Serving => format!("serving; {running}"),
         },
     );
+    for (name, other) in seen.front_ends.iter().filter(|(name, _)| **name != seen.front_end) {
+        row(
+            "other front end",
+            format!("{name}, version {}", other.version.as_deref().unwrap_or("unknown")),
+        );
+    }
     let database = &seen.database;
     let works = database.open && database.failure.is_none() && !database.too_stale;
     row("database", format!("{} {}", if works { "ok" } else { "failing" }, database.server));

@@ -23,6 +23,8 @@ pub(crate) fn generated_ca(config: &Config) -> PathBuf {
 pub(crate) struct Certificate {
     key_file: PathBuf,
     chain_file: PathBuf,
+    /// The names under which clients are known to connect.
+    expected: Vec<String>,
     current: RwLock<Loaded>,
 }
 
@@ -30,6 +32,21 @@ struct Loaded {
     acceptor: TlsAcceptor,
     chain: Vec<Vec<u8>>,
     expiry: i64,
+    authority: String,
+}
+
+impl Loaded {
+    /// Those of `names` for which a client would reject the certificate.
+    fn missing(&self, names: &[String]) -> Vec<String> {
+        let leaf = CertificateDer::from(self.chain.first().map(Vec::as_slice).unwrap_or_default());
+        let Ok(leaf) = ParsedCertificate::try_from(&leaf) else { return names.to_vec() };
+        let has = |name: &str| {
+            // A wildcard is no name that a client asks for.
+            let name = ServerName::try_from(name.replace('*', "any"));
+            name.is_ok_and(|name| verify_server_name(&leaf, &name).is_ok())
+        };
+        names.iter().filter(|name| !has(name)).cloned().collect()
+    }
 }
 
 impl Certificate {
@@ -42,7 +59,14 @@ impl Certificate {
         let [key_file, chain_file] = [&config.tls.key, &config.tls.certificate]
             .map(|file| file.as_ref().unwrap_or(&generated).clone());
         let current = RwLock::new(read(&key_file, &chain_file)?);
-        Ok(Self { key_file, chain_file, current })
+        let (mut expected, address) = (config.tls.names.clone(), config.listen.ip());
+        if config.tls.certificate.is_none()
+            && !address.is_unspecified()
+            && !expected.contains(&address.to_string())
+        {
+            expected.push(address.to_string());
+        }
+        Ok(Self { key_file, chain_file, expected, current })
     }
 
     fn current(&self) -> RwLockReadGuard<'_, Loaded> {
@@ -56,6 +80,15 @@ impl Certificate {
     /// When the leaf certificate expires, in Unix seconds.
     pub(crate) fn expiry(&self) -> i64 {
         self.current().expiry
+    }
+
+    /// The CA that clients must trust.
+    pub(crate) fn authority(&self) -> String {
+        self.current().authority.clone()
+    }
+
+    pub(crate) fn missing_names(&self) -> Vec<String> {
+        self.current().missing(&self.expected)
     }
 
     /// Reads the files again. Open connections are not affected.
@@ -75,10 +108,10 @@ impl Certificate {
 
 fn read(key_file: &Path, chain_file: &Path) -> Result<Loaded> {
     let identity = casemate_keyfile::Reader::default().identity(key_file, chain_file)?;
-    let expiry = tls::expiry(&identity)?;
+    let (expiry, authority) = (tls::expiry(&identity)?, tls::authority(&identity)?);
     let mut server = tls::server(&identity, WebPkiClientVerifier::no_client_auth())?;
     server.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(Loaded { acceptor: Arc::new(server).into(), chain: identity.chain, expiry })
+    Ok(Loaded { acceptor: Arc::new(server).into(), chain: identity.chain, expiry, authority })
 }
 
 /// Generates the certificate if necessary, and checks it.
@@ -92,14 +125,7 @@ pub(crate) fn generate_if_names_are_missing(config: &Config) -> Result<()> {
     if config.tls.certificate.is_some() || !file.exists() {
         return Ok(());
     }
-    let chain = read(&file, &file)?.chain;
-    let leaf = CertificateDer::from(chain.first().map(Vec::as_slice).unwrap_or_default());
-    let leaf = ParsedCertificate::try_from(&leaf)?;
-    let has = |name: String| {
-        ServerName::try_from(name).is_ok_and(|name| verify_server_name(&leaf, &name).is_ok())
-    };
-    // A wildcard is no name that a client asks for.
-    if names(config).into_iter().map(|name| name.replace('*', "any")).all(has) {
+    if read(&file, &file)?.missing(&names(config)).is_empty() {
         Ok(())
     } else {
         generate(config, &file)

@@ -32,12 +32,24 @@ fn start_of(bootstrap: &Bootstrap) -> Option<Start> {
 }
 
 impl PoolDriver {
+    fn is_listed(&self, address: Ipv4Addr) -> io::Result<bool> {
+        self.run(self.hosts.config.is_listed(&self.database, address))
+    }
+
+    /// A host's answer, or `None` if it is silent and no front end lists it.
+    pub(super) fn ask(&self, address: Ipv4Addr) -> io::Result<Option<io::Result<Host>>> {
+        let answer = self.hosts.describe(address);
+        Ok((answer.is_ok() || self.is_listed(address)?).then_some(answer))
+    }
+
     /// The host that says it has a daemon, or else the one that was allocated to it, with its
-    /// answer. A host that the operator has removed from the inventory is gone, with its data.
+    /// answer. A silent host that no front end lists is gone, with its data.
     fn locate(&self, name: &str) -> io::Result<Option<(Ipv4Addr, io::Result<Host>)>> {
         let allocated = self.run(allocations(&self.database, PROVIDER_POOL))?;
-        let recorded = allocated.get(name).filter(|it| self.hosts.config.entry(**it).is_some());
-        let recorded = recorded.map(|it| (*it, self.hosts.describe(*it)));
+        let recorded = match allocated.get(name) {
+            Some(&address) => self.ask(address)?.map(|answer| (address, answer)),
+            None => None,
+        };
         let has_it = |host: &Host| claim_named(host, name).is_some();
         if recorded.as_ref().is_some_and(|(_, host)| host.as_ref().is_ok_and(has_it)) {
             return Ok(recorded);
@@ -91,7 +103,10 @@ impl Driver for PoolDriver {
 
     fn start(&self, launch: &Launch) -> io::Result<()> {
         let address = launch.provider_ip;
-        let entry = self.hosts.entry(address).map_err(io::Error::other)?;
+        // The operator may have removed it because it was stolen, so it gets no passphrase.
+        if !self.is_listed(address)? {
+            return Err(io::Error::other(format!("{address} is not in `pool.hosts`")));
+        }
         let stop = Order { task: Task::Stop, daemon: launch.name.clone(), address };
         self.run(stop.delete(&self.database))?;
         let host = self.hosts.describe(address)?;
@@ -104,6 +119,10 @@ impl Driver for PoolDriver {
         let held = || claim_named(&host, &launch.name)?.custody.clone();
         // A witness or a service HSM may have got a host in another zone.
         let region = launch.zone.strip_suffix(char::is_alphabetic).unwrap_or(&launch.zone);
+        let zone = match self.hosts.config.entry(address) {
+            Some(entry) => format!("{region}{}", entry.zone),
+            None => claim_named(&host, &launch.name).map_or(&launch.zone, |it| &it.zone).clone(),
+        };
         let custody = launch.attested.clone().or_else(held);
         // A daemon that has its data does not join again, and looks for its peers at these addresses.
         let has_data =
@@ -115,7 +134,7 @@ impl Driver for PoolDriver {
             name: launch.name.clone(),
             cluster: launch.cluster.clone(),
             account: launch.account.clone().unwrap_or_default(),
-            zone: format!("{region}{}", entry.zone),
+            zone,
             witness: launch.witness,
             passphrase: passphrase.into(),
             start: start_of(&launch.bootstrap).or(hints),

@@ -43,11 +43,15 @@ impl PoolDriver {
         // The host may have a new address by now.
         let recorded = || survey.iter().find(|(entry, _)| entry.address == order.address);
         let (address, host) = match survey.iter().find(has_it).or_else(recorded) {
-            None => return Ok(true),
+            None => match self.ask(order.address)? {
+                None => return Ok(true),
+                Some(Err(_)) => return Ok(false),
+                Some(Ok(host)) => (order.address, host),
+            },
             Some((_, Err(_))) => return Ok(false),
-            Some((entry, Ok(host))) => (entry.address, host),
+            Some((entry, Ok(host))) => (entry.address, host.clone()),
         };
-        let Some(claim) = claim_named(host, &order.daemon) else { return Ok(true) };
+        let Some(claim) = claim_named(&host, &order.daemon) else { return Ok(true) };
         if order.task == Task::Zeroize && !is_safe(&claim.cluster) {
             return Ok(false);
         }

@@ -7,6 +7,7 @@ pub(crate) mod drains;
 mod driver;
 mod hosts;
 mod inventory;
+mod listings;
 mod orders;
 
 use std::io;
@@ -15,6 +16,7 @@ use casemate_database::Database;
 pub use config::{HostEntry, PoolConfig};
 pub use hosts::Hosts;
 pub(crate) use hosts::takes_passphrase_lists;
+pub use listings::FRONT_END_LEASES;
 use tokio::runtime::Handle;
 
 /// Runs daemons on hosts that are in standby.

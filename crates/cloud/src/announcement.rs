@@ -1,0 +1,63 @@
+//! What each running front end tells the others about itself.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use casemate_control_plane::pool::FRONT_END_LEASES;
+use casemate_database::Database;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::backend::Backend;
+use crate::error::Result;
+use crate::server::tls::Certificate;
+
+const PREFIX: &str = "front-end-settings/";
+const RENEWAL: Duration = Duration::from_secs(10);
+const TERM: Duration = Duration::from_secs(60);
+
+/// It is empty for a front end whose release announces nothing.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Announcement {
+    pub(crate) version: Option<String>,
+    /// The CA of its API certificate.
+    pub(crate) authority: Option<String>,
+    /// See [`crate::shared_settings::digests`].
+    pub(crate) settings: BTreeMap<String, String>,
+}
+
+/// Keeps announcing this front end.
+pub(crate) fn start(backend: &Backend, certificate: Arc<Certificate>) -> Result<()> {
+    let (database, name) = (backend.database.clone(), backend.lease_holder()?);
+    let (settings, pool) = (backend.config.shared.clone(), backend.config.pool().ok());
+    let mut own =
+        Announcement { version: Some(env!("CARGO_PKG_VERSION").into()), authority: None, settings };
+    backend.runtime.spawn(async move {
+        loop {
+            own.authority = Some(certificate.authority());
+            let announce = async {
+                if let Some(pool) = &pool {
+                    pool.announce(&database, &name).await?;
+                }
+                database.announce(PREFIX, &name, &json!(own).to_string(), TERM).await
+            };
+            if let Err(error) = announce.await {
+                tracing::debug!(%error, "cannot announce this front end's settings");
+            }
+            tokio::time::sleep(RENEWAL).await;
+        }
+    });
+    Ok(())
+}
+
+/// Those of the running front ends, by name.
+pub(crate) async fn read(database: &Database) -> Result<BTreeMap<String, Announcement>> {
+    let announced = BTreeMap::from_iter(database.leases(PREFIX).await?);
+    let running = database.leases(FRONT_END_LEASES).await?.into_iter().map(|(name, _)| {
+        let announcement = announced.get(&name).and_then(|text| serde_json::from_str(text).ok());
+        (name, announcement.unwrap_or_default())
+    });
+    Ok(running.collect())
+}

@@ -1,0 +1,84 @@
+//! The settings in which all front ends of an installation should agree.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use casemate_aws_wire::sigv4::sha256_hex;
+use serde_json::{Value, json};
+
+use crate::config::Config;
+
+const DIGEST_DIGITS: usize = 16;
+
+/// A digest of each setting's value, by its key. `file` is what `config` was read from.
+pub(crate) fn digests(config: &Config, file: &toml::Table) -> BTreeMap<String, String> {
+    let (Config { limits, hsms, .. }, api, file) = (config, config.api_settings(), json!(file));
+    let hosts = config.pool().into_iter().flat_map(|pool| pool.hosts);
+    let hosts = Vec::from_iter(hosts.map(|it| (it.address, it.zone, it.attested, it.machine)));
+    let list = |key| file.get(key).cloned().unwrap_or_else(|| json!([]));
+    let settings = [
+        ("driver", file.get("driver").cloned().unwrap_or_else(|| "process".into())),
+        ("regions", json!(api.regions)),
+        ("quotas", json!(api.quotas)),
+        ("kms", json!(config.kms)),
+        ("limits.requests_per_second", json!(limits.requests_per_second)),
+        ("limits.cache_staleness_seconds", json!(limits.cache_staleness_seconds)),
+        ("hsms.network", json!(hsms.network)),
+        ("hsms.service_clusters", json!(hsms.service_clusters)),
+        ("hsms.service_hsms", json!(hsms.service_hsms)),
+        ("hsms.grace_seconds", json!(hsms.grace_seconds)),
+        ("hsms.backup_interval_seconds", json!(hsms.backup_interval_seconds)),
+        ("pool.hosts", json!(hosts)),
+        ("kubernetes", json!(file.get("kubernetes"))),
+        ("backup.url", json!(file.pointer("/backup/url"))),
+        ("backup.retention_days", json!(config.backup.as_ref().map(|it| it.retention_days))),
+        ("trail.url", json!(file.pointer("/trail/url"))),
+        ("oidc_issuers", list("oidc_issuers")),
+        ("xks_endpoints", list("xks_endpoints")),
+    ];
+    let digest =
+        |value| sha256_hex(canonical(&value).as_bytes()).chars().take(DIGEST_DIGITS).collect();
+    settings.into_iter().map(|(key, value)| (key.into(), digest(value))).collect()
+}
+
+/// It ignores order, and the paths of files, which are each machine's own.
+fn canonical(value: &Value) -> String {
+    let parts: BTreeSet<_> = match value {
+        Value::Array(items) => items.iter().map(canonical).collect(),
+        Value::Object(members) => members
+            .iter()
+            .filter(|(key, _)| !key.ends_with("_file") && *key != "kubeconfig")
+            .map(|(key, value)| format!("{key}={}", canonical(value)))
+            .collect(),
+        scalar => return scalar.to_string(),
+    };
+    format!("[{}]", Vec::from_iter(parts).join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    fn differing(one: &str, other: &str) -> Vec<String> {
+        let [one, other] = [(1, one), (2, other)].map(|(own, text)| {
+            let text = format!("listen = '10.0.0.{own}:1'\nhsms.directory = '/{own}'\nhsms.network = '10.0.0.0/24'\n{text}");
+            super::digests(&toml::from_str(&text).unwrap(), &toml::from_str(&text).unwrap())
+        });
+        one.keys().filter(|key| one[*key] != other[*key]).cloned().collect()
+    }
+
+    #[test]
+    fn defaults_order_and_paths_are_no_difference() {
+        let issuer = |file| format!("oidc_issuers = [{{ url = 'https://a', ca_file = '{file}' }}]");
+        assert!(
+            differing("", "hsms.service_hsms = 3\nkms.keys = 100000\nxks_endpoints = []")
+                .is_empty()
+        );
+        assert!(differing("regions = ['a', 'b']", "regions = ['b', 'a']").is_empty());
+        assert!(differing(&issuer("a"), &issuer("b")).is_empty());
+        assert_eq!(differing("kms.keys = 1", &issuer("a")), ["kms", "oidc_issuers"]);
+    }
+
+    #[test]
+    fn a_hosts_zone_is_a_difference() {
+        let hosts = |zone| format!("pool.hosts = [{{ address = '10.0.0.1', zone = '{zone}' }}]");
+        assert_eq!(differing(&hosts('a'), &hosts('b')), ["pool.hosts"]);
+    }
+}
