@@ -75,6 +75,8 @@ def test_a_configuration_from_windows_is_read(sqlite_cloud, encoding):
         ('database = "postgres://u:hunter2@', "line 1"),
         ('database = "mysql:hunter2"', "sqlite: or postgres://"),
         ('http_listen = "192.0.2.1:80"', "loopback"),
+        ('proxy_protocol_from = ["0.0.0.0/0"]', "only the balancers"),
+        ('proxy_protocol_from = ["balancer"]', "line 1"),
         ('tls.key = "k"', "together"),
     ],
 )

@@ -10,6 +10,7 @@ use casemate_control_plane::driver::KubernetesConfig;
 use casemate_control_plane::pool::PoolConfig;
 use casemate_control_plane::{ApiSettings, HostingConfig, Quotas};
 pub(crate) use casemate_service::files::parse;
+use ipnet::IpNet;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
@@ -23,6 +24,9 @@ const COPY_MARKER: &str = "staging-copy";
 #[serde(deny_unknown_fields)]
 pub(crate) struct Config {
     pub(crate) listen: SocketAddr,
+    /// The balancers whose connections to `listen` begin with a PROXY protocol header.
+    #[serde(default)]
+    pub(crate) proxy_protocol_from: Vec<IpNet>,
     /// A second listener without TLS, on a loopback address.
     pub(crate) http_listen: Option<SocketAddr>,
     /// A PostgreSQL URL. The default is an SQLite file in `hsms.directory`.
@@ -182,6 +186,10 @@ impl Config {
         require(
             self.http_listen.is_none_or(|address| address.ip().is_loopback()),
             "`http_listen` must be a loopback address",
+        )?;
+        require(
+            self.proxy_protocol_from.iter().all(|block| block.prefix_len() > 0),
+            "`proxy_protocol_from` must list only the balancers, because they can claim any address",
         )?;
         require(
             self.tls.certificate.is_some() == self.tls.key.is_some(),

@@ -66,6 +66,10 @@ serviceAccount:
 service:
   type: ClusterIP
   clusterIP: ""
+  # For the types NodePort and LoadBalancer. Local preserves clients' addresses, for events and aws:SourceIp.
+  externalTrafficPolicy: ""
+  # The address blocks of balancers that send a PROXY protocol header. Leave out the nodes, whose probes send none.
+  proxyProtocolFrom: []
   annotations: {}
 
 frontEnd:

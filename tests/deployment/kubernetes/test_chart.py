@@ -14,9 +14,17 @@ def render(settings, **options):
 
 def test_an_upgrade_that_reuses_the_values_of_the_first_chart_changes_no_behavior():
     newer = ["assignedIds", "backup", "oidcIssuers", "oidcSecret", "xksEndpoints", "xksSecret", "databaseCaSecret", "serviceAccount", "trail", "recovery.from", "hsms.securityGroups", "frontEnd.logFormat", "frontEnd.podAnnotations"]
+    newer += ["service.externalTrafficPolicy", "service.proxyProtocolFrom"]
     rendered = render(",".join(f"{key}=null" for key in newer)).stdout
     assert rendered == render("frontEnd.replicas=2").stdout
     assert "runAsUser: 65532" in rendered and "security_groups" not in rendered and "[backup]" not in rendered
+
+
+def test_a_balancer_can_preserve_the_addresses_of_clients():
+    service = "service.type=LoadBalancer,service.externalTrafficPolicy=Local,service.proxyProtocolFrom={192.0.2.0/28}"
+    documents = {it["kind"]: it for it in yaml.safe_load_all(render(service).stdout)}
+    assert documents["Service"]["spec"]["externalTrafficPolicy"] == "Local"
+    assert tomllib.loads(documents["ConfigMap"]["data"]["cloud.toml"])["proxy_protocol_from"] == ["192.0.2.0/28"]
 
 
 def test_issuers_become_tables_of_the_configuration():
@@ -45,6 +53,7 @@ def test_the_trail_is_reached_as_the_backup_store_is() -> None:
 @pytest.mark.parametrize(
     ("settings", "message"),
     [
+        ("service.externalTrafficPolicy=Local", "NodePort or LoadBalancer"),
         ("assignedIds=yes", "auto, true or false"),
         ("backup.url=s3://bucket/prefix", "backup.credentialsSecret or backup.instanceCredentials"),
         ("trail.url=s3://bucket/prefix", "backup.credentialsSecret or backup.instanceCredentials"),

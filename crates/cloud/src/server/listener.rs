@@ -5,6 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use casemate_service::{http, socket};
+use ipnet::IpNet;
+use proxy_header::ParseConfig;
+use proxy_header::io::ProxiedStream;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
@@ -28,6 +31,7 @@ const SPARE_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct Listener {
     socket: TcpListener,
     tls: Option<Arc<Certificate>>,
+    balancers: Vec<IpNet>,
     slots: Arc<Semaphore>,
     spare_slots: Arc<Semaphore>,
 }
@@ -46,13 +50,18 @@ impl Listener {
         tls: Option<Arc<Certificate>>,
     ) -> Result<Vec<Self>> {
         let slots = Arc::new(Semaphore::new(config.limits.connections.get().into()));
-        let bind = |address: SocketAddr, tls| {
+        let bind = |address: SocketAddr, tls, balancers| {
             let socket = socket::bind(runtime, address)?;
             let spare_slots = Arc::new(Semaphore::new(SPARE_CONNECTIONS));
-            Ok(Self { socket, tls, slots: Arc::clone(&slots), spare_slots })
+            Ok(Self { socket, tls, balancers, slots: Arc::clone(&slots), spare_slots })
         };
-        let main = bind(config.listen, tls);
-        config.http_listen.map(|address| bind(address, None)).into_iter().chain([main]).collect()
+        let main = bind(config.listen, tls, config.proxy_protocol_from.clone());
+        config
+            .http_listen
+            .map(|address| bind(address, None, Vec::new()))
+            .into_iter()
+            .chain([main])
+            .collect()
     }
 
     /// Serves until `stop` changes. Each connection holds a clone of `stop` until it is closed.
@@ -66,7 +75,9 @@ impl Listener {
             };
             let (router, stop) = (Arc::clone(&router), stop.clone());
             let tls = self.tls.as_deref().map(Certificate::acceptor);
-            let connection = Connection { router, stop, peer: peer.ip().to_canonical(), spare };
+            let address = peer.ip().to_canonical();
+            let is_proxied = self.balancers.iter().any(|block| block.contains(&address));
+            let connection = Connection { router, stop, peer: address, is_proxied, spare };
             tokio::spawn(async move {
                 let limit = if spare { SPARE_TIMEOUT } else { Duration::MAX };
                 if let Ok(Err(error)) = timeout(limit, connection.run(stream, tls)).await {
@@ -82,12 +93,30 @@ struct Connection {
     router: Arc<Router>,
     stop: watch::Receiver<()>,
     peer: IpAddr,
+    is_proxied: bool,
     spare: bool,
 }
 
 impl Connection {
-    async fn run(self, mut stream: TcpStream, tls: Option<TlsAcceptor>) -> Result<()> {
+    /// Takes the client's address from a balancer's PROXY header. The header is required: if a
+    /// balancer could omit it, a client behind that balancer could send its own.
+    async fn read_proxy_header(&mut self, stream: TcpStream) -> Result<ProxiedStream<TcpStream>> {
+        if !self.is_proxied {
+            return Ok(ProxiedStream::unproxied(stream));
+        }
+        let config = ParseConfig { include_tlvs: false, ..ParseConfig::default() };
+        let stream =
+            timeout(HANDSHAKE_TIMEOUT, ProxiedStream::create_from_tokio(stream, config)).await??;
+        // A balancer's health check names no client.
+        if let Some(addresses) = stream.proxy_header().proxied_address() {
+            self.peer = addresses.source.ip().to_canonical();
+        }
+        Ok(stream)
+    }
+
+    async fn run(mut self, stream: TcpStream, tls: Option<TlsAcceptor>) -> Result<()> {
         stream.set_nodelay(true)?;
+        let mut stream = self.read_proxy_header(stream).await?;
         let served = match tls {
             Some(tls) => {
                 let stream = timeout(HANDSHAKE_TIMEOUT, tls.accept(&mut stream)).await??;
@@ -95,12 +124,12 @@ impl Connection {
             }
             None => self.serve(&mut stream, false).await,
         };
-        socket::close(stream).await?;
+        socket::close(stream.into_inner()).await?;
         served
     }
 
     async fn serve(self, stream: impl AsyncRead + AsyncWrite + Unpin, secure: bool) -> Result<()> {
-        let Self { router, stop, peer, spare } = self;
+        let Self { router, stop, peer, spare, .. } = self;
         let router = &router;
         let answer = |request| async move {
             if spare {

@@ -24,6 +24,9 @@ metadata:
 data:
   cloud.toml: |
     listen = "0.0.0.0:8443"
+    {{- with .Values.service.proxyProtocolFrom }}
+    proxy_protocol_from = {{ toJson . }}
+    {{- end }}
     database_file = "/run/secrets/database/url"
     driver = "kubernetes"
     regions = {{ toJson .Values.regions }}

@@ -67,6 +67,10 @@ spec:
   {{- with .Values.service.clusterIP }}
   clusterIP: {{ quote . }}
   {{- end }}
+  {{- with .Values.service.externalTrafficPolicy }}
+  {{- if eq $.Values.service.type "ClusterIP" }}{{ fail "service.externalTrafficPolicy needs the service.type NodePort or LoadBalancer" }}{{ end }}
+  externalTrafficPolicy: {{ quote . }}
+  {{- end }}
   selector: {{- include "casemate.labels" . | nindent 4 }}
   ports:
     - {name: https, port: 8443}
