@@ -1,6 +1,7 @@
 //! How far the store is behind. The shipper publishes it in the database for every front end.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use casemate_database::Database;
 use serde::{Deserialize, Serialize};
@@ -88,6 +89,29 @@ impl Status {
         self.error == Some(Error::Retired.to_string())
     }
 
+    /// Why the store may lack a write to `streams` that is older than `age`, or has not been read back
+    /// since the given time.
+    #[must_use]
+    pub fn obstacle(
+        &self,
+        streams: &[String],
+        age: Duration,
+        read_since: Option<i64>,
+    ) -> Option<String> {
+        let behind = streams.iter().filter_map(|name| {
+            match self.streams.iter().find(|it| it.name == *name) {
+                Some(StreamStatus { error: Some(error), .. }) => Some(format!("{name}: {error}")),
+                Some(stream) if stream.lag_seconds < age.as_secs_f64() => None,
+                _ => Some(format!("{name} has not been shipped")),
+            }
+        });
+        let ReadBack { completed, failure, .. } = &self.read_back;
+        let unread = (*completed < read_since)
+            .then(|| failure.clone().unwrap_or_else(|| "the backup has not been read back".into()));
+        let general = self.error.iter().chain(&self.second_writer).cloned();
+        general.chain(behind).chain(unread).reduce(|all, next| format!("{all}; {next}"))
+    }
+
     /// Returns `None` if no front end has shipped from this database.
     pub async fn read(database: &Database) -> Result<Option<Self>> {
         let Some(published) = Published::read(database).await? else { return Ok(None) };
@@ -99,5 +123,29 @@ impl Status {
             error: stream.error,
         });
         Ok(Some(Self { streams: streams.collect(), second_writer, error, read_back }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stream_that_is_absent_behind_unread_or_contested_is_an_obstacle() {
+        let mut status = Status {
+            streams: vec![StreamStatus { name: "a".into(), lag_seconds: 2.0, error: None }],
+            second_writer: None,
+            error: None,
+            read_back: ReadBack { completed: Some(10), ..ReadBack::default() },
+        };
+        let passes = |status: &Status, stream: &str, age, since| {
+            status.obstacle(&[stream.into()], Duration::from_secs(age), since).is_none()
+        };
+        assert!(passes(&status, "a", 3, None) && passes(&status, "a", 3, Some(9)));
+        assert!(!passes(&status, "b", 3, None));
+        assert!(!passes(&status, "a", 1, None));
+        assert!(!passes(&status, "a", 3, Some(11)));
+        status.second_writer = Some("another".into());
+        assert!(!passes(&status, "a", 3, None));
     }
 }

@@ -34,6 +34,24 @@ pub(crate) struct Backend {
 impl Backend {
     /// Opens and migrates the database. It contacts no HSM.
     pub(crate) fn open(config_file: &Path) -> Result<Self> {
+        let backend = Self::open_even_if_handed_over(config_file)?;
+        backend.check_not_handed_over()?;
+        Ok(backend)
+    }
+
+    /// A change after a hand-over would never reach the new installation. A record that cannot be
+    /// read must not block the commands that repair the database.
+    pub(crate) fn check_not_handed_over(&self) -> Result<()> {
+        let refusal = "this installation has been handed over: use the new one, or run \
+                       `casemate-cloud hand-over --cancel`";
+        match self.installation.hand_over() {
+            Ok(Some(_)) => Err(Exit::Configuration.because(refusal)),
+            Err(HostingError::Database(error)) if error.is_transient() => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn open_even_if_handed_over(config_file: &Path) -> Result<Self> {
         let (config, runtime) = (Self::load_config(config_file)?, Runtime::new()?);
         let url = config.prepare_database_url().exit(Exit::Configuration)?;
         let database = runtime.block_on(Database::open(&url))?;

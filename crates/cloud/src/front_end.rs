@@ -69,6 +69,7 @@ pub(crate) fn run(
     // The runtime lasts as long as the process: background threads use it, and shutting it down
     // would wait for calls to unreachable HSMs.
     let backend = ManuallyDrop::new(Backend::with_database(config, runtime, database)?);
+    backend.check_not_handed_over()?;
     // A database that cannot be read is reported by the health checks.
     if let Ok(Some(restore)) = empty_database::needed_restore(&backend) {
         return Err(Exit::Configuration.because(format!(

@@ -30,6 +30,7 @@ pub use installation::Installation;
 pub use installation::abandoned::{AbandonedChain, ChainState};
 pub use installation::census::UnknownDaemon;
 pub use installation::deletions::DeletionState;
+pub use installation::hand_over::{HandOver, HandOverStage};
 pub use installation::health::{ClusterHealth, Failure, JobState, MaintenanceState};
 pub use installation::hosted::{BackupKeys, HostedCluster};
 pub use installation::obstacles::Obstacles;

@@ -367,7 +367,7 @@ pub enum Error {
     CustomerCustody,
     #[error("the backup is not escrowed here: it needs the customer's recovery key")]
     BackupNotEscrowed,
-    #[error("the cluster's last HSMs are being deleted, so it rejects writes")]
+    #[error("the cluster's last HSMs are being deleted or moved, so it rejects writes")]
     ClusterClosed,
     #[error("a provider hosts this cluster: use the provider's API for this operation")]
     ProviderOnly,

@@ -1,6 +1,7 @@
 //! One line of a procedure's output. Scripts read those that begin with a word in lower case.
 
 use std::fmt;
+use std::net::Ipv4Addr;
 
 use crate::Shortfall;
 
@@ -26,6 +27,8 @@ pub enum Fact<'a> {
     NotRestored { cluster: &'a str, cause: &'a str, had_keys: bool },
     /// A state that a customer's cluster has lost, and that is now one of its backups.
     Offered { cluster: &'a str, backup: &'a str },
+    /// A customer's HSM that has come back at another address.
+    Moved { cluster: &'a str, hsm: &'a str, address: Ipv4Addr },
     /// Secrets that a rotation has retired are in use.
     Retired(&'a str),
     /// What keeps a rotation from finishing.
@@ -124,6 +127,7 @@ impl fmt::Display for Fact<'_> {
                 write!(out, "{cluster} is not restored: {}.", cause.trim_end_matches('.'))
             }
             Self::Offered { cluster, backup } => write!(out, "offered {cluster} {backup}"),
+            Self::Moved { cluster, hsm, address } => write!(out, "moved {cluster} {hsm} {address}"),
             Self::Retired(what) => write!(out, "Warning: {what}."),
             Self::Leftover { name, what } => write!(out, "left {}: {what}", one_line(name)),
             Self::NotReplaced { name, what } => {

@@ -21,6 +21,8 @@ pub enum Operation {
     Rotate,
     /// One part of that.
     RotatePart,
+    /// `hand-over`.
+    HandOver,
 }
 
 /// What is not as it should be, the worst last.
@@ -86,13 +88,16 @@ impl Outcome {
     /// Why the command exits with 1, if it does.
     #[must_use]
     pub fn failure(&self) -> Option<String> {
-        use Operation::{Drill, Extract, Merge, Plan, Recover, Restore, Rotate, RotatePart};
+        use Operation::{
+            Drill, Extract, HandOver, Merge, Plan, Recover, Restore, Rotate, RotatePart,
+        };
         let text = match (self.operation, self.shortfall?) {
             (Plan, _) => return None,
             (Restore, Shortfall::Keys) => {
                 "the installation works, but not every key is back: see above"
             }
             (Restore, _) => "the installation works, but not everything is back: see above",
+            (HandOver, _) => "the hand-over failed: see above",
             (Drill, _) => "the drill failed: see above",
             (Rotate | RotatePart, _) | (_, Shortfall::Secrets) => {
                 "retired secrets remain: see above"

@@ -59,6 +59,11 @@ impl Archive {
         self.readers = [identity.reader()].into_iter().chain(retired).cloned().collect();
     }
 
+    /// The highest generation that anyone has claimed.
+    pub fn newest_generation(&self) -> Result<Option<u64>> {
+        Ok(self.catalog.claims()?.claimed.last().copied())
+    }
+
     /// The generations that were claimed with retired credentials. No restore uses them.
     pub fn disowned_generations(&self) -> Result<Vec<u64>> {
         let mut found = Vec::new();

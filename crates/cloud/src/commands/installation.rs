@@ -60,5 +60,5 @@ pub(super) fn rotate_ca(config: &Path) -> Result<()> {
 }
 
 pub(super) fn stop_hsms(config: &Path) -> Result<()> {
-    Ok(driver::stop_all(&*Backend::open(config)?.driver)?)
+    Ok(driver::stop_all(&*Backend::open_even_if_handed_over(config)?.driver)?)
 }

@@ -15,6 +15,7 @@ mod dev;
 mod drill;
 mod exec;
 mod finish_upgrade;
+mod hand_over;
 mod installation;
 mod outcome;
 mod pool;
@@ -66,6 +67,8 @@ pub(crate) enum Command {
     RotateSecretsKey(ConfigFile),
     /// Rebuild the installation from the backup store, on an empty machine
     Restore(restore::Restore),
+    /// End all writes and prove that the store has them, ahead of a move; stop the front ends first
+    HandOver(hand_over::HandOver),
     /// Prove that the backup store restores, without touching the installation
     Drill(drill::Drill),
     /// Destroy the HSMs and files of a drill that was killed
@@ -127,6 +130,7 @@ impl Command {
             Self::RotateEscrowKey(config) => rotate::escrow_key(&config.path)?,
             Self::RotateSecretsKey(config) => rotate::secrets_key(&config.path)?,
             Self::Restore(restore) => restore.run()?,
+            Self::HandOver(hand_over) => hand_over.run()?,
             Self::Drill(drill) => drill.run()?,
             Self::RemoveDrill(remove) => remove.run()?,
             Self::BackupStore(store) => store.run()?,

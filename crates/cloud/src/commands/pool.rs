@@ -58,8 +58,10 @@ impl Configured<Action> {
                 print!("{}", *Hosts::new(pool, &config.hsms)?.configuration(address)?);
             }
             Action::List { json } => {
-                let hosts =
-                    Backend::open(&self.config.path)?.installation.hosts()?.unwrap_or_default();
+                let hosts = Backend::open_even_if_handed_over(&self.config.path)?
+                    .installation
+                    .hosts()?
+                    .unwrap_or_default();
                 if json {
                     println!("{:#}", serde_json::json!(hosts));
                 } else {
@@ -67,15 +69,19 @@ impl Configured<Action> {
                 }
             }
             Action::Drain { address, timeout } => {
-                let backend = Backend::open(&self.config.path)?;
+                let backend = Backend::open_even_if_handed_over(&self.config.path)?;
                 drain(&backend.installation, address, Duration::from_secs(timeout))?;
             }
             Action::Undrain { address } => {
-                Backend::open(&self.config.path)?.installation.undrain_host(address)?;
+                Backend::open_even_if_handed_over(&self.config.path)?
+                    .installation
+                    .undrain_host(address)?;
                 println!("{address} may take HSMs again.");
             }
             Action::Release { address, daemon } => {
-                Backend::open(&self.config.path)?.installation.release_host(address, &daemon)?;
+                Backend::open_even_if_handed_over(&self.config.path)?
+                    .installation
+                    .release_host(address, &daemon)?;
                 println!("{address} is zeroized, and returns to the pool.");
             }
         }

@@ -41,11 +41,13 @@ impl Status {
             return Ok(seen);
         }
         let monitor = Monitor::new(&config, Phase::NotRunning);
-        let _backend = match Backend::open(&self.config.path) {
+        let _backend = match Backend::open_even_if_handed_over(&self.config.path) {
             Ok(backend) => {
                 monitor.poll_once(&backend);
                 let restore = empty_database::needed_restore(&backend).unwrap_or_default();
-                monitor.update(|seen| seen.needed_restore = restore);
+                let hand_over =
+                    backend.installation.hand_over().unwrap_or_default().map(|it| it.stage);
+                monitor.update(|seen| (seen.needed_restore, seen.hand_over) = (restore, hand_over));
                 Some(backend)
             }
             Err(error) if matches!(crate::error::exit_of(&error), Exit::Failed) => {

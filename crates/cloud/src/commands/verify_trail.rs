@@ -81,7 +81,7 @@ impl VerifyTrail {
                 PublicKeys::parse(&text).context(file.display()).exit(Exit::Configuration)?;
             return Ok((keys, BTreeMap::new()));
         }
-        let backend = Backend::open(&self.config.path);
+        let backend = Backend::open_even_if_handed_over(&self.config.path);
         let Backend { database, runtime, .. } =
             &backend.context("without --public-keys, the installation is needed")?;
         runtime.block_on(async {

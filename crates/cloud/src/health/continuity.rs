@@ -2,7 +2,7 @@
 
 use casemate_backup::FILES;
 use casemate_control_plane::copies::format_time;
-use casemate_control_plane::{AbandonedChain, Remedy};
+use casemate_control_plane::{AbandonedChain, HandOverStage, Remedy};
 
 use super::finding::{Findings, Severity};
 use super::observation::{Observation, Reconciler};
@@ -21,6 +21,21 @@ const CATCH_UP: &str = "Give every front end the newest credentials.json. If non
 pub(super) fn has_diverged(seen: &Observation) -> bool {
     seen.reconciler.iter().any(|it| it.lost_writes.is_some() || !it.abandoned.is_empty())
         || seen.backup.iter().any(|it| it.is_retired)
+}
+
+/// The only finding of an installation that must not serve.
+pub(super) fn hand_over(stage: HandOverStage) -> Findings {
+    let mut found = Findings::default();
+    let (summary, action) = match stage {
+        HandOverStage::Verified => {
+            ("This installation has been handed over.", "Restore it on its new machines")
+        }
+        _ => ("A hand-over is unfinished.", "Repeat `casemate-cloud hand-over`"),
+    };
+    let action =
+        format!("{action}, or run `casemate-cloud hand-over --cancel` to serve here again.");
+    found.add(Severity::Unavailable, summary, None, action);
+    found
 }
 
 pub(super) fn judge(seen: &Observation, found: &mut Findings) {

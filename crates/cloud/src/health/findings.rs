@@ -48,6 +48,9 @@ const JUDGES: &[Judge] = &[
 
 /// The most severe come first.
 pub(crate) fn of(seen: &Observation) -> Vec<Finding> {
+    if let Some(stage) = seen.hand_over {
+        return continuity::hand_over(stage).0;
+    }
     let mut found = Findings::default();
     for judge in JUDGES {
         judge(seen, &mut found);

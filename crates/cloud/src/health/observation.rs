@@ -34,6 +34,7 @@ pub(crate) struct Observation {
     pub(crate) caches: BTreeMap<String, CacheState>,
     /// Set if the database is empty although the backup store is not.
     pub(crate) needed_restore: Option<Remedy>,
+    pub(crate) hand_over: Option<casemate_control_plane::HandOverStage>,
     pub(crate) records: Records,
     pub(crate) checks: Option<Checks>,
     pub(crate) service_clusters: BTreeMap<String, ServiceCluster>,

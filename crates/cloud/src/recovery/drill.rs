@@ -8,11 +8,11 @@ use casemate_recovery::Fact;
 use ipnet::Ipv4Net;
 use tokio::runtime::Runtime;
 
-use super::keys;
 use super::report::Report;
 use super::restore::{self, Loaded};
 use super::scratch::{self, Scratch, Settings};
 use super::source::{Downloaded, Source};
+use super::{hand_over, keys};
 use crate::backup::{last_drill, table};
 use crate::config::Config;
 use crate::error::Result;
@@ -61,6 +61,7 @@ fn restore_into(scratch: &Scratch, file: &Path, source: &Source, report: &Report
     let Loaded { backend, import: _import } =
         restore::load(config, runtime, import, &plan, report)?;
     caught_up.accept(&backend.installation)?;
+    hand_over::accept(&backend, report)?;
     restore::relocate_clusters(&backend)?;
     let waiting = restore::restore_clusters(&backend, &plan, archive, source, report)?;
     restore::check_keys(&backend, &waiting, report)?;

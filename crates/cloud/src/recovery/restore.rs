@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::net::Ipv4Addr;
 use std::path::Path;
 
 use casemate_backup::{Archive, METADATA, Plan, import_metadata};
@@ -19,10 +20,10 @@ use casemate_recovery::Fact;
 use casemate_recovery::restore::{Scope, excuse, objection};
 use tokio::runtime::Runtime;
 
-use super::keys;
 use super::report::{Report, SUSPENDED};
 use super::rotation::catch_up;
 use super::source::{Downloaded, Source};
+use super::{hand_over, keys};
 use crate::backend::Backend;
 use crate::backup::installation_files::{self, Locations};
 use crate::backup::stored_copies::StoredCopies;
@@ -60,8 +61,11 @@ impl Request<'_> {
             backend.installation.accept_retired_records(0, true);
         }
         backend.installation.suspend_deletions("the installation was restored")?;
-        if scope == Scope::Copy {
-            leave_the_original(&backend)?;
+        let recorded = hsm_addresses(&backend)?;
+        match scope {
+            Scope::Copy => leave_the_original(&backend)?,
+            Scope::Everything => backend.installation.relocate_hsms(backend.fabric.is_some())?,
+            Scope::KeepHsms => {}
         }
         let restore = || restore_clusters(&backend, &plan, archive, source, report);
         let waiting = (scope != Scope::KeepHsms).then(restore).transpose()?;
@@ -71,6 +75,10 @@ impl Request<'_> {
         {
             catch_up::after_restore(&backend, report);
         }
+        for (cluster, hsm, address) in hsm_addresses(&backend)?.difference(&recorded) {
+            report.add(Fact::Moved { cluster, hsm, address: *address });
+        }
+        hand_over::accept(&backend, report)?;
         backend.runtime.block_on(import.finish(&plan.position))?;
         remove(&downloads);
         self.advise(&backend)?;
@@ -152,6 +160,14 @@ impl Request<'_> {
         objection(self.scope, daemons.first().map(String::as_str))
             .map_or(Ok(()), |it| Err(it.into()))
     }
+}
+
+/// Each customer's HSM, with its cluster and its client address.
+fn hsm_addresses(backend: &Backend) -> Result<BTreeSet<(String, String, Ipv4Addr)>> {
+    let clusters = backend.runtime.block_on(backend.database.all::<Cluster>())?.into_iter();
+    let hsms =
+        |Cluster { id, hsms, .. }| hsms.into_iter().map(move |it| (id.clone(), it.id, it.eni_ip));
+    Ok(clusters.flat_map(hsms).collect())
 }
 
 pub(super) fn remove(directory: &Path) {

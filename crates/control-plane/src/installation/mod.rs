@@ -5,12 +5,14 @@ pub(crate) mod abandoned;
 pub(crate) mod census;
 pub(crate) mod deletions;
 mod feature_level;
+pub(crate) mod hand_over;
 pub(crate) mod health;
 pub(crate) mod hosted;
 mod hosts;
 mod kms_identity;
 mod merge;
 pub(crate) mod obstacles;
+mod relocation;
 pub(crate) mod rotation;
 mod secrets_key;
 pub(crate) mod service_access;
@@ -110,6 +112,7 @@ impl Installation {
         site.run(site.database.migrate(&secrets_key::SCHEMA))?;
         site.run(site.database.migrate(&copies::SCHEMA))?;
         site.run(site.database.migrate(&abandoned::SCHEMA))?;
+        site.run(site.database.migrate(&hand_over::SCHEMA))?;
         Ok(Arc::new(Self {
             service_names: LastKnown::new(&site.database),
             routes: LastKnown::new(&site.database),

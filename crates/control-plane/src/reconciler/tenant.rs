@@ -63,6 +63,11 @@ pub(super) fn reconcile(
         report.problem = Some(Problem { step: "choose-copy", error });
         None
     });
+    if report.view.as_ref().is_some_and(|view| view.health.has_majority)
+        && let Err(error) = installation.resume_writes(id)
+    {
+        report.problem = Some(Problem { step: "resume-writes", error });
+    }
     let mut next = tenant.cluster.clone();
     // The CSR appears together with the HSM's `ACTIVE`, because scripts wait for either.
     let ready = |view: &&View| report.slots.get(&view.from.slot.id) == Some(&Condition::Ready);

@@ -62,11 +62,16 @@ pub(crate) fn apply(
         (ProviderChange::RaiseFeatureLevel(level), _) => {
             return feature_level::raise_to(state, level);
         }
+        // Afterwards, the customer could no longer name a recipient.
+        (ProviderChange::Close(_) | ProviderChange::PauseWrites(true), _)
+            if lifecycle == Lifecycle::Active && backup_recipients(state).is_empty() =>
+        {
+            return Err(Error::RecipientsMissing);
+        }
+        (ProviderChange::PauseWrites(paused), Some(binding)) => {
+            state.provider = Some(Arc::new(Binding { paused, ..binding }));
+        }
         (ProviderChange::Close(_), Some(binding)) => {
-            // Once the cluster is closed, the customer could no longer name a recipient.
-            if lifecycle == Lifecycle::Active && backup_recipients(state).is_empty() {
-                return Err(Error::RecipientsMissing);
-            }
             state.provider = Some(Arc::new(Binding { closed: true, ..binding }));
         }
         (ProviderChange::Rewrap(request), _) => drop(authorize_rewrap(state, &request)?),
@@ -102,8 +107,14 @@ fn bind(state: &mut State, request: Bind) -> Result<(), Error> {
     if let Some(cluster) = state.cluster.as_mut().filter(|_| like_aws) {
         Arc::make_mut(cluster).settings.public_objects = true;
     }
-    let binding =
-        Binding { authority, escrow_key, escrow_seeds: Vec::new(), service, closed: false };
+    let binding = Binding {
+        authority,
+        escrow_key,
+        escrow_seeds: Vec::new(),
+        service,
+        closed: false,
+        paused: false,
+    };
     state.provider = Some(Arc::new(binding));
     Ok(())
 }
@@ -123,8 +134,14 @@ fn with_escrow_key(mut binding: Binding, next: RotateEscrowKey) -> Result<Bindin
     Ok(binding)
 }
 
-pub(crate) const fn rotates_key(change: &ProviderChange) -> bool {
-    matches!(change, ProviderChange::RotateRecipient(_) | ProviderChange::RotateEscrowKey(_))
+pub(crate) const fn feature(change: &ProviderChange) -> Feature {
+    match change {
+        ProviderChange::RotateRecipient(_) | ProviderChange::RotateEscrowKey(_) => {
+            Feature::ProviderKeyRotation
+        }
+        ProviderChange::PauseWrites(_) => Feature::PausedWrites,
+        _ => Feature::Provider,
+    }
 }
 
 fn check_recipient(key: &[u8]) -> Result<(), Error> {
@@ -147,9 +164,9 @@ pub(crate) fn hsm_id(bytes: &[u8]) -> Result<HsmId, Error> {
     bytes.try_into().map(HsmId::from_bytes).map_err(|_error| Error::HsmNotFound)
 }
 
-/// Refuses activation and users' writes once the cluster is closed.
+/// Refuses activation and users' writes while the cluster is closed or paused.
 pub(crate) fn expect_open(state: &State, change: &Change, by_user: bool) -> Result<(), Error> {
-    let closed = state.provider.as_ref().is_some_and(|binding| binding.closed);
+    let closed = state.provider.as_ref().is_some_and(|binding| binding.closed || binding.paused);
     if closed && (by_user || matches!(change, Change::Lifecycle(_))) {
         return Err(Error::ClusterClosed);
     }
@@ -184,6 +201,7 @@ pub(crate) fn describe(change: &ProviderChange, state: &State) -> (AuditOperatio
         ProviderChange::RotateEscrowKey(next) => {
             (AuditOperation::RotateEscrowKey, format!("generation {}", next.generation))
         }
+        ProviderChange::PauseWrites(paused) => (AuditOperation::PauseWrites, paused.to_string()),
         ProviderChange::Close(_) => (AuditOperation::CloseCluster, String::new()),
         ProviderChange::Rewrap(request) => {
             let header = BackupHeader::decode(request.header.as_slice()).unwrap_or_default();

@@ -45,10 +45,7 @@ fn needed_by(change: &Change) -> Option<Feature> {
         {
             Some(Feature::ClusterControls)
         }
-        Change::Provider(change) if provider::rotates_key(change) => {
-            Some(Feature::ProviderKeyRotation)
-        }
-        Change::Provider(_) => Some(Feature::Provider),
+        Change::Provider(change) => Some(provider::feature(change)),
         Change::Custody(change) => Some(change.feature()),
         Change::Certificate(_) => Some(Feature::CertificateChains),
         Change::AuditExported(_) => Some(Feature::AuditRetention),

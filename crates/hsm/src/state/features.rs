@@ -96,6 +96,8 @@ pub(crate) enum Feature {
     MutablePublicObjects,
     /// A login whose ticket has expired continues after a password check ([`super::login::idle`]).
     IdleLogIns,
+    /// The provider can pause the writes of users.
+    PausedWrites,
 }
 
 impl Feature {
@@ -128,6 +130,7 @@ impl Feature {
             Self::FreeFormZones | Self::TripleDes | Self::MutableData => 2,
             Self::IncrementalBackups | Self::ProviderKeyRotation | Self::AttestedCustody => 3,
             Self::RestrictedUsers | Self::MutablePublicObjects | Self::IdleLogIns => 4,
+            Self::PausedWrites => 5,
         }
     }
 }

@@ -24,11 +24,13 @@ pub(crate) struct Binding {
     pub(crate) service: bool,
     /// Set before the final backup; users can no longer write.
     pub(crate) closed: bool,
+    /// The same during a hand-over, which can be cancelled.
+    pub(crate) paused: bool,
 }
 
 impl Binding {
     pub(crate) fn encode(&self, writer: &mut Writer) {
-        let flags = [self.service, self.closed].map(u8::from);
+        let flags = [u8::from(self.service), u8::from(self.closed) | (u8::from(self.paused) << 1)];
         writer.bytes(&self.authority).bytes(&self.escrow_key).fixed(&flags);
         for seed in &self.escrow_seeds {
             writer.fixed(seed);
@@ -37,12 +39,13 @@ impl Binding {
 
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         let (authority, escrow_key) = (reader.bytes()?.to_vec(), reader.bytes()?.to_vec());
-        let [service, closed] = reader.fixed()?.map(|flag: u8| flag == 1);
+        let [service, writes]: [u8; 2] = reader.fixed()?;
+        let (service, closed, paused) = (service == 1, writes & 1 != 0, writes & 2 != 0);
         let mut escrow_seeds = Vec::new();
         while !reader.is_at_end() {
             escrow_seeds.push(Zeroizing::new(reader.fixed()?));
         }
-        Ok(Self { authority, escrow_key, escrow_seeds, service, closed })
+        Ok(Self { authority, escrow_key, escrow_seeds, service, closed, paused })
     }
 
     pub(crate) fn escrow_generation(&self) -> u32 {
@@ -51,7 +54,7 @@ impl Binding {
 
     /// A restored cluster accepts writes again.
     pub(crate) fn for_backup(&self) -> Self {
-        Self { closed: false, ..self.clone() }
+        Self { closed: false, paused: false, ..self.clone() }
     }
 }
 

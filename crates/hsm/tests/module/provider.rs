@@ -163,9 +163,28 @@ fn customer_custody_ends_admission_and_escrow() {
             expect_error(ask(&mut hsm, request), Error::RecipientsMissing);
         }
         expect_error(write(&mut hsm, Change::Close(Empty {})), Error::RecipientsMissing);
+        expect_error(write(&mut hsm, Change::PauseWrites(true)), Error::RecipientsMissing);
         let unsigned = Ask::ChangeSettings(policy(JoinPolicy::Managed));
         expect_error(hsm.log_in("admin", Role::Admin).ask(&mut hsm, unsigned), Error::WordRefused);
     }
+}
+
+#[test]
+fn resuming_writes_ends_a_pause_but_does_not_open_a_closed_cluster() {
+    let mut hsm = hosted(Ca::new().binding(true));
+    let mut admin = hsm.log_in("admin", Role::Admin);
+    let create = |user: &str| {
+        let (role, password) = (Role::CryptoUser.number(), PASSWORD.to_owned());
+        Ask::CreateUser(CreateUser { user: user.to_owned(), role, password })
+    };
+    expect_done(write(&mut hsm, Change::PauseWrites(true)));
+    expect_error(admin.ask(&mut hsm, create("first")), Error::ClusterClosed);
+    assert!(!health(&mut hsm).closed);
+    expect_done(write(&mut hsm, Change::PauseWrites(false)));
+    expect_done(admin.ask(&mut hsm, create("first")));
+    expect_done(write(&mut hsm, Change::Close(Empty {})));
+    expect_done(write(&mut hsm, Change::PauseWrites(false)));
+    expect_error(admin.ask(&mut hsm, create("second")), Error::ClusterClosed);
 }
 
 #[test]

@@ -104,6 +104,8 @@ pub enum AuditOperation {
     RotateProviderRecipient = 104,
     /// A service cluster generated a new escrow key.
     RotateEscrowKey = 105,
+    /// The provider paused or resumed the writes of users.
+    PauseWrites = 106,
     /// The accept list of attested custody was replaced.
     SetAcceptList = 110,
     /// A CA for client certificates was registered.
@@ -128,7 +130,7 @@ pub enum AuditOperation {
 
 impl AuditOperation {
     /// All operations, with their display names.
-    pub const ALL: [(Self, &'static str); 59] = [
+    pub const ALL: [(Self, &'static str); 60] = [
         (Self::CreateCluster, "create-cluster"),
         (Self::InitializeCluster, "initialize-cluster"),
         (Self::ActivateCluster, "activate-cluster"),
@@ -153,6 +155,7 @@ impl AuditOperation {
         (Self::RewrapBackup, "rewrap-backup"),
         (Self::RotateProviderRecipient, "rotate-provider-recipient"),
         (Self::RotateEscrowKey, "rotate-escrow-key"),
+        (Self::PauseWrites, "pause-writes"),
         (Self::SetAcceptList, "set-accept-list"),
         (Self::CreateUser, "create-user"),
         (Self::ChangePassword, "change-password"),

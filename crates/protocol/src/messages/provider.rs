@@ -81,7 +81,7 @@ pub enum Ancestry {
 #[derive(Clone, PartialEq, Message)]
 pub struct Write {
     /// The change.
-    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     pub change: Option<Change>,
 }
 
@@ -115,6 +115,9 @@ pub enum Change {
     /// Generates the next escrow key. Service clusters only.
     #[prost(message, tag = "9")]
     RotateEscrowKey(RotateEscrowKey),
+    /// Like [`Self::Close`], until it is sent with `false`.
+    #[prost(bool, tag = "10")]
+    PauseWrites(bool),
 }
 
 /// Ties a new cluster to its installation.

@@ -183,6 +183,11 @@ impl Connection {
         self.write(Change::Close(Empty {})).map(drop)
     }
 
+    /// Pauses or resumes all writes by users. A restored backup is not paused.
+    pub fn pause_writes(&mut self, paused: bool) -> Result<()> {
+        self.write(Change::PauseWrites(paused)).map(drop)
+    }
+
     /// Erases this HSM's data directory and ends its process.
     pub fn zeroize(&mut self) -> Result<()> {
         self.call(Operation::Zeroize(Empty {})).map(drop)

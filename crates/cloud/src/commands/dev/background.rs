@@ -78,7 +78,7 @@ pub(super) fn stop(
         }
     }
     if directory.path.join("instances").exists() {
-        stop_hsms(&*Backend::open(&directory.config_file)?.driver)?;
+        stop_hsms(&*Backend::open_even_if_handed_over(&directory.config_file)?.driver)?;
     }
     Ok(())
 }

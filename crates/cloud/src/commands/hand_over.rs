@@ -1,0 +1,35 @@
+//! `hand-over`.
+
+use std::time::Duration;
+
+use casemate_recovery::Operation;
+
+use super::{ConfigFile, outcome};
+use crate::backend::Backend;
+use crate::error::Result;
+use crate::recovery::hand_over;
+
+#[derive(clap::Args)]
+pub(crate) struct HandOver {
+    #[command(flatten)]
+    config: ConfigFile,
+    /// Let this installation serve again
+    #[arg(long)]
+    cancel: bool,
+    /// Cancel although the store does not answer, or shows a restored installation
+    #[arg(long, requires = "cancel")]
+    force: bool,
+    /// How long each step waits for the store
+    #[arg(long, value_name = "SECONDS", default_value_t = 600, conflicts_with = "cancel")]
+    timeout: u64,
+}
+
+impl HandOver {
+    pub(super) fn run(self) -> Result<()> {
+        let backend = Backend::open_even_if_handed_over(&self.config.path)?;
+        outcome::run(Operation::HandOver, |report| match self.cancel {
+            true => hand_over::cancel(&backend, self.force, report),
+            false => hand_over::run(&backend, Duration::from_secs(self.timeout), report),
+        })
+    }
+}
