@@ -18,6 +18,7 @@ mod front_ends;
 mod health;
 mod kms_clusters;
 mod recovery;
+mod sealing_key;
 mod server;
 mod services;
 mod shared_settings;

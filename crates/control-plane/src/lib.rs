@@ -16,6 +16,7 @@ pub mod model;
 pub mod network;
 pub mod pool;
 mod reconciler;
+pub mod sealed_credentials;
 mod settings;
 mod site;
 

@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use casemate_backup::Files;
+use casemate_control_plane::sealed_credentials;
 
 use crate::config::Config;
 use crate::error::{Context as _, Result};
@@ -46,12 +47,14 @@ impl Locations {
     pub(crate) fn read(&self) -> Result<Files> {
         let mut found = Files::default();
         for (name, path) in &self.0 {
-            match fs::read(path) {
-                Err(error) if error.kind() == ErrorKind::NotFound && *name != CREDENTIALS => {}
-                content => {
-                    found.0.insert((*name).into(), content.context(path.display())?.into());
-                }
-            }
+            let content = match *name {
+                CREDENTIALS => sealed_credentials::read(path)?,
+                _ => match fs::read(path) {
+                    Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                    content => content.context(path.display())?.into(),
+                },
+            };
+            found.0.insert((*name).into(), content);
         }
         Ok(found)
     }
@@ -60,7 +63,7 @@ impl Locations {
     pub(crate) fn check_free(&self, backup: &Files) -> Result<()> {
         let paths = self.0.iter().filter(|(name, path)| *name == CREDENTIALS && path.exists());
         for (name, path) in paths {
-            let present = zeroize::Zeroizing::new(fs::read(path).context(path.display())?);
+            let present = sealed_credentials::read(path)?;
             if backup.0.get(*name) != Some(&present) {
                 return Err(format!(
                     "{} differs from the backup's credentials, and a restore replaces nothing",
@@ -77,7 +80,10 @@ impl Locations {
         for (name, path) in self.0.iter().filter(|(_, path)| !path.exists()) {
             let Some(content) = backup.0.get(*name) else { continue };
             let mode = if name.ends_with(".crt") { files::PUBLIC } else { files::PRIVATE };
-            files::write(path, mode, content)?;
+            match *name {
+                CREDENTIALS => sealed_credentials::write(path, content)?,
+                _ => files::write(path, mode, content)?,
+            }
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ const HIDDEN: &str = "HIDDEN_DUE_TO_SECURITY_REASONS";
 
 /// A command line, as its events describe it.
 #[derive(Default)]
-struct Invocation {
+pub(super) struct Invocation {
     /// `account reset-root` is `AccountResetRoot`.
     name: String,
     arguments: Map<String, Value>,
@@ -34,6 +34,16 @@ fn without_credentials(value: &str) -> String {
 }
 
 impl Invocation {
+    pub(super) fn of_this_process() -> Self {
+        let definition = Command::command();
+        Self::read(&definition, &definition.clone().get_matches())
+    }
+
+    /// `None` if the command names none, or one that it will report as invalid.
+    pub(super) fn config(&self) -> Option<Config> {
+        self.config.as_deref().and_then(|file| Config::load(file).ok())
+    }
+
     fn read(mut definition: &clap::Command, mut matches: &ArgMatches) -> Self {
         let mut invocation = Self::default();
         while let Some((name, inner)) = matches.subcommand()
@@ -77,8 +87,7 @@ impl Invocation {
 
     /// Returns false if there is no installation to record in. A command that needs one says so.
     fn open_log(&self) -> bool {
-        let config = self.config.as_deref().and_then(|file| Config::load(file).ok());
-        let Some(config) = config.filter(|config| config.hsms.directory.is_dir()) else {
+        let Some(config) = self.config().filter(|config| config.hsms.directory.is_dir()) else {
             return false;
         };
         let directory = config.events_directory();
@@ -103,9 +112,10 @@ impl Invocation {
 }
 
 /// Calls `run` between the two events of this process's command line.
-pub(super) fn record(run: impl FnOnce() -> Result<ExitCode>) -> Result<ExitCode> {
-    let definition = Command::command();
-    let invocation = Invocation::read(&definition, &definition.clone().get_matches());
+pub(super) fn record(
+    invocation: &Invocation,
+    run: impl FnOnce() -> Result<ExitCode>,
+) -> Result<ExitCode> {
     // Monitors poll it, and each run would add a file to the backup store and to the trail.
     if invocation.name == "Status" {
         return run();

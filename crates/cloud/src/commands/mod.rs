@@ -24,14 +24,17 @@ mod recoveries;
 mod restore;
 mod rotate;
 mod rotate_credentials;
+mod seal_credentials;
 mod serve;
 mod status;
 mod verify_trail;
 
 use std::process::ExitCode;
 
+use casemate_control_plane::HostingConfig;
+
 use self::arguments::{ConfigFile, Configured};
-use crate::error::Result;
+use crate::error::{Context as _, Exit, Result};
 
 /// Serves the AWS CloudHSM and KMS APIs over Casemate clusters
 #[derive(clap::Parser)]
@@ -43,6 +46,8 @@ pub(crate) enum Command {
     Init(installation::Init),
     /// Write the secrets of a new installation on Kubernetes; `serve` then creates the rest
     CreateCredentials(credentials::CreateCredentials),
+    /// Seal this host's credentials with its TPM
+    SealCredentials(seal_credentials::SealCredentials),
     /// Serve the APIs and maintain the clusters
     Serve(serve::Serve),
     /// Show the health of the installation, and what to do about it
@@ -101,6 +106,10 @@ impl Command {
     }
 
     pub(crate) fn run(self) -> Result<ExitCode> {
+        let invocation = audit::Invocation::of_this_process();
+        if let Some(config) = invocation.config() {
+            self.load_sealing_key(&config.hsms).exit(Exit::Configuration)?;
+        }
         // The event log has a thread, which must inherit the mask.
         if self.is_server() {
             crate::signals::block()?;
@@ -110,7 +119,18 @@ impl Command {
         ) {
             crate::recovery::scratch::signals().thread_block()?;
         }
-        audit::record(|| self.dispatch())
+        audit::record(&invocation, || self.dispatch())
+    }
+
+    fn load_sealing_key(&self, hsms: &HostingConfig) -> Result<()> {
+        match self {
+            Self::SealCredentials(_) => seal_credentials::act_as_owner(hsms),
+            // The extracted file is for any host.
+            Self::Restore(restore) if restore.extract_credentials.is_some() => Ok(()),
+            // A running front end answers without it.
+            Self::Status(_) if !nix::unistd::geteuid().is_root() => Ok(()),
+            _ => crate::sealing_key::load(hsms),
+        }
     }
 
     fn dispatch(self) -> Result<ExitCode> {
@@ -118,6 +138,7 @@ impl Command {
             Self::Dev(dev) => dev.run()?,
             Self::Init(init) => init.run()?,
             Self::CreateCredentials(create) => create.run()?,
+            Self::SealCredentials(seal) => seal.run()?,
             Self::Serve(serve) => serve.run()?,
             Self::Status(status) => return status.run(),
             Self::Account(account) => account.run()?,

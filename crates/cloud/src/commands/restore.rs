@@ -35,7 +35,7 @@ pub(crate) struct Restore {
     catch_up: bool,
     /// Only write the credentials and certificates into this new directory
     #[arg(long, value_name = "DIRECTORY", group = "part")]
-    extract_credentials: Option<PathBuf>,
+    pub(super) extract_credentials: Option<PathBuf>,
     /// Only write a backup file for each cluster into this new directory
     #[arg(long, value_name = "DIRECTORY", group = "part")]
     extract_clusters: Option<PathBuf>,

@@ -5,6 +5,7 @@
 use casemate_control_plane::Remedy;
 use casemate_control_plane::copies::format_time;
 use casemate_control_plane::driver::{HostReport, HostState};
+use casemate_control_plane::sealed_credentials::Sealing;
 
 use super::finding::Findings;
 pub(crate) use super::finding::{Finding, Severity};
@@ -72,6 +73,11 @@ pub(crate) fn is_ready(seen: &Observation, findings: &[Finding]) -> bool {
 }
 
 fn front_end(seen: &Observation, found: &mut Findings) {
+    if seen.credentials_sealing == Some(Sealing::Bypassed) {
+        let summary = "The credentials are in plaintext, although this host has a sealing key.";
+        let action = "Run `casemate-cloud seal-credentials` as root.";
+        found.add(Severity::Warning, summary, None, action).run(&["seal-credentials"]);
+    }
     let (summary, action) = match seen.phase {
         Phase::NotRunning => (
             "No front end runs with this configuration on this machine.",
@@ -403,7 +409,7 @@ mod tests {
             let locations = serde_json::json!([{ "is_service": true, "missing": 2, "not_found": not_found }, { "unknown": 1 }]);
             remedies(|seen| {
                 seen.checks.as_mut().unwrap().keys.locations =
-                    serde_json::from_value(locations).unwrap()
+                    serde_json::from_value(locations).unwrap();
             })
         };
         assert_eq!(after(1), ["casemate-cloud restore --merge --recovery-key RECOVERY_KEY"]);

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use casemate_aws_wire::Timestamp;
 use casemate_control_plane::model::Cluster;
+use casemate_control_plane::sealed_credentials::sealing;
 use casemate_control_plane::{Failure, Installation};
 use casemate_database::{Database, Preloader};
 use casemate_events::DiskSpace;
@@ -50,6 +51,8 @@ struct Sources {
 }
 
 pub(crate) struct Monitor {
+    /// The file, where it can be sealed.
+    credentials: Option<PathBuf>,
     polled: Mutex<Observation>,
     /// When each service cluster last answered KMS.
     probes: Mutex<BTreeMap<String, Option<Instant>>>,
@@ -81,6 +84,8 @@ impl Monitor {
                 is_copy: config.is_copy,
                 ..Observation::default()
             }),
+            credentials: (config.driver != DriverKind::Kubernetes)
+                .then(|| config.hsms.credentials_file()),
             probes: Mutex::default(),
             backup: Mutex::new(backup),
             sources: OnceLock::new(),
@@ -100,6 +105,7 @@ impl Monitor {
     pub(crate) fn observe(&self) -> Observation {
         let mut seen = lock(&self.polled).clone();
         seen.time = Timestamp::now().seconds();
+        seen.credentials_sealing = self.credentials.as_deref().and_then(|it| sealing(it).ok());
         if let Some(sources) = self.sources.get() {
             seen.rotating_credentials = sources.installation.rotation_stage().is_some();
             let state = sources.database.state();

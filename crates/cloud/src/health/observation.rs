@@ -50,6 +50,8 @@ pub(crate) struct Observation {
     pub(crate) rotating_credentials: bool,
     /// Whether one file system holds both the HSMs' data and the credentials that open it.
     pub(crate) credentials_beside_hsms: bool,
+    /// Absent on Kubernetes.
+    pub(crate) credentials_sealing: Option<casemate_control_plane::sealed_credentials::Sealing>,
     pub(crate) store_beside_hsms: bool,
     pub(crate) events: Option<Events>,
     /// `state`, `events`, and the fullest HSM of each service cluster.

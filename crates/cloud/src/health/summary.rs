@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use casemate_control_plane::driver::HostState;
+use casemate_control_plane::sealed_credentials::Sealing;
 use casemate_kms::KeyCheck;
 
 use super::caches;
@@ -112,8 +113,15 @@ fn rows(seen: &Observation) -> Vec<(String, String)> {
         row(&format!("{name} disk"), format!("{} free of {}", size(disk.free), size(disk.size)));
     }
     // This is no finding, because the encryption of a disk cannot always be seen from here.
-    if seen.credentials_beside_hsms {
-        row("credentials", "on the HSMs' disk, so its theft reveals keys unless encrypted".into());
+    if let Some(sealing) = seen.credentials_sealing {
+        let text = match sealing {
+            Sealing::Sealed => "sealed by the TPM",
+            _ if seen.credentials_beside_hsms => {
+                "on the HSMs' disk and not sealed, so its theft reveals keys unless encrypted"
+            }
+            _ => "not sealed, so the theft of this disk and an HSM's reveals keys unless encrypted",
+        };
+        row("credentials", text.into());
     }
     for (name, expires) in &seen.certificates {
         let left = (expires - seen.time).max(0);

@@ -27,6 +27,21 @@ impl RestoredCredentials {
         self.0.catch_up(&mut later.0)
     }
 
+    /// Fails if these would undo a rotation that `present` has seen, or are another installation's.
+    pub fn check_replaces(&self, present: &Self) -> Result<()> {
+        let (new, old) = (&self.0, &present.0);
+        if new.ca(0)?.certificate != old.ca(0)?.certificate {
+            return Err(invalid("these are the credentials of another installation"));
+        }
+        if new.progress() < old.progress()
+            || new.generation() < old.generation()
+            || old.retired_recovery_keys()?.contains(&new.recovery_key()?)
+        {
+            return Err(invalid("these credentials are older than the present ones"));
+        }
+        Ok(())
+    }
+
     /// Makes a public key the recovery key, unless it has been retired.
     pub fn use_recovery_key(&mut self, public_key: &[u8]) -> Result<()> {
         self.0.advance_recovery_key(public_key)

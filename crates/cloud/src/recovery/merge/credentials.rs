@@ -1,14 +1,13 @@
 //! Brings a credentials file that is missing or older than the store's up to date.
 
 use casemate_backup::{Archive, FILES};
-use casemate_control_plane::Installation;
+use casemate_control_plane::{Installation, sealed_credentials};
 use casemate_sdk::admin::backup::RecoveryKey;
 
 use crate::backup::continuity::{credentials_in, version_of};
 use crate::backup::installation_files::{CREDENTIALS, Locations};
 use crate::config::Config;
 use crate::error::{Context as _, Result};
-use crate::files;
 use crate::recovery::report::Report;
 
 /// Older chains of the files are not searched for a rotation.
@@ -61,7 +60,7 @@ pub(super) fn catch_up(
         report.note("The store has later credentials. A merge takes them first, and the rest depends on them.");
         return Ok(true);
     }
-    files::write(&path, files::PRIVATE, content).context(
+    sealed_credentials::write(&path, content).context(
         "the store has later credentials, which `restore --extract-credentials` writes elsewhere",
     )?;
     locations.write(&own)?;

@@ -4,6 +4,7 @@ mod generations;
 mod live;
 mod rotation;
 
+use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::Path;
 
@@ -19,7 +20,7 @@ use self::rotation::Rotation;
 pub use self::rotation::RotationStage;
 use super::error::{Result, invalid};
 use super::pki::Ca;
-use crate::files;
+use crate::{files, sealed_credentials};
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Credentials {
@@ -91,11 +92,15 @@ impl Credentials {
     }
 
     pub(crate) fn read(path: &Path) -> Result<Self> {
-        let text = casemate_keyfile::read_text(path).map_err(|error| {
-            invalid(format!("{error}; `casemate-cloud init` creates the credentials"))
+        let content = sealed_credentials::read(path).map_err(|error| match error.kind() {
+            ErrorKind::NotFound => {
+                invalid(format!("{error}; `casemate-cloud init` creates the credentials"))
+            }
+            _ => invalid(error.to_string()),
         })?;
+        let text = casemate_keyfile::decode_text(&content);
         // The parser's own message could quote a secret.
-        let credentials: Self = serde_json::from_str(&Zeroizing::new(text)).map_err(|error| {
+        let credentials: Self = serde_json::from_slice(text.expose()).map_err(|error| {
             invalid(format!("{}: malformed credentials at line {}", path.display(), error.line()))
         })?;
         credentials.newest_authority()?;
@@ -104,7 +109,7 @@ impl Credentials {
 
     pub(crate) fn write(&self, path: &Path) -> Result<()> {
         let text = serde_json::to_vec_pretty(self).map_err(std::io::Error::other)?;
-        Ok(files::write(path, files::PRIVATE, Zeroizing::new(text))?)
+        Ok(sealed_credentials::write(path, &Zeroizing::new(text))?)
     }
 
     /// Writes the public roots into `directory`, unless they are there.
