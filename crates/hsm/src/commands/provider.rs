@@ -140,7 +140,13 @@ pub(crate) const fn feature(change: &ProviderChange) -> Feature {
             Feature::ProviderKeyRotation
         }
         ProviderChange::PauseWrites(_) => Feature::PausedWrites,
-        _ => Feature::Provider,
+        ProviderChange::Bind(_)
+        | ProviderChange::RotateAuthority(_)
+        | ProviderChange::AddHsm(_)
+        | ProviderChange::RemoveHsm(_)
+        | ProviderChange::RaiseFeatureLevel(_)
+        | ProviderChange::Close(_)
+        | ProviderChange::Rewrap(_) => Feature::Provider,
     }
 }
 
