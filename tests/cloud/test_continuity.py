@@ -54,7 +54,7 @@ def test_the_chain_of_rolled_back_hsms_outlasts_retention_until_it_is_given_up(c
     kill_everything(cloud)
     late = wrong_clock("+32d") | {"NO_FAKE_STAT": "1"}
     # A front end does not pass its environment on to the HSMs.
-    (program := cloud.directory / "late-hsmd").write_text(f'#!/bin/sh\nexec env {" ".join(map("=".join, late.items()))} {BIN}/casemate-hsmd "$@"\n')
+    (program := cloud.directory / "casemate-hsmd-late").write_text(f'#!/bin/sh\nexec env {" ".join(map("=".join, late.items()))} {BIN}/casemate-hsmd "$@"\n')
     program.chmod(0o755)
     cloud.settings["hsms"]["program"], cloud.front_end.environment = str(program), late
     cloud.front_end.start()
