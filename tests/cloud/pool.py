@@ -48,7 +48,7 @@ class Host:
     wrapper = ()
 
     def __init__(self, zone, machine=None):
-        self.zone, self.machine, self.directory, self.supervisor = zone, machine, None, None
+        self.zone, self.machine_name, self.directory, self.supervisor = zone, machine, None, None
 
     def configure(self, text):
         """Installs the output of `pool host-config`."""
@@ -80,7 +80,7 @@ class Pool(Cloud):
             host.directory = self.directory / "hosts" / host.address
             host.directory.mkdir(parents=True)
             self.callback(host.kill)
-        entries = [{"address": host.address, "zone": host.zone, "attested": host.attested} | ({"machine": host.machine} if host.machine else {}) for host in hosts]
+        entries = [{"address": host.address, "zone": host.zone, "attested": host.attested} | ({"machine": host.machine_name} if host.machine_name else {}) for host in hosts]
         self.settings |= {"driver": "pool", "pool": {"hosts": entries}}
         for front_end in self.front_ends:
             front_end.configure()

@@ -3,6 +3,7 @@
 import contextlib
 import os
 import shutil
+import signal
 import socket
 import subprocess
 import tempfile
@@ -65,6 +66,21 @@ class Postgres:
 
     def kill(self):
         self.tool("pg_ctl", "stop", "--mode=immediate", check=False)
+
+    @contextlib.contextmanager
+    def frozen(self):
+        """Neither answers nor refuses, like a machine that has lost power."""
+        with contextlib.ExitStack() as stack:
+
+            def freeze(process):
+                os.kill(process, signal.SIGSTOP)
+                stack.callback(os.kill, process, signal.SIGCONT)
+
+            postmaster = int(Path(self.directory, "data/postmaster.pid").read_text().split()[0])
+            freeze(postmaster)
+            for child in run("pgrep", "--parent", postmaster).stdout.split():
+                freeze(int(child))
+            yield
 
     def set(self, name, value):
         run("psql", "-Xc", f"ALTER SYSTEM SET {name} = '{value}'", "-c", "SELECT pg_reload_conf()", self.url)

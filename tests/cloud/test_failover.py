@@ -35,7 +35,16 @@ def wait_until_polled(front_end, postgres):
 
 def wait_until_loaded(front_end, postgres):
     wait_until_polled(front_end, postgres)
-    wait_for(lambda: set(by_cache(front_end, "loading").values()) == {0}, front_end.metrics, timeout=900)
+    entries = None
+
+    def is_loaded():
+        return set(by_cache(front_end, "loading").values()) == {0}
+
+    # It may take any time, but must not stall.
+    while not is_loaded():
+        time.sleep(1)
+        wait_for(lambda last=entries: by_cache(front_end, "entries") != last or is_loaded(), front_end.metrics)
+        entries = by_cache(front_end, "entries")
 
 
 def session(account):
@@ -109,9 +118,8 @@ def test_what_was_never_used_works_through_two_failovers_and_revocations_hold():
             # The failover empties the caches.
             second.promote()
             wait_until_loaded(idle, second)
-            second.kill()
-            followed.assert_served_without_database(idle)
-            second.start()
+            with second.frozen():
+                followed.assert_served_without_database(idle)
 
 
 def test_a_front_end_logs_in_to_a_custom_key_store_without_the_database():
@@ -122,9 +130,8 @@ def test_a_front_end_logs_in_to_a_custom_key_store_without_the_database():
         wait_until_polled(cloud.front_end, postgres)
         blob = encrypt(account.kms, create(account.kms, Origin="AWS_CLOUDHSM", CustomKeyStoreId=store))
         wait_until_loaded(idle, postgres)
-        postgres.kill()
-        assert_decrypts(account.client("kms", front_end=idle), blob)
-        postgres.start()
+        with postgres.frozen():
+            assert_decrypts(account.client("kms", front_end=idle), blob)
 
 
 def succeeds(call):

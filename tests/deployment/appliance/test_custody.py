@@ -23,7 +23,7 @@ class Appliance:
     attested = True
 
     def __init__(self, machine, image, zone="a"):
-        self.zone = zone
+        self.zone, self.machine_name = zone, None
         self.machine, self.image, self.address, self.provider = machine, image, machine.address, None
 
     def configure(self, text):
