@@ -181,7 +181,7 @@ fn resuming_writes_ends_a_pause_but_does_not_open_a_closed_cluster() {
     expect_error(admin.ask(&mut hsm, create("first")), Error::ClusterClosed);
     assert!(!health(&mut hsm).closed);
     expect_done(write(&mut hsm, Change::PauseWrites(false)));
-    expect_done(admin.ask(&mut hsm, create("first")));
+    assert!(matches!(admin.ask(&mut hsm, create("first")), Answer::User(_)));
     expect_done(write(&mut hsm, Change::Close(Empty {})));
     expect_done(write(&mut hsm, Change::PauseWrites(false)));
     expect_error(admin.ask(&mut hsm, create("second")), Error::ClusterClosed);

@@ -240,6 +240,13 @@ pub(super) fn short_hash(value: &[u8]) -> u64 {
     u64::from_be_bytes([a, b, c, d, e, f, g, h])
 }
 
+#[derive(Clone, Copy)]
+enum Lifetime {
+    /// With the [`short_hash`] of `CKA_ID`, as bytes so that it needs no alignment.
+    Token([u8; 8]),
+    Session(LogInId),
+}
+
 pub(crate) struct Object {
     number: ObjectNumber,
     /// A sealed blob whose fields are the header, or the bare header for an object without secrets.
@@ -251,9 +258,7 @@ pub(crate) struct Object {
     key_type: Option<KeyType>,
     flags: Flags,
     owner: UserId,
-    log_in: Option<LogInId>,
-    /// See [`short_hash`]. It is 0 for a session object.
-    id_hash: u64,
+    lifetime: Lifetime,
     shared: bool,
     /// Whether the key has validity dates, allowed mechanisms or a quorum, which every use must check.
     restricted: bool,
@@ -281,11 +286,12 @@ impl Object {
             key_type: header.key_type,
             flags: header.flags,
             owner: header.owner,
-            log_in: header.log_in,
-            id_hash: if number.0 == 0 {
-                0
-            } else {
-                short_hash(header.value(AttributeType::Id).unwrap_or_default())
+            lifetime: match header.log_in {
+                Some(log_in) => Lifetime::Session(log_in),
+                None => {
+                    let id = header.value(AttributeType::Id).unwrap_or_default();
+                    Lifetime::Token(short_hash(id).to_ne_bytes())
+                }
             },
             shared: !header.shared_with.is_empty(),
             restricted: RESTRICTIONS
@@ -308,11 +314,14 @@ impl Object {
     }
 
     pub(super) const fn id_hash(&self) -> u64 {
-        self.id_hash
+        match self.lifetime {
+            Lifetime::Token(hash) => u64::from_ne_bytes(hash),
+            Lifetime::Session(_) => 0,
+        }
     }
 
     pub(crate) fn satisfies(&self, pin: Pin) -> bool {
-        pin == Pin::Id(self.id_hash) || pin == Pin::Fingerprint(self.fingerprint())
+        pin == Pin::Id(self.id_hash()) || pin == Pin::Fingerprint(self.fingerprint())
     }
 
     pub(crate) const fn class(&self) -> ObjectClass {
@@ -328,7 +337,10 @@ impl Object {
     }
 
     pub(crate) const fn log_in(&self) -> Option<LogInId> {
-        self.log_in
+        match self.lifetime {
+            Lifetime::Token(_) => None,
+            Lifetime::Session(log_in) => Some(log_in),
+        }
     }
 
     pub(crate) fn has(&self, flag: AttributeType) -> bool {
