@@ -158,7 +158,7 @@ fn connection_starts_with_one_hello_of_matching_version_and_cluster() {
         fixture.assert_alive(case);
         error
     };
-    for (min, max) in [(2, 9), (0, 0), (u32::MAX, u32::MAX)] {
+    for (min, max) in [(3, 9), (0, 0), (u32::MAX, u32::MAX)] {
         let hello = ClientHello { protocol_min: min, protocol_max: max, ..right.clone() };
         assert_eq!(refused("versions", hello), Some(Error::VersionUnsupported), "{min} {max}");
     }
@@ -170,11 +170,13 @@ fn connection_starts_with_one_hello_of_matching_version_and_cluster() {
             "a cluster id of {length} bytes"
         );
     }
+    let released = ClientHello { protocol_min: 1, protocol_max: 1, ..right.clone() };
+    assert_eq!(Connection::tls(&address).exchange_hellos(&released).unwrap().protocol, 1);
     // A newer client offers a range that includes this version.
     let mut connection = Connection::tls(&address);
     let hello = ClientHello { protocol_min: 0, protocol_max: 77, ..right.clone() };
     let answer = connection.exchange_hellos(&hello).unwrap();
-    assert_eq!((answer.protocol, answer.error), (1, None));
+    assert_eq!((answer.protocol, answer.error), (2, None));
     // A second hello is parsed as a request, and is malformed.
     connection.send(0, &right.encode_to_vec()).unwrap();
     let (_, answer) = connection.reply();
