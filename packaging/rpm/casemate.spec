@@ -82,11 +82,14 @@ systemd-sysusers casemate.conf
 
 %preun hsmd
 [ "$1" != 0 ] || %{if_systemd} systemctl disable --now casemate-hsmd.service casemate-standby.service casemate-exporter.service || :
+[ "$1" != 0 ] || %{if_systemd} systemctl stop 'casemate-standby@*.service' || :
+[ "$1" != 0 ] || %{if_systemd} systemctl disable casemate-standby@.service || :
 
 %files hsmd
 %{units}/casemate-exporter.service
 %{units}/casemate-hsmd.service
 %{units}/casemate-standby.service
+%{units}/casemate-standby@.service
 /usr/bin/casemate-exporter
 /usr/bin/casemate-hsmd
 /usr/lib/sysusers.d/casemate.conf
