@@ -1,0 +1,67 @@
+"""Turns the inventory into `cloud.toml`."""
+
+import ipaddress
+import json
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from ansible.errors import AnsibleFilterError
+
+STORE_FILES = ("credentials_file", "ca_file")
+
+
+def address(variables: Mapping[str, Any]) -> str:
+    return variables.get("casemate_address") or variables.get("ansible_host") or variables["inventory_hostname"]
+
+
+def pool(machines: list[str], hostvars: Mapping[str, Any]) -> list[dict[str, str]]:
+    hosts: dict[ipaddress.IPv4Address, dict[str, str]] = {}
+    for machine in machines:
+        variables = hostvars[machine]
+        zone = variables.get("casemate_zone")
+        if zone not in list("abcdef"):
+            raise AnsibleFilterError(f"{machine} needs a casemate_zone from a to f")
+        for text in [address(variables), *variables.get("casemate_hsm_addresses", [])]:
+            try:
+                parsed = ipaddress.IPv4Address(text)
+            except ValueError:
+                raise AnsibleFilterError(f"{machine}: {text} is no IPv4 address; check casemate_address and casemate_hsm_addresses") from None
+            if parsed in hosts:
+                raise AnsibleFilterError(f"{machine}: {text} is in the inventory twice")
+            hosts[parsed] = {"address": text, "zone": zone, "machine": machine}
+    return [hosts[it] for it in sorted(hosts)]
+
+
+def network(addresses: list[str]) -> str:
+    """The smallest block, from a /24 up, that has all the addresses."""
+    block = ipaddress.IPv4Network(f"{addresses[0]}/24", strict=False)
+    while not all(ipaddress.IPv4Address(it) in block for it in addresses):
+        block = block.supernet()
+    return str(block)
+
+
+def store(table: Mapping[str, Any], name: str) -> dict[str, Any]:
+    """A store's table, with the machines' copies in place of the operator's files."""
+    return {key: f"/etc/casemate/{name}-{key.removesuffix('_file')}" if key in STORE_FILES else value for key, value in table.items()}
+
+
+def store_files(table: Mapping[str, Any], name: str) -> list[dict[str, str]]:
+    return [{"source": table[key], "path": store(table, name)[key]} for key in STORE_FILES if key in table]
+
+
+def inline(value: object) -> str:
+    if isinstance(value, Mapping):
+        return "{ " + ", ".join(f"{key} = {inline(it)}" for key, it in value.items()) + " }"
+    if isinstance(value, list):
+        return "[\n" + "".join(f"  {inline(it)},\n" for it in value) + "]"
+    return json.dumps(value, ensure_ascii=False)
+
+
+def toml(table: Mapping[str, Any], prefix: str = "") -> str:
+    return "".join(toml(it, f"{prefix}{key}.") if isinstance(it, Mapping) else f"{prefix}{key} = {inline(it)}\n" for key, it in sorted(table.items()))
+
+
+class FilterModule:
+    def filters(self) -> dict[str, Callable[..., object]]:
+        functions: list[Callable[..., object]] = [address, pool, network, store, store_files, toml]
+        return {f"casemate_{it.__name__}": it for it in functions}

@@ -1,0 +1,22 @@
+"""Replaces `cloud.toml` if the program accepts the new one. An invalid file would stop every front end at its next start."""
+
+from pathlib import Path
+from typing import Any
+
+from ansible.module_utils.casemate_cloud import CONFIG, CREDENTIALS, cloud
+from ansible.module_utils.casemate_system import serve, write
+
+
+def replace(content: str) -> dict[str, Any]:
+    file, candidate = Path(CONFIG), Path(f"{CONFIG}.new")
+    if file.exists() and file.read_text() == content:
+        return {"changed": False}
+    write(candidate, content.encode(), 0o640, group="casemate-cloud")
+    if CREDENTIALS.exists():
+        cloud("backup-store", "signer", config=str(candidate))
+    candidate.replace(file)
+    return {"changed": True}
+
+
+if __name__ == "__main__":
+    serve(replace, content={"required": True})

@@ -1,0 +1,57 @@
+"""Starts the pool hosts of a machine, or renews those with a former CA or program."""
+
+import re
+from pathlib import Path
+from typing import Any
+
+from ansible.module_utils.casemate_cloud import await_redundancy, cloud, pool
+from ansible.module_utils.casemate_system import StepError, Unit, is_newer, retry, serve, write
+
+
+class Host:
+    def __init__(self, address: str) -> None:
+        # The instance is part of a user name, which cannot have dots.
+        self.address, self.instance = address, address.replace(".", "-")
+        self.config = Path(f"/etc/casemate/standby-{self.instance}.toml")
+        self.unit = Unit(f"casemate-standby@{self.instance}")
+
+    def configure(self) -> None:
+        own = f'data_directory = "/var/lib/casemate-standby-{self.instance}"'
+        write(self.config, re.sub(r"(?m)^data_directory = .*", own, cloud("pool", "host-config", self.address)).encode(), 0o600)
+
+    def start(self) -> bool:
+        is_new = not self.config.exists()
+        if is_new:
+            self.configure()
+        return self.unit.start() or is_new
+
+    def check_resumed(self) -> None:
+        report = pool()[self.address]
+        if report["state"] in ("stopped", "unusable") and not report.get("set_aside"):
+            raise StepError(f"{self.address} is {report['state']} after its restart: {report['fault']}")
+
+    def renew(self, report: dict[str, Any]) -> bool:
+        """A new program restarts only an empty host, because the reconciler upgrades the others."""
+        if "pool host-config" in (report["fault"] or ""):
+            self.configure()
+        files = [str(self.config)] + ([] if report["daemon"] else ["/usr/bin/casemate-hsmd"])
+        if not is_newer(files, self.unit.started_at()):
+            return False
+        if retry(pool)[self.address]["daemon"]:
+            await_redundancy()
+        self.unit.control("restart")
+        retry(self.check_resumed)
+        return True
+
+
+def converge(state: str, addresses: list[str]) -> dict[str, Any]:
+    if state == "started":
+        changed = [it for it in addresses if Host(it).start()]
+    else:
+        reports = retry(pool)
+        changed = [it for it in addresses if Host(it).renew(reports[it])]
+    return {"changed": bool(changed), "addresses": changed}
+
+
+if __name__ == "__main__":
+    serve(converge, state={"choices": ["started", "renewed"], "required": True}, addresses={"type": "list", "elements": "str", "required": True})

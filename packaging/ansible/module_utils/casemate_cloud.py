@@ -1,0 +1,76 @@
+"""Asks `casemate-cloud` on a managed machine about the installation."""
+
+import json
+from pathlib import Path
+from typing import Any
+
+from ansible.module_utils.casemate_system import StepError, retry, run
+
+CONFIG = "/etc/casemate/cloud.toml"
+CREDENTIALS = Path("/var/lib/casemate-cloud/credentials.json")
+SEALING_KEY = CREDENTIALS.with_suffix(".json.tpm")
+# A front end reports what it last polled, so one good answer may be from before a restart.
+STEADY_SECONDS = 6
+
+
+def cloud(*arguments: str, codes: tuple[int, ...] = (0,), config: str = CONFIG, stdin: str = "") -> str:
+    """With sealed credentials, the command must start as root, and changes its user itself."""
+    user = [] if SEALING_KEY.exists() else ["runuser", "-u", "casemate-cloud", "--"]
+    return run(*user, "casemate-cloud", *arguments, "--config", config, codes=codes, stdin=stdin)
+
+
+def credentials() -> bytes:
+    """The plaintext, which is empty before the installation."""
+    if not CREDENTIALS.exists():
+        return b""
+    return cloud("seal-credentials", "--export").encode() if SEALING_KEY.exists() else CREDENTIALS.read_bytes()
+
+
+def pool() -> dict[str, dict[str, Any]]:
+    return {host["address"]: host for host in json.loads(cloud("pool", "list", "--json"))}
+
+
+def status(*refused: str) -> dict[str, Any]:
+    """Fails if a finding has one of these severities."""
+    report = json.loads(cloud("status", "--json", codes=(0, 1)) or "null")
+    if report is None:
+        raise StepError("the front end does not answer `casemate-cloud status`")
+    faults = [describe(it) for it in report["findings"] if it["severity"] in refused]
+    if faults:
+        raise StepError(" ".join(faults))
+    return report
+
+
+def describe(finding: dict[str, Any]) -> str:
+    return " ".join(filter(None, [finding["summary"], finding["cause"], finding["action"]]))
+
+
+def serving() -> dict[str, Any]:
+    """Fails unless this front end would also serve through a failover of the database."""
+    report = status("unavailable", "degraded")
+    if any(it["filling"] for it in report["state"]["caches"].values()):
+        raise StepError("the front end is still filling its caches")
+    return report
+
+
+def redundant() -> dict[str, Any]:
+    """Fails unless every cluster has all its members."""
+    report = serving()
+    state = report["state"]
+    faults = [f"{it['address']} does not answer." for it in state.get("hosts", []) if it["version"] is None]
+    faults += [f"{it['address']} is stopped." for it in state.get("hosts", []) if it["state"] == "stopped" and not it.get("set_aside")]
+    for name, cluster in state["service_clusters"].items():
+        members = cluster["members"]
+        if not members or not members["set_up"] or members["healthy"] < members["wanted"]:
+            faults.append(f"{name} lacks healthy HSMs.")
+    if state["hsms"].get("DEGRADED"):
+        faults.append("A tenant's HSM is degraded.")
+    if any(it["action"].startswith("Wait") for it in report["findings"]) or any(it["state"] == "retired" for it in state.get("hosts", [])):
+        faults.append("A repair is under way.")
+    if faults:
+        raise StepError(" ".join(faults + [describe(it) for it in report["findings"]]))
+    return report
+
+
+def await_redundancy() -> dict[str, Any]:
+    return retry(redundant, STEADY_SECONDS)

@@ -1,0 +1,21 @@
+# docs/operate/ansible.md describes these, and the variables that have no default.
+casemate_packages: "{{ inventory_dir }}"
+casemate_secrets: "{{ inventory_dir }}/secrets"
+casemate_regions: [us-east-1]
+casemate_settings: {}
+casemate_hsm_addresses: []
+casemate_virtual_address: ""
+casemate_virtual_router_id: 71
+casemate_balancers: []
+casemate_seal: false
+casemate_database_url: ""
+casemate_database_ca: ""
+casemate_api_identity: ""
+casemate_certificate_days: 397
+
+# For one run, with --extra-vars.
+casemate_restore: false
+casemate_drill: false
+casemate_ca_step: ""
+casemate_credentials_from: ""
+casemate_rotation_ignore: []

@@ -1,0 +1,14 @@
+- name: Check that there is a recovery key
+  ansible.builtin.assert:
+    that: casemate_keys | length > 0
+    fail_msg: The drill needs recovery*.key in {{ casemate_secrets }}.
+    quiet: true
+
+- name: Restore the backup into memory
+  ansible.builtin.include_tasks: with_keys.yml
+  vars:
+    casemate_command: drill --scratch /dev/shm {{ casemate_key_options }}
+
+- name: Show the drill's result
+  ansible.builtin.debug:
+    msg: "{{ casemate_result.stdout_lines }}"

@@ -1,0 +1,43 @@
+- name: Collect the recovery keys that an interrupted run has left
+  ansible.builtin.include_tasks: collect_keys.yml
+  when: casemate_found.has_keys
+
+- name: Create the state directory
+  ansible.builtin.file:
+    path: "{{ casemate_state }}"
+    state: directory
+    owner: casemate-cloud
+    group: casemate-cloud
+    mode: "0711"
+  when: not casemate_found.credentials
+
+- name: Seal the credentials before they reach the disk
+  ansible.builtin.include_tasks: seal.yml
+  when: casemate_seal | bool and not casemate_found.credentials
+
+- name: Create the credentials
+  ansible.builtin.include_tasks: with_keys.yml
+  vars:
+    casemate_command: init
+  when: casemate_is_first and not casemate_found.credentials and not casemate_restore | bool
+
+- name: Take the credentials from the store
+  ansible.builtin.include_tasks: restore_credentials.yml
+  when: casemate_is_first and not casemate_found.credentials and casemate_restore | bool
+
+- name: Distribute the credentials
+  ansible.builtin.include_tasks: credentials.yml
+  when: casemate_credentials_from != '' or casemate_all | map(attribute='credentials') is not all
+
+- name: Start the pool's hosts
+  casemate_hosts:
+    state: started
+    addresses: "{{ [casemate_own_address] + casemate_hsm_addresses }}"
+
+- name: Restore the installation
+  ansible.builtin.include_tasks: restore.yml
+  when: casemate_is_first and (casemate_found.is_restoring or not casemate_found.credentials and casemate_restore | bool)
+
+- name: Start the front end
+  casemate_unit:
+    name: casemate-cloud

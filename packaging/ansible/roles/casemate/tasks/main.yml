@@ -1,0 +1,38 @@
+- name: Survey the machines
+  ansible.builtin.import_tasks: survey.yml
+
+- name: Refuse to interfere with a rotation
+  ansible.builtin.assert:
+    that: not casemate_found.is_rotating or casemate_credentials_from != ''
+    fail_msg: A rotation is under way. Finish it with rotate-credentials.yml, or pass casemate_credentials_from={{ inventory_hostname }} to repair first.
+    quiet: true
+
+- name: Refuse to create a second installation, or to restore without a key
+  ansible.builtin.assert:
+    that: (casemate_keys | length > 0) == (casemate_restore | bool)
+    fail_msg: The machines are empty. A restore needs casemate_restore=true and recovery*.key in {{ casemate_secrets }}; a new installation needs neither.
+    quiet: true
+  when: casemate_is_first and not casemate_found.credentials
+
+- name: Issue the certificates
+  casemate_certificates:
+    directory: "{{ casemate_secrets }}"
+    days: "{{ casemate_certificate_days }}"
+    step: "{{ casemate_ca_step }}"
+    bundles: "{{ (casemate_all | selectattr('credentials') | list + casemate_all | selectattr('has_etcd') | list) | map(attribute='authorities') | list }}"
+    api_names: "{{ [casemate_name, casemate_virtual_address] | select | list + casemate_addresses }}"
+    database_addresses: "{{ casemate_addresses if casemate_has_patroni else [] }}"
+  when: casemate_is_first
+
+- name: Install the packages
+  ansible.builtin.import_tasks: packages.yml
+
+- name: Configure the front end
+  ansible.builtin.import_tasks: configuration.yml
+
+- name: Set up the database
+  ansible.builtin.include_tasks: database.yml
+  when: casemate_has_patroni
+
+- name: Set up the installation
+  ansible.builtin.import_tasks: installation.yml

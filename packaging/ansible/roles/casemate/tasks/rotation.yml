@@ -1,0 +1,34 @@
+- name: Survey the machines
+  ansible.builtin.import_tasks: survey.yml
+
+- name: Check that the machine is installed, and that the new recovery key has a place
+  ansible.builtin.assert:
+    that:
+      - casemate_found.credentials != ''
+      - casemate_secrets is directory
+    fail_msg: Run install.yml first, with the same casemate_secrets.
+    quiet: true
+
+- name: Record which machine has the newest credentials
+  ansible.builtin.file:
+    path: "{{ casemate_state }}/playbook-rotation"
+    state: touch
+    mode: "0644"
+  when: casemate_is_first
+
+- name: Rotate
+  ansible.builtin.include_tasks: rotation_round.yml
+
+- name: Record that the rotation has ended
+  ansible.builtin.file:
+    path: "{{ casemate_state }}/playbook-rotation"
+    state: absent
+  register: casemate_rotated
+
+- name: Show what was not replaced
+  ansible.builtin.debug:
+    msg: "{{ casemate_result.stdout_lines }}"
+  when: casemate_is_first
+
+- name: Verify the installation
+  ansible.builtin.import_tasks: verify.yml

@@ -1,0 +1,29 @@
+# Runs `casemate_command` among the operator's recovery keys, and registers `casemate_result`. No key stays on the machine.
+- name: Use the recovery keys
+  block:
+    - name: Create a directory in memory
+      ansible.builtin.file:
+        path: "{{ casemate_lent }}"
+        state: directory
+        owner: casemate-cloud
+        mode: "0700"
+
+    - name: Lend the recovery keys
+      casemate_files:
+        files:
+          - path: "{{ casemate_lent }}/{{ item | basename }}"
+            content: "{{ lookup('file', item, rstrip=false) }}"
+            group: casemate-cloud
+            mode: "0640"
+      loop: "{{ casemate_keys }}"
+
+    - name: Run casemate-cloud {{ casemate_command.split()[0] }}
+      ansible.builtin.command:
+        cmd: timeout 6h {{ casemate_cloud }} {{ casemate_command }}
+        chdir: "{{ casemate_lent }}"
+      register: casemate_result
+      changed_when: true
+      failed_when: casemate_result.rc not in casemate_exit_codes | default([0])
+  always:
+    - name: Collect the recovery keys
+      ansible.builtin.import_tasks: collect_keys.yml

@@ -1,0 +1,43 @@
+# Without pipelining, a module's secret arguments pass through the machine's disk.
+ansible_pipelining: true
+
+casemate_is_sealed: "{{ casemate_found.is_sealed or casemate_sealed is defined }}"
+casemate_cloud: "{{ '' if casemate_is_sealed else 'runuser -u casemate-cloud --' }} env CASEMATE_CLOUD_CONFIG=/etc/casemate/cloud.toml casemate-cloud"
+casemate_state: /var/lib/casemate-cloud
+# In memory. Recovery keys are here only while a command needs them.
+casemate_lent: /run/casemate-recovery
+casemate_keys: "{{ query('fileglob', casemate_secrets ~ '/recovery*.key') if casemate_secrets is directory else [] }}"
+casemate_key_options: "{% for key in casemate_keys %} --recovery-key {{ key | basename | quote }}{% endfor %}"
+casemate_is_first: "{{ inventory_hostname == casemate_first }}"
+casemate_has_patroni: "{{ casemate_database_url == '' }}"
+casemate_interface: "{{ casemate_link.stdout.split()[1] }}"
+casemate_store_files: "{{ casemate_backup | casemate_store_files('backup') + casemate_trail | casemate_store_files('trail') }}"
+
+casemate_debian_packages: >-
+  {{ ['ca-certificates', 'iproute2']
+     + (['postgresql', 'patroni', 'python3-etcd', 'etcd-server', 'etcd-client'] if casemate_has_patroni else [])
+     + (['tpm2-tools'] if casemate_seal | bool else [])
+     + (['keepalived', 'curl'] if casemate_virtual_address else []) }}
+
+casemate_patroni_url: "postgres://casemate@{{ casemate_addresses | join(',') }}/casemate?sslmode=verify-full\
+  &sslrootcert=/etc/casemate/ca.crt&sslcert=/etc/casemate/database.pem&sslkey=/etc/casemate/database.pem"
+
+casemate_configuration:
+  listen: 0.0.0.0:8443
+  regions: "{{ casemate_regions }}"
+  driver: pool
+  database_file: /etc/casemate/database-url
+  proxy_protocol_from: "{{ casemate_balancers }}"
+  tls:
+    names: ["{{ casemate_name }}"]
+    certificate: /etc/casemate/api.pem
+    key: /etc/casemate/api.pem
+  limits:
+    cache_staleness_seconds: 120
+  hsms:
+    directory: "{{ casemate_state }}"
+    network: "{{ casemate_pool | map(attribute='address') | list | casemate_network }}"
+  pool:
+    hosts: "{{ casemate_pool }}"
+  backup: "{{ casemate_backup | casemate_store('backup') }}"
+  trail: "{{ casemate_trail | casemate_store('trail') }}"
