@@ -24,6 +24,7 @@ jobs:
           - gateway-slow
           - windows
           - workstation packages
+          - playbook-lints playbook
           - appliance
     runs-on: ubuntu-24.04
     container:

@@ -1,4 +1,4 @@
-"""Runs docs/operate/pool.md on hosts in namespaces of their own, and then has each host die under load."""
+"""Follows docs/operate/pool.md on hosts in namespaces of their own, and then has each host die under load."""
 
 import contextlib
 import json
@@ -22,8 +22,6 @@ ADDRESSES = [f"10.0.0.{number}" for number in range(11, 15)]
 # `systemctl` runs a unit's own command line, and restarts it as the units ask.
 STAND_INS = {
     "ssh": 'pid=$(cat "$HOSTS/$1/pid"); shift; exec nsenter --target "$pid" --net --mount --pid --wd sh -c "$*"',
-    "apt": "mkdir -p /etc/casemate",
-    "runuser": 'shift 3; exec "$@"',
     "systemctl": r"""
         for name; do case $name in casemate-*) ;; *) continue ;; esac
             unit=$UNITS/$name.service
@@ -51,7 +49,7 @@ class Machine:
     def __init__(self, hosts, address):
         self.address, self.directory, self.link = address, hosts / address, f"host{address[-2:]}"
         (self.directory / "lib").mkdir(parents=True)
-        (self.directory / "etc").mkdir()
+        (self.directory / "etc/casemate").mkdir(parents=True)
         (self.directory / "etc/passwd").write_text("casemate-cloud:x:0:0::/:/bin/sh\n")
         (self.directory / "etc/group").write_text("casemate-cloud:x:0:\n")
         self.boot()
@@ -74,6 +72,9 @@ class Machine:
     def run(self, script, **options):
         return run("ssh", self.address, script, **options).stdout
 
+    def configure(self, name, text):
+        (self.directory / "etc/casemate" / name).write_text(text)
+
     def die(self):
         """The cable goes first, so that no peer is told."""
         run("ip", "link", "delete", self.link)
@@ -91,20 +92,37 @@ class Machine:
 
 
 def follow_page(machines, database):
-    text = (ROOT / "docs/operate/pool.md").read_text().replace("\\\n", "")
-    first, spare = (re.search(f"```sh on={name}\n(.*?)```", text, re.DOTALL)[1] for name in ("pool", "spare"))
-    assert len(re.sub(r"\n[^\n]*<<END.*\nEND", "\ncommand", first, flags=re.DOTALL).splitlines()) == 10
-    for name in "client", "hsmd", "cloud":
-        (machines[0].directory / f"casemate-{name}_0.deb").touch()
-    machines[3].run("apt install")
+    config = re.search("```toml\n(.*?)```", (ROOT / "docs/operate/pool.md").read_text(), re.DOTALL)[1]
     # Only to keep the test short.
-    first = first.replace("hsms = { ", "limits.requests_per_second = 0\nkms.writes_per_second = 0\nhsms = { grace_seconds = 3, ")
-    (machines[0].directory / "page.sh").write_text(first.replace("--retry ", "--retry-connrefused --retry ") + spare)
-    # Outside the host's PID namespace, from which `ssh` could not enter the others.
-    shell = ["nsenter", "--target", machines[0].init, "--net", "--mount", "--wd", "bash", "-eux", "-o", "pipefail"]
-    output = run(*shell, "page.sh", env={"DATABASE": database}).stdout
-    credentials = json.loads(re.search(r"\{[^{}]*AccessKeyId[^{}]*\}", output)[0])
-    return Account(SimpleNamespace(ca=machines[0].directory / "lib/casemate-cloud/api-ca.crt"), credentials["Account"], credentials)
+    config = config.replace("hsms = { ", "limits.requests_per_second = 0\nkms.writes_per_second = 0\nhsms = { grace_seconds = 3, ")
+    first, front_ends, spare = machines[0], machines[:3], machines[3]
+    state = first.directory / "lib/casemate-cloud"
+
+    def configure(text):
+        for machine in front_ends:
+            machine.configure("database-url", database)
+            machine.configure("cloud.toml", text.replace(f"{first.address}:", f"{machine.address}:"))
+
+    def start_host(machine):
+        machine.configure("standby.toml", first.cloud(f"pool host-config {machine.address}"))
+        machine.run("systemctl enable --now casemate-standby")
+
+    configure(config)
+    for machine in front_ends:
+        machine.run("mkdir /var/lib/casemate-cloud")
+    first.cloud("init --recovery-key /dev/shm/recovery.key")
+    for machine in front_ends[1:]:
+        run("cp", "-p", state / "credentials.json", state / "api.pem", *state.glob("*.crt"), machine.directory / "lib/casemate-cloud")
+    for machine in front_ends:
+        start_host(machine)
+        machine.run("systemctl enable --now casemate-cloud")
+    first.run(f"curl --fail --retry-connrefused --retry 60 --retry-delay 1 --cacert {state}/api-ca.crt https://{first.address}:8443/healthz")
+    credentials = json.loads(first.cloud("account create --name payments"))
+    configure(config.replace("pool.hosts = [", f'pool.hosts = [{{ address = "{spare.address}", zone = "a" }},'))
+    for machine in front_ends:
+        machine.run("systemctl restart casemate-cloud")
+    start_host(spare)
+    return Account(SimpleNamespace(ca=state / "api-ca.crt"), credentials["Account"], credentials)
 
 
 @contextlib.contextmanager

@@ -1,0 +1,162 @@
+"""A tenant of the installation, on the operator's system: tenant.py set-up | create-keys | load | verify."""
+
+import itertools
+import json
+import os
+import pickle
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import boto3
+from botocore.config import Config
+from botocore.exceptions import BotoCoreError, ClientError
+
+# The name resolves to a relay on the loopback interface.
+ENDPOINT = "https://kms.example.org:8443"
+KEYS, WRITES, STOP = Path("keys"), Path("writes"), Path("stop")
+# Enough for a minute of load.
+KEYS_OF_EACH_KIND, PAUSE = 60, 1
+SIGNED = {"Message": b"message", "SigningAlgorithm": "ECDSA_SHA_256"}
+
+
+def client(service: str, timeout: int = 60) -> Any:
+    account = json.loads(Path("account.json").read_text())
+    config = Config(connect_timeout=timeout, read_timeout=timeout, retries={"mode": "standard", "total_max_attempts": 5})
+    session = boto3.Session(account["AccessKeyId"], account["SecretAccessKey"], region_name="us-east-1")
+    return session.client(service, endpoint_url=ENDPOINT, verify="secrets/ca.crt", config=config)
+
+
+def wait_for(describe: Callable[[], Any], holds: Callable[[Any], bool]) -> Any:
+    deadline = time.monotonic() + 300
+    while not holds(found := describe()):
+        assert time.monotonic() < deadline, found
+        time.sleep(1)
+    return found
+
+
+def run(command: str) -> None:
+    subprocess.run(command.split(), check=True, timeout=120)
+
+
+def await_cluster(hsms: int, state: str) -> dict[str, Any]:
+    return wait_for(
+        client("cloudhsmv2").describe_clusters,
+        lambda found: [it["State"] for it in found["Clusters"][0]["Hsms"] + found["Clusters"]] == ["ACTIVE"] * hsms + [state],
+    )["Clusters"][0]
+
+
+def await_store() -> str:
+    found = wait_for(client("kms").describe_custom_key_stores, lambda it: it["CustomKeyStores"][0]["ConnectionState"] == "CONNECTED")
+    return found["CustomKeyStores"][0]["CustomKeyStoreId"]
+
+
+def set_up() -> None:
+    """Creates a cluster of two HSMs and a witness, and a custom key store in it."""
+    api, kms = client("cloudhsmv2"), client("kms")
+    client("ec2").create_default_vpc()
+    subnets = [it["SubnetId"] for it in client("ec2").describe_subnets()["Subnets"]]
+    name = api.create_cluster(HsmType="hsm2m.medium", Mode="NON_FIPS", SubnetIds=subnets)["Cluster"]["ClusterId"]
+    await_cluster(0, "UNINITIALIZED")
+    api.create_hsm(ClusterId=name, AvailabilityZone="us-east-1a")
+    Path("cluster.csr").write_text(await_cluster(1, "UNINITIALIZED")["Certificates"]["ClusterCsr"])
+    run("openssl req -x509 -newkey rsa:2048 -nodes -days 3650 -subj /CN=Tenant -keyout tenant.key -out tenant.crt")
+    run("openssl x509 -req -days 3650 -in cluster.csr -CA tenant.crt -CAkey tenant.key -out cluster.crt")
+    anchor = Path("tenant.crt").read_text()
+    api.initialize_cluster(ClusterId=name, SignedCert=Path("cluster.crt").read_text(), TrustAnchor=anchor)
+    os.environ.update(CASEMATE_CONFIG="casemate.toml")
+    run(f"casemate configure -a {await_cluster(1, 'INITIALIZED')['Hsms'][0]['EniIp']} --hsm-ca-cert tenant.crt")
+    run("casemate cluster activate --password adminpassword")
+    os.environ.update(CASEMATE_ROLE="admin", CASEMATE_PIN="admin:adminpassword")
+    run("casemate user create --username kmsuser --role crypto-user --password userpassword")
+    await_cluster(1, "ACTIVE")
+    api.create_hsm(ClusterId=name, AvailabilityZone="us-east-1b")
+    await_cluster(2, "ACTIVE")
+    store = kms.create_custom_key_store(CustomKeyStoreName="own", CloudHsmClusterId=name, TrustAnchorCertificate=anchor, KeyStorePassword="userpassword")
+    kms.connect_custom_key_store(CustomKeyStoreId=store["CustomKeyStoreId"])
+    await_store()
+
+
+def create_keys() -> None:
+    kms, store = client("kms"), await_store()
+
+    def create(**options: str) -> str:
+        return kms.create_key(**options)["KeyMetadata"]["KeyId"]
+
+    def sealed(key: str) -> tuple[str, bytes]:
+        return key, kms.encrypt(KeyId=key, Plaintext=key)["CiphertextBlob"]
+
+    count = range(KEYS_OF_EACH_KIND)
+    keys = {
+        "Decrypt": [sealed(create()) for _ in count],
+        "Decrypt in the custom key store": [sealed(create(Origin="AWS_CLOUDHSM", CustomKeyStoreId=store)) for _ in count],
+        "Sign": [(create(KeySpec="ECC_NIST_P256", KeyUsage="SIGN_VERIFY"), None) for _ in count],
+    }
+    KEYS.write_bytes(pickle.dumps(keys))
+
+
+def use(kms: Any, key: str, ciphertext: bytes | None) -> None:
+    if ciphertext:
+        assert kms.decrypt(CiphertextBlob=ciphertext)["Plaintext"] == key.encode()
+    else:
+        assert kms.sign(KeyId=key, **SIGNED)["Signature"]
+
+
+def use_keys(kms: Any, keys: list[tuple[str, bytes | None]]) -> list[float]:
+    """Returns how long each call took. No call may fail."""
+    waits, remaining = [], itertools.cycle(keys)
+    while not STOP.exists():
+        start = time.monotonic()
+        try:
+            use(kms, *next(remaining))
+        except (BotoCoreError, ClientError) as error:
+            raise AssertionError(f"at {time.strftime('%X')}, after {time.monotonic() - start:.1f} s: {error}") from None
+        waits.append(time.monotonic() - start)
+        time.sleep(PAUSE)
+    return waits
+
+
+def write(kms: Any) -> list[float]:
+    """Records each acknowledged key. Returns how long each took, with the calls that failed before it."""
+    waits, start = [], time.monotonic()
+    with WRITES.open("a") as record:
+        while not STOP.exists():
+            try:
+                print(kms.create_key()["KeyMetadata"]["KeyId"], file=record, flush=True)
+            except (BotoCoreError, ClientError):
+                continue
+            waits.append(time.monotonic() - start)
+            time.sleep(PAUSE)
+            start = time.monotonic()
+    return waits
+
+
+def load() -> None:
+    """Runs until the file `stop` exists."""
+    work = {name: partial(use_keys, client("kms", 2), keys) for name, keys in pickle.loads(KEYS.read_bytes()).items()}
+    work["CreateKey"] = partial(write, client("kms", 2))
+    with ThreadPoolExecutor(len(work)) as threads:
+        results = {name: threads.submit(it) for name, it in work.items()}
+    for name, it in results.items():
+        print(f"   {name}:", repr(it.exception()) if it.exception() else f"{len(it.result())} calls, longest wait {max(it.result()):.1f} s")
+    assert not any(it.exception() for it in results.values())
+
+
+def verify() -> None:
+    """Every acknowledged key has its record and its material."""
+    await_store()
+    kms, written = client("kms"), WRITES.read_text().split()
+    assert written
+    for key in written:
+        assert kms.encrypt(KeyId=key, Plaintext=key)["KeyId"].endswith(key)
+    for keys in pickle.loads(KEYS.read_bytes()).values():
+        use(kms, *keys[-1])
+
+
+if __name__ == "__main__":
+    {"set-up": set_up, "create-keys": create_keys, "load": load, "verify": verify}[sys.argv[1]]()
