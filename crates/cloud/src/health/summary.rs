@@ -52,6 +52,17 @@ fn check_rows(seen: &Observation, row: &mut impl FnMut(&str, String)) {
     row("last drill", ago(checks.last_drill));
 }
 
+/// This is no finding, because the encryption of a disk cannot always be seen from here.
+fn credentials(seen: &Observation) -> Option<&'static str> {
+    Some(match seen.credentials_sealing? {
+        Sealing::Sealed => "sealed by the TPM",
+        _ if seen.credentials_beside_hsms => {
+            "on the HSMs' disk and not sealed, so its theft reveals keys unless encrypted"
+        }
+        _ => "not sealed, so the theft of this disk and an HSM's reveals keys unless encrypted",
+    })
+}
+
 fn rows(seen: &Observation) -> Vec<(String, String)> {
     let mut rows = Vec::new();
     let mut row = |name: &str, text: String| rows.push((name.to_owned(), text));
@@ -112,17 +123,7 @@ fn rows(seen: &Observation) -> Vec<(String, String)> {
     for (name, disk) in &seen.disks {
         row(&format!("{name} disk"), format!("{} free of {}", size(disk.free), size(disk.size)));
     }
-    // This is no finding, because the encryption of a disk cannot always be seen from here.
-    if let Some(sealing) = seen.credentials_sealing {
-        let text = match sealing {
-            Sealing::Sealed => "sealed by the TPM",
-            _ if seen.credentials_beside_hsms => {
-                "on the HSMs' disk and not sealed, so its theft reveals keys unless encrypted"
-            }
-            _ => "not sealed, so the theft of this disk and an HSM's reveals keys unless encrypted",
-        };
-        row("credentials", text.into());
-    }
+    credentials(seen).inspect(|text| row("credentials", (*text).into()));
     for (name, expires) in &seen.certificates {
         let left = (expires - seen.time).max(0);
         row(&format!("{name} certificate"), format!("valid for {}", duration(left)));
