@@ -79,7 +79,8 @@ def assert_has_moved(cloud, original, before, blobs):
 def test_one_host_moves_to_a_pool_with_the_writes_that_the_store_had_missed_and_back(old):
     account, backup = old.create_account(), old.settings["backup"]
     cluster = account.create_cluster().bring_up("ab")
-    assert connect(account.kms, key_store := create_store(cluster)) == "CONNECTED"
+    key_store = create_store(cluster)
+    assert connect(account.kms, key_store) == "CONNECTED"
     assert "stop all front ends first" in refusal(old, "hand-over")
     store, hsms = store_directory(old), cluster.describe()["Hsms"]
     away = store.rename(store.with_name("away"))
@@ -112,7 +113,8 @@ def test_a_failed_hand_over_keeps_writes_paused_until_it_is_cancelled(old):
     generate_key(cluster, "first")
     stop_front_end(old)
     assert "the hand-over is unfinished" in refusal(old, "hand-over", "--timeout", 0)
-    assert "rejects writes" in (done := try_write(cluster)).stdout + done.stderr
+    done = try_write(cluster)
+    assert "rejects writes" in done.stdout + done.stderr
     assert has_key(cluster, "first")
     assert "hand-over --cancel" in refusal(old, "serve")
     old.command("hand-over")

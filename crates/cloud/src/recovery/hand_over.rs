@@ -104,7 +104,8 @@ fn ship_everything(backend: &Backend, timeout: Duration, report: &Report) -> Res
         match installation.backup_connection(&cluster)? {
             Some(_) => streams.push(cluster),
             None => {
-                report.note(format!("{cluster} is not activated, and will need a new certificate."));
+                report
+                    .note(format!("{cluster} is not activated, and will need a new certificate."));
             }
         }
     }
