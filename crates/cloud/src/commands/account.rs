@@ -1,5 +1,7 @@
 //! `account`. Results are JSON.
 
+use std::time::Duration;
+
 use casemate_aws_wire::{Timestamp, ids};
 use casemate_iam::{Account, AccountState, Credentials, EndedByAccount, Iam};
 use serde_json::{Value, json};
@@ -9,6 +11,8 @@ use crate::backend::{Backend, START_TIMEOUT};
 use crate::error::Result;
 
 const DAY_MILLIS: i64 = 24 * 3600 * 1000;
+/// Front ends hear of a change within this time. They cache access keys that were never used, too.
+const PROPAGATION: Duration = Duration::from_secs(1);
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Action {
@@ -85,7 +89,17 @@ impl Configured<Action> {
         // A slow clock must not shorten the waiting period.
         let closes = matches!(self.action, Action::Close { .. });
         let lag = if closes { backend.installation.clock_lag()? } else { 0 };
+        let changes_keys = matches!(
+            self.action,
+            Action::ResetRoot { .. }
+                | Action::DisableKey { .. }
+                | Action::RevokeCredentials { .. }
+                | Action::RegisterService { .. }
+        );
         println!("{:#}", backend.runtime.block_on(self.action.perform(&backend.iam, lag))?);
+        if changes_keys {
+            std::thread::sleep(PROPAGATION);
+        }
         Ok(())
     }
 }
