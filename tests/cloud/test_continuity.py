@@ -7,7 +7,7 @@ import shutil
 import time
 
 import pytest
-from backup_store import directory_store, drill, kill_everything, logs, restore, store_directory, wait_until_shipped
+from backup_store import delete_state, directory_store, drill, kill_everything, logs, restore, store_directory, wait_until_shipped
 from daemons import generate_key, has_key, running
 from disasters import differences, dump_database, query, restore_database, stop, wrong_clock
 from installation import Cloud
@@ -63,7 +63,7 @@ def test_the_chain_of_rolled_back_hsms_outlasts_retention_until_it_is_given_up(c
     assert abandoned.exists()
     assert differences(cloud.command("deletions", "resume", "--accept-loss", env=late)) == [("missing", signer.arn)]
     wait_for(lambda: not abandoned.exists(), lambda: cloud.command("status", check=False).stdout)
-    assert not finding(cloud, "service-1 lacks")
+    wait_for(lambda: not finding(cloud, "service-1 lacks"))
 
 
 def test_without_a_store_a_merge_searches_the_local_backups_and_names_the_rest():
@@ -252,6 +252,7 @@ def test_a_staging_copy_has_the_keys_and_cannot_touch_production(cloud, tmp_path
         copy.settings["hsms"] = cloud.settings["hsms"]
         assert "another `hsms.network`" in restore(copy, "--as-copy", key=cloud.recovery_key, check=False).stderr
         copy.settings["hsms"] = own
+        delete_state(copy)
         stop(cloud)
         before = sorted(store_directory(cloud).rglob("*"))
         restore(copy, "--as-copy", key=cloud.recovery_key)

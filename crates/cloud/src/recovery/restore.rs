@@ -227,7 +227,8 @@ fn leave_the_original(backend: &Backend) -> Result<()> {
         installation.daemon_addresses()?.iter().find(|it| config.hsms.network.contains(*it))
     {
         return Err(format!(
-            "the original has an HSM at {address}: give the copy another `hsms.network`, and repeat"
+            "the original has an HSM at {address}: give the copy another `hsms.network`, empty its \
+             `hsms.directory`, and repeat"
         )
         .into());
     }
