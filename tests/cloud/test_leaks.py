@@ -331,6 +331,7 @@ def test_copies_from_before_a_rotation_restore_with_the_new_secrets(tmp_path):
         wait_until_shipped(cloud, cluster)
         moment = datetime.now(UTC).isoformat()
         shutil.copytree(cloud.directory, tmp_path / "leak", ignore=shutil.ignore_patterns("instances", "metadata.sqlite*", "events", "backups", "tmp*"))
+        shutil.move(dump_database(cloud), tmp_path / "leak/metadata.sqlite")
         rotate(cloud)
         new, keys = credentials_of(cloud), ["--recovery-key", cloud.directory / "recovery-2.key"]
         kill_everything(cloud)
@@ -339,7 +340,7 @@ def test_copies_from_before_a_rotation_restore_with_the_new_secrets(tmp_path):
         objects, config = signed_objects(cloud), tmp_path / "leak" / cloud.front_end.config.name
         with subprocess.Popen([BIN / "casemate-cloud", "serve", "--config", config]) as process:
             try:
-                wait_for(lambda: "another installation" in run(BIN / "casemate-cloud", "status", "--config", config, check=False).stdout)
+                wait_for(lambda: "credentials are older than those in the backup store" in run(BIN / "casemate-cloud", "status", "--config", config, check=False).stdout)
             finally:
                 process.kill()
                 process.wait()
