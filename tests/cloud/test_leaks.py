@@ -391,8 +391,6 @@ def test_a_rollback_to_before_a_rotation_is_merged_only_on_the_operators_word():
         dump = dump_database(cloud)
         blobs = [encrypt(kms, create(kms))]
         kms.disable_key(KeyId=disabled)
-        # A change that first appears in a new generation of the store is only reported.
-        wait_until_shipped(cloud)
         rotate(cloud)
         blobs.append(encrypt(kms, create(kms)))
         account.iam.delete_access_key(UserName="app", AccessKeyId=user.credentials["AccessKeyId"])

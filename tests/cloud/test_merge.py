@@ -196,6 +196,20 @@ def test_an_older_dump_is_merged_across_generations_before_a_front_end_starts(st
         assert not finding(cloud)
 
 
+def test_a_revocation_that_only_the_start_of_a_generation_has_is_merged(store):
+    with Cloud(backup=store) as cloud:
+        account = cloud.create_account()
+        wait_until_shipped(cloud)
+        dump = dump_database(cloud)
+        stop(cloud)
+        cloud.command("account", "reset-root", "--account-id", account.id)
+        cloud.command("backup-store", "claim")
+        cloud.front_end.start()
+        wait_until_shipped(cloud)
+        restore_database(cloud, dump)
+        assert merge(cloud)[1].get(account.credentials["AccessKeyId"]) == "deleted"
+
+
 def test_a_rollback_is_still_reported_after_a_restore_and_merged_then(store):
     with Cloud(backup=store) as cloud:
         kms = cloud.create_account().kms

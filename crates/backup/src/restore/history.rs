@@ -264,7 +264,7 @@ impl Archive {
             let generation = branch.generation;
             gaps.push(format!("the store no longer has the end of generation {generation}"));
         }
-        let mut generations = Vec::new();
+        let (mut generations, mut descends) = (Vec::new(), true);
         for lost in lost.chunk_by_mut(|a, b| a.generation == b.generation) {
             let generation = lost[0].generation;
             // A copy from before the base still has what this database has deleted since.
@@ -283,8 +283,14 @@ impl Archive {
                     _ => {}
                 }
             }
-            if shared.last().is_some_and(|base| base.generation != generation) {
-                lost[0].kind = BackupKind::NewGeneration;
+            if let Some(base) = shared.last().filter(|base| base.generation != generation) {
+                // If the base's own database began the generation, each difference is a write.
+                let Backup { parent, position, .. } = &lost[0];
+                descends &=
+                    parent.iter().any(|it| base.position.precedes(it) && it.precedes(position));
+                if !descends {
+                    lost[0].kind = BackupKind::NewGeneration;
+                }
             }
             generations.push(self.compare(
                 &shared,
