@@ -20,7 +20,7 @@ use crate::error::{AttemptError, ClientError};
 use crate::link::Link;
 use crate::scopes::Scopes;
 use crate::session::LogInState;
-use crate::socket::SocketFactory;
+use crate::socket::{AddressMap, SocketFactory};
 use crate::task::WARM_UP;
 use crate::unconfirmed::Unconfirmed;
 use crate::waiter::notice_fork;
@@ -38,6 +38,7 @@ pub struct ClusterInfo {
 pub struct Client {
     pub(crate) config: Config,
     pub(crate) sockets: AssertUnwindSafe<Option<SocketFactory>>,
+    pub(crate) address_map: AssertUnwindSafe<Option<AddressMap>>,
     /// Identifies this client in thread-local state.
     pub(crate) number: u64,
     /// The random first part of this client's request ids.
@@ -88,6 +89,7 @@ impl Client {
         Self {
             config,
             sockets: AssertUnwindSafe(None),
+            address_map: AssertUnwindSafe(None),
             number: client_number(),
             instance,
             sequence: AtomicU64::new(1),
@@ -109,6 +111,13 @@ impl Client {
     #[must_use]
     pub fn with_sockets(mut self, factory: SocketFactory) -> Self {
         *self.sockets = Some(factory);
+        self
+    }
+
+    /// Translates every address before it is dialed, also those that it discovers.
+    #[must_use]
+    pub fn with_address_map(mut self, map: AddressMap) -> Self {
+        *self.address_map = Some(map);
         self
     }
 

@@ -47,6 +47,6 @@ pub use config::{ClientIdentity, Config, ConfigError, ConfigFile, Profile, Trust
 pub use error::ClientError;
 pub use expired::allow_expired_certificate;
 pub use session::LoggedIn;
-pub use socket::SocketFactory;
+pub use socket::{AddressMap, SocketFactory};
 pub use trust::{check as check_chain, cluster_key};
 pub use unload_guard::stay_mapped;

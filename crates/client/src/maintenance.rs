@@ -285,6 +285,10 @@ impl Client {
         let Some(to) = maintenance.name.resolve(&address, urgent)? else {
             return Ok(Progress::Waiting);
         };
+        let to = match self.address_map.as_deref() {
+            Some(map) => to.into_iter().filter_map(map).collect(),
+            None => to,
+        };
         maintenance.task = Task::Dialing(
             Dialing::begin(&self.config, &address, to, self.sockets.clone())?,
             silent,

@@ -21,6 +21,9 @@ const KEEPALIVE: Duration = Duration::from_secs(60);
 /// Creates an unconnected TCP socket for the given destination, for example in another network namespace.
 pub type SocketFactory = Arc<dyn Fn(SocketAddr) -> io::Result<TcpStream> + Send + Sync>;
 
+/// Returns where to connect for an HSM's address, or `None` if it must not be dialed.
+pub type AddressMap = Arc<dyn Fn(SocketAddr) -> Option<SocketAddr> + Send + Sync>;
+
 /// A non-blocking socket.
 pub(crate) struct Socket {
     stream: TcpStream,

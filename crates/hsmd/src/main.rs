@@ -33,6 +33,7 @@ mod sandboxing;
 mod sealing_provider;
 mod seccomp;
 mod server;
+mod source_filter;
 mod standby;
 mod start;
 mod tls;

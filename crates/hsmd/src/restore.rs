@@ -4,7 +4,7 @@
 //! Its certificate is self-signed, so the customer authenticates it by the fingerprint in its log.
 
 use std::io;
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -25,6 +25,7 @@ use crate::configuration::Configuration;
 use crate::notify::notify;
 use crate::provider_port::{Phase, Progress};
 use crate::sealing_provider::SealingProvider;
+use crate::source_filter::{NOT_ADMITTED, Path, SourceFilter};
 use crate::start::{StartError, StopReason};
 use crate::{attester, module};
 
@@ -34,6 +35,8 @@ const CONNECTIONS_MAX: usize = 8;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often to check for shutdown.
 const POLL_MS: u8 = 50;
+/// How often to look for a relay's header.
+const HEADER_POLLS: u32 = 100;
 
 /// Whether to wait for a backup: `restore` is set, and the directory holds at most an interrupted attempt.
 pub(crate) fn is_wanted(
@@ -49,7 +52,7 @@ pub(crate) fn is_wanted(
 pub(crate) fn wait(
     configuration: &Configuration,
     provider: &SealingProvider,
-    listener: &TcpListener,
+    (listener, filter): (&TcpListener, &SourceFilter),
     stop: &Receiver<StopReason>,
     progress: &Progress,
 ) -> Result<Result<Restored, StopReason>, StartError> {
@@ -88,14 +91,19 @@ pub(crate) fn wait(
         // `accept` below reports any error.
         let _ready = poll(&mut waiting, PollTimeout::from(POLL_MS)).is_ok();
         let Ok((stream, peer)) = listener.accept() else { continue };
+        let Some(path) = filter.load().screen(peer) else { continue };
         if Arc::strong_count(&empty) > CONNECTIONS_MAX {
             tracing::warn!(%peer, "connection limit reached: closing the connection");
             continue;
         }
         let (empty, tls, restored) = (Arc::clone(&empty), Arc::clone(&tls), restored.clone());
         let thread = std::thread::Builder::new().name("casemate-restore".to_owned());
+        let filter = Arc::clone(filter);
         let serve = move || {
-            if let Err(error) = serve(stream, tls, &empty, &restored) {
+            let served = identify(&filter, &stream, peer, path).and_then(|(client, path)| {
+                serve(stream, || filter.load().admits(client, path), tls, &empty, &restored)
+            });
+            if let Err(error) = served {
                 tracing::debug!(%peer, %error, "a connection ended");
             }
         };
@@ -114,8 +122,27 @@ fn has_input_ended() -> bool {
     polled && input.iter().any(|found| found.any().unwrap_or(false))
 }
 
+fn identify(
+    filter: &SourceFilter,
+    stream: &TcpStream,
+    peer: SocketAddr,
+    path: Path,
+) -> io::Result<(SocketAddr, Path)> {
+    if path != Path::Undecided {
+        return Ok((peer, path));
+    }
+    for _ in 0..HEADER_POLLS {
+        if let Some(found) = filter.load().identify(peer, stream)? {
+            return Ok(found);
+        }
+        std::thread::sleep(Duration::from_millis(POLL_MS.into()));
+    }
+    Err(io::ErrorKind::TimedOut.into())
+}
+
 fn serve(
     stream: TcpStream,
+    is_admitted: impl Fn() -> bool,
     tls: Arc<ServerConfig>,
     module: &EmptyModule,
     completed: &Sender<Restored>,
@@ -137,6 +164,9 @@ fn serve(
     write_message(&mut stream, 0, &answer.encode_to_vec())?;
     loop {
         let (sequence, request) = read_message(&mut stream, RECORD_BYTES_MAX)?;
+        if !is_admitted() {
+            return Err(io::Error::other(NOT_ADMITTED));
+        }
         let taken = module.answer(request.into());
         write_message(&mut stream, sequence, &taken.reply.encode_to_vec())?;
         if let Some(restored) = taken.restored {

@@ -27,6 +27,7 @@ use crate::provider_port::{Phase, Progress, ProviderPort, ProviderPortError};
 use crate::sandboxing::Unconfined;
 use crate::sealing_provider::{LockedProvider, SealingError, SealingProvider};
 use crate::server::{Running, Server, ServerError};
+use crate::source_filter::SourceFilter;
 use crate::tls::{Tls, TlsError, client_verifier};
 use crate::tpm::{Tpm, TpmError};
 use crate::{memory_lock, probe, restore};
@@ -229,7 +230,8 @@ pub(crate) fn run(configuration: &Configuration) -> Result<(), StartError> {
     let stop = wait_for_signals(signals)?;
     let progress = ProviderPort::start(provider_port, &configuration.data_directory, None)
         .map_err(StartError::Thread)?;
-    serve(configuration, Confined { provider, clients, disk, tpm, progress }, ports, stop)
+    let filter = SourceFilter::default();
+    serve(configuration, Confined { provider, clients, disk, tpm, progress, filter }, ports, stop)
 }
 
 /// What was opened before the sandbox closed.
@@ -239,6 +241,7 @@ pub(crate) struct Confined {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) tpm: Option<Tpm>,
     pub(crate) progress: Progress,
+    pub(crate) filter: SourceFilter,
 }
 
 /// The client port and the peer port.
@@ -257,13 +260,19 @@ impl Ports {
 /// The part of [`run`] inside the sandbox.
 pub(crate) fn serve(
     configuration: &Configuration,
-    Confined { provider, clients, disk, tpm, progress }: Confined,
+    Confined { provider, clients, disk, tpm, progress, filter }: Confined,
     Ports { server, peers }: Ports,
     (stop_sender, stop): (Sender<StopReason>, Receiver<StopReason>),
 ) -> Result<(), StartError> {
     let mut restored = None;
     if restore::is_wanted(configuration, disk.as_ref(), &provider)? {
-        match restore::wait(configuration, &provider, server.listener(), &stop, &progress)? {
+        match restore::wait(
+            configuration,
+            &provider,
+            (server.listener(), &filter),
+            &stop,
+            &progress,
+        )? {
             Ok(complete) => restored = Some(complete),
             Err(stop) => {
                 tracing::info!(ending = %stop, "stopping before a backup was restored");
@@ -311,7 +320,7 @@ pub(crate) fn serve(
         return stop.result();
     }
     let tls = Tls::new(reader.clone(), Arc::clone(&clock), clients)?;
-    let running = server.start(reader, cluster, provider, tls, clock)?;
+    let running = server.start(reader, cluster, provider, (tls, filter), clock)?;
     serve_until_stopped(configuration, running, &stop)
 }
 

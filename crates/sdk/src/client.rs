@@ -7,7 +7,8 @@ use casemate_protocol::messages::{Answer, Ask, Data, Empty};
 
 use crate::quorum::second_factor;
 use crate::{
-    Config, ConfigFile, Credentials, Error, HsmId, Profile, Refusal, Result, SocketFactory,
+    AddressMap, Config, ConfigFile, Credentials, Error, HsmId, Profile, Refusal, Result,
+    SocketFactory,
 };
 
 /// A connection to all HSMs of one cluster, with at most one login. Share it between threads.
@@ -50,12 +51,25 @@ impl Client {
     /// Takes every socket from `factory`, also those for HSMs that the client discovers.
     #[must_use]
     pub fn with_sockets(self, factory: SocketFactory) -> Self {
+        self.with_transport(|transport| transport.with_sockets(factory))
+    }
+
+    /// Translates every address before it is dialed, also those that the client discovers.
+    #[must_use]
+    pub fn with_address_map(self, map: AddressMap) -> Self {
+        self.with_transport(|transport| transport.with_address_map(map))
+    }
+
+    fn with_transport(
+        self,
+        change: impl FnOnce(casemate_client::Client) -> casemate_client::Client,
+    ) -> Self {
         // An `Admin` that shares the connections keeps them.
         let fresh = |shared: Arc<casemate_client::Client>| {
             casemate_client::Client::new(shared.config().clone())
         };
         let transport = Arc::try_unwrap(self.transport).unwrap_or_else(fresh);
-        Self { transport: Arc::new(transport.with_sockets(factory)), ..self }
+        Self { transport: Arc::new(change(transport)), ..self }
     }
 
     /// The configuration.

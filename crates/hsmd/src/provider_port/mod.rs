@@ -30,7 +30,12 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Sees each request before the daemon does.
 pub(crate) trait Gate: Send + Sync {
     /// Answers the request in `frame`, or returns `None` to let its `operation` pass.
-    fn screen(&self, frame: &[u8], operation: Option<&Operation>) -> Option<Reply>;
+    fn screen(
+        &self,
+        peer: SocketAddr,
+        frame: &[u8],
+        operation: Option<&Operation>,
+    ) -> Option<Reply>;
     /// Called after the answer has been sent.
     fn replied(&self);
 }
@@ -112,7 +117,7 @@ impl Service {
             let request = Secret::from_vec(request);
             let operation = Request::decode(request.expose()).map(|request| request.operation);
             if let (Some(gate), Ok(operation)) = (&self.gate, &operation)
-                && let Some(reply) = gate.screen(request.expose(), operation.as_ref())
+                && let Some(reply) = gate.screen(peer, request.expose(), operation.as_ref())
             {
                 let sent = send(reply);
                 gate.replied();

@@ -21,6 +21,7 @@ use casemate_hsm::{Reader, Secrets};
 use crate::clock::Clock;
 use crate::configuration::Configuration;
 use crate::sealing_provider::SealingProvider;
+use crate::source_filter::{NOT_ADMITTED, Path, SourceFilter};
 use crate::tls::Tls;
 use crate::usage_counters;
 
@@ -80,6 +81,7 @@ pub(crate) struct Shared {
     pub(crate) connections: AtomicUsize,
     /// Connections beyond the limit, which only receive an error.
     pub(crate) surplus: AtomicUsize,
+    pub(crate) filter: SourceFilter,
     pub(crate) rejections: RejectionLog,
     pub(crate) memory: Memory,
     pub(crate) stopping: AtomicBool,
@@ -139,7 +141,7 @@ impl Server {
         reader: Reader,
         cluster: Arc<Cluster>,
         provider: SealingProvider,
-        tls: Tls,
+        (tls, filter): (Tls, SourceFilter),
         clock: Arc<Clock>,
     ) -> Result<Running, ServerError> {
         let pool = Pool::start("pool", self.workers).map_err(ServerError::Thread)?;
@@ -157,6 +159,7 @@ impl Server {
             limits: self.limits,
             connections: AtomicUsize::new(0),
             surplus: AtomicUsize::new(0),
+            filter,
             rejections: RejectionLog::default(),
             memory: Memory::default(),
             stopping: AtomicBool::new(false),
@@ -201,6 +204,10 @@ fn accept(
         if shared.stopping.load(Ordering::Relaxed) {
             return;
         }
+        let Some(path) = shared.filter.load().screen(peer) else {
+            shared.rejections.log(peer, &NOT_ADMITTED);
+            continue;
+        };
         let surplus = shared.connections.load(Ordering::Relaxed) >= connections_max;
         if surplus {
             refused += 1;
@@ -212,7 +219,7 @@ fn accept(
             }
         }
         let inbox = &inboxes[turn % inboxes.len().max(1)];
-        if let Err(error) = hand_over((stream, peer), surplus, shared, tls, inbox) {
+        if let Err(error) = hand_over((stream, peer, path), surplus, shared, tls, inbox) {
             tracing::debug!(%error, %peer, "a connection ended at once");
         }
         turn = turn.wrapping_add(1);
@@ -220,7 +227,7 @@ fn accept(
 }
 
 fn hand_over(
-    (stream, peer): (TcpStream, SocketAddr),
+    (stream, peer, path): (TcpStream, SocketAddr, Path),
     surplus: bool,
     shared: &Arc<Shared>,
     tls: &Tls,
@@ -232,7 +239,14 @@ fn hand_over(
     let session = rustls::ServerConnection::new(config).map_err(io::Error::other)?;
     shared.opened(surplus);
     let stream = mio::net::TcpStream::from_std(stream);
-    inbox.send(Message::Connection(Box::new(Parts { stream, peer, session, clients, surplus })));
+    inbox.send(Message::Connection(Box::new(Parts {
+        stream,
+        peer,
+        path,
+        session,
+        clients,
+        surplus,
+    })));
     Ok(())
 }
 

@@ -17,11 +17,13 @@ use super::Shared;
 use super::connection::{Connection, Reading};
 use super::memory::Reservation;
 use super::streak::Streak;
+use crate::source_filter::Path;
 
 /// What a new connection is built from.
 pub(crate) struct Parts {
     pub(crate) stream: mio::net::TcpStream,
     pub(crate) peer: SocketAddr,
+    pub(crate) path: Path,
     pub(crate) session: rustls::ServerConnection,
     pub(crate) clients: crate::client_certificates::ClientPolicy,
     /// Whether it is beyond the connection limit.
@@ -319,7 +321,11 @@ impl Worker {
     }
 
     fn sweep(&mut self, now: Instant) {
-        let over = self.connections.iter().filter(|(_, connection)| connection.has_timed_out(now));
+        let rules = self.shared.filter.load_full();
+        let over = self
+            .connections
+            .iter()
+            .filter(|(_, it)| it.has_timed_out(now) || !it.is_admitted(&rules));
         let over: Vec<u64> = over.map(|(number, _)| *number).collect();
         for number in over {
             self.close(number);

@@ -1,20 +1,25 @@
 //! Holds a host's claim, and answers the requests that concern it.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use casemate_evidence::SignedList;
 use casemate_hsm::Attester;
 use casemate_protocol::Error;
+use casemate_protocol::messages::admission::{self, ADMISSION_BYTES_MAX, Admission};
 use casemate_protocol::messages::host::{self, Claim, Operation, Request, UNIDENTIFIED};
 use casemate_protocol::messages::{Answer, Reply, provider};
 use nix::sys::signal::Signal;
 use prost::Message as _;
 
+use super::front_ends::FrontEnds;
 use super::policy::{self, Policy};
 use super::record::Record;
 use crate::provider_port::Gate;
+use crate::source_filter::{Rules, SourceFilter, ipv4};
 
 /// What the main thread waits for.
 pub(super) enum Event {
@@ -42,6 +47,7 @@ struct State {
     daemon: Daemon,
     /// Why the accept list of the latest check does not cover this host; empty if it does.
     declined: String,
+    front_ends: FrontEnds,
 }
 
 pub(super) struct Host {
@@ -50,6 +56,7 @@ pub(super) struct Host {
     attester: Option<Arc<dyn Attester>>,
     events: Sender<Event>,
     state: Mutex<State>,
+    pub(super) filter: SourceFilter,
 }
 
 impl Host {
@@ -67,12 +74,25 @@ impl Host {
             Ok(record) => record,
             Err(error) => Some(unidentified(&format!("the claim cannot be read: {error}"))),
         };
+        let mut front_ends = FrontEnds::default();
+        for &address in record.iter().flat_map(|it| &it.front_ends) {
+            front_ends.note(address.into(), Instant::now());
+        }
         let state = Mutex::new(State {
             record: record.clone(),
             daemon: Daemon::NotStarted,
             declined: String::new(),
+            front_ends,
         });
-        let host = Self { directory: directory.to_owned(), policy, attester, events, state };
+        let host = Self {
+            directory: directory.to_owned(),
+            policy,
+            attester,
+            events,
+            state,
+            filter: SourceFilter::default(),
+        };
+        host.apply_rules(&host.state());
         match record {
             None => tracing::info!("in standby: waiting for a claim"),
             Some(Record { claim, stopped: false, .. }) if policy::check(policy, &claim).is_ok() => {
@@ -103,19 +123,45 @@ impl Host {
         drop(self.events.send(Event::Start(Box::new(claim))));
     }
 
-    fn store(&self, state: &mut State, record: Record) -> Result<(), Error> {
+    fn apply_rules(&self, state: &State) {
+        let Some(record) = &state.record else { return };
+        self.filter.store(Arc::new(Rules {
+            claim: record.claim.name.clone(),
+            admission: record.admission.clone().unwrap_or_else(Admission::unrestricted),
+            provider: state.front_ends.addresses().collect(),
+        }));
+    }
+
+    fn note_front_end(&self, state: &mut State, peer: SocketAddr) {
+        if ipv4(peer).is_some_and(|address| state.front_ends.note(address, Instant::now())) {
+            // A failed disk must not keep a front end from the keys.
+            if self.amend(state, |_| {}).is_err() {
+                self.apply_rules(state);
+            }
+        }
+    }
+
+    /// Changes the record of a known claim. A write after the start of a zeroization is erased too.
+    fn amend(&self, state: &mut State, change: impl FnOnce(&mut Record)) -> Result<(), Error> {
+        let known = state.record.clone().filter(|it| it.claim.name != UNIDENTIFIED);
+        let Some(mut record) = known else { return Ok(()) };
+        change(&mut record);
+        self.store(state, record)
+    }
+
+    fn store(&self, state: &mut State, mut record: Record) -> Result<(), Error> {
+        record.front_ends = state.front_ends.addresses().map(Into::into).collect();
         record.write(&self.directory).map_err(|error| {
             tracing::error!(%error, "cannot store the claim");
             Error::WritesRefusedDiskFailed
         })?;
         state.record = Some(record);
+        self.apply_rules(state);
         Ok(())
     }
 
     fn mark_stopped(&self, state: &mut State, failure: String) -> Result<(), Error> {
-        if let Some(record) = state.record.clone().filter(|it| it.claim.name != UNIDENTIFIED) {
-            self.store(state, Record { stopped: true, failure, ..record })?;
-        }
+        self.amend(state, |record| (record.stopped, record.failure) = (true, failure))?;
         if state.daemon == Daemon::Running {
             state.daemon = Daemon::Stopping;
         }
@@ -144,7 +190,12 @@ impl Host {
         })
     }
 
-    fn claim(&self, state: &mut State, claim: Claim) -> Result<(), Error> {
+    fn claim(
+        &self,
+        state: &mut State,
+        claim: Claim,
+        admission: Option<Admission>,
+    ) -> Result<(), Error> {
         // A member that a newer list has dropped must still start.
         match state.record {
             Some(_) => policy::check(self.policy, &claim)?,
@@ -157,7 +208,8 @@ impl Host {
             (_, Daemon::Running) => Ok(()),
             (_, Daemon::Stopping) => Err(Error::ShuttingDown),
             (_, Daemon::NotStarted) => {
-                self.store(state, Record::of(&claim))?;
+                let admission = admission.or_else(|| state.record.as_ref()?.admission.clone());
+                self.store(state, Record { admission, ..Record::of(&claim) })?;
                 self.start(state, claim);
                 Ok(())
             }
@@ -180,25 +232,40 @@ impl Host {
 /// Data that the provider can only zeroize, and only by asking for exactly that.
 fn unidentified(failure: &str) -> Record {
     let claim = Claim { name: UNIDENTIFIED.to_owned(), ..Claim::default() };
-    Record { claim, stopped: true, failure: failure.to_owned() }
+    Record { claim, stopped: true, failure: failure.to_owned(), ..Record::default() }
 }
 
 impl Gate for Host {
-    fn screen(&self, frame: &[u8], operation: Option<&provider::Operation>) -> Option<Reply> {
-        let Ok(request) = Request::decode(frame) else {
+    fn screen(
+        &self,
+        peer: SocketAddr,
+        frame: &[u8],
+        operation: Option<&provider::Operation>,
+    ) -> Option<Reply> {
+        let (Ok(request), Ok(admission)) =
+            (Request::decode(frame), admission::Request::decode(frame))
+        else {
             return Some(Reply::error(Error::Malformed));
         };
         let state = &mut *self.state();
+        self.note_front_end(state, peer);
         let is_ours = state.record.as_ref().is_some_and(|it| it.claim.name == request.claim);
         let result = match (request.operation, operation) {
             (Some(_), Some(_)) => Err(Error::Malformed),
+            _ if admission.encoded_len() > ADMISSION_BYTES_MAX => Err(Error::ClaimInvalid),
             (Some(Operation::Describe(_)), _) => {
                 return Some(Reply::new(Answer::Host(Box::new(self.describe(state)))));
             }
-            (Some(Operation::Claim(claim)), _) => self.claim(state, *claim),
+            (Some(Operation::Claim(claim)), _) => self.claim(state, *claim, admission.set),
             (Some(Operation::Check(claim)), _) => self.check_new(state, &claim),
             _ if !is_ours => Err(Error::ClaimMismatch),
             (Some(Operation::Stop(_)), _) => self.mark_stopped(state, String::new()),
+            (None, None) if admission.describe => {
+                return Some(Reply::new(Answer::Admission(self.filter.load().admission.clone())));
+            }
+            (None, None) if admission.set.is_some() => {
+                self.amend(state, |record| record.admission = admission.set)
+            }
             (None, Some(provider::Operation::Zeroize(_))) => return None,
             (None, _) if state.daemon == Daemon::Running => return None,
             (None, _) => Err(Error::ClaimStopped),

@@ -10,10 +10,12 @@
 //! A process runs at most one HSM or witness and then exits, which releases the keys in memory. The
 //! service manager must always start the next one.
 
+mod front_ends;
 mod host;
 mod policy;
 mod record;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
@@ -35,7 +37,7 @@ use crate::tpm::Tpm;
 use crate::{attester, log, witness, zeroize};
 
 /// Waits for a claim, and runs its daemon until that stops.
-pub(crate) fn run(configuration: Configuration) -> Result<(), StartError> {
+pub(crate) fn run(mut configuration: Configuration) -> Result<(), StartError> {
     let signals = start::block_signals()?;
     let process = Unconfined::begin(&configuration, configuration.limits.connections)?;
     let directory = &configuration.data_directory;
@@ -66,7 +68,11 @@ pub(crate) fn run(configuration: Configuration) -> Result<(), StartError> {
         passphrase if passphrase.is_empty() => provider,
         passphrase => provider.with_passphrase(passphrase),
     };
-    let confined = Confined { provider, clients, disk, tpm, progress };
+    let filter = Arc::clone(&host.filter);
+    if let Some(interface) = filter.load().interface() {
+        configuration.advertise = Some(SocketAddr::from(interface).into());
+    }
+    let confined = Confined { provider, clients, disk, tpm, progress, filter };
     serve(&configure(configuration, &claim), confined, events).map_err(|error| {
         host.record_failure(log::chain(&error));
         StartError::Claimed(Box::new(error))

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use casemate_crypto::digest;
 use casemate_keyfile::PendingFile;
+use casemate_protocol::messages::admission::Admission;
 use casemate_protocol::messages::host::Claim;
 use prost::Message;
 
@@ -21,6 +22,12 @@ pub(super) struct Record {
     pub(super) stopped: bool,
     #[prost(string, tag = "3")]
     pub(super) failure: String,
+    /// Absent if a front end from before 0.6 made the claim.
+    #[prost(message, optional, tag = "4")]
+    pub(super) admission: Option<Admission>,
+    /// Kept so that they are admitted at once after a restart.
+    #[prost(fixed32, repeated, tag = "5")]
+    pub(super) front_ends: Vec<u32>,
 }
 
 impl Record {

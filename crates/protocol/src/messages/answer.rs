@@ -108,6 +108,9 @@ pub enum Answer {
     /// See [`host::Operation::Describe`].
     #[prost(message, boxed, tag = "110")]
     Host(Box<host::Host>),
+    /// See [`super::admission::Request::describe`].
+    #[prost(message, tag = "120")]
+    Admission(super::admission::Admission),
     /// See [`Ask::ReadAuditLog`] and [`Ask::ReadKeyUse`].
     #[prost(message, tag = "41")]
     AuditLog(AuditLog),

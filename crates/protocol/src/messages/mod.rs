@@ -12,6 +12,7 @@ use prost::{Message, Oneof};
 use crate::error::Error;
 use crate::template::Template;
 
+pub mod admission;
 mod answer;
 mod ask;
 mod assurance;
@@ -331,7 +332,7 @@ pub struct Reply {
     /// The result or the error.
     #[prost(
         oneof = "Answer",
-        tags = "2, 3, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 38, 40, 41, 50, 51, 52, 60, 61, 62, 63, 70, 71, 72, 73, 100, 101, 102, 110"
+        tags = "2, 3, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 38, 40, 41, 50, 51, 52, 60, 61, 62, 63, 70, 71, 72, 73, 100, 101, 102, 110, 120"
     )]
     pub answer: Option<Answer>,
     /// The unreachable HSMs (10 bytes each) that may not have applied this request's revocation yet.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use casemate_crypto::Secret;
 use casemate_protocol::frame;
 use casemate_protocol::messages::provider::{Change, MESSAGE_BYTES_MAX, Operation, Request, Write};
-use casemate_protocol::messages::{Answer, Reply, host};
+use casemate_protocol::messages::{Answer, Reply, admission, host};
 use prost::Message as _;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -77,21 +77,23 @@ impl Connection {
 
     pub(super) fn call(&mut self, operation: Operation) -> Result<Answer> {
         let quick = matches!(operation, Operation::Health(_));
-        self.ask(Some(operation), None, quick)
+        self.ask(Some(operation), None, &admission::Request::default(), quick)
     }
 
     pub(super) fn call_host(&mut self, operation: host::Operation) -> Result<Answer> {
         let quick = matches!(operation, host::Operation::Describe(_));
-        self.ask(None, Some(operation), quick)
+        self.ask(None, Some(operation), &admission::Request::default(), quick)
     }
 
-    fn ask(
+    pub(super) fn ask(
         &mut self,
         operation: Option<Operation>,
         of_host: Option<host::Operation>,
+        admission: &admission::Request,
         quick: bool,
     ) -> Result<Answer> {
         let mut frame = Request { operation }.encode_to_vec();
+        frame.extend(admission.encode_to_vec());
         frame.extend(
             host::Request { claim: self.claim.clone(), operation: of_host }.encode_to_vec(),
         );

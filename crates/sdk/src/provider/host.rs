@@ -1,6 +1,7 @@
 //! Describes, claims and stops a pool host.
 #![expect(clippy::missing_errors_doc, reason = "`ProviderError` covers them all")]
 
+use casemate_protocol::messages::admission::{Admission, Request};
 use casemate_protocol::messages::host::{Claim, Host, Operation};
 use casemate_protocol::messages::{Answer, Empty};
 
@@ -19,6 +20,25 @@ impl Connection {
     /// its daemon unless that is running.
     pub fn claim(&mut self, claim: Claim) -> Result<()> {
         self.call_host(Operation::Claim(Box::new(claim))).map(drop)
+    }
+
+    /// Like [`Self::claim`], and the daemon starts under `admission`. A host before 0.6 ignores that.
+    pub fn claim_with_admission(&mut self, claim: Claim, admission: Admission) -> Result<()> {
+        let request = Request { set: Some(admission), describe: false };
+        self.ask(None, Some(Operation::Claim(Box::new(claim))), &request, false).map(drop)
+    }
+
+    /// Returns who reaches the daemon of [`Self::for_claim`]. A host before 0.6 refuses this.
+    pub fn admission(&mut self) -> Result<Admission> {
+        match self.ask(None, None, &Request { set: None, describe: true }, true)? {
+            Answer::Admission(admission) => Ok(admission),
+            _ => Err(ProviderError::UnexpectedReply),
+        }
+    }
+
+    /// Replaces that durably, and ends the connections that are no longer admitted.
+    pub fn set_admission(&mut self, admission: Admission) -> Result<()> {
+        self.ask(None, None, &Request { set: Some(admission), describe: false }, true).map(drop)
     }
 
     /// Asks whether the host would accept a claim if it were free.

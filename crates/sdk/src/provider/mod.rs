@@ -14,6 +14,7 @@ pub use backup::{EncryptedBackup, Source};
 pub use casemate_protocol::feature_levels::level_of_version;
 use casemate_protocol::identity::Incarnation;
 use casemate_protocol::identity::{ClusterId, HsmId};
+pub use casemate_protocol::messages::admission::{AddressRange, Admission};
 pub use casemate_protocol::messages::host::{self as claims, Claim, Host};
 pub use casemate_protocol::messages::provider::{Bind, DrilledKey, Health, Stage};
 use casemate_protocol::messages::provider::{

@@ -12,8 +12,28 @@ use prost::Message as _;
 use super::super::Shared;
 use super::{Connection, SURPLUS_MS, Stage};
 use crate::clock::Clock;
+use crate::source_filter::Rules;
 
 impl Connection {
+    pub(crate) fn is_admitted(&self, rules: &Rules) -> bool {
+        rules.admits(self.peer, self.path)
+    }
+
+    /// Reads a relay's header. Until TLS may begin, it returns whether the connection stays open.
+    pub(super) fn identify(&mut self, shared: &Shared) -> Option<bool> {
+        match shared.filter.load().identify(self.peer, &self.stream) {
+            Ok(Some(found)) => {
+                (self.peer, self.path) = found;
+                None
+            }
+            Ok(None) => Some(true),
+            Err(cause) => {
+                shared.rejections.log(self.peer, &cause);
+                Some(false)
+            }
+        }
+    }
+
     /// Logs a protocol error, sends it to the peer, and closes the connection.
     pub(super) fn reject(&mut self, shared: &Shared, sequence: u64, error: Error) -> bool {
         shared.rejections.log(self.peer, &error);

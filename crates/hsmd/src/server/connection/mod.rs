@@ -22,6 +22,7 @@ use super::requests::{Client, ReplyRoute, drive};
 use super::worker::{Inbox, Parts};
 use super::{ConnectionLimits, Shared, wrong_protocol};
 use crate::client_certificates::ClientPolicy;
+use crate::source_filter::Path;
 
 mod handshake;
 mod sending;
@@ -60,7 +61,9 @@ enum Stage {
 pub(crate) struct Connection {
     number: u64,
     stream: mio::net::TcpStream,
+    /// The client, also behind a relay.
     peer: SocketAddr,
+    path: Path,
     session: rustls::ServerConnection,
     clients: ClientPolicy,
     stage: Stage,
@@ -95,13 +98,14 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(crate) fn new(number: u64, parts: Parts, shared: &Shared) -> Self {
-        let Parts { stream, peer, mut session, clients, surplus } = parts;
+        let Parts { stream, peer, path, mut session, clients, surplus } = parts;
         session.set_buffer_limit(None);
         let opened = Instant::now();
         Self {
             number,
             stream,
             peer,
+            path,
             session,
             clients,
             stage: Stage::Greeting,
@@ -176,6 +180,11 @@ impl Connection {
         buffer: &mut [u8],
         reading: Reading,
     ) -> bool {
+        if self.path == Path::Undecided
+            && let Some(stays_open) = self.identify(shared)
+        {
+            return stays_open;
+        }
         let buffer_bytes = buffer.len();
         self.turn = TURN;
         loop {
