@@ -189,6 +189,13 @@ groups:
         annotations:
           summary: A host of the pool cannot be used
           description: "`casemate-cloud pool list` names the host and the cause."
+      - alert: CasemateCloudNetworkFault
+        expr: casemate_cloud_pool_network_faults > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: A relay or a link fails, or an HSM lacks its current rules
+          description: "`casemate-cloud status` names it and the cause."
       - alert: CasemateCloudNoSpareHost
         expr: sum without (zone) (casemate_cloud_pool_free_hosts) == 0
         for: 30m

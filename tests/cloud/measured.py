@@ -87,6 +87,7 @@ class AttestedCluster(Cluster):
         options = options or ["--mode", "NON_FIPS", "--tag-list", "Key=casemate:custody,Value=attested"]
         created = self.aws("create-cluster", "--hsm-type", "hsm2m.medium", "--subnet-ids", *account.subnets, *options)
         self.id = json.loads(created.stdout)["Cluster"]["ClusterId"]
+        self.open_on_a_pool()
 
     def aws(self, *arguments, **options):
         return run("aws", "cloudhsmv2", *arguments, env=self.account.environment, **options)
@@ -130,6 +131,3 @@ class AttestedCluster(Cluster):
     def set_list(self, text):
         self.sign_list(text)
         self.casemate("cluster", "accept-list", "set", self.list, env=ADMIN)
-
-    def addresses(self):
-        return [hsm["EniIp"] for hsm in self.describe()["Hsms"]]

@@ -46,6 +46,7 @@ class Host:
     address = None
     # A command that ends by executing its arguments.
     wrapper = ()
+    program = BIN / "casemate-hsmd"
 
     def __init__(self, zone, machine=None):
         self.zone, self.machine_name, self.directory, self.supervisor = zone, machine, None, None
@@ -55,7 +56,7 @@ class Host:
         (self.directory / "hsmd.toml").write_text(text.replace("/var/lib/casemate-standby", str(self.directory / "data")))
 
     def start(self):
-        self.supervisor = Supervisor([*self.wrapper, BIN / "casemate-hsmd", "--config", self.directory / "hsmd.toml"], self.directory / "log")
+        self.supervisor = Supervisor([*self.wrapper, self.program, "--config", self.directory / "hsmd.toml"], self.directory / "log")
 
     def kill(self):
         """Cuts the power."""
@@ -72,6 +73,9 @@ class Host:
 class Pool(Cloud):
     """`hosts` are objects like `Host`. Hosts with their own addresses need `hsms={"network": ...}`."""
 
+    # Whether each new cluster gets a rule that admits every client.
+    open_clusters = True
+
     def __init__(self, hosts, **settings):
         super().__init__(**settings)
         self.hosts = hosts
@@ -87,6 +91,9 @@ class Pool(Cloud):
 
     def initialize(self):
         super().initialize()
+        self.start_hosts()
+
+    def start_hosts(self):
         for host in self.hosts:
             self.configure(host)
             host.start()

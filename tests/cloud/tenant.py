@@ -103,10 +103,13 @@ class Account:
 
     def create_cluster(self, **request):
         request = {"HsmType": "hsm2m.medium", "Mode": "NON_FIPS", "SubnetIds": self.subnets} | request
-        return Cluster(self, self.hsm.create_cluster(**request)["Cluster"]["ClusterId"])
+        return Cluster(self, self.hsm.create_cluster(**request)["Cluster"]["ClusterId"]).open_on_a_pool()
 
 
 class Cluster:
+    # A command that runs its arguments on the customer's machine.
+    wrapper = ()
+
     def __init__(self, account, cluster_id):
         self.account, self.id = account, cluster_id
         self.directory = Path(tempfile.mkdtemp(dir=account.cloud.directory))
@@ -114,6 +117,20 @@ class Cluster:
 
     def describe(self):
         return self.account.hsm.describe_clusters(Filters={"clusterIds": [self.id]})["Clusters"][0]
+
+    def admit(self, block):
+        """Adds an ingress rule, and returns the request."""
+        rule = {"GroupId": self.describe()["SecurityGroup"], "IpProtocol": "tcp", "FromPort": 2223, "ToPort": 2223, "CidrIp": block}
+        self.account.ec2.authorize_security_group_ingress(**rule)
+        return rule
+
+    def open_on_a_pool(self):
+        if getattr(self.account.cloud, "open_clusters", False):
+            self.admit("0.0.0.0/0")
+        return self
+
+    def addresses(self):
+        return [hsm["EniIp"] for hsm in self.describe()["Hsms"]]
 
     def wait(self, state, hsms):
         """Waits for a cluster state with exactly this many HSMs, all active."""
@@ -151,7 +168,7 @@ class Cluster:
 
     def casemate(self, *arguments, env=None, **options):
         env = self.account.environment | {"CASEMATE_CONFIG": str(self.config)} | (env or {})
-        return run(BIN / "casemate", *arguments, env=env, cwd=self.directory, **options)
+        return run(*self.wrapper, BIN / "casemate", *arguments, env=env, cwd=self.directory, **options)
 
     def configure(self):
         self.casemate("configure", "--cluster-id", self.id, "--hsm-ca-cert", self.ca)

@@ -43,6 +43,7 @@ CASES = {
     "DeletionsSuspended": ("deletions_suspended", 0, 1),
     "UnknownHsms": ("unknown_daemons", 0, 1),
     "HostUnusable": ('pool_hosts{state="unusable"}', 0, 1),
+    "NetworkFault": ('pool_network_faults{part="relay"}', 0, 1),
     "NoSpareHost": ('pool_free_hosts{zone="a"}', 1, 0),
     "NoBackupStore": ("backup_configured", 1, 0),
     "BackupBehind": ('backup_lag_seconds{stream="metadata"}', 300, 301),

@@ -98,7 +98,7 @@ def test_a_customer_follows_the_guide(tmp_path):
             (tmp_path / name).write_bytes((tmp_path / "maker" / source).read_bytes())
         account = cloud.create_account()
         assert account.subnets
-        env = {"HOME": str(tmp_path), "AWS_EC2_METADATA_DISABLED": "true", "NOT_BEFORE": time.strftime("%FT%TZ", time.gmtime())}
+        env = {"MACHINE": "127.0.0.1", "HOME": str(tmp_path), "AWS_EC2_METADATA_DISABLED": "true", "NOT_BEFORE": time.strftime("%FT%TZ", time.gmtime())}
         output = follow("customer", tmp_path, account.environment | env)
     assert output.count("verified: every HSM") == 3
     assert "the provider offers the backup of" in output

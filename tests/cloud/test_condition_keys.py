@@ -214,11 +214,11 @@ def test_ec2(owner, user):
     ec2, subnet = owner.ec2, owner.ec2.describe_subnets(SubnetIds=owner.subnets[:1])["Subnets"][0]
     vpc, prefix = subnet["VpcId"], f"arn:aws:ec2:{REGION}:{owner.id}"
     group = ec2.create_security_group(GroupName="target", Description="x", VpcId=vpc)["GroupId"]
-    cluster = owner.create_cluster()
-    interface = cluster.create_hsm()["EniId"]
+    interface = ec2.create_network_interface(SubnetId=subnet["SubnetId"])["NetworkInterface"]["NetworkInterfaceId"]
     ids = {"vpc": vpc, "subnet": subnet["SubnetId"], "security-group": group, "network-interface": interface}
     ec2.create_tags(Resources=list(ids.values()), Tags=TAGS)
     members = {"VpcId": vpc, "SubnetId": subnet["SubnetId"], "GroupId": group, "Description": "x", "Attribute": "enableDnsSupport"}
+    members |= {"NetworkInterfaceId": interface, "Groups": [group]}
     members |= {"Tags": TAGS, "TagSpecifications": [{"ResourceType": "vpc", "Tags": TAGS}], "EnableDnsHostnames": {"Value": True}}
     values = {
         "ec2:Attribute": "EnableDnsHostnames",
@@ -236,6 +236,8 @@ def test_ec2(owner, user):
         "ec2:VpcID": vpc,
     }
     variants = {(name, kind): [(name, {"Resources": [it]}, {})] for name in ("CreateTags", "DeleteTags") for kind, it in ids.items()} | {
+        "CreateNetworkInterface": [("CreateNetworkInterface", {}, {"ec2:NetworkInterfaceID": "*"})],
+        "ModifyNetworkInterfaceAttribute": [("ModifyNetworkInterfaceAttribute", {"Description": None}, {"ec2:Attribute": "Groups"})],
         ("CreateVpc", "vpc"): [("CreateVpc", {}, {"ec2:VpcID": "*"})],
         ("CreateSubnet", "subnet"): [("CreateSubnet", {}, {"ec2:SubnetID": "*"})],
         ("CreateSecurityGroup", "security-group"): [("CreateSecurityGroup", {}, {"ec2:SecurityGroupID": "*"})],
@@ -247,7 +249,6 @@ def test_ec2(owner, user):
     expect(owner, "ec2:ModifyVpcAttribute", "vpc", attribute, lambda: call(user.ec2, "ModifyVpcAttribute", members))
     # A request without tags deletes them all.
     expect(owner, "ec2:DeleteTags", "vpc", {"aws:TagKeys": "team"}, lambda: user.ec2.delete_tags(Resources=[vpc]))
-    owner.hsm.delete_hsm(ClusterId=cluster.id, EniId=interface)
 
 
 def test_global_keys(owner, user):

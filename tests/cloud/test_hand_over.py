@@ -58,7 +58,7 @@ def restoring(new, old):
 
 def assert_has_moved(cloud, original, before, blobs):
     account = Account(cloud, original.account.id, original.account.credentials)
-    cluster = Cluster(account, original.id)
+    cluster = Cluster(account, original.id).open_on_a_pool()
     cluster.ca = original.ca
     cluster.wait("ACTIVE", len(before))
     hsms = cluster.describe()["Hsms"]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use casemate_control_plane::driver::{
     Driver, Fabric, KubernetesDriver, NetnsDriver, ProcessDriver,
 };
-use casemate_control_plane::pool::{Hosts, PoolDriver};
+use casemate_control_plane::pool::{Hosts, KeyStores, PoolDriver};
 use casemate_control_plane::{HostingError, Installation, Reconciler, model};
 use casemate_database::{Database, Secrets};
 use casemate_iam::{Activity, Iam};
@@ -19,6 +19,13 @@ use crate::error::{Context as _, Exit, Result};
 
 /// How long a command waits for the service cluster.
 pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(120);
+
+const KEY_STORES: KeyStores = KeyStores {
+    tables: casemate_kms::STORE_TABLES,
+    clusters: |database, account, region| {
+        Box::pin(casemate_kms::store_clusters(database, account, region))
+    },
+};
 
 pub(crate) struct Backend {
     pub(crate) config: Config,
@@ -100,7 +107,10 @@ impl Backend {
             }
             DriverKind::Pool => {
                 let hosts = Hosts::new(config.pool()?, &config.hsms).exit(Exit::Configuration)?;
-                (Arc::new(PoolDriver::new(hosts, database.clone(), handle.clone())), None)
+                (
+                    Arc::new(PoolDriver::new(hosts, KEY_STORES, database.clone(), handle.clone())),
+                    None,
+                )
             }
             DriverKind::Netns => {
                 let fabric = Arc::new(Fabric::new(&config.hsms, database.clone(), handle.clone())?);

@@ -131,7 +131,9 @@ impl Clusters for KmsClusters {
             cluster.client_config().filter(|it| !it.addresses.is_empty()).ok_or_else(no_hsm)?;
         let identity = self.installation.kms_identity(store_id).map_err(Error::internal)?;
         let client = Client::new(Config { identity: Some(Arc::new(identity)), ..config });
-        let Some(fabric) = &self.fabric else { return Ok(client) };
+        let Some(fabric) = &self.fabric else {
+            return Ok(self.installation.through_provider_network(&cluster, client));
+        };
         // A VPC address must never be dialed from the provider's network.
         let interface = self.interface(fabric, store_id, &cluster)?;
         Ok(client.with_sockets(Arc::new(move |_| interface.socket())))

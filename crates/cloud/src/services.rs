@@ -30,7 +30,7 @@ impl Services {
         let preloader = Preloader::new(&backend.database, bytes_max);
         backend.iam.preload(&preloader);
         self.kms.preload(&preloader);
-        tokio::spawn(remember_service_clusters(Arc::clone(&backend.installation)));
+        tokio::spawn(remember_clusters(Arc::clone(&backend.installation)));
         preloader
     }
 }
@@ -79,12 +79,12 @@ pub(crate) fn start(backend: &Backend, events: &Events) -> Result<Services> {
     Ok(Services { gateway, kms })
 }
 
-async fn remember_service_clusters(installation: Arc<Installation>) {
+async fn remember_clusters(installation: Arc<Installation>) {
     loop {
         let installation = Arc::clone(&installation);
-        let read = tokio::task::spawn_blocking(move || installation.remember_service_clusters());
+        let read = tokio::task::spawn_blocking(move || installation.remember_clusters());
         if let Ok(Err(error)) = read.await {
-            tracing::debug!(%error, "cannot read the service clusters' addresses");
+            tracing::debug!(%error, "cannot read the clusters' addresses");
         }
         tokio::time::sleep(Duration::from_secs(2)).await;
     }

@@ -11,6 +11,10 @@ pub(crate) const BACKUP_POLICY_SIZE: usize = 20_000;
 pub(crate) const SUBNETS_PER_VPC: usize = 200;
 /// Security groups per account and region.
 pub(crate) const GROUPS_PER_REGION: usize = 500;
+/// Network interfaces per account and region.
+pub(crate) const INTERFACES_PER_REGION: usize = 1000;
+/// Security groups per network interface.
+pub(crate) const GROUPS_PER_INTERFACE: usize = 5;
 /// Rules per security group and direction.
 pub(crate) const RULES_PER_DIRECTION: usize = 60;
 /// Bytes of the resources that one EC2 `CreateTags` or `DeleteTags` call changes, before and after

@@ -164,6 +164,10 @@ impl From<&provider::Custody> for Attestation {
 }
 
 impl Cluster {
+    pub(crate) fn interface_description(&self) -> String {
+        format!("CloudHSM managed interface for {}", self.id)
+    }
+
     /// What its hosts must satisfy. `None` unless it is under attested custody.
     #[must_use]
     pub fn attested_terms(&self) -> Option<provider::Custody> {
@@ -202,10 +206,13 @@ pub struct Hsm {
     pub zone: String,
     /// The subnet of the network interface.
     pub subnet_id: String,
-    /// The network interface; empty on a pool of hosts, which has none.
+    /// The network interface; empty on a pool of hosts, unless its subnet was bound to a link.
     pub eni_id: String,
     /// The address at which applications reach the HSM.
     pub eni_ip: Ipv4Addr,
+    /// Its pool host, if it has a network interface.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<Ipv4Addr>,
     /// The lifecycle state.
     pub state: HsmState,
     /// Explains the state to the customer.
@@ -215,6 +222,18 @@ pub struct Hsm {
 }
 
 impl Hsm {
+    /// On a pool of hosts, where it runs.
+    pub(crate) fn host(&self) -> Ipv4Addr {
+        self.host.unwrap_or(self.eni_ip)
+    }
+
+    pub(crate) fn set_host(&mut self, host: Ipv4Addr) {
+        match self.interface_id() {
+            Some(_) => self.host = Some(host),
+            None => (self.eni_ip, self.host) = (host, None),
+        }
+    }
+
     /// Its network interface, unless it has a host's own address.
     #[must_use]
     pub fn interface_id(&self) -> Option<&str> {

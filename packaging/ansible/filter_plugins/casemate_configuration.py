@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from ansible.errors import AnsibleFilterError
+from ansible.module_utils.parsing.convert_bool import boolean
 
 STORE_FILES = ("credentials_file", "ca_file")
 
@@ -30,6 +31,11 @@ def pool(machines: list[str], hostvars: Mapping[str, Any]) -> list[dict[str, str
                 raise AnsibleFilterError(f"{machine}: {text} is in the inventory twice")
             hosts[parsed] = {"address": text, "zone": zone, "machine": machine}
     return [hosts[it] for it in sorted(hosts)]
+
+
+def relays(machines: list[str], hostvars: Mapping[str, Any]) -> list[dict[str, str]]:
+    chosen = [hostvars[it] for it in sorted(machines) if boolean(hostvars[it].get("casemate_relay", False))]
+    return [{"address": address(it), "zone": it["casemate_zone"]} for it in chosen]
 
 
 def network(addresses: list[str]) -> str:
@@ -63,5 +69,5 @@ def toml(table: Mapping[str, Any], prefix: str = "") -> str:
 
 class FilterModule:
     def filters(self) -> dict[str, Callable[..., object]]:
-        functions: list[Callable[..., object]] = [address, pool, network, store, store_files, toml]
+        functions: list[Callable[..., object]] = [address, pool, relays, network, store, store_files, toml]
         return {f"casemate_{it.__name__}": it for it in functions}

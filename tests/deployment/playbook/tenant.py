@@ -57,11 +57,16 @@ def await_store() -> str:
 
 
 def set_up() -> None:
-    """Creates a cluster of two HSMs and a witness, and a custom key store in it."""
+    """Creates a cluster of two HSMs behind relays and a witness, and a custom key store in it."""
     api, kms = client("cloudhsmv2"), client("kms")
-    client("ec2").create_default_vpc()
-    subnets = [it["SubnetId"] for it in client("ec2").describe_subnets()["Subnets"]]
-    name = api.create_cluster(HsmType="hsm2m.medium", Mode="NON_FIPS", SubnetIds=subnets)["Cluster"]["ClusterId"]
+    ec2 = client("ec2")
+    ec2.create_default_vpc()
+    subnets = [it["SubnetId"] for it in ec2.describe_subnets()["Subnets"]]
+    for subnet in subnets:
+        run(f"ssh 192.0.2.13 runuser -u casemate-cloud -- casemate-cloud pool bind {subnet} --link tenant --config /etc/casemate/cloud.toml")
+    cluster = api.create_cluster(HsmType="hsm2m.medium", Mode="NON_FIPS", SubnetIds=subnets)["Cluster"]
+    name = cluster["ClusterId"]
+    ec2.authorize_security_group_ingress(GroupId=cluster["SecurityGroup"], IpProtocol="-1", CidrIp="172.31.0.100/32")
     await_cluster(0, "UNINITIALIZED")
     api.create_hsm(ClusterId=name, AvailabilityZone="us-east-1a")
     Path("cluster.csr").write_text(await_cluster(1, "UNINITIALIZED")["Certificates"]["ClusterCsr"])

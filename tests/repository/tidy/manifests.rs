@@ -31,6 +31,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("crates/exporter", &["sdk", "client", "protocol"]),
     ("crates/recovery", &[]),
+    ("crates/relay", &["keyfile", "crypto", "protocol"]),
     ("crates/aws-wire", &["crypto"]),
     ("crates/service", &["aws-wire", "local", "keyfile"]),
     ("crates/xks", &["aws-wire", "sdk", "crypto"]),
@@ -41,7 +42,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("crates/iam", &["events", "oidc", "database", "aws-wire", "crypto"]),
     (
         "crates/control-plane",
-        &["recovery", "iam", "database", "aws-wire", "local", "sdk", "keyfile", "x509", "crypto"],
+        &[
+            "recovery", "relay", "iam", "database", "aws-wire", "local", "sdk", "keyfile", "x509",
+            "crypto",
+        ],
     ),
     ("crates/kms", &["iam", "events", "database", "xks", "aws-wire", "sdk", "keyfile", "crypto"]),
     ("crates/backup", &["database", "aws-wire", "sdk", "keyfile", "crypto"]),
@@ -51,6 +55,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "crates/cloud",
         &[
             "recovery",
+            "relay",
             "trail",
             "events",
             "backup",

@@ -21,6 +21,7 @@ mod outcome;
 mod pool;
 mod recover;
 mod recoveries;
+mod relay;
 mod restore;
 mod rotate;
 mod rotate_credentials;
@@ -54,8 +55,10 @@ pub(crate) enum Command {
     Status(status::Status),
     /// Manage tenants' accounts
     Account(Configured<account::Action>),
-    /// List, configure, drain and release the hosts of the pool driver
+    /// Manage the hosts, relays and subnets of the pool driver
     Pool(Configured<pool::Action>),
+    /// Serve HSMs' network interfaces in customers' subnets, for one zone of a pool
+    Relay(relay::Relay),
     /// Run a command in a customer's subnet, as an instance would
     Exec(exec::Exec),
     /// Raise the feature level now instead of a day after an upgrade, which rules out a rollback
@@ -102,7 +105,8 @@ pub(crate) enum Command {
 
 impl Command {
     pub(crate) fn is_server(&self) -> bool {
-        matches!(self, Self::Serve(_)) || matches!(self, Self::Dev(dev) if dev.is_server())
+        matches!(self, Self::Serve(_) | Self::Relay(_))
+            || matches!(self, Self::Dev(dev) if dev.is_server())
     }
 
     pub(crate) fn run(self) -> Result<ExitCode> {
@@ -143,6 +147,7 @@ impl Command {
             Self::Status(status) => return status.run(),
             Self::Account(account) => account.run()?,
             Self::Pool(pool) => pool.run()?,
+            Self::Relay(relay) => relay.run()?,
             Self::Exec(exec) => return exec.run(),
             Self::FinishUpgrade(config) => finish_upgrade::run(&config.path)?,
             Self::RotateCredentials(rotate) => rotate.run()?,

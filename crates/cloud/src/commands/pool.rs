@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 
 use casemate_control_plane::Installation;
 use casemate_control_plane::driver::HostReport;
+use casemate_control_plane::network::{Subnet, bound_subnets};
 use casemate_control_plane::pool::Hosts;
+use casemate_relay::{Link, LinkName};
 
 use super::arguments::Configured;
 use crate::backend::Backend;
@@ -47,6 +49,29 @@ pub(crate) enum Action {
         #[arg(long, value_name = "NAME")]
         daemon: String,
     },
+    /// Print a relay's configuration, which includes a new private key
+    RelayConfig {
+        /// An address in `pool.relays`
+        address: Ipv4Addr,
+    },
+    /// Give the HSMs that are created in a customer's subnet an address on a link
+    Bind {
+        /// The subnet's id
+        subnet: String,
+        /// The network device on the machine of the zone's relay
+        #[arg(long, value_name = "DEVICE", value_parser = |it: &str| LinkName::try_from(it.to_owned()))]
+        link: LinkName,
+        /// The subnet's router; without one, all clients must be on the link
+        #[arg(long, value_name = "ADDRESS")]
+        gateway: Option<Ipv4Addr>,
+    },
+    /// Take the link from a subnet that has no HSM
+    Unbind {
+        /// The subnet's id
+        subnet: String,
+    },
+    /// List the subnets that are bound to a link
+    Subnets,
 }
 
 impl Configured<Action> {
@@ -56,6 +81,25 @@ impl Configured<Action> {
         match self.action {
             Action::HostConfig { address } => {
                 print!("{}", *Hosts::new(pool, &config.hsms)?.configuration(address)?);
+            }
+            Action::RelayConfig { address } => {
+                print!("{}", *Hosts::new(pool, &config.hsms)?.relay_configuration(address)?);
+            }
+            Action::Bind { subnet, link, gateway } => {
+                let wanted = Some(Link { name: link.clone(), gateway });
+                let Subnet { account, zone, cidr, .. } =
+                    Backend::open(&self.config.path)?.installation.bind_subnet(&subnet, wanted)?;
+                println!(
+                    "New HSMs of account {account} in {zone} get addresses of {} on {link}.",
+                    cidr.0
+                );
+            }
+            Action::Unbind { subnet } => {
+                Backend::open(&self.config.path)?.installation.bind_subnet(&subnet, None)?;
+                println!("{subnet} has no link.");
+            }
+            Action::Subnets => {
+                list_subnets(&Backend::open_even_if_handed_over(&self.config.path)?)?
             }
             Action::List { json } => {
                 let hosts = Backend::open_even_if_handed_over(&self.config.path)?
@@ -87,6 +131,19 @@ impl Configured<Action> {
         }
         Ok(())
     }
+}
+
+fn list_subnets(backend: &Backend) -> Result<()> {
+    let print = |[id, account, zone, block, link, gateway]: [&str; 6]| {
+        println!("{id:24} {account:12} {zone:15} {block:18} {link:15} {gateway}");
+    };
+    print(["SUBNET", "ACCOUNT", "ZONE", "BLOCK", "LINK", "GATEWAY"]);
+    for subnet in backend.runtime.block_on(bound_subnets(&backend.database))? {
+        let Subnet { id, account, zone, cidr, link: Some(link), .. } = subnet else { continue };
+        let gateway = link.gateway.map_or_else(|| "-".into(), |it| it.to_string());
+        print([&id, &account, &zone, &cidr.0.to_string(), link.name.as_str(), &gateway]);
+    }
+    Ok(())
 }
 
 fn drain(installation: &Installation, address: Ipv4Addr, timeout: Duration) -> Result<()> {

@@ -11,7 +11,7 @@ use super::finding::Findings;
 pub(crate) use super::finding::{Finding, Severity};
 use super::observation::{Observation, Phase, is_customers};
 use super::summary::{behind, duration, size};
-use super::{agreement, caches, continuity, obstacles, records, verification};
+use super::{agreement, caches, continuity, network, obstacles, records, verification};
 
 /// It has no alert, because one slow upload exceeds it.
 const RECOVERY_POINT_SECONDS: f64 = 10.0;
@@ -39,6 +39,7 @@ const JUDGES: &[Judge] = &[
     continuity::judge,
     obstacles::judge,
     pool,
+    network::judge,
     backup,
     verification::judge,
     recoveries,

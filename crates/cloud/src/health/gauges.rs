@@ -166,6 +166,19 @@ fn reconciler(seen: &Observation, out: &mut Output<'_>) -> Result {
 }
 
 fn pool(seen: &Observation, out: &mut Output<'_>) -> Result {
+    if let Some(network) = &seen.network {
+        let relays = || network.relays.values();
+        let faults = [
+            ("hsm", network.unconfirmed.len()),
+            ("relay", relays().filter(|it| it.fault.is_some()).count()),
+            ("link", relays().map(|it| it.links.len()).sum()),
+        ];
+        out.family(
+            ("pool_network_faults", "part"),
+            "Relays and links that fail, and HSMs that lack their rules",
+            faults,
+        )?;
+    }
     let Some(hosts) = &seen.hosts else { return Ok(()) };
     let count =
         |state: HostState| (state.name(), hosts.iter().filter(|it| it.state == state).count());

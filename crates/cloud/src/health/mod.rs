@@ -14,6 +14,7 @@ mod finding;
 pub(crate) mod findings;
 pub(crate) mod gauges;
 pub(crate) mod monitor;
+mod network;
 pub(crate) mod observation;
 mod obstacles;
 mod records;

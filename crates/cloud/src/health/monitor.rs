@@ -81,6 +81,9 @@ impl Monitor {
                 credentials_beside_hsms: is_beside_hsms(config, &config.hsms.credentials_file()),
                 store_beside_hsms: store.is_some_and(|it| is_beside_hsms(config, &it)),
                 front_end: config.front_end_name().unwrap_or_default(),
+                groups_switched_off: config
+                    .pool()
+                    .is_ok_and(|it| it.security_groups == Some(false)),
                 is_copy: config.is_copy,
                 ..Observation::default()
             }),
@@ -146,7 +149,10 @@ impl Monitor {
             installation: Arc::clone(&backend.installation),
             runtime: backend.runtime.handle().clone(),
         });
-        self.update(|seen| seen.isolation = backend.driver.isolation().into());
+        self.update(|seen| {
+            seen.isolation = backend.driver.isolation().into();
+            seen.security_groups_enforced = Some(backend.driver.enforces_groups());
+        });
     }
 
     /// A poll that fails leaves its last result, and the database's state shows the cause.
@@ -241,13 +247,14 @@ impl Monitor {
 
 type Poll = fn(&Monitor, &Sources) -> Result<()>;
 
-const POLLS: [(Poll, Duration); 9] = [
+const POLLS: [(Poll, Duration); 10] = [
     (poll_service_clusters, POLL_PAUSE),
     (poll_reconciler, POLL_PAUSE),
     (poll_records, POLL_PAUSE),
     (poll_checks, POLL_PAUSE),
     (poll_front_ends, POLL_PAUSE),
     (poll_hosts, POLL_PAUSE),
+    (poll_network, POLL_PAUSE),
     (poll_backup, PROBE_PAUSE),
     (poll_daemons, DAEMONS_PAUSE),
     // It is last, so that a command sees what the other polls have refused.
@@ -324,6 +331,12 @@ fn poll_hosts(monitor: &Monitor, sources: &Sources) -> Result<()> {
     monitor.update(|seen| seen.hosts = hosts);
     // The hosts have just named their daemons.
     if is_pool { poll_daemons(monitor, sources) } else { Ok(()) }
+}
+
+fn poll_network(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let network = sources.installation.network_report()?;
+    monitor.update(|seen| seen.network = network);
+    Ok(())
 }
 
 fn poll_records(monitor: &Monitor, sources: &Sources) -> Result<()> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use casemate_backup::ReadBack;
 use casemate_control_plane::copies::Recovered;
-use casemate_control_plane::driver::HostReport;
+use casemate_control_plane::driver::{HostReport, NetworkReport};
 use casemate_control_plane::{AbandonedChain, Obstacle, Remedy};
 use casemate_database::CacheState;
 use casemate_events::{ArchiveState, DiskSpace, EventLogState};
@@ -42,6 +42,12 @@ pub(crate) struct Observation {
     /// Absent unless the driver is `pool`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hosts: Option<Vec<HostReport>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) network: Option<NetworkReport>,
+    /// By this front end's driver and configuration.
+    pub(crate) security_groups_enforced: Option<bool>,
+    /// Whether the operator has set `pool.security_groups = false`.
+    pub(crate) groups_switched_off: bool,
     /// Absent without `[backup]`.
     pub(crate) backup: Option<Backup>,
     /// Each cluster's last recovery. Its times are in milliseconds.

@@ -6,9 +6,9 @@ use casemate_control_plane::driver::HostState;
 use casemate_control_plane::sealed_credentials::Sealing;
 use casemate_kms::KeyCheck;
 
-use super::caches;
 use super::findings::{Finding, Severity};
 use super::observation::{Backup, Observation, Phase, Stream};
+use super::{caches, network};
 
 pub(super) fn duration(seconds: i64) -> String {
     match seconds {
@@ -106,6 +106,7 @@ fn rows(seen: &Observation) -> Vec<(String, String)> {
         });
         row("pool", counts.collect::<Vec<_>>().join(", "));
     }
+    network::rows(seen, &mut row);
     let lag = |backup: &Backup| backup.streams.values().map(Stream::lag).fold(0.0, f64::max);
     row("backup", seen.backup.as_ref().map(lag).map_or_else(|| "not configured".into(), behind));
     if seen.is_copy {

@@ -25,6 +25,7 @@ struct Health {
     cluster: Cluster,
     custody: String,
     has_accept_list: bool,
+    security_group_enforced: bool,
     certificate_expiry: Option<Time>,
     members: Vec<Member>,
 }

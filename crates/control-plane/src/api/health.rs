@@ -16,7 +16,9 @@ use super::{CloudHsm, probes::Observation};
 use crate::deployment::monitor::own_status;
 use crate::deployment::observation::{member_health, member_id};
 use crate::deployment::record::{Deployment, Instance, Phase};
+use crate::installation::reachability::read_report;
 use crate::model::Cluster;
+use crate::pool::filters_sources;
 
 casemate_aws_wire::input! {
     struct Target {
@@ -103,7 +105,18 @@ impl CloudHsm {
         let renewed = newest.and_then(|it| i64::try_from(it.cluster_certificate_end).ok());
         let renewed = renewed.filter(|seconds| *seconds > 0);
         let installed = || expiry(cluster.certificates.cluster_certificate.as_deref());
+        let mut is_enforced = self.driver.enforces_groups();
+        if self.driver.inventory().is_some() {
+            let report = read_report(&self.database).await?.unwrap_or_default();
+            is_enforced = report.enforced
+                && instances.iter().all(|it| !report.unconfirmed.contains_key(&it.name))
+                && newest
+                    .iter()
+                    .flat_map(|it| &it.hsms)
+                    .all(|it| it.address.is_empty() || filters_sources(&it.version));
+        }
         let result = Shape::new(json!({
+            "SecurityGroupEnforced": is_enforced,
             "Custody": cluster.custody,
             "HasAcceptList": cluster.attestation.is_some(),
             "CertificateExpiry":

@@ -16,7 +16,8 @@ use super::{CloudHsm, output};
 use crate::driver::{Machines, Vacancy};
 use crate::limits::HSMS_PER_CLUSTER;
 use crate::model::{Cluster, ClusterState, Hsm, HsmState};
-use crate::network::{self, InterfaceRequest, NetworkInterface, Subnet};
+use crate::network::{self, Addressing, Subnet};
+use crate::settings::ApiSettings;
 use crate::site::error::HostingError;
 
 casemate_aws_wire::input! {
@@ -46,7 +47,7 @@ async fn reserve_host(
 ) -> Result<Ipv4Addr> {
     let taken = network::lock_allocations(transaction, network::PROVIDER_POOL).await?;
     let staying = cluster.hsms.iter().filter(|hsm| hsm.state != HsmState::DeleteInProgress);
-    let members = Vec::from_iter(staying.map(|hsm| hsm.eni_ip));
+    let members = Vec::from_iter(staying.map(Hsm::host));
     let host = machines.choose_for_customer(vacancies, &taken, &members, |host| {
         zone.ends_with(host.zone) && wanted.is_none_or(|wanted| wanted == host.address)
     });
@@ -80,28 +81,31 @@ impl CloudHsm {
         let subnet: Subnet = transaction.get(subnet).await?.ok_or_else(|| not_found(subnet))?;
         let address = request.ip_address.as_deref().map(str::parse).transpose();
         let address = address.map_err(|error| Error::validation(format!("IpAddress: {error}")))?;
-        let id = ids::base32("hsm-", 11);
-        let (eni_id, eni_ip) = match vacancies {
-            Some(hosts) => {
-                let host = reserve_host(&mut transaction, &cluster, &id, &hosts, zone, address);
-                (String::new(), host.await?)
-            }
-            None => {
-                let interface =
-                    self.create_interface(&mut transaction, &cluster, &subnet, address).await?;
-                (interface.id, interface.address)
-            }
-        };
-        let hsm = Hsm {
-            id,
+        let ApiSettings { private_networks, provider_network, .. } = self.settings;
+        let addressing = Addressing::of(vacancies.is_some(), private_networks, provider_network);
+        let interface = addressing.attach(&mut transaction, &cluster, &subnet, address).await?;
+        let interface = interface.map_err(|range| match address {
+            Some(address) => invalid(format!("{address} is not a free address in {range}.")),
+            None => invalid(format!("There is no free address in {range}.")),
+        })?;
+        let (eni_id, eni_ip) = interface.map(|it| (it.id, it.address)).unzip();
+        let mut hsm = Hsm {
+            id: ids::base32("hsm-", 11),
             zone: subnet.zone,
             subnet_id: subnet.id,
-            eni_id,
-            eni_ip,
+            eni_id: eni_id.unwrap_or_default(),
+            eni_ip: eni_ip.unwrap_or(Ipv4Addr::UNSPECIFIED),
+            host: None,
             state: HsmState::CreateInProgress,
             state_message: String::new(),
             created: call.origin.time.0,
         };
+        if let Some(hosts) = vacancies {
+            let wanted = address.filter(|_| eni_ip.is_none());
+            hsm.set_host(
+                reserve_host(&mut transaction, &cluster, &hsm.id, &hosts, zone, wanted).await?,
+            );
+        }
         cluster.hsms.push(hsm.clone());
         transaction.put(&cluster).await?;
         commit(call, transaction, output::hsm(&cluster, &hsm).named("Hsm")).await
@@ -125,32 +129,6 @@ impl CloudHsm {
             driver.inventory().map(|pool| (pool.vacancies(terms.as_ref()), pool.machines()))
         };
         tokio::task::spawn_blocking(ask).await.map_err(Error::internal)
-    }
-
-    async fn create_interface(
-        &self,
-        transaction: &mut Transaction,
-        cluster: &Cluster,
-        subnet: &Subnet,
-        address: Option<Ipv4Addr>,
-    ) -> Result<NetworkInterface> {
-        let shared_network =
-            (!self.settings.private_networks).then_some(self.settings.provider_network);
-        if shared_network.is_some() {
-            transaction.lock(network::PROVIDER_POOL).await?;
-        }
-        let wanted = InterfaceRequest {
-            subnet,
-            groups: vec![cluster.security_group.clone()],
-            description: format!("CloudHSM managed interface for {}", cluster.id),
-            address,
-            shared_network,
-        };
-        let range = shared_network.unwrap_or(subnet.cidr.0);
-        network::create_interface(transaction, wanted).await?.ok_or_else(|| match address {
-            Some(address) => invalid(format!("{address} is not a free address in {range}.")),
-            None => invalid(format!("There is no free address in {range}.")),
-        })
     }
 
     pub(super) async fn delete_hsm(&self, call: &Call<'_>, request: Delete) -> Result<Output> {

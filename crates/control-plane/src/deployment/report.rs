@@ -51,7 +51,7 @@ pub(crate) struct Report {
     pub(crate) overall: Overall,
     /// The slots that have a daemon, by id.
     pub(crate) slots: BTreeMap<String, Condition>,
-    /// Where applications reach each of those slots.
+    /// The address of each of those slots in the provider's network.
     pub(crate) addresses: BTreeMap<String, Ipv4Addr>,
     pub(crate) backup: Option<LastBackup>,
     /// What the rules are waiting for, most urgent first. A pass that takes a step ends early, and
@@ -111,7 +111,7 @@ impl Report {
             .iter()
             .map(|it| (it.slot.id.clone(), condition(situation, it, waiting)))
             .collect();
-        let addresses = shown.iter().map(|it| (it.slot.id.clone(), it.client_ip())).collect();
+        let addresses = shown.iter().map(|it| (it.slot.id.clone(), it.provider_ip)).collect();
         let calm = instances.is_empty() || situation.view.is_some_and(|it| situation.is_steady(it));
         let pause = match (acted, stuck || calm) {
             (true, _) => Duration::ZERO,

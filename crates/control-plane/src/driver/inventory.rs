@@ -7,10 +7,10 @@ use std::path::Path;
 use casemate_sdk::provider::{Connection, Custody};
 use serde::{Deserialize, Serialize};
 
-use super::Machines;
+use super::{Machines, Reachability};
 
 /// Hosts that each run at most one daemon, at an address that the operator chose.
-pub trait Inventory {
+pub trait Inventory: Reachability {
     /// Prepares a connection that reaches only the daemon `name`.
     fn connect(&self, name: &str, address: Ipv4Addr) -> io::Result<Connection>;
     /// The hosts that are in standby and could serve an attested cluster with these terms, or

@@ -6,6 +6,7 @@ mod kubernetes;
 mod machines;
 mod netns;
 mod process;
+mod reachability;
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -17,6 +18,7 @@ pub use kubernetes::{KubernetesConfig, KubernetesDriver};
 pub use machines::Machines;
 pub use netns::{Endpoint, Fabric, NetnsDriver};
 pub use process::ProcessDriver;
+pub use reachability::{NetworkReport, PlacedHsm, Reachability, RelayReport};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -31,6 +33,10 @@ pub const PROVIDER_PORT: u16 = 2225;
 pub trait Driver: Send + Sync {
     /// How tenants are separated, for the status.
     fn isolation(&self) -> &'static str;
+    /// Whether security groups decide who reaches an HSM. If not, their rules are only stored.
+    fn enforces_groups(&self) -> bool {
+        false
+    }
     /// Identifies the software that `start` runs. A change triggers a rolling upgrade.
     fn release(&self) -> io::Result<&str>;
     /// Starts a daemon on its existing data, if it has any.

@@ -3,6 +3,7 @@
 mod describe;
 mod groups;
 mod input;
+mod interfaces;
 mod listing;
 mod request;
 mod resources;
@@ -52,15 +53,18 @@ const OPERATIONS: &[Operation<Handler>] = operations! {
     AuthorizeSecurityGroupEgress  Write rules::authorize::<true>;
     AuthorizeSecurityGroupIngress Write rules::authorize::<false>;
     CreateDefaultVpc              Write vpcs::create_default;
+    CreateNetworkInterface        Write interfaces::create;
     CreateSecurityGroup           Write groups::create;
     CreateSubnet                  Write subnets::create;
     CreateTags                    Write tags::change::<false>;
     CreateVpc                     Write vpcs::create;
+    DeleteNetworkInterface        Write interfaces::delete;
     DeleteSecurityGroup           Write groups::delete;
     DeleteSubnet                  Write subnets::delete;
     DeleteTags                    Write tags::change::<true>;
     DeleteVpc                     Write vpcs::delete;
     DescribeAvailabilityZones     Read  describe::zones;
+    DescribeNetworkInterfaceAttribute Read interfaces::describe_attribute;
     DescribeNetworkInterfaces     Read  describe::interfaces;
     DescribeRegions               Read  describe::regions;
     DescribeSecurityGroupRules    Read  describe::rules;
@@ -68,6 +72,7 @@ const OPERATIONS: &[Operation<Handler>] = operations! {
     DescribeSubnets               Read  describe::subnets;
     DescribeVpcAttribute          Read  vpcs::describe_attribute;
     DescribeVpcs                  Read  describe::vpcs;
+    ModifyNetworkInterfaceAttribute Write interfaces::modify_attribute;
     ModifyVpcAttribute            Write vpcs::modify_attribute;
     RevokeSecurityGroupEgress     Write rules::revoke::<true>;
     RevokeSecurityGroupIngress    Write rules::revoke::<false>;

@@ -13,7 +13,7 @@ use super::Ec2;
 use super::input::{Tag, required};
 use super::resources::{Conditions, Resource};
 use crate::model::regional_scope;
-use crate::network::{Cidr, SecurityGroup, Subnet, Vpc};
+use crate::network::{Cidr, NetworkInterface, SecurityGroup, Subnet, Vpc};
 use crate::settings::ApiSettings;
 
 pub(super) fn parse_cidr(text: &str) -> Result<Cidr> {
@@ -90,7 +90,7 @@ impl<'a> Request<'a> {
     fn authorize(&self, operation: &str, arn: &str, tags: &Tags, keys: &Conditions) -> Result<()> {
         let requested = self.tags.as_ref().unwrap_or(tags);
         let context = |key: &str| match keys.iter().find(|(known, _)| known == key) {
-            Some((_, value)) => vec![value.clone()],
+            Some(_) => keys.iter().filter(|it| it.0 == key).map(|it| it.1.clone()).collect(),
             None if key == "ec2:region" => vec![self.call.region.into()],
             None => {
                 tag_context(&key.replacen("ec2:resourcetag", "aws:resourcetag", 1), tags, requested)
@@ -166,6 +166,9 @@ impl<'a> Request<'a> {
         let created = [
             result["vpc"]["vpcId"].as_str().map(|id| self.arn::<Vpc>(id)),
             result["subnet"]["subnetId"].as_str().map(|id| self.arn::<Subnet>(id)),
+            result["networkInterface"]["networkInterfaceId"]
+                .as_str()
+                .map(|id| self.arn::<NetworkInterface>(id)),
             result["groupId"].as_str().map(|id| self.arn::<SecurityGroup>(id)),
         ];
         created.iter().flatten().for_each(|arn| self.call.record_resource(arn));

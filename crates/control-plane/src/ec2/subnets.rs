@@ -75,5 +75,6 @@ pub(super) async fn delete(
             cluster.state != ClusterState::Deleted && cluster.subnets.get(&zone) == Some(&id);
         require_unused(&id, uses.then_some(&cluster.id))?;
     }
+    network::release_gateway(store, &id).await?;
     Ok(store.delete::<Subnet>(&id).await?)
 }

@@ -160,9 +160,9 @@ pub(super) fn interface(interface: &NetworkInterface, groups: &Sorted<SecurityGr
         "privateIpAddressesSet": [{ "privateIpAddress": interface.address, "primary": true }],
         "groupSet": own,
         "interfaceType": "interface",
-        "requesterManaged": true,
+        "requesterManaged": !interface.is_customers,
         "sourceDestCheck": true,
-        "status": "in-use",
+        "status": if interface.is_customers { "available" } else { "in-use" },
         "tagSet": tags(&interface.tags),
     })
 }

@@ -95,7 +95,7 @@ async fn write_networks(merge: &mut Merge) -> Result<()> {
             && let Some(vpc) = tx.get::<Vpc>(&subnet.vpc_id).await?
         {
             subnet.is_default &= vpc.is_default;
-            tx.put(&subnet).await?;
+            tx.put(&Subnet { link: None, ..subnet }).await?;
         }
         merge.commit(tx).await?;
     }
@@ -107,6 +107,54 @@ async fn write_networks(merge: &mut Merge) -> Result<()> {
             tx.put(&group).await?;
         }
         merge.commit(tx).await?;
+    }
+    Ok(())
+}
+
+/// A customer's machine leaves the groups that it left in the lost history, and joins no further one.
+async fn write_machines(merge: &mut Merge) -> Result<()> {
+    for id in merge.ids(NetworkInterface::TABLE) {
+        let mut tx = merge.begin().await?;
+        let versions = merge.versions::<NetworkInterface>(&mut tx, &id).await?;
+        if versions.deleted().is_some_and(|it| it.is_customers) {
+            network::delete_interface(&mut tx, &id).await?;
+        } else if let Some((base, lost, current)) = versions.all().filter(|it| it.2.is_customers) {
+            let mut next = current.clone();
+            next.groups.retain(|it| lost.groups.contains(it) || !base.groups.contains(it));
+            tx.put(&next).await?;
+        } else if let Some(created) = versions.created().filter(|it| it.is_customers)
+            && let Some(subnet) = tx.get::<Subnet>(&created.subnet_id).await?
+            && network::claim_address(
+                &mut tx,
+                &subnet.id,
+                subnet.cidr.0,
+                &id,
+                Some(created.address),
+            )
+            .await?
+            .is_some()
+        {
+            tx.put(created).await?;
+        }
+        merge.commit(tx).await?;
+    }
+    Ok(())
+}
+
+/// Repeats the operator's `pool unbind` and then `pool bind`, as far as they would succeed now.
+async fn write_links(site: &Site, merge: &mut Merge) -> Result<()> {
+    for binds in [false, true] {
+        for id in merge.ids(Subnet::TABLE) {
+            let mut tx = merge.begin().await?;
+            let Versions { base, lost, current } = merge.versions::<Subnet>(&mut tx, &id).await?;
+            let [old, new] = [base, lost].map(|it| it?.link);
+            if let Some(subnet) =
+                current.filter(|it| it.link == old && old != new && new.is_some() == binds)
+            {
+                network::bind_subnet(&mut tx, subnet, new, site.config.network).await?;
+            }
+            merge.commit(tx).await?;
+        }
     }
     Ok(())
 }
@@ -149,6 +197,8 @@ async fn write_cluster(site: &Site, merge: &mut Merge, id: &str) -> Result<()> {
 
 async fn write_all(site: &Site, merge: &mut Merge) -> Result<()> {
     Box::pin(write_networks(merge)).await?;
+    Box::pin(write_machines(merge)).await?;
+    Box::pin(write_links(site, merge)).await?;
     merge.resolve(Backup::TABLE, merge_backup).await?;
     let mut ids = [Cluster::TABLE, Deployment::TABLE].map(|table| merge.ids(table)).concat();
     ids.sort();
@@ -159,7 +209,7 @@ async fn write_all(site: &Site, merge: &mut Merge) -> Result<()> {
     merge.add_created(ServiceCluster::TABLE).await?;
     merge.ignore_tables(&[Deployment::TABLE, NetworkInterface::TABLE, "addresses"]);
     // The reconciler derives these from the daemons.
-    merge.ignore_members(Cluster::TABLE, &["state", "state_message", "eni_id", "created"]);
+    merge.ignore_members(Cluster::TABLE, &["state", "state_message", "eni_id", "host", "created"]);
     Ok(())
 }
 

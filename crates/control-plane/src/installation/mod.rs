@@ -12,6 +12,7 @@ mod hosts;
 mod kms_identity;
 mod merge;
 pub(crate) mod obstacles;
+pub(crate) mod reachability;
 mod relocation;
 pub(crate) mod rotation;
 mod secrets_key;
@@ -47,6 +48,7 @@ pub struct Installation {
     session: Mutex<Option<Arc<service_access::Session>>>,
     service_names: LastKnown<Vec<String>>,
     routes: LastKnown<Option<service_access::Route>>,
+    interface_hosts: tenant_access::InterfaceHosts,
     /// The reconciler's lease.
     pub(crate) lease: Arc<Lease>,
     jobs: Mutex<BTreeMap<String, health::JobState>>,
@@ -118,6 +120,7 @@ impl Installation {
             routes: LastKnown::new(&site.database),
             site,
             session: Mutex::default(),
+            interface_hosts: Arc::default(),
             lease: Arc::default(),
             jobs: Mutex::default(),
             obstacles: Mutex::default(),

@@ -1,5 +1,6 @@
 //! Uses the service clusters. The first one protects stored secrets, passphrases and escrow.
 
+use std::net::Ipv4Addr;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -44,11 +45,11 @@ impl Record for ServiceCluster {
 }
 
 /// A service cluster and the addresses of its HSMs.
-pub(super) type Route = (ServiceCluster, Vec<String>);
+pub(super) type Route = (ServiceCluster, Vec<Ipv4Addr>);
 
-fn addresses(deployment: &Deployment) -> Vec<String> {
+fn addresses(deployment: &Deployment) -> Vec<Ipv4Addr> {
     let hsms = deployment.instances.iter().filter(|it| !it.slot.witness);
-    hsms.map(|hsm| format!("{}:{CLIENT_PORT}", hsm.provider_ip)).collect()
+    hsms.map(|hsm| hsm.provider_ip).collect()
 }
 
 fn not_set_up(name: &str) -> HostingError {
@@ -85,9 +86,10 @@ impl Installation {
         }))
     }
 
-    /// Reads where the service clusters are, so that logins find them while the database is down.
-    pub fn remember_service_clusters(&self) -> Result<()> {
-        self.known_service_clusters()?.iter().try_for_each(|name| self.route(name).map(drop))
+    /// Reads where the clusters are, so that logins find them while the database is down.
+    pub fn remember_clusters(&self) -> Result<()> {
+        self.known_service_clusters()?.iter().try_for_each(|name| self.route(name).map(drop))?;
+        self.remember_interfaces()
     }
 
     fn route(&self, name: &str) -> Result<Route> {
@@ -133,10 +135,11 @@ impl Installation {
     }
 
     pub(crate) fn client_config(&self, cluster: &ServiceCluster) -> Result<Config> {
-        self.config_at(cluster, addresses(&self.deployment(&cluster.name)?))
+        self.config_at(cluster, &addresses(&self.deployment(&cluster.name)?))
     }
 
-    fn config_at(&self, cluster: &ServiceCluster, addresses: Vec<String>) -> Result<Config> {
+    fn config_at(&self, cluster: &ServiceCluster, hsms: &[Ipv4Addr]) -> Result<Config> {
+        self.site.driver.inventory().inspect(|pool| pool.introduce(hsms));
         let accepted = self.site.credentials.accepted();
         let roots = accepted.iter().map(|it| it.service_root.certificate_der());
         let trust = Trust {
@@ -145,7 +148,7 @@ impl Installation {
             key_sha256: None,
         };
         Ok(Config {
-            addresses,
+            addresses: hsms.iter().map(|it| format!("{it}:{CLIENT_PORT}")).collect(),
             every_hsm: true,
             trust: Some(trust),
             keep_password: true,
@@ -163,7 +166,7 @@ impl Installation {
     }
 
     fn log_in_at(&self, (cluster, addresses): Route, user: &str) -> Result<Client> {
-        let client = Client::new(self.config_at(&cluster, addresses)?);
+        let client = Client::new(self.config_at(&cluster, &addresses)?);
         let attempt = |logins: Logins<'_>| {
             Ok(client.login(&Credentials::new(user, &logins.password(&cluster.name, user)))?)
         };

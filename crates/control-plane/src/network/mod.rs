@@ -2,11 +2,13 @@
 #![expect(clippy::missing_errors_doc, reason = "every failure is the database's")]
 
 mod addresses;
+mod addressing;
+mod bindings;
 mod records;
+mod sources;
 
 use std::net::Ipv4Addr;
 
-use casemate_aws_wire::{Tags, ids};
 use casemate_database::{Result, Transaction};
 use ipnet::Ipv4Net;
 
@@ -16,7 +18,11 @@ pub use self::addresses::{
 pub(crate) use self::addresses::{
     addresses_of, allocations, lock_allocations, reserve_address, reserve_for_unknown_daemons,
 };
+pub(crate) use self::addressing::Addressing;
+pub use self::bindings::bound_subnets;
+pub(crate) use self::bindings::{bind_subnet, release_gateway};
 pub use self::records::{Cidr, NetworkInterface, Peer, Rule, SecurityGroup, Subnet, Traffic, Vpc};
+pub(crate) use self::sources::{admitted_sources, range_of};
 use crate::model::{Cluster, regional_scope};
 
 /// The availability zones of a region.
@@ -72,27 +78,20 @@ pub async fn create_interface(
     transaction: &mut Transaction,
     request: InterfaceRequest<'_>,
 ) -> Result<Option<NetworkInterface>> {
-    let (id, subnet) = (ids::hex("eni-", 17), request.subnet);
-    let (pool, range) = match request.shared_network {
-        Some(network) => (PROVIDER_POOL, network),
-        None => (subnet.id.as_str(), subnet.cidr.0),
-    };
-    let address = claim_address(transaction, pool, range, &id, request.address).await?;
-    let Some(address) = address else { return Ok(None) };
-    let interface = NetworkInterface {
-        id,
-        account: subnet.account.clone(),
-        region: subnet.region.clone(),
-        vpc_id: subnet.vpc_id.clone(),
-        subnet_id: subnet.id.clone(),
-        zone: subnet.zone.clone(),
-        address,
-        groups: request.groups,
-        description: request.description,
-        tags: Tags::new(),
-    };
-    transaction.put(&interface).await?;
-    Ok(Some(interface))
+    let Some(interface) = allocate_interface(transaction, request).await? else { return Ok(None) };
+    transaction.put(&interface).await.map(|()| Some(interface))
+}
+
+/// Like [`create_interface`], but the caller stores the record.
+pub(crate) async fn allocate_interface(
+    transaction: &mut Transaction,
+    InterfaceRequest { subnet, groups, description, address, shared_network }: InterfaceRequest<'_>,
+) -> Result<Option<NetworkInterface>> {
+    let (pool, range) =
+        shared_network.map_or((&*subnet.id, subnet.cidr.0), |it| (PROVIDER_POOL, it));
+    let interface = NetworkInterface::new(subnet, Ipv4Addr::UNSPECIFIED, groups, description);
+    let address = claim_address(transaction, pool, range, &interface.id, address).await?;
+    Ok(address.map(|address| NetworkInterface { address, ..interface }))
 }
 
 /// Deletes a network interface, if it exists, and frees its address.

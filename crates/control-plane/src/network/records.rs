@@ -4,6 +4,7 @@ use std::net::Ipv4Addr;
 
 use casemate_aws_wire::{Tags, ids};
 use casemate_database::Record;
+use casemate_relay::Link;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
@@ -91,6 +92,9 @@ pub struct Subnet {
     pub cidr: Cidr,
     /// Whether it is the zone's default subnet.
     pub is_default: bool,
+    /// Where the operator has bound it, on a pool of hosts.
+    #[serde(default, rename = "relay_link", skip_serializing_if = "Option::is_none")]
+    pub link: Option<Link>,
     /// The customer's tags.
     pub tags: Tags,
 }
@@ -105,6 +109,7 @@ impl Subnet {
             zone: zone.into(),
             cidr,
             is_default: false,
+            link: None,
             tags: Tags::new(),
         }
     }
@@ -149,11 +154,18 @@ impl SecurityGroup {
         }
     }
 
+    /// The other ends of its rules for the HSMs' client port, in one direction.
+    pub(crate) fn client_peers(&self, egress: bool) -> impl Iterator<Item = &Peer> {
+        let applies =
+            move |rule: &&Rule| rule.egress == egress && rule.traffic.covers_client_port();
+        self.rules.iter().filter(applies).map(|rule| &rule.peer)
+    }
+
     /// It has AWS's port range. An HSM's network interface offers only 2223 of it.
     pub(crate) fn of_cluster(vpc: &Vpc, cluster_id: &str) -> Self {
         let name = format!("cloudhsm-{cluster_id}-sg");
         let group = Self::new(vpc, &name, &format!("HSMs and clients of {cluster_id}"));
-        let traffic = Traffic { protocol: Some(Traffic::TCP), ports: Some((2223, 2225)) };
+        let traffic = Traffic::HSM_PORTS;
         let rules =
             [false, true].map(|egress| Rule::new(egress, traffic, Peer::Group(group.id.clone())));
         Self { rules: rules.into(), ..group }
@@ -199,6 +211,14 @@ impl Traffic {
     pub const TCP: u8 = 6;
     /// The protocol number of UDP.
     pub const UDP: u8 = 17;
+    /// AWS's port range for CloudHSM.
+    pub(crate) const HSM_PORTS: Self =
+        Self { protocol: Some(Self::TCP), ports: Some((2223, 2225)) };
+
+    pub(crate) fn covers_client_port(self) -> bool {
+        self.protocol.is_none_or(|protocol| protocol == Self::TCP)
+            && self.ports.is_none_or(|(from, to)| (from..=to).contains(&2223))
+    }
 }
 
 /// The other end of the traffic that a rule allows.
@@ -237,6 +257,36 @@ pub struct NetworkInterface {
     pub groups: Vec<String>,
     /// What it is attached to.
     pub description: String,
+    /// Whether the customer created it for a machine of their own.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_customers: bool,
+    /// The `ClientToken` of that call.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_token: Option<String>,
     /// The customer's tags.
     pub tags: Tags,
+}
+
+impl NetworkInterface {
+    pub(crate) fn new(
+        subnet: &Subnet,
+        address: Ipv4Addr,
+        groups: Vec<String>,
+        description: String,
+    ) -> Self {
+        Self {
+            id: ids::hex("eni-", 17),
+            account: subnet.account.clone(),
+            region: subnet.region.clone(),
+            vpc_id: subnet.vpc_id.clone(),
+            subnet_id: subnet.id.clone(),
+            zone: subnet.zone.clone(),
+            address,
+            groups,
+            description,
+            is_customers: false,
+            client_token: None,
+            tags: Tags::new(),
+        }
+    }
 }

@@ -7,6 +7,7 @@ use ipnet::Ipv4Net;
 use serde::Deserialize;
 
 const HOSTS_MAX: usize = 256;
+const SERVICE_CLIENTS_MAX: usize = 256;
 
 /// The inventory of the `pool` driver.
 #[derive(Clone, Debug, Deserialize)]
@@ -14,6 +15,24 @@ const HOSTS_MAX: usize = 256;
 pub struct PoolConfig {
     /// Each runs `casemate-hsmd` in standby.
     pub hosts: Vec<HostEntry>,
+    /// At most one for each zone.
+    #[serde(default)]
+    pub relays: Vec<RelayEntry>,
+    /// Whether HSMs admit only what their security groups allow. The default is the installation's.
+    pub security_groups: Option<bool>,
+    /// Who reaches the service clusters' client ports, besides the front ends.
+    #[serde(default)]
+    pub service_clients: Vec<Ipv4Net>,
+}
+
+/// A machine that runs `casemate-cloud relay`.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RelayEntry {
+    /// The address of its control port, and the source of its connections to the hosts.
+    pub address: Ipv4Addr,
+    /// The letter of its availability zone.
+    pub zone: char,
 }
 
 /// One host.
@@ -58,7 +77,25 @@ impl PoolConfig {
             };
             return Err(format!("`pool.hosts`: {address} {fault}"));
         }
+        let (mut addresses, mut zones) = (BTreeSet::new(), BTreeSet::new());
+        for RelayEntry { address, zone } in &self.relays {
+            if !(addresses.insert(address) && zones.insert(zone) && ('a'..='f').contains(zone)) {
+                return Err(format!(
+                    "`pool.relays`: {address} must be listed once, with a `zone` from \"a\" to \"f\" of its own"
+                ));
+            }
+        }
+        if self.service_clients.len() > SERVICE_CLIENTS_MAX {
+            return Err(format!(
+                "`pool.service_clients` has more than {SERVICE_CLIENTS_MAX} blocks"
+            ));
+        }
         Ok(())
+    }
+
+    /// `zone` ends in its letter.
+    pub(super) fn relay_in(&self, zone: &str) -> Option<Ipv4Addr> {
+        self.relays.iter().find(|it| zone.ends_with(it.zone)).map(|it| it.address)
     }
 
     pub(super) fn entry(&self, address: Ipv4Addr) -> Option<&HostEntry> {

@@ -5,12 +5,12 @@ use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 use casemate_sdk::provider::claims::{Create, Join, Start, UNIDENTIFIED};
-use casemate_sdk::provider::{Claim, Host};
+use casemate_sdk::provider::{Admission, Claim, Host};
 
 use super::PoolDriver;
 use super::hosts::{claim_named, takes_passphrase_lists};
 use super::orders::{Order, Task};
-use crate::driver::{Addresses, Bootstrap, Driver, Inventory, Launch, Presence};
+use crate::driver::{Addresses, Bootstrap, Driver, Inventory, Launch, PlacedHsm, Presence};
 use crate::network::{PROVIDER_POOL, allocations};
 use crate::site::credentials::current_passphrase;
 
@@ -70,6 +70,25 @@ impl PoolDriver {
         Ok(silent.find(|address| allocated.values().all(|it| it != address)))
     }
 
+    /// If its rules cannot be read, an HSM starts with those that it had, and a new one closed.
+    fn first_admission(&self, launch: &Launch, host: &Host) -> io::Result<Admission> {
+        let hsm = PlacedHsm {
+            daemon: launch.name.clone(),
+            cluster: launch.account.as_ref().map(|_| launch.cluster.clone()),
+            zone: launch.zone.clone(),
+            host: launch.provider_ip,
+            interface: launch.interface.clone(),
+        };
+        let held = self.hosts.admission(hsm.host, host, &hsm.daemon)?;
+        Ok(match self.run(self.admission(&hsm)) {
+            Ok(wanted) => wanted.over(held.as_ref()),
+            Err(error) => {
+                tracing::warn!(instance = hsm.daemon, %error, "cannot read the security groups");
+                held.unwrap_or_else(|| self.base_admission(&hsm).over(None))
+            }
+        })
+    }
+
     /// Succeeds also if the host no longer has the daemon.
     pub(super) fn carry_out(&self, order: &Order) -> io::Result<()> {
         let host = self.hosts.describe(order.address)?;
@@ -93,7 +112,15 @@ impl PoolDriver {
 
 impl Driver for PoolDriver {
     fn isolation(&self) -> &'static str {
-        "a host for each HSM; the operator's network decides who reaches it"
+        if self.enforces_groups() {
+            "a host for each HSM, which admits what its security group allows"
+        } else {
+            "a host for each HSM; the operator's network decides who reaches it"
+        }
+    }
+
+    fn enforces_groups(&self) -> bool {
+        self.hosts.enforcement() == Some(true)
     }
 
     /// The operator installs the hosts' software. A new front end restarts them in turn.
@@ -140,7 +167,9 @@ impl Driver for PoolDriver {
             start: start_of(&launch.bootstrap).or(hints),
             custody,
         };
-        let claimed = self.hosts.connect(address, &launch.name)?.claim(claim);
+        let admission = self.first_admission(launch, &host)?;
+        let claimed =
+            self.hosts.connect(address, &launch.name)?.claim_with_admission(claim, admission);
         claimed.map_err(|error| io::Error::other(format!("cannot claim {address}: {error}")))
     }
 
@@ -195,10 +224,12 @@ impl Driver for PoolDriver {
 
     fn address(&self, name: &str) -> io::Result<Option<Addresses>> {
         let Some((address, host)) = self.locate(name)? else { return Ok(None) };
-        let claim = host.ok().and_then(|host| host.claim);
-        Ok(claim.filter(|claim| claim.name == name).map(|claim| Addresses {
+        let Ok(host) = host else { return Ok(None) };
+        let Ok(admission) = self.hosts.admission(address, &host, name) else { return Ok(None) };
+        let client_ip = admission.and_then(|it| it.interface).map_or(address, Into::into);
+        Ok(host.claim.filter(|claim| claim.name == name).map(|claim| Addresses {
             provider_ip: address,
-            client_ip: (!claim.witness).then_some(address),
+            client_ip: (!claim.witness).then_some(client_ip),
             zone: claim.zone,
             cluster: Some(claim.cluster),
             account: Some(claim.account).filter(|account| !account.is_empty()),

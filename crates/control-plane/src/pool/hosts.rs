@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use casemate_sdk::provider::{Claim, Connection, Host, ProviderError};
+use casemate_sdk::provider::{Admission, Claim, Connection, Host, ProviderError, level_of_version};
 use zeroize::Zeroizing;
 
 use super::config::{HostEntry, PoolConfig};
@@ -17,6 +17,8 @@ use crate::site::error::{Result, invalid};
 
 /// However many callers need them, the hosts are asked at most this often.
 const SURVEY_AGE_MAX: Duration = Duration::from_millis(500);
+/// A login does not wait longer for a host that may be down.
+const INTRODUCTION_WAIT: Duration = Duration::from_millis(300);
 const DATA_DIRECTORY: &str = "/var/lib/casemate-standby";
 
 /// What each host said, or why it said nothing.
@@ -43,6 +45,11 @@ fn certificate_name(address: Ipv4Addr) -> String {
 /// list for one passphrase.
 pub(crate) fn takes_passphrase_lists(version: &str) -> bool {
     !version.starts_with("0.4.")
+}
+
+/// Whether a host of this release takes an admission.
+pub(crate) fn filters_sources(version: &str) -> bool {
+    level_of_version(version) >= 5
 }
 
 /// The claim of a host, if it is `name`.
@@ -81,9 +88,6 @@ impl Hosts {
     /// the part that it takes from its provider.
     pub fn configuration(&self, address: Ipv4Addr) -> Result<Zeroizing<String>> {
         let entry = self.entry(address)?;
-        let authority = self.credentials.ca(self.credentials.generation())?;
-        let TlsFiles { ca, certificate, key } =
-            authority.host_identity(&certificate_name(address))?;
         let head = if entry.attested {
             "[provider]\n".to_owned()
         } else {
@@ -93,9 +97,16 @@ impl Hosts {
                  [provider]\nlisten = \"{address}:{PROVIDER_PORT}\"\n"
             )
         };
+        self.with_identity(&head, &certificate_name(address))
+    }
+
+    /// Completes a `[provider]` table with a new key and a certificate for `name`.
+    pub(super) fn with_identity(&self, head: &str, name: &str) -> Result<Zeroizing<String>> {
+        let authority = self.credentials.ca(self.credentials.generation())?;
+        let TlsFiles { ca, certificate, key } = authority.host_identity(name)?;
         let parts =
             ["ca = '''\n", &ca, "'''\ncertificate = '''\n", &certificate, "'''\nkey = '''\n"];
-        Ok(Zeroizing::new([&[head.as_str()][..], &parts, &[&key, "'''\n"]].concat().concat()))
+        Ok(Zeroizing::new([&[head][..], &parts, &[&key, "'''\n"]].concat().concat()))
     }
 
     /// Names the daemons of the hosts that answer.
@@ -158,6 +169,36 @@ impl Hosts {
             }
         }
         Err(failure.map_or_else(|| io::ErrorKind::NotFound.into(), io::Error::other))
+    }
+
+    /// `None` if an installation from before 0.6.0 has not chosen.
+    pub(super) fn enforcement(&self) -> Option<bool> {
+        self.config.security_groups.or(self.credentials.security_groups.then_some(true))
+    }
+
+    /// `None` if the host, as it has just described itself, holds no admission for `daemon`.
+    pub(super) fn admission(
+        &self,
+        address: Ipv4Addr,
+        host: &Host,
+        daemon: &str,
+    ) -> io::Result<Option<Admission>> {
+        if claim_named(host, daemon).is_none() || !filters_sources(&host.version) {
+            return Ok(None);
+        }
+        self.connect(address, daemon)?.admission().map(Some).map_err(io::Error::other)
+    }
+
+    /// A host takes the source of any request on its provider port for a front end's address.
+    pub(super) fn introduce(self: &Arc<Self>, addresses: &[Ipv4Addr]) {
+        let (pending, done) = std::sync::mpsc::channel::<()>();
+        for &address in addresses.iter().filter(|it| self.generation(**it).is_none()) {
+            let (hosts, pending) = (Arc::clone(self), pending.clone());
+            let thread = std::thread::Builder::new().name("survey".into());
+            drop(thread.spawn(move || drop((hosts.describe(address), pending))));
+        }
+        drop(pending);
+        let _all_ended_or_timed_out = done.recv_timeout(INTRODUCTION_WAIT);
     }
 
     /// Describes every host.

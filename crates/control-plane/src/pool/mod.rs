@@ -2,26 +2,35 @@
 //! hosts' provider ports, and runs no command on them.
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
+mod admissions;
 mod config;
+mod courier;
 pub(crate) mod drains;
 mod driver;
 mod hosts;
 mod inventory;
 mod listings;
 mod orders;
+mod publisher;
+mod relays;
 
 use std::io;
+use std::sync::{Arc, Mutex};
 
+pub use admissions::{ClusterIds, KeyStores};
 use casemate_database::Database;
-pub use config::{HostEntry, PoolConfig};
+pub use config::{HostEntry, PoolConfig, RelayEntry};
 pub use hosts::Hosts;
-pub(crate) use hosts::takes_passphrase_lists;
+pub(crate) use hosts::{filters_sources, takes_passphrase_lists};
 pub use listings::FRONT_END_LEASES;
 use tokio::runtime::Handle;
 
 /// Runs daemons on hosts that are in standby.
 pub struct PoolDriver {
-    hosts: Hosts,
+    hosts: Arc<Hosts>,
+    key_stores: KeyStores,
+    /// Only a front end that has run the reconciler has one.
+    publisher: Mutex<Option<publisher::Publisher>>,
     database: Database,
     runtime: Handle,
 }
@@ -29,8 +38,8 @@ pub struct PoolDriver {
 impl PoolDriver {
     /// The database must have [`crate::model::SCHEMA`].
     #[must_use]
-    pub const fn new(hosts: Hosts, database: Database, runtime: Handle) -> Self {
-        Self { hosts, database, runtime }
+    pub fn new(hosts: Hosts, key_stores: KeyStores, database: Database, runtime: Handle) -> Self {
+        Self { hosts: hosts.into(), key_stores, publisher: Mutex::default(), database, runtime }
     }
 
     fn run<T>(&self, work: impl Future<Output = casemate_database::Result<T>>) -> io::Result<T> {

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use casemate_aws_wire::{Tags, ids, now_millis};
+use casemate_aws_wire::{Tags, now_millis};
 use casemate_database::Transaction;
+use ipnet::Ipv4Net;
 
 use crate::deployment::claim_addresses;
 use crate::deployment::observation::Unknown;
@@ -14,7 +15,9 @@ use crate::model::{
     Certificates, Cluster, ClusterState, Custody, DEFAULT_RETENTION_DAYS, Hsm, HsmState, Mode,
     regional_scope,
 };
-use crate::network::{self, NetworkInterface, PROVIDER_POOL, SecurityGroup, Subnet, Vpc};
+use crate::network::{
+    self, Cidr, NetworkInterface, PROVIDER_POOL, Peer, Rule, SecurityGroup, Subnet, Traffic, Vpc,
+};
 use crate::site::Site;
 use crate::site::error::{HostingError, Result, invalid};
 
@@ -42,11 +45,13 @@ impl Installation {
         }
         let (daemons, release) = (self.daemons_to_adopt(request)?, site.driver.release()?);
         site.suspend_deletions(&format!("the database was older than the daemons of {id}"))?;
+        let clients = admitted_clients(site, &daemons)?;
         let old = site.runtime.block_on(async {
             let mut transaction = site.database.begin().await?;
             let mut cluster = None;
             if !is_service_cluster(id) {
-                cluster = Some(enlist_all(site, &mut transaction, request, &daemons).await?);
+                cluster =
+                    Some(enlist_all(site, &mut transaction, request, &daemons, &clients).await?);
             }
             let old = transaction.get::<Deployment>(id).await?.unwrap_or_default();
             let member = |daemon: &Unknown| {
@@ -85,6 +90,14 @@ impl Installation {
     }
 }
 
+/// The clients of a pool's running HSMs, which must not be shut out because their rules were lost.
+fn admitted_clients(site: &Site, daemons: &[Unknown]) -> Result<BTreeSet<Ipv4Net>> {
+    let hsm =
+        daemons.iter().filter(|it| !it.is_witness()).max_by_key(|it| it.reading.has_majority());
+    let Some((pool, hsm)) = site.driver.inventory().zip(hsm) else { return Ok(BTreeSet::new()) };
+    Ok(pool.admitted(&hsm.name, hsm.addresses.provider_ip)?.into_iter().collect())
+}
+
 /// Whether the daemons can be the members of one cluster.
 fn check(cluster: &str, daemons: &[Unknown]) -> std::result::Result<(), String> {
     let is_foreign = |it: &&Unknown| {
@@ -110,10 +123,11 @@ async fn enlist_all(
     transaction: &mut Transaction,
     request: &Adoption<'_>,
     daemons: &[Unknown],
+    clients: &BTreeSet<Ipv4Net>,
 ) -> Result<Cluster> {
     let mut cluster = match transaction.get::<Cluster>(request.cluster).await? {
         Some(known) => known,
-        None => new_cluster(transaction, request, daemons).await?,
+        None => new_cluster(transaction, request, daemons, clients).await?,
     };
     for daemon in daemons.iter().filter(|it| !it.is_witness()) {
         add_hsm(site, transaction, &mut cluster, daemon).await?;
@@ -128,6 +142,7 @@ async fn new_cluster(
     transaction: &mut Transaction,
     request: &Adoption<'_>,
     daemons: &[Unknown],
+    clients: &BTreeSet<Ipv4Net>,
 ) -> Result<Cluster> {
     let id = request.cluster;
     let is_id = |rest: &str| {
@@ -158,7 +173,10 @@ async fn new_cluster(
             .filter_map(|it| it.addresses.client_ip)
             .any(|ip| subnet.cidr.0.contains(&ip))
     });
-    let group = SecurityGroup::of_cluster(&vpc, id);
+    let mut group = SecurityGroup::of_cluster(&vpc, id);
+    group.rules.extend(
+        clients.iter().map(|it| Rule::new(false, Traffic::HSM_PORTS, Peer::Block(Cidr(*it)))),
+    );
     transaction.put(&group).await?;
     Ok(Cluster {
         id: id.to_owned(),
@@ -196,7 +214,7 @@ pub(super) fn enlist(site: &Site, cluster: &str, daemon: &Unknown) -> Result<()>
     })
 }
 
-/// The HSM keeps its id and address, and gets a new network interface unless it has a pool host.
+/// The HSM keeps its id and address, and gets a new network interface unless that is its host's.
 async fn add_hsm(
     site: &Site,
     transaction: &mut Transaction,
@@ -221,19 +239,11 @@ async fn add_hsm(
                 cluster.id
             ))
         })?;
-    let interface = NetworkInterface {
-        id: ids::hex("eni-", 17),
-        account: subnet.account,
-        region: subnet.region,
-        vpc_id: subnet.vpc_id,
-        subnet_id: subnet.id,
-        zone: subnet.zone,
-        address,
-        groups: vec![cluster.security_group.clone()],
-        description: format!("CloudHSM managed interface for {}", cluster.id),
-        tags: Tags::new(),
-    };
-    let has_interface = site.driver.inventory().is_none();
+    let groups = vec![cluster.security_group.clone()];
+    let interface =
+        NetworkInterface::new(&subnet, address, groups, cluster.interface_description());
+    let has_interface =
+        site.driver.inventory().is_none() || address != daemon.addresses.provider_ip;
     if has_interface {
         let pool = if is_shared { PROVIDER_POOL } else { &interface.subnet_id };
         network::reserve_address(transaction, pool, &interface.id, address).await?;
@@ -249,6 +259,7 @@ async fn add_hsm(
         subnet_id: interface.subnet_id,
         eni_id: if has_interface { interface.id } else { String::new() },
         eni_ip: address,
+        host: None,
         state: HsmState::Degraded,
         state_message: String::new(),
         created: now_millis(),

@@ -139,7 +139,10 @@ impl Supervisor {
         let ids: Vec<_> = ids.cloned().collect();
         let services = services.into_iter().map(Job::Service);
         let tenants = clusters.iter().map(|cluster| Job::Tenant(cluster.id.clone()));
-        for job in [Job::Census, Job::Retention].into_iter().chain(services).chain(tenants) {
+        let network = site.driver.inventory().map(|_| Job::Network);
+        for job in
+            [Job::Census, Job::Retention].into_iter().chain(network).chain(services).chain(tenants)
+        {
             if !self.workers.contains_key(&job) {
                 self.workers.insert(job.clone(), Worker::spawn(Arc::clone(&self.shared), job)?);
             }

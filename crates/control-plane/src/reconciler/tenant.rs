@@ -18,6 +18,7 @@ use crate::deployment::observation::{Unknown, View};
 use crate::deployment::plan::{ClusterKind, Custodian, Plan, Recipient, with_witness};
 use crate::deployment::record::{Deployment, LastBackup, Slot};
 use crate::deployment::report::{Condition, Problem, Report};
+use crate::driver::Inventory;
 use crate::installation::Installation;
 use crate::model::{Backup, Cluster, ClusterState, Custody, HsmState, Mode};
 use crate::network::PROVIDER_POOL;
@@ -87,9 +88,8 @@ pub(super) fn reconcile(
         next.certificates.cluster_certificate = Some(certificate);
     }
     tenant_status::apply(&mut next, &report);
-    if let Some(pool) = site.driver.inventory() {
-        tenant_status::note_shared_machines(&mut next, &pool.machines());
-    }
+    let machines = site.driver.inventory().map(Inventory::machines);
+    tenant_status::note_hosts(&mut next, &report, machines.as_ref());
     if next.state == ClusterState::Active && next.state_message.is_empty() {
         next.state_message = notice.unwrap_or_default();
     }
@@ -124,11 +124,9 @@ async fn publish(site: &Site, before: &Cluster, next: &Cluster) -> casemate_data
         return Ok(());
     }
     for deleted in before.hsms.iter().filter(|hsm| next.hsms.iter().all(|it| it.id != hsm.id)) {
-        match deleted.interface_id() {
-            Some(id) => network::delete_interface(&mut transaction, id).await?,
-            // It may never have taken the host that was reserved for it.
-            None => network::release_address(&mut transaction, PROVIDER_POOL, &deleted.id).await?,
-        }
+        network::delete_interface(&mut transaction, &deleted.eni_id).await?;
+        // It may never have taken the host that was reserved for it.
+        network::release_address(&mut transaction, PROVIDER_POOL, &deleted.id).await?;
     }
     if next.state == ClusterState::Deleted {
         network::delete_cluster_group(&mut transaction, next).await?;

@@ -46,17 +46,20 @@ pub(super) fn apply(cluster: &mut Cluster, report: &Report) {
     }
     cluster.state = state;
     for hsm in &mut cluster.hsms {
-        if let (None, Some(address)) = (hsm.interface_id(), report.addresses.get(&hsm.id)) {
-            hsm.eni_ip = *address;
-        }
         update_hsm(hsm, report.slots.get(&hsm.id), &cluster.state_message, report.lacks_capacity());
     }
 }
 
-/// Tells the customer which of their active HSMs do not have a machine to themselves.
-pub(super) fn note_shared_machines(cluster: &mut Cluster, machines: &Machines) {
+/// Records the hosts, and tells the customer which active HSMs do not have a machine to themselves.
+pub(super) fn note_hosts(cluster: &mut Cluster, report: &Report, pool: Option<&Machines>) {
     for hsm in &mut cluster.hsms {
-        if hsm.state == HsmState::Active && machines.is_shared(hsm.eni_ip) {
+        // A drill's copy of a pool's HSM may have no interface either.
+        if let Some(host) = report.addresses.get(&hsm.id)
+            && (pool.is_some() || hsm.interface_id().is_none())
+        {
+            hsm.set_host(*host);
+        }
+        if hsm.state == HsmState::Active && pool.is_some_and(|it| it.is_shared(hsm.host())) {
             "Runs on a machine that it shares with other HSMs.".clone_into(&mut hsm.state_message);
         }
     }

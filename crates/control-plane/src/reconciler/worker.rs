@@ -20,6 +20,7 @@ const RETENTION_PAUSE: Duration = Duration::from_secs(600);
 const CENSUS_PAUSE: Duration = Duration::from_secs(5);
 /// While deletions are held back.
 const RETENTION_RETRY: Duration = Duration::from_secs(2);
+const NETWORK_PAUSE: Duration = Duration::from_millis(500);
 const CENSUS_WAIT: Duration = Duration::from_millis(10);
 
 /// What one job finds out for the others.
@@ -68,6 +69,8 @@ pub(super) enum Job {
     Retention,
     /// Looks after all daemons, known or not.
     Census,
+    /// Tells a pool's hosts and relays who may connect.
+    Network,
 }
 
 /// The pause before the next run, and any failed step.
@@ -79,6 +82,7 @@ impl Job {
             Self::Service(id) | Self::Tenant(id) => id,
             Self::Retention => "retention",
             Self::Census => "census",
+            Self::Network => "network",
         }
     }
 
@@ -91,6 +95,9 @@ impl Job {
         };
         let report = match (self, unknown) {
             (Self::Census, before) => return take_census(shared, before).map(Some),
+            (Self::Network, _) => {
+                return installation.publish_network().map(|()| Some((NETWORK_PAUSE, None)));
+            }
             (Self::Retention, _) => {
                 let swept = retention::sweep(installation)?;
                 return Ok(Some((if swept { RETENTION_PAUSE } else { RETENTION_RETRY }, None)));

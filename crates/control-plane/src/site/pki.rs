@@ -43,7 +43,7 @@ fn valid_for(duration: Duration) -> Range<OffsetDateTime> {
     rcgen::date_time_ymd(2020, 1, 1)..OffsetDateTime::now_utc() + duration
 }
 
-fn dns_name(instance: &str) -> String {
+pub(crate) fn dns_name(instance: &str) -> String {
     format!("{instance}.casemate.internal")
 }
 
@@ -120,9 +120,16 @@ impl Ca {
         self.issue(instance, Purpose::ServerAuth, DAEMON_VALIDITY)
     }
 
-    /// A pool host's identity on port 2225. Only the operator can replace it.
+    /// A pool host's or a relay's identity as a server. Only the operator can replace it.
     pub(crate) fn host_identity(&self, host: &str) -> Result<TlsFiles> {
         self.issue(host, Purpose::ServerAuth, LONG_LIVED)
+    }
+
+    /// A front end's identity on a relay's control port.
+    pub(crate) fn controller_identity(&self) -> Result<casemate_relay::Identity> {
+        let TlsFiles { ca, certificate, key } =
+            self.issue("control-plane", Purpose::ClientAuth, DAEMON_VALIDITY)?;
+        Ok(casemate_relay::Identity { ca, certificate, key: key.to_string() })
     }
 
     /// The client's key exists only in this connection's memory. Its certificate is valid for long,

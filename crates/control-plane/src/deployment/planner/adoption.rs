@@ -81,7 +81,9 @@ fn adoption(situation: &Situation<'_>, daemon: &Unknown) -> Option<Step> {
     for old in situation.record.instances.iter().filter(|it| it.phase != Phase::Destroying) {
         let is_empty = !situation.seen.reading(old).may_hold_keys();
         let is_replaced = old.slot.id == adopted.slot.id;
-        let clashes = old.uses(adopted.provider_ip) || old.uses(adopted.client_ip());
+        // On a pool a relay has the interface, so a successor can share it.
+        let clashes = old.uses(adopted.provider_ip)
+            || !situation.setting.on_hosts && old.uses(adopted.client_ip());
         let founds = matches!(old.phase, Phase::Creating | Phase::Restoring);
         if is_replaced && !yields(situation, old) {
             // On a pool a slot has two members while it moves. The one that is not needed retires.

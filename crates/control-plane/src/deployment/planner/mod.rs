@@ -178,7 +178,8 @@ impl<'a> Situation<'a> {
         self.unknown().filter(|it| it.matters()).find(|daemon| {
             let theirs = [Some(daemon.addresses.provider_ip), daemon.addresses.client_ip];
             theirs.contains(&Some(instance.provider_ip))
-                || theirs.contains(&Some(client_ip)) && (is_shared || self.is_related(daemon))
+                || theirs.contains(&Some(client_ip))
+                    && (is_shared || !self.setting.on_hosts && self.is_related(daemon))
         })
     }
 }

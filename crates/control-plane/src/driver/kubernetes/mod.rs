@@ -145,6 +145,10 @@ impl Driver for KubernetesDriver {
         "each HSM has its own pod and volume, and each cluster a NetworkPolicy"
     }
 
+    fn enforces_groups(&self) -> bool {
+        self.config.security_groups
+    }
+
     fn release(&self) -> io::Result<&str> {
         Ok(&self.release)
     }

@@ -6,20 +6,15 @@
 use serde_json::{Value, json};
 
 use crate::driver::CLIENT_PORT;
-use crate::network::{Peer, Rule, SecurityGroup, Traffic};
+use crate::network::{Peer, Rule, SecurityGroup};
 
 const GROUP_LABEL: &str = "casemate/security-group";
-
-fn covers_client_port(Traffic { protocol, ports }: Traffic) -> bool {
-    protocol.is_none_or(|protocol| protocol == Traffic::TCP)
-        && ports.is_none_or(|(from, to)| (from..=to).contains(&CLIENT_PORT.into()))
-}
 
 /// Why a rule cannot be enforced. An `ipBlock` would also admit other accounts' pods.
 pub(super) fn objection(rule: &Rule) -> Option<String> {
     let Peer::Block(block) = &rule.peer else { return None };
     let direction = if rule.egress { "egress rule to" } else { "ingress rule from" };
-    (block.0.prefix_len() > 0 && covers_client_port(rule.traffic)).then(|| {
+    (block.0.prefix_len() > 0 && rule.traffic.covers_client_port()).then(|| {
         format!(
             "The {direction} {} cannot be enforced for port {CLIENT_PORT}, because applications \
              run in Kubernetes pods, which have no address in the VPC. Name a security group, or \
@@ -27,11 +22,6 @@ pub(super) fn objection(rule: &Rule) -> Option<String> {
             block.0
         )
     })
-}
-
-fn peers(group: &SecurityGroup, egress: bool) -> impl Iterator<Item = &Peer> {
-    let applies = move |rule: &&Rule| rule.egress == egress && covers_client_port(rule.traffic);
-    group.rules.iter().filter(applies).map(|rule| &rule.peer)
 }
 
 fn is_anywhere(peer: &Peer) -> bool {
@@ -43,9 +33,12 @@ fn is_anywhere(peer: &Peer) -> bool {
 pub(super) fn client_selector(target: &str, groups: &[SecurityGroup]) -> Option<Value> {
     let names = |peer: &Peer, id: &str| matches!(peer, Peer::Group(group) if group == id);
     let hsms = groups.iter().find(|group| group.id == target)?;
-    let may_leave = |group| peers(group, true).any(|peer| is_anywhere(peer) || names(peer, target));
-    let may_enter = |group: &SecurityGroup| peers(hsms, false).any(|peer| names(peer, &group.id));
-    let is_open = peers(hsms, false).any(is_anywhere);
+    let may_leave = |group: &SecurityGroup| {
+        group.client_peers(true).any(|peer| is_anywhere(peer) || names(peer, target))
+    };
+    let may_enter =
+        |group: &SecurityGroup| hsms.client_peers(false).any(|peer| names(peer, &group.id));
+    let is_open = hsms.client_peers(false).any(is_anywhere);
     let listed = groups.iter().filter(|&group| {
         if is_open { !may_leave(group) } else { may_leave(group) && may_enter(group) }
     });
@@ -62,7 +55,7 @@ pub(super) fn client_selector(target: &str, groups: &[SecurityGroup]) -> Option<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::network::{Cidr, Vpc};
+    use crate::network::{Cidr, Traffic, Vpc};
 
     const HSM_PORTS: Traffic = Traffic { protocol: Some(Traffic::TCP), ports: Some((2223, 2225)) };
 

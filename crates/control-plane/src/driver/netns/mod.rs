@@ -68,6 +68,10 @@ impl Driver for NetnsDriver {
         "each HSM has its own user and network namespace"
     }
 
+    fn enforces_groups(&self) -> bool {
+        true
+    }
+
     fn release(&self) -> io::Result<&str> {
         self.process.release()
     }

@@ -11,7 +11,7 @@ use crate::site::error::Result;
 /// Something to which the old credentials may still give access.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leftover {
-    /// A cluster, daemon, host, key store or user. It has no spaces unless an intruder chose it.
+    /// A cluster, daemon, host, relay, key store or user. It has no spaces unless an intruder chose it.
     pub name: String,
     /// What remains, and what to do.
     pub what: String,
@@ -58,6 +58,20 @@ impl Installation {
                 let what = "the host does not answer, and may trust the old CA";
                 found.push(Leftover::pending(name, what));
             }
+        }
+        for (address, is_current) in pool.relays_are_current() {
+            let name = format!("relay-{address}");
+            let what = format!(
+                "the relay trusts the old CA; give it a new `casemate-cloud pool relay-config {address}` and restart it"
+            );
+            found.extend(match is_current {
+                Ok(true) => None,
+                Ok(false) => Some(Leftover::for_operator(name, what)),
+                Err(error) => Some(Leftover::pending(
+                    name,
+                    format!("the relay may trust the old CA: {error}"),
+                )),
+            });
         }
         Ok(found)
     }

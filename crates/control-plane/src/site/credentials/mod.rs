@@ -51,6 +51,9 @@ pub(crate) struct Credentials {
     /// Whether every record of the database has a MAC, so that one without is refused.
     #[serde(default)]
     pub(crate) records_authenticated: bool,
+    /// Whether a pool enforces security groups unless it is told otherwise, as since release 0.6.0.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) security_groups: bool,
     /// What `rotate-credentials` has replaced, oldest first. Old backups and disks need it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     retired_generations: Vec<Generation>,
@@ -81,6 +84,7 @@ impl Credentials {
             recovery_key: hex::encode(recovery_key),
             retired_recovery_keys: Vec::new(),
             records_authenticated: true,
+            security_groups: true,
             retired_authorities: 0,
             kms_client_links: Vec::new(),
             retired_generations: Vec::new(),

@@ -7,6 +7,7 @@ casemate_hsm_addresses: []
 casemate_virtual_address: ""
 casemate_virtual_router_id: 71
 casemate_balancers: []
+casemate_relay: false
 casemate_seal: false
 casemate_database_url: ""
 casemate_database_ca: ""

@@ -19,14 +19,15 @@
 
 - name: Renew the pool's hosts
   ansible.builtin.import_tasks: renew_hosts.yml
-  when: "'pool host-config' in casemate_stop.stdout"
+  when: casemate_stop.stdout is search('pool (host|relay)-config')
 
 - name: Stop for what only the operator can resolve
   ansible.builtin.fail:
     msg: "{{ casemate_stop.stdout_lines + casemate_stop.stderr_lines + ['Resolve this, and run the playbook again.'] }}"
   vars:
     casemate_steps: >-
-      {{ groups.casemate | map('extract', hostvars, 'casemate_distributed') | list + groups.casemate | map('extract', hostvars, 'casemate_renewed') | list }}
+      {{ groups.casemate | map('extract', hostvars, 'casemate_distributed') | list + groups.casemate | map('extract', hostvars, 'casemate_renewed') | list
+         + groups.casemate | map('extract', hostvars, 'casemate_relayed') | list }}
   when: casemate_is_first and casemate_stop.rc != 0 and (casemate_steps | select('changed') | list == [] or casemate_rounds | int >= 12)
 
 - name: Repeat

@@ -39,5 +39,6 @@ casemate_configuration:
     network: "{{ casemate_pool | map(attribute='address') | list | casemate_network }}"
   pool:
     hosts: "{{ casemate_pool }}"
+    relays: "{{ groups.casemate | casemate_relays(hostvars) }}"
   backup: "{{ casemate_backup | casemate_store('backup') }}"
   trail: "{{ casemate_trail | casemate_store('trail') }}"

@@ -1,0 +1,35 @@
+//! `relay`.
+
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+use casemate_relay::RelayConfig;
+use tokio::runtime::Runtime;
+
+use crate::error::{Context as _, Exit, Result};
+use crate::{config, signals};
+
+#[derive(clap::Args)]
+pub(crate) struct Relay {
+    /// The output of `pool relay-config`
+    #[arg(long, value_name = "FILE", default_value = "/etc/casemate/relay.toml")]
+    config: PathBuf,
+}
+
+impl Relay {
+    pub(super) fn run(self) -> Result<()> {
+        let mut config: RelayConfig = config::parse(&self.config).exit(Exit::Configuration)?;
+        config.data_directory = self.config.with_file_name("").join(&config.data_directory);
+        let (runtime, mut stopping) = (Runtime::new()?, signals::follow(|| {})?);
+        casemate_relay::start(&config, runtime.handle().clone()).map_err(|error| {
+            match error.kind() {
+                ErrorKind::InvalidInput => Exit::Configuration.because(error),
+                ErrorKind::AddrInUse => Exit::InUse.because(error),
+                _ => error.into(),
+            }
+        })?;
+        signals::notify("READY=1");
+        drop(runtime.block_on(stopping.wait_for(|stopping| *stopping)));
+        Ok(())
+    }
+}

@@ -1,0 +1,92 @@
+//! Where an HSM has its client address, whatever host it runs on.
+
+use std::net::Ipv4Addr;
+
+use casemate_database::{Result, Transaction};
+use ipnet::Ipv4Net;
+
+use super::{InterfaceRequest, NetworkInterface, Subnet, create_interface};
+use crate::model::{Cluster, Hsm};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Addressing {
+    /// Its pool host's own address, without a network interface.
+    Host,
+    Subnet,
+    Provider(Ipv4Net),
+}
+
+impl Addressing {
+    /// A driver's, unless a subnet is bound to a link.
+    pub(crate) const fn of(on_hosts: bool, private_networks: bool, provider: Ipv4Net) -> Self {
+        match (on_hosts, private_networks) {
+            (true, _) => Self::Host,
+            (false, true) => Self::Subnet,
+            (false, false) => Self::Provider(provider),
+        }
+    }
+
+    pub(crate) const fn within(self, subnet: &Subnet) -> Self {
+        if matches!(self, Self::Host) && subnet.link.is_some() { Self::Subnet } else { self }
+    }
+
+    pub(crate) fn serves(self, hsm: &Hsm, subnet: Ipv4Net) -> bool {
+        let has_interface = hsm.interface_id().is_some();
+        match self {
+            Self::Host => !has_interface,
+            Self::Subnet => has_interface && subnet.contains(&hsm.eni_ip),
+            Self::Provider(network) => has_interface && network.contains(&hsm.eni_ip),
+        }
+    }
+
+    /// Stores the interface of an HSM that needs one. The inner error is the block that is full, or lacks `address`.
+    pub(crate) async fn attach(
+        self,
+        transaction: &mut Transaction,
+        cluster: &Cluster,
+        subnet: &Subnet,
+        address: Option<Ipv4Addr>,
+    ) -> Result<std::result::Result<Option<NetworkInterface>, Ipv4Net>> {
+        let shared_network = match self.within(subnet) {
+            Self::Host => return Ok(Ok(None)),
+            Self::Subnet => None,
+            Self::Provider(network) => Some(network),
+        };
+        let (groups, description) =
+            (vec![cluster.security_group.clone()], cluster.interface_description());
+        let request = InterfaceRequest { subnet, groups, description, address, shared_network };
+        let interface = create_interface(transaction, request).await?;
+        Ok(interface.map(Some).ok_or_else(|| shared_network.unwrap_or(subnet.cidr.0)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::HsmState;
+
+    #[test]
+    fn an_address_is_kept_only_under_the_addressing_that_made_it() {
+        let [subnet, provider] = ["172.31.0.0/20", "127.0.128.0/17"].map(|it| it.parse().unwrap());
+        for (interface, address, kept) in [
+            ("", "172.31.0.9", [true, false, false]),
+            ("eni-1", "172.31.0.9", [false, true, false]),
+            ("eni-1", "127.0.128.20", [false, false, true]),
+            ("eni-1", "127.1.128.20", [false; 3]),
+        ] {
+            let hsm = Hsm {
+                id: String::new(),
+                zone: String::new(),
+                subnet_id: String::new(),
+                eni_id: interface.into(),
+                eni_ip: address.parse().unwrap(),
+                host: None,
+                state: HsmState::Active,
+                state_message: String::new(),
+                created: 0,
+            };
+            let all = [Addressing::Host, Addressing::Subnet, Addressing::Provider(provider)];
+            assert_eq!(all.map(|it| it.serves(&hsm, subnet)), kept, "{interface} {address}");
+        }
+    }
+}

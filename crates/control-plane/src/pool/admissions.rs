@@ -1,0 +1,99 @@
+//! Works out whom each HSM's host should admit.
+
+use std::collections::BTreeSet;
+use std::pin::Pin;
+
+use casemate_database::{Database, Record as _, Result};
+use casemate_sdk::provider::Admission;
+
+use super::PoolDriver;
+use crate::driver::PlacedHsm;
+use crate::model::Cluster;
+use crate::network::{NetworkInterface, admitted_sources, range_of};
+
+/// The ids of clusters, on their way from the database.
+pub type ClusterIds<'a> = Pin<Box<dyn Future<Output = Result<Vec<String>>> + 'a>>;
+
+/// Finds the customers' clusters that the front ends connect to, for custom key stores.
+#[derive(Clone, Copy)]
+pub struct KeyStores {
+    /// The tables on which the answer depends.
+    pub tables: &'static [&'static str],
+    /// Those of an account in a region.
+    pub clusters: for<'a> fn(&'a Database, &'a str, &'a str) -> ClusterIds<'a>,
+}
+
+/// An admission as far as this front end's configuration decides it.
+#[derive(Clone, PartialEq)]
+pub(super) struct Wanted {
+    admission: Admission,
+    enforced: Option<bool>,
+}
+
+impl Wanted {
+    /// What the configuration does not mention stays as the host has it. So a front end with an older
+    /// file neither opens an HSM nor shuts its relay out.
+    pub(super) fn over(&self, held: Option<&Admission>) -> Admission {
+        let mut next = self.admission.clone();
+        next.open = !self.enforced.unwrap_or_else(|| held.is_some_and(|it| !it.open));
+        next.relay = next.interface.and(next.relay.or_else(|| held?.relay));
+        next
+    }
+}
+
+impl PoolDriver {
+    /// It admits none of a customer's clients.
+    pub(super) fn base_admission(&self, hsm: &PlacedHsm) -> Wanted {
+        let (config, mut admission) = (&self.hosts.config, Admission::default());
+        admission.interface = hsm.interface.as_ref().map(|it| it.ip.into());
+        admission.relay = config.relay_in(&hsm.zone).map(Into::into);
+        if hsm.cluster.is_none() {
+            admission.provider = true;
+            admission.clients = config.service_clients.iter().copied().map(range_of).collect();
+        }
+        Wanted { admission, enforced: self.hosts.enforcement() }
+    }
+
+    pub(super) async fn admission(&self, hsm: &PlacedHsm) -> Result<Wanted> {
+        let (database, mut wanted) = (&self.database, self.base_admission(hsm));
+        let Some(id) = &hsm.cluster else { return Ok(wanted) };
+        let Some(cluster) = database.get::<Cluster>(id).await? else { return Ok(wanted) };
+        let mut machines = database.list::<NetworkInterface>(&cluster.scope()).await?;
+        machines.retain(|it| it.is_customers && it.vpc_id == cluster.vpc_id);
+        let ids = machines.iter().flat_map(|it| &it.groups).chain([&cluster.security_group]);
+        let ids = Vec::from_iter(BTreeSet::from_iter(ids.cloned()));
+        let address = hsm.interface.as_ref().map_or(hsm.host, |it| it.ip);
+        wanted.admission.clients = admitted_sources(
+            &cluster.security_group,
+            address,
+            &database.get_many(&ids).await?,
+            &machines,
+        );
+        wanted.admission.provider =
+            (self.key_stores.clusters)(database, &cluster.account, &cluster.region)
+                .await?
+                .contains(id);
+        Ok(wanted)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Admission, Wanted};
+
+    #[test]
+    fn a_missing_setting_changes_nothing_on_the_host() {
+        let mut closed = Admission::default();
+        closed.interface = Some(1);
+        let wanted = |enforced| Wanted { admission: closed.clone(), enforced };
+        let mut held = closed.clone();
+        held.relay = Some(2);
+        assert_eq!(wanted(None).over(Some(&held)), held);
+        assert!(
+            wanted(None).over(None).open
+                && wanted(None).over(Some(&Admission::unrestricted())).open
+        );
+        assert!(wanted(Some(false)).over(Some(&held)).open);
+        assert_eq!(wanted(Some(true)).over(Some(&Admission::unrestricted())), closed);
+    }
+}

@@ -1,0 +1,230 @@
+//! Keeps the hosts' admissions and the relays' tables in step with the database.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::io;
+use std::net::Ipv4Addr;
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
+
+use casemate_database::{Database, Record as _};
+use casemate_relay::{Controller, Faults, Table};
+use casemate_sdk::provider::Connection;
+use ipnet::{Ipv4Net, Ipv4Subnets};
+use tokio::sync::watch;
+
+use super::PoolDriver;
+use super::admissions::{KeyStores, Wanted};
+use super::courier::Courier;
+use super::hosts::{Hosts, claim_named, filters_sources};
+use super::relays::Tables;
+use crate::driver::{NetworkReport, PlacedHsm, Reachability, RelayReport};
+use crate::network::{NetworkInterface, SecurityGroup, Subnet};
+
+/// The records are read this often even if no change is announced.
+const READING_AGE_MAX: Duration = Duration::from_secs(30);
+
+/// What the database asks for.
+struct Reading {
+    taken: Instant,
+    hsms: Vec<PlacedHsm>,
+    /// In the order of `hsms`.
+    admissions: Vec<Result<Wanted, String>>,
+    tables: Result<Tables, String>,
+}
+
+pub(super) struct Publisher {
+    changes: [watch::Receiver<()>; 2],
+    reading: Option<Reading>,
+    hosts: BTreeMap<(String, Ipv4Addr), Courier<Wanted, ()>>,
+    /// Each answers with its links' faults, and whether its CA is outdated.
+    relays: BTreeMap<Ipv4Addr, Courier<Table, (Faults, bool)>>,
+}
+
+fn deliver_admissions(
+    hosts: Arc<Hosts>,
+    (daemon, host): (String, Ipv4Addr),
+) -> impl FnMut(&Wanted) -> io::Result<()> {
+    let mut kept: Option<Connection> = None;
+    move |wanted| {
+        let mut port = match kept.take() {
+            Some(port) => port,
+            None => {
+                // A silent or older host has a finding of its own, and a claim brings its admission.
+                let takes_it =
+                    |it| claim_named(&it, &daemon).is_some() && filters_sources(&it.version);
+                if !hosts.describe(host).is_ok_and(takes_it) {
+                    return Ok(());
+                }
+                hosts.connect(host, &daemon)?
+            }
+        };
+        let held = port.admission().map_err(io::Error::other)?;
+        let next = wanted.over(Some(&held));
+        if next != held {
+            port.set_admission(next).map_err(io::Error::other)?;
+        }
+        kept = Some(port);
+        Ok(())
+    }
+}
+
+fn deliver_tables(
+    hosts: Arc<Hosts>,
+    address: Ipv4Addr,
+) -> impl FnMut(&Table) -> io::Result<(Faults, bool)> {
+    let mut kept: Option<(Controller, usize)> = None;
+    move |table| {
+        let trusted =
+            kept.take().filter(|(_, it)| hosts.credentials.trusted_authorities().contains(it));
+        let (mut relay, generation) = trusted.map_or_else(|| hosts.connect_relay(address), Ok)?;
+        let faults = relay.send(table)?;
+        kept = Some((relay, generation));
+        Ok((faults, generation < hosts.credentials.generation()))
+    }
+}
+
+impl Publisher {
+    fn new(database: &Database, key_stores: KeyStores) -> Self {
+        let tables =
+            [&[SecurityGroup::TABLE, NetworkInterface::TABLE, Subnet::TABLE], key_stores.tables];
+        Self {
+            changes: tables.map(|it| database.watch(it)),
+            reading: None,
+            hosts: BTreeMap::new(),
+            relays: BTreeMap::new(),
+        }
+    }
+
+    /// One customer's unreadable records hold back no other's rules.
+    fn read(&mut self, driver: &PoolDriver, hsms: Vec<PlacedHsm>) -> io::Result<Reading> {
+        let has_changed = self.changes.iter().any(|it| it.has_changed().unwrap_or(true));
+        let is_current =
+            |it: &Reading| !has_changed && it.hsms == hsms && it.taken.elapsed() < READING_AGE_MAX;
+        if let Some(reading) = self.reading.take().filter(is_current) {
+            return Ok(reading);
+        }
+        self.changes.iter_mut().for_each(watch::Receiver::mark_unchanged);
+        driver.run(async {
+            let mut admissions = Vec::new();
+            for hsm in &hsms {
+                admissions.push(unless_transient(driver.admission(hsm).await)?);
+            }
+            let tables = unless_transient(Tables::read(&driver.database, &hsms).await)?;
+            Ok(Reading { taken: Instant::now(), hsms, admissions, tables })
+        })
+    }
+
+    fn tell_hosts(
+        &mut self,
+        hosts: &Arc<Hosts>,
+        reading: &Reading,
+    ) -> io::Result<BTreeMap<String, String>> {
+        let (mut former, mut faults) = (std::mem::take(&mut self.hosts), BTreeMap::new());
+        for (hsm, wanted) in reading.hsms.iter().zip(&reading.admissions) {
+            let key = (hsm.daemon.clone(), hsm.host);
+            let start = || Courier::start(deliver_admissions(Arc::clone(hosts), key.clone()));
+            let mut courier = former.remove(&key).map_or_else(start, Ok)?;
+            let fault =
+                wanted.as_ref().map_err(Clone::clone).and_then(|it| courier.offer(it)).err();
+            faults.extend(fault.map(|fault| (hsm.daemon.clone(), fault)));
+            self.hosts.insert(key, courier);
+        }
+        for daemon in reading.tables.iter().flat_map(|it| &it.unbound) {
+            faults.insert(daemon.clone(), "its subnet is not bound to a link".into());
+        }
+        Ok(faults)
+    }
+
+    fn tell_relay(
+        &mut self,
+        hosts: &Arc<Hosts>,
+        address: Ipv4Addr,
+        table: &Table,
+    ) -> io::Result<(Option<String>, Faults)> {
+        let courier = match self.relays.entry(address) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => {
+                entry.insert(Courier::start(deliver_tables(Arc::clone(hosts), address))?)
+            }
+        };
+        let outdated = "it trusts a former installation CA: give it a new `pool relay-config`";
+        Ok(match courier.offer(table) {
+            Ok((links, is_outdated)) => (is_outdated.then(|| outdated.into()), links.clone()),
+            Err(fault) => (Some(fault), Faults::new()),
+        })
+    }
+
+    fn tell_relays(
+        &mut self,
+        hosts: &Arc<Hosts>,
+        reading: &Reading,
+    ) -> io::Result<BTreeMap<char, RelayReport>> {
+        let (mut reports, empty) = (BTreeMap::new(), Table::default());
+        for zone in 'a'..='f' {
+            let address = hosts.config.relay_in(&zone.to_string());
+            let table = reading.tables.as_ref().map(|it| it.zones.get(&zone));
+            let (fault, links) = match (address, table) {
+                (Some(address), Ok(table)) => {
+                    self.tell_relay(hosts, address, table.unwrap_or(&empty))?
+                }
+                (Some(_), Err(error)) => {
+                    (Some(format!("its table cannot be read: {error}")), Faults::new())
+                }
+                (None, Ok(Some(_))) => (
+                    Some("`pool.relays` lists none, but a subnet is bound there".into()),
+                    Faults::new(),
+                ),
+                (None, _) => continue,
+            };
+            let interfaces = table.ok().flatten().map_or(0, |it| it.interfaces.len());
+            reports.insert(zone, RelayReport { address, interfaces, fault, links });
+        }
+        Ok(reports)
+    }
+}
+
+fn unless_transient<T>(
+    result: casemate_database::Result<T>,
+) -> casemate_database::Result<Result<T, String>> {
+    match result {
+        Err(error) if error.is_transient() => Err(error),
+        result => Ok(result.map_err(|error| error.to_string())),
+    }
+}
+
+impl Reachability for PoolDriver {
+    fn has_relay(&self, zone: &str) -> bool {
+        self.hosts.config.relay_in(zone).is_some()
+    }
+
+    fn introduce(&self, hosts: &[Ipv4Addr]) {
+        self.hosts.introduce(hosts);
+    }
+
+    fn admitted(&self, daemon: &str, host: Ipv4Addr) -> io::Result<Vec<Ipv4Net>> {
+        let held = self.hosts.admission(host, &self.hosts.describe(host)?, daemon)?;
+        let ranges = held.into_iter().flat_map(|it| it.clients);
+        Ok(ranges.flat_map(|it| Ipv4Subnets::new(it.first.into(), it.last.into(), 0)).collect())
+    }
+
+    fn publish(&self, hsms: Vec<PlacedHsm>) -> io::Result<NetworkReport> {
+        let mut publisher = self.publisher.lock().unwrap_or_else(PoisonError::into_inner);
+        let publisher =
+            publisher.get_or_insert_with(|| Publisher::new(&self.database, self.key_stores));
+        let reading = publisher.read(self, hsms)?;
+        let report = NetworkReport {
+            enforced: self.hosts.enforcement() == Some(true),
+            unconfirmed: publisher.tell_hosts(&self.hosts, &reading)?,
+            relays: publisher.tell_relays(&self.hosts, &reading)?,
+        };
+        publisher.reading = Some(reading);
+        Ok(report)
+    }
+
+    fn relays_are_current(&self) -> Vec<(Ipv4Addr, io::Result<bool>)> {
+        let is_current = |(_, generation)| generation == self.hosts.credentials.generation();
+        let addresses = self.hosts.config.relays.iter().map(|it| it.address);
+        addresses.map(|it| (it, self.hosts.connect_relay(it).map(is_current))).collect()
+    }
+}

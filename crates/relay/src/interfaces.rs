@@ -1,0 +1,124 @@
+//! Makes the machine's interfaces match a table.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::io;
+use std::net::Ipv4Addr;
+
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+use crate::forwarding::{self, Settings};
+use crate::links::{self, Device, Namespace};
+use crate::table::{Attachment, Faults, LinkName, Table};
+
+/// File descriptors for everything but connections.
+const FILES_RESERVED: usize = 768;
+
+struct Interface {
+    attachment: Attachment,
+    device_index: usize,
+    settings: watch::Sender<Settings>,
+    _namespace: Namespace,
+}
+
+pub(crate) struct Interfaces {
+    source: Ipv4Addr,
+    connections_max: usize,
+    files_max: usize,
+    runtime: Handle,
+    serving: BTreeMap<String, Interface>,
+}
+
+/// Each interface's connections, so that all of them and one more interface fit the file limit.
+fn share(files_max: usize, interfaces: usize) -> usize {
+    (files_max.saturating_sub(FILES_RESERVED) / 2 / (interfaces + 1)).max(1)
+}
+
+fn check<'a>(link: &LinkName, device: Option<&'a Device>) -> Result<&'a Device, String> {
+    let device = device.ok_or("it does not exist")?;
+    if let Some(address) = device.address {
+        return Err(format!(
+            "it has the address {address}, through which the customer could reach this machine"
+        ));
+    }
+    links::isolate(link).map_err(|error| error.to_string())?;
+    Ok(device)
+}
+
+impl Interfaces {
+    pub(crate) const fn new(
+        source: Ipv4Addr,
+        connections_max: usize,
+        files_max: usize,
+        runtime: Handle,
+    ) -> Self {
+        Self { source, connections_max, files_max, runtime, serving: BTreeMap::new() }
+    }
+
+    /// An interface that serves goes on through a fault of its link, as long as the link exists.
+    pub(crate) fn apply(&mut self, table: &Table) -> io::Result<Faults> {
+        let (devices, mut faults, mut usable) = (links::devices()?, Faults::new(), BTreeMap::new());
+        for link in &table.links {
+            let checked = check(link, devices.get(link.as_str()));
+            usable.extend(checked.as_ref().map(|device| (link, device.index)));
+            let fault =
+                checked.map_or_else(Some, |it| (!it.is_running).then(|| "it is down".into()));
+            faults.extend(fault.map(|fault| (link.clone(), fault)));
+        }
+        self.serving.retain(|id, it| {
+            let device = devices.get(it.attachment.link.name.as_str());
+            table.interfaces.get(id).is_some_and(|(wanted, _)| *wanted == it.attachment)
+                && device.is_some_and(|device| device.index == it.device_index)
+        });
+        let connections_max =
+            self.connections_max.min(share(self.files_max, table.interfaces.len()));
+        let _runtime = self.runtime.enter();
+        for (id, (attachment, route)) in &table.interfaces {
+            let settings = Settings { route: route.clone(), source: self.source, connections_max };
+            let link = &attachment.link.name;
+            match (self.serving.entry(id.clone()), usable.get(link)) {
+                (Entry::Occupied(entry), _) => drop(entry.get().settings.send_replace(settings)),
+                (Entry::Vacant(entry), Some(&index)) => {
+                    match create(id, attachment, index, settings) {
+                        Ok(interface) => _ = entry.insert(interface),
+                        Err(error) => {
+                            _ = faults
+                                .entry(link.clone())
+                                .or_insert_with(|| format!("cannot create {id}: {error}"))
+                        }
+                    }
+                }
+                (Entry::Vacant(_), None) => {}
+            }
+        }
+        Ok(faults)
+    }
+}
+
+fn create(
+    id: &str,
+    attachment: &Attachment,
+    device_index: usize,
+    settings: Settings,
+) -> io::Result<Interface> {
+    let (namespace, listener) = Namespace::attach(attachment)?;
+    listener.set_nonblocking(true)?;
+    let (settings, followed) = watch::channel(settings);
+    tokio::spawn(forwarding::serve(id.into(), listener.try_into()?, followed));
+    tracing::info!(interface = id, address = %attachment.address, link = %attachment.link.name, "serving");
+    Ok(Interface { attachment: attachment.clone(), device_index, settings, _namespace: namespace })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{FILES_RESERVED, share};
+
+    #[test]
+    fn full_interfaces_leave_room_for_a_new_one() {
+        for count in 1..256 {
+            let connections = count * share(65_536, count) + share(65_536, count + 1);
+            assert!(2 * connections + FILES_RESERVED <= 65_536, "{count}");
+        }
+    }
+}
