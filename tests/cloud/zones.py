@@ -33,7 +33,7 @@ def handshake(connection):
     """Returns the TLS connection, or `None` if it ends before any answer."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    with connection, contextlib.suppress(ConnectionError, ssl.SSLEOFError):
+    with connection, contextlib.suppress(ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError):
         connection.settimeout(30)
         return context.wrap_socket(connection)
     return None

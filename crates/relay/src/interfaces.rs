@@ -83,9 +83,8 @@ impl Interfaces {
                     match create(id, attachment, index, settings) {
                         Ok(interface) => _ = entry.insert(interface),
                         Err(error) => {
-                            _ = faults
-                                .entry(link.clone())
-                                .or_insert_with(|| format!("cannot create {id}: {error}"))
+                            let fault = format!("cannot create {id}: {error}");
+                            faults.entry(link.clone()).or_insert(fault);
                         }
                     }
                 }
