@@ -69,7 +69,8 @@ impl Key {
             return Err(refused("the device key must be an AES or RSA key with CKA_DECRYPT"));
         }
         let public = match read(AttributeType::KeyType).map_err(failure)? {
-            Some(Attribute::KeyType(KeyType::AES)) => None,
+            // NetHSM's library reports an AES key as a generic secret.
+            Some(Attribute::KeyType(KeyType::AES | KeyType::GENERIC_SECRET)) => None,
             Some(Attribute::KeyType(KeyType::RSA)) => {
                 let Some(Attribute::Modulus(modulus)) =
                     read(AttributeType::Modulus).map_err(failure)?
@@ -112,7 +113,9 @@ impl Key {
             match checked {
                 Ok(wrapped) => return Ok(wrapped),
                 Err(failure) => {
-                    kind = failure.kind;
+                    if failure.kind == FailureKind::Unavailable {
+                        kind = failure.kind;
+                    }
                     causes.push(format!("{}: {failure}", mechanism.name()));
                 }
             }
@@ -136,10 +139,10 @@ impl Key {
             let ciphertext = encrypted.map_err(|error| refused(error.to_string()))?;
             return Ok(Wrapped { mechanism, iv, ciphertext });
         }
-        let session = token.new_session()?;
-        let encrypted =
-            session.encrypt(&parameters(mechanism, &mut iv)?, self.handle, secret.expose());
-        let ciphertext = encrypted.map_err(failure)?;
+        let ciphertext = {
+            let parameters = parameters(mechanism, &mut iv)?;
+            token.operate(|session| session.encrypt(&parameters, self.handle, secret.expose()))?
+        };
         if iv.iter().all(|byte| *byte == 0) {
             return Err(refused("the device generates no IV"));
         }
@@ -150,11 +153,10 @@ impl Key {
         if self.public.is_some() != wrapped.iv.is_empty() {
             return Err(refused(format!("they need {}", wrapped.mechanism.name())));
         }
-        let (session, mut iv) = (token.new_session()?, wrapped.iv.clone());
+        let mut iv = wrapped.iv.clone();
         let mechanism = parameters(wrapped.mechanism, &mut iv)?;
-        session
-            .decrypt(&mechanism, self.handle, &wrapped.ciphertext)
-            .map(Secret::from_vec)
-            .map_err(failure)
+        let decrypted =
+            token.operate(|it| it.decrypt(&mechanism, self.handle, &wrapped.ciphertext));
+        decrypted.map(Secret::from_vec)
     }
 }

@@ -25,12 +25,17 @@ fn refused(cause: impl Into<String>) -> Failure {
     Failure { kind: FailureKind::Refused, cause: cause.into() }
 }
 
-/// Classifies a library's error by whether the device answered.
+/// Classifies a library's error by whether the same request may succeed later.
 fn failure(error: Error) -> Failure {
     let kind = match error {
         Error::Pkcs11(
             RvError::DeviceError
+            | RvError::DeviceMemory
             | RvError::DeviceRemoved
+            | RvError::HostMemory
+            | RvError::SessionCount
+            | RvError::UserAnotherAlreadyLoggedIn
+            | RvError::UserTooManyTypes
             | RvError::TokenNotPresent
             | RvError::SlotIdInvalid
             | RvError::SessionClosed

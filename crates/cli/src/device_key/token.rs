@@ -5,7 +5,7 @@ use casemate_device_key::{self as device_key, Failure, FailureKind, KeyUri};
 use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11};
 use cryptoki::error::{Error, RvError};
 use cryptoki::session::{Session, UserType};
-use cryptoki::slot::{Slot, TokenInfo};
+use cryptoki::slot::{Slot, SlotInfo, TokenInfo};
 use cryptoki::types::RawAuthPin;
 
 use super::{failure, refused};
@@ -37,7 +37,8 @@ fn list(library: &Pkcs11) -> Result<Vec<(Slot, TokenInfo, device_key::Token)>, E
     let module = library.get_library_info()?;
     let read = |slot: Slot| {
         let info = library.get_token_info(slot).ok().filter(TokenInfo::token_initialized)?;
-        let reader = library.get_slot_info(slot).ok()?;
+        // NetHSM's library also lists a device that is locked, but without this flag.
+        let reader = library.get_slot_info(slot).ok().filter(SlotInfo::token_present)?;
         let description = device_key::Token {
             token: info.label().into(),
             manufacturer: info.manufacturer_id().into(),
@@ -81,8 +82,18 @@ impl Token {
     }
 
     /// Each operation gets its own session, because some libraries leave a failed one active.
-    pub(super) fn new_session(&self) -> Result<Session, Failure> {
-        open_session(&self.library, self.slot).map_err(failure)
+    /// The login's session is the fallback, because NetHSM's library logs in no other.
+    pub(super) fn operate<T>(
+        &self,
+        operation: impl Fn(&Session) -> Result<T, Error>,
+    ) -> Result<T, Failure> {
+        let result = match open_session(&self.library, self.slot).and_then(|it| operation(&it)) {
+            Err(Error::Pkcs11(RvError::UserNotLoggedIn | RvError::SessionCount, _)) => {
+                operation(&self.session)
+            }
+            result => result,
+        };
+        result.map_err(failure)
     }
 
     pub(super) fn log_in(&self, pin: &Secret) -> Result<(), Failure> {
@@ -101,16 +112,22 @@ impl Token {
         match self.session.login_with_raw(UserType::User, &pin) {
             Ok(()) | Err(Error::Pkcs11(RvError::UserAlreadyLoggedIn, _)) => Ok(()),
             Err(Error::Pkcs11(RvError::PinLocked, _)) => refusal(locked),
-            Err(error) => Err(match failure(error) {
-                // Not every library reports a wrong PIN as CKR_PIN_INCORRECT.
-                Failure { kind: FailureKind::Refused, cause } => {
-                    Failure { kind: FailureKind::PinRejected, cause }
-                }
-                Failure { kind, cause } => {
-                    Failure { kind, cause: format!("the device is absent or failed: {cause}") }
-                }
-            }),
+            Err(error) => Err(self.login_failure(error)),
         }
+    }
+
+    /// Not every library reports a wrong PIN as `CKR_PIN_INCORRECT`, and NetHSM's has one code for a
+    /// wrong PIN and a lost device. So an unknown code is a wrong PIN while the token is present.
+    fn login_failure(&self, error: Error) -> Failure {
+        let is_incorrect = matches!(error, Error::Pkcs11(RvError::PinIncorrect, _));
+        let is_present =
+            || self.library.get_slot_info(self.slot).is_ok_and(|it| it.token_present());
+        let Failure { kind, cause } = failure(error);
+        if is_incorrect || kind == FailureKind::Refused && is_present() {
+            return Failure { kind: FailureKind::PinRejected, cause };
+        }
+        let cause = format!("the device is busy, absent or failed: {cause}");
+        Failure { kind: FailureKind::Unavailable, cause }
     }
 
     /// Releases what the device holds for this process. The daemon has its answers already.
