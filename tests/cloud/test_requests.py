@@ -2,6 +2,8 @@
 
 import datetime
 import json
+import socket
+import ssl
 from unittest import mock
 
 import pytest
@@ -61,6 +63,8 @@ CASES = {
     "largest body": ({"body": b"{}".ljust(256 * 1024)}, 200, "Clusters"),
     "announced huge body": ({"sent_headers": {"Content-Length": str(1 << 40)}}, 413, "262144"),
     "large chunked body": ({"sent_body": [b" " * 1024] * 257}, 413, "262144"),
+    "header above the limit": ({"sent_headers": {"Padding": "x" * 40_000}}, 431, ""),
+    "many headers": ({"sent_headers": {f"Padding-{it}": "x" for it in range(101)}}, 431, ""),
     "large header": ({"sent_headers": {"Padding": "x" * 100_000}}, 431, ""),
 }
 
@@ -69,6 +73,15 @@ CASES = {
 def test_request(account, changes, status, text):
     answer = send(account, **changes)
     assert answer[0] == status and text in answer[1], answer
+
+
+@pytest.mark.parametrize(("size", "status"), [(32_768, b"200"), (32_769, b"431")])
+def test_the_header_limit_is_exact(account, size, status):
+    host, port = account.cloud.front_end.address.split(":")
+    context = ssl.create_default_context(cafile=account.cloud.ca)
+    with context.wrap_socket(socket.create_connection((host, port), timeout=30), server_hostname=host) as stream:
+        stream.sendall(b"GET /healthz HTTP/1.1\r\nHost: a\r\nPadding: ".ljust(size - 4, b"x") + b"\r\n\r\n")
+        assert stream.recv(4096).split()[1] == status
 
 
 def test_each_protocol_has_its_own_codes_for_bad_credentials(account):

@@ -2,7 +2,7 @@
 
 /// Bytes of a request's body. A larger one gets HTTP 413.
 pub const BODY_BYTES: usize = 256 * 1024;
-/// Bytes of the request line and headers. Larger ones get HTTP 431.
+/// Bytes of the request line and headers. Larger ones, or more than 100 headers, get HTTP 431.
 pub const HEADER_BYTES: usize = 32 * 1024;
 /// Levels of nesting in a JSON or CBOR body.
 pub const NESTING: usize = 32;

@@ -135,6 +135,7 @@ impl Connection {
             // As AWS spells them. libmongocrypt compares `Content-Length` case-sensitively.
             .title_case_headers(true)
             .keep_alive(self.keep_alive)
+            .max_header_size(HEADER_BYTES)
             .max_buf_size(HEADER_BYTES)
             .serve_connection(TokioIo::new(stream), service);
         let mut connection = std::pin::pin!(connection);
