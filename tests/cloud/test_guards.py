@@ -307,3 +307,102 @@ def test_an_expensive_policy_is_cut_short_and_denies(owner):
     user.kms.meta.events.register("before-send", lambda request, **_: request.headers.update({"User-Agent": "x" * 30_000}))
     with refused(DENIED, "more than 2000000 steps"):
         user.kms.list_keys()
+
+
+MALFORMED_ARNS = [
+    "arn:aws-us-gov:kms:*:*:key/*",
+    "arn:aws:kms:us-east-1:key/*",
+    "arn:aws:kms:111122223333:key/*",
+    "arn:aws:iam::user/*",
+    "arn:aws:iam:us-east-1:*:user/*",
+    "arn:aws:iam::*:users/${aws:username}",
+]
+
+
+def test_a_new_policy_with_an_arn_that_can_never_match_is_refused(owner):
+    iam, admin = owner.iam, EVERYTHING | {"Principal": {"AWS": owner.id}}
+    role = iam.create_role(RoleName="dead", AssumeRolePolicyDocument=policy({"Principal": {"AWS": owner.id}, "Action": "sts:*"}))["Role"]["Arn"]
+    user, key = owner.create_user("dead", EVERYTHING), create(owner.kms)
+    managed = iam.create_policy(PolicyName="dead", PolicyDocument=policy(EVERYTHING))["Policy"]["Arn"]
+    for arn in MALFORMED_ARNS:
+        named = f"'{arn.replace('${aws:username}', '*')}' can never match"
+        document = policy(EVERYTHING, DENY | {"Resource": [key, arn]})
+        for call, request in [
+            (iam.put_user_policy, {"UserName": "dead", "PolicyName": "a", "PolicyDocument": document}),
+            (iam.put_role_policy, {"RoleName": "dead", "PolicyName": "a", "PolicyDocument": policy({"Action": "*", "NotResource": arn})}),
+            (iam.create_policy, {"PolicyName": "a", "PolicyDocument": document}),
+            (iam.create_policy_version, {"PolicyArn": managed, "PolicyDocument": document}),
+            (user.sts.assume_role, {"RoleArn": role, "RoleSessionName": "job", "Policy": document}),
+            (user.sts.get_federation_token, {"Name": "job", "Policy": document}),
+        ]:
+            with refused("MalformedPolicyDocument", named):
+                call(**request)
+        with refused("MalformedPolicyDocumentException", named):
+            owner.kms.put_key_policy(KeyId=key, Policy=policy(admin, admin | DENY | {"Resource": arn}))
+    provider = {"Principal": {"Federated": f"arn:aws-cn:iam::{owner.id}:oidc-provider/example.com"}, "Action": "sts:*"}
+    with refused("MalformedPolicyDocument", "the only partition is aws"):
+        iam.update_assume_role_policy(RoleName="dead", PolicyDocument=policy(provider))
+    owner.kms.put_key_policy(KeyId=key, Policy=policy(admin, admin | DENY | {"Action": "kms:Encrypt", "Resource": [key, MALFORMED_ARNS[0]]}))
+    with refused(DENIED):
+        encrypt(owner.kms, key)
+    for arn in ["arn:*:kms:*:*:key/*", "arn:aws:kms:*", "arn:aws:kms:*:key/*", "arn:aws:s3:::a/*", "arn:aws:iam::${aws:PrincipalAccount}:user/*"]:
+        iam.put_user_policy(UserName="dead", PolicyName="a", PolicyDocument=policy(DENY | {"Resource": arn}))
+
+
+def test_a_stored_policy_with_such_an_arn_works_and_is_listed(sqlite_cloud):
+    owner, backup = tagged_backup(sqlite_cloud)
+    user, admin = owner.create_user("stored", EVERYTHING), EVERYTHING | {"Principal": {"AWS": owner.id}}
+    document = policy(EVERYTHING, DENY | {"Resource": MALFORMED_ARNS[0]})
+    assert edit(sqlite_cloud, "iam_entities", f"{owner.id}/user/stored", "$.inline.inline", document)
+    # This makes the front end read the user again.
+    owner.iam.tag_user(UserName="stored", Tags=tags(("a", "b")))
+    assert owner.iam.get_user_policy(UserName="stored", PolicyName="inline")["PolicyDocument"] == json.loads(document)
+    simulated = owner.iam.simulate_principal_policy(PolicySourceArn=user.identity[0], PolicyInputList=[document], ActionNames=["kms:Encrypt"])
+    assert simulated["EvaluationResults"][0]["EvalDecision"] == "allowed"
+    key = create(user.kms, Policy=policy(admin, admin | DENY | {"Condition": {"ArnLike": {"aws:PrincipalArn": "arn:aws-cn:iam::*:role/*"}}}))
+    encrypt(user.kms, key)
+    shared = {"ResourceArn": backup["BackupArn"]}
+    with refused("CloudHsmInvalidRequestException", "can never match"):
+        owner.hsm.put_resource_policy(**shared, Policy=policy(admin | DENY | {"Resource": "arn:aws:cloudhsm:us-east-1:backup/*"}))
+    owner.hsm.put_resource_policy(**shared, Policy=policy(admin | DENY | {"Resource": "arn:aws:cloudhsm::*:backup/*"}))
+    done = sqlite_cloud.command("check-policies", check=False)
+    owner.hsm.delete_resource_policy(**shared)
+    assert done.returncode == 1 and [it.split(" can never")[0] for it in done.stdout.splitlines() if owner.id in it] == [
+        f"{user.identity[0]} inline: '{MALFORMED_ARNS[0]}'",
+        f"{key}: 'arn:aws-cn:iam::*:role/*'",
+        f"{backup['BackupArn']}: 'arn:aws:cloudhsm::*:backup/*'",
+    ]
+
+
+@pytest.mark.parametrize("kind", ["role", "federated", pytest.param("released", marks=pytest.mark.slow)])
+def test_a_session_gains_nothing_when_its_managed_policy_is_deleted(owner, kind):
+    name, iam = f"limited-{kind}", owner.iam
+    user, trust = owner.create_user(name, EVERYTHING), policy({"Principal": {"AWS": owner.id}, "Action": "sts:*"})
+    role = iam.create_role(RoleName=name, AssumeRolePolicyDocument=trust)["Role"]["Arn"]
+    iam.put_role_policy(RoleName=name, PolicyName="all", PolicyDocument=policy(EVERYTHING))
+    guard = iam.create_policy(PolicyName=name, PolicyDocument=policy(DENY | {"Action": "kms:Encrypt"}))["Policy"]["Arn"]
+    limits = {"Policy": policy(EVERYTHING), "PolicyArns": [{"arn": guard}, {"arn": "arn:aws:iam::aws:policy/ReadOnlyAccess"}]}
+
+    def start():
+        issued = user.sts.get_federation_token(Name="job", **limits) if kind == "federated" else user.sts.assume_role(RoleArn=role, RoleSessionName="job", **limits)
+        return owner.using(issued["Credentials"])
+
+    session = start()
+    if kind == "released":
+        with editor(owner.cloud.directory) as database:
+            change = "UPDATE access_keys SET body = json_remove(body, '$.session.policy_ids') WHERE id = ? AND body LIKE '%policy_ids%'"
+            assert database.execute(change, [session.credentials["AccessKeyId"]]).rowcount
+        owner.cloud.front_end.kill()
+        owner.cloud.front_end.start()
+    # Session policies limit what a key policy allows to the session itself only by a Deny.
+    key = create(owner.kms, Policy=policy(EVERYTHING | {"Principal": {"AWS": [owner.id, session.identity[0]]}}))
+    session.kms.describe_key(KeyId=key)
+    with refused(DENIED, guard):
+        encrypt(session.kms, key)
+    iam.delete_policy(PolicyArn=guard)
+    with refused(DENIED, f"{guard} (deleted)"):
+        encrypt(session.kms, key)
+    iam.create_policy(PolicyName=name, PolicyDocument=policy(EVERYTHING))
+    encrypt(start().kms, key)
+    with refused(DENIED, f"{guard} (deleted)"):
+        encrypt(session.kms, key)

@@ -27,6 +27,7 @@ from tenant import REGION, policy, refused
 from visitor import BASE, Visitor, unthrottled
 
 ACTION, AWS, INVALID = "sts:AssumeRoleWithWebIdentity", "https://aws.amazon.com", "InvalidIdentityToken"
+GITHUB = "token.actions.githubusercontent.com"
 BROKEN = {"redirect": "not followed", "foreign": "on another server", "huge": "more than 262144 bytes", "impostor": "not the discovery document"}
 
 
@@ -52,6 +53,8 @@ def cloud(server, directory):
     issuers = {name: {} for name in ["main", "rotating", *BROKEN]} | {
         "people": {"console": console | {"redirect_url": f"{cloud.front_end.url}/console/sign-in/callback"}},
         "shared": {"shared": True},
+        "tenants": {"shared": True, "customer_claims": ["tenantId"]},
+        "github": {"url": f"https://{GITHUB}", "keys_file": str(directory / "keys.json")},
         "mfa": {"trust_mfa": True, "mfa_acr_values": ["gold"]},
         "slash/": {"keys_url": server.url("main/keys")},
         "file": {"keys_file": str(directory / "keys.json")},
@@ -251,6 +254,20 @@ def test_a_session_has_mfa_only_if_a_trusted_issuer_says_so(account, server, sts
             assert [succeeds(session.kms.list_keys), succeeds(session.kms.list_aliases)] == expected, claims
 
 
+def test_a_login_of_unknown_age_is_never_fresh(account, server, sts, trust):
+    stale = {"Effect": "Deny"} | when("NumericGreaterThan", "aws:MultiFactorAuthAge", 3600)
+    role, demanding, now = trust("mfa"), trust("mfa", {}, stale), int(time.time())
+    permit(account, role, {"Action": "kms:*", "Resource": "*"}, {"Action": "kms:*", "Resource": "*"} | stale)
+    fresh = server.token("mfa", {"amr": ["mfa"], "auth_time": now - 60.5, "iat": now - 0.5, "nbf": now - 0.5, "exp": now + 600.5})
+    assume(sts, demanding, fresh)
+    account.using(assume(sts, role, fresh)["Credentials"]).kms.list_keys()
+    for authenticated in [now - 86_400, now - 86_400.5, None, str(now), now * 1000]:
+        token = server.token("mfa", {"amr": ["mfa"], "auth_time": authenticated})
+        assert outcome(sts, demanding, token) == "AccessDenied", authenticated
+        with refused("AccessDeniedException", "explicit deny"):
+            account.using(assume(sts, role, token)["Credentials"]).kms.list_keys()
+
+
 def test_a_second_spelling_of_a_claim_gains_nothing(server, sts, trust):
     allowing = trust("main", when("StringEquals", "ISSUER:teamName", "web"))
     denying = trust("main", {}, {"Effect": "Deny"} | when("StringEquals", "ISSUER:teamName", "guests"))
@@ -304,6 +321,39 @@ def test_a_role_cannot_trust_every_token_of_a_shared_issuer(server, sts, trust):
             assume(sts, trust("shared", statement), token)
     for key, value in [("sub", SUBJECT), ("repository", "shop/api")]:
         assert outcome(sts, trust("shared", when("StringEquals", f"ISSUER:{key}", value)), token) == "OK"
+
+
+def job(repository):
+    """The claims of a GitHub workflow on the main branch."""
+    owner, ref = repository.split("/")[0], "refs/heads/main"
+    return {"sub": f"repo:{repository}:ref:{ref}", "repository": repository, "repository_owner": owner, "ref": ref, "environment": "live"}
+
+
+def test_a_role_for_a_shared_issuer_must_test_a_claim_that_identifies_the_customer(server, sts, trust):
+    own, other = (server.token("shared", job(it)) for it in ("shop/api", "stranger/api"))
+    for claim, pattern in [("ref", "refs/heads/main"), ("environment", "live"), ("repository", "*/api"), ("sub", "repo:*"), ("sub", "*:ref:refs/heads/main")]:
+        with refused("AccessDenied", "identifies the customer"):
+            assume(sts, trust("shared", when("StringLike", f"ISSUER:{claim}", pattern)), other)
+    for claim, pattern in [("sub", "repo:shop/*"), ("repository", "shop/*"), ("Repository_Owner", "shop")]:
+        role = trust("shared", when("StringLike", f"ISSUER:{claim}", pattern))
+        assert [outcome(sts, role, it) for it in (own, other)] == ["OK", "AccessDenied"]
+    token = server.token("tenants", {"tenantId": "7", "repository": "shop/api"})
+    roles = [trust("tenants", when("StringEquals", f"ISSUER:{claim}", value)) for claim, value in [("tenantId", "7"), ("repository", "shop/api")]]
+    assert [outcome(sts, role, token) for role in roles] == ["OK", "AccessDenied"]
+
+
+def test_such_a_role_for_a_well_known_issuer_cannot_be_saved(account, server, sts):
+    provider = account.iam.create_open_id_connect_provider(Url=f"https://{GITHUB}", ClientIDList=[AUDIENCE])["OpenIDConnectProviderArn"]
+    allow = {"Principal": {"Federated": provider}, "Action": ACTION}
+    own = allow | when("StringLike", f"{GITHUB}:sub", "repo:shop/api:*")
+    role = account.iam.create_role(RoleName="github", AssumeRolePolicyDocument=policy(own, allow | {"Effect": "Deny"} | when("StringEquals", f"{GITHUB}:ref", "x")))
+    for condition in [{}, when("StringEquals", f"{GITHUB}:ref", "refs/heads/main"), when("StringLike", f"{GITHUB}:sub", ["a", "*"]), when("StringNotEquals", f"{GITHUB}:sub", "a")]:
+        with refused("MalformedPolicyDocument", f"{GITHUB}:sub"):
+            account.iam.create_role(RoleName="open", AssumeRolePolicyDocument=policy(allow | condition))
+        with refused("MalformedPolicyDocument", f"{GITHUB}:sub"):
+            account.iam.update_assume_role_policy(RoleName="github", PolicyDocument=policy(own, allow | condition))
+    tokens = [server.token("", job(it) | {"iss": f"https://{GITHUB}"}) for it in ("shop/api", "stranger/api")]
+    assert [outcome(sts, role["Role"]["Arn"], it) for it in tokens] == ["OK", "AccessDenied"]
 
 
 def test_the_issuer_and_the_request_shape_the_session(account, server, sts, trust):
@@ -454,6 +504,7 @@ def test_a_wrong_issuer_table_stops_the_front_end_and_names_the_cause(cloud, dir
         ([url, url], "listed twice"),
         ([url | {"keys_file": "absent.json"}], str(cloud.directory / "absent.json")),
         ([url | {"keys_file": str(directory / "ca.crt")}], "not a JSON Web Key Set"),
+        ([url | {"customer_claims": ["a"]}], "needs `shared = true`"),
         ([url | {"keys": "a"}], "unknown field `keys`"),
         ([url | {"console": console}, url | {"url": "https://127.0.0.1:2", "console": console}], "only one issuer"),
     ]:

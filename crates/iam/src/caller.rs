@@ -36,6 +36,9 @@ pub struct Session {
     pub(crate) expires: i64,
     pub(crate) policy: Option<String>,
     pub(crate) policy_arns: Vec<String>,
+    /// The unique ids of those policies. The sessions of release 0.5.0 have none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) policy_ids: Vec<String>,
     pub(crate) tags: Tags,
     /// The tags that pass to the next session in a role chain.
     pub(crate) transitive_tags: Tags,
@@ -55,6 +58,14 @@ pub struct Session {
 }
 
 impl Session {
+    /// Whether it was issued with this managed policy, and not with an earlier one of that name.
+    pub(crate) fn was_issued_with(&self, policy: &Entity) -> bool {
+        if self.policy_ids.is_empty() {
+            return policy.created <= self.issued;
+        }
+        self.policy_ids.contains(&policy.unique_id)
+    }
+
     /// The ARN and the user id that it has as a federated user of `account`.
     pub(crate) fn federated_names(&self, account: &str) -> (String, String) {
         let name = &self.name;
@@ -69,9 +80,10 @@ pub(crate) struct Mfa {
 }
 
 impl Mfa {
-    /// The value of `aws:MultiFactorAuthAge`.
-    pub(crate) fn age(self) -> Option<String> {
-        Some((now_millis() / 1000).saturating_sub(self.authenticated?).max(0).to_string())
+    /// The value of `aws:MultiFactorAuthAge`. A login at an unknown time counts from 1970, because
+    /// a Deny on an absent key would not apply.
+    pub(crate) fn age(self) -> String {
+        (now_millis() / 1000).saturating_sub(self.authenticated.unwrap_or(0)).max(0).to_string()
     }
 }
 
@@ -177,6 +189,12 @@ impl Caller {
         self.federated_by.as_deref().unwrap_or_else(own)
     }
 
+    /// The value of `aws:PrincipalArn`, under which a federated user has its own ARN.
+    #[must_use]
+    pub fn aws_principal_arn(&self) -> &str {
+        if self.kind == CallerKind::FederatedUser { &self.arn } else { &self.principal_arn }
+    }
+
     /// Whether it has the root user's permissions, before session policies narrow them.
     pub(crate) fn draws_on_root(&self) -> bool {
         self.kind == CallerKind::Root || self.federated_by.as_ref() == Some(&self.account)
@@ -203,8 +221,7 @@ impl Caller {
         let session = self.session.as_ref();
         Some(match key {
             _ if self.kind == CallerKind::WebIdentity => return None,
-            "aws:principalarn" if self.kind == CallerKind::FederatedUser => self.arn.clone(),
-            "aws:principalarn" => self.principal_arn.clone(),
+            "aws:principalarn" => self.aws_principal_arn().into(),
             "aws:principalaccount" => self.account.clone(),
             "aws:principaltype" => String::from(match self.kind {
                 CallerKind::Root => "Account",
@@ -220,7 +237,7 @@ impl Caller {
                 format!("{}.amazonaws.com", self.via_service.as_ref()?)
             }
             "aws:multifactorauthpresent" => session?.mfa.is_some().to_string(),
-            "aws:multifactorauthage" => session?.mfa?.age()?,
+            "aws:multifactorauthage" => session?.mfa?.age(),
             "aws:tokenissuetime" => Timestamp(session?.issued).iso8601(),
             "aws:sourceidentity" => session?.source_identity.clone()?,
             _ => return None,

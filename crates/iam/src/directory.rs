@@ -14,6 +14,8 @@ use crate::suspensions::Suspensions;
 
 type Policies = Vec<Arc<Policy>>;
 
+const DENY_ALL: &str = r#"{"Statement": {"Effect": "Deny", "Action": "*", "Resource": "*"}}"#;
+
 /// Denials call the policy `name`.
 fn parse((name, document): (String, &String)) -> Result<Arc<Policy>> {
     let policy = Policy::parse(document, PolicyKind::Identity).map_err(Error::internal)?;
@@ -232,6 +234,12 @@ impl Directory {
         }
         if session.policy.is_some() || !session.policy_arns.is_empty() {
             let mut policies = self.managed(&session.policy_arns, &mut caller.basis)?;
+            // A deleted policy may have held any Deny.
+            let is_deleted =
+                |arn: &&String| !self.find(arn).is_some_and(|it| session.was_issued_with(it));
+            if let Some(arn) = session.policy_arns.iter().find(is_deleted) {
+                policies = vec![parse((format!("{arn} (deleted)"), &DENY_ALL.into()))?];
+            }
             let inline = session.policy.as_ref().map(|document| ("inline".into(), document));
             policies.extend(inline.map(parse).transpose()?);
             caller.session_policies = Some(policies);

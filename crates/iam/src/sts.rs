@@ -214,11 +214,11 @@ pub(crate) async fn start_role_session(
     iam: &Iam,
     call: &Call<'_>,
     (directory, role): (&Directory, &Entity),
-    session: Session,
+    mut session: Session,
     terms: Terms,
     mut result: Value,
 ) -> Result<Value> {
-    require_session_policies(directory, &session)?;
+    bind_session_policies(directory, &mut session)?;
     let chained = call.caller.kind == CallerKind::AssumedRole;
     let longest = role.max_session_seconds.filter(|_| !chained).unwrap_or(HOUR);
     let seconds = validate::range("durationSeconds", terms.seconds.unwrap_or(HOUR), 900..=longest)?;
@@ -251,7 +251,7 @@ async fn get_federation_token(
     for action in ["sts:GetFederationToken"].into_iter().chain(tagging) {
         call.authorize(&Access { context: &context, ..Access::new(action, &arn) })?;
     }
-    require_session_policies(&*iam.directory(&call.caller.account).await?, &session)?;
+    bind_session_policies(&*iam.directory(&call.caller.account).await?, &mut session)?;
     let terms = (user_seconds(call, input.duration_seconds), input.minimum_session_token_size);
     let result = json!({ "FederatedUser": { "Arn": arn, "FederatedUserId": id } });
     issue(iam, call, Owner::FederatedUser, session, terms, result).await
@@ -263,9 +263,11 @@ fn user_seconds(call: &Call<'_>, requested: UserDuration) -> i64 {
     if call.caller.kind == CallerKind::Root { seconds.min(HOUR) } else { seconds }
 }
 
-fn require_session_policies(directory: &Directory, session: &Session) -> Result<()> {
-    let exists = |arn: &String| directory.find(arn).is_some_and(|it| it.kind == Kind::Policy);
-    let all_exist = session.policy_arns.iter().all(exists);
+fn bind_session_policies(directory: &Directory, session: &mut Session) -> Result<()> {
+    let named = session.policy_arns.iter().filter_map(|arn| directory.find(arn));
+    let policies = named.filter(|it| it.kind == Kind::Policy);
+    session.policy_ids = policies.map(|it| it.unique_id.clone()).collect();
+    let all_exist = session.policy_ids.len() == session.policy_arns.len();
     validate::require("policyArns", all_exist, "name policies of the session's account")
 }
 

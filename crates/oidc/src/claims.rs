@@ -17,6 +17,12 @@ fn scalar(value: &Value) -> Option<String> {
     }
 }
 
+/// A `NumericDate` of RFC 7519, without its fraction.
+#[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
+fn seconds(claim: &Value) -> Option<i64> {
+    claim.as_f64().map(|it| it as i64)
+}
+
 impl Claims {
     /// Every claim by its name.
     #[must_use]
@@ -53,10 +59,16 @@ impl Claims {
         self.text(name).filter(|text| !text.is_empty()).ok_or_else(|| missing(name))
     }
 
+    /// When the person signed in, in Unix seconds. A time in the future counts as unknown.
+    #[must_use]
+    pub fn authentication_time(&self, now: Timestamp) -> Option<i64> {
+        seconds(self.0.get("auth_time")?).filter(|it| *it <= now.seconds() + CLOCK_SKEW_SECONDS)
+    }
+
     fn time(&self, name: &str) -> Result<Option<i64>> {
         let Some(claim) = self.0.get(name) else { return Ok(None) };
-        let invalid = || invalid_token(format!("The claim {name} must be an integer."));
-        claim.as_i64().map(Some).ok_or_else(invalid)
+        let invalid = || invalid_token(format!("The claim {name} must be a number."));
+        seconds(claim).map(Some).ok_or_else(invalid)
     }
 
     pub(crate) fn check(&self, now: Timestamp) -> Result<()> {

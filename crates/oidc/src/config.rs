@@ -5,15 +5,7 @@ use std::path::{Path, PathBuf};
 use reqwest::Url;
 use serde::Deserialize;
 
-/// Public services that give a token to anybody.
-const SHARED: [&str; 6] = [
-    "accounts.google.com",
-    "agent.buildkite.com",
-    "app.terraform.io",
-    "gitlab.com",
-    "token.actions.githubusercontent.com",
-    "vstoken.actions.githubusercontent.com",
-];
+use crate::shared;
 
 /// An issuer that accounts may trust.
 #[derive(Clone, Deserialize)]
@@ -25,6 +17,7 @@ pub struct IssuerConfig {
     pub(crate) ca_file: Option<PathBuf>,
     pub(crate) bearer_token_file: Option<PathBuf>,
     shared: Option<bool>,
+    customer_claims: Option<Vec<String>>,
     #[serde(default)]
     pub(crate) trust_mfa: bool,
     #[serde(default)]
@@ -76,8 +69,19 @@ impl IssuerConfig {
             .ok_or("`url` must have at most 255 ASCII characters, and no space, `?`, `#` or `*`")?)
     }
 
+    pub(crate) fn is_well_known(&self) -> bool {
+        issuer_name(&self.url).is_some_and(|it| shared::ISSUERS.contains(&it))
+    }
+
     pub(crate) fn is_shared(&self) -> bool {
-        self.shared
-            .unwrap_or_else(|| issuer_name(&self.url).is_some_and(|it| SHARED.contains(&it)))
+        self.shared.unwrap_or_else(|| self.is_well_known())
+    }
+
+    pub(crate) fn customer_claims(&self) -> Result<Vec<String>, String> {
+        match &self.customer_claims {
+            Some(_) if !self.is_shared() => Err("`customer_claims` needs `shared = true`".into()),
+            Some(claims) => Ok(claims.clone()),
+            None => Ok(shared::CUSTOMER_CLAIMS.map(String::from).into()),
+        }
     }
 }

@@ -63,6 +63,9 @@ pub struct Issuer {
     pub name: String,
     /// Whether strangers can get its tokens, so that trusting all of them is a mistake.
     pub shared: bool,
+    /// Whether it is one of the public services that are shared by default.
+    pub well_known: bool,
+    customer_claims: Vec<String>,
     trust_mfa: bool,
     mfa_acr_values: Vec<String>,
     source: KeySource,
@@ -70,6 +73,12 @@ pub struct Issuer {
 }
 
 impl Issuer {
+    /// Whether a claim tells the customers of a shared issuer apart.
+    #[must_use]
+    pub fn identifies_customer(&self, claim: &str) -> bool {
+        claim == "sub" || self.customer_claims.iter().any(|it| it.eq_ignore_ascii_case(claim))
+    }
+
     /// Whether the operator trusts it to report a second factor, and this token of it does: by the
     /// method `mfa` of RFC 8176, or by an `acr` that the operator has listed.
     #[must_use]
@@ -114,7 +123,16 @@ impl Issuers {
             return Err("`mfa_acr_values` needs `trust_mfa = true`".into());
         }
         let (source, keys) = (KeySource::new(config)?, Cache::new(&config.url));
-        let issuer = Issuer { name: name.clone(), shared, trust_mfa, mfa_acr_values, source, keys };
+        let issuer = Issuer {
+            name: name.clone(),
+            shared,
+            well_known: config.is_well_known(),
+            customer_claims: config.customer_claims()?,
+            trust_mfa,
+            mfa_acr_values,
+            source,
+            keys,
+        };
         self.by_name.insert(name, issuer);
         Ok(())
     }

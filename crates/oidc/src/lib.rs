@@ -4,6 +4,7 @@
 //! ```text
 //! issuers, code_flow   the permitted issuers; signing people in through one of them
 //! cache, fetch         what an issuer publishes, fetched rarely and within limits
+//! shared               issuers that serve anybody, without I/O
 //! token, claims, keys  parsing and verification, without I/O
 //! ```
 #![forbid(unsafe_code)]
@@ -17,6 +18,7 @@ mod fetch;
 mod issuers;
 mod keys;
 pub mod limits;
+mod shared;
 #[cfg(test)]
 mod tests;
 mod token;
@@ -26,6 +28,7 @@ pub use claims::Claims;
 pub use code_flow::{Attempt, CodeFlow};
 pub use config::{IssuerConfig, issuer_name};
 pub use issuers::{Issuer, Issuers};
+pub use shared::claim_of_other_customer;
 
 /// The error for a token that is malformed, forged or meant for somebody else.
 pub fn invalid_token(message: impl Into<String>) -> Error {

@@ -76,7 +76,10 @@ fn times_have_five_minutes_of_leeway() {
     let invalid = "InvalidIdentityToken";
     for (changes, expected) in [
         (json!({ "exp": 701, "nbf": 1300, "iat": 1300 }), ""),
+        (json!({ "exp": 701.5, "nbf": 1299.5, "iat": 1e3 }), ""),
         (json!({ "exp": 700 }), "ExpiredTokenException"),
+        (json!({ "exp": 699.5 }), "ExpiredTokenException"),
+        (json!({ "nbf": 1e300 }), invalid),
         (json!({ "exp": i64::MIN }), "ExpiredTokenException"),
         (json!({ "exp": "2000" }), invalid),
         (json!({ "exp": null }), invalid),

@@ -8,6 +8,7 @@ mod audit;
 mod backup;
 mod backup_store;
 mod check_keys;
+mod check_policies;
 mod check_records;
 mod credentials;
 mod deletions;
@@ -89,6 +90,8 @@ pub(crate) enum Command {
     VerifyTrail(verify_trail::VerifyTrail),
     /// List KMS keys that only the database or only a cluster holds
     CheckKeys(check_keys::CheckKeys),
+    /// List the ARNs in tenants' policies that can never match
+    CheckPolicies(ConfigFile),
     /// List the database's records that are not authentic
     CheckRecords(check_records::CheckRecords),
     /// Rebuild a cluster that has lost its majority; stop the front ends first
@@ -163,6 +166,7 @@ impl Command {
             Self::Backup(backup) => backup.run()?,
             Self::VerifyTrail(verify) => verify.run()?,
             Self::CheckKeys(check) => check.run()?,
+            Self::CheckPolicies(config) => check_policies::run(&config.path)?,
             Self::CheckRecords(check) => check.run()?,
             Self::Recover(recover) => recover.run()?,
             Self::Recoveries(recoveries) => recoveries.run()?,

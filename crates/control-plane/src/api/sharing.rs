@@ -170,7 +170,7 @@ impl CloudHsm {
         owned::<Backup>(call, id, self.database.get(id).await?, NO_TAGS)?;
         let document = request.policy.as_deref().unwrap_or_default();
         validate::length("policy", document.chars().count(), 1..=BACKUP_POLICY_SIZE)?;
-        let policy = Policy::parse(document, PolicyKind::Resource);
+        let policy = Policy::parse_new(document, PolicyKind::Resource);
         let policy = policy.map_err(|error| invalid(error.to_string()))?;
         if policy.principals().any(|principal| *principal == Principal::Everyone) {
             return Err(invalid("A backup's policy must name its principals; * is not allowed."));

@@ -101,11 +101,17 @@ pub(crate) fn document_size(document: &str) -> usize {
     document.chars().filter(|symbol| !symbol.is_whitespace()).count()
 }
 
-pub(crate) fn check_document(document: &str, kind: PolicyKind, quota: usize) -> Result<String> {
+pub(super) fn check_document_size(document: &str, quota: usize) -> Result<()> {
     validate::length("policyDocument", document.len(), 1..=DOCUMENT_BYTES.max(quota * 8))?;
     check_quota("PolicySize", document_size(document), quota)?;
     validate::length("policyDocument", document.len(), 1..=quota * 8)?;
-    match Policy::parse(document, kind) {
+    Ok(())
+}
+
+/// Returns the document to save.
+pub(crate) fn check_document(document: &str, kind: PolicyKind, quota: usize) -> Result<String> {
+    check_document_size(document, quota)?;
+    match Policy::parse_new(document, kind) {
         Ok(_) => Ok(document.trim_start_matches('\u{feff}').into()),
         Err(error) => Err(Error::new(Code::MalformedPolicyDocument, error.to_string())),
     }

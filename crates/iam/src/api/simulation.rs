@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use casemate_aws_wire::{Arn, Code, Error, Result, Text, input};
 use serde_json::{Value, json};
 
-use super::input::check_document;
+use super::input::check_document_size;
 use super::request::{Conditions, Outcome, Request, missing};
 use crate::Caller;
 use crate::limits::INLINE_SIZE;
@@ -32,9 +32,10 @@ input! {
 }
 
 fn parse(document: &str, kind: PolicyKind, name: String) -> Result<Arc<Policy>> {
-    let invalid = |error: Error| Error { code: Code::InvalidInput, status: 400, ..error };
-    let document = check_document(document, kind, 4 * INLINE_SIZE).map_err(invalid)?;
-    Ok(Arc::new(Policy::parse(&document, kind).map_err(Error::internal)?.named(name)))
+    let invalid = |message| Error::new(Code::InvalidInput, message);
+    check_document_size(document, 4 * INLINE_SIZE).map_err(|error| invalid(error.message))?;
+    let policy = Policy::parse(document, kind).map_err(|error| invalid(error.to_string()))?;
+    Ok(Arc::new(policy.named(name)))
 }
 
 fn parse_list(documents: Option<&Vec<String>>, member: &str) -> Result<Vec<Arc<Policy>>> {

@@ -2,11 +2,11 @@
 
 use std::sync::OnceLock;
 
-use casemate_aws_wire::{Error, Result, ids, members};
+use casemate_aws_wire::{Error, Result, members};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::WebIdentity;
+use super::{WebIdentity, shared_issuers};
 use crate::caller::Mfa;
 use crate::directory::Directory;
 use crate::policy::{Access, Denial, Policy, PolicyKind, ResourcePolicy};
@@ -80,7 +80,7 @@ pub(super) fn authorize<'a>(
         }),
         (None, "aws:federatedprovider") => vec![identity.provider.arn()],
         (None, "aws:multifactorauthpresent") => vec![identity.mfa.is_some().to_string()],
-        (None, "aws:multifactorauthage") => Vec::from_iter(identity.mfa.and_then(Mfa::age)),
+        (None, "aws:multifactorauthage") => Vec::from_iter(identity.mfa.map(Mfa::age)),
         (None, "sts:roleauthorizedbyidp") => vec![named_by_issuer.to_string()],
         (None, _) => session_context(key, role, &session),
     };
@@ -102,28 +102,8 @@ pub(super) fn authorize<'a>(
              ways, with different values."
         )));
     }
-    if identity.shared_issuer && admits_strangers(call, identity, &access) {
-        let name = &identity.provider.name;
-        return Err(Error::access_denied(format!(
-            "Not authorized to perform {ACTION}: anybody can get a token from {name}, so the \
-             trust policy needs a condition on {name}:sub or another identifying claim."
-        )));
-    }
+    shared_issuers::check_use(call, identity, &access)?;
     Ok((role, session))
-}
-
-/// Whether the policy would allow the same request with a token that has only the same audience
-/// and an unknown subject.
-fn admits_strangers(call: &Call<'_>, identity: &WebIdentity, access: &Access<'_>) -> bool {
-    let context = |key: &str| match identity.claim_of(key) {
-        Some("sub") => vec![ids::uuid()],
-        Some("aud" | "oaud" | "azp" | "iss") | None => (access.context)(key),
-        Some(_) => Vec::new(),
-    };
-    matches!(
-        call.decide(&Access { context: &context, ..*access }),
-        Ok(()) | Err(Denial::TooComplex)
-    )
 }
 
 pub(crate) async fn assume_role_with_web_identity(

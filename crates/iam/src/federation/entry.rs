@@ -125,7 +125,7 @@ impl Federation {
             let provider = self.iam.database.get(&Provider::key(account, &issuer.name)).await?;
             let provider =
                 provider.ok_or_else(|| no_provider(claims.text("iss").unwrap_or_default()))?;
-            WebIdentity::new(provider, claims, issuer)
+            WebIdentity::new(provider, claims, issuer, origin.time)
         };
         identity.await.inspect_err(|error| self.record_rejection(origin, error))
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use casemate_aws_wire::{Error, Result, Tags, add_tags};
+use casemate_aws_wire::{Error, Result, Tags, Timestamp, add_tags};
 use casemate_oidc::{Claims, Issuer, invalid_token};
 use serde_json::Value;
 
@@ -40,22 +40,31 @@ pub struct WebIdentity {
     pub(super) claims: Claims,
     /// Those of the token's audiences that the provider lists. There is at least one.
     audiences: Vec<String>,
-    /// See [`casemate_oidc::Issuer::shared`].
-    pub(super) shared_issuer: bool,
+    /// If the issuer is shared, the token's claims that identify the customer, in lower case.
+    pub(super) customer_claims: Option<Vec<String>>,
     pub(super) mfa: Option<Mfa>,
 }
 
 impl WebIdentity {
-    pub(super) fn new(provider: Provider, claims: Claims, issuer: &Issuer) -> Result<Self> {
+    pub(super) fn new(
+        provider: Provider,
+        claims: Claims,
+        issuer: &Issuer,
+        now: Timestamp,
+    ) -> Result<Self> {
         // As at AWS, the authorized party takes the place of the audience.
         let mut audiences = claims.values(if claims.text("azp").is_some() { "azp" } else { "aud" });
         audiences.retain(|audience| provider.client_ids.contains(audience));
         if audiences.is_empty() {
             return Err(invalid_token("Incorrect token audience"));
         }
-        let authenticated = claims.all().get("auth_time").and_then(Value::as_i64);
+        let authenticated = claims.authentication_time(now);
         let mfa = issuer.confirms_mfa(&claims).then_some(Mfa { authenticated });
-        Ok(Self { provider, claims, audiences, shared_issuer: issuer.shared, mfa })
+        let customer_claims = issuer.shared.then(|| {
+            let names = claims.all().keys().map(|name| name.to_lowercase());
+            names.filter(|name| issuer.identifies_customer(name)).collect()
+        });
+        Ok(Self { provider, claims, audiences, customer_claims, mfa })
     }
 
     pub(super) fn audience(&self) -> &str {

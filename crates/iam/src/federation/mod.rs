@@ -1,18 +1,21 @@
 //! Roles for workloads and people who have a token of an OpenID Connect issuer.
 //!
 //! ```text
-//! entry       takes an unsigned request from its token to the gateway
-//! assume      `AssumeRoleWithWebIdentity`, and its trust policy check
-//! identity    what a verified token means to policies and sessions
-//! providers   an account's OIDC providers
+//! entry            takes an unsigned request from its token to the gateway
+//! assume           `AssumeRoleWithWebIdentity`, and its trust policy check
+//! shared_issuers   keeps a role from trusting an issuer's other customers
+//! identity         what a verified token means to policies and sessions
+//! providers        an account's OIDC providers
 //! ```
 
 mod assume;
 mod entry;
 mod identity;
 mod providers;
+mod shared_issuers;
 
 pub(crate) use assume::assume_role_with_web_identity;
 pub use entry::Federation;
 pub use identity::WebIdentity;
 pub(crate) use providers::{Provider, SCHEMA};
+pub(crate) use shared_issuers::check_new_trust;

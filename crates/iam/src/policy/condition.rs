@@ -12,6 +12,17 @@ use super::Budget;
 use super::evaluation::{Evaluation, lists_names, selects_by_name};
 use super::pattern::{self, Template, Token, Unresolved};
 
+/// The condition keys whose values are ARNs of this installation.
+const ARN_KEYS: [&str; 7] = [
+    "aws:federatedprovider",
+    "aws:principalarn",
+    "aws:sourcearn",
+    "iam:permissionsboundary",
+    "iam:policyarn",
+    "kms:granteeprincipal",
+    "kms:retiringprincipal",
+];
+
 /// One value of a condition, with the comparison that its operator makes.
 #[derive(Debug)]
 enum Test {
@@ -194,6 +205,25 @@ impl Condition {
     /// The key, if `ForAllValues` is applied to it.
     pub(super) fn key_for_all_values(&self) -> Option<&str> {
         matches!(self.quantifier, Quantifier::AllValues).then_some(&self.key)
+    }
+
+    fn patterns(&self) -> impl Iterator<Item = Vec<Token>> {
+        self.tests.iter().filter_map(|test| match test {
+            Test::Text(_, template) => Some(template.outline()),
+            _ => None,
+        })
+    }
+
+    /// What it compares an ARN with.
+    pub(super) fn arn_patterns(&self) -> impl Iterator<Item = Vec<Token>> {
+        ARN_KEYS.contains(&self.key.as_str()).then(|| self.patterns()).into_iter().flatten()
+    }
+
+    /// The key, if its value must match a text that is more than wildcards.
+    pub(super) fn restricted_key(&self) -> Option<&str> {
+        let has_literal = |it: &Vec<Token>| it.iter().any(|it| matches!(it, Token::Literal(_)));
+        let restricts = self.patterns().filter(has_literal).count() == self.tests.len();
+        (restricts && !self.negated).then_some(&self.key)
     }
 
     /// Whether only a caller whose `aws:PrincipalArn` matches one of the values satisfies this.

@@ -2,12 +2,12 @@
 
 use casemate_aws_wire::Arn;
 
-use super::PrincipalIds;
 use super::condition::Condition;
 use super::evaluation::Evaluation;
 use super::pattern::{self, Template, Token, Unresolved};
 use super::principal::{Principal, PrincipalMatch};
 use super::syntax::{Members, Node};
+use super::{DeadArn, PrincipalIds};
 use crate::caller::CallerKind;
 
 /// Why a document is not a policy.
@@ -135,6 +135,34 @@ impl Statement {
         Ok(statement)
     }
 
+    /// The services and identity providers among its principals.
+    fn external_principals(&self) -> impl Iterator<Item = &str> {
+        self.principals.iter().flat_map(|it| &it.values).filter_map(|principal| match principal {
+            Principal::External(name) => Some(name.as_str()),
+            _ => None,
+        })
+    }
+
+    fn resource_patterns(&self) -> impl Iterator<Item = Vec<Token>> {
+        self.resources.iter().flat_map(|it| &it.values).map(Template::outline)
+    }
+
+    /// The ARN for which a new policy with this statement is refused.
+    fn refused_arn(&self, kind: PolicyKind) -> Option<DeadArn> {
+        let malformed = |it: Vec<Token>| DeadArn::of(&it).filter(DeadArn::is_malformed);
+        match kind {
+            PolicyKind::Identity => self.resource_patterns().find_map(malformed),
+            PolicyKind::Trust => {
+                self.external_principals().map(pattern::tokens).find_map(malformed)
+            }
+            // AWS documents no such check for these, so only a Deny without any effect is refused.
+            PolicyKind::Resource if self.denies && !self.resources.as_ref()?.negated => {
+                self.resource_patterns().map(malformed).collect::<Option<Vec<_>>>()?.pop()
+            }
+            PolicyKind::Resource => None,
+        }
+    }
+
     fn names(&self, request: &Evaluation<'_>, ids: &PrincipalIds) -> PrincipalMatch {
         let Some(Element { negated, values }) = &self.principals else {
             return PrincipalMatch::Exact;
@@ -197,6 +225,14 @@ impl Policy {
         Self::parse_json(document.trim_start_matches('\u{feff}'), kind).map_err(MalformedPolicy)
     }
 
+    /// Parses a document that is about to be saved. Unlike a stored one, it may not have a malformed
+    /// ARN that can never match.
+    pub fn parse_new(document: &str, kind: PolicyKind) -> Result<Self, MalformedPolicy> {
+        let policy = Self::parse(document, kind)?;
+        let refused = policy.statements.iter().find_map(|statement| statement.refused_arn(kind));
+        refused.map_or(Ok(policy), |arn| Err(MalformedPolicy(arn.to_string())))
+    }
+
     fn parse_json(document: &str, kind: PolicyKind) -> Result<Self, String> {
         let root: Node =
             serde_json::from_str(document).map_err(|error| match error.classify() {
@@ -225,6 +261,26 @@ impl Policy {
     /// Every principal that the policy names.
     pub fn principals(&self) -> impl Iterator<Item = &Principal> {
         self.statements.iter().flat_map(|s| &s.principals).flat_map(|element| &element.values)
+    }
+
+    /// The ARNs in its resources, principals and conditions that can never match.
+    #[must_use]
+    pub fn dead_arns(&self) -> Vec<DeadArn> {
+        let patterns = self.statements.iter().flat_map(|statement| {
+            let principals = statement.external_principals().map(pattern::tokens);
+            let conditions = statement.conditions.iter().flat_map(Condition::arn_patterns);
+            statement.resource_patterns().chain(principals).chain(conditions)
+        });
+        patterns.filter_map(|it| DeadArn::of(&it)).collect()
+    }
+
+    /// Each service or identity provider of each Allow, with the condition keys that it restricts.
+    pub(crate) fn trusted_externals(&self) -> impl Iterator<Item = (&str, Vec<&str>)> {
+        self.statements.iter().filter(|statement| !statement.denies).flat_map(|statement| {
+            let keys: Vec<_> =
+                statement.conditions.iter().filter_map(Condition::restricted_key).collect();
+            statement.external_principals().map(move |name| (name, keys.clone()))
+        })
     }
 
     /// Sets the name by which denials refer to the policy.

@@ -2,6 +2,7 @@
 
 mod budget;
 mod condition;
+mod dead_arns;
 mod decision;
 mod denial;
 mod document;
@@ -14,6 +15,7 @@ mod syntax;
 mod tests;
 
 pub use budget::Budget;
+pub use dead_arns::DeadArn;
 pub use decision::{Access, ResourcePolicy, check_denies, decide};
 pub use denial::{Denial, PolicyType};
 pub use document::{MalformedPolicy, Policy, PolicyKind};

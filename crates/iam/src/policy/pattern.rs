@@ -157,6 +157,18 @@ impl Template {
         Ok(template)
     }
 
+    /// The pattern with `*` in place of each variable.
+    pub(super) fn outline(&self) -> Vec<Token> {
+        let (mut outline, mut copied) = (Vec::new(), 0);
+        for variable in &self.variables {
+            outline.extend_from_slice(&self.tokens[copied..variable.position]);
+            outline.push(Token::AnyRun);
+            copied = variable.position;
+        }
+        outline.extend_from_slice(&self.tokens[copied..]);
+        outline
+    }
+
     /// Substitutes the variables, whose values never act as wildcards.
     pub(super) fn resolve(&self, request: &Evaluation<'_>) -> Result<Cow<'_, [Token]>, Unresolved> {
         if self.variables.is_empty() {

@@ -172,7 +172,7 @@ impl Request<'_> {
         ensure(document.len() <= POLICY_BYTES_MAX, || {
             limit_exceeded(format!("A key policy has at most {POLICY_BYTES_MAX} bytes."))
         })?;
-        let policy = Policy::parse(document, PolicyKind::Resource)
+        let policy = Policy::parse_new(document, PolicyKind::Resource)
             .map_err(|error| malformed(&error.to_string()))?;
         let is_single_valued = |key: &str| {
             key.starts_with("kms:encryptioncontext:") || key.starts_with("aws:requesttag/")

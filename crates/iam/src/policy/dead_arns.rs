@@ -1,0 +1,168 @@
+//! Finds the ARN patterns that nothing in an installation can match. A Deny on one denies nothing.
+//!
+//! A form describes a set of texts. In it, `D` is a digit, `R` a name like a region's, `N` a text
+//! without colons, and `T` any text. Every other character stands for itself.
+
+use super::pattern::Token;
+
+/// What follows `arn:aws:SERVICE:` in the ARNs of the services that exist here.
+const SERVICES: [(&str, &[&str]); 5] = [
+    ("cloudhsm", &["R:DDDDDDDDDDDD:N"]),
+    ("ec2", &["R:DDDDDDDDDDDD:N", "R::N", "R:aws:N", ":DDDDDDDDDDDD:N"]),
+    ("iam", &[":DDDDDDDDDDDD:T", ":aws:T"]),
+    ("kms", &["R:DDDDDDDDDDDD:key/N", "R:DDDDDDDDDDDD:alias/N"]),
+    ("sts", &[":DDDDDDDDDDDD:T"]),
+];
+const OTHER_SERVICES: &[&str] = &["R:R:T", "R::T", ":R:T", "::T"];
+/// It includes the types that only AWS has, so that policies written for AWS can be saved.
+const IAM_RESOURCES: &str = "root access-report/T federated-user/T group/T instance-profile/T \
+    mfa/T oidc-provider/T policy/T report/T role/T role-template/T saml-provider/T \
+    server-certificate/T sms-mfa/T user/T";
+
+fn accepts(item: char, token: Token) -> bool {
+    let Token::Literal(symbol) = token else { return true };
+    match item {
+        'D' => symbol.is_ascii_digit(),
+        'R' => matches!(symbol, 'a'..='z' | '0'..='9' | '-'),
+        'N' => symbol != ':',
+        'T' => true,
+        _ => item == symbol,
+    }
+}
+
+/// Whether some text matches the pattern and has the form, which has fewer than 64 items.
+fn overlaps(pattern: &[Token], form: &str) -> bool {
+    // Bit `n` is set if the tokens so far can match the form's first `n` items.
+    let step = |states: u64, token: &Token| {
+        if *token == Token::AnyRun {
+            return Some(states | states.wrapping_neg());
+        }
+        let accepting = form.char_indices().filter(|(_, item)| accepts(*item, *token));
+        let next = accepting.fold(0, |next, (at, item)| {
+            let repeated = if matches!(item, 'R' | 'N' | 'T') { states } else { 0 };
+            next | (((states << 1) | repeated) & (2 << at))
+        });
+        (next != 0).then_some(next)
+    };
+    pattern.iter().try_fold(1, step).is_some_and(|states| (states >> form.len()) & 1 == 1)
+}
+
+fn text(tokens: &[Token]) -> String {
+    tokens.iter().map(|token| token.symbol()).collect()
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cause {
+    Partition,
+    MissingField,
+    IamRegion,
+    IamResource,
+    /// The ARN is well-formed, so AWS saves it too.
+    NoSuchResource,
+}
+
+fn diagnose(pattern: &[Token]) -> Option<Cause> {
+    let fields = Vec::from_iter(pattern.splitn(6, |token| token.symbol() == ':'));
+    if text(fields.first()?) != "arn" {
+        return None;
+    }
+    if !overlaps(pattern, "arn:aws:T") {
+        return Some(Cause::Partition);
+    }
+    let named = fields.get(2).copied().map(text).unwrap_or_default();
+    let is_complete = fields.len() == 6 && !named.is_empty();
+    if is_complete && named == "iam" {
+        if !fields[3].iter().all(|token| *token == Token::AnyRun) {
+            return Some(Cause::IamRegion);
+        }
+        if !IAM_RESOURCES.split(' ').any(|form| overlaps(fields[5], form)) {
+            return Some(Cause::IamResource);
+        }
+    }
+    let (service, forms) = match SERVICES.iter().find(|it| it.0.eq_ignore_ascii_case(&named)) {
+        Some(known) => *known,
+        None if is_complete => return None,
+        None => ("R", OTHER_SERVICES),
+    };
+    if forms.iter().any(|form| overlaps(pattern, &format!("arn:aws:{service}:{form}"))) {
+        return None;
+    }
+    Some(if is_complete { Cause::NoSuchResource } else { Cause::MissingField })
+}
+
+/// A pattern that matches no ARN of an installation.
+#[derive(Debug)]
+pub struct DeadArn {
+    pattern: String,
+    cause: Cause,
+}
+
+impl DeadArn {
+    pub(super) fn of(pattern: &[Token]) -> Option<Self> {
+        diagnose(pattern).map(|cause| Self { pattern: text(pattern), cause })
+    }
+
+    pub(super) fn is_malformed(&self) -> bool {
+        self.cause != Cause::NoSuchResource
+    }
+}
+
+impl std::fmt::Display for DeadArn {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let cause = match self.cause {
+            Cause::Partition => "the only partition is aws",
+            Cause::MissingField => "it lacks a field of arn:aws:SERVICE:REGION:ACCOUNT:RESOURCE",
+            Cause::IamRegion => "IAM's ARNs have no region",
+            Cause::IamResource => "IAM has no such resource type",
+            Cause::NoSuchResource => "that service has no such region, account or resource type",
+        };
+        write!(out, "'{}' can never match, because {cause}", self.pattern.escape_debug())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Cause, diagnose};
+    use crate::policy::pattern::tokens;
+
+    #[test]
+    fn a_pattern_that_matches_an_arn_is_never_dead() {
+        for arn in [
+            "arn:aws:kms:eu-west-1:111122223333:alias/a",
+            "arn:aws:iam::111122223333:server-certificate/a",
+            "arn:aws:iam::aws:policy/A",
+            "arn:aws:s3:::bucket",
+        ] {
+            for start in 0..arn.len() {
+                for end in start..=arn.len() {
+                    for wildcard in ["*", &"?".repeat(end - start)] {
+                        let pattern = [&arn[..start], wildcard, &arn[end..]].concat();
+                        assert_eq!(diagnose(&tokens(&pattern)), None, "{pattern}");
+                    }
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_dead_pattern_has_its_cause() {
+        for (pattern, cause) in [
+            ("arn:aws-cn:kms:*:*:key/*", Cause::Partition),
+            ("arn:aws-*:s3:::b", Cause::Partition),
+            ("arn:kms:*", Cause::Partition),
+            ("arn:aws:kms:us-east-1:key/*", Cause::MissingField),
+            ("arn:aws:kms:111122223333:key/*", Cause::MissingField),
+            ("arn:aws:us-east-1:111122223333:key/*", Cause::MissingField),
+            ("arn:aws::us-east-1:111122223333:key/*", Cause::MissingField),
+            ("arn:aws:iam::user/*", Cause::MissingField),
+            ("arn:aws:iam:us-east-1:*:user/*", Cause::IamRegion),
+            ("arn:aws:iam::*:users/*", Cause::IamResource),
+            ("arn:aws:kms::111122223333:key/*", Cause::NoSuchResource),
+            ("arn:aws:kms:*:*:keys/*", Cause::NoSuchResource),
+            ("arn:aws:kms:us-east-1:1111:key/*", Cause::NoSuchResource),
+            ("arn:aws:KMS:*:*:key/*", Cause::NoSuchResource),
+        ] {
+            assert_eq!(diagnose(&tokens(pattern)), Some(cause), "{pattern}");
+        }
+    }
+}
