@@ -1,12 +1,14 @@
-"""A loopback proxy in front of an S3 server that can answer `SlowDown` or leave an upload hanging."""
+"""A loopback proxy in front of an S3 server that can answer `SlowDown`, leave an upload hanging, or mishandle `If-None-Match`."""
 
 import contextlib
 import http.client
 import threading
 import time
+import urllib.parse
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 SLOW_DOWN = b"<Error><Code>SlowDown</Code><Message>Please reduce your request rate.</Message></Error>"
+NOT_IMPLEMENTED = b"<Error><Code>NotImplemented</Code><Message>This header is not supported.</Message></Error>"
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -19,6 +21,12 @@ class Handler(BaseHTTPRequestHandler):
         if self.command == "PUT" and proxy.takes_hang(self.path):
             proxy.closing.wait()
             return None
+        if self.command == "PUT" and "If-None-Match" in self.headers and proxy.condition_status:
+            if proxy.condition_status != 200:
+                return self.answer(proxy.condition_status, [("Content-Length", len(NOT_IMPLEMENTED))], NOT_IMPLEMENTED)
+            # The header is signed, so it cannot be removed. Without the object, the server accepts the upload.
+            bucket, key = urllib.parse.unquote(self.path).removeprefix("/").split("/", 1)
+            proxy.s3.delete_object(Bucket=bucket, Key=key)
         with contextlib.closing(http.client.HTTPConnection(proxy.target, timeout=60)) as connection:
             connection.request(self.command, self.path, body, dict(self.headers))
             response = connection.getresponse()
@@ -41,9 +49,11 @@ class Handler(BaseHTTPRequestHandler):
 
 
 class FaultyS3(ThreadingHTTPServer):
-    def __init__(self, endpoint):
+    def __init__(self, endpoint, s3=None, condition_status=None):
+        """`condition_status` is the answer to every upload with `If-None-Match`. For 200, `s3` must be a client of the server."""
         super().__init__(("127.0.0.1", 0), Handler)
         self.target, self.endpoint = endpoint.removeprefix("http://"), f"http://127.0.0.1:{self.server_port}"
+        self.s3, self.condition_status = s3, condition_status
         self.lock, self.closing = threading.Lock(), threading.Event()
         self.throttle_seconds, self.throttled_until, self.refusals = 0, 0, 0
         # The next upload whose path contains `hang` gets no answer. `hung` lists the attempts at it.

@@ -49,6 +49,12 @@ impl TrailConfig {
         }
     }
 
+    /// How to reach the trail's store.
+    #[must_use]
+    pub const fn store(&self) -> &StoreConfig {
+        &self.store
+    }
+
     /// Makes the paths relative to `base`.
     pub fn resolve_paths(&mut self, base: &Path) {
         self.store.resolve_paths(base);

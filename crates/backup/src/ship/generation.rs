@@ -99,13 +99,7 @@ pub(super) fn claim(writer: &Writer, database: &Database) -> Result<u64> {
     let generation = claimed.max(catalog.generations()?.last().copied()).unwrap_or(0) + 1;
     let name = layout::claim(generation);
     let (bytes, digest) = marker(writer, &name)?;
-    writer.put(&name, bytes.clone())?;
-    if matches!(catalog.runtime.block_on(catalog.store.create(&name, bytes)), Ok(true)) {
-        tracing::warn!(
-            "the backup store ignores If-None-Match, so a copy of this installation's database \
-             could overwrite its backups"
-        );
-    }
+    writer.put(&name, bytes)?;
     catalog
         .runtime
         .block_on(database.set_note(NOTE, Some(&format!("{generation} {digest}"))))?;

@@ -1,5 +1,6 @@
 //! The object store: an S3 bucket or a directory. An object is written once and never replaced.
 
+mod conditions;
 mod config;
 mod directory;
 mod events;

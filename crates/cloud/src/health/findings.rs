@@ -11,7 +11,9 @@ use super::finding::Findings;
 pub(crate) use super::finding::{Finding, Severity};
 use super::observation::{Observation, Phase, is_customers};
 use super::summary::{behind, duration, size};
-use super::{agreement, caches, continuity, network, obstacles, records, verification};
+use super::{
+    agreement, caches, continuity, dependencies, network, obstacles, records, verification,
+};
 
 /// It has no alert, because one slow upload exceeds it.
 const RECOVERY_POINT_SECONDS: f64 = 10.0;
@@ -41,6 +43,7 @@ const JUDGES: &[Judge] = &[
     pool,
     network::judge,
     backup,
+    dependencies::judge,
     verification::judge,
     recoveries,
     credentials,

@@ -10,6 +10,7 @@
 mod agreement;
 mod caches;
 mod continuity;
+mod dependencies;
 mod finding;
 pub(crate) mod findings;
 pub(crate) mod gauges;

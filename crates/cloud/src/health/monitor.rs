@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
+use super::dependencies;
 use super::observation::{self, Backup, Checks, Job, Members, Observation, Phase, Stream};
 use crate::announcement;
 use crate::backend::Backend;
@@ -174,6 +175,7 @@ impl Monitor {
     pub(crate) fn follow(self: &Arc<Self>, backend: &Backend, events: &Arc<Events>) -> Result<()> {
         self.attach(backend);
         self.events.get_or_init(|| Arc::clone(events));
+        dependencies::follow_stores(self, backend);
         for (poll, pause) in POLLS {
             let monitor = Arc::clone(self);
             std::thread::Builder::new().name("health".into()).spawn(move || {

@@ -59,6 +59,8 @@ pub(crate) struct Observation {
     /// Absent on Kubernetes.
     pub(crate) credentials_sealing: Option<casemate_control_plane::sealed_credentials::Sealing>,
     pub(crate) store_beside_hsms: bool,
+    /// What the `backup` or `trail` store does wrong with `If-None-Match`.
+    pub(crate) unsupported_stores: BTreeMap<String, String>,
     pub(crate) events: Option<Events>,
     /// `state`, `events`, and the fullest HSM of each service cluster.
     pub(crate) disks: BTreeMap<String, DiskSpace>,

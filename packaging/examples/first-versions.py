@@ -1,0 +1,72 @@
+#!/usr/bin/env python3
+"""Copies the first version of each object under an S3 URL into a new directory, also of deleted and replaced objects.
+
+Casemate writes every object once, so this undoes what others have done to a bucket with Object Lock.
+It needs boto3, takes the endpoint and the credentials from AWS's variables, and changes nothing in the bucket.
+"""
+
+import argparse
+import errno
+import os
+import sys
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import boto3
+
+# An intruder's object can have the name of a folder, lie below another object, or have a name that no file can have.
+NAME_ERRORS = (errno.EEXIST, errno.EISDIR, errno.ENOTDIR, errno.ENAMETOOLONG, errno.EINVAL)
+
+
+def first_versions(s3: Any, bucket: str, prefix: str, before: datetime) -> list[dict[str, Any]]:
+    """Oldest first, so that a later object cannot take the place of an earlier one's folder."""
+    pages = s3.get_paginator("list_object_versions").paginate(Bucket=bucket, Prefix=prefix)
+    # A key's versions are listed from the newest to the oldest.
+    first = {it["Key"]: it for page in pages for it in page.get("Versions", []) if it["Size"] and it["LastModified"] < before}
+    return sorted(first.values(), key=lambda it: it["LastModified"])
+
+
+def create_file(directory: Path, name: str) -> Path:
+    parts = name.split("/")
+    if {"", ".", ".."} & set(parts) or "\0" in name:
+        raise OSError(errno.EINVAL, "not a file's name")
+    path = directory.joinpath(*parts)
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.touch(exist_ok=False)
+    return path
+
+
+def copy(url: str, directory: Path, before: datetime) -> int:
+    bucket, _, prefix = (url.removeprefix("s3://").rstrip("/") + "/").partition("/")
+    s3, count = boto3.client("s3"), 0
+    versions = first_versions(s3, bucket, prefix, before)
+    directory.mkdir(mode=0o700)
+    for version in versions:
+        try:
+            path = create_file(directory, version["Key"].removeprefix(prefix))
+        except OSError as error:
+            if error.errno not in NAME_ERRORS:
+                raise
+            print(f"Skipped {version['Key']!r}: {error.strerror}", file=sys.stderr)
+            continue
+        with path.open("wb") as file:
+            file.writelines(s3.get_object(Bucket=bucket, Key=version["Key"], VersionId=version["VersionId"])["Body"].iter_chunks(1 << 20))
+        # `verify-trail` judges unsigned files by this time.
+        os.utime(path, (version["LastModified"].timestamp(),) * 2)
+        count += 1
+    return count
+
+
+def parse_time(text: str) -> datetime:
+    time = datetime.fromisoformat(text)
+    return time if time.tzinfo else time.replace(tzinfo=UTC)
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--before", type=parse_time, default="9999-01-01", metavar="TIME", help="leave out what was written since, as in 2030-01-31T12:00:00Z")
+    parser.add_argument("url", help="s3://BUCKET/PREFIX")
+    parser.add_argument("directory", type=Path)
+    arguments = parser.parse_args()
+    print(f"Copied {copy(arguments.url, arguments.directory, arguments.before)} objects.")
