@@ -1,6 +1,7 @@
 """docs/operate/events.md: a change and its event survive together, and nothing else evicts it."""
 
 import contextlib
+import itertools
 import json
 import os
 import time
@@ -114,7 +115,7 @@ def test_a_restore_and_a_merge_bring_the_changes_back() -> None:
 def test_the_account_sees_calls_with_its_revoked_keys(sqlite_cloud: Cloud) -> None:
     old_root = sqlite_cloud.create_account()
     account = old_root.using(json.loads(sqlite_cloud.command("account", "reset-root", "--account-id", old_root.id).stdout))
-    inactive, deleted, valid = (account.create_user(name) for name in ("inactive", "deleted", "valid"))
+    inactive, deleted = (account.create_user(name) for name in ("inactive", "deleted"))
     account.iam.update_access_key(UserName="inactive", AccessKeyId=inactive.credentials["AccessKeyId"], Status="Inactive")
     account.iam.delete_access_key(UserName="deleted", AccessKeyId=deleted.credentials["AccessKeyId"])
     role = account.iam.create_role(RoleName="gone", AssumeRolePolicyDocument=policy({"Principal": {"AWS": account.id}, "Action": "sts:*"}))
@@ -128,9 +129,33 @@ def test_the_account_sees_calls_with_its_revoked_keys(sqlite_cloud: Cloud) -> No
         (event,) = records(trail, AccessKeyId=caller.credentials["AccessKeyId"])
         assert (event["eventName"], event["errorCode"], event["userIdentity"]["type"]) == ("ListKeys", "UnrecognizedClientException", kind)
 
-    with refused("InvalidSignatureException"):
-        account.using(valid.credentials | {"SecretAccessKey": "guessed"}).kms.list_keys()
-    assert records(trail, AccessKeyId=valid.credentials["AccessKeyId"]) == []
+
+def test_a_key_id_without_its_secret_puts_no_event_into_the_account(sqlite_cloud: Cloud) -> None:
+    account = sqlite_cloud.create_account()
+    inactive, session = account.create_user("inactive"), account.sts.get_session_token()["Credentials"]
+    account.iam.update_access_key(UserName="inactive", AccessKeyId=inactive.credentials["AccessKeyId"], Status="Inactive")
+    sent = set()
+    for credentials, token in itertools.product([account.credentials, inactive.credentials, session], [None, "any"]):
+        with pytest.raises(ClientError) as caught:
+            account.using(credentials | {"SecretAccessKey": "guessed", "SessionToken": token}).kms.list_keys()
+        sent.add(request_id(caught.value.response))
+    scope = f"{account.credentials['AccessKeyId']}/20300101/us-east-1/kms/aws4_request"
+    signature = f"AWS4-HMAC-SHA256 Credential={scope}, SignedHeaders=host;x-amz-date;x-amz-target, Signature={'0' * 64}"
+    headers = {"Authorization": signature, "X-Amz-Date": "no date", "X-Amz-Target": "TrentService.ListKeys", "Content-Type": "application/x-amz-json-1.1"}
+    assert "X-Amz-Date must be" in sqlite_cloud.front_end.request("POST", "/", "{}", headers)[1]
+
+    wait_for(lambda: sent <= {event["requestID"] for event in sqlite_cloud.events() if not event["recipientAccountId"]})
+    assert records(account.client("cloudtrail"), EventName="ListKeys") == []
+
+
+@pytest.mark.parametrize("context", [{f"{it:04}": "v" for it in range(1600)}, {"padding": "\x01 " * 4000, "z": "last"}], ids=["pairs", "escapes"])
+def test_the_event_of_a_successful_call_has_its_whole_encryption_context(account: Account, context: dict[str, str]) -> None:
+    key = create(account.kms)
+    blob = account.kms.encrypt(KeyId=key, Plaintext=b"x", EncryptionContext=context)["CiphertextBlob"]
+    account.kms.re_encrypt(CiphertextBlob=blob, DestinationKeyId=key, SourceEncryptionContext=context, DestinationEncryptionContext=context)
+    encrypt, re_encrypt = (records(account.client("cloudtrail"), EventName=it)[0]["requestParameters"] for it in ("Encrypt", "ReEncrypt"))
+    assert encrypt["encryptionContext"] == re_encrypt["sourceEncryptionContext"] == re_encrypt["destinationEncryptionContext"] == context
+    assert encrypt["keyId"] == re_encrypt["destinationKeyId"] == key
 
 
 def test_status_writes_no_event(sqlite_cloud: Cloud) -> None:

@@ -227,7 +227,8 @@ impl Api {
         {
             let operation = (&*operation, self.gateway.effect(route.service.name, &operation));
             let events = self.gateway.events();
-            Box::pin(events.record_rejection(&self.iam, signature, operation, origin, error)).await;
+            let signed = (signature, route.request, body);
+            Box::pin(events.record_rejection(&self.iam, signed, operation, origin, error)).await;
         }
         let caller = caller?;
         let (service, region) = (route.service.name, signature.region());

@@ -1,5 +1,6 @@
 //! The events of API calls and sign-ins.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use casemate_aws_wire::sigv4::Signature;
@@ -21,6 +22,10 @@ use crate::limits::{EVENT_CHANGE_BYTES, EVENT_FAILURE_BYTES, EVENT_READ_BYTES, E
 use crate::{Effect, Iam};
 
 const SIGN_IN: &str = "signin";
+/// A successful call's event has these parameters whole, because padding must not hide what a key
+/// was used for. KMS bounds their size.
+const CONTEXTS: [&str; 3] =
+    ["encryptionContext", "sourceEncryptionContext", "destinationEncryptionContext"];
 const MFA_KEY: &str = "aws:multifactorauthpresent";
 
 fn event<'a>(
@@ -101,17 +106,17 @@ fn for_owner<'a>(mut event: Event<'a>, owner: &'a str, details: &'a Details) -> 
         event.response_elements = Some(shorten::json(visible.get(), EVENT_READ_BYTES));
     }
     if let Some(visible) = details.visible_parameters.get(owner) {
-        event.request_parameters = Some(shorten::json(visible.get(), parameter_bytes(&event)));
+        event.request_parameters = Some(fitted_parameters(visible.get(), &event));
         event.error_message = None;
     }
     Event { recipient_account_id: owner, ..event }
 }
 
-fn parameter_bytes(event: &Event<'_>) -> usize {
+fn fitted_parameters<'a>(json: &'a str, event: &Event<'_>) -> Cow<'a, str> {
     match (event.error_code, event.read_only) {
-        (Some(_), _) => EVENT_FAILURE_BYTES,
-        (None, true) => EVENT_READ_BYTES,
-        (None, false) => EVENT_CHANGE_BYTES,
+        (Some(_), _) => shorten::json(json, EVENT_FAILURE_BYTES),
+        (None, true) => shorten::json_except(json, EVENT_READ_BYTES, &CONTEXTS),
+        (None, false) => shorten::json_except(json, EVENT_CHANGE_BYTES, &CONTEXTS),
     }
 }
 
@@ -135,7 +140,7 @@ fn each_event(
     let mut event = Event {
         user_identity: identity(call.caller),
         aws_region: call.region,
-        request_parameters: parameters.map(|it| shorten::json(it, parameter_bytes(&event))),
+        request_parameters: parameters.map(|it| fitted_parameters(it, &event)),
         response_elements: response.map(|it| shorten::json(it.get(), EVENT_READ_BYTES)),
         additional_event_data: has_additions.then_some(AdditionalData { denial, others }),
         resources: ResourceList { names: details.resources.as_slice(), owner: None },
@@ -209,7 +214,7 @@ impl CallLog {
     pub async fn record_rejection(
         &self,
         iam: &Iam,
-        signature: &Signature<'_>,
+        (signature, request, body): (&Signature<'_>, &http::request::Parts, &[u8]),
         (operation, effect): (&str, Option<Effect>),
         origin: &Origin<'_>,
         error: &Error,
@@ -217,7 +222,8 @@ impl CallLog {
         // An id has 20 characters. A longer text may be a secret key, configured in its place.
         let access_key_id = Some(signature.access_key_id()).filter(|id| id.len() < 32);
         let access_key_id = access_key_id.unwrap_or_default();
-        let owner = KeyOwner::of_rejected(iam, access_key_id, error).await;
+        let signed = Some((signature, request, body));
+        let owner = KeyOwner::of_rejected(iam, access_key_id, signed, error).await;
         let event = Event {
             user_identity: owner.identity(access_key_id),
             aws_region: signature.region(),
@@ -236,7 +242,7 @@ impl CallLog {
         origin: &Origin<'_>,
         error: &Error,
     ) {
-        let owner = KeyOwner::of_rejected(iam, access_key_id, error).await;
+        let owner = KeyOwner::of_rejected(iam, access_key_id, None, error).await;
         let event = Event {
             user_identity: owner.identity(access_key_id),
             // Detection rules match this text.

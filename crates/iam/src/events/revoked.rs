@@ -1,5 +1,6 @@
 //! Whose access key a rejected request used. Deleted keys are remembered for a while.
 
+use casemate_aws_wire::sigv4::{Signature, SigningKey};
 use casemate_aws_wire::{Code, Error, now_millis};
 use casemate_database::{Migration, Record, Result, Schema, Transaction};
 use serde::{Deserialize, Serialize};
@@ -12,6 +13,16 @@ use crate::records::AccessKey;
 pub(crate) const DELETED_KEYS: &str = "deleted_access_keys";
 pub(super) const SCHEMA: Schema =
     Schema { component: "deleted-keys", migrations: &[Migration::Tables(&[KeyOwner::TABLE])] };
+
+/// A signature, with the request and the body that it must cover.
+pub(super) type Signed<'a> = (&'a Signature<'a>, &'a http::request::Parts, &'a [u8]);
+
+async fn has_signed(iam: &Iam, key: &AccessKey, (signature, request, body): Signed<'_>) -> bool {
+    let context = AccessKey::secret_context(&key.id, &key.account, &key.owner);
+    iam.secrets.decrypt(&context, &key.secret).await.is_ok_and(|secret| {
+        signature.verify(&SigningKey::derive(&secret, signature.scope()), request, body).is_ok()
+    })
+}
 
 /// All members are empty for a key that is not known.
 #[derive(Default, Serialize, Deserialize)]
@@ -42,17 +53,26 @@ impl KeyOwner {
         Self { access_key_id: key.id.clone(), account, principal_id, deleted: None }
     }
 
-    /// The owner, unless the request failed for a reason other than its credentials. A wrong
-    /// signature with a valid key's id shows nothing about who sent it.
-    pub(super) async fn of_rejected(iam: &Iam, access_key_id: &str, error: &Error) -> Self {
+    /// The owner, unless the request failed for a reason other than its credentials. A key's id is no
+    /// secret, so a `signed` request counts only if that key signed it. A deleted key's secret is
+    /// gone, and a sign-in has no signature: for those, the id suffices.
+    pub(super) async fn of_rejected(
+        iam: &Iam,
+        access_key_id: &str,
+        signed: Option<Signed<'_>>,
+        error: &Error,
+    ) -> Self {
         let unrelated =
             [Code::InvalidSignatureException, Code::ThrottlingException].contains(&error.code);
         if access_key_id.is_empty() || unrelated || error.status >= 500 {
             return Self::default();
         }
-        let found = match iam.database.get::<AccessKey>(access_key_id).await {
-            Ok(None) => iam.database.get(access_key_id).await,
-            live => live.map(|key| key.as_ref().map(Self::of)),
+        let found = match (iam.database.get::<AccessKey>(access_key_id).await, signed) {
+            (Ok(None), _) => iam.database.get(access_key_id).await,
+            (Ok(Some(key)), Some(signed)) => {
+                Ok(has_signed(iam, &key, signed).await.then(|| Self::of(&key)))
+            }
+            (live, _) => live.map(|key| key.as_ref().map(Self::of)),
         };
         let warn = |error: &_| tracing::warn!(%error, "cannot find the account of a rejected key");
         found.inspect_err(warn).unwrap_or_default().unwrap_or_default()

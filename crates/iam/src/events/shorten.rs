@@ -41,18 +41,26 @@ pub(super) fn text(text: &str, bytes: usize) -> Cow<'_, str> {
 
 /// As much of `json` as fits into `bytes`.
 pub(super) fn json(json: &str, bytes: usize) -> Cow<'_, str> {
+    json_except(json, bytes, &[])
+}
+
+/// Like [`json`], but the members with these names stay whole and do not count.
+pub(super) fn json_except<'a>(json: &'a str, bytes: usize, whole: &[&str]) -> Cow<'a, str> {
     if json.len() <= bytes {
         return Cow::Borrowed(json);
     }
     let fitted = match serde_json::from_str(json).unwrap_or_default() {
-        Value::Object(members) => fit_parameters(members, bytes),
+        Value::Object(mut members) => {
+            let kept: Map<_, _> = whole.iter().filter_map(|it| members.remove_entry(*it)).collect();
+            fit_parameters(members, bytes).into_iter().chain(kept).collect()
+        }
         other => fit(other, bytes, 0),
     };
     fitted.to_string().into()
 }
 
 /// The Query parameters `Tags.member.1.Key`, `Tags.member.2.Key` and so on have one share together.
-fn fit_parameters(members: Map<String, Value>, bytes: usize) -> Value {
+fn fit_parameters(members: Map<String, Value>, bytes: usize) -> Map<String, Value> {
     let mut groups = BTreeMap::<String, Map<String, Value>>::new();
     for (name, value) in members {
         let group = name.split('.').next().unwrap_or_default();
@@ -64,7 +72,7 @@ fn fit_parameters(members: Map<String, Value>, bytes: usize) -> Value {
         Value::Object(members) => Some(members),
         _ => None,
     });
-    Value::Object(fitted.flatten().collect())
+    fitted.flatten().collect()
 }
 
 fn text_size(text: &str) -> usize {
