@@ -100,7 +100,7 @@ class FaultyProxy(ThreadingHTTPServer):
     """`faults` has, by path prefix, a function that gets the handler and the correct reply."""
 
     request_queue_size = 256
-    names = ("xks.test", "impatient.test", "private.test", "second.test")
+    names = ("xks.test", "impatient.test", "private.test", "second.test", "pair.test", "hasty-pair.test")
 
     def __init__(self, host, pki):
         super().__init__((host, 0), Handler)

@@ -6,6 +6,7 @@ import json
 import os
 import socket
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -15,7 +16,7 @@ from installation import Cloud, toml
 from kms_keys import assert_decrypts, connect, create, encrypt, make_due, state
 from pki import Pki
 from processes import BIN, run, wait_for
-from tenant import refused
+from tenant import policy, refused
 from visitor import visit
 
 FAILS = "KMSInvalidStateException"
@@ -30,7 +31,17 @@ def proxy(tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def cloud(proxy, tmp_path_factory):
+def twin(tmp_path_factory):
+    """It has the same keys as the first proxy."""
+    with faulty_proxy(tmp_path_factory.mktemp("xks")) as twin:
+        yield twin
+
+
+@pytest.fixture(scope="module")
+def cloud(proxy, twin, tmp_path_factory):
+    both = tmp_path_factory.mktemp("xks") / "both.crt"
+    both.write_text(proxy.ca.read_text() + twin.ca.read_text())
+    pair = {"addresses": [proxy.address, twin.address], "ca_file": str(both)}
     # One port refuses connections, and the other accepts them and says nothing.
     with socket.socket() as closed, socket.create_server((proxy.host, 0)) as silent:
         closed.bind((proxy.host, 0))
@@ -38,6 +49,8 @@ def cloud(proxy, tmp_path_factory):
         endpoints = [
             proxy.endpoint(),
             proxy.endpoint("https://second.test", addresses=[dead, proxy.address]),
+            proxy.endpoint("https://pair.test", **pair),
+            proxy.endpoint("https://hasty-pair.test", **pair, timeout_ms=6000),
             proxy.endpoint("https://impatient.test", timeout_ms=2000),
             proxy.endpoint("https://private.test", accounts=["111122223333"]),
             proxy.endpoint("https://dead.test", addresses=[dead]),
@@ -306,6 +319,7 @@ def test_no_wrong_reply_becomes_a_ciphertext_or_a_plaintext(proxy, victim):
             (lambda handler, _: handler.reply(b"[" * 20_000), "not the JSON"),
             (lambda handler, _: handler.reply(b"<html>", 502), "names no error"),
             (lambda handler, reply: handler.reply(reply, 307, location=location), "redirect"),
+            (lambda handler, reply: handler.reply(reply, padding="x" * 33_000), "headers are too large"),
             (lambda handler, reply: handler.reply(reply, padding="x" * 100_000), "headers are too large"),
             (lambda handler, _: handler.wfile.write(b"SSH-2.0\r\n\r\n"), "not HTTP"),
             (endless, "too large"),
@@ -374,6 +388,73 @@ def test_a_stalled_proxy_has_bounded_connections_and_delays_nobody_else(cloud, p
         finally:
             release.set()
         assert connecting.result() == "CONNECTED" and all(call.result() for call in calls)
+
+
+def unavailable(handler, _):
+    handler.reply(b"<html>", 503)
+
+
+def failing(cloud, url):
+    """The cause for each address of the endpoint that `status` reports."""
+    findings = json.loads(cloud.command("status", "--json", check=False).stdout)["findings"]
+    return {it["summary"].split()[-2]: it["cause"] for it in findings if f"XKS proxy {url} " in it["summary"]}
+
+
+def test_calls_avoid_a_proxy_that_answers_503_and_it_is_reported(cloud, proxy, twin):
+    kms, url = cloud.create_account().kms, "https://pair.test"
+    key = external_key(kms, connected_store(kms, url, "/pair", FIRST))
+    seen, started = len(twin.requests), time.monotonic()
+    with fault(twin, unavailable, "/pair"):
+        for _ in range(50):
+            assert_decrypts(kms, encrypt(kms, key))
+        assert 1 <= len(twin.requests) - seen <= 1 + (time.monotonic() - started) / 10
+        assert list(failing(cloud, url)) == [twin.address] and cloud.front_end.metrics()["xks_proxies_failing"] >= 1
+        with fault(proxy, unavailable, "/pair"), refused(FAILS, "invalid response"):
+            encrypt(kms, key)
+        assert set(failing(cloud, url)) == {proxy.address, twin.address}
+    seen = len(proxy.requests + twin.requests)
+    denial = refusing("AccessDeniedException")
+    with fault(proxy, denial, "/pair"), fault(twin, denial, "/pair"), refused(FAILS, "denies access"):
+        encrypt(kms, key)
+    assert len(proxy.requests + twin.requests) == seen + 1, "a denial is not taken to another proxy"
+
+
+@pytest.mark.slow
+def test_calls_survive_each_fault_of_one_proxy_and_return_to_it(cloud, proxy, twin):
+    kms, url, release = cloud.create_account().kms, "https://hasty-pair.test", threading.Event()
+    key = external_key(kms, connected_store(kms, url, "/hasty", FIRST))
+    try:
+        for broken, cause in [
+            (fault(twin, lambda *_: release.wait(), "/hasty"), "in time"),
+            (revoked(twin, FIRST), "credential"),
+            (fault(twin, changing(authenticationTag=bytes(16)), "/hasty"), "integrity value"),
+        ]:
+            with broken:
+                assert all(encrypt(kms, key) for _ in range(4))
+                assert cause in failing(cloud, url)[twin.address]
+            wait_for(lambda: encrypt(kms, key) and not failing(cloud, url))
+    finally:
+        release.set()
+
+    def slow(handler, reply):
+        time.sleep(3.2)
+        handler.reply(reply)
+
+    with fault(proxy, slow, "/hasty"), fault(twin, slow, "/hasty"):
+        assert encrypt(kms, key), "a proxy may take more than its share of the time"
+    with revoked(proxy, FIRST), revoked(twin, FIRST), refused(FAILS, "credential"):
+        encrypt(kms, key)
+    assert not failing(cloud, url), "a key store's wrong credential is no fault of a proxy"
+
+
+def test_a_federated_user_reaches_the_proxy_under_its_own_arn(cloud, proxy):
+    owner, everything = cloud.create_account(), {"Action": "*", "Resource": "*"}
+    store = connected_store(owner.kms, URL, "/federated", FIRST)
+    issued = owner.create_user("broker", everything).sts.get_federation_token(Name="guest", Policy=policy(everything))
+    kms = owner.using(issued["Credentials"]).kms
+    encrypt(kms, external_key(kms, store))
+    seen = [(it["requestMetadata"]["kmsOperation"], it["requestMetadata"]["awsPrincipalArn"]) for it in proxy.requests[-2:]]
+    assert seen == [(operation, issued["FederatedUser"]["Arn"]) for operation in ("CreateKey", "Encrypt")]
 
 
 def test_the_console_manages_an_external_key_store(cloud):

@@ -8,10 +8,14 @@ pub(crate) const POLICY_BYTES_MAX: usize = 32_768;
 pub(crate) const REPLICAS_MAX: usize = 50;
 /// Valid import tokens per key. A new one replaces the oldest.
 pub(crate) const TOKENS_MAX: usize = 10;
-/// Calls of one account to one XKS endpoint at a time, each on its own connection. Further ones wait.
+/// Calls of one account to one XKS endpoint at a time, each with at most one connection per address. Further ones wait.
 pub(crate) const XKS_CONNECTIONS_MAX: usize = 128;
 /// Seconds after which an unused connection to an XKS endpoint is closed.
 pub(crate) const XKS_IDLE_SECONDS: u64 = 30;
+/// Seconds after which one call tries an XKS proxy that has failed before the endpoint's others.
+pub(crate) const XKS_RETRY_SECONDS: u64 = 10;
+/// Seconds for which an XKS proxy's failure is reported if no further call tries that proxy.
+pub(crate) const XKS_REPORT_SECONDS: u64 = 600;
 /// Bytes of the headers of an XKS proxy's response, and of its body.
 pub(crate) const XKS_RESPONSE_BYTES_MAX: usize = 32 * 1024;
 /// KMS keys that a front end caches, and aliases.

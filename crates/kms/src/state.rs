@@ -102,6 +102,12 @@ impl Deref for LoadedKey {
 }
 
 impl Kms {
+    /// The last failure of each XKS proxy that fails, by its endpoint and address.
+    #[must_use]
+    pub fn failing_proxies(&self) -> BTreeMap<String, String> {
+        self.external.endpoints.failures()
+    }
+
     /// Migrates the schema. Run [`Kms::maintain`] beside the service.
     pub async fn open(
         database: Database,

@@ -12,7 +12,7 @@ pub(crate) use super::finding::{Finding, Severity};
 use super::observation::{Observation, Phase, is_customers};
 use super::summary::{behind, duration, size};
 use super::{
-    agreement, caches, continuity, dependencies, network, obstacles, records, verification,
+    agreement, caches, continuity, dependencies, network, obstacles, proxies, records, verification,
 };
 
 /// It has no alert, because one slow upload exceeds it.
@@ -37,6 +37,7 @@ const JUDGES: &[Judge] = &[
     caches::judge,
     records::judge,
     service_clusters,
+    proxies::judge,
     reconciler,
     continuity::judge,
     obstacles::judge,

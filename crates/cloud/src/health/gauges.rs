@@ -80,6 +80,8 @@ fn front_end(seen: &Observation, out: &mut Output<'_>) -> Result {
     out.gauge("certificate_authorities", "The CAs of their API certificates", authorities)?;
     let missing = seen.missing_names.len();
     out.gauge("certificate_missing_names", "Names that the API certificate lacks", missing)?;
+    let failing = seen.failing_proxies.len();
+    out.gauge("xks_proxies_failing", "XKS proxies that failed their last call", failing)?;
     let rotating = seen.rotating_credentials;
     out.gauge("credentials_rotating", "Whether `rotate-credentials` is unfinished", rotating)?;
     let expiry = ("certificate_expiry_timestamp_seconds", "certificate");

@@ -18,6 +18,7 @@ pub(crate) mod monitor;
 mod network;
 pub(crate) mod observation;
 mod obstacles;
+mod proxies;
 mod records;
 pub(crate) mod socket;
 pub(crate) mod summary;

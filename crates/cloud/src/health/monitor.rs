@@ -62,6 +62,7 @@ pub(crate) struct Monitor {
     sources: OnceLock<Sources>,
     events: OnceLock<Arc<Events>>,
     preloader: OnceLock<Arc<Preloader>>,
+    kms: OnceLock<Arc<Kms>>,
     directories: [(&'static str, PathBuf); 2],
     max_staleness: Duration,
 }
@@ -95,6 +96,7 @@ impl Monitor {
             sources: OnceLock::new(),
             events: OnceLock::new(),
             preloader: OnceLock::new(),
+            kms: OnceLock::new(),
             directories: [
                 ("state", config.hsms.directory.clone()),
                 ("events", config.events_directory()),
@@ -136,6 +138,7 @@ impl Monitor {
             backup
         });
         seen.caches = self.preloader.get().map(|it| it.states()).unwrap_or_default();
+        seen.failing_proxies = self.kms.get().map(|it| it.failing_proxies()).unwrap_or_default();
         seen.events = self.events.get().map(|events| events.observe());
         seen
     }
@@ -199,6 +202,7 @@ impl Monitor {
         kms: Arc<Kms>,
         names: Vec<String>,
     ) {
+        self.kms.get_or_init(|| Arc::clone(&kms));
         let (monitor, installation) = (Arc::clone(self), Arc::clone(&backend.installation));
         let (lister, runtime) = (Arc::clone(&installation), backend.runtime.handle().clone());
         let start = move |names: Vec<String>| {

@@ -38,6 +38,8 @@ pub(crate) struct Observation {
     pub(crate) records: Records,
     pub(crate) checks: Option<Checks>,
     pub(crate) service_clusters: BTreeMap<String, ServiceCluster>,
+    /// The last failure of each XKS proxy that fails, by its endpoint and address.
+    pub(crate) failing_proxies: BTreeMap<String, String>,
     pub(crate) reconciler: Option<Reconciler>,
     /// Absent unless the driver is `pool`.
     #[serde(skip_serializing_if = "Option::is_none")]

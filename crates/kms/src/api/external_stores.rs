@@ -237,7 +237,7 @@ pub(super) async fn check_key(
     })?;
     require_state(store_id, store.state, &[Connected])?;
     let metadata =
-        request.proxy_metadata([("awsPrincipalArn", &*request.call.caller.principal_arn)]);
+        request.proxy_metadata([("awsPrincipalArn", request.call.caller.aws_principal_arn())]);
     let answer = external.call(&store, &xks_key_id, Call::Metadata, metadata, reply::metadata);
     answer.await?.map_err(errors::of_new_key)?;
     Ok(OuterKey { key: key.id(), store: store_id.into(), xks_key_id })

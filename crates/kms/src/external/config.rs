@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use casemate_aws_wire::validate::is_account;
@@ -84,7 +84,8 @@ impl EndpointConfig {
             return Err(format!("`timeout_ms` must be from 1 to {TIMEOUT_MS_MAX}"));
         }
         let tls = Arc::new(trusting(&self.ca_file)?).into();
-        Ok(Server { name, addresses, tls, timeout: Duration::from_millis(timeout_ms) })
+        let timeout = Duration::from_millis(timeout_ms);
+        Ok(Server { name, addresses, tls, timeout, rotation: Mutex::default() })
     }
 }
 

@@ -1,13 +1,15 @@
-//! HTTPS to one proxy. It resolves no name, follows no redirect and uses no HTTP proxy, so it
+//! HTTPS to one endpoint. It resolves no name, follows no redirect and uses no HTTP proxy, so it
 //! reaches only the addresses that the operator has listed.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use casemate_xks::client::Failure;
+use casemate_xks::client::reply::Reply;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::body::Bytes;
 use hyper::client::conn::http1;
@@ -16,14 +18,15 @@ use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
-use tokio::time::timeout;
+use tokio::time::timeout_at;
 use tokio_rustls::TlsConnector;
 
+use super::rotation::{Attempt, Rotation, Verdict};
 use crate::limits::{XKS_CONNECTIONS_MAX, XKS_IDLE_SECONDS, XKS_RESPONSE_BYTES_MAX};
 
 type Request = http::Request<Full<Bytes>>;
 /// The status and the body.
-pub(crate) type Response = (u16, Bytes);
+type Response = (u16, Bytes);
 
 pub(super) struct Server {
     /// What its certificate must name.
@@ -32,10 +35,18 @@ pub(super) struct Server {
     pub(super) tls: TlsConnector,
     /// For a whole call, including the wait for a connection.
     pub(super) timeout: Duration,
+    pub(super) rotation: Mutex<Rotation>,
+}
+
+impl Server {
+    pub(super) fn rotation(&self) -> MutexGuard<'_, Rotation> {
+        self.rotation.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// Dropping it closes the socket, whatever the proxy is doing.
 struct Connection {
+    address: SocketAddr,
     sender: http1::SendRequest<Full<Bytes>>,
     driver: AbortHandle,
 }
@@ -61,10 +72,10 @@ impl Connection {
         let stream = server.tls.connect(server.name.clone(), stream).await;
         let stream = stream.map_err(|error| Failure::Tls(error.to_string()))?;
         let mut builder = http1::Builder::new();
-        let handshake =
-            builder.max_buf_size(XKS_RESPONSE_BYTES_MAX).handshake(TokioIo::new(stream));
+        builder.max_header_size(XKS_RESPONSE_BYTES_MAX).max_buf_size(XKS_RESPONSE_BYTES_MAX);
+        let handshake = builder.handshake(TokioIo::new(stream));
         let (sender, driver) = handshake.await.map_err(broken)?;
-        Ok(Self { sender, driver: tokio::spawn(driver).abort_handle() })
+        Ok(Self { address, sender, driver: tokio::spawn(driver).abort_handle() })
     }
 
     async fn exchange(&mut self, request: Request) -> Result<Response, Failure> {
@@ -86,14 +97,12 @@ pub(super) struct Connections {
     calls: Semaphore,
     /// With the time of their last use, oldest first.
     idle: Mutex<VecDeque<(Instant, Connection)>>,
-    /// Counts the connections that were opened, so that the addresses take turns.
-    opened: AtomicUsize,
 }
 
 impl Connections {
     pub(super) fn new(server: Arc<Server>) -> Self {
         let calls = Semaphore::new(XKS_CONNECTIONS_MAX);
-        Self { server, calls, idle: Mutex::default(), opened: AtomicUsize::new(0) }
+        Self { server, calls, idle: Mutex::default() }
     }
 
     fn idle(&self) -> MutexGuard<'_, VecDeque<(Instant, Connection)>> {
@@ -109,20 +118,68 @@ impl Connections {
         !idle.is_empty()
     }
 
-    pub(super) async fn send(&self, request: Request) -> Result<Response, Failure> {
-        let call = async {
-            let _turn = self.calls.acquire().await;
-            let reused = self.idle().pop_back();
-            if let Some((_, connection)) = reused {
-                match self.exchange(connection, request.clone()).await {
-                    // The proxy may have closed it meanwhile. Every call is safe to repeat.
-                    Err(Failure::Unreachable(_)) => {}
-                    result => return result,
-                }
-            }
-            self.exchange(Box::pin(self.open()).await?, request).await
+    /// Asks the proxies in turn until `check` finds an answer in a reply. The next one is asked when
+    /// one fails or has used its share of the time, and a slow one may still be the first to answer.
+    pub(super) async fn send<T>(
+        &self,
+        request: Request,
+        check: impl Fn(Reply<'_>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let server = &*self.server;
+        let deadline = Instant::now() + server.timeout;
+        let share = server.timeout / u32::try_from(server.addresses.len()).unwrap_or(u32::MAX);
+        let Ok(_turn) = timeout_at(deadline.into(), self.calls.acquire()).await else {
+            return Err(Failure::TimedOut);
         };
-        timeout(self.server.timeout, call).await.unwrap_or(Err(Failure::TimedOut))
+        let order = server.rotation().order(&server.addresses, Instant::now());
+        let (mut attempts, mut running) = (Vec::new(), FuturesUnordered::new());
+        let answer = loop {
+            if let Some(&address) = order.get(attempts.len()) {
+                let (position, asking) = (attempts.len(), self.ask(address, request.clone()));
+                running.push(async move { (position, asking.await) });
+                attempts.push(Attempt {
+                    address,
+                    verdict: Verdict::Silent,
+                    failure: Failure::TimedOut,
+                });
+            }
+            let is_last = attempts.len() == order.len();
+            let until = if is_last { deadline } else { deadline.min(Instant::now() + share) };
+            let (position, response) = match timeout_at(until.into(), running.next()).await {
+                Ok(Some(finished)) => finished,
+                Err(_) if until < deadline => continue,
+                Ok(None) | Err(_) => break None,
+            };
+            let result = response.and_then(|(status, body)| check((status, &body)));
+            let attempt = &mut attempts[position];
+            attempt.verdict = Verdict::of(result.as_ref().err());
+            match result {
+                Err(failure) if attempt.verdict != Verdict::Answered => attempt.failure = failure,
+                answer => break Some(answer),
+            }
+        };
+        server.rotation().note(&attempts, Instant::now());
+        answer.unwrap_or_else(|| {
+            let closest = attempts.into_iter().max_by_key(|it| it.verdict);
+            Err(closest.map_or(Failure::TimedOut, |it| it.failure))
+        })
+    }
+
+    fn take_idle(&self, address: SocketAddr) -> Option<Connection> {
+        let mut idle = self.idle();
+        let newest = idle.iter().rposition(|(_, it)| it.address == address)?;
+        idle.remove(newest).map(|(_, connection)| connection)
+    }
+
+    async fn ask(&self, address: SocketAddr, request: Request) -> Result<Response, Failure> {
+        if let Some(connection) = self.take_idle(address) {
+            match self.exchange(connection, request.clone()).await {
+                // The proxy may have closed it meanwhile. Every call is safe to repeat.
+                Err(Failure::Unreachable(_)) => {}
+                result => return result,
+            }
+        }
+        self.exchange(Box::pin(Connection::open(&self.server, address)).await?, request).await
     }
 
     async fn exchange(
@@ -133,21 +190,5 @@ impl Connections {
         let response = connection.exchange(request).await?;
         self.idle().push_back((Instant::now(), connection));
         Ok(response)
-    }
-
-    /// Each address has an equal share of the time, so that a silent one leaves some for the rest.
-    async fn open(&self) -> Result<Connection, Failure> {
-        let Server { addresses, timeout: whole, .. } = &*self.server;
-        let share = *whole / u32::try_from(addresses.len()).unwrap_or(u32::MAX);
-        let first = self.opened.fetch_add(1, Ordering::Relaxed) % addresses.len();
-        let mut failure = Failure::TimedOut;
-        for address in addresses.iter().cycle().skip(first).take(addresses.len()) {
-            match timeout(share, Connection::open(&self.server, *address)).await {
-                Ok(Ok(connection)) => return Ok(connection),
-                Ok(Err(cause)) => failure = cause,
-                Err(_) => {}
-            }
-        }
-        Err(failure)
     }
 }

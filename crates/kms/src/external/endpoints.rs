@@ -3,12 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use casemate_xks::client::Failure;
+use casemate_xks::client::reply::Reply;
 use http_body_util::Full;
 
 use super::config::EndpointConfig;
-use super::connections::{Connections, Response, Server};
+use super::connections::{Connections, Server};
 
 struct Endpoint {
     config: EndpointConfig,
@@ -49,15 +51,28 @@ impl Endpoints {
         Ok(Self(endpoints))
     }
 
-    pub(super) async fn send(
+    pub(super) async fn send<T>(
         &self,
         url: &str,
         account: &str,
         request: http::Request<Vec<u8>>,
-    ) -> Result<Response, Failure> {
+        check: impl Fn(Reply<'_>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
         let endpoint = self.0.iter().find(|it| it.config.permits(url, account));
         let connections = endpoint.ok_or(Failure::NotPermitted)?.connections(account);
-        connections.send(request.map(Full::from)).await
+        connections.send(request.map(Full::from), check).await
+    }
+
+    /// The last failure of each proxy that fails, by its endpoint and address.
+    pub(crate) fn failures(&self) -> BTreeMap<String, String> {
+        let mut all = BTreeMap::new();
+        for Endpoint { config, server, .. } in &self.0 {
+            let failures = server.rotation().failures(Instant::now());
+            for (address, failure) in failures {
+                all.insert(format!("{} at {address}", config.url), failure.to_string());
+            }
+        }
+        all
     }
 
     pub(crate) fn close_idle(&self) {

@@ -88,14 +88,13 @@ impl External {
         key_id: &str,
         call: Call<'_>,
         metadata: Metadata,
-        check: impl FnOnce(Reply<'_>) -> std::result::Result<T, Failure>,
+        check: impl Fn(Reply<'_>) -> std::result::Result<T, Failure>,
     ) -> Result<std::result::Result<T, Failure>> {
         let ExternalStore { account, region, proxy, .. } = &store.record;
         let Some(host) = host(&proxy.endpoint) else { return Ok(Err(Failure::NotPermitted)) };
         let credential = self.credential(store).await?;
         let target = Target { host, uri_path: &proxy.path, region, credential };
         let request = target.request(key_id, call, metadata, Timestamp::now())?;
-        let response = self.endpoints.send(&proxy.endpoint, account, request).await;
-        Ok(response.and_then(|(status, body)| check((status, &body))))
+        Ok(self.endpoints.send(&proxy.endpoint, account, request, check).await)
     }
 }

@@ -58,7 +58,7 @@ impl Request<'_> {
         &self,
         key: &LoadedKey,
         call: Call<'_>,
-        check: impl FnOnce(Reply<'_>) -> std::result::Result<T, Failure>,
+        check: impl Fn(Reply<'_>) -> std::result::Result<T, Failure>,
     ) -> Result<T> {
         let (external, caller) = (&self.kms.external, self.call.caller);
         let outer = external.outer_key(key).await?;
@@ -71,7 +71,7 @@ impl Request<'_> {
             self.call.record_additional("customKeyStoreId", &outer.store);
             self.call.record_additional("xksKeyId", &outer.xks_key_id);
         }
-        let who = [("awsPrincipalArn", &*caller.principal_arn), ("kmsKeyArn", &key.arn)];
+        let who = [("awsPrincipalArn", caller.aws_principal_arn()), ("kmsKeyArn", &key.arn)];
         let service = caller.via_service.as_deref().map(|it| ("kmsViaService", it));
         let metadata = self.proxy_metadata(who.into_iter().chain(service));
         let answer = external.call(&store, &outer.xks_key_id, call, metadata, check).await?;

@@ -1,0 +1,148 @@
+//! Which of an endpoint's proxies a call tries first, and which of them fail. It has no I/O.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Instant;
+
+use casemate_xks::client::Failure;
+
+use crate::limits::{XKS_REPORT_SECONDS, XKS_RETRY_SECONDS};
+
+/// What came of a call to one proxy. The order is that of the value to a caller who got no answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Verdict {
+    Silent,
+    Broken,
+    /// The proxy or the key store is misconfigured. Only another proxy's answer shows which.
+    Refused,
+    /// It may be a denial, which must not be taken to another proxy.
+    Answered,
+}
+
+impl Verdict {
+    pub(super) const fn of(failure: Option<&Failure>) -> Self {
+        match failure {
+            Some(
+                Failure::Unreachable(_)
+                | Failure::Tls(_)
+                | Failure::TimedOut
+                | Failure::Malformed(_)
+                | Failure::Unavailable
+                | Failure::Internal,
+            ) => Self::Broken,
+            Some(Failure::AuthenticationFailed | Failure::InvalidUriPath) => Self::Refused,
+            _ => Self::Answered,
+        }
+    }
+}
+
+pub(super) struct Attempt {
+    pub(super) address: SocketAddr,
+    pub(super) verdict: Verdict,
+    /// Meaningless if the proxy has answered.
+    pub(super) failure: Failure,
+}
+
+#[derive(Default)]
+pub(super) struct Rotation {
+    calls: usize,
+    /// The last failure of each proxy that has not answered since, and when it was last tried.
+    failing: BTreeMap<SocketAddr, (Instant, Failure)>,
+}
+
+impl Rotation {
+    /// The proxies take turns. One that fails comes last, except for a trial now and then.
+    pub(super) fn order(&mut self, addresses: &[SocketAddr], now: Instant) -> Vec<SocketAddr> {
+        let mut order = addresses.to_vec();
+        order.rotate_left(self.calls % addresses.len().max(1));
+        self.calls = self.calls.wrapping_add(1);
+        let mut failing = self.failing.iter_mut();
+        let due = failing.find(|(_, (tried, _))| (now - *tried).as_secs() >= XKS_RETRY_SECONDS);
+        let trial = due.map(|(address, (tried, _))| {
+            *tried = now;
+            *address
+        });
+        order.sort_by_key(|it| (Some(*it) != trial, self.failing.contains_key(it)));
+        order
+    }
+
+    /// Takes the attempts of one call, in the order in which they began.
+    pub(super) fn note(&mut self, attempts: &[Attempt], now: Instant) {
+        let answered = attempts.iter().position(|it| it.verdict == Verdict::Answered);
+        for (position, Attempt { address, verdict, failure }) in attempts.iter().enumerate() {
+            let is_at_fault = match verdict {
+                // One that began after the proxy that answered has had less time.
+                Verdict::Silent => answered.is_none_or(|it| position < it),
+                Verdict::Broken => true,
+                Verdict::Refused => answered.is_some(),
+                Verdict::Answered => {
+                    self.failing.remove(address);
+                    false
+                }
+            };
+            if is_at_fault {
+                self.failing.insert(*address, (now, failure.clone()));
+            }
+        }
+    }
+
+    pub(super) fn failures(&self, now: Instant) -> Vec<(SocketAddr, Failure)> {
+        let failing = self.failing.iter();
+        let recent =
+            failing.filter(|(_, (tried, _))| (now - *tried).as_secs() < XKS_REPORT_SECONDS);
+        recent.map(|(address, (_, failure))| (*address, failure.clone())).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::Verdict::{Answered, Broken, Refused, Silent};
+    use super::*;
+
+    fn address(port: u16) -> SocketAddr {
+        SocketAddr::from(([127, 0, 0, 1], port))
+    }
+
+    fn attempts(verdicts: &[Verdict]) -> Vec<Attempt> {
+        let attempt = |(port, verdict): (u16, &Verdict)| Attempt {
+            address: address(port),
+            verdict: *verdict,
+            failure: Failure::TimedOut,
+        };
+        (1..).zip(verdicts).map(attempt).collect()
+    }
+
+    #[test]
+    fn a_failing_proxy_gets_one_trial_at_a_time_until_it_answers() {
+        let (mut rotation, start) = (Rotation::default(), Instant::now());
+        let later = start + Duration::from_secs(XKS_RETRY_SECONDS);
+        let firsts = |rotation: &mut Rotation, now| {
+            [(); 4].map(|()| rotation.order(&[1, 2].map(address), now)[0].port())
+        };
+        rotation.note(&attempts(&[Broken, Answered]), start);
+        assert_eq!(firsts(&mut rotation, start), [2; 4]);
+        assert_eq!(firsts(&mut rotation, later), [1, 2, 2, 2]);
+        rotation.note(&attempts(&[Answered]), later);
+        assert_eq!(firsts(&mut rotation, later), [1, 2, 1, 2]);
+    }
+
+    #[test]
+    fn a_proxy_is_reported_only_for_its_own_recent_fault() {
+        let now = Instant::now();
+        for (verdicts, expected) in [
+            ([Broken, Silent], vec![1, 2]),
+            ([Silent, Answered], vec![1]),
+            ([Answered, Silent], vec![]),
+            ([Refused, Answered], vec![1]),
+            ([Refused, Refused], vec![]),
+        ] {
+            let mut rotation = Rotation::default();
+            rotation.note(&attempts(&verdicts), now);
+            let ports = Vec::from_iter(rotation.failures(now).iter().map(|it| it.0.port()));
+            assert_eq!(ports, expected, "{verdicts:?}");
+            assert!(rotation.failures(now + Duration::from_secs(XKS_REPORT_SECONDS)).is_empty());
+        }
+    }
+}
