@@ -278,7 +278,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: A front end cannot deliver events to the trail, or cannot sign it
-          description: The events wait on its disk. `casemate-cloud status` names the cause.
+          description: Changes wait in the database, and other events on its disk. `casemate-cloud status` names the cause.
       - alert: CasemateCloudCertificateExpires
         expr: casemate_cloud_certificate_expiry_timestamp_seconds{certificate="api"} - time() < 14 * 86400
         for: 1m

@@ -7,21 +7,23 @@ use std::time::Duration;
 use casemate_aws_wire::{Timestamp, now_millis};
 use casemate_backup::Store;
 use casemate_control_plane::Installation;
-use casemate_database::Database;
 use casemate_events::{
     Archive, EventLog, EventStore, ExpiryClock, History, Relay, WhenFull, Writer,
 };
-use casemate_iam::{Activity, Iam};
+use casemate_iam::Activity;
 use casemate_trail::{Signer, Trail};
-use serde_json::json;
 use tokio::runtime::Handle;
-use tokio::task::AbortHandle;
+use tokio::sync::Mutex;
+use tokio::task::{AbortHandle, spawn_blocking};
 
 use crate::backend::Backend;
 use crate::error::{Context as _, Exit, Result};
+use crate::event_gaps::Gaps;
 use crate::health::observation;
 
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
+/// How many rounds of the relay can wait for the trail in the database.
+const UNDELIVERED_MAX: usize = 100_000;
 
 struct BackupStore(Store, Handle);
 
@@ -55,46 +57,14 @@ impl Signer for ServiceClusterSigner {
     }
 }
 
-/// Records a gap for every account and for the operator, for each run of a front end that ended
-/// without storing its events.
-async fn record_gaps(own: &Writer, database: &Database, iam: &Iam) -> Result<()> {
-    for ended in own.renew(database).await? {
-        let gap = Activity::service("casemate", "EventGap").failed(
-            &"A front end stopped without storing its last events. Events of reads, cryptographic \
-              calls and failed calls may be missing. If its disk was lost, only the event history \
-              has its last changes.",
-        );
-        let started = Timestamp(ended.started).iso8601();
-        let for_tenants = gap.clone().details(json!({ "frontEndStartTime": started }));
-        let for_operator =
-            gap.details(json!({ "frontEnd": ended.name, "frontEndStartTime": started }));
-        let accounts = iam.accounts().await?;
-        let events = accounts.iter().map(|it| for_tenants.clone().account(&it.id).pending());
-        let events = Vec::from_iter(events.chain([for_operator.pending()]));
-        ended.remove(database, &events).await?;
-    }
-    Ok(())
-}
-
-async fn keep_recording_gaps(own: Writer, database: Database, iam: Arc<Iam>) {
-    loop {
-        let pause = match record_gaps(&own, &database, &iam).await {
-            Ok(()) => Writer::RENEWAL,
-            Err(error) => {
-                tracing::warn!(%error, "cannot look for gaps in the events; retrying");
-                Writer::RENEWAL / 6
-            }
-        };
-        tokio::time::sleep(pause).await;
-    }
-}
-
 fn start_trail(backend: &Backend) -> Result<Option<Trail>> {
     let Backend { config, database, installation, runtime, .. } = backend;
     runtime.block_on(database.migrate(&casemate_trail::SCHEMA))?;
+    runtime.block_on(database.migrate(&casemate_events::UNDELIVERED_SCHEMA))?;
     let Some(trail) = &config.trail else { return Ok(None) };
     let settings = casemate_trail::Settings {
         events_directory: config.events_directory(),
+        delivery_interval: Duration::from_secs(config.event_log.segment_seconds.get().into()),
         regions: config.api_settings().regions,
         signer: Box::new(ServiceClusterSigner(Arc::clone(installation))),
         database: database.clone(),
@@ -110,8 +80,7 @@ pub(crate) struct Events {
     archive: Arc<Archive>,
     relay: Arc<Relay>,
     trail: Option<Trail>,
-    database: Database,
-    writer: Writer,
+    gaps: Arc<Gaps>,
     gap_recorder: AbortHandle,
     /// The members that the configuration decides.
     configured: observation::Events,
@@ -157,23 +126,20 @@ impl Events {
             clock,
             backend.lease_holder()?,
         ));
-        let relay =
-            Arc::new(Relay::new(database.clone(), Arc::clone(&log), backend.lease_holder()?));
+        let relay = Relay::new(database.clone(), Arc::clone(&log), backend.lease_holder()?);
+        let relay = Arc::new(relay.with_trail(trail.as_ref().map(|_| UNDELIVERED_MAX)));
         runtime.spawn(Arc::clone(&relay).run());
-        let writer = Writer { name: backend.lease_holder()?, started: now_millis() };
-        let gaps = keep_recording_gaps(writer.clone(), database.clone(), Arc::clone(&backend.iam));
-        let (gap_recorder, database) = (runtime.spawn(gaps).abort_handle(), database.clone());
-        Ok(Arc::new(Self {
-            log,
-            history,
-            archive,
-            relay,
-            trail,
-            database,
-            writer,
-            gap_recorder,
-            configured,
-        }))
+        let gaps = Arc::new(Gaps {
+            own: Writer { name: backend.lease_holder()?, started: now_millis() },
+            database: database.clone(),
+            iam: Arc::clone(&backend.iam),
+            log: Arc::clone(&log),
+            relay: Arc::clone(&relay),
+            trail: trail.as_ref().map(Trail::queue),
+            reported: Mutex::default(),
+        });
+        let gap_recorder = runtime.spawn(Arc::clone(&gaps).keep_recording()).abort_handle();
+        Ok(Arc::new(Self { log, history, archive, relay, trail, gaps, gap_recorder, configured }))
     }
 
     pub(crate) fn observe(&self) -> observation::Events {
@@ -187,11 +153,12 @@ impl Events {
         }
     }
 
-    /// Stores what is still in memory. If that fails, the next front end records a gap.
+    /// Stores what is still in memory, and delivers what only this disk has. If either fails, this
+    /// run stays registered, so that the next front end records a gap.
     pub(crate) async fn finish(&self) {
         self.gap_recorder.abort();
         let (log, archive) = (Arc::clone(&self.log), Arc::clone(&self.archive));
-        let write = tokio::task::spawn_blocking(move || {
+        let write = spawn_blocking(move || {
             log.sync().or_else(|error| archive.ship_backlog().and(Err(error)))
         });
         let store = async {
@@ -199,16 +166,31 @@ impl Events {
             let (written, published, _) =
                 tokio::join!(write, self.history.publish(), self.relay.drain());
             written??;
-            published?;
-            Result::Ok(self.writer.remove(&self.database, &[]).await?)
+            Ok(published?)
         };
-        if !matches!(tokio::time::timeout(FINISH_TIMEOUT, Box::pin(store)).await, Ok(Ok(()))) {
+        let is_stored = succeeds(store).await;
+        if !is_stored {
             tracing::warn!("the last events may be missing from the event log or the history");
         }
         let archive = Arc::clone(&self.archive);
-        let deliver = tokio::task::spawn_blocking(move || archive.deliver_now());
-        if !matches!(tokio::time::timeout(FINISH_TIMEOUT, deliver).await, Ok(Ok(Ok(())))) {
+        if !succeeds(async { Ok(spawn_blocking(move || archive.deliver_now()).await??) }).await {
             tracing::warn!("the last events reach the trail when a front end next uses this disk");
+        } else if is_stored {
+            let end = async {
+                self.gaps.deregister().await?;
+                // If this fails, the next front end delivers the changes.
+                if let Some(queue) = self.trail.as_ref().map(Trail::queue) {
+                    spawn_blocking(move || queue.drain_database()).await??;
+                }
+                Ok(())
+            };
+            succeeds(end).await;
         }
     }
+}
+
+/// Whether a step of the shutdown succeeds in time.
+fn succeeds(step: impl Future<Output = Result<()>>) -> impl Future<Output = bool> {
+    let step = Box::pin(step);
+    async { matches!(tokio::time::timeout(FINISH_TIMEOUT, step).await, Ok(Ok(()))) }
 }

@@ -11,6 +11,7 @@ mod closed_accounts;
 mod commands;
 mod config;
 mod error;
+mod event_gaps;
 mod events;
 mod files;
 mod front_end;

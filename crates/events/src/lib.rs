@@ -2,8 +2,11 @@
 //!
 //! ```text
 //! a change ─▶ its own transaction ─▶ relay ─┬─▶ the history, in the database
-//!                                           │
-//! any other event ─▶ memory ────────────────┴─▶ the log ─▶ the backup store, and the trail
+//!                                           ├─▶ undelivered events, in the database ─▶ the trail
+//!                                           └─▶ the log ─▶ the backup store
+//!
+//! any other event ─▶ memory ─┬─▶ the history
+//!                            └─▶ the log ─▶ the backup store, and the trail
 //! ```
 #![forbid(unsafe_code)]
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
@@ -13,6 +16,7 @@ mod kind;
 mod log;
 mod pending;
 mod relay;
+mod undelivered;
 mod writers;
 
 use casemate_database::{Merge, Migration, Record as _, Result, Schema};
@@ -25,6 +29,7 @@ pub use log::{
 };
 pub use pending::PendingEvent;
 pub use relay::Relay;
+pub use undelivered::{UNDELIVERED_SCHEMA, UndeliveredEvents};
 pub use writers::Writer;
 
 /// The tables of this crate's records.
@@ -42,5 +47,5 @@ pub async fn merge_lost_writes(merge: &mut Merge) -> Result<()> {
     merge.add_created(PendingEvent::TABLE).await?;
     merge.add_created(history::ChangeBatch::TABLE).await?;
     merge.ignore_tables(&[PendingEvent::TABLE, history::ChangeBatch::TABLE, Writer::TABLE]);
-    Ok(())
+    undelivered::merge_lost_writes(merge).await
 }

@@ -1,9 +1,11 @@
-//! Moves committed events to the log and the history. One front end does so at a time.
+//! Moves committed events to the log, the history and the trail's queue in the database. One front
+//! end does so at a time.
 //!
 //! An event leaves the database only after the log is synced. A crash between the two steps
 //! repeats the event in the log, with the same `eventID`.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use casemate_database::{Database, Record as _};
@@ -12,6 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::history::batches;
 use crate::pending::COMMITTED;
+use crate::undelivered::Round;
 use crate::{EventLog, PendingEvent};
 
 const LEASE: &str = "event-relay";
@@ -32,13 +35,33 @@ pub struct Relay {
     /// When the lease was last renewed. It is locked during a round.
     renewed: Mutex<Option<Instant>>,
     failure: std::sync::Mutex<Option<String>>,
+    /// How many rounds may wait for the trail in the database. It is unset without a trail.
+    undelivered_max: Option<usize>,
+    /// Whether fewer waited when the lease was last renewed.
+    has_room: AtomicBool,
+    overflowed: AtomicU64,
 }
 
 impl Relay {
     /// `holder` names this front end.
     #[must_use]
     pub fn new(database: Database, log: Arc<EventLog>, holder: String) -> Self {
-        Self { database, log, holder, renewed: Mutex::default(), failure: Default::default() }
+        let (renewed, failure, has_room, overflowed) = Default::default();
+        let undelivered_max = None;
+        Self { database, log, holder, renewed, failure, undelivered_max, has_room, overflowed }
+    }
+
+    /// Keeps up to `undelivered_max` rounds, each of at least one event, in the database until the
+    /// trail has them. `None` means that there is no trail.
+    #[must_use]
+    pub fn with_trail(self, undelivered_max: Option<usize>) -> Self {
+        Self { undelivered_max, ..self }
+    }
+
+    /// How many events had to wait for the trail on this disk, because the database had no room.
+    #[must_use]
+    pub fn overflowed(&self) -> u64 {
+        self.overflowed.load(Ordering::Relaxed)
     }
 
     /// Why the last round failed.
@@ -80,6 +103,10 @@ impl Relay {
             if !self.database.acquire_lease(LEASE, &self.holder, LEASE_TERM).await? {
                 return Ok(0);
             }
+            if let Some(max) = self.undelivered_max {
+                let waiting = self.database.count::<Round>("").await?;
+                self.has_room.store(waiting < max, Ordering::Relaxed);
+            }
             *renewed = Some(asked);
         }
         let (mut lines, mut labelled) = (String::new(), Vec::new());
@@ -87,21 +114,33 @@ impl Relay {
             lines.extend([event, "\n"]);
             batches::add_line(&mut labelled, account, *kind, *order, event.as_bytes());
         }
-        let (log, seed) = (Arc::clone(&self.log), format!("{} {}", first.id(), oldest.len()));
+        let (log, first, count) = (Arc::clone(&self.log), first.id(), oldest.len());
+        let is_kept = self.has_room.load(Ordering::Relaxed);
         let write = move || {
-            log.append_durably(lines.as_bytes())?;
-            batches::pack(&labelled, &seed)
+            let round = is_kept.then(|| Round::new(&first, lines.as_bytes())).transpose()?;
+            if is_kept {
+                log.append_copy(lines.as_bytes())?;
+            } else {
+                log.append_durably(lines.as_bytes())?;
+            }
+            batches::pack(&labelled, &format!("{first} {count}")).map(|packed| (packed, round))
         };
-        let packed = tokio::task::spawn_blocking(write).await??;
+        let (packed, round) = tokio::task::spawn_blocking(write).await??;
         if !packed.others.is_empty() {
             self.database.add_history(&packed.others).await?;
         }
         let mut transaction = self.database.begin_for(PendingEvent::TABLE).await?;
         transaction.put_many(&packed.changes).await?;
+        if let Some(round) = &round {
+            transaction.put(round).await?;
+        }
         for event in &oldest {
             transaction.delete::<PendingEvent>(&event.id()).await?;
         }
         transaction.commit().await?;
-        Ok(oldest.len())
+        if self.undelivered_max.is_some() && !is_kept {
+            self.overflowed.fetch_add(count as u64, Ordering::Relaxed);
+        }
+        Ok(count)
     }
 }

@@ -59,7 +59,7 @@ pub const POLICY_STEPS: usize = 2_000_000;
 /// Bytes of `requestParameters` in the event of a successful change. Longer values are shortened.
 pub const EVENT_CHANGE_BYTES: usize = 48 * 1024;
 /// Bytes of `requestParameters` for a successful read or cryptographic operation, and of
-/// `responseElements`.
+/// `responseElements`. Encryption contexts are recorded whole, and do not count.
 pub const EVENT_READ_BYTES: usize = 10 * 1024;
 /// Bytes of `requestParameters` for a failed call.
 pub const EVENT_FAILURE_BYTES: usize = 2 * 1024;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use casemate_aws_wire::Timestamp;
 use casemate_database::Database;
-use casemate_events::{DeliveryQueue, DeliveryState};
+use casemate_events::{DeliveryQueue, DeliveryState, UndeliveredEvents};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
@@ -22,11 +22,13 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 pub struct Settings {
     /// Where the event log is.
     pub events_directory: PathBuf,
+    /// How long events are collected in the database before they are delivered.
+    pub delivery_interval: Duration,
     /// The regions that the configuration lists.
     pub regions: Vec<String>,
     /// Signs the digests.
     pub signer: Box<dyn Signer>,
-    /// It must have [`crate::SCHEMA`].
+    /// It must have [`crate::SCHEMA`] and [`casemate_events::UNDELIVERED_SCHEMA`].
     pub database: Database,
     /// This front end's name in leases.
     pub holder: String,
@@ -82,7 +84,15 @@ fn keep_signing(signing: &Signing, failure: &Mutex<Option<String>>) -> ! {
 impl Trail {
     /// Checks the store's settings and starts the threads. It does not contact the store.
     pub fn start(config: &TrailConfig, settings: Settings) -> Result<Self> {
-        let Settings { events_directory, regions, signer, database, holder, runtime } = settings;
+        let Settings {
+            events_directory,
+            delivery_interval,
+            regions,
+            signer,
+            database,
+            holder,
+            runtime,
+        } = settings;
         let files = Files::open(config, runtime.clone())?;
         let delivery = Delivery {
             files: files.clone(),
@@ -90,13 +100,14 @@ impl Trail {
             runtime: runtime.clone(),
             regions,
         };
-        let queue = Arc::new(DeliveryQueue::new(&events_directory, Box::new(delivery)));
+        let committed = UndeliveredEvents { database: database.clone(), runtime: runtime.clone() };
+        let queue = Arc::new(DeliveryQueue::new(&events_directory, committed, Box::new(delivery)));
         let period_millis = i64::from(config.digest_seconds.get()) * 1000;
         let signing = Signing { files, signer, database, runtime, holder, period_millis };
         let trail = Self { queue: Arc::clone(&queue), signing_failure: Arc::default() };
         let failure = Arc::clone(&trail.signing_failure);
         let thread = |name: &str| std::thread::Builder::new().name(name.into());
-        thread("trail-delivery").spawn(move || queue.run())?;
+        thread("trail-delivery").spawn(move || queue.run(delivery_interval))?;
         thread("trail-digests").spawn(move || keep_signing(&signing, &failure))?;
         Ok(trail)
     }

@@ -98,7 +98,7 @@ impl Archive {
         Self { log, settings, store, trail: None, clock, runtime, state: Mutex::default() }
     }
 
-    /// Also queues every segment for the trail.
+    /// Also queues the segments for the trail.
     #[must_use]
     pub fn with_trail(self, trail: Option<Arc<DeliveryQueue>>) -> Self {
         Self { trail, ..self }
@@ -143,7 +143,7 @@ impl Archive {
             return Ok(());
         }
         self.log.ship_backlog(|lines| {
-            let (name, gzip) = (segment::name(Timestamp::now(), true), gzip::compress(lines)?);
+            let (name, gzip) = (segment::name(Timestamp::now(), ""), gzip::compress(lines)?);
             let delivered =
                 self.trail.as_ref().map(|it| (it, it.destination.deliver(&name, &gzip)));
             let shipped = self.store.as_ref().map(|store| store.put(&store_name(&name), gzip));
@@ -159,7 +159,7 @@ impl Archive {
         })
     }
 
-    /// Delivers all of this process's events to the trail now, if there is one.
+    /// Delivers the events that only this disk has to the trail now, if there is one.
     pub fn deliver_now(&self) -> io::Result<()> {
         let Some(trail) = &self.trail else { return Ok(()) };
         self.log.close_segment()?;
@@ -212,7 +212,7 @@ impl Archive {
             }
             let sealed = if let Some(start) = Timestamp::parse(day).filter(|_| daily) {
                 // A front end of version 0.3 may create a file of this name again.
-                fs::rename(path(&name), path(&segment::name(start, false))).map(|()| true)
+                fs::rename(path(&name), path(&segment::name(start, segment::IMPORT))).map(|()| true)
             } else {
                 File::open(path(&name)).and_then(|file| {
                     if file.try_lock().is_err() {
@@ -231,6 +231,7 @@ impl Archive {
     /// Compresses a segment in parts of bounded size, which end at the end of a line.
     fn seal(&self, segment: &str, file: &File) -> io::Result<()> {
         let is_import = segment.ends_with(segment::IMPORT);
+        let trail = self.trail.as_ref().filter(|_| !segment.ends_with(segment::COPY));
         let import_all = file.metadata()?.len() <= IMPORT_ALL_BYTES_MAX;
         let mut reader = BufReader::with_capacity(READ_BYTES, file);
         for part in 0_u32.. {
@@ -255,7 +256,7 @@ impl Archive {
             }
             let compressed = encoder.finish()?;
             // First, because a part that the archive has is not compressed again.
-            if let Some(trail) = &self.trail {
+            if let Some(trail) = trail {
                 self.write(&trail.path(&name), &compressed)
                     .or_else(|_| trail.destination.deliver(&name, &compressed))?;
             }

@@ -1,15 +1,17 @@
-//! Compressed segments wait in a folder of their own until the trail has them.
+//! Compressed segments wait in a folder of their own until the trail has them. The same thread
+//! delivers the events that wait in the database.
 
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
 use super::{disk, lock};
+use crate::UndeliveredEvents;
 
 /// Not `.jsonl.gz`, so that a log collector does not read these events twice.
 const SUFFIX: &str = ".gz";
@@ -18,8 +20,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The trail.
 pub trait Destination: Send + Sync {
-    /// Stores the lines of a gzip file durably, and blocks meanwhile. `name` begins with a time, as
-    /// in `2030-01-31T120000Z`. Delivering the same file again changes nothing.
+    /// Stores the lines of a gzip file durably, and blocks meanwhile. `name` says where they come
+    /// from. Delivering the same file again changes nothing.
     fn deliver(&self, name: &str, gzip: &[u8]) -> io::Result<()>;
 }
 
@@ -37,9 +39,10 @@ pub struct DeliveryState {
     pub dropped: u64,
 }
 
-/// The files that the trail does not have yet.
+/// The events that the trail does not have yet.
 pub struct DeliveryQueue {
     folder: PathBuf,
+    committed: UndeliveredEvents,
     pub(super) destination: Box<dyn Destination>,
     pub(super) state: Mutex<DeliveryState>,
 }
@@ -47,8 +50,17 @@ pub struct DeliveryQueue {
 impl DeliveryQueue {
     /// The queue of an event directory.
     #[must_use]
-    pub fn new(directory: &Path, destination: Box<dyn Destination>) -> Self {
-        Self { folder: directory.join("undelivered"), destination, state: Mutex::default() }
+    pub fn new(
+        directory: &Path,
+        committed: UndeliveredEvents,
+        destination: Box<dyn Destination>,
+    ) -> Self {
+        Self {
+            folder: directory.join("undelivered"),
+            committed,
+            destination,
+            state: Mutex::default(),
+        }
     }
 
     /// The result of the last attempt. It never waits for I/O.
@@ -61,10 +73,16 @@ impl DeliveryQueue {
         self.folder.join(format!("{name}{SUFFIX}"))
     }
 
-    /// Delivers for as long as the process runs.
-    pub fn run(&self) -> ! {
+    /// Delivers for as long as the process runs. The database's events are collected for an
+    /// `interval`, so that they share a log file.
+    pub fn run(&self, interval: Duration) -> ! {
+        let mut due = Instant::now();
         loop {
-            let failure = self.drain().err().map(|error| error.to_string());
+            let (now, mut result) = (Instant::now(), Ok(()));
+            if now >= due {
+                result = self.drain_database().inspect(|()| due = now + interval);
+            }
+            let failure = self.drain().and(result).err().map(|error| error.to_string());
             if let (Some(error), None) = (&failure, self.state().failure) {
                 tracing::warn!(error, "cannot deliver events to the trail; retrying");
             }
@@ -72,6 +90,11 @@ impl DeliveryQueue {
             lock(&self.state).failure = failure;
             std::thread::sleep(pause);
         }
+    }
+
+    /// Delivers the events that wait in the database.
+    pub fn drain_database(&self) -> io::Result<()> {
+        self.committed.deliver_to(&*self.destination)
     }
 
     /// Delivers the files that wait. Front ends that share the directory take turns.

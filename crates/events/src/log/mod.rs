@@ -74,6 +74,8 @@ pub struct EventLog {
 
 struct Output {
     writer: Writer,
+    /// For the events that the trail gets from the database.
+    copies: Writer,
     /// What a failed write left. It goes first the next time.
     backlog: Vec<u8>,
 }
@@ -103,13 +105,14 @@ impl EventLog {
         history: Option<Arc<History>>,
     ) -> io::Result<Arc<Self>> {
         let lifetime = Duration::from_secs(settings.segment_seconds.get().into());
-        let writer = Writer::new(directory, lifetime, history.is_some());
+        let mark = if history.is_some() { "" } else { segment::IMPORT };
+        let [writer, copies] = [mark, segment::COPY].map(|it| Writer::new(directory, lifetime, it));
         let log = Arc::new(Self {
             directory: directory.into(),
             when_full: settings.when_full,
             history,
             pending: Mutex::default(),
-            output: Mutex::new(Output { writer, backlog: Vec::new() }),
+            output: Mutex::new(Output { writer, copies, backlog: Vec::new() }),
             failure: Mutex::default(),
             failing: AtomicBool::new(false),
             dropped: AtomicU64::new(0),
@@ -131,7 +134,9 @@ impl EventLog {
 
     /// Writes the pending events now.
     pub fn flush(&self) {
-        let Output { writer, backlog } = &mut *lock(&self.output);
+        let Output { writer, copies, backlog } = &mut *lock(&self.output);
+        // This closes a segment that is due. The relay reports the failures of its own writes.
+        drop(copies.append(&[]));
         let waiting = backlog.len();
         let mut pending = lock(&self.pending);
         if backlog.is_empty() {
@@ -160,10 +165,11 @@ impl EventLog {
         self.append_durably(&[])
     }
 
-    /// Like [`Self::sync`], and ends the segment, so that it can be compressed at once.
+    /// Like [`Self::sync`], and ends the segments, so that they can be compressed at once.
     pub fn close_segment(&self) -> io::Result<()> {
         self.sync()?;
-        lock(&self.output).writer.close()
+        let Output { writer, copies, .. } = &mut *lock(&self.output);
+        writer.close().and_then(|()| copies.close())
     }
 
     /// Writes the pending events and then `lines`, and syncs them. It keeps no copy of `lines`.
@@ -174,6 +180,13 @@ impl EventLog {
         }
         let writer = &mut lock(&self.output).writer;
         writer.append(lines).and_then(|()| writer.sync())
+    }
+
+    /// Writes and syncs `lines` in a segment that is archived and shipped, but not queued for the
+    /// trail.
+    pub(crate) fn append_copy(&self, lines: &[u8]) -> io::Result<()> {
+        let copies = &mut lock(&self.output).copies;
+        copies.append(lines).and_then(|()| copies.sync())
     }
 
     /// Offers the events that could not be written to `ship`, and forgets them if it succeeds.

@@ -13,11 +13,12 @@ pub(super) const SUFFIX: &str = ".jsonl";
 pub(super) const BYTES_MAX: u64 = 64 << 20;
 /// Ends the name of a segment whose events are not yet in the history.
 pub(super) const IMPORT: &str = "-import";
+/// Ends the name of a segment whose events reach the trail from the database.
+pub(super) const COPY: &str = "-copy";
 const SYNC_DELAY: Duration = Duration::from_secs(1);
 
-/// A unique name that sorts by time.
-pub(super) fn name(time: Timestamp, in_history: bool) -> String {
-    let mark = if in_history { "" } else { IMPORT };
+/// A unique name that sorts by time. `mark` is [`IMPORT`], [`COPY`] or empty.
+pub(super) fn name(time: Timestamp, mark: &str) -> String {
     format!("{}{}{mark}", time.iso8601().replace(':', ""), ids::base32("-", 8))
 }
 
@@ -38,14 +39,14 @@ struct Open {
 pub(super) struct Writer {
     directory: PathBuf,
     lifetime: Duration,
-    in_history: bool,
+    mark: &'static str,
     open: Option<Open>,
     failed: bool,
 }
 
 impl Writer {
-    pub(super) fn new(directory: &Path, lifetime: Duration, in_history: bool) -> Self {
-        Self { directory: directory.into(), lifetime, in_history, open: None, failed: false }
+    pub(super) fn new(directory: &Path, lifetime: Duration, mark: &'static str) -> Self {
+        Self { directory: directory.into(), lifetime, mark, open: None, failed: false }
     }
 
     /// Writes all lines or none. After a failure it tests the disk even if there are no lines.
@@ -92,7 +93,7 @@ impl Writer {
         let open = match &mut self.open {
             Some(open) => open,
             closed => {
-                let name = name(Timestamp::now(), self.in_history) + SUFFIX;
+                let name = name(Timestamp::now(), self.mark) + SUFFIX;
                 let file = disk::create_file(&self.directory.join(name))?;
                 file.lock()?;
                 File::open(&self.directory)?.sync_all()?;

@@ -10,13 +10,16 @@ use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
 use casemate_aws_wire::Timestamp;
-use casemate_database::Database;
+use casemate_database::{Database, Record as _};
 use tokio::runtime::Runtime;
 
 use super::gzip;
-use super::{Archive, BACKLOG_BYTES_MAX, EventLog, EventSettings, EventStore, disk};
+use super::{
+    Archive, BACKLOG_BYTES_MAX, DeliveryQueue, Destination, EventLog, EventSettings, EventStore,
+    disk,
+};
 use crate::history::ChangeBatch;
-use crate::{History, Kind};
+use crate::{History, Kind, PendingEvent, Relay, UNDELIVERED_SCHEMA, UndeliveredEvents};
 
 const EVENT: &str =
     r#"{"eventTime":"2020-01-02T03:04:05Z","readOnly":false,"recipientAccountId":"1"}"#;
@@ -151,4 +154,50 @@ fn what_cannot_be_written_is_shipped_from_a_bounded_backlog() {
     fs::remove_file(log.directory()).unwrap();
     log.flush();
     assert!(log.state().failure.is_none());
+}
+
+/// A trail that notes every attempt, also while it is down.
+#[derive(Clone, Default)]
+struct Attempts {
+    texts: Arc<Mutex<Vec<String>>>,
+    down: Arc<AtomicBool>,
+}
+
+impl Destination for Attempts {
+    fn deliver(&self, _: &str, gzip: &[u8]) -> io::Result<()> {
+        self.texts.lock().unwrap().push(String::from_utf8(gzip::decompress(gzip)?).unwrap());
+        if self.down.load(Ordering::Relaxed) { Err(io::Error::other("down")) } else { Ok(()) }
+    }
+}
+
+#[test]
+fn changes_wait_in_the_database_up_to_a_bound_and_are_retried_in_the_same_batch() {
+    let FrontEnd { log, archive, store, database, runtime, _directory } = FrontEnd::new();
+    runtime.block_on(database.migrate(&UNDELIVERED_SCHEMA)).unwrap();
+    let trail = Attempts::default();
+    let committed =
+        UndeliveredEvents { database: database.clone(), runtime: runtime.handle().clone() };
+    let queue = Arc::new(DeliveryQueue::new(log.directory(), committed, Box::new(trail.clone())));
+    let archive = archive.with_trail(Some(Arc::clone(&queue)));
+    let line = |number: u8| format!("{}\n", EVENT.replace("05Z", &format!("0{number}Z")));
+    let change = |number| {
+        let event = PendingEvent::new("1", Kind::Change, line(number).trim_end().into());
+        runtime.block_on(database.put_for(PendingEvent::TABLE, &event)).unwrap();
+        let relay =
+            Relay::new(database.clone(), Arc::clone(&log), "one".into()).with_trail(Some(2));
+        runtime.block_on(relay.drain()).unwrap();
+        relay.overflowed()
+    };
+
+    trail.down.store(true, Ordering::Relaxed);
+    assert_eq!(change(1), 0);
+    queue.drain_database().unwrap_err();
+    assert_eq!([change(2), change(3)], [0, 1]);
+    trail.down.store(false, Ordering::Relaxed);
+    queue.drain_database().unwrap();
+    queue.drain_database().unwrap();
+    archive.deliver_now().unwrap();
+    assert_eq!(*trail.texts.lock().unwrap(), [1, 1, 2, 3].map(line));
+    archive.sweep(true).unwrap();
+    assert_eq!(store.text().lines().count(), 3);
 }

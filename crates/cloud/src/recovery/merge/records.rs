@@ -78,6 +78,7 @@ impl<'a> History<'a> {
         };
         // No front end may have run on this database yet.
         runtime.block_on(database.migrate(&casemate_trail::SCHEMA))?;
+        runtime.block_on(database.migrate(&casemate_events::UNDELIVERED_SCHEMA))?;
         runtime.block_on(database.migrate(&casemate_kms::EXTERNAL_SCHEMA))?;
         history.lost = find_losses(backend, archive, is_own_store)?;
         report.note(match history.lost.until() {

@@ -1,0 +1,163 @@
+//! Committed events wait for the trail in the database, so that they outlast every front end's disk.
+
+use std::io;
+
+use casemate_aws_wire::Blob;
+use casemate_database::{Database, Merge, Migration, Record, Result, Schema};
+use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
+
+use crate::{Destination, gzip};
+
+/// One query reads this many records, so a batch is read whole or not at all.
+const ROUNDS_PER_BATCH: usize = 200;
+/// Before compression. A batch can exceed it by one round.
+const BATCH_BYTES: usize = 8 << 20;
+const BATCH_ID: &str = "next";
+
+/// The tables of the events that wait for the trail. It is apart from [`crate::SCHEMA`], so that
+/// front ends of an earlier release can still open the database.
+pub const UNDELIVERED_SCHEMA: Schema = Schema {
+    component: "undelivered-events",
+    migrations: &[Migration::Tables(&[Round::TABLE, Batch::TABLE])],
+};
+
+pub(crate) async fn merge_lost_writes(merge: &mut Merge) -> Result<()> {
+    merge.add_created(Round::TABLE).await?;
+    merge.ignore_tables(&[Round::TABLE, Batch::TABLE]);
+    Ok(())
+}
+
+/// The events of one round of the relay.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Round {
+    /// `FIRST_EVENT/BYTES`, so that a batch can be chosen from ids alone.
+    id: String,
+    gzip: Blob,
+}
+
+impl Record for Round {
+    const TABLE: &'static str = "undelivered_events";
+
+    fn id(&self) -> String {
+        self.id.clone()
+    }
+
+    fn scope(&self) -> String {
+        String::new()
+    }
+}
+
+impl Round {
+    pub(crate) fn new(first_event: &str, lines: &[u8]) -> io::Result<Self> {
+        let id = format!("{first_event}/{}", lines.len());
+        Ok(Self { id, gzip: gzip::compress(lines)?.into() })
+    }
+}
+
+/// The rounds of the next delivery. They are chosen once, so that every attempt of any front end
+/// writes the same log files. Otherwise a failed attempt would leave files that no digest lists.
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
+struct Batch {
+    rounds: Vec<String>,
+}
+
+impl Record for Batch {
+    const TABLE: &'static str = "undelivered_batch";
+
+    fn id(&self) -> String {
+        BATCH_ID.into()
+    }
+
+    fn scope(&self) -> String {
+        String::new()
+    }
+}
+
+impl Batch {
+    /// The first of these rounds that fill a batch.
+    fn of(mut rounds: Vec<String>) -> Self {
+        let mut room = BATCH_BYTES;
+        rounds.retain(|id| {
+            let bytes = id.rsplit_once('/').and_then(|(_, bytes)| bytes.parse().ok());
+            let fits = room > 0;
+            room = room.saturating_sub(bytes.unwrap_or(BATCH_BYTES));
+            fits
+        });
+        Self { rounds }
+    }
+
+    async fn next(database: &Database) -> Result<Option<Self>> {
+        let oldest = database.search::<Round>("", "", &[], ROUNDS_PER_BATCH).await?;
+        if oldest.is_empty() {
+            return Ok(None);
+        }
+        let mut transaction = database.begin_for(Self::TABLE).await?;
+        if let Some(chosen) = transaction.get::<Self>(BATCH_ID).await? {
+            return Ok(Some(chosen));
+        }
+        let batch = Self::of(oldest);
+        transaction.put(&batch).await?;
+        transaction.commit().await.map(|()| Some(batch))
+    }
+
+    /// Deletes the batch and its rounds, unless another front end has already done so.
+    async fn delete(&self, database: &Database) -> Result<()> {
+        let mut transaction = database.begin_for(Self::TABLE).await?;
+        if transaction.get::<Self>(BATCH_ID).await?.as_ref() != Some(self) {
+            return Ok(());
+        }
+        for id in &self.rounds {
+            transaction.delete::<Round>(id).await?;
+        }
+        transaction.delete::<Self>(BATCH_ID).await?;
+        transaction.commit().await
+    }
+}
+
+/// The committed events that the trail does not have yet.
+pub struct UndeliveredEvents {
+    /// It must have [`UNDELIVERED_SCHEMA`].
+    pub database: Database,
+    /// Runs the queries.
+    pub runtime: Handle,
+}
+
+impl UndeliveredEvents {
+    fn run<T>(&self, query: impl Future<Output = Result<T>>) -> io::Result<T> {
+        self.runtime.block_on(query).map_err(io::Error::other)
+    }
+
+    /// Delivers at least those that wait now. It blocks.
+    pub(crate) fn deliver_to(&self, trail: &dyn Destination) -> io::Result<()> {
+        let mut left = self.run(self.database.count::<Round>(""))?;
+        while left > 0 {
+            let Some(batch) = self.run(Batch::next(&self.database))? else { break };
+            let mut rounds = self.run(self.database.get_many::<Round>(&batch.rounds))?;
+            rounds.sort_by(|one, other| one.id.cmp(&other.id));
+            let mut lines = Vec::new();
+            for round in &rounds {
+                lines.extend(gzip::decompress(&round.gzip)?);
+            }
+            trail.deliver(Round::TABLE, &gzip::compress(&lines)?)?;
+            self.run(batch.delete(&self.database))?;
+            left = left.saturating_sub(rounds.len());
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BATCH_BYTES, Batch};
+
+    #[test]
+    fn a_batch_ends_with_the_round_that_fills_it() {
+        let taken = |sizes: &[usize]| {
+            Batch::of(sizes.iter().map(|bytes| format!("event/{bytes}")).collect()).rounds.len()
+        };
+        assert_eq!(taken(&[1, 2, 3]), 3);
+        assert_eq!(taken(&[1, BATCH_BYTES, 3]), 2);
+        assert_eq!(taken(&[2 * BATCH_BYTES, 1]), 1);
+    }
+}
