@@ -5,17 +5,18 @@ import gzip
 import json
 import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 from backup_store import delete_state, directory_store, kill_everything, restore, s3_store, wait_until_shipped
-from disasters import stop
+from disasters import DAY_MS, deletions, query, stop
 from event_history import request_id
 from installation import Cloud, FrontEnd, toml
 from postgres import Postgres
 from processes import BIN, run, wait_for
 from tenant import Account
+from test_events import fill, small_event_disk
 
 pytestmark = pytest.mark.slow
 SEGMENTS = {"segment_seconds": 1}
@@ -39,6 +40,19 @@ def signed_events(store: Path, account: Account) -> list[dict]:
 
 def wait_until_signed(store: Path, account: Account, *requests: str) -> None:
     wait_for(lambda: set(requests) <= {event["requestID"] for event in signed_events(store, account)})
+
+
+def signed_gaps(store: Path, account: Account) -> list[str]:
+    return [event["errorMessage"] for event in signed_events(store, account) if event["eventName"] == "EventGap"]
+
+
+def auditor_options(account: Account, store: Path, directory: Path) -> list:
+    """Copies the trail and its public keys to `directory`."""
+    keys = account.client("cloudtrail").list_public_keys()["PublicKeyList"]
+    stop(account.cloud)
+    listing = {"PublicKeyList": [{"Fingerprint": key["Fingerprint"], "Value": base64.b64encode(key["Value"]).decode()} for key in keys]}
+    (directory / "keys.json").write_text(json.dumps(listing), encoding="utf-16")
+    return ["--from", shutil.copytree(store, directory / "copy").as_uri(), "--public-keys", directory / "keys.json"]
 
 
 def change(account: Account, front_end: FrontEnd | None = None) -> str:
@@ -82,6 +96,8 @@ def test_the_aws_cli_validates_a_bucket_and_names_changed_and_missing_files(tmp_
         (tmp_path / "keys.json").write_text(run("aws", "cloudtrail", "list-public-keys", env=environment).stdout)
         (tmp_path / "cloud.toml").write_text(toml({"trail": cloud.settings["trail"]}))
         audit = [BIN / "casemate-cloud", "verify-trail", "--from", "s3://trail/site/a", "--public-keys", "keys.json"]
+        for folder in ["", "CloudTrail/", "CloudTrail/us-east-1/", "CloudTrail/us-east-1/2020/", "CloudTrail-Digest/us-east-1/2020/"]:
+            s3.put_object(Bucket="trail", Key=f"site/a/AWSLogs/{account.id}/{folder}")
         assert faults(run(*audit, cwd=tmp_path)) == {}
 
         inserted = logs[0].replace("Z_", "Z_0")
@@ -115,7 +131,7 @@ def test_two_front_ends_keep_one_chain_through_a_kill_and_an_outage(store: Path)
             killed.kill()
             wait_until_signed(store, account, last, change(account, survivor))
             killed.start()
-        wait_for(lambda: [event["eventName"] for event in signed_events(store, account)].count("EventGap") >= 2)
+        wait_for(lambda: len(signed_gaps(store, account)) >= 2)
 
         away = store.rename(store.with_name("unmounted"))
         during = [change(account, front_end) for front_end in cloud.front_ends]
@@ -137,17 +153,96 @@ def test_a_restore_continues_the_chain_and_a_deleted_chain_shows(store: Path, tm
         restore(cloud)
         cloud.front_end.start()
         wait_until_signed(store, account, change(account))
-        wait_for(lambda: "EventGap" in [event["eventName"] for event in signed_events(store, account)])
+        wait_for(lambda: signed_gaps(store, account))
         assert faults(cloud.command("verify-trail", "--account-id", account.id)) == {}
 
-        (key,) = account.client("cloudtrail").list_public_keys()["PublicKeyList"]
-        stop(cloud)
-        listing = {"PublicKeyList": [{"Fingerprint": key["Fingerprint"], "Value": base64.b64encode(key["Value"]).decode()}]}
-        (tmp_path / "keys.json").write_text(json.dumps(listing), encoding="utf-16")
-        audit = ["--from", shutil.copytree(store, tmp_path / "copy").as_uri(), "--public-keys", tmp_path / "keys.json", "--account-id", account.id]
+        audit = [*auditor_options(account, store, tmp_path), "--account-id", account.id]
         assert faults(cloud.command("verify-trail", *audit)) == {}
         assert list(faults(cloud.command("verify-trail", *audit, "--until", "2100-01-01", check=False)).values()) == ["truncated"]
 
         shutil.rmtree(store / "AWSLogs" / account.id)
         done = cloud.command("verify-trail", check=False)
         assert done.returncode == 1 and [fault for name, fault in faults(done).items() if account.id in name] == ["missing"]
+
+
+@pytest.mark.parametrize("end", [stop, lambda cloud: cloud.front_end.kill()], ids=["stopped", "killed"])
+def test_a_change_outlasts_an_outage_and_its_front_ends_disk(store: Path, end: Callable[[Cloud], None]) -> None:
+    with Cloud(event_log=SEGMENTS, trail=table(store)) as cloud:
+        account = cloud.create_account()
+        key = account.kms.create_key()["KeyMetadata"]["KeyId"]
+        wait_until_signed(store, account, request_id(account.kms.list_keys()), change(account))
+        away = store.rename(store.with_name("unmounted"))
+        deletion, read = request_id(account.kms.schedule_key_deletion(KeyId=key)), request_id(account.kms.list_keys())
+        wait_for(lambda: query(cloud, "SELECT COUNT(*) FROM pending_events") == [(0,)])
+        end(cloud)
+        shutil.rmtree(cloud.directory / "events")
+        away.rename(store)
+
+        cloud.front_end.start()
+        wait_until_signed(store, account, deletion)
+        assert "may be missing" in wait_for(lambda: signed_gaps(store, account))[0]
+
+        # An orderly stop leaves no gap if the trail is reachable, and nothing on the disk that the trail needs.
+        last = [change(account), request_id(account.kms.list_keys())]
+        stop(cloud)
+        assert query(cloud, "SELECT COUNT(*) FROM event_writers") == query(cloud, "SELECT COUNT(*) FROM undelivered_events") == [(0,)]
+        shutil.rmtree(cloud.directory / "events")
+        cloud.front_end.start()
+        wait_until_signed(store, account, *last, change(account))
+        requests = [event["requestID"] for event in signed_events(store, account)]
+        assert (requests.count(deletion), requests.count(read), len(signed_gaps(store, account))) == (1, 0, 1)
+        assert faults(cloud.command("verify-trail")) == {}
+
+
+def test_reads_that_a_full_disk_keeps_from_the_trail_leave_a_gap(store: Path) -> None:
+    with directory_store() as backup, small_event_disk(backup=backup, event_log=SEGMENTS, trail=table(store)) as (cloud, decrypt, disk):
+        account = cloud.create_account()
+        away = store.rename(store.with_name("unmounted"))
+
+        def has_dropped() -> bool:
+            fill(disk / "filler")
+            decrypt()
+            return "The trail lacks" in cloud.command("status", check=False).stdout
+
+        wait_for(has_dropped)
+        (disk / "filler").unlink()
+        away.rename(store)
+        wait_for(lambda: any("had no room" in it for it in signed_gaps(store, account)))
+
+
+def test_an_auditor_sees_that_a_region_an_account_or_the_operators_chain_is_removed(store: Path, tmp_path: Path) -> None:
+    with Cloud(event_log=SEGMENTS, trail=table(store), regions=["us-east-1", "eu-west-1"]) as cloud:
+        account, other = cloud.create_account(), cloud.create_account()
+        wait_until_signed(store, account, request_id(account.client("kms", "eu-west-1").create_key()))
+        wait_until_signed(store, other, change(other))
+        wait_until_signed(store, account, change(account))
+        wait_until_signed(store, other, change(other))
+        audit = auditor_options(account, store, tmp_path)
+
+        def missing_without(*patterns: str, account_id: str | None = None) -> list[str]:
+            shutil.copytree(store, tmp_path / "copy", dirs_exist_ok=True)
+            for folder in [it for pattern in patterns for it in (tmp_path / "copy/AWSLogs").glob(pattern)]:
+                shutil.rmtree(folder)
+            done = run(BIN / "casemate-cloud", "verify-trail", *audit, *(["--account-id", account_id] if account_id else []), cwd=tmp_path, check=False)
+            assert done.returncode == bool(faults(done)) and set(faults(done).values()) <= {"missing"}, done
+            return ["/".join(name.split("/")[1:4:2]) for name in faults(done)]
+
+        europe = f"{account.id}/*/eu-west-1"
+        assert missing_without() == []
+        assert missing_without(europe) == [f"{account.id}/eu-west-1"]
+        assert missing_without(other.id) == [f"{other.id}/us-east-1"]
+        assert missing_without("operator", other.id) == ["operator/us-east-1"]
+        assert missing_without("operator", other.id, account_id=account.id) == []
+        assert missing_without("operator", other.id, europe, account_id=account.id) == [f"{account.id}/eu-west-1"]
+
+
+def test_the_trail_is_signed_while_a_long_outage_pauses_deletions(store: Path) -> None:
+    with Cloud(event_log=SEGMENTS, trail=table(store)) as cloud:
+        account = cloud.create_account()
+        wait_until_signed(store, account, change(account))
+        assert "run as scheduled" in deletions(cloud)
+        stop(cloud)
+        query(cloud, "UPDATE properties SET value = json_set(value, '$.time', (value ->> 'time') - :ms) WHERE name LIKE '%clock'", ms=400 * DAY_MS)
+        cloud.front_end.start()
+        wait_until_signed(store, account, change(account))
+        assert "jumped 400 days" in deletions(cloud)

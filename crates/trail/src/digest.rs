@@ -1,5 +1,7 @@
 //! CloudTrail's digest file, and reading one from the store.
 
+use std::collections::BTreeMap;
+
 use casemate_aws_wire::Timestamp;
 use casemate_crypto::digest::sha256;
 use serde::{Deserialize, Serialize};
@@ -73,6 +75,10 @@ pub(crate) struct Digest {
     pub(crate) previous_signature: Option<String>,
     #[serde(rename = "logFiles")]
     pub(crate) log_files: Vec<LogFile>,
+    /// When the newest digests of other chains end, by `ACCOUNT/REGION`. CloudTrail has no such
+    /// member, and its validator ignores it.
+    #[serde(rename = "otherChains", default)]
+    pub(crate) other_chains: BTreeMap<String, String>,
 }
 
 impl Digest {

@@ -25,7 +25,7 @@ pub trait Signer: Send + Sync {
     /// Signs with PKCS #1 v1.5 and SHA-256.
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>>;
 
-    /// The present time, if it can be trusted.
+    /// The present time, if other clocks confirm it.
     fn time(&self) -> Result<Timestamp>;
 }
 

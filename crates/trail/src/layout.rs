@@ -27,6 +27,17 @@ fn day_and_time(time: Timestamp) -> (String, String) {
 }
 
 impl Stream {
+    /// It sorts after all others.
+    pub(crate) fn operator() -> Self {
+        Self { account: OPERATOR.into(), region: DEFAULT_REGION.into() }
+    }
+
+    /// The inverse of [`Self::id`].
+    pub(crate) fn parse(id: &str) -> Option<Self> {
+        let (account, region) = id.split_once('/')?;
+        Some(Self { account: account.into(), region: region.into() })
+    }
+
     pub(crate) fn id(&self) -> String {
         format!("{}/{}", self.account, self.region)
     }

@@ -2,8 +2,8 @@
 //!
 //! Each front end delivers its own events as log files, and notes their hashes in the database. One
 //! front end at a time lists those hashes in a signed digest, which also names the previous digest.
-//! There is one such chain for each account and region. The AWS CLI's `validate-logs` defines the
-//! format.
+//! There is one such chain for each account and region, and chains name each other, so that the
+//! removal of a whole one shows. The AWS CLI's `validate-logs` defines the format.
 #![forbid(unsafe_code)]
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 

@@ -2,8 +2,10 @@
 //!
 //! A digest is stored before the database learns of it. So each round first adopts the signed
 //! digests that the store has beyond the recorded head, which also continues a chain after a
-//! restore. A digest's name follows from its period, so two front ends cannot both write it.
+//! restore. A digest's name follows from its period or its predecessor, so two front ends cannot
+//! both write it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use casemate_aws_wire::Timestamp;
@@ -12,7 +14,7 @@ use casemate_events::gzip;
 use tokio::runtime::Handle;
 
 use crate::digest::{Digest, HASH_ALGORITHM, Link, LogFile, SIGNATURE_ALGORITHM, hash};
-use crate::layout::{DIGESTS, SUFFIX, Stream, signature_name};
+use crate::layout::{DIGESTS, OPERATOR, SUFFIX, Stream, signature_name};
 use crate::records::{Chain, Delivered, PublicKey};
 use crate::store::Files;
 use crate::{PublicKeys, Result, Signer};
@@ -23,6 +25,8 @@ const CHAINS_PER_LEASE: usize = 20;
 /// Further files wait for the next digest.
 const FILES_PER_DIGEST: usize = 20_000;
 const ROWS_PER_TRANSACTION: usize = 200;
+/// How far the clocks of two front ends may differ.
+const SKEW_MILLIS: i64 = 300_000;
 
 pub(crate) struct Signing {
     pub(crate) files: Files,
@@ -33,17 +37,45 @@ pub(crate) struct Signing {
     pub(crate) period_millis: i64,
 }
 
+/// When each chain's newest digest ends, in Unix milliseconds.
+type Ends = BTreeMap<Stream, Option<i64>>;
+
 /// What the digests of one period share.
 struct Round {
-    end: Timestamp,
+    now: Timestamp,
     fingerprint: String,
     keys: PublicKeys,
+    ends: Ends,
+}
+
+/// The operator's digests name all other chains. A tenant reads its own, so they name only that
+/// account's chains and the operator's.
+fn other_chains(ends: &Ends, own: &Stream) -> BTreeMap<String, String> {
+    let account = if own.account == OPERATOR { "" } else { own.account.as_str() };
+    let visible = ends.range(Stream { account: account.into(), region: String::new() }..);
+    let visible = visible.take_while(|(stream, _)| stream.account.starts_with(account));
+    let visible = visible.chain(ends.get_key_value(&Stream::operator()));
+    let others = visible.filter(|(stream, _)| *stream != own);
+    others
+        .filter_map(|(stream, end)| Some((stream.id(), Timestamp((*end)?).iso8601())))
+        .collect()
 }
 
 impl Signing {
     /// The end of the last whole period before `time`.
     pub(crate) fn period_end(&self, time: Timestamp) -> Timestamp {
         Timestamp(time.0 - time.0.rem_euclid(self.period_millis))
+    }
+
+    /// When the digest after the one that ends at `last` ends, if it is due. A chain that a wrong
+    /// clock has taken into the future goes on in steps of a second, until the time catches up.
+    fn next_end(&self, last: Option<i64>, now: Timestamp) -> Option<Timestamp> {
+        let end = self.period_end(now);
+        match last {
+            Some(last) if last > now.0 + SKEW_MILLIS => Some(Timestamp(last + 1000)),
+            Some(last) if last >= end.0 => None,
+            _ => Some(end),
+        }
     }
 
     /// Brings every chain up to the last whole period, and returns that period's end. Returns
@@ -55,8 +87,12 @@ impl Signing {
         }
         let now = self.signer.time()?;
         let end = self.period_end(now);
-        let is_due = |chain: &&Chain| chain.head.as_ref().is_none_or(|head| head.end < end.0);
-        let due = Vec::from_iter(chains.iter().filter(is_due));
+        let ends = chains.into_iter().map(|it| (it.stream, it.head.map(|head| head.end)));
+        let mut ends: Ends = ends.collect();
+        // It is signed last, so that it names the other digests of its round.
+        ends.entry(Stream::operator()).or_default();
+        let due = ends.iter().filter(|(_, last)| self.next_end(**last, now).is_some());
+        let due = Vec::from_iter(due.map(|(stream, _)| stream.clone()));
         if due.is_empty() {
             return Ok(Some(end));
         }
@@ -65,14 +101,14 @@ impl Signing {
         if !hold()? {
             return Ok(None);
         }
-        let (round, mut result) = (self.begin_round(now)?, Ok(Some(end)));
+        let (mut round, mut result) = (self.begin_round(now, ends)?, Ok(Some(end)));
         for (index, part) in due.chunks(CHAINS_PER_LEASE).enumerate() {
             if index > 0 && !hold()? {
                 return Ok(None);
             }
-            for Chain { stream, .. } in part {
+            for stream in part {
                 // One chain's obstacle must not hold up the others.
-                if let Some(obstacle) = self.extend(stream, &round)? {
+                if let Some(obstacle) = self.extend(stream, &mut round)? {
                     result = Err(obstacle.into());
                 }
             }
@@ -81,7 +117,7 @@ impl Signing {
     }
 
     /// Publishes the key as the newest before it signs anything.
-    fn begin_round(&self, now: Timestamp) -> Result<Round> {
+    fn begin_round(&self, now: Timestamp, ends: Ends) -> Result<Round> {
         let key = PublicKey::from_spki(&self.signer.public_key()?, now)?;
         let keys = self.runtime.block_on(async {
             if !PublicKeys::load(&self.database).await?.is_newest(&key.fingerprint) {
@@ -89,20 +125,23 @@ impl Signing {
             }
             PublicKeys::load(&self.database).await
         })?;
-        Ok(Round { end: self.period_end(now), fingerprint: key.fingerprint, keys })
+        Ok(Round { now, fingerprint: key.fingerprint, keys, ends })
     }
 
     /// Writes the stream's digest for the round, or returns what is in its way.
-    fn extend(&self, stream: &Stream, round: &Round) -> Result<Option<String>> {
+    fn extend(&self, stream: &Stream, round: &mut Round) -> Result<Option<String>> {
         let head = self.adopt(stream, round)?;
-        if head.as_ref().is_some_and(|head| head.end >= round.end.0) {
-            return Ok(None);
-        }
+        let last = head.as_ref().map(|head| head.end);
+        round.ends.insert(stream.clone(), last);
+        let Some(end) = self.next_end(last, round.now) else { return Ok(None) };
         let scope = stream.id();
         let waiting = self.database.page::<Delivered>(&scope, "", FILES_PER_DIGEST);
-        let waiting = self.runtime.block_on(waiting)?.into_iter().map(|it| it.file).collect();
-        let name = stream.digest_name(round.end);
-        let digest = self.compose(stream, round, head.as_ref(), waiting);
+        let waiting = Vec::from_iter(self.runtime.block_on(waiting)?.into_iter().map(|it| it.file));
+        if end > round.now && waiting.is_empty() {
+            return Ok(None);
+        }
+        let name = stream.digest_name(end);
+        let digest = self.compose(stream, round, end, head.as_ref(), waiting);
         let json = serde_json::to_vec(&digest)?;
         let hash = hash(&json);
         let signature = hex::encode(self.signer.sign(digest.message(&hash).as_bytes())?);
@@ -112,9 +151,10 @@ impl Signing {
         let metadata = [("signature", &*signature), ("signature-algorithm", SIGNATURE_ALGORITHM)];
         if self.files.create(&name, gzip::compress(&json)?, &metadata)? {
             self.advance(stream, link, &digest.log_files)?;
-        } else if self.adopt(stream, round)?.is_none_or(|head| head.end < round.end.0) {
+        } else if self.adopt(stream, round)?.is_none_or(|head| head.end < end.0) {
             return Ok(Some(format!("{name} exists, and this installation did not sign it")));
         }
+        round.ends.insert(stream.clone(), Some(end.0));
         Ok(None)
     }
 
@@ -122,19 +162,20 @@ impl Signing {
         &self,
         stream: &Stream,
         round: &Round,
+        end: Timestamp,
         previous: Option<&Link>,
         log_files: Vec<LogFile>,
     ) -> Digest {
         let oldest_event = log_files.iter().map(|file| &file.oldest_event_time).min().cloned();
-        let first_start = Timestamp(round.end.0 - self.period_millis);
+        let first_start = Timestamp(end.0 - self.period_millis);
         let first_start = (oldest_event.as_deref().and_then(Timestamp::parse))
             .map_or(first_start, |oldest| oldest.min(first_start));
         Digest {
             account: stream.account.clone(),
             start: previous.map_or(first_start, |link| Timestamp(link.end)).iso8601(),
-            end: round.end.iso8601(),
+            end: end.iso8601(),
             bucket: self.files.bucket.clone(),
-            key: self.files.key(&stream.digest_name(round.end)),
+            key: self.files.key(&stream.digest_name(end)),
             fingerprint: round.fingerprint.clone(),
             algorithm: SIGNATURE_ALGORITHM.into(),
             newest_event: log_files.iter().map(|file| &file.newest_event_time).max().cloned(),
@@ -145,6 +186,7 @@ impl Signing {
             previous_hash_algorithm: previous.map(|_| HASH_ALGORITHM.into()),
             previous_signature: previous.map(|link| link.signature.clone()),
             log_files,
+            other_chains: other_chains(&round.ends, stream),
         }
     }
 

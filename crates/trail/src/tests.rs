@@ -16,7 +16,7 @@ use serde_json::json;
 use tokio::runtime::Runtime;
 
 use crate::delivery::{Delivery, Place, place};
-use crate::layout::{LOGS, SUFFIX, Stream};
+use crate::layout::{DIGESTS, LOGS, SUFFIX, Stream};
 use crate::records::{Chain, Delivered, PublicKey};
 use crate::signing::Signing;
 use crate::store::{Files, decompress};
@@ -119,11 +119,20 @@ impl Site {
         listed.into_iter().map(|(name, _)| name).collect()
     }
 
-    fn report(&self, selection: Selection) -> ChainReport {
+    fn reports(&self, selection: &Selection) -> Vec<ChainReport> {
         let keys = self.runtime.block_on(PublicKeys::load(&self.signing.database)).unwrap();
         let (handle, mut reports) = (self.runtime.handle().clone(), Vec::new());
-        verify(&self.config, &keys, &selection, handle, |it| reports.push(it)).unwrap();
-        reports.remove(0)
+        verify(&self.config, &keys, selection, handle, |it| reports.push(it)).unwrap();
+        reports
+    }
+
+    /// The first report of the account.
+    fn report(&self, selection: Selection) -> ChainReport {
+        self.reports(&selection).into_iter().find(|it| it.stream.starts_with(ACCOUNT)).unwrap()
+    }
+
+    fn all_faults(&self, selection: &Selection) -> Vec<(String, Fault)> {
+        self.reports(selection).into_iter().flat_map(|it| it.faults).collect()
     }
 
     fn faults(&self) -> Vec<(String, Fault)> {
@@ -214,9 +223,58 @@ fn a_stray_file_and_a_deleted_account_show() {
     fs::write(site.path(&stray), "").unwrap();
     assert_eq!(site.faults(), [(stray, Fault::Inserted)]);
     fs::remove_dir_all(site.path(&format!("AWSLogs/{ACCOUNT}"))).unwrap();
+    fs::remove_dir_all(site.path("AWSLogs/operator")).unwrap();
     let expected = site.runtime.block_on(crate::newest_digests(&site.signing.database)).unwrap();
     let faults = site.report(Selection { expected, ..Selection::default() }).faults;
     assert_eq!(Vec::from_iter(faults), [(digest(4), Fault::Missing)]);
+}
+
+#[test]
+fn the_other_chains_name_a_removed_chain_or_its_removed_end() {
+    let site = Site::with_history();
+    let [europe, other] = [(ACCOUNT, "eu-west-1"), ("444455556666", "us-east-1")]
+        .map(|(account, region)| Stream { account: account.into(), region: region.into() });
+    let time = Timestamp(5 * HOUR - 1).iso8601();
+    site.deliver(&[&europe, &other].map(|it| event(&it.account, &it.region, &time, "")));
+    site.sign_after(5).unwrap();
+    site.sign_after(6).unwrap();
+    let faults_without = |names: &[&str], account: Option<&str>| {
+        let aside = |index: usize| site.path(&index.to_string());
+        for (index, name) in names.iter().enumerate() {
+            fs::rename(site.path(name), aside(index)).unwrap();
+        }
+        let selection = Selection { account: account.map(String::from), ..Selection::default() };
+        let faults = site.all_faults(&selection);
+        for (index, name) in names.iter().enumerate() {
+            fs::rename(aside(index), site.path(name)).unwrap();
+        }
+        faults
+    };
+    let missing = |of: &Stream, hour| [(of.digest_name(Timestamp(hour * HOUR)), Fault::Missing)];
+    let (operator, account) = ("AWSLogs/operator", "AWSLogs/444455556666");
+    let (logs, digests) = (europe.folder(LOGS), europe.folder(DIGESTS));
+    assert_eq!(faults_without(&[account], None), missing(&other, 6));
+    assert_eq!(faults_without(&[&logs, &digests], None), missing(&europe, 6));
+    assert_eq!(faults_without(&[&digest(6)], None), missing(&stream(), 6));
+    assert_eq!(faults_without(&[operator, account], None), missing(&Stream::operator(), 5));
+    // A tenant has only its own prefix, and learns of no other tenant.
+    assert_eq!(faults_without(&[operator, account], Some(ACCOUNT)), []);
+    assert_eq!(faults_without(&[operator, &logs, &digests], Some(ACCOUNT)), missing(&europe, 6));
+    let json = decompress(&fs::read(site.path(&digest(6))).unwrap()).unwrap();
+    assert!(!String::from_utf8(json).unwrap().contains(&other.account));
+}
+
+#[test]
+fn a_digest_from_the_future_holds_up_no_event() {
+    let site = Site::with_history();
+    site.sign_after(100).unwrap();
+    site.sign_after(5).unwrap();
+    site.deliver_in(6);
+    site.sign_after(6).unwrap();
+    let report = site.report(Selection::default());
+    assert_eq!((report.digests, report.log_files), (6, 5));
+    site.sign_after(101).unwrap();
+    assert_eq!(site.all_faults(&Selection::default()), []);
 }
 
 #[test]

@@ -90,6 +90,9 @@ pub struct ChainReport {
     pub unsigned: Vec<String>,
 }
 
+/// When the newest digest of each chain ends, by `ACCOUNT/REGION`.
+type Ends = BTreeMap<String, String>;
+
 struct Check<'a> {
     files: &'a Files,
     keys: &'a PublicKeys,
@@ -100,6 +103,8 @@ struct Check<'a> {
     listed: BTreeSet<String>,
     /// When the last valid digest starts and ends, in Unix milliseconds, and its name.
     last: Option<(i64, i64, String)>,
+    /// What the valid digests of all chains say of other chains.
+    named: &'a mut Ends,
 }
 
 impl Check<'_> {
@@ -143,10 +148,9 @@ impl Check<'_> {
             self.report.period = Some((since, digest.end));
             self.report.digests += 1;
             seen.insert(name, Some(link.hash));
-        }
-        let expected = self.selection.expected.get(&self.stream.id());
-        if let Some(name) = expected.filter(|name| is_selected(name) && !seen.contains_key(*name)) {
-            self.report.faults.insert(name.clone(), Fault::Missing);
+            for (id, end) in digest.other_chains {
+                keep_greatest(self.named, id, end);
+            }
         }
         Ok(())
     }
@@ -207,7 +211,38 @@ impl Check<'_> {
     }
 }
 
-/// Checks each chain of a trail, and passes its report to `each`. It blocks.
+fn keep_greatest<K: Ord>(greatest: &mut BTreeMap<K, String>, key: K, value: String) {
+    let known = greatest.entry(key).or_default();
+    if *known < value {
+        *known = value;
+    }
+}
+
+/// The newest digest of each selected chain that must exist, unless the chain has `reached` it.
+fn expected_digests(
+    selection: &Selection,
+    named: &Ends,
+    reached: &Ends,
+) -> BTreeMap<Stream, String> {
+    let name = |id: &str, end: &str| Some(Stream::parse(id)?.digest_name(Timestamp::parse(end)?));
+    let named = named.iter().filter_map(|(id, end)| name(id, end));
+    let mut expected = BTreeMap::new();
+    for name in named.chain(selection.expected.values().cloned()) {
+        if let Some(stream) = Stream::of(&name) {
+            keep_greatest(&mut expected, stream, name);
+        }
+    }
+    expected.retain(|stream, digest| {
+        let id = stream.id();
+        selection.account.as_ref().is_none_or(|account| *account == stream.account)
+            && selection.since.is_none_or(|since| *digest >= stream.digest_name(since))
+            && reached.get(&id).and_then(|end| name(&id, end)).is_none_or(|last| last < *digest)
+    });
+    expected
+}
+
+/// Checks each chain of a trail, and passes its report to `each`. A chain whose newest digest is
+/// missing gets a further report at the end. It blocks.
 pub fn verify(
     config: &TrailConfig,
     keys: &PublicKeys,
@@ -216,15 +251,13 @@ pub fn verify(
     mut each: impl FnMut(ChainReport),
 ) -> Result<()> {
     let files = &Files::open(config, runtime)?;
-    let expected = selection.expected.values().filter_map(|name| Stream::of(name));
-    let expected = Vec::from_iter(expected);
-    let accounts: BTreeSet<_> = match &selection.account {
-        Some(account) => [account.clone()].into(),
-        None => expected.iter().map(|it| it.account.clone()).chain(files.folders(ROOT)?).collect(),
+    let accounts = match &selection.account {
+        Some(account) => vec![account.clone()],
+        None => files.folders(ROOT)?,
     };
+    let (mut named, mut reached) = (Ends::new(), Ends::new());
     for account in accounts {
-        let own = expected.iter().filter(|stream| stream.account == account);
-        let mut logs: BTreeMap<_, _> = own.map(|stream| (stream.clone(), Vec::new())).collect();
+        let mut logs = BTreeMap::<_, Vec<_>>::new();
         let (folder, mut strays) = (format!("{ROOT}/{account}"), BTreeMap::new());
         for (name, modified) in files.list(&folder, None)? {
             let Some(stream) = Stream::of(&name) else {
@@ -239,8 +272,18 @@ pub fn verify(
         }
         for (stream, stored) in logs {
             let report = ChainReport { stream: stream.id(), ..ChainReport::default() };
-            let listed = BTreeSet::new();
-            each(Check { files, keys, selection, stream, report, listed, last: None }.run(stored)?);
+            let (listed, named) = (BTreeSet::new(), &mut named);
+            let check = Check { files, keys, selection, stream, report, listed, last: None, named };
+            let report = check.run(stored)?;
+            reached.extend(report.period.clone().map(|(_, end)| (report.stream.clone(), end)));
+            each(report);
+        }
+    }
+    for (stream, name) in expected_digests(selection, &named, &reached) {
+        // It may have been written after its chain was checked.
+        if files.read(&name)?.is_none() {
+            let faults = [(name, Fault::Missing)].into();
+            each(ChainReport { stream: stream.id(), faults, ..ChainReport::default() });
         }
     }
     Ok(())

@@ -35,7 +35,8 @@ impl Store {
     }
 
     /// The objects below a folder in order, or those after the name `after`, which must be in that
-    /// folder. Each comes with the time of its last modification, in Unix milliseconds.
+    /// folder. Each comes with the time of its last modification, in Unix milliseconds. The empty
+    /// objects without an extension, with which S3's tools mark folders, are left out.
     pub async fn list_plain(
         &self,
         folder: &str,
@@ -52,6 +53,7 @@ impl Store {
             let is_last = page.len() < PAGE;
             objects.extend(
                 page.into_iter()
+                    .filter(|it| it.size > 0 || it.location.extension().is_some())
                     .map(|it| (it.location.into(), it.last_modified.timestamp_millis())),
             );
             if is_last {

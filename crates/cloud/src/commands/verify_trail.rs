@@ -67,6 +67,9 @@ fn print(report: &ChainReport) {
         println!("{}: not signed yet", name.escape_debug());
     }
     let ChainReport { stream, digests, log_files, period, .. } = report;
+    if *digests == 0 && !report.faults.is_empty() {
+        return;
+    }
     let period = period.as_ref().map(|(start, end)| format!(", from {start} to {end}"));
     let (stream, period) = (stream.escape_debug(), period.unwrap_or_default());
     println!("{stream}: {digests} valid digests and {log_files} valid log files{period}");

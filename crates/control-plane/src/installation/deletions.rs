@@ -201,7 +201,7 @@ impl Installation {
         self.clock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn read_clocks(&self) -> Result<Clocks> {
+    pub(super) fn read_clocks(&self) -> Result<Clocks> {
         let database = &self.site.database;
         let hsms = self.survey(FIRST_SERVICE_CLUSTER)?.1.clocks();
         let is_remote = database.engine() != Engine::Sqlite;

@@ -73,9 +73,10 @@ impl Installation {
         })
     }
 
-    /// The time for a digest, in Unix milliseconds. A digest from the future would hold up all
-    /// later ones, so this fails unless the HSMs confirm the clock.
+    /// The time for a digest, in Unix milliseconds. It fails unless the clocks agree. Unlike a
+    /// deletion, a digest does not wait after a jump, which a long outage also looks like.
     pub fn trail_time(&self) -> Result<i64> {
-        self.agreed_time()?.ok_or_else(|| invalid("the HSMs do not confirm this machine's clock"))
+        let agreed = self.read_clocks()?.agreed().ok();
+        agreed.ok_or_else(|| invalid("the HSMs do not confirm this machine's clock"))
     }
 }
