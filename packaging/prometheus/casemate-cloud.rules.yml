@@ -25,6 +25,13 @@ groups:
         annotations:
           summary: More than 5% of calls fail through faults of the service
           description: Search the log for `request failed`.
+      - alert: CasemateCloudXksProxyFails
+        expr: casemate_cloud_xks_proxies_failing > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: An XKS proxy fails a front end's calls
+          description: "`casemate-cloud status` on that front end names it and the cause."
       - alert: CasemateCloudSettingsDiffer
         expr: casemate_cloud_differing_settings > 0
         for: 30m

@@ -19,6 +19,7 @@ CASES = {
     "Down": ('up{job="casemate-cloud"}', 1, 0),
     "Unavailable": ("healthy", 1, 0),
     "Errors": ('requests_total{code="KeyUnavailableException"}', "0+5", "0+6"),
+    "XksProxyFails": ("xks_proxies_failing", 0, 1),
     "SettingsDiffer": ("differing_settings", 0, 1),
     "AuthoritiesDiffer": ("certificate_authorities", 1, 2),
     "CertificateLacksName": ("certificate_missing_names", 0, 1),
