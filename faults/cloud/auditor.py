@@ -1,4 +1,4 @@
-"""Records each change that the customer's clients get acknowledged, and looks for its event."""
+"""Records each change that the customer's clients get acknowledged, and looks for its event in the history and in the trail."""
 
 import contextlib
 import re
@@ -8,14 +8,17 @@ from typing import Any
 
 from customer import FAILURES, Customer
 from event_history import look_up, request_ids
-from history import Audit, Change
+from history import Audit, Change, TrailAudit
 from ledger import ATTEMPTS, RETRY_SECONDS
 
 READS = re.compile("Describe|Get|List|Encrypt|Decrypt")
+# Delivery and signing take 7 seconds. The rest allows for a lease of a stopped front end, and for a busy machine.
+TRAIL_SECONDS = 60
 
 
 class Auditor:
     def __init__(self, customer: Customer) -> None:
+        self.customer = customer
         self.recorder, self.lock = customer.bed.recorder, threading.Lock()
         self.cloud_trail = customer.client("cloudtrail", customer.bed.cloud.front_end.url)
         self.requests: list[str] = []
@@ -37,6 +40,18 @@ class Auditor:
             began, due = time.time(), list(self.requests)
         found = self.recorded_requests()
         self.recorder.add(Audit(began, time.time(), [it for it in due if it not in found]))
+        if self.customer.bed.has_trail:
+            self.audit_trail(began, set(due), found)
+
+    def audit_trail(self, began: float, due: set[str], in_history: set[str]) -> None:
+        deadline = time.monotonic() + TRAIL_SECONDS
+        while True:
+            signed = due & self.customer.bed.trail.signed_requests(self.customer.account.id)
+            missing = (due & in_history) - signed
+            if not missing or time.monotonic() > deadline:
+                break
+            time.sleep(1)
+        self.recorder.add(TrailAudit(began, time.time(), len(signed), sorted(missing)))
 
     def recorded_requests(self) -> set[str]:
         def read() -> set[str]:

@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from event_rules import with_events_as_writes, writes_without_events
+from event_rules import changes_missing_from_the_trail, with_events_as_writes, writes_without_events
 from history import (
     METADATA,
     NO_STATUS,
@@ -99,6 +99,8 @@ def acknowledged_changes_have_events(history: History) -> Iterator[Finding]:
             yield Finding(loss.verification.time, "lost event", f"{loss.write.kind} (request {loss.write.subject}): {loss.objection}")
     for write, audit in writes_without_events(history):
         yield Finding(audit.time, "lost event", f"{write.kind} {write.subject} (write {write.id}) holds, but has no event")
+    for change, trail_audit in changes_missing_from_the_trail(history):
+        yield Finding(trail_audit.time, "lost event", f"{change.operation} (request {change.request_id}) is in the event history, but not in the trail")
 
 
 def status_reports_a_missed_recovery_point(history: History) -> Iterator[Finding]:

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from history import METADATA, Audit, Change, Event, History, Verification, Write
+from history import METADATA, Audit, Change, Event, History, TrailAudit, Verification, Write
 from surviving_copies import holds
 
 # The probes of other writes also pass if their subject was lost with them.
@@ -26,3 +26,10 @@ def writes_without_events(history: History) -> Iterator[tuple[Write, Audit]]:
             if write.acknowledged < verification.time and holds(write, verification) and write.request_id in missing:
                 yield write, audit
                 break
+
+
+def changes_missing_from_the_trail(history: History) -> Iterator[tuple[Change, TrailAudit]]:
+    """Nothing excuses these either: the database had the event. Each is found once."""
+    for change in history.of(Change):
+        if audit := next((it for it in history.of(TrailAudit) if change.request_id in it.missing), None):
+            yield change, audit

@@ -117,6 +117,17 @@ class Audit(Event):
 
 
 @dataclass(frozen=True)
+class TrailAudit(Event):
+    """The signed files of the account's trail were searched for every change that was acknowledged before `time`."""
+
+    ended: float
+    # The number of those changes that it has.
+    found: int
+    # The request ids that it lacks, although the event history has them. An `Audit` lists the others.
+    missing: list[str]
+
+
+@dataclass(frozen=True)
 class Recovery(Event):
     """A stream returned from a copy, which is said to have every write before `copy_time`."""
 

@@ -1,6 +1,7 @@
 """The faults and operator commands of a run. To add one, write a function and put it in `KINDS`."""
 
 import random
+import shutil
 import tempfile
 import time
 from collections.abc import Callable
@@ -105,6 +106,22 @@ def kill_front_end(it: Occasion) -> str:
     with it.bed.front_ends_down([index], orderly=False):
         it.bed.pause(it.duration)
     return f"front end {index}"
+
+
+def unmount_trail(it: Occasion) -> str:
+    with it.bed.trail.unreachable():
+        it.bed.pause(it.duration + 5)
+    return ""
+
+
+def lose_event_disk(it: Occasion) -> str:
+    """The front ends share that disk. The outage lets events collect on it."""
+    bed, orderly = it.bed, it.chance.choice([False, True])
+    with bed.trail.unreachable():
+        bed.pause(it.duration)
+        with bed.operator, bed.front_ends_down(orderly=orderly):
+            shutil.rmtree(bed.cloud.directory / "events")
+    return "stopped" if orderly else "killed"
 
 
 def rewind_database(it: Occasion, cause: str, copy: Callable[[], float], prepare: Callable[[], None], rewind: Callable[[], None]) -> str:
@@ -247,6 +264,8 @@ KINDS = {
     "service-rollback": Kind("all disks of the service cluster return to a snapshot", lambda it: roll_back_cluster(it, SERVICE)),
     "new-addresses": Kind("all hosts get new addresses and keep their disks", move_hosts),
     "front-end": Kind("a front end is killed", kill_front_end),
+    "trail-outage": Kind("the trail's store is unreachable", unmount_trail),
+    "event-disk": Kind("the same, and the front ends are replaced without their event log", lose_event_disk),
     "failover": Kind("the database fails over to a lagging standby", fail_over),
     "rollback": Kind("the database is replaced by an older dump", roll_back_database),
     "store-stall": Kind("the store does not answer", stall_store),

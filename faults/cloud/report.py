@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 from checker import Finding, check, losses
-from history import Command, Fault, Finished, History, Merged, Recovery, Round, Sample, Started, Write
+from history import Change, Command, Fault, Finished, History, Merged, Recovery, Round, Sample, Started, TrailAudit, Write
 
 HEADING = "## The whole cloud\n"
 EXAMPLES = 3
@@ -31,6 +31,8 @@ def name_of(command: Command) -> str:
 def summary(history: History, findings: list[Finding]) -> str:
     started, excused = history.of(Started)[0], sum(not it.objection for it in losses(history))
     counts = f"{len(history.of(Fault))} faults in {len(history.of(Round))} rounds, {len(history.of(Write))} writes"
+    if audits := history.of(TrailAudit):
+        counts += f", {audits[-1].found} of {len(history.of(Change))} changes in the trail"
     lines = [f"seed {started.seed}: {counts}, {excused} excused losses, {len(findings)} findings", *timeline(history)]
     for rule in dict.fromkeys(it.rule for it in findings):
         found = [it for it in findings if it.rule == rule]

@@ -112,7 +112,7 @@ def perform(options: Options) -> None:
     s3 = boto3.client("s3", "us-east-1", endpoint_url=options.backup["endpoint"], **options.store_keys)
     try:
         with (options.directory / "run.log").open("w") as log, contextlib.redirect_stdout(log), Testbed(recorder, options.directory) as bed:
-            bed.start(s3, options.backup, f"seed-{options.seed}")
+            bed.start(s3, options.backup, f"seed-{options.seed}", has_trail=version != "0.4.0")
             with contextlib.suppress(Abandoned):
                 Run(options, bed, version).run()
             recorder.add(Finished(time.time()))

@@ -1,4 +1,4 @@
-"""A run's installation: two front ends, a replicated database, a pool in three zones and an S3 store."""
+"""A run's installation: two front ends, a replicated database, a pool in three zones, an S3 store and a trail."""
 
 import collections
 import contextlib
@@ -8,6 +8,7 @@ import re
 import shutil
 import signal
 import subprocess
+import tempfile
 import threading
 import time
 from collections.abc import Iterable, Iterator
@@ -19,6 +20,7 @@ from pool import Host, Pool
 from processes import loopback_network
 from replicated_database import ReplicatedDatabase
 from store_proxy import StoreProxy
+from trail_store import TrailStore
 
 ZONES = "abc"
 # Each zone has a host for a service HSM, one for a customer's HSM or witness, and a spare.
@@ -74,12 +76,14 @@ class Testbed(contextlib.ExitStack):
         # The command that the operator owes a copy from before `rotate-credentials`.
         self.catch_up: list[str] = []
 
-    def start(self, s3: Any, backup: dict[str, Any], prefix: str) -> None:
+    def start(self, s3: Any, backup: dict[str, Any], prefix: str, has_trail: bool) -> None:
         network = self.enter_context(loopback_network())
         self.store = self.enter_context(StoreProxy(f"127.{network}.1.1", s3, prefix, self.recorder))
         self.database = self.enter_context(ReplicatedDatabase(f"127.{network}.2.1", f"127.{network}.2.2"))
         hosts, hsms = [Host(zone) for zone in ZONES * HOSTS_PER_ZONE], {"service_hsms": 3, "grace_seconds": GRACE_SECONDS}
-        self.cloud = self.enter_context(Pool(hosts, front_ends=2, hsms=hsms, database=self.database.url, backup=backup | self.store.settings))
+        self.trail, self.has_trail = TrailStore(Path(self.enter_context(tempfile.TemporaryDirectory(prefix="casemate-trail-")))), has_trail
+        stores = {"backup": backup | self.store.settings} | (self.trail.settings if has_trail else {})
+        self.cloud = self.enter_context(Pool(hosts, front_ends=2, hsms=hsms, database=self.database.url, **stores))
         self.callback(self.save_logs)
         # The newest comes first. Only the first `needed_keys` of them may be needed for the newest backup.
         self.recovery_keys: list[Path] = [self.cloud.recovery_key]

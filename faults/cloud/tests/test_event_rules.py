@@ -1,7 +1,7 @@
 """The rule "lost event" fails exactly when it should."""
 
 from checker import check
-from history import METADATA, Audit, Change, Event, Finished, History, Recovery, Round, Sample, Stored, Verification, Write
+from history import METADATA, Audit, Change, Event, Finished, History, Recovery, Round, Sample, Stored, TrailAudit, Verification, Write
 
 RECOVERY = Recovery(130, 131, METADATA, 95, "failover")
 HOLDS, LOST = Verification(200, 201, {}, []), Verification(200, 201, {"0": "NotFoundException"}, [])
@@ -35,3 +35,9 @@ def test_no_recovery_excuses_the_event_of_a_change_that_exists() -> None:
     (finding,) = findings(RECOVERY, HOLDS, MISSING)
     assert "holds, but has no event" in finding
     assert findings(RECOVERY, HOLDS, MISSING, kind="DeleteAccessKey") == []
+
+
+def test_no_recovery_excuses_a_change_that_only_the_trail_lacks() -> None:
+    assert findings(HOLDS, Audit(202, 203, []), TrailAudit(202, 204, 1, [])) == []
+    (finding,) = findings(RECOVERY, HOLDS, Audit(202, 203, []), TrailAudit(202, 262, 0, ["request"]), TrailAudit(302, 362, 0, ["request"]))
+    assert "not in the trail" in finding
