@@ -120,7 +120,8 @@ def lose_event_disk(it: Occasion) -> str:
     with bed.trail.unreachable():
         bed.pause(it.duration)
         with bed.operator, bed.front_ends_down(orderly=orderly):
-            shutil.rmtree(bed.cloud.directory / "events")
+            # A restore in the same round may have left none.
+            shutil.rmtree(bed.cloud.directory / "events", ignore_errors=True)
     return "stopped" if orderly else "killed"
 
 
