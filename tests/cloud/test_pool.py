@@ -132,6 +132,27 @@ def test_a_witness_takes_a_host_and_is_replaced():
 
 
 @pytest.mark.slow
+def test_a_third_hsm_gets_the_host_of_the_witness():
+    with pool("aabc") as cloud:
+        cluster, other = (cloud.create_account().create_cluster() for _ in range(2))
+        cluster.bring_up("ab")
+        host = cloud.hosts[3]
+        cloud.wait_for_state(host, "running")
+        generate_key(cluster, "kept")
+        for customer, zone in ((other, "c"), (cluster, "b")):
+            with refused("CloudHsmServiceException", "sufficient HSM capacity"):
+                customer.create_hsm(zone)
+        hsm = cluster.create_hsm("c")
+        assert hsm["EniIp"] == host.address
+        cluster.wait("ACTIVE", 3)
+        assert cloud.report()[host.address]["daemon"].startswith(hsm["HsmId"])
+        cluster.configure()
+        cloud.host(address_of(cluster)).kill()
+        generate_key(cluster, "with two of three HSMs")
+        assert has_key(cluster, "kept")
+
+
+@pytest.mark.slow
 def test_daemons_that_an_old_database_does_not_know_are_kept():
     with pool("abc") as cloud:
         _, adopted, released = cloud.hosts

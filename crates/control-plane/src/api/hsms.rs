@@ -13,7 +13,8 @@ use super::clusters::require_not_deleted;
 use super::input::{check_quota, invalid, not_found};
 use super::output::Shape;
 use super::{CloudHsm, output};
-use crate::driver::{Machines, Vacancy};
+use crate::deployment::plan::host_of_redundant_witness;
+use crate::driver::{Driver, Machines, Vacancy};
 use crate::limits::HSMS_PER_CLUSTER;
 use crate::model::{Cluster, ClusterState, Hsm, HsmState};
 use crate::network::{self, Addressing, Subnet};
@@ -36,8 +37,9 @@ casemate_aws_wire::input! {
 
 type FreeHosts = (Vec<Vacancy>, Machines);
 
-/// Sets a host aside for the HSM `id`.
+/// Sets a host aside for the HSM `id`: a free one, or else that of the witness which it replaces.
 async fn reserve_host(
+    driver: &dyn Driver,
     transaction: &mut Transaction,
     cluster: &Cluster,
     id: &str,
@@ -48,8 +50,12 @@ async fn reserve_host(
     let taken = network::lock_allocations(transaction, network::PROVIDER_POOL).await?;
     let staying = cluster.hsms.iter().filter(|hsm| hsm.state != HsmState::DeleteInProgress);
     let members = Vec::from_iter(staying.map(Hsm::host));
-    let host = machines.choose_for_customer(vacancies, &taken, &members, |host| {
+    let suits = |host: &Vacancy| {
         zone.ends_with(host.zone) && wanted.is_none_or(|wanted| wanted == host.address)
+    };
+    let host = machines.choose_for_customer(vacancies, &taken, &members, suits).or_else(|| {
+        let address = host_of_redundant_witness(&cluster.id, members.len() + 1, &taken)?;
+        suits(&Vacancy { address, zone: driver.inventory()?.zone(address)? }).then_some(address)
     });
     let host = host.ok_or_else(|| match wanted {
         Some(address) => invalid(format!("{address} is not a free host in {zone}.")),
@@ -103,7 +109,16 @@ impl CloudHsm {
         if let Some(hosts) = vacancies {
             let wanted = address.filter(|_| eni_ip.is_none());
             hsm.set_host(
-                reserve_host(&mut transaction, &cluster, &hsm.id, &hosts, zone, wanted).await?,
+                reserve_host(
+                    &*self.driver,
+                    &mut transaction,
+                    &cluster,
+                    &hsm.id,
+                    &hosts,
+                    zone,
+                    wanted,
+                )
+                .await?,
             );
         }
         cluster.hsms.push(hsm.clone());

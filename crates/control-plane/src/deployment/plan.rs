@@ -1,6 +1,8 @@
 //! What a cluster should look like, and what differs between customers' and service clusters.
 
+use std::collections::BTreeMap;
 use std::fs::File;
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use casemate_sdk::backup_chain::Link;
@@ -78,12 +80,33 @@ impl Plan {
     }
 }
 
-/// Adds a witness where it raises the number of voters, in the zone with the fewest HSMs.
+/// Whether a witness raises the number of voters.
+fn needs_witness(hsms: usize) -> bool {
+    voters_among(hsms, true) > voters_among(hsms, false)
+}
+
+fn witness_slot(cluster: &str) -> String {
+    format!("{cluster}-witness")
+}
+
+/// The host that a cluster's witness gives up when the cluster grows to `hsms`, unless it is also
+/// drained or reserved. `allocated` has the hosts that are taken, by owner.
+pub(crate) fn host_of_redundant_witness(
+    cluster: &str,
+    hsms: usize,
+    allocated: &BTreeMap<String, Ipv4Addr>,
+) -> Option<Ipv4Addr> {
+    let slot = witness_slot(cluster);
+    let (_, host) = allocated.iter().find(|(owner, _)| owner.starts_with(&slot))?;
+    let holders = allocated.values().filter(|it| *it == host).count();
+    (holders == 1 && !needs_witness(hsms)).then_some(*host)
+}
+
+/// Adds a witness where one is needed, in the zone with the fewest HSMs.
 pub(crate) fn with_witness(cluster: &str, mut slots: Vec<Slot>, zones: &[String]) -> Vec<Slot> {
-    let useful = voters_among(slots.len(), true) > voters_among(slots.len(), false);
     let zone = zones.iter().min_by_key(|zone| slots.iter().filter(|it| it.zone == **zone).count());
-    if let Some(zone) = zone.filter(|_| useful).cloned() {
-        slots.push(Slot { id: format!("{cluster}-witness"), zone, interface: None, witness: true });
+    if let Some(zone) = zone.filter(|_| needs_witness(slots.len())).cloned() {
+        slots.push(Slot { id: witness_slot(cluster), zone, interface: None, witness: true });
     }
     slots
 }
@@ -132,6 +155,17 @@ mod tests {
         let new = Recipient::Recovery { key: vec![2], retired: vec![vec![1]] };
         assert_eq!(new.successor_of(&[1]), Some(&[2][..]));
         assert_eq!((new.successor_of(&[2]), old.successor_of(&[2])), (None, None));
+    }
+
+    #[test]
+    fn a_witness_gives_its_host_only_to_an_hsm_that_makes_it_redundant() {
+        let host = Ipv4Addr::LOCALHOST;
+        let mut allocated = BTreeMap::from([("own-witness-abcdef".to_owned(), host)]);
+        assert_eq!(host_of_redundant_witness("own", 3, &allocated), Some(host));
+        assert_eq!(host_of_redundant_witness("own", 4, &allocated), None);
+        assert_eq!(host_of_redundant_witness("other", 3, &allocated), None);
+        allocated.insert("hsm-reserved".into(), host);
+        assert_eq!(host_of_redundant_witness("own", 3, &allocated), None);
     }
 
     #[test]

@@ -21,6 +21,17 @@ impl<'a> Situation<'a> {
         slots
     }
 
+    /// Whether `slot` has reserved the host of a witness that works, and so can be expected to free it.
+    fn awaits_witness_host(&self, slot: &Slot) -> bool {
+        let reserved = self.setting.pool.allocated.get(&slot.id);
+        let holds_it = |it: &Instance| {
+            let is_leaving = it.slot.witness && !self.plan.wants(&it.slot);
+            is_leaving && reserved == Some(&it.provider_ip) && !self.is_host_down(it)
+        };
+        let is_down = |it: &Instance| it.phase == Phase::Member && !self.seen.is_healthy(it);
+        self.find(holds_it).is_some() && self.find(is_down).is_none()
+    }
+
     /// Under customer custody, the approval that a joining daemon waits for.
     pub(in crate::deployment) fn approval(&self, instance: &Instance) -> Option<Reason> {
         let view = self.view.filter(|view| view.needs_approval())?;
@@ -60,6 +71,7 @@ pub(super) fn provision(situation: &Situation<'_>) -> Decision {
     // A zone without a free host does not hold up the others.
     match slots.iter().find_map(|slot| Some((slot, situation.host_for(slot, usize::MAX)?))) {
         Some((slot, host)) => situation.place(next, slot, phase, host).into(),
+        None if situation.awaits_witness_host(first) => Decision::Idle,
         None => Reason::NoCapacity { zone: first.zone.clone(), for_unlisted: false }.into(),
     }
 }
