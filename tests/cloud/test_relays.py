@@ -83,6 +83,13 @@ def refusals(customer):
     return check
 
 
+def login_sources(cluster):
+    """Login delays count by the source that the login log shows."""
+    cluster.casemate("audit", "export", "--logins", "logins.jsonl", env=ADMIN)
+    entries = map(json.loads, (cluster.directory / "logins.jsonl").read_text().splitlines())
+    return {it["source"] for it in entries if it.get("operation") == "accept-password"}
+
+
 def assert_isolated(site, customer):
     member, zone = customer.member, site.zones["a"]
     assert not any(member.connect(HSMS[0], port) for port in (2224, 2225, 2226))
@@ -101,16 +108,15 @@ def assert_isolated(site, customer):
 
 
 def two_customers_follow_the_page_and_lose_a_zone():
-    with Site([Host(zone) for zone in "aaabbbccc"], hsms={"service_hsms": 3}) as site:
+    # While one customer's third HSM joins, that cluster's witness still has a host in zone c.
+    with Site([Host(zone) for zone in "aaabbbcccc"], hsms={"service_hsms": 3}) as site:
         wait_for(lambda: [it["state"] for it in site.report().values()].count("running") == 3, site.report)
         customers = [Customer(site), Customer(site)]
         with ThreadPoolExecutor() as threads:
             clusters = list(threads.map(follow_page, customers))
         for customer, cluster in zip(customers, clusters, strict=True):
             assert [(it["EniIp"], it["EniId"][:4]) for it in cluster.describe()["Hsms"]] == [(it, "eni-") for it in HSMS]
-            cluster.casemate("audit", "export", "audit.jsonl", env=ADMIN)
-            log = (cluster.directory / "audit.jsonl").read_text()
-            assert '"10.1.1.20"' in log and not any(f'"{zone.address}"' in log for zone in site.zones.values()), log
+            assert login_sources(cluster) == {"10.1.1.20"}
             assert_isolated(site, customer)
         # The same addresses lead to another cluster.
         clusters[0].wrapper = customers[1].member.exec
