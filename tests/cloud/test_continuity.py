@@ -66,6 +66,39 @@ def test_the_chain_of_rolled_back_hsms_outlasts_retention_until_it_is_given_up(c
     wait_for(lambda: not finding(cloud, "service-1 lacks"))
 
 
+def test_a_clusters_lost_writes_are_offered_although_the_database_has_lost_its_record_of_them(cloud):
+    def metadata():
+        return set(store_directory(cloud).glob("backups/*/metadata/*/*"))
+
+    account = cloud.create_account()
+    cluster = account.create_cluster().bring_up()
+    snapshot, dump = Snapshot(cloud, "a tenant's HSMs"), dump_database(cloud)
+    cloud.front_end.start()
+    create(account.kms)
+    wait_for(lambda: cluster.casemate("cluster", "status", check=False).returncode == 0)
+    generate_key(cluster, "lost")
+    wait_until_shipped(cloud, cluster)
+    snapshot.roll_back()
+    shipped = metadata()
+    cloud.front_end.start()
+    wait_for_finding(cloud, f"{cluster.id} has lost writes.")
+    wait_until_shipped(cloud, cluster)
+    restore_database(cloud, dump)
+    for path in metadata() - shipped:
+        path.unlink()
+    cloud.front_end.start()
+    wait_for_finding(cloud, "The database has lost writes.")
+    wait_until_shipped(cloud, cluster)
+    (backup,) = re.findall(rf"^offered {cluster.id} (\S+)$", restore(cloud, "--merge", check=False).stdout, re.MULTILINE)
+    assert "offered" not in restore(cloud, "--merge", check=False).stdout
+    clone = account.create_cluster(SourceBackupId=backup)
+    clone.ca = cluster.ca
+    clone.create_hsm()
+    clone.wait("ACTIVE", 1)
+    clone.configure()
+    assert has_key(clone, "lost") and not has_key(cluster, "lost")
+
+
 def test_without_a_store_a_merge_searches_the_local_backups_and_names_the_rest():
     with Cloud() as cloud:
         account = cloud.create_account()

@@ -5,8 +5,8 @@
 pub enum Standing {
     /// A front end has found that the cluster lacks its writes.
     Abandoned,
-    /// It ends a history that the database has lost. In another site's store, no restore can have
-    /// given it up on purpose.
+    /// It ends a chain of a history that the database has lost. In another site's store, no
+    /// restore can have given it up on purpose.
     EndsLostHistory {
         /// Whether this installation writes to that store.
         is_own_store: bool,

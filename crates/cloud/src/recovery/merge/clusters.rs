@@ -54,10 +54,12 @@ impl Copies<'_> {
         }
         let judged = tips.into_iter().map(|tip| {
             let mut known = records.iter().filter(|it| it.folder == tip.folder());
-            let is_last = seen.insert(tip.generation) && self.generations.contains(&tip.generation);
+            // The record of an earlier chain's abandonment may be among the database's lost writes.
+            let may_be_lost = (seen.insert(tip.generation) || self.is_own_store)
+                && self.generations.contains(&tip.generation);
             let standing = if known.clone().any(|it| it.state == ChainState::Open) {
                 Standing::Abandoned
-            } else if is_last && known.all(|it| it.time < tip.time) {
+            } else if may_be_lost && known.all(|it| it.time < tip.time) {
                 Standing::EndsLostHistory { is_own_store: self.is_own_store }
             } else {
                 Standing::Other
