@@ -14,7 +14,7 @@ use super::input::{check_quota, invalid, not_found};
 use super::output::Shape;
 use super::{CloudHsm, output};
 use crate::deployment::plan::host_of_redundant_witness;
-use crate::driver::{Driver, Machines, Vacancy};
+use crate::driver::{Machines, Vacancy};
 use crate::limits::HSMS_PER_CLUSTER;
 use crate::model::{Cluster, ClusterState, Hsm, HsmState};
 use crate::network::{self, Addressing, Subnet};
@@ -36,37 +36,6 @@ casemate_aws_wire::input! {
 }
 
 type FreeHosts = (Vec<Vacancy>, Machines);
-
-/// Sets a host aside for the HSM `id`: a free one, or else that of the witness which it replaces.
-async fn reserve_host(
-    driver: &dyn Driver,
-    transaction: &mut Transaction,
-    cluster: &Cluster,
-    id: &str,
-    (vacancies, machines): &FreeHosts,
-    zone: &str,
-    wanted: Option<Ipv4Addr>,
-) -> Result<Ipv4Addr> {
-    let taken = network::lock_allocations(transaction, network::PROVIDER_POOL).await?;
-    let staying = cluster.hsms.iter().filter(|hsm| hsm.state != HsmState::DeleteInProgress);
-    let members = Vec::from_iter(staying.map(Hsm::host));
-    let suits = |host: &Vacancy| {
-        zone.ends_with(host.zone) && wanted.is_none_or(|wanted| wanted == host.address)
-    };
-    let host = machines.choose_for_customer(vacancies, &taken, &members, suits).or_else(|| {
-        let address = host_of_redundant_witness(&cluster.id, members.len() + 1, &taken)?;
-        suits(&Vacancy { address, zone: driver.inventory()?.zone(address)? }).then_some(address)
-    });
-    let host = host.ok_or_else(|| match wanted {
-        Some(address) => invalid(format!("{address} is not a free host in {zone}.")),
-        None => Error::new(
-            Code::CloudHsmServiceException,
-            HostingError::NoCapacity(zone.into()).to_string(),
-        ),
-    })?;
-    network::reserve_address(transaction, network::PROVIDER_POOL, id, host).await?;
-    Ok(host)
-}
 
 impl CloudHsm {
     pub(super) async fn create_hsm(&self, call: &Call<'_>, request: Create) -> Result<Output> {
@@ -108,22 +77,44 @@ impl CloudHsm {
         };
         if let Some(hosts) = vacancies {
             let wanted = address.filter(|_| eni_ip.is_none());
-            hsm.set_host(
-                reserve_host(
-                    &*self.driver,
-                    &mut transaction,
-                    &cluster,
-                    &hsm.id,
-                    &hosts,
-                    zone,
-                    wanted,
-                )
-                .await?,
-            );
+            let host = self.reserve_host(&mut transaction, &cluster, &hsm, &hosts, wanted).await?;
+            hsm.set_host(host);
         }
         cluster.hsms.push(hsm.clone());
         transaction.put(&cluster).await?;
         commit(call, transaction, output::hsm(&cluster, &hsm).named("Hsm")).await
+    }
+
+    /// Sets a host aside for a new HSM: a free one, or else that of the witness which it replaces.
+    async fn reserve_host(
+        &self,
+        transaction: &mut Transaction,
+        cluster: &Cluster,
+        hsm: &Hsm,
+        (vacancies, machines): &FreeHosts,
+        wanted: Option<Ipv4Addr>,
+    ) -> Result<Ipv4Addr> {
+        let zone = &hsm.zone;
+        let taken = network::lock_allocations(transaction, network::PROVIDER_POOL).await?;
+        let staying = cluster.hsms.iter().filter(|it| it.state != HsmState::DeleteInProgress);
+        let members = Vec::from_iter(staying.map(Hsm::host));
+        let suits = |host: &Vacancy| {
+            zone.ends_with(host.zone) && wanted.is_none_or(|wanted| wanted == host.address)
+        };
+        let host = machines.choose_for_customer(vacancies, &taken, &members, suits).or_else(|| {
+            let address = host_of_redundant_witness(&cluster.id, members.len() + 1, &taken)?;
+            suits(&Vacancy { address, zone: self.driver.inventory()?.zone(address)? })
+                .then_some(address)
+        });
+        let host = host.ok_or_else(|| match wanted {
+            Some(address) => invalid(format!("{address} is not a free host in {zone}.")),
+            None => Error::new(
+                Code::CloudHsmServiceException,
+                HostingError::NoCapacity(zone.clone()).to_string(),
+            ),
+        })?;
+        network::reserve_address(transaction, network::PROVIDER_POOL, &hsm.id, host).await?;
+        Ok(host)
     }
 
     /// The free hosts, if there is a pool. They are asked outside a transaction, because that takes time.

@@ -213,7 +213,7 @@ pub(super) async fn modify_attribute(
         "Description" => interface.description = description(value)?,
         "Groups" => {
             interface.groups =
-                groups(request, store, &input.security_group_id, &interface.vpc_id).await?
+                groups(request, store, &input.security_group_id, &interface.vpc_id).await?;
         }
         "SourceDestCheck" if value.is_some_and(|it| it == "true") => {}
         _ => {

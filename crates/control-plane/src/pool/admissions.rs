@@ -36,7 +36,7 @@ impl Wanted {
     pub(super) fn over(&self, held: Option<&Admission>) -> Admission {
         let mut next = self.admission.clone();
         next.open = !self.enforced.unwrap_or_else(|| held.is_some_and(|it| !it.open));
-        next.relay = next.interface.and(next.relay.or_else(|| held?.relay));
+        next.relay = next.relay.or_else(|| held?.relay).filter(|_| next.interface.is_some());
         next
     }
 }

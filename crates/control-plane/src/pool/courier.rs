@@ -47,7 +47,7 @@ impl<Message: Clone + PartialEq + Send + 'static, Answer: Default + Send + 'stat
             self.is_busy = false;
             match result {
                 Ok(answer) => {
-                    (self.answer, self.unconfirmed_since, self.error) = (answer, None, None)
+                    (self.answer, self.unconfirmed_since, self.error) = (answer, None, None);
                 }
                 Err(error) => (self.sent, self.error) = (None, Some(error.to_string())),
             }

@@ -173,7 +173,7 @@ impl Hosts {
 
     /// `None` if an installation from before 0.6.0 has not chosen.
     pub(super) fn enforcement(&self) -> Option<bool> {
-        self.config.security_groups.or(self.credentials.security_groups.then_some(true))
+        self.config.security_groups.or_else(|| self.credentials.security_groups.then_some(true))
     }
 
     /// `None` if the host, as it has just described itself, holds no admission for `daemon`.
