@@ -20,7 +20,7 @@ pub(super) fn run(config: &Path) -> Result<()> {
     };
     runtime.block_on(casemate_iam::visit_policies(database, &mut check))?;
     runtime.block_on(casemate_kms::visit_policies(database, |arn, it| {
-        check(arn, it, PolicyKind::Resource)
+        check(arn, it, PolicyKind::Resource);
     }))?;
     for Backup { id, account, region, policy, .. } in runtime.block_on(database.all::<Backup>())? {
         if let Some(document) = policy {

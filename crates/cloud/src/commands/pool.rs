@@ -99,7 +99,7 @@ impl Configured<Action> {
                 println!("{subnet} has no link.");
             }
             Action::Subnets => {
-                list_subnets(&Backend::open_even_if_handed_over(&self.config.path)?)?
+                list_subnets(&Backend::open_even_if_handed_over(&self.config.path)?)?;
             }
             Action::List { json } => {
                 let hosts = Backend::open_even_if_handed_over(&self.config.path)?
