@@ -66,7 +66,11 @@ def change_networks(account: Account) -> None:
     ec2.modify_vpc_attribute(VpcId=vpc, EnableDnsSupport={"Value": False})
     ec2.create_tags(Resources=[vpc], Tags=tags)
     ec2.delete_tags(Resources=[vpc], Tags=tags)
-    ec2.delete_subnet(SubnetId=ec2.create_subnet(VpcId=vpc, CidrBlock="10.0.1.0/24")["Subnet"]["SubnetId"])
+    subnet = ec2.create_subnet(VpcId=vpc, CidrBlock="10.0.1.0/24")["Subnet"]["SubnetId"]
+    interface = ec2.create_network_interface(SubnetId=subnet)["NetworkInterface"]["NetworkInterfaceId"]
+    ec2.modify_network_interface_attribute(NetworkInterfaceId=interface, Description={"Value": "web"})
+    ec2.delete_network_interface(NetworkInterfaceId=interface)
+    ec2.delete_subnet(SubnetId=subnet)
     group = ec2.create_security_group(VpcId=vpc, GroupName="open", Description="open")["GroupId"]
     rule = {"IpProtocol": "tcp", "FromPort": 22, "ToPort": 22, "IpRanges": [{"CidrIp": "0.0.0.0/0"}]}
     for verb in ("authorize", "revoke"):
