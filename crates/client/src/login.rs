@@ -172,6 +172,8 @@ impl Client {
                     std::thread::sleep(Duration::from_millis(ms.max(1)).min(left));
                     return Ok(());
                 }
+                // Another thread has presented a newer ticket on this connection, and will read the reply.
+                Err(AttemptError::Refused(Error::AlreadyLoggedIn)) => return Ok(()),
                 Err(error) if is_final(&error) => return Err(error),
                 // Try the next connection.
                 _ => link.close(),

@@ -100,13 +100,15 @@ fn ticket_that_expired_while_idle_is_replaced_by_a_new_login() {
     without_password.log_in("app", USER_PASSWORD, Some(Role::CryptoUser)).unwrap();
     keys::sign(&without_password, pair).unwrap();
 
-    // After eight idle hours, eight calls arrive at once.
-    shim.move_clock(8 * HOUR).unwrap();
-    std::thread::scope(|scope| {
-        for _ in 0..8 {
-            scope.spawn(|| keys::sign(&long_lived, pair).unwrap());
-        }
-    });
+    // After eight idle hours, eight calls arrive at once. They race to log in, so this is repeated.
+    for period in 1..=20 {
+        shim.move_clock(period * 8 * HOUR).unwrap();
+        std::thread::scope(|scope| {
+            for _ in 0..8 {
+                scope.spawn(|| keys::sign(&long_lived, pair).unwrap());
+            }
+        });
+    }
     let error = keys::sign(&without_password, pair).unwrap_err().to_string();
     assert!(error.contains("log in"), "{error}");
 
@@ -117,7 +119,7 @@ fn ticket_that_expired_while_idle_is_replaced_by_a_new_login() {
     let password = "another-password".to_owned();
     let changed = ChangePassword { user, role, password, ..ChangePassword::default() };
     admin.call(Ask::ChangePassword(changed)).unwrap();
-    shim.move_clock(16 * HOUR).unwrap();
+    shim.move_clock(21 * 8 * HOUR).unwrap();
     let error = keys::sign(&long_lived, pair).unwrap_err().to_string();
     assert!(error.contains("log in"), "{error}");
     assert!(!long_lived.is_logged_in());
