@@ -84,18 +84,18 @@ simulate:
 bench:
 	bench/run "$(or $(PARTS),$(if $(ARGUMENTS),core))" $(ARGUMENTS)
 
-# Breaks three HSMs under real applications for ten minutes, or MINUTES, and writes docs/reliability.md. Needs root.
+# Breaks three HSMs under real applications for ten minutes, or MINUTES, and writes a report to target/faults. Needs root.
 # `make faults PARTS=cloud` breaks whole installations instead, with six fresh seeds or with SEEDS (faults/cloud/README.md).
 faults: $(addprefix faults-,$(or $(PARTS),cluster))
 
 faults-cluster:
 	tests/support/setup/install
 	tests/support/stages --run programs
-	target/debug/casemate-faults --minutes $(or $(MINUTES),10) --report docs
+	target/debug/casemate-faults --minutes $(or $(MINUTES),10) --report target/faults
 
 faults-cloud: $(if $(CASEMATE_BIN),,release)
 	tests/support/setup/install
-	faults/cloud/run --minutes $(or $(MINUTES),10) $(if $(SEEDS),--seeds $(SEEDS),--runs 6) --report docs/reliability.md
+	faults/cloud/run --minutes $(or $(MINUTES),10) $(if $(SEEDS),--seeds $(SEEDS),--runs 6) --report target/faults/cloud.md
 
 # Installs what `make up` or `make release` built, as the packages lay it out: under DESTDIR, or on this machine.
 install:

@@ -32,7 +32,7 @@ def arguments(words: list[str]) -> argparse.Namespace:
     parser.add_argument("--without", type=kinds, default=[], metavar="KINDS", help="leave these out, as in a schedule from before they existed")
     parser.add_argument("--output", type=Path, required=True, metavar="DIRECTORY", help="for histories and logs (default: target/faults)")
     parser.add_argument("--check", type=Path, nargs="+", metavar="HISTORY", help="run nothing, and check these files")
-    parser.add_argument("--report", type=Path, metavar="PAGE", help="replace the cloud's section of this page")
+    parser.add_argument("--report", type=Path, metavar="PAGE", help="write a report in Markdown")
     given = parser.parse_args(words)
     if given.runs < 1:
         parser.error("--runs must be at least 1")
@@ -77,7 +77,7 @@ def main() -> int:
     findings = [check(history) for history in histories]
     print(*map(report.summary, histories, findings), sep="\n\n")
     if given.report:
-        report.publish(given.report, report.section(histories, {name: kind.description for name, kind in KINDS.items()}))
+        given.report.write_text(report.page(histories, {name: kind.description for name, kind in KINDS.items()}))
     return int(any(findings))
 
 

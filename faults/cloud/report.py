@@ -1,14 +1,12 @@
-"""Describes checked histories: briefly for the terminal, and as the cloud's part of docs/reliability.md."""
+"""Describes checked histories: briefly for the terminal, and as a page."""
 
 import collections
 import itertools
 import os
-from pathlib import Path
 
 from checker import Finding, check, losses
 from history import Change, Command, Fault, Finished, History, Merged, Recovery, Round, Sample, Started, TrailAudit, Write
 
-HEADING = "## The whole cloud\n"
 EXAMPLES = 3
 
 
@@ -52,7 +50,7 @@ def minutes(history: History) -> float:
     return (ends[0].time - rounds[0].time) / 60 if rounds and ends else 0
 
 
-def section(histories: list[History], descriptions: dict[str, str]) -> str:
+def page(histories: list[History], descriptions: dict[str, str]) -> str:
     findings = [(history.of(Started)[0].seed, it) for history in histories for it in check(history)]
     runs: list[list[object]] = []
     for history in histories:
@@ -64,20 +62,12 @@ def section(histories: list[History], descriptions: dict[str, str]) -> str:
     programs = sorted({f"{it.build} builds of {it.version}" for history in histories for it in history.of(Started)})
     first = {(seed, it.rule): it.text.rstrip().rpartition("\n")[2] for seed, it in reversed(findings)}
     verdict = "".join(f"- Seed {seed}, {rule}: {text}\n" for (seed, rule), text in sorted(first.items()))
-    return f"""{HEADING}
-`make faults PARTS=cloud` generates this section. Each run has two front ends, PostgreSQL with an asynchronous standby, a pool of nine hosts in three zones, and an S3 store,
-under KMS, IAM and PKCS#11 load. Its seed picks rounds of overlapping faults. After each round the run does only what `status` names, and then tries every acknowledged
-key and revocation. [The method](../faults/cloud/README.md) has the rules.
+    return f"""# Fault runs of the whole cloud
 
-Here: {kinds.total()} faults in {sum(map(minutes, histories)):.0f} minutes, with **{len(findings)}** findings. The runs shared {os.cpu_count()} cores, on {" and ".join(programs)}.
+{kinds.total()} faults in {sum(map(minutes, histories)):.0f} minutes, with **{len(findings)}** findings. The runs shared {os.cpu_count()} cores, on {" and ".join(programs)}.
 {verdict and chr(10) + verdict}
 {table(["seed", "minutes", "rounds", "faults", "acknowledged writes", "excused losses", "`status` clean", "findings"], runs)}
 A loss is excused if a recovery reported a copy from before the write, and no surviving copy had the write, `--at` left it out, or the customer was offered a backup that has it.
 
 {table(["fault", "what happens", "count"], [[f"`{kind}`", text, kinds[kind]] for kind, text in descriptions.items()])}
 {table(["remedy that `status` named", "count"], [[f"`{name}`", count] for name, count in remedies.most_common()])}"""
-
-
-def publish(page: Path, text: str) -> None:
-    """The section is the page's last."""
-    page.write_text(f"{page.read_text().partition(HEADING)[0].rstrip()}\n\n{text}")

@@ -57,7 +57,7 @@ struct Arguments {
     /// The machine is busy: extend the time bounds by its measured delays. Errors and lost writes are never allowed
     #[arg(long)]
     busy: bool,
-    /// Write reliability.md into this folder
+    /// Write cluster.md into this folder
     #[arg(long, value_name = "FOLDER")]
     report: Option<PathBuf>,
     /// Keep the folder with the logs

@@ -1,4 +1,4 @@
-//! Writes the run's report, docs/reliability.md.
+//! Writes the run's report.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -12,9 +12,7 @@ use crate::histogram::draw;
 use crate::history::OPERATIONS;
 use crate::schedule::Kind;
 
-const PAGE: &str = "reliability.md";
-/// Begins the last section, which `faults/cloud` writes.
-const CLOUD_HEADING: &str = "\n## The whole cloud\n";
+const PAGE: &str = "cluster.md";
 
 /// The conditions of the run.
 #[derive(Debug)]
@@ -139,11 +137,9 @@ pub(crate) fn write(folder: &Path, evidence: &Evidence, how: &Circumstances) -> 
     let minutes = (lasted.as_secs() + 30) / 60;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let text = format!(
-        "# Reliability
+        "# Fault run of a cluster
 
-`make faults` generates this page, up to [the part on the whole cloud](#the-whole-cloud). It runs {hsms} real HSMs, each with its own network namespace and disk, and real applications: threads that sign
-and threads that generate, modify and delete keys through PKCS#11, nginx with its TLS key in the HSMs, and Java. It then injects one fault at a time.
-Here: {faults} faults in {minutes} minutes.
+{faults} faults in {minutes} minutes, one at a time, on {hsms} HSMs.
 
 {}
 ## Faults
@@ -164,11 +160,6 @@ Latency histogram, on a logarithmic scale of four characters per factor of ten:
 
 On {cores} cores shared by HSMs and applications, with scheduling delays of up to {}, using debug builds.
 The fault schedule has the seed {seed}. It ran with {}.
-
-Each run ends with a control: all HSMs are paused, and keys are deleted without the application's knowledge. The run fails if the checker misses the
-stall, the loss or the errors.
-
-For usage and failure criteria, see [testing](internals/testing.md#real-faults); for the guarantees, see [several HSMs](operate/several-hsms.md).
 ",
         verdict(evidence, *hsms),
         faults_table(evidence),
@@ -177,9 +168,8 @@ For usage and failure criteria, see [testing](internals/testing.md#real-faults);
         shown(*pause),
         versions.join(", "),
     );
-    let old = std::fs::read_to_string(folder.join(PAGE)).unwrap_or_default();
-    let cloud = old.find(CLOUD_HEADING).and_then(|start| old.get(start..)).unwrap_or_default();
-    std::fs::write(folder.join(PAGE), text + cloud).map_err(Error::io(PAGE))
+    std::fs::create_dir_all(folder).map_err(Error::io(PAGE))?;
+    std::fs::write(folder.join(PAGE), text).map_err(Error::io(PAGE))
 }
 
 #[cfg(test)]
