@@ -231,7 +231,7 @@ impl Applier {
         let Some(author) = author else { return Ok(()) };
         let user = self.state.users.get(author.user).ok_or(Error::TicketInvalid)?;
         let kept = &self.state.kept_log_ins;
-        let same = user.epoch == author.epoch
+        let same = self.state.has_password_of(user, author.epoch, self.state.time)
             || kept.is_in_grace_period(author.user, author.log_in, self.state.time);
         let valid = same && user.role == author.role && !self.state.is_revoked(author.log_in);
         if valid { Ok(()) } else { Err(Error::TicketInvalid) }

@@ -241,7 +241,9 @@ pub const fn action_of(ask: &Ask) -> Action {
         }
         Ask::Quorum(request) => quorum_action(request),
         Ask::ConfirmPassword(_) => Action::ConfirmPassword,
-        Ask::ChangePassword(_) => Action::ChangeOwnPassword,
+        Ask::ChangePassword(_) | Ask::OverlapPassword(_) | Ask::EndPasswordOverlap(_) => {
+            Action::ChangeOwnPassword
+        }
         Ask::GetAttributes(_)
         | Ask::FindObjects(_)
         | Ask::ObjectSize(_)

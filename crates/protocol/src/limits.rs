@@ -26,6 +26,8 @@ pub const USER_NAME_BYTES_MAX: usize = 31;
 pub const PASSWORD_BYTES_MIN: usize = 8;
 /// Bytes of the longest password.
 pub const PASSWORD_BYTES_MAX: usize = 128;
+/// Seconds for which an old password can stay valid after a change: 30 days.
+pub const PASSWORD_OVERLAP_SECONDS_MAX: u64 = 30 * 24 * 3_600;
 /// Bytes of a certificate, chain or CSR that a client submits.
 pub const CERTIFICATE_BYTES_MAX: usize = 20_000;
 /// Objects in one page of a search: their numbers fill at most 80 KiB.

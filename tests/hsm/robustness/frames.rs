@@ -207,6 +207,8 @@ fn authenticated_requests_are_rejected_before_login() {
         Ask::CreateUser(Default::default()),
         Ask::ConfirmPassword(String::new()),
         Ask::ChangePassword(Default::default()),
+        Ask::OverlapPassword(Default::default()),
+        Ask::EndPasswordOverlap(Default::default()),
         Ask::DeleteUser(Default::default()),
         Ask::RestrictUser(Default::default()),
         Ask::ReviewUser(Default::default()),

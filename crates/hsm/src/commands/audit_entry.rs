@@ -86,6 +86,7 @@ const fn source(change: &Change) -> Option<Prefix> {
         UserChange::LoginFailed { source, .. } => Some(source.prefix),
         UserChange::Create { .. }
         | UserChange::Password { .. }
+        | UserChange::EndOverlap { .. }
         | UserChange::Delete { .. }
         | UserChange::Restrict { .. }
         | UserChange::Lock { .. } => None,
@@ -107,7 +108,11 @@ pub(super) fn describe(change: &Change, state: &State) -> Option<(Operation, Str
             UserChange::Create { name, role, .. } => {
                 (Operation::CreateUser, format!("{}:{name}", role.name()))
             }
-            UserChange::Password { user: id, .. } => (Operation::ChangePassword, user(id)),
+            UserChange::Password { user: id, overlap, .. } => {
+                let overlap = overlap.as_ref().map(|it| format!(", overlap {} s", it.seconds));
+                (Operation::ChangePassword, format!("{}{}", user(id), overlap.unwrap_or_default()))
+            }
+            UserChange::EndOverlap { user: id } => (Operation::EndPasswordOverlap, user(id)),
             UserChange::Delete { user: id } => (Operation::DeleteUser, user(id)),
             UserChange::Restrict { user: id } => (Operation::RestrictUser, user(id)),
             UserChange::Lock { user: id, .. } => (Operation::LockUser, user(id)),

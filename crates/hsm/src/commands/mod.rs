@@ -215,6 +215,7 @@ impl Change {
                 matches!(
                     change,
                     UserChange::Password { .. }
+                        | UserChange::EndOverlap { .. }
                         | UserChange::Delete { .. }
                         | UserChange::Restrict { .. }
                 )

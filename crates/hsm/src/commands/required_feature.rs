@@ -55,6 +55,9 @@ fn needed_by(change: &Change) -> Option<Feature> {
         Change::User(UserChange::LoginFailed { .. } | UserChange::LoginSucceeded { .. }) => {
             Some(Feature::Guesses)
         }
+        Change::User(
+            UserChange::Password { overlap: Some(_), .. } | UserChange::EndOverlap { .. },
+        ) => Some(Feature::PasswordOverlaps),
         Change::User(UserChange::Password { from, .. }) => from.map(|_| Feature::Guesses),
         Change::Lifecycle(LifecycleChange::Activate { by, .. }) => by.map(|_| Feature::Activation),
         Change::Lifecycle(LifecycleChange::Settings(settings)) => {

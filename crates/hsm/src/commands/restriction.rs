@@ -21,7 +21,7 @@ pub(crate) fn check(state: &State, change: &Change, author: Option<&Author>) -> 
     let allowed = match change {
         Change::LogOut { .. }
         | Change::Refused(_)
-        | Change::User(UserChange::Password { .. })
+        | Change::User(UserChange::Password { .. } | UserChange::EndOverlap { .. })
         | Change::Objects(
             ObjectCommand::Destroy { .. }
             | ObjectCommand::SessionFloor { .. }

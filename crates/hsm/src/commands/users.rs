@@ -2,11 +2,12 @@
 
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 use casemate_protocol::identity::{Epoch, UserId, UserName};
-use casemate_protocol::messages::{Answer, Empty};
+use casemate_protocol::messages::{Answer, Empty, User as WireUser};
 use casemate_protocol::{Error, Role, limits as wire};
 
 use super::author::Author;
 use super::quorum::approvers::{self, Loss};
+use crate::entropy::Time;
 use crate::limits;
 use crate::permissions::{Action, Asker, permits};
 use crate::state::State;
@@ -14,8 +15,35 @@ use crate::state::features::Feature;
 use crate::state::login::delays::Mark;
 use crate::state::login::source::{Prefix, Source};
 use crate::state::users::guesses::Guesses;
+use crate::state::users::overlap::Overlap;
 use crate::state::users::verifier::{Verifier, decode_verifier, encode_verifier};
 use crate::state::users::{User, is_managed, read_name, read_role};
+
+/// Keeps the old password valid after a change.
+pub(crate) struct NewOverlap {
+    pub(crate) seconds: u64,
+    /// The new password, with the salt and rounds of the old one.
+    pub(crate) under_old_salt: Verifier,
+}
+
+impl NewOverlap {
+    /// Admins have none, because an admin's login can create lasting access.
+    fn begin(self, user: &User, now: Time) -> Result<Overlap, Error> {
+        if user.role == Role::Admin {
+            return Err(Error::RoleRefused);
+        }
+        if !(1..=wire::PASSWORD_OVERLAP_SECONDS_MAX).contains(&self.seconds) {
+            return Err(Error::Malformed);
+        }
+        let Verifier { rounds, salt, hash: current_hash } = self.under_old_salt;
+        // The password has changed since the proposal.
+        if (rounds, salt) != (user.verifier.rounds, user.verifier.salt) {
+            return Err(Error::Busy(0));
+        }
+        let until = now.after_ms(self.seconds.saturating_mul(1_000));
+        Ok(Overlap { epoch: user.epoch, verifier: user.verifier.clone(), current_hash, until })
+    }
+}
 
 pub(crate) enum UserChange {
     Create {
@@ -30,6 +58,11 @@ pub(crate) enum UserChange {
         user: UserId,
         verifier: Verifier,
         from: Option<Prefix>,
+        overlap: Option<NewOverlap>,
+    },
+    /// Revokes a user's old password and its logins, if they are still valid.
+    EndOverlap {
+        user: UserId,
     },
     /// Deletes a user who owns no objects.
     Delete {
@@ -71,10 +104,22 @@ impl UserChange {
                     .u32(role.number());
                 encode_verifier(verifier, writer);
             }
-            Self::Password { user, verifier, from } => {
-                writer.u8(if from.is_some() { 7 } else { 2 }).fixed(user.as_bytes());
+            Self::Password { user, verifier, from, overlap } => {
+                let kind = match (from, overlap) {
+                    (None, None) => 2,
+                    (Some(_), None) => 7,
+                    (None, Some(_)) => 9,
+                    (Some(_), Some(_)) => 10,
+                };
+                writer.u8(kind).fixed(user.as_bytes());
                 encode_verifier(verifier, writer);
                 from.iter().for_each(|from| from.encode(writer));
+                if let Some(overlap) = overlap {
+                    encode_verifier(&overlap.under_old_salt, writer.u64(overlap.seconds));
+                }
+            }
+            Self::EndOverlap { user } => {
+                writer.u8(11).fixed(user.as_bytes());
             }
             Self::Delete { user } => {
                 writer.u8(3).fixed(user.as_bytes());
@@ -111,11 +156,20 @@ impl UserChange {
                 role: read_role(reader)?,
                 verifier: decode_verifier(reader)?,
             }),
-            2 => Ok(Self::Password { user, verifier: decode_verifier(reader)?, from: None }),
-            7 => {
+            2 | 7 | 9 | 10 => {
                 let verifier = decode_verifier(reader)?;
-                Ok(Self::Password { user, verifier, from: Some(Prefix::decode(reader)?) })
+                let from = matches!(kind, 7 | 10).then(|| Prefix::decode(reader)).transpose()?;
+                let overlap = if matches!(kind, 9 | 10) {
+                    Some(NewOverlap {
+                        seconds: reader.u64()?,
+                        under_old_salt: decode_verifier(reader)?,
+                    })
+                } else {
+                    None
+                };
+                Ok(Self::Password { user, verifier, from, overlap })
             }
+            11 => Ok(Self::EndOverlap { user }),
             3 => Ok(Self::Delete { user }),
             8 => Ok(Self::Restrict { user }),
             4 => Ok(Self::Lock { user, epoch: Epoch(reader.u64()?) }),
@@ -139,21 +193,29 @@ impl UserChange {
                 let (epoch, locked, guesses) = (Epoch(1), false, Guesses::default());
                 create(state, User { id, name, role, epoch, verifier, locked, guesses })
             }
-            Self::Password { user, verifier, from } => {
-                let own = author.is_some_and(|author| author.user == user);
-                let action = if own { Action::ChangeOwnPassword } else { Action::ManageUsers };
-                permits(asker, action)?;
+            Self::Password { user, verifier, from, overlap } => {
+                let own = author.filter(|author| author.user == user);
+                permits(asker, password_action(own.is_some()))?;
+                let mut user = User::clone(state.users.get(user).ok_or(Error::UserNotFound)?);
+                let overlap = overlap.map(|it| it.begin(&user, state.time)).transpose()?;
                 if let Some(prefix) = from {
-                    accept_from(state, user, prefix)?;
+                    accept_from(state, user.id, prefix)?;
                 }
-                let answer = change(state, user, |user| {
-                    user.verifier = verifier;
-                    user.locked = false;
-                    user.guesses = Guesses::default();
-                })?;
-                let by = author.filter(|_| own && state.supports(Feature::KeptLogIns));
-                state.kept_log_ins.change(user, by.map(|author| author.log_in), state.time);
+                (user.verifier, user.locked, user.guesses) = (verifier, false, Guesses::default());
+                user.epoch = Epoch(user.epoch.0.saturating_add(1));
+                let overlap_until_ms = overlap.as_ref().map_or(0, |overlap| overlap.until.0);
+                let answer = Answer::User(WireUser { overlap_until_ms, ..user.to_wire() });
+                let by = own.filter(|_| state.supports(Feature::KeptLogIns));
+                state.kept_log_ins.change(user.id, by.map(|author| author.log_in), state.time);
+                state.users.set_overlap(user.id, overlap, state.time);
+                state.users.put(user);
                 Ok(answer)
+            }
+            Self::EndOverlap { user } => {
+                permits(asker, password_action(author.is_some_and(|it| it.user == user)))?;
+                let answer = state.users.get(user).ok_or(Error::UserNotFound)?.to_wire();
+                state.users.set_overlap(user, None, state.time);
+                Ok(Answer::User(answer))
             }
             Self::Delete { user } => {
                 permits(asker, Action::ManageUsers)?;
@@ -200,6 +262,11 @@ impl UserChange {
     }
 }
 
+/// The permission that it takes to manage one's own password, or another user's.
+pub(crate) const fn password_action(own: bool) -> Action {
+    if own { Action::ChangeOwnPassword } else { Action::ManageUsers }
+}
+
 /// Clears the failures of a source that presented the correct password.
 ///
 /// # Errors
@@ -242,15 +309,6 @@ pub(super) fn create(state: &mut State, user: User) -> Result<Answer, Error> {
     if state.users.len() >= wire::USERS_MAX {
         return Err(Error::UserLimit);
     }
-    let answer = Answer::User(user.to_wire());
-    state.users.put(user);
-    Ok(answer)
-}
-
-fn change(state: &mut State, id: UserId, change: impl FnOnce(&mut User)) -> Result<Answer, Error> {
-    let mut user = User::clone(state.users.get(id).ok_or(Error::UserNotFound)?);
-    change(&mut user);
-    user.epoch = Epoch(user.epoch.0.saturating_add(1));
     let answer = Answer::User(user.to_wire());
     state.users.put(user);
     Ok(answer)

@@ -143,11 +143,7 @@ impl Reader {
         self.check_lifecycle(action)?;
         let changes_state = ask.changes_state();
         if changes_state && let Some(outcome) = context.repeated(&ask) {
-            return Ok(if let Ask::ChangePassword(request) = &ask {
-                users::complete_retried_change(context, request, outcome)
-            } else {
-                outcome
-            });
+            return Ok(users::complete_retried_change(context, &ask, outcome));
         }
         let repeats = changes_state && context.sent_before && !context.confirmed;
         // An earlier attempt may be committed but not yet applied here, or the key may have been destroyed.
@@ -221,7 +217,12 @@ impl Reader {
             }
             Ask::ListUsers(_) => Ok(users::list(context)),
             Ask::CreateUser(request) => users::create(context, &request),
-            Ask::ChangePassword(request) => users::change_password(context, &request),
+            Ask::ChangePassword(request) => users::change_password(context, &request, None),
+            Ask::OverlapPassword(request) => {
+                let change = request.change.ok_or(Error::Malformed)?;
+                users::change_password(context, &change, Some(request.seconds))
+            }
+            Ask::EndPasswordOverlap(request) => users::end_overlap(context, &request),
             Ask::DeleteUser(request) => users::delete(context, &request),
             Ask::RestrictUser(request) => restriction::restrict(context, &request),
             Ask::ReviewUser(request) => Ok(restriction::review(context, request)),

@@ -180,6 +180,16 @@ fn clock_warnings(hsms: &[HsmStatus], clocks: &[(u64, i64)]) -> Vec<String> {
     wrong.filter_map(warning).collect()
 }
 
+/// Names no user, because the status needs no login.
+fn overlap_warning(count: usize) -> Option<String> {
+    let subject = match count {
+        0 => return None,
+        1 => "an old password is".to_owned(),
+        _ => format!("{count} old passwords are"),
+    };
+    Some(format!("{subject} still valid: `casemate user list` shows whose, and until when"))
+}
+
 /// Warns when the masking key versions run out. They are limited because a joining HSM receives all of them.
 fn masking_warning(left: usize) -> Option<String> {
     match left {
@@ -209,6 +219,7 @@ pub(crate) fn status(reader: &Reader, now: Time) -> Status {
     warnings.extend(clock_warnings(&hsms, &daemon_status.clocks));
     warnings.extend(masking_warning(secrets.masking_keys_left()));
     warnings.extend(state.cluster.iter().flat_map(|cluster| certificate::warnings(cluster, now)));
+    warnings.extend(overlap_warning(state.count_overlaps(now)));
     let audit_logs = audit::status(&state);
     warnings.extend(audit_logs.iter().filter_map(audit::warning));
     let fips_library = casemate_crypto::is_fips_library();

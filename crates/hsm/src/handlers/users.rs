@@ -5,20 +5,21 @@ use std::sync::Arc;
 use casemate_crypto::Secret;
 use casemate_protocol::identity::{UserId, UserName};
 use casemate_protocol::messages::{
-    Answer, ChangePassword, CreateUser, NamedUser, Reply, User as WireUser, Users as WireUsers,
+    Answer, Ask, ChangePassword, CreateUser, NamedUser, OverlapPassword, Reply, User as WireUser,
+    Users as WireUsers,
 };
 use casemate_protocol::{Error, Role};
 
 use super::login::{password, ticket};
 use crate::commands::Change;
-use crate::commands::users::UserChange;
+use crate::commands::users::{NewOverlap, UserChange, password_action};
 use crate::entropy::random_bytes;
 use crate::permissions::{Action, Asker, permits};
 use crate::runtime::context::Context;
 use crate::runtime::outcome::{Answered, Outcome};
 use crate::state::features::Feature;
-use crate::state::users::is_managed;
 use crate::state::users::verifier::Verifier;
+use crate::state::users::{User, is_managed};
 
 /// Lists the users, sorted by name.
 pub(crate) fn list(context: &Context<'_>) -> Outcome {
@@ -29,6 +30,7 @@ pub(crate) fn list(context: &Context<'_>) -> Outcome {
     let listed = users.by_name.into_iter().filter_map(|(_, id)| users.get(*id));
     let listed = listed.map(|user| WireUser {
         restricted: context.state.restricts(user.id),
+        overlap_until_ms: context.state.overlap(user.id, context.now).map_or(0, |it| it.until.0),
         ..context.state.quorum.describe(user)
     });
     Outcome::answer(Answer::Users(WireUsers { users: listed.collect() }))
@@ -46,15 +48,23 @@ pub(crate) fn create(context: &Context<'_>, request: &CreateUser) -> Result<Outc
         return Err(Error::UserExists);
     }
     let id = UserId::from_bytes(random_bytes(context.reader.entropy()));
-    let change = move |verifier| UserChange::Create { id, name, role, verifier };
+    let change = move |verifier, _: &Secret| Ok(UserChange::Create { id, name, role, verifier });
     Ok(with_verifier(context, secret, Action::ManageUsers, change, Answered::new))
 }
 
-/// Returns the user whose password a request changes.
-fn named(context: &Context<'_>, request: &ChangePassword) -> Result<Option<UserId>, Error> {
-    let name = UserName::new(&request.user)?;
-    let role = Role::from_number(request.role).ok_or(Error::UserNotFound)?;
-    Ok(context.state.users.named(&name, role).map(|user| user.id))
+/// Returns the user whose password a request manages, and the permission that the caller has for it.
+fn password_owner<'a>(
+    context: &Context<'a>,
+    name: &str,
+    role: u32,
+) -> Result<(&'a Arc<User>, Action), Error> {
+    let log_in = context.log_in.ok_or(Error::LogInRequired)?;
+    let name = UserName::new(name)?;
+    let user =
+        context.state.users.named(&name, Role::from_number(role).ok_or(Error::UserNotFound)?);
+    let action = password_action(user.is_some_and(|user| user.id == log_in.user));
+    permits(Asker::from(Some(log_in.role)), action)?;
+    Ok((user.ok_or(Error::UserNotFound)?, action))
 }
 
 /// Changes a password. Users confirm their own current password and stay logged in. An admin can set another user's,
@@ -62,14 +72,13 @@ fn named(context: &Context<'_>, request: &ChangePassword) -> Result<Option<UserI
 pub(crate) fn change_password(
     context: &Context<'_>,
     request: &ChangePassword,
+    overlap_seconds: Option<u64>,
 ) -> Result<Outcome, Error> {
     let log_in = context.log_in.ok_or(Error::LogInRequired)?;
-    let user = named(context, request)?;
     let secret = password::check_form(&request.password)?;
-    let own = user == Some(log_in.user);
-    let action = if own { Action::ChangeOwnPassword } else { Action::ManageUsers };
-    permits(Asker::from(Some(log_in.role)), action)?;
-    let user = user.ok_or(Error::UserNotFound)?;
+    let (user, action) = password_owner(context, &request.user, request.role)?;
+    let (user, Verifier { salt, rounds, .. }) = (user.id, user.verifier.clone());
+    let own = user == log_in.user;
     let (reader, log_in, now) = (context.reader.clone(), Arc::clone(log_in), context.now);
     let finish = move |reply| {
         let answered = Answered::new(reply);
@@ -77,23 +86,43 @@ pub(crate) fn change_password(
     };
     let counts = own && context.state.supports(Feature::Guesses);
     let from = counts.then(|| context.caller.prefix());
-    let change = move |verifier| UserChange::Password { user, verifier, from };
+    let change = move |verifier, password: &Secret| {
+        let overlap = overlap_seconds.map(|seconds| {
+            Verifier::new(password, salt, rounds)
+                .map(|under_old_salt| NewOverlap { seconds, under_old_salt })
+        });
+        Ok(UserChange::Password { user, verifier, from, overlap: overlap.transpose()? })
+    };
     let changed = with_verifier(context, secret, action, change, finish);
-    if own { password::confirm(context, &request.present, move || changed) } else { Ok(changed) }
+    if own {
+        password::confirm_current(context, &request.present, move || changed)
+    } else {
+        Ok(changed)
+    }
 }
 
 /// Completes the first reply to a retried password change. The retry window does not hold the new ticket, so it is
 /// issued again. That is safe because the retry contains both passwords.
 pub(crate) fn complete_retried_change(
     context: &Context<'_>,
-    request: &ChangePassword,
+    ask: &Ask,
     outcome: Outcome,
 ) -> Outcome {
-    let user = named(context, request).ok().flatten();
+    let (Ask::ChangePassword(request)
+    | Ask::OverlapPassword(OverlapPassword { change: Some(request), .. })) = ask
+    else {
+        return outcome;
+    };
+    let user = password_owner(context, &request.user, request.role).ok().map(|(user, _)| user.id);
     let log_in = context.log_in.filter(|log_in| user == Some(log_in.user)).cloned();
     let Some(log_in) = log_in else { return outcome };
     let (reader, now) = (context.reader.clone(), context.now);
     outcome.and_then(move |answered| Outcome::Reply(ticket::keep(&reader, &log_in, now, answered)))
+}
+
+pub(crate) fn end_overlap(context: &Context<'_>, request: &NamedUser) -> Result<Outcome, Error> {
+    let (user, action) = password_owner(context, &request.user, request.role)?;
+    Ok(context.propose(action, Change::User(UserChange::EndOverlap { user: user.id })))
 }
 
 pub(crate) fn delete(context: &Context<'_>, request: &NamedUser) -> Result<Outcome, Error> {
@@ -107,7 +136,7 @@ fn with_verifier(
     context: &Context<'_>,
     secret: Secret,
     action: Action,
-    change: impl FnOnce(Verifier) -> UserChange + Send + 'static,
+    change: impl FnOnce(Verifier, &Secret) -> Result<UserChange, Error> + Send + 'static,
     finish: impl FnOnce(Reply) -> Answered + Send + 'static,
 ) -> Outcome {
     let author = context.author();
@@ -115,7 +144,8 @@ fn with_verifier(
     let salt = random_bytes(context.reader.entropy());
     Outcome::stretch(move || {
         Verifier::new(&secret, salt, rounds)
-            .map(|verifier| author.propose_with(action, Change::User(change(verifier)), finish))
+            .and_then(|verifier| change(verifier, &secret))
+            .map(|change| author.propose_with(action, Change::User(change), finish))
             .into()
     })
 }

@@ -96,6 +96,8 @@ pub(crate) enum Feature {
     MutablePublicObjects,
     /// A login whose ticket has expired continues after a password check ([`super::login::idle`]).
     IdleLogIns,
+    /// An old password can stay valid for a time ([`super::users::overlap`]).
+    PasswordOverlaps,
     /// The provider can pause the writes of users.
     PausedWrites,
 }
@@ -130,7 +132,7 @@ impl Feature {
             Self::FreeFormZones | Self::TripleDes | Self::MutableData => 2,
             Self::IncrementalBackups | Self::ProviderKeyRotation | Self::AttestedCustody => 3,
             Self::RestrictedUsers | Self::MutablePublicObjects | Self::IdleLogIns => 4,
-            Self::PausedWrites => 5,
+            Self::PasswordOverlaps | Self::PausedWrites => 5,
         }
     }
 }

@@ -52,6 +52,7 @@ mod number {
     pub(super) const CUSTODY: u32 = 110;
     pub(super) const RESTRICTED_USERS: u32 = 111;
     pub(super) const FORGOTTEN_LOG_INS: u32 = 112;
+    pub(super) const PASSWORD_OVERLAPS: u32 = 160;
     pub(super) const MTLS: u32 = 130;
     pub(super) const PUBLIC_USERS: u32 = 131;
 }
@@ -78,6 +79,7 @@ impl State {
         part(number::PROVIDER, &|writer| self.provider.iter().for_each(|it| it.encode(writer)));
         part(number::CUSTODY, &|writer| self.custody.iter().for_each(|it| it.encode(writer)));
         part(number::RESTRICTED_USERS, &|writer| self.users.encode_restricted(writer));
+        part(number::PASSWORD_OVERLAPS, &|writer| self.users.encode_overlaps(writer));
         part(number::DELAYS, &|writer| self.delays.encode(writer));
         part(number::QUORUM, &|writer| self.quorum.encode(writer));
         part(number::PERMITS, &|writer| self.quorum.permits.encode(writer));
@@ -174,6 +176,7 @@ impl State {
                 (number::AUDIT, _) => self.audit = AuditLog::decode_front(&mut part)?,
                 (number::GUESSES, _) => self.users.decode_guesses(&mut part)?,
                 (number::RESTRICTED_USERS, _) => self.users.decode_restricted(&mut part)?,
+                (number::PASSWORD_OVERLAPS, _) => self.users.decode_overlaps(&mut part)?,
                 (number::KEPT_LOG_INS, _) => self.kept_log_ins = KeptLogIns::decode(&mut part)?,
                 (number::DELAYS, _) => self.delays = Delays::decode(&mut part)?,
                 (number::QUORUM, _) => self.quorum = Quorum::decode(&mut part)?,

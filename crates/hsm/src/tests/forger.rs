@@ -165,7 +165,12 @@ fn a_copy_of_a_lock_does_not_lock_again() {
     let change = Change::User(UserChange::Lock { user: BOB, epoch: Epoch(1) });
     let entry = bench.seal(&command(None, change));
     assert_eq!(bench.apply(&entry), Ok(()));
-    let change = Change::User(UserChange::Password { user: BOB, verifier: verifier(), from: None });
+    let change = Change::User(UserChange::Password {
+        user: BOB,
+        verifier: verifier(),
+        from: None,
+        overlap: None,
+    });
     let unlock = bench.seal(&command(Some(author(ADMIN)), change));
     assert_eq!(bench.apply(&unlock), Ok(()));
     let before = bench.effective_hash();

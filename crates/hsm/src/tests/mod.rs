@@ -50,6 +50,7 @@ mod lost_reply;
 mod malicious_member;
 mod misused_certificate;
 mod older_version;
+mod overlap_commands;
 mod public_objects;
 mod quorum_levels;
 mod removed_hsm;

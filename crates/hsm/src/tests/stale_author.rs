@@ -26,6 +26,7 @@ enum Kind {
     CreateUser,
     OwnPassword,
     OtherPassword,
+    EndOverlap,
     DeleteUser,
     RestrictUser,
     LogOut,
@@ -49,6 +50,7 @@ fn covered_by(change: &Change) -> &'static [Kind] {
         ) => &[],
         Change::User(UserChange::Create { .. }) => &[Kind::CreateUser],
         Change::User(UserChange::Password { .. }) => &[Kind::OwnPassword, Kind::OtherPassword],
+        Change::User(UserChange::EndOverlap { .. }) => &[Kind::EndOverlap],
         Change::User(UserChange::Delete { .. }) => &[Kind::DeleteUser],
         Change::User(UserChange::Restrict { .. }) => &[Kind::RestrictUser],
         Change::User(
@@ -103,13 +105,25 @@ impl Bench {
                 let (role, verifier) = (Role::Admin, verifier());
                 users(ADMIN, UserChange::Create { id, name, role, verifier })
             }
-            Kind::OwnPassword => {
-                users(ALICE, UserChange::Password { user: ALICE, verifier: verifier(), from: None })
-            }
+            Kind::OwnPassword => users(
+                ALICE,
+                UserChange::Password {
+                    user: ALICE,
+                    verifier: verifier(),
+                    from: None,
+                    overlap: None,
+                },
+            ),
             Kind::OtherPassword => users(
                 ADMIN,
-                UserChange::Password { user: SECOND_ADMIN, verifier: verifier(), from: None },
+                UserChange::Password {
+                    user: SECOND_ADMIN,
+                    verifier: verifier(),
+                    from: None,
+                    overlap: None,
+                },
             ),
+            Kind::EndOverlap => users(ADMIN, UserChange::EndOverlap { user: CAROL }),
             Kind::DeleteUser => users(ADMIN, UserChange::Delete { user: CAROL }),
             Kind::RestrictUser => users(ADMIN, UserChange::Restrict { user: CAROL }),
             Kind::LogOut => {

@@ -248,7 +248,8 @@ const USER_CASES: &[Case] = &[
         name: "the user whose password changes is gone",
         prepare: |bench| {
             bench.delete_user(BOB);
-            let change = UserChange::Password { user: BOB, verifier: verifier(), from: None };
+            let change =
+                UserChange::Password { user: BOB, verifier: verifier(), from: None, overlap: None };
             (Some(author(ADMIN)), Change::User(change))
         },
         error: Error::UserNotFound,
@@ -256,7 +257,12 @@ const USER_CASES: &[Case] = &[
     Case {
         name: "a crypto user sets another's password",
         prepare: |_| {
-            let change = UserChange::Password { user: ADMIN, verifier: verifier(), from: None };
+            let change = UserChange::Password {
+                user: ADMIN,
+                verifier: verifier(),
+                from: None,
+                overlap: None,
+            };
             (Some(author(ALICE)), Change::User(change))
         },
         error: Error::RoleRefused,

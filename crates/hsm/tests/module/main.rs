@@ -15,6 +15,7 @@ mod lifecycle;
 mod locks;
 mod offloading;
 mod one_hsm;
+mod overlap;
 mod provider;
 mod quorum;
 mod reads_after_writes;

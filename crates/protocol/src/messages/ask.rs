@@ -1,6 +1,6 @@
 //! Properties of requests that both clients and HSMs need.
 
-use super::{Ask, ContinueLogIn, QuorumAsk, QuorumRequest};
+use super::{Ask, ContinueLogIn, OverlapPassword, QuorumAsk, QuorumRequest};
 use crate::attributes::AttributeType;
 use crate::template::Template;
 
@@ -28,6 +28,8 @@ impl Ask {
             | Self::LogOut(_)
             | Self::CreateUser(_)
             | Self::ChangePassword(_)
+            | Self::OverlapPassword(_)
+            | Self::EndPasswordOverlap(_)
             | Self::DeleteUser(_)
             | Self::RestrictUser(_)
             | Self::ShareObject(_)
@@ -65,8 +67,10 @@ impl Ask {
             }
             Self::Activate(activate) => &mut activate.password,
             Self::CreateUser(user) => &mut user.password,
-            Self::ChangePassword(change) if !change.present.is_empty() => &mut change.present,
-            Self::ChangePassword(change) => &mut change.password,
+            Self::ChangePassword(change)
+            | Self::OverlapPassword(OverlapPassword { change: Some(change), .. }) => {
+                if change.present.is_empty() { &mut change.password } else { &mut change.present }
+            }
             Self::Quorum(QuorumRequest { ask: Some(QuorumAsk::ChangeUserKeys(change)) }) => {
                 if change.present.is_empty() {
                     &mut change.password
@@ -136,6 +140,7 @@ mod tests {
             Ask::Activate(Activate { password: password(), ..Activate::default() }),
             Ask::CreateUser(user()),
             Ask::ChangePassword(change()),
+            Ask::OverlapPassword(OverlapPassword { change: Some(change()), seconds: 1 }),
             Ask::ConfirmPassword(password()),
             Ask::Sign(operation()),
             Ask::Decrypt(operation()),

@@ -54,6 +54,8 @@ pub enum AuditOperation {
     ChangeUserKeys = 27,
     /// A crypto user was limited to what a KMS key store needs.
     RestrictUser = 28,
+    /// A user's old password was revoked before the end of its overlap.
+    EndPasswordOverlap = 29,
     /// A token object was created.
     CreateObject = 30,
     /// An object's attributes changed.
@@ -130,7 +132,7 @@ pub enum AuditOperation {
 
 impl AuditOperation {
     /// All operations, with their display names.
-    pub const ALL: [(Self, &'static str); 60] = [
+    pub const ALL: [(Self, &'static str); 61] = [
         (Self::CreateCluster, "create-cluster"),
         (Self::InitializeCluster, "initialize-cluster"),
         (Self::ActivateCluster, "activate-cluster"),
@@ -159,6 +161,7 @@ impl AuditOperation {
         (Self::SetAcceptList, "set-accept-list"),
         (Self::CreateUser, "create-user"),
         (Self::ChangePassword, "change-password"),
+        (Self::EndPasswordOverlap, "end-password-overlap"),
         (Self::DeleteUser, "delete-user"),
         (Self::RestrictUser, "restrict-user"),
         (Self::LockUser, "lock-user"),

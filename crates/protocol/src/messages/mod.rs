@@ -75,8 +75,8 @@ pub use quorum::{
 };
 pub use replica::{ExportReplica, ReplicaSubject};
 pub use users::{
-    ChangePassword, ContinueLogIn, CreateUser, ExposedKey, LogIn, LoggedIn, NamedUser, UseTicket,
-    User, UserReview, Users,
+    ChangePassword, ContinueLogIn, CreateUser, ExposedKey, LogIn, LoggedIn, NamedUser,
+    OverlapPassword, UseTicket, User, UserReview, Users,
 };
 
 /// The oldest version of the protocol that this build speaks.
@@ -105,7 +105,7 @@ pub struct Request {
     /// The operation.
     #[prost(
         oneof = "Ask",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 26, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 62, 63, 64, 65, 67, 68, 69, 70, 80, 81, 82, 90, 91, 110, 111, 112, 113, 114, 115, 116, 120, 121, 122, 123"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 26, 30, 31, 32, 33, 34, 35, 36, 37, 38, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 62, 63, 64, 65, 67, 68, 69, 70, 80, 81, 82, 90, 91, 110, 111, 112, 113, 114, 115, 116, 120, 121, 122, 123"
     )]
     pub ask: Option<Ask>,
 }
@@ -186,6 +186,12 @@ pub enum Ask {
     /// continue, and otherwise as [`Ask::LogIn`] is.
     #[prost(message, tag = "36")]
     ContinueLogIn(ContinueLogIn),
+    /// Answered as [`Ask::ChangePassword`] is. It ends an earlier overlap of the same user.
+    #[prost(message, tag = "37")]
+    OverlapPassword(OverlapPassword),
+    /// Revokes one's own old password or, by an admin, another's. Answered by [`Answer::User`].
+    #[prost(message, tag = "38")]
+    EndPasswordOverlap(NamedUser),
     /// Generates a secret key. Answered by [`Answer::Made`].
     #[prost(message, tag = "40")]
     GenerateKey(GenerateKey),

@@ -80,6 +80,18 @@ pub struct ChangePassword {
     pub present: String,
 }
 
+/// A password change after which the old password and its logins stay valid for a time.
+#[derive(Clone, PartialEq, Message)]
+#[prost(skip_debug)]
+pub struct OverlapPassword {
+    /// The change, of a user who is not an admin.
+    #[prost(message, optional, tag = "1")]
+    pub change: Option<ChangePassword>,
+    /// From 1 to [`crate::limits::PASSWORD_OVERLAP_SECONDS_MAX`].
+    #[prost(uint64, tag = "2")]
+    pub seconds: u64,
+}
+
 /// A user.
 #[derive(Clone, PartialEq, Message)]
 pub struct NamedUser {
@@ -141,6 +153,9 @@ pub struct User {
     /// In a list: whether the user is limited to what a KMS key store needs.
     #[prost(bool, tag = "7")]
     pub restricted: bool,
+    /// In a list, and after a password change: when the old password expires, in milliseconds since 1970; or 0.
+    #[prost(uint64, tag = "8")]
+    pub overlap_until_ms: u64,
 }
 
 /// All users, by name.

@@ -1,13 +1,16 @@
 //! User management.
 
+use std::time::{Duration, SystemTime};
+
 use casemate_protocol::Role;
+use casemate_protocol::limits::PASSWORD_OVERLAP_SECONDS_MAX;
 use casemate_protocol::messages::{
-    self, Answer, Ask, ChangePassword, CreateUser, Empty, NamedUser,
+    self, Answer, Ask, ChangePassword, CreateUser, Empty, NamedUser, OverlapPassword,
 };
 
 use super::connection::Admin;
 use super::error::AdminError;
-use crate::Credentials;
+use crate::{Credentials, Refusal};
 
 /// A user of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,11 +29,18 @@ pub struct User {
     pub quorum: bool,
     /// Whether the user is [restricted](Admin::restrict_user). Only [`Admin::users`] reports it.
     pub restricted: bool,
+    /// When the old password expires, if it is [still valid](Admin::change_password_with_overlap).
+    pub overlap_until: Option<SystemTime>,
 }
 
 pub(super) fn decode(user: messages::User) -> User {
-    let messages::User { user: name, role, locked, mfa, quorum, restricted, .. } = user;
-    User { name, role: Role::from_number(role), locked, mfa, quorum, restricted }
+    let messages::User {
+        user: name, role, locked, mfa, quorum, restricted, overlap_until_ms, ..
+    } = user;
+    let overlap_until = SystemTime::UNIX_EPOCH
+        .checked_add(Duration::from_millis(overlap_until_ms))
+        .filter(|_| overlap_until_ms > 0);
+    User { name, role: Role::from_number(role), locked, mfa, quorum, restricted, overlap_until }
 }
 
 impl Admin {
@@ -64,12 +74,65 @@ impl Admin {
         role: Role,
         password: &str,
     ) -> Result<User, AdminError> {
-        self.change_user(Ask::ChangePassword(ChangePassword {
+        self.change_user(Ask::ChangePassword(self.password_change(name, role, password)))
+    }
+
+    /// Sets a password, and keeps the old one and its logins valid for `overlap`. It needs feature level 5.
+    ///
+    /// # Errors
+    /// As [`Admin::change_password`]; also for an admin's password, an overlap outside 1 second to 30 days, or a
+    /// user whose earlier overlap has not ended.
+    pub fn change_password_with_overlap(
+        &self,
+        name: &str,
+        role: Role,
+        password: &str,
+        overlap: Duration,
+    ) -> Result<User, AdminError> {
+        let seconds = overlap.as_secs();
+        if !(1..=PASSWORD_OVERLAP_SECONDS_MAX).contains(&seconds) {
+            return Err(AdminError::Invalid(
+                "an overlap lasts from 1 second to 30 days".to_owned(),
+            ));
+        }
+        if role == Role::Admin {
+            return Err(AdminError::Invalid(
+                "an admin's password cannot overlap, because the old one could create lasting access".to_owned(),
+            ));
+        }
+        // The HSM would revoke the oldest password, which programs may still use.
+        let is_named =
+            |user: &User| user.role == Some(role) && user.name.eq_ignore_ascii_case(name);
+        let users = match self.users() {
+            // An auditor cannot list users.
+            Err(error) if error.refusal() == Some(Refusal::RoleRefused) => Vec::new(),
+            users => users?,
+        };
+        if users.iter().any(|user| is_named(user) && user.overlap_until.is_some()) {
+            return Err(AdminError::Conflict(format!(
+                "{name} already has an old password: wait for it to expire, or run `casemate user end-overlap`"
+            )));
+        }
+        let change = Some(self.password_change(name, role, password));
+        self.change_user(Ask::OverlapPassword(OverlapPassword { change, seconds }))
+    }
+
+    /// Revokes a user's old password and its logins, if they are still valid.
+    ///
+    /// # Errors
+    /// If the caller is neither that user nor an admin.
+    pub fn end_password_overlap(&self, name: &str, role: Role) -> Result<User, AdminError> {
+        let user = NamedUser { user: name.to_owned(), role: role.number() };
+        self.change_user(Ask::EndPasswordOverlap(user))
+    }
+
+    fn password_change(&self, name: &str, role: Role, password: &str) -> ChangePassword {
+        ChangePassword {
             user: name.to_owned(),
             role: role.number(),
             password: password.to_owned(),
             present: self.own_password(name, role),
-        }))
+        }
     }
 
     /// Deletes a user and revokes their logins.

@@ -61,8 +61,13 @@ pub(super) fn rule(change: &Change, author: Option<&Author>, state: &State) -> O
         Change::User(change) => match change {
             UserChange::Create { role, .. } => Some(for_role(*role)),
             // Changing one's own password takes the current one, so it impersonates nobody.
-            UserChange::Password { user, .. } if author.is_some_and(|it| it.user == *user) => None,
+            UserChange::Password { user, .. } | UserChange::EndOverlap { user }
+                if author.is_some_and(|it| it.user == *user) =>
+            {
+                None
+            }
             UserChange::Password { user, .. }
+            | UserChange::EndOverlap { user }
             | UserChange::Delete { user }
             | UserChange::Restrict { user } => for_user(state, *user),
             UserChange::Lock { .. }

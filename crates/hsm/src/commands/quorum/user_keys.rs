@@ -60,7 +60,8 @@ impl UserKeysChange {
         // Logins made without the new factor end, exactly as after a password change.
         if mfa.as_ref().is_some_and(Option::is_some) || self.verifier.is_some() {
             let verifier = self.verifier.unwrap_or_else(|| user.verifier.clone());
-            let change = UserChange::Password { user: user.id, verifier, from: self.from };
+            let change =
+                UserChange::Password { user: user.id, verifier, from: self.from, overlap: None };
             change.apply(state, Some(author))?;
         }
         let mut keys = state.quorum.keys(user.id);

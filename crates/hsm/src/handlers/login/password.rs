@@ -67,8 +67,8 @@ pub(crate) fn handle(
             Ok(reservation) => reservation,
             Err(error) => return Outcome::error(error),
         };
-        if let Some(user) = attempt.recently_verified(&reader, now) {
-            let granted = attempt.grant(&reader, &user, now);
+        if let Some((user, epoch)) = attempt.recently_verified(&reader, now) {
+            let granted = attempt.grant(&reader, &user, epoch, now);
             return accept(&reader, reservation, Some(&user), granted, now);
         }
         Outcome::stretch(move || {
@@ -177,6 +177,24 @@ pub(crate) fn confirm(
     password: &str,
     then: impl FnOnce() -> Outcome + Send + 'static,
 ) -> Result<Outcome, Error> {
+    confirm_if(context, password, |_, _| true, then)
+}
+
+/// Like [`confirm`], for a change of credentials, which an old password cannot authorize during its overlap.
+pub(crate) fn confirm_current(
+    context: &Context<'_>,
+    password: &str,
+    then: impl FnOnce() -> Outcome + Send + 'static,
+) -> Result<Outcome, Error> {
+    confirm_if(context, password, |user, epoch| user.epoch == epoch, then)
+}
+
+fn confirm_if(
+    context: &Context<'_>,
+    password: &str,
+    accepts: fn(&User, Epoch) -> bool,
+    then: impl FnOnce() -> Outcome + Send + 'static,
+) -> Result<Outcome, Error> {
     let log_in = Arc::clone(context.log_in.ok_or(Error::LogInRequired)?);
     let user = context.state.users.get(log_in.user).ok_or(Error::TicketInvalid)?;
     let password = check_form(password).map_err(|_error: Error| Error::PasswordIncorrect)?;
@@ -189,9 +207,12 @@ pub(crate) fn confirm(
             Ok(reservation) => Outcome::stretch(move || {
                 let state = reader.state();
                 let user = state.users.get(log_in.user);
-                let (correct, mark) =
-                    user.map_or_else(Default::default, |user| user.verifier.check(&password));
-                let refused = match user.filter(|_| correct) {
+                let (matched, mark) = user.map_or_else(Default::default, |user| {
+                    state.check_password(user, &password, now)
+                });
+                let correct =
+                    user.filter(|user| matched.is_some_and(|(epoch, _)| accepts(user, epoch)));
+                let refused = match correct {
                     None => Some(Error::PasswordIncorrect),
                     Some(user) => user.locked.then_some(Error::UserLocked),
                 };
@@ -241,43 +262,47 @@ impl Attempt {
     ) -> Result<Outcome, Refusal> {
         // Computed for existing users too, so that timing does not reveal which exist.
         let decoy = decoy_verifier(state, reader, &self.source.user);
-        let verifier = user.map_or(&decoy, |user| &user.verifier);
-        let (correct, mark) = verifier.check(&self.password);
+        let (matched, mark) = match user {
+            Some(user) => state.check_password(user, &self.password, now),
+            None => (None, decoy.check(&self.password).1),
+        };
         let refusal = |error| Refusal { error, mark };
-        let user = user.filter(|_| correct).ok_or_else(|| refusal(Error::PasswordIncorrect))?;
+        let (user, (epoch, verifier)) =
+            user.zip(matched).ok_or_else(|| refusal(Error::PasswordIncorrect))?;
         if user.locked {
             return Err(refusal(Error::UserLocked));
         }
         reader.shared().recent_logins.insert(&self.source, verifier, &self.password, now);
-        Ok(self.grant(reader, user, now))
+        Ok(self.grant(reader, user, epoch, now))
     }
 
-    /// Returns the user, if this source has just logged in with the same password and may do so again.
-    fn recently_verified(&self, reader: &Reader, now: Time) -> Option<Arc<User>> {
+    /// Returns the user and the password's epoch, if this source has just logged in with the same password and may do so again.
+    fn recently_verified(&self, reader: &Reader, now: Time) -> Option<(Arc<User>, Epoch)> {
         let state = reader.state();
         let user = state.users.named(&self.source.user, self.source.role)?;
         let recent = &reader.shared().recent_logins;
-        let verified = recent.contains(&self.source, &user.verifier, &self.password, now);
-        (verified && !user.locked).then(|| Arc::clone(user))
+        let (epoch, _) = state
+            .passwords(user, now)
+            .find(|(_, verifier)| recent.contains(&self.source, verifier, &self.password, now))?;
+        (!user.locked).then(|| (Arc::clone(user), epoch))
     }
 
     /// Returns the earlier login, if it belongs to this user and client and may continue. Its ticket may be sealed under
     /// a retired masking key, because the password, not the ticket, authenticates the user.
-    fn continued(&self, reader: &Reader, user: &User) -> Option<LogIn> {
+    fn continued(&self, reader: &Reader, user: &User, epoch: Epoch) -> Option<LogIn> {
         let (caller, request) = self.earlier.as_ref()?;
         let (earlier, _) = ticket::open(&reader.keyring(), caller, request).ok()?;
-        let is_own =
-            (earlier.user, earlier.epoch, earlier.client) == (user.id, user.epoch, self.client);
+        let is_own = (earlier.user, earlier.epoch, earlier.client) == (user.id, epoch, self.client);
         (is_own && earlier.may_continue(&reader.state())).then_some(earlier)
     }
 
-    fn grant(&self, reader: &Reader, user: &User, now: Time) -> Outcome {
+    fn grant(&self, reader: &Reader, user: &User, epoch: Epoch, now: Time) -> Outcome {
         if let Err(error) =
             second_factor::check(reader, user, self.client, self.proof.as_ref(), now)
         {
             return Outcome::error(error);
         }
-        let (id, secret) = match self.continued(reader, user) {
+        let (id, secret) = match self.continued(reader, user, epoch) {
             Some(earlier) => (earlier.id, earlier.secret),
             None => (LogInId::from_bytes(random_bytes(reader.entropy())), Secret::random(32)),
         };
@@ -285,7 +310,7 @@ impl Attempt {
             id,
             user: user.id,
             role: user.role,
-            epoch: user.epoch,
+            epoch,
             client: self.client,
             certificate: self.certificate,
             secret,

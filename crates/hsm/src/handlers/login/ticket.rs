@@ -113,6 +113,8 @@ pub(crate) fn keep(
 ) -> Answered {
     let state = reader.state();
     let user = state.users.get(log_in.user).filter(|user| user.epoch != log_in.epoch);
+    // After a later change with an overlap the login is still valid, but must not get that change's epoch.
+    let user = user.filter(|user| state.kept_log_ins.is_in_grace_period(user.id, log_in.id, now));
     let user = user.filter(|_| log_in.check(&state, LoginTime::in_contact(now)).is_ok());
     if let (Some(Answer::User(answer)), Some(user)) = (&mut answered.reply.answer, user) {
         let secret = Secret::from_slice(log_in.secret.expose());

@@ -72,6 +72,8 @@ pub(crate) fn handle(context: &Context<'_>, ask: Ask) -> Result<Outcome, Error> 
         | Ask::CreateUser(_)
         | Ask::ListUsers(_)
         | Ask::ChangePassword(_)
+        | Ask::OverlapPassword(_)
+        | Ask::EndPasswordOverlap(_)
         | Ask::DeleteUser(_)
         | Ask::RestrictUser(_)
         | Ask::ReviewUser(_)

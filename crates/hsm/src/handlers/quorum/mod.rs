@@ -126,5 +126,5 @@ fn change_user_keys(context: &Context<'_>, mut request: ChangeUserKeys) -> Resul
         let change = verifier.map(|verifier| UserKeysChange { user, request, verifier, from });
         change.map(|change| propose(authority, QuorumChange::UserKeys(change))).into()
     });
-    if own { password::confirm(context, &present, move || changed) } else { Ok(changed) }
+    if own { password::confirm_current(context, &present, move || changed) } else { Ok(changed) }
 }

@@ -21,7 +21,10 @@ impl LogIn {
     pub(crate) fn may_continue(&self, state: &State) -> bool {
         state.supports(Feature::IdleLogIns)
             && self.role == Role::CryptoUser
-            && state.users.get(self.user).is_some_and(|user| user.epoch == self.epoch)
+            && state
+                .users
+                .get(self.user)
+                .is_some_and(|user| state.has_password_of(user, self.epoch, state.time))
             && !state.is_revoked(self.id)
             && self.expires > state.log_ins_forgotten_until
     }

@@ -3,9 +3,10 @@
 //! A login lasts from a password check until logout or the expiry of its last ticket, across any number of connections
 //! and HSM restarts. Invariant: an HSM that has applied a logout, password change or deletion rejects the affected
 //! logins. Every request and every command compares the login with the state. A deleted user is not found. A password
-//! change increases the user's epoch, which only the login that made the change survives ([`kept`]). A logout is
-//! recorded for at least [`limits::REVOCATION_MS`], longer than any ticket issued before it is valid. Locking a user
-//! does not end their logins. An expired login can continue after another password check ([`idle`]).
+//! change increases the user's epoch, which only the login that made the change survives ([`kept`]), unless the change
+//! has an [overlap](super::users::overlap). A logout is recorded for at least [`limits::REVOCATION_MS`], longer than
+//! any ticket issued before it is valid. Locking a user does not end their logins. An expired login can continue after
+//! another password check ([`idle`]).
 
 pub(crate) mod delays;
 pub(crate) mod idle;
@@ -82,7 +83,7 @@ impl LogIn {
     pub(crate) fn check(&self, state: &State, moment: LoginTime) -> Result<(), Error> {
         let LoginTime { now, expiry_clock } = moment;
         let user = state.users.get(self.user).ok_or(Error::TicketInvalid)?;
-        let valid = (user.epoch == self.epoch
+        let valid = (state.has_password_of(user, self.epoch, now)
             || state.kept_log_ins.is_in_grace_period(self.user, self.id, now))
             && user.role == self.role
             && expiry_clock < self.expires.after_ms(limits::CLOCK_TOLERANCE_MS)

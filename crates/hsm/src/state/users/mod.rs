@@ -1,6 +1,7 @@
 //! Users: names, roles, password verifiers and epochs.
 
 pub(crate) mod guesses;
+pub(crate) mod overlap;
 pub(crate) mod restriction;
 pub(crate) mod verifier;
 
@@ -14,6 +15,7 @@ use immutable_chunkmap::map::MapM;
 use immutable_chunkmap::set::SetM;
 
 use self::guesses::Guesses;
+use self::overlap::Overlap;
 use self::verifier::{Verifier, decode_verifier, encode_verifier};
 
 #[derive(Clone)]
@@ -35,6 +37,7 @@ pub(crate) struct Users {
     pub(crate) by_name: MapM<(UserName, Role), UserId>,
     /// The users that an admin has restricted ([`restriction`]).
     restricted: SetM<UserId>,
+    overlaps: MapM<UserId, Overlap>,
 }
 
 impl User {
@@ -98,6 +101,7 @@ impl Users {
         self.by_name.remove_cow(&(user.name.clone(), user.role));
         self.by_id.remove_cow(&user.id);
         self.restricted.remove_cow(&user.id);
+        self.overlaps.remove_cow(&user.id);
     }
 
     pub(crate) fn count(&self, role: Role) -> usize {
