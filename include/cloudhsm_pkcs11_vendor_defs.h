@@ -21,6 +21,13 @@
 #define CKM_DES3_NIST_WRAP 0x80008000UL
 #define CKM_CLOUDHSM_DES3_NIST_WRAP CKM_DES3_NIST_WRAP
 
+/* Ed25519, and Ed25519ph with CK_EDDSA_PARAMS. */
+#define CKM_CLOUDHSM_EDDSA 0x80001057UL
+/* ML-DSA: key generation, pure signatures, and signatures of a 64-byte external mu. */
+#define CKM_CLOUDHSM_ML_DSA_KEY_PAIR_GEN 0x8000001CUL
+#define CKM_CLOUDHSM_ML_DSA 0x8000001DUL
+#define CKM_CLOUDHSM_EXT_MU_ML_DSA 0x8000001EUL
+
 /* SP 800-108 in counter mode. Integers in the PRF's input are big-endian. */
 #define CKM_CLOUDHSM_SP800_108_COUNTER_KDF 0x80000001UL
 
@@ -88,7 +95,7 @@ typedef struct CK_CLOUDHSM_EDDSA_PARAMS {
 #endif
 
 /* ---- AWS's numbers for these names are not public: RECOMPILE programs that use them. ----
- * Except for external mu, the values are those of the PKCS#11 3.2 equivalents. */
+ * The values are those of the PKCS#11 3.2 equivalents. */
 
 /* Fields of the KDF's input, used in the order of the array. Do not mix them with the SP800_108_* field types. */
 #ifndef CK_SP800_108_ITERATION_VARIABLE
@@ -105,11 +112,6 @@ typedef struct CK_CLOUDHSM_EDDSA_PARAMS {
 #define CKD_CLOUDHSM_X963_SHA384_KDF 7UL
 #define CKD_CLOUDHSM_X963_SHA512_KDF 8UL
 
-#define CKM_CLOUDHSM_EDDSA 0x1057UL
-
-#define CKM_CLOUDHSM_ML_DSA_KEY_PAIR_GEN 0x1CUL
-#define CKM_CLOUDHSM_ML_DSA 0x1DUL
-#define CKM_CLOUDHSM_EXT_MU_ML_DSA 0x80435301UL
 #define CKK_CLOUDHSM_ML_DSA 0x4AUL
 #define CKA_CLOUDHSM_PARAMETER_SET 0x61DUL
 #define CKP_CLOUDHSM_ML_DSA_44 1UL

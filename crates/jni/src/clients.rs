@@ -24,16 +24,21 @@ pub(crate) struct Options {
 /// Opens a client for what `Configuration.java` wrote.
 pub(crate) fn open(request: &mut Request<'_>) -> Result<(u64, Options)> {
     let from_file = |file: ConfigFile| {
-        let ConfigFile { config, clear_key_extraction, unstored_session_keys, .. } = file;
-        (config, Options { clear_key_extraction, unstored_session_keys })
+        let ConfigFile {
+            config, clear_key_extraction, unstored_session_keys, public_objects, ..
+        } = file;
+        (
+            Client::new(config).with_public_objects(public_objects),
+            Options { clear_key_extraction, unstored_session_keys },
+        )
     };
-    let (config, options) = match request.number()? {
+    let (client, options) = match request.number()? {
         0 => from_file(ConfigFile::find()?),
         1 => from_file(ConfigFile::load(Path::new(request.text()?))?),
-        2 => (configured_in_code(request)?, Options::default()),
+        2 => (Client::new(configured_in_code(request)?), Options::default()),
         _ => return Err(Failure::malformed()),
     };
-    let client = Arc::new(Client::new(config));
+    let client = Arc::new(client);
     let handle = NEXT_HANDLE.fetch_add(1, Ordering::Relaxed);
     CLIENTS.write().unwrap_or_else(PoisonError::into_inner).insert(handle, client);
     Ok((handle, options))

@@ -142,7 +142,7 @@ fn describe(client: &Client, object: &Object, reply: Reply) -> Result<Reply> {
 
 fn find(client: &Client, filter: Attributes, owned_only: bool) -> Result<Reply> {
     let all: Vec<_> = ATTRIBUTES.iter().map(|row| row.attribute).collect();
-    let mut search = Search::new(filter).with_attributes(&all);
+    let mut search = Search::new(filter).own_first().with_attributes(&all);
     let mut found = Vec::new();
     while !search.is_done() {
         found.extend(search.next_page(client, limits::FIND_PAGE_MAX)?);

@@ -5,7 +5,7 @@
 //! address space, are rejected; other violations cannot be detected.
 //!
 //! Input and output may overlap (`C_Encrypt` in place), so the input is copied first, and outputs are written through
-//! raw pointers.
+//! raw pointers. No pointer needs to be aligned, because callers such as Oracle Database pass fields of packed structures.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -38,7 +38,12 @@ pub(crate) fn enter_session(
 ) -> ck::CK_RV {
     enter(|library| {
         let token = library.token_of_session(handle).ok_or(Code::SESSION_HANDLE_INVALID)?;
-        call(token, &*token.session(handle)?)
+        let session = token.session(handle)?;
+        call(token, &session).inspect_err(|code| {
+            if code.is_interruption() {
+                session.interrupt();
+            }
+        })
     })
 }
 
@@ -66,51 +71,58 @@ pub(crate) fn length_of<T>(length: ck::CK_ULONG) -> Result<usize> {
     }
 }
 
-/// Converts a pointer and a length to a slice. NULL with length 0 is empty.
+/// Like [`length_of`], and also rejects NULL unless the array is empty.
+fn checked_length<T>(pointer: *const T, length: ck::CK_ULONG) -> Result<usize> {
+    if pointer.is_null() && length != 0 { Err(Code::ARGUMENTS_BAD) } else { length_of::<T>(length) }
+}
+
+/// Converts a pointer and a length to bytes. NULL with length 0 is empty.
 ///
 /// # Safety
 /// The caller's contract (see the module), for the slice's lifetime.
-pub(crate) unsafe fn slice<'a, T>(pointer: *const T, length: ck::CK_ULONG) -> Result<&'a [T]> {
-    let length = length_of::<T>(length)?;
-    if length == 0 {
-        return Ok(&[]);
+pub(crate) unsafe fn slice<'a>(pointer: *const u8, length: ck::CK_ULONG) -> Result<&'a [u8]> {
+    match checked_length(pointer, length)? {
+        0 => Ok(&[]),
+        // SAFETY: not null and of a possible length; the rest is the caller's contract.
+        length => Ok(unsafe { std::slice::from_raw_parts(pointer, length) }),
     }
-    if pointer.is_null() || !pointer.is_aligned() {
-        return Err(Code::ARGUMENTS_BAD);
-    }
-    // SAFETY: not null, aligned and of a possible length; the rest is the caller's contract.
-    Ok(unsafe { std::slice::from_raw_parts(pointer, length) })
 }
 
 /// Like [`slice`], for writing.
 ///
 /// # Safety
 /// The caller's contract, and no other access for the slice's lifetime.
-pub(crate) unsafe fn slice_mut<'a, T>(
-    pointer: *mut T,
-    length: ck::CK_ULONG,
-) -> Result<&'a mut [T]> {
-    let length = length_of::<T>(length)?;
-    if length == 0 {
-        return Ok(&mut []);
+pub(crate) unsafe fn slice_mut<'a>(pointer: *mut u8, length: ck::CK_ULONG) -> Result<&'a mut [u8]> {
+    match checked_length(pointer, length)? {
+        0 => Ok(&mut []),
+        // SAFETY: not null and of a possible length; the rest is the caller's contract.
+        length => Ok(unsafe { std::slice::from_raw_parts_mut(pointer, length) }),
     }
-    if pointer.is_null() || !pointer.is_aligned() {
-        return Err(Code::ARGUMENTS_BAD);
-    }
-    // SAFETY: not null, aligned and of a possible length; the rest is the caller's contract.
-    Ok(unsafe { std::slice::from_raw_parts_mut(pointer, length) })
 }
 
-/// Converts a pointer to a reference, or returns `CKR_ARGUMENTS_BAD` for NULL.
+/// Copies a value, or returns `CKR_ARGUMENTS_BAD` for NULL.
 ///
 /// # Safety
-/// The caller's contract, for the reference's lifetime.
-pub(crate) unsafe fn reference<'a, T>(pointer: *const T) -> Result<&'a T> {
-    if !pointer.is_aligned() {
+/// The caller's contract.
+pub(crate) unsafe fn read<T: Copy>(pointer: *const T) -> Result<T> {
+    if pointer.is_null() {
         return Err(Code::ARGUMENTS_BAD);
     }
-    // SAFETY: aligned, and `as_ref` handles NULL; the rest is the caller's contract.
-    unsafe { pointer.as_ref() }.ok_or(Code::ARGUMENTS_BAD)
+    // SAFETY: not null; the rest is the caller's contract.
+    Ok(unsafe { pointer.read_unaligned() })
+}
+
+/// Copies an array, whose length the caller has bounded. NULL with length 0 is empty.
+///
+/// # Safety
+/// The caller's contract.
+pub(crate) unsafe fn read_array<T: Copy>(
+    pointer: *const T,
+    length: ck::CK_ULONG,
+) -> Result<Vec<T>> {
+    // SAFETY: the index is within the array, and the rest is the caller's contract.
+    let item = |index| unsafe { pointer.wrapping_add(index).read_unaligned() };
+    Ok((0..checked_length(pointer, length)?).map(item).collect())
 }
 
 /// An output parameter for one value.
@@ -122,15 +134,36 @@ impl<T> Place<T> {
     /// # Safety
     /// The caller's contract, until the value is written.
     pub(crate) unsafe fn new(pointer: *mut T) -> Result<Self> {
-        if pointer.is_null() || !pointer.is_aligned() {
-            return Err(Code::ARGUMENTS_BAD);
-        }
-        Ok(Self(pointer))
+        if pointer.is_null() { Err(Code::ARGUMENTS_BAD) } else { Ok(Self(pointer)) }
     }
 
     pub(crate) fn set(self, value: T) {
-        // SAFETY: `new` checked for NULL and alignment, and its caller guarantees that it is writable.
-        unsafe { self.0.write(value) }
+        // SAFETY: `new` checked for NULL, and its caller guarantees that it is writable.
+        unsafe { self.0.write_unaligned(value) }
+    }
+}
+
+/// An output parameter for an array.
+pub(crate) struct Places<T> {
+    pointer: *mut T,
+    capacity: usize,
+}
+
+impl<T: Copy> Places<T> {
+    /// Like [`Place::new`]. NULL with capacity 0 is valid.
+    ///
+    /// # Safety
+    /// The caller's contract, until the items are written.
+    pub(crate) unsafe fn new(pointer: *mut T, capacity: ck::CK_ULONG) -> Result<Self> {
+        Ok(Self { pointer, capacity: checked_length(pointer, capacity)? })
+    }
+
+    /// Writes as many items as fit.
+    pub(crate) fn set(self, items: &[T]) {
+        for (index, item) in items.iter().enumerate().take(self.capacity) {
+            // SAFETY: the index is within the array, and `new`'s caller guarantees that it is writable.
+            unsafe { self.pointer.wrapping_add(index).write_unaligned(*item) }
+        }
     }
 }
 
@@ -148,7 +181,7 @@ impl Output {
     /// The caller's contract, until the output is written.
     pub(crate) unsafe fn new(buffer: *mut u8, length: *mut ck::CK_ULONG) -> Result<Self> {
         // SAFETY: the caller's contract.
-        let declared = *unsafe { reference(length.cast_const()) }?;
+        let declared = unsafe { read(length.cast_const()) }?;
         // An oversized capacity is harmless, because only the output's length is written.
         let capacity =
             usize::try_from(declared).unwrap_or(usize::MAX).min(isize::MAX.unsigned_abs());
@@ -164,8 +197,8 @@ impl Output {
     }
 
     pub(crate) fn set_length(&self, bytes: usize) {
-        // SAFETY: `new` checked for NULL and alignment, and its caller guarantees that it is writable.
-        unsafe { self.length.write(narrow(bytes)) }
+        // SAFETY: `new` checked for NULL, and its caller guarantees that it is writable.
+        unsafe { self.length.write_unaligned(narrow(bytes)) }
     }
 
     /// Answers a length query, but never with 0: PyKCS11 and other bindings would skip the real

@@ -6,7 +6,7 @@
 use casemate_sdk::{AttributeType, Attributes, Buffer, Refusal, ValueForm, limits};
 use cryptoki_sys as ck;
 
-use crate::abi;
+use crate::abi::{self, Places};
 use crate::code::{Code, Result};
 use crate::ulong::{narrow, widen};
 
@@ -33,9 +33,9 @@ pub(crate) unsafe fn read(
         return Err(Code::ARGUMENTS_BAD);
     }
     // SAFETY: the caller's contract.
-    let entries = unsafe { abi::slice(pointer, count) }?;
+    let entries = unsafe { abi::read_array(pointer, count) }?;
     let mut attributes = Attributes::new();
-    for entry in entries {
+    for entry in &entries {
         // SAFETY: the caller's contract.
         let value = unsafe { read_value(entry) }?;
         attributes.push_encoded(widen(entry.type_), value);
@@ -80,10 +80,10 @@ unsafe fn read_value(entry: &ck::CK_ATTRIBUTE) -> Result<Vec<u8>> {
 unsafe fn read_inner(pointer: *const ck::CK_ATTRIBUTE, count: ck::CK_ULONG) -> Result<Attributes> {
     let invalid = Code::ATTRIBUTE_VALUE_INVALID;
     // SAFETY: the caller's contract.
-    let entries = unsafe { abi::slice(pointer, count) }
+    let entries = unsafe { abi::read_array(pointer, count) }
         .map_err(|code| code.instead_of(Code::ARGUMENTS_BAD, invalid.0))?;
     let mut attributes = Attributes::new();
-    for entry in entries {
+    for entry in &entries {
         if form(entry.type_) == ValueForm::Template {
             return Err(invalid);
         }
@@ -113,9 +113,13 @@ fn numbers_from_wire(bytes: &[u8]) -> Vec<u8> {
 }
 
 /// The template of `C_GetAttributeValue`: attribute types with output buffers.
-pub(crate) struct Wanted<'a>(&'a mut [ck::CK_ATTRIBUTE]);
+pub(crate) struct Wanted {
+    entries: Vec<ck::CK_ATTRIBUTE>,
+    /// Where the entries were copied from.
+    places: Places<ck::CK_ATTRIBUTE>,
+}
 
-impl<'a> Wanted<'a> {
+impl Wanted {
     /// # Safety
     /// The caller's contract, for the attributes and their buffers.
     pub(crate) unsafe fn new(pointer: *mut ck::CK_ATTRIBUTE, count: ck::CK_ULONG) -> Result<Self> {
@@ -123,19 +127,21 @@ impl<'a> Wanted<'a> {
             return Err(Code::ARGUMENTS_BAD);
         }
         // SAFETY: the caller's contract.
-        unsafe { abi::slice_mut(pointer, count) }.map(Self)
+        let entries = unsafe { abi::read_array(pointer, count) }?;
+        // SAFETY: the caller's contract.
+        Ok(Self { entries, places: unsafe { Places::new(pointer, count) }? })
     }
 
     /// Returns the requested attribute types.
     pub(crate) fn numbers(&self) -> Vec<u64> {
-        self.0.iter().map(|entry| widen(entry.type_)).collect()
+        self.entries.iter().map(|entry| widen(entry.type_)).collect()
     }
 
     /// Writes the values, in template order. All attributes are processed before the first error is returned (PKCS#11
     /// 3.2 §5.7.5).
-    pub(crate) fn write(self, answers: &[std::result::Result<Buffer, Refusal>]) -> Result<()> {
+    pub(crate) fn write(mut self, answers: &[std::result::Result<Buffer, Refusal>]) -> Result<()> {
         let mut outcome = Ok(());
-        for (entry, answer) in self.0.iter_mut().zip(answers) {
+        for (entry, answer) in self.entries.iter_mut().zip(answers) {
             let written = match answer {
                 Err(refusal) => Err(Code::from(*refusal)),
                 // SAFETY: `new`'s caller guarantees every buffer of the template.
@@ -146,6 +152,7 @@ impl<'a> Wanted<'a> {
                 outcome = outcome.and(Err(code));
             }
         }
+        self.places.set(&self.entries);
         outcome
     }
 }
@@ -194,12 +201,15 @@ unsafe fn write_template(entry: &mut ck::CK_ATTRIBUTE, template: &Attributes) ->
         }
         let count = narrow(template.iter().len());
         // SAFETY: the buffer holds `count` attributes, by the caller's contract.
-        let inner = unsafe { abi::slice_mut(entry.pValue.cast::<ck::CK_ATTRIBUTE>(), count) }?;
-        for (place, (number, value)) in inner.iter_mut().zip(template.iter()) {
-            place.type_ = narrow(number);
-            // SAFETY: the caller's contract.
-            unsafe { write_value(place, value) }?;
-        }
+        let Wanted { mut entries, places } = unsafe { Wanted::new(entry.pValue.cast(), count) }?;
+        let written =
+            entries.iter_mut().zip(template.iter()).try_for_each(|(inner, (number, value))| {
+                inner.type_ = narrow(number);
+                // SAFETY: the caller's contract.
+                unsafe { write_value(inner, value) }
+            });
+        places.set(&entries);
+        written?;
     }
     entry.ulValueLen = bytes;
     Ok(())

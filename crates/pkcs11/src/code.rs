@@ -35,6 +35,17 @@ impl Code {
         if self == general { Self(exact) } else { self }
     }
 
+    /// Whether the call failed because the cluster or the login was lost, and not because of its arguments.
+    pub(crate) const fn is_interruption(self) -> bool {
+        matches!(
+            self.0,
+            ck::CKR_DEVICE_ERROR
+                | ck::CKR_TOKEN_NOT_RECOGNIZED
+                | ck::CKR_FIPS_SELF_TEST_FAILED
+                | ck::CKR_USER_NOT_LOGGED_IN
+        )
+    }
+
     /// Converts the error of an operation with the key that has this reference.
     pub(crate) fn of_key_use(error: Error, key: Option<u64>) -> Self {
         if matches!(error, Error::Refused(Refusal::QuorumRequired)) {

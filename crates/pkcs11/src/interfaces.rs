@@ -366,7 +366,7 @@ pub(crate) unsafe extern "C" fn find(
             None
         } else {
             // SAFETY: the caller's contract; it is not null.
-            Some(unsafe { abi::reference(version.cast_const()) }?)
+            Some(unsafe { abi::read(version.cast_const()) }?)
         };
         if other || flags != 0 {
             return Err(Code(ck::CKR_FUNCTION_FAILED));
@@ -376,7 +376,7 @@ pub(crate) unsafe extern "C" fn find(
     })
 }
 
-fn by_version(wanted: Option<&ck::CK_VERSION>) -> Result<ck::CK_INTERFACE_PTR> {
+fn by_version(wanted: Option<ck::CK_VERSION>) -> Result<ck::CK_INTERFACE_PTR> {
     let is_wanted = |version: &ck::CK_VERSION| {
         wanted.is_none_or(|wanted| (wanted.major, wanted.minor) == (version.major, version.minor))
     };

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::{PoisonError, RwLock};
 
-use casemate_sdk::{Attributes, KeyInfo, Object};
+use casemate_sdk::{KeyInfo, Object};
 use cryptoki_sys as ck;
 
 use crate::code::{Code, Result};
@@ -103,10 +103,10 @@ impl Objects {
         self.forget_other_logins(|| 0);
     }
 
-    /// Returns the session objects that have every attribute of `filter`.
-    pub(crate) fn matching(&self, filter: &Attributes) -> Vec<ck::CK_OBJECT_HANDLE> {
+    /// Returns the session objects that match.
+    pub(crate) fn matching(&self, matches: impl Fn(&Object) -> bool) -> Vec<ck::CK_OBJECT_HANDLE> {
         let all = self.session.read().unwrap_or_else(PoisonError::into_inner);
-        let matching = all.iter().filter(|(_, entry)| entry.object.matches(filter));
+        let matching = all.iter().filter(|(_, entry)| matches(&entry.object));
         matching.map(|(handle, _)| *handle).collect()
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use casemate_sdk::{Buffer, Cipher, Digest, KeyInfo, Object, Search, Signer, Verifier};
+use casemate_sdk::{Buffer, Cipher, Digest, KeyInfo, KeyType, Object, Search, Signer, Verifier};
 use cryptoki_sys as ck;
 
 use crate::gcm_iv::IvBuffer;
@@ -20,8 +20,41 @@ pub(crate) struct Active {
     pub(crate) message_decrypt: Option<Object>,
 }
 
+impl Active {
+    /// Ends the operations with these `CKF_*` flags.
+    pub(crate) fn cancel(&mut self, flags: ck::CK_FLAGS) {
+        let has = |flag: ck::CK_FLAGS| flags & flag != 0;
+        if has(ck::CKF_FIND_OBJECTS) {
+            self.find = None;
+        }
+        if has(ck::CKF_DIGEST) {
+            self.digest = None;
+        }
+        if has(ck::CKF_SIGN) {
+            self.sign = None;
+        }
+        if has(ck::CKF_VERIFY) {
+            self.verify = None;
+        }
+        if has(ck::CKF_ENCRYPT) {
+            self.encrypt = None;
+        }
+        if has(ck::CKF_DECRYPT) {
+            self.decrypt = None;
+        }
+        if has(ck::CKF_MESSAGE_ENCRYPT) {
+            self.message_encrypt = None;
+        }
+        if has(ck::CKF_MESSAGE_DECRYPT) {
+            self.message_decrypt = None;
+        }
+    }
+}
+
 pub(crate) struct Finding {
     pub(crate) search: Search,
+    /// The key types that match, if there are several, which a filter cannot express.
+    pub(crate) key_types: Option<[KeyType; 2]>,
     /// Matches not yet returned; session objects come first.
     pub(crate) found: VecDeque<ck::CK_OBJECT_HANDLE>,
 }

@@ -1,6 +1,7 @@
 //! Sessions. They exist only in this process, so an HSM's failure cannot lose one.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use cryptoki_sys as ck;
@@ -8,6 +9,7 @@ use cryptoki_sys as ck;
 use crate::code::{Code, Result};
 use crate::handles::Counter;
 use crate::operations::Active;
+use crate::ulong::widen;
 
 /// Each session takes a few hundred bytes.
 pub(crate) const SESSIONS_MAX: usize = 100_000;
@@ -16,12 +18,29 @@ pub(crate) struct Session {
     pub(crate) handle: ck::CK_SESSION_HANDLE,
     pub(crate) writes: bool,
     active: Mutex<Active>,
+    /// The `CKF_*` flags of the kinds of operation that have not been started since the last interruption.
+    interrupted: AtomicU64,
 }
 
 impl Session {
     /// Locks the active operations. A second thread, such as one that cancels, waits for the current call.
     pub(crate) fn active(&self) -> MutexGuard<'_, Active> {
         self.active.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records that a call failed in an outage. Programs often abandon their operations then, without the call that
+    /// would end them. So each can still continue, but also gives way to the next one of its kind.
+    pub(crate) fn interrupt(&self) {
+        self.interrupted.store(u64::MAX, Ordering::Relaxed);
+    }
+
+    /// Like [`Self::active`], for the `Init` function of the kind with this `CKF_*` flag.
+    pub(crate) fn active_for_init(&self, kind: ck::CK_FLAGS) -> MutexGuard<'_, Active> {
+        let mut active = self.active();
+        if self.interrupted.fetch_and(!widen(kind), Ordering::Relaxed) & widen(kind) != 0 {
+            active.cancel(kind);
+        }
+        active
     }
 
     /// Returns `CKR_SESSION_READ_ONLY` unless this session may modify token objects.
@@ -47,7 +66,8 @@ impl Sessions {
             return Err(Code(ck::CKR_SESSION_COUNT));
         }
         let handle = self.counter.next(|handle| open.contains_key(&handle));
-        let session = Session { handle, writes, active: Mutex::default() };
+        let session =
+            Session { handle, writes, active: Mutex::default(), interrupted: AtomicU64::new(0) };
         open.insert(handle, Arc::new(session));
         Ok(handle)
     }

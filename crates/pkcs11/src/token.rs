@@ -32,7 +32,9 @@ impl Token {
             slot: id,
             label,
             serial: file.token_serial().unwrap_or_default(),
-            client: Client::new(file.config).with_profile(crate::profile::select(file.profile)),
+            client: Client::new(file.config)
+                .with_profile(crate::profile::select(file.profile))
+                .with_public_objects(file.public_objects),
             sessions: Sessions::new(index),
             objects: Objects::default(),
             ivs: IvPolicy::default(),

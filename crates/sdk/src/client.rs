@@ -20,6 +20,7 @@ use crate::{
 pub struct Client {
     pub(crate) transport: Arc<casemate_client::Client>,
     profile: Profile,
+    pub(crate) public_objects: bool,
     fips: OnceLock<bool>,
 }
 
@@ -30,7 +31,9 @@ impl Client {
     /// [`Error::Config`], or why no HSM could be reached.
     pub fn connect() -> Result<Self> {
         let file = ConfigFile::find()?;
-        let client = Self::new(file.config).with_profile(file.profile);
+        let client = Self::new(file.config)
+            .with_profile(file.profile)
+            .with_public_objects(file.public_objects);
         client.call(Ask::Ping(Empty {}))?;
         Ok(client)
     }
@@ -39,13 +42,20 @@ impl Client {
     #[must_use]
     pub fn new(config: Config) -> Self {
         let transport = Arc::new(casemate_client::Client::new(config));
-        Self { transport, profile: Profile::Standard, fips: OnceLock::new() }
+        Self { transport, profile: Profile::Standard, public_objects: true, fips: OnceLock::new() }
     }
 
     /// Selects a profile. [`Profile::CloudHsm`] gives new keys AWS CloudHSM's default attributes.
     #[must_use]
     pub fn with_profile(self, profile: Profile) -> Self {
         Self { profile, ..self }
+    }
+
+    /// With `false`, searches omit other users' objects unless they are shared with this user, and find nothing
+    /// without a login. An admin still finds every object.
+    #[must_use]
+    pub fn with_public_objects(self, public_objects: bool) -> Self {
+        Self { public_objects, ..self }
     }
 
     /// Takes every socket from `factory`, also those for HSMs that the client discovers.

@@ -32,6 +32,7 @@
 pub mod admin;
 pub mod backup_chain;
 mod client;
+pub mod cloudhsm;
 mod discovery;
 mod error;
 mod keys;

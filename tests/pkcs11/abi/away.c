@@ -1,6 +1,7 @@
 /* A program that starts while every HSM is away: the module loads, the slot and its token are there, and what needs an
  * HSM says so at the deadline. When the HSM comes, all of it works, without a restart; when it goes again, the log gets
  * one line, and one more when it is back, however many calls failed between. What was begun before goes on.
+ * What the program abandoned in the outage does not block its session.
  * $KILL and $START are commands; $LOG_FILE is the log of the configuration, whose deadline is $DEADLINE_MS. */
 #include "abi.h"
 
@@ -122,6 +123,19 @@ static void what_was_begun_goes_on(CK_SESSION_HANDLE session) {
     THAT(memcmp(digests[0], digests[1], 32) == 0);
 }
 
+/* Starts an operation of each kind, and expects `code` from each. */
+static void begin_each_kind(CK_SESSION_HANDLE session, CK_OBJECT_HANDLE aes, CK_RV code) {
+    CK_MECHANISM ecb = {CKM_AES_ECB, NULL, 0}, cmac = {CKM_AES_CMAC, NULL, 0}, gcm = {CKM_AES_GCM, NULL, 0};
+    WANT(p11->C_FindObjectsInit(session, NULL, 0), code);
+    WANT(p11->C_DigestInit(session, &(CK_MECHANISM){CKM_SHA256, NULL, 0}), code);
+    WANT(p11->C_SignInit(session, &cmac, aes), code);
+    WANT(p11->C_VerifyInit(session, &cmac, aes), code);
+    WANT(p11->C_EncryptInit(session, &ecb, aes), code);
+    WANT(p11->C_DecryptInit(session, &ecb, aes), code);
+    WANT(p11->C_MessageEncryptInit(session, &gcm, aes), code);
+    WANT(p11->C_MessageDecryptInit(session, &gcm, aes), code);
+}
+
 int main(void) {
     void *library;
     signal(SIGPIPE, SIG_DFL); /* a library must not let its program die of a connection that broke */
@@ -159,13 +173,24 @@ int main(void) {
     OK(sign(p11, session, pair[1], digest, signature));
     THAT(logged(NULL) == 2 && logged("the cluster is reachable again") == 1);
 
+    CK_SESSION_HANDLE abandoned = open_session(p11), patient = open_session(p11), idle = open_session(p11);
+    CK_OBJECT_HANDLE aes = make_secret(session, CKM_AES_KEY_GEN), found[8];
+    begin_each_kind(abandoned, aes, CKR_OK);
+    begin_each_kind(patient, aes, CKR_OK);
+    begin_each_kind(idle, aes, CKR_OK);
     run("KILL");
     for (int call = 0; call < 2; call++) {
         began = now();
-        at_the_deadline(p11->C_GenerateRandom(session, random, sizeof random), began);
+        at_the_deadline(p11->C_FindObjects(call == 0 ? abandoned : patient, found, 8, &count), began);
     }
     THAT(logged(NULL) == 3);
     run("START");
+    begin_each_kind(abandoned, aes, CKR_OK);
+    begin_each_kind(abandoned, aes, CKR_OPERATION_ACTIVE);
+    begin_each_kind(idle, aes, CKR_OPERATION_ACTIVE);
+    OK(p11->C_FindObjects(patient, found, 3, &count));
+    THAT(count == 3 && found[2] == aes);
+    OK(p11->C_FindObjectsFinal(patient));
     /* The log-in, the session and its key are as they were. */
     OK(sign(p11, session, pair[1], digest, signature));
     OK(verify(p11, session, pair[0], digest, signature));

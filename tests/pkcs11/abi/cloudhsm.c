@@ -243,7 +243,7 @@ static void eddsa(void) {
     CK_EDDSA_PARAMS parameters = {CK_TRUE, 0, NULL};
     CK_MECHANISM pure = {CKM_CLOUDHSM_EDDSA, NULL, 0}, prehashed = {CKM_CLOUDHSM_EDDSA, REF(parameters)};
     bytes message = of(text, 50), signature = SIGN(&pure, private, message), point = attribute(public, CKA_EC_POINT);
-    EVP_PKEY *key = EVP_PKEY_new_raw_public_key(EVP_PKEY_ED25519, NULL, point.at + 2, 32);
+    EVP_PKEY *key = EVP_PKEY_new_raw_public_key(EVP_PKEY_ED25519, NULL, point.at + point.length - 32, 32);
     EVP_MD_CTX *context = EVP_MD_CTX_new();
     THAT(EVP_DigestVerifyInit(context, NULL, NULL, NULL, key) && EVP_DigestVerify(context, signature.at, 64, text, 50) == 1);
     EVP_MD_CTX_free(context);

@@ -38,7 +38,7 @@ def entry(number, value):
 
 
 def mechanism(name, parameter=None):
-    return words(*entry(getattr(p11, f"CKM_{name}"), parameter))
+    return words(*entry(getattr(p11, f"CKM_{name}") if isinstance(name, str) else name, parameter))
 
 
 def gcm(iv, tag_bits=128):
@@ -54,9 +54,9 @@ def template(*pairs, **attributes):
 class Token:
     """A logged-in session. `token.Sign(...)` calls `C_Sign(session, ...)`."""
 
-    def __init__(self, path=None):
+    def __init__(self, path=None, pin=None):
         self.library = c.CDLL(path or os.environ["MODULE"])
-        self.pin = os.environ["PIN"].encode()
+        self.pin = (pin or os.environ["PIN"]).encode()
 
     def __enter__(self):
         self.call("Initialize", None)
@@ -125,9 +125,17 @@ class Token:
         """Those of the named Boolean attributes that are set."""
         return " ".join(name for name in names.split() if self.get(handle, name) == b"\1")
 
-    def count(self, *pairs, **attributes):
-        count = words(0)
+    def next(self, most=64):
+        """The next handles of the active search."""
+        handles, count = words(*[0] * most), words(0)
+        self.FindObjects(handles, most, count)
+        return handles[: count[0]]
+
+    def find(self, *pairs, **attributes):
         self.FindObjectsInit(*template(*pairs, **attributes))
-        self.FindObjects(words(*[0] * 64), 64, count)
+        handles = self.next()
         self.FindObjectsFinal()
-        return count[0]
+        return handles
+
+    def count(self, *pairs, **attributes):
+        return len(self.find(*pairs, **attributes))

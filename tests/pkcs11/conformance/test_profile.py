@@ -1,4 +1,4 @@
-"""Generated GCM IVs and AWS CloudHSM's attribute defaults."""
+"""Generated GCM IVs, and AWS CloudHSM's attribute defaults, mechanism numbers and Ed25519 keys."""
 
 import os
 import subprocess
@@ -7,12 +7,25 @@ import sys
 import PyKCS11 as p11
 import pytest
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from cryptography.hazmat.primitives.serialization import load_der_public_key
 from cryptoki import Refused, Token, buffer, gcm, mechanism, template, words
 
 REFERENCE = AESGCM(bytes(range(32)))
 MESSAGE, ZERO = b"sixteen bytes..!", bytes(12)
 AES_KEY = {"CLASS": p11.CKO_SECRET_KEY, "KEY_TYPE": p11.CKK_AES}
 FLAGS = "TOKEN PRIVATE SENSITIVE EXTRACTABLE ENCRYPT DECRYPT SIGN VERIFY WRAP UNWRAP DERIVE"
+ED25519, EC = bytes.fromhex("06032b6570"), bytes(words(p11.CKK_EC))
+CLOUDHSM_EDDSA = 0x80001057
+# The key sizes and functions that were measured at AWS.
+SIGNS = p11.CKF_HW | p11.CKF_SIGN | p11.CKF_VERIFY
+MEASURED = {
+    0x8000001C: (1312, 2592, p11.CKF_HW | p11.CKF_GENERATE_KEY_PAIR),
+    0x8000001D: (1312, 2592, SIGNS),
+    0x8000001E: (1312, 2592, SIGNS),
+    CLOUDHSM_EDDSA: (255, 255, SIGNS),
+    p11.CKM_SHA256_RSA_PKCS: (2048, 4096, SIGNS),
+    p11.CKM_SHA256: (0, 0, p11.CKF_DIGEST),
+}
 
 
 @pytest.fixture
@@ -104,3 +117,49 @@ def test_the_file_name_selects_the_profile(tmp_path, name, profile, expected):
     program = "import cryptoki\nwith cryptoki.Token() as t: print(t.flags(t.pair()[1], 'EXTRACTABLE SIGN'))"
     environment = os.environ | {"MODULE": str(link), "CASEMATE_PROFILE": profile}
     assert subprocess.check_output([sys.executable, "-c", program], env=environment, text=True).strip() == expected
+
+
+def test_aws_mechanisms_are_listed_as_measured(aws):
+    listed, count = words(*[0] * 256), words(256)
+    aws.call("GetMechanismList", aws.slot, listed, count)
+    for number, measured in MEASURED.items():
+        info = words(0, 0, 0)
+        aws.call("GetMechanismInfo", aws.slot, number, info)
+        assert number in listed[: count[0]]
+        assert (info[0], info[1], info[2] & 0xFFFFF) == measured
+
+
+@pytest.mark.parametrize("token", [False, True])
+def test_ed25519_keys_have_aws_form(aws, token):
+    handles, common = (words(0), words(0)), {"KEY_TYPE": p11.CKK_EC, "TOKEN": token, "ID": os.urandom(8)}
+    templates = *template(EC_PARAMS=ED25519, **common), *template(SIGN=True, **common)
+    aws.GenerateKeyPair(mechanism("EC_KEY_PAIR_GEN"), *templates, *handles)
+    public, private = (it[0] for it in handles)
+    assert [aws.get(it, "KEY_TYPE") for it in (public, private)] == [EC, EC]
+    point, signature = aws.get(public, "EC_POINT"), aws.once("Sign", mechanism(CLOUDHSM_EDDSA), private, MESSAGE)
+    load_der_public_key(point).verify(signature, MESSAGE)
+
+    weierstrass = aws.pair(TOKEN=token, ID=common["ID"])[1]
+    aws.secret(TOKEN=token, ID=common["ID"])
+    assert aws.find(**common) == [public, private, weierstrass]
+    assert aws.find(EC_PARAMS=ED25519, **common) == [public, private]
+    assert aws.find(EC_POINT=point, CLASS=p11.CKO_PUBLIC_KEY) == [public]
+
+    imported = aws.new("CreateObject", CLASS=p11.CKO_PUBLIC_KEY, KEY_TYPE=p11.CKK_EC, EC_PARAMS=ED25519, EC_POINT=point, VERIFY=True)
+    aws.VerifyInit(mechanism(CLOUDHSM_EDDSA), imported)
+    aws.Verify(MESSAGE, signature)
+    key, wrap = aws.secret(), mechanism("AES_KEY_WRAP_PAD")
+    wrapped = aws.output("WrapKey", wrap, key, private)
+    unwrapped = aws.new("UnwrapKey", wrap, key, wrapped, CLASS=p11.CKO_PRIVATE_KEY, KEY_TYPE=p11.CKK_EC, SIGN=True)
+    assert aws.once("Sign", mechanism(CLOUDHSM_EDDSA), unwrapped, MESSAGE) == signature
+    for handle in aws.find(ID=common["ID"]):
+        aws.DestroyObject(handle)
+
+
+def test_a_search_without_an_array_counts_and_consumes_nothing(aws):
+    keys, count = [aws.secret(LABEL=b"counted") for _ in range(3)], words(0)
+    aws.FindObjectsInit(*template(LABEL=b"counted"))
+    for most, expected in [(2, 2), (5, 3)]:
+        aws.FindObjects(None, most, count)
+        assert count[0] == expected
+    assert aws.next() == keys

@@ -51,6 +51,7 @@ struct ClientSection {
     profile: Profile,
     clear_key_extraction: bool,
     unstored_keys: UnstoredKeys,
+    public_objects: Option<bool>,
 }
 
 #[derive(Default, Deserialize, PartialEq, Eq)]
@@ -114,6 +115,8 @@ pub struct ConfigFile {
     pub unstored_session_keys: bool,
     /// `client.clear_key_extraction`: whether the `CloudHSM` JCE provider reveals extractable keys.
     pub clear_key_extraction: bool,
+    /// `client.public_objects`: whether searches find other users' objects that are public but not shared.
+    pub public_objects: bool,
     /// Set if `./casemate.toml` competed with another file. [`Self::find`] also logs it.
     pub warning: Option<String>,
 }
@@ -293,6 +296,7 @@ impl Config {
             slot: file.cluster.slot,
             unstored_session_keys: file.client.unstored_keys == UnstoredKeys::Session,
             clear_key_extraction: file.client.clear_key_extraction,
+            public_objects: file.client.public_objects.unwrap_or(true),
             warning: None,
         })
     }

@@ -2,7 +2,7 @@
 
 use cryptoki_sys as ck;
 
-use crate::abi::{self, Place, enter, enter_bare, enter_session, enter_slot};
+use crate::abi::{self, Place, Places, enter, enter_bare, enter_session, enter_slot};
 use crate::code::{Code, Result};
 use crate::functions::general;
 use crate::library::Library;
@@ -13,8 +13,8 @@ pub(crate) unsafe extern "C" fn C_Initialize(arguments: ck::CK_VOID_PTR) -> ck::
     enter_bare(|| {
         if !arguments.is_null() {
             // SAFETY: by the caller's contract, a non-NULL argument is a `CK_C_INITIALIZE_ARGS`.
-            let given = unsafe { abi::reference(arguments.cast::<ck::CK_C_INITIALIZE_ARGS>()) }?;
-            check_arguments(given)?;
+            let given = unsafe { abi::read(arguments.cast::<ck::CK_C_INITIALIZE_ARGS>()) }?;
+            check_arguments(&given)?;
         }
         process::initialize(Library::new)
     })
@@ -54,7 +54,7 @@ pub(crate) unsafe fn write_list<T: Copy>(
     items: &[T],
 ) -> Result<()> {
     // SAFETY: the caller's contract.
-    let capacity = *unsafe { abi::reference(count.cast_const()) }?;
+    let capacity = unsafe { abi::read(count.cast_const()) }?;
     // SAFETY: the caller's contract.
     unsafe { Place::new(count) }?.set(narrow(items.len()));
     if list.is_null() {
@@ -64,7 +64,7 @@ pub(crate) unsafe fn write_list<T: Copy>(
         return Err(Code::BUFFER_TOO_SMALL);
     }
     // SAFETY: the caller's contract, and the capacity was checked.
-    unsafe { abi::slice_mut(list, narrow(items.len())) }?.copy_from_slice(items);
+    unsafe { Places::new(list, narrow(items.len())) }?.set(items);
     Ok(())
 }
 
@@ -104,9 +104,9 @@ pub(crate) unsafe extern "C" fn C_GetMechanismList(
     list: ck::CK_MECHANISM_TYPE_PTR,
     count: ck::CK_ULONG_PTR,
 ) -> ck::CK_RV {
-    enter_slot(slot, |_| {
+    enter_slot(slot, |token| {
         // SAFETY: the caller's contract.
-        unsafe { write_list(list, count, &general::mechanisms()) }
+        unsafe { write_list(list, count, &general::mechanisms(token)) }
     })
 }
 
@@ -115,10 +115,10 @@ pub(crate) unsafe extern "C" fn C_GetMechanismInfo(
     mechanism: ck::CK_MECHANISM_TYPE,
     info: ck::CK_MECHANISM_INFO_PTR,
 ) -> ck::CK_RV {
-    enter_slot(slot, |_| {
+    enter_slot(slot, |token| {
         // SAFETY: the caller's contract.
         let place = unsafe { Place::new(info) }?;
-        place.set(general::mechanism_info(mechanism)?);
+        place.set(general::mechanism_info(token, mechanism)?);
         Ok(())
     })
 }

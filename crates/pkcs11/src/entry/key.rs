@@ -20,7 +20,7 @@ pub(crate) unsafe extern "C" fn C_GenerateKey(
     enter_session(session, |token, session| {
         // SAFETY: the caller's contract.
         let (number, chosen, template) = unsafe {
-            let number = abi::reference(mechanism.cast_const())?.mechanism;
+            let number = abi::read(mechanism.cast_const())?.mechanism;
             let chosen = mechanism::read(token, mechanism, Functions::GENERATE);
             (number, chosen, attributes::read(template, count))
         };

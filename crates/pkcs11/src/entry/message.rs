@@ -45,15 +45,15 @@ pub(crate) unsafe extern "C" fn C_MessageDecryptInit(
 }
 
 /// Reads the parameter of one message.
-unsafe fn parameter<'a>(
+unsafe fn parameter(
     pointer: ck::CK_VOID_PTR,
     length: ck::CK_ULONG,
-) -> Result<&'a ck::CK_GCM_MESSAGE_PARAMS> {
+) -> Result<ck::CK_GCM_MESSAGE_PARAMS> {
     if usize::try_from(length) != Ok(size_of::<ck::CK_GCM_MESSAGE_PARAMS>()) {
         return Err(INVALID);
     }
     // SAFETY: the caller's contract, and the length was checked.
-    let parameter = unsafe { abi::reference(pointer.cast::<ck::CK_GCM_MESSAGE_PARAMS>()) }?;
+    let parameter = unsafe { abi::read(pointer.cast::<ck::CK_GCM_MESSAGE_PARAMS>()) }?;
     let valid_tag = parameter.ulTagBits % 8 == 0 && parameter.ulTagBits <= 128;
     let has_buffers = !parameter.pIv.is_null() && !parameter.pTag.is_null();
     if valid_tag && has_buffers && (1..=256).contains(&{ parameter.ulIvLen }) {

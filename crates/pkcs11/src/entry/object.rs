@@ -2,10 +2,11 @@
 
 use cryptoki_sys as ck;
 
-use crate::abi::{self, Place, enter_session};
+use crate::abi::{self, Place, Places, enter_session};
 use crate::attributes::{self, Wanted};
 use crate::code::Code;
 use crate::functions::object;
+use crate::profile::is_cloudhsm;
 use crate::ulong::narrow;
 
 pub(crate) unsafe extern "C" fn C_CreateObject(
@@ -107,12 +108,17 @@ pub(crate) unsafe extern "C" fn C_FindObjects(
         if session.active().find.is_none() {
             return Err(Code::OPERATION_NOT_INITIALIZED);
         }
+        let capacity = abi::length_of::<ck::CK_OBJECT_HANDLE>(most)?;
         // SAFETY: the caller's contract.
-        let (buffer, place) = unsafe { (abi::slice_mut(handles, most)?, Place::new(count)?) };
-        let found = object::find(token, session, buffer.len())?;
-        for (place, handle) in buffer.iter_mut().zip(&found) {
-            *place = *handle;
+        let place = unsafe { Place::new(count) }?;
+        if handles.is_null() && is_cloudhsm(&token.client) {
+            place.set(narrow(object::count_found(token, session, capacity)?));
+            return Ok(());
         }
+        // SAFETY: the caller's contract.
+        let places = unsafe { Places::new(handles, most) }?;
+        let found = object::find(token, session, capacity)?;
+        places.set(&found);
         place.set(narrow(found.len()));
         Ok(())
     })

@@ -100,7 +100,7 @@ pub(crate) unsafe extern "C" fn C_SessionCancel(
     flags: ck::CK_FLAGS,
 ) -> ck::CK_RV {
     enter_session(session, |_, session| {
-        session::cancel(session, flags);
+        session.active().cancel(flags);
         Ok(())
     })
 }

@@ -28,13 +28,13 @@ pub(crate) fn begin(
     mut chosen: Chosen,
     key: ck::CK_OBJECT_HANDLE,
 ) -> Result<()> {
-    let mut active = session.active();
+    let (kind, permit) = match direction {
+        Direction::Encrypt => (ck::CKF_ENCRYPT, AttributeType::Encrypt),
+        Direction::Decrypt => (ck::CKF_DECRYPT, AttributeType::Decrypt),
+    };
+    let mut active = session.active_for_init(kind);
     let slot = slot(&mut active, direction);
     check_free(slot.as_ref())?;
-    let permit = match direction {
-        Direction::Encrypt => AttributeType::Encrypt,
-        Direction::Decrypt => AttributeType::Decrypt,
-    };
     let (object, key) = token.key_for(key, chosen.row, permit)?;
     let (iv, cipher) = match direction {
         Direction::Encrypt => {
@@ -166,7 +166,10 @@ pub(crate) fn begin_messages(
     if row.mechanism != MechanismType::AesGcm {
         return Err(Code::MECHANISM_INVALID);
     }
-    let mut active = session.active();
+    let mut active = session.active_for_init(match direction {
+        Direction::Encrypt => ck::CKF_MESSAGE_ENCRYPT,
+        Direction::Decrypt => ck::CKF_MESSAGE_DECRYPT,
+    });
     let (slot, permit) = match direction {
         Direction::Encrypt => (&mut active.message_encrypt, AttributeType::Encrypt),
         Direction::Decrypt => (&mut active.message_decrypt, AttributeType::Decrypt),

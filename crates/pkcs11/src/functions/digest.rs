@@ -12,7 +12,7 @@ use crate::token::Token;
 
 /// `C_DigestInit`
 pub(crate) fn begin(session: &Session, row: &MechanismRow) -> Result<()> {
-    let mut active = session.active();
+    let mut active = session.active_for_init(ck::CKF_DIGEST);
     check_free(active.digest.as_ref())?;
     let hash = row.hash.ok_or(Code::MECHANISM_INVALID)?;
     let (digest, length) = (Digest::new(hash), hash.output_bytes());

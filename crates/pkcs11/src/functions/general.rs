@@ -1,9 +1,11 @@
 //! Library, slot, token and mechanism information (PKCS#11 3.2 §5.4 and §5.5).
 
-use casemate_sdk::{Credentials, Functions, KeyType, MECHANISMS, MechanismType};
+use casemate_sdk::{Credentials, Functions, KeyType, MECHANISMS, MechanismType, cloudhsm};
 use cryptoki_sys as ck;
 
-use crate::code::{Code, Result};
+use crate::code::Result;
+use crate::mechanism;
+use crate::profile::is_cloudhsm;
 use crate::sessions::SESSIONS_MAX;
 use crate::token::Token;
 use crate::ulong::{narrow, widen};
@@ -82,14 +84,19 @@ pub(crate) fn token_info(token: &Token) -> ck::CK_TOKEN_INFO {
     }
 }
 
-/// The numbers of all mechanisms, in the order of the table.
-pub(crate) fn mechanisms() -> Vec<ck::CK_MECHANISM_TYPE> {
-    MECHANISMS.iter().map(|row| narrow(row.mechanism.number())).collect()
+/// The numbers of all mechanisms, in the order of the table. The `cloudhsm` profile adds AWS's aliases.
+pub(crate) fn mechanisms(token: &Token) -> Vec<ck::CK_MECHANISM_TYPE> {
+    let aliases = cloudhsm::MECHANISM_ALIASES.iter().filter(|_| is_cloudhsm(&token.client));
+    let numbers = MECHANISMS.iter().map(|row| row.mechanism.number());
+    numbers.chain(aliases.map(|alias| alias.number)).map(narrow).collect()
 }
 
 /// `C_GetMechanismInfo`
-pub(crate) fn mechanism_info(number: ck::CK_MECHANISM_TYPE) -> Result<ck::CK_MECHANISM_INFO> {
-    let row = MechanismType::from_number(widen(number)).ok_or(Code::MECHANISM_INVALID)?.row();
+pub(crate) fn mechanism_info(
+    token: &Token,
+    number: ck::CK_MECHANISM_TYPE,
+) -> Result<ck::CK_MECHANISM_INFO> {
+    let row = mechanism::look_up(number)?;
     let on_curve = |key_type: &KeyType| {
         matches!(key_type, KeyType::Ec | KeyType::EcEdwards | KeyType::EcMontgomery)
     };
@@ -100,9 +107,13 @@ pub(crate) fn mechanism_info(number: ck::CK_MECHANISM_TYPE) -> Result<ck::CK_MEC
     if row.mechanism == MechanismType::AesGcm {
         flags |= ck::CKF_MESSAGE_ENCRYPT | ck::CKF_MESSAGE_DECRYPT;
     }
-    let (mut least, mut most) = (narrow(row.key_size_min), narrow(row.key_size_max));
+    let alias = cloudhsm::mechanism_alias(widen(number));
+    let (mut least, mut most) =
+        alias.map_or((row.key_size_min, row.key_size_max), |it| it.key_sizes);
     if row.functions.contains(Functions::DIGEST) {
         (least, most) = (0, 0);
+    } else if is_cloudhsm(&token.client) {
+        flags |= ck::CKF_HW;
     }
-    Ok(ck::CK_MECHANISM_INFO { ulMinKeySize: least, ulMaxKeySize: most, flags })
+    Ok(ck::CK_MECHANISM_INFO { ulMinKeySize: narrow(least), ulMaxKeySize: narrow(most), flags })
 }

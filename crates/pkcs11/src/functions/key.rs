@@ -7,6 +7,7 @@ use super::object::{adopt, check_writes};
 use crate::abi::{Capacity, Output};
 use crate::code::{Code, Result};
 use crate::mechanism::Chosen;
+use crate::profile;
 use crate::sessions::Session;
 use crate::token::Token;
 use crate::ulong::narrow;
@@ -92,8 +93,9 @@ pub(crate) fn unwrap(
     wrapped: Wrapped,
     template: Attributes,
 ) -> Result<ck::CK_OBJECT_HANDLE> {
-    let unwrapped = parent_key(token, session, wrapped.key, &template)
-        .and_then(|key| Ok(token.client.unwrap_key(&key, chosen, wrapped.bytes, template)?));
+    let unwrapped = parent_key(token, session, wrapped.key, &template).and_then(|key| {
+        Ok(profile::unwrap_key(&token.client, &key, &chosen.into(), wrapped.bytes, template)?)
+    });
     let unwrapped = unwrapped.map_err(|code| match code.0 {
         ck::CKR_KEY_HANDLE_INVALID => Code(ck::CKR_UNWRAPPING_KEY_HANDLE_INVALID),
         ck::CKR_WRAPPING_KEY_TYPE_INCONSISTENT => Code(ck::CKR_UNWRAPPING_KEY_TYPE_INCONSISTENT),

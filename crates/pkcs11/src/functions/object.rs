@@ -1,12 +1,13 @@
 //! Object management (PKCS#11 3.2 §5.7).
 
-use casemate_sdk::{AttributeType, Attributes, Error, Object, Search};
+use casemate_sdk::{AttributeType, Attributes, Error, KeyType, Object, Search};
 use cryptoki_sys as ck;
 
 use crate::attributes::Wanted;
 use crate::code::{Code, Result};
 use crate::objects::Objects;
 use crate::operations::Finding;
+use crate::profile;
 use crate::sessions::Session;
 use crate::token::Token;
 use crate::ulong::narrow;
@@ -94,10 +95,11 @@ pub(crate) fn size(token: &Token, handle: ck::CK_OBJECT_HANDLE) -> Result<ck::CK
 pub(crate) fn attributes(
     token: &Token,
     handle: ck::CK_OBJECT_HANDLE,
-    wanted: Wanted<'_>,
+    wanted: Wanted,
 ) -> Result<()> {
     let object = token.objects.get(handle, Code::OBJECT_HANDLE_INVALID)?;
-    let values = token.client.attribute_values(&object, &wanted.numbers()).map_err(object_code)?;
+    let values =
+        profile::attribute_values(&token.client, &object, wanted.numbers()).map_err(object_code)?;
     wanted.write(&values)
 }
 
@@ -115,12 +117,26 @@ pub(crate) fn set_attributes(
 
 /// `C_FindObjectsInit`
 pub(crate) fn begin_find(token: &Token, session: &Session, filter: Attributes) -> Result<()> {
-    let mut active = session.active();
+    let mut active = session.active_for_init(ck::CKF_FIND_OBJECTS);
     super::check_free(active.find.as_ref())?;
-    let token_only = filter.flag(AttributeType::Token) == Some(true);
-    let found = if token_only { Vec::new() } else { token.objects.matching(&filter) };
-    active.find = Some(Finding { search: Search::new(filter), found: found.into() });
+    let (filter, key_types) = profile::filter(&token.client, filter);
+    let found = if filter.flag(AttributeType::Token) == Some(true) {
+        Vec::new()
+    } else {
+        token.objects.matching(|object| {
+            object.matches(&filter)
+                && object.session_attributes().is_some_and(|it| has_key_type(it, key_types))
+        })
+    };
+    let wanted = key_types.map(|_| AttributeType::KeyType);
+    let search = Search::new(filter).own_first().with_attributes(wanted.as_slice());
+    active.find = Some(Finding { search, key_types, found: found.into() });
     Ok(())
+}
+
+fn has_key_type(attributes: &Attributes, key_types: Option<[KeyType; 2]>) -> bool {
+    let actual = attributes.number(AttributeType::KeyType);
+    key_types.is_none_or(|types| types.iter().any(|it| Some(it.number()) == actual))
 }
 
 /// `C_FindObjects`
@@ -129,16 +145,30 @@ pub(crate) fn find(
     session: &Session,
     most: usize,
 ) -> Result<Vec<ck::CK_OBJECT_HANDLE>> {
+    let mut active = session.active();
+    let finding = active.find.as_mut().ok_or(Code::OPERATION_NOT_INITIALIZED)?;
+    let count = fetch(token, finding, most)?;
+    Ok(finding.found.drain(..count).collect())
+}
+
+/// `C_FindObjects` without an array, which AWS CloudHSM answers with the count. It consumes no match.
+pub(crate) fn count_found(token: &Token, session: &Session, most: usize) -> Result<usize> {
+    let mut active = session.active();
+    fetch(token, active.find.as_mut().ok_or(Code::OPERATION_NOT_INITIALIZED)?, most)
+}
+
+/// Continues a search until `most` matches are ready, and returns how many of them are.
+fn fetch(token: &Token, finding: &mut Finding, most: usize) -> Result<usize> {
     /// Many programs ask for one handle at a time.
     const PAGE_MIN: usize = 16;
-    let mut active = session.active();
-    let Finding { search, found } = active.find.as_mut().ok_or(Code::OPERATION_NOT_INITIALIZED)?;
+    let Finding { search, key_types, found } = finding;
     while !search.is_done() && found.len() < most {
         let wanted = most.saturating_sub(found.len()).max(PAGE_MIN);
         let page = search.next_page(&token.client, wanted)?;
-        found.extend(page.iter().filter_map(|it| token.objects.token.handle(&it.object)));
+        let matching = page.iter().filter(|it| has_key_type(&it.attributes, *key_types));
+        found.extend(matching.filter_map(|it| token.objects.token.handle(&it.object)));
     }
-    Ok(found.drain(..most.min(found.len())).collect())
+    Ok(most.min(found.len()))
 }
 
 /// `C_FindObjectsFinal`

@@ -134,33 +134,3 @@ fn change_password(client: &Client, old: &Credentials, new: &[u8]) -> Result<()>
     Ok(client
         .change_password(old.password(), named.as_ref().map_or(text, Credentials::password))?)
 }
-
-/// `C_SessionCancel`
-pub(crate) fn cancel(session: &Session, flags: ck::CK_FLAGS) {
-    let has = |flag: ck::CK_FLAGS| flags & flag != 0;
-    let mut active = session.active();
-    if has(ck::CKF_FIND_OBJECTS) {
-        active.find = None;
-    }
-    if has(ck::CKF_DIGEST) {
-        active.digest = None;
-    }
-    if has(ck::CKF_SIGN) {
-        active.sign = None;
-    }
-    if has(ck::CKF_VERIFY) {
-        active.verify = None;
-    }
-    if has(ck::CKF_ENCRYPT) {
-        active.encrypt = None;
-    }
-    if has(ck::CKF_DECRYPT) {
-        active.decrypt = None;
-    }
-    if has(ck::CKF_MESSAGE_ENCRYPT) {
-        active.message_encrypt = None;
-    }
-    if has(ck::CKF_MESSAGE_DECRYPT) {
-        active.message_decrypt = None;
-    }
-}

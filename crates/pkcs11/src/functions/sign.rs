@@ -18,7 +18,7 @@ pub(crate) fn begin_sign(
     chosen: Chosen,
     key: ck::CK_OBJECT_HANDLE,
 ) -> Result<()> {
-    let mut active = session.active();
+    let mut active = session.active_for_init(ck::CKF_SIGN);
     check_free(active.sign.as_ref())?;
     let (key, info) = token.key_for(key, chosen.row, AttributeType::Sign)?;
     let mechanism = Mechanism::from(chosen);
@@ -78,7 +78,7 @@ pub(crate) fn begin_verify(
     key: ck::CK_OBJECT_HANDLE,
     signature: Option<Buffer>,
 ) -> Result<()> {
-    let slot = &mut session.active().verify;
+    let slot = &mut session.active_for_init(ck::CKF_VERIFY).verify;
     check_free(slot.as_ref())?;
     let (key, _) = token.key_for(key, chosen.row, AttributeType::Verify)?;
     *slot = Some(Verifying { verifier: Verifier::new(&key, chosen), multi_part: false, signature });

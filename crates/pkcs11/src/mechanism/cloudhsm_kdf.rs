@@ -46,7 +46,8 @@ pub(super) unsafe fn read(params: KdfParams) -> Result<Parameters> {
         return Err(INVALID);
     }
     // SAFETY: this function's contract.
-    let entries = unsafe { abi::slice(params.fields, params.count) }.map_err(|_code| INVALID)?;
+    let entries =
+        unsafe { abi::read_array(params.fields, params.count) }.map_err(|_code| INVALID)?;
     let standard = entries.iter().any(|entry| entry.type_ == ck::CK_SP800_108_ITERATION_VARIABLE);
     let mut fields = Vec::new();
     for entry in entries {

@@ -4,7 +4,7 @@
 
 use casemate_sdk::{
     EcdhKdf, Functions, Hash, Hedge, KdfField, KeyType, Mechanism, MechanismRow, MechanismType,
-    Oaep, ParameterForm, Parameters, Salt,
+    Oaep, ParameterForm, Parameters, Salt, cloudhsm,
 };
 use cryptoki_sys as ck;
 
@@ -51,6 +51,13 @@ const KDF_FIELDS_MAX: ck::CK_ULONG = 64;
 
 const INVALID: Code = Code::MECHANISM_PARAM_INVALID;
 
+/// Looks up a mechanism by its own number or by AWS's, which is valid in every profile.
+pub(crate) fn look_up(number: ck::CK_MECHANISM_TYPE) -> Result<&'static MechanismRow> {
+    let aliased = || cloudhsm::mechanism_alias(widen(number)).map(|alias| alias.mechanism);
+    let known = MechanismType::from_number(widen(number)).or_else(aliased);
+    known.map(MechanismType::row).ok_or(Code::MECHANISM_INVALID)
+}
+
 /// Looks up a mechanism for a function.
 ///
 /// # Errors
@@ -63,10 +70,7 @@ pub(crate) unsafe fn row(
     function: Functions,
 ) -> Result<&'static MechanismRow> {
     // SAFETY: the caller's contract.
-    let mechanism = unsafe { abi::reference(pointer) }?;
-    let known =
-        MechanismType::from_number(widen(mechanism.mechanism)).ok_or(Code::MECHANISM_INVALID)?;
-    let row = known.row();
+    let row = look_up(unsafe { abi::read(pointer) }?.mechanism)?;
     if row.functions.contains(function) { Ok(row) } else { Err(Code::MECHANISM_INVALID) }
 }
 
@@ -85,7 +89,7 @@ pub(crate) unsafe fn read(
     // SAFETY: the caller's contract.
     let row = unsafe { row(pointer, function) }?;
     // SAFETY: the caller's contract; `row` saw that it is not null.
-    let mechanism = unsafe { abi::reference(pointer) }?;
+    let mechanism = unsafe { abi::read(pointer) }?;
     let raw = Raw { pointer: mechanism.pParameter, length: mechanism.ulParameterLen };
     // SAFETY: the caller's contract.
     let parameters = unsafe { parameter(token, row, &raw) }?;
@@ -290,9 +294,9 @@ fn pss(parameter: &ck::CK_RSA_PKCS_PSS_PARAMS) -> Result<Parameters> {
 
 unsafe fn rsa_aes(parameter: &ck::CK_RSA_AES_KEY_WRAP_PARAMS) -> Result<Parameters> {
     // SAFETY: the caller's contract.
-    let inner = unsafe { abi::reference(parameter.pOAEPParams) }.map_err(|_code| INVALID)?;
+    let inner = unsafe { abi::read(parameter.pOAEPParams) }.map_err(|_code| INVALID)?;
     // SAFETY: the caller's contract.
-    let oaep = unsafe { oaep(inner) }?;
+    let oaep = unsafe { oaep(&inner) }?;
     Ok(Parameters::RsaAes { aes_bits: widen(parameter.ulAESKeyBits), oaep })
 }
 
@@ -366,10 +370,10 @@ unsafe fn counter_kdf(parameter: &ck::CK_SP800_108_KDF_PARAMS) -> Result<Paramet
         return Err(INVALID);
     }
     // SAFETY: the caller's contract.
-    let given = unsafe { abi::slice(parameter.pDataParams, parameter.ulNumberOfDataParams) }
+    let given = unsafe { abi::read_array(parameter.pDataParams, parameter.ulNumberOfDataParams) }
         .map_err(|_code| INVALID)?;
     let mut fields = Vec::with_capacity(given.len());
-    for entry in given {
+    for entry in &given {
         // SAFETY: the caller's contract.
         fields.push(unsafe { counter_kdf_field(entry) }?);
     }

@@ -2,7 +2,7 @@
 
 use casemate_protocol::Template;
 
-use crate::{AttributeType, Attributes, Client, Object, ObjectClass, Profile, Result};
+use crate::{AttributeType, Attributes, Client, Object, ObjectClass, Profile, Result, cloudhsm};
 
 /// How a new object comes into being.
 #[derive(Clone, Copy)]
@@ -19,6 +19,7 @@ impl Client {
         if self.profile() != Profile::CloudHsm {
             return Ok(given.into_wire());
         }
+        given = cloudhsm::to_standard_form(given);
         let stated = given.object_class().unwrap_or(ObjectClass::SecretKey);
         let (class, imposed) = match origin {
             Origin::Generated(class) => (class, Attributes::new()),

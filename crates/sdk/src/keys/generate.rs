@@ -7,7 +7,7 @@ use super::new_object;
 use crate::{
     AttributeType, Attributes, Client, Curve, Error, KeyPair, Mechanism, MechanismType,
     MlDsaParameterSet, MlKemParameterSet, Object, ObjectClass, PrivateKey, Profile, PublicKey,
-    Result, SecretKey,
+    Result, SecretKey, cloudhsm,
 };
 
 /// The type and size of a symmetric key.
@@ -111,15 +111,15 @@ impl Client {
         &self,
         mechanism: impl Into<Mechanism>,
         public: Attributes,
-        private: Attributes,
+        mut private: Attributes,
     ) -> Result<KeyPair> {
         let mut mechanism = mechanism.into();
         // AWS generates Ed25519 keys with the mechanism of the Weierstrass curves.
         if self.profile() == Profile::CloudHsm
             && mechanism.kind() == MechanismType::EcKeyPairGen
-            && public.bytes(AttributeType::EcParams).and_then(Curve::from_ec_params)
-                == Some(Curve::Ed25519)
+            && cloudhsm::names_ed25519(&public)
         {
+            private = cloudhsm::with_standard_ed25519_type(private);
             mechanism = MechanismType::EcEdwardsKeyPairGen.into();
         }
         let request = GenerateKeyPair {

@@ -5,6 +5,7 @@ pub(crate) mod generate;
 mod import;
 mod objects;
 pub(crate) mod search;
+mod search_order;
 mod wrap;
 
 use casemate_protocol::messages::Answer;

@@ -3,18 +3,23 @@
 use casemate_protocol::limits::FIND_PAGE_MAX;
 use casemate_protocol::messages::{Answer, Ask, FindObjects};
 
+use super::search_order::{Passes, Relation};
 use crate::{
     AttributeType, Attributes, Client, Error, Object, ObjectClass, PrivateKey, PublicKey, Refusal,
-    Result, SecretKey,
+    Result, Role, SecretKey,
 };
 
-/// A paged search of token objects, in the order of their references.
+/// A paged search of token objects, by default in the order of their references.
 #[derive(Debug)]
 pub struct Search {
     filter: Attributes,
     wanted: Vec<u64>,
     after: u64,
     done: bool,
+    /// Set if the user's own objects come first.
+    passes: Option<Passes>,
+    /// How many objects this pass has left out. Pages grow with it, so that few requests get past many of them.
+    skipped: usize,
 }
 
 /// One result of a [`Search`].
@@ -25,7 +30,7 @@ pub struct Found {
     pub object: Object,
     /// The readable attributes among those requested.
     pub attributes: Attributes,
-    /// The owner's name; empty unless attributes were requested.
+    /// The owner's name; may be empty unless attributes were requested.
     pub owner: String,
 }
 
@@ -34,7 +39,13 @@ impl Search {
     #[must_use]
     pub fn new(filter: Attributes) -> Self {
         let done = filter.flag(AttributeType::Token) == Some(false);
-        Self { filter, wanted: Vec::new(), after: 0, done }
+        Self { filter, wanted: Vec::new(), after: 0, done, passes: None, skipped: 0 }
+    }
+
+    /// Returns a crypto user's own objects first, then those shared with the user, then other users' public ones.
+    #[must_use]
+    pub fn own_first(self) -> Self {
+        Self { passes: Some(Passes::default()), ..self }
     }
 
     /// Resumes after the object with this reference.
@@ -55,19 +66,75 @@ impl Search {
         self.done
     }
 
-    /// Fetches up to `max` objects. A shorter page is not necessarily the last.
+    /// Fetches up to `max` objects. A shorter or empty page is not necessarily the last.
     ///
     /// # Errors
     /// If the HSM rejects the filter.
     pub fn next_page(&mut self, client: &Client, max: usize) -> Result<Vec<Found>> {
+        Ok(self.next_ranked(client, max)?.into_iter().map(|(_, found)| found).collect())
+    }
+
+    fn next_ranked(&mut self, client: &Client, max: usize) -> Result<Vec<(Relation, Found)>> {
         if self.done || max == 0 {
             return Ok(Vec::new());
         }
+        let login = client.transport.logged_in();
+        let ranks = self.passes.is_some() || !client.public_objects;
+        let user = login.as_ref().filter(|it| ranks && it.role == Role::CryptoUser);
+        let shared = AttributeType::SharedUsers;
+        let adds_shared = user.is_some() && !self.wanted.contains(&shared.number());
+        let limit = max.max(self.skipped).min(FIND_PAGE_MAX);
+        let (page, mut more) = self.fetch(client, limit, adds_shared.then_some(shared))?;
+        let mut kept = Vec::new();
+        for mut found in page {
+            if kept.len() == max {
+                more = true;
+                break;
+            }
+            let relation = match (user, &login) {
+                (Some(it), _) => {
+                    Relation::of(&it.user, &found.owner, &found.attributes.shared_users())
+                }
+                (None, Some(_)) => Relation::Own,
+                (None, None) if client.public_objects => Relation::Own,
+                (None, None) => Relation::Public,
+            };
+            let is_hidden = relation == Relation::Public && !client.public_objects;
+            let before =
+                std::mem::replace(&mut self.after, found.object.reference().unwrap_or_default());
+            if is_hidden || self.passes.as_mut().is_some_and(|it| !it.takes(relation, before)) {
+                self.skipped = self.skipped.saturating_add(1);
+                continue;
+            }
+            if adds_shared {
+                found.attributes = found.attributes.without(shared);
+            }
+            kept.push((relation, found));
+        }
+        if !more {
+            let next = self.passes.as_mut().and_then(Passes::begin_next);
+            (self.done, self.after, self.skipped) = (next.is_none(), next.unwrap_or_default(), 0);
+        }
+        Ok(kept)
+    }
+
+    /// Returns the HSM's next page, and whether more follow.
+    fn fetch(
+        &self,
+        client: &Client,
+        limit: usize,
+        also: Option<AttributeType>,
+    ) -> Result<(Vec<Found>, bool)> {
         let request = FindObjects {
             template: Some(self.filter.clone().into_wire()),
             after: self.after,
-            limit: max.min(FIND_PAGE_MAX) as u64,
-            attributes: self.wanted.clone(),
+            limit: limit as u64,
+            attributes: self
+                .wanted
+                .iter()
+                .copied()
+                .chain(also.map(AttributeType::number))
+                .collect(),
         };
         let Answer::Found(page) = client.call(Ask::FindObjects(request))? else {
             return Err(Error::UnexpectedReply);
@@ -76,26 +143,31 @@ impl Search {
         let full = page.objects.into_iter().map(|it| (it.number, it.attributes, it.owner));
         let (mut found, mut fingerprints) = (Vec::new(), page.fingerprints.into_iter());
         for (number, attributes, owner) in bare.chain(full) {
-            self.after = number;
             let attributes = Attributes(attributes.unwrap_or_default());
             let object = Object::with_fingerprint(number, fingerprints.next().unwrap_or_default());
             found.push(Found { object, attributes, owner });
         }
-        self.done = !page.more || found.is_empty();
-        Ok(found)
+        let more = page.more && !found.is_empty();
+        Ok((found, more))
     }
 }
 
 /// Search.
 impl Client {
-    /// Returns all visible token objects that have every attribute of `filter`.
+    /// Returns all visible token objects that have every attribute of `filter`, [the user's own first](Search::own_first).
     ///
     /// # Errors
     /// If the HSM rejects the filter.
     pub fn find(&self, filter: Attributes) -> Result<Vec<Object>> {
-        let (mut search, mut objects) = (Search::new(filter), Vec::new());
+        let found = self.search_all(Search::new(filter).own_first())?;
+        Ok(found.into_iter().map(|(_, object)| object).collect())
+    }
+
+    fn search_all(&self, mut search: Search) -> Result<Vec<(Relation, Object)>> {
+        let mut objects = Vec::new();
         while !search.is_done() {
-            objects.extend(search.next_page(self, FIND_PAGE_MAX)?.into_iter().map(|it| it.object));
+            let page = search.next_ranked(self, FIND_PAGE_MAX)?;
+            objects.extend(page.into_iter().map(|(relation, found)| (relation, found.object)));
         }
         Ok(objects)
     }
@@ -105,10 +177,10 @@ impl Client {
     /// # Errors
     /// If the HSM rejects the filter.
     pub fn count(&self, filter: Attributes) -> Result<usize> {
-        Ok(self.find(filter)?.len())
+        Ok(self.search_all(Search::new(filter))?.len())
     }
 
-    /// Finds the only symmetric key with this label.
+    /// Finds the only symmetric key with this label. The user's own takes precedence over those of others.
     ///
     /// # Errors
     /// [`Refusal::ObjectNotFound`] or [`Error::AmbiguousLabel`].
@@ -116,7 +188,7 @@ impl Client {
         self.find_one(ObjectClass::SecretKey, label).map(SecretKey::from_object)
     }
 
-    /// Finds the only private key with this label.
+    /// Finds the only private key with this label. The user's own takes precedence over those of others.
     ///
     /// # Errors
     /// [`Refusal::ObjectNotFound`] or [`Error::AmbiguousLabel`].
@@ -124,7 +196,7 @@ impl Client {
         self.find_one(ObjectClass::PrivateKey, label).map(PrivateKey::from_object)
     }
 
-    /// Finds the only public key with this label.
+    /// Finds the only public key with this label. The user's own takes precedence over those of others.
     ///
     /// # Errors
     /// [`Refusal::ObjectNotFound`] or [`Error::AmbiguousLabel`].
@@ -133,10 +205,13 @@ impl Client {
     }
 
     fn find_one(&self, class: ObjectClass, label: &str) -> Result<Object> {
-        match self.find(Attributes::new().class(class).label(label))?.as_slice() {
+        let search = Search::new(Attributes::new().class(class).label(label)).own_first();
+        match self.search_all(search)?.as_slice() {
             [] => Err(Refusal::ObjectNotFound.into()),
-            [object] => Ok(object.clone()),
-            _ => Err(Error::AmbiguousLabel(label.to_owned())),
+            [(first, _), (second, _), ..] if first == second => {
+                Err(Error::AmbiguousLabel(label.to_owned()))
+            }
+            [(_, object), ..] => Ok(object.clone()),
         }
     }
 }

@@ -107,6 +107,14 @@ impl Attributes {
         self
     }
 
+    /// Removes an attribute.
+    #[must_use]
+    pub fn without(mut self, attribute: AttributeType) -> Self {
+        let removed = self.0.attributes.extract_if(.., |entry| entry.number == attribute.number());
+        removed.for_each(|entry| drop(Wiped::from(entry.value)));
+        self
+    }
+
     /// Sets an attribute unless it is present.
     pub(crate) fn or_bytes(self, attribute: AttributeType, value: impl Into<Vec<u8>>) -> Self {
         if self.bytes(attribute).is_some() { self } else { self.with_bytes(attribute, value) }
