@@ -153,13 +153,15 @@ class Testbed(contextlib.ExitStack):
     def front_ends_down(self, indexes: Iterable[int] = (0, 1), orderly: bool = True) -> Iterator[None]:
         chosen = list(indexes)
         with self.front_ends_lock:
+            # They stop side by side, because each waits for its calls to time out while the HSMs are down.
             for index in chosen:
                 self.front_end_faults[index] += 1
-                front_end = self.cloud.front_ends[index]
                 if orderly:
-                    front_end.process.terminate()
-                    with contextlib.suppress(Exception):
-                        front_end.process.wait(30)
+                    self.cloud.front_ends[index].process.terminate()
+            deadline = time.monotonic() + (30 if orderly else 0)
+            for front_end in (self.cloud.front_ends[index] for index in chosen):
+                with contextlib.suppress(Exception):
+                    front_end.process.wait(max(deadline - time.monotonic(), 0))
                 front_end.kill()
         try:
             yield
