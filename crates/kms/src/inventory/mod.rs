@@ -7,7 +7,7 @@ mod summary;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use casemate_aws_wire::Result;
+use casemate_aws_wire::{Code, Error, Result};
 use casemate_crypto::digest;
 use casemate_database::{Database, Record as _, Secrets};
 use casemate_sdk::{AttributeType, Attributes, Client, Refusal, Search};
@@ -145,6 +145,14 @@ fn fingerprint(id: &str) -> Fingerprint {
     digest::sha256(&[id.as_bytes()]).first_chunk().copied().unwrap_or_default()
 }
 
+/// An internal error's message is written for tenants, and tells an operator nothing.
+fn cause(error: &Error) -> String {
+    match error.code {
+        Code::InternalFailure => "the call to its HSMs failed".into(),
+        _ => error.message.trim_end_matches('.').into(),
+    }
+}
+
 type Group = BTreeMap<Location, Comparison>;
 
 /// The cluster is listed before and after the database is read, and a difference counts only if
@@ -163,7 +171,7 @@ impl Comparison {
         let held = match store.map(|store| (store.state, &store.error_code)) {
             Some((ConnectionState::Disconnected | ConnectionState::Connecting, _)) => Err(None),
             Some((ConnectionState::Failed, code)) => Err(Some(code.clone().unwrap_or_default())),
-            _ => pool.call(location, fingerprints).await.map_err(|error| Some(error.message)),
+            _ => pool.call(location, fingerprints).await.map_err(|error| Some(cause(&error))),
         };
         let inventory = Inventory {
             location: name(location).into(),
@@ -219,7 +227,7 @@ impl Comparison {
             }
             Err(error) => {
                 inventory.unchecked = std::mem::take(&mut inventory.missing);
-                inventory.failure = Some(error.message);
+                inventory.failure = Some(cause(&error));
             }
         }
         inventory

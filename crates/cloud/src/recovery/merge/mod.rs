@@ -129,7 +129,9 @@ impl Request<'_> {
             if let Some(cause) = &inventory.failure {
                 // The records come back all the same, because revocations must not wait.
                 let (location, keys) = (&inventory.location, wanted.len());
-                report.add(Fact::Unchecked { location, keys, excuse: Excuse::None(cause) });
+                if keys > 0 {
+                    report.add(Fact::Unchecked { location, keys, excuse: Excuse::None(cause) });
+                }
             } else if copies.salvage(&inventory.location, wanted)? {
                 searched.push(&inventory.location);
             }
