@@ -130,9 +130,11 @@ impl Context {
         credentials: Credentials,
         how: impl FnOnce(&Client, &Credentials) -> Result,
     ) -> Result<Session> {
-        let configured = self.config_file()?.profile;
-        let profile = if self.output.is_cloudhsm() { Profile::CloudHsm } else { configured };
-        let client = Client::new(self.config()?).with_profile(profile);
+        let file = self.config_file()?;
+        let profile = if self.output.is_cloudhsm() { Profile::CloudHsm } else { file.profile };
+        let client = Client::new(self.config()?)
+            .with_profile(profile)
+            .with_public_objects(file.public_objects);
         how(&client, &credentials)?;
         Ok(Session::new(client, credentials))
     }

@@ -1,9 +1,12 @@
 //! `casemate user`.
 
+use std::time::Duration;
+
 use casemate_sdk::admin::{Admin, KeyChange, User, UserKeysChange};
 use casemate_sdk::{Credentials, Refusal, Role};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use time::OffsetDateTime;
 
 use super::quorum::Approval;
 use super::quorum::user_keys::{ChangeMfa, ChangeQuorum};
@@ -12,9 +15,13 @@ use super::restrict::Restrict;
 use crate::context::Context;
 use crate::error::{Result, refused};
 use crate::input::credentials::RoleName;
+use crate::input::duration;
 use crate::input::prompt::{new_password_after, secret};
 use crate::input::token_signing::with_mfa_key;
 use crate::revocation::Wait;
+
+const OLD_LOGINS: &str = "logins made with the old password";
+const OVERLAP_FIELD: &str = "old-password-until";
 
 #[derive(Debug, Args)]
 pub(crate) struct Target {
@@ -67,6 +74,9 @@ pub(crate) struct ChangePassword {
     /// New password; prompted for if omitted
     #[arg(long)]
     password: Option<String>,
+    /// Keep the old password and its logins valid for this long, such as 30m, 1h or 7d; at most 30d
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse, conflicts_with_all = ["deregister_mfa", "deregister_quorum"])]
+    overlap: Option<Duration>,
     /// Also remove the user's second factor
     #[arg(long)]
     deregister_mfa: bool,
@@ -87,6 +97,15 @@ pub(crate) enum Command {
     List,
     /// Change your own password, or reset and unlock another user's (admin)
     ChangePassword(ChangePassword),
+    /// Revoke your own old password before its overlap ends, or another user's (admin)
+    EndOverlap {
+        #[command(flatten)]
+        user: Target,
+        #[command(flatten)]
+        approval: Approval,
+        #[command(flatten)]
+        wait: Wait,
+    },
     /// Change your own second factor, or another user's (admin)
     #[command(subcommand)]
     ChangeMfa(ChangeMfa),
@@ -118,6 +137,13 @@ impl Command {
         match self {
             Self::Create(command) => command.run(context),
             Self::ChangePassword(command) => command.run(context),
+            Self::EndOverlap { user, approval, wait } => {
+                let (admin, (name, role)) = (context.admin()?, user.name_and_role());
+                let user =
+                    approval.run(admin.quorum(), || Ok(admin.end_password_overlap(name, role)?))?;
+                let result = describe("only the current password is valid", &user);
+                wait.report(context, admin.take_unconfirmed(), OLD_LOGINS, result)
+            }
             Self::ChangeMfa(command) => command.run(context),
             Self::ChangeQuorum(command) => command.run(context),
             Self::Restrict(command) => command.run(context),
@@ -204,6 +230,8 @@ impl ChangePassword {
         let user = self.approval.run(admin.quorum(), || {
             Ok(if self.deregister_mfa || self.deregister_quorum {
                 admin.change_user_keys(name, role, with_keys)?
+            } else if let Some(overlap) = self.overlap {
+                admin.change_password_with_overlap(name, role, &password, overlap)?
             } else {
                 admin.change_password(name, role, &password)?
             })
@@ -212,13 +240,24 @@ impl ChangePassword {
         if self.user.is_session_user(context) {
             context.password_changed(name, &password);
         }
-        let result = describe("password changed", &user);
-        self.wait.report(context, unconfirmed, "logins made with the old password", result)
+        let (mut text, mut data) = describe("password changed", &user);
+        if let Some(end) = overlap_end(&user) {
+            text = format!("{text}\nthe old password and its logins stay valid until {end}");
+            data[OVERLAP_FIELD] = json!(end);
+        }
+        self.wait.report(context, unconfirmed, OLD_LOGINS, (text, data))
     }
 }
 
 fn role(user: &User) -> &'static str {
     user.role.map_or("unknown", Role::name)
+}
+
+/// When the user's old password expires, in RFC 3339.
+fn overlap_end(user: &User) -> Option<String> {
+    let since_1970 = user.overlap_until?.duration_since(std::time::UNIX_EPOCH).ok()?;
+    let end = OffsetDateTime::from_unix_timestamp(since_1970.as_secs().try_into().ok()?).ok()?;
+    Some(format!("{}T{:02}:{:02}:{:02}Z", end.date(), end.hour(), end.minute(), end.second()))
 }
 
 pub(super) fn describe(action: &str, user: &User) -> (String, Value) {
@@ -245,9 +284,12 @@ fn listed(user: &User) -> Value {
         "quorum": strategies(user.quorum),
         "cluster-coverage": "full",
     });
-    // The CloudHSM CLI has no such field, so other users keep its shape.
+    // The CloudHSM CLI has no such fields, so other users keep its shape.
     if user.restricted {
         data["restricted"] = json!(true);
+    }
+    if let Some(end) = overlap_end(user) {
+        data[OVERLAP_FIELD] = json!(end);
     }
     data
 }
@@ -269,7 +311,8 @@ fn list(context: &Context) -> Result {
             (user.restricted, ", restricted"),
         ];
         let marks: String = marks.into_iter().filter_map(|(on, mark)| on.then_some(mark)).collect();
-        format!("{} ({}{marks})", user.name, role(user))
+        let overlap = overlap_end(user).map(|end| format!(", old password valid until {end}"));
+        format!("{} ({}{marks}{})", user.name, role(user), overlap.unwrap_or_default())
     };
     let text = users.iter().map(line).collect::<Vec<_>>().join("\n");
     context

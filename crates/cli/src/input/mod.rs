@@ -3,6 +3,7 @@
 pub(crate) mod algorithms;
 pub(crate) mod credentials;
 pub(crate) mod customer;
+pub(crate) mod duration;
 pub(crate) mod files;
 pub(crate) mod hex_values;
 pub(crate) mod key_filter;

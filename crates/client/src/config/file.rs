@@ -272,12 +272,11 @@ impl Config {
             (None, None) => None,
             _ => return Err(wrong("`client.certificate` and `client.key` go together".to_owned())),
         };
-        let deadline = deadline(file.client.deadline_ms).map_err(wrong)?;
         let config = Self {
             addresses: file.cluster.addresses,
             every_hsm: true,
             trust,
-            deadline,
+            deadline: deadline(file.client.deadline_ms).map_err(wrong)?,
             start_patience: Duration::MAX,
             polling: Duration::from_micros(file.client.polling_us.unwrap_or(POLLING_US).min(1_000)),
             keep_password: file.client.keep_password.unwrap_or(true),

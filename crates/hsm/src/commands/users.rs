@@ -196,20 +196,7 @@ impl UserChange {
             Self::Password { user, verifier, from, overlap } => {
                 let own = author.filter(|author| author.user == user);
                 permits(asker, password_action(own.is_some()))?;
-                let mut user = User::clone(state.users.get(user).ok_or(Error::UserNotFound)?);
-                let overlap = overlap.map(|it| it.begin(&user, state.time)).transpose()?;
-                if let Some(prefix) = from {
-                    accept_from(state, user.id, prefix)?;
-                }
-                (user.verifier, user.locked, user.guesses) = (verifier, false, Guesses::default());
-                user.epoch = Epoch(user.epoch.0.saturating_add(1));
-                let overlap_until_ms = overlap.as_ref().map_or(0, |overlap| overlap.until.0);
-                let answer = Answer::User(WireUser { overlap_until_ms, ..user.to_wire() });
-                let by = own.filter(|_| state.supports(Feature::KeptLogIns));
-                state.kept_log_ins.change(user.id, by.map(|author| author.log_in), state.time);
-                state.users.set_overlap(user.id, overlap, state.time);
-                state.users.put(user);
-                Ok(answer)
+                set_password(state, user, verifier, overlap, from, own)
             }
             Self::EndOverlap { user } => {
                 permits(asker, password_action(author.is_some_and(|it| it.user == user)))?;
@@ -265,6 +252,31 @@ impl UserChange {
 /// The permission that it takes to manage one's own password, or another user's.
 pub(crate) const fn password_action(own: bool) -> Action {
     if own { Action::ChangeOwnPassword } else { Action::ManageUsers }
+}
+
+/// `own` is the author, if that is the user.
+fn set_password(
+    state: &mut State,
+    user: UserId,
+    verifier: Verifier,
+    overlap: Option<NewOverlap>,
+    from: Option<Prefix>,
+    own: Option<&Author>,
+) -> Result<Answer, Error> {
+    let mut user = User::clone(state.users.get(user).ok_or(Error::UserNotFound)?);
+    let overlap = overlap.map(|it| it.begin(&user, state.time)).transpose()?;
+    if let Some(prefix) = from {
+        accept_from(state, user.id, prefix)?;
+    }
+    (user.verifier, user.locked, user.guesses) = (verifier, false, Guesses::default());
+    user.epoch = Epoch(user.epoch.0.saturating_add(1));
+    let overlap_until_ms = overlap.as_ref().map_or(0, |overlap| overlap.until.0);
+    let answer = Answer::User(WireUser { overlap_until_ms, ..user.to_wire() });
+    let by = own.filter(|_| state.supports(Feature::KeptLogIns));
+    state.kept_log_ins.change(user.id, by.map(|author| author.log_in), state.time);
+    state.users.set_overlap(user.id, overlap, state.time);
+    state.users.put(user);
+    Ok(answer)
 }
 
 /// Clears the failures of a source that presented the correct password.

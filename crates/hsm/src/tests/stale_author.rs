@@ -99,30 +99,16 @@ impl Bench {
         let number = self.put(of_alice.clone());
         let objects = |change| (author(ALICE), Change::Objects(change));
         let users = |user, change| (author(user), Change::User(change));
+        let password =
+            |user| UserChange::Password { user, verifier: verifier(), from: None, overlap: None };
         let (author, change) = match kind {
             Kind::CreateUser => {
                 let (id, name) = (UserId::from_bytes(random()), UserName::new("new").unwrap());
                 let (role, verifier) = (Role::Admin, verifier());
                 users(ADMIN, UserChange::Create { id, name, role, verifier })
             }
-            Kind::OwnPassword => users(
-                ALICE,
-                UserChange::Password {
-                    user: ALICE,
-                    verifier: verifier(),
-                    from: None,
-                    overlap: None,
-                },
-            ),
-            Kind::OtherPassword => users(
-                ADMIN,
-                UserChange::Password {
-                    user: SECOND_ADMIN,
-                    verifier: verifier(),
-                    from: None,
-                    overlap: None,
-                },
-            ),
+            Kind::OwnPassword => users(ALICE, password(ALICE)),
+            Kind::OtherPassword => users(ADMIN, password(SECOND_ADMIN)),
             Kind::EndOverlap => users(ADMIN, UserChange::EndOverlap { user: CAROL }),
             Kind::DeleteUser => users(ADMIN, UserChange::Delete { user: CAROL }),
             Kind::RestrictUser => users(ADMIN, UserChange::Restrict { user: CAROL }),
