@@ -3,7 +3,9 @@
 //! Each module of [`commands`] owns one command group with its arguments. They share [`context`]
 //! and [`input`], and print only through [`output`]. Exit codes: 0 success, 1 failure, 2 usage error.
 //! Links named `cloudhsm-cli` or `configure-*` stand in for AWS's programs: see [`invocation`].
-#![forbid(unsafe_code)]
+//!
+//! The only `unsafe` names a PKCS#11 mechanism that the `cryptoki` crate lacks, in `commands/migrate/rsa_aes.rs`.
+#![deny(unsafe_code)]
 
 use std::process::ExitCode;
 

@@ -3,12 +3,14 @@
 use crate::tree::{Tree, Violation, code, has_word};
 
 /// Where `unsafe` is allowed, and why.
-const BOUNDARIES: [(&str, &str); 11] = [
+const BOUNDARIES: [(&str, &str); 13] = [
     ("crates/crypto/", "calls AWS-LC"),
     ("crates/platform/", "calls the SEV guest driver"),
     ("crates/appliance/", "mounts file systems and loads kernel modules"),
     ("crates/cloud/src/allocator.rs", "configures glibc's allocator"),
     ("crates/cloud/src/main.rs", "must allow it in `allocator.rs`"),
+    ("crates/cli/src/commands/migrate/rsa_aes.rs", "passes a mechanism to a PKCS#11 module"),
+    ("crates/cli/src/main.rs", "must allow it in `rsa_aes.rs`"),
     ("crates/pkcs11/", "is called by C"),
     ("crates/jni/src/lib.rs", "is called by the JVM"),
     ("crates/ksp/", "is called by Windows"),

@@ -1,5 +1,6 @@
 """Fills the source token, and compares it with the cluster through PKCS#11."""
 
+import datetime
 import os
 import pty
 import subprocess
@@ -15,6 +16,8 @@ from pkcs11.util.x509 import decode_x509_certificate
 
 EXTRACTABLE = {Attribute.EXTRACTABLE: True, Attribute.SENSITIVE: True}
 MESSAGE = b"sixteen byte msg" * 2
+ED25519 = bytes.fromhex("06032b6570")
+DATES = {Attribute.START_DATE: datetime.date(2020, 1, 1), Attribute.END_DATE: datetime.date(2090, 1, 1)}
 
 
 def login(module, label, pin):
@@ -133,6 +136,62 @@ def compare_added():
         for label in ["bulk", "database"]:
             assert ciphertexts(old, label) == ciphertexts(new, label)
         assert sorted(key[Attribute.EXTRACTABLE] for key in find(new, ObjectClass.SECRET_KEY, "database")) == [False, True]
+
+
+def ed25519(session, label, template):
+    domain = session.create_domain_parameters(KeyType.EC_EDWARDS, {Attribute.EC_PARAMS: ED25519}, local=True)
+    domain.generate_keypair(label=label, store=True, mechanism=Mechanism.EC_EDWARDS_KEY_PAIR_GEN, private_template=template)
+
+
+def signature(session, label, mechanism):
+    """Also checks the signature with the public half."""
+    [private], [public] = (find(session, kind, label) for kind in (ObjectClass.PRIVATE_KEY, ObjectClass.PUBLIC_KEY))
+    signed = private.sign(MESSAGE, mechanism=mechanism)
+    assert public.verify(MESSAGE, signed, mechanism=mechanism)
+    return signed
+
+
+def add_unusual():
+    with source() as session:
+        ed25519(session, "readable", {Attribute.EXTRACTABLE: True, Attribute.SENSITIVE: False})
+        ed25519(session, "sensitive", EXTRACTABLE)
+        for key_id, private in [(b"\1", True), (b"\2", False)]:
+            template = {**EXTRACTABLE, **DATES, Attribute.PRIVATE: private}
+            session.generate_key(KeyType.AES, 256, label="dated", id=key_id, store=True, template=template)
+
+
+def compare_unusual():
+    with source() as old, cluster() as new:
+        assert signature(old, "readable", Mechanism.EDDSA) == signature(new, "readable", Mechanism.EDDSA)
+        assert find(new, ObjectClass.PRIVATE_KEY, "readable")[0][Attribute.SENSITIVE]
+        assert ciphertexts(old, "dated") == ciphertexts(new, "dated")
+        [dated] = new.get_objects({Attribute.LABEL: "dated", Attribute.ID: b"\2"})
+        assert {attribute: dated[attribute] for attribute in DATES} == DATES
+
+
+def fill_cloudhsm():
+    with login("MODULE", "casemate", os.environ["AWS_PIN"]) as session:
+        session.generate_keypair(KeyType.RSA, 2048, label="aws-rsa", store=True, private_template=EXTRACTABLE)
+        ec(session, "aws-ec", b"", EXTRACTABLE)
+        ed25519(session, "aws-ed25519", EXTRACTABLE)
+        aes(session, "aws-aes", b"")
+        generic(session, "aws-mac", {Attribute.SIGN: True})
+
+
+def compare_cloudhsm():
+    def computed(pin):
+        with login("MODULE", "casemate", os.environ[pin]) as session:
+            signature(session, "aws-ec", Mechanism.ECDSA)
+            [mac] = find(session, ObjectClass.SECRET_KEY, "aws-mac")
+            return [
+                signature(session, "aws-rsa", Mechanism.SHA256_RSA_PKCS),
+                signature(session, "aws-ed25519", Mechanism.EDDSA),
+                find(session, ObjectClass.PUBLIC_KEY, "aws-ec")[0][Attribute.EC_POINT],
+                ciphertexts(session, "aws-aes"),
+                mac.sign(MESSAGE, mechanism=Mechanism.SHA256_HMAC),
+            ]
+
+    assert computed("AWS_PIN") == computed("PIN")
 
 
 globals()[sys.argv[1].replace("-", "_")](*sys.argv[2:])

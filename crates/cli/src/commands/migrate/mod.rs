@@ -1,13 +1,14 @@
 //! `casemate migrate`: copies objects from another PKCS#11 token, with keys wrapped in transit.
 
 mod inventory;
+mod rsa_aes;
 mod source;
 mod template;
 mod transport;
 
 use std::path::PathBuf;
 
-use casemate_sdk::{AttributeType, Client, ObjectClass, Refusal};
+use casemate_sdk::{AttributeType, Attributes, Client, Object, ObjectClass, Refusal};
 use clap::Args;
 use cryptoki::object::ObjectHandle;
 use serde_json::{Value, json};
@@ -15,7 +16,7 @@ use serde_json::{Value, json};
 use self::inventory::Inventory;
 use self::source::{Source, SourceArgs};
 use self::template::{Name, Template};
-use self::transport::Transport;
+use self::transport::{Transport, Wrapped};
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::output::Output;
@@ -33,12 +34,17 @@ pub(crate) struct Migrate {
     /// Make the copies sensitive and non-extractable
     #[arg(long)]
     non_extractable: bool,
+    /// Read the value of a key that is not sensitive if the source cannot wrap it
+    #[arg(long)]
+    allow_plaintext: bool,
 }
 
 /// Why an object was not copied.
 enum Failure {
     /// The cause concerns this object only.
     Object(String),
+    /// The source wraps this key with no method.
+    NotWrapped(String),
     /// The cluster is unavailable, so the migration stops.
     Cluster(casemate_sdk::Error),
 }
@@ -81,6 +87,14 @@ struct Migration<'a> {
     /// Without one, certificates and public keys can still move.
     transport: Result<Transport<'a>, String>,
     non_extractable: bool,
+    allow_plaintext: bool,
+}
+
+/// How a private or secret key arrives.
+enum Material {
+    Wrapped(Wrapped),
+    /// The key's attributes, with its value.
+    Plain(Attributes),
 }
 
 impl Migrate {
@@ -90,7 +104,7 @@ impl Migrate {
             let objects = source.objects(&self.labels)?;
             let transport = match Transport::establish(&source, client) {
                 Ok(transport) => Ok(transport),
-                Err(Failure::Object(cause)) => Err(cause),
+                Err(Failure::Object(cause) | Failure::NotWrapped(cause)) => Err(cause),
                 Err(Failure::Cluster(error)) => return Err(error.into()),
             };
             let migration = Migration {
@@ -100,6 +114,7 @@ impl Migrate {
                 inventory: Inventory::read(client)?,
                 transport,
                 non_extractable: self.non_extractable,
+                allow_plaintext: self.allow_plaintext,
             };
             migration.copy_all(&objects)?.print(&context.output)
         })
@@ -116,6 +131,11 @@ impl Migration<'_> {
                 Ok(Outcome::Copied) => report.copied.push(name),
                 Ok(Outcome::Present) => report.present.push(name),
                 Err(Failure::Object(cause)) => report.failed.push((name, cause)),
+                Err(Failure::NotWrapped(cause)) => {
+                    report
+                        .failed
+                        .push((name, format!("the source token does not wrap it: {cause}")));
+                }
                 Err(Failure::Cluster(error)) => {
                     let total = objects.len();
                     self.output.warning(&format!(
@@ -131,20 +151,31 @@ impl Migration<'_> {
     fn copy(&mut self, object: ObjectHandle, name: &Name) -> Result<Outcome, Failure> {
         let Template { class, attributes, dropped } =
             Template::read(&self.source.session, object, name)?;
-        let (client, mut stored) = (self.client, attributes.clone().token(true));
+        let client = self.client;
         // A key first becomes a session object, from which the cluster computes what is compared.
         if matches!(class, ObjectClass::PrivateKey | ObjectClass::SecretKey) {
             let transport =
                 self.transport.as_ref().map_err(|cause| Failure::Object(cause.clone()))?;
-            let (key, wrapped) = transport.transfer(object, &attributes)?;
+            let (key, material) = self.fetch_key(transport, object, &attributes)?;
             if self.inventory.claim_key(class, &key, transport)? {
                 return Ok(Outcome::Present);
             }
-            if self.non_extractable {
-                stored = stored.extractable(false).with_flag(AttributeType::Sensitive, true);
-            }
-            transport.unwrap(&wrapped, stored)?;
+            let store = |key: Attributes| {
+                if self.non_extractable {
+                    key.token(true).extractable(false).with_flag(AttributeType::Sensitive, true)
+                } else {
+                    key.token(true)
+                }
+            };
+            match material {
+                Material::Wrapped(wrapped) => transport.unwrap(&wrapped, store(attributes))?,
+                Material::Plain(key) => {
+                    self.output.warning(&format!("{name} was read in plaintext"));
+                    client.create_object(store(key))?
+                }
+            };
         } else {
+            let stored = attributes.clone().token(true);
             let compared = if class == ObjectClass::PublicKey {
                 client.attributes(&client.create_object(attributes)?, inventory::compared(class))?
             } else {
@@ -159,6 +190,26 @@ impl Migration<'_> {
             self.output.warning(&format!("{name} was copied without {}", dropped.join(", ")));
         }
         Ok(Outcome::Copied)
+    }
+
+    /// Brings a private or secret key into the cluster, as a session object.
+    fn fetch_key(
+        &self,
+        transport: &Transport<'_>,
+        key: ObjectHandle,
+        attributes: &Attributes,
+    ) -> Result<(Object, Material), Failure> {
+        let is_readable = attributes.flag(AttributeType::Sensitive) == Some(false);
+        match transport.transfer(key, attributes) {
+            Err(Failure::NotWrapped(_)) if is_readable && self.allow_plaintext => {
+                let key = template::with_value(&self.source.session, key, attributes.clone())?;
+                Ok((self.client.create_object(key.clone())?, Material::Plain(key)))
+            }
+            Err(Failure::NotWrapped(cause)) if is_readable => Err(Failure::NotWrapped(format!(
+                "{cause}; it is not sensitive, so --allow-plaintext can read it"
+            ))),
+            outcome => outcome.map(|(key, wrapped)| (key, Material::Wrapped(wrapped))),
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use casemate_sdk::{AttributeType as Ours, Attributes, ObjectClass};
+use casemate_sdk::{AttributeType as Ours, Attributes, ObjectClass, cloudhsm};
 use cryptoki::object::{
     Attribute, AttributeInfo, AttributeType as Theirs, KeyType, ObjectClass as TheirClass,
     ObjectHandle,
@@ -28,8 +28,6 @@ const COPIED: &[(Theirs, Ours)] = &[
     (Theirs::Subject, Ours::Subject),
     (Theirs::Issuer, Ours::Issuer),
     (Theirs::SerialNumber, Ours::SerialNumber),
-    (Theirs::StartDate, Ours::StartDate),
-    (Theirs::EndDate, Ours::EndDate),
     (Theirs::KeyType, Ours::KeyType),
     (Theirs::ValueLen, Ours::ValueLen),
     (Theirs::Sensitive, Ours::Sensitive),
@@ -48,6 +46,10 @@ const COPIED: &[(Theirs, Ours)] = &[
     (Theirs::Encapsulate, Ours::Encapsulate),
     (Theirs::Decapsulate, Ours::Decapsulate),
 ];
+
+/// Read one by one, because SoftHSM2 cannot read back the dates of a private object.
+const DATES: [(Theirs, Ours); 2] =
+    [(Theirs::StartDate, Ours::StartDate), (Theirs::EndDate, Ours::EndDate)];
 
 /// Restrictions that the `cryptoki` crate cannot read, so the user is told of them.
 const NESTED: [Ours; 3] = [Ours::WrapTemplate, Ours::UnwrapTemplate, Ours::DeriveTemplate];
@@ -131,13 +133,12 @@ impl Template {
         let mut wanted: Vec<_> =
             COPIED.iter().filter(|(_, ours)| ours.row().classes.contains(class)).copied().collect();
         wanted.extend(public_values(class, optional(session, object, Theirs::KeyType)));
-        let types: Vec<Theirs> = wanted.iter().map(|(theirs, _)| *theirs).collect();
-        let mut attributes = Attributes::new().class(class);
-        for attribute in session.get_attributes(object, &types)? {
-            let ours = wanted.iter().find(|(theirs, _)| *theirs == attribute.attribute_type());
-            if let (Some(&(_, ours)), Some(value)) = (ours, encode(attribute)) {
-                attributes = attributes.with_bytes(ours, value);
-            }
+        let attributes = Attributes::new().class(class);
+        let mut attributes =
+            cloudhsm::to_standard_form(read_into(attributes, session, object, &wanted)?);
+        if class == ObjectClass::PrivateKey {
+            // The curve was read only to recognize the key's form. It travels inside the wrapped key.
+            attributes = attributes.without(Ours::EcParams);
         }
         if attributes.flag(Ours::Extractable) == Some(false) {
             return Err(reject("it is not extractable"));
@@ -146,8 +147,18 @@ impl Template {
             return Err(reject("only a trusted key may wrap it"));
         }
         let mut template = Self { class, attributes, dropped: Vec::new() };
+        template.read_dates(session, object);
         template.read_policy(session, object);
         Ok(template)
+    }
+
+    fn read_dates(&mut self, session: &Session, object: ObjectHandle) {
+        for date in DATES.into_iter().filter(|(_, ours)| ours.row().classes.contains(self.class)) {
+            match read_into(self.attributes.clone(), session, object, &[date]) {
+                Ok(attributes) => self.attributes = attributes,
+                Err(_) => self.dropped.push(date.1.row().name),
+            }
+        }
     }
 
     fn read_policy(&mut self, session: &Session, object: ObjectHandle) {
@@ -169,9 +180,39 @@ impl Template {
     }
 }
 
-/// The attributes that hold the content of an object that is not wrapped.
+/// Adds those of the wanted attributes that the object has.
+fn read_into(
+    mut attributes: Attributes,
+    session: &Session,
+    object: ObjectHandle,
+    wanted: &[(Theirs, Ours)],
+) -> Result<Attributes, Failure> {
+    let types: Vec<Theirs> = wanted.iter().map(|(theirs, _)| *theirs).collect();
+    for attribute in session.get_attributes(object, &types)? {
+        let ours = wanted.iter().find(|(theirs, _)| *theirs == attribute.attribute_type());
+        if let (Some(&(_, ours)), Some(value)) = (ours, encode(attribute)) {
+            attributes = attributes.with_bytes(ours, value);
+        }
+    }
+    Ok(attributes)
+}
+
+/// Completes the template of a secret key, or of a private key on a curve, for an import in plaintext.
+pub(super) fn with_value(
+    session: &Session,
+    key: ObjectHandle,
+    attributes: Attributes,
+) -> Result<Attributes, Failure> {
+    let wanted = [(Theirs::EcParams, Ours::EcParams), (Theirs::Value, Ours::Value)];
+    read_into(attributes.without(Ours::ValueLen), session, key, &wanted)
+}
+
+/// The attributes that hold the content of an object, as far as it is not secret.
 fn public_values(class: ObjectClass, key_type: Option<Attribute>) -> &'static [(Theirs, Ours)] {
     match (class, key_type) {
+        (ObjectClass::PrivateKey, Some(Attribute::KeyType(KeyType::EC))) => {
+            &[(Theirs::EcParams, Ours::EcParams)]
+        }
         (ObjectClass::PrivateKey | ObjectClass::SecretKey, _) => &[],
         (ObjectClass::Certificate | ObjectClass::Data, _) => &[(Theirs::Value, Ours::Value)],
         (ObjectClass::PublicKey, Some(Attribute::KeyType(KeyType::RSA))) => {
