@@ -16,6 +16,7 @@ pub mod limits;
 mod page;
 mod params;
 mod protocol;
+mod query_json;
 pub mod sigv4;
 mod small_string;
 mod tags;

@@ -7,7 +7,7 @@ use zeroize::Zeroizing;
 
 use crate::input::OwnedNode;
 use crate::wiping_writer::WipingWriter;
-use crate::{Code, Error, Member, Node, Params, Path, Result, limits, validate, xml};
+use crate::{Code, Error, Member, Node, Params, Path, Result, limits, query_json, validate, xml};
 
 /// How a request and its response are encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +18,8 @@ pub enum Protocol {
     Cbor,
     /// AWS Query, with the XML namespace of responses.
     Query(&'static str),
+    /// AWS Query, with responses in JSON.
+    QueryJson,
     /// EC2's dialect of Query, with the XML namespace of responses.
     Ec2(&'static str),
 }
@@ -26,6 +28,15 @@ pub enum Protocol {
 pub type Output = Zeroizing<Vec<u8>>;
 
 impl Protocol {
+    /// The protocol for a request with this `Accept` header.
+    #[must_use]
+    pub fn accepting(self, accept: Option<&str>) -> Self {
+        match self {
+            Self::Query(_) if accept.is_some_and(query_json::is_preferred) => Self::QueryJson,
+            _ => self,
+        }
+    }
+
     /// The `Content-Type` of responses.
     #[must_use]
     pub fn content_type(self) -> &'static str {
@@ -34,6 +45,7 @@ impl Protocol {
             Self::Cbor => "application/cbor",
             // Vault's AWS login accepts no parameter here.
             Self::Query(_) => "text/xml",
+            Self::QueryJson => "application/json",
             Self::Ec2(_) => "text/xml;charset=UTF-8",
         }
     }
@@ -49,7 +61,7 @@ impl Protocol {
         match self {
             Self::Json => serde_json::to_writer(&mut body, result).map_err(Error::internal)?,
             Self::Cbor => ciborium::into_writer(result, &mut body).map_err(Error::internal)?,
-            Self::Query(_) | Self::Ec2(_) => {
+            Self::Query(_) | Self::QueryJson | Self::Ec2(_) => {
                 let tree = serde_json::to_value(result).map_err(Error::internal)?;
                 return self.encode_tree(operation, request_id, tree);
             }
@@ -60,14 +72,21 @@ impl Protocol {
     /// Like [`Self::encode`], without copying the tree.
     pub fn encode_tree(self, operation: &str, request_id: &str, mut tree: Value) -> Result<Output> {
         let root = format!("{operation}Response");
+        let with_metadata = |tree| {
+            Value::from_iter([
+                (format!("{operation}Result"), tree),
+                ("ResponseMetadata".into(), json!({ "RequestId": request_id })),
+            ])
+        };
         match self {
             Self::Json | Self::Cbor => self.encode(operation, request_id, &tree),
             Self::Query(namespace) => {
-                let content = Value::from_iter([
-                    (format!("{operation}Result"), tree),
-                    ("ResponseMetadata".into(), json!({ "RequestId": request_id })),
-                ]);
-                Ok(xml::document(&root, namespace, "member", &content).into())
+                Ok(xml::document(&root, namespace, "member", &with_metadata(tree)).into())
+            }
+            Self::QueryJson => {
+                query_json::convert_times(&mut tree);
+                let content = Value::from_iter([(root, with_metadata(tree))]);
+                Self::Json.encode(operation, request_id, &content)
             }
             Self::Ec2(namespace) => {
                 if let Some(members) = tree.as_object_mut() {
@@ -93,6 +112,10 @@ impl Protocol {
             Self::Query(namespace) => {
                 let content = json!({ "Error": detail, "RequestId": request_id });
                 xml::document("ErrorResponse", namespace, "member", &content).into()
+            }
+            Self::QueryJson => {
+                let content = json!({ "Error": detail, "RequestId": request_id });
+                Self::Json.encode("", request_id, &content).unwrap_or_default()
             }
             Self::Ec2(_) => {
                 let content = json!({ "Errors": { "Error": detail }, "RequestID": request_id });
@@ -144,7 +167,7 @@ impl Protocol {
         };
         let (code, status) = match self {
             Self::Json | Self::Cbor => return error,
-            Self::Query(_) => query,
+            Self::Query(_) | Self::QueryJson => query,
             Self::Ec2(_) => ec2,
         };
         Error { status, code, ..error }
@@ -167,7 +190,7 @@ impl<'a> Input<'a> {
         let node = match self.protocol {
             Protocol::Json => self.parse_json()?,
             Protocol::Cbor => self.parse::<OwnedNode>()?.0,
-            Protocol::Query(_) | Protocol::Ec2(_) => {
+            Protocol::Query(_) | Protocol::QueryJson | Protocol::Ec2(_) => {
                 params = self.params()?;
                 Node::from_params(&params)
             }
@@ -205,7 +228,7 @@ impl<'a> Input<'a> {
     pub fn params(&self) -> Result<Params> {
         match self.protocol {
             Protocol::Json | Protocol::Cbor => self.parse(),
-            Protocol::Query(_) | Protocol::Ec2(_) => Params::parse(self.body),
+            Protocol::Query(_) | Protocol::QueryJson | Protocol::Ec2(_) => Params::parse(self.body),
         }
     }
 }

@@ -13,6 +13,14 @@ const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const PRESIGNED_SECONDS_MAX: i64 = 7 * 24 * 3600;
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
+/// The header that names the operation of a JSON request.
+pub const TARGET_HEADER: &str = "x-amz-target";
+/// The header in which a registered service names the resource that it calls for.
+pub const SOURCE_ARN_HEADER: &str = "x-amz-source-arn";
+/// These must be signed if they are sent. Clients add others after signing, as AWS permits. A
+/// session token is safe among those, because it fits only the access key that has signed.
+const DECISIVE_HEADERS: [&str; 3] = ["x-amz-date", TARGET_HEADER, SOURCE_ARN_HEADER];
+
 /// The SHA-256 digest in hexadecimal digits.
 #[must_use]
 pub fn sha256_hex(bytes: &[u8]) -> SmallString<64> {
@@ -82,12 +90,10 @@ impl<'a> Signature<'a> {
         {
             return Err(incomplete("Credential must be key/date/region/service/aws4_request."));
         }
-        let present = request.headers.keys().map(http::HeaderName::as_str);
-        // Browser SDKs send x-amz-user-agent unsigned; the service does not read it.
-        let amz = present.filter(|name| name.starts_with("x-amz-") && *name != "x-amz-user-agent");
-        for name in amz.chain(["host"]) {
+        let sent = DECISIVE_HEADERS.into_iter().filter(|name| request.headers.contains_key(*name));
+        for name in sent.chain(["host"]) {
             if !signature.signed_headers.split(';').any(|signed| signed == name) {
-                return Err(incomplete(format!("The header '{name:.64}' must be signed.")));
+                return Err(incomplete(format!("The header '{name}' must be signed.")));
             }
         }
         if !signature.signed_headers.split(';').is_sorted_by(|a, b| a < b) {
@@ -104,7 +110,7 @@ impl<'a> Signature<'a> {
             let value = fields.find_map(|field| field.trim().strip_prefix(name)?.strip_prefix('='));
             value.ok_or_else(|| incomplete(format!("The Authorization header requires '{name}'.")))
         };
-        let date = header(request, "x-amz-date");
+        let date = header(request, "x-amz-date").or_else(|| header(request, "date"));
         Ok(Self {
             credential: field("Credential")?.into(),
             signed_headers: field("SignedHeaders")?.into(),
@@ -190,9 +196,14 @@ impl<'a> Signature<'a> {
         )))
     }
 
-    /// Checks that `key` signed this request and body.
+    /// Checks that `key` signed this request and body. AWS's endpoints have no port, so some
+    /// clients send one that they leave out of the signature.
     pub fn verify(&self, key: &SigningKey, request: &Parts, body: &[u8]) -> Result<()> {
-        if constant_time_eq(self.compute(key, request, body).as_bytes(), self.value.as_bytes()) {
+        let matches = |host| {
+            let computed = self.compute(key, request, host, body);
+            constant_time_eq(computed.as_bytes(), self.value.as_bytes())
+        };
+        if matches(None) || host_without_port(request).is_some_and(|host| matches(Some(host))) {
             return Ok(());
         }
         Err(invalid(
@@ -201,8 +212,15 @@ impl<'a> Signature<'a> {
         ))
     }
 
-    fn compute(&self, key: &SigningKey, request: &Parts, body: &[u8]) -> SmallString<64> {
-        let hash = canonical_request_hash(request, &self.signed_headers, body);
+    /// `host` replaces the request's `Host` header.
+    fn compute(
+        &self,
+        key: &SigningKey,
+        request: &Parts,
+        host: Option<&str>,
+        body: &[u8],
+    ) -> SmallString<64> {
+        let hash = canonical_request_hash(request, host, &self.signed_headers, body);
         let lines = [ALGORITHM, "\n", &self.date, "\n", self.scope(), "\n", &hash];
         SmallString::hex(hmac_sha256(&key.0, &SmallString::<192>::from_iter(lines)).as_ref())
     }
@@ -250,7 +268,7 @@ impl Signer<'_> {
             "{ALGORITHM} Credential={}, SignedHeaders={}, Signature={}",
             signature.credential,
             signature.signed_headers,
-            signature.compute(key(&scope).borrow(), request, body)
+            signature.compute(key(&scope).borrow(), request, None, body)
         );
         request.headers.insert("authorization", value(&authorization)?);
         Ok(())
@@ -265,7 +283,17 @@ pub fn normalized_path(path: &str) -> &str {
     &path[slashes.saturating_sub(1)..]
 }
 
-fn canonical_request_hash(request: &Parts, signed_headers: &str, body: &[u8]) -> SmallString<64> {
+fn host_without_port(request: &Parts) -> Option<&str> {
+    let (host, port) = header(request, "host")?.rsplit_once(':')?;
+    port.parse::<u16>().is_ok().then_some(host)
+}
+
+fn canonical_request_hash(
+    request: &Parts,
+    host: Option<&str>,
+    signed_headers: &str,
+    body: &[u8],
+) -> SmallString<64> {
     const RESERVED_IN_PATH: &AsciiSet = &RESERVED.remove(b'/');
     let mut out = SmallString::<1024>::default();
     out.extend([request.method.as_str(), "\n"]);
@@ -273,6 +301,10 @@ fn canonical_request_hash(request: &Parts, signed_headers: &str, body: &[u8]) ->
     out.extend(["\n", &request.uri.query().map(canonical_query).unwrap_or_default(), "\n"]);
     for name in signed_headers.split(';') {
         out.extend([name, ":"]);
+        if let ("host", Some(host)) = (name, host) {
+            out.extend([host, "\n"]);
+            continue;
+        }
         for (index, value) in request.headers.get_all(name).iter().enumerate() {
             out.push_str(if index == 0 { "" } else { "," });
             let lossy = |_| String::from_utf8_lossy(value.as_bytes());
@@ -337,6 +369,47 @@ mod tests {
         assert_eq!(verified_key(&request).unwrap(), "AKIDEXAMPLE");
         request.uri = "//x".parse().unwrap();
         assert!(verified_key(&request).is_err());
+    }
+
+    #[test]
+    fn only_the_headers_that_decide_a_call_must_be_signed() {
+        for (name, is_accepted) in [
+            ("x-amz-security-token", true),
+            ("x-amz-content-sha256", true),
+            ("x-amz-user-agent", true),
+            ("x-amz-target", false),
+            ("x-amz-source-arn", false),
+        ] {
+            let mut request = signed();
+            request.headers.insert(name, "added".parse().unwrap());
+            assert_eq!(verified_key(&request).is_ok(), is_accepted, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_date_header_can_replace_x_amz_date() {
+        let mut request = signed();
+        let date = request.headers.remove("x-amz-date").unwrap();
+        request.headers.insert("date", date);
+        let header = request.headers["authorization"].to_str().unwrap();
+        let header = header.replace("host;x-amz-date", "date;host");
+        request.headers.insert("authorization", header.parse().unwrap());
+        let signature = Signature::parse(&request).unwrap();
+        assert!(signature.check_time(NOW).is_ok());
+        assert!(signature.check_time(Timestamp(NOW.0 + 3_600_000)).is_err());
+    }
+
+    #[test]
+    fn a_port_may_be_unsigned_but_the_host_may_not() {
+        for (host, is_accepted) in [
+            ("example.amazonaws.com:8443", true),
+            ("example.amazonaws.com:other", false),
+            ("other.amazonaws.com:8443", false),
+        ] {
+            let mut request = signed();
+            request.headers.insert("host", host.parse().unwrap());
+            assert_eq!(verified_key(&request).is_ok(), is_accepted, "{host}");
+        }
     }
 
     #[test]

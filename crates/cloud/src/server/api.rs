@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use casemate_aws_wire::ids::{self, Uuid};
 use casemate_aws_wire::limits::BODY_BYTES;
-use casemate_aws_wire::sigv4::Signature;
+use casemate_aws_wire::sigv4::{SOURCE_ARN_HEADER, Signature, TARGET_HEADER};
 use casemate_aws_wire::{Code, Error, Input, Output, Protocol, Result};
 use casemate_control_plane::ApiSettings;
 use casemate_iam::{Call, Federation, Gateway, Iam, Origin, RateLimiter, ServiceInfo};
@@ -63,13 +63,13 @@ impl<'a> Route<'a> {
     fn of(request: &'a Parts, signed_for: Option<&str>, gateway: &Gateway) -> Self {
         let path = request.uri.path().strip_prefix("/service/");
         let cbor = path.and_then(|rest| rest.split_once("/operation/"));
-        let target = cbor.or_else(|| header(request, "x-amz-target")?.rsplit_once('.'));
+        let target = cbor.or_else(|| header(request, TARGET_HEADER)?.rsplit_once('.'));
         let service = gateway.services().find(|service| Some(service.name) == signed_for);
         let unknown = if target.is_some() { &UNKNOWN } else { &UNKNOWN_QUERY };
         let service = service.unwrap_or(unknown);
         let protocol = match service.protocol {
             Protocol::Json if cbor.is_some() => Protocol::Cbor,
-            own => own,
+            own => own.accepting(header(request, "accept")),
         };
         Self { request, service, protocol, target }
     }
@@ -134,10 +134,10 @@ impl Answer {
 /// Refuses a request that cannot be passed to a service.
 pub(super) fn unavailable(request: Request, message: &str) -> Response {
     let request = &request.into_parts().0;
-    let protocol = match header(request, "x-amz-target") {
+    let protocol = match header(request, TARGET_HEADER) {
         _ if request.uri.path().starts_with("/service/") => Protocol::Cbor,
         Some(_) => Protocol::Json,
-        None => UNKNOWN_QUERY.protocol,
+        None => UNKNOWN_QUERY.protocol.accepting(header(request, "accept")),
     };
     let route = Route { request, service: &UNKNOWN, protocol, target: None };
     route
@@ -170,7 +170,7 @@ impl Api {
         let started = Instant::now();
         let origin = Origin::new(peer, header(request, "user-agent").unwrap_or_default(), secure);
         let (referer, source_arn) =
-            (header(request, "referer"), header(request, "x-amz-source-arn"));
+            (header(request, "referer"), header(request, SOURCE_ARN_HEADER));
         let origin = Origin { referer, source_arn, ..origin };
         let signature = Signature::parse(request);
         let signed_for = signature.as_ref().ok().map(Signature::service);
