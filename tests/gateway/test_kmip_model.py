@@ -90,6 +90,34 @@ def test_keys_are_wrapped_and_unwrapped_in_both_encodings(alice):
         key_value(alice, foreign, ("KEY_WRAP_TYPE", enums.KeyWrapType.NOT_WRAPPED))
 
 
+def test_the_wrapping_mode_comes_from_the_request_then_the_key_and_is_otherwise_rfc_3394(alice):
+    secret, key = os.urandom(32), os.urandom(32)
+    target, aes = alice.register_aes(key), ("CRYPTOGRAPHIC_ALGORITHM", enums.CryptographicAlgorithm.AES)
+    padded, cbc = (("BLOCK_CIPHER_MODE", enums.BlockCipherMode[it]) for it in ("AES_KEY_WRAP_PADDING", "CBC"))
+
+    def how(own, requested):
+        by = alice.register_aes(secret, ACTIVE, mask("WRAP_KEY", "UNWRAP_KEY"), *(attribute("Cryptographic Parameters", it) for it in own))
+        information = [uid(by), *(("CRYPTOGRAPHIC_PARAMETERS", it) for it in requested)]
+        return [("WRAPPING_METHOD", enums.WrappingMethod.ENCRYPT), ("ENCRYPTION_KEY_INFORMATION", information), NO_ENCODING]
+
+    for own, requested, wrap in [
+        ([], [], keywrap.aes_key_wrap),
+        ([], [[aes]], keywrap.aes_key_wrap),
+        ([[aes]], [], keywrap.aes_key_wrap),
+        ([], [[padded]], keywrap.aes_key_wrap_with_padding),
+        ([[aes], [padded]], [], keywrap.aes_key_wrap_with_padding),
+        ([[cbc], [padded, aes]], [[aes]], keywrap.aes_key_wrap_with_padding),
+    ]:
+        specification = how(own, requested)
+        value = key_value(alice, target, ("KEY_WRAPPING_SPECIFICATION", specification))
+        assert (value if isinstance(value, bytes) else value.one("KEY_MATERIAL")) == wrap(secret, key), (own, requested)
+        copy = register_wrapped(alice, wrap(secret, key), specification)
+        assert key_value(alice, copy, ("KEY_WRAP_TYPE", enums.KeyWrapType.NOT_WRAPPED)).one("KEY_MATERIAL") == key
+    for own, requested in ([[cbc]], []), ([], [[("BLOCK_CIPHER_MODE", enums.BlockCipherMode.XTS)]]):
+        with pytest.raises(Refused, match="Block Cipher Mode"):
+            key_value(alice, target, ("KEY_WRAPPING_SPECIFICATION", how(own, requested)))
+
+
 def test_wrapping_and_derivation_expose_no_key_that_get_refuses(alice):
     secret, key = os.urandom(32), os.urandom(32)
     how = wrapping(wrapping_key(alice, secret, SENSITIVE), NO_ENCODING)

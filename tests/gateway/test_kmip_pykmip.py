@@ -121,6 +121,8 @@ def test_a_wrapped_key_has_the_form_that_pykmip_reads(gateway):
     with connect(gateway) as client:
         uid, wrapping = client.create(AES, 256), client.create(AES, 256, cryptographic_usage_mask=[enums.CryptographicUsageMask.WRAP_KEY])
         client.activate(wrapping)
-        information = {"unique_identifier": wrapping, "cryptographic_parameters": {"block_cipher_mode": enums.BlockCipherMode.NIST_KEY_WRAP}}
-        how = {"wrapping_method": enums.WrappingMethod.ENCRYPT, "encryption_key_information": information, "encoding_option": enums.EncodingOption.NO_ENCODING}
-        assert aes_key_unwrap(client.get(wrapping).value, client.get(uid, how).value) == client.get(uid).value
+        # By its public report, VAST uses PyKMIP and names no mode.
+        for mode in {"cryptographic_parameters": {"block_cipher_mode": enums.BlockCipherMode.NIST_KEY_WRAP}}, {}:
+            how = {"wrapping_method": enums.WrappingMethod.ENCRYPT, "encoding_option": enums.EncodingOption.NO_ENCODING}
+            wrapped = client.get(uid, how | {"encryption_key_information": {"unique_identifier": wrapping} | mode})
+            assert aes_key_unwrap(client.get(wrapping).value, wrapped.value) == client.get(uid).value

@@ -13,7 +13,7 @@ use crate::enumerations::{
 use crate::error::{Failure, Reason, Result};
 use crate::lifecycle::Use;
 use crate::store::{Managed, Wrapped};
-use crate::ttlv::{Item, Structure, Tag, Value, codec};
+use crate::ttlv::{FromValue, Item, Structure, Tag, Value, codec};
 
 /// A key-encryption key, and how one request uses it.
 pub(crate) struct WrappingKey {
@@ -31,6 +31,33 @@ pub(crate) fn identifier(wrapping: &Structure) -> Result<&str> {
     wrapping
         .required::<&Structure>(Tag::ENCRYPTION_KEY_INFORMATION)?
         .required(Tag::UNIQUE_IDENTIFIER)
+}
+
+/// Whether a set of a key's Cryptographic Parameters has all that are `requested`.
+fn permits(own: &Structure, requested: &Structure) -> bool {
+    requested.0.iter().all(|it| own.0.contains(it))
+}
+
+/// The first of the requested parameters and the key's `own` that names a Block Cipher Mode. Those
+/// of the key's that permit the request come before the others.
+fn naming_a_mode<'a>(requested: &'a Structure, own: &[&'a Structure]) -> Option<&'a Structure> {
+    let permitting = own.iter().filter(|it| permits(it, requested));
+    [&requested]
+        .into_iter()
+        .chain(permitting)
+        .chain(own)
+        .copied()
+        .find(|it| it.has(Tag::BLOCK_CIPHER_MODE))
+}
+
+/// Adds the default mode to Key Wrapping Data. PyKMIP cannot read data without parameters.
+fn state_default_mode(data: &mut Structure, identifier: &str, parameters: Structure) {
+    let information = Structure::new()
+        .with(Tag::UNIQUE_IDENTIFIER, identifier)
+        .with(Tag::CRYPTOGRAPHIC_PARAMETERS, parameters);
+    if let Some(item) = data.0.iter_mut().find(|it| it.tag == Tag::ENCRYPTION_KEY_INFORMATION) {
+        item.value = information.into();
+    }
 }
 
 /// Only authenticated modes, so that unwrapping is no padding oracle.
@@ -67,17 +94,27 @@ impl WrappingKey {
         let information = request.required::<&Structure>(Tag::ENCRYPTION_KEY_INFORMATION)?;
         information.only(&[Tag::UNIQUE_IDENTIFIER, Tag::CRYPTOGRAPHIC_PARAMETERS])?;
         let parameters = parameters::of(&object, information)?;
-        let permits = |own: &Value| matches!(own, Value::Structure(own) if parameters.0.iter().all(|it| own.0.contains(it)));
+        let own = object.attributes.instances(rules::PARAMETERS);
+        let own: Vec<&Structure> = own.filter_map(|it| FromValue::from_value(&it.value)).collect();
         let has_parameters = object.attributes.has(rules::PARAMETERS);
-        if has_parameters
-            && !object.attributes.instances(rules::PARAMETERS).any(|it| permits(&it.value))
-        {
+        if has_parameters && !own.iter().any(|it| permits(it, parameters)) {
             return Err(Failure::invalid_field(
                 "the wrapping key has other Cryptographic Parameters",
             ));
         }
         let encoding = data.optional(Tag::ENCODING_OPTION)?.unwrap_or(EncodingOption::Ttlv);
-        let mechanism = mechanism(&object, parameters, usage)?;
+        let mechanism = if algorithm(&object.attributes).ok() != Some(Algorithm::Aes) {
+            mechanism(&object, parameters, usage)?
+        } else if let Some(named) = naming_a_mode(parameters, &own) {
+            mechanism(&object, named, usage)?
+        } else {
+            let mut default =
+                Structure::new().with(Tag::BLOCK_CIPHER_MODE, BlockCipherMode::KeyWrap);
+            default.0.extend(parameters.0.iter().cloned());
+            let mechanism = mechanism(&object, &default, usage)?;
+            state_default_mode(&mut data, identifier(request)?, default);
+            mechanism
+        };
         let follows_pykmip = !has_parameters
             && encoding == EncodingOption::None
             && mechanism.kind() == MechanismType::AesKeyWrap;
