@@ -59,6 +59,10 @@ class JoseTest extends LibraryKeys {
     return forBothProviders("RSA-OAEP", "RSA-OAEP-256", "ECDH-ES", "ECDH-ES+A256KW", "dir");
   }
 
+  static Stream<Arguments> nimbusDecryptsWithANamedProvider() {
+    return forBothProviders("RSA-OAEP", "RSA-OAEP-256", "RSA-OAEP-512");
+  }
+
   static Stream<Arguments> jose4jDecrypts() {
     return Stream.concat(
         forBothProviders("RSA-OAEP", "RSA-OAEP-256"),
@@ -137,6 +141,18 @@ class JoseTest extends LibraryKeys {
           case 'E' -> new ECDHDecrypter((PrivateKey) keys.hsm, null, Curve.P_256);
           default -> new DirectDecrypter((SecretKey) keys.hsm);
         };
+    JWEObject token = JWEObject.parse(encrypted(name, keys));
+    token.decrypt(decrypter);
+    assertEquals(TEXT, token.getPayload().toString());
+  }
+
+  /** It then asks that provider for the AlgorithmParameters too. */
+  @ParameterizedTest
+  @MethodSource
+  void nimbusDecryptsWithANamedProvider(String provider, String name) throws Exception {
+    Keys keys = keys(provider, name);
+    RSADecrypter decrypter = new RSADecrypter((PrivateKey) keys.hsm);
+    decrypter.getJCAContext().setProvider(provider(provider));
     JWEObject token = JWEObject.parse(encrypted(name, keys));
     token.decrypt(decrypter);
     assertEquals(TEXT, token.getPayload().toString());

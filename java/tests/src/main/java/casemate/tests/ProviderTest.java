@@ -5,6 +5,8 @@ import static casemate.tests.Fixtures.HSM;
 import static casemate.tests.Fixtures.cipher;
 import static casemate.tests.Fixtures.selfSigned;
 import static casemate.tests.Fixtures.softwarePair;
+import static java.security.spec.MGF1ParameterSpec.SHA256;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -15,15 +17,23 @@ import casemate.jce.hsm.Configuration;
 import casemate.jce.hsm.HsmException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.security.AlgorithmParameters;
 import java.security.InvalidKeyException;
 import java.security.Provider;
+import java.security.spec.AlgorithmParameterSpec;
+import java.security.spec.PSSParameterSpec;
 import java.time.Duration;
 import java.util.Base64;
 import java.util.List;
+import java.util.Map;
 import java.util.ServiceLoader;
 import javax.crypto.Cipher;
 import javax.crypto.KeyGenerator;
 import javax.crypto.SecretKey;
+import javax.crypto.spec.GCMParameterSpec;
+import javax.crypto.spec.IvParameterSpec;
+import javax.crypto.spec.OAEPParameterSpec;
+import javax.crypto.spec.PSource.PSpecified;
 import javax.security.auth.login.FailedLoginException;
 import javax.security.auth.login.LoginException;
 import org.junit.jupiter.api.Test;
@@ -37,6 +47,26 @@ class ProviderTest {
             .map(found -> found.get().getName())
             .toList()
             .containsAll(List.of("Casemate", "CloudHSM")));
+  }
+
+  @Test
+  void algorithmParametersAreEncodedAsTheJdkDoes() throws Exception {
+    Map<String, AlgorithmParameterSpec> specs =
+        Map.of(
+            "AES", new IvParameterSpec(Fixtures.bytes(16)),
+            "DESede", new IvParameterSpec(Fixtures.bytes(8)),
+            "GCM", new GCMParameterSpec(128, Fixtures.bytes(12)),
+            "OAEP", new OAEPParameterSpec("SHA-256", "MGF1", SHA256, PSpecified.DEFAULT),
+            "RSASSA-PSS", new PSSParameterSpec("SHA-256", "MGF1", SHA256, 20, 1));
+    for (var entry : specs.entrySet()) {
+      AlgorithmParameters jdk = AlgorithmParameters.getInstance(entry.getKey());
+      jdk.init(entry.getValue());
+      AlgorithmParameters decoded = AlgorithmParameters.getInstance(entry.getKey(), HSM);
+      decoded.init(jdk.getEncoded());
+      AlgorithmParameters ours = AlgorithmParameters.getInstance(entry.getKey(), HSM);
+      ours.init(decoded.getParameterSpec(entry.getValue().getClass()));
+      assertArrayEquals(jdk.getEncoded(), ours.getEncoded(), entry.getKey());
+    }
   }
 
   @Test

@@ -34,6 +34,7 @@ public final class Services {
     table.addKeys();
     table.addSignatures();
     table.addCiphers();
+    table.addParameters();
     for (Digest digest : Digest.values()) {
       table.addDigest(digest);
     }
@@ -129,6 +130,18 @@ public final class Services {
         "RSA/ECB/PKCS1Padding",
         "RSA");
     addOaep("OAEPPadding", Digest.SHA1);
+  }
+
+  /** Every kind of parameters that the ciphers and signatures take. */
+  private void addParameters() {
+    for (String name : List.of("AES", "DESede", "GCM", "OAEP")) {
+      add("AlgorithmParameters", () -> new LocalParameters(name, "SunJCE"), name);
+    }
+    add(
+        "AlgorithmParameters",
+        () -> new LocalParameters("RSASSA-PSS", "SunRsaSign"),
+        "RSASSA-PSS",
+        "PSS");
   }
 
   private void addBlockCipher(
