@@ -23,8 +23,8 @@ fn key_pairs(client: &Client) {
         let forged = client.verify(&pair.public, mechanism, b"another", &signature);
         assert_eq!(forged.unwrap_err().refusal(), Some(Refusal::SignatureInvalid));
         let public = client.public_key_der(&pair.public).unwrap();
+        assert_eq!(*client.public_key_der(&pair.private).unwrap(), *public);
         if matches!(mechanism, MechanismType::Sha256RsaPkcs | MechanismType::EcdsaSha256) {
-            assert_eq!(*client.public_key_der(&pair.private).unwrap(), *public);
             let digest = casemate_crypto::digest::sha256(&[b"message"]);
             client.verify_digest(&pair.public, mechanism, &digest, &signature).unwrap();
             let signature = client.sign_digest(&pair.private, mechanism, &digest).unwrap();

@@ -65,8 +65,8 @@ impl Client {
         Ok(found.attributes)
     }
 
-    /// Returns the DER `SubjectPublicKeyInfo` of an RSA, EC, Ed25519 or ML-DSA key. For a generated
-    /// ML-DSA key, or an Ed25519 key created before release 0.3, pass the public half.
+    /// Returns the DER `SubjectPublicKeyInfo` of an RSA, EC, Ed25519 or ML-DSA key. An HSM before
+    /// release 0.6 needs the public half of a generated ML-DSA key, or of an Ed25519 key from before 0.3.
     ///
     /// # Errors
     /// [`Refusal::AttributeTypeInvalid`] for other keys.

@@ -40,6 +40,7 @@ use crate::state::features::Feature;
 use crate::state::login::LogIn;
 use crate::state::objects::material::{self, Draft};
 use crate::state::objects::object::{Header, Object};
+use crate::state::objects::public_key;
 use crate::state::objects::rules::{self, Function, Modifier, check_transition};
 
 /// Seals new objects for the caller, and returns or proposes them. It owns its data, so it can move to the thread pool.
@@ -365,7 +366,15 @@ fn get_attribute(
         return Err(Error::AttributeSensitive(number));
     }
     if !attribute.is_key_material(header.class) {
-        return header.visible(object.number(), attribute).ok_or(unknown);
+        let value = header.visible(object.number(), attribute);
+        // Not every private key stores its public key, which pkcs11-provider needs for a CSR.
+        if value.is_none()
+            && attribute == AttributeType::PublicKeyInfo
+            && header.class == ObjectClass::PrivateKey
+        {
+            return public_key::of_private(&*access::open(context, object)?).ok_or(unknown);
+        }
+        return value.ok_or(unknown);
     }
     let hidden =
         header.flags.has(AttributeType::Sensitive) || !header.flags.has(AttributeType::Extractable);
