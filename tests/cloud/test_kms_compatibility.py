@@ -74,6 +74,16 @@ def test_every_value_of_the_model_is_known_or_listed_as_unsupported(owner):
         assert caught.value.response["Error"]["Code"] == DENIED, (operation, member, value, caught.value)
 
 
+@contextlib.contextmanager
+def unless_incompatible():
+    """Passes over a combination that KMS refuses, but over no other error."""
+    try:
+        yield
+    except ClientError as error:
+        if error.response["Error"]["Code"] != "ValidationException":
+            raise
+
+
 @pytest.mark.slow
 def test_every_key_spec_and_data_key_pair_works(owner):
     kms, key = owner.kms, create(owner.kms)
@@ -84,12 +94,12 @@ def test_every_key_spec_and_data_key_pair_works(owner):
     for spec in set(model.shape_for("KeySpec").enum) - set(UNSUPPORTED):
         keys = []
         for usage in model.shape_for("KeyUsageType").enum:
-            with contextlib.suppress(ClientError):
+            with unless_incompatible():
                 keys.append(create(kms, KeySpec=spec, KeyUsage=usage))
         assert keys, spec
         for operation in set(model.shape_for("GrantOperation").enum) - granted:
             for each in keys:
-                with contextlib.suppress(ClientError):
+                with unless_incompatible():
                     kms.create_grant(KeyId=each, GranteePrincipal=owner.id, Operations=[operation])
                     granted.add(operation)
     assert granted == set(model.shape_for("GrantOperation").enum)

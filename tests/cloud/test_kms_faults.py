@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
-from daemons import instance, lose, pid
+from daemons import frozen, instance, instances, lose, pid
 from installation import Cloud
 from kms_keys import assert_decrypts, create, encrypt
 from postgres import Postgres
@@ -94,3 +94,19 @@ def test_acknowledged_keys_and_ciphertexts_survive_kills():
             for blob, plaintext in worker.ciphertexts:
                 assert account.kms.decrypt(CiphertextBlob=blob)["Plaintext"] == plaintext
         assert "the same keys" in cloud.command("check-keys").stdout
+
+
+@pytest.mark.slow
+def test_an_rsa_key_may_take_longer_than_other_calls():
+    """The search for primes has no bound, and can take a busy HSM many seconds. A pause stands for that."""
+    with Cloud() as cloud, ThreadPoolExecutor(1) as pool:
+        kms = cloud.create_account().kms
+        key = create(kms)
+        encrypt(kms, key)
+        with frozen(instances(cloud)):
+            rsa = pool.submit(create, kms, KeySpec="RSA_2048", KeyUsage="SIGN_VERIFY")
+            # The first began with the RSA call, so the second ends well after that call's usual deadline.
+            for _ in range(2):
+                with pytest.raises(ClientError):
+                    encrypt(kms, key)
+        assert kms.describe_key(KeyId=rsa.result())["KeyMetadata"]["KeySpec"] == "RSA_2048"

@@ -8,6 +8,8 @@ pub(crate) const POLICY_BYTES_MAX: usize = 32_768;
 pub(crate) const REPLICAS_MAX: usize = 50;
 /// Valid import tokens per key. A new one replaces the oldest.
 pub(crate) const TOKENS_MAX: usize = 10;
+/// Seconds for which KMS waits for a new RSA key, which can take a busy HSM long. AWS's SDKs commonly wait for 60.
+pub(crate) const RSA_GENERATION_SECONDS: u64 = 50;
 /// Calls of one account to one XKS endpoint at a time, each with at most one connection per address. Further ones wait.
 pub(crate) const XKS_CONNECTIONS_MAX: usize = 128;
 /// Seconds after which an unused connection to an XKS endpoint is closed.

@@ -1,5 +1,7 @@
 //! Creating keys in a cluster. These functions block.
 
+use std::time::Duration;
+
 use casemate_sdk::{
     AttributeType as A, Attributes, Buffer, Client, Curve, Error, KeyPair, KeyPairSpec, KeySpec,
     KeyType, Mechanism, MechanismType, MlKemParameterSet, Object, ObjectClass, Refusal, Result,
@@ -7,6 +9,7 @@ use casemate_sdk::{
 use der::asn1::{Any, AnyRef, BitStringRef, ObjectIdentifier};
 use der::{Encode, Tag, TagNumber};
 
+use crate::limits::RSA_GENERATION_SECONDS;
 use crate::model::algorithms::{Spec, Usage};
 
 const FINGERPRINT_LABEL: &[u8] = b"casemate/kms-material/v1";
@@ -53,10 +56,17 @@ pub(crate) fn shared_secret_template(bytes: usize) -> Attributes {
     secret.with_number(A::ValueLen, bytes as u64)
 }
 
+fn generate_pair(client: &Client, spec: KeyPairSpec, private: Attributes) -> Result<KeyPair> {
+    let is_rsa = matches!(spec, KeyPairSpec::Rsa { .. });
+    let deadline =
+        if is_rsa { Duration::from_secs(RSA_GENERATION_SECONDS) } else { client.config().deadline };
+    client.generate_key_pair_within(spec, Attributes::new(), private, deadline)
+}
+
 pub(crate) fn generate(client: &Client, spec: Spec, template: Attributes) -> Result<Created> {
     let (public_key, key) = match (spec, spec.pair()) {
         (_, Some(spec)) => {
-            let pair = client.generate_key_pair(spec, Attributes::new(), template)?;
+            let pair = generate_pair(client, spec, template)?;
             (public_key_der(client, spec, &pair)?, pair.private.into())
         }
         (Spec::Symmetric, _) => (vec![], client.generate_key(KeySpec::Aes256, template)?.into()),
@@ -124,7 +134,7 @@ pub(crate) fn generate_data_key_pair(
     client: &Client,
     spec: KeyPairSpec,
 ) -> Result<(Vec<u8>, Buffer)> {
-    let pair = client.generate_key_pair(spec, Attributes::new(), readable())?;
+    let pair = generate_pair(client, spec, readable())?;
     let private = if let KeyPairSpec::MlKem(set) = spec {
         let seed = client.attribute(&pair.private, A::Seed)?;
         ml_kem_pkcs8(set, &seed).or(Err(Error::UnexpectedReply))?

@@ -1,5 +1,7 @@
 //! Key generation.
 
+use std::time::Duration;
+
 use casemate_protocol::messages::{Answer, Ask, GenerateKey, GenerateKeyPair};
 
 use super::defaults::Origin::Generated;
@@ -86,6 +88,21 @@ impl Client {
         public: Attributes,
         private: Attributes,
     ) -> Result<KeyPair> {
+        self.generate_key_pair_within(spec, public, private, self.config().deadline)
+    }
+
+    /// Like [`Self::generate_key_pair`], with another deadline than the configured one. The time
+    /// that an RSA key takes varies widely.
+    ///
+    /// # Errors
+    /// If the HSM rejects the size or an attribute.
+    pub fn generate_key_pair_within(
+        &self,
+        spec: KeyPairSpec,
+        public: Attributes,
+        private: Attributes,
+        deadline: Duration,
+    ) -> Result<KeyPair> {
         let mechanism = match spec {
             KeyPairSpec::Rsa { .. } => MechanismType::RsaPkcsKeyPairGen,
             KeyPairSpec::Ec(Curve::Ed25519) => MechanismType::EcEdwardsKeyPairGen,
@@ -100,7 +117,7 @@ impl Client {
             KeyPairSpec::MlDsa(set) => public.with_number(AttributeType::ParameterSet, set as u64),
             KeyPairSpec::MlKem(set) => public.with_number(AttributeType::ParameterSet, set as u64),
         };
-        self.generate_key_pair_with(mechanism, public, private)
+        self.request_key_pair(mechanism.into(), public, private, deadline)
     }
 
     /// Generates a key pair whose size is in `public`, like `C_GenerateKeyPair`.
@@ -111,9 +128,18 @@ impl Client {
         &self,
         mechanism: impl Into<Mechanism>,
         public: Attributes,
-        mut private: Attributes,
+        private: Attributes,
     ) -> Result<KeyPair> {
-        let mut mechanism = mechanism.into();
+        self.request_key_pair(mechanism.into(), public, private, self.config().deadline)
+    }
+
+    fn request_key_pair(
+        &self,
+        mut mechanism: Mechanism,
+        public: Attributes,
+        mut private: Attributes,
+        deadline: Duration,
+    ) -> Result<KeyPair> {
         // AWS generates Ed25519 keys with the mechanism of the Weierstrass curves.
         if self.profile() == Profile::CloudHsm
             && mechanism.kind() == MechanismType::EcKeyPairGen
@@ -127,9 +153,8 @@ impl Client {
             public: Some(self.template(public, Generated(ObjectClass::PublicKey))?),
             private: Some(self.template(private, Generated(ObjectClass::PrivateKey))?),
         };
-        let Answer::PairMade(pair) = self.call(Ask::GenerateKeyPair(request))? else {
-            return Err(Error::UnexpectedReply);
-        };
+        let answer = self.transport.call_within(Ask::GenerateKeyPair(request), deadline)?;
+        let Answer::PairMade(pair) = answer else { return Err(Error::UnexpectedReply) };
         Ok(KeyPair {
             public: PublicKey::from_object(Object::from_wire(pair.public)?),
             private: PrivateKey::from_object(Object::from_wire(pair.private)?),
