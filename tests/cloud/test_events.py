@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from botocore.exceptions import ClientError
+from disasters import stop
 from event_history import look_up, request_id, request_ids
 from installation import Cloud, read_events
 from processes import run, wait_for
@@ -100,6 +101,19 @@ def fill(file):
 
 def logged(directory):
     return {event.get("requestID") for event in read_events(directory)}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_trail", [False, True])
+def test_an_orderly_stop_ships_the_last_events(tmp_path, has_trail):
+    for name in "backup", "trail":
+        (tmp_path / name).mkdir()
+    trail = {"trail": {"url": (tmp_path / "trail").as_uri()}} if has_trail else {}
+    with Cloud(backup={"url": (tmp_path / "backup").as_uri()}, **trail) as cloud:
+        kms = cloud.create_account().kms
+        sent = {request_id(kms.create_key()), request_id(kms.list_keys())}
+        stop(cloud)
+        assert sent <= logged(tmp_path / "backup/events")
 
 
 @pytest.mark.slow

@@ -153,8 +153,8 @@ impl Events {
         }
     }
 
-    /// Stores what is still in memory, and delivers what only this disk has. If either fails, this
-    /// run stays registered, so that the next front end records a gap.
+    /// Stores what is still in memory, and gives the trail what only this disk has. If either
+    /// fails, this run stays registered, so that the next front end records a gap. Then it ships.
     pub(crate) async fn finish(&self) {
         self.gap_recorder.abort();
         let (log, archive) = (Arc::clone(&self.log), Arc::clone(&self.archive));
@@ -185,6 +185,11 @@ impl Events {
                 Ok(())
             };
             succeeds(end).await;
+        }
+        // Last, because it keeps the directory locked while it waits for the store.
+        let archive = Arc::clone(&self.archive);
+        if !succeeds(async { Ok(spawn_blocking(move || archive.ship_now()).await??) }).await {
+            tracing::warn!("the last events are shipped when a front end next uses this disk");
         }
     }
 }

@@ -162,12 +162,28 @@ impl Archive {
     /// Delivers the events that only this disk has to the trail now, if there is one.
     pub fn deliver_now(&self) -> io::Result<()> {
         let Some(trail) = &self.trail else { return Ok(()) };
+        drop(self.seal_now()?);
+        trail.drain()
+    }
+
+    /// Ships the events that only this disk has to the backup store now, if there is one.
+    pub fn ship_now(&self) -> io::Result<()> {
+        if self.store.is_none() {
+            return Ok(());
+        }
+        let _lock = self.seal_now()?;
+        while !self.files(false)?.is_empty() {
+            self.ship()?;
+        }
+        Ok(())
+    }
+
+    /// Compresses this process's segments too. Returns the locked directory.
+    fn seal_now(&self) -> io::Result<File> {
         self.log.close_segment()?;
         let directory = File::open(self.log.directory())?;
         directory.lock()?;
-        self.seal_closed_segments()?;
-        drop(directory);
-        trail.drain()
+        self.seal_closed_segments().map(|_| directory)
     }
 
     /// A step that fails does not hold up the others, which may free the disk for it.
