@@ -316,6 +316,7 @@ MALFORMED_ARNS = [
     "arn:aws:iam::user/*",
     "arn:aws:iam:us-east-1:*:user/*",
     "arn:aws:iam::*:users/${aws:username}",
+    "arn:${aws::partition}:kms:*:*:key/*",
 ]
 
 

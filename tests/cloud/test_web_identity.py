@@ -9,7 +9,7 @@ import ssl
 import sys
 import time
 from contextlib import closing, suppress
-from urllib.parse import urlsplit
+from urllib.parse import urlencode, urlsplit
 
 import boto3
 import pytest
@@ -123,6 +123,19 @@ def test_boto3_reaches_kms_with_only_a_role_and_a_token_file(account, server, tr
     script = f"import boto3; print(boto3.client('kms').encrypt(KeyId='{key}', Plaintext=b'data')['CiphertextBlob'].hex())"
     ciphertext = bytes.fromhex(run(sys.executable, "-c", script, env=env).stdout)
     assert account.kms.decrypt(CiphertextBlob=ciphertext)["Plaintext"] == b"data"
+
+
+def test_a_client_that_asks_for_json_gets_credentials_and_errors_in_it(account, server, trust):
+    """The request is that of Kroxylicious, which logs a response that it cannot parse."""
+
+    def call(token):
+        form = {"Action": "AssumeRoleWithWebIdentity", "Version": "2011-06-15", "RoleArn": trust(), "RoleSessionName": "job", "WebIdentityToken": token}
+        headers = {"Content-Type": "application/x-www-form-urlencoded", "Accept": "application/json"}
+        return json.loads(account.cloud.front_end.request("POST", "/", urlencode(form), headers)[1])
+
+    credentials = call(server.token("main"))["AssumeRoleWithWebIdentityResponse"]["AssumeRoleWithWebIdentityResult"]["Credentials"]
+    assert credentials["Expiration"] > time.time() and account.using(credentials).identity[0].endswith("/job")
+    assert call("not a token")["Error"]["Code"] == INVALID
 
 
 def test_the_life_cycle_of_a_provider(cloud, account, server):
@@ -334,6 +347,8 @@ def test_a_role_for_a_shared_issuer_must_test_a_claim_that_identifies_the_custom
     for claim, pattern in [("ref", "refs/heads/main"), ("environment", "live"), ("repository", "*/api"), ("sub", "repo:*"), ("sub", "*:ref:refs/heads/main")]:
         with refused("AccessDenied", "identifies the customer"):
             assume(sts, trust("shared", when("StringLike", f"ISSUER:{claim}", pattern)), other)
+    with refused("AccessDenied", "identifies the customer"):
+        assume(sts, trust("shared", when("StringLike", "ISSUER:sub", "*shop/api:*")), server.token("shared", job("workshop/api")))
     for claim, pattern in [("sub", "repo:shop/*"), ("repository", "shop/*"), ("Repository_Owner", "shop")]:
         role = trust("shared", when("StringLike", f"ISSUER:{claim}", pattern))
         assert [outcome(sts, role, it) for it in (own, other)] == ["OK", "AccessDenied"]

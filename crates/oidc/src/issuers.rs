@@ -61,7 +61,7 @@ impl KeySource {
 pub struct Issuer {
     /// See [`issuer_name`].
     pub name: String,
-    /// Whether strangers can get its tokens, so that trusting all of them is a mistake.
+    /// Whether anybody can get its tokens, so that trusting all of them is a mistake.
     pub shared: bool,
     /// Whether it is one of the public services that are shared by default.
     pub well_known: bool,

@@ -54,17 +54,14 @@ pub(crate) const CUSTOMER_CLAIMS: [&str; 24] = [
 const PREFIXES: [&str; 5] = ["account:", "organization:", "owner:", "project_path:", "repo:"];
 
 /// The value that a customer claim would have for the customer `other`, who can copy every name
-/// below their own.
+/// below their own. Where the name is a part of the value, theirs can also end like the original.
 #[must_use]
 pub fn claim_of_other_customer(value: &str, other: &str) -> String {
     let structured = PREFIXES.iter().find_map(|it| Some((*it, value.strip_prefix(it)?)));
     let (prefix, rest) = structured.unwrap_or(("", value));
-    let end = match structured {
-        Some(_) => rest.find(['/', ':']),
-        // In a URL or another structure, the customer can be anywhere.
-        None => rest.find('/').filter(|end| !rest[..*end].contains(':')),
-    };
-    [prefix, other, end.map_or("", |end| &rest[end..])].concat()
+    // In a URL or another structure, the customer can be anywhere.
+    let is_path = rest.split_once('/').is_some_and(|(first, _)| !first.contains(':'));
+    [prefix, other, if structured.is_some() || is_path { rest } else { "" }].concat()
 }
 
 #[cfg(test)]
@@ -74,11 +71,12 @@ mod tests {
     #[test]
     fn another_customer_differs_only_in_the_customers_name() {
         for (value, expected) in [
-            ("repo:shop/api:ref:refs/heads/main", "repo:x/api:ref:refs/heads/main"),
-            ("organization:shop:pipeline:api", "organization:x:pipeline:api"),
-            ("repo:shop", "repo:x"),
-            ("shop/api", "x/api"),
+            ("repo:shop/api:ref:refs/heads/main", "repo:xshop/api:ref:refs/heads/main"),
+            ("organization:shop:pipeline:api", "organization:xshop:pipeline:api"),
+            ("repo:shop", "repo:xshop"),
+            ("shop/api", "xshop/api"),
             ("1234", "x"),
+            ("ana@example.com", "x"),
             ("system:serviceaccount:shop:api", "x"),
             ("spiffe://example.com/shop", "x"),
         ] {

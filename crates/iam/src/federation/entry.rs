@@ -10,7 +10,7 @@ use casemate_oidc::{Attempt, CodeFlow, Issuers, no_provider};
 use serde_json::{Value, json};
 
 use super::assume::{Request, authorize};
-use super::identity::{WebIdentity, stranger};
+use super::identity::{WebIdentity, unknown_caller};
 use super::providers::Provider;
 use crate::limits::{TOKEN_REFUSALS_RECORDED_PER_SECOND, TOKENS_PER_SECOND};
 use crate::{Call, Caller, Gateway, Iam, Origin, RateLimiter};
@@ -143,7 +143,7 @@ impl Federation {
 
     /// For the operator alone: nothing yet connects the request to the account that it names.
     fn record_rejection(&self, origin: &Origin<'_>, error: &Error) {
-        let (nobody, input) = (stranger(""), Input { protocol: Protocol::Json, body: &[] });
+        let (nobody, input) = (unknown_caller(""), Input { protocol: Protocol::Json, body: &[] });
         let call = Call::new(OPERATION, REGION, &nobody, origin, input);
         self.record(&origin.source_ip.to_string(), &call, error);
     }

@@ -78,7 +78,7 @@ impl WebIdentity {
             user_id: format!("{arn}:{}:{subject}", self.audience()),
             user_name: Some(subject.into()),
             arn,
-            ..stranger(&self.provider.account)
+            ..unknown_caller(&self.provider.account)
         };
         Caller { web_identity: Some(Arc::new(self)), ..caller }
     }
@@ -212,7 +212,7 @@ impl WebIdentity {
 
 /// A caller without an AWS identity. Its empty session policies leave it only what a trust policy
 /// allows its provider by name, and nothing of what one allows `*`.
-pub(super) fn stranger(account: &str) -> Caller {
+pub(super) fn unknown_caller(account: &str) -> Caller {
     Caller {
         kind: CallerKind::WebIdentity,
         arn: String::new(),

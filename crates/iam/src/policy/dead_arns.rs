@@ -1,7 +1,7 @@
 //! Finds the ARN patterns that nothing in an installation can match. A Deny on one denies nothing.
 //!
 //! A form describes a set of texts. In it, `D` is a digit, `R` a name like a region's, `N` a text
-//! without colons, and `T` any text. Every other character stands for itself.
+//! without colons or spaces, and `T` any text. Every other character stands for itself.
 
 use super::pattern::Token;
 
@@ -24,7 +24,7 @@ fn accepts(item: char, token: Token) -> bool {
     match item {
         'D' => symbol.is_ascii_digit(),
         'R' => matches!(symbol, 'a'..='z' | '0'..='9' | '-'),
-        'N' => symbol != ':',
+        'N' => symbol != ':' && !symbol.is_whitespace(),
         'T' => true,
         _ => item == symbol,
     }
@@ -53,6 +53,7 @@ fn text(tokens: &[Token]) -> String {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cause {
+    Placeholder,
     Partition,
     MissingField,
     IamRegion,
@@ -65,6 +66,10 @@ fn diagnose(pattern: &[Token]) -> Option<Cause> {
     let fields = Vec::from_iter(pattern.splitn(6, |token| token.symbol() == ':'));
     if text(fields.first()?) != "arn" {
         return None;
+    }
+    // The placeholder's own colons have split it.
+    if fields.iter().take(5).any(|field| text(field).to_lowercase().ends_with("${aws")) {
+        return Some(Cause::Placeholder);
     }
     if !overlaps(pattern, "arn:aws:T") {
         return Some(Cause::Partition);
@@ -110,6 +115,7 @@ impl DeadArn {
 impl std::fmt::Display for DeadArn {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let cause = match self.cause {
+            Cause::Placeholder => "a placeholder of CloudFormation was not replaced",
             Cause::Partition => "the only partition is aws",
             Cause::MissingField => "it lacks a field of arn:aws:SERVICE:REGION:ACCOUNT:RESOURCE",
             Cause::IamRegion => "IAM's ARNs have no region",
@@ -147,6 +153,9 @@ mod tests {
     #[test]
     fn a_dead_pattern_has_its_cause() {
         for (pattern, cause) in [
+            ("arn:${AWS::Partition}:kms:*:*:key/*", Cause::Placeholder),
+            ("arn:aws:kms:*:${AWS::AccountId}:key/*", Cause::Placeholder),
+            ("arn:aws:kms:*:*:key/* ", Cause::NoSuchResource),
             ("arn:aws-cn:kms:*:*:key/*", Cause::Partition),
             ("arn:aws-*:s3:::b", Cause::Partition),
             ("arn:kms:*", Cause::Partition),

@@ -157,12 +157,17 @@ impl Template {
         Ok(template)
     }
 
-    /// The pattern with `*` in place of each variable.
+    /// The pattern with `*` in place of each variable that can have a value. A placeholder of
+    /// CloudFormation, such as `${AWS::Region}`, cannot.
     pub(super) fn outline(&self) -> Vec<Token> {
         let (mut outline, mut copied) = (Vec::new(), 0);
         for variable in &self.variables {
             outline.extend_from_slice(&self.tokens[copied..variable.position]);
-            outline.push(Token::AnyRun);
+            if variable.key.starts_with("aws::") && variable.default.is_none() {
+                outline.extend(format!("${{{}}}", variable.key).chars().map(Token::Literal));
+            } else {
+                outline.push(Token::AnyRun);
+            }
             copied = variable.position;
         }
         outline.extend_from_slice(&self.tokens[copied..]);
