@@ -103,7 +103,8 @@ impl PrivateKey {
     pub fn generate(curve: Curve) -> Result<Self, Error> {
         let key = curve.new_key()?;
         // SAFETY: the key is live and new. The function tests the pair by itself (FIPS 140-3 IG 10.3.A).
-        check(unsafe { ffi::EC_KEY_generate_key_fips(key.as_ptr()) }, Error::Pairwise)?;
+        let generated = unsafe { ffi::EC_KEY_generate_key_fips(key.as_ptr()) };
+        crate::self_test::pairwise("EC pairwise", generated == 1)?;
         Ok(Self { curve, key })
     }
 
@@ -212,7 +213,29 @@ impl PrivateKey {
     pub fn sign(&self, digest: &[u8]) -> Result<Signature, Error> {
         // SAFETY: pointer and length are of one slice; the key is live and has a private part.
         let raw = unsafe { ffi::ECDSA_do_sign(digest.as_ptr(), digest.len(), self.key.as_ptr()) };
-        let raw = Owned::new(raw, Error::Library)?;
+        self.encode(&Owned::new(raw, Error::Library)?)
+    }
+
+    /// Signs with a given nonce, which reveals the key. Only for the published keys of the self-tests.
+    pub(crate) fn sign_known_answer(
+        &self,
+        digest: &[u8],
+        nonce: &[u8],
+    ) -> Result<Signature, Error> {
+        // SAFETY: each pointer goes with the length of its slice; the key is live and has a private part.
+        let raw = unsafe {
+            ffi::ECDSA_sign_with_nonce_and_leak_private_key_for_testing(
+                digest.as_ptr(),
+                digest.len(),
+                self.key.as_ptr(),
+                nonce.as_ptr(),
+                nonce.len(),
+            )
+        };
+        self.encode(&Owned::new(raw, Error::Library)?)
+    }
+
+    fn encode(&self, raw: &Owned<ffi::ECDSA_SIG>) -> Result<Signature, Error> {
         let (mut r, mut s) = (std::ptr::null(), std::ptr::null());
         // SAFETY: the signature is live, and so are its numbers while it is.
         unsafe { ffi::ECDSA_SIG_get0(raw.as_ptr(), &raw mut r, &raw mut s) };

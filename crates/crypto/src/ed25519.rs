@@ -57,8 +57,8 @@ impl PrivateKey {
         crate::random::fill(seed.as_mut());
         let key = Self::from_seed(&seed);
         let signature = key.sign(Scheme::Pure, b"pairwise test")?;
-        verify(&key.public, Scheme::Pure, b"pairwise test", &signature)
-            .map_err(|_error| Error::Pairwise)?;
+        let verified = verify(&key.public, Scheme::Pure, b"pairwise test", &signature);
+        crate::self_test::pairwise("Ed25519 pairwise", verified.is_ok())?;
         Ok(key)
     }
 

@@ -32,7 +32,7 @@ pub enum Error {
     /// A new key pair failed its pairwise consistency test.
     #[error("a new key pair failed its pairwise test: this machine must not be used")]
     Pairwise,
-    /// A power-on self-test failed.
+    /// A self-test failed.
     #[error("the self-test of {0} failed: this machine must not be used")]
     SelfTest(&'static str),
     /// The library could not do it: out of memory, or a fault of its own.

@@ -99,7 +99,8 @@ impl PrivateKey {
         let key = Self::from_seed(set, seed.expose())?;
         let signature = key.sign(&[], b"pairwise test")?;
         let public = PublicKey::new(set, &key.public_key()?)?;
-        public.verify(&[], b"pairwise test", &signature).map_err(|_error| Error::Pairwise)?;
+        let verified = public.verify(&[], b"pairwise test", &signature);
+        crate::self_test::pairwise("ML-DSA pairwise", verified.is_ok())?;
         Ok(key)
     }
 

@@ -81,7 +81,7 @@ impl PrivateKey {
         let (ciphertext, ours) = PublicKey::new(set, &key.public_key()?)?.encapsulate()?;
         let theirs = key.decapsulate(&ciphertext)?;
         let agreed = crate::constant_time_eq(ours.expose(), theirs.expose());
-        if agreed { Ok(key) } else { Err(Error::Pairwise) }
+        crate::self_test::pairwise("ML-KEM pairwise", agreed).map(|()| key)
     }
 
     /// Takes a seed.
@@ -235,5 +235,30 @@ impl PublicKey {
         };
         check(done, Error::PublicKeyInvalid)?;
         Ok((ciphertext, Secret::from_slice(shared.as_ref())))
+    }
+
+    /// Encapsulates with given randomness, which reveals the secret. Only for the self-tests.
+    pub(crate) fn encapsulate_known_answer(
+        &self,
+        randomness: &[u8],
+    ) -> Result<(Vec<u8>, Secret), Error> {
+        let context = keys::context(&self.key)?;
+        let (mut ciphertext, mut shared) =
+            (vec![0; self.set.ciphertext_bytes()], vec![0; SHARED_SECRET_BYTES]);
+        let [mut ciphertext_length, mut shared_length, mut randomness_length] =
+            [ciphertext.len(), shared.len(), randomness.len()];
+        // SAFETY: each pointer goes with the length of its buffer.
+        let done = unsafe {
+            ffi::EVP_PKEY_encapsulate_deterministic(
+                context.as_ptr(),
+                ciphertext.as_mut_ptr(),
+                &raw mut ciphertext_length,
+                shared.as_mut_ptr(),
+                &raw mut shared_length,
+                randomness.as_ptr(),
+                &raw mut randomness_length,
+            )
+        };
+        check(done, Error::PublicKeyInvalid).map(|()| (ciphertext, Secret::from_vec(shared)))
     }
 }

@@ -65,10 +65,12 @@ free! {
     BIGNUM, BN_clear_free;
     BIO, BIO_free;
     BN_CTX, BN_CTX_free;
+    CTR_DRBG_STATE, CTR_DRBG_free;
     EC_KEY, EC_KEY_free;
     EC_POINT, EC_POINT_free;
     ECDSA_SIG, ECDSA_SIG_free;
     EVP_AEAD_CTX, EVP_AEAD_CTX_free;
+    EVP_CIPHER_CTX, EVP_CIPHER_CTX_free;
     EVP_MD_CTX, EVP_MD_CTX_free;
     EVP_PKEY, EVP_PKEY_free;
     EVP_PKEY_CTX, EVP_PKEY_CTX_free;

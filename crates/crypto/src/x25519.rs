@@ -25,7 +25,7 @@ impl PrivateKey {
         let other = Self::fresh();
         let (ours, theirs) = (key.agree(&other.public)?, other.agree(&key.public)?);
         let agreed = crate::constant_time_eq(ours.expose(), theirs.expose());
-        if agreed { Ok(key) } else { Err(Error::Pairwise) }
+        crate::self_test::pairwise("X25519 pairwise", agreed).map(|()| key)
     }
 
     fn fresh() -> Self {

@@ -139,7 +139,8 @@ impl PrivateKey {
         };
         check(made, Error::Library)?;
         // SAFETY: the key is live. Checks the numbers and tests the pair (FIPS 140-3 IG 10.3.A).
-        check(unsafe { ffi::RSA_check_fips(key.as_ptr()) }, Error::Pairwise)?;
+        let checked = unsafe { ffi::RSA_check_fips(key.as_ptr()) };
+        crate::self_test::pairwise("RSA pairwise", checked == 1)?;
         Self::new(key)
     }
 

@@ -16,7 +16,7 @@ mod welch;
 
 use welch::{Verdict, compare};
 
-const KEY: &[u8] = include_bytes!("../../src/self_test/rsa_2048.pk8");
+const KEY: &[u8] = include_bytes!("rsa_2048.pk8");
 /// Ciphertexts of one class: so many that none is remembered by a cache or a branch predictor.
 const PER_CLASS: usize = 512;
 /// Measurements of the first run: of the whole decryption, which takes a millisecond, and of what takes microseconds.
