@@ -219,7 +219,7 @@ pub const fn action_of(ask: &Ask) -> Action {
         | Ask::AuditExported(_)
         | Ask::AttestMember(_)
         | Ask::ReadKeyUse(_) => Action::ReadAuditLog,
-        Ask::MtlsPolicy(_) | Ask::SelfTest(_) => Action::ReadStatus,
+        Ask::MtlsPolicy(_) | Ask::SelfTest(_) | Ask::LastSelfTest(_) => Action::ReadStatus,
         Ask::ChangeMtls(_) => Action::ManageMtls,
         Ask::Zeroize(_) => Action::Zeroize,
         Ask::AttestKey(_) => Action::AttestKeys,

@@ -232,7 +232,7 @@ pub enum Error {
     #[error("the cluster has reached its object limit")]
     ObjectLimit,
     #[error(
-        "the object's attributes forbid this (CKA_MODIFIABLE, CKA_COPYABLE or CKA_DESTROYABLE is false)"
+        "the object's attributes forbid this (CKA_MODIFIABLE, CKA_COPYABLE or CKA_DESTROYABLE is false), or the cluster allows only wrapped keys"
     )]
     ActionProhibited,
     #[error("only the owner of the key may do this")]

@@ -123,7 +123,7 @@ fn up_takes_mode_and_passwords() {
     let environment = [("CASEMATE_CONFIG", config.as_str())];
     let status = casemate(sandbox.path(), &environment, &["cluster", "status"]).done();
     assert!(status.contains("ACTIVE") && status.contains("FIPS"), "{status}");
-    assert!(status.contains("not the validated library"), "{status}");
+    assert!(status.contains("not the FIPS build"), "{status}");
     for (user, role, password) in
         [("admin", "admin", "adminpassword"), ("app", "crypto-user", "userpassword")]
     {

@@ -215,6 +215,9 @@ fn settings(change: &ChangeSettings) -> String {
             .public_objects
             .map(|on| format!("public objects {}", if on { "on" } else { "off" })),
         change.public_users.map(|on| format!("public users {}", if on { "on" } else { "off" })),
+        change
+            .wrapped_keys_only
+            .map(|on| format!("wrapped keys only {}", if on { "on" } else { "off" })),
     ];
     named.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }

@@ -36,6 +36,11 @@ fn needed_by(change: &Change) -> Option<Feature> {
             Some(Feature::ClusterControls)
         }
         Change::Lifecycle(LifecycleChange::Settings(settings))
+            if settings.wrapped_keys_only.is_some() =>
+        {
+            Some(Feature::WrappedKeysOnly)
+        }
+        Change::Lifecycle(LifecycleChange::Settings(settings))
             if settings.public_objects.is_some() =>
         {
             Some(Feature::MutablePublicObjects)

@@ -67,10 +67,17 @@ pub(crate) fn apply(
     let cluster = state.cluster.as_ref().ok_or(Error::NotInitialized)?;
     let settings = cluster.settings.changed(change, state.time)?;
     check_authorization(state, change, incarnation, state.time)?;
+    // KMS returns data keys and shared secrets in plaintext.
+    if change.wrapped_keys_only == Some(true)
+        && state.provider.as_ref().is_some_and(|it| it.service)
+    {
+        return Err(Error::SettingInvalid);
+    }
     // Escrowed backups contain the current masking key.
     state.masking.wanted |= cluster.settings.join_policy == JoinPolicy::Managed
         && settings.join_policy != JoinPolicy::Managed;
     state.cluster = Some(Arc::new(ClusterState { settings, ..ClusterState::clone(cluster) }));
     state.public_users = change.public_users.or(state.public_users);
+    state.wrapped_keys_only = change.wrapped_keys_only.unwrap_or(state.wrapped_keys_only);
     Ok(Answer::Settings(state.wire_settings()))
 }

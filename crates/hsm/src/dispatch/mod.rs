@@ -18,7 +18,7 @@ use crate::handlers::login::{log_out, password, ticket};
 use crate::handlers::operations::derive::reveals_base_key;
 use crate::handlers::{
     audit, certificate, custody, feature_level, key_attestation, lifecycle, masking, members, mtls,
-    quorum, replica, restriction, settings, status, users,
+    plaintext_keys, quorum, replica, restriction, settings, status, users,
 };
 use crate::limits;
 use crate::permissions::{Action, Asker, action_of, permits};
@@ -153,8 +153,9 @@ impl Reader {
             return Ok(Outcome::ConfirmThen(Box::new(job)));
         }
         let asked = PendingKeyUse::of(context, &ask)?;
-        let outcome =
-            restriction::check(context, &ask).and_then(|()| self.dispatch(context, caller, ask));
+        let outcome = restriction::check(context, &ask)
+            .and_then(|()| plaintext_keys::check(context.state, &ask))
+            .and_then(|()| self.dispatch(context, caller, ask));
         let outcome = match asked {
             Some(asked) => Ok(asked.count_outcome(context, outcome.into())),
             None => outcome,
@@ -185,6 +186,7 @@ impl Reader {
             Ask::ChangeMtls(request) => mtls::change(context, request),
             Ask::Zeroize(cluster) => lifecycle::zeroize(context, &cluster),
             Ask::SelfTest(_) => Ok(status::self_test(context)),
+            Ask::LastSelfTest(_) => Ok(status::last_self_test()),
             Ask::AttestKey(request) => key_attestation::attest(context, &request),
             Ask::ExportReplica(request) => replica::export(context, request),
             Ask::ImportReplica(sealed) => replica::import(context, &sealed),
@@ -256,7 +258,7 @@ impl Reader {
     /// Checks that the cluster's lifecycle state and the self-tests allow an action.
     fn check_lifecycle(&self, action: Action) -> Result<(), Error> {
         let lifecycle = self.lifecycle().ok_or(Error::NotReady(limits::BUSY_MS))?;
-        if self.shared().self_tests.has_failed() && action != Action::ReadStatus {
+        if casemate_crypto::self_test::failure().is_some() && action != Action::ReadStatus {
             return Err(Error::SelfTestFailed);
         }
         match (action, lifecycle) {

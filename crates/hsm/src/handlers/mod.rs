@@ -15,6 +15,7 @@ pub(crate) mod mtls;
 pub(crate) mod notes;
 pub(crate) mod objects;
 pub(crate) mod operations;
+pub(crate) mod plaintext_keys;
 pub(crate) mod quorum;
 pub(crate) mod replica;
 pub(crate) mod restriction;

@@ -1,8 +1,11 @@
 //! Status, membership and self-test requests. They need no login, so nothing here is secret.
 
+use std::time::UNIX_EPOCH;
+
+use casemate_crypto::self_test::{self, Integrity};
 use casemate_evidence::AcceptList;
 use casemate_protocol::Error;
-use casemate_protocol::messages::{Answer, HsmStatus, Member, Members, Status};
+use casemate_protocol::messages::{Answer, HsmStatus, LastSelfTest, Member, Members, Status};
 
 use super::{audit, certificate, custody};
 use crate::entropy::Time;
@@ -31,10 +34,21 @@ pub(crate) fn self_test(context: &Context<'_>) -> Outcome {
     }))
 }
 
+/// Reports the outcome of the self-tests so far, without running them.
+pub(crate) fn last_self_test() -> Outcome {
+    let time = self_test::last_run().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    Outcome::answer(Answer::LastSelfTest(LastSelfTest {
+        time_ms: time.and_then(|time| time.as_millis().try_into().ok()).unwrap_or(0),
+        failed: self_test::failure().unwrap_or_default().to_owned(),
+        integrity_checked: self_test::integrity() == Integrity::Checked,
+    }))
+}
+
 /// Lists the HSMs, and says whether this one can accept writes. Clients use it as a health check, so it never waits.
 pub(crate) fn members(context: &Context<'_>) -> Outcome {
     let daemon_status = context.reader.daemon_status();
     let refuses = match daemon_status.writes {
+        _ if self_test::failure().is_some() => Some(Error::SelfTestFailed),
         Writes::Failed => Some(Error::WritesRefusedDiskFailed),
         Writes::NoRoom => Some(Error::WritesRefusedDiskFull(limits::BUSY_MS)),
         Writes::Possible if daemon_status.leader.is_none() => {
@@ -87,10 +101,14 @@ fn version(hsm: &Hsm, reader: &Reader) -> String {
 
 fn hsm_status(hsm: &Hsm, reader: &Reader, daemon_status: &DaemonStatus) -> HsmStatus {
     let this = hsm.id == reader.this().id;
-    let (health, reason) = if this && reader.shared().self_tests.has_failed() {
-        ("failed", "a self-test failed: check its hardware, then restart it")
-    } else {
-        health(hsm, this, daemon_status)
+    let (health, reason) = match self_test::failure().filter(|_| this) {
+        Some(test) => {
+            ("failed", format!("a self-test failed ({test}): check its hardware, then restart it"))
+        }
+        None => {
+            let (health, reason) = health(hsm, this, daemon_status);
+            (health, reason.to_owned())
+        }
     };
     let reached = daemon_status.reached.iter().find(|(node, _)| *node == hsm.node);
     let index = if this { reader.index().0 } else { reached.map_or(0, |(_, index)| *index) };
@@ -110,7 +128,7 @@ fn hsm_status(hsm: &Hsm, reader: &Reader, daemon_status: &DaemonStatus) -> HsmSt
         this,
         index,
         term: if this { daemon_status.term } else { 0 },
-        reason: reason.to_owned(),
+        reason,
         disk_free: disk.0,
         disk_size: disk.1,
         votes: daemon_status.voters.contains(&hsm.node),
@@ -224,7 +242,7 @@ pub(crate) fn status(reader: &Reader, now: Time) -> Status {
     warnings.extend(audit_logs.iter().filter_map(audit::warning));
     let fips_library = casemate_crypto::is_fips_library();
     if settings.fips_mode && !fips_library {
-        warnings.push("FIPS mode, but not the validated library".to_owned());
+        warnings.push("FIPS mode, but not the FIPS build".to_owned());
     }
     let count = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
     let cluster = state.cluster.as_ref();

@@ -100,6 +100,8 @@ pub(crate) enum Feature {
     PasswordOverlaps,
     /// The provider can pause the writes of users.
     PausedWrites,
+    /// The `wrapped_keys_only` setting.
+    WrappedKeysOnly,
 }
 
 impl Feature {
@@ -133,6 +135,7 @@ impl Feature {
             Self::IncrementalBackups | Self::ProviderKeyRotation | Self::AttestedCustody => 3,
             Self::RestrictedUsers | Self::MutablePublicObjects | Self::IdleLogIns => 4,
             Self::PasswordOverlaps | Self::PausedWrites => 5,
+            Self::WrappedKeysOnly => 5,
         }
     }
 }

@@ -69,6 +69,8 @@ pub(crate) struct State {
     pub(crate) mtls: Arc<MtlsPolicy>,
     /// Whether users can be listed without a login, if an admin has decided.
     pub(crate) public_users: Option<bool>,
+    /// Whether secret and private keys enter and leave only wrapped.
+    pub(crate) wrapped_keys_only: bool,
     /// The installation that hosts the cluster, if one does.
     pub(crate) provider: Option<Arc<Binding>>,
     /// Present under attested custody.
@@ -130,7 +132,11 @@ impl State {
 
     /// Returns the settings as clients see them.
     pub(crate) fn wire_settings(&self) -> WireSettings {
-        WireSettings { public_users: self.has_public_users(), ..self.settings().to_wire() }
+        WireSettings {
+            public_users: self.has_public_users(),
+            wrapped_keys_only: self.wrapped_keys_only,
+            ..self.settings().to_wire()
+        }
     }
 
     /// Whether the cluster is strict: keys are usable only in contact with the majority.

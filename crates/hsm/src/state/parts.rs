@@ -55,6 +55,7 @@ mod number {
     pub(super) const PASSWORD_OVERLAPS: u32 = 160;
     pub(super) const MTLS: u32 = 130;
     pub(super) const PUBLIC_USERS: u32 = 131;
+    pub(super) const WRAPPED_KEYS_ONLY: u32 = 132;
 }
 
 impl State {
@@ -92,6 +93,11 @@ impl State {
         part(number::PUBLIC_USERS, &|writer| {
             if let Some(public) = self.public_users {
                 writer.u8(u8::from(public));
+            }
+        });
+        part(number::WRAPPED_KEYS_ONLY, &|writer| {
+            if self.wrapped_keys_only {
+                writer.u8(1);
             }
         });
         part(number::FORGOTTEN_LOG_INS, &|writer| {
@@ -163,6 +169,7 @@ impl State {
                     self.mtls = Arc::new(policy.map_err(|_error| CanonicalError::Value)?);
                 }
                 (number::PUBLIC_USERS, _) => self.public_users = Some(part.u8()? == 1),
+                (number::WRAPPED_KEYS_ONLY, _) => self.wrapped_keys_only = part.u8()? == 1,
                 (number::FORGOTTEN_LOG_INS, _) => self.log_ins_forgotten_until = Time(part.u64()?),
                 (number::MASKING, _) => self.masking = Masking::decode(&mut part)?,
                 (number::INTERNAL_COMMANDS, _) => {

@@ -60,6 +60,7 @@ mod stale_author;
 mod stale_target;
 mod swapped_key;
 mod witness;
+mod wrapped_keys_only;
 
 #[path = "../../tests/module/one_hsm.rs"]
 #[expect(dead_code, reason = "other tests use the rest of it")]

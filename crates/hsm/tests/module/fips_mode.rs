@@ -470,13 +470,22 @@ fn raw_shared_secret_cannot_be_used_as_a_key() {
 }
 
 #[test]
-fn unapproved_keys_are_neither_generated_nor_used() {
-    let curve = |curve: Curve| {
-        Template::default().with(Attribute::new(AttributeType::EcParams, curve.ec_params()))
+fn secp256k1_is_allowed() {
+    let mut user = User::new(true);
+    let curve = Attribute::new(AttributeType::EcParams, Curve::Secp256k1.ec_params());
+    let keys = user.pair(Mechanism::EcKeyPairGen, Template::default().with(curve)).unwrap();
+    let signature = user.sign(&keys.private, Mechanism::Ecdsa, None, &[7; 32]).unwrap().bytes;
+    let operation = Operation {
+        key: Some(keys.public),
+        mechanism: mechanism(Mechanism::Ecdsa, None),
+        data: vec![7; 32].into(),
+        ..Operation::default()
     };
-    refused(Error::KeyNotApproved, Mechanism::EcKeyPairGen, |user| {
-        user.pair(Mechanism::EcKeyPairGen, curve(Curve::Secp256k1)).map(|_keys| Data::default())
-    });
+    assert!(user.ask(Ask::Verify(Verify { operation: Some(operation), signature })).is_ok());
+}
+
+#[test]
+fn unapproved_keys_are_not_used() {
     let private = |key_type: KeyType, curve: Curve| {
         flags(&[AttributeType::Sign, AttributeType::Derive])
             .with(Attribute::number(AttributeType::Class, ObjectClass::PrivateKey.number()))
@@ -484,11 +493,6 @@ fn unapproved_keys_are_neither_generated_nor_used() {
             .with(Attribute::new(AttributeType::EcParams, curve.ec_params()))
             .with(Attribute::new(AttributeType::Value, [7; 32]))
     };
-    refused(Error::KeyNotApproved, Mechanism::Ecdsa, |user| {
-        let template = private(KeyType::Ec, Curve::Secp256k1);
-        let key = user.ask(Ask::CreateObject(template)).unwrap().object.unwrap();
-        user.sign(&key, Mechanism::Ecdsa, None, &[7; 32])
-    });
     refused(Error::KeyNotApproved, Mechanism::Ecdh1Derive, |user| {
         let template = private(KeyType::EcMontgomery, Curve::X25519);
         let key = user.ask(Ask::CreateObject(template)).unwrap().object.unwrap();

@@ -20,6 +20,7 @@ mod provider;
 mod quorum;
 mod reads_after_writes;
 mod restriction;
+mod self_tests;
 mod sizes;
 mod time;
 mod trusted_keys;

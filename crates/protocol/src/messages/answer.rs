@@ -6,9 +6,9 @@ use prost::Oneof;
 use super::{Ask, QuorumAsk};
 use super::{
     Attested, Attributes, AuditLog, BackupPiece, Csr, Custody, Data, Empty, Encapsulated, Found,
-    JoinRequests, KeyAttestation, LoggedIn, MadeObject, MadePair, MemberEvidence, Members,
-    MtlsPolicy, QuorumSettings, QuorumTokens, Restored, SelfTestReport, Settings, Status, User,
-    UserReview, Users, WireError, host, provider,
+    JoinRequests, KeyAttestation, LastSelfTest, LoggedIn, MadeObject, MadePair, MemberEvidence,
+    Members, MtlsPolicy, QuorumSettings, QuorumTokens, Restored, SelfTestReport, Settings, Status,
+    User, UserReview, Users, WireError, host, provider,
 };
 
 /// The body of a reply.
@@ -78,6 +78,9 @@ pub enum Answer {
     /// See [`Ask::SelfTest`].
     #[prost(message, tag = "61")]
     SelfTest(SelfTestReport),
+    /// See [`Ask::LastSelfTest`].
+    #[prost(message, tag = "64")]
+    LastSelfTest(LastSelfTest),
     /// See [`Ask::AttestKey`].
     #[prost(message, tag = "62")]
     KeyAttestation(KeyAttestation),

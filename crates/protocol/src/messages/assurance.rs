@@ -15,6 +15,20 @@ pub struct SelfTestReport {
     pub failed: Vec<String>,
 }
 
+/// The outcome of one HSM's self-tests so far.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct LastSelfTest {
+    /// When they last ran, in milliseconds since 1970 by the HSM's system clock.
+    #[prost(uint64, tag = "1")]
+    pub time_ms: u64,
+    /// The test that put the HSM into its error state; empty if none has failed.
+    #[prost(string, tag = "2")]
+    pub failed: String,
+    /// Whether they include the integrity of the daemon's program.
+    #[prost(bool, tag = "3")]
+    pub integrity_checked: bool,
+}
+
 /// Asks for a [`KeyAttestation`].
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]

@@ -43,7 +43,7 @@ pub struct Status {
     /// Whether the cluster is in FIPS mode.
     #[prost(bool, tag = "3")]
     pub fips_mode: bool,
-    /// Whether this HSM's cryptographic library is the validated one.
+    /// Whether this HSM's cryptographic library is the FIPS build of AWS-LC.
     #[prost(bool, tag = "4")]
     pub fips_library: bool,
     /// How this HSM's secrets are protected on disk: `file`, `passphrase`, `tpm`, `measured-tpm` or `measured-sev-snp`.
@@ -259,6 +259,9 @@ pub struct Settings {
     /// Whether users can be listed without a login.
     #[prost(bool, tag = "60")]
     pub public_users: bool,
+    /// Whether secret and private keys enter and leave only wrapped.
+    #[prost(bool, tag = "62")]
+    pub wrapped_keys_only: bool,
 }
 
 /// Changes the settings that are present.
@@ -289,6 +292,9 @@ pub struct ChangeSettings {
     /// Whether public objects are visible without a login.
     #[prost(bool, optional, tag = "61")]
     pub public_objects: Option<bool>,
+    /// Whether secret and private keys enter and leave only wrapped.
+    #[prost(bool, optional, tag = "62")]
+    pub wrapped_keys_only: Option<bool>,
 }
 
 /// The TPM measurements that a joining HSM's machine must show.

@@ -35,7 +35,7 @@ mod replica;
 mod users;
 
 pub use answer::Answer;
-pub use assurance::{AttestKey, KeyAttestation, SelfTestReport};
+pub use assurance::{AttestKey, KeyAttestation, LastSelfTest, SelfTestReport};
 pub use audit::{
     AuditEntry, AuditExported, AuditHead, AuditLog, AuditLogKind, AuditLogStatus, AuditOperation,
 };
@@ -105,7 +105,7 @@ pub struct Request {
     /// The operation.
     #[prost(
         oneof = "Ask",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 26, 30, 31, 32, 33, 34, 35, 36, 37, 38, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 62, 63, 64, 65, 67, 68, 69, 70, 80, 81, 82, 90, 91, 110, 111, 112, 113, 114, 115, 116, 120, 121, 122, 123"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 26, 30, 31, 32, 33, 34, 35, 36, 37, 38, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 62, 63, 64, 65, 67, 68, 69, 70, 80, 81, 82, 90, 91, 110, 111, 112, 113, 114, 115, 116, 117, 120, 121, 122, 123"
     )]
     pub ask: Option<Ask>,
 }
@@ -285,6 +285,9 @@ pub enum Ask {
     /// Runs this HSM's self-tests. Answered by [`Answer::SelfTest`]; needs no login.
     #[prost(message, tag = "113")]
     SelfTest(Empty),
+    /// Answered by [`Answer::LastSelfTest`]; needs no login.
+    #[prost(message, tag = "117")]
+    LastSelfTest(Empty),
     /// Answered by [`Answer::KeyAttestation`].
     #[prost(message, tag = "114")]
     AttestKey(AttestKey),
@@ -338,7 +341,7 @@ pub struct Reply {
     /// The result or the error.
     #[prost(
         oneof = "Answer",
-        tags = "2, 3, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 38, 40, 41, 50, 51, 52, 60, 61, 62, 63, 70, 71, 72, 73, 100, 101, 102, 110, 120"
+        tags = "2, 3, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 38, 40, 41, 50, 51, 52, 60, 61, 62, 63, 64, 70, 71, 72, 73, 100, 101, 102, 110, 120"
     )]
     pub answer: Option<Answer>,
     /// The unreachable HSMs (10 bytes each) that may not have applied this request's revocation yet.

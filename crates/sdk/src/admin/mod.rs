@@ -59,7 +59,7 @@ pub use mtls::{MtlsPolicy, TrustAnchor};
 pub use replace::Replacement;
 pub use replica::Replica;
 pub use restriction::{ExposedKey, UserReview};
-pub use self_test::SelfTest;
+pub use self_test::{LastSelfTest, SelfTest};
 pub use settings::{Attestation, Pcrs, Settings, SettingsChange};
 pub use status::{ClusterStatus, LogHead, LogRetention, Member, MemberHealth, Survey, Voters};
 pub use user_keys::{KeyChange, UserKeysChange};

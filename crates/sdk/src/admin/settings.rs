@@ -3,15 +3,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use casemate_client::ClientError;
 use casemate_protocol::messages::{
     Answer, Ask, ChangeSettings, Empty, JoinPolicy, Majority, Measurements, Register, Registers,
 };
-use casemate_protocol::statements;
+use casemate_protocol::{Error, statements};
 
 use super::connection::Admin;
 use super::customer::{CustomerKey, VALIDITY};
 use super::error::AdminError;
 use super::status::ClusterStatus;
+
+/// The feature level that introduced [`Settings::wrapped_keys_only`].
+const WRAPPED_KEYS_LEVEL: u32 = 5;
 
 /// The settings in effect. `None` stands for a value that this version does not know.
 #[derive(Clone, Debug)]
@@ -32,6 +36,8 @@ pub struct Settings {
     pub audit_key_use: bool,
     /// Whether users can be listed without a login.
     pub public_users: bool,
+    /// Whether secret and private keys enter and leave only wrapped.
+    pub wrapped_keys_only: bool,
 }
 
 /// Changes to [`Settings`]; `None` keeps the current value.
@@ -48,6 +54,8 @@ pub struct SettingsChange {
     pub public_users: Option<bool>,
     /// See [`Settings::public_objects`]. Changing it needs feature level 4.
     pub public_objects: Option<bool>,
+    /// See [`Settings::wrapped_keys_only`]. Changing it needs feature level 5.
+    pub wrapped_keys_only: Option<bool>,
 }
 
 /// Values of a TPM's SHA-256 PCR bank, by index.
@@ -99,12 +107,19 @@ impl Admin {
     /// # Errors
     /// If the caller is not an admin, or a value is out of range.
     pub fn change_settings(&self, change: &SettingsChange) -> Result<Settings, AdminError> {
+        // An older HSM would ignore the field and report success.
+        if change.wrapped_keys_only.is_some()
+            && self.raw_status()?.feature_level < WRAPPED_KEYS_LEVEL
+        {
+            return Err(ClientError::Refused(Error::FeatureLevel).into());
+        }
         self.call_for_settings(Ask::ChangeSettings(ChangeSettings {
             majority: change.majority.map(|majority| majority as u32),
             isolation_limit_seconds: change.isolation_limit.map(|limit| limit.as_secs()),
             audit_key_use: change.audit_key_use,
             public_users: change.public_users,
             public_objects: change.public_objects,
+            wrapped_keys_only: change.wrapped_keys_only,
             ..ChangeSettings::default()
         }))
     }
@@ -149,6 +164,7 @@ impl Admin {
             activation_open: settings.activation_open,
             audit_key_use: settings.audit_key_use,
             public_users: settings.public_users,
+            wrapped_keys_only: settings.wrapped_keys_only,
         })
     }
 }

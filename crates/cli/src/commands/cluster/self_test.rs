@@ -1,7 +1,10 @@
-//! `casemate cluster self-test`.
+//! `casemate cluster self-test`, and the last results in `cluster status`.
 
-use casemate_sdk::admin::SelfTest;
-use serde_json::json;
+use std::collections::BTreeMap;
+
+use casemate_sdk::admin::{HsmId, LastSelfTest, SelfTest};
+use serde_json::{Value, json};
+use time::OffsetDateTime;
 
 use crate::context::Context;
 use crate::error::Result;
@@ -22,6 +25,30 @@ pub(super) fn run(context: &Context) -> Result {
     }
     context.output.result(&text, data);
     Ok(())
+}
+
+/// Sums up the last results, with the time of the oldest.
+pub(super) fn summary(results: &BTreeMap<HsmId, LastSelfTest>) -> Option<String> {
+    let oldest = results.values().map(|last| last.time).min()?;
+    let oldest = OffsetDateTime::from_unix_timestamp(oldest.try_into().ok()?).ok()?;
+    let count = |is: fn(&LastSelfTest) -> bool| results.values().filter(|last| is(last)).count();
+    let outcome = match count(|last| last.failed.is_some()) {
+        0 => format!("passed on {}", results.len()),
+        failed => format!("FAILED on {failed} of {}", results.len()),
+    };
+    let integrity = match count(|last| !last.integrity_checked) {
+        0 => "including integrity".to_owned(),
+        unchecked => format!("integrity not checked on {unchecked}"),
+    };
+    let (date, hour, minute) = (oldest.date(), oldest.hour(), oldest.minute());
+    Some(format!("{outcome}, oldest run {date} {hour:02}:{minute:02} UTC, {integrity}"))
+}
+
+pub(super) fn last_data(last: &LastSelfTest) -> Value {
+    json!({
+        "time": last.time, "passed": last.failed.is_none(), "failed": last.failed,
+        "integrity-checked": last.integrity_checked,
+    })
 }
 
 /// Returns the algorithms' names if all passed.

@@ -43,6 +43,9 @@ pub(crate) struct Settings {
     /// Whether `user list` works without a login
     #[arg(long, value_enum, value_name = "ON|OFF")]
     public_users: Option<Switch>,
+    /// Whether secret and private keys enter and leave the cluster only wrapped
+    #[arg(long, value_enum, value_name = "ON|OFF")]
+    wrapped_keys_only: Option<Switch>,
     #[command(flatten)]
     approval: Approval,
 }
@@ -58,6 +61,7 @@ impl Settings {
         change.audit_key_use = self.audit_key_use.map(|switch| switch == Switch::On);
         change.public_objects = self.public_objects.map(|switch| switch == Switch::On);
         change.public_users = self.public_users.map(|switch| switch == Switch::On);
+        change.wrapped_keys_only = self.wrapped_keys_only.map(|switch| switch == Switch::On);
         let (settings, unconfirmed) = if change == SettingsChange::default() {
             (context.anonymous()?.settings()?, Vec::new())
         } else {
@@ -71,11 +75,12 @@ impl Settings {
         let seconds = settings.isolation_limit.as_secs();
         let yes = |flag| if flag { "yes" } else { "no" };
         let text = format!(
-            "majority:         {majority}\nisolation limit:  {seconds} s\njoin policy:      {policy}\npublic objects:   {}\npublic users:     {}\nopen activation:  {}\naudit of key use: {}",
+            "majority:         {majority}\nisolation limit:  {seconds} s\njoin policy:      {policy}\npublic objects:   {}\npublic users:     {}\nopen activation:  {}\naudit of key use: {}\nkey transport:    {}",
             yes(settings.public_objects),
             yes(settings.public_users),
             yes(settings.activation_open),
             if settings.audit_key_use { "on" } else { "off" },
+            if settings.wrapped_keys_only { "wrapped only" } else { "wrapped or plaintext" },
         );
         let data = json!({
             "majority": majority,
@@ -85,6 +90,7 @@ impl Settings {
             "public-users": settings.public_users,
             "activation-open": settings.activation_open,
             "audit-key-use": settings.audit_key_use,
+            "wrapped-keys-only": settings.wrapped_keys_only,
         });
         Wait::default().report(context, unconfirmed, "what the change forbids", (text, data))
     }

@@ -1,18 +1,24 @@
 //! `casemate cluster status`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use casemate_sdk::Config;
-use casemate_sdk::admin::{Admin, ClusterStatus, Health, Lifecycle, Member, MemberHealth, Survey};
+use casemate_sdk::admin::{
+    Admin, ClusterStatus, Health, HsmId, LastSelfTest, Lifecycle, Member, MemberHealth, Survey,
+};
 use clap::Args;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
+use super::self_test;
 use crate::context::Context;
 use crate::error::Result;
 
 /// Shorter than for other commands, because an outage is itself the answer.
 const TIMEOUT: Duration = Duration::from_secs(3);
+
+type SelfTests = BTreeMap<HsmId, LastSelfTest>;
 
 #[derive(Debug, Args)]
 pub(crate) struct Status {
@@ -32,14 +38,18 @@ impl Status {
             start_patience: Duration::ZERO,
             ..config
         });
+        let describe = |survey: &Survey| {
+            let self_tests = cluster.last_self_tests(survey);
+            (text(survey, &self_tests), data(survey, &self_tests))
+        };
         if !self.watch {
-            let survey = context.waiting(|| cluster.survey_even_if_expired())?;
-            context.output.result(&text(&survey), data(&survey));
+            let (text, data) = describe(&context.waiting(|| cluster.survey_even_if_expired())?);
+            context.output.result(&text, data);
             return Ok(());
         }
         loop {
             let (text, data) = match cluster.survey_even_if_expired() {
-                Ok(survey) => (text(&survey), data(&survey)),
+                Ok(survey) => describe(&survey),
                 Err(error) => {
                     let (health, reason) = (MemberHealth::Unreachable, error.to_string());
                     let data =
@@ -144,7 +154,7 @@ fn table<const N: usize>(
     rows.iter().map(line).collect()
 }
 
-fn text(survey: &Survey) -> String {
+fn text(survey: &Survey, self_tests: &SelfTests) -> String {
     let Survey { cluster, health, reason, notes, .. } = survey;
     let why = if reason.is_empty() { String::new() } else { format!(" ({reason})") };
     let unexported: Vec<_> = cluster
@@ -168,6 +178,7 @@ fn text(survey: &Survey) -> String {
             day(cluster.trust_anchor_expiry)
         ),
     ];
+    lines.extend(self_test::summary(self_tests).map(|it| format!("self-tests        {it}")));
     if !unexported.is_empty() {
         lines.push(format!("audit unexported  {}", unexported.join(", ")));
     }
@@ -189,7 +200,7 @@ fn text(survey: &Survey) -> String {
     lines.join("\n")
 }
 
-fn member_data(hsm: &Member) -> Value {
+fn member_data(hsm: &Member, last: Option<&LastSelfTest>) -> Value {
     json!({
         "hsm-id": hsm.id.to_string(), "node": hsm.node, "zone": hsm.zone, "version": hsm.version,
         "address": hsm.address, "peer-address": hsm.peer_address,
@@ -202,12 +213,14 @@ fn member_data(hsm: &Member) -> Value {
         "connections": hsm.connections, "requests": hsm.requests,
         "protection": hsm.protection, "measurement": hex::encode(&hsm.measurement),
         "image": hsm.image, "host": hsm.host, "unlisted": hsm.unlisted,
+        "self-test": last.map(self_test::last_data),
     })
 }
 
-fn data(survey: &Survey) -> Value {
+fn data(survey: &Survey, self_tests: &SelfTests) -> Value {
     let Survey { cluster, health, reason, notes, .. } = survey;
-    let hsms: Vec<Value> = cluster.members.iter().map(member_data).collect();
+    let hsms: Vec<Value> =
+        cluster.members.iter().map(|hsm| member_data(hsm, self_tests.get(&hsm.id))).collect();
     let audit_logs = cluster.audit_retention.iter().map(|log| {
         json!({
             "name": log.name, "entries": log.head.entries, "head": hex::encode(&log.head.hash),

@@ -376,8 +376,9 @@ fn get_attribute(
         }
         return value.ok_or(unknown);
     }
-    let hidden =
-        header.flags.has(AttributeType::Sensitive) || !header.flags.has(AttributeType::Extractable);
+    let hidden = context.state.wrapped_keys_only
+        || header.flags.has(AttributeType::Sensitive)
+        || !header.flags.has(AttributeType::Extractable);
     let own = context
         .log_in
         .is_some_and(|log_in| log_in.role == Role::CryptoUser && object.owner() == log_in.user);

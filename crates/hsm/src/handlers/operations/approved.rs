@@ -4,7 +4,6 @@
 //! individual request. Each rule cites its source, and `docs/operate/fips.md` lists them. One thing cannot be checked:
 //! with `CKM_RSA_PKCS` and `CKM_ECDSA` the client supplies a digest without naming its hash function.
 
-use casemate_crypto::ec::Curve;
 use casemate_protocol::mechanisms::{Functions, MechanismRow};
 use casemate_protocol::messages::{Parameter, Pbkdf2, Pss};
 use casemate_protocol::{Error, Hash, KeyType};
@@ -77,15 +76,16 @@ fn pss_signs(pss: &Pss) -> bool {
 /// Refuses a key whose curve or length is not approved for this function.
 pub(super) fn key(row: &MechanismRow, function: Functions, key: &OpenKey) -> Result<(), Error> {
     let approved = match key {
-        OpenKey::Ec(key) => curve(key.curve()),
-        OpenKey::EcPublic(key) => curve(key.curve()),
         // X25519 is not a key agreement scheme of SP 800-56A.
         OpenKey::X25519(_) | OpenKey::X25519Public => false,
         // A MAC under a short key may still be verified (SP 800-131A §10).
         OpenKey::Secret(secret) => {
             function == Functions::VERIFY || secret.len() >= SECRET_BYTES_MIN
         }
-        OpenKey::Aes(_)
+        // This includes secp256k1, which SP 800-186 allows for blockchain applications.
+        OpenKey::Ec(_)
+        | OpenKey::EcPublic(_)
+        | OpenKey::Aes(_)
         | OpenKey::Rsa(_)
         | OpenKey::RsaPublic(_)
         | OpenKey::Ed25519(_)
@@ -97,14 +97,6 @@ pub(super) fn key(row: &MechanismRow, function: Functions, key: &OpenKey) -> Res
         | OpenKey::None => true,
     };
     if approved { Ok(()) } else { Err(Error::KeyNotApproved(row.mechanism.number())) }
-}
-
-/// Whether a curve is approved (SP 800-186 §3.2: secp256k1 is not, outside block chains).
-pub(super) const fn curve(curve: Curve) -> bool {
-    match curve {
-        Curve::P224 | Curve::P256 | Curve::P384 | Curve::P521 => true,
-        Curve::Secp256k1 => false,
-    }
 }
 
 /// Refuses to use a raw shared secret as a key, which needs a KDF (SP 800-56A §5.8). A generic secret or HKDF key is

@@ -8,12 +8,11 @@ use casemate_protocol::{
 };
 
 use super::parameters::{invalid, none, required, wire_hash};
-use super::{approved, default_length, operation_error, row_for};
+use super::{default_length, operation_error, row_for};
 use crate::handlers::objects::ObjectFactory;
 use crate::handlers::objects::header::header;
 use crate::runtime::context::Context;
 use crate::runtime::outcome::Outcome;
-use crate::state::objects::key::ec_curve;
 use crate::state::objects::material::{Draft, generate_pair};
 use crate::state::objects::rules::Function;
 
@@ -97,12 +96,6 @@ pub(super) fn pair(context: &Context<'_>, request: &GenerateKeyPair) -> Result<O
         header(context, &public, Function::GeneratePair, ObjectClass::PublicKey, key_type)?;
     let private =
         header(context, &private, Function::GeneratePair, ObjectClass::PrivateKey, key_type)?;
-    if context.state.fips_mode()
-        && key_type == Some(KeyType::Ec)
-        && !approved::curve(ec_curve(&public)?)
-    {
-        return Err(Error::KeyNotApproved(row.mechanism.number()));
-    }
     let factory = ObjectFactory::new(context);
     Ok(Outcome::offload(move || {
         let made = generate_pair(public, private).and_then(|(mut public, mut private)| {

@@ -98,6 +98,7 @@ pub(crate) fn handle(context: &Context<'_>, ask: Ask) -> Result<Outcome, Error> 
         | Ask::ChangeMtls(_)
         | Ask::Zeroize(_)
         | Ask::SelfTest(_)
+        | Ask::LastSelfTest(_)
         | Ask::AttestKey(_)
         | Ask::ExportReplica(_)
         | Ask::ImportReplica(_)
