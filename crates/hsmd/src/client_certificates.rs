@@ -55,7 +55,7 @@ impl ClientPolicy {
         if !self.registered.has_anchors() && self.configured.is_none() {
             return None;
         }
-        let provider = rustls::crypto::aws_lc_rs::default_provider();
+        let provider = crate::approved_tls::provider();
         let algorithms = provider.signature_verification_algorithms;
         Some(Arc::new(Verifier { policy: self.clone(), algorithms }))
     }

@@ -1,7 +1,7 @@
 //! `casemate-hsmd`: the daemon of one HSM.
 //!
 //! ```text
-//! configuration ─▶ log ─▶ secrets ─▶ module (hsm) ─▶ cluster ─▶ hardening ─▶ server (workers, pool)
+//! configuration ─▶ log ─▶ self-tests ─▶ secrets ─▶ module (hsm) ─▶ cluster ─▶ hardening ─▶ server (workers, pool)
 //! ```
 //!
 //! One process is one HSM: no HTTP, no SQL, no shell, and no plaintext key material outside its memory. `USAGE` lists
@@ -11,6 +11,7 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+mod approved_tls;
 mod attester;
 mod client_certificates;
 mod clock;
@@ -32,6 +33,7 @@ mod restore;
 mod sandboxing;
 mod sealing_provider;
 mod seccomp;
+mod self_tests;
 mod server;
 mod source_filter;
 mod standby;

@@ -45,6 +45,7 @@ fn condition() -> String {
     let cause = match report.filter(|_| SERVING.load(Ordering::Relaxed)) {
         _ if resolver::has_exited() => return "failed: the resolver process exited".to_owned(),
         Some((at, ..)) if at.elapsed() > STALL_TIMEOUT => return "failed: stalled".to_owned(),
+        _ if casemate_crypto::self_test::failure().is_some() => "a self-test failed",
         Some((_, true, WriteHealth::Ok)) => return READY.to_owned(),
         Some((_, false, WriteHealth::Ok)) => "no contact with a majority",
         Some((.., WriteHealth::Full)) => "the disk is full",

@@ -63,7 +63,7 @@ pub(crate) fn wait(
     let empty = Arc::new(if configuration.provider.is_some() { empty.hosted() } else { empty });
     let certificate = CertificateDer::from(identity_certificate(empty.id(), empty.identity())?);
     let key = PrivatePkcs8KeyDer::from(empty.identity().expose().to_vec());
-    let crypto = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let crypto = crate::approved_tls::provider();
     let tls = ServerConfig::builder_with_provider(crypto)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .and_then(|tls| {

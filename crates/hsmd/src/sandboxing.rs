@@ -8,7 +8,7 @@ use crate::configuration::Configuration;
 use crate::resolver::Resolver;
 use crate::sealing_provider::{LockedProvider, SealingProvider};
 use crate::start::StartError;
-use crate::{hardening, probe};
+use crate::{hardening, probe, self_tests};
 
 /// A process that is hardened, but not confined yet.
 pub(crate) struct Unconfined<'a> {
@@ -24,6 +24,7 @@ impl<'a> Unconfined<'a> {
         connections: usize,
     ) -> Result<Self, StartError> {
         hardening::before_secrets(connections)?;
+        self_tests::run_at_start()?;
         let user = hardening::find_user(configuration.user.as_deref())?;
         let resolver = configuration.peer_listen.and_then(|_| Resolver::spawn(user.as_ref()));
         Ok(Self { configuration, user, resolver })
@@ -51,6 +52,7 @@ impl<'a> Unconfined<'a> {
             standby.is_some(),
         )?;
         self.resolver.map(Resolver::connect).transpose().map_err(StartError::Thread)?;
+        self_tests::repeat().map_err(StartError::Thread)?;
         probes.map_or(Ok(()), probe::serve).map_err(StartError::Thread)
     }
 

@@ -68,6 +68,8 @@ pub(crate) enum StartError {
     #[error(transparent)]
     Module(#[from] casemate_hsm::StartError),
     #[error(transparent)]
+    SelfTest(#[from] casemate_crypto::Error),
+    #[error(transparent)]
     Create(#[from] casemate_hsm::CreateError),
     #[error(transparent)]
     Hardening(#[from] HardeningError),
@@ -157,6 +159,7 @@ impl StartError {
             Self::Directory { .. }
             | Self::Store(_)
             | Self::Module(_)
+            | Self::SelfTest(_)
             | Self::Create(_)
             | Self::Hardening(_)
             | Self::Tls(_)

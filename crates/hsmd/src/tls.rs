@@ -39,7 +39,7 @@ pub(crate) fn client_verifier(ca: &Path) -> Result<ClientCa, TlsError> {
     for certificate in certificates {
         roots.add(CertificateDer::from(certificate)).map_err(|error| unusable(&error))?;
     }
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let provider = crate::approved_tls::provider();
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
     let webpki = verifier.allow_unauthenticated().build().map_err(|error| unusable(&error))?;
     Ok(ClientCa { webpki, version_1 })
@@ -94,7 +94,7 @@ fn build(reader: &Reader, now: Time, configured: ConfiguredCa) -> Result<Current
     let identity = reader.tls_identity(Clock::machine(), now).map_err(TlsError::Identity)?;
     let chain = identity.certificates.into_iter().map(CertificateDer::from).collect();
     let key = PrivatePkcs8KeyDer::from(identity.private_key.expose().to_vec());
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let provider = crate::approved_tls::provider();
     let config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?;
     let config = match clients.verifier() {

@@ -4,6 +4,7 @@
 use casemate_protocol::messages::{Answer, Ask, Empty};
 use casemate_tests::{Build, Cluster};
 
+mod approved_tls;
 mod client_certificates;
 mod containers;
 mod custody;
@@ -11,6 +12,7 @@ mod passwords;
 mod provider;
 mod sandbox;
 mod sdk;
+mod self_tests;
 mod standby;
 mod trust;
 

@@ -18,15 +18,15 @@ use rcgen::{
 };
 
 /// One CA serves as both the installation's and the customer's.
-struct Installation {
+pub(crate) struct Installation {
     ca: CertifiedIssuer<'static, KeyPair>,
     directory: tempfile::TempDir,
     network: Network,
 }
 
-struct Daemon {
+pub(crate) struct Daemon {
     child: Child,
-    address: String,
+    pub(crate) address: String,
     port: Connection,
 }
 
@@ -44,7 +44,7 @@ impl Daemon {
 }
 
 impl Installation {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(rcgen::DnType::CommonName, "installation");
@@ -56,13 +56,15 @@ impl Installation {
         Authority::from_pkcs8(self.ca.key().serialized_der()).unwrap()
     }
 
-    fn launch(&self, number: u8, bootstrap: &str) -> Daemon {
+    /// `{ip}` in `bootstrap` stands for the daemon's address.
+    pub(crate) fn launch(&self, number: u8, bootstrap: &str) -> Daemon {
         let directory = self.directory.path().join(number.to_string());
         fs::create_dir(&directory).unwrap();
         let key = KeyPair::generate().unwrap();
         let leaf = CertificateParams::new(["hsm".to_owned()]).unwrap().signed_by(&key, &self.ca);
         let (ca, leaf, key) = (self.ca.pem(), leaf.unwrap().pem(), key.serialize_pem());
         let (ip, at) = (format!("127.{}.{number}.1", self.network.number()), directory.display());
+        let bootstrap = bootstrap.replace("{ip}", &ip);
         let config = format!(
             "data_directory = '{at}/data'\nlisten = '{ip}:2223'\nuntil_input_ends = true\n{bootstrap}\n\
              [provider]\nlisten = '{ip}:2225'\nca = '{at}/ca'\ncertificate = '{at}/leaf'\nkey = '{at}/key'\n"

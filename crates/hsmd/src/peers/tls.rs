@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use casemate_crypto::digest;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, ServerConfig,
@@ -126,7 +126,7 @@ impl PeerTls {
         certificate: &CertificateDer<'static>,
         key: &PrivateKeyDer<'static>,
     ) -> Result<Self, rustls::Error> {
-        let provider: Arc<CryptoProvider> = rustls::crypto::aws_lc_rs::default_provider().into();
+        let provider = crate::approved_tls::provider();
         let verifier = Arc::new(AnyIdentity(provider.signature_verification_algorithms));
         let chain = vec![certificate.clone()];
         let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))

@@ -107,7 +107,7 @@ impl ProviderConfig {
         for ca in self.ca.certificates().map_err(unusable("ca"))? {
             roots.add(ca).map_err(unusable("ca"))?;
         }
-        let crypto = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let crypto = crate::approved_tls::provider();
         let clients =
             WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::clone(&crypto))
                 .build()
