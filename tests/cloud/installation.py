@@ -109,6 +109,8 @@ class Cloud(contextlib.ExitStack):
         self.directory = Path(self.enter_context(tempfile.TemporaryDirectory(prefix="casemate-cloud-")))
         self.ca = self.directory / "api-ca.crt"
         self.recovery_key = self.directory / "recovery.key"
+        # The `fips` stage runs tests on installations in FIPS mode.
+        self.fips = "CASEMATE_TEST_FIPS" in os.environ
         defaults = {"directory": ".", "network": f"127.{self.network}.128.0/17", "service_hsms": 1, "service_password_rounds": 1000}
         hsms = defaults | (hsms or {})
         kms = {"writes_per_second": 0, "rsa_generations_per_second": 0}
@@ -129,7 +131,7 @@ class Cloud(contextlib.ExitStack):
         return self
 
     def initialize(self):
-        self.command("init", "--recovery-key", self.recovery_key)
+        self.command("init", "--recovery-key", self.recovery_key, *(["--fips"] if self.fips else []))
 
     def stop(self):
         for front_end in self.front_ends:

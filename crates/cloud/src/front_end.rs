@@ -59,6 +59,8 @@ pub(crate) fn run(
     finish: impl FnOnce(&Backend) -> Result<()>,
 ) -> Result<()> {
     set_resource_limits()?;
+    let integrity = casemate_crypto::self_test::run_at_start()?;
+    tracing::info!("{integrity}");
     let runtime = Runtime::new()?;
     let mut front_end = FrontEnd::listen(&config, transport, &runtime)?;
     let url = config.prepare_database_url().exit(Exit::Configuration)?;

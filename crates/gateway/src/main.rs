@@ -59,6 +59,10 @@ impl Command {
         }
         // Keys and plaintext pass through this process, so it leaves no core dump.
         nix::sys::prctl::set_dumpable(false)?;
+        if matches!(self, Self::Serve { .. }) {
+            let integrity = casemate_crypto::self_test::run_at_start()?;
+            tracing::info!("{integrity}");
+        }
         match self {
             Self::Serve { config } => {
                 let load = move || Config::load(&config);

@@ -25,8 +25,8 @@ pub(crate) fn identity_of(keys: &BackupKeys) -> Identity {
 }
 
 /// Creates an installation's credentials and its recovery key.
-pub(crate) fn init(config: &HostingConfig, file: &Path) -> Result<()> {
-    Installation::init(config, file)?;
+pub(crate) fn init(config: &HostingConfig, file: &Path, fips_mode: bool) -> Result<()> {
+    Installation::init(config, file, fips_mode)?;
     add_signer(file, &Installation::backup_keys(config)?)
 }
 

@@ -18,6 +18,9 @@ pub(crate) struct CreateCredentials {
     /// Where to write the recovery key, outside that directory
     #[arg(long, value_name = "FILE", default_value = "recovery.key")]
     recovery_key: PathBuf,
+    /// Create KMS's clusters in FIPS mode, which cannot be changed later
+    #[arg(long)]
+    fips: bool,
     /// A host name or IP address at which clients reach the API; may be repeated
     #[arg(long = "tls-name", value_name = "NAME")]
     tls_names: Vec<String>,
@@ -51,7 +54,7 @@ impl CreateCredentials {
         files::write(&file, files::PUBLIC, &text)?;
         let config = Config::load(&file)?;
         tls::acceptor(&config).context("cannot create the API's certificate")?;
-        recovery_key::init(&config.hsms, &self.recovery_key)?;
+        recovery_key::init(&config.hsms, &self.recovery_key, self.fips)?;
         Ok(config)
     }
 }

@@ -19,12 +19,15 @@ pub(crate) struct Init {
     /// Where to write the recovery key
     #[arg(long, value_name = "FILE", default_value = "recovery.key")]
     recovery_key: PathBuf,
+    /// Create KMS's clusters in FIPS mode, which cannot be changed later
+    #[arg(long)]
+    fips: bool,
 }
 
 impl Init {
     pub(super) fn run(self) -> Result<()> {
         let config = Config::load(&self.config.path)?;
-        recovery_key::init(&config.hsms, &self.recovery_key)?;
+        recovery_key::init(&config.hsms, &self.recovery_key, self.fips)?;
         println!("Wrote the recovery key to {}. Move it offline.", self.recovery_key.display());
         if config.driver == DriverKind::Pool {
             tls::acceptor(&config).context("cannot set up the API's certificate")?;

@@ -70,7 +70,7 @@ impl Installation {
 
     /// Writes the credentials, the public roots and the recovery key, whose file name must end in
     /// `.key`. The first reconciler then creates the service cluster.
-    pub fn init(config: &HostingConfig, recovery_key_file: &Path) -> Result<()> {
+    pub fn init(config: &HostingConfig, recovery_key_file: &Path, fips_mode: bool) -> Result<()> {
         config.check().map_err(invalid)?;
         if Self::exists(config) {
             return Err(HostingError::AlreadyInitialized);
@@ -86,7 +86,8 @@ impl Installation {
             return Err(invalid("the recovery key's file name must end in .key"));
         }
         let recovery = RecoveryKey::generate()?;
-        let credentials = Credentials::generate(&recovery.recipient("operator").key)?;
+        let mut credentials = Credentials::generate(&recovery.recipient("operator").key)?;
+        credentials.fips_mode = fips_mode;
         credentials.publish_roots(&config.directory)?;
         recovery.write(&recovery_key_file.with_extension(""), 1, 1, &[])?;
         credentials.write(&config.credentials_file())

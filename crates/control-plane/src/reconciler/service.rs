@@ -83,7 +83,7 @@ impl Service<'_> {
             attested: None,
             ending: false,
             account: None,
-            fips: false,
+            fips: self.installation.site.credentials.fips_mode,
             slots: with_witness(self.name, slots.collect(), &zones),
             backup_interval: Duration::from_secs(seconds),
             may_upgrade,

@@ -133,7 +133,7 @@ impl Directory {
         }
         let config = Config::load(&self.config_file)?;
         if !Installation::exists(&config.hsms) {
-            recovery_key::init(&config.hsms, &self.path.join("recovery.key"))?;
+            recovery_key::init(&config.hsms, &self.path.join("recovery.key"), false)?;
         }
         tls::generate_if_names_are_missing(&config)?;
         Ok(config)

@@ -23,6 +23,7 @@ use super::pki::Ca;
 use crate::{files, sealed_credentials};
 
 #[derive(Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Credentials {
     /// Every generation of the installation CA, oldest first. Old backups pin old generations.
     authorities: Vec<Ca>,
@@ -54,6 +55,9 @@ pub(crate) struct Credentials {
     /// Whether a pool enforces security groups unless it is told otherwise, as since release 0.6.0.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) security_groups: bool,
+    /// Whether the service clusters are created in FIPS mode.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) fips_mode: bool,
     /// What `rotate-credentials` has replaced, oldest first. Old backups and disks need it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     retired_generations: Vec<Generation>,
@@ -85,6 +89,7 @@ impl Credentials {
             retired_recovery_keys: Vec::new(),
             records_authenticated: true,
             security_groups: true,
+            fips_mode: false,
             retired_authorities: 0,
             kms_client_links: Vec::new(),
             retired_generations: Vec::new(),
