@@ -148,12 +148,13 @@ fn the_old_password_changes_no_credentials() {
         role: ROLE,
         password: "a-third-password".to_owned(),
         present: PASSWORD.to_owned(),
+        mfa: Some(Vec::new()),
         ..ChangeUserKeys::default()
     };
     for ask in [
         Ask::ChangePassword(change(PASSWORD, "a-third-password")),
         overlap(change(PASSWORD, "a-third-password"), DAY_SECONDS),
-        Ask::Quorum(QuorumRequest { ask: Some(QuorumAsk::ChangeUserKeys(keys)) }),
+        Ask::Quorum(QuorumRequest { ask: Some(QuorumAsk::ChangeUserKeys(Box::new(keys))) }),
     ] {
         expect_error(log_in(&mut hsm, PASSWORD).0.ask(&mut hsm, ask), Error::PasswordIncorrect);
     }

@@ -32,6 +32,7 @@ use crate::state::objects::key::OpenKey;
 use crate::state::objects::object::{Header, Object};
 
 /// Handles a request that uses or generates keys.
+#[expect(clippy::too_many_lines, reason = "one line for each request")]
 pub(crate) fn handle(context: &Context<'_>, ask: Ask) -> Result<Outcome, Error> {
     match ask {
         Ask::Sign(operation) => sign::sign(context, &operation),
