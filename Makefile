@@ -37,6 +37,7 @@ tools:
 	tests/support/setup/install packaging/appliance/tools.txt
 
 # Writes Debian packages, RPMs, tarballs, the jars, an OCI image, an SBOM and checksums to target/dist.
+# `make dist FIPS=1` writes those of the FIPS build to target/dist-fips.
 dist:
 	packaging/dist
 

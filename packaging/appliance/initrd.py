@@ -67,6 +67,7 @@ def build(tree: Path, built: Path, module_names: list[str], command_line: str, w
     programs = {"init": work / "casemate-init", "bin/casemate-hsmd": work / "casemate-hsmd"}
     for program in programs.values():
         subprocess.run(["strip", "-o", program, built / program.name], check=True)
+    subprocess.run([Path(__file__).parents[1] / "stamp", programs["bin/casemate-hsmd"]], check=True)
     programs["bin/mke2fs"] = tree / "sbin/mke2fs"
     shared = libraries(tree, list(programs.values()))
     programs |= {f"{'lib64' if name == LOADER else LIBRARIES}/{name}": path for name, path in shared.items()}
