@@ -32,6 +32,25 @@ fn users_are_created_changed_and_deleted() {
 }
 
 #[test]
+fn an_old_password_works_until_its_overlap_is_ended() {
+    let shell = Shell::start().admin();
+    let app = "--username app --role crypto-user";
+    let as_app =
+        |password: &str, line: &str| shell.run_as("crypto-user", &format!("app:{password}"), line);
+    let change = format!("user change-password {app} --password letmein-next --overlap");
+    shell.run(&format!("{change} 60")).exited(2, "such as 1h");
+    shell.run(&format!("{change} 31d")).refused("30 days");
+    shell.run("user change-password --username admin --role admin --password letmein-next --overlap 1h").refused("an admin's password");
+    assert!(as_app("letmein-app", &format!("{change} 1h")).done().contains("stay valid until 2"));
+    shell.run(&format!("{change} 2h")).refused("user end-overlap");
+    assert!(shell.json("user list")["users"][1]["old-password-until"].is_string());
+    assert!(shell.run("cluster status").done().contains("an old password is still valid"));
+    as_app("letmein-app", "key list").done();
+    as_app("letmein-next", &format!("user end-overlap {app}")).done();
+    as_app("letmein-app", "key list").refused("the password is wrong");
+}
+
+#[test]
 fn user_errors_name_their_cause() {
     let shell = Shell::start().admin();
     shell.run("user delete --username admin --role admin").refused("the last admin");

@@ -12,14 +12,14 @@ OTHER = "other:the-other-password"
 SHARED_USERS = 0x80435304
 
 
-def admin(*arguments):
-    environment = os.environ | {"CASEMATE_ROLE": "admin", "CASEMATE_PIN": os.environ["ADMIN_PIN"]}
-    subprocess.run(["casemate", *arguments], env=environment, check=True, capture_output=True)
+def casemate(role, pin, line):
+    environment = os.environ | {"CASEMATE_ROLE": role, "CASEMATE_PIN": pin}
+    return subprocess.check_output(["casemate", *line.split()], env=environment, text=True)
 
 
 def user(verb, pin):
     name, password = pin.split(":")
-    admin("user", verb, "--username", name, "--role", "crypto-user", "--password", password)
+    casemate("admin", os.environ["ADMIN_PIN"], f"user {verb} --username {name} --role crypto-user --password {password}")
 
 
 def public_object(token, *pairs):
@@ -65,9 +65,20 @@ def test_a_client_can_hide_what_is_not_shared(site, monkeypatch):
         assert t.find(LABEL=b"site") == [own, shared]
         t.Logout()
         assert t.find(LABEL=b"site") == []
-    environment = os.environ | {"CASEMATE_ROLE": "crypto-user", "CASEMATE_PIN": os.environ["PIN"]}
-    listed = subprocess.check_output(["casemate", "key", "list", "--filter", "attr.label=site"], env=environment, text=True)
-    assert listed.count("site") == 2
+    assert casemate("crypto-user", os.environ["PIN"], "key list --filter attr.label=site").count("site") == 2
+
+
+@pytest.mark.usefixtures("site")
+def test_a_command_selects_the_users_own_key(tmp_path):
+    pins = [OTHER, os.environ["PIN"]]
+    for pin in pins:
+        casemate("crypto-user", pin, "key generate-asymmetric-pair ec --curve prime256v1 --public-label pair --private-label pair")
+    for pin, path in zip(pins, "ab", strict=True):
+        casemate("crypto-user", pin, f"key generate-file --encoding pem --path {tmp_path / path} --filter attr.label=pair")
+    assert (tmp_path / "a").read_text() != (tmp_path / "b").read_text()
+    for pin in reversed(pins):
+        for half in ("public-key", "private-key"):
+            casemate("crypto-user", pin, f"key delete --filter attr.label=pair attr.class={half}")
 
 
 def test_operations_give_way_only_after_an_interruption():

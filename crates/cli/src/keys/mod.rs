@@ -3,6 +3,8 @@
 pub(crate) mod describe;
 mod view;
 
+use std::collections::BTreeSet;
+
 use casemate_sdk::{AttributeType, Attributes, Client, Object, ObjectClass, Role, Search};
 
 use self::describe::{Details, fetched};
@@ -106,15 +108,40 @@ impl<'a> Keys<'a> {
         self.find_in(filter)
     }
 
+    /// Drops other users' public objects from a filter's matches, unless nothing else would remain.
+    pub(crate) fn prefer_own(
+        &self,
+        filter: &Attributes,
+        mut matches: Vec<Key>,
+    ) -> Result<Vec<Key>> {
+        if matches.len() < 2 || !self.reads_attributes() {
+            return Ok(matches);
+        }
+        let (user, mut public) = (self.client.user().unwrap_or_default(), BTreeSet::new());
+        let mut search =
+            Search::new(self.split(filter).0).with_attributes(&[AttributeType::SharedUsers]);
+        while !search.is_done() {
+            let page = search.next_page(self.client, usize::MAX)?.into_iter();
+            let page =
+                page.filter(|it| it.owner != user && !it.attributes.shared_users().contains(&user));
+            public.extend(page.filter_map(|it| it.object.reference()));
+        }
+        if matches.iter().any(|key| !public.contains(&key.reference)) {
+            matches.retain(|key| !public.contains(&key.reference));
+        }
+        Ok(matches)
+    }
+
     /// Finds the single key that matches.
     pub(crate) fn select(&self, filter: Attributes) -> Result<Key> {
-        key_filter::only(self.find(&filter)?)
+        key_filter::only(self.prefer_own(&filter, self.find(&filter)?)?)
     }
 
     /// Finds the single match among the classes that an operation accepts, so that a label can
     /// stand for both halves of a pair.
     pub(crate) fn select_of(&self, terms: &[String], classes: &[ObjectClass]) -> Result<Key> {
-        key_filter::only(self.find_of(&key_filter::parse(terms)?, classes)?)
+        let filter = key_filter::parse(terms)?;
+        key_filter::only(self.prefer_own(&filter, self.find_of(&filter, classes)?)?)
     }
 
     /// Describes up to `max` matches after the reference `after`, skipping those not `wanted`.

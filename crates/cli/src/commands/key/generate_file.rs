@@ -80,10 +80,13 @@ impl GenerateFile {
             Encoding::ReferencePem => ObjectClass::PrivateKey,
         };
         let filter = parse(&self.filter)?;
-        let matches = keys.find_of(&filter, &[class])?;
+        // Of any class, so that another user's public key never stands in for the other half of an own key.
+        let candidates = keys.prefer_own(&filter, keys.find(&filter)?)?;
+        let mut matches = keys.find_of(&filter, &[class])?;
+        matches.retain(|key| candidates.iter().any(|it| it.reference == key.reference));
         let contradicts =
             filter.number(AttributeType::Class).is_some_and(|given| given != class.number());
-        if contradicts || (matches.is_empty() && !keys.find(&filter)?.is_empty()) {
+        if contradicts || (matches.is_empty() && !candidates.is_empty()) {
             return Err(failed(
                 "wrong class of key: --encoding pem takes a public key, and reference-pem a private key",
             ));
