@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use casemate_sdk::admin::backup::RecoveryKey;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider, kx_group};
 use rustls::{
@@ -33,7 +34,8 @@ fn choice(address: &str, offer: CryptoProvider) -> Option<(CipherSuite, NamedGro
 #[test]
 fn every_port_negotiates_only_approved_tls() {
     let installation = Installation::new();
-    let hsm = installation.launch(1, "peer_listen = '{ip}:2224'\ncreate = { fips_mode = true }");
+    let bootstrap = "peer_listen = '{ip}:2224'\ncreate = { fips_mode = true }";
+    let hsm = installation.bound_cluster(bootstrap, &RecoveryKey::generate().unwrap());
     let empty = installation.launch(2, "restore = true");
     let ports = ["2223", "2224", "2225"].map(|port| hsm.address.replace("2223", port));
     let suites = |cipher_suites| CryptoProvider { cipher_suites, ..default_provider() };

@@ -87,12 +87,18 @@ impl Installation {
         daemon
     }
 
-    /// Returns an active service cluster whose backups `recovery` decrypts.
-    fn service_cluster(&self, recovery: &RecoveryKey) -> Daemon {
-        let mut hsm = self.launch(1, "[create]\nactivation_open = true");
+    /// Returns a new cluster that is bound to this installation, and therefore serves clients.
+    pub(crate) fn bound_cluster(&self, bootstrap: &str, recovery: &RecoveryKey) -> Daemon {
+        let mut hsm = self.launch(1, bootstrap);
         let (authority, escrow_key) =
             (self.authority().public_key().to_vec(), recovery.recipient("").key);
         hsm.port.bind(Bind { authority, escrow_key, managed: true, service: true }).unwrap();
+        hsm
+    }
+
+    /// Returns an active service cluster whose backups `recovery` decrypts.
+    fn service_cluster(&self, recovery: &RecoveryKey) -> Daemon {
+        let mut hsm = self.bound_cluster("[create]\nactivation_open = true", recovery);
         let request =
             CertificateSigningRequestParams::from_pem(&hsm.port.certificate_request().unwrap());
         let certificate = request.unwrap().signed_by(&self.ca).unwrap();

@@ -154,8 +154,6 @@ mod slow {
     #[test]
     fn clients_leave_an_hsm_whose_pairwise_test_fails() {
         let mut cluster = Cluster::start_with(Build::Testing, &["--hsms", "3"]).unwrap();
-        let user = Client::new(Config::load(&cluster.config_path()).unwrap());
-        user.login(&Credentials::new("app", USER_PASSWORD)).unwrap();
         for (test, spec) in [
             ("Ed25519 pairwise", KeyPairSpec::Ec(Curve::Ed25519)),
             ("RSA pairwise", KeyPairSpec::Rsa { bits: 2048 }),
@@ -163,11 +161,16 @@ mod slow {
             cluster.dev(&["kill", "3"]).unwrap();
             cluster.set_environment(FAIL, test);
             cluster.dev(&["start", "3"]).unwrap();
+            // A thread keeps to one HSM, which each new client chooses at random.
             let generate = |token| {
-                user.generate_key_pair(spec, Attributes::new(), Attributes::new().token(token))
-                    .unwrap();
+                let user = Client::new(Config::load(&cluster.config_path()).unwrap());
+                user.login(&Credentials::new("app", USER_PASSWORD)).unwrap();
+                let private = Attributes::new().token(token);
+                let pair =
+                    move || user.generate_key_pair(spec, Attributes::new(), private).map(drop);
+                std::thread::spawn(pair).join().unwrap().unwrap();
             };
-            until("the failure", || {
+            until(test, || {
                 generate(false);
                 cluster.casemate(&["cluster", "status"]).unwrap().contains(test).then_some(())
             });
