@@ -8,6 +8,7 @@ mod command_line;
 mod errors;
 mod limits;
 mod pkcs11;
+mod security_policy;
 mod tables;
 
 use std::path::{Path, PathBuf};
@@ -24,7 +25,12 @@ fn source(path: &str) -> String {
 /// Compares a page with its generated content, or writes it if `UPDATE` is set.
 #[track_caller]
 fn check(name: &str, generated: &str) {
-    let path = root().join("docs/reference").join(name);
+    check_file(&format!("docs/reference/{name}"), generated);
+}
+
+#[track_caller]
+fn check_file(name: &str, generated: &str) {
+    let path = root().join(name);
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(&path, generated).unwrap();
     }
@@ -33,6 +39,6 @@ fn check(name: &str, generated: &str) {
     let line = differs.unwrap_or_else(|| page.lines().count().min(generated.lines().count())) + 1;
     assert!(
         page == generated,
-        "docs/reference/{name} differs from line {line} on: run `UPDATE=1 make test-file FILE=tests/repository/reference/main.rs`"
+        "{name} differs from line {line} on: run `UPDATE=1 make test-file FILE=tests/repository/reference/main.rs`"
     );
 }

@@ -65,7 +65,7 @@ fn mechanisms() -> String {
     }
     page.push_str("\nCurves, as `--curve` of the command line names them: ");
     page.push_str(&Curve::ALL.map(|curve| format!("`{}`", curve.name())).join(", "));
-    page.push_str(".\nKey types: ");
+    page.push_str(".\nIn FIPS mode, `secp256k1` is allowed for blockchain use only, and `x25519` is rejected.\nKey types: ");
     page.push_str(&KeyType::ALL.map(|kind| format!("`{}`", kind.name())).join(", "));
     page.push_str(".\nHashes: ");
     page.push_str(&Hash::ALL.map(|hash| format!("`{hash:?}`")).join(", "));

@@ -21,7 +21,8 @@ fn exists(tree: &Tree, path: &str, name: &str) -> bool {
 }
 
 fn pages(tree: &Tree) -> impl Iterator<Item = &File> {
-    tree.0.iter().filter(|file| file.is_page() && file.path.starts_with("docs/security/"))
+    let cites = |path: &str| path.starts_with("docs/security/") || path == "docs/operate/fips.md";
+    tree.0.iter().filter(move |file| file.is_page() && cites(&file.path))
 }
 
 fn check_tests(tree: &Tree) -> Vec<Violation> {
