@@ -4,7 +4,9 @@ use casemate_protocol::limits;
 use casemate_protocol::messages::{Answer, Ask, AttributeAnswer, GetAttributes, ObjectAndTemplate};
 
 use super::new_object;
-use crate::{AttributeType, Attributes, Buffer, Client, Error, KeyInfo, Object, Refusal, Result};
+use crate::{
+    AttributeType, Attributes, Buffer, Client, Error, KeyInfo, Object, ObjectClass, Refusal, Result,
+};
 
 /// Objects and their attributes.
 impl Client {
@@ -160,13 +162,17 @@ fn with_template(object: &Object, attributes: Attributes) -> ObjectAndTemplate {
     ObjectAndTemplate { object: Some(object.to_wire()), template: Some(attributes.into_wire()) }
 }
 
-/// Answers from a session object's handle; `None` for key material, which only an HSM can unseal.
+/// Answers from a session object's handle; `None` for key material, which only an HSM can unseal,
+/// and for a public key that must be computed from it.
 fn local_answer(known: &Attributes, number: u64) -> Option<AttributeAnswer> {
     if let Some((_, value)) = known.iter().find(|entry| entry.0 == number) {
         return Some(AttributeAnswer { number, value: value.to_vec(), error: None });
     }
     let class = known.object_class()?;
-    if AttributeType::from_number(number).is_some_and(|it| it.is_key_material(class)) {
+    let is_computed = |it| it == AttributeType::PublicKeyInfo && class == ObjectClass::PrivateKey;
+    if AttributeType::from_number(number)
+        .is_some_and(|it| it.is_key_material(class) || is_computed(it))
+    {
         return None;
     }
     let error = Some(Refusal::AttributeTypeInvalid(number).into());
