@@ -19,6 +19,7 @@ use crate::commands::objects::ObjectCommand;
 use crate::commands::users::UserChange;
 use crate::state::objects::object::Header;
 use crate::state::users::User;
+use crate::state::users::overlap::Overlap;
 
 /// Every kind of command that has an author.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]
@@ -109,7 +110,13 @@ impl Bench {
             }
             Kind::OwnPassword => users(ALICE, password(ALICE)),
             Kind::OtherPassword => users(ADMIN, password(SECOND_ADMIN)),
-            Kind::EndOverlap => users(ADMIN, UserChange::EndOverlap { user: CAROL }),
+            Kind::EndOverlap => {
+                let (epoch, until) = (Epoch(0), NOW.after_ms(60_000));
+                let overlap =
+                    Overlap { epoch, verifier: verifier(), current_hash: random(), until };
+                self.applier.state.users.set_overlap(CAROL, Some(overlap), NOW);
+                users(ADMIN, UserChange::EndOverlap { user: CAROL })
+            }
             Kind::DeleteUser => users(ADMIN, UserChange::Delete { user: CAROL }),
             Kind::RestrictUser => users(ADMIN, UserChange::Restrict { user: CAROL }),
             Kind::LogOut => {
