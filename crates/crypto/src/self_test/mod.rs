@@ -60,10 +60,11 @@ pub fn run_at_start() -> Result<Integrity, Error> {
 pub fn run_on_demand() -> impl Iterator<Item = (&'static str, bool)> {
     let answers = TESTS.iter().map(|test| (test.name, test.passes()));
     let all = answers.chain(PROGRAM.get().map(|program| (INTEGRITY, is_intact(program))));
-    let recorded = all.map(|(name, passed)| {
-        (name, record(name, passed && !is_injected("CASEMATE_FAIL_SELF_TEST_ON_DEMAND", name)))
-    });
-    let results: Vec<_> = recorded.collect();
+    let mut results = Vec::new();
+    for (name, passed) in all {
+        let passed = passed && !is_injected("CASEMATE_FAIL_SELF_TEST_ON_DEMAND", name);
+        results.push((name, record(name, passed)));
+    }
     note_run();
     results.into_iter()
 }
