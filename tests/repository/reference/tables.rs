@@ -32,7 +32,7 @@ fn mechanisms() -> String {
          The mechanisms, as `C_GetMechanismInfo` reports them. Sizes are bits for RSA and elliptic curves, bytes for\n\
          AES and secrets, and the parameter set's number for ML-DSA and ML-KEM. In FIPS mode a mechanism works for every function\n\
          (yes), for none (no), or for those named; [further restrictions](../operate/fips.md) depend on parameter and key.\n\
-         RSA keys are generated in steps of 256 bits. The public exponent of every RSA key is odd, at least 65,537 and below 2^64.\n\
+         RSA keys are generated in steps of 256 bits. The public exponent of every RSA key is odd, at least 65,537, and below 2^32, or 2^33 if the key is imported.\n\
          A secret key that an admin trusts wraps and unwraps [by AES key wrap alone](../security/trusted-keys.md).\n\n\
          | mechanism | number | key types | functions | sizes | parameter | FIPS mode |\n\
          | --- | --- | --- | --- | --- | --- | --- |\n",

@@ -49,15 +49,15 @@ fn bits(number: &[u8]) -> usize {
         .map_or(0, |first| significant.len() * 8 - first.leading_zeros() as usize)
 }
 
-/// Checks the form of a public key: odd modulus of a legal size, odd exponent of 65,537 to 2^64 (FIPS 186-5 §A.1.1
-/// wants 2^16 < e < 2^256; the library takes 64 bits), and no trace of the ROCA generator.
+/// Checks the form of a public key: odd modulus of a legal size, odd exponent of 65,537 to 2^33 (FIPS 186-5 §A.1.1
+/// wants 2^16 < e < 2^256; the library takes 33 bits), and no trace of the ROCA generator.
 fn check_public(modulus: &[u8], exponent: &[u8]) -> Result<(), Error> {
     let size = bits(modulus);
     if !(MODULUS_BITS_MIN..=MODULUS_BITS_MAX).contains(&size) {
         return Err(Error::KeyLength);
     }
     let odd = |number: &[u8]| number.last().is_some_and(|last| last % 2 == 1);
-    let sized = (17..=64).contains(&bits(exponent));
+    let sized = (17..=33).contains(&bits(exponent));
     if !odd(modulus) || !odd(exponent) || !sized || has_roca_fingerprint(modulus) {
         return Err(Error::KeyInvalid);
     }
@@ -119,7 +119,7 @@ impl PrivateKey {
     ///
     /// # Errors
     /// [`Error::KeyLength`] for a size that is not 2048 to 4096 in steps of 256; [`Error::KeyInvalid`] for an exponent
-    /// that is not odd and 65,537 to 2^64.
+    /// that is not odd and 65,537 to 2^32.
     pub fn generate(modulus_bits: usize, public_exponent: &[u8]) -> Result<Self, Error> {
         let size = i32::try_from(modulus_bits).map_err(|_error| Error::KeyLength)?;
         let legal = (MODULUS_BITS_MIN..=MODULUS_BITS_MAX).contains(&modulus_bits);
@@ -127,7 +127,7 @@ impl PrivateKey {
             return Err(Error::KeyLength);
         }
         let odd = public_exponent.last().is_some_and(|last| last % 2 == 1);
-        if !odd || !(17..=64).contains(&bits(public_exponent)) {
+        if !odd || !(17..=32).contains(&bits(public_exponent)) {
             return Err(Error::KeyInvalid);
         }
         // SAFETY: takes nothing.

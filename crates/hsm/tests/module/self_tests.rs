@@ -45,7 +45,7 @@ fn a_bad_imported_key_or_exponent_never_causes_the_error_state() {
                 public: Some(huge_exponent),
                 private: None,
             }),
-            Error::Internal,
+            Error::AttributeValueInvalid(A::PublicExponent.number()),
         ),
     ] {
         let Answer::Error(error) = user.ask(ask) else { panic!("a bad key was accepted") };
