@@ -13,6 +13,7 @@ from processes import wait_for
 from remedies import status
 
 SHARE_TARGET = 0.02
+READ_BACK_SECONDS = 45 * 60
 # A signature expires.
 KEYS_PER_SIGNATURE = 10_000
 
@@ -22,6 +23,21 @@ def create_keys(cloud: Cloud, count: int) -> None:
     while count > 0:
         file.write_text("\0".join(signed(address, credentials, "CreateKey", [{}])))
         count -= len(Load(address, file, []).send(min(count, KEYS_PER_SIGNATURE)))
+
+
+def next_key_check(cloud: Cloud, completed: int, pause: float) -> float:
+    """Returns the servers' CPU seconds from just before the next check is due until it has completed."""
+    wait = completed / 1000 + pause - 1 - time.time()
+    assert wait > 0, "the next check has begun already"
+    time.sleep(wait)
+    before = sum(map(cpu_micros, server_pids(cloud)))
+
+    def has_completed() -> bool:
+        time.sleep(0.5)
+        return bool(status(cloud)["state"]["checks"]["keys"]["completed"] > completed)
+
+    wait_for(has_completed, timeout=600)
+    return float(sum(map(cpu_micros, server_pids(cloud))) - before) / 1e6
 
 
 def main() -> int:
@@ -48,10 +64,13 @@ def main() -> int:
         elapsed, cpu = time.time() - started, (sum(map(cpu_micros, server_pids(cloud))) - before) / 1e6
         check = status(cloud)["state"]["checks"]["keys"]
         assert check["materials"] >= keys and not check["locations"], check
-    pause = check["pause"] / 1000
+        pause = check["pause"] / 1000
+        again = next_key_check(cloud, check["completed"], pause)
+    share = cpu / READ_BACK_SECONDS + again / pause
     print(f"{keys:,} keys: both checks complete {elapsed:.0f} s after the start, with {cpu:.1f} s of CPU")
-    print(f"share of a core, at one pass in {pause:.0f} s: {cpu / pause:.1%} (target {SHARE_TARGET:.0%})")
-    return int(not is_quick and cpu / pause >= SHARE_TARGET)
+    print(f"the next key check, {pause:.0f} s later, takes {again:.1f} s of CPU")
+    print(f"share of a core: {share:.1%} (target {SHARE_TARGET:.0%})")
+    return int(not is_quick and share >= SHARE_TARGET)
 
 
 if __name__ == "__main__":

@@ -9,7 +9,7 @@ use super::{Inventory, InventoryEntry, Remark};
 const NOTE: &str = "kms/key-check";
 /// The pause grows with the work, which keeps the check at a fixed share of a core.
 const PAUSE_MILLIS: i64 = 15_000;
-const PAUSE_MILLIS_PER_MATERIAL: i64 = 5;
+const PAUSE_MILLIS_PER_MATERIAL: i64 = 8;
 const PAUSE_MILLIS_PER_LOCATION: i64 = 500;
 const GRACE_MILLIS: i64 = 120_000;
 const LOCATIONS_MAX: usize = 300;
