@@ -111,7 +111,7 @@ class Testbed(contextlib.ExitStack):
                 done = subprocess.CompletedProcess(arguments, -signal.SIGKILL, (killed.stdout or b"").decode(), "")
             if "have the current secrets" in done.stdout:
                 self.catch_up = []
-            elif "`casemate-cloud rotate-credentials --catch-up`" in done.stdout:
+            elif re.search("`casemate-cloud rotate[ -]credentials --catch-up", done.stdout):
                 self.catch_up = ["rotate-credentials", "--catch-up"]
             command = Command(began, time.time(), arguments, done.returncode, done.stdout + done.stderr, remedy)
         self.recorder.add(command)

@@ -8,7 +8,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: A front end does not answer
-          description: See `journalctl -u casemate-cloud`, or the pod.
+          description: Run `casemate-cloud status` on its machine, and see `journalctl -u casemate-cloud` or the pod.
       - alert: CasemateCloudUnavailable
         expr: casemate_cloud_healthy == 0
         for: 1m
@@ -59,7 +59,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: The service cluster {{ $labels.cluster }} has no majority
-          description: No key can be created, and a restarted front end cannot log in. Bring the HSMs back with their disks.
+          description: No key can be created, and a restarted front end cannot log in. `casemate-cloud status` names the repair.
       - alert: CasemateCloudHsmDown
         expr: casemate_cloud_service_cluster_hsms_healthy < casemate_cloud_service_cluster_hsms_wanted
         for: 5m
@@ -105,7 +105,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: Material has no record, or a custom key store lacks material
-          description: Run `casemate-cloud check-keys`.
+          description: Run `casemate-cloud check keys`.
       - alert: CasemateCloudCheckOverdue
         expr: casemate_cloud_check_overdue == 1
         for: 15m
@@ -119,13 +119,13 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: The backup store does not return what was written
-          description: A new chain replaces a damaged one. Check the store's disks, and run `casemate-cloud drill`.
+          description: A new chain replaces a damaged one. Check the store's disks, and run `casemate-cloud backup drill`.
       - alert: CasemateCloudRecordsRefused
         expr: casemate_cloud_database_refused_records > 0 or increase(casemate_cloud_database_refusals_total[1h]) > 0
         labels: {severity: page}
         annotations:
           summary: A record in the database is not authentic
-          description: Someone else may be writing to the database. Run `casemate-cloud check-records`.
+          description: Someone else may be writing to the database. Run `casemate-cloud check records`.
       - alert: CasemateCloudDatabaseUnverified
         expr: casemate_cloud_database_warnings > 0
         for: 1h
@@ -188,7 +188,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: The database does not know some HSMs
-          description: Restore a newer database, or run `casemate-cloud adopt`.
+          description: Restore a newer database, or run `casemate-cloud cluster adopt`.
       - alert: CasemateCloudHostUnusable
         expr: casemate_cloud_pool_hosts{state="unusable"} > 0
         for: 10m
@@ -243,14 +243,14 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: A cluster was restored from a copy that may lack writes
-          description: Run `casemate-cloud check-keys`, tell the owners, and run `casemate-cloud recoveries acknowledge`.
+          description: Run `casemate-cloud check keys`, tell the owners, and run `casemate-cloud cluster recoveries acknowledge`.
       - alert: CasemateCloudSecondWriter
         expr: casemate_cloud_backup_second_writer == 1
         for: 1m
         labels: {severity: page}
         annotations:
           summary: Another installation writes to the backup store
-          description: Stop one of the two, or give it a store of its own.
+          description: Stop one of the two, or give it a store of its own. `casemate-cloud status` names both.
       - alert: CasemateCloudDiskLow
         expr: casemate_cloud_disk_free_bytes / casemate_cloud_disk_size_bytes < 0.1
         for: 10m
@@ -306,4 +306,4 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: A rotation of the credentials is unfinished, so the old ones may still work
-          description: Run `casemate-cloud rotate-credentials --resume`.
+          description: Run `casemate-cloud rotate credentials --resume`.

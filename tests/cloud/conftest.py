@@ -11,7 +11,7 @@ for name in list(os.environ):
     if (
         name.startswith("AWS_")
         or name.lower().endswith("_proxy")
-        or name in ("CASEMATE_CONFIG", "CASEMATE_PIN", "CASEMATE_ROLE")
+        or name in ("CASEMATE_CONFIG", "CASEMATE_PIN", "CASEMATE_ROLE", "CASEMATE_CLOUD_CONFIG", "SUDO_USER")
     ):
         del os.environ[name]
 os.environ.update(

@@ -1,11 +1,13 @@
 """An operator who knows only what `status` says."""
 
 import json
+import os
 import re
+import shlex
 import time
 
 from backup_store import logs
-from processes import wait_for
+from processes import BIN, run, wait_for
 
 # Every directory store of these tests has it.
 SAME_DISK = "The backup store is on the HSMs' file system, so one loss or rollback takes both."
@@ -23,24 +25,40 @@ def wait_for_finding(cloud, words):
     return wait_for(lambda: finding(cloud, words), lambda: cloud.command("status", check=False).stdout)
 
 
-def run_remedy(cloud, command):
-    """Passes every recovery key, and returns the output."""
-    keys = [word for key in sorted(cloud.directory.glob("*.key")) for word in ("--recovery-key", key)][1:]
-    values = {"RECOVERY_KEY": keys, "BACKUP_URL": [cloud.settings.get("backup", {}).get("url")]}
-    done = cloud.command(*(it for word in command[1:] for it in values.get(word, [word])), check=False)
-    print(*command, f"=> {done.returncode}\n{done.stdout}{done.stderr}")
-    return done.stdout
+def paste(cloud, line, env=None, shell=("sh", "-c")):
+    """Runs a printed line in a shell, and types the path of every recovery key if it asks."""
+    keyboard, terminal = os.openpty()
+    with open(keyboard, "w") as typed, open(terminal) as stdin:
+        print(*sorted(cloud.directory.glob("*.key")), "", sep="\n", file=typed, flush=True)
+        done = run(*shell, line, stdin=stdin, check=False, env={"PATH": f"{BIN}:{os.environ['PATH']}"} | (env or {}))
+    print(f"{line} => {done.returncode}\n{done.stdout}{done.stderr}")
+    return done
+
+
+def printed_steps(cloud):
+    """The labels and texts of the steps that `status` prints, by each finding's first line."""
+    findings = cloud.command("status", check=False).stdout.split("\n\n")[2:]
+    return {it.splitlines()[0]: re.findall(r"^  (Run|Do|The owner runs|Choice): (.*)$", it, re.MULTILINE) for it in findings}
+
+
+def wait_for_lines(cloud, words, label="Run"):
+    """The commands that `status` prints for a finding."""
+
+    def lines():
+        return [text for head, steps in printed_steps(cloud).items() if words in head for kind, text in steps if kind == label]
+
+    return wait_for(lines, lambda: cloud.command("status", check=False).stdout)
 
 
 def carry_out(cloud, steps, customer):
     output = ""
-    for step in steps:
-        if step["do"] == "run":
-            output += run_remedy(cloud, step["command"])
-        elif step["do"] == "stop_front_ends":
+    for label, text in steps:
+        if label in ("Run", "Choice"):
+            output += paste(cloud, text).stdout
+        elif text == "stop the front ends":
             cloud.front_end.kill()
-        elif step["do"] == "ask_customer":
-            customer(step["command"])
+        elif label == "The owner runs":
+            customer(shlex.split(text))
     return output
 
 
@@ -53,7 +71,7 @@ def is_current(state, since):
 
 
 def follow_status(cloud, customer=None, timeout=300):
-    """Starts the front end, and follows the remedies until there is no finding. Returns their output."""
+    """Starts the front end, and pastes what `status` prints until there is no finding. Returns their output."""
     began, output, named, clean = time.time(), "", {}, None
     while clean is None or time.time() < clean + 5:
         if cloud.front_end.process.poll() is not None:
@@ -64,14 +82,15 @@ def follow_status(cloud, customer=None, timeout=300):
         if not done.stdout:
             # Without credentials it knows only what to run.
             for command in re.findall(r"`(casemate-cloud restore .*?)`", done.stderr):
-                output += run_remedy(cloud, command.split())
+                output += paste(cloud, command).stdout
             continue
         report = json.loads(done.stdout)
         findings = [it for it in report["findings"] if it["summary"] != SAME_DISK]
         clean = (clean or time.time()) if not findings and is_current(report["state"], began) else None
-        # No clone runs here, so the first choice is the right one.
-        remedies = [it["remedy"] or it.get("choices", [])[:1] for it in findings]
-        remedies = [json.dumps(it) for it in remedies if any(step["do"] in ("run", "ask_customer") for step in it)]
+        # No clone runs here, so a choice is right if nothing else is offered.
+        offered = printed_steps(cloud).values() if findings else []
+        remedies = [[step for step in it if step[0] != "Choice"] or it[:1] for it in offered]
+        remedies = [json.dumps(it) for it in remedies if any(label != "Do" for label, _ in it)]
         # A finding can outlast its remedy by a poll.
         named = {it: named.get(it, time.time() + 2) for it in remedies}
         if due := next((it for it in remedies if named[it] < time.time()), None):

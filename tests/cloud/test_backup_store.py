@@ -65,7 +65,8 @@ def test_a_drill_checks_every_key_beside_production_and_the_store_reveals_nothin
     wait_until_shipped(cloud, cluster)
     daemons, stored = running(cloud), objects(cloud)
 
-    assert "The drill passed" in drill(cloud, "--scratch", tmp_path).stdout
+    passed = drill(cloud, "--scratch", tmp_path)
+    assert "The drill passed" in passed.stdout and not passed.stderr
     assert not list(tmp_path.iterdir()) and running(cloud) == daemons
     assert "SuspendDeletions" not in [event["eventName"] for event in cloud.events()]
     assert objects(cloud) == stored, "neither a drill nor an idle installation writes to the store"
@@ -204,7 +205,7 @@ def test_a_lost_database_or_service_cluster_comes_back_alone(cloud, tmp_path):
     daemons = running(cloud)
     for path in cloud.directory.glob("metadata.sqlite*"):
         path.unlink()
-    assert "--keep-hsms" in restore(cloud, check=False).stderr
+    assert "restore database" in restore(cloud, check=False).stderr
     restore(cloud, "--keep-hsms")
     cloud.front_end.start()
     assert_decrypts(kms, blob)

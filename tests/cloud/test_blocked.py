@@ -9,6 +9,7 @@ from installation import Cloud
 from pool import Host, Pool
 from processes import BIN, run, wait_for
 from released import FIXTURES, NETWORK, unpack
+from remedies import paste, printed_steps, wait_for_lines
 from tenant import refused
 
 pytestmark = pytest.mark.slow
@@ -78,11 +79,12 @@ def test_a_lost_majority_is_shown_on_every_front_end_with_the_calls_that_repair_
 
         commands = [step["command"] for step in remedy]
         assert [command[2] for command in commands] == ["delete-hsm"] * 3 + ["create-hsm"] * 3
-        for *_, cluster_id, _, hsm in commands[:3]:
-            cluster.account.hsm.delete_hsm(ClusterId=cluster_id, HsmId=hsm)
+        lines = wait_for_lines(cloud, summary, "The owner runs")
+        for line in lines[:3]:
+            assert paste(cloud, line, cluster.account.environment).returncode == 0
         wait_for(lambda: not cluster.describe()["Hsms"], cluster.describe)
-        for *_, cluster_id, _, zone in commands[3:]:
-            cluster.account.hsm.create_hsm(ClusterId=cluster_id, AvailabilityZone=zone)
+        for line in lines[3:]:
+            assert paste(cloud, line, cluster.account.environment).returncode == 0
         cluster.wait("ACTIVE", 3)
         cluster.configure()
         assert has_key(cluster, "kept")
@@ -97,6 +99,8 @@ def test_an_hsm_moves_back_to_its_zone_after_a_slow_reboot():
         assert wait_for_finding(cloud, f"service-1 {EXPOSED}")["remedy"] == [{"do": "add_host", "zone": "c"}]
         assert zones_of(cloud, "service-1") == "aab"
         assert cloud.front_end.metrics()['zone_exposed_clusters{owner="provider"}'] == 1
+        one_fault = [f"WARNING: The host {slow.address} has a fault.", "WARNING: There is no backup store, so losing this machine's disks loses all keys."]
+        wait_for(lambda: list(printed_steps(cloud)) == one_fault, lambda: cloud.command("status", check=False).stdout)
 
         slow.start()
         wait_for(lambda: cloud.report()[cloud.hosts[3].address]["state"] == "free", cloud.report)

@@ -15,7 +15,7 @@ from kms_keys import assert_decrypts, create, encrypt, state
 from postgres import Postgres
 from processes import BIN, wait_for
 from records import editor
-from remedies import SAME_DISK, finding, follow_status, status, wait_for_finding
+from remedies import SAME_DISK, finding, follow_status, paste, status, wait_for_finding, wait_for_lines
 from signers import Signer, error_of
 from snapshots import Snapshot, empty
 from tenant import Account
@@ -46,8 +46,9 @@ def test_the_chain_of_rolled_back_hsms_outlasts_retention_until_it_is_given_up(c
     assert lost["severity"] == "critical" and str(abandoned.relative_to(store_directory(cloud))) in lost["cause"]
     assert signer.arn in wait_for_finding(cloud, "service-1 lacks 1 key materials")["cause"]
     assert cloud.front_end.metrics()["abandoned_chains"] == cloud.front_end.metrics()['missing_key_materials{owner="provider"}'] == 1
-    assert "restore --merge" in cloud.command("check-keys", "--acknowledge", check=False).stderr
-    assert "wanted service-1 " in restore(cloud, "--merge", "--dry-run").stdout
+    assert "restore merge" in cloud.command("check-keys", "--acknowledge", check=False).stderr
+    plan = restore(cloud, "--merge", "--dry-run")
+    assert "wanted service-1 " in plan.stdout and not plan.stderr
     wait_until_shipped(cloud)
     assert drill(cloud, check=False).returncode == 1
 
@@ -110,10 +111,10 @@ def test_without_a_store_a_merge_searches_the_local_backups_and_names_the_rest()
         snapshot.roll_back()
         cloud.front_end.start()
         assert "--merge" in wait_for_finding(cloud, "lacks 2 key materials")["remedy"][0]["command"]
-        done = cloud.command("restore", "--merge", "--recovery-key", cloud.recovery_key, check=False)
+        done = paste(cloud, *wait_for_lines(cloud, "lacks 2 key materials"))
         assert (done.returncode, differences(done)) == (1, [("missing", lost.arn)]), done
         saved.sign()
-        cloud.command(*wait_for_finding(cloud, "lacks 1 key materials")["remedy"][0]["command"][1:])
+        assert paste(cloud, *wait_for_lines(cloud, "lacks 1 key materials")).returncode == 0
         wait_for(lambda: not finding(cloud, "lacks"))
         assert not list(cloud.directory.glob("merge-*")) and len(running(cloud)) == 1
 
@@ -124,9 +125,10 @@ def test_serve_refuses_an_empty_database_and_leaves_the_store_alone(cloud):
     empty(cloud, "database")
     before = sorted(store_directory(cloud).rglob("*"))
     refusal = cloud.command("serve", check=False)
-    assert refusal.returncode == 2 and "`casemate-cloud restore --keep-hsms " in refusal.stderr
+    assert refusal.returncode == 2 and "`casemate-cloud restore database " in refusal.stderr
     assert sorted(store_directory(cloud).rglob("*")) == before
-    restore(cloud, "--keep-hsms")
+    assert re.match(r"Keys served: no\. .* First: The database is empty", cloud.command("status", check=False).stdout)
+    assert paste(cloud, *wait_for_lines(cloud, "The database is empty")).returncode == 0
     cloud.front_end.start()
     signer.sign()
 
@@ -141,7 +143,10 @@ def test_a_rolled_back_machine_is_merged_before_anything_has_started(cloud):
     signer, blob = Signer(account), encrypt(kms, rotated)
     wait_until_shipped(cloud)
     snapshot.roll_back()
-    assert restore(cloud, "--merge").stdout.count("\nrecovered ") == 2
+    merged = restore(cloud, "--merge")
+    assert merged.stdout.count("\nrecovered ") == 2
+    # The only warning is about the installation's own HSM, which was killed.
+    assert all(f"{cloud.directory}/instances/" in line for line in merged.stderr.splitlines()), merged.stderr
     assert "merge" not in follow_status(cloud)
     signer.sign()
     for it in blob, encrypt(kms, rotated):
@@ -268,7 +273,8 @@ def test_a_clones_writes_are_explained_planned_and_discarded(cloud):
     assert f"{key.split('/')[1]}: changed enabled" in plan and "Nothing was changed" in plan
     assert json.loads(query(cloud, "SELECT body FROM kms_keys")[0][0])["enabled"] and finding(cloud, "The database has lost writes.")
     wait_until_shipped(cloud)
-    cloud.command(*lost["choices"][1]["command"][1:])
+    assert lost["choices"][1]["command"][1:] == ["deletions", "resume", "--accept-loss"]
+    assert paste(cloud, wait_for_lines(cloud, "The database has lost writes.", "Choice")[-1]).returncode == 0
     wait_for(lambda: [it["summary"] for it in status(cloud)["findings"]] == [SAME_DISK], lambda: status(cloud)["findings"])
     assert state(account.kms, key) == "Enabled"
 
@@ -335,7 +341,7 @@ def test_a_rotation_does_not_finish_without_its_new_recovery_key(cloud, tmp_path
         assert "does not hold the new recovery key" in cloud.command("rotate-credentials", "--resume", *options, check=False).stderr
     advance("--new-key", moved)
     moved.unlink()
-    assert "rotate-recovery-key" in advance(check=False).stderr
+    assert "rotate recovery-key" in advance(check=False).stderr
     cloud.command("rotate-recovery-key", "--new-key", third := cloud.directory / "third.key")
     stop(cloud)
     cloud.front_end.start()

@@ -2,7 +2,6 @@
 
 import pytest
 from continuity_table import assert_all_comes_back, assert_following_status_brings_every_key_back, two_tenants
-from remedies import run_remedy
 from snapshots import PARTS, Snapshot
 
 pytestmark = pytest.mark.slow
@@ -21,7 +20,7 @@ def test_the_same_from_before_a_rotation_of_the_credentials(part):
         snapshot = Snapshot(cloud, part)
         tenants.start()
         tenants.delete_keys()
-        assert "is complete" in run_remedy(cloud, ["casemate-cloud", "rotate-credentials", "--new-key", cloud.directory / "new.key"])
+        assert "is complete" in cloud.command("rotate", "credentials", "--new-key", cloud.directory / "new.key").stdout
         tenants.write()
         snapshot.roll_back()
         assert_all_comes_back(tenants, cloud.directory / "new.key")

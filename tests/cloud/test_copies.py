@@ -14,6 +14,7 @@ from installation import Cloud
 from kms_keys import assert_decrypts, create, encrypt
 from pool import Host, Pool
 from processes import wait_for
+from remedies import paste, wait_for_lines
 
 pytestmark = pytest.mark.slow
 
@@ -238,12 +239,16 @@ def test_recover_on_exactly_three_hosts_names_the_host_to_release():
             host.kill()
             host.wipe()
             host.start()
-        done = recover(cloud)
-        assert copies(done)["service-1"][1] == "survivor"
-        (release,) = re.findall(r"`casemate-cloud (pool release .*?)`", done.stdout)
+        cloud.front_end.start(wait=False)
+        (line,) = wait_for_lines(cloud, "Maintenance of service-1 is blocked.")
+        assert f"`{line}`" in cloud.command("status", check=False).stdout.splitlines()[0]
+        stop(cloud)
+        done = paste(cloud, line)
+        assert done.returncode == 0 and copies(done)["service-1"][1] == "survivor"
+        (release,) = re.findall(r"`(casemate-cloud pool release .*?)`", done.stdout)
         cloud.front_end.start()
         assert_decrypts(kms, blobs[0])
-        cloud.command(*release.split())
+        assert paste(cloud, release).returncode == 0
         wait_for(lambda: [it["state"] for it in cloud.report().values()] == ["running"] * 3, cloud.report)
 
 

@@ -399,7 +399,7 @@ def test_a_rollback_to_before_a_rotation_is_merged_only_on_the_operators_word():
         restore_database(cloud, dump)
         merge = ["--merge", "--recovery-key", cloud.directory / "recovery-2.key"]
         assert "add --catch-up" in restore(cloud, *merge, check=False).stderr
-        assert "restore --merge --catch-up" in rotate(cloud, "--catch-up", check=False).stderr
+        assert "restore merge --catch-up" in rotate(cloud, "--catch-up", check=False).stderr
         merged = restore(cloud, *merge, "--catch-up", check=False)
         assert "have the current secrets" in merged.stdout and "refused" not in merged.stdout, merged.stdout + merged.stderr
         print(merged.stdout)

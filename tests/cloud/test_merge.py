@@ -12,6 +12,7 @@ from installation import Cloud
 from kms_keys import assert_decrypts, create, encrypt, import_material, state
 from postgres import Postgres
 from processes import loopback_network, wait_for
+from remedies import paste, wait_for_lines
 from tenant import USER, policy, refused
 
 pytestmark = pytest.mark.slow
@@ -52,9 +53,9 @@ def finding(cloud):
     return next((it for it in findings if it["summary"] == SUMMARY), None)
 
 
-def merge(cloud, *options):
+def merge(cloud, *options, pasted=False):
     """The exit code, and the tables and texts of the `merged` and `left` lines by id."""
-    done = restore(cloud, "--merge", *options, check=False)
+    done = paste(cloud, *wait_for_lines(cloud, SUMMARY)) if pasted else restore(cloud, "--merge", *options, check=False)
     assert "The merge is complete" in done.stdout, done.stdout + done.stderr
     print(done.stdout)
     lines = {"merged": {}, "left": {}}
@@ -111,11 +112,11 @@ def test_a_failover_to_a_lagging_standby_is_reported_and_merged_while_the_servic
         wait_until_shipped(cloud)
         pair.fail_over()
 
-        assert "restore --merge" in wait_for(lambda: finding(cloud))["action"]
+        assert "restore merge" in wait_for(lambda: finding(cloud))["action"]
         assert finding(cloud)["severity"] == "critical"
         for front_end in cloud.front_ends:
             wait_for(lambda it=front_end: it.metrics()["database_lost_writes"] == it.metrics()["deletions_suspended"] == 1)
-        assert "restore --merge" in cloud.command("deletions", "resume", check=False).stderr
+        assert "restore merge" in cloud.command("deletions", "resume", check=False).stderr
         with refused("AccessDeniedException", "does not exist in this Region"):
             assert_decrypts(kms, blobs[0])
         # Both histories rotate one key, and only the new one rotates the replica's primary.
@@ -124,7 +125,7 @@ def test_a_failover_to_a_lagging_standby_is_reported_and_merged_while_the_servic
         wait_for(lambda: all(kms.list_key_rotations(KeyId=key)["Rotations"] for key in (rotated, primary)))
         blobs += [encrypt(kms, rotated), encrypt(kms, primary)]
 
-        code, merged, left = merge(cloud)
+        code, merged, left = merge(cloud, pasted=True)
         assert (code, set(left)) == (1, {f"{account.id}/user/newcomer", newcomer.credentials["AccessKeyId"]})
         assert (merged[record(created)], merged[cluster.id], merged[grant]) == ("added", "added", "deleted")
         wait_for(lambda: fails(kms.encrypt, KeyId=narrowed, Plaintext=b"text") == "AccessDeniedException")

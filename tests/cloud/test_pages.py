@@ -64,4 +64,4 @@ def test_page(name, tmp_path):
         finally:
             run(BIN / "casemate-cloud", "dev", "wipe", cwd=tmp_path)
             run(BIN / "casemate", "dev", "wipe", cwd=tmp_path, check=False)
-            run(BIN / "casemate-cloud", "stop-hsms", cwd=tmp_path, check=False)
+            run(BIN / "casemate-cloud", "installation", "stop-hsms", "--config", "cloud.toml", cwd=tmp_path, check=False)

@@ -112,7 +112,7 @@ def test_keys_principals_and_clusters_of_a_release_work(released):
     assert_everything_works(cloud, written, cloud.directory / "customer")
     if written["release"] < (0, 5):
         assert "Records are not authenticated" in cloud.command("status", check=False).stdout
-        assert "rotate-credentials" in cloud.command("check-records", check=False).stderr
+        assert "rotate credentials" in cloud.command("check-records", check=False).stderr
     else:
         assert "are authentic" in cloud.command("check-records").stdout
 

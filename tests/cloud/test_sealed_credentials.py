@@ -87,7 +87,7 @@ def test_plaintext_and_foreign_files_are_reported():
         file = cloud.directory / "credentials.json"
         plain = file.read_text()
         cloud.front_end.kill()
-        assert "rotate-credentials" in seal(cloud).stdout
+        assert "rotate credentials" in seal(cloud).stdout
         cloud.front_end.start()
 
         sealed = file.read_bytes()

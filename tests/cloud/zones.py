@@ -90,7 +90,7 @@ class Zone(Machine):
             self.ip(f"address add {host.address}/24 dev eth0")
 
     def start_relay(self):
-        self.relay = Supervisor([*self.exec, BIN / "casemate-cloud", "relay", "--config", self.directory / "relay.toml"], self.directory / "log")
+        self.relay = Supervisor([*self.exec, BIN / "casemate-cloud", "pool", "relay", self.directory / "relay.toml"], self.directory / "log")
 
     def kill_relay(self):
         if self.relay:

@@ -50,7 +50,7 @@ impl Backend {
     /// read must not block the commands that repair the database.
     pub(crate) fn check_not_handed_over(&self) -> Result<()> {
         let refusal = "this installation has been handed over: use the new one, or run \
-                       `casemate-cloud hand-over --cancel`";
+                       `casemate-cloud installation hand-over --cancel`";
         match self.installation.hand_over() {
             Ok(Some(_)) => Err(Exit::Configuration.because(refusal)),
             Err(HostingError::Database(error)) if error.is_transient() => Err(error.into()),
@@ -73,11 +73,11 @@ impl Backend {
             let has_run = config.hsms.directory.join("backups").exists();
             return Err(Exit::Configuration.because(match has_run {
                 true => format!(
-                    "{} is missing or empty: put it back, or run `casemate-cloud restore --merge --recovery-key RECOVERY_KEY`",
+                    "{} is missing or empty: put it back, or stop the front ends and run `casemate-cloud restore merge`",
                     file.display()
                 ),
-                false => "there is no installation yet: run `casemate-cloud init`, or bring a lost one \
-                    back with `casemate-cloud restore --recovery-key RECOVERY_KEY`"
+                false => "there is no installation yet: run `casemate-cloud installation init`, or bring a lost one \
+                    back with `casemate-cloud restore all`"
                     .into(),
             }));
         }

@@ -20,6 +20,23 @@ use crate::{files, shared_settings};
 /// In `hsms.directory`, so that the original's `cloud.toml` cannot connect a copy again.
 const COPY_MARKER: &str = "staging-copy";
 
+/// Names the file in place of `--config`.
+pub(crate) const VARIABLE: &str = "CASEMATE_CLOUD_CONFIG";
+/// The file of the packaged service.
+pub(crate) const INSTALLED: &str = "/etc/casemate/cloud.toml";
+const LOCAL: &str = "cloud.toml";
+
+/// The file that a command uses if nothing names one.
+pub(crate) fn default_file() -> &'static str {
+    if !Path::new(LOCAL).exists() && Path::new(INSTALLED).exists() { INSTALLED } else { LOCAL }
+}
+
+/// Whether a command that needs no installation should go on without the file.
+pub(crate) fn is_unavailable_default(path: &Path) -> bool {
+    path == Path::new(LOCAL) && !path.exists()
+        || path == Path::new(INSTALLED) && path.exists() && std::fs::File::open(path).is_err()
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Config {
@@ -57,7 +74,7 @@ pub(crate) struct Config {
     pub(crate) oidc_issuers: Vec<casemate_oidc::IssuerConfig>,
     #[serde(default)]
     pub(crate) xks_endpoints: Vec<casemate_kms::EndpointConfig>,
-    /// Whether `restore --as-copy` made this installation.
+    /// Whether `restore copy` made this installation.
     #[serde(skip)]
     pub(crate) is_copy: bool,
     /// See [`shared_settings::digests`].

@@ -1,6 +1,6 @@
 //! `casemate-cloud`: the provider's side, which serves AWS's APIs over Casemate clusters.
 //!
-//! The only `unsafe` is the call of `mallopt` in `allocator.rs`.
+//! The only `unsafe` is the call of `mallopt` in `allocator.rs`, and of `capset` in `service_user.rs`.
 #![deny(unsafe_code)]
 
 mod allocator;
@@ -18,26 +18,27 @@ mod front_end;
 mod front_ends;
 mod health;
 mod kms_clusters;
+mod progress;
 mod recovery;
 mod sealing_key;
 mod server;
+mod service_user;
 mod services;
 mod shared_settings;
+mod shell;
 mod store_interface;
 mod tagging;
 
 use std::process::ExitCode;
 
 use casemate_service::{Log, signals};
-use clap::Parser as _;
 
 const LOG: Log = Log { program: "casemate-cloud", variable: "CASEMATE_CLOUD_LOG" };
 
 fn main() -> ExitCode {
     allocator::release_large_buffers();
-    let command = commands::Command::parse();
-    let filter = if command.is_server() { "info,sqlx=error" } else { "warn,sqlx=error" };
-    LOG.start(filter).and_then(|()| command.run()).unwrap_or_else(|error| {
+    let command = commands::Command::of_this_process();
+    LOG.start(command.log_filter()).and_then(|()| command.run()).unwrap_or_else(|error| {
         let exit = error::exit_of(&error);
         LOG.fatal(&error, exit);
         ExitCode::from(exit as u8)

@@ -2,13 +2,12 @@
 //! from `systemd-creds`.
 
 use std::io::Write as _;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use casemate_control_plane::{HostingConfig, sealed_credentials};
 use casemate_crypto::Secret;
-use nix::unistd::{self, Gid, Uid, User};
+use nix::unistd::Uid;
 
 use crate::error::{Context as _, Result};
 
@@ -51,34 +50,21 @@ pub(crate) fn decrypt(file: &Path) -> Result<()> {
     Ok(sealed_credentials::use_key(&key)?)
 }
 
-/// The service's user and group.
-pub(crate) fn owner(hsms: &HostingConfig) -> Result<(Uid, Gid)> {
-    let directory = hsms.directory.metadata().context(hsms.directory.display())?;
-    Ok((directory.uid().into(), directory.gid().into()))
-}
-
-/// Loads the key if the host has one. Root then becomes the service's user, so that the service can
-/// read what the command writes. Call it before any thread starts.
-pub(crate) fn load(hsms: &HostingConfig) -> Result<()> {
+/// Loads the key, and returns whether the host has one.
+pub(crate) fn load(hsms: &HostingConfig) -> Result<bool> {
     let credentials = hsms.credentials_file();
     let file = sealed_credentials::key_file(&credentials);
     if !file.exists() {
-        return Ok(());
+        return Ok(false);
     }
     let given = std::env::var_os("CREDENTIALS_DIRECTORY").map(|it| Path::new(&it).join(NAME));
     if let Some(given) = given.filter(|it| it.exists()) {
         let key = Secret::from_vec(std::fs::read(&given).context(given.display())?);
-        return Ok(sealed_credentials::use_key(&key)?);
+        sealed_credentials::use_key(&key)?;
+        return Ok(true);
     }
     if !Uid::effective().is_root() {
         return Err(sealed_credentials::no_key(&credentials).into());
     }
-    decrypt(&file)?;
-    let (user, group) = owner(hsms)?;
-    match User::from_uid(user)? {
-        Some(account) => unistd::initgroups(&std::ffi::CString::new(account.name)?, group)?,
-        None => unistd::setgroups(&[])?,
-    }
-    unistd::setgid(group)?;
-    Ok(unistd::setuid(user)?)
+    decrypt(&file).map(|()| true)
 }

@@ -25,7 +25,7 @@ pub use closing::delete_account;
 pub use config::HostingConfig;
 pub use deployment::plan::ClusterKind;
 pub use deployment::reason::Obstacle;
-pub use deployment::remedy::Remedy;
+pub use deployment::remedy::{Remedy, quoted};
 pub use ec2::Ec2;
 pub use installation::Installation;
 pub use installation::abandoned::{AbandonedChain, ChainState};
@@ -33,7 +33,7 @@ pub use installation::census::UnknownDaemon;
 pub use installation::deletions::DeletionState;
 pub use installation::hand_over::{HandOver, HandOverStage};
 pub use installation::health::{ClusterHealth, Failure, JobState, MaintenanceState};
-pub use installation::hosted::{BackupKeys, HostedCluster};
+pub use installation::hosted::{BackupKeys, HostedCluster, Placement};
 pub use installation::obstacles::Obstacles;
 pub use installation::rotation::{CredentialsFile, Leftover};
 pub use reconciler::{

@@ -83,7 +83,7 @@ pub fn no_key(path: &Path) -> io::Error {
 
 fn foreign(path: &Path) -> io::Error {
     io::Error::other(format!(
-        "{} is damaged, or sealed by another host: `casemate-cloud seal-credentials --export` on a \
+        "{} is damaged, or sealed by another host: `casemate-cloud installation seal-credentials --export` on a \
          working host prints a copy",
         path.display()
     ))

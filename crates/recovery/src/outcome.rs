@@ -5,23 +5,23 @@ use crate::{Difference, Fact};
 /// What the operator has asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// `restore`, also with `--keep-hsms` or `--as-copy`.
+    /// `restore all`, `restore database` or `restore copy`.
     Restore,
-    /// `restore --extract-credentials` or `--extract-clusters`.
+    /// `backup extract-credentials` or `backup extract-clusters`.
     Extract,
-    /// `drill`.
+    /// `backup drill`.
     Drill,
-    /// `restore --merge`.
+    /// `restore merge`.
     Merge,
-    /// `restore --merge --dry-run`.
+    /// `restore merge --dry-run`.
     Plan,
-    /// `recover`.
+    /// `cluster recover`.
     Recover,
-    /// `rotate-credentials`, to its end.
+    /// `rotate credentials`, to its end.
     Rotate,
     /// One part of that.
     RotatePart,
-    /// `hand-over`.
+    /// `installation hand-over`.
     HandOver,
 }
 

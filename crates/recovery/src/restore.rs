@@ -24,7 +24,7 @@ pub fn objection(scope: Scope, daemon: Option<&str>) -> Option<String> {
         }
         (Some(daemon), Scope::Everything) => Some(format!(
             "HSMs such as {daemon} exist, and a restore replaces nothing; if only the database is \
-             lost, pass --keep-hsms"
+             lost, run `casemate-cloud restore database`"
         )),
     }
 }

@@ -3,12 +3,13 @@
 use crate::tree::{Tree, Violation, code, has_word};
 
 /// Where `unsafe` is allowed, and why.
-const BOUNDARIES: [(&str, &str); 13] = [
+const BOUNDARIES: [(&str, &str); 14] = [
     ("crates/crypto/", "calls AWS-LC"),
     ("crates/platform/", "calls the SEV guest driver"),
     ("crates/appliance/", "mounts file systems and loads kernel modules"),
     ("crates/cloud/src/allocator.rs", "configures glibc's allocator"),
-    ("crates/cloud/src/main.rs", "must allow it in `allocator.rs`"),
+    ("crates/cloud/src/service_user.rs", "gives up root's capabilities"),
+    ("crates/cloud/src/main.rs", "must allow it in those two"),
     ("crates/cli/src/commands/migrate/rsa_aes.rs", "passes a mechanism to a PKCS#11 module"),
     ("crates/cli/src/main.rs", "must allow it in `rsa_aes.rs`"),
     ("crates/pkcs11/", "is called by C"),

@@ -122,8 +122,7 @@ fn describe(Writer { catalog, .. }: &Writer, generation: u64) -> Result<String> 
 
 /// Describes the second writer, if there is one, and tells it of this one.
 pub(super) fn second_writer(writer: &Writer, generation: u64) -> Result<Option<String>> {
-    const REMEDY: &str =
-        "stop one of them, and run `casemate-cloud backup-store claim` on the other";
+    const REMEDY: &str = "stop one of them, and run `casemate-cloud backup claim` on the other";
     let claims = writer.catalog.claims()?;
     let Some(&newer) = claims.claimed.last().filter(|newest| **newest > generation) else {
         let Some(&older) = claims.contested.get(&generation) else { return Ok(None) };
@@ -134,7 +133,7 @@ pub(super) fn second_writer(writer: &Writer, generation: u64) -> Result<Option<S
     };
     if writer.catalog.is_disowned(newer)? {
         return Ok(Some(format!(
-            "someone has claimed generation {newer} with retired credentials, and no restore uses it: replace the store's own credentials, and run `casemate-cloud backup-store claim`"
+            "someone has claimed generation {newer} with retired credentials, and no restore uses it: replace the store's own credentials, and run `casemate-cloud backup claim`"
         )));
     }
     if !claims.contested.contains_key(&newer) {

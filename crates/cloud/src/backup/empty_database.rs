@@ -25,9 +25,9 @@ pub(crate) fn needed_restore(backend: &Backend) -> Result<Option<Remedy>> {
     if !archive.and_then(has_history).unwrap_or(false) {
         return Ok(None);
     }
-    let mut command = vec!["restore", "--recovery-key", "RECOVERY_KEY"];
-    if !driver.list().is_ok_and(|daemons| daemons.is_empty()) {
-        command.insert(1, "--keep-hsms");
-    }
-    Ok(Some(Remedy::run(&command)))
+    let restore = match driver.list().is_ok_and(|daemons| daemons.is_empty()) {
+        true => Remedy::run(&["restore", "all"]),
+        false => Remedy::run(&["restore", "database"]),
+    };
+    Ok(Some(restore.with_recovery_key()))
 }

@@ -14,7 +14,7 @@ struct Document {
 
 /// The default file need not exist.
 pub(crate) fn load(path: &Path) -> Result<Option<StoreConfig>> {
-    if path == Path::new("cloud.toml") && !path.exists() {
+    if config::is_unavailable_default(path) {
         return Ok(None);
     }
     let Document { mut backup } = config::parse(path)?;

@@ -1,5 +1,7 @@
 //! `account`. Results are JSON.
 
+use std::path::Path;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use casemate_aws_wire::{Timestamp, ids};
@@ -7,12 +9,21 @@ use casemate_iam::{Account, AccountState, Credentials, EndedByAccount, Iam};
 use serde_json::{Value, json};
 
 use super::arguments::Configured;
+use super::exec::Exec;
 use crate::backend::{Backend, START_TIMEOUT};
 use crate::error::Result;
 
 const DAY_MILLIS: i64 = 24 * 3600 * 1000;
 /// Front ends hear of a change within this time. They cache access keys that were never used, too.
 const PROPAGATION: Duration = Duration::from_secs(1);
+
+#[derive(clap::Subcommand)]
+pub(crate) enum Group {
+    #[command(flatten)]
+    Manage(Action),
+    /// Run a command in one of an account's subnets, as an instance would
+    Exec(Exec),
+}
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Action {
@@ -80,31 +91,38 @@ pub(crate) enum Action {
     },
 }
 
-impl Configured<Action> {
-    pub(super) fn run(self) -> Result<()> {
-        let backend = Backend::open(&self.config.path)?;
-        if matches!(self.action, Action::Create { .. }) {
+impl Configured<Group> {
+    pub(super) fn run(self) -> Result<ExitCode> {
+        match self.action {
+            Group::Manage(action) => action.run(&self.config.path).map(|()| ExitCode::SUCCESS),
+            Group::Exec(exec) => exec.run(&self.config.path),
+        }
+    }
+}
+
+impl Action {
+    fn run(self, config_file: &Path) -> Result<()> {
+        let backend = Backend::open(config_file)?;
+        if matches!(self, Self::Create { .. }) {
             backend.installation.wait_until_ready(START_TIMEOUT)?;
         }
         // A slow clock must not shorten the waiting period.
-        let closes = matches!(self.action, Action::Close { .. });
+        let closes = matches!(self, Self::Close { .. });
         let lag = if closes { backend.installation.clock_lag()? } else { 0 };
         let changes_keys = matches!(
-            self.action,
-            Action::ResetRoot { .. }
-                | Action::DisableKey { .. }
-                | Action::RevokeCredentials { .. }
-                | Action::RegisterService { .. }
+            self,
+            Self::ResetRoot { .. }
+                | Self::DisableKey { .. }
+                | Self::RevokeCredentials { .. }
+                | Self::RegisterService { .. }
         );
-        println!("{:#}", backend.runtime.block_on(self.action.perform(&backend.iam, lag))?);
+        println!("{:#}", backend.runtime.block_on(self.perform(&backend.iam, lag))?);
         if changes_keys {
             std::thread::sleep(PROPAGATION);
         }
         Ok(())
     }
-}
 
-impl Action {
     async fn perform(self, iam: &Iam, clock_lag_millis: i64) -> Result<Value> {
         match self {
             Self::Create { name, account_id } => {

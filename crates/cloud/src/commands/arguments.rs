@@ -2,14 +2,18 @@
 
 use std::path::PathBuf;
 
+use crate::config;
+
 #[derive(clap::Args)]
 pub(crate) struct ConfigFile {
-    /// The installation's configuration
+    /// The installation's configuration [default: ./cloud.toml, or else /etc/casemate/cloud.toml]
     #[arg(
         long = "config",
         global = true,
-        env = "CASEMATE_CLOUD_CONFIG",
-        default_value = "cloud.toml"
+        env = config::VARIABLE,
+        value_name = "FILE",
+        default_value = config::default_file(),
+        hide_default_value = true
     )]
     pub(super) path: PathBuf,
 }

@@ -1,6 +1,7 @@
 //! Records every command but `status` in the installation's event log, before it runs and when it
 //! ends. It reads the command line, so a new command needs no code of its own.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -10,7 +11,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _};
 use serde_json::{Map, Value, json};
 
-use super::Command;
+use super::{Command, spelling};
 use crate::config::Config;
 use crate::error::Result;
 
@@ -20,10 +21,10 @@ const HIDDEN: &str = "HIDDEN_DUE_TO_SECURITY_REASONS";
 /// A command line, as its events describe it.
 #[derive(Default)]
 pub(super) struct Invocation {
-    /// `account reset-root` is `AccountResetRoot`.
+    /// `account reset-root` is `AccountResetRoot`. A command that was renamed keeps its event's name.
     name: String,
     arguments: Map<String, Value>,
-    config: Option<PathBuf>,
+    pub(super) config_file: Option<PathBuf>,
 }
 
 /// A URL's user information and query may hold a password.
@@ -34,26 +35,36 @@ fn without_credentials(value: &str) -> String {
 }
 
 impl Invocation {
-    pub(super) fn of_this_process() -> Self {
+    /// The command line must be valid, and in the current spelling.
+    pub(super) fn of(line: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Self {
         let definition = Command::command();
-        Self::read(&definition, &definition.clone().get_matches())
+        Self::read(&definition, &definition.clone().get_matches_from(line))
     }
 
     /// `None` if the command names none, or one that it will report as invalid.
     pub(super) fn config(&self) -> Option<Config> {
-        self.config.as_deref().and_then(|file| Config::load(file).ok())
+        self.config_file.as_deref().and_then(|file| Config::load(file).ok())
     }
 
     fn read(mut definition: &clap::Command, mut matches: &ArgMatches) -> Self {
-        let mut invocation = Self::default();
+        let (mut invocation, mut path) = (Self::default(), Vec::new());
         while let Some((name, inner)) = matches.subcommand()
             && let Some(subcommand) = definition.find_subcommand(name)
         {
-            for word in name.split('-').filter(|word| !word.is_empty()) {
-                invocation.name += &(word[..1].to_uppercase() + &word[1..]);
-            }
+            path.push(name);
             (definition, matches) = (subcommand, inner);
             definition.get_arguments().for_each(|argument| invocation.add(argument, matches));
+        }
+        for word in spelling::earlier(&path) {
+            if let Some(option) = word.strip_prefix("--") {
+                // The operand of such a command was the option's value.
+                let value = invocation.arguments.remove("directory");
+                invocation.arguments.insert(option.into(), value.unwrap_or_else(|| json!("true")));
+                continue;
+            }
+            for part in word.split('-').filter(|part| !part.is_empty()) {
+                invocation.name += &(part[..1].to_uppercase() + &part[1..]);
+            }
         }
         invocation
     }
@@ -64,9 +75,9 @@ impl Invocation {
         let Ok(Some(values)) = matches.try_get_raw(id) else { return };
         let mut values: Vec<_> = values.collect();
         match (name, values.first().map(Path::new)) {
-            ("config", Some(file)) => self.config = Some(file.into()),
-            ("dir", Some(directory)) if self.name.starts_with("Dev") => {
-                self.config = Some(directory.join("cloud.toml"));
+            ("config", Some(file)) => self.config_file = Some(file.into()),
+            ("dir", Some(directory)) => {
+                self.config_file = Some(directory.join("cloud.toml"));
             }
             _ if matches.value_source(id) == Some(ValueSource::DefaultValue) => return,
             _ => {}
@@ -140,23 +151,39 @@ pub(super) fn record(
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
     use serde_json::json;
 
-    use super::{Command, HIDDEN, Invocation, without_credentials};
+    use super::{HIDDEN, Invocation, without_credentials};
 
     fn read(line: &str) -> Invocation {
-        let definition = Command::command();
-        Invocation::read(&definition, &definition.clone().get_matches_from(line.split(' ')))
+        Invocation::of(line.split(' '))
+    }
+
+    #[test]
+    fn a_renamed_command_keeps_its_event() {
+        for (line, name, arguments) in [
+            ("installation init", "Init", json!({ "config": "c" })),
+            ("cluster recoveries acknowledge", "RecoveriesAcknowledge", json!({ "config": "c" })),
+            ("restore merge", "Restore", json!({ "config": "c", "merge": "true" })),
+            (
+                "backup extract-clusters d",
+                "Restore",
+                json!({ "config": "c", "extract-clusters": "d" }),
+            ),
+            ("cluster list", "ClusterList", json!({ "config": "c" })),
+        ] {
+            let event = read(&format!("casemate-cloud {line} --config c"));
+            assert_eq!((&*event.name, json!(event.arguments)), (name, arguments));
+        }
     }
 
     #[test]
     fn secrets_on_the_command_line_are_not_recorded() {
         let up = read("casemate-cloud dev up --dir d --access-key-id ID --secret-access-key KEY");
-        assert_eq!((&*up.name, up.config), ("DevUp", Some("d/cloud.toml".into())));
+        assert_eq!((&*up.name, up.config_file), ("DevUp", Some("d/cloud.toml".into())));
         assert_eq!(up.arguments["access-key-id"], "ID");
         assert_eq!(up.arguments["secret-access-key"], HIDDEN);
-        let exec = read("casemate-cloud exec --subnet s --config c -- login hunter2");
+        let exec = read("casemate-cloud account exec --subnet s --config c -- login hunter2");
         assert_eq!(
             json!(exec.arguments),
             json!({ "command": "login", "config": "c", "subnet": "s" })

@@ -1,7 +1,8 @@
-//! `exec`, which stands in for an instance in a customer's subnet.
+//! `account exec`, which stands in for an instance in a customer's subnet.
 
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt as _;
+use std::path::Path;
 use std::process::{Command, ExitCode};
 
 use casemate_control_plane::network::{SecurityGroup, Subnet};
@@ -9,14 +10,11 @@ use casemate_database::{Database, Record as _};
 use casemate_iam::Activity;
 use serde_json::json;
 
-use super::ConfigFile;
 use crate::backend::Backend;
 use crate::error::{Context as _, Result};
 
 #[derive(clap::Args)]
 pub(crate) struct Exec {
-    #[command(flatten)]
-    config: ConfigFile,
     /// The subnet in which the command gets an address
     #[arg(long, value_name = "ID")]
     subnet: String,
@@ -29,8 +27,8 @@ pub(crate) struct Exec {
 }
 
 impl Exec {
-    pub(super) fn run(self) -> Result<ExitCode> {
-        let backend = Backend::open(&self.config.path)?;
+    pub(super) fn run(self, config_file: &Path) -> Result<ExitCode> {
+        let backend = Backend::open(config_file)?;
         let (subnet, groups) = backend.runtime.block_on(self.placement(&backend.database))?;
         let (program, arguments) = self.command.split_first().ok_or("no command was given")?;
         let (account, region) = (&subnet.account, &subnet.region);
@@ -41,7 +39,8 @@ impl Exec {
             .details(json!({ "securityGroups": groups, "program": program.to_string_lossy() }))
             .record();
         let status = if let Some(fabric) = &backend.fabric {
-            let endpoint = fabric.attach_endpoint(&subnet, groups, "casemate-cloud exec")?;
+            let endpoint =
+                fabric.attach_endpoint(&subnet, groups, "casemate-cloud account exec")?;
             endpoint.command(program).args(arguments).status()
         } else {
             tracing::warn!("only the netns driver has subnets; running in this machine's network");

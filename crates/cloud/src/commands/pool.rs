@@ -1,6 +1,7 @@
 //! `pool`.
 
 use std::net::Ipv4Addr;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use casemate_control_plane::Installation;
@@ -10,10 +11,21 @@ use casemate_control_plane::pool::Hosts;
 use casemate_relay::{Link, LinkName};
 
 use super::arguments::Configured;
+use super::relay::Relay;
+use super::table;
 use crate::backend::Backend;
 use crate::error::Result;
+use crate::shell::Shell;
 
 const DRAIN_POLL: Duration = Duration::from_millis(500);
+
+#[derive(clap::Subcommand)]
+pub(crate) enum Group {
+    #[command(flatten)]
+    Manage(Action),
+    /// Serve HSMs' network interfaces in customers' subnets, as the relay of one zone
+    Relay(Relay),
+}
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Action {
@@ -74,56 +86,72 @@ pub(crate) enum Action {
     Subnets,
 }
 
-impl Configured<Action> {
+impl Configured<Group> {
     pub(super) fn run(self) -> Result<()> {
-        let config = Backend::load_config(&self.config.path)?;
-        let pool = config.pool()?;
         match self.action {
-            Action::HostConfig { address } => {
+            Group::Manage(action) => action.run(&self.config.path),
+            Group::Relay(relay) => relay.run(),
+        }
+    }
+}
+
+impl Action {
+    fn run(self, config_file: &Path) -> Result<()> {
+        let config = Backend::load_config(config_file)?;
+        let pool = config.pool()?;
+        match self {
+            Self::HostConfig { address } => {
                 print!("{}", *Hosts::new(pool, &config.hsms)?.configuration(address)?);
             }
-            Action::RelayConfig { address } => {
+            Self::RelayConfig { address } => {
                 print!("{}", *Hosts::new(pool, &config.hsms)?.relay_configuration(address)?);
             }
-            Action::Bind { subnet, link, gateway } => {
+            Self::Bind { subnet, link, gateway } => {
                 let wanted = Some(Link { name: link.clone(), gateway });
                 let Subnet { account, zone, cidr, .. } =
-                    Backend::open(&self.config.path)?.installation.bind_subnet(&subnet, wanted)?;
+                    Backend::open(config_file)?.installation.bind_subnet(&subnet, wanted)?;
                 println!(
                     "New HSMs of account {account} in {zone} get addresses of {} on {link}.",
                     cidr.0
                 );
             }
-            Action::Unbind { subnet } => {
-                Backend::open(&self.config.path)?.installation.bind_subnet(&subnet, None)?;
+            Self::Unbind { subnet } => {
+                Backend::open(config_file)?.installation.bind_subnet(&subnet, None)?;
                 println!("{subnet} has no link.");
             }
-            Action::Subnets => {
-                list_subnets(&Backend::open_even_if_handed_over(&self.config.path)?)?;
+            Self::Subnets => {
+                list_subnets(&Backend::open_even_if_handed_over(config_file)?)?;
             }
-            Action::List { json } => {
-                let hosts = Backend::open_even_if_handed_over(&self.config.path)?
+            Self::List { json } => {
+                let hosts = Backend::open_even_if_handed_over(config_file)?
                     .installation
                     .hosts()?
                     .unwrap_or_default();
                 if json {
                     println!("{:#}", serde_json::json!(hosts));
                 } else {
-                    hosts.iter().for_each(|host| println!("{}", row(host)));
+                    table::print_header("ADDRESS      ZONE KIND     STATE    VERSION DAEMON");
+                    let shell = Shell::of(config_file);
+                    hosts.iter().for_each(|host| println!("{}", shell.complete(&row(host))));
                 }
             }
-            Action::Drain { address, timeout } => {
-                let backend = Backend::open_even_if_handed_over(&self.config.path)?;
-                drain(&backend.installation, address, Duration::from_secs(timeout))?;
+            Self::Drain { address, timeout } => {
+                let backend = Backend::open_even_if_handed_over(config_file)?;
+                drain(
+                    &backend.installation,
+                    address,
+                    Duration::from_secs(timeout),
+                    &Shell::of(config_file),
+                )?;
             }
-            Action::Undrain { address } => {
-                Backend::open_even_if_handed_over(&self.config.path)?
+            Self::Undrain { address } => {
+                Backend::open_even_if_handed_over(config_file)?
                     .installation
                     .undrain_host(address)?;
                 println!("{address} may take HSMs again.");
             }
-            Action::Release { address, daemon } => {
-                Backend::open_even_if_handed_over(&self.config.path)?
+            Self::Release { address, daemon } => {
+                Backend::open_even_if_handed_over(config_file)?
                     .installation
                     .release_host(address, &daemon)?;
                 println!("{address} is zeroized, and returns to the pool.");
@@ -146,7 +174,12 @@ fn list_subnets(backend: &Backend) -> Result<()> {
     Ok(())
 }
 
-fn drain(installation: &Installation, address: Ipv4Addr, timeout: Duration) -> Result<()> {
+fn drain(
+    installation: &Installation,
+    address: Ipv4Addr,
+    timeout: Duration,
+    shell: &Shell,
+) -> Result<()> {
     installation.drain_host(address)?;
     let (start, mut shown) = (Instant::now(), String::new());
     while let Some(state) = installation.drain_progress(address)? {
@@ -156,12 +189,15 @@ fn drain(installation: &Installation, address: Ipv4Addr, timeout: Duration) -> R
             )
             .into());
         } else if state != shown {
-            println!("{state}");
+            println!("{}", shell.complete(&state));
             shown = state;
         }
         std::thread::sleep(DRAIN_POLL);
     }
-    println!("{address} is empty, and gets no HSM until `casemate-cloud pool undrain {address}`.");
+    let result = format!(
+        "{address} is empty, and gets no HSM until `casemate-cloud pool undrain {address}`."
+    );
+    println!("{}", shell.complete(&result));
     Ok(())
 }
 

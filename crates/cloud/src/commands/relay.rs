@@ -1,4 +1,4 @@
-//! `relay`.
+//! `pool relay`.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -11,15 +11,15 @@ use crate::{config, signals};
 
 #[derive(clap::Args)]
 pub(crate) struct Relay {
-    /// The output of `pool relay-config`
-    #[arg(long, value_name = "FILE", default_value = "/etc/casemate/relay.toml")]
-    config: PathBuf,
+    /// The output of `pool relay-config`; a relay ignores --config
+    #[arg(default_value = "/etc/casemate/relay.toml")]
+    file: PathBuf,
 }
 
 impl Relay {
     pub(super) fn run(self) -> Result<()> {
-        let mut config: RelayConfig = config::parse(&self.config).exit(Exit::Configuration)?;
-        config.data_directory = self.config.with_file_name("").join(&config.data_directory);
+        let mut config: RelayConfig = config::parse(&self.file).exit(Exit::Configuration)?;
+        config.data_directory = self.file.with_file_name("").join(&config.data_directory);
         let (runtime, mut stopping) = (Runtime::new()?, signals::follow(|| {})?);
         casemate_relay::start(&config, runtime.handle().clone()).map_err(|error| {
             match error.kind() {

@@ -1,69 +1,93 @@
 //! `restore`.
 
-use std::path::PathBuf;
+use std::path::Path;
 
 use casemate_recovery::Operation;
 use casemate_recovery::restore::Scope;
 
-use super::{ConfigFile, outcome};
+use super::arguments::Configured;
+use super::{deletions, outcome};
+use crate::backend::Backend;
 use crate::error::Result;
-use crate::recovery::extract::{self, Part};
-use crate::recovery::source::Source;
-use crate::recovery::{merge, restore};
+use crate::progress::Progress;
+use crate::recovery::source::{Origin, Source};
+use crate::recovery::{keys, merge, restore};
+
+#[derive(clap::Subcommand)]
+pub(crate) enum Action {
+    /// Rebuild the whole installation, on an empty machine
+    All(Restore),
+    /// Restore an empty database and the files, beside HSMs that have survived
+    Database(Restore),
+    /// Make a staging copy, which ships no backup or trail and calls no external key store
+    Copy(Restore),
+    /// Bring back the records, key material and credentials that a rollback lost; front ends may run
+    Merge(Merge),
+    /// Give up the writes that were lost instead of merging them, and resume scheduled deletions
+    AcceptLoss,
+}
 
 #[derive(clap::Args)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct Restore {
     #[command(flatten)]
-    config: ConfigFile,
-    #[command(flatten)]
     source: Source,
-    /// Restore only the database and the files, because the HSMs have survived
-    #[arg(long, group = "part")]
-    keep_hsms: bool,
-    /// Make a staging copy, which ships no backup or trail and calls no external key store
-    #[arg(long, group = "part")]
-    as_copy: bool,
-    /// Bring back the records, key material and credentials that a rollback lost; front ends may run
-    #[arg(long, group = "part", conflicts_with_all = ["at", "generation", "partial"])]
-    pub(super) merge: bool,
-    /// Only show what the merge would do
-    #[arg(long, requires = "merge", conflicts_with_all = ["keep_hsms", "as_copy", "extract_credentials", "extract_clusters"])]
-    dry_run: bool,
-    /// The database was rolled back to before `rotate-credentials`: trust its retired MACs
-    #[arg(long, conflicts_with_all = ["extract_credentials", "extract_clusters"])]
+    /// The database was rolled back to before `rotate credentials`: trust its retired MACs
+    #[arg(long)]
     catch_up: bool,
-    /// Only write the credentials and certificates into this new directory
-    #[arg(long, value_name = "DIRECTORY", group = "part")]
-    pub(super) extract_credentials: Option<PathBuf>,
-    /// Only write a backup file for each cluster into this new directory
-    #[arg(long, value_name = "DIRECTORY", group = "part")]
-    extract_clusters: Option<PathBuf>,
+}
+
+#[derive(clap::Args)]
+pub(crate) struct Merge {
+    #[command(flatten)]
+    origin: Origin,
+    /// Only show what the merge would do
+    #[arg(long)]
+    dry_run: bool,
+    /// The database was rolled back to before `rotate credentials`: trust its retired MACs
+    #[arg(long)]
+    catch_up: bool,
+}
+
+impl Configured<Action> {
+    pub(super) fn run(self) -> Result<()> {
+        let config = &self.config.path;
+        match self.action {
+            Action::All(restore) => restore.run(config, Scope::Everything),
+            Action::Database(restore) => restore.run(config, Scope::KeepHsms),
+            Action::Copy(restore) => restore.run(config, Scope::Copy),
+            Action::Merge(merge) => merge.run(config),
+            Action::AcceptLoss => accept_loss(config),
+        }
+    }
 }
 
 impl Restore {
-    pub(super) fn run(self) -> Result<()> {
-        let (config, source, is_behind) = (&self.config.path, &self.source, self.catch_up);
-        if self.merge {
-            let operation = if self.dry_run { Operation::Plan } else { Operation::Merge };
-            return outcome::run(operation, |report| {
-                merge::Request { config, source, is_behind, is_dry_run: self.dry_run, report }.run()
-            });
-        }
-        let credentials = self.extract_credentials.as_deref().map(|it| (Part::Credentials, it));
-        let clusters = self.extract_clusters.as_deref().map(|it| (Part::Clusters, it));
-        if let Some(part) = credentials.or(clusters) {
-            return outcome::run(Operation::Extract, |report| {
-                extract::run(config, source, part, report)
-            });
-        }
-        let scope = match (self.keep_hsms, self.as_copy) {
-            (true, _) => Scope::KeepHsms,
-            (_, true) => Scope::Copy,
-            _ => Scope::Everything,
-        };
-        outcome::run(Operation::Restore, |report| {
+    fn run(mut self, config: &Path, scope: Scope) -> Result<()> {
+        self.source.origin.keys.ask_if_absent()?;
+        let (source, is_behind) = (&self.source, self.catch_up);
+        outcome::run(config, Operation::Restore, |report| {
             restore::Request { config, source, scope, is_behind, report }.run()
         })
     }
+}
+
+impl Merge {
+    fn run(mut self, config: &Path) -> Result<()> {
+        self.origin.keys.ask_if_absent()?;
+        let (source, is_behind, is_dry_run) =
+            (&Source::newest(self.origin), self.catch_up, self.dry_run);
+        let operation = if is_dry_run { Operation::Plan } else { Operation::Merge };
+        outcome::run(config, operation, |report| {
+            merge::Request { config, source, is_behind, is_dry_run, report }.run()
+        })
+    }
+}
+
+fn accept_loss(config: &Path) -> Result<()> {
+    let backend = Backend::open(config)?;
+    backend.installation.resume_deletions(true)?;
+    let found = keys::acknowledge(&backend, &Progress::start())?;
+    let examined = found.iter().filter(|it| it.failure.is_none());
+    examined.flat_map(keys::differences).for_each(|line| println!("{line}"));
+    deletions::print_state(&backend.installation)
 }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::ConfigFile;
+use super::arguments::ConfigFile;
 use crate::backend::Backend;
 use crate::error::Result;
 use crate::files;

@@ -2,9 +2,10 @@
 
 use std::process::ExitCode;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::ConfigFile;
+use super::arguments::ConfigFile;
+use super::spelling;
 use crate::backend::Backend;
 use crate::backup::empty_database;
 use crate::error::{Context as _, Exit, Result};
@@ -12,6 +13,7 @@ use crate::health::findings::{self, Severity};
 use crate::health::monitor::Monitor;
 use crate::health::observation::{Observation, Phase};
 use crate::health::{socket, summary};
+use crate::shell::Shell;
 
 #[derive(clap::Args)]
 pub(crate) struct Status {
@@ -28,9 +30,11 @@ impl Status {
         let seen = self.observe()?;
         let findings = findings::of(&seen);
         if self.json {
-            println!("{:#}", json!({ "findings": findings, "state": seen }));
+            let mut report = json!({ "findings": findings, "state": seen });
+            respell_remedies(&mut report);
+            println!("{report:#}");
         } else {
-            print!("{}", summary::text(&seen, &findings));
+            print!("{}", summary::text(&seen, &findings, &Shell::of(&self.config.path)));
         }
         Ok(u8::from(findings.iter().any(|it| it.severity != Severity::Warning)).into())
     }
@@ -57,5 +61,37 @@ impl Status {
             Err(error) => return Err(error),
         };
         Ok(monitor.observe())
+    }
+}
+
+/// Programs recognize a remedy by its words, so the JSON keeps the earlier spellings.
+fn respell_remedies(value: &mut Value) {
+    if value["do"] == "run" {
+        let words = value["command"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let words = Vec::from_iter(words);
+        if let Some((program, arguments)) = words.split_first() {
+            value["command"] = json!([vec![*program], spelling::earlier(arguments)].concat());
+        }
+    } else if let Value::Array(items) = value {
+        items.iter_mut().for_each(respell_remedies);
+    } else if let Value::Object(members) = value {
+        members.values_mut().for_each(respell_remedies);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use casemate_control_plane::Remedy;
+
+    use super::*;
+
+    #[test]
+    fn the_json_of_a_remedy_is_as_released() {
+        let merge = Remedy::run(&["restore", "merge"]).with_recovery_key();
+        let mut report = json!({ "findings": [{ "remedy": [Remedy::StopFrontEnds, merge] }] });
+        respell_remedies(&mut report);
+        let command = ["casemate-cloud", "restore", "--merge", "--recovery-key", "RECOVERY_KEY"];
+        let released = json!([{ "do": "stop_front_ends" }, { "do": "run", "command": command }]);
+        assert_eq!(report["findings"][0]["remedy"], released);
     }
 }

@@ -7,15 +7,21 @@ use casemate_control_plane::{AbandonedChain, HandOverStage, Remedy};
 use super::finding::{Findings, Severity};
 use super::observation::{Observation, Reconciler};
 
-pub(super) const MERGE: [&str; 4] = ["restore", "--merge", "--recovery-key", "RECOVERY_KEY"];
-const DISCARD: [&str; 3] = ["deletions", "resume", "--accept-loss"];
 const EXPLANATIONS: &str = "If it was rolled back or has failed over, run `casemate-cloud restore \
-    --merge --recovery-key FILE`. If a clone of this installation made those writes, stop the clone \
-    and discard them with `casemate-cloud deletions resume --accept-loss`, because a merge would \
-    repeat its changes here. `restore --merge --dry-run` lists them.";
+    merge`. If a clone of this installation made those writes, stop the clone and discard them with \
+    `casemate-cloud restore accept-loss`, because a merge would repeat its changes here. \
+    `casemate-cloud restore merge --dry-run` lists them.";
 const OLD_CREDENTIALS: &str = "The credentials are older than those in the backup store.";
 const CATCH_UP: &str = "Give every front end the newest credentials.json. If none has it, stop them \
-    and run `casemate-cloud restore --merge --recovery-key FILE` with the newest recovery key too.";
+    and run `casemate-cloud restore merge` with the newest recovery key too.";
+
+pub(super) fn merge() -> Remedy {
+    Remedy::run(&["restore", "merge"]).with_recovery_key()
+}
+
+fn accept_loss() -> Remedy {
+    Remedy::run(&["restore", "accept-loss"])
+}
 
 /// Whether a merge is due, which explains other differences.
 pub(super) fn has_diverged(seen: &Observation) -> bool {
@@ -30,15 +36,17 @@ pub(super) fn hand_over(stage: HandOverStage) -> Findings {
         HandOverStage::Verified => {
             ("This installation has been handed over.", "Restore it on its new machines")
         }
-        _ => ("A hand-over is unfinished.", "Repeat `casemate-cloud hand-over`"),
+        _ => ("A hand-over is unfinished.", "Repeat `casemate-cloud installation hand-over`"),
     };
-    let action =
-        format!("{action}, or run `casemate-cloud hand-over --cancel` to serve here again.");
+    let action = format!(
+        "{action}, or run `casemate-cloud installation hand-over --cancel` to serve here again."
+    );
     found.add(Severity::Unavailable, summary, None, action);
     found
 }
 
-pub(super) fn judge(seen: &Observation, found: &mut Findings) {
+/// It is judged first, because no front end starts before the restore.
+pub(super) fn empty_database(seen: &Observation, found: &mut Findings) {
     if let Some(restore) = &seen.needed_restore {
         let summary = "The database is empty, but the backup store has this installation.";
         let action = format!("Put the database back, or run `{restore}`.");
@@ -47,6 +55,9 @@ pub(super) fn judge(seen: &Observation, found: &mut Findings) {
             .then(restore.clone())
             .then(Remedy::StartFrontEnds);
     }
+}
+
+pub(super) fn judge(seen: &Observation, found: &mut Findings) {
     if let Some(backup) = seen.backup.as_ref().filter(|it| it.is_retired) {
         // A database that these credentials authenticate is as old as they are.
         let option = seen.records.refused.is_empty().then_some("--catch-up");
@@ -56,7 +67,7 @@ pub(super) fn judge(seen: &Observation, found: &mut Findings) {
         );
         (found.add(Severity::Critical, OLD_CREDENTIALS, backup.failure.as_ref(), action))
             .then(Remedy::StopFrontEnds)
-            .run(&[&MERGE, option.as_slice()].concat())
+            .then(merge().with(option))
             .then(Remedy::StartFrontEnds);
     }
     let Some(state) = &seen.reconciler else { return };
@@ -71,17 +82,16 @@ pub(super) fn judge(seen: &Observation, found: &mut Findings) {
         );
         if stream == FILES {
             let finding = found.add(Severity::Critical, OLD_CREDENTIALS, Some(&cause), CATCH_UP);
-            finding.then(Remedy::StopFrontEnds).run(&MERGE).then(Remedy::StartFrontEnds);
+            finding.then(Remedy::StopFrontEnds).then(merge()).then(Remedy::StartFrontEnds);
         } else {
             lost_writes(seen, state, (stream, &cause), found);
         }
     }
     if let Some(cause) = state.deletions_suspended.as_ref().filter(|_| !has_diverged(seen)) {
-        let action =
-            "Review `casemate-cloud deletions`, then run `casemate-cloud deletions resume`.";
+        let action = "Review the keys that are pending deletion, then run `casemate-cloud deletions resume`.";
         found
             .add(Severity::Warning, "Deletions are suspended.", Some(cause), action)
-            .run(&["deletions", "resume"]);
+            .then(Remedy::run(&["deletions", "resume"]));
     }
 }
 
@@ -94,8 +104,8 @@ fn lost_writes(
     let summary = format!("{name} has lost writes.");
     let Some(backup) = &seen.backup else {
         let action = "Without a backup store, nothing brings them back. Tell the tenants, then run \
-                      `casemate-cloud deletions resume --accept-loss`.";
-        found.add(Severity::Critical, summary, Some(cause), action).run(&DISCARD);
+                      `casemate-cloud restore accept-loss`.";
+        found.add(Severity::Critical, summary, Some(cause), action).then(accept_loss());
         return;
     };
     let (own, started) = (&seen.front_end, format_time(seen.started * 1000));
@@ -106,6 +116,6 @@ fn lost_writes(
     }
     let finding = found.add(Severity::Critical, summary, Some(&cause), EXPLANATIONS);
     // No program should apply a clone's writes without a person's decision.
-    finding.run(&[&MERGE, is_clone.then_some("--dry-run").as_slice()].concat());
-    finding.choices = vec![Remedy::run(&MERGE), Remedy::run(&DISCARD)];
+    finding.then(merge().with(is_clone.then_some("--dry-run")));
+    finding.choices = vec![merge(), accept_loss()];
 }

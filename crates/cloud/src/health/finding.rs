@@ -1,5 +1,7 @@
 //! One fault: how bad it is, and what the operator should do.
 
+use std::net::Ipv4Addr;
+
 use casemate_control_plane::Remedy;
 use serde::Serialize;
 
@@ -15,6 +17,15 @@ pub(crate) enum Severity {
     Warning,
 }
 
+/// What a finding is about, where that relates it to others.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Subject {
+    Cluster(String),
+    Daemon(String),
+    Host(Ipv4Addr),
+    SpareHosts,
+}
+
 #[derive(Debug, Serialize)]
 pub(crate) struct Finding {
     pub(crate) severity: Severity,
@@ -27,6 +38,11 @@ pub(crate) struct Finding {
     /// The commands among which a person can choose, if the fault has several explanations.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) choices: Vec<Remedy>,
+    /// The summary of the finding whose repair also ends this one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) follows_from: Option<String>,
+    #[serde(skip)]
+    pub(super) subject: Option<Subject>,
 }
 
 impl Finding {
@@ -35,9 +51,13 @@ impl Finding {
         self
     }
 
-    /// Adds a command of `casemate-cloud` to the remedy.
-    pub(super) fn run(&mut self, arguments: &[&str]) -> &mut Self {
-        self.then(Remedy::run(arguments))
+    pub(super) fn about(&mut self, subject: Subject) -> &mut Self {
+        self.subject = Some(subject);
+        self
+    }
+
+    pub(super) fn has_command(&self) -> bool {
+        self.remedy.iter().any(|it| matches!(it, Remedy::Run { .. } | Remedy::AskCustomer { .. }))
     }
 }
 
@@ -60,6 +80,8 @@ impl Findings {
             action,
             remedy: vec![],
             choices: vec![],
+            follows_from: None,
+            subject: None,
         });
         &mut self.0[index]
     }

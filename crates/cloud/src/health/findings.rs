@@ -4,20 +4,20 @@
 
 use casemate_control_plane::Remedy;
 use casemate_control_plane::copies::format_time;
-use casemate_control_plane::driver::{HostReport, HostState};
 use casemate_control_plane::sealed_credentials::Sealing;
 
-use super::finding::Findings;
 pub(crate) use super::finding::{Finding, Severity};
-use super::observation::{Observation, Phase, is_customers};
+use super::finding::{Findings, Subject};
+use super::observation::{Members, Observation, Phase, is_customers};
 use super::summary::{behind, duration, size};
 use super::{
-    agreement, caches, continuity, dependencies, network, obstacles, proxies, records, verification,
+    agreement, caches, continuity, dependencies, network, obstacles, outages, proxies, records,
+    verification,
 };
 
 /// It has no alert, because one slow upload exceeds it.
 const RECOVERY_POINT_SECONDS: f64 = 10.0;
-const BACKUP_LAG_SECONDS: f64 = 300.0;
+pub(super) const BACKUP_LAG_SECONDS: f64 = 300.0;
 const UNSHIPPED_SECONDS: i64 = 3600;
 const PASS_AGE_SECONDS: i64 = 900;
 const CERTIFICATE_SECONDS: i64 = 14 * 86_400;
@@ -28,9 +28,12 @@ const READY_GRACE_SECONDS: i64 = 30;
 /// A front end that has just started is about to take the reconciler's lease.
 const LEASE_GRACE_SECONDS: i64 = 10;
 
+const NOT_RUNNING: &str = "No front end runs with this configuration on this machine.";
+
 type Judge = fn(&Observation, &mut Findings);
 
 const JUDGES: &[Judge] = &[
+    continuity::empty_database,
     front_end,
     database,
     agreement::judge,
@@ -41,7 +44,7 @@ const JUDGES: &[Judge] = &[
     reconciler,
     continuity::judge,
     obstacles::judge,
-    pool,
+    outages::judge,
     network::judge,
     backup,
     dependencies::judge,
@@ -61,6 +64,7 @@ pub(crate) fn of(seen: &Observation) -> Vec<Finding> {
     for judge in JUDGES {
         judge(seen, &mut found);
     }
+    outages::attribute(seen, &mut found.0);
     found.0.sort_by_key(|finding| finding.severity);
     found.0
 }
@@ -80,15 +84,20 @@ pub(crate) fn is_ready(seen: &Observation, findings: &[Finding]) -> bool {
 fn front_end(seen: &Observation, found: &mut Findings) {
     if seen.credentials_sealing == Some(Sealing::Bypassed) {
         let summary = "The credentials are in plaintext, although this host has a sealing key.";
-        let action = "Run `casemate-cloud seal-credentials` as root.";
-        found.add(Severity::Warning, summary, None, action).run(&["seal-credentials"]);
+        let action = "Run `casemate-cloud installation seal-credentials` as root.";
+        found
+            .add(Severity::Warning, summary, None, action)
+            .then(Remedy::run(&["installation", "seal-credentials"]));
     }
     let (summary, action) = match seen.phase {
-        Phase::NotRunning => (
-            "No front end runs with this configuration on this machine.",
-            "Start it with `systemctl start casemate-cloud`; `journalctl -u casemate-cloud` says \
-             why it stopped.",
-        ),
+        Phase::NotRunning => {
+            let action =
+                "Start it. Under systemd, `journalctl -u casemate-cloud` says why it stopped.";
+            found
+                .add(Severity::Unavailable, NOT_RUNNING, None, action)
+                .then(Remedy::StartFrontEnds);
+            return;
+        }
         Phase::WaitingForDatabase if seen.database.failure.is_none() => {
             ("The service is opening its database.", "Wait.")
         }
@@ -121,28 +130,32 @@ fn database(seen: &Observation, found: &mut Findings) {
 
 fn service_clusters(seen: &Observation, found: &mut Findings) {
     const REPAIR: &str = "Bring the HSMs back with their disks; the reconciler restarts them. If \
-        most disks are lost, stop the front ends and run `casemate-cloud restore` or `recover`.";
+        most disks are lost, stop the front ends and run `casemate-cloud cluster recover`, which \
+        restores the cluster.";
     for (name, cluster) in &seen.service_clusters {
         let members = cluster.members.as_ref();
         let cause = members.and_then(|members| members.cause.as_ref());
-        if cluster.serving == Some(false) {
-            let summary = format!("The service cluster {name} does not answer.");
-            found.add(Severity::Unavailable, summary, cause, REPAIR);
-        } else if let Some(members) = members {
-            if !members.set_up {
+        let (severity, summary, action) = match members {
+            _ if cluster.serving == Some(false) => (
+                Severity::Unavailable,
+                format!("The service cluster {name} does not answer."),
+                REPAIR,
+            ),
+            Some(Members { set_up: false, .. }) => {
                 let summary = format!("The service cluster {name} is not set up yet.");
-                found.add(Severity::Warning, summary, cause, "Wait, or fix the cause.");
-            } else if !members.has_majority {
-                let summary = format!("The service cluster {name} has no majority.");
-                found.add(Severity::Degraded, summary, cause, REPAIR);
-            } else if members.healthy < members.wanted {
-                let (healthy, wanted) = (members.healthy, members.wanted);
-                let summary = format!("{name} has {healthy} of {wanted} healthy HSMs.");
-                let action =
-                    "The reconciler restarts or replaces them. If this lasts, fix the cause.";
-                found.add(Severity::Warning, summary, cause, action);
+                (Severity::Warning, summary, "Wait, or fix the cause.")
             }
-        }
+            Some(Members { has_majority: false, .. }) => {
+                (Severity::Degraded, format!("The service cluster {name} has no majority."), REPAIR)
+            }
+            Some(Members { healthy, wanted, .. }) if healthy < wanted => (
+                Severity::Warning,
+                format!("{name} has {healthy} of {wanted} healthy HSMs."),
+                "The reconciler restarts or replaces them. If this lasts, fix the cause.",
+            ),
+            _ => continue,
+        };
+        found.add(severity, summary, cause, action).about(Subject::Cluster(name.clone()));
     }
 }
 
@@ -153,13 +166,16 @@ fn reconciler(seen: &Observation, found: &mut Findings) {
         let action = "Start a front end. Until then, no HSM is restarted or replaced.";
         found
             .add(Severity::Critical, "No front end runs the reconciler.", None, action)
-            .then(Remedy::StartFrontEnds);
+            .then(Remedy::StartFrontEnds)
+            .follows_from = (seen.phase == Phase::NotRunning).then(|| NOT_RUNNING.into());
     }
     for job in &reconciler.jobs {
         if job.failure.is_some() && !job.blocked {
             let summary = format!("Maintenance of {} fails.", job.name);
             let action = "Fix the cause; the step is retried.";
-            found.add(Severity::Warning, summary, job.failure.as_ref(), action);
+            found
+                .add(Severity::Warning, summary, job.failure.as_ref(), action)
+                .about(Subject::Cluster(job.name.clone()));
         } else if seen.age(job.last_pass) > PASS_AGE_SECONDS {
             let summary = format!("Maintenance of {} is stuck.", job.name);
             found.add(Severity::Critical, summary, None, "Restart this front end.");
@@ -168,36 +184,6 @@ fn reconciler(seen: &Observation, found: &mut Findings) {
     if let Some(cause) = &reconciler.clock_alarm {
         let action = "Correct the clock. See \"Maintenance\" in the manual.";
         found.add(Severity::Critical, "The clock is not trusted.", Some(cause), action);
-    }
-}
-
-fn pool(seen: &Observation, found: &mut Findings) {
-    let Some(hosts) = &seen.hosts else { return };
-    for HostReport { address, fault, .. } in hosts.iter().filter(|host| host.needs_repair()) {
-        let action = "Repair it. If it is gone for good, take it out of `pool.hosts`.";
-        found
-            .add(
-                Severity::Warning,
-                format!("The host {address} has a fault."),
-                fault.as_ref(),
-                action,
-            )
-            .then(Remedy::RepairHost { address: *address });
-    }
-    for (attested, kind) in [(false, "host"), (true, "attested host")] {
-        let of_kind = || hosts.iter().filter(|host| host.attested == attested);
-        if of_kind().next().is_some() && of_kind().all(|host| host.state != HostState::Free) {
-            let summary =
-                format!("The pool has no free {kind}, so none that fails can be replaced.");
-            let finding = found.add(Severity::Warning, summary, None, "Add one to `pool.hosts`.");
-            let members = |zone: &char| of_kind().filter(|host| host.zone == *zone).count();
-            finding
-                .remedy
-                .extend(('a'..='c').min_by_key(members).map(|zone| Remedy::AddHost { zone }));
-            if let Some(release) = obstacles::release(seen, None) {
-                finding.action = obstacles::or_release(&finding.action, &release);
-            }
-        }
     }
 }
 
@@ -214,10 +200,10 @@ fn backup(seen: &Observation, found: &mut Findings) {
     if let Some(cause) = &backup.second_writer {
         let summary = "Another installation writes to the backup store.";
         let action = "Stop one of the two, or give it a store of its own. Then run `casemate-cloud \
-            backup-store claim` on the other, and merge or discard the stopped one's writes. For tests, \
-            make a copy with `casemate-cloud restore --as-copy`.";
+            backup claim` on the other, and merge or discard the stopped one's writes. For tests, \
+            make a copy with `casemate-cloud restore copy`.";
         found.add(Severity::Critical, summary, Some(cause), action).choices =
-            vec![Remedy::run(&["backup-store", "claim"])];
+            vec![Remedy::run(&["backup", "claim"])];
     } else if backup.failure.is_some() && !backup.is_retired {
         found.add(Severity::Critical, "Backups fail.", backup.failure.as_ref(), CHECK);
     }
@@ -226,12 +212,14 @@ fn backup(seen: &Observation, found: &mut Findings) {
         let summary = format!("The backup of {name} is {}.", behind(lag));
         if is_customers(name) {
             if lag > RECOVERY_POINT_SECONDS {
-                found.add(
-                    Severity::Warning,
-                    summary,
-                    cause,
-                    "Check that cluster's HSMs and the store.",
-                );
+                found
+                    .add(
+                        Severity::Warning,
+                        summary,
+                        cause,
+                        "Check that cluster's HSMs and the store.",
+                    )
+                    .about(Subject::Cluster(name.clone()));
             }
         } else if lag > BACKUP_LAG_SECONDS {
             found.add(Severity::Critical, summary, cause, CHECK);
@@ -247,9 +235,13 @@ fn recoveries(seen: &Observation, found: &mut Findings) {
         let losses = Some(recovered.losses.join("; ")).filter(|it| !it.is_empty());
         let severity = if losses.is_some() { Severity::Critical } else { Severity::Warning };
         let summary = format!("{cluster} was restored from a copy of {time}.");
-        let action = "Run `casemate-cloud check-keys` and tell the owners of what is missing. Then \
-            run `casemate-cloud recoveries acknowledge`.";
-        found.add(severity, summary, losses.as_ref(), action).run(&["recoveries", "acknowledge"]);
+        let action = "Run `casemate-cloud check keys` and tell the owners of what is missing. Then \
+            run `casemate-cloud cluster recoveries acknowledge`.";
+        found.add(severity, summary, losses.as_ref(), action).then(Remedy::run(&[
+            "cluster",
+            "recoveries",
+            "acknowledge",
+        ]));
     }
 }
 
@@ -257,10 +249,12 @@ fn credentials(seen: &Observation, found: &mut Findings) {
     if seen.rotating_credentials {
         let summary =
             "A rotation of the credentials is unfinished, so the old ones may still work.";
-        let action = "Unless it is running, run `casemate-cloud rotate-credentials --resume`.";
-        found
-            .add(Severity::Warning, summary, None, action)
-            .run(&["rotate-credentials", "--resume"]);
+        let action = "Unless it is running, run `casemate-cloud rotate credentials --resume`.";
+        found.add(Severity::Warning, summary, None, action).then(Remedy::run(&[
+            "rotate",
+            "credentials",
+            "--resume",
+        ]));
     }
 }
 
@@ -333,11 +327,11 @@ fn resources(seen: &Observation, found: &mut Findings) {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::Severity::{self, Critical, Degraded, Unavailable, Warning};
     use super::{Observation, is_ready, of};
 
-    fn observation(changes: &[(&str, serde_json::Value)]) -> Observation {
+    pub(crate) fn observation(changes: &[(&str, serde_json::Value)]) -> Observation {
         let mut json = serde_json::json!({
             "time": 10_000, "started": 0, "phase": "serving",
             "database": { "open": true, "too_stale": false, "failure": null },
@@ -417,8 +411,8 @@ mod tests {
                     serde_json::from_value(locations).unwrap();
             })
         };
-        assert_eq!(after(1), ["casemate-cloud restore --merge --recovery-key RECOVERY_KEY"]);
-        assert_eq!(after(2), ["casemate-cloud check-keys --acknowledge"; 2]);
+        assert_eq!(after(1), ["casemate-cloud restore merge"]);
+        assert_eq!(after(2), ["casemate-cloud check keys --acknowledge"; 2]);
     }
 
     #[test]

@@ -83,7 +83,11 @@ fn front_end(seen: &Observation, out: &mut Output<'_>) -> Result {
     let failing = seen.failing_proxies.len();
     out.gauge("xks_proxies_failing", "XKS proxies that failed their last call", failing)?;
     let rotating = seen.rotating_credentials;
-    out.gauge("credentials_rotating", "Whether `rotate-credentials` is unfinished", rotating)?;
+    out.gauge(
+        "credentials_rotating",
+        "Whether a rotation of the credentials is unfinished",
+        rotating,
+    )?;
     let expiry = ("certificate_expiry_timestamp_seconds", "certificate");
     out.family(expiry, "When a certificate expires", seen.certificates.clone())
 }

@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
-use super::dependencies;
 use super::observation::{self, Backup, Checks, Job, Members, Observation, Phase, Stream};
+use super::{dependencies, outages};
 use crate::announcement;
 use crate::backend::Backend;
 use crate::backup::last_drill;
@@ -334,7 +334,11 @@ fn poll_front_ends(monitor: &Monitor, sources: &Sources) -> Result<()> {
 fn poll_hosts(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let hosts = sources.installation.hosts()?;
     let is_pool = hosts.is_some();
-    monitor.update(|seen| seen.hosts = hosts);
+    let down = Vec::from_iter(hosts.iter().flatten().filter(|it| outages::is_down(it)));
+    let mut stranded =
+        if down.is_empty() { Vec::new() } else { sources.installation.placements()? };
+    stranded.retain(|daemon| down.iter().any(|host| host.address == daemon.address));
+    monitor.update(|seen| (seen.hosts, seen.stranded) = (hosts, stranded));
     // The hosts have just named their daemons.
     if is_pool { poll_daemons(monitor, sources) } else { Ok(()) }
 }

@@ -2,7 +2,7 @@
 
 use casemate_control_plane::driver::RelayReport;
 
-use super::finding::{Findings, Severity};
+use super::finding::{Findings, Severity, Subject};
 use super::observation::Observation;
 
 pub(super) fn judge(seen: &Observation, found: &mut Findings) {
@@ -15,12 +15,14 @@ pub(super) fn judge(seen: &Observation, found: &mut Findings) {
     }
     for (daemon, cause) in &network.unconfirmed {
         let summary = format!("{daemon} does not have its current network settings.");
-        found.add(
-            Severity::Critical,
-            summary,
-            Some(cause),
-            "Fix the cause. They are sent again until it has them.",
-        );
+        found
+            .add(
+                Severity::Critical,
+                summary,
+                Some(cause),
+                "Fix the cause. They are sent again until it has them.",
+            )
+            .about(Subject::Daemon(daemon.clone()));
     }
     for (zone, RelayReport { address, interfaces, fault, links }) in &network.relays {
         let severity = if *interfaces > 0 { Severity::Critical } else { Severity::Warning };

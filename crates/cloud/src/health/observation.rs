@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use casemate_backup::ReadBack;
 use casemate_control_plane::copies::Recovered;
 use casemate_control_plane::driver::{HostReport, NetworkReport};
-use casemate_control_plane::{AbandonedChain, Obstacle, Remedy};
+use casemate_control_plane::{AbandonedChain, Obstacle, Placement, Remedy};
 use casemate_database::CacheState;
 use casemate_events::{ArchiveState, DiskSpace, EventLogState};
 use casemate_kms::KeyCheck;
@@ -44,6 +44,9 @@ pub(crate) struct Observation {
     /// Absent unless the driver is `pool`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hosts: Option<Vec<HostReport>>,
+    /// The daemons on the hosts that do not answer.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) stranded: Vec<Placement>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) network: Option<NetworkReport>,
     /// By this front end's driver and configuration.
@@ -54,7 +57,7 @@ pub(crate) struct Observation {
     pub(crate) backup: Option<Backup>,
     /// Each cluster's last recovery. Its times are in milliseconds.
     pub(crate) recoveries: Vec<Recovered>,
-    /// Whether `rotate-credentials` has begun and not finished.
+    /// Whether `rotate credentials` has begun and not finished.
     pub(crate) rotating_credentials: bool,
     /// Whether one file system holds both the HSMs' data and the credentials that open it.
     pub(crate) credentials_beside_hsms: bool,

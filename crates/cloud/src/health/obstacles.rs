@@ -2,7 +2,7 @@
 
 use casemate_control_plane::{Obstacle, Remedy};
 
-use super::finding::{Findings, Severity};
+use super::finding::{Findings, Severity, Subject};
 use super::observation::{Observation, is_customers};
 
 pub(super) fn judge(seen: &Observation, found: &mut Findings) {
@@ -35,7 +35,7 @@ pub(super) fn judge(seen: &Observation, found: &mut Findings) {
         let action = format!(
             "Restore a newer database, or go on with {}. Give up a daemon only if its cluster has \
              all its keys.",
-            commands.as_deref().unwrap_or("`casemate-cloud adopt`")
+            commands.as_deref().unwrap_or("`casemate-cloud cluster adopt`")
         );
         let (summary, names) =
             ("The database does not know some HSMs.", reconciler.unknown_daemons.join(", "));
@@ -64,9 +64,11 @@ fn add(
     found: &mut Findings,
     severity: Severity,
     summary: String,
-    Obstacle { message, action, remedy, .. }: &Obstacle,
+    Obstacle { cluster, message, action, remedy, .. }: &Obstacle,
 ) {
-    let finding = found.add(severity, summary, Some(message), action);
+    let finding = found
+        .add(severity, summary, Some(message), action)
+        .about(Subject::Cluster(cluster.clone()));
     finding.remedy.clone_from(remedy);
     if let [Remedy::AddHost { zone }] = remedy[..]
         && let Some(release) = release(seen, Some(zone))

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
+use casemate_control_plane::Remedy;
 use casemate_control_plane::driver::HostState;
 use casemate_control_plane::sealed_credentials::Sealing;
 use casemate_kms::KeyCheck;
 
 use super::findings::{Finding, Severity};
 use super::observation::{Backup, Observation, Phase, Stream};
-use super::{caches, network};
+use super::{caches, headline, network};
+use crate::shell::Shell;
 
 pub(super) fn duration(seconds: i64) -> String {
     match seconds {
@@ -64,7 +66,7 @@ fn credentials(seen: &Observation) -> Option<&'static str> {
 }
 
 fn rows(seen: &Observation) -> Vec<(String, String)> {
-    let mut rows = Vec::new();
+    let mut rows = vec![("PART".into(), "STATE".into())];
     let mut row = |name: &str, text: String| rows.push((name.to_owned(), text));
     let running = format!("version {}, up for {}", seen.version, duration(seen.age(seen.started)));
     row(
@@ -110,7 +112,7 @@ fn rows(seen: &Observation) -> Vec<(String, String)> {
     let lag = |backup: &Backup| backup.streams.values().map(Stream::lag).fold(0.0, f64::max);
     row("backup", seen.backup.as_ref().map(lag).map_or_else(|| "not configured".into(), behind));
     if seen.is_copy {
-        row("staging copy", "ignores `backup`, `trail` and `xks_endpoints`".into());
+        row("staging copy", "ignores `[backup]`, `[trail]` and `xks_endpoints`".into());
     }
     check_rows(seen, &mut row);
     if let Some(events) = &seen.events {
@@ -132,17 +134,75 @@ fn rows(seen: &Observation) -> Vec<(String, String)> {
     rows
 }
 
-pub(crate) fn text(seen: &Observation, findings: &[Finding]) -> String {
-    let rows = rows(seen).into_iter().map(|(name, text)| format!("{name:22} {}\n", text.trim()));
-    let findings = findings.iter().map(|Finding { severity, summary, cause, action, .. }| {
-        let severity = match severity {
+/// The lines that carry out one step. The action has the steps that are no commands.
+fn step_lines(step: &Remedy, seen: &Observation, shell: &Shell) -> Vec<String> {
+    let run = |command: &str| format!("Run: {}", shell.command(command));
+    let verb = match step {
+        Remedy::Run { .. } => return vec![run(&step.to_string())],
+        Remedy::AskCustomer { .. } => return vec![format!("The owner runs: {step}")],
+        Remedy::StopFrontEnds => "stop",
+        Remedy::StartFrontEnds => "start",
+        _ => return Vec::new(),
+    };
+    if !shell.has_unit {
+        return vec![format!("Do: {step}")];
+    }
+    let mut lines = vec![run(&format!("systemctl {verb} casemate-cloud"))];
+    if seen.phase != Phase::NotRunning && seen.front_ends.len() > 1 {
+        lines.push(format!("Do: {verb} the other front ends too"));
+    }
+    lines
+}
+
+/// A finding, with those that follow from it.
+struct Fault<'a> {
+    finding: &'a Finding,
+    effects: Vec<&'a Finding>,
+}
+
+impl Fault<'_> {
+    fn severity(&self) -> Severity {
+        self.effects.iter().map(|it| it.severity).fold(self.finding.severity, Severity::min)
+    }
+
+    fn text(&self, seen: &Observation, shell: &Shell) -> String {
+        let Finding { summary, cause, action, remedy, choices, .. } = self.finding;
+        let severity = match self.severity() {
             Severity::Unavailable => "UNAVAILABLE",
             Severity::Degraded => "DEGRADED",
             Severity::Critical => "CRITICAL",
             Severity::Warning => "WARNING",
         };
-        let cause = cause.as_ref().map(|cause| format!("  Cause: {cause}\n")).unwrap_or_default();
-        format!("\n{severity}: {summary}\n{cause}  Action: {action}\n")
+        let mut lines = vec![format!("{severity}: {summary}")];
+        lines.extend(cause.iter().map(|cause| format!("Cause: {}", shell.complete(cause))));
+        lines.extend(self.effects.iter().map(|it| format!("Effect: {}", it.summary)));
+        lines.push(format!("Action: {}", shell.complete(action)));
+        lines.extend(remedy.iter().flat_map(|step| step_lines(step, seen, shell)));
+        let others = choices.iter().filter(|it| !remedy.contains(it));
+        lines.extend(others.map(|it| format!("Choice: {}", shell.command(&it.to_string()))));
+        format!("\n{}\n", lines.join("\n  "))
+    }
+}
+
+/// The most severe come first, and among those the ones with effects.
+fn faults(findings: &[Finding]) -> Vec<Fault<'_>> {
+    let own = findings.iter().filter(|it| it.follows_from.is_none());
+    let mut faults = Vec::from_iter(own.map(|finding| {
+        let follows = |it: &&Finding| it.follows_from.as_ref() == Some(&finding.summary);
+        Fault { finding, effects: findings.iter().filter(follows).collect() }
+    }));
+    // What stops calls stays in the order in which it must be repaired.
+    faults.sort_by_key(|it| {
+        let severity = it.severity();
+        (severity, severity != Severity::Unavailable && it.effects.is_empty())
     });
-    rows.chain(findings).collect()
+    faults
+}
+
+pub(crate) fn text(seen: &Observation, findings: &[Finding], shell: &Shell) -> String {
+    let faults = faults(findings);
+    let headline = headline::text(seen, findings, faults.first().map(|it| it.finding));
+    let rows = rows(seen).into_iter().map(|(name, text)| format!("{name:22} {}\n", text.trim()));
+    let faults = faults.iter().map(|it| it.text(seen, shell));
+    [shell.complete(&headline) + "\n\n"].into_iter().chain(rows).chain(faults).collect()
 }

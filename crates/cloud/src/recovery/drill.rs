@@ -48,7 +48,7 @@ pub(crate) fn run(
     if let Some(config) = production.filter(|it| report.outcome().failure().is_none() && is_own(it))
         && let Err(error) = record(&config)
     {
-        report.note(format!("`status` will not show this drill: {error}."));
+        report.note(format!("`casemate-cloud status` will not show this drill: {error}."));
     }
     Ok(())
 }
@@ -67,7 +67,7 @@ fn restore_into(scratch: &Scratch, file: &Path, source: &Source, report: &Report
     restore::check_keys(&backend, &waiting, report)?;
     keys::outer_key_notes(&backend)?.iter().for_each(|note| report.note(note));
     for stream in &backend.diverged_streams()? {
-        report.add(Fact::Loss { stream, what: "it awaits `casemate-cloud restore --merge`" });
+        report.add(Fact::Loss { stream, what: "it awaits `casemate-cloud restore merge`" });
     }
     Ok(())
 }

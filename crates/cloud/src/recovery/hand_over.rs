@@ -13,8 +13,7 @@ use crate::error::{Context as _, Result};
 use crate::front_ends;
 
 const POLL: Duration = Duration::from_millis(250);
-const UNFINISHED: &str =
-    "the hand-over is unfinished; repeat it, or run `casemate-cloud hand-over --cancel`";
+const UNFINISHED: &str = "the hand-over is unfinished; repeat it, or run `casemate-cloud installation hand-over --cancel`";
 
 pub(crate) fn run(backend: &Backend, timeout: Duration, report: &Report) -> Result<()> {
     let installation = &backend.installation;
@@ -60,7 +59,7 @@ pub(super) fn accept(backend: &Backend, report: &Report) -> Result<()> {
 fn check_ready(backend: &Backend) -> Result<()> {
     check_no_successor(backend)?;
     if backend.installation.rotation_stage().is_some() {
-        return Err("run `casemate-cloud rotate-credentials --resume` first".into());
+        return Err("run `casemate-cloud rotate credentials --resume` first".into());
     }
     if let Some(stream) = backend.diverged_streams()?.first() {
         return Err(
@@ -109,13 +108,13 @@ fn ship_everything(backend: &Backend, timeout: Duration, report: &Report) -> Res
             }
         }
     }
-    report.note("Writes have ended. Shipping the last ones.");
+    report.step("Writes have ended. Shipping the last ones");
     ship(backend, &streams, timeout, false)?;
     // One may have started just before the hand-over was recorded.
     check_no_front_ends(backend)?;
     installation.set_hand_over(HandOverStage::Shipped)?;
     ship(backend, &streams, timeout, false)?;
-    report.note("Reading the backup back.");
+    report.step("Reading the backup back");
     ship(backend, &streams, timeout, true)?;
     Ok(installation.set_hand_over(HandOverStage::Verified).map(drop)?)
 }

@@ -9,15 +9,25 @@ use casemate_recovery::{Difference, Fact};
 use crate::backend::Backend;
 use crate::error::Result;
 use crate::kms_clusters::KmsClusters;
+use crate::progress::Progress;
 
 /// Compares the database with the service clusters and custom key stores that `is_wanted` accepts.
 pub(crate) fn inventories(
     backend: &Backend,
+    progress: &Progress,
     is_wanted: impl Fn(&str) -> bool,
 ) -> Result<Vec<Inventory>> {
     let secrets = Secrets::new(backend.installation.clone());
     let clusters = Arc::new(KmsClusters::new(backend));
-    let take = Inventory::take(&backend.database, secrets, clusters.clone(), is_wanted);
+    // The inventory asks this just before it examines a location.
+    let is_next = |name: &str| {
+        let is_next = is_wanted(name);
+        if is_next {
+            progress.step(&format!("Checking the keys of {name}"));
+        }
+        is_next
+    };
+    let take = Inventory::take(&backend.database, secrets, clusters.clone(), is_next);
     let inventories = backend.runtime.block_on(Box::pin(take));
     clusters.close();
     Ok(inventories?)
@@ -26,10 +36,11 @@ pub(crate) fn inventories(
 /// Compares all keys, lets `act` deal with the differences, and shows the result in `status`.
 pub(crate) fn review(
     backend: &Backend,
+    progress: &Progress,
     act: impl FnOnce(&mut [Inventory]) -> Result<()>,
 ) -> Result<Vec<Inventory>> {
     let Backend { database, runtime, .. } = backend;
-    let mut found = inventories(backend, |_| true)?;
+    let mut found = inventories(backend, progress, |_| true)?;
     act(&mut found)?;
     // A front end's check that began before `act` had ended is outdated.
     let now = runtime.block_on(database.now())?;
@@ -38,9 +49,9 @@ pub(crate) fn review(
 }
 
 /// Ends the findings about the present differences.
-pub(crate) fn acknowledge(backend: &Backend) -> Result<Vec<Inventory>> {
+pub(crate) fn acknowledge(backend: &Backend, progress: &Progress) -> Result<Vec<Inventory>> {
     let (Backend { database, runtime, .. }, remark) = (backend, Some(Remark::Acknowledged));
-    review(backend, |found| {
+    review(backend, progress, |found| {
         found
             .iter_mut()
             .try_for_each(|it| Ok(runtime.block_on(it.remark(database, |_| remark, remark))?))

@@ -4,6 +4,7 @@ mod credentials;
 pub(crate) mod drill;
 pub(crate) mod extract;
 pub(crate) mod hand_over;
+pub(crate) mod key_files;
 pub(crate) mod keys;
 pub(crate) mod merge;
 pub(crate) mod report;

@@ -1,22 +1,30 @@
 //! Shows a procedure's facts as they arrive, and adds them up.
 
 use std::cell::Cell;
-use std::time::{Duration, Instant};
 
 use casemate_control_plane::copies::{CopySource, Recovered, format_time};
 use casemate_recovery::{Fact, Operation, Outcome};
+
+use crate::progress::Progress;
 
 pub(crate) const SUSPENDED: &str =
     "Scheduled deletions are suspended until `casemate-cloud deletions resume`.";
 
 pub(crate) struct Report {
     outcome: Cell<Outcome>,
-    show: fn(Fact<'_>),
+    show: Box<dyn Fn(Fact<'_>)>,
+    pub(crate) progress: Progress,
 }
 
 impl Report {
-    pub(crate) const fn new(operation: Operation, show: fn(Fact<'_>)) -> Self {
-        Self { outcome: Cell::new(Outcome::new(operation)), show }
+    pub(crate) fn new(operation: Operation, show: impl Fn(Fact<'_>) + 'static) -> Self {
+        let outcome = Cell::new(Outcome::new(operation));
+        Self { outcome, show: Box::new(show), progress: Progress::start() }
+    }
+
+    /// Ends the display of progress.
+    pub(crate) fn finish(self) -> Outcome {
+        self.outcome()
     }
 
     pub(crate) const fn outcome(&self) -> Outcome {
@@ -25,7 +33,7 @@ impl Report {
 
     pub(crate) fn add(&self, fact: Fact<'_>) {
         self.outcome.set(self.outcome().with(fact));
-        (self.show)(fact);
+        self.progress.above(|| (self.show)(fact));
     }
 
     pub(crate) fn note(&self, text: impl AsRef<str>) {
@@ -41,18 +49,9 @@ impl Report {
         self.copy(cluster, *time, *source, losses);
     }
 
-    /// Notes a percentage every two seconds.
-    pub(super) fn progress(&self, step: &str) -> impl Fn(u64, u64) {
-        let last = Cell::new(Instant::now());
-        move |done, total| {
-            if last.get().elapsed() > Duration::from_secs(2) {
-                last.set(Instant::now());
-                self.note(format!(
-                    "{step}: {}% of {} MB",
-                    done * 100 / total.max(1),
-                    total / 1_000_000
-                ));
-            }
-        }
+    /// Notes what the procedure does next, and shows it as its progress.
+    pub(crate) fn step(&self, text: &str) {
+        self.note(format!("{text}."));
+        self.progress.step(text);
     }
 }

@@ -97,7 +97,7 @@ impl Request<'_> {
             (Scope::Copy, true) | (_, false) => {}
             (_, true) => {
                 return Err(
-                    "`hsms.directory` holds a staging copy: empty it, or pass --as-copy".into()
+                    "`hsms.directory` holds a staging copy: empty it, or run `casemate-cloud restore copy`".into()
                 );
             }
         }
@@ -130,11 +130,10 @@ impl Request<'_> {
             report.note("It is a staging copy. It has the original's keys and credentials, so guard it as well.");
         }
         if backend.installation.rotation_stage().is_some() {
-            report.note("A rotation was under way. Finish it with `casemate-cloud rotate-credentials --resume`.");
+            report.note("A rotation was under way. Finish it with `casemate-cloud rotate credentials --resume`.");
         }
         if !backend.diverged_streams()?.is_empty() {
-            report
-                .note("It had lost writes. Bring them back with `casemate-cloud restore --merge`.");
+            report.note("It had lost writes. Bring them back with `casemate-cloud restore merge`.");
         }
         keys::external_store_notes(backend)?.iter().for_each(|note| report.note(note));
         Ok(())
@@ -207,7 +206,12 @@ pub(super) fn load(
     Locations::of(&config).write(&plan.files)?;
     plan.damage.iter().for_each(|it| report.add(Fact::Damage(&it.to_string())));
     report.note("Loading the database.");
-    import_metadata(&mut import, &plan.metadata, runtime.handle(), &report.progress("Loading"))?;
+    import_metadata(
+        &mut import,
+        &plan.metadata,
+        runtime.handle(),
+        &report.progress.bytes("Loading the database"),
+    )?;
     let own = plan.damage.iter().filter(|it| it.object.split('/').any(|part| part == METADATA));
     let losses: Vec<_> = own.map(|it| format!("in the backup store, {it}")).collect();
     report.copy(METADATA, plan.position.time, CopySource::Store, &losses);
@@ -223,8 +227,11 @@ fn leave_the_original(backend: &Backend) -> Result<()> {
     if runtime.block_on(database.note(RELOCATED_NOTE))?.is_some() {
         return Ok(());
     }
-    if let Some(address) =
-        installation.daemon_addresses()?.iter().find(|it| config.hsms.network.contains(*it))
+    if let Some(address) = installation
+        .placements()?
+        .iter()
+        .map(|it| it.address)
+        .find(|it| config.hsms.network.contains(it))
     {
         return Err(format!(
             "the original has an HSM at {address}: give the copy another `hsms.network`, empty its \
@@ -274,6 +281,7 @@ pub(super) fn restore_clusters(
     wanted.extend(installation.service_clusters()?);
     let mut waiting = Vec::new();
     for cluster in wanted {
+        report.progress.step(&format!("Reading the copies of {cluster}"));
         let attempt = plan.clusters.get(&cluster).and_then(|path| path.file_name()?.to_str());
         let prepared =
             installation.prepare_restore(&cluster, &store, &keys, attempt.unwrap_or("none"));
@@ -282,9 +290,7 @@ pub(super) fn restore_clusters(
         }
     }
     installation.prepare_idle_clusters(&store)?;
-    for (cluster, outcome) in
-        installation.finish_restore(&keys, &|step| report.note(format!("{step}.")))?
-    {
+    for (cluster, outcome) in installation.finish_restore(&keys, &|step| report.step(step))? {
         match outcome {
             RestoreOutcome::Restored => report.note(format!("{cluster} is restored.")),
             RestoreOutcome::WaitsForCustomer => {
@@ -311,7 +317,7 @@ pub(super) fn restore_clusters(
 
 pub(super) fn check_keys(backend: &Backend, waiting: &[String], report: &Report) -> Result<()> {
     report.note("Checking that every KMS key has its material.");
-    for inventory in keys::inventories(backend, |_| true)? {
+    for inventory in keys::inventories(backend, &report.progress, |_| true)? {
         let Inventory { location, cluster_id, unchecked, failure, .. } = &inventory;
         let (waits, keys) = (cluster_id.iter().any(|id| waiting.contains(id)), unchecked.len());
         match excuse(waits, failure.as_deref(), keys) {

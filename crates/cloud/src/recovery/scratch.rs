@@ -17,7 +17,7 @@ use crate::config::Config;
 use crate::error::{Context as _, Result};
 use crate::files;
 
-/// Also marks the directory, so that `remove-drill` deletes no other.
+/// Also marks the directory, so that `backup remove-drill` deletes no other.
 const CONFIG: &str = "drill.toml";
 
 pub(super) struct Settings<'a> {
@@ -88,7 +88,7 @@ pub(crate) fn signals() -> SigSet {
 /// Replaces this process, so that no thread starts another daemon during the removal.
 fn remove_on_signal(directory: &Path) -> Result<()> {
     let mut removal = Command::new(std::env::current_exe()?);
-    removal.args(["remove-drill", "--interrupted"]).arg(directory);
+    removal.args(["backup", "remove-drill", "--interrupted"]).arg(directory);
     std::thread::spawn(move || {
         if signals().wait().is_ok() {
             tracing::error!(error = %removal.exec(), "cannot remove the scratch HSMs");

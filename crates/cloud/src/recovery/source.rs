@@ -2,7 +2,7 @@
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use casemate_aws_wire::now_millis;
 use casemate_backup::{Archive, Plan, RestoreError, Selection, Signer, Store, StoreConfig};
@@ -13,21 +13,26 @@ use time::format_description::well_known::Rfc3339;
 use tokio::runtime::Runtime;
 
 use super::credentials::{self, CaughtUp};
+use super::key_files::KeyFiles;
 use super::report::Report;
-use crate::backup::recovery_key;
 use crate::error::{Context as _, Error, Result};
 
 #[derive(clap::Args)]
-pub(crate) struct Source {
+pub(crate) struct Origin {
     /// The backup store: s3://BUCKET/PREFIX or file:///DIRECTORY [default: backup.url]
     #[arg(long, value_name = "URL")]
     from: Option<String>,
-    /// The recovery key; may be repeated after a rotation
-    #[arg(long = "recovery-key", value_name = "FILE", required = true)]
-    recovery_keys: Vec<PathBuf>,
+    #[command(flatten)]
+    pub(crate) keys: KeyFiles,
     /// The fingerprint of the installation that wrote the backup [default: from the recovery key]
     #[arg(long, value_name = "FINGERPRINT")]
     signer: Option<Signer>,
+}
+
+#[derive(clap::Args)]
+pub(crate) struct Source {
+    #[command(flatten)]
+    pub(crate) origin: Origin,
     /// Use what the store held at this time, such as 2030-01-31T12:00:00Z
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     at: Option<i64>,
@@ -53,22 +58,26 @@ fn parse_time(text: &str) -> Result<i64> {
 }
 
 impl Source {
+    pub(crate) const fn newest(origin: Origin) -> Self {
+        Self { origin, at: None, generation: None, partial: false }
+    }
+
     pub(super) fn keys(&self) -> Result<Vec<RecoveryKey>> {
-        self.recovery_keys.iter().map(|file| recovery_key::read(file)).collect()
+        self.origin.keys.read()
     }
 
     fn signer(&self) -> Result<Signer> {
-        let named = || recovery_key::newest_signer(&self.recovery_keys).transpose();
-        let signer = self.signer.map(Ok).or_else(named);
+        let named = || self.origin.keys.newest_signer().transpose();
+        let signer = self.origin.signer.map(Ok).or_else(named);
         signer.ok_or(
             "the recovery key names no signer: pass --signer with the fingerprint that \
-             `casemate-cloud backup-store signer` printed",
+             `casemate-cloud backup signer` printed on the installation",
         )?
     }
 
     /// `configured` gives the endpoint and credentials, also for another URL.
     fn store(&self, configured: Option<&StoreConfig>) -> Result<Store> {
-        let config = match (self.from.clone(), configured.cloned()) {
+        let config = match (self.origin.from.clone(), configured.cloned()) {
             (Some(url), Some(configured)) => StoreConfig { url, ..configured },
             (Some(url), None) => StoreConfig::new(url),
             (None, configured) => configured.ok_or("name the backup store with --from")?,
@@ -77,13 +86,13 @@ impl Source {
     }
 
     pub(super) const fn has_store(&self, configured: Option<&StoreConfig>) -> bool {
-        self.from.is_some() || configured.is_some()
+        self.origin.from.is_some() || configured.is_some()
     }
 
     /// Whether `--from` names a store to which this installation does not write.
     pub(super) fn differs_from(&self, configured: Option<&StoreConfig>) -> bool {
         let own = configured.map(|it| it.url.trim_end_matches('/'));
-        self.from.as_ref().is_some_and(|from| Some(from.trim_end_matches('/')) != own)
+        self.origin.from.as_ref().is_some_and(|from| Some(from.trim_end_matches('/')) != own)
     }
 
     /// Whether it selects the newest backup in that store.
@@ -116,8 +125,9 @@ impl Source {
         let mut builder = DirBuilder::new();
         builder.recursive(true).mode(0o700).create(directory).context(directory.display())?;
         report.note("Reading the backup store.");
-        let mut download =
-            |selection| archive.download(selection, directory, &report.progress("Downloading"));
+        let mut download = |selection| {
+            archive.download(selection, directory, &report.progress.bytes("Downloading the backup"))
+        };
         let mut plan = download(self.selection()).map_err(|error| self.explain(error))?;
         // Release 0.5.0 backed up an empty database.
         let mut older = (1..plan.generation).rev().filter(|_| self.generation.is_none());
@@ -152,7 +162,7 @@ impl Source {
             RestoreError::Empty if self.at.is_some() => " from that time".into(),
             RestoreError::Contested { .. } => ": choose one with --generation".into(),
             RestoreError::Foreign(_) => {
-                ": after `rotate-credentials`, pass the recovery key that it \
+                ": after a rotation of the credentials, pass the recovery key that it \
                 wrote, unless the store has no backup from since then"
                     .into()
             }

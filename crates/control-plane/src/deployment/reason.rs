@@ -222,11 +222,10 @@ impl Reason {
             Self::NoCapacity { zone, .. } => add_host(letter(zone)),
             Self::NeedsAdoption { cluster, daemons } => {
                 let named = daemons.iter().flat_map(|it| ["--daemon", it]);
-                let words: Vec<_> = ["adopt", cluster].into_iter().chain(named).collect();
-                let adopt = Remedy::run(&words);
+                let adopt = Remedy::run(&["cluster", "adopt", cluster]).with(named);
                 let text = format!(
                     "Restore a newer database, or run `{adopt}`. Check first that `casemate-cloud \
-                     adopt` lists no newer daemon of that cluster."
+                     cluster adopt` lists no newer daemon of that cluster."
                 );
                 (text, vec![adopt])
             }
@@ -273,7 +272,7 @@ fn revive(culprits: &[Culprit]) -> (String, Vec<Remedy>) {
 fn rebuild(plan: &Plan) -> (String, Vec<Remedy>) {
     const CHECK: &str = "If the HSMs can reach each other on port 2224, the majority is lost";
     if plan.kind == ClusterKind::Service {
-        let recover = Remedy::run(&["recover", "--recovery-key", "RECOVERY_KEY"]);
+        let recover = Remedy::run(&["cluster", "recover"]).with_recovery_key();
         let text = format!("{CHECK}: stop the front ends, run `{recover}`, and start them.");
         return (text, vec![Remedy::StopFrontEnds, recover, Remedy::StartFrontEnds]);
     }
@@ -287,7 +286,7 @@ fn rebuild(plan: &Plan) -> (String, Vec<Remedy>) {
     let steps: Vec<_> = deletions.chain(creations).collect();
     let commands: Vec<_> = steps.iter().map(|step| format!("`{step}`")).collect();
     let text = format!(
-        "{CHECK}. Unless `casemate-cloud adopt` lists a newer daemon of this cluster, the customer \
+        "{CHECK}. Unless `casemate-cloud cluster adopt` lists a newer daemon of this cluster, the customer \
          deletes all HSMs, and creates new ones once those are gone: {}.",
         commands.join(", ")
     );
@@ -299,8 +298,8 @@ fn spread(cure: Cure) -> (String, Vec<Remedy>) {
         Cure::Pending => ("Wait: a member is being added, repaired or moved.".into(), Vec::new()),
         Cure::AddHost(zone) => add_host(zone),
         Cure::Drain(host) => {
-            let [drain, undrain] =
-                ["drain", "undrain"].map(|it| Remedy::run(&["pool", it, &host.to_string()]));
+            let drain = Remedy::run(&["pool", "drain", &host.to_string()]);
+            let undrain = Remedy::run(&["pool", "undrain", &host.to_string()]);
             let text = format!(
                 "Agree on a time with the customer, who must approve a new witness. Then run \
                  `{drain}` and `{undrain}`."

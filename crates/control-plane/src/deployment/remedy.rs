@@ -4,6 +4,8 @@ use std::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
 
+const RECOVERY_KEY: [&str; 2] = ["--recovery-key", "RECOVERY_KEY"];
+
 /// One step of a repair. In a command, a word in capitals stands for a value that only the person
 /// who runs it knows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,13 +49,38 @@ impl Remedy {
         let words = ["casemate-cloud"].iter().chain(arguments);
         Self::Run { command: words.map(|it| (*it).to_owned()).collect() }
     }
+
+    /// Adds arguments to a command.
+    #[must_use]
+    pub fn with<'a>(mut self, arguments: impl IntoIterator<Item = &'a str>) -> Self {
+        if let Self::Run { command } = &mut self {
+            command.extend(arguments.into_iter().map(str::to_owned));
+        }
+        self
+    }
+
+    /// Tells a program to pass the recovery key. A person is asked for it by the command.
+    #[must_use]
+    pub fn with_recovery_key(self) -> Self {
+        self.with(RECOVERY_KEY)
+    }
+}
+
+/// Quotes text for a POSIX shell if it needs that.
+#[must_use]
+pub fn quoted(text: &str) -> String {
+    if !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "+-./:_".contains(c)) {
+        return text.into();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 impl std::fmt::Display for Remedy {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Run { command } | Self::AskCustomer { command } => {
-                out.write_str(&command.join(" "))
+                let words = command.iter().filter(|it| !RECOVERY_KEY.contains(&it.as_str()));
+                out.write_str(&Vec::from_iter(words.map(|it| quoted(it))).join(" "))
             }
             Self::StopFrontEnds => out.write_str("stop the front ends"),
             Self::StartFrontEnds => out.write_str("start the front ends"),

@@ -20,12 +20,12 @@ pub struct UnknownDaemon {
     pub name: String,
     /// Where it was started, and for whom.
     pub addresses: Addresses,
-    /// Whether maintenance or `recover` stopped it on purpose.
+    /// Whether maintenance or `cluster recover` stopped it on purpose.
     pub set_aside: bool,
 }
 
 impl Installation {
-    /// The daemons that wait for `casemate-cloud adopt`.
+    /// The daemons that wait for `casemate-cloud cluster adopt`.
     pub fn unknown_daemons(&self) -> Result<Vec<UnknownDaemon>> {
         Ok(self.unrecorded_daemons()?.into_iter().filter(|it| !it.set_aside).collect())
     }
@@ -47,7 +47,7 @@ impl Installation {
             let is_deleted = owner.is_some_and(|it| it.state == ClusterState::Deleted);
             let is_empty = self.deployment(id)?.instances.is_empty();
             let step = if is_empty && has_hsm && !is_deleted {
-                Remedy::run(&["adopt", id])
+                Remedy::run(&["cluster", "adopt", id])
             } else if !(is_empty || self.view_of(id).is_ok_and(is_spare)) {
                 continue;
             } else if site.driver.inventory().is_some() {

@@ -152,14 +152,16 @@ impl Installation {
         if lost.is_some() && !accept_loss {
             return Err(invalid(
                 "the database has lost writes, which can include cancelled deletions: run \
-                 `casemate-cloud restore --merge` first, or give them up with --accept-loss",
+                 `casemate-cloud restore merge` first, or give them up with `casemate-cloud restore \
+                 accept-loss`",
             ));
         }
         let abandoned = self.open_chains()?;
         if let Some(AbandonedChain { stream, .. }) = abandoned.first().filter(|_| !accept_loss) {
             return Err(invalid(format!(
                 "{stream} has lost writes that only the backup store has: run `casemate-cloud \
-                 restore --merge` first, or give them up with --accept-loss"
+                 restore merge` first, or give them up with `casemate-cloud restore \
+                 accept-loss`"
             )));
         }
         let mut watch = self.clock_watch();

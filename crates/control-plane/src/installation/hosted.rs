@@ -1,9 +1,11 @@
 //! Access to all clusters for those who back them up.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 
 use casemate_crypto::Secret;
 use casemate_sdk::provider::{Connection, Health};
+use serde::{Deserialize, Serialize};
 
 use super::Installation;
 use crate::config::HostingConfig;
@@ -22,6 +24,23 @@ pub struct HostedCluster {
     pub id: String,
     /// Who can open its backups.
     pub kind: ClusterKind,
+}
+
+/// An HSM or a witness, by each of its names.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Placement {
+    /// A service cluster's name, or the API id.
+    pub cluster: String,
+    /// The `HsmId` of a customer's HSM, which its replacement inherits.
+    pub hsm: Option<String>,
+    /// The id by which its cluster knows it, once it has reported one.
+    pub member: Option<String>,
+    /// The name of its daemon.
+    pub daemon: String,
+    /// Its availability zone.
+    pub zone: String,
+    /// Where the front ends reach it. On a pool, that is its host.
+    pub address: Ipv4Addr,
 }
 
 /// The installation's keys for a backup store.
@@ -90,14 +109,20 @@ impl Installation {
         Ok(records.filter(|it| !it.instances.is_empty()).map(|it| it.id).collect())
     }
 
-    /// Where the database has daemons.
-    pub fn daemon_addresses(&self) -> Result<Vec<std::net::Ipv4Addr>> {
-        Ok(self
-            .deployments()?
-            .iter()
-            .flat_map(|it| &it.instances)
-            .map(|it| it.provider_ip)
-            .collect())
+    /// Every daemon that the database has, those of service clusters first.
+    pub fn placements(&self) -> Result<Vec<Placement>> {
+        let mut all = Vec::new();
+        for Deployment { id, instances, .. } in self.deployments()? {
+            all.extend(instances.into_iter().map(|it| Placement {
+                hsm: (!it.slot.witness && !is_service_cluster(&id)).then_some(it.slot.id),
+                cluster: id.clone(),
+                member: it.member_id,
+                daemon: it.name,
+                zone: it.slot.zone,
+                address: it.provider_ip,
+            }));
+        }
+        Ok(all)
     }
 
     pub(crate) fn deployments(&self) -> Result<Vec<Deployment>> {

@@ -95,7 +95,9 @@ impl Installation {
         let is_there =
             |it: &HostReport| it.address == address && it.daemon.as_deref() == Some(daemon);
         if !pool.hosts()?.iter().any(is_there) {
-            return Err(invalid(format!("{address} does not report {daemon}: see `pool list`")));
+            return Err(invalid(format!(
+                "{address} does not report {daemon}: see `casemate-cloud pool list`"
+            )));
         }
         Ok(pool.connect(daemon, address)?.zeroize()?)
     }

@@ -1,7 +1,7 @@
 //! Merges the clusters, backups and networks of a lost history.
 //!
 //! A cluster that has daemons in the database keeps them: the reconciler adopts the members that it
-//! does not know, or names `adopt`. The merge deletes no cluster, HSM or backup.
+//! does not know, or names `cluster adopt`. The merge deletes no cluster, HSM or backup.
 
 use casemate_database::{Merge, Record as _, Resolution, Transaction, Versions};
 

@@ -17,15 +17,18 @@ use crate::network::{PROVIDER_POOL, allocations};
 
 impl PoolDriver {
     /// Why a host that answers gets no new claim.
-    fn objection(&self, entry: &HostEntry, host: &Host) -> Option<&'static str> {
+    fn objection(&self, entry: &HostEntry, host: &Host) -> Option<String> {
         if host.attested != entry.attested {
-            Some("its entry in `pool.hosts` has the wrong `attested`")
+            Some("its entry in `pool.hosts` has the wrong `attested`".into())
         } else if self.hosts.is_outdated(entry.address) {
-            Some("it trusts a former installation CA: give it a new `pool host-config`")
+            Some(format!(
+                "it trusts a former installation CA: give it a new `casemate-cloud pool host-config {}`",
+                entry.address
+            ))
         } else if !filters_sources(&host.version)
             && (self.enforces_groups() || !self.hosts.config.relays.is_empty())
         {
-            Some("its release enforces no security groups and knows no relays: upgrade it")
+            Some("its release enforces no security groups and knows no relays: upgrade it".into())
         } else {
             None
         }
@@ -115,7 +118,7 @@ impl Inventory for PoolDriver {
             let daemon = host.and_then(|it| Some(it.claim.as_ref()?.name.clone()));
             let fault = match answer {
                 Ok(host) if host.failure.is_empty() || daemon.is_none() => {
-                    self.objection(entry, host).map(str::to_owned)
+                    self.objection(entry, host)
                 }
                 Ok(Host { failure: cause, .. }) | Err(cause) => Some(cause.clone()),
             };

@@ -148,9 +148,11 @@ impl Publisher {
                 entry.insert(Courier::start(deliver_tables(Arc::clone(hosts), address))?)
             }
         };
-        let outdated = "it trusts a former installation CA: give it a new `pool relay-config`";
+        let outdated = format!(
+            "it trusts a former installation CA: give it a new `casemate-cloud pool relay-config {address}`"
+        );
         Ok(match courier.offer(table) {
-            Ok((links, is_outdated)) => (is_outdated.then(|| outdated.into()), links.clone()),
+            Ok((links, is_outdated)) => (is_outdated.then_some(outdated), links.clone()),
             Err(fault) => (Some(fault), Faults::new()),
         })
     }

@@ -98,7 +98,7 @@ impl Installation {
         let known = services.into_iter().find(|it| it.cluster_id == id).map(|it| it.name);
         let named = path.file_name().and_then(|file| cluster_of_file(file.to_str()?));
         known.or_else(|| named.map(str::to_owned)).ok_or_else(|| {
-            invalid("the backup's name must be CLUSTER.POSITION.backup, as `backup` wrote it")
+            invalid("the backup's name must be CLUSTER.POSITION.backup, as it was exported")
         })
     }
 

@@ -58,7 +58,7 @@ impl RestoredCredentials {
         self.0.oldest_in_use()
     }
 
-    /// Counts the stages of `rotate-credentials`, the installation CAs and the recovery keys.
+    /// Counts the stages of `rotate credentials`, the installation CAs and the recovery keys.
     pub fn rotations(&self) -> Result<[usize; 3]> {
         Ok([self.0.progress(), self.0.trusted_authorities().end, self.recovery_keys()?.len()])
     }

@@ -49,7 +49,7 @@ impl Service<'_> {
         {
             return Err(invalid(format!(
                 "the database does not know {}, which has backups: restore the database, or run \
-                 `casemate-cloud adopt` or `recover`",
+                 `casemate-cloud cluster adopt` or `casemate-cloud cluster recover`",
                 self.name
             )));
         }
@@ -186,7 +186,9 @@ impl Custodian for Service<'_> {
     }
 
     fn unlock_backup(&self, header: &[u8], target: &JoinRequest) -> Result<Option<Vec<u8>>> {
-        let mut result = Err(invalid("run `casemate-cloud restore` or `recover` again"));
+        let mut result = Err(invalid(
+            "repeat the `casemate-cloud restore all` or `casemate-cloud cluster recover` that was interrupted",
+        ));
         for key in self.recovery_keys {
             result = result.or_else(|_| Ok(key.rewrap(header, target)?));
         }

@@ -1,6 +1,7 @@
 //! Events that no API call causes: what the operator does, and what a service does by itself.
 
 use std::fmt::Display;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use casemate_aws_wire::{Timestamp, ids};
@@ -14,6 +15,8 @@ use crate::limits::{EVENT_READ_BYTES, EVENT_RESOURCES, EVENT_TEXT_BYTES};
 
 /// A process serves one installation, so activities have one destination, as log lines do.
 static LOG: RwLock<Option<Arc<EventLog>>> = RwLock::new(None);
+/// Set while [`Activity::unrecorded`] runs.
+static IS_PAUSED: AtomicBool = AtomicBool::new(false);
 
 /// Something that the operator or a service did.
 #[derive(Clone, Default)]
@@ -38,9 +41,9 @@ impl Activity {
 
     /// Records nothing in this process while `work` runs, such as work on a scratch installation.
     pub fn unrecorded<T>(work: impl FnOnce() -> T) -> T {
-        let log = LOG.write().unwrap_or_else(PoisonError::into_inner).take();
+        let was_paused = IS_PAUSED.swap(true, Ordering::SeqCst);
         let result = work();
-        log.into_iter().for_each(Self::record_to);
+        IS_PAUSED.store(was_paused, Ordering::SeqCst);
         result
     }
 
@@ -84,6 +87,9 @@ impl Activity {
     /// Makes the event durable before it returns. Use it for an act outside the database, and
     /// [`Self::commit`] for one inside.
     pub fn record(self) {
+        if IS_PAUSED.load(Ordering::SeqCst) {
+            return;
+        }
         let log = LOG.read().unwrap_or_else(PoisonError::into_inner).clone();
         let Some(log) = log else {
             return tracing::warn!(event = self.name, "there is no event log to record this in");

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use casemate_console::Sessions;
-use casemate_control_plane::{Installation, network};
+use casemate_control_plane::{Installation, network, quoted};
 use casemate_crypto::Secret;
 use casemate_iam::{Credentials, Origin};
 use casemate_local::{default_network, ensure_no_leftovers};
@@ -77,7 +77,10 @@ impl Directory {
         let mut entries = fs::read_dir(&directory.path).into_iter().flatten().flatten();
         if !directory.exists() && entries.any(|entry| entry.file_name() != "lost+found") {
             let shown = directory.path.display();
-            return Err(format!("{shown} is not empty and was not created by `dev up`").into());
+            return Err(format!(
+                "{shown} is not empty and was not created by `casemate-cloud dev up`"
+            )
+            .into());
         }
         Ok(directory)
     }
@@ -105,8 +108,9 @@ impl Directory {
         }
         Err(Exit::Configuration.because(format!(
             "the local cloud in {} uses {network}: start it without --network, delete it and its \
-             keys with `casemate-cloud dev wipe`, or create another with --dir",
-            self.path.display()
+             keys with `casemate-cloud dev wipe --dir {}`, or create another with --dir",
+            self.path.display(),
+            quoted(&self.path.to_string_lossy())
         )))
     }
 
@@ -185,7 +189,7 @@ impl Directory {
              To point AWS clients at it:  . {}",
             backend.driver.isolation(),
             backend.runtime.block_on(console_path(backend, key))?,
-            environment::quoted(&self.env_file.to_string_lossy()),
+            quoted(&self.env_file.to_string_lossy()),
         ))
     }
 }

@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
+use casemate_control_plane::quoted;
 use casemate_iam::Credentials;
 
 use super::directory::Directory;
@@ -45,14 +46,6 @@ impl AccessKey {
         };
         Ok(value(ID).zip(value(SECRET)).map(|(id, quoted_secret)| Self { id, quoted_secret }))
     }
-}
-
-/// Quotes text for a POSIX shell if it needs that.
-pub(super) fn quoted(text: &str) -> String {
-    if text.chars().all(|c| c.is_ascii_alphanumeric() || "+-./:_".contains(c)) {
-        return text.into();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 /// Where a client on this machine reaches the server.

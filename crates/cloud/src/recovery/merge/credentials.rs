@@ -61,7 +61,8 @@ pub(super) fn catch_up(
         return Ok(true);
     }
     sealed_credentials::write(&path, content).context(
-        "the store has later credentials, which `restore --extract-credentials` writes elsewhere",
+        "the store has later credentials, which `casemate-cloud backup extract-credentials \
+         extracted` writes into the directory of that name",
     )?;
     locations.write(&own)?;
     report.note(format!(

@@ -86,14 +86,15 @@ impl Request<'_> {
         } else if catch_up::has_retired_records(&backend)? {
             return Err(
                 "the database has records under retired credentials: if it was rolled back to \
-                before `rotate-credentials`, add --catch-up; if not, they are forged, and \
-                `casemate-cloud check-records` lists them"
+                before a rotation, add --catch-up; if not, they are forged, and \
+                `casemate-cloud check records` lists them"
                     .into(),
             );
         }
         if backend.installation.service_clusters()?.is_empty() {
             return Err(
-                "the database is empty: run `casemate-cloud restore` without --merge".into()
+                "the database is empty: `casemate-cloud status` names the restore that it needs"
+                    .into(),
             );
         }
         Ok(backend)
@@ -103,10 +104,13 @@ impl Request<'_> {
         let (&Self { report, is_dry_run, .. }, installation) = (self, &backend.installation);
         let is_own_store = !self.source.differs_from(backend.config.backup.as_ref());
         if !is_dry_run {
-            installation.wake_service_clusters(&|step| report.note(format!("{step}.")))?;
+            installation.wake_service_clusters(&|step| report.step(step))?;
         }
         let services = installation.service_clusters()?;
-        let before = keys::inventories(backend, |it| services.iter().any(|name| name == it))?;
+        let before = keys::inventories(backend, &report.progress, |it| {
+            services.iter().any(|name| name == it)
+        })?;
+        report.progress.step("Reading the lost writes");
         let mut history = History::read(backend, archive.as_ref(), is_own_store, scratch, report)?;
         let material = history.material()?;
         if !is_dry_run {
@@ -125,6 +129,7 @@ impl Request<'_> {
         };
         let mut searched = Vec::new();
         for inventory in &before {
+            report.progress.step(&format!("Searching the copies of {}", inventory.location));
             let wanted = wanted(inventory, &material);
             if let Some(cause) = &inventory.failure {
                 // The records come back all the same, because revocations must not wait.
@@ -136,6 +141,7 @@ impl Request<'_> {
                 searched.push(&inventory.location);
             }
         }
+        report.progress.step("Merging the records");
         if is_dry_run {
             history.rehearse(scratch)?;
             return copies.offer_to_customers();
@@ -164,7 +170,7 @@ impl Request<'_> {
         searched: &[&String],
     ) -> Result<()> {
         self.report.note("Checking that every KMS key has its material.");
-        let found = keys::review(backend, |found| {
+        let found = keys::review(backend, &self.report.progress, |found| {
             for inventory in found {
                 let otherwise = searched.contains(&&inventory.location).then_some(Remark::NotFound);
                 let remark = |it: &InventoryEntry| {

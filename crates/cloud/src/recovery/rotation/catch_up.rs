@@ -23,14 +23,14 @@ pub(crate) fn accept_retired(backend: &Backend) -> Result<()> {
     Ok(backend.installation.record_current_authority()?)
 }
 
-/// `rotate-credentials --catch-up`.
+/// `rotate credentials --catch-up`.
 pub(crate) fn run(steps: &Steps<'_>) -> Result<()> {
     let backend = steps.backend;
     let is_behind = has_retired_records(backend)?;
     accept_retired(backend)?;
     if is_behind && store::has_lost_writes(backend)? {
         return Err("the backup store has writes that this database lacks: run `casemate-cloud \
-            restore --merge --catch-up` instead"
+            restore merge --catch-up` instead"
             .into());
     }
     steps.catch_up()
@@ -67,6 +67,6 @@ pub(crate) fn after_restore(backend: &Backend, report: &Report) {
     report.note("The copy is from before a rotation of the credentials. Replacing its secrets.");
     if let Err(error) = Steps::new(backend, &[], TIMEOUT_AFTER_RESTORE, report).catch_up() {
         report.add(Fact::Retired(&format!("retired secrets remain: {error}")));
-        report.note("Run `casemate-cloud rotate-credentials --catch-up` once the HSMs run.");
+        report.note("Run `casemate-cloud rotate credentials --catch-up` once the HSMs run.");
     }
 }

@@ -64,7 +64,8 @@ fn check_key_exists(
     }
     Err(format!(
         "{} does not hold the new recovery key, without which no new backup opens: name the key with \
-         --new-key; if it is lost, first run `casemate-cloud rotate-recovery-key` and restart the front ends",
+         --new-key; if it is lost, first run `casemate-cloud rotate recovery-key --new-key \
+         recovery-new.key` and restart the front ends",
         given.unwrap_or(written).display()
     )
     .into())

@@ -36,7 +36,7 @@ pub(crate) fn run(steps: &Steps<'_>, resume: bool, new_key: Option<&Path>) -> Re
         report.note("Added new secrets to the credentials.");
     }
     roll(steps, new_key).context(
-        "the rotation is not complete; continue it with `casemate-cloud rotate-credentials --resume`",
+        "the rotation is not complete; continue it with `casemate-cloud rotate credentials --resume`",
     )?;
     steps.list_not_replaced()
 }
@@ -72,8 +72,8 @@ fn advance(steps: &Steps<'_>, new_key: Option<&Path>) -> Result<()> {
     let state = installation.credentials_fingerprint();
     if !files::can_advance(&config.hsms)? {
         let what = &format!(
-            "run `casemate-cloud rotate-credentials --advance {state}` where you keep the original, \
-             and give the changed file to every front end"
+            "run `casemate-cloud rotate credentials --advance {state}` on the original, in its \
+             directory, and give the changed file to every front end"
         );
         steps.report.add(Fact::Leftover { name: "credentials", what });
         return Err(format!("{} is read-only", config.hsms.credentials_file().display()).into());
@@ -82,7 +82,7 @@ fn advance(steps: &Steps<'_>, new_key: Option<&Path>) -> Result<()> {
     Ok(installation.reload_credentials()?)
 }
 
-/// `rotate-credentials --advance`.
+/// `rotate credentials --advance`.
 pub(crate) fn advance_file(
     hsms: &HostingConfig,
     state: &str,
@@ -91,7 +91,7 @@ pub(crate) fn advance_file(
 ) -> Result<()> {
     files::advance(hsms, state, new_key, report)?;
     report.note(format!(
-        "Give {} to every front end, and run `casemate-cloud rotate-credentials --resume` on one of them.",
+        "Give {} to every front end, and run `casemate-cloud rotate credentials --resume` on one of them.",
         hsms.credentials_file().display()
     ));
     Ok(())

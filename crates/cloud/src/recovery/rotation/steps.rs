@@ -78,6 +78,14 @@ impl<'a> Steps<'a> {
             if !left.iter().any(|it| is_awaited(&it)) || changed.elapsed() > self.timeout {
                 return Ok(left);
             }
+            let mut awaited = left.iter().filter(is_awaited);
+            if let Some(Leftover { name, .. }) = awaited.next() {
+                let step = match awaited.count() {
+                    0 => format!("Waiting for {name}"),
+                    more => format!("Waiting for {name} and {more} more"),
+                };
+                self.report.progress.step(&step);
+            }
             sleep(PAUSE);
         }
     }
@@ -97,6 +105,7 @@ impl<'a> Steps<'a> {
     }
 
     pub(super) fn await_front_ends(&self) -> Result<()> {
+        self.report.progress.step("Waiting for every front end to read the credentials");
         let (wanted, start) = (self.backend.installation.credentials_fingerprint(), Instant::now());
         loop {
             let mut behind = self.retry(|| front_ends::running(self.backend))?;
@@ -127,13 +136,14 @@ impl<'a> Steps<'a> {
     pub(super) fn check_no_lost_writes(&self) -> Result<()> {
         match self.backend.runtime.block_on(self.backend.database.lost_writes())? {
             Some(_) => Err("the database has lost writes, which only the old secrets can verify: \
-                run `casemate-cloud restore --merge` first"
+                run `casemate-cloud restore merge` first"
                 .into()),
             None => Ok(()),
         }
     }
 
     pub(super) fn authenticate_records(&self) -> Result<()> {
+        self.report.progress.step("Authenticating the records");
         let Backend { database, runtime, .. } = self.backend;
         let review =
             self.retry(|| Ok(runtime.block_on(database.authenticate_records(Trust::Authentic))?))?;
@@ -141,7 +151,7 @@ impl<'a> Steps<'a> {
         if review.refused_count > 0 {
             return Err(format!(
                 "{} records are not authentic: repair them with the help of `casemate-cloud \
-                 check-records`",
+                 check records`",
                 review.refused_count
             )
             .into());
@@ -154,6 +164,7 @@ impl<'a> Steps<'a> {
         let Backend { config, installation, .. } = self.backend;
         let (services, mut unknown) = (installation.service_clusters()?, Vec::new());
         for name in &services {
+            self.report.progress.step(&format!("Replacing the passwords of {name}"));
             let secure = || match installation.secure_service_cluster(name, self.ignored) {
                 Err(error @ HostingError::Invalid(_)) => Ok(Err(error)),
                 result => Ok(Ok(result?)),
@@ -164,6 +175,7 @@ impl<'a> Steps<'a> {
         self.stop_for(unknown)?;
         self.authenticate_records()?;
         self.report.note("Authenticated every record under the new key.");
+        self.report.progress.step("Replacing the escrow key and the trail's key");
         self.retry(|| Ok(installation.rotate_escrow_key()?)).context("the escrow key")?;
         self.retry(|| Ok(installation.replace_trail_key()?)).context("the trail's key")?;
         self.report.note("Replaced the escrow key and the trail's key.");
@@ -210,9 +222,9 @@ impl<'a> Steps<'a> {
 
     /// Everything that depends on customers' clusters, or on the operator.
     pub(super) fn await_the_rest(&self) -> Result<()> {
-        self.report.note("Waiting for every daemon to restart with its new CA and passphrase.");
+        self.report.step("Waiting for every daemon to restart with its new CA and passphrase");
         let mut left = self.wait_for(true, || Ok(self.backend.installation.leftovers()?))?;
-        self.report.note("Replacing the passwords of custom key stores.");
+        self.report.step("Replacing the passwords of custom key stores");
         left.extend(self.replace_store_passwords()?);
         store::await_shipped(self, Streams::Own)?;
         if left.iter().all(|it| self.ignored.contains(&it.name)) {
@@ -270,6 +282,7 @@ impl<'a> Steps<'a> {
 
 pub(crate) fn replace_secrets_key(backend: &Backend, report: &Report) -> Result<()> {
     let Backend { config, database, installation, iam, runtime, .. } = backend;
+    report.progress.step("Replacing the secrets key");
     let generation = installation.create_secrets_key()?;
     // No secret may depend on a key that has no backup.
     let backup = installation.back_up("service-1", &config.hsms.directory.join("backups"))?;

@@ -41,6 +41,7 @@ pub(super) fn lagging(steps: &Steps<'_>, streams: Streams) -> Result<Vec<Leftove
     let Backend { config, database, installation, runtime, .. } = steps.backend;
     let Some(store) = &config.backup else { return Ok(Vec::new()) };
     let signer = recovery_key::identity(&config.hsms)?.signer();
+    steps.report.progress.step("Waiting for the backup store");
     steps.retry(|| {
         let archive = Archive::new(Store::open(store)?, runtime.handle().clone(), signer, &[])?;
         match runtime.block_on(own_generation(database))? {

@@ -163,7 +163,7 @@ impl Slot {
 }
 
 impl Deployment {
-    /// The record after the operator's `adopt`: `members` are all its daemons, and the others are set aside.
+    /// The record after the operator's `cluster adopt`: `members` are all its daemons, and the others are set aside.
     pub(crate) fn taken_over_by(&self, members: Vec<Instance>) -> Self {
         let fresh = Self { incarnation: None, revision: self.revision + 1, ..self.clone() };
         let mut next = self.instances.iter().fold(fresh, |next, it| next.abandoning(&it.name));

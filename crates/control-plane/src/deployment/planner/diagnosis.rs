@@ -33,7 +33,7 @@ impl Situation<'_> {
         }
     }
 
-    /// Names the daemons that `adopt` would accept together with `daemon`.
+    /// Names the daemons that `cluster adopt` would accept together with `daemon`.
     pub(super) fn adoption_of(&self, daemon: &Unknown) -> Reason {
         let cluster = daemon.addresses.cluster.as_ref().unwrap_or(&self.plan.id);
         let is_kin = |it: &&Unknown| it.addresses.cluster == daemon.addresses.cluster;

@@ -43,7 +43,7 @@ impl Run {
                 let removed = self.world.hsms.daemons.remove(daemon).unwrap();
                 assert!(removed.disk.is_none() || removed.instance.slot.witness, "it had keys");
             }
-            (Remedy::Run { .. }, ["casemate-cloud", "adopt", _, named @ ..]) => {
+            (Remedy::Run { .. }, ["casemate-cloud", "cluster", "adopt", _, named @ ..]) => {
                 self.adopt(
                     &named.iter().copied().filter(|it| *it != "--daemon").collect::<Vec<_>>(),
                 );
@@ -73,7 +73,7 @@ impl Run {
         incarnation.is_some_and(|it| self.world.hsms.is_viable(it, &record.instances))
     }
 
-    /// `casemate-cloud adopt`, which refuses a cluster that has its majority.
+    /// `casemate-cloud cluster adopt`, which refuses a cluster that has its majority.
     fn adopt(&mut self, names: &[&str]) {
         let world = &mut self.world;
         let old = world.database.record.clone();
@@ -81,7 +81,7 @@ impl Run {
             let incarnation = world.hsms.writable(&it.name).map(|it| format!("{it:016x}"));
             incarnation.is_some() && incarnation == old.incarnation
         });
-        assert!(!has_majority, "`adopt` refuses");
+        assert!(!has_majority, "`cluster adopt` refuses");
         let daemons = world.census(world.now());
         let mut members = Vec::new();
         for name in names {

@@ -42,7 +42,7 @@ impl Installation {
         }
         for daemon in self.unknown_daemons()? {
             let what = "the database does not know this daemon, so it keeps the old CA and \
-                passphrase; see `casemate-cloud adopt`";
+                passphrase; see `casemate-cloud cluster adopt`";
             found.push(Leftover::for_operator(daemon.name, what));
         }
         let Some(pool) = self.site.driver.inventory() else { return Ok(found) };

@@ -1,4 +1,4 @@
-//! The control plane's part in `rotate-credentials`: the stages of the credentials in [`file`], the
+//! The control plane's part in `rotate credentials`: the stages of the credentials in [`file`], the
 //! service clusters' logins in [`service`], and what still has old secrets in [`leftovers`].
 
 mod file;
@@ -52,7 +52,7 @@ impl Installation {
         if view.status.feature_level < FEATURE_LEVEL {
             return Err(invalid(format!(
                 "{FIRST_SERVICE_CLUSTER} is below feature level {FEATURE_LEVEL}: upgrade all front \
-                 ends, and run `casemate-cloud finish-upgrade`"
+                 ends, and run `casemate-cloud installation finish-upgrade`"
             )));
         }
         for host in self.hosts()?.unwrap_or_default() {

@@ -92,7 +92,8 @@ impl Installation {
         if refusal_of(&result) == Some(Refusal::PasswordIncorrect) {
             return Err(invalid(format!(
                 "someone has changed the password of `admin` in {}: restore the cluster from \
-                 before that with `casemate-cloud recover --backup FILE --exact`",
+                 before that: run `casemate-cloud cluster recover` with --exact, and with --backup for \
+                 a file of that time",
                 cluster.name
             )));
         }

@@ -58,7 +58,7 @@ pub(crate) struct Credentials {
     /// Whether the service clusters are created in FIPS mode.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) fips_mode: bool,
-    /// What `rotate-credentials` has replaced, oldest first. Old backups and disks need it.
+    /// What `rotate credentials` has replaced, oldest first. Old backups and disks need it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     retired_generations: Vec<Generation>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -102,9 +102,9 @@ impl Credentials {
 
     pub(crate) fn read(path: &Path) -> Result<Self> {
         let content = sealed_credentials::read(path).map_err(|error| match error.kind() {
-            ErrorKind::NotFound => {
-                invalid(format!("{error}; `casemate-cloud init` creates the credentials"))
-            }
+            ErrorKind::NotFound => invalid(format!(
+                "{error}; `casemate-cloud installation init` creates the credentials"
+            )),
             _ => invalid(error.to_string()),
         })?;
         let text = casemate_keyfile::decode_text(&content);

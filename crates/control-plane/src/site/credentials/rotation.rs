@@ -1,4 +1,4 @@
-//! The stages of `rotate-credentials` in the credentials file. It does no I/O.
+//! The stages of `rotate credentials` in the credentials file. It does no I/O.
 //!
 //! Front ends may be one stage apart, so each stage accepts what its neighbours write.
 

@@ -1,4 +1,4 @@
-//! `finish-upgrade`.
+//! `installation finish-upgrade`.
 
 use std::path::Path;
 

@@ -1,17 +1,17 @@
-//! `recover`.
+//! `cluster recover`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use casemate_control_plane::copies::CopyStore;
 use casemate_control_plane::{HostingError, Recovery};
 use casemate_recovery::Operation;
 use casemate_sdk::admin::backup::RecoveryKey;
 
-use super::{ConfigFile, outcome};
 use crate::backend::Backend;
-use crate::backup::recovery_key;
 use crate::backup::stored_copies::StoredCopies;
+use crate::commands::outcome;
 use crate::error::{Error, Result};
+use crate::recovery::key_files::KeyFiles;
 use crate::recovery::keys;
 use crate::recovery::report::{Report, SUSPENDED};
 use crate::recovery::rotation::catch_up;
@@ -20,8 +20,6 @@ const WITHOUT_STORE: &str = "repair that, or pass --without-store to give the st
 
 #[derive(clap::Args)]
 pub(crate) struct Recover {
-    #[command(flatten)]
-    config: ConfigFile,
     /// A backup to consider besides the surviving HSMs, local backups and the store; it selects the cluster
     #[arg(long, value_name = "FILE")]
     backup: Option<PathBuf>,
@@ -31,9 +29,8 @@ pub(crate) struct Recover {
     /// Do not look for copies in the backup store, for example because it is lost
     #[arg(long)]
     without_store: bool,
-    /// The recovery key; may be repeated after a rotation
-    #[arg(long = "recovery-key", value_name = "FILE", required = true)]
-    recovery_keys: Vec<PathBuf>,
+    #[command(flatten)]
+    keys: KeyFiles,
 }
 
 impl Recover {
@@ -51,22 +48,23 @@ impl Recover {
         }
     }
 
-    pub(super) fn run(self) -> Result<()> {
-        outcome::run(Operation::Recover, |report| self.recover(report))
+    pub(super) fn run(mut self, config_file: &Path) -> Result<()> {
+        self.keys.ask_if_absent()?;
+        outcome::run(config_file, Operation::Recover, |report| self.recover(config_file, report))
     }
 
-    fn recover(&self, report: &Report) -> Result<()> {
-        let backend = Backend::open(&self.config.path)?;
+    fn recover(&self, config_file: &Path, report: &Report) -> Result<()> {
+        let backend = Backend::open(config_file)?;
         backend.installation.accept_retired_logins()?;
-        let keys = self.recovery_keys.iter().map(|file| recovery_key::read(file));
-        let keys = keys.collect::<Result<Vec<_>>>()?;
+        report.progress.step("Looking for the most advanced copy");
+        let keys = self.keys.read()?;
         let store = self.store(&backend, &keys)?;
         let request = Recovery {
             backup: self.backup.as_deref(),
             exact: self.exact,
             recovery_keys: &keys,
             store: store.as_ref().map(|it| -> &dyn CopyStore { it }),
-            progress: &|line| report.note(format!("{line}.")),
+            progress: &|line| report.step(line),
             chosen: &|copy| report.recovered(copy),
         };
         let recovered = backend.installation.recover(&request).map_err(|error| match error {
@@ -79,8 +77,9 @@ impl Recover {
         if !recovered.is_empty() && catch_up::has_retired_logins(&backend)? {
             catch_up::after_restore(&backend, report);
         }
-        for inventory in keys::inventories(&backend, |name| recovered.iter().any(|it| it == name))?
-        {
+        for inventory in keys::inventories(&backend, &report.progress, |name| {
+            recovered.iter().any(|it| it == name)
+        })? {
             keys::differences(&inventory).for_each(|it| report.add(it));
             if let Some(cause) = inventory.failure {
                 return Err(format!("cannot examine {}: {cause}", inventory.location).into());

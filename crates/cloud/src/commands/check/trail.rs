@@ -1,4 +1,4 @@
-//! `verify-trail`.
+//! `check trail`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -7,15 +7,12 @@ use casemate_aws_wire::{Timestamp, validate};
 use casemate_trail::{ChainReport, PublicKeys, Selection, TrailConfig};
 use tokio::runtime::Runtime;
 
-use super::arguments::ConfigFile;
 use crate::backend::Backend;
 use crate::config;
 use crate::error::{Context as _, Exit, Result};
 
 #[derive(clap::Args)]
-pub(crate) struct VerifyTrail {
-    #[command(flatten)]
-    config: ConfigFile,
+pub(crate) struct CheckTrail {
     /// The trail: s3://BUCKET/PREFIX or file:///DIRECTORY [default: trail.url]
     #[arg(long, value_name = "URL")]
     from: Option<String>,
@@ -48,7 +45,7 @@ fn configured_trail(path: &Path) -> Result<Option<TrailConfig>> {
     struct Document {
         trail: Option<TrailConfig>,
     }
-    if path == Path::new("cloud.toml") && !path.exists() {
+    if config::is_unavailable_default(path) {
         return Ok(None);
     }
     let Document { mut trail } = config::parse(path)?;
@@ -75,16 +72,16 @@ fn print(report: &ChainReport) {
     println!("{stream}: {digests} valid digests and {log_files} valid log files{period}");
 }
 
-impl VerifyTrail {
+impl CheckTrail {
     /// The keys and, for the installation's own trail, the digests that it has written last.
-    fn references(&self) -> Result<(PublicKeys, BTreeMap<String, String>)> {
+    fn references(&self, config_file: &Path) -> Result<(PublicKeys, BTreeMap<String, String>)> {
         if let Some(file) = &self.public_keys {
             let text = casemate_keyfile::read_text(file).exit(Exit::Configuration)?;
             let keys =
                 PublicKeys::parse(&text).context(file.display()).exit(Exit::Configuration)?;
             return Ok((keys, BTreeMap::new()));
         }
-        let backend = Backend::open_even_if_handed_over(&self.config.path);
+        let backend = Backend::open_even_if_handed_over(config_file);
         let Backend { database, runtime, .. } =
             &backend.context("without --public-keys, the installation is needed")?;
         runtime.block_on(async {
@@ -95,14 +92,14 @@ impl VerifyTrail {
         })
     }
 
-    pub(super) fn run(self) -> Result<()> {
-        let configured = configured_trail(&self.config.path).exit(Exit::Configuration)?;
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        let configured = configured_trail(config_file).exit(Exit::Configuration)?;
         let trail = match self.from.clone() {
             Some(url) => TrailConfig::at(url, configured),
             None => configured.ok_or("name the trail with --from").exit(Exit::Configuration)?,
         };
         trail.check(None).exit(Exit::Configuration)?;
-        let ((keys, expected), runtime) = (self.references()?, Runtime::new()?);
+        let ((keys, expected), runtime) = (self.references(config_file)?, Runtime::new()?);
         let selection =
             Selection { account: self.account_id, since: self.since, until: self.until, expected };
         let (mut digests, mut faults) = (0, 0);

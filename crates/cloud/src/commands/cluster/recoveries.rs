@@ -1,10 +1,11 @@
-//! `recoveries`.
+//! `cluster recoveries`.
+
+use std::path::Path;
 
 use casemate_recovery::Operation;
 
-use super::arguments::Configured;
-use super::outcome;
 use crate::backend::Backend;
+use crate::commands::outcome;
 use crate::error::Result;
 
 #[derive(clap::Subcommand)]
@@ -19,19 +20,19 @@ pub(crate) enum Action {
     Acknowledge,
 }
 
-impl Configured<Action> {
-    pub(super) fn run(self) -> Result<()> {
-        let backend = Backend::open(&self.config.path)?;
+impl Action {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        let backend = Backend::open(config_file)?;
         let installation = &backend.installation;
-        let report = outcome::printer(Operation::Recover);
-        match self.action {
-            Action::List { json: true } => {
+        let report = outcome::printer(config_file, Operation::Recover);
+        match self {
+            Self::List { json: true } => {
                 println!("{:#}", serde_json::json!(installation.recoveries()?));
             }
-            Action::List { json: false } => {
+            Self::List { json: false } => {
                 installation.recoveries()?.iter().for_each(|it| report.recovered(it));
             }
-            Action::Acknowledge => {
+            Self::Acknowledge => {
                 installation.acknowledge_recoveries()?.iter().for_each(|it| report.recovered(it));
             }
         }

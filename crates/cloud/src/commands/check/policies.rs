@@ -1,4 +1,4 @@
-//! `check-policies`.
+//! `check policies`.
 
 use std::path::Path;
 

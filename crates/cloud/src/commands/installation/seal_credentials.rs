@@ -1,16 +1,17 @@
-//! `seal-credentials`.
+//! `installation seal-credentials`.
 
 use std::io::{Read as _, Write as _};
 use std::path::Path;
 
+use casemate_control_plane::RestoredCredentials;
 use casemate_control_plane::sealed_credentials::{self, Sealing};
-use casemate_control_plane::{HostingConfig, RestoredCredentials};
-use nix::unistd::{self, Gid, Uid};
+use nix::unistd::Uid;
 use zeroize::Zeroizing;
 
-use super::ConfigFile;
 use crate::config::{Config, DriverKind};
 use crate::error::{Context as _, Result};
+use crate::service_user::as_root;
+use crate::shell::Shell;
 use crate::{files, sealing_key};
 
 const UNIT: &str = "casemate-cloud.service";
@@ -20,8 +21,6 @@ const INPUT_BYTES_MAX: usize = 1 << 20;
 #[derive(clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct SealCredentials {
-    #[command(flatten)]
-    config: ConfigFile,
     /// The PCRs that the TPM checks before it releases a new key
     #[arg(long, default_value = "7")]
     pcrs: String,
@@ -40,15 +39,15 @@ pub(crate) struct SealCredentials {
 }
 
 impl SealCredentials {
-    pub(super) fn run(self) -> Result<()> {
-        let config = Config::load(&self.config.path)?;
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        let config = Config::load(config_file)?;
         if !Uid::current().is_root() {
             return Err("only root can use the TPM".into());
         }
         let path = config.hsms.credentials_file();
         let key_file = sealed_credentials::key_file(&path);
         if !self.export && !self.undo {
-            return self.seal(&config, &path, &key_file);
+            return self.seal(&config, &path, &key_file, &Shell::of(config_file));
         }
         if key_file.exists() {
             as_root(|| sealing_key::decrypt(&key_file))?;
@@ -66,7 +65,7 @@ impl SealCredentials {
     }
 
     /// The service has the key before the file needs it, so an interruption leaves both usable.
-    fn seal(&self, config: &Config, path: &Path, key_file: &Path) -> Result<()> {
+    fn seal(&self, config: &Config, path: &Path, key_file: &Path, shell: &Shell) -> Result<()> {
         if config.driver == DriverKind::Kubernetes {
             return Err(
                 "on Kubernetes the credentials are a Secret, which the cluster must encrypt".into(),
@@ -96,7 +95,9 @@ impl SealCredentials {
             }
             (Some(imported), Err(_)) => imported,
             (None, _) if !path.exists() => {
-                println!("This host has its key. `init` and `restore` will seal the credentials.");
+                println!(
+                    "This host has its key. The credentials will be sealed when they are created or restored."
+                );
                 return Ok(());
             }
             (None, present) => present?,
@@ -106,9 +107,9 @@ impl SealCredentials {
         }
         println!("The credentials are sealed. Run casemate-cloud's commands as root on this host.");
         if was_plain {
-            println!(
-                "Free blocks and snapshots of the disk may keep the plaintext: `casemate-cloud rotate-credentials` retires it."
-            );
+            let advice = "Free blocks and snapshots of the disk may keep the plaintext: `casemate-cloud \
+                rotate credentials` retires it.";
+            println!("{}", shell.complete(&advice));
         }
         Ok(())
     }
@@ -134,28 +135,6 @@ impl SealCredentials {
     }
 }
 
-/// Makes root act as the service's user, except inside [`as_root`].
-pub(super) fn act_as_owner(hsms: &HostingConfig) -> Result<()> {
-    if Uid::effective().is_root() {
-        act_as(sealing_key::owner(hsms)?)?;
-    }
-    Ok(())
-}
-
-fn act_as((user, group): (Uid, Gid)) -> nix::Result<()> {
-    unistd::seteuid(Uid::current())?;
-    unistd::setegid(group)?;
-    unistd::seteuid(user)
-}
-
-fn as_root<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
-    let owner = (Uid::effective(), Gid::effective());
-    act_as((Uid::current(), Gid::current()))?;
-    let result = work();
-    act_as(owner)?;
-    result
-}
-
 fn drop_in(key_file: &Path) -> Result<String> {
     let is_plain = |it: &&str| it.chars().all(|c| c.is_alphanumeric() || "/._-+@".contains(c));
     let file = key_file.to_str().filter(is_plain);
@@ -171,7 +150,7 @@ fn read_input() -> Result<Zeroizing<Vec<u8>>> {
     let mut content = Zeroizing::new(Vec::with_capacity(INPUT_BYTES_MAX + 1));
     std::io::stdin().take(INPUT_BYTES_MAX as u64).read_to_end(&mut content)?;
     RestoredCredentials::parse(&content)
-        .map_err(|_error| "standard input is not the output of `seal-credentials --export`")?;
+        .map_err(|_error| "standard input is not the output of --export")?;
     Ok(content)
 }
 

@@ -1,20 +1,19 @@
-//! `check-keys`.
+//! `check keys`.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use casemate_database::Secrets;
 use casemate_kms::Inventory;
 
-use super::ConfigFile;
 use crate::backend::Backend;
 use crate::error::Result;
 use crate::kms_clusters::KmsClusters;
+use crate::progress::Progress;
 use crate::recovery::keys;
 
 #[derive(clap::Args)]
 pub(crate) struct CheckKeys {
-    #[command(flatten)]
-    config: ConfigFile,
     /// End the findings of `status` about the present differences; retention then resumes
     #[arg(long, group = "action")]
     acknowledge: bool,
@@ -27,15 +26,15 @@ pub(crate) struct CheckKeys {
 }
 
 impl CheckKeys {
-    pub(super) fn run(self) -> Result<()> {
-        let backend = Backend::open(&self.config.path)?;
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        let backend = Backend::open(config_file)?;
         if backend.installation.service_clusters()?.is_empty() {
             return Err("the database knows no service cluster".into());
         }
         if (self.acknowledge || !self.release.is_empty())
             && let Some(stream) = backend.diverged_streams()?.first()
         {
-            let advice = "run `casemate-cloud restore --merge` first";
+            let advice = "run `casemate-cloud restore merge` first";
             return Err(format!(
                 "{stream} has lost writes, which may explain the differences: {advice}"
             )
@@ -45,8 +44,8 @@ impl CheckKeys {
             return release(&backend, &self.release);
         }
         let found = match self.acknowledge {
-            true => keys::acknowledge(&backend)?,
-            false => keys::inventories(&backend, |_| true)?,
+            true => keys::acknowledge(&backend, &Progress::start())?,
+            false => keys::inventories(&backend, &Progress::start(), |_| true)?,
         };
         let collisions = if self.collisions { list_collisions(&backend, &found)? } else { 0 };
         match list(&backend, &found)? + collisions {
@@ -97,7 +96,7 @@ fn list_collisions(backend: &Backend, found: &[Inventory]) -> Result<usize> {
 }
 
 fn release(backend: &Backend, ids: &[String]) -> Result<()> {
-    keys::review(backend, |found| {
+    keys::review(backend, &Progress::start(), |found| {
         let is_unknown =
             |id: &String| found.iter().flat_map(|it| &it.unknown).any(|it| it.id == *id);
         if let Some(id) = ids.iter().find(|id| !is_unknown(id)) {

@@ -1,19 +1,17 @@
-//! `drill` and `remove-drill`.
+//! `backup drill` and `backup remove-drill`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use casemate_recovery::Operation;
 use ipnet::Ipv4Net;
 
-use super::{ConfigFile, outcome};
+use crate::commands::outcome;
 use crate::error::Result;
 use crate::recovery::source::Source;
 use crate::recovery::{drill, scratch};
 
 #[derive(clap::Args)]
 pub(crate) struct Drill {
-    #[command(flatten)]
-    config: ConfigFile,
     #[command(flatten)]
     source: Source,
     /// Where to create the scratch installation [default: the temporary directory]
@@ -25,10 +23,11 @@ pub(crate) struct Drill {
 }
 
 impl Drill {
-    pub(super) fn run(self) -> Result<()> {
+    pub(super) fn run(mut self, config_file: &Path) -> Result<()> {
+        self.source.origin.keys.ask_if_absent()?;
         let parent = self.scratch.unwrap_or_else(std::env::temp_dir);
-        outcome::run(Operation::Drill, |report| {
-            drill::run(&self.config.path, &self.source, (&parent, self.network.trunc()), report)
+        outcome::run(config_file, Operation::Drill, |report| {
+            drill::run(config_file, &self.source, (&parent, self.network.trunc()), report)
         })
     }
 }

@@ -1,20 +1,20 @@
-//! `adopt`.
+//! `cluster adopt`.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use casemate_aws_wire::ids;
 use casemate_control_plane::{Adoption, UnknownDaemon};
 use casemate_keyfile::{certificates_to_pem, read_certificates};
 
-use super::ConfigFile;
 use crate::backend::Backend;
+use crate::commands::table;
 use crate::error::Result;
+use crate::recovery::report::SUSPENDED;
+use crate::shell::Shell;
 
 #[derive(clap::Args)]
 pub(crate) struct Adopt {
-    #[command(flatten)]
-    config: ConfigFile,
     /// A cluster id, a service cluster's name, or `new`; without it, the daemons are only listed
     cluster: Option<String>,
     /// A daemon to adopt [default: those that were started for the cluster]
@@ -32,8 +32,8 @@ pub(crate) struct Adopt {
 }
 
 impl Adopt {
-    pub(super) fn run(self) -> Result<()> {
-        let backend = Backend::open(&self.config.path)?;
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        let backend = Backend::open(config_file)?;
         let unknown = backend.installation.unrecorded_daemons()?;
         let cluster = match self.cluster.as_deref() {
             None => {
@@ -59,7 +59,7 @@ impl Adopt {
             trust_anchor: anchor.as_deref().map(certificates_to_pem),
         })?;
         println!("{cluster} has adopted {}.", adopted.join(", "));
-        println!("Scheduled deletions are suspended until `casemate-cloud deletions resume`.");
+        println!("{}", Shell::of(config_file).complete(&SUSPENDED));
         Ok(())
     }
 }
@@ -67,6 +67,8 @@ impl Adopt {
 fn list(daemons: &[UnknownDaemon]) {
     if daemons.is_empty() {
         println!("The database knows every daemon.");
+    } else {
+        table::print_header("STATE DAEMON ADDRESS CLUSTER ACCOUNT");
     }
     for UnknownDaemon { name, addresses, set_aside } in daemons {
         let state = if *set_aside { "set-aside" } else { "unknown" };

@@ -1,25 +1,22 @@
-//! `backup`.
+//! `backup export`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use super::ConfigFile;
 use crate::backend::Backend;
 use crate::error::Result;
 use crate::recovery::keys;
 
 #[derive(clap::Args)]
-pub(crate) struct Backup {
-    #[command(flatten)]
-    config: ConfigFile,
+pub(crate) struct Export {
     /// Where to write one file per cluster
     #[arg(long, value_name = "DIRECTORY")]
     output: PathBuf,
 }
 
-impl Backup {
+impl Export {
     /// A cluster that fails does not keep the others from being backed up.
-    pub(super) fn run(self) -> Result<()> {
-        let backend = Backend::open(&self.config.path)?;
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        let backend = Backend::open(config_file)?;
         if backend.installation.service_clusters()?.is_empty() {
             return Err("the database knows no service cluster".into());
         }

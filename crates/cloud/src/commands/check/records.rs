@@ -1,15 +1,14 @@
-//! `check-records`.
+//! `check records`.
+
+use std::path::Path;
 
 use casemate_database::{Review, Trust};
 
-use super::ConfigFile;
 use crate::backend::Backend;
 use crate::error::Result;
 
 #[derive(clap::Args)]
 pub(crate) struct CheckRecords {
-    #[command(flatten)]
-    config: ConfigFile,
     /// First authenticate this refused record as it is; review its content before
     #[arg(long, num_args = 2, value_names = ["TABLE", "ID"], conflicts_with = "accept_all")]
     accept: Vec<String>,
@@ -19,11 +18,11 @@ pub(crate) struct CheckRecords {
 }
 
 impl CheckRecords {
-    pub(super) fn run(self) -> Result<()> {
-        let Backend { database, runtime, .. } = &Backend::open(&self.config.path)?;
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        let Backend { database, runtime, .. } = &Backend::open(config_file)?;
         if !database.verifies_records() {
             return Err("this installation does not authenticate its records yet: run \
-                `casemate-cloud rotate-credentials`"
+                `casemate-cloud rotate credentials`"
                 .into());
         }
         for [table, id] in self.accept.as_chunks().0 {

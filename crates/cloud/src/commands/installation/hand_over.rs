@@ -1,18 +1,17 @@
-//! `hand-over`.
+//! `installation hand-over`.
 
+use std::path::Path;
 use std::time::Duration;
 
 use casemate_recovery::Operation;
 
-use super::{ConfigFile, outcome};
 use crate::backend::Backend;
+use crate::commands::outcome;
 use crate::error::Result;
 use crate::recovery::hand_over;
 
 #[derive(clap::Args)]
 pub(crate) struct HandOver {
-    #[command(flatten)]
-    config: ConfigFile,
     /// Let this installation serve again
     #[arg(long)]
     cancel: bool,
@@ -25,9 +24,9 @@ pub(crate) struct HandOver {
 }
 
 impl HandOver {
-    pub(super) fn run(self) -> Result<()> {
-        let backend = Backend::open_even_if_handed_over(&self.config.path)?;
-        outcome::run(Operation::HandOver, |report| match self.cancel {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        let backend = Backend::open_even_if_handed_over(config_file)?;
+        outcome::run(config_file, Operation::HandOver, |report| match self.cancel {
             true => hand_over::cancel(&backend, self.force, report),
             false => hand_over::run(&backend, Duration::from_secs(self.timeout), report),
         })

@@ -1,12 +1,12 @@
-//! `rotate-credentials`.
+//! `rotate credentials`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use casemate_recovery::Operation;
 
-use super::{ConfigFile, outcome};
 use crate::backend::Backend;
+use crate::commands::outcome;
 use crate::config::Config;
 use crate::error::Result;
 use crate::files::hold_pid_file;
@@ -14,8 +14,6 @@ use crate::recovery::rotation::{self, Steps, catch_up};
 
 #[derive(clap::Args)]
 pub(crate) struct RotateCredentials {
-    #[command(flatten)]
-    config: ConfigFile,
     /// Where to write the new recovery key, or where it is by now [default: recovery-NUMBER.key]
     #[arg(long, value_name = "FILE")]
     new_key: Option<PathBuf>,
@@ -37,18 +35,18 @@ pub(crate) struct RotateCredentials {
 }
 
 impl RotateCredentials {
-    pub(super) fn run(self) -> Result<()> {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let new_key = self.new_key.as_deref();
         if let Some(state) = &self.advance {
-            let hsms = Config::load(&self.config.path)?.hsms;
-            return outcome::run(Operation::RotatePart, |report| {
+            let hsms = Config::load(config_file)?.hsms;
+            return outcome::run(config_file, Operation::RotatePart, |report| {
                 rotation::advance_file(&hsms, state, new_key, report)
             });
         }
-        let backend = Backend::open(&self.config.path)?;
+        let backend = Backend::open(config_file)?;
         let _lock = hold_pid_file(&backend.config.hsms.directory.join("rotate-credentials.pid"))?;
         let operation = if self.catch_up { Operation::RotatePart } else { Operation::Rotate };
-        outcome::run(operation, |report| {
+        outcome::run(config_file, operation, |report| {
             let steps =
                 Steps::new(&backend, &self.ignored, Duration::from_secs(self.timeout), report);
             if self.catch_up {

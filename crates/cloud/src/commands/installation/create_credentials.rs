@@ -1,4 +1,4 @@
-//! `create-credentials`: the secrets of an installation that runs elsewhere.
+//! `installation create-credentials`: the secrets of an installation that runs elsewhere.
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -47,7 +47,7 @@ impl CreateCredentials {
     fn write(&self) -> Result<Config> {
         let names = serde_json::to_string(&self.tls_names)?;
         let text = format!(
-            "# For `rotate-ca` and `rotate-credentials --advance`.\nlisten = \"127.0.0.1:8443\"\ntls.names = {names}\n\
+            "# For rotating the CA and the credentials.\nlisten = \"127.0.0.1:8443\"\ntls.names = {names}\n\
              hsms = {{ directory = \".\", network = \"127.0.128.0/17\" }}\n"
         );
         let file = self.output.join("cloud.toml");

@@ -1,0 +1,80 @@
+//! `backup`.
+
+mod drill;
+mod export;
+
+use std::path::{Path, PathBuf};
+
+use casemate_recovery::Operation;
+
+use super::arguments::Configured;
+use super::outcome;
+use crate::backend::Backend;
+use crate::backup::recovery_key;
+use crate::error::Result;
+use crate::recovery::extract::{self, Part};
+use crate::recovery::source::Source;
+
+#[derive(clap::Subcommand)]
+pub(crate) enum Action {
+    /// Prove that the backup store restores, without touching the installation
+    Drill(drill::Drill),
+    /// Destroy the HSMs and files of a drill or a merge that was killed
+    RemoveDrill(drill::RemoveDrill),
+    /// Back up all running clusters into files; dump the database first
+    Export(export::Export),
+    /// Write the store's copy of the credentials and certificates into a directory
+    ExtractCredentials(Extract),
+    /// Write the store's copy of each cluster into a directory, as backup files
+    ExtractClusters(Extract),
+    /// Print the fingerprint that a restore's --signer takes
+    Signer,
+    /// Start a new generation, with full backups, as the store's only writer
+    Claim,
+}
+
+#[derive(clap::Args)]
+pub(crate) struct Extract {
+    /// A new directory
+    directory: PathBuf,
+    #[command(flatten)]
+    source: Source,
+}
+
+impl Configured<Action> {
+    pub(super) fn run(self) -> Result<()> {
+        let config_file = &self.config.path;
+        match self.action {
+            Action::Drill(drill) => drill.run(config_file),
+            Action::RemoveDrill(remove) => remove.run(),
+            Action::Export(export) => export.run(config_file),
+            Action::ExtractCredentials(extract) => extract.run(config_file, Part::Credentials),
+            Action::ExtractClusters(extract) => extract.run(config_file, Part::Clusters),
+            Action::Signer => {
+                let config = Backend::load_config(config_file)?;
+                println!("{}", recovery_key::identity(&config.hsms)?.signer());
+                Ok(())
+            }
+            Action::Claim => claim(config_file),
+        }
+    }
+}
+
+impl Extract {
+    fn run(mut self, config_file: &Path, part: Part) -> Result<()> {
+        self.source.origin.keys.ask_if_absent()?;
+        outcome::run(config_file, Operation::Extract, |report| {
+            extract::run(config_file, &self.source, (part, &self.directory), report)
+        })
+    }
+}
+
+fn claim(config_file: &Path) -> Result<()> {
+    if Backend::load_config(config_file)?.backup.is_none() {
+        return Err("there is no `[backup]` table".into());
+    }
+    let Backend { runtime, database, .. } = &Backend::open(config_file)?;
+    runtime.block_on(casemate_backup::claim_new_generation(database))?;
+    println!("A running front end starts the new generation within 10 seconds.");
+    Ok(())
+}

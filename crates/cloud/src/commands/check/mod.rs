@@ -1,0 +1,33 @@
+//! `check`.
+
+mod keys;
+mod policies;
+mod records;
+mod trail;
+
+use super::arguments::Configured;
+use crate::error::Result;
+
+#[derive(clap::Subcommand)]
+pub(crate) enum Action {
+    /// List KMS keys that only the database or only a cluster holds
+    Keys(keys::CheckKeys),
+    /// List the database's records that are not authentic
+    Records(records::CheckRecords),
+    /// List the ARNs in tenants' policies that can never match
+    Policies,
+    /// Check the trail's signatures, and name each changed, missing or inserted file
+    Trail(trail::CheckTrail),
+}
+
+impl Configured<Action> {
+    pub(super) fn run(self) -> Result<()> {
+        let config_file = &self.config.path;
+        match self.action {
+            Action::Keys(check) => check.run(config_file),
+            Action::Records(check) => check.run(config_file),
+            Action::Policies => policies::run(config_file),
+            Action::Trail(check) => check.run(config_file),
+        }
+    }
+}

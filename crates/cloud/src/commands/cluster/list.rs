@@ -1,0 +1,41 @@
+//! `cluster list`.
+
+use std::path::Path;
+
+use casemate_control_plane::Placement;
+
+use crate::backend::Backend;
+use crate::error::Result;
+
+const HEADER: [&str; 6] = ["CLUSTER", "HSM", "MEMBER", "DAEMON", "ZONE", "ADDRESS"];
+
+#[derive(clap::Args)]
+pub(crate) struct List {
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl List {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        let all = Backend::open_even_if_handed_over(config_file)?.installation.placements()?;
+        if self.json {
+            println!("{:#}", serde_json::json!(all));
+            return Ok(());
+        }
+        let row = |Placement { cluster, hsm, member, daemon, zone, address }| {
+            let [hsm, member] = [hsm, member].map(|it| it.unwrap_or_else(|| "-".into()));
+            [cluster, hsm, member, daemon, zone, address.to_string()]
+        };
+        let rows =
+            Vec::from_iter([HEADER.map(String::from)].into_iter().chain(all.into_iter().map(row)));
+        let width =
+            |column: usize| rows.iter().map(|it| it[column].len()).max().unwrap_or_default();
+        let widths: [_; HEADER.len()] = std::array::from_fn(width);
+        for row in &rows {
+            let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}"));
+            println!("{}", Vec::from_iter(cells).join("  ").trim_end());
+        }
+        Ok(())
+    }
+}

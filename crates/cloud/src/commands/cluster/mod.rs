@@ -1,0 +1,34 @@
+//! `cluster`.
+
+mod adopt;
+mod list;
+mod recover;
+mod recoveries;
+
+use super::arguments::Configured;
+use crate::error::Result;
+
+#[derive(clap::Subcommand)]
+pub(crate) enum Action {
+    /// List each cluster's HSMs, with their ids in the API, in the cluster and in the logs
+    List(list::List),
+    /// Rebuild a cluster that has lost its majority; stop the front ends first
+    Recover(recover::Recover),
+    /// List or acknowledge the restores of clusters that may have lost writes
+    #[command(subcommand)]
+    Recoveries(recoveries::Action),
+    /// List or adopt the daemons that the database does not know
+    Adopt(adopt::Adopt),
+}
+
+impl Configured<Action> {
+    pub(super) fn run(self) -> Result<()> {
+        let config_file = &self.config.path;
+        match self.action {
+            Action::List(list) => list.run(config_file),
+            Action::Recover(recover) => recover.run(config_file),
+            Action::Recoveries(action) => action.run(config_file),
+            Action::Adopt(adopt) => adopt.run(config_file),
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! `installation`.
+
+mod create_credentials;
+mod finish_upgrade;
+mod hand_over;
+mod init;
+mod seal_credentials;
+
+use casemate_control_plane::driver;
+
+use super::arguments::Configured;
+use crate::backend::Backend;
+use crate::error::Result;
+
+#[derive(clap::Subcommand)]
+pub(crate) enum Action {
+    /// Create the installation CA and the first service cluster
+    Init(init::Init),
+    /// Write the secrets of a new installation on Kubernetes; `serve` then creates the rest
+    CreateCredentials(create_credentials::CreateCredentials),
+    /// Seal this host's credentials with its TPM
+    SealCredentials(seal_credentials::SealCredentials),
+    /// Raise the feature level now instead of a day after an upgrade, which rules out a rollback
+    FinishUpgrade,
+    /// End all writes and prove that the store has them, ahead of a move; stop the front ends first
+    HandOver(hand_over::HandOver),
+    /// Stop all HSMs and keep their data; stop the front ends first
+    StopHsms,
+}
+
+impl Configured<Action> {
+    pub(super) fn run(self) -> Result<()> {
+        let config_file = &self.config.path;
+        match self.action {
+            Action::Init(init) => init.run(config_file),
+            Action::CreateCredentials(create) => create.run(),
+            Action::SealCredentials(seal) => seal.run(config_file),
+            Action::FinishUpgrade => finish_upgrade::run(config_file),
+            Action::HandOver(hand_over) => hand_over.run(config_file),
+            Action::StopHsms => {
+                Ok(driver::stop_all(&*Backend::open_even_if_handed_over(config_file)?.driver)?)
+            }
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! `rotate`.
+
+mod credentials;
+
+use std::path::{Path, PathBuf};
+
+use casemate_control_plane::Installation;
+use casemate_recovery::Operation;
+use casemate_sdk::admin::backup::RecoveryKey;
+
+use super::arguments::Configured;
+use super::outcome;
+use crate::backend::Backend;
+use crate::backup::recovery_key;
+use crate::config::Config;
+use crate::error::{Context as _, Result};
+use crate::progress::Progress;
+use crate::recovery::rotation::replace_secrets_key;
+
+#[derive(clap::Subcommand)]
+pub(crate) enum Action {
+    /// Replace every secret of the credentials file, and those that its holder could have read
+    Credentials(credentials::RotateCredentials),
+    /// Replace the installation CA's key
+    Ca,
+    /// Replace the key that opens the backup store and the service clusters' backups
+    RecoveryKey(RotateRecoveryKey),
+    /// Replace the key that opens the backups of managed clusters
+    EscrowKey,
+    /// Replace the key that encrypts secrets in the database
+    SecretsKey,
+}
+
+impl Configured<Action> {
+    pub(super) fn run(self) -> Result<()> {
+        let config_file = &self.config.path;
+        match self.action {
+            Action::Credentials(rotate) => rotate.run(config_file),
+            Action::Ca => {
+                Installation::rotate_authority(&Config::load(config_file)?.hsms)?;
+                println!("The installation CA has a new key.");
+                Ok(())
+            }
+            Action::RecoveryKey(rotate) => rotate.run(config_file),
+            Action::EscrowKey => escrow_key(config_file),
+            Action::SecretsKey => outcome::run(config_file, Operation::RotatePart, |report| {
+                replace_secrets_key(&Backend::open(config_file)?, report)
+            }),
+        }
+    }
+}
+
+#[derive(clap::Args)]
+pub(crate) struct RotateRecoveryKey {
+    /// Where to write the new recovery key
+    #[arg(long, value_name = "FILE")]
+    new_key: PathBuf,
+}
+
+impl RotateRecoveryKey {
+    fn run(self, config_file: &Path) -> Result<()> {
+        let (hsms, file) = (Backend::load_config(config_file)?.hsms, &self.new_key);
+        if file.extension().is_none_or(|extension| extension != "key") {
+            return Err("the recovery key's file name must end in .key".into());
+        }
+        let (keys, key) = (Installation::backup_keys(&hsms)?, RecoveryKey::generate()?);
+        key.write(&file.with_extension(""), 1, 1, &[])?;
+        recovery_key::add_signer(file, &keys)?;
+        Installation::set_recovery_key(&hsms, &key.recipient("operator").key)
+            .context(format!("{} is not in use", file.display()))?;
+        println!("Wrote the new recovery key to {}. Move it offline.", file.display());
+        println!("Give every front end the new credentials and restart it.");
+        println!("Keep the old key as long as backups from before that remain.");
+        Ok(())
+    }
+}
+
+fn escrow_key(config: &Path) -> Result<()> {
+    let backend = Backend::open(config)?;
+    let progress = Progress::start();
+    progress.step("Replacing the escrow key");
+    backend.installation.rotate_escrow_key()?;
+    progress.above(|| println!("The escrow key is replaced."));
+    progress.step("Giving the new key to each managed cluster");
+    let behind = backend.installation.roll_out_recipients()?;
+    drop(progress);
+    behind.iter().for_each(|line| println!("{line}"));
+    if !behind.is_empty() {
+        return Err("these clusters still use an old key; the front ends keep trying".into());
+    }
+    Ok(())
+}

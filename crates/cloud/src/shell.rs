@@ -1,0 +1,82 @@
+//! Completes the commands that messages name, so that they run in the operator's shell as printed.
+//!
+//! A message writes a command in backticks, with the program's name and without `--config`. If the
+//! word "on" follows, the command is meant for another machine or file, and stays as it is.
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf, absolute};
+
+use casemate_control_plane::quoted;
+
+use crate::config;
+
+const PROGRAM: &str = "casemate-cloud ";
+
+/// How the operator has started this command.
+#[derive(Default)]
+pub(crate) struct Shell {
+    /// The configuration, unless a command finds it by itself.
+    pub(crate) config: Option<PathBuf>,
+    pub(crate) uses_sudo: bool,
+    /// Whether the front end is the packaged service.
+    pub(crate) has_unit: bool,
+}
+
+impl Shell {
+    pub(crate) fn of(config_file: &Path) -> Self {
+        let uses_sudo = std::env::var_os("SUDO_USER").is_some();
+        // sudo does not pass the variable on.
+        let named = std::env::var_os(config::VARIABLE).filter(|_| !uses_sudo);
+        let implied = named.unwrap_or_else(|| config::default_file().into());
+        let [used, implied] = [config_file, Path::new(&implied)].map(|it| absolute(it).ok());
+        Self {
+            has_unit: used.as_deref() == Some(Path::new(config::INSTALLED))
+                && Path::new("/run/systemd/system").exists(),
+            config: used.filter(|used| Some(used) != implied.as_ref()),
+            uses_sudo,
+        }
+    }
+
+    /// A command of `casemate-cloud` or `systemctl`, as the operator must type it.
+    pub(crate) fn command(&self, command: &str) -> String {
+        let takes_config = command.strip_prefix(PROGRAM).is_some_and(|it| !it.starts_with("dev "));
+        let config = self.config.as_ref().filter(|_| takes_config);
+        let config = config.map(|it| format!(" --config {}", quoted(&it.to_string_lossy())));
+        let sudo = if self.uses_sudo { "sudo " } else { "" };
+        format!("{sudo}{command}{}", config.unwrap_or_default())
+    }
+
+    /// Completes each command in a message.
+    pub(crate) fn complete(&self, message: &impl Display) -> String {
+        let message = message.to_string();
+        let (mut parts, mut completed) = (message.split('`').peekable(), Vec::new());
+        while let Some(part) = parts.next() {
+            let is_command = !completed.is_empty()
+                && [PROGRAM, "systemctl ", "journalctl "].iter().any(|it| part.starts_with(it))
+                && parts.peek().is_some_and(|next| !next.starts_with(" on "));
+            completed.push(if is_command { self.command(part) } else { part.to_owned() });
+        }
+        completed.join("`")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_commands_for_this_machine_are_completed() {
+        let shell =
+            Shell { config: Some("/a b/it's.toml".into()), uses_sudo: true, has_unit: false };
+        assert_eq!(
+            shell.complete(&"set `listen`, run `casemate-cloud status` and `systemctl start x`"),
+            r"set `listen`, run `sudo casemate-cloud status --config '/a b/it'\''s.toml'` and `sudo systemctl start x`"
+        );
+        assert_eq!(shell.command("casemate-cloud dev up"), "sudo casemate-cloud dev up");
+        for kept in ["run `casemate-cloud backup claim` on the other", "`casemate-cloud status"] {
+            assert_eq!(shell.complete(&kept), kept);
+        }
+        let plain = "run `casemate-cloud status`.";
+        assert_eq!(Shell::default().complete(&plain), plain);
+    }
+}

@@ -1,0 +1,132 @@
+"""The operator's command line: its spellings, listings and progress, and root on an installed host."""
+
+import contextlib
+import json
+import os
+import re
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from backup_store import directory_store, kill_everything, store_directory, wait_until_shipped
+from daemons import instance, running
+from installation import Cloud, toml
+from kms_keys import assert_decrypts, create, encrypt
+from processes import BIN, loopback_network, run
+from remedies import paste
+from snapshots import empty
+
+SERVICE_USER = 64_123
+
+
+def on_terminal(cloud, *arguments):
+    """The standard output, and what a terminal on standard error has received."""
+    screen, terminal = os.openpty()
+    command = [BIN / "casemate-cloud", *arguments, "--config", cloud.front_end.config]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=terminal, text=True, env=os.environ | {"TERM": "xterm"}) as process:
+        os.close(terminal)
+        shown = b""
+        # Reading fails once the command has closed the terminal.
+        with contextlib.suppress(OSError):
+            while part := os.read(screen, 4096):
+                shown += part
+        os.close(screen)
+        output = process.communicate()[0]
+    # A warning would be a whole line.
+    assert process.returncode == 0 and shown.endswith(b"\r\x1b[K") and b"\n" not in shown, output + shown.decode()
+    return output, shown.decode()
+
+
+@pytest.mark.parametrize(
+    ("released", "current", "code"),
+    [("recoveries list --json", "cluster recoveries list --json", 0), ("adopt", "cluster adopt", 0), ("backup-store claim", "backup claim", 1), ("restore --merge", "restore merge", 2)],
+)
+def test_both_spellings_have_the_same_result(sqlite_cloud, released, current, code):
+    old, new = (sqlite_cloud.command(*it.split(), check=False, stdin=subprocess.DEVNULL) for it in (released, current))
+    assert (old.returncode, old.stdout, old.stderr) == (code, new.stdout, new.stderr) and new.returncode == code
+
+
+def test_a_named_command_has_its_quoted_configuration(sqlite_cloud, tmp_path):
+    (config := tmp_path / "it's a cloud.toml").write_text(toml({"listen": "127.0.0.1:0", "hsms": {"directory": "state", "network": "127.0.128.0/17"}}))
+    refusal = run(BIN / "casemate-cloud", "status", "--config", config, check=False, env={"CASEMATE_CLOUD_CONFIG": "other.toml"})
+    (line,) = re.findall(r"`(casemate-cloud restore all .*?)`", refusal.stderr)
+    # It has read that file, and has been given a key.
+    assert "name the backup store with --from" in paste(sqlite_cloud, line).stderr
+
+
+def test_progress_appears_only_on_a_terminal(sqlite_cloud):
+    output, shown = on_terminal(sqlite_cloud, "rotate", "secrets-key")
+    assert re.search(r"\[\d+ s\] Replacing the secrets key", shown) and re.fullmatch(r"Encrypted \d+ secrets under secrets key \d+\.\n", output)
+
+
+@pytest.mark.slow
+def test_long_commands_show_their_steps_and_a_listing_matches_an_hsms_ids():
+    with directory_store() as store, Cloud(backup=store) as cloud, loopback_network() as network:
+        cluster = cloud.create_account().create_cluster().bring_up()
+        header, _, row = (line.split() for line in cloud.command("cluster", "list").stdout.splitlines())
+        listed, (hsm,) = dict(zip(header, row, strict=True)), cluster.describe()["Hsms"]
+        assert (listed["CLUSTER"], listed["HSM"], listed["DAEMON"]) == (cluster.id, hsm["HsmId"], instance(cloud, hsm["HsmId"]).name)
+        assert listed["MEMBER"] in cluster.casemate("cluster", "status", "--json").stdout
+        assert json.loads(cloud.command("cluster", "list", "--json").stdout)[1]["member"] == listed["MEMBER"]
+
+        quiet, (output, shown) = cloud.command("check", "keys"), on_terminal(cloud, "check", "keys")
+        assert (quiet.stdout, quiet.stderr) == (output, "") and "Checking the keys of service-1" in shown
+        key = ["--recovery-key", cloud.directory / "new.key"]
+        assert "Replacing the passwords of service-1" in on_terminal(cloud, "rotate", "credentials", "--new-key", key[1])[1]
+        wait_until_shipped(cloud, cluster)
+        steps = f"Downloading the backup.*Loading the database.*Restoring service-1.*Restoring {cluster.id}.*Checking the keys"
+        assert re.search(steps, on_terminal(cloud, "backup", "drill", *key, "--network", f"127.{network}.128.0/17")[1])
+        empty(cloud, "machine")
+        assert re.search(steps, on_terminal(cloud, "restore", "all", *key)[1])
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can change its user")
+def test_root_on_an_installed_host_needs_no_option_and_leaves_the_files_to_the_service():
+    with directory_store() as store, tempfile.TemporaryDirectory() as parent, contextlib.closing(Cloud(backup=store)) as cloud:
+        host, front_end = Path(parent), cloud.front_end
+        for directory in host, store_directory(cloud).parent:
+            directory.chmod(0o755)
+        os.chown(store_directory(cloud), SERVICE_USER, SERVICE_USER)
+        # The recovery key stays in `cloud.directory`, which only root can enter.
+        state, programs = host / "state", host / "bin"
+        programs.mkdir()
+        for name in "casemate-cloud", "casemate-hsmd":
+            shutil.copy(BIN / name, programs)
+        cloud.settings["hsms"]["directory"], cloud.ca = str(state), state / "api-ca.crt"
+        front_end.configure()
+        (host / "etc/casemate").mkdir(parents=True)
+        shutil.copy(front_end.config, host / "etc/casemate/cloud.toml")
+        (host / "etc/passwd").write_text(f"casemate-cloud:x:{SERVICE_USER}:{SERVICE_USER}::/:/bin/sh\n")
+        on_host = ["unshare", "--mount", "sh", "-ec", f'mount --bind {host}/etc /etc; cd {cloud.directory}; exec "$@"', "sh"]
+        service = f"exec setpriv --reuid {SERVICE_USER} --regid {SERVICE_USER} --clear-groups {programs}/casemate-cloud serve"
+        front_end.wrapper, front_end.config = [*on_host, "sh", "-c", service], host / "etc/casemate/cloud.toml"
+        installed = SimpleNamespace(directory=state, front_ends=[front_end])
+
+        def as_root(line):
+            return paste(cloud, line, {"PATH": f"{programs}:{os.environ['PATH']}"}, shell=[*on_host, "sh", "-c"])
+
+        def assert_the_service_owns_everything():
+            assert [it for it in (state, *state.rglob("*")) if it.lstat().st_uid != SERVICE_USER] == []
+            (daemon,) = running(installed)
+            status = Path(f"/proc/{daemon}/status").read_text()
+            assert f"Uid:\t{SERVICE_USER}\t{SERVICE_USER}\t{SERVICE_USER}" in status and re.search(r"CapPrm:\t0+\n", status)
+
+        assert as_root("casemate-cloud installation init").returncode == 0
+        assert_the_service_owns_everything()
+        front_end.start()
+        kms = cloud.create_account().kms
+        blob = encrypt(kms, create(kms))
+        wait_until_shipped(cloud)
+        assert as_root("casemate-cloud status").stdout.startswith("Keys served: yes. ")
+
+        kill_everything(installed)
+        shutil.rmtree(state)
+        assert "`casemate-cloud restore all`" in as_root("casemate-cloud status").stderr
+        assert as_root("casemate-cloud restore all").returncode == 0
+        assert_the_service_owns_everything()
+        front_end.start()
+        assert_decrypts(kms, blob)
