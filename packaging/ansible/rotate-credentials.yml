@@ -1,4 +1,4 @@
-# Carries out all of `casemate-cloud rotate-credentials` (docs/operate/ansible.md).
+# Carries out all of `casemate-cloud rotate credentials` (docs/operate/ansible.md).
 
 - name: Rotate the credentials
   hosts: casemate

@@ -52,7 +52,7 @@ def copy(url: str, directory: Path, before: datetime) -> int:
             continue
         with path.open("wb") as file:
             file.writelines(s3.get_object(Bucket=bucket, Key=version["Key"], VersionId=version["VersionId"])["Body"].iter_chunks(1 << 20))
-        # `verify-trail` judges unsigned files by this time.
+        # `check trail` judges unsigned files by this time.
         os.utime(path, (version["LastModified"].timestamp(),) * 2)
         count += 1
     return count

@@ -13,7 +13,7 @@ def replace(content: str) -> dict[str, Any]:
         return {"changed": False}
     write(candidate, content.encode(), 0o640, group="casemate-cloud")
     if CREDENTIALS.exists():
-        cloud("backup-store", "signer", config=str(candidate))
+        cloud("backup", "signer", config=str(candidate))
     candidate.replace(file)
     return {"changed": True}
 

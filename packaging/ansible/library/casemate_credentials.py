@@ -15,7 +15,7 @@ def exchange(content: str, source: str) -> dict[str, Any]:
     if wanted == present:
         return {"changed": False}
     if SEALING_KEY.exists():
-        cloud("seal-credentials", "--import", stdin=wanted.decode())
+        cloud("installation", "seal-credentials", "--import", stdin=wanted.decode())
     else:
         write(CREDENTIALS, wanted, 0o600, "casemate-cloud", "casemate-cloud")
     return {"changed": True}

@@ -14,16 +14,14 @@ STEADY_SECONDS = 6
 
 
 def cloud(*arguments: str, codes: tuple[int, ...] = (0,), config: str = CONFIG, stdin: str = "") -> str:
-    """With sealed credentials, the command must start as root, and changes its user itself."""
-    user = [] if SEALING_KEY.exists() else ["runuser", "-u", "casemate-cloud", "--"]
-    return run(*user, "casemate-cloud", *arguments, "--config", config, codes=codes, stdin=stdin)
+    return run("casemate-cloud", *arguments, "--config", config, codes=codes, stdin=stdin)
 
 
 def credentials() -> bytes:
     """The plaintext, which is empty before the installation."""
     if not CREDENTIALS.exists():
         return b""
-    return cloud("seal-credentials", "--export").encode() if SEALING_KEY.exists() else CREDENTIALS.read_bytes()
+    return cloud("installation", "seal-credentials", "--export").encode() if SEALING_KEY.exists() else CREDENTIALS.read_bytes()
 
 
 def pool() -> dict[str, dict[str, Any]]:

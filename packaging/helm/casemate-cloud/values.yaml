@@ -3,7 +3,7 @@ image: casemate:0.6.0
 # Names of Secrets.
 imagePullSecrets: []
 
-# The Secret made of the directory that `casemate-cloud create-credentials` wrote.
+# The Secret made of the directory that `casemate-cloud installation create-credentials` wrote.
 credentialsSecret: casemate-credentials
 # A Secret whose key `url` is a postgres:// URL.
 databaseSecret: casemate-database
@@ -109,9 +109,9 @@ hsms:
 
 # Setting `from` or `backup` stops the front ends and runs a Job.
 recovery:
-  # For `casemate-cloud restore`: the backup store's URL.
+  # For `casemate-cloud restore all`: the backup store's URL.
   from: ""
-  # For `casemate-cloud recover`: a file in backups/ of the volume, such as service-1.1767225600000.backup.
+  # For `casemate-cloud cluster recover`: a file in backups/ of the volume, such as service-1.1767225600000.backup.
   backup: ""
   # The volume's claim. By default, that of the first front end.
   claim: ""

@@ -63,7 +63,7 @@ def set_up() -> None:
     ec2.create_default_vpc()
     subnets = [it["SubnetId"] for it in ec2.describe_subnets()["Subnets"]]
     for subnet in subnets:
-        run(f"ssh 192.0.2.13 runuser -u casemate-cloud -- casemate-cloud pool bind {subnet} --link tenant --config /etc/casemate/cloud.toml")
+        run(f"ssh 192.0.2.13 casemate-cloud pool bind {subnet} --link tenant")
     cluster = api.create_cluster(HsmType="hsm2m.medium", Mode="NON_FIPS", SubnetIds=subnets)["Cluster"]
     name = cluster["ClusterId"]
     ec2.authorize_security_group_ingress(GroupId=cluster["SecurityGroup"], IpProtocol="-1", CidrIp="172.31.0.100/32")

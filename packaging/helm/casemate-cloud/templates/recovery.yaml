@@ -28,8 +28,10 @@ spec:
             - /usr/bin/casemate-cloud
             {{- if .Values.recovery.from }}
             - restore
+            - all
             - {{ printf "--from=%s" .Values.recovery.from | quote }}
             {{- else }}
+            - cluster
             - recover
             - {{ printf "--backup=/var/lib/casemate/backups/%s" .Values.recovery.backup | quote }}
             {{- end }}

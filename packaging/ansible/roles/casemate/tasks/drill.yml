@@ -7,7 +7,7 @@
 - name: Restore the backup into memory
   ansible.builtin.include_tasks: with_keys.yml
   vars:
-    casemate_command: drill --scratch /dev/shm {{ casemate_key_options }}
+    casemate_command: backup drill --scratch /dev/shm {{ casemate_key_options }}
 
 - name: Show the drill's result
   ansible.builtin.debug:

@@ -18,7 +18,7 @@
 - name: Create the credentials
   ansible.builtin.include_tasks: with_keys.yml
   vars:
-    casemate_command: init
+    casemate_command: installation init
   when: casemate_is_first and not casemate_found.credentials and not casemate_restore | bool
 
 - name: Take the credentials from the store

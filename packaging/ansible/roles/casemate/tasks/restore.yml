@@ -1,7 +1,7 @@
 - name: Restore the database and the clusters
   ansible.builtin.include_tasks: with_keys.yml
   vars:
-    casemate_command: restore {{ casemate_key_options }}
+    casemate_command: restore all {{ casemate_key_options }}
     casemate_exit_codes: [0, 1]
 
 # A restore that reports a loss has still ended, and cannot be repeated.

@@ -10,7 +10,7 @@
     - name: Extract the credentials
       ansible.builtin.include_tasks: with_keys.yml
       vars:
-        casemate_command: restore --extract-credentials /dev/shm/casemate-extracted {{ casemate_key_options }}
+        casemate_command: backup extract-credentials /dev/shm/casemate-extracted {{ casemate_key_options }}
 
     - name: Put the credentials in place
       casemate_credentials:

@@ -3,7 +3,7 @@
   ansible.builtin.include_tasks: with_keys.yml
   vars:
     casemate_command: >-
-      rotate-credentials {{ '--resume' if casemate_has_begun | default(false) else '' }}
+      rotate credentials {{ '--resume' if casemate_has_begun | default(false) else '' }}
       {% for name in casemate_rotation_ignore %} --ignore {{ name | quote }}{% endfor %}
     casemate_exit_codes: [0, 1]
   when: casemate_is_first

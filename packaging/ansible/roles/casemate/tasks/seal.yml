@@ -1,4 +1,4 @@
 - name: Seal the credentials with the TPM
-  ansible.builtin.command: casemate-cloud seal-credentials --config /etc/casemate/cloud.toml
+  ansible.builtin.command: casemate-cloud installation seal-credentials
   changed_when: true
   register: casemate_sealed

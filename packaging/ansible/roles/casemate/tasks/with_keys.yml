@@ -17,9 +17,9 @@
             mode: "0640"
       loop: "{{ casemate_keys }}"
 
-    - name: Run casemate-cloud {{ casemate_command.split()[0] }}
+    - name: Run casemate-cloud {{ casemate_command.split()[:2] | join(' ') }}
       ansible.builtin.command:
-        cmd: timeout 6h {{ casemate_cloud }} {{ casemate_command }}
+        cmd: timeout 6h casemate-cloud {{ casemate_command }}
         chdir: "{{ casemate_lent }}"
       register: casemate_result
       changed_when: true

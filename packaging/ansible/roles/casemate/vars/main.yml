@@ -2,7 +2,6 @@
 ansible_pipelining: true
 
 casemate_is_sealed: "{{ casemate_found.is_sealed or casemate_sealed is defined }}"
-casemate_cloud: "{{ '' if casemate_is_sealed else 'runuser -u casemate-cloud --' }} env CASEMATE_CLOUD_CONFIG=/etc/casemate/cloud.toml casemate-cloud"
 casemate_state: /var/lib/casemate-cloud
 # In memory. Recovery keys are here only while a command needs them.
 casemate_lent: /run/casemate-recovery
