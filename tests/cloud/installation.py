@@ -1,4 +1,4 @@
-"""An installation made by `casemate-cloud init`, and its front ends."""
+"""An installation made by `casemate-cloud installation init`, and its front ends."""
 
 import contextlib
 import gzip
