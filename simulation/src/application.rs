@@ -73,13 +73,11 @@ impl Application {
         }
         let kind = if ask.changes_state() { Kind::Change } else { Kind::Read };
         let here = self.last.filter(|(arrivals, _)| *arrivals == hsms.arrivals());
-        let here = match ask {
-            Ask::Sign(_) => hsms.in_turn(connections.now()),
-            _ => here.map(|(_, hsm)| hsm),
+        let (now, here) = (connections.now(), here.map(|(_, hsm)| hsm));
+        let mut call = match (connections.of_another_thread(), &ask) {
+            (None, Ask::Sign(_)) => Call::using_key(hsms, kind, now, now + DEADLINE),
+            (other, _) => Call::new(hsms, kind, other.or(here), now + DEADLINE),
         };
-        let here = connections.of_another_thread().or(here);
-        let deadline = connections.now() + DEADLINE;
-        let mut call = Call::new(hsms, kind, here, deadline);
         let sequence = connections.next_sequence();
         let mut watermark = CallWatermark::of(Some(&ask));
         let request = Request { ask: Some(ask), ..Request::default() };

@@ -4,7 +4,8 @@
 //! the client tries every listed HSM, which must still present its certificates, but drops one only if more of the
 //! other ready HSMs omit it than list it.
 
-use super::hsms::{HSMS_MAX, Hsms, bit};
+use super::hsms::Hsms;
+use super::set::{HSMS_MAX, bit};
 
 /// The bit set of members that each HSM listed last. Before its first report, an HSM counts as listing all.
 pub struct MembershipViews([u32; HSMS_MAX]);

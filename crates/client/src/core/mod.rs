@@ -30,14 +30,17 @@
 mod call;
 mod consistency;
 mod hsms;
+mod latencies;
 mod membership;
+mod set;
 mod write_window;
 
 pub(crate) use call::ATTEMPTS_MAX;
 pub use call::{Call, Failure, Kind, Next};
 pub use consistency::{CallWatermark, ClientWatermark, HsmWatermark, ReplyVisibility};
-pub use hsms::{HSMS_MAX, Hsms};
+pub use hsms::Hsms;
 pub use membership::MembershipViews;
+pub use set::HSMS_MAX;
 pub use write_window::WriteWindow;
 
 #[expect(deprecated, reason = "these are the aliases")]

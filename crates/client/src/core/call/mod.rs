@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use casemate_protocol::{Error, Retry};
 
-use super::hsms::{Hsms, bit};
+use super::hsms::Hsms;
+use super::set::bit;
 
 /// The silence before a health check. It doubles whenever the HSM is heard from.
 const HEALTH_CHECK_AFTER: Duration = Duration::from_millis(100);
@@ -149,6 +150,8 @@ pub struct Call<'a> {
     deadline: Instant,
     /// The preferred HSM.
     last: Option<usize>,
+    /// Whether it is a read that uses a key. Those go to near HSMs, and show which those are.
+    uses_key: bool,
     attempts: [Option<Attempt>; ATTEMPTS_MAX],
     /// Attempts that took effect, or still may.
     sent: u32,
@@ -163,8 +166,7 @@ pub struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    /// Starts a call. Pass the thread's previous HSM as `last`, unless [`Hsms::arrivals`] has changed since. To
-    /// use a key, pass [`Hsms::in_turn`].
+    /// Starts a call. Pass the thread's previous HSM as `last`, unless [`Hsms::arrivals`] has changed since.
     #[must_use]
     pub const fn new(hsms: &'a Hsms, kind: Kind, last: Option<usize>, deadline: Instant) -> Self {
         Self {
@@ -172,6 +174,7 @@ impl<'a> Call<'a> {
             kind,
             deadline,
             last,
+            uses_key: false,
             attempts: [const { None }; ATTEMPTS_MAX],
             sent: 0,
             refused: 0,
@@ -181,6 +184,14 @@ impl<'a> Call<'a> {
             logged_in_again: false,
             forced: None,
         }
+    }
+
+    /// Starts a call that uses a key, at the HSM [in turn](Hsms::in_turn).
+    #[must_use]
+    pub fn using_key(hsms: &'a Hsms, kind: Kind, now: Instant, deadline: Instant) -> Self {
+        let mut call = Self::new(hsms, kind, hsms.in_turn(now), deadline);
+        call.uses_key = kind == Kind::Read;
+        call
     }
 
     /// Returns the next action.
@@ -220,8 +231,11 @@ impl<'a> Call<'a> {
         let busy = self.attempts.iter().flatten().fold(0, |bits, attempt| bits | bit(attempt.hsm));
         let excluded = busy | self.refused;
         let leader = if self.kind == Kind::Change { self.hsms.leader(excluded) } else { None };
-        let mut chosen =
-            leader.or_else(|| self.hsms.choose(self.last, excluded, self.kind != Kind::Read, now));
+        let mut chosen = if self.uses_key {
+            self.hsms.choose_near(self.last, excluded, now)
+        } else {
+            leader.or_else(|| self.hsms.choose(self.last, excluded, self.kind != Kind::Read, now))
+        };
         if chosen.is_none() && busy == 0 {
             // All refuse writes, as during an election. The chosen HSM holds the write until there is a leader.
             chosen = self.hsms.choose(self.last, excluded, false, now);
@@ -324,7 +338,11 @@ impl<'a> Call<'a> {
     pub fn answered(&mut self, hsm: usize, now: Instant) {
         let attempt = self.attempts.iter().flatten().find(|attempt| attempt.hsm == hsm);
         if let Some(attempt) = attempt.filter(|_| self.kind == Kind::Read) {
-            self.hsms.record_latency(now.saturating_duration_since(attempt.sent), now);
+            let latency = now.saturating_duration_since(attempt.sent);
+            self.hsms.record_latency(latency, now);
+            if self.uses_key {
+                self.hsms.record_key_use(hsm, latency);
+            }
         }
         self.end(hsm);
         self.hsms.answered(hsm);

@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// The most HSMs that a client tracks: a cluster's 28, and replaced ones beside their successors.
-pub const HSMS_MAX: usize = 32;
+use super::latencies::Latencies;
+use super::set::{HSMS_MAX, bit, member_at, members};
 
 /// A thread stays with its HSM until this many requests are in flight there, or one per worker if that is more.
 const AFFINITY_QUEUE_MAX: u32 = 4;
@@ -62,24 +62,12 @@ pub struct Hsms {
     /// No health check is due before this time.
     quiet_until_ms: AtomicU64,
     known: [HsmState; HSMS_MAX],
-}
-
-pub(super) fn bit(hsm: usize) -> u32 {
-    u32::try_from(hsm).ok().and_then(|hsm| 1_u32.checked_shl(hsm)).unwrap_or(0)
+    latencies: Latencies,
 }
 
 /// The backoff after this many earlier failures.
 fn backoff(failures: u32) -> Duration {
     BACKOFF_MIN.saturating_mul(1 << failures.min(8)).min(BACKOFF_MAX)
-}
-
-/// The members of a bit set.
-fn members(mut bits: u32) -> impl Iterator<Item = usize> {
-    std::iter::from_fn(move || {
-        let first = (bits != 0).then(|| bits.trailing_zeros() as usize);
-        bits &= bits.wrapping_sub(1);
-        first
-    })
 }
 
 impl Hsms {
@@ -103,6 +91,7 @@ impl Hsms {
                 failures: AtomicU32::new(0),
                 suspicions: AtomicU32::new(0),
             }),
+            latencies: Latencies::default(),
         }
     }
 
@@ -128,6 +117,7 @@ impl Hsms {
         self.ready.fetch_and(!bit(hsm), Relaxed);
         self.refusing.fetch_and(!bit(hsm), Relaxed);
         self.set_leader(hsm, false);
+        self.latencies.forget(hsm);
     }
 
     /// Claims, for a few milliseconds, an HSM that is due for a connection, a login or a health check. If none is due,
@@ -202,6 +192,7 @@ impl Hsms {
     pub fn failed(&self, hsm: usize, now: Instant) {
         let Some(known) = self.known.get(hsm) else { return };
         self.ready.fetch_and(!bit(hsm), Relaxed);
+        self.latencies.forget(hsm);
         let before = known.failures.fetch_add(1, Relaxed);
         self.schedule_health_check(hsm, now + backoff(before));
         if !self.is_any_ready() {
@@ -297,12 +288,32 @@ impl Hsms {
     }
 
     /// Returns the HSM whose turn it is to use keys. Each gets the same share of a client's time, so even a single thread
-    /// uses all of them, and a slow one gets fewer requests.
+    /// uses all of them, and a slow one gets fewer requests. A distant HSM's turn goes to a near one, except for a rare
+    /// call that measures it again.
     #[must_use]
     pub fn in_turn(&self, now: Instant) -> Option<usize> {
         let ready = self.ready.load(Relaxed);
         let turn = u64::from(self.spread) + self.ms(now) / ROTATION_MS;
-        members(ready).nth(usize::try_from(turn.checked_rem(ready.count_ones().into())?).ok()?)
+        let (hsm, near) = (member_at(ready, turn)?, self.latencies.near(ready));
+        if near & bit(hsm) != 0 || self.latencies.claim_probe(hsm) {
+            return Some(hsm);
+        }
+        member_at(near, turn / u64::from(ready.count_ones()))
+    }
+
+    pub(super) fn record_key_use(&self, hsm: usize, latency: Duration) {
+        self.latencies.record(hsm, latency);
+    }
+
+    /// Like [`Self::choose`], for the use of a key: it leaves the HSM in turn only for a near one.
+    pub(super) fn choose_near(
+        &self,
+        in_turn: Option<usize>,
+        excluded: u32,
+        now: Instant,
+    ) -> Option<usize> {
+        let near = self.latencies.near(self.ready.load(Relaxed) & !excluded);
+        self.choose(in_turn, excluded | !(near | in_turn.map_or(0, bit)), false, now)
     }
 
     pub(super) fn record_latency(&self, latency: Duration, now: Instant) {
@@ -330,7 +341,7 @@ impl Hsms {
         let last = last.filter(|hsm| ready & bit(*hsm) != 0);
         let stay = match last {
             Some(last) => last,
-            None => members(ready).nth((self.spread % ready.count_ones().max(1)) as usize)?,
+            None => member_at(ready, self.spread.into())?,
         };
         let waits = self.waiting(stay);
         if waits < self.workers(stay).max(AFFINITY_QUEUE_MAX) || !self.is_balancing(now) {
