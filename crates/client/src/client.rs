@@ -257,10 +257,9 @@ impl Client {
         };
         let mut request = Request { ask: Some(Ask::Activate(ask)), ..Request::default() };
         let failed = |error| final_error(error, self.config.deadline);
-        let message = Wiped::from(request.encode_to_vec());
+        let reply = link.round_trip(self.next_sequence(), &request, deadline);
         wipe_password(&mut request);
-        let reply = link.round_trip(self.next_sequence(), &message, deadline).map_err(failed)?;
-        self.read(&link, reply, ReplyVisibility::State).map(drop).map_err(failed)
+        self.read(&link, reply.map_err(failed)?, ReplyVisibility::State).map(drop).map_err(failed)
     }
 }
 

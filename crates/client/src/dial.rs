@@ -30,6 +30,9 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const ADDRESS_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// The size of one socket read.
 const RECEIVED_BYTES: usize = 16 << 10;
+/// The largest TLS record that is sent. Buffers of exactly 16 KiB end up a multiple of 4 KiB apart, and glibc 2.36
+/// copies between those 15 times more slowly on AMD processors.
+const RECORD_BYTES: usize = 16_000;
 
 /// A connection being opened.
 pub(crate) struct Dialing {
@@ -92,6 +95,7 @@ pub(crate) fn session(config: &Config) -> io::Result<(ClientConnection, Arc<Veri
     };
     tls.resumption = rustls::client::Resumption::disabled();
     tls.enable_sni = false;
+    tls.max_fragment_size = Some(RECORD_BYTES);
     let name = ServerName::try_from("casemate").map_err(io::Error::other)?;
     let session = ClientConnection::new(Arc::new(tls), name).map_err(io::Error::other)?;
     Ok((session, verifier))

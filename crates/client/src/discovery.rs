@@ -10,7 +10,6 @@ use std::time::Instant;
 use casemate_crypto::Wiped;
 use casemate_protocol::Error;
 use casemate_protocol::messages::{Answer, Ask, Empty, Member, Request};
-use prost::Message as _;
 
 use crate::client::{Client, invalid_reply};
 use crate::core::ReplyVisibility;
@@ -23,7 +22,7 @@ impl Client {
     /// Asks an HSM for its state and the membership. The caller polls for the reply.
     pub(crate) fn send_health_check(&self, link: &Arc<Link>) -> Result<Pending, AttemptError> {
         let request = Request { ask: Some(Ask::Members(Empty {})), ..Request::default() };
-        Arc::clone(link).ask_detached(self.next_sequence(), &request.encode_to_vec())
+        Arc::clone(link).ask_detached(self.next_sequence(), &request)
     }
 
     /// Processes a health check's reply. Returns why the HSM refuses writes, if it does.

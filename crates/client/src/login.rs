@@ -16,7 +16,6 @@ use casemate_protocol::messages::{
     UseTicket,
 };
 use casemate_protocol::{Error, Role, statements};
-use prost::Message as _;
 
 use crate::calls::Answered;
 use crate::client::{Client, invalid_reply, wipe_password};
@@ -54,14 +53,6 @@ fn prove_ticket(link: &Link, session: &Session) -> UseTicket {
     }
 }
 
-/// Encodes a request that holds a password.
-fn encode_wiped(ask: Ask) -> Wiped {
-    let mut request = Request { ask: Some(ask), ..Request::default() };
-    let message = Wiped::from(request.encode_to_vec());
-    wipe_password(&mut request);
-    message
-}
-
 impl Client {
     /// Presents the ticket on a connection, without waiting for the reply.
     pub(crate) fn present_ticket(
@@ -70,7 +61,7 @@ impl Client {
         session: &Session,
     ) -> Result<Pending, AttemptError> {
         let ask = Ask::UseTicket(prove_ticket(link, session));
-        let request = Request { ask: Some(ask), ..Request::default() }.encode_to_vec();
+        let request = Request { ask: Some(ask), ..Request::default() };
         Arc::clone(link).ask_detached(self.next_sequence(), &request)
     }
 
@@ -187,10 +178,13 @@ impl Client {
     fn log_in_on(
         &self,
         link: &Arc<Link>,
-        message: &[u8],
+        ask: Ask,
         deadline: Instant,
     ) -> Result<Answer, AttemptError> {
-        let mut pending = Arc::clone(link).ask(self.next_sequence(), message, deadline)?;
+        let mut request = Request { ask: Some(ask), ..Request::default() };
+        let pending = Arc::clone(link).ask(self.next_sequence(), &request, deadline);
+        wipe_password(&mut request);
+        let mut pending = pending?;
         loop {
             let asked = Instant::now();
             let _health_check = self.send_health_check(link)?;
@@ -213,10 +207,10 @@ impl Client {
     ) -> Result<Answer, AttemptError> {
         let credentials = || self.credentials(&session.who.user, password, Some(session.who.role));
         let (log_in, ticket) = (Some(credentials()), Some(prove_ticket(link, session)));
-        let message = encode_wiped(Ask::ContinueLogIn(ContinueLogIn { log_in, ticket }));
-        match self.log_in_on(link, &message, deadline) {
+        let ask = Ask::ContinueLogIn(ContinueLogIn { log_in, ticket });
+        match self.log_in_on(link, ask, deadline) {
             Err(AttemptError::Refused(Error::UnknownRequest)) => {
-                self.log_in_on(link, &encode_wiped(Ask::LogIn(credentials())), deadline)
+                self.log_in_on(link, Ask::LogIn(credentials()), deadline)
             }
             answer => answer,
         }

@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 
 use casemate_crypto::Wiped;
 use casemate_protocol::messages::{Answer, Ask, PROTOCOL_PINS, Request};
-use prost::Message as _;
 
 use crate::client::{Client, final_error, wipe_password};
 use crate::core::{ATTEMPTS_MAX, Call, CallWatermark, Failure, Kind, Next};
@@ -148,12 +147,13 @@ impl Client {
         self.config.every_hsm && request.ask.as_ref().is_some_and(approvals::uses_key)
     }
 
-    fn preferred_hsm(&self, request: &Request) -> Option<usize> {
+    fn start_call(&self, request: &Request, kind: Kind, deadline: Instant) -> Call<'_> {
         if self.takes_turns(request) {
-            return self.hsms.in_turn(Instant::now());
+            return Call::using_key(&self.hsms, kind, Instant::now(), deadline);
         }
         let (client, arrivals, hsm) = AFFINITY.try_with(Cell::get).unwrap_or_default();
-        ((client, arrivals) == (self.number, self.hsms.arrivals())).then_some(hsm)
+        let last = ((client, arrivals) == (self.number, self.hsms.arrivals())).then_some(hsm);
+        Call::new(&self.hsms, kind, last, deadline)
     }
 
     fn number_and_send(&self, request: &mut Request, deadline: Instant) -> Result<Answered, End> {
@@ -209,7 +209,7 @@ impl<'a> Calling<'a> {
         sequence: u64,
         deadline: Instant,
     ) -> Self {
-        let call = Call::new(&client.hsms, kind, client.preferred_hsm(request), deadline);
+        let call = client.start_call(request, kind, deadline);
         let required = CallWatermark::of(request.ask.as_ref());
         let attempts = [const { None }; ATTEMPTS_MAX];
         Self { client, call, kind, required, request, sequence, attempts, cause: None }
@@ -220,8 +220,8 @@ impl<'a> Calling<'a> {
         let mut now = begun;
         loop {
             let outcome = match self.call.next(now) {
-                Next::Ask(hsm) => self.send(hsm, now, |link, sequence, message| {
-                    link.ask(sequence, message, now + SEND_TIMEOUT)
+                Next::Ask(hsm) => self.send(hsm, now, |link, sequence, request| {
+                    link.ask(sequence, request, now + SEND_TIMEOUT)
                 }),
                 Next::Wait(until) if matches!(self.request.ask, Some(Ask::LogIn(_))) => {
                     let backoff = backoff(now - begun);
@@ -268,7 +268,7 @@ impl<'a> Calling<'a> {
         &mut self,
         hsm: usize,
         now: Instant,
-        transmit: impl FnOnce(Arc<Link>, u64, &[u8]) -> Result<Pending, AttemptError>,
+        transmit: impl FnOnce(Arc<Link>, u64, &Request) -> Result<Pending, AttemptError>,
     ) -> AttemptOutcome {
         let client = self.client;
         let Some(link) = client.link(hsm, now) else {
@@ -285,8 +285,7 @@ impl<'a> Calling<'a> {
         {
             client.unpinned.fetch_add(1, Ordering::Relaxed);
         }
-        let message = Wiped::from(self.request.encode_to_vec());
-        match transmit(link, self.sequence, &message) {
+        match transmit(link, self.sequence, self.request) {
             Ok(pending) => {
                 if let Some(free) = self.attempts.iter_mut().find(|attempt| attempt.is_none()) {
                     *free = Some(Attempt { hsm, pending, health_check: None });

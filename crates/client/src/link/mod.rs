@@ -5,6 +5,7 @@
 //! reads for all ([`reading`]), and passes that role on when its own reply arrives. A single thread therefore writes
 //! and reads without a context switch. The reader busy-polls before it sleeps, as long as that pays off.
 
+mod frames;
 mod pending;
 #[cfg(all(unix, feature = "tokio"))]
 mod pump;

@@ -5,8 +5,9 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use casemate_crypto::Wiped;
-use casemate_protocol::frame;
+use casemate_protocol::messages::Request;
 
+use super::frames::append;
 use super::state::Link;
 use crate::error::AttemptError;
 use crate::platform::READABLE;
@@ -32,10 +33,10 @@ impl Link {
     pub(crate) fn ask(
         self: Arc<Self>,
         sequence: u64,
-        message: &[u8],
+        request: &Request,
         until: Instant,
     ) -> Result<Pending, AttemptError> {
-        let (mut pending, first) = self.enqueue(sequence, message, Waiter::new())?;
+        let (mut pending, first) = self.enqueue(sequence, request, Waiter::new())?;
         // Threads that were just woken are about to send too, and the last of them writes for all. Only the first
         // thread that leaves a frame sets a timer in case they do not.
         let deferred = pending.link.woken.load(Ordering::SeqCst) > 0;
@@ -50,9 +51,9 @@ impl Link {
     pub(crate) fn ask_detached(
         self: Arc<Self>,
         sequence: u64,
-        message: &[u8],
+        request: &Request,
     ) -> Result<Pending, AttemptError> {
-        let (pending, _first) = self.enqueue(sequence, message, Waiter::polled())?;
+        let (pending, _first) = self.enqueue(sequence, request, Waiter::polled())?;
         pending.link.send(Instant::now());
         Ok(pending)
     }
@@ -61,10 +62,10 @@ impl Link {
     pub(crate) fn round_trip(
         self: &Arc<Self>,
         sequence: u64,
-        message: &[u8],
+        request: &Request,
         deadline: Instant,
     ) -> Result<Wiped, AttemptError> {
-        let mut pending = Arc::clone(self).ask(sequence, message, deadline)?;
+        let mut pending = Arc::clone(self).ask(sequence, request, deadline)?;
         let late = || Err(AttemptError::Late { address: self.address.clone() });
         pending.wait(deadline).unwrap_or_else(late)
     }
@@ -73,7 +74,7 @@ impl Link {
     pub(super) fn enqueue(
         self: Arc<Self>,
         sequence: u64,
-        message: &[u8],
+        request: &Request,
         waiter: Waiter,
     ) -> Result<(Pending, bool), AttemptError> {
         let waiter = Arc::new(waiter);
@@ -81,7 +82,7 @@ impl Link {
         let pending = Pending { link: self, sequence, waiter, deferred: false, replied: false };
         let mut queue = lock(&pending.link.queue);
         let first = queue.is_empty();
-        let written = frame::write(&mut queue, sequence, message);
+        let written = append(&mut queue, sequence, request);
         drop(queue);
         written.map_err(AttemptError::Refused)?;
         Ok((pending, first))

@@ -1,5 +1,6 @@
-//! Serves a connection for tasks. They only queue frames and wait; one task per connection writes
-//! the queue and reads the replies. Blocking calls can use the connection at the same time.
+//! Serves a connection for tasks. They queue frames and wait; one task per connection writes the
+//! queue and reads the replies. A caller that has the connection to itself writes at once instead.
+//! Blocking calls can use the connection at the same time.
 
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
@@ -9,6 +10,7 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use casemate_crypto::Wiped;
+use casemate_protocol::messages::Request;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
@@ -22,23 +24,37 @@ use crate::waiter::Waiter;
 /// A blocking call that is reading delivers all replies, but may return with bytes left unread.
 const READ_RETRY: Duration = Duration::from_millis(1);
 
+/// After this many requests in a row found the connection idle, there is nothing to batch with.
+const LONE_REQUESTS: u8 = 2;
+
 impl Link {
-    /// Queues a request for the pump, which it starts if necessary.
+    /// Sends a request, or queues it for the pump, which it starts if necessary.
     pub(crate) fn ask_from_task(
         self: Arc<Self>,
         sequence: u64,
-        message: &[u8],
+        request: &Request,
     ) -> Result<Pending, AttemptError> {
-        let (pending, _first) = self.enqueue(sequence, message, Waiter::polled())?;
+        let (pending, _first) = self.enqueue(sequence, request, Waiter::polled())?;
         let link = pending.link();
-        link.pump.get_or_init(|| Pump::start(link)).notify_one();
+        let pump = link.pump.get_or_init(|| Pump::start(link));
+        if !link.has_lone_caller() || link.write_some() {
+            pump.notify_one();
+        }
         Ok(pending)
+    }
+
+    /// Counts the request that was just queued.
+    fn has_lone_caller(&self) -> bool {
+        let is_alone = lock(&self.waiters).len() == 1;
+        let count = self.lone_requests.load(Ordering::Relaxed).saturating_add(1);
+        self.lone_requests.store(if is_alone { count } else { 0 }, Ordering::Relaxed);
+        is_alone && count >= LONE_REQUESTS
     }
 
     /// Empties the socket. Returns false if a thread is reading it.
     fn try_drain(&self) -> io::Result<bool> {
         let Ok(mut reading) = self.reading.try_lock() else { return Ok(false) };
-        while self.read(&mut reading)? {}
+        self.read_until_drained(&mut reading)?;
         drop(reading);
         self.pass_reader_role();
         Ok(true)

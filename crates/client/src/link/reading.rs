@@ -94,17 +94,30 @@ impl Link {
 
     /// Reads once without blocking. Returns whether there was any input.
     pub(super) fn read(&self, reading: &mut Reading) -> io::Result<bool> {
+        self.receive(reading).map(|length| length > 0)
+    }
+
+    /// Reads until a read is short, after which any further byte makes the socket ready again.
+    #[cfg(all(unix, feature = "tokio"))]
+    pub(super) fn read_until_drained(&self, reading: &mut Reading) -> io::Result<()> {
+        while self.receive(reading)? == RECEIVED_BYTES {}
+        Ok(())
+    }
+
+    fn receive(&self, reading: &mut Reading) -> io::Result<usize> {
         if reading.received.is_empty() {
             reading.received = vec![0; RECEIVED_BYTES];
             // A reallocation would leave an unwiped copy.
             reading.input.reserve(RECEIVED_BYTES);
         }
-        let length = match (&self.socket).read(&mut reading.received) {
-            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-            Ok(length) => length,
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(true),
-            Err(error) => return Err(error),
+        let length = loop {
+            match (&self.socket).read(&mut reading.received) {
+                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Ok(length) => break length,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break 0,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
         };
         let mut received = reading.received.get(..length).unwrap_or_default();
         let mut end = Ok(());
@@ -121,7 +134,7 @@ impl Link {
         }
         // Replies that preceded the end of the connection are delivered first.
         self.deliver(reading)?;
-        end.map(|()| length > 0)
+        end.map(|()| length)
     }
 
     /// Delivers the complete replies, including those before an invalid frame.

@@ -23,12 +23,15 @@ pub(crate) struct Link {
     pub(super) address: String,
     pub(super) socket: Socket,
     pub(super) tls: Mutex<ClientConnection>,
-    pub(super) queue: Mutex<Vec<u8>>,
+    pub(super) queue: Mutex<Wiped>,
     pub(super) waiters: Mutex<BTreeMap<u64, Arc<Waiter>>>,
     pub(super) reading: Mutex<Reading>,
     /// Tells the pump, once a task has started it, that frames are queued.
     #[cfg(all(unix, feature = "tokio"))]
     pub(super) pump: std::sync::OnceLock<Arc<tokio::sync::Notify>>,
+    /// How many requests of tasks in a row were the only one in flight.
+    #[cfg(all(unix, feature = "tokio"))]
+    pub(super) lone_requests: std::sync::atomic::AtomicU8,
     /// Threads that were woken for their replies and have not run yet.
     pub(super) woken: AtomicUsize,
     pub(super) broken: AtomicBool,
@@ -100,6 +103,8 @@ impl Link {
             reading: Mutex::new(Reading::new(input)),
             #[cfg(all(unix, feature = "tokio"))]
             pump: std::sync::OnceLock::new(),
+            #[cfg(all(unix, feature = "tokio"))]
+            lone_requests: std::sync::atomic::AtomicU8::new(0),
             woken: AtomicUsize::new(0),
             broken: AtomicBool::new(false),
             draining: AtomicBool::new(false),

@@ -4,7 +4,6 @@ use std::io::{self, Write as _};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use casemate_crypto::Wiped;
 use rustls::ClientConnection;
 
 use super::state::Link;
@@ -53,7 +52,7 @@ impl Link {
                 self.tls.try_lock().ok()
             };
             let Some(mut tls) = tls else { return false };
-            let waiting = Wiped::from(std::mem::take(&mut *lock(&self.queue)));
+            let waiting = std::mem::take(&mut *lock(&self.queue));
             if !waiting.is_empty() || tls.wants_write() {
                 self.write(&mut tls, &waiting);
             }
