@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::Result;
+use crate::repoll::repolling;
 
 /// How long requests in progress may take when their connection is to be closed.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -141,7 +142,7 @@ impl Connection {
         let mut connection = std::pin::pin!(connection);
         loop {
             tokio::select! {
-                served = &mut connection => return Ok(served?),
+                served = repolling(&mut connection) => return Ok(served?),
                 () = sleep(self.idle_interval) => if !used.swap(false, Ordering::Relaxed) { break },
                 _ = self.stop.changed() => break,
             }
