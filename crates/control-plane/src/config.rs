@@ -25,6 +25,8 @@ pub struct HostingConfig {
     pub service_clusters: u8,
     /// PBKDF2 iterations for a new service cluster's passwords, instead of the daemon's default.
     pub service_password_rounds: Option<u32>,
+    /// PBKDF2 iterations for the passphrases of the HSMs on this machine, instead of the daemon's default.
+    pub passphrase_rounds: Option<u32>,
     /// How long an HSM may be down before it is replaced.
     #[serde(default = "defaults::grace_seconds")]
     pub grace_seconds: u64,
@@ -60,6 +62,7 @@ impl HostingConfig {
             service_hsms: defaults::service_hsms(),
             service_clusters: defaults::service_clusters(),
             service_password_rounds: None,
+            passphrase_rounds: None,
             grace_seconds: defaults::grace_seconds(),
             backup_interval_seconds: defaults::backup_interval_seconds(),
         }
@@ -72,6 +75,9 @@ impl HostingConfig {
     }
 
     pub(crate) fn check(&self) -> Result<(), String> {
+        if self.passphrase_rounds.is_some_and(|it| !(1_000..=100_000_000).contains(&it)) {
+            return Err("`hsms.passphrase_rounds` must be 1000 to 100000000".into());
+        }
         let limits = [
             ("service_hsms", u64::from(self.service_hsms), 28),
             ("service_clusters", u64::from(self.service_clusters), 255),

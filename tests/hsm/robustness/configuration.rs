@@ -141,18 +141,20 @@ fn run_until_ready(directory: &Path, configuration: &str, environment: &[(&str, 
 }
 
 #[test]
-fn key_stretching_is_lowered_only_on_request_and_only_in_a_debug_build() {
+fn key_stretching_is_lowered_only_by_the_configuration_or_in_a_debug_build() {
     let is_release = program(Build::Plain, "casemate-hsmd").ends_with("release/casemate-hsmd");
     let lowered = if is_release { 600_000_u32 } else { 1000 };
     let network = Network::take().unwrap();
-    for (environment, rounds) in
-        [(&[][..], 600_000), (&[("CASEMATE_TEST_ROUNDS", "1000")], lowered)]
-    {
+    for (environment, setting, rounds) in [
+        (&[][..], "", 600_000),
+        (&[("CASEMATE_TEST_ROUNDS", "1000")], "", lowered),
+        (&[], "rounds = 2000", 2000),
+    ] {
         let directory = tempfile::tempdir().unwrap();
         let [data, file] = ["data", "passphrase"].map(|name| directory.path().join(name));
         std::fs::write(&file, "open sesame").unwrap();
         let configuration = format!(
-            "data_directory = {data:?}\nlisten = '127.{}.1.1:2223'\n[create]\n[sealing]\nprovider = 'passphrase'\nfile = {file:?}\n",
+            "data_directory = {data:?}\nlisten = '127.{}.1.1:2223'\n[create]\n[sealing]\nprovider = 'passphrase'\nfile = {file:?}\n{setting}",
             network.number()
         );
         run_until_ready(directory.path(), &configuration, environment);

@@ -39,6 +39,7 @@ pub struct ProcessDriver {
     opened: File,
     /// Computed at first use, because most commands do not need it.
     release: OnceLock<String>,
+    passphrase_rounds: Option<u32>,
 }
 
 impl ProcessDriver {
@@ -50,7 +51,13 @@ impl ProcessDriver {
         let opened = File::open(&program).map_err(files::at(&program))?;
         opened.read_exact_at(&mut [0], 0).map_err(files::at(&program))?;
         let directory = std::path::absolute(config.directory.join("instances"))?;
-        Ok(Self { directory, program, opened, release: OnceLock::new() })
+        Ok(Self {
+            directory,
+            program,
+            opened,
+            release: OnceLock::new(),
+            passphrase_rounds: config.passphrase_rounds,
+        })
     }
 
     /// Starts a daemon that serves applications on `listen`. `command` gets the daemon's prepared
@@ -65,7 +72,7 @@ impl ProcessDriver {
         if daemon.pid().is_some() {
             return Ok(());
         }
-        configure(&daemon, launch, listen)?;
+        configure(&daemon, launch, listen, self.passphrase_rounds)?;
         daemon.set_program(Some(&self.program)).map_err(io::Error::other)?;
         let mut command = command(daemon.directory(), &self.program)?;
         let (input, mut passphrase) = io::pipe()?;
@@ -105,7 +112,12 @@ fn fingerprint(program: &File) -> io::Result<String> {
     Ok(hex::encode(&hash[..8]))
 }
 
-fn configure(daemon: &Daemon, launch: &Launch, listen: Ipv4Addr) -> io::Result<()> {
+fn configure(
+    daemon: &Daemon,
+    launch: &Launch,
+    listen: Ipv4Addr,
+    rounds: Option<u32>,
+) -> io::Result<()> {
     let write = |name: &str, pem: &str| {
         let path = daemon.directory().join(name);
         files::write(&path, files::PRIVATE, pem).map(|()| path.display().to_string())
@@ -116,8 +128,13 @@ fn configure(daemon: &Daemon, launch: &Launch, listen: Ipv4Addr) -> io::Result<(
     let owner = Owner { cluster: Some(launch.cluster.clone()), account: launch.account.clone() };
     write(OWNER_FILE, &serde_json::to_string(&owner)?)?;
     let provider = format!("{}:{PROVIDER_PORT}", launch.provider_ip);
+    let mut sealing = toml::toml! {
+        provider = "passphrase"
+        file = "/dev/stdin"
+    };
+    sealing.extend(rounds.map(|rounds| ("rounds".to_owned(), rounds.into())));
     let mut extra = toml::toml! {
-        sealing = { provider = "passphrase", file = "/dev/stdin" }
+        sealing = sealing
         provider = { listen = provider, ca = ca, certificate = certificate, key = key }
     };
     if !launch.witness {

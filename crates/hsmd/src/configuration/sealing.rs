@@ -14,8 +14,9 @@ use super::Configuration;
 pub(crate) enum Sealing {
     /// File permissions only: a stolen disk reveals them.
     File {},
-    /// Encrypted under a passphrase from a file, such as a systemd credential or a pipe.
-    Passphrase { file: PathBuf },
+    /// Encrypted under a passphrase from a file, such as a systemd credential or a pipe. `rounds` are PBKDF2's
+    /// iterations.
+    Passphrase { file: PathBuf, rounds: Option<u32> },
     /// Encrypted under a passphrase that systemd unseals with the TPM, if the PCR values match.
     Tpm { credential: Option<String> },
     /// Encrypted under a key that the TPM or the SEV-SNP processor derives from the measured boot.
@@ -58,13 +59,18 @@ fn key_uri<'de, D: Deserializer<'de>>(deserializer: D) -> Result<KeyUri, D::Erro
 }
 
 /// Each key, whether it is valid, and what it must be.
-pub(super) fn rules(configuration: &Configuration) -> [(&'static str, bool, &'static str); 2] {
+pub(super) fn rules(configuration: &Configuration) -> [(&'static str, bool, &'static str); 3] {
     let Configuration { sealing, previous_sealing, standby, .. } = configuration;
     let is_in_range = |sealing: &Sealing| match sealing {
         Sealing::Pkcs11(device) => (1..=600).contains(&device.timeout_seconds),
         _ => true,
     };
+    let is_stretched = match sealing {
+        Sealing::Passphrase { rounds: Some(rounds), .. } => (1_000..=100_000_000).contains(rounds),
+        _ => true,
+    };
     [
+        ("sealing.rounds", is_stretched, "1000 to 100000000"),
         ("timeout_seconds", previous_sealing.iter().chain([sealing]).all(is_in_range), "1 to 600"),
         (
             "previous_sealing",

@@ -64,9 +64,13 @@ const DEVICE: u8 = 4;
 /// Where the key of the files comes from.
 enum Protection {
     Plain,
-    Passphrase(Passphrases),
+    /// With the configured iterations for the files that it writes.
+    Passphrase(Passphrases, Option<u32>),
     Measured(Arc<Platform>),
-    Device { key: Secret, wrapped: Wrapped },
+    Device {
+        key: Secret,
+        wrapped: Wrapped,
+    },
 }
 
 /// The contents of a file.
@@ -104,7 +108,7 @@ impl SealingProvider {
         if self.platform().is_some() {
             return self;
         }
-        let protection = Protection::Passphrase(Passphrases::parse(passphrase.expose()));
+        let protection = Protection::Passphrase(Passphrases::parse(passphrase.expose()), None);
         Self { name: "passphrase", protection, ..self }
     }
 
@@ -112,7 +116,7 @@ impl SealingProvider {
     pub(crate) const fn platform(&self) -> Option<&Arc<Platform>> {
         match &self.protection {
             Protection::Measured(platform) => Some(platform),
-            Protection::Plain | Protection::Passphrase(_) | Protection::Device { .. } => None,
+            Protection::Plain | Protection::Passphrase(..) | Protection::Device { .. } => None,
         }
     }
 
@@ -191,7 +195,7 @@ impl SealingProvider {
             (form == BOUND).then(|| reader.fixed().map(ClusterId::from_bytes)).transpose()?;
         let contents = match (form, &self.protection) {
             (PLAIN, Protection::Plain) => Secret::from_slice(reader.bytes()?),
-            (PASSPHRASE, Protection::Passphrase(Passphrases { current, earlier })) => {
+            (PASSPHRASE, Protection::Passphrase(Passphrases { current, earlier }, _)) => {
                 let salt: [u8; 32] = reader.fixed()?;
                 let (rounds, sealed) = (reader.u32()?, reader.bytes()?);
                 let open = |passphrase: &Secret| {
@@ -301,10 +305,10 @@ impl SealingProvider {
             Protection::Plain => {
                 writer.u8(PLAIN).bytes(secrets.expose());
             }
-            Protection::Passphrase(Passphrases { current, .. }) => {
+            Protection::Passphrase(Passphrases { current, .. }, rounds) => {
                 let mut salt = [0; 32];
                 random::fill(&mut salt);
-                let rounds = key_stretching::rounds(ROUNDS);
+                let rounds = rounds.unwrap_or_else(|| key_stretching::rounds(ROUNDS));
                 let sealed = encrypt(&derive(current, &salt, rounds)?, secrets)?;
                 writer.u8(PASSPHRASE).fixed(&salt).u32(rounds).bytes(&sealed);
             }
@@ -382,7 +386,7 @@ mod tests {
         let phrase = |name: &str, text: &str| {
             let file = directory.path().join(name);
             std::fs::write(&file, text).unwrap();
-            open(directory.path(), &Sealing::Passphrase { file })
+            open(directory.path(), &Sealing::Passphrase { file, rounds: None })
         };
         let file = open(directory.path(), &Sealing::File {}).unwrap();
         let right = phrase("right", "open sesame\n").unwrap();
@@ -406,7 +410,7 @@ mod tests {
         let [right, wrong] = [0xe0_u8, 0xe1].map(|letter| {
             let file = directory.path().join("passphrase");
             std::fs::write(&file, [letter; 14]).unwrap();
-            open(directory.path(), &Sealing::Passphrase { file }).unwrap()
+            open(directory.path(), &Sealing::Passphrase { file, rounds: None }).unwrap()
         });
         right.write(&Secret::from_slice(b"pebble")).unwrap();
         assert!(matches!(wrong.read(), Err(SealingError::WrongPassphrase)));

@@ -52,13 +52,15 @@ impl LockedProvider {
     pub(crate) fn new(directory: &Path, sealing: &Sealing) -> Result<Self, SealingError> {
         let source = match sealing {
             Sealing::File {} => Source::Ready("file", Protection::Plain),
-            Sealing::Passphrase { file } => Source::Ready("passphrase", read_passphrase(file)?),
+            Sealing::Passphrase { file, rounds } => {
+                Source::Ready("passphrase", read_passphrase(file, *rounds)?)
+            }
             Sealing::Tpm { credential } => {
                 let name = credential.as_deref().unwrap_or(CREDENTIAL);
                 let credentials = std::env::var_os("CREDENTIALS_DIRECTORY");
                 let file = credentials.map(|it| Path::new(&it).join(name)).filter(|it| it.exists());
                 let file = file.ok_or_else(|| SealingError::NoCredential(name.to_owned()))?;
-                Source::Ready("tpm", read_passphrase(&file)?)
+                Source::Ready("tpm", read_passphrase(&file, None)?)
             }
             Sealing::Measured { device } => {
                 let platform = Platform::open(device.as_deref()).map_err(SealingError::Platform)?;
@@ -187,12 +189,12 @@ fn read_previous<'a>(
     Ok(files)
 }
 
-fn read_passphrase(file: &Path) -> Result<Protection, SealingError> {
+fn read_passphrase(file: &Path, rounds: Option<u32>) -> Result<Protection, SealingError> {
     let missing = || SealingError::NoPassphrase { path: file.to_owned() };
     let text = Secret::from_vec(std::fs::read(file).map_err(|_error: io::Error| missing())?);
     match text.expose().trim_ascii_end() {
         [] => Err(missing()),
-        trimmed => Ok(Protection::Passphrase(Passphrases::parse(trimmed))),
+        trimmed => Ok(Protection::Passphrase(Passphrases::parse(trimmed), rounds)),
     }
 }
 
@@ -206,7 +208,7 @@ mod tests {
         let (directory, plain) = (directory.path(), Sealing::File {});
         let file = directory.join("passphrase");
         std::fs::write(&file, "open sesame").unwrap();
-        let sealed = Sealing::Passphrase { file };
+        let sealed = Sealing::Passphrase { file, rounds: None };
         let open = |sealing: &Sealing, previous: Option<&Sealing>| {
             LockedProvider::new(directory, sealing).unwrap().unlock(previous, None).unwrap()
         };
