@@ -25,7 +25,7 @@ from botocore.exceptions import EndpointConnectionError
 from processes import BIN, loopback_network
 from tenant import Account
 
-TARGET_SECONDS = 1.5
+TARGET_SECONDS = 0.85
 KEY = "1234abcd-12ab-34cd-56ef-1234567890ab"
 
 

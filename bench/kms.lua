@@ -28,6 +28,6 @@ end
 
 function done(summary, latency)
   local errors = summary.errors
-  print(('{"requests": %d, "micros": %d, "p99": %d, "errors": %d}'):format(summary.requests, summary.duration,
-    latency:percentile(99), errors.connect + errors.read + errors.write + errors.status + errors.timeout))
+  print(('{"requests": %d, "micros": %d, "p50": %d, "p99": %d, "errors": %d}'):format(summary.requests, summary.duration,
+    latency:percentile(50), latency:percentile(99), errors.connect + errors.read + errors.write + errors.status + errors.timeout))
 end

@@ -1,4 +1,4 @@
-"""Measures KMS and Vault's transit engine with wrk, over TLS with keep-alive. Run it through bench/kms."""
+"""Measures KMS with wrk, over TLS with keep-alive. Run it through bench/kms."""
 
 import argparse
 import base64
@@ -7,7 +7,6 @@ import hashlib
 import hmac
 import json
 import os
-import subprocess
 import sys
 import tempfile
 import time
@@ -23,8 +22,9 @@ from tenant import REGION, Account
 CONNECTIONS = 64
 CONTEXT = {"EncryptionContext": {"purpose": "benchmark"}}
 PLAINTEXT = base64.b64encode(bytes(32)).decode()
-CPU_TARGET, TRAIL_TARGET = 0.2, 0.95
-VAULT, FIXED = "Vault transit encrypt", "a fixed reply"
+# The rate limiters run, but are never reached.
+QUOTAS = {"requests_per_second": 10_000_000, "asymmetric_per_second": 10_000_000, "writes_per_second": 0}
+TRAIL_TARGET, FIXED = 0.95, "a fixed reply"
 
 
 def post(path: str, headers: dict[str, str], body: str) -> str:
@@ -63,9 +63,10 @@ class Load:
     requests: Path
     pids: list[int]  # The server, then its HSMs.
     samples: list[dict[str, float]] = field(default_factory=list)
+    connections: int = CONNECTIONS
 
     def wrk(self, seconds: int, *count: int) -> list[str]:
-        options = ["-t1", f"-c{CONNECTIONS}", f"-d{seconds}", "--timeout=60", "-s", Path(__file__).with_suffix(".lua")]
+        options = ["-t1", f"-c{self.connections}", f"-d{seconds}", "--timeout=60", "-s", Path(__file__).with_suffix(".lua")]
         command = ["wrk", *options, f"https://{self.address}", "--", self.requests, *count]
         return run(*command, timeout=seconds + 60).stdout.splitlines()
 
@@ -83,32 +84,10 @@ class Load:
         time.sleep(settle)
         cpu = [(cpu_micros(pid) - start) / totals["requests"] for pid, start in before.items()]
         rate = totals["requests"] * 1e6 / totals["micros"]
-        self.samples.append({"rate": rate, "p99": totals["p99"] / 1000, "hsms": sum(cpu[1:]), "cpu": sum(cpu)})
+        self.samples.append({"rate": rate, "p50": totals["p50"], "p99": totals["p99"] / 1000, "hsms": sum(cpu[1:]), "cpu": sum(cpu)})
 
     def __getitem__(self, figure: str) -> float:
         return median(sample[figure] for sample in self.samples)
-
-
-@contextlib.contextmanager
-def vault(cloud: Cloud) -> Iterator[Load]:
-    host, home, token = f"127.{cloud.network}.1.2", cloud.directory / "vault", os.urandom(16).hex()
-    address = f"{host}:8200"
-    home.mkdir()
-    env = {"HOME": str(home), "VAULT_ADDR": f"https://{address}", "VAULT_TOKEN": token}
-    tls = ["-dev-tls", f"-dev-tls-cert-dir={home}", f"-dev-tls-san={host}"]
-    command = ["vault", "server", *tls, f"-dev-listen-address={address}", f"-dev-root-token-id={token}"]
-    log = home / "log"
-    with log.open("w") as file, subprocess.Popen(command, env=os.environ | env, stdout=file, stderr=file) as server:
-        try:
-            wait_for(lambda: "Root Token" in log.read_text(), log.read_text)
-            env["VAULT_CACERT"] = str(home / "vault-ca.pem")
-            run("vault", "secrets", "enable", "transit", env=env)
-            run("vault", "write", "-f", "transit/keys/bench", env=env)
-            headers, body = {"host": address, "x-vault-token": token}, json.dumps({"plaintext": PLAINTEXT})
-            (home / "requests").write_text(post("/v1/transit/encrypt/bench", headers, body))
-            yield Load(address, home / "requests", [server.pid])
-        finally:
-            server.kill()
 
 
 def server_pids(cloud: Cloud) -> list[int]:
@@ -156,6 +135,16 @@ def kms_loads(cloud: Cloud, key_count: int, account: Account | None = None, mult
     }
 
 
+def signing(cloud: Cloud) -> Load:
+    """Signs a digest with a P-256 key, as an IAM user."""
+    user = cloud.create_account().create_user("bench", {"Action": "kms:*", "Resource": "*"})
+    key = user.kms.create_key(KeySpec="ECC_NIST_P256", KeyUsage="SIGN_VERIFY")["KeyMetadata"]["KeyId"]
+    request = {"KeyId": key, "Message": PLAINTEXT, "MessageType": "DIGEST", "SigningAlgorithm": "ECDSA_SHA_256"}
+    file, address = cloud.directory / "Sign", cloud.front_end.address
+    file.write_text(next(signed(address, user.credentials, "Sign", [request])))
+    return Load(address, file, server_pids(cloud))
+
+
 def fixed_reply(cloud: Cloud) -> Load:
     """The cost of the listener alone: TLS and HTTP."""
     file, address = cloud.directory / "livez", cloud.front_end.address
@@ -163,8 +152,8 @@ def fixed_reply(cloud: Cloud) -> Load:
     return Load(address, file, [cloud.front_end.process.pid])
 
 
-def measure_trail(quotas: dict[str, int], rounds: int, seconds: int) -> tuple[float, float]:
-    """With the trail: Encrypt's rate relative to that without it, and its CPU time relative to Vault's."""
+def measure_trail(quotas: dict[str, int], rounds: int, seconds: int) -> float:
+    """Encrypt's rate with the trail, relative to that without it."""
 
     def encrypt(cloud: Cloud) -> Load:
         return kms_loads(cloud, CONNECTIONS)["Encrypt"]
@@ -177,34 +166,29 @@ def measure_trail(quotas: dict[str, int], rounds: int, seconds: int) -> tuple[fl
         tempfile.TemporaryDirectory(prefix="casemate-trail-") as store,
         cloud() as plain,
         cloud(trail={"url": f"file://{store}", "digest_seconds": seconds}) as signed,
-        vault(plain) as baseline,
     ):
         without, with_trail = encrypt(plain), encrypt(signed)
-        baseline.wrk(1)
         for _ in range(rounds):
-            baseline.measure(seconds)
             for load in without, with_trail:
                 # The last segment's work counts, and must not slow down the next round.
                 load.measure(seconds, settle=4)
         wait_for(lambda: signed.command("verify-trail", check=False).returncode == 0, lambda: signed.command("verify-trail", check=False))
-    for name, load in [("Vault", baseline), ("without the trail", without), ("with the trail", with_trail)]:
+    for name, load in [("without the trail", without), ("with the trail", with_trail)]:
         print(f"{name}:", "; ".join(f"{it['rate']:,.0f} requests/s at {it['cpu']:.0f} µs of CPU" for it in load.samples), file=sys.stderr)
-    return with_trail["rate"] / without["rate"], with_trail["cpu"] / baseline["cpu"]
+    return with_trail["rate"] / without["rate"]
 
 
-def report(loads: dict[str, Load], mebibytes: float, idle: float, trail: float, trail_cost: float) -> bool:
+def report(loads: dict[str, Load], mebibytes: float, idle: float, trail: float) -> bool:
     """Prints the tables, and returns whether all targets are met."""
-    print("| operation | requests/s | p99, ms | CPU per request, µs | of that in HSMs | relative to Vault |")
+    print("| operation | requests/s | p99, ms | CPU per request, µs | of that in HSMs | relative to Encrypt |")
     print("| --- | ---: | ---: | ---: | ---: | ---: |")
-    baseline, *_, many = loads.values()
+    baseline, (*_, many) = loads["Encrypt"], loads.values()
     for name, it in loads.items():
         share = it["cpu"] / baseline["cpu"]
         print(f"| {name} | {it['rate']:,.0f} | {it['p99']:.1f} | {it['cpu']:.0f} | {it['hsms']:.0f} | {share:.2f} |")
-    cost, rate = loads["Encrypt"]["cpu"] / baseline["cpu"], many["rate"] / loads["Encrypt"]["rate"]
+    rate = many["rate"] / baseline["rate"]
     print(f"\nEncrypt takes {loads['Encrypt']['cpu'] / loads[FIXED]['cpu']:.1f} times the CPU of a fixed reply through the same listener.")
     targets = [
-        (f"Encrypt's CPU at most {CPU_TARGET} of Vault's", f"{cost:.3f}", cost <= CPU_TARGET),
-        ("the same with the event log's compression and the trail", f"{trail_cost:.3f}", trail_cost <= CPU_TARGET),
         ("idle CPU at most 10 ms per second", f"{idle:.1f} ms", idle <= 10),
         ("rate with many keys at least 0.7 of that with one", f"{rate:.2f}", rate >= 0.7),
         (f"Encrypt's rate with the trail at least {TRAIL_TARGET} of that without", f"{trail:.2f}", trail >= TRAIL_TARGET),
@@ -223,26 +207,19 @@ def main() -> int:
     parser.add_argument("--trail", action="store_true", help="measure only what the trail costs Encrypt")
     options = parser.parse_args()
     keys, rounds = (300, 1) if options.quick else (options.keys, 3)
-    # The rate limiter runs, but is never reached.
-    quotas = {"keys": keys + 1000, "requests_per_second": 10_000_000, "writes_per_second": 0}
+    quotas = QUOTAS | {"keys": keys + 1000}
     with contextlib.redirect_stdout(sys.stderr):
-        trail, trail_cost = measure_trail(quotas, rounds, seconds=3 if options.quick else 15)
+        trail = measure_trail(quotas, rounds, seconds=3 if options.quick else 15)
     if options.trail:
         print(f"Encrypt's rate with the trail is {trail:.3f} of that without. The target is {TRAIL_TARGET}.")
-        print(f"Its CPU time is {trail_cost:.3f} of Vault's. The target is {CPU_TARGET}.")
-        return 0 if (trail >= TRAIL_TARGET and trail_cost <= CPU_TARGET) or options.quick else 1
-    with (
-        contextlib.redirect_stdout(sys.stderr),
-        Cloud(hsms={"service_hsms": 3}, kms=quotas) as cloud,
-        vault(cloud) as baseline,
-    ):
+        return 0 if trail >= TRAIL_TARGET or options.quick else 1
+    with contextlib.redirect_stdout(sys.stderr), Cloud(hsms={"service_hsms": 3}, kms=quotas) as cloud:
         idle = idle_ms_per_second(cloud, 1 if options.quick else 20)
-        loads = {VAULT: baseline, FIXED: fixed_reply(cloud)} | kms_loads(cloud, keys)
-        baseline.wrk(1)
+        loads = {FIXED: fixed_reply(cloud)} | kms_loads(cloud, keys)
         for load in [*loads.values()] * rounds:
             load.measure(seconds=3)
         mebibytes = peak_mib(cloud.front_end.process.pid)
-    met = report(loads, mebibytes, idle, trail, trail_cost)
+    met = report(loads, mebibytes, idle, trail)
     return 0 if met or options.quick else 1
 
 

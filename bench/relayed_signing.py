@@ -3,35 +3,18 @@
 import argparse
 import contextlib
 import io
-import json
 import os
 import statistics
-import subprocess
 import sys
 import time
-from collections.abc import Callable
 
 from pool import Host
-from processes import BIN, wait_for
-from tenant import USER, Cluster
+from processes import wait_for
+from signing_worker import signer
+from tenant import Cluster
 from zones import ISOLATED, Customer, Site
 
 RATIO_MIN, CHANGE_SECONDS_MAX = 0.7, 3
-Figures = dict[str, float]
-
-
-def signer(site: Site, cluster: Cluster) -> Callable[[int, int], Figures]:
-    """Starts a worker of the core benchmark on the cluster's client machine."""
-    command, env = [*cluster.wrapper, BIN / "casemate-bench", "worker"], os.environ | {"CASEMATE_CONFIG": str(cluster.config)}
-    worker = site.enter_context(subprocess.Popen(command, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1))
-    print(json.dumps({"Module": {"path": str(BIN / "libcasemate_pkcs11.so"), "pin": USER["CASEMATE_PIN"], "among": 1, "kind": "Aes256"}}), file=worker.stdin)
-
-    def measure(threads: int, milliseconds: int) -> Figures:
-        shape = {"threads": threads, "milliseconds": milliseconds}
-        print(json.dumps({"operation": "sign-p256", "shape": shape, "remains": "Removed", "server": []}), file=worker.stdin)
-        return json.loads(worker.stdout.readline())["Measured"]
-
-    return measure
 
 
 def time_changes(customer: Customer, cluster: Cluster) -> list[float]:

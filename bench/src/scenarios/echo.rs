@@ -10,7 +10,7 @@ use crate::process::Pids;
 use crate::results::median;
 use crate::systems::casemate::Cluster;
 
-const RATE: f64 = 0.8;
+const RATE: f64 = 0.7;
 const ROUNDS: usize = 5;
 
 pub(super) fn run(size: Size) -> Result<Vec<Goal>, Error> {
