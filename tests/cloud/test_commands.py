@@ -57,6 +57,11 @@ def test_a_named_command_has_its_quoted_configuration(sqlite_cloud, tmp_path):
     assert "name the backup store with --from" in paste(sqlite_cloud, line).stderr
 
 
+def test_a_missing_configuration_says_how_to_name_one(tmp_path):
+    refused = run(BIN / "casemate-cloud", "status", "--config", "cloud.toml", cwd=tmp_path, check=False)
+    assert refused.returncode == 2 and "name the configuration with --config" in refused.stderr
+
+
 def test_progress_appears_only_on_a_terminal(sqlite_cloud):
     output, shown = on_terminal(sqlite_cloud, "rotate", "secrets-key")
     assert re.search(r"\[\d+ s\] Replacing the secrets key", shown) and re.fullmatch(r"Encrypted \d+ secrets under secrets key \d+\.\n", output)

@@ -140,6 +140,8 @@ def test_the_environment_serves_each_runtime_and_follows_the_address(tmp_path, n
     directory = tmp_path / "a cloud"
     (tmp_path / "Get.java").write_text(JAVA)
     with dev_run(directory, network, *CHOSEN):
+        status = run(BIN / "casemate-cloud", "status", "--config", directory / "cloud.toml", check=False).stdout
+        assert "Keys served" in status and "not set up" not in status
         node = "fetch(process.env.AWS_ENDPOINT_URL + '/livez').then(it => it.text()).then(console.log)"
         for script in (f'node -e "{node}"', "java Get.java"):
             assert json.loads(in_environment(directory, script)) == {"status": "ok"}

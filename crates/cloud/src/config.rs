@@ -128,6 +128,11 @@ impl Default for Limits {
 
 impl Config {
     pub(crate) fn load(path: &Path) -> Result<Self> {
+        if path == Path::new(LOCAL) && !path.exists() {
+            return Err(Exit::Configuration.because(format!(
+                "there is no {LOCAL} in this directory: name the configuration with --config or {VARIABLE}"
+            )));
+        }
         Self::read(path).exit(Exit::Configuration)
     }
 

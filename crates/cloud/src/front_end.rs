@@ -155,16 +155,22 @@ impl FrontEnd {
 
     /// The service clusters, once there are any. They need not answer: the health check says so.
     fn wait_for_set_up(&self, backend: &Backend) -> Option<Vec<String>> {
-        let mut logged = Instant::now();
+        let (mut logged, mut has_waited) = (Instant::now(), false);
         while !*self.stopping.borrow() {
             match backend.installation.service_clusters() {
-                Ok(names) if !names.is_empty() => return Some(names),
+                Ok(names) if !names.is_empty() => {
+                    if has_waited {
+                        self.monitor.note_set_up();
+                    }
+                    return Some(names);
+                }
                 _ if logged.elapsed() > LOG_INTERVAL => {
                     tracing::warn!("waiting for the first service cluster");
                     logged = Instant::now();
                 }
                 _ => std::thread::sleep(SET_UP_PAUSE),
             }
+            has_waited = true;
         }
         None
     }

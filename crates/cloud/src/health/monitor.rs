@@ -55,6 +55,8 @@ pub(crate) struct Monitor {
     /// The file, where it can be sealed.
     credentials: Option<PathBuf>,
     polled: Mutex<Observation>,
+    /// Held while the service clusters are polled, so that an older result never replaces a newer one.
+    polling_clusters: Mutex<()>,
     /// When each service cluster last answered KMS.
     probes: Mutex<BTreeMap<String, Option<Instant>>>,
     /// With the time when it was read, so that the lag grows while it cannot be read.
@@ -91,6 +93,7 @@ impl Monitor {
             }),
             credentials: (config.driver != DriverKind::Kubernetes)
                 .then(|| config.hsms.credentials_file()),
+            polling_clusters: Mutex::default(),
             probes: Mutex::default(),
             backup: Mutex::new(backup),
             sources: OnceLock::new(),
@@ -172,6 +175,12 @@ impl Monitor {
         for (poll, _) in POLLS {
             self.poll(poll);
         }
+    }
+
+    /// Replaces what was seen while the first service cluster was being set up.
+    pub(crate) fn note_set_up(&self) {
+        self.poll(poll_service_clusters);
+        self.poll(poll_reconciler);
     }
 
     /// Starts a thread for each poll, so that one that waits delays no other.
@@ -268,6 +277,7 @@ const POLLS: [(Poll, Duration); 10] = [
 ];
 
 fn poll_service_clusters(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let _polling = lock(&monitor.polling_clusters);
     let clusters = sources.installation.cluster_health()?;
     let seen = &mut *lock(&monitor.polled);
     for cluster in clusters {
