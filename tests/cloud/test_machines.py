@@ -1,5 +1,7 @@
 """A pool whose machines each run several standby daemons."""
 
+import json
+
 import pytest
 from daemons import generate_key, has_key
 from kms_keys import assert_decrypts, create, encrypt
@@ -19,6 +21,11 @@ def status(cloud):
     return cloud.command("status", check=False).stdout
 
 
+def cause(cloud, summary):
+    findings = json.loads(cloud.command("status", "--json", check=False).stdout)["findings"]
+    return "".join(it["cause"] for it in findings if it["summary"] == summary)
+
+
 def test_three_machines_hold_kms_and_a_customers_cluster():
     hosts = [Host(zone, machine=zone) for zone in "aaabbbccc"]
     with Pool(hosts, hsms={"service_hsms": 3, "grace_seconds": 5}) as cloud:
@@ -36,7 +43,8 @@ def test_three_machines_hold_kms_and_a_customers_cluster():
         # The spares of the other machines stay free, because one of those would get a majority.
         for host in hosts[6:]:
             host.kill()
-        wait_for(lambda: "Maintenance of service-1 is blocked.\n  Cause: no suitable host is free in zone c" in status(cloud), lambda: status(cloud))
+        wait_for(lambda: "no suitable host is free in zone c" in cause(cloud, "Maintenance of service-1 is blocked."), lambda: status(cloud))
+        wait_for(lambda: "Effect: Maintenance of service-1 is blocked." in status(cloud), lambda: status(cloud))
         assert machines(cloud, "service-") == "ab"
         assert_decrypts(account.kms, blob)
         assert has_key(cluster, "kept")

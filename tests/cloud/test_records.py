@@ -47,8 +47,10 @@ def test_an_edited_key_is_refused_by_name_and_reported_until_it_is_repaired():
         assert check(cloud) == (0, set())
         ((genuine,),) = query(cloud, "SELECT body FROM kms_keys WHERE id = :id", id=record(key))
         write = "UPDATE kms_keys SET body = :body WHERE id = :id"
+        # Each process that reads the edited record reports it, so only the new one may.
+        stop(cloud)
         query(cloud, write, id=record(key), body=genuine.replace(f"iam::{owner.id}:root", f"iam::{thief.id}:root"))
-        restart(cloud)
+        cloud.front_end.start()
 
         for account in thief, owner:
             with refused(INTERNAL, f"kms_keys {record(key)}"):

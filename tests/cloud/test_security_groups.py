@@ -83,7 +83,8 @@ def test_a_released_pool_stays_open_until_its_operator_switches():
         switch(security_groups=True)
         wait_for(lambda: not answers(dial(service.address, source)))
         wait_for(lambda: "its release enforces no security groups" in (text := status(cloud)) and WARNING not in text)
-        assert "is not enforced" in console(cluster)
+        # A new front end gives a host four seconds to confirm its rules.
+        wait_for(lambda: "is not enforced" in console(cluster))
         assert_decrypts(account.kms, blob)
         older.kill()
         older.program = Host.program
