@@ -91,7 +91,7 @@ def test_an_installation_is_neither_initialized_twice_nor_wiped(sqlite_cloud):
     key = sqlite_cloud.recovery_key.read_bytes()
     assert sqlite_cloud.command("init", "--recovery-key", sqlite_cloud.recovery_key, check=False).returncode == 1
     assert (
-        "not created by `dev up`"
+        "not created by `casemate-cloud dev up`"
         in run(BIN / "casemate-cloud", "dev", "wipe", "--dir", sqlite_cloud.directory, check=False).stderr
     )
     assert sqlite_cloud.recovery_key.read_bytes() == key

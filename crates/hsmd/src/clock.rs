@@ -154,8 +154,8 @@ impl Clock {
     }
 
     /// Takes the peers' offsets from the system clock, in milliseconds. Without any, nothing changes: an isolated HSM
-    /// cannot commit a wrong time.
-    pub(crate) fn compare(&self, this: u64, others: &[(u64, i64)], applied: Time) {
+    /// cannot commit a wrong time. `machine` is the system time after the offsets were measured.
+    pub(crate) fn compare(&self, this: u64, others: &[(u64, i64)], machine: Time, applied: Time) {
         self.has_others.store(true, Ordering::Relaxed);
         if others.is_empty() {
             self.compared().get_or_insert_default();
@@ -163,7 +163,7 @@ impl Clock {
         }
         let all = || others.iter().copied().chain([(this, 0)]);
         let ahead = median(all().map(|(_, ahead)| ahead).collect());
-        self.correct(ahead, (Self::machine(), self.elapsed()), applied);
+        self.correct(ahead, (machine, self.elapsed()), applied);
         *self.compared() = Some(all().map(|(node, found)| (node, found - ahead)).collect());
         self.compared_once.notify_all();
     }
@@ -316,7 +316,7 @@ mod tests {
         assert_eq!(median(vec![0, HOUR]), HOUR);
         assert_eq!(median(vec![-HOUR, 0]), 0);
         let clock = Clock::start();
-        clock.compare(1, &[(2, HOUR), (3, HOUR)], Time(0));
+        clock.compare(1, &[(2, HOUR), (3, HOUR)], Clock::machine(), Time(0));
         assert_eq!(clock.differences(), [(2, 0), (3, 0), (1, -HOUR)]);
         assert!(clock.now().ms_since(Clock::machine()) > 3_500_000);
     }
