@@ -357,6 +357,21 @@ def test_a_role_for_a_shared_issuer_must_test_a_claim_that_identifies_the_custom
     assert [outcome(sts, role, token) for role in roles] == ["OK", "AccessDenied"]
 
 
+@pytest.mark.parametrize(
+    ("claim", "loose", "exact"),
+    [
+        ("sub", ["repo:shop*", "repo:s*p/api:*", "*shop*"], ["repo:shop/a*"]),
+        ("repository_owner", ["shop*", "*shop"], ["shop"]),
+        ("email", ["*@*", "ana@*", "*example.com", "*@eu.example.*", "*@*.com"], ["*@eu.example.com", "*@*.example.com"]),
+        ("hd", ["*example.com", "*.*"], ["*.example.com"]),
+    ],
+)
+def test_a_wildcard_in_the_customers_name_identifies_nobody(server, sts, trust, claim, loose, exact):
+    token = server.token("shared", job("shop/api") | {"email": "ana@eu.example.com", "hd": "eu.example.com"})
+    results = {it: outcome(sts, trust("shared", when("StringLike", f"ISSUER:{claim}", it)), token) for it in loose + exact}
+    assert results == dict.fromkeys(loose, "AccessDenied") | dict.fromkeys(exact, "OK")
+
+
 def test_such_a_role_for_a_well_known_issuer_cannot_be_saved(account, server, sts):
     provider = account.iam.create_open_id_connect_provider(Url=f"https://{GITHUB}", ClientIDList=[AUDIENCE])["OpenIDConnectProviderArn"]
     allow = {"Principal": {"Federated": provider}, "Action": ACTION}

@@ -53,15 +53,37 @@ pub(crate) const CUSTOMER_CLAIMS: [&str; 24] = [
 /// What precedes the customer's name in a structured subject.
 const PREFIXES: [&str; 5] = ["account:", "organization:", "owner:", "project_path:", "repo:"];
 
-/// The value that a customer claim would have for the customer `other`, who can copy every name
-/// below their own. Where the name is a part of the value, theirs can also end like the original.
+/// A different name that begins and ends like `name`, so that any `*` in or beside that matches it.
+fn similar_name(name: &str, other: &str) -> String {
+    [name, other, name].concat()
+}
+
+/// The same for a domain. The result is no subdomain of it, nor of the domain that its owner registered.
+fn similar_domain(domain: &str, other: &str) -> String {
+    let start = domain.rmatch_indices('.').nth(1).map_or(0, |(dot, _)| dot + 1);
+    [domain, other, &domain[start..]].concat()
+}
+
+/// The value that the customer claim `claim` would have for another customer, who imitates `value`
+/// as closely as an issuer allows. `other` is the text in which their name differs.
 #[must_use]
-pub fn claim_of_other_customer(value: &str, other: &str) -> String {
+pub fn claim_of_other_customer(claim: &str, value: &str, other: &str) -> String {
+    match (claim, value.rsplit_once('@')) {
+        ("email", Some((user, host))) => return format!("{user}@{}", similar_domain(host, other)),
+        ("hd", _) => return similar_domain(value, other),
+        _ => {}
+    }
     let structured = PREFIXES.iter().find_map(|it| Some((*it, value.strip_prefix(it)?)));
     let (prefix, rest) = structured.unwrap_or(("", value));
-    // In a URL or another structure, the customer can be anywhere.
-    let is_path = rest.split_once('/').is_some_and(|(first, _)| !first.contains(':'));
-    [prefix, other, if structured.is_some() || is_path { rest } else { "" }].concat()
+    let (name, below) = rest.split_at(rest.find(['/', ':']).unwrap_or(rest.len()));
+    let is_whole = below.is_empty() && claim != "sub";
+    if structured.is_none() && !below.starts_with('/') && !is_whole {
+        // In a URL or an opaque subject, the customer can be anywhere.
+        return other.into();
+    }
+    // In `NAME@ID`, either part can identify the customer.
+    let parts: Vec<_> = name.split('@').map(|part| similar_name(part, other)).collect();
+    [prefix, &parts.join("@"), below].concat()
 }
 
 #[cfg(test)]
@@ -70,17 +92,20 @@ mod tests {
 
     #[test]
     fn another_customer_differs_only_in_the_customers_name() {
-        for (value, expected) in [
-            ("repo:shop/api:ref:refs/heads/main", "repo:xshop/api:ref:refs/heads/main"),
-            ("organization:shop:pipeline:api", "organization:xshop:pipeline:api"),
-            ("repo:shop", "repo:xshop"),
-            ("shop/api", "xshop/api"),
-            ("1234", "x"),
-            ("ana@example.com", "x"),
-            ("system:serviceaccount:shop:api", "x"),
-            ("spiffe://example.com/shop", "x"),
+        for (claim, value, expected) in [
+            ("sub", "repo:shop/api:ref:refs/heads/main", "repo:shop-shop/api:ref:refs/heads/main"),
+            ("sub", "repo:shop@1/api@2:pull_request", "repo:shop-shop@1-1/api@2:pull_request"),
+            ("sub", "organization:shop:pipeline:api", "organization:shop-shop:pipeline:api"),
+            ("sub", "repo:shop", "repo:shop-shop"),
+            ("sub", "1234", "-"),
+            ("sub", "system:serviceaccount:shop:api", "-"),
+            ("sub", "spiffe://example.com/shop", "-"),
+            ("repository", "shop/api", "shop-shop/api"),
+            ("repository_owner", "shop", "shop-shop"),
+            ("email", "ana@example.com", "ana@example.com-example.com"),
+            ("hd", "eu.example.com", "eu.example.com-example.com"),
         ] {
-            assert_eq!(claim_of_other_customer(value, "x"), expected);
+            assert_eq!(claim_of_other_customer(claim, value, "-"), expected);
         }
     }
 }

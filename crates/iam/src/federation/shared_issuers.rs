@@ -10,7 +10,8 @@ use crate::policy::{Access, Denial, Policy};
 fn requirement(issuer: &str) -> String {
     format!(
         "anybody can get a token from {issuer}, so the trust policy needs a condition on \
-         {issuer}:sub or another claim that identifies the customer."
+         {issuer}:sub or another claim that identifies the customer, with no wildcard in the \
+         customer's name."
     )
 }
 
@@ -39,11 +40,12 @@ pub(super) fn check_use(
     let other = ids::uuid();
     let context = |key: &str| -> Vec<String> {
         let values = (access.context)(key);
-        if identity.claim_of(key).is_some_and(|claim| customer_claims.iter().any(|it| it == claim))
-        {
-            return values.iter().map(|value| claim_of_other_customer(value, &other)).collect();
+        match identity.claim_of(key).filter(|claim| customer_claims.iter().any(|it| it == claim)) {
+            Some(claim) => {
+                values.iter().map(|it| claim_of_other_customer(claim, it, &other)).collect()
+            }
+            None => values,
         }
-        values
     };
     let decision = call.decide(&Access { context: &context, ..*access });
     if matches!(decision, Ok(()) | Err(Denial::TooComplex)) {
