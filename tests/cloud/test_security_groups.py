@@ -51,6 +51,8 @@ def test_a_new_hsm_is_closed_and_follows_its_group():
             assert established.recv(1) == b""
         assert not answers(dial(hsm, member))
         assert "not enforced" not in status(cloud) + console(cluster)
+        cloud.hosts[1].kill()
+        wait_for(lambda: "Security group (not confirmed)" in console(cluster))
 
 
 def test_rules_that_are_only_stored_are_not_shown_as_protection(sqlite_cloud):
@@ -83,8 +85,7 @@ def test_a_released_pool_stays_open_until_its_operator_switches():
         switch(security_groups=True)
         wait_for(lambda: not answers(dial(service.address, source)))
         wait_for(lambda: "its release enforces no security groups" in (text := status(cloud)) and WARNING not in text)
-        # A new front end gives a host four seconds to confirm its rules.
-        wait_for(lambda: "is not enforced" in console(cluster))
+        assert "is not enforced" in console(cluster)
         assert_decrypts(account.kms, blob)
         older.kill()
         older.program = Host.program

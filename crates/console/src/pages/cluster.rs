@@ -25,7 +25,8 @@ struct Health {
     cluster: Cluster,
     custody: String,
     has_accept_list: bool,
-    security_group_enforced: bool,
+    /// `None` until every HSM has confirmed it.
+    security_group_enforced: Option<bool>,
     certificate_expiry: Option<Time>,
     members: Vec<Member>,
 }

@@ -16,9 +16,8 @@ use super::{CloudHsm, probes::Observation};
 use crate::deployment::monitor::own_status;
 use crate::deployment::observation::{member_health, member_id};
 use crate::deployment::record::{Deployment, Instance, Phase};
-use crate::installation::reachability::read_report;
+use crate::installation::reachability::{placed_hsms, read_report};
 use crate::model::Cluster;
-use crate::pool::filters_sources;
 
 casemate_aws_wire::input! {
     struct Target {
@@ -85,14 +84,29 @@ fn member(instance: &Instance, observation: &Observation, status: Option<&Status
 }
 
 impl CloudHsm {
+    /// Whether a cluster's security group is enforced. `None` if it should be, but an HSM has not
+    /// confirmed that.
+    async fn group_enforcement(&self, deployment: &Deployment) -> Result<Option<bool>> {
+        if self.driver.inventory().is_none() {
+            return Ok(Some(self.driver.enforces_groups()));
+        }
+        let Some(report) = read_report(&self.database).await? else { return Ok(None) };
+        if !report.enforced {
+            return Ok(Some(false));
+        }
+        let mut hsms = placed_hsms(deployment.clone());
+        Ok(hsms.all(|it| report.filtering.contains(&it.daemon)).then_some(true))
+    }
+
     pub(super) async fn describe_health(&self, call: &Call<'_>, request: Target) -> Result<Output> {
         let Target { cluster_id } = request;
         authorize(call, "DescribeClusters", "*", NO_TAGS, NO_TAGS)?;
         let cluster = self.database.get::<Cluster>(&cluster_id).await?;
         let cluster = cluster.filter(|it| it.scope() == scope(call));
         let cluster = cluster.ok_or_else(|| not_found(&cluster_id))?;
-        let deployment = self.database.get::<Deployment>(&cluster.id).await?;
-        let mut instances = deployment.unwrap_or_default().instances;
+        let deployment = self.database.get::<Deployment>(&cluster.id).await?.unwrap_or_default();
+        let enforcement = self.group_enforcement(&deployment).await?;
+        let mut instances = deployment.instances;
         // While a daemon is being replaced, its slot shows the new one.
         instances.sort_by_key(|it| (it.slot.id.clone(), is_leaving(it)));
         instances.dedup_by(|one, other| one.slot.id == other.slot.id);
@@ -105,18 +119,8 @@ impl CloudHsm {
         let renewed = newest.and_then(|it| i64::try_from(it.cluster_certificate_end).ok());
         let renewed = renewed.filter(|seconds| *seconds > 0);
         let installed = || expiry(cluster.certificates.cluster_certificate.as_deref());
-        let mut is_enforced = self.driver.enforces_groups();
-        if self.driver.inventory().is_some() {
-            let report = read_report(&self.database).await?.unwrap_or_default();
-            is_enforced = report.enforced
-                && instances.iter().all(|it| !report.unconfirmed.contains_key(&it.name))
-                && newest
-                    .iter()
-                    .flat_map(|it| &it.hsms)
-                    .all(|it| it.address.is_empty() || filters_sources(&it.version));
-        }
         let result = Shape::new(json!({
-            "SecurityGroupEnforced": is_enforced,
+            "SecurityGroupEnforced": enforcement,
             "Custody": cluster.custody,
             "HasAcceptList": cluster.attestation.is_some(),
             "CertificateExpiry":

@@ -1,6 +1,6 @@
 //! What decides who reaches the HSMs of a pool, and whether that is in force.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::Ipv4Addr;
 
@@ -44,6 +44,8 @@ pub struct PlacedHsm {
 pub struct NetworkReport {
     /// Whether the front end that maintains the pool enforces security groups.
     pub enforced: bool,
+    /// The daemons that have confirmed that they admit only the sources of their rules.
+    pub filtering: BTreeSet<String>,
     /// Why a daemon may lack the current rules, by its name.
     pub unconfirmed: BTreeMap<String, String>,
     /// The relay of each zone that has or needs one, by the zone's letter.

@@ -14,7 +14,7 @@ use crate::site::error::{Result, invalid};
 const NOTE: &str = "pool-network";
 
 /// While an HSM is replaced, its newest member comes last, and so gets the interface's connections.
-pub(super) fn placed_hsms(mut record: Deployment) -> impl Iterator<Item = PlacedHsm> {
+pub(crate) fn placed_hsms(mut record: Deployment) -> impl Iterator<Item = PlacedHsm> {
     record.instances.retain(|it| !it.slot.witness && it.phase != Phase::Destroying);
     record.instances.sort_by_key(|it| it.phase == Phase::Member);
     let cluster = Some(record.id).filter(|id| !is_service_cluster(id));

@@ -48,7 +48,7 @@ pub(crate) fn takes_passphrase_lists(version: &str) -> bool {
 }
 
 /// Whether a host of this release takes an admission.
-pub(crate) fn filters_sources(version: &str) -> bool {
+pub(super) fn filters_sources(version: &str) -> bool {
     level_of_version(version) >= 5
 }
 

@@ -1,7 +1,7 @@
 //! Keeps the hosts' admissions and the relays' tables in step with the database.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, PoisonError};
@@ -36,7 +36,8 @@ struct Reading {
 pub(super) struct Publisher {
     changes: [watch::Receiver<()>; 2],
     reading: Option<Reading>,
-    hosts: BTreeMap<(String, Ipv4Addr), Courier<Wanted, ()>>,
+    /// Each answers whether its host filters.
+    hosts: BTreeMap<(String, Ipv4Addr), Courier<Wanted, bool>>,
     /// Each answers with its links' faults, and whether its CA is outdated.
     relays: BTreeMap<Ipv4Addr, Courier<Table, (Faults, bool)>>,
 }
@@ -44,7 +45,7 @@ pub(super) struct Publisher {
 fn deliver_admissions(
     hosts: Arc<Hosts>,
     (daemon, host): (String, Ipv4Addr),
-) -> impl FnMut(&Wanted) -> io::Result<()> {
+) -> impl FnMut(&Wanted) -> io::Result<bool> {
     let mut kept: Option<Connection> = None;
     move |wanted| {
         let mut port = match kept.take() {
@@ -54,18 +55,19 @@ fn deliver_admissions(
                 let takes_it =
                     |it| claim_named(&it, &daemon).is_some() && filters_sources(&it.version);
                 if !hosts.describe(host).is_ok_and(takes_it) {
-                    return Ok(());
+                    return Ok(false);
                 }
                 hosts.connect(host, &daemon)?
             }
         };
         let held = port.admission().map_err(io::Error::other)?;
         let next = wanted.over(Some(&held));
+        let filters = !next.open;
         if next != held {
             port.set_admission(next).map_err(io::Error::other)?;
         }
         kept = Some(port);
-        Ok(())
+        Ok(filters)
     }
 }
 
@@ -115,25 +117,28 @@ impl Publisher {
         })
     }
 
+    /// Returns the daemons that filter, and the faults.
     fn tell_hosts(
         &mut self,
         hosts: &Arc<Hosts>,
         reading: &Reading,
-    ) -> io::Result<BTreeMap<String, String>> {
+    ) -> io::Result<(BTreeSet<String>, BTreeMap<String, String>)> {
+        let mut filtering = BTreeSet::new();
         let (mut former, mut faults) = (std::mem::take(&mut self.hosts), BTreeMap::new());
         for (hsm, wanted) in reading.hsms.iter().zip(&reading.admissions) {
             let key = (hsm.daemon.clone(), hsm.host);
             let start = || Courier::start(deliver_admissions(Arc::clone(hosts), key.clone()));
             let mut courier = former.remove(&key).map_or_else(start, Ok)?;
-            let fault =
-                wanted.as_ref().map_err(Clone::clone).and_then(|it| courier.offer(it)).err();
-            faults.extend(fault.map(|fault| (hsm.daemon.clone(), fault)));
+            match wanted.as_ref().map_err(Clone::clone).and_then(|it| courier.offer(it)) {
+                Ok(filters) => filtering.extend(filters.then(|| hsm.daemon.clone())),
+                Err(fault) => drop(faults.insert(hsm.daemon.clone(), fault)),
+            }
             self.hosts.insert(key, courier);
         }
         for daemon in reading.tables.iter().flat_map(|it| &it.unbound) {
             faults.insert(daemon.clone(), "its subnet is not bound to a link".into());
         }
-        Ok(faults)
+        Ok((filtering, faults))
     }
 
     fn tell_relay(
@@ -215,9 +220,11 @@ impl Reachability for PoolDriver {
         let publisher =
             publisher.get_or_insert_with(|| Publisher::new(&self.database, self.key_stores));
         let reading = publisher.read(self, hsms)?;
+        let (filtering, unconfirmed) = publisher.tell_hosts(&self.hosts, &reading)?;
         let report = NetworkReport {
             enforced: self.hosts.enforcement() == Some(true),
-            unconfirmed: publisher.tell_hosts(&self.hosts, &reading)?,
+            filtering,
+            unconfirmed,
             relays: publisher.tell_relays(&self.hosts, &reading)?,
         };
         publisher.reading = Some(reading);
