@@ -1,6 +1,8 @@
 """An installation moves to other machines through its backup store."""
 
+import gzip
 import re
+import shutil
 
 import pytest
 from backup_store import directory_store, drill, kill_everything, restore, store_directory, wait_until_shipped
@@ -14,6 +16,7 @@ from signers import error_of
 from tenant import USER, Account, Cluster
 
 pytestmark = pytest.mark.slow
+UNSENT = "stopped without sending all its events"
 COMPLETE = "The backup ends with the hand-over of "
 
 
@@ -92,7 +95,8 @@ def test_one_host_moves_to_a_pool_with_the_writes_that_the_store_had_missed_and_
     away.rename(store)
 
     for _ in range(2):
-        assert "The store has every write" in old.command("hand-over").stdout
+        output = old.command("hand-over").stdout
+        assert "The store has every write" in output and UNSENT in output
     assert not running(old)
     for command in ["serve"], ["account", "create"], ["rotate-secrets-key"]:
         assert "hand-over --cancel" in refusal(old, *command)
@@ -117,7 +121,7 @@ def test_a_failed_hand_over_keeps_writes_paused_until_it_is_cancelled(old):
     assert "rejects writes" in done.stdout + done.stderr
     assert has_key(cluster, "first")
     assert "hand-over --cancel" in refusal(old, "serve")
-    old.command("hand-over")
+    assert UNSENT not in old.command("hand-over").stdout
 
     old.command("hand-over", "--cancel")
     assert "no hand-over" in refusal(old, "hand-over", "--cancel")
@@ -125,6 +129,22 @@ def test_a_failed_hand_over_keeps_writes_paused_until_it_is_cancelled(old):
     wait_for(lambda: try_write(cluster).returncode == 0)
     wait_until_shipped(old, cluster)
     assert "hand-over" not in drill(old).stdout
+
+
+def test_the_events_of_a_killed_front_end_are_reported_and_a_new_one_sends_them(old):
+    request = old.create_account().kms.list_keys()["ResponseMetadata"]["RequestId"].encode()
+    events, store = old.directory / "events", store_directory(old)
+    wait_for(lambda: any(request in it.read_bytes() for it in events.glob("*.jsonl")))
+    old.front_end.process.kill()
+
+    def is_shipped():
+        return any(request in gzip.decompress(it.read_bytes()) for it in store.rglob("*.jsonl.gz"))
+
+    assert f"{UNSENT}. Copy its {events} " in old.command("hand-over").stdout and not is_shipped()
+    new = restoring(Cloud(backup=old.settings["backup"]), old)
+    shutil.copytree(events, new.directory / "events")
+    with new:
+        wait_for(is_shipped)
 
 
 def test_a_cluster_that_cannot_be_shipped_stops_the_hand_over(old):

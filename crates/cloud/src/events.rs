@@ -20,6 +20,7 @@ use crate::backend::Backend;
 use crate::error::{Context as _, Exit, Result};
 use crate::event_gaps::Gaps;
 use crate::health::observation;
+use crate::local_events;
 
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many rounds of the relay can wait for the trail in the database.
@@ -81,7 +82,9 @@ pub(crate) struct Events {
     relay: Arc<Relay>,
     trail: Option<Trail>,
     gaps: Arc<Gaps>,
-    gap_recorder: AbortHandle,
+    local: local_events::Entry,
+    /// The tasks that keep this front end registered in the database.
+    renewals: [AbortHandle; 2],
     /// The members that the configuration decides.
     configured: observation::Events,
 }
@@ -138,8 +141,26 @@ impl Events {
             trail: trail.as_ref().map(Trail::queue),
             reported: Mutex::default(),
         });
-        let gap_recorder = runtime.spawn(Arc::clone(&gaps).keep_recording()).abort_handle();
-        Ok(Arc::new(Self { log, history, archive, relay, trail, gaps, gap_recorder, configured }))
+        let local = local_events::Entry {
+            database: database.clone(),
+            front_end: backend.lease_holder()?,
+            directory: directory.display().to_string(),
+        };
+        let renewals = [
+            runtime.spawn(Arc::clone(&gaps).keep_recording()).abort_handle(),
+            runtime.spawn(local.clone().keep_renewing()).abort_handle(),
+        ];
+        Ok(Arc::new(Self {
+            log,
+            history,
+            archive,
+            relay,
+            trail,
+            gaps,
+            local,
+            renewals,
+            configured,
+        }))
     }
 
     pub(crate) fn observe(&self) -> observation::Events {
@@ -156,7 +177,7 @@ impl Events {
     /// Stores what is still in memory, and gives the trail what only this disk has. If either
     /// fails, this run stays registered, so that the next front end records a gap. Then it ships.
     pub(crate) async fn finish(&self) {
-        self.gap_recorder.abort();
+        self.renewals.iter().for_each(AbortHandle::abort);
         let (log, archive) = (Arc::clone(&self.log), Arc::clone(&self.archive));
         let write = spawn_blocking(move || {
             log.sync().or_else(|error| archive.ship_backlog().and(Err(error)))
@@ -173,7 +194,9 @@ impl Events {
             tracing::warn!("the last events may be missing from the event log or the history");
         }
         let archive = Arc::clone(&self.archive);
-        if !succeeds(async { Ok(spawn_blocking(move || archive.deliver_now()).await??) }).await {
+        let is_delivered =
+            succeeds(async { Ok(spawn_blocking(move || archive.deliver_now()).await??) }).await;
+        if !is_delivered {
             tracing::warn!("the last events reach the trail when a front end next uses this disk");
         } else if is_stored {
             let end = async {
@@ -190,6 +213,8 @@ impl Events {
         let archive = Arc::clone(&self.archive);
         if !succeeds(async { Ok(spawn_blocking(move || archive.ship_now()).await??) }).await {
             tracing::warn!("the last events are shipped when a front end next uses this disk");
+        } else if is_delivered && (self.configured.ships || self.trail.is_some()) {
+            succeeds(async { Ok(self.local.remove().await?) }).await;
         }
     }
 }

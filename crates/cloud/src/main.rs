@@ -18,6 +18,7 @@ mod front_end;
 mod front_ends;
 mod health;
 mod kms_clusters;
+mod local_events;
 mod progress;
 mod recovery;
 mod sealing_key;

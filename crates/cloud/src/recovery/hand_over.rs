@@ -10,7 +10,7 @@ use super::report::Report;
 use crate::backend::Backend;
 use crate::backup::{recovery_key, shipping};
 use crate::error::{Context as _, Result};
-use crate::front_ends;
+use crate::{front_ends, local_events};
 
 const POLL: Duration = Duration::from_millis(250);
 const UNFINISHED: &str = "the hand-over is unfinished; repeat it, or run `casemate-cloud installation hand-over --cancel`";
@@ -22,8 +22,14 @@ pub(crate) fn run(backend: &Backend, timeout: Duration, report: &Report) -> Resu
         ship_everything(backend, timeout, report).context(UNFINISHED)?;
     }
     driver::stop_all(&*backend.driver).context("the store is complete, but some HSMs still run")?;
+    for (front_end, directory) in backend.runtime.block_on(local_events::list(&backend.database))? {
+        report.note(format!(
+            "Warning: the front end {front_end} stopped without sending all its events. Copy its \
+             {directory} to a new front end."
+        ));
+    }
     report.note(format!(
-        "Keep {}: it may have events that no store has.",
+        "The events of this command are only in {}.",
         backend.config.events_directory().display()
     ));
     report.note("The store has every write, and the HSMs are stopped. Restore the installation on its new machines.");
