@@ -128,6 +128,21 @@ def test_root_on_an_installed_host_needs_no_option_and_leaves_the_files_to_the_s
         wait_until_shipped(cloud)
         assert as_root("casemate-cloud status").stdout.startswith("Keys served: yes. ")
 
+        # A compromised service plants a link to a file of root's.
+        (victim := host / "victim").write_text("intact")
+        victim.chmod(0o600)
+        (link := state / "rotate-credentials.pid").symlink_to(victim)
+        assert "Permission denied" in as_root("casemate-cloud rotate credentials").stderr
+        assert victim.read_text() == "intact"
+        link.unlink()
+
+        for command in "backup export --output .", "backup extract-credentials extracted", "rotate credentials --new-key next.key":
+            done = as_root(f"casemate-cloud {command}")
+            assert done.returncode == 0, done.stderr
+        assert list(cloud.directory.glob("service-1*.backup")) and (cloud.directory / "extracted/credentials.json").exists()
+        (cloud.directory / "next.key").rename(cloud.recovery_key)
+        wait_until_shipped(cloud)
+
         kill_everything(installed)
         shutil.rmtree(state)
         assert "`casemate-cloud restore all`" in as_root("casemate-cloud status").stderr

@@ -5,6 +5,7 @@ use std::ffi::CString;
 use std::fs::{self, DirBuilder, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::Path;
+use std::sync::OnceLock;
 
 use nix::errno::Errno;
 use nix::sys::prctl;
@@ -17,14 +18,25 @@ use crate::error::{Context as _, Result};
 const PACKAGED: &str = "casemate-cloud";
 /// The unit's `StateDirectoryMode`.
 const DIRECTORY_MODE: u32 = 0o711;
+const CAP_DAC_OVERRIDE: u32 = 1 << 1;
+const CAP_DAC_READ_SEARCH: u32 = 1 << 2;
+
+/// The capabilities that this process has kept for [`Access::OperatorsFiles`].
+static KEPT: OnceLock<u32> = OnceLock::new();
 
 /// The files that a command still reaches as that user.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
     ServicesFiles,
-    /// All that root does, because its arguments name files such as the recovery key. The programs
-    /// that it starts do not inherit this.
+    /// It reads all that root does, because its arguments name files such as the recovery key, and
+    /// writes them inside [`with_operators_files`]. The programs that it starts do not inherit this.
     OperatorsFiles,
+}
+
+/// Only a service that runs as root can have used such a file. Another user's link to one proves nothing.
+fn is_only_for_root(file: &Path) -> bool {
+    file.symlink_metadata().is_ok_and(|it| it.uid() == 0)
+        && file.metadata().is_ok_and(|it| it.uid() == 0 && it.mode() & 0o044 == 0)
 }
 
 /// The service's user and group, or `None` if this process is not root or the service is.
@@ -32,16 +44,17 @@ fn owner(config_file: &Path, config: &Config) -> Result<Option<(Uid, Gid)>> {
     if !Uid::effective().is_root() || config.driver == DriverKind::Netns {
         return Ok(None);
     }
-    // Only a service that runs as root can have used such credentials.
-    let is_roots = |file: fs::Metadata| file.uid() == 0 && file.mode() & 0o044 == 0;
-    if config.hsms.credentials_file().metadata().is_ok_and(is_roots) {
+    let (directory, packaged) = (&config.hsms.directory, User::from_name(PACKAGED).ok().flatten());
+    let is_packaged = directory
+        .metadata()
+        .is_ok_and(|it| packaged.as_ref().is_some_and(|user| user.uid.as_raw() == it.uid()));
+    if !is_packaged && is_only_for_root(&config.hsms.credentials_file()) {
         return Ok(None);
     }
-    let directory = &config.hsms.directory;
     // systemd creates the directory only when the service first starts.
     if !directory.exists()
         && config_file == Path::new(config::INSTALLED)
-        && let Some(user) = User::from_name(PACKAGED)?
+        && let Some(user) = packaged
     {
         DirBuilder::new()
             .recursive(true)
@@ -73,14 +86,33 @@ pub(crate) fn assume(config_file: &Path, config: &Config, access: Access) -> Res
     change().context(format!("cannot become user {user}, who owns `hsms.directory`"))
 }
 
-/// Leaves this thread, and those that it starts, only the capability `CAP_DAC_OVERRIDE`.
-#[expect(unsafe_code, reason = "nix does not wrap capset")]
 fn keep_only_file_access() -> nix::Result<()> {
+    let keep = |kept| set_capabilities(kept & !CAP_DAC_OVERRIDE, kept).map(|()| kept);
+    // In a container, root usually lacks `CAP_DAC_READ_SEARCH`.
+    let kept = keep(CAP_DAC_OVERRIDE | CAP_DAC_READ_SEARCH).or_else(|_| keep(CAP_DAC_OVERRIDE))?;
+    KEPT.get_or_init(|| kept);
+    Ok(())
+}
+
+/// Lets this thread bypass file permissions during `work`. Calls must not be nested.
+///
+/// The service's user can plant links in its own directories. So `work` may use only paths that the
+/// operator has chosen, and must not write through a link at the end of one.
+pub(crate) fn with_operators_files<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let Some(&kept) = KEPT.get() else { return work() };
+    set_capabilities(kept, kept)?;
+    let result = work();
+    set_capabilities(kept & !CAP_DAC_OVERRIDE, kept)?;
+    result
+}
+
+/// Applies to this thread, and to those that it starts.
+#[expect(unsafe_code, reason = "nix does not wrap capset")]
+fn set_capabilities(effective: u32, permitted: u32) -> nix::Result<()> {
     const VERSION_3: u32 = 0x2008_0522;
-    const DAC_OVERRIDE: u32 = 1 << 1;
     let mut header = [VERSION_3, 0];
     // The effective, permitted and inheritable sets, for capabilities 0 to 31 and for 32 to 63.
-    let sets = [DAC_OVERRIDE, DAC_OVERRIDE, 0, 0, 0, 0];
+    let sets = [effective, permitted, 0, 0, 0, 0];
     // SAFETY: both arrays have the layout that capset(2) gives for version 3, and outlive the call.
     let result =
         unsafe { nix::libc::syscall(nix::libc::SYS_capset, header.as_mut_ptr(), sets.as_ptr()) };

@@ -1,6 +1,8 @@
 //! The recovery key's file, which also names the signer of the installation's backups.
 
+use std::fs::File;
 use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use casemate_backup::{Identity, Signer};
@@ -8,7 +10,7 @@ use casemate_control_plane::{BackupKeys, HostingConfig, Installation};
 use casemate_sdk::admin::backup::{KeyShare, RecoveryKey};
 
 use crate::error::{Context as _, Error, Result};
-use crate::files;
+use crate::service_user::with_operators_files;
 
 /// Readers of PEM ignore text outside a block.
 const SIGNER_LINE: &str = "Backup signer:";
@@ -26,12 +28,20 @@ pub(crate) fn identity_of(keys: &BackupKeys) -> Identity {
 
 /// Creates an installation's credentials and its recovery key.
 pub(crate) fn init(config: &HostingConfig, file: &Path, fips_mode: bool) -> Result<()> {
-    Installation::init(config, file, fips_mode)?;
+    with_operators_files(|| Ok(Installation::init(config, file, fips_mode)?))?;
     add_signer(file, &Installation::backup_keys(config)?)
 }
 
-pub(crate) fn add_signer(file: &Path, keys: &BackupKeys) -> Result<()> {
-    let mut opened = files::append(file, files::PRIVATE)?;
+/// Writes a new key to `file`, whose name ends in `.key`, and its public key beside it.
+pub(crate) fn write(key: &RecoveryKey, file: &Path, keys: &BackupKeys) -> Result<()> {
+    with_operators_files(|| Ok(key.write(&file.with_extension(""), 1, 1, &[])?))?;
+    add_signer(file, keys)
+}
+
+fn add_signer(file: &Path, keys: &BackupKeys) -> Result<()> {
+    let mut options = File::options();
+    options.append(true).custom_flags(nix::libc::O_NOFOLLOW);
+    let mut opened = with_operators_files(|| options.open(file).context(file.display()))?;
     let mut lines = format!("{SIGNER_LINE} {}\n", identity_of(keys).signer());
     if !keys.retired_seeds.is_empty() {
         lines += &format!("{ROTATIONS_LINE} {}\n", keys.retired_seeds.len());
@@ -44,14 +54,16 @@ pub(crate) fn add_signer(file: &Path, keys: &BackupKeys) -> Result<()> {
 
 pub(crate) fn read(file: &Path) -> Result<RecoveryKey> {
     let encrypted = || Err(Error::from(format!("{} is encrypted", file.display())));
-    Ok(RecoveryKey::combine(vec![KeyShare::read(file, encrypted)?])?)
+    let share = with_operators_files(|| KeyShare::read(file, encrypted))?;
+    Ok(RecoveryKey::combine(vec![share])?)
 }
 
 /// The newest signer that any of these files names. A retired one must not be trusted by itself.
 pub(crate) fn newest_signer(files: &[PathBuf]) -> Result<Option<Signer>> {
     let mut newest: Option<(u32, Signer)> = None;
     for file in files {
-        let text = zeroize::Zeroizing::new(casemate_keyfile::read_text(file)?);
+        let text = with_operators_files(|| Ok(casemate_keyfile::read_text(file)?))?;
+        let text = zeroize::Zeroizing::new(text);
         let value = |name| text.split(['\n', '\r']).find_map(|line| line.trim().strip_prefix(name));
         let Some(signer) = value(SIGNER_LINE) else { continue };
         let rotations = value(ROTATIONS_LINE).map_or(Ok(0), |it| it.trim().parse());

@@ -1,5 +1,7 @@
 //! Writes a part of a restore point into a new directory.
 
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use casemate_control_plane::copies::{CopySource, extract_copy};
@@ -12,7 +14,8 @@ use super::source::{Downloaded, Source};
 use crate::backup::installation_files::Locations;
 use crate::backup::stored_copies::StoredCopies;
 use crate::backup::table;
-use crate::error::Result;
+use crate::error::{Context as _, Result};
+use crate::service_user::with_operators_files;
 
 #[derive(Clone, Copy)]
 pub(crate) enum Part {
@@ -44,8 +47,20 @@ pub(crate) fn run(
             }
         }
     };
+    with_operators_files(|| {
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(directory)
+            .context(directory.display())
+    })?;
     let found = source.download(configured.as_ref(), &runtime, &downloads, report);
-    found.and_then(write).inspect_err(|_| remove(directory))?;
+    if let Err(error) = found.and_then(write) {
+        return with_operators_files(|| {
+            remove(directory);
+            Err(error)
+        });
+    }
     remove(&downloads);
     report.note(format!("Wrote {}. Keep it secret.", directory.display()));
     Ok(())

@@ -30,6 +30,7 @@ use crate::backup::stored_copies::StoredCopies;
 use crate::backup::{recovery_key, table};
 use crate::config::{Config, DriverKind};
 use crate::error::{Context as _, Error, Result};
+use crate::service_user::with_operators_files;
 
 /// Set once a copy's clusters have left the original's addresses.
 const RELOCATED_NOTE: &str = "restore-relocated";
@@ -203,7 +204,7 @@ pub(super) fn load(
     plan: &Plan,
     report: &Report,
 ) -> Result<Loaded> {
-    Locations::of(&config).write(&plan.files)?;
+    with_operators_files(|| Locations::of(&config).write(&plan.files))?;
     plan.damage.iter().for_each(|it| report.add(Fact::Damage(&it.to_string())));
     report.note("Loading the database.");
     import_metadata(

@@ -16,6 +16,7 @@ use crate::backend::Backend;
 use crate::config::Config;
 use crate::error::{Context as _, Result};
 use crate::files;
+use crate::service_user::with_operators_files;
 
 /// Also marks the directory, so that `backup remove-drill` deletes no other.
 const CONFIG: &str = "drill.toml";
@@ -50,7 +51,9 @@ impl Scratch {
         }
         let mut directory = std::path::absolute(settings.prefix)?;
         directory.as_mut_os_string().push(ids::hex("-", 8));
-        DirBuilder::new().mode(0o700).create(&directory).context(directory.display())?;
+        with_operators_files(|| {
+            DirBuilder::new().mode(0o700).create(&directory).context(directory.display())
+        })?;
         fs::create_dir_all(directory.join(settings.state))?;
         let text = format!("listen = \"127.0.0.1:0\"\n[hsms]\n{hsms}");
         files::write(&directory.join(CONFIG), files::PRIVATE, &text)?;
@@ -108,5 +111,5 @@ pub(crate) fn remove(directory: &Path) -> Result<()> {
     destroy_daemons(
         &Config::load(&directory.join(CONFIG)).context("this is no drill's directory")?,
     )?;
-    fs::remove_dir_all(directory).context(directory.display())
+    with_operators_files(|| fs::remove_dir_all(directory).context(directory.display()))
 }

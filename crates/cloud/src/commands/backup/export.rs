@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::backend::Backend;
 use crate::error::Result;
 use crate::recovery::keys;
+use crate::service_user::with_operators_files;
 
 #[derive(clap::Args)]
 pub(crate) struct Export {
@@ -22,7 +23,8 @@ impl Export {
         }
         let mut failures = Vec::new();
         for cluster in backend.installation.hosted_clusters()?.into_iter().map(|it| it.id) {
-            match backend.installation.back_up(&cluster, &self.output) {
+            let back_up = || Ok(backend.installation.back_up(&cluster, &self.output)?);
+            match with_operators_files(back_up) {
                 Ok(Some(written)) => {
                     println!("{}", written.path.display());
                     if !written.has_majority {

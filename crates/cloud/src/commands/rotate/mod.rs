@@ -16,6 +16,7 @@ use crate::config::Config;
 use crate::error::{Context as _, Result};
 use crate::progress::Progress;
 use crate::recovery::rotation::replace_secrets_key;
+use crate::service_user::with_operators_files;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Action {
@@ -37,7 +38,8 @@ impl Configured<Action> {
         match self.action {
             Action::Credentials(rotate) => rotate.run(config_file),
             Action::Ca => {
-                Installation::rotate_authority(&Config::load(config_file)?.hsms)?;
+                let hsms = Config::load(config_file)?.hsms;
+                with_operators_files(|| Ok(Installation::rotate_authority(&hsms)?))?;
                 println!("The installation CA has a new key.");
                 Ok(())
             }
@@ -64,9 +66,9 @@ impl RotateRecoveryKey {
             return Err("the recovery key's file name must end in .key".into());
         }
         let (keys, key) = (Installation::backup_keys(&hsms)?, RecoveryKey::generate()?);
-        key.write(&file.with_extension(""), 1, 1, &[])?;
-        recovery_key::add_signer(file, &keys)?;
-        Installation::set_recovery_key(&hsms, &key.recipient("operator").key)
+        recovery_key::write(&key, file, &keys)?;
+        let public_key = key.recipient("operator").key;
+        with_operators_files(|| Ok(Installation::set_recovery_key(&hsms, &public_key)?))
             .context(format!("{} is not in use", file.display()))?;
         println!("Wrote the new recovery key to {}. Move it offline.", file.display());
         println!("Give every front end the new credentials and restart it.");

@@ -9,6 +9,7 @@ use crate::backup::installation_files::{CREDENTIALS, Locations};
 use crate::config::Config;
 use crate::error::{Context as _, Result};
 use crate::recovery::report::Report;
+use crate::service_user::with_operators_files;
 
 /// Older chains of the files are not searched for a rotation.
 const CHAINS_MAX: usize = 64;
@@ -60,11 +61,11 @@ pub(super) fn catch_up(
         report.note("The store has later credentials. A merge takes them first, and the rest depends on them.");
         return Ok(true);
     }
-    sealed_credentials::write(&path, content).context(
+    with_operators_files(|| Ok(sealed_credentials::write(&path, content)?)).context(
         "the store has later credentials, which `casemate-cloud backup extract-credentials \
          extracted` writes into the directory of that name",
     )?;
-    locations.write(&own)?;
+    with_operators_files(|| locations.write(&own))?;
     report.note(format!(
         "Took the store's credentials. Give {} to every front end, and restart it.",
         path.display()

@@ -8,11 +8,13 @@ use std::path::{Path, PathBuf};
 
 use casemate_control_plane::{CredentialsFile, HostingConfig};
 use casemate_sdk::admin::backup::RecoveryKey;
+use nix::fcntl::renameat;
 use nix::unistd::{AccessFlags, access};
 
 use crate::backup::recovery_key;
 use crate::error::{Context as _, Result};
 use crate::recovery::report::Report;
+use crate::service_user::with_operators_files;
 
 /// The public key comes first, because the private key's name marks the end.
 const EXTENSIONS: [&str; 2] = ["pub", "key"];
@@ -47,7 +49,7 @@ pub(super) fn advance(
         }
         None => begin(&mut credentials, new_key).context("nothing was changed")?,
     }
-    credentials.write(hsms)?;
+    with_operators_files(|| Ok(credentials.write(hsms)?))?;
     name_key(hsms, report)
 }
 
@@ -95,12 +97,18 @@ fn begin(credentials: &mut CredentialsFile, file: Option<&Path>) -> Result<()> {
         return Err(format!("{private} is the current recovery key: move it away").into());
     }
     for unused in EXTENSIONS.map(|it| pending(&file, it)).iter().filter(|it| it.exists()) {
-        fs::remove_file(unused).context(unused.display())?;
+        with_operators_files(|| fs::remove_file(unused).context(unused.display()))?;
     }
     credentials.begin_rotation(&key.recipient("operator").key, &file)?;
-    key.write(&private.with_extension(""), 1, 1, &[])?;
-    recovery_key::add_signer(&private, &credentials.backup_keys()?)?;
+    recovery_key::write(&key, &private, &credentials.backup_keys()?)?;
     Ok(File::open(file.with_file_name(""))?.sync_all()?)
+}
+
+/// The service's user can change the path in the credentials, so its directory is resolved only once.
+fn rename_within_directory(from: &Path, to: &Path) -> Result<()> {
+    let directory = File::open(to.with_file_name(""))?;
+    let [from, to] = [from, to].map(|it| it.file_name().unwrap_or_default());
+    Ok(renameat(&directory, from, &directory, to)?)
 }
 
 /// Gives the key of the rotation that is under way its name, unless an earlier run has.
@@ -114,7 +122,7 @@ pub(super) fn name_key(hsms: &HostingConfig, report: &Report) -> Result<()> {
         if from.exists() && to.exists() {
             return Err(format!("{} is in the way of {}", to.display(), from.display()).into());
         } else if from.exists() {
-            fs::rename(from, &to).context(to.display())?;
+            with_operators_files(|| rename_within_directory(&from, &to)).context(to.display())?;
         }
     }
     report.note(format!("Wrote the new recovery key to {}. New backups need it.", file.display()));
