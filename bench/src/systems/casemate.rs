@@ -4,10 +4,10 @@ use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use casemate_protocol::messages::HsmStatus;
+use casemate_tests::Network;
 
 use super::{Name, Part, System, first_existing, run, scratch};
 use crate::error::Error;
@@ -24,19 +24,10 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// A cluster, gone with its owner.
 pub(crate) struct Cluster {
     directory: tempfile::TempDir,
-    network: u8,
+    network: Network,
     hsms: u8,
     /// What its daemons have in their environment.
     environment: Vec<(&'static str, String)>,
-}
-
-/// Loopback networks from 100 on, by process id and turn, keep runs apart from each other and from the network 0 of a person's own
-/// cluster.
-fn network() -> u8 {
-    static TURN: AtomicU32 = AtomicU32::new(0);
-    let turn = TURN.fetch_add(1, Ordering::Relaxed);
-    let place = std::process::id().wrapping_mul(7).wrapping_add(turn) % 150;
-    u8::try_from(place).unwrap_or(0).saturating_add(100)
 }
 
 impl Part for Cluster {}
@@ -66,7 +57,8 @@ impl Cluster {
         hsms: u8,
         environment: Vec<(&'static str, String)>,
     ) -> Result<Self, Error> {
-        let cluster = Self { directory: scratch()?, network: network(), hsms, environment };
+        let network = Network::take().map_err(Error::io("cannot reserve a loopback network"))?;
+        let cluster = Self { directory: scratch()?, network, hsms, environment };
         cluster.up()?;
         Ok(cluster)
     }
@@ -83,7 +75,8 @@ impl Cluster {
             .arg(self.directory.path());
         if !self.configuration().exists() {
             command
-                .args(["--hsms", &self.hsms.to_string(), "--network", &self.network.to_string()])
+                .args(["--hsms", &self.hsms.to_string()])
+                .args(["--network", &self.network.number().to_string()])
                 .args(["--admin-password", PASSWORD, "--user-password", PASSWORD]);
         }
         run(&mut command).map(drop)
@@ -188,7 +181,7 @@ impl Cluster {
 
     /// Returns the address of an HSM's application port, as `casemate dev` gives them.
     fn address_of(&self, number: u8) -> String {
-        format!("127.{}.{number}.1:2223", self.network)
+        format!("127.{}.{number}.1:2223", self.network.number())
     }
 
     /// Returns the directory that its data is in.

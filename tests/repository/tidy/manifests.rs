@@ -73,7 +73,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "crypto",
         ],
     ),
-    ("bench", &["sdk", "client", "crypto", "protocol", "raw-client"]),
+    ("bench", &["sdk", "client", "crypto", "protocol", "raw-client", "tests"]),
     ("faults", &["client", "pkcs11-loader", "protocol", "tests"]),
     ("fuzz/calls", &["pkcs11"]),
     (
