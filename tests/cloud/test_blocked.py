@@ -9,6 +9,7 @@ from installation import Cloud
 from pool import Host, Pool
 from processes import BIN, run, wait_for
 from released import FIXTURES, NETWORK, unpack
+from prometheus import Prometheus
 from remedies import paste, printed_steps, wait_for_lines
 from tenant import refused
 
@@ -66,11 +67,12 @@ def test_an_hsm_that_lost_its_disk_is_replaced_before_its_deleted_peer_goes():
 
 
 def test_a_lost_majority_is_shown_on_every_front_end_with_the_calls_that_repair_it():
-    with Cloud(front_ends=2, hsms={"grace_seconds": 2}) as cloud:
+    with Cloud(front_ends=2, hsms={"grace_seconds": 2}) as cloud, Prometheus(cloud) as prometheus:
         cluster = cloud.create_account().create_cluster().bring_up("abc")
         generate_key(cluster, "kept")
         lose(*(instance(cloud, hsm["HsmId"]) for hsm in cluster.describe()["Hsms"][:2]))
 
+        prometheus.wait_for_alerts("MaintenanceBlocked")
         summary = f"Maintenance of {cluster.id} is blocked."
         remedy = wait_for_finding(cloud, summary)["remedy"]
         assert "delete all HSMs and create new ones" in cluster.describe()["StateMessage"]
