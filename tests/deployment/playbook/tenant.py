@@ -1,4 +1,4 @@
-"""A tenant of the installation, on the operator's system: tenant.py set-up | create-keys | load | verify."""
+"""A tenant of the installation, on the operator's system: tenant.py set-up | create-keys | load | verify | encrypt | decrypt."""
 
 import itertools
 import json
@@ -163,5 +163,15 @@ def verify() -> None:
         use(kms, *keys[-1])
 
 
+def encrypt() -> None:
+    kms = client("kms")
+    key = kms.create_key()["KeyMetadata"]["KeyId"]
+    Path("ciphertext").write_bytes(kms.encrypt(KeyId=key, Plaintext=b"kept")["CiphertextBlob"])
+
+
+def decrypt() -> None:
+    assert client("kms").decrypt(CiphertextBlob=Path("ciphertext").read_bytes())["Plaintext"] == b"kept"
+
+
 if __name__ == "__main__":
-    {"set-up": set_up, "create-keys": create_keys, "load": load, "verify": verify}[sys.argv[1]]()
+    {"set-up": set_up, "create-keys": create_keys, "load": load, "verify": verify, "encrypt": encrypt, "decrypt": decrypt}[sys.argv[1]]()

@@ -31,7 +31,8 @@
   casemate_unit:
     name: casemate-cloud
     restart_for: >-
-      {{ ['/etc/casemate/cloud.toml', '/etc/casemate/database-url', '/usr/bin/casemate-cloud'] + casemate_store_files | map(attribute='path') | list }}
+      {{ ['/etc/casemate/cloud.toml', '/etc/casemate/database-url', casemate_state ~ '/credentials.json', '/usr/bin/casemate-cloud']
+      + casemate_store_files | map(attribute='path') | list }}
     reload_for: [/etc/casemate/api.pem]
     # This hands the clients' address to another machine.
     stop_first: "{{ ['keepalived'] if casemate_virtual_address else [] }}"
