@@ -166,8 +166,10 @@ def lose(victim, machines, account, sealed):
         first, second, third, spare = (states[it] for it in ADDRESSES)
         return {first, spare} == {"free", "running"} and second == third == "running"
 
-    def zeroizations():
-        return (victim.directory / "lib/casemate-standby.log").read_text().count("zeroized at the provider's request")
+    def has_old_secrets():
+        with contextlib.suppress(FileNotFoundError):
+            return secrets.read_bytes() == old_secrets
+        return False
 
     wait_for(is_spread, watcher.pool)
     assert watcher.pool()[victim.address] == "running"
@@ -178,10 +180,10 @@ def lose(victim, machines, account, sealed):
         wait_for(is_repaired, lambda: watcher.cloud("status"))
         more_keys()
     secrets = victim.directory / "lib/casemate-standby/module.sealed"
-    old_secrets, count = secrets.read_bytes(), zeroizations()
+    old_secrets = secrets.read_bytes()
     victim.boot()
     # The only host of a zone is free for just a moment, because an HSM moves back to it.
-    wait_for(lambda: zeroizations() > count and is_spread(), watcher.pool)
+    wait_for(lambda: not has_old_secrets() and is_spread(), watcher.pool)
     wait_for(lambda: "serving" in victim.cloud("status"), lambda: victim.cloud("status"))
     assert secrets.exists() == (watcher.pool()[victim.address] == "running")
     assert not secrets.exists() or secrets.read_bytes() != old_secrets
