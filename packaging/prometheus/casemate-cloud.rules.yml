@@ -306,4 +306,4 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: A rotation of the credentials is unfinished, so the old ones may still work
-          description: Run `casemate-cloud rotate credentials --resume`.
+          description: Run `casemate-cloud status`, which names the step that is left.

@@ -16,7 +16,7 @@ from daemons import instance, running
 from installation import Cloud, toml
 from kms_keys import assert_decrypts, create, encrypt
 from processes import BIN, loopback_network, run
-from remedies import paste
+from remedies import finding, paste, wait_for_finding
 from snapshots import empty
 
 SERVICE_USER = 64_123
@@ -65,6 +65,18 @@ def test_a_missing_configuration_says_how_to_name_one(tmp_path):
 def test_progress_appears_only_on_a_terminal(sqlite_cloud):
     output, shown = on_terminal(sqlite_cloud, "rotate", "secrets-key")
     assert re.search(r"\[\d+ s\] Replacing the secrets key", shown) and re.fullmatch(r"Encrypted \d+ secrets under secrets key \d+\.\n", output)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("rotation", ["ca", "recovery-key --new-key new.key"])
+def test_a_rotation_that_needs_a_restart_is_reported_until_then(rotation):
+    with Cloud() as cloud:
+        cloud.command("rotate", *rotation.split(), cwd=cloud.directory)
+        assert "restart" in wait_for_finding(cloud, "uses the former one")["action"]
+        assert cloud.front_end.metrics()["credentials_rotating"] == 1
+        cloud.front_end.kill()
+        cloud.front_end.start()
+        assert not finding(cloud, "uses the former one") and cloud.front_end.metrics()["credentials_rotating"] == 0
 
 
 @pytest.mark.slow

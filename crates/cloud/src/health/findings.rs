@@ -246,6 +246,12 @@ fn recoveries(seen: &Observation, found: &mut Findings) {
 }
 
 fn credentials(seen: &Observation, found: &mut Findings) {
+    if seen.credentials_need_restart {
+        let summary = "The credentials file has a new CA or recovery key, but this front end uses the former one.";
+        let action = "Give the file to every front end, and restart each, for example with \
+            `systemctl restart casemate-cloud`.";
+        found.add(Severity::Warning, summary, None, action);
+    }
     if seen.rotating_credentials {
         let summary =
             "A rotation of the credentials is unfinished, so the old ones may still work.";

@@ -82,7 +82,7 @@ fn front_end(seen: &Observation, out: &mut Output<'_>) -> Result {
     out.gauge("certificate_missing_names", "Names that the API certificate lacks", missing)?;
     let failing = seen.failing_proxies.len();
     out.gauge("xks_proxies_failing", "XKS proxies that failed their last call", failing)?;
-    let rotating = seen.rotating_credentials;
+    let rotating = seen.rotating_credentials || seen.credentials_need_restart;
     out.gauge(
         "credentials_rotating",
         "Whether a rotation of the credentials is unfinished",

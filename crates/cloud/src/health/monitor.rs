@@ -262,12 +262,13 @@ impl Monitor {
 
 type Poll = fn(&Monitor, &Sources) -> Result<()>;
 
-const POLLS: [(Poll, Duration); 10] = [
+const POLLS: [(Poll, Duration); 11] = [
     (poll_service_clusters, POLL_PAUSE),
     (poll_reconciler, POLL_PAUSE),
     (poll_records, POLL_PAUSE),
     (poll_checks, POLL_PAUSE),
     (poll_front_ends, POLL_PAUSE),
+    (poll_credentials, POLL_PAUSE),
     (poll_hosts, POLL_PAUSE),
     (poll_network, POLL_PAUSE),
     (poll_backup, PROBE_PAUSE),
@@ -383,6 +384,12 @@ fn poll_checks(monitor: &Monitor, Sources { database, runtime, .. }: &Sources) -
         time: runtime.block_on(database.now())?,
     };
     monitor.update(|seen| seen.checks = Some(checks));
+    Ok(())
+}
+
+fn poll_credentials(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let is_needed = sources.installation.credentials_need_restart()?;
+    monitor.update(|seen| seen.credentials_need_restart = is_needed);
     Ok(())
 }
 

@@ -59,6 +59,8 @@ pub(crate) struct Observation {
     pub(crate) recoveries: Vec<Recovered>,
     /// Whether `rotate credentials` has begun and not finished.
     pub(crate) rotating_credentials: bool,
+    /// Whether `rotate ca` or `rotate recovery-key` has changed the file since this front end started.
+    pub(crate) credentials_need_restart: bool,
     /// Whether one file system holds both the HSMs' data and the credentials that open it.
     pub(crate) credentials_beside_hsms: bool,
     /// Absent on Kubernetes.

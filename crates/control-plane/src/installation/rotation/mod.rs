@@ -29,6 +29,11 @@ impl Installation {
         })
     }
 
+    /// Whether the credentials file has a CA or a recovery key that this process takes only at its start.
+    pub fn credentials_need_restart(&self) -> Result<bool> {
+        self.site.credentials.need_restart(&self.site.config.credentials_file())
+    }
+
     /// Writes the public roots of the credentials in use into the state directory.
     pub fn publish_roots(&self) -> Result<()> {
         self.site.credentials.publish_roots(&self.site.config.directory)

@@ -63,6 +63,14 @@ impl LiveCredentials {
         Ok(())
     }
 
+    /// Whether the file has a change that [`Self::reload`] does not take.
+    pub(crate) fn need_restart(&self, path: &Path) -> Result<bool> {
+        let (read, used) = (Credentials::read(path)?, &**self);
+        let is_ahead = read.generation() > used.generation()
+            || read.retired_recovery_keys.len() > used.retired_recovery_keys.len();
+        Ok(is_ahead && read.progress() == used.progress())
+    }
+
     /// Makes this process log in to service clusters of any generation.
     pub(crate) fn accept_retired_logins(&self, path: &Path) -> Result<()> {
         let _replacing = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
