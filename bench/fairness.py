@@ -17,6 +17,8 @@ from full_account import Case, FullAccount
 from installation import Cloud
 from kms import PLAINTEXT, post, signed
 from postgres import Postgres
+from processes import wait_for
+from remedies import status
 from tenant import Account
 
 CPU_TARGET_MS = 20
@@ -103,6 +105,12 @@ def encrypt_p99(victim: Account, key: str, flood: list[Case], seconds: int) -> f
         return Wrk(cloud, "victim", encrypt, 1, seconds).totals()["p99"] / 1000
 
 
+def has_filled_caches(cloud: Cloud) -> bool:
+    """Filling them would count as the requests' CPU time, and raise the quiet latency."""
+    time.sleep(1)
+    return not any(it["filling"] for it in status(cloud)["state"]["caches"].values())
+
+
 def measure_isolation(database: str | None, scale: float, rounds: int, seconds: int) -> tuple[list[Cost], dict[str, float]]:
     settings = {"database": database} if database else {}
     with Cloud(**settings) as cloud:
@@ -112,6 +120,7 @@ def measure_isolation(database: str | None, scale: float, rounds: int, seconds: 
         cloud.settings |= {"limits": {}, "kms": {"requests_per_second": 100_000}}
         cloud.front_end.kill()
         cloud.front_end.start()
+        wait_for(lambda: has_filled_caches(cloud), lambda: status(cloud))
         costs = [measure_cpu(cloud, case, rounds) for case in cases]
         victim.kms.encrypt(KeyId=key, Plaintext=b"warm")
         worst = {cost.case.service: cost.case for cost in sorted(costs, key=lambda cost: cost.later)}
@@ -136,7 +145,7 @@ def measure_writes(seconds: int) -> list[float]:
 
 
 def report_isolation(costs: list[Cost], p99: dict[str, float]) -> list[tuple[str, str, bool]]:
-    print("| request | front-end CPU, ms | the first after a start, ms |\n| --- | ---: | ---: |")
+    print("| request | front-end CPU, ms | the first one, ms |\n| --- | ---: | ---: |")
     for cost in costs:
         print(f"| {cost.case.name} | {cost.later:.1f} | {cost.first:.1f} |")
     print("\n| one tenant sends | another's Encrypt p99, ms | relative |\n| --- | ---: | ---: |")
