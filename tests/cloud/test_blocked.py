@@ -8,8 +8,8 @@ from daemons import generate_key, has_key, instance, instances, lose, steps
 from installation import Cloud
 from pool import Host, Pool
 from processes import BIN, run, wait_for
-from released import FIXTURES, NETWORK, unpack
 from prometheus import Prometheus
+from released import FIXTURES, NETWORK, unpack
 from remedies import paste, printed_steps, wait_for_lines
 from tenant import refused
 
