@@ -360,9 +360,9 @@ def test_a_role_for_a_shared_issuer_must_test_a_claim_that_identifies_the_custom
 @pytest.mark.parametrize(
     ("claim", "loose", "exact"),
     [
-        ("sub", ["repo:shop*", "repo:s*p/api:*", "*shop*"], ["repo:shop/a*"]),
+        ("sub", ["repo:shop*", "repo:s*p/api:*", "*shop*", "repo:sh?p/*"], ["repo:shop/a*", "repo:shop/ap?:*"]),
         ("repository_owner", ["shop*", "*shop"], ["shop"]),
-        ("email", ["*@*", "ana@*", "*example.com", "*@eu.example.*", "*@*.com"], ["*@eu.example.com", "*@*.example.com"]),
+        ("email", ["*@*", "ana@*", "*example.com", "*@eu.example.*", "*@*.com", "*@eu.example.co?"], ["*@eu.example.com", "*@*.example.com"]),
         ("hd", ["*example.com", "*.*"], ["*.example.com"]),
     ],
 )
@@ -370,6 +370,12 @@ def test_a_wildcard_in_the_customers_name_identifies_nobody(server, sts, trust, 
     token = server.token("shared", job("shop/api") | {"email": "ana@eu.example.com", "hd": "eu.example.com"})
     results = {it: outcome(sts, trust("shared", when("StringLike", f"ISSUER:{claim}", it)), token) for it in loose + exact}
     assert results == dict.fromkeys(loose, "AccessDenied") | dict.fromkeys(exact, "OK")
+
+
+def test_a_public_mail_domain_identifies_nobody(server, sts, trust):
+    token = server.token("shared", {"email": "ana@gmail.com"})
+    roles = [trust("shared", when("StringLike", "ISSUER:email", it)) for it in ("*@gmail.com", "ana@gmail.com")]
+    assert [outcome(sts, role, token) for role in roles] == ["AccessDenied", "OK"]
 
 
 def test_such_a_role_for_a_well_known_issuer_cannot_be_saved(account, server, sts):

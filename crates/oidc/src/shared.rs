@@ -53,24 +53,43 @@ pub(crate) const CUSTOMER_CLAIMS: [&str; 24] = [
 /// What precedes the customer's name in a structured subject.
 const PREFIXES: [&str; 5] = ["account:", "organization:", "owner:", "project_path:", "repo:"];
 
-/// A different name that begins and ends like `name`, so that any `*` in or beside that matches it.
-fn similar_name(name: &str, other: &str) -> String {
-    [name, other, name].concat()
+/// Anybody can get an address in these domains of the well-known issuers.
+const PUBLIC_DOMAINS: [&str; 2] = ["gmail.com", "googlemail.com"];
+/// How many characters of a name are varied. Each costs one evaluation of the trust policy.
+const VARIED_MAX: usize = 64;
+
+/// Other names that a wildcard would confuse with `name`. A `*` in or beside it matches the first,
+/// which begins and ends like it. A `?` matches one of the rest, which differ in one character.
+fn similar_names(name: &str, other: &str) -> Vec<String> {
+    let changed = name.char_indices().take(VARIED_MAX).map(|(at, old)| {
+        [&name[..at], if old == '~' { "!" } else { "~" }, &name[at + old.len_utf8()..]].concat()
+    });
+    std::iter::once([name, other, name].concat()).chain(changed).collect()
 }
 
-/// The same for a domain. The result is no subdomain of it, nor of the domain that its owner registered.
-fn similar_domain(domain: &str, other: &str) -> String {
+/// Only the last two labels vary, because subdomains belong to the same customer.
+fn similar_domains(domain: &str, other: &str) -> Vec<String> {
     let start = domain.rmatch_indices('.').nth(1).map_or(0, |(dot, _)| dot + 1);
-    [domain, other, &domain[start..]].concat()
+    let (subdomains, registered) = domain.split_at(start);
+    similar_names(registered, other).iter().map(|it| [subdomains, it].concat()).collect()
 }
 
-/// The value that the customer claim `claim` would have for another customer, who imitates `value`
-/// as closely as an issuer allows. `other` is the text in which their name differs.
+fn similar_addresses(user: &str, domain: &str, other: &str) -> Vec<String> {
+    let mut addresses: Vec<_> =
+        similar_domains(domain, other).iter().map(|it| format!("{user}@{it}")).collect();
+    if PUBLIC_DOMAINS.iter().any(|it| it.eq_ignore_ascii_case(domain)) {
+        addresses.extend(similar_names(user, other).iter().map(|it| format!("{it}@{domain}")));
+    }
+    addresses
+}
+
+/// The values that the customer claim `claim` would have for other customers, who imitate `value`
+/// as closely as an issuer allows. There is at least one. `other` is text that no policy contains.
 #[must_use]
-pub fn claim_of_other_customer(claim: &str, value: &str, other: &str) -> String {
+pub fn claims_of_other_customers(claim: &str, value: &str, other: &str) -> Vec<String> {
     match (claim, value.rsplit_once('@')) {
-        ("email", Some((user, host))) => return format!("{user}@{}", similar_domain(host, other)),
-        ("hd", _) => return similar_domain(value, other),
+        ("email", Some((user, domain))) => return similar_addresses(user, domain, other),
+        ("hd", _) => return similar_domains(value, other),
         _ => {}
     }
     let structured = PREFIXES.iter().find_map(|it| Some((*it, value.strip_prefix(it)?)));
@@ -79,16 +98,19 @@ pub fn claim_of_other_customer(claim: &str, value: &str, other: &str) -> String 
     let is_whole = below.is_empty() && claim != "sub";
     if structured.is_none() && !below.starts_with('/') && !is_whole {
         // In a URL or an opaque subject, the customer can be anywhere.
-        return other.into();
+        return vec![other.into()];
     }
-    // In `NAME@ID`, either part can identify the customer.
-    let parts: Vec<_> = name.split('@').map(|part| similar_name(part, other)).collect();
-    [prefix, &parts.join("@"), below].concat()
+    // In `NAME@ID`, either part can identify the customer, so both differ.
+    let (name, id) = match name.split_once('@') {
+        Some((name, id)) => (name, format!("@{id}{other}{id}")),
+        None => (name, String::new()),
+    };
+    similar_names(name, other).iter().map(|it| [prefix, it, &id, below].concat()).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::claim_of_other_customer;
+    use super::claims_of_other_customers;
 
     #[test]
     fn another_customer_differs_only_in_the_customers_name() {
@@ -105,7 +127,14 @@ mod tests {
             ("email", "ana@example.com", "ana@example.com-example.com"),
             ("hd", "eu.example.com", "eu.example.com-example.com"),
         ] {
-            assert_eq!(claim_of_other_customer(claim, value, "-"), expected);
+            assert_eq!(claims_of_other_customers(claim, value, "-")[0], expected);
         }
+    }
+
+    #[test]
+    fn each_character_varies_and_so_does_the_user_of_a_public_domain() {
+        assert_eq!(claims_of_other_customers("repository", "é~/a", "-")[1..], ["~~/a", "é!/a"]);
+        let addresses = claims_of_other_customers("email", "ana@gmail.com", "-");
+        assert!(addresses.contains(&"ana-ana@gmail.com".into()));
     }
 }

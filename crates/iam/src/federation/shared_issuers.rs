@@ -1,7 +1,9 @@
 //! Keeps a role from trusting the other customers of a shared issuer.
 
+use std::collections::BTreeMap;
+
 use casemate_aws_wire::{Code, Error, Result, ids};
-use casemate_oidc::{Issuers, claim_of_other_customer};
+use casemate_oidc::{Issuers, claims_of_other_customers};
 
 use super::WebIdentity;
 use crate::Call;
@@ -38,17 +40,24 @@ pub(super) fn check_use(
 ) -> Result<()> {
     let Some(customer_claims) = &identity.customer_claims else { return Ok(()) };
     let other = ids::uuid();
-    let context = |key: &str| -> Vec<String> {
-        let values = (access.context)(key);
-        match identity.claim_of(key).filter(|claim| customer_claims.iter().any(|it| it == claim)) {
-            Some(claim) => {
-                values.iter().map(|it| claim_of_other_customer(claim, it, &other)).collect()
-            }
-            None => values,
-        }
+    let imitate = |claim: &str| -> Vec<Vec<String>> {
+        let values = identity.claim_values(claim).unwrap_or_default();
+        values.iter().map(|value| claims_of_other_customers(claim, value, &other)).collect()
     };
-    let decision = call.decide(&Access { context: &context, ..*access });
-    if matches!(decision, Ok(()) | Err(Denial::TooComplex)) {
+    let imitations: BTreeMap<_, _> =
+        customer_claims.iter().map(|claim| (claim.as_str(), imitate(claim))).collect();
+    let is_admitted = |customer: usize| {
+        let context = |key: &str| -> Vec<String> {
+            match identity.claim_of(key).and_then(|claim| imitations.get(claim)) {
+                Some(values) => values.iter().map(|it| it[customer % it.len()].clone()).collect(),
+                None => (access.context)(key),
+            }
+        };
+        let decision = call.decide(&Access { context: &context, ..*access });
+        matches!(decision, Ok(()) | Err(Denial::TooComplex))
+    };
+    let customers = imitations.values().flatten().map(Vec::len).max().unwrap_or(1);
+    if (0..customers).any(is_admitted) {
         let (action, requirement) = (access.action, requirement(&identity.provider.name));
         return Err(Error::access_denied(format!(
             "Not authorized to perform {action}: {requirement}"
