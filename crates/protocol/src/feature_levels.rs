@@ -1,11 +1,11 @@
 //! The feature level that each release supports.
 
 /// The newest feature level that this build supports.
-pub const NEWEST: u32 = 5;
+pub const NEWEST: u32 = 6;
 
 /// Each level, and the first version (major, minor) that supports it. Earlier versions support level 0.
-const LEVELS: [(u32, (u64, u64)); 5] =
-    [(1, (0, 2)), (2, (0, 3)), (3, (0, 4)), (4, (0, 5)), (NEWEST, (0, 6))];
+const LEVELS: [(u32, (u64, u64)); 6] =
+    [(1, (0, 2)), (2, (0, 3)), (3, (0, 4)), (4, (0, 5)), (5, (0, 6)), (NEWEST, (0, 7))];
 
 /// Returns the newest level that a software version supports.
 #[must_use]
@@ -37,7 +37,8 @@ mod tests {
             ("0.4.0", 3),
             ("0.5.0", 4),
             ("0.6.0", 5),
-            ("1.0", 5),
+            ("0.7.0", 6),
+            ("1.0", 6),
             ("", 0),
         ] {
             assert_eq!(level_of_version(version), level, "{version}");
