@@ -75,7 +75,9 @@ pub(super) fn current(mut arguments: Vec<OsString>) -> Vec<OsString> {
         let rest = option.map_or_else(|| Some(rest.to_vec()), |it| without(it, rest))?;
         Some(now.split(' ').map(OsString::from).chain(config.iter().cloned()).chain(rest).collect())
     });
-    respelled.unwrap_or(arguments)
+    // Without an action, the former group shows the help of the group that has its actions now.
+    let group = (first == "backup-store").then(|| [&["backup".into()], config, rest].concat());
+    respelled.or(group).unwrap_or(arguments)
 }
 
 /// `None` if the option is absent.
@@ -180,6 +182,17 @@ mod tests {
             let matches = Command::command().try_get_matches_from(respelled(released)).unwrap();
             let path = std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand());
             assert_eq!(Vec::from_iter(path.map(|(name, _)| name)).join(" "), now);
+        }
+    }
+
+    #[test]
+    fn every_released_command_and_group_has_its_help() {
+        for row in RELEASED.lines().map(str::trim) {
+            let word = row.split(' ').next().unwrap();
+            for line in [format!("{word} --help"), format!("{word} -h"), format!("help {word}")] {
+                let parsed = Command::try_parse_from(respelled(&line));
+                assert_eq!(parsed.err().map(|it| it.exit_code()), Some(0), "{line}");
+            }
         }
     }
 
