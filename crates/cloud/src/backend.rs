@@ -4,9 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use casemate_control_plane::driver::{
-    Driver, Fabric, KubernetesDriver, NetnsDriver, ProcessDriver,
-};
+use casemate_control_plane::driver::{Driver, Fabric, NetnsDriver, ProcessDriver};
 use casemate_control_plane::pool::{Hosts, KeyStores, PoolDriver};
 use casemate_control_plane::{HostingError, Installation, Reconciler, model};
 use casemate_database::{Database, Secrets};
@@ -102,8 +100,7 @@ impl Backend {
         let (driver, fabric): (Arc<dyn Driver>, _) = match config.driver {
             DriverKind::Process => (Arc::new(process()?), None),
             DriverKind::Kubernetes => {
-                let (config, database) = (config.kubernetes()?, database.clone());
-                (Arc::new(KubernetesDriver::new(config, database, handle.clone())?), None)
+                (config.kubernetes()?.into_driver(database.clone(), handle.clone())?, None)
             }
             DriverKind::Pool => {
                 let hosts = Hosts::new(config.pool()?, &config.hsms).exit(Exit::Configuration)?;

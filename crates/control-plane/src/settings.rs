@@ -3,7 +3,7 @@
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
-use crate::driver::KubernetesDriver;
+use crate::driver::network_policy_objection;
 use crate::network::Rule;
 
 /// Limits per account and region.
@@ -46,7 +46,7 @@ impl ApiSettings {
     /// Why the driver could not enforce a security group's rule.
     #[must_use]
     pub fn objection(&self, rule: &Rule) -> Option<String> {
-        KubernetesDriver::objection(rule).filter(|_| self.network_policies)
+        network_policy_objection(rule).filter(|_| self.network_policies)
     }
 
     /// Whether the installation serves `region`.

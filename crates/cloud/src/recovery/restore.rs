@@ -10,7 +10,7 @@ use std::path::Path;
 
 use casemate_backup::{Archive, METADATA, Plan, import_metadata};
 use casemate_control_plane::copies::CopySource;
-use casemate_control_plane::driver::{Driver as _, KubernetesDriver, ProcessDriver};
+use casemate_control_plane::driver::{Driver as _, ProcessDriver};
 use casemate_control_plane::model::{Cluster, ClusterState, HsmState};
 use casemate_control_plane::pool::Hosts;
 use casemate_control_plane::{HostingConfig, Installation, RestoreOutcome};
@@ -154,7 +154,7 @@ impl Request<'_> {
             }
             DriverKind::Kubernetes => {
                 let handle = runtime.handle().clone();
-                KubernetesDriver::new(config.kubernetes()?, database, handle)?.list()?
+                config.kubernetes()?.into_driver(database, handle)?.list()?
             }
         };
         objection(self.scope, daemons.first().map(String::as_str))

@@ -11,7 +11,7 @@ use crate::network::{Peer, Rule, SecurityGroup};
 const GROUP_LABEL: &str = "casemate/security-group";
 
 /// Why a rule cannot be enforced. An `ipBlock` would also admit other accounts' pods.
-pub(super) fn objection(rule: &Rule) -> Option<String> {
+pub(crate) fn objection(rule: &Rule) -> Option<String> {
     let Peer::Block(block) = &rule.peer else { return None };
     let direction = if rule.egress { "egress rule to" } else { "ingress rule from" };
     (block.0.prefix_len() > 0 && rule.traffic.covers_client_port()).then(|| {
