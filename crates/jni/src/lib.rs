@@ -14,6 +14,7 @@ mod mechanism;
 use std::panic::catch_unwind;
 use std::ptr;
 
+use casemate_linkage as _;
 use jni_sys::{JNIEnv, jbyteArray, jclass, jint};
 use zeroize::Zeroizing;
 

@@ -44,6 +44,7 @@ mod token;
 mod token_handles;
 mod ulong;
 
+use casemate_linkage as _;
 use cryptoki_sys::{
     CK_FLAGS, CK_FUNCTION_LIST_PTR_PTR, CK_INTERFACE_PTR, CK_INTERFACE_PTR_PTR, CK_RV,
     CK_ULONG_PTR, CK_UTF8CHAR_PTR, CK_VERSION_PTR,

@@ -84,9 +84,13 @@ static inline const char *from_environment(const char *name) {
     return value;
 }
 
+#ifndef LOAD_FLAGS
+#define LOAD_FLAGS (RTLD_NOW | RTLD_LOCAL)
+#endif
+
 /* Loads $MODULE; `*library` is the handle for dlclose. */
 static inline struct CK_FUNCTION_LIST_3_0 *load(void **library) {
-    *library = dlopen(from_environment("MODULE"), RTLD_NOW | RTLD_LOCAL);
+    *library = dlopen(from_environment("MODULE"), LOAD_FLAGS);
     if (*library == NULL)
         die("dlopen: %s", dlerror());
     CK_RV (*get)(CK_UTF8CHAR_PTR, CK_VERSION_PTR, CK_INTERFACE_PTR_PTR, CK_FLAGS);

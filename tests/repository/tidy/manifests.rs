@@ -22,8 +22,9 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("crates/sdk", &["client", "evidence", "keyfile", "crypto", "protocol"]),
     ("crates/local", &["sdk", "keyfile", "crypto"]),
     ("crates/kmip", &["sdk", "crypto"]),
-    ("crates/pkcs11", &["sdk"]),
-    ("crates/jni", &["sdk", "crypto"]),
+    ("crates/linkage", &[]),
+    ("crates/pkcs11", &["linkage", "sdk"]),
+    ("crates/jni", &["linkage", "sdk", "crypto"]),
     ("crates/ksp", &["sdk", "crypto"]),
     (
         "crates/cli",

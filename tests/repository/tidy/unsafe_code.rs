@@ -3,7 +3,7 @@
 use crate::tree::{Tree, Violation, code, has_word};
 
 /// Where `unsafe` is allowed, and why.
-const BOUNDARIES: [(&str, &str); 14] = [
+const BOUNDARIES: [(&str, &str); 15] = [
     ("crates/crypto/", "calls AWS-LC"),
     ("crates/platform/", "calls the SEV guest driver"),
     ("crates/appliance/", "mounts file systems and loads kernel modules"),
@@ -14,6 +14,7 @@ const BOUNDARIES: [(&str, &str); 14] = [
     ("crates/cli/src/main.rs", "must allow it in `rsa_aes.rs`"),
     ("crates/pkcs11/", "is called by C"),
     ("crates/jni/src/lib.rs", "is called by the JVM"),
+    ("crates/linkage/", "stands in for a function of glibc"),
     ("crates/ksp/", "is called by Windows"),
     ("bench/", "calls PKCS#11 modules and AWS-LC"),
     ("fuzz/calls/", "calls a PKCS#11 module"),
