@@ -13,27 +13,30 @@ import tempfile
 from pathlib import Path
 
 import conftest  # noqa: F401 (clears the AWS clients' environment)
-from backup_store import directory_store, store_directory, wait_until_shipped
+from backup_store import directory_store, restore, store_directory, wait_until_shipped
 from daemons import generate_key, instances
-from disasters import stop
+from disasters import dump_database, restore_database, stop
 from external_stores import connected_store, external_key
 from faulty_proxy import FIRST, URL, faulty_proxy
 from installation import Cloud
-from kms_keys import connect, create, create_store, encrypt, import_material
+from kms_keys import connect, create, create_store, encrypt, import_material, state
 from measured import AttestedCluster, MeasuredHost, tables
 from pool import Host, Pool
 from processes import BIN, ROOT, run, wait_for
 from tenant import policy
+from test_sealed_credentials import seal, tpm
 from test_trail import SEGMENTS, change, table, wait_until_signed
 
 FIXTURES = ROOT / "tests/cluster/compatibility/cloud"
 STORES, ATTESTED, ROTATED = FIXTURES / "store", FIXTURES / "attested", FIXTURES / "rotated"
+HISTORIES, SEALED = FIXTURES / "histories", FIXTURES / "sealed"
 # Stored data holds addresses, so fixtures have a network that no other test takes.
 NETWORK = 9
 CONTEXT = {"EncryptionContext": {"purpose": "fixture"}}
 MANIFEST = "fixture.json"
 # In the directory of a rotated installation. `delete_state` leaves these.
 NEW_KEY, OWN_STORE, OWN_TRAIL, CUSTOMER = "recovery-2.key", "tmp-store", "tmp-trail", "tmp-customer"
+OWN_TPM = "tmp-tpm"
 
 
 def encode(data):
@@ -97,8 +100,12 @@ def write_cluster(account, manifest):
 
 
 def shut_down(cloud, cluster, manifest):
-    (cloud.directory / MANIFEST).write_text(json.dumps(manifest, indent=1))
     wait_until_shipped(cloud, cluster)
+    stop_and_tidy(cloud, manifest)
+
+
+def stop_and_tidy(cloud, manifest):
+    (cloud.directory / MANIFEST).write_text(json.dumps(manifest, indent=1))
     stop(cloud)
     cloud.command("stop-hsms")
     # The front end writes these again at each start, and they name this machine's paths.
@@ -165,6 +172,74 @@ def write_rotated():
         archive(cloud.directory, ROTATED)
 
 
+def write_histories():
+    """Its database was rolled back twice. The first lost history was merged, and the second discarded.
+
+    It also has a session, and several backups of a tenant's cluster.
+    """
+    with self_contained_cloud() as cloud:
+        cloud.initialize()
+        cloud.front_end.start()
+        account = cloud.create_account()
+        kms, manifest = account.kms, {"account": account.id} | write_keys(account)
+        manifest |= write_principals(account, manifest["rotated"])
+
+        @contextlib.contextmanager
+        def lost_history():
+            wait_until_shipped(cloud)
+            dump = dump_database(cloud)
+            yield
+            wait_until_shipped(cloud)
+            stop(cloud)
+            restore_database(cloud, dump)
+            dump.unlink()
+            cloud.front_end.start()
+            wait_for(lambda: cloud.front_end.metrics().get("database_lost_writes") == 1)
+
+        # The merged history disables this key and the current one enables it, so a second merge would show.
+        manifest["enabled_again"] = create(kms)
+        with lost_history():
+            manifest["merged_ciphertext"] = encode(encrypt(kms, create(kms)))
+            kms.disable_key(KeyId=manifest["enabled_again"])
+        restore(cloud, "--merge")
+        wait_for(lambda: state(kms, manifest["enabled_again"]) == "Disabled")
+        kms.enable_key(KeyId=manifest["enabled_again"])
+        cloud.command("deletions", "resume")
+        with lost_history():
+            kms.create_alias(AliasName="alias/discarded", TargetKeyId=manifest["signing"])
+            kms.disable_key(KeyId=manifest["signing"])
+            account.iam.delete_access_key(UserName="user", AccessKeyId=manifest["user"]["AccessKeyId"])
+        cloud.command("restore", "accept-loss")
+
+        cluster = write_cluster(account, manifest)
+        earlier = {it["BackupId"] for it in cluster.backups()}
+        cluster.create_hsm("c")
+        cluster.wait("ACTIVE", 3)
+        account.hsm.delete_hsm(ClusterId=cluster.id, HsmId=cluster.describe()["Hsms"][-1]["HsmId"])
+        cluster.wait("ACTIVE", 2)
+        manifest["backup_with_key"] = wait_for(lambda: [it for it in cluster.backups() if it["BackupId"] not in earlier])[0]["BackupId"]
+        manifest["backups"] = [it["BackupId"] for it in cluster.backups()]
+        for backup in manifest["backups"]:
+            account.hsm.modify_backup_attributes(BackupId=backup, NeverExpires=True)
+        session = account.using(manifest["user"]).sts.assume_role(RoleArn=manifest["role"], RoleSessionName="fixture")["Credentials"]
+        manifest |= {"session": session | {"Expiration": session["Expiration"].isoformat()}}
+        cluster.directory.rename(cloud.directory / CUSTOMER)
+        shut_down(cloud, cluster, manifest)
+        archive(cloud.directory, HISTORIES)
+
+
+def write_sealed():
+    """Its credentials are sealed by an emulated TPM, whose state is in its directory."""
+    with tempfile.TemporaryDirectory() as tpm_state, tpm(tpm_state), self_contained_cloud() as cloud:
+        seal(cloud)
+        cloud.initialize()
+        cloud.front_end.start()
+        account = cloud.create_account()
+        stop_and_tidy(cloud, {"account": account.id, "root": account.credentials} | write_keys(account))
+        shutil.copytree(tpm_state, cloud.directory / OWN_TPM)
+        archive(cloud.directory, SEALED)
+
+
 def attested_pool():
     """A host for the service cluster, three for an attested cluster and its witness, and a spare."""
     return Pool([Host("a"), *map(MeasuredHost, "abca")], network=NETWORK)
@@ -211,4 +286,6 @@ def unpack(fixture, cloud):
 if __name__ == "__main__":
     write_installation()
     write_rotated()
+    write_histories()
+    write_sealed()
     write_attested()

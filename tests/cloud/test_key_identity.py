@@ -9,7 +9,6 @@ from unittest import mock
 
 import pytest
 from backup_store import directory_store, restore, wait_until_shipped
-from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from daemons import revive
@@ -87,11 +86,9 @@ def test_records_that_collided_under_the_previous_release_are_safe_also_on_its_h
         try:
             with mock.patch("installation.BIN", programs):
                 lost, later = collide(cloud)
-            with pytest.raises(InvalidSignature):
-                lost[0]()
             cloud.front_end.kill()
             cloud.front_end.start()
-            assert wait_for_finding(cloud, "service-1 lacks 4 key materials")["severity"] == "critical"
+            assert wait_for_finding(cloud, "service-1 has lost writes")["severity"] == "critical"
             assert_fail_until_merged(cloud, lost, later)
             cloud.command("backup-store", "claim")
             follow_status(cloud)

@@ -2,13 +2,17 @@
 
 import base64
 import contextlib
+import os
 import shutil
+from datetime import UTC, datetime, timedelta
+from unittest import mock
 
 import pytest
 from backup_store import delete_state, directory_store, drill, kill_everything, restore, store_directory, wait_until_shipped
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from daemons import generate_key, has_key, instances
+from disasters import start_with_clock
 from installation import Cloud
 from kms_keys import assert_decrypts, create, encrypt, state
 from measured import tables
@@ -18,10 +22,13 @@ from released import (
     CONTEXT,
     CUSTOMER,
     FIXTURES,
+    HISTORIES,
     NETWORK,
     NEW_KEY,
+    OWN_TPM,
     OWN_TRAIL,
     ROTATED,
+    SEALED,
     STORES,
     attested_pool,
     extract,
@@ -29,6 +36,7 @@ from released import (
     unpack,
 )
 from tenant import ADMIN, Account, Cluster, refused
+from test_sealed_credentials import assert_no_plaintext, tpm
 from test_trail import change, faults, wait_until_signed
 
 
@@ -56,6 +64,19 @@ def released_with_store(request):
 @fixture_for_each(ROTATED)
 def rotated(request):
     with self_contained_cloud() as cloud:
+        yield cloud, unpack(request.param, cloud)
+
+
+@fixture_for_each(HISTORIES)
+def histories(request):
+    with self_contained_cloud() as cloud:
+        yield cloud, unpack(request.param, cloud)
+
+
+@fixture_for_each(SEALED)
+def sealed(request, tmp_path):
+    extract(request.param, tmp_path)
+    with tpm(tmp_path / OWN_TPM), self_contained_cloud() as cloud:
         yield cloud, unpack(request.param, cloud)
 
 
@@ -131,6 +152,64 @@ def test_a_rotated_installation_of_a_release_has_its_external_keys_and_continues
     assert "are authentic" in cloud.command("check-records").stdout
     wait_until_signed(cloud.directory / OWN_TRAIL, account, *written["requests"], change(account))
     assert faults(cloud.command("verify-trail")) == {}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("source", ["disk", "store"])
+def test_the_merged_and_the_discarded_history_of_a_release_stay_so(histories, source):
+    cloud, written = histories
+    if source == "store":
+        delete_state(cloud)
+        restore(cloud)
+    cloud.front_end.start()
+    wait_until_shipped(cloud)
+    assert cloud.front_end.metrics()["database_lost_writes"] == 0
+    restore(cloud, "--merge")
+    kms = assert_everything_works(cloud, written, cloud.directory / CUSTOMER).account.kms
+    assert_decrypts(kms, base64.b64decode(written["merged_ciphertext"]))
+    assert state(kms, written["enabled_again"]) == "Enabled"
+    assert "alias/discarded" not in [it["AliasName"] for it in kms.list_aliases()["Aliases"]]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("source", ["disk", "store"])
+def test_a_tenants_backup_of_a_release_becomes_a_cluster(histories, source):
+    cloud, written = histories
+    if source == "store":
+        delete_state(cloud)
+        restore(cloud)
+    cloud.front_end.start()
+    root = Account(cloud, written["account"], written["root"])
+    original = Cluster(root, written["cluster"])
+    assert {it["BackupId"] for it in original.backups()} >= set(written["backups"])
+    root.subnets = list(original.describe()["SubnetMapping"].values())
+    clone = root.create_cluster(SourceBackupId=written["backup_with_key"])
+    clone.create_hsm()
+    clone.wait("ACTIVE", 1)
+    shutil.copy(cloud.directory / CUSTOMER / "ca.crt", clone.ca)
+    clone.configure()
+    assert has_key(clone, "tenant-key")
+
+
+@pytest.mark.slow
+def test_a_session_of_a_release_keeps_its_role(histories):
+    cloud, written = histories
+    offset = datetime.fromisoformat(written["session"]["Expiration"]) - timedelta(minutes=50) - datetime.now(UTC)
+    start_with_clock(cloud, f"{offset.total_seconds():+.0f}")
+    kms = Account(cloud, written["account"], written["session"]).kms
+    with mock.patch("botocore.auth.get_current_datetime", lambda: datetime.now(UTC) + offset):
+        assert state(kms, written["rotated"]) == "Enabled"
+        with refused("AccessDeniedException"):
+            encrypt(kms, written["rotated"])
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can use a TPM")
+def test_the_sealed_credentials_of_a_release_open(sealed):
+    cloud, written = sealed
+    cloud.front_end.start()
+    assert_keys_work(Account(cloud, written["account"], written["root"]), written)
+    assert_no_plaintext(cloud)
 
 
 def test_the_backup_and_recovery_key_of_a_release_recover_its_service_cluster(released):

@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.geteuid() != 0, reason="on
 
 
 @contextlib.contextmanager
-def tpm():
+def tpm(state=None):
     with tempfile.TemporaryDirectory() as directory, pytest.MonkeyPatch.context() as patch:
         socket = Path(directory) / "tpm"
         ports = ["--server", f"type=unixio,path={socket}", "--ctrl", f"type=unixio,path={socket}.ctrl"]
@@ -28,7 +28,7 @@ def tpm():
         wrapper.chmod(0o755)
         patch.setenv("PATH", directory, prepend=":")
         patch.setenv("SYSTEMD_TPM2_DEVICE", f"swtpm:path={socket}")
-        with subprocess.Popen(["swtpm", "socket", "--tpm2", "--tpmstate", f"dir={directory}", "--flags", "not-need-init,startup-clear", *ports]) as server:
+        with subprocess.Popen(["swtpm", "socket", "--tpm2", "--tpmstate", f"dir={state or directory}", "--flags", "not-need-init,startup-clear", *ports]) as server:
             try:
                 wait_for(lambda: socket.exists() and socket.with_suffix(".ctrl").exists())
                 yield
