@@ -7,6 +7,7 @@ import shutil
 import signal
 from pathlib import Path
 
+from moving_files import read_files
 from processes import wait_for
 from tenant import USER
 
@@ -53,9 +54,13 @@ def freeze(*processes):
     """Stops processes, so that their directories can be deleted."""
     for process in processes:
         os.kill(process, signal.SIGSTOP)
+
     # A thread that is still in a system call can create another file.
-    threads = [thread / "stat" for process in processes for thread in Path(f"/proc/{process}/task").iterdir()]
-    wait_for(lambda: all(not thread.exists() or thread.read_text().rsplit(") ", 1)[1][0] in "TZ" for thread in threads))
+    def have_stopped():
+        threads = read_files(Path("/proc"), *(f"{process}/task/*/stat" for process in processes))
+        return all(stat.rsplit(b") ", 1)[1][0] in b"TZ" for stat in threads.values())
+
+    wait_for(have_stopped)
 
 
 def lose(*directories):

@@ -1,7 +1,6 @@
 """An installation made by `casemate-cloud installation init`, and its front ends."""
 
 import contextlib
-import gzip
 import http.client
 import json
 import os
@@ -10,6 +9,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+from moving_files import expanded, read_files
 from processes import BIN, loopback_network, run, wait_for
 from tenant import Account
 
@@ -29,18 +29,11 @@ def toml(settings, prefix=""):
 
 def read_events(directory):
     """The events of all files under a directory, which a front end may be compressing or moving."""
-    while True:
-        files = sorted(directory.glob("**/*.jsonl*"), key=lambda file: file.name)
-        with contextlib.suppress(FileNotFoundError):
-            # A segment's compressed part replaces the segment.
-            texts = {
-                file.name.split(".")[0]: (gzip.decompress if file.suffix == ".gz" else bytes)(file.read_bytes())
-                for file in files
-                if file.suffix in (".gz", ".jsonl")
-            }
-            if files == sorted(directory.glob("**/*.jsonl*"), key=lambda file: file.name):
-                events = [json.loads(line) for text in texts.values() for line in text.split(b"\n")[:-1]]
-                return sorted(events, key=lambda event: event["eventTime"])
+    files = sorted(read_files(directory, "**/*.jsonl", "**/*.jsonl.gz").items(), key=lambda it: it[0].name)
+    # A segment's compressed part replaces the segment.
+    texts = {path.name.split(".")[0]: expanded(path, content) for path, content in files}
+    events = [json.loads(line) for text in texts.values() for line in text.split(b"\n")[:-1]]
+    return sorted(events, key=lambda event: event["eventTime"])
 
 
 class FrontEnd:

@@ -7,6 +7,7 @@ from daemons import generate_key, has_key, instance, instances, lose, running
 from disasters import cut_power, deletions, dump_database, restore_database
 from installation import Cloud
 from kms_keys import assert_decrypts, connect, create, create_store, encrypt
+from moving_files import stored_bytes
 from processes import wait_for
 
 pytestmark = pytest.mark.slow
@@ -17,7 +18,7 @@ def replace(cloud, directory, node):
     lose(directory)
     wait_for(lambda: not directory.exists(), cloud.front_end.log.read_text)
     voters = rf"voters changed nodes=\{{\d+, \d+, {node}\}}"
-    wait_for(lambda: any(re.search(voters, log.read_text()) for log in cloud.directory.glob("instances/*/log")))
+    wait_for(lambda: re.search(voters.encode(), stored_bytes(cloud.directory, "instances/*/log")))
 
 
 @pytest.mark.parametrize(("replaced", "reboot"), [(2, True), (3, True), (2, False)])

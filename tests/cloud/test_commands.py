@@ -127,7 +127,7 @@ def test_root_on_an_installed_host_needs_no_option_and_leaves_the_files_to_the_s
             return paste(cloud, line, {"PATH": f"{programs}:{os.environ['PATH']}"}, shell=[*on_host, "sh", "-c"])
 
         def assert_the_service_owns_everything():
-            assert [it for it in (state, *state.rglob("*")) if it.lstat().st_uid != SERVICE_USER] == []
+            assert run("find", state, "-ignore_readdir_race", "!", "-uid", SERVICE_USER).stdout == ""
             (daemon,) = running(installed)
             status = Path(f"/proc/{daemon}/status").read_text()
             assert f"Uid:\t{SERVICE_USER}\t{SERVICE_USER}\t{SERVICE_USER}" in status and re.search(r"CapPrm:\t0+\n", status)

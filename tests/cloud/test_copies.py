@@ -12,6 +12,7 @@ from disasters import cut_power, dump_database, restore_database, service_events
 from faulty_s3 import FaultyS3
 from installation import Cloud
 from kms_keys import assert_decrypts, create, encrypt
+from moving_files import copy_files
 from pool import Host, Pool
 from processes import wait_for
 from remedies import paste, wait_for_lines
@@ -191,13 +192,13 @@ def test_a_restore_to_an_earlier_time_keeps_the_current_recovery_key_and_its_own
 def test_objects_that_leave_the_store_are_replaced_by_a_new_chain(cloud, tmp_path, fault):
     kms, store = cloud.create_account().kms, store_directory(cloud)
     wait_until_shipped(cloud)
-    shutil.copytree(store, tmp_path / "snapshot")
+    copy_files(store, tmp_path / "snapshot")
     blob = ship_key(cloud, kms)
     if fault.endswith("runs"):
         stop(cloud)
     lost = store.glob("backups/*/*/*/*" if fault == "snapshot" else "backups/*/service-1/*/*")
     for path in [it for it in lost if not (tmp_path / "snapshot" / it.relative_to(store)).exists()]:
-        path.unlink()
+        path.unlink(missing_ok=True)
     if fault.endswith("runs"):
         cloud.front_end.start()
     wait_for(lambda: service_events(cloud, "ReplaceBackupChain"), lambda: logs(cloud))

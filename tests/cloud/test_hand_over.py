@@ -1,6 +1,5 @@
 """An installation moves to other machines through its backup store."""
 
-import gzip
 import re
 import shutil
 
@@ -9,6 +8,7 @@ from backup_store import directory_store, drill, kill_everything, restore, store
 from daemons import generate_key, has_key, instances, lose, running
 from installation import Cloud
 from kms_keys import assert_decrypts, connect, create, create_store, encrypt
+from moving_files import stored_bytes
 from pool import Host, Pool
 from processes import wait_for
 from remedies import status
@@ -134,11 +134,11 @@ def test_a_failed_hand_over_keeps_writes_paused_until_it_is_cancelled(old):
 def test_the_events_of_a_killed_front_end_are_reported_and_a_new_one_sends_them(old):
     request = old.create_account().kms.list_keys()["ResponseMetadata"]["RequestId"].encode()
     events, store = old.directory / "events", store_directory(old)
-    wait_for(lambda: any(request in it.read_bytes() for it in events.glob("*.jsonl")))
+    wait_for(lambda: request in stored_bytes(events, "*.jsonl"))
     old.front_end.process.kill()
 
     def is_shipped():
-        return any(request in gzip.decompress(it.read_bytes()) for it in store.rglob("*.jsonl.gz"))
+        return request in stored_bytes(store, "**/*.jsonl.gz")
 
     assert f"{UNSENT}. Copy its {events} " in old.command("hand-over").stdout and not is_shipped()
     new = restoring(Cloud(backup=old.settings["backup"]), old)

@@ -2,6 +2,7 @@
 
 import json
 
+from moving_files import stored_bytes
 from processes import wait_for
 from tenant import policy, refused
 
@@ -160,9 +161,9 @@ def test_calls_are_recorded_and_secrets_are_not_stored_in_the_clear(sqlite_cloud
         "requestParameters": {"clusterId": "cluster-aaaaaaaaaaa"},
     }
     assert event | expected == event and event["userIdentity"]["type"] == "IAMUser"
-    stored = b"".join(
-        file.read_bytes() for pattern in ("metadata.*", "log-*", "events/**/*.jsonl") for file in cloud.directory.glob(pattern)
-    )
+    events = stored_bytes(cloud.directory, "events/**/*")
+    assert event["requestID"].encode() in events
+    stored = events + stored_bytes(cloud.directory, "metadata.*", "log-*")
     for secret in (
         user.credentials["SecretAccessKey"],
         session.credentials["SecretAccessKey"],

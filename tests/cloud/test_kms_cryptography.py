@@ -11,6 +11,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from kms_keys import OAEP, assert_decrypts, create, encrypt, import_material, public_key
+from moving_files import stored_bytes
 from processes import wait_for
 from tenant import refused
 
@@ -216,9 +217,9 @@ def test_no_plaintext_or_key_material_reaches_a_file(sqlite_cloud, kms):
     last = kms.decrypt(CiphertextBlob=blob, EncryptionContext={"logged": "yes"})["ResponseMetadata"]["RequestId"]
     [event] = wait_for(lambda: [event for event in sqlite_cloud.events() if event["requestID"] == last])
     assert event["requestParameters"] == {"encryptionContext": {"logged": "yes"}} and key in json.dumps(event["resources"])
-    patterns = ("metadata.sqlite*", "log-*", "events/**/*.jsonl", "instances/service*/log", "instances/service*/data/log-*")
+    patterns = ("metadata.sqlite*", "log-*", "events/**/*", "instances/service*/log", "instances/service*/data/log-*")
     for pattern in patterns:
-        stored = b"".join(file.read_bytes() for file in sqlite_cloud.directory.glob(pattern))
+        stored = stored_bytes(sqlite_cloud.directory, pattern)
         assert stored, pattern
         for secret in (material, plaintext, data_key):
             assert not any(form in stored for form in (secret, secret.hex().encode(), base64.b64encode(secret))), pattern

@@ -14,6 +14,7 @@ from external_stores import connected_store, create_external_store, credential, 
 from faulty_proxy import FIRST, SECOND, URL, faulty_proxy, with_integrity
 from installation import Cloud, toml
 from kms_keys import assert_decrypts, connect, create, encrypt, make_due, state
+from moving_files import stored_bytes
 from pki import Pki
 from processes import BIN, run, wait_for
 from tenant import policy, refused
@@ -165,7 +166,7 @@ def test_the_life_of_an_external_key_store(cloud, proxy, account, second_account
     assert found["CreateCustomKeyStore"]["requestParameters"]["xksProxyUriEndpoint"] == URL
     assert found["CreateKey"]["responseElements"]["keyMetadata"]["xksKeyConfiguration"] == {"id": "outer"}
     assert found["Decrypt"]["requestID"] in [it["requestMetadata"]["kmsRequestId"] for it in proxy.requests]
-    written = json.dumps(cloud.events()).encode() + b"".join(it.read_bytes() for it in [cloud.front_end.log, *cloud.directory.glob("metadata.sqlite*")])
+    written = json.dumps(cloud.events()).encode() + stored_bytes(cloud.directory, "log-*", "metadata.sqlite*")
     assert FIRST[1].encode() not in written and SECOND[1].encode() not in written
 
 

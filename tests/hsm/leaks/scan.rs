@@ -102,14 +102,26 @@ impl Scanner {
     }
 
     /// Scans a directory recursively, and returns the matches and the files scanned.
+    /// The scan starts again if a running daemon renames or deletes a listed file.
     pub(crate) fn scan_directory(&self, folder: &Path) -> io::Result<(Vec<String>, Vec<PathBuf>)> {
+        for _ in 0..100 {
+            match self.scan_once(folder) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                result => return result,
+            }
+        }
+        self.scan_once(folder)
+    }
+
+    fn scan_once(&self, folder: &Path) -> io::Result<(Vec<String>, Vec<PathBuf>)> {
         let (mut found, mut files, mut folders) = (Vec::new(), Vec::new(), vec![folder.to_owned()]);
         while let Some(folder) = folders.pop() {
             for entry in std::fs::read_dir(folder)? {
-                let path = entry?.path();
-                if path.is_dir() {
+                let entry = entry?;
+                let (path, kind) = (entry.path(), entry.file_type()?);
+                if kind.is_dir() {
                     folders.push(path);
-                } else if path.is_file() {
+                } else if kind.is_file() {
                     found.extend(self.scan(&path.display().to_string(), &std::fs::read(&path)?));
                     files.push(path);
                 }
