@@ -9,10 +9,8 @@ linux:
 	@$(if $(filter Linux,$(shell uname -s)),:,$(error Casemate needs Linux: use a virtual machine or a container))
 
 # Starts a local cloud that serves the cloudhsmv2 and KMS APIs. CASEMATE_BIN names programs that are already built.
-# Optimizing them would take several times as long as this build, and a trial does not need it.
 cloud:
-	$(if $(CASEMATE_BIN),,@tests/support/setup/require rust cc)
-	$(if $(CASEMATE_BIN),,cargo build $(addprefix --package casemate-,cloud hsmd cli pkcs11))
+	$(if $(CASEMATE_BIN),,@tests/support/build-trial)
 	$(or $(CASEMATE_BIN),$(or $(CARGO_TARGET_DIR),target)/debug)/casemate-cloud dev up
 
 # Writes the JCE provider's jars to java/target.
@@ -98,8 +96,9 @@ faults-cloud: $(if $(CASEMATE_BIN),,release)
 	tests/support/setup/install
 	faults/cloud/run --minutes $(or $(MINUTES),10) $(if $(SEEDS),--seeds $(SEEDS),--runs 6) --report target/faults/cloud.md
 
-# Installs what `make up` or `make release` built, as the packages lay it out: under DESTDIR, or on this machine.
+# Installs the optimized programs, or those in CASEMATE_BIN, as the packages lay it out: under DESTDIR, or on this machine.
 install:
+	$(if $(CASEMATE_BIN),,@packaging/prepare-install)
 	packaging/install "$(DESTDIR)"
 
 # Fuzzes every parser and FFI boundary: MINUTES for each target, 1 unless set.

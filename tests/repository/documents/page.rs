@@ -53,9 +53,9 @@ fn mirror_checkout(root: &Path, programs: &Path) -> tempfile::TempDir {
             std::os::unix::fs::symlink(&path, directory.path().join(name)).unwrap();
         }
     }
-    // The programs under test stand in for the release build that the pages name.
+    // The programs under test stand in for the build that the pages name.
     std::fs::create_dir(directory.path().join("target")).unwrap();
-    std::os::unix::fs::symlink(programs, directory.path().join("target/release")).unwrap();
+    std::os::unix::fs::symlink(programs, directory.path().join("target/debug")).unwrap();
     directory
 }
 

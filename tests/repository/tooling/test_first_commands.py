@@ -1,5 +1,6 @@
 """What `make` says on a machine that lacks something. Its PATH holds only the programs that each test gives it."""
 
+import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -7,7 +8,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-TOOLS = {"cargo": '[ "$1" = --version ] || { echo compiling; exit 1; }', "cc": "", "openssl": ""}
+TOOLS = {"cargo": '[ "$1" = --version ] || { echo compiling "$@"; exit 1; }', "cc": "", "openssl": ""}
 
 
 def make(goal, directory, scripts):
@@ -16,7 +17,7 @@ def make(goal, directory, scripts):
         (directory / name).chmod(0o755)
     for name in "bash", "dirname", "make", "readlink":
         (directory / name).symlink_to(shutil.which(name))
-    done = subprocess.run(["make", goal], cwd=ROOT, env={"PATH": str(directory)}, capture_output=True, text=True, check=False)
+    done = subprocess.run(["make", goal], cwd=ROOT, env={"PATH": str(directory), "CARGO_TARGET_DIR": str(directory)}, capture_output=True, text=True, check=False)
     assert done.returncode != 0
     return done.stdout + done.stderr
 
@@ -30,6 +31,18 @@ def test_macos_gets_one_line(goal, tmp_path):
 @pytest.mark.parametrize("goal", ["up", "cloud"])
 def test_the_build_starts_without_apt(goal, tmp_path):
     assert "compiling" in make(goal, tmp_path, TOOLS)
+
+
+def test_the_trials_share_one_build_and_an_installation_is_optimized(tmp_path_factory):
+    up, cloud, install = (re.findall("compiling.*", make(goal, tmp_path_factory.mktemp(goal), TOOLS))[0] for goal in ("up", "cloud", "install"))
+    assert up == cloud and "--release" not in up and "--no-default-features" in up
+    assert "--release" in install and "--no-default-features" not in install
+
+
+def test_an_installation_does_not_replace_a_fips_build(tmp_path):
+    (tmp_path / "release").mkdir()
+    printed = make("install", tmp_path, TOOLS | {"release/casemate-hsmd": "echo casemate-hsmd 0.7.0 fips"})
+    assert "the FIPS build" in printed and "compiling" not in printed
 
 
 @pytest.mark.parametrize(
