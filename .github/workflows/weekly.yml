@@ -23,7 +23,7 @@ jobs:
           - cloud-slow
           - gateway-slow
           - windows
-          - workstation packages
+          - workstation packages debian-13
           - playbook-lints playbook
           - appliance
     runs-on: ubuntu-24.04

@@ -9,7 +9,7 @@
 #   contains, lacks             the same for a fixed string, and for a match that must not be
 #   wait_for WHAT COMMAND       until the command succeeds: for conditions, never for a time
 #
-# CASEMATE_BIN is the directory of the programs (default: the newest of target/debug and target/release).
+# CASEMATE_BIN is the directory of the programs (default: the newest of target/debug and target/release), or /usr/bin for the packages.
 # CLUSTER_MODE is the mode of the cluster: fips or non-fips (default).
 # HSMS is the number of its HSMs (default: 1).
 # CASEMATE_PASSWORD_ROUNDS is the cost of a login (default: 1000, because production's would dominate the tests' time).
@@ -62,8 +62,10 @@ take_network() {
 start_cluster() {
     local bin=${CASEMATE_BIN:-}
     [[ -n $bin ]] || bin=$(dirname "$(ls -t "$target"/{debug,release}/casemate 2>/dev/null | head -n 1)")
-    [[ -x $bin/casemate && -e $bin/libcasemate_pkcs11.so ]] || die "no programs in '$bin': build, or set CASEMATE_BIN"
-    export PATH=$bin:$PATH MODULE=$bin/libcasemate_pkcs11.so PIN=app:letmein-app CASEMATE_CONFIG=$WORK/cluster/casemate.toml
+    MODULE=$bin/libcasemate_pkcs11.so
+    [[ $bin != /usr/bin ]] || MODULE=/usr/lib/casemate/libcasemate_pkcs11.so
+    [[ -x $bin/casemate && -e $MODULE ]] || die "no programs in '$bin': build, or set CASEMATE_BIN"
+    export PATH=$bin:$PATH MODULE PIN=app:letmein-app CASEMATE_CONFIG=$WORK/cluster/casemate.toml
     export ADMIN_PIN=admin:letmein-admin CASEMATE_PASSWORD_ROUNDS=${CASEMATE_PASSWORD_ROUNDS:-1000}
     export CASEMATE_TEST_ROUNDS=${CASEMATE_TEST_ROUNDS-1000}
     take_network
