@@ -67,6 +67,8 @@ impl Health {
     }
 }
 
+/// How an HSM's remarks on its FIPS compliance begin. They say nothing about its health.
+const FIPS_REMARK: &str = "FIPS mode, but";
 /// The lag that is normal under load.
 const LAG_MAX: u64 = 1_000;
 /// How long each HSM has to report its status.
@@ -113,7 +115,8 @@ impl Survey {
         Some(format!("the {what} of zone {zone} is {health}: {reason}"))
     }
 
-    /// Findings that do not affect health: voters that share a zone, mixed versions, unsealed secrets and unlocked memory.
+    /// Findings that do not affect health: voters that share a zone, mixed versions, unsealed secrets, unlocked memory
+    /// and gaps in FIPS compliance.
     #[must_use]
     pub fn notes(&self) -> Vec<String> {
         let mut zones: BTreeMap<&str, usize> = BTreeMap::new();
@@ -125,7 +128,14 @@ impl Survey {
         let unsealed = unsealed(&self.hsms).filter(|note| !self.warnings.contains(note));
         let unlocked = name_all(&self.hsms, |hsm| hsm.memory_unlocked)
             .map(|hsms| format!("memory is not locked on {hsms}: set LimitMEMLOCK=infinity"));
-        shared.map(text).chain(self.versions()).chain(unsealed).chain(unlocked).collect()
+        let fips = self.cluster.warnings.iter().filter(|it| it.starts_with(FIPS_REMARK)).cloned();
+        shared
+            .map(text)
+            .chain(self.versions())
+            .chain(unsealed)
+            .chain(unlocked)
+            .chain(fips)
+            .collect()
     }
 
     /// Lists the HSMs' versions if they differ, as during a rolling upgrade. The witness's is unknown.
@@ -308,6 +318,7 @@ fn differ(hsms: &[Surveyed]) -> bool {
 
 fn warnings(first: &Status, hsms: &[Surveyed]) -> Vec<String> {
     let mut warnings = first.warnings.clone();
+    warnings.retain(|it| !it.starts_with(FIPS_REMARK));
     for hsm in hsms {
         if let Some(lag) = hsm.lag.filter(|lag| *lag > LAG_MAX) {
             warnings.push(format!("the HSM of zone {} is {lag} entries behind", hsm.said.zone));
