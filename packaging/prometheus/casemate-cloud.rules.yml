@@ -1,4 +1,5 @@
 # Alerts on the front ends of the cloud. A `page` needs action now, a `ticket` within days. See docs/operate/monitoring.md.
+# Generated from crates/health/src/table.
 groups:
   - name: casemate-cloud
     rules:
@@ -7,303 +8,432 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: A front end does not answer
+          summary: A front end does not answer.
           description: Run `casemate-cloud status` on its machine, and see `journalctl -u casemate-cloud` or the pod.
       - alert: CasemateCloudUnavailable
         expr: casemate_cloud_healthy == 0
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: A front end cannot serve KMS
+          summary: A front end cannot serve KMS.
           description: "`casemate-cloud status` names the cause."
-      - alert: CasemateCloudErrors
-        expr: >-
-          sum by (job) (rate(casemate_cloud_requests_total{code=~"InternalFailure|KMSInternalException|CloudHsmInternalFailureException|InternalError|DependencyTimeoutException|KeyUnavailableException|ServiceUnavailable"}[5m]))
-          / sum by (job) (rate(casemate_cloud_requests_total[5m])) > 0.05
+      - alert: CasemateCloudCredentialsUnreadable
+        expr: casemate_cloud_finding{id="credentials_unreadable"} > 0
         for: 5m
-        labels: {severity: page}
-        annotations:
-          summary: More than 5% of calls fail through faults of the service
-          description: Search the log for `request failed`.
-      - alert: CasemateCloudXksProxyFails
-        expr: casemate_cloud_xks_proxies_failing > 0
-        for: 15m
-        labels: {severity: ticket}
-        annotations:
-          summary: An XKS proxy fails a front end's calls
-          description: "`casemate-cloud status` on that front end names it and the cause."
-      - alert: CasemateCloudSettingsDiffer
-        expr: casemate_cloud_differing_settings > 0
-        for: 30m
-        labels: {severity: ticket}
-        annotations:
-          summary: The front ends differ in a shared setting
-          description: "`casemate-cloud status` names it."
-      - alert: CasemateCloudAuthoritiesDiffer
-        expr: casemate_cloud_certificate_authorities > 1
-        for: 30m
-        labels: {severity: ticket}
-        annotations:
-          summary: The front ends' certificates have different CAs
-          description: Clients may reject some of them. `casemate-cloud status` names the CAs.
-      - alert: CasemateCloudCertificateLacksName
-        expr: casemate_cloud_certificate_missing_names > 0
-        for: 30m
-        labels: {severity: ticket}
-        annotations:
-          summary: A front end's certificate lacks a configured name
-          description: Clients that use the name fail. `casemate-cloud status` shows it.
-      - alert: CasemateCloudNoMajority
-        expr: casemate_cloud_service_cluster_majority == 0
-        for: 1m
-        labels: {severity: page}
-        annotations:
-          summary: The service cluster {{ $labels.cluster }} has no majority
-          description: No key can be created, and a restarted front end cannot log in. `casemate-cloud status` names the repair.
-      - alert: CasemateCloudHsmDown
-        expr: casemate_cloud_service_cluster_hsms_healthy < casemate_cloud_service_cluster_hsms_wanted
-        for: 5m
-        labels: {severity: ticket}
-        annotations:
-          summary: The service cluster {{ $labels.cluster }} lacks an HSM
-          description: It has not been repaired. `casemate-cloud status` names the cause.
+        labels: {severity: page, id: credentials_unreadable}
+        annotations: {summary: "The front end cannot read its credentials, so it would not start again.", description: "Put the file back from another front end. If none has it, stop this one, and `casemate-cloud status` names the repair. `casemate-cloud status` has the details."}
       - alert: CasemateCloudDatabaseDown
-        expr: casemate_cloud_database_up == 0
+        expr: casemate_cloud_finding{id="database_damaged"} > 0
         for: 1m
-        labels: {severity: page}
-        annotations:
-          summary: A front end cannot read or write its database
-          description: Check the database server, its disk and the network to it.
-      - alert: CasemateCloudCacheOverflows
-        expr: casemate_cloud_cache_overflows == 1
-        for: 15m
-        labels: {severity: ticket}
-        annotations:
-          summary: Not all {{ $labels.cache }} fit in a front end's cache
-          description: The others fail while the database is down. `casemate-cloud status` names the limit.
-      - alert: CasemateCloudDatabaseLostWrites
-        expr: casemate_cloud_database_lost_writes == 1
-        labels: {severity: page}
-        annotations:
-          summary: The database has lost writes
-          description: Keys can be missing, and revocations undone. `casemate-cloud status` says whether to merge them.
-      - alert: CasemateCloudClusterLostWrites
-        expr: casemate_cloud_abandoned_chains > 0
-        labels: {severity: page}
-        annotations:
-          summary: A cluster or the credentials are older than their backup
-          description: Keys can be missing. `casemate-cloud status` says whether to merge them.
-      - alert: CasemateCloudKeyMaterialMissing
-        expr: casemate_cloud_missing_key_materials{owner="provider"} > 0
-        labels: {severity: page}
-        annotations:
-          summary: A service cluster lacks the material of KMS keys
-          description: Those keys fail. Run `casemate-cloud status`.
-      - alert: CasemateCloudKeysDiffer
-        expr: casemate_cloud_unknown_key_materials > 0 or casemate_cloud_missing_key_materials{owner="customers"} > 0
-        for: 15m
-        labels: {severity: ticket}
-        annotations:
-          summary: Material has no record, or a custom key store lacks material
-          description: Run `casemate-cloud check keys`.
-      - alert: CasemateCloudCheckOverdue
-        expr: casemate_cloud_check_overdue == 1
-        for: 15m
-        labels: {severity: page}
-        annotations:
-          summary: The keys or the backup have not been verified in time
-          description: Run `casemate-cloud status`.
-      - alert: CasemateCloudBackupDamaged
-        expr: casemate_cloud_backup_read_back_failed == 1
-        for: 5m
-        labels: {severity: ticket}
-        annotations:
-          summary: The backup store does not return what was written
-          description: A new chain replaces a damaged one. Check the store's disks, and run `casemate-cloud backup drill`.
-      - alert: CasemateCloudRecordsRefused
-        expr: casemate_cloud_database_refused_records > 0 or increase(casemate_cloud_database_refusals_total[1h]) > 0
-        labels: {severity: page}
-        annotations:
-          summary: A record in the database is not authentic
-          description: Someone else may be writing to the database. Run `casemate-cloud check records`.
-      - alert: CasemateCloudDatabaseUnverified
-        expr: casemate_cloud_database_warnings > 0
-        for: 1h
-        labels: {severity: ticket}
-        annotations:
-          summary: The database server is not verified
-          description: Add sslmode=verify-full and sslrootcert to the database URL.
-      - alert: CasemateCloudNoReconciler
-        expr: casemate_cloud_reconciler_running == 0
+        labels: {severity: page, id: database_damaged}
+        annotations: {summary: "Parts of the database are corrupt.", description: "Set it aside, and run `casemate-cloud restore database`. PostgreSQL needs an empty database for that. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudListenerFails
+        expr: casemate_cloud_finding{id="listener_fails"} > 0
         for: 2m
-        labels: {severity: page}
-        annotations:
-          summary: No front end runs the reconciler
-          description: No HSM is restarted or replaced. See the logs of the front ends.
-      - alert: CasemateCloudMaintenanceStuck
-        expr: casemate_cloud_reconciler_pass_age_seconds > 900
-        for: 1m
-        labels: {severity: page}
-        annotations:
-          summary: A maintenance job does not finish its pass
-          description: Restart this front end.
-      - alert: CasemateCloudMaintenanceFails
-        expr: casemate_cloud_reconciler_failing_jobs > 0
-        for: 10m
-        labels: {severity: ticket}
-        annotations:
-          summary: Maintenance keeps failing
-          description: "`casemate-cloud status` on this front end names the cluster and the step."
-      - alert: CasemateCloudMaintenanceBlocked
-        expr: casemate_cloud_reconciler_blocked_clusters > 0
+        labels: {severity: page, id: listener_fails}
+        annotations: {summary: "The front end cannot connect to its own listener.", description: "Check this machine's address and firewall, and `limits.connections`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudErrors
+        expr: casemate_cloud_finding{id="calls_fail"} > 0 or sum by (job) (rate(casemate_cloud_requests_total{code=~"InternalFailure|KMSInternalException|CloudHsmInternalFailureException|InternalError|DependencyTimeoutException|KeyUnavailableException|ServiceUnavailable"}[5m])) / sum by (job) (rate(casemate_cloud_requests_total[5m])) > 0.05
         for: 5m
-        labels: {severity: ticket}
-        annotations:
-          summary: A cluster cannot be repaired without the operator
-          description: "`casemate-cloud status` names the cluster, the reason and the command."
-      - alert: CasemateCloudZoneExposed
-        expr: casemate_cloud_zone_exposed_clusters > 0
-        for: 30m
-        labels: {severity: ticket}
-        annotations:
-          summary: A cluster would not survive the loss of a zone
-          description: "`casemate-cloud status` names the cluster and the zone that needs a host."
-      - alert: CasemateCloudClockAlarm
-        expr: casemate_cloud_clock_alarm == 1
-        for: 1m
-        labels: {severity: page}
-        annotations:
-          summary: The clock is not trusted
-          description: Nothing is deleted on schedule. Correct the clock.
-      - alert: CasemateCloudDeletionsSuspended
-        expr: casemate_cloud_deletions_suspended == 1
-        for: 1h
-        labels: {severity: ticket}
-        annotations:
-          summary: Scheduled deletions are suspended
-          description: "`casemate-cloud status` says why."
-      - alert: CasemateCloudUnknownHsms
-        expr: casemate_cloud_unknown_daemons > 0
-        for: 10m
-        labels: {severity: ticket}
-        annotations:
-          summary: The database does not know some HSMs
-          description: Restore a newer database, or run `casemate-cloud cluster adopt`.
-      - alert: CasemateCloudHostUnusable
-        expr: casemate_cloud_pool_hosts{state="unusable"} > 0
-        for: 10m
-        labels: {severity: ticket}
-        annotations:
-          summary: A host of the pool cannot be used
-          description: "`casemate-cloud pool list` names the host and the cause."
-      - alert: CasemateCloudNetworkFault
-        expr: casemate_cloud_pool_network_faults > 0
+        labels: {severity: page, id: calls_fail}
+        annotations: {summary: "More than 5% of calls fail through faults of the service.", description: "Search the front end's log for the error, with `journalctl -u casemate-cloud`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudErrors
+        expr: casemate_cloud_finding{id="writes_fail"} > 0
         for: 5m
-        labels: {severity: ticket}
-        annotations:
-          summary: A relay or a link fails, or an HSM lacks its current rules
-          description: "`casemate-cloud status` names it and the cause."
-      - alert: CasemateCloudNoSpareHost
-        expr: sum without (zone) (casemate_cloud_pool_free_hosts) == 0
+        labels: {severity: page, id: writes_fail}
+        annotations: {summary: "More than 5% of writes fail through faults of the service.", description: "Search the front end's log for the error, with `journalctl -u casemate-cloud`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudSettingsDiffer
+        expr: casemate_cloud_finding{id="settings_differ"} > 0
         for: 30m
-        labels: {severity: ticket}
-        annotations:
-          summary: The pool has no free host
-          description: No HSM can be created or replaced. Add a host to `pool.hosts`.
-      - alert: CasemateCloudNoBackupStore
-        expr: casemate_cloud_backup_configured == 0
-        for: 1h
-        labels: {severity: ticket}
-        annotations:
-          summary: There is no backup store
-          description: Losing the disks loses all keys. Set `url` in the [backup] table.
-      - alert: CasemateCloudBackupBehind
-        expr: casemate_cloud_backup_lag_seconds{stream!="customers"} > 300
-        for: 1m
-        labels: {severity: page}
-        annotations:
-          summary: The backup of {{ $labels.stream }} is behind
-          description: Check the backup store, its credentials and the network to it.
-      - alert: CasemateCloudCustomerBackupBehind
-        expr: casemate_cloud_backup_lag_seconds{stream="customers"} > 3600
-        for: 1m
-        labels: {severity: ticket}
-        annotations:
-          summary: The backup of a customer's cluster is behind
-          description: "`casemate-cloud status` names the cluster."
-      - alert: CasemateCloudClusterWithoutBackup
-        expr: casemate_cloud_clusters_without_backup > 0
-        for: 1h
-        labels: {severity: ticket}
-        annotations:
-          summary: A customer's cluster has no backup
-          description: "Its owner has named no recovery key. `casemate-cloud status` names the cluster."
-      - alert: CasemateCloudClusterRestored
-        expr: casemate_cloud_unreviewed_recoveries > 0
-        labels: {severity: ticket}
-        annotations:
-          summary: A cluster was restored from a copy that may lack writes
-          description: Run `casemate-cloud check keys`, tell the owners, and run `casemate-cloud cluster recoveries acknowledge`.
-      - alert: CasemateCloudSecondWriter
-        expr: casemate_cloud_backup_second_writer == 1
-        for: 1m
-        labels: {severity: page}
-        annotations:
-          summary: Another installation writes to the backup store
-          description: Stop one of the two, or give it a store of its own. `casemate-cloud status` names both.
-      - alert: CasemateCloudDiskLow
-        expr: casemate_cloud_disk_free_bytes / casemate_cloud_disk_size_bytes < 0.1
-        for: 10m
-        labels: {severity: ticket}
-        annotations:
-          summary: The {{ $labels.disk }} disk is nearly full
-          description: With a full disk, HSMs and SQLite reject writes.
-      - alert: CasemateCloudEventLogFails
-        expr: casemate_cloud_event_log_up == 0
-        for: 1m
-        labels: {severity: page}
-        annotations:
-          summary: A front end cannot write its event log
-          description: Free or enlarge the disk of the events directory.
-      - alert: CasemateCloudEventsDropped
-        expr: increase(casemate_cloud_events_dropped_total[1h]) > 0
-        for: 1m
-        labels: {severity: ticket}
-        annotations:
-          summary: Events were dropped
-          description: Tell those who rely on the event log.
-      - alert: CasemateCloudEventsNotShipped
-        expr: casemate_cloud_event_log_unshipped_seconds > 3600
-        for: 1m
-        labels: {severity: ticket}
-        annotations:
-          summary: Events are not shipped
-          description: They cannot be pruned. Check the backup store.
-      - alert: CasemateCloudTrailBehind
-        expr: casemate_cloud_trail_up == 0
+        labels: {severity: ticket, id: settings_differ}
+        annotations: {summary: "The front ends differ in a shared setting.", description: "Set the same value in each cloud.toml, and restart those front ends. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudCacheOverflows
+        expr: casemate_cloud_finding{id="cache_overflows"} > 0
         for: 15m
-        labels: {severity: ticket}
-        annotations:
-          summary: A front end cannot deliver events to the trail, or cannot sign it
-          description: Changes wait in the database, and other events on its disk. `casemate-cloud status` names the cause.
-      - alert: CasemateCloudCertificateExpires
-        expr: casemate_cloud_certificate_expiry_timestamp_seconds{certificate="api"} - time() < 14 * 86400
-        for: 1m
-        labels: {severity: ticket}
-        annotations:
-          summary: The API's certificate expires within 14 days
-          description: Replace it, and run `systemctl reload casemate-cloud`.
-      - alert: CasemateCloudHsmCertificateExpires
-        expr: casemate_cloud_certificate_expiry_timestamp_seconds{certificate!="api"} - time() < 3 * 86400
+        labels: {severity: ticket, id: cache_overflows}
+        annotations: {summary: "Not all records fit in the cache, so some fail while the database is down.", description: "Raise `limits.preload_mib`, and restart the front end. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudCredentialsUnsealed
+        expr: casemate_cloud_finding{id="credentials_unsealed"} > 0
         for: 1h
-        labels: {severity: ticket}
-        annotations:
-          summary: A certificate of {{ $labels.certificate }} expires within 3 days
-          description: Automatic renewal fails; see the logs of its HSMs.
+        labels: {severity: ticket, id: credentials_unsealed}
+        annotations: {summary: "The credentials are in plaintext, although this host has a sealing key.", description: "Run `casemate-cloud installation seal-credentials` as root. `casemate-cloud status` has the details."}
       - alert: CasemateCloudRotationUnfinished
-        expr: casemate_cloud_credentials_rotating == 1
+        expr: casemate_cloud_finding{id="restart_needed"} > 0
         for: 1h
-        labels: {severity: ticket}
-        annotations:
-          summary: A rotation of the credentials is unfinished, so the old ones may still work
-          description: Run `casemate-cloud status`, which names the step that is left.
+        labels: {severity: ticket, id: restart_needed}
+        annotations: {summary: "The credentials file has a new CA or recovery key, but this front end uses the former one.", description: "Give the file to every front end, and restart each, for example with `systemctl restart casemate-cloud`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudRotationUnfinished
+        expr: casemate_cloud_finding{id="rotation_unfinished"} > 0
+        for: 1h
+        labels: {severity: ticket, id: rotation_unfinished}
+        annotations: {summary: "A rotation of the credentials is unfinished, so the old ones may still work.", description: "Unless it is running, run `casemate-cloud rotate credentials --resume`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudDiskLow
+        expr: casemate_cloud_finding{id="disk_low"} > 0
+        for: 10m
+        labels: {severity: ticket, id: disk_low}
+        annotations: {summary: "The front end's or an HSM's disk has only a tenth free.", description: "Free or enlarge it. With a full disk, HSMs and SQLite reject writes. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudDatabaseDown
+        expr: casemate_cloud_finding{id="database_unreachable"} > 0
+        for: 1m
+        labels: {severity: page, id: database_unreachable}
+        annotations: {summary: "The service cannot reach its database.", description: "Check the database server, its disk and the network to it. The front end reconnects by itself. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudDatabaseDown
+        expr: casemate_cloud_finding{id="database_full"} > 0
+        for: 1m
+        labels: {severity: page, id: database_full}
+        annotations: {summary: "The database's disk is full.", description: "Free or enlarge it. The front end notices that by itself. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudDatabaseDown
+        expr: casemate_cloud_finding{id="database_read_only"} > 0
+        for: 1m
+        labels: {severity: page, id: database_read_only}
+        annotations: {summary: "The service cannot write to its database.", description: "Check the database server, its disk and the network to it. The front end reconnects by itself. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudStandbyMissing
+        expr: casemate_cloud_finding{id="standby_missing"} > 0
+        for: 5m
+        labels: {severity: ticket, id: standby_missing}
+        annotations: {summary: "Not all of the database's known standbys replicate.", description: "Start or rebuild the missing standby. If you have removed it for good, run `casemate-cloud installation forget-standbys`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudDatabaseUnverified
+        expr: casemate_cloud_finding{id="database_unverified"} > 0
+        for: 1h
+        labels: {severity: ticket, id: database_unverified}
+        annotations: {summary: "The database connection is weak.", description: "Add sslmode=verify-full and sslrootcert to the database URL. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudRecordsRefused
+        expr: casemate_cloud_finding{id="records_refused"} > 0 or on (job, instance) increase(casemate_cloud_database_refusals_total[1h]) > 0
+        for: 0s
+        labels: {severity: page, id: records_refused}
+        annotations: {summary: "The database has refused records.", description: "Someone else may be writing to the database. Run `casemate-cloud check records`, and see \"Authenticated records\" in the manual. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudRecordsUnverified
+        expr: casemate_cloud_finding{id="records_unverified"} > 0
+        for: 1d
+        labels: {severity: ticket, id: records_unverified}
+        annotations: {summary: "Records are not authenticated, so a writer of the database can use any key.", description: "Upgrade all front ends, then run `casemate-cloud rotate credentials`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudHsmDown
+        expr: casemate_cloud_finding{id="hsms_failed"} > 0
+        for: 5m
+        labels: {severity: ticket, id: hsms_failed}
+        annotations: {summary: "A service cluster has HSMs in the error state.", description: "Check their hardware, and restart them, which repeats their self-tests. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudNoMajority
+        expr: casemate_cloud_finding{id="no_majority"} > 0 or on (job, instance) casemate_cloud_service_cluster_majority == 0
+        for: 1m
+        labels: {severity: page, id: no_majority}
+        annotations: {summary: "The service cluster of some keys has no majority.", description: "Bring the HSMs back with their disks; the reconciler starts those that have stopped. If most disks are lost, stop the front ends and run `casemate-cloud cluster recover`, which restores the cluster. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudHsmDown
+        expr: casemate_cloud_finding{id="cluster_not_set_up"} > 0
+        for: 5m
+        labels: {severity: ticket, id: cluster_not_set_up}
+        annotations: {summary: "The service cluster that was added last is not set up yet.", description: "Wait, or fix the cause. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudHsmDown
+        expr: casemate_cloud_finding{id="hsm_down"} > 0
+        for: 5m
+        labels: {severity: ticket, id: hsm_down}
+        annotations: {summary: "A service cluster has too few healthy HSMs.", description: "The reconciler restarts or replaces them. If this lasts, fix the cause. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudClusterLostWrites
+        expr: casemate_cloud_finding{id="credentials_outdated"} > 0
+        for: 1m
+        labels: {severity: page, id: credentials_outdated}
+        annotations: {summary: "The credentials are older than those in the backup store.", description: "Give every front end the newest credentials.json. If none has it, stop them and run `casemate-cloud restore merge` with the newest recovery key too. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudDatabaseLostWrites
+        expr: casemate_cloud_finding{id="database_lost_writes"} > 0
+        for: 0s
+        labels: {severity: page, id: database_lost_writes}
+        annotations: {summary: "The database has lost writes.", description: "If it was rolled back or has failed over, run `casemate-cloud restore merge`. If a clone of this installation made those writes, stop the clone and discard them with `casemate-cloud restore accept-loss`, because a merge would repeat its changes here. `casemate-cloud restore merge --dry-run` lists them. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudClusterLostWrites
+        expr: casemate_cloud_finding{id="cluster_lost_writes"} > 0
+        for: 0s
+        labels: {severity: page, id: cluster_lost_writes}
+        annotations: {summary: "A cluster has lost writes.", description: "If it was rolled back or has failed over, run `casemate-cloud restore merge`. If a clone of this installation made those writes, stop the clone and discard them with `casemate-cloud restore accept-loss`, because a merge would repeat its changes here. `casemate-cloud restore merge --dry-run` lists them. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudClusterRestored
+        expr: casemate_cloud_finding{id="restored_with_losses"} > 0
+        for: 0s
+        labels: {severity: ticket, id: restored_with_losses}
+        annotations: {summary: "A cluster was restored from a copy of a time before its last writes.", description: "Run `casemate-cloud check keys` and tell the owners of what is missing. Then run `casemate-cloud cluster recoveries acknowledge`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudClusterRestored
+        expr: casemate_cloud_finding{id="restored"} > 0
+        for: 0s
+        labels: {severity: ticket, id: restored}
+        annotations: {summary: "A cluster was restored from a copy of an earlier time.", description: "Run `casemate-cloud check keys` and tell the owners of what is missing. Then run `casemate-cloud cluster recoveries acknowledge`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudNoReconciler
+        expr: casemate_cloud_finding{id="no_reconciler"} > 0
+        for: 2m
+        labels: {severity: page, id: no_reconciler}
+        annotations: {summary: "No front end runs the reconciler.", description: "Start a front end. Until then, no HSM is restarted or replaced. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudMaintenanceStuck
+        expr: casemate_cloud_finding{id="maintenance_stuck"} > 0
+        for: 1m
+        labels: {severity: page, id: maintenance_stuck}
+        annotations: {summary: "Maintenance of a cluster is stuck.", description: "Restart this front end. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudMaintenanceFails
+        expr: casemate_cloud_finding{id="maintenance_fails"} > 0
+        for: 10m
+        labels: {severity: ticket, id: maintenance_fails}
+        annotations: {summary: "Maintenance of a cluster fails.", description: "Fix the cause; the step is retried. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudMaintenanceBlocked
+        expr: casemate_cloud_finding{id="service_blocked"} > 0
+        for: 5m
+        labels: {severity: ticket, id: service_blocked}
+        annotations: {summary: "Maintenance of a service cluster is blocked.", description: "The repair depends on the cause. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudMaintenanceBlocked
+        expr: casemate_cloud_finding{id="maintenance_blocked"} > 0
+        for: 5m
+        labels: {severity: ticket, id: maintenance_blocked}
+        annotations: {summary: "Maintenance of a cluster is blocked.", description: "The repair depends on the cause. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudZoneExposed
+        expr: casemate_cloud_finding{id="zone_exposed"} > 0
+        for: 30m
+        labels: {severity: ticket, id: zone_exposed}
+        annotations: {summary: "A cluster would not survive the loss of a zone.", description: "The repair depends on the cause. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudUnknownHsms
+        expr: casemate_cloud_finding{id="unknown_hsms"} > 0
+        for: 10m
+        labels: {severity: ticket, id: unknown_hsms}
+        annotations: {summary: "The database does not know some HSMs.", description: "Restore a newer database, or go on with `casemate-cloud cluster adopt`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudClockAlarm
+        expr: casemate_cloud_finding{id="clocks_differ"} > 0
+        for: 1m
+        labels: {severity: page, id: clocks_differ}
+        annotations: {summary: "The clock is not trusted.", description: "Correct the clock. See \"Maintenance\" in the manual. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudClockAlarm
+        expr: casemate_cloud_finding{id="time_jumped"} > 0
+        for: 1m
+        labels: {severity: ticket, id: time_jumped}
+        annotations: {summary: "Deletions are paused after a long stop or a jump of the clocks.", description: "If the date and time are right, run `casemate-cloud deletions resume`. Otherwise correct the clocks, because that command deletes whatever seems overdue. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudDeletionsSuspended
+        expr: casemate_cloud_finding{id="deletions_suspended"} > 0
+        for: 1h
+        labels: {severity: ticket, id: deletions_suspended}
+        annotations: {summary: "Deletions are suspended.", description: "Review the keys that are pending deletion, then run `casemate-cloud deletions resume`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudHostUnusable
+        expr: casemate_cloud_finding{id="host_fault"} > 0
+        for: 10m
+        labels: {severity: ticket, id: host_fault}
+        annotations: {summary: "The host of an HSM or a spare has a fault.", description: "Repair it. If it is gone for good, replace it in `pool.hosts`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudNoSpareHost
+        expr: casemate_cloud_finding{id="no_spare_host"} > 0
+        for: 30m
+        labels: {severity: ticket, id: no_spare_host}
+        annotations: {summary: "The pool has no free host, so none that fails can be replaced.", description: "Add one to `pool.hosts`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudGroupsNotEnforced
+        expr: casemate_cloud_finding{id="groups_not_enforced"} > 0
+        for: 1d
+        labels: {severity: ticket, id: groups_not_enforced}
+        annotations: {summary: "Security groups are not enforced, so any address reaches every HSM.", description: "Have the customers add their rules, and set `pool.security_groups = true`. If your network filters instead, set it to false. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudNetworkFault
+        expr: casemate_cloud_finding{id="rules_unconfirmed"} > 0
+        for: 5m
+        labels: {severity: ticket, id: rules_unconfirmed}
+        annotations: {summary: "An HSM does not have its current network settings.", description: "Fix the cause. They are sent again until it has them. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudNetworkFault
+        expr: casemate_cloud_finding{id="relay_fault"} > 0
+        for: 5m
+        labels: {severity: ticket, id: relay_fault}
+        annotations: {summary: "A relay that is in use, or one of its links, has a fault.", description: "Check the relay's service, and that its links are up and have no address. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudNetworkFault
+        expr: casemate_cloud_finding{id="idle_relay_fault"} > 0
+        for: 5m
+        labels: {severity: ticket, id: idle_relay_fault}
+        annotations: {summary: "An unused relay, or one of its links, has a fault.", description: "Check the relay's service, and that its links are up and have no address. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudCheckOverdue
+        expr: casemate_cloud_finding{id="key_check_overdue"} > 0
+        for: 15m
+        labels: {severity: page, id: key_check_overdue}
+        annotations: {summary: "The check of the keys is overdue.", description: "Fix the cause, which `casemate-cloud check keys` shows too. Until then, no backup expires. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudKeyMaterialMissing
+        expr: casemate_cloud_finding{id="material_missing"} > 0
+        for: 0s
+        labels: {severity: page, id: material_missing}
+        annotations: {summary: "A service cluster lacks some key materials, so their keys fail.", description: "`casemate-cloud check keys` lists them, and `casemate-cloud restore merge` searches the backups. Until then, no backup expires. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudKeysDiffer
+        expr: casemate_cloud_finding{id="store_material_missing"} > 0
+        for: 15m
+        labels: {severity: ticket, id: store_material_missing}
+        annotations: {summary: "A custom key store lacks some key materials, so their keys fail.", description: "Tell the store's owner, who can replicate them from a clone of a backup. Then run `casemate-cloud check keys --acknowledge`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudKeysDiffer
+        expr: casemate_cloud_finding{id="material_unknown"} > 0
+        for: 15m
+        labels: {severity: ticket, id: material_unknown}
+        annotations: {summary: "A cluster has some key materials without a record.", description: "The database lost their records, or a front end crashed while it created them. `casemate-cloud check keys` lists them. Keep them with --acknowledge, or destroy them with --release. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudKeyStoreFails
+        expr: casemate_cloud_finding{id="keys_unchecked"} > 0
+        for: 1h
+        labels: {severity: ticket, id: keys_unchecked}
+        annotations: {summary: "The keys of a custom key store cannot be checked.", description: "Its owner must repair this custom key store, or disconnect it. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudKeyStoreDown
+        expr: casemate_cloud_finding{id="key_store_down"} > 0
+        for: 5m
+        labels: {severity: page, id: key_store_down}
+        annotations: {summary: "The custom key store of a tenant fails, because its HSMs are down.", description: "Bring back the HSMs of its cluster. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudKeyStoreFails
+        expr: casemate_cloud_finding{id="key_store_fails"} > 0
+        for: 15m
+        labels: {severity: ticket, id: key_store_fails}
+        annotations: {summary: "The custom key store of a tenant fails.", description: "Tell its owner, who must disconnect it, correct the cause, and connect it again. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudKeyStoreFails
+        expr: casemate_cloud_finding{id="key_store_certificate_expired"} > 0
+        for: 15m
+        labels: {severity: ticket, id: key_store_certificate_expired}
+        annotations: {summary: "The cluster certificate of the custom key store of a tenant has expired.", description: "Ask its owner to renew it with `casemate cluster renew-certificate`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudCertificateExpires
+        expr: casemate_cloud_finding{id="key_store_certificate_expires"} > 0
+        for: 1h
+        labels: {severity: ticket, id: key_store_certificate_expires}
+        annotations: {summary: "The cluster certificate of the custom key store of a tenant expires soon.", description: "Ask its owner to renew it with `casemate cluster renew-certificate`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudXksProxyFails
+        expr: casemate_cloud_finding{id="xks_proxy_fails"} > 0
+        for: 15m
+        labels: {severity: ticket, id: xks_proxy_fails}
+        annotations: {summary: "The XKS proxy of an endpoint fails.", description: "Have its owner repair it, or remove it from `addresses` in `xks_endpoints`. Calls go to the endpoint's other addresses, if it has any. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudNoBackupStore
+        expr: casemate_cloud_finding{id="no_backup_store"} > 0
+        for: 1h
+        labels: {severity: ticket, id: no_backup_store}
+        annotations: {summary: "There is no backup store, so losing this machine's disks loses all keys.", description: "Set `url` in the `[backup]` table. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudSecondWriter
+        expr: casemate_cloud_finding{id="second_writer"} > 0
+        for: 1m
+        labels: {severity: page, id: second_writer}
+        annotations: {summary: "Another installation writes to the backup store.", description: "Stop one of the two, or give it a store of its own. Then run `casemate-cloud backup claim` on the other, and merge or discard the stopped one's writes. For tests, make a copy with `casemate-cloud restore copy`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudBackupBehind
+        expr: casemate_cloud_finding{id="backup_fails"} > 0
+        for: 5m
+        labels: {severity: page, id: backup_fails}
+        annotations: {summary: "Backups fail.", description: "Check the backup store, its credentials and the network to it. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudBackupBehind
+        expr: casemate_cloud_finding{id="backup_behind"} > 0
+        for: 1m
+        labels: {severity: page, id: backup_behind}
+        annotations: {summary: "The backup of the service's data is more than 5 minutes behind.", description: "Check the backup store, its credentials and the network to it. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudBackupBehind
+        expr: casemate_cloud_finding{id="backup_lags"} > 0
+        for: 15m
+        labels: {severity: ticket, id: backup_lags}
+        annotations: {summary: "The backup of the service's data is more than 10 s behind.", description: "Check the backup store, its credentials and the network to it. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudCustomerBackupBehind
+        expr: casemate_cloud_finding{id="customer_backup_lags"} > 0
+        for: 1h
+        labels: {severity: ticket, id: customer_backup_lags}
+        annotations: {summary: "The backup of a customer's cluster is more than 10 s behind.", description: "Check that cluster's HSMs and the store. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudClusterWithoutBackup
+        expr: casemate_cloud_finding{id="cluster_without_backup"} > 0
+        for: 1h
+        labels: {severity: ticket, id: cluster_without_backup}
+        annotations: {summary: "A customer's cluster has no backup.", description: "Ask its owner to name a recovery key. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudCheckOverdue
+        expr: casemate_cloud_finding{id="read_back_overdue"} > 0
+        for: 15m
+        labels: {severity: page, id: read_back_overdue}
+        annotations: {summary: "The read-back of the backup is overdue.", description: "Check the backup store and its disks. Then run `casemate-cloud backup drill`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudBackupDamaged
+        expr: casemate_cloud_finding{id="read_back_failed"} > 0 or on (job, instance) casemate_cloud_backup_read_back_failed == 1
+        for: 5m
+        labels: {severity: ticket, id: read_back_failed}
+        annotations: {summary: "The read-back of the backup failed.", description: "Check the backup store and its disks. Then run `casemate-cloud backup drill`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudBackupsErased
+        expr: casemate_cloud_finding{id="backups_erased"} > 0
+        for: 0s
+        labels: {severity: ticket, id: backups_erased}
+        annotations: {summary: "The backup store has lost older backups.", description: "Remove what deletes them, such as a lifecycle rule of the bucket. Then run `casemate-cloud backup acknowledge-loss`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudStoreBesideHsms
+        expr: casemate_cloud_finding{id="store_beside_hsms"} > 0
+        for: 1h
+        labels: {severity: ticket, id: store_beside_hsms}
+        annotations: {summary: "The backup store is on the HSMs' file system, so one loss or rollback takes both.", description: "Point `backup.url` at another machine. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudStoreUnsupported
+        expr: casemate_cloud_finding{id="store_unsupported"} > 0
+        for: 1h
+        labels: {severity: ticket, id: store_unsupported}
+        annotations: {summary: "The backup or trail store does not support If-None-Match.", description: "Use an S3 server with conditional writes, or a directory. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudDrillNeeded
+        expr: casemate_cloud_finding{id="drill_failed"} > 0
+        for: 1h
+        labels: {severity: ticket, id: drill_failed}
+        annotations: {summary: "The last drill failed.", description: "Fix the cause, and repeat `casemate-cloud backup drill`. If the recovery key is lost, rotate it now. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudDrillNeeded
+        expr: casemate_cloud_finding{id="drill_missing"} > 0
+        for: 1d
+        labels: {severity: ticket, id: drill_missing}
+        annotations: {summary: "No drill has passed with the current recovery key.", description: "Run `casemate-cloud backup drill` with your offline copy of the key. If the key is lost, rotate it now. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudEventLogFails
+        expr: casemate_cloud_finding{id="event_log_refuses"} > 0
+        for: 1m
+        labels: {severity: page, id: event_log_refuses}
+        annotations: {summary: "The service cannot write its event log.", description: "Free or enlarge the disk of the events directory. To have old events pruned, ship them to a backup store, or set `event_log.prune_unshipped`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudEventLogFails
+        expr: casemate_cloud_finding{id="event_log_fails"} > 0
+        for: 1m
+        labels: {severity: page, id: event_log_fails}
+        annotations: {summary: "The service cannot write its event log.", description: "Free or enlarge the disk of the events directory. To have old events pruned, ship them to a backup store, or set `event_log.prune_unshipped`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudEventsDropped
+        expr: casemate_cloud_finding{id="events_dropped"} > 0 unless on (job, instance) increase(casemate_cloud_events_dropped_total[1h]) == 0
+        for: 1m
+        labels: {severity: ticket, id: events_dropped}
+        annotations: {summary: "Some events were dropped since the start.", description: "Tell those who rely on the event log. The history may still have them. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudQueueBehind
+        expr: casemate_cloud_finding{id="event_relay_fails"} > 0
+        for: 15m
+        labels: {severity: ticket, id: event_relay_fails}
+        annotations: {summary: "Changes do not reach the event log.", description: "Check the database and the disk of the events directory. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudTrailBehind
+        expr: casemate_cloud_finding{id="trail_behind"} > 0
+        for: 15m
+        labels: {severity: ticket, id: trail_behind}
+        annotations: {summary: "The trail is not up to date.", description: "Check the store that `trail.url` names, and the first service cluster. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudEventsDropped
+        expr: casemate_cloud_finding{id="trail_incomplete"} > 0
+        for: 1m
+        labels: {severity: ticket, id: trail_incomplete}
+        annotations: {summary: "The trail lacks some events.", description: "Tell those who rely on the trail. The backup store has the events. A restart ends this finding. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudEventsNotShipped
+        expr: casemate_cloud_finding{id="events_not_archived"} > 0
+        for: 15m
+        labels: {severity: ticket, id: events_not_archived}
+        annotations: {summary: "Events are not archived.", description: "Check the backup store and the disk of the events directory. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudDiskLow
+        expr: casemate_cloud_finding{id="events_over_limit"} > 0
+        for: 1h
+        labels: {severity: ticket, id: events_over_limit}
+        annotations: {summary: "Events take much space, more than their limit.", description: "Free or enlarge the disk of the events directory. To have old events pruned, ship them to a backup store, or set `event_log.prune_unshipped`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudQueueBehind
+        expr: casemate_cloud_finding{id="queue_behind"} > 0
+        for: 15m
+        labels: {severity: ticket, id: queue_behind}
+        annotations: {summary: "Scheduled changes of keys are behind.", description: "Search the front ends' logs for \"KMS maintenance failed\". `casemate-cloud status` has the details."}
+      - alert: CasemateCloudCertificateExpires
+        expr: casemate_cloud_finding{id="api_certificate_invalid"} > 0
+        for: 1m
+        labels: {severity: page, id: api_certificate_invalid}
+        annotations: {summary: "The api certificate is not valid now.", description: "Replace `tls.certificate`, and run `systemctl reload casemate-cloud`. For a generated one, see \"Front ends\" in the manual. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudCertificateExpires
+        expr: casemate_cloud_finding{id="api_certificate_expires"} > 0
+        for: 1m
+        labels: {severity: ticket, id: api_certificate_expires}
+        annotations: {summary: "The api certificate expires soon.", description: "Replace `tls.certificate`, and run `systemctl reload casemate-cloud`. For a generated one, see \"Front ends\" in the manual. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudCertificateLacksName
+        expr: casemate_cloud_finding{id="api_certificate_lacks_name"} > 0
+        for: 30m
+        labels: {severity: ticket, id: api_certificate_lacks_name}
+        annotations: {summary: "The api certificate is not valid for a configured name.", description: "Replace it. See \"Front ends\" in the manual. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudAuthoritiesDiffer
+        expr: casemate_cloud_finding{id="authorities_differ"} > 0
+        for: 30m
+        labels: {severity: ticket, id: authorities_differ}
+        annotations: {summary: "The front ends' certificates have different CAs, so clients may reject some.", description: "Issue them under one CA, or copy api.pem and api-ca.crt from one front end to the others. Then run `systemctl reload casemate-cloud`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudHsmCertificateExpires
+        expr: casemate_cloud_finding{id="hsm_certificate_expired"} > 0
+        for: 5m
+        labels: {severity: page, id: hsm_certificate_expired}
+        annotations: {summary: "The service cluster's certificate has expired.", description: "Automatic renewal fails; see the log of its HSMs. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudHsmCertificateExpires
+        expr: casemate_cloud_finding{id="hsm_certificate_expires"} > 0
+        for: 1h
+        labels: {severity: ticket, id: hsm_certificate_expires}
+        annotations: {summary: "The service cluster's certificate expires within 3 days.", description: "Automatic renewal fails; see the log of its HSMs. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudCertificateExpires
+        expr: casemate_cloud_finding{id="certificate_expires"} > 0
+        for: 1h
+        labels: {severity: ticket, id: certificate_expires}
+        annotations: {summary: "The certificate of a server or a CA expires soon, or has expired.", description: "Renew it, or ask its owner to. After you replace a file, restart the front ends. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudEvidenceMissing
+        expr: casemate_cloud_finding{id="evidence_missing"} > 0
+        for: 10m
+        labels: {severity: ticket, id: evidence_missing}
+        annotations: {summary: "There is no recent evidence for a claim.", description: "Fix the cause. If none is shown, look for a disk or a mount that hangs. `casemate-cloud status` has the details."}

@@ -58,7 +58,7 @@ class Handler(BaseHTTPRequestHandler):
         pass
 
     def handle(self):
-        self.server.connections += 1
+        self.is_counted = False
         with contextlib.suppress(OSError):
             super().handle()
 
@@ -83,11 +83,17 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_POST(self):
         body = self.rfile.read(int(self.headers["content-length"]))
+        # The periodic health checks come at any time, so they are neither counted nor given a fault.
+        is_probe = b'"KmsHealthCheck"' in body
+        self.server.connections += not (is_probe or self.is_counted)
+        self.is_counted = True
         if not self.is_authentic(body):
             return self.refuse("AuthenticationFailedException", 401)
         assert (self.headers["host"], self.headers["content-type"]) in [(it, "application/json") for it in self.server.names]
         *_, key_id, operation = self.path.split("/")
         self.body = json.loads(body)
+        if is_probe:
+            return self.reply(answer(key_id, operation, self.body))
         self.server.requests.append(self.body)
         try:
             correct = answer(key_id, operation, self.body)

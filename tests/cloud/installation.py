@@ -10,7 +10,7 @@ import tempfile
 from pathlib import Path
 
 from moving_files import expanded, read_files
-from processes import BIN, loopback_network, run, wait_for
+from processes import BIN, UNSHARE, loopback_network, run, wait_for
 from tenant import Account
 
 
@@ -50,6 +50,10 @@ class FrontEnd:
 
     def configure(self):
         self.config.write_text(toml(self.cloud.settings | {"listen": self.address}))
+
+    def rename_host(self, name):
+        """Gives its next process a host name of its own, as on another machine."""
+        self.wrapper = [*UNSHARE, "--uts", "sh", "-ec", f'hostname {name}; exec "$@"', "sh"]
 
     def start(self, wait=True):
         """Starts with the current `cloud.settings`."""

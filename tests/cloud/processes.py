@@ -11,6 +11,8 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 BIN = Path(os.environ.get("CASEMATE_BIN", ROOT / "target/debug"))
+# In a user namespace, root would lose its access to the files of other users, such as PostgreSQL's socket.
+UNSHARE = ["unshare", "--map-root-user"] if os.getuid() else ["unshare"]
 
 
 def run(*command, check=True, env=None, timeout=300, **options):

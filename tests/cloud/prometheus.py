@@ -21,7 +21,7 @@ class Prometheus:
         directory = self.cloud.directory / "prometheus"
         directory.mkdir()
         rules = re.sub(r"for: \w+", "for: 1s", RULES.read_text())
-        (directory / "rules.yml").write_text(re.sub(r"> (300|3600)\n", "> 15\n", rules).replace("[5m]", "[10s]"))
+        (directory / "rules.yml").write_text(rules.replace("[5m]", "[10s]"))
         job = {
             "job_name": "casemate-cloud",
             "scheme": "https",

@@ -1,16 +1,56 @@
 """An operator who knows only what `status` says."""
 
+import contextlib
 import json
 import os
 import re
 import shlex
+import tempfile
 import time
 
-from backup_store import logs
+from backup_store import drill, logs, wait_until_shipped
+from installation import Cloud
 from processes import BIN, run, wait_for
 
-# Every directory store of these tests has it.
-SAME_DISK = "The backup store is on the HSMs' file system, so one loss or rollback takes both."
+CLEAN = "Keys served: yes. Keys safe: yes. Nothing to do."
+
+
+@contextlib.contextmanager
+def production(drilled=True, **settings):
+    """An installation as on the production page: three HSMs, both stores on another file system, and a drill."""
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as other:
+        for name in ("backup", "trail"):
+            os.mkdir(f"{other}/{name}")
+            settings[name] = {"url": f"file://{other}/{name}"}
+        with Cloud(**{"hsms": {"service_hsms": 3}} | settings) as cloud:
+            wait_for_text(cloud, "3 of 3 HSMs healthy")
+            wait_until_shipped(cloud)
+            if drilled:
+                drill(cloud)
+                wait_for_text(cloud, CLEAN)
+            yield cloud
+
+
+def text(cloud):
+    return cloud.command("status", check=False).stdout
+
+
+def wait_for_text(cloud, words):
+    wait_for(lambda: words in text(cloud) or time.sleep(0.4), lambda: f"{words}\n{text(cloud)}")
+
+
+def wait_for_causes(cloud, *ids, **options):
+    """Waits until exactly these findings follow from no other."""
+
+    def causes():
+        return sorted(it["id"] for it in status(cloud)["findings"] if "follows_from" not in it)
+
+    wait_for(lambda: causes() == sorted(ids) or time.sleep(0.4), lambda: f"{ids}\n{text(cloud)}", **options)
+
+
+def open_findings(report):
+    """Leaves out those that most tests' installations have."""
+    return [it for it in report["findings"] if it["id"] not in ("store_beside_hsms", "drill_missing", "drill_failed")]
 
 
 def status(cloud):
@@ -79,16 +119,11 @@ def follow_status(cloud, customer=None, timeout=300):
         time.sleep(1)
         done = cloud.command("status", "--json", check=False)
         assert time.time() < began + timeout, cloud.command("status", check=False).stdout + done.stderr + logs(cloud)[-3000:]
-        if not done.stdout:
-            # Without credentials it knows only what to run.
-            for command in re.findall(r"`(casemate-cloud restore .*?)`", done.stderr):
-                output += paste(cloud, command).stdout
-            continue
         report = json.loads(done.stdout)
-        findings = [it for it in report["findings"] if it["summary"] != SAME_DISK]
+        findings = open_findings(report)
         clean = (clean or time.time()) if not findings and is_current(report["state"], began) else None
         # No clone runs here, so a choice is right if nothing else is offered.
-        offered = printed_steps(cloud).values() if findings else []
+        offered = [steps for head, steps in printed_steps(cloud).items() if "drill" not in head] if findings else []
         remedies = [[step for step in it if step[0] != "Choice"] or it[:1] for it in offered]
         remedies = [json.dumps(it) for it in remedies if any(label != "Do" for label, _ in it)]
         # A finding can outlast its remedy by a poll.

@@ -51,7 +51,7 @@ def test_both_spellings_have_the_same_result(sqlite_cloud, released, current, co
 
 def test_a_named_command_has_its_quoted_configuration(sqlite_cloud, tmp_path):
     (config := tmp_path / "it's a cloud.toml").write_text(toml({"listen": "127.0.0.1:0", "hsms": {"directory": "state", "network": "127.0.128.0/17"}}))
-    refusal = run(BIN / "casemate-cloud", "status", "--config", config, check=False, env={"CASEMATE_CLOUD_CONFIG": "other.toml"})
+    refusal = run(BIN / "casemate-cloud", "account", "list", "--config", config, check=False, env={"CASEMATE_CLOUD_CONFIG": "other.toml"})
     (line,) = re.findall(r"`(casemate-cloud restore all .*?)`", refusal.stderr)
     # It has read that file, and has been given a key.
     assert "name the backup store with --from" in paste(sqlite_cloud, line).stderr
@@ -60,6 +60,7 @@ def test_a_named_command_has_its_quoted_configuration(sqlite_cloud, tmp_path):
 def test_a_missing_configuration_says_how_to_name_one(tmp_path):
     refused = run(BIN / "casemate-cloud", "status", "--config", "cloud.toml", cwd=tmp_path, check=False)
     assert refused.returncode == 2 and "name the configuration with --config" in refused.stderr
+    assert refused.stdout.startswith("Keys served: unknown, ")
 
 
 def test_progress_appears_only_on_a_terminal(sqlite_cloud):

@@ -15,7 +15,7 @@ from kms_keys import assert_decrypts, create, encrypt, state
 from postgres import Postgres
 from processes import BIN, wait_for
 from records import editor
-from remedies import SAME_DISK, finding, follow_status, paste, status, wait_for_finding, wait_for_lines
+from remedies import finding, follow_status, open_findings, paste, status, wait_for_finding, wait_for_lines
 from signers import Signer, error_of
 from snapshots import Snapshot, empty
 from tenant import Account
@@ -127,7 +127,7 @@ def test_serve_refuses_an_empty_database_and_leaves_the_store_alone(cloud):
     refusal = cloud.command("serve", check=False)
     assert refusal.returncode == 2 and "`casemate-cloud restore database " in refusal.stderr
     assert sorted(store_directory(cloud).rglob("*")) == before
-    assert re.match(r"Keys served: no\. .* First: The database is empty", cloud.command("status", check=False).stdout)
+    assert re.match(r"Keys served: no, .* First: The database is empty", cloud.command("status", check=False).stdout)
     assert paste(cloud, *wait_for_lines(cloud, "The database is empty")).returncode == 0
     cloud.front_end.start()
     signer.sign()
@@ -275,7 +275,7 @@ def test_a_clones_writes_are_explained_planned_and_discarded(cloud):
     wait_until_shipped(cloud)
     assert lost["choices"][1]["command"][1:] == ["deletions", "resume", "--accept-loss"]
     assert paste(cloud, wait_for_lines(cloud, "The database has lost writes.", "Choice")[-1]).returncode == 0
-    wait_for(lambda: [it["summary"] for it in status(cloud)["findings"]] == [SAME_DISK], lambda: status(cloud)["findings"])
+    wait_for(lambda: not open_findings(status(cloud)), lambda: status(cloud)["findings"])
     assert state(account.kms, key) == "Enabled"
 
 

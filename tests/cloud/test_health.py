@@ -13,6 +13,7 @@ import tempfile
 import pytest
 from botocore.exceptions import ClientError
 from daemons import instances, lose
+from disasters import wrong_clock
 from installation import Cloud
 from postgres import Postgres
 from processes import BIN, ROOT, run, wait_for
@@ -25,11 +26,11 @@ def findings(cloud):
     return done.returncode, {finding["summary"]: finding for finding in json.loads(done.stdout)["findings"]}
 
 
-def certificate(directory, days):
+def certificate(directory, days, env=None):
     """A new self-signed certificate for any front end, and its key."""
     files = {"certificate": directory / "tls.crt", "key": directory / "tls.key"}
     key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", files["key"]]
-    run("openssl", "req", "-x509", *key, "-subj", "/CN=api", "-days", days, "-out", files["certificate"])
+    run("openssl", "req", "-x509", *key, "-subj", "/CN=api", "-days", days, "-out", files["certificate"], env=env)
     return {name: str(file) for name, file in files.items()}
 
 
@@ -96,7 +97,7 @@ def test_signals_limits_and_exit_codes():
         front_end.process.send_signal(signal.SIGHUP)
         wait_for(lambda: "cannot reload the TLS certificate" in front_end.log.read_text(), timeout=30)
         assert served() == first
-        certificate(cloud.directory, 5)
+        certificate(cloud.directory, 90, wrong_clock("-85d"))
         front_end.process.send_signal(signal.SIGHUP)
         wait_for(lambda: served() == (cloud.directory / "tls.crt").read_text(), timeout=30)
         wait_for(lambda: any("api certificate expires in" in summary for summary in findings(cloud)[1]))

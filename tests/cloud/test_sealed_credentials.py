@@ -102,6 +102,6 @@ def test_plaintext_and_foreign_files_are_reported():
         file.write_text(plain)
         wait_for_finding(cloud, "in plaintext")
         seal(cloud)
-        assert not finding(cloud, "in plaintext")
+        wait_for(lambda: not finding(cloud, "in plaintext"))
         seal(cloud, "--undo")
         assert [it.read_text() for it in cloud.directory.glob("credentials.json*")] == [plain]

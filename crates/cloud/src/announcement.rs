@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use casemate_control_plane::pool::FRONT_END_LEASES;
 use casemate_database::Database;
-use serde::{Deserialize, Serialize};
+use casemate_health::observation::Announcement;
 use serde_json::json;
 
 use crate::backend::Backend;
@@ -16,17 +16,6 @@ use crate::server::tls::Certificate;
 const PREFIX: &str = "front-end-settings/";
 const RENEWAL: Duration = Duration::from_secs(10);
 const TERM: Duration = Duration::from_secs(60);
-
-/// It is empty for a front end whose release announces nothing.
-#[derive(Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Announcement {
-    pub(crate) version: Option<String>,
-    /// The CA of its API certificate.
-    pub(crate) authority: Option<String>,
-    /// See [`crate::shared_settings::digests`].
-    pub(crate) settings: BTreeMap<String, String>,
-}
 
 /// Keeps announcing this front end.
 pub(crate) fn start(backend: &Backend, certificate: Arc<Certificate>) -> Result<()> {

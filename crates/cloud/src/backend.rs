@@ -74,6 +74,9 @@ impl Backend {
                     "{} is missing or empty: put it back, or stop the front ends and run `casemate-cloud restore merge`",
                     file.display()
                 ),
+                false if config.backup.is_some() => "there is no installation on this machine: \
+                    `casemate-cloud status` says whether the backup store has one to restore"
+                    .into(),
                 false => "there is no installation yet: run `casemate-cloud installation init`, or bring a lost one \
                     back with `casemate-cloud restore all`"
                     .into(),

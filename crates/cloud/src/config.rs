@@ -24,6 +24,7 @@ const COPY_MARKER: &str = "staging-copy";
 pub(crate) const VARIABLE: &str = "CASEMATE_CLOUD_CONFIG";
 /// The file of the packaged service.
 pub(crate) const INSTALLED: &str = "/etc/casemate/cloud.toml";
+const SQLITE_FILE: &str = "metadata.sqlite";
 const LOCAL: &str = "cloud.toml";
 
 /// The file that a command uses if nothing names one.
@@ -247,6 +248,12 @@ impl Config {
         )
     }
 
+    /// The database, unless a URL names another.
+    pub(crate) fn sqlite_file(&self) -> Option<PathBuf> {
+        let is_default = self.database.is_none() && self.database_file.is_none();
+        is_default.then(|| self.hsms.directory.join(SQLITE_FILE))
+    }
+
     /// Creates the default SQLite file, which SQLite itself would leave readable by everyone.
     pub(crate) fn prepare_database_url(&self) -> Result<String> {
         if let Some(url) = &self.database {
@@ -255,7 +262,7 @@ impl Config {
         if let Some(file) = &self.database_file {
             return Ok(casemate_keyfile::read_text(file)?.trim().to_owned());
         }
-        let path = self.hsms.directory.join("metadata.sqlite");
+        let path = self.hsms.directory.join(SQLITE_FILE);
         files::append(&path, files::PRIVATE)?;
         Ok(format!("sqlite:{}", utf8_percent_encode(&path.to_string_lossy(), NON_ALPHANUMERIC)))
     }

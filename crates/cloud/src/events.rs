@@ -10,6 +10,7 @@ use casemate_control_plane::Installation;
 use casemate_events::{
     Archive, EventLog, EventStore, ExpiryClock, History, Relay, WhenFull, Writer,
 };
+use casemate_health::observation;
 use casemate_iam::Activity;
 use casemate_trail::{Signer, Trail};
 use tokio::runtime::Handle;
@@ -19,7 +20,6 @@ use tokio::task::{AbortHandle, spawn_blocking};
 use crate::backend::Backend;
 use crate::error::{Context as _, Exit, Result};
 use crate::event_gaps::Gaps;
-use crate::health::observation;
 use crate::local_events;
 
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -107,6 +107,7 @@ impl Events {
         let configured = observation::Events {
             ships: store.is_some(),
             max_bytes: u64::from(settings.max_mib.get()) << 20,
+            segment_seconds: settings.segment_seconds.get().into(),
             refuses_when_full: settings.when_full == WhenFull::Refuse,
             ..observation::Events::default()
         };

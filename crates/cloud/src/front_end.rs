@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use casemate_backup::Shipper;
 use casemate_database::Database;
+use casemate_health::observation::Phase;
 use casemate_service::http::DRAIN_TIMEOUT;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::runtime::Runtime;
@@ -19,8 +20,7 @@ use crate::error::{Context as _, Exit, Result};
 use crate::events::Events;
 use crate::front_ends::Presence;
 use crate::health::monitor::Monitor;
-use crate::health::observation::Phase;
-use crate::health::socket;
+use crate::health::{listener, polls, serving, socket};
 use crate::server::listener::Listener;
 use crate::server::router::Router;
 use crate::server::tls::Certificate;
@@ -80,7 +80,7 @@ pub(crate) fn run(
     }
     let events = Events::start(&backend)?;
     front_end.monitor.update(|seen| seen.phase = Phase::WaitingForSetUp);
-    front_end.monitor.follow(&backend, &events)?;
+    polls::follow(&front_end.monitor, &backend, &events)?;
     announcement::start(&backend, Arc::clone(&front_end.certificate))?;
     let presence = Presence::start(&backend)?;
     let shipper = shipping::start(&backend)?;
@@ -109,7 +109,9 @@ impl FrontEnd {
         let reload = move || {
             presented.reload();
             watched.update(|seen| {
-                seen.certificates.insert("api".into(), presented.expiry());
+                let validity = presented.validity();
+                seen.certificates.insert("api".into(), validity.end);
+                seen.api_certificate_start = validity.start;
                 seen.missing_names = presented.missing_names();
             });
         };
@@ -127,6 +129,12 @@ impl FrontEnd {
         for listener in listeners {
             runtime.spawn(listener.run(Arc::clone(&router), open.subscribe()));
         }
+        let own = listener::Target {
+            address: config.listen,
+            has_tls: transport == Transport::Tls,
+            balancers: config.proxy_protocol_from.clone(),
+        };
+        runtime.spawn(own.keep_probing(Arc::clone(&monitor)));
         Ok(Self { monitor, certificate, router, open, stopping })
     }
 
@@ -160,7 +168,7 @@ impl FrontEnd {
             match backend.installation.service_clusters() {
                 Ok(names) if !names.is_empty() => {
                     if has_waited {
-                        self.monitor.note_set_up();
+                        polls::note_set_up(&self.monitor);
                     }
                     return Some(names);
                 }
@@ -184,7 +192,7 @@ impl FrontEnd {
         signals::notify("STATUS=Waiting for the first service cluster");
         let Some(service_clusters) = self.wait_for_set_up(backend) else { return Ok(()) };
         let services = services::start(backend, events)?;
-        self.monitor.follow_kms(backend, Arc::clone(&services.kms), service_clusters);
+        serving::follow(&self.monitor, backend, Arc::clone(&services.kms), service_clusters);
         self.monitor.follow_caches(services.preload(backend));
         prepare(backend, &services)?;
         self.router.admit_calls(backend, &services.gateway)?;

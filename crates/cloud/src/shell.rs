@@ -60,6 +60,20 @@ impl Shell {
     }
 }
 
+impl casemate_health::Prompt for Shell {
+    fn command(&self, command: &str) -> String {
+        self.command(command)
+    }
+
+    fn complete(&self, message: &str) -> String {
+        self.complete(&message)
+    }
+
+    fn has_unit(&self) -> bool {
+        self.has_unit
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -32,7 +32,7 @@ pub use installation::abandoned::{AbandonedChain, ChainState};
 pub use installation::census::UnknownDaemon;
 pub use installation::deletions::DeletionState;
 pub use installation::hand_over::{HandOver, HandOverStage};
-pub use installation::health::{ClusterHealth, Failure, JobState, MaintenanceState};
+pub use installation::health::{ClusterHealth, Failure, JobState, MaintenanceState, Voter};
 pub use installation::hosted::{BackupKeys, HostedCluster, Placement};
 pub use installation::obstacles::Obstacles;
 pub use installation::rotation::{CredentialsFile, Leftover};

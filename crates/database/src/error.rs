@@ -95,6 +95,11 @@ impl Error {
         }
     }
 
+    pub(crate) fn is_disk_full(&self) -> bool {
+        const SQLITE_FULL: &str = "13";
+        self.has_state(&["53100"]) || self.code().is_some_and(|code| code == SQLITE_FULL)
+    }
+
     pub(crate) fn is_lock_timeout(&self) -> bool {
         self.has_state(&["55P03"])
     }

@@ -23,6 +23,7 @@ mod monitor;
 mod preload;
 mod properties;
 mod records;
+mod replication;
 mod schema;
 mod secrets;
 #[cfg(test)]
@@ -44,6 +45,7 @@ pub use merge::{BackupKind, Comparison, Merge, Reported, Resolution, Versions};
 pub use monitor::State;
 pub use preload::{CacheState, Loaded, Preload, Preloader, Source, footprint};
 pub use records::Record;
+pub use replication::Replication;
 pub use schema::{Migration, Schema};
 pub use secrets::{Encrypted, SecretCipher, Secrets};
 pub use transaction::Transaction;

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use casemate_aws_wire::ids;
 use tokio::sync::mpsc;
@@ -17,6 +17,8 @@ use crate::{Database, Error, Result, lock};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// When a poll of PostgreSQL takes longer, all connections are replaced.
 const POLL_DEADLINE: Duration = Duration::from_secs(5);
+/// About 300 KB of text that does not compress.
+const LARGE_WRITE_UUIDS: usize = 8_192;
 
 /// What this process knows of its database.
 #[derive(Clone, Debug, serde::Serialize)]
@@ -27,6 +29,13 @@ pub struct State {
     pub server: String,
     /// Why reads or writes fail.
     pub failure: Option<String>,
+    /// The error of a write that found the disk full, until a large write succeeds.
+    pub lack_of_space: Option<String>,
+    /// The error of a statement that found SQLite's file corrupt.
+    pub corruption: Option<String>,
+    /// When this process last committed.
+    #[serde(skip)]
+    pub last_commit: Option<Instant>,
     /// See [`Database::staleness`].
     pub staleness: Duration,
     /// How often all connections were replaced, as after a failover.
@@ -42,6 +51,7 @@ pub struct State {
 #[derive(Default)]
 pub(crate) struct Health {
     poll_failure: Mutex<Option<String>>,
+    last_commit: Mutex<Option<Instant>>,
     commit_failure: Mutex<Option<CommitFailure>>,
 }
 
@@ -52,6 +62,9 @@ struct CommitFailure {
 
 impl Health {
     pub(crate) fn note_commit(&self, result: &Result<()>) {
+        if result.is_ok() {
+            *lock(&self.last_commit) = Some(Instant::now());
+        }
         *lock(&self.commit_failure) = result.as_ref().err().map(|error| {
             let hung = matches!(error, Error::Timeout(..));
             let hint = if hung { "; is a synchronous standby down?" } else { "" };
@@ -131,8 +144,11 @@ async fn write_on_request(shared: Weak<Shared>, mut requests: mpsc::Receiver<()>
         let Some(shared) = shared.upgrade() else { return };
         let database = Database { shared };
         let failing = lock(&database.shared.health.commit_failure).is_some();
-        let written =
-            if failing { probe(&database).await } else { database.journal_head().await.map(drop) };
+        let written = if failing {
+            probe(&database, &ids::uuid()).await
+        } else {
+            database.journal_head().await.map(drop)
+        };
         if let Err(error) = written.and(database.record_seen_loss().await) {
             tracing::debug!(%error, "a background write to the database failed");
         }
@@ -140,13 +156,25 @@ async fn write_on_request(shared: Weak<Shared>, mut requests: mpsc::Receiver<()>
 }
 
 /// A write that locks only its own row, to find out whether commits work again.
-async fn probe(database: &Database) -> Result<()> {
+async fn probe(database: &Database, value: &str) -> Result<()> {
     let mut writer = database.unchecked_writer(Purpose::Write, Exclude::Nobody).await?;
-    properties::set(&mut writer.connection, Property::WriteProbe, &ids::uuid()).await?;
+    properties::set(&mut writer.connection, Property::WriteProbe, value).await?;
     database.commit(&mut writer).await
 }
 
 impl Database {
+    /// Clears [`State::lack_of_space`] if a large write succeeds. It does nothing unless that is set.
+    pub async fn retry_after_lack_of_space(&self) -> Result<()> {
+        let lack_of_space = &self.shared.pool.lack_of_space;
+        if lock(lack_of_space).is_some() {
+            let large = String::from_iter((0..LARGE_WRITE_UUIDS).map(|_| ids::uuid()));
+            probe(self, &large).await?;
+            probe(self, "").await?;
+            *lock(lack_of_space) = None;
+        }
+        Ok(())
+    }
+
     /// The state as of the last poll and the last commit. It does not wait.
     #[must_use]
     pub fn state(&self) -> State {
@@ -157,6 +185,9 @@ impl Database {
             engine: self.engine(),
             server: pool.server(),
             failure: poll_failure.or(commit_failure),
+            lack_of_space: lock(&pool.lack_of_space).clone(),
+            corruption: lock(&pool.corruption).clone(),
+            last_commit: *lock(&health.last_commit),
             staleness: self.staleness(),
             reconnects: pool.epoch(),
             timeouts: pool.timeouts.load(Ordering::Relaxed),

@@ -29,7 +29,7 @@ pub use log::{
 };
 pub use pending::PendingEvent;
 pub use relay::Relay;
-pub use undelivered::{UNDELIVERED_SCHEMA, UndeliveredEvents};
+pub use undelivered::{UNDELIVERED_SCHEMA, UndeliveredEvents, oldest_waiting};
 pub use writers::Writer;
 
 /// The tables of this crate's records.

@@ -7,7 +7,7 @@ use casemate_database::{Database, Merge, Migration, Record, Result, Schema};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
-use crate::{Destination, gzip};
+use crate::{Destination, PendingEvent, gzip};
 
 /// One query reads this many records, so a batch is read whole or not at all.
 const ROUNDS_PER_BATCH: usize = 200;
@@ -113,6 +113,15 @@ impl Batch {
         transaction.delete::<Self>(BATCH_ID).await?;
         transaction.commit().await
     }
+}
+
+/// The times of the oldest events that wait in the database for the relay and for the trail, in Unix
+/// milliseconds.
+pub async fn oldest_waiting(database: &Database) -> Result<[Option<i64>; 2]> {
+    let pending = database.scan::<PendingEvent>("", 1).await?.pop().map(|it| it.id());
+    let round = database.search::<Round>("", "", &[], 1).await?.pop();
+    // Both ids begin with an event's order, which is its time in nanoseconds.
+    Ok([pending, round].map(|id| Some(i64::from_str_radix(id?.get(..16)?, 16).ok()? / 1_000_000)))
 }
 
 /// The committed events that the trail does not have yet.

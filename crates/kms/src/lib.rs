@@ -4,6 +4,7 @@
 //! ```text
 //! api, maintenance     one function per operation; deletion, rotation and expiry in the background
 //! inventory            compares the clusters with the database
+//! probes               tests the clusters and the custom key stores
 //! preload              fills the caches ahead of use
 //! request              key lookup and authorization for one call
 //! material, state      creation and disposal of key material; caches
@@ -30,6 +31,7 @@ mod material;
 mod merge;
 mod model;
 mod preload;
+mod probes;
 mod public_key;
 mod request;
 mod state;
@@ -45,6 +47,7 @@ pub use hsm::{Clusters, CustomerCluster};
 pub use inventory::{Inventory, InventoryEntry, KeyCheck, LocationCheck, Remark};
 pub use merge::{LostMaterial, merge_lost_writes};
 pub use model::external::EXTERNAL_SCHEMA;
+pub use probes::{StoreHealth, first_due_times};
 pub use state::{Kms, Quotas};
 pub use store_clusters::{STORE_TABLES, store_clusters};
 pub use stored_policies::visit_policies;

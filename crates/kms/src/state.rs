@@ -81,6 +81,8 @@ pub struct Kms {
     pub(crate) aliases: Cache<Alias>,
     /// By document, because most keys of an account have the same policy.
     policies: Cache<Policy>,
+    /// The session key of each service cluster's probe.
+    pub(crate) probe_keys: Mutex<BTreeMap<String, casemate_sdk::SecretKey>>,
     unsaved_uses: Mutex<BTreeMap<String, LastUse>>,
 }
 
@@ -108,6 +110,13 @@ impl Kms {
         self.external.endpoints.failures()
     }
 
+    /// The chain that each XKS proxy last presented, in DER, by the positions of its endpoint and its
+    /// address in the configuration. They count from 1.
+    #[must_use]
+    pub fn proxy_certificates(&self) -> BTreeMap<(usize, usize), Vec<Vec<u8>>> {
+        self.external.endpoints.certificates()
+    }
+
     /// Migrates the schema. Run [`Kms::maintain`] beside the service.
     pub async fn open(
         database: Database,
@@ -133,6 +142,7 @@ impl Kms {
             asymmetric_rate: AccountLimiter::new(quotas.asymmetric_per_second),
             rsa_generation_rate: AccountLimiter::new(quotas.rsa_generations_per_second),
             search_rate: AccountLimiter::new(SEARCHES_PER_SECOND),
+            probe_keys: Mutex::default(),
             unsaved_uses: Mutex::default(),
             database,
             secrets,

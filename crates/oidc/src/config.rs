@@ -14,7 +14,8 @@ pub struct IssuerConfig {
     pub(crate) url: String,
     pub(crate) keys_file: Option<PathBuf>,
     pub(crate) keys_url: Option<String>,
-    pub(crate) ca_file: Option<PathBuf>,
+    /// The CAs of the issuer's server.
+    pub ca_file: Option<PathBuf>,
     pub(crate) bearer_token_file: Option<PathBuf>,
     shared: Option<bool>,
     customer_claims: Option<Vec<String>>,

@@ -34,7 +34,13 @@ pub fn server(identity: &Identity, clients: Arc<dyn ClientCertVerifier>) -> Resu
 /// When the leaf certificate expires, in Unix seconds.
 pub fn expiry(identity: &Identity) -> Result<i64> {
     let leaf = identity.chain.first().map(Vec::as_slice).unwrap_or_default();
-    Ok(x509_parser::parse_x509_certificate(leaf)?.1.validity().not_after.timestamp())
+    Ok(period(leaf)?.end)
+}
+
+/// When a certificate in DER is valid, in Unix seconds.
+pub fn period(certificate: &[u8]) -> Result<Range<i64>> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate)?;
+    Ok(parsed.validity().not_before.timestamp()..parsed.validity().not_after.timestamp())
 }
 
 /// Describes the CA at the end of a chain by its name and key identifier, whether or not the chain

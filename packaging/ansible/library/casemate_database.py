@@ -11,6 +11,7 @@ SET_UP = [
     ("SELECT 1 FROM pg_roles WHERE rolname = 'casemate'", "CREATE ROLE casemate LOGIN"),
     ("SELECT 1 FROM pg_database WHERE datname = 'casemate'", "CREATE DATABASE casemate OWNER casemate ENCODING 'UTF8' TEMPLATE template0"),
     ("SELECT 1 WHERE NOT has_database_privilege('public', 'casemate', 'CONNECT')", "REVOKE ALL ON DATABASE casemate FROM PUBLIC"),
+    ("SELECT 1 WHERE pg_has_role('casemate', 'pg_read_all_stats', 'MEMBER')", "GRANT pg_read_all_stats TO casemate"),
 ]
 
 

@@ -52,9 +52,11 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("crates/backup", &["database", "aws-wire", "sdk", "keyfile", "crypto"]),
     ("crates/trail", &["backup", "iam", "events", "database", "aws-wire", "crypto"]),
     ("crates/console", &["iam", "oidc", "database", "aws-wire", "crypto"]),
+    ("crates/health", &["trail", "backup", "kms", "control-plane", "events", "database"]),
     (
         "crates/cloud",
         &[
+            "health",
             "recovery",
             "relay",
             "trail",

@@ -3,6 +3,7 @@
 pub(crate) mod copies;
 pub(crate) mod history;
 mod import;
+mod oldest;
 mod plan;
 mod walk;
 

@@ -3,7 +3,6 @@
 pub(crate) mod continuity;
 pub(crate) mod empty_database;
 pub(crate) mod installation_files;
-pub(crate) mod last_drill;
 pub(crate) mod recovery_key;
 pub(crate) mod shipping;
 pub(crate) mod stored_copies;

@@ -111,5 +111,6 @@ impl Host for InstallationHost {
 
     fn objects_lost(&self, folder: &str) {
         Activity::service("casemate", "ReplaceBackupChain").resource(folder).record();
+        drop(self.runtime.block_on(crate::health::restorable::request_reading(&self.database)));
     }
 }

@@ -117,7 +117,11 @@ impl Command {
 
     fn run_as(self, invocation: &audit::Invocation) -> Result<ExitCode> {
         if let Some((file, config)) = invocation.config_file.as_deref().zip(invocation.config()) {
-            self.take_identity(file, &config).exit(Exit::Configuration)?;
+            let taken = self.take_identity(file, &config).exit(Exit::Configuration);
+            if let (Self::Status(status), Err(error)) = (&self, &taken) {
+                status.print_failure(error);
+            }
+            taken?;
         }
         // The event log has a thread, which must inherit the mask.
         if self.is_server() {

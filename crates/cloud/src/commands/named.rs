@@ -4,13 +4,24 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use casemate_control_plane::Remedy;
 use clap::{CommandFactory as _, Parser as _};
 
 use super::{Command, spelling};
 
 /// The crates whose messages reach a cloud's operator.
-const CRATES: [&str; 9] =
-    ["cloud", "recovery", "control-plane", "backup", "database", "events", "iam", "kms", "trail"];
+const CRATES: [&str; 10] = [
+    "cloud",
+    "health",
+    "recovery",
+    "control-plane",
+    "backup",
+    "database",
+    "events",
+    "iam",
+    "kms",
+    "trail",
+];
 /// It stands for a value that the program inserts, and is valid as an address, a name and a path.
 const VALUE: &str = "10.0.0.1";
 
@@ -27,7 +38,9 @@ fn sources() -> Vec<(PathBuf, String)> {
     let all = CRATES.iter().flat_map(|name| files(Path::new(&format!("crates/{name}/src"))));
     let is_program = |file: &PathBuf| {
         file.extension().is_some_and(|it| it == "rs")
-            && !["named.rs", "spelling.rs", "tests.rs"].iter().any(|it| file.ends_with(it))
+            && !["named.rs", "spelling.rs", "tests.rs", "generated.rs"]
+                .iter()
+                .any(|it| file.ends_with(it))
             && !file.iter().any(|it| it == "simulation")
     };
     let read = |file: PathBuf| {
@@ -102,7 +115,12 @@ fn every_remedy_parses() {
             count += 1;
         }
     }
-    assert!(count > 10);
+    assert!(count > 5);
+    for step in casemate_health::rows().flat_map(|row| row.remedy.iter().chain(row.choices)) {
+        if let Remedy::Run { command } = Remedy::from(*step) {
+            assert!(Command::try_parse_from(&command).is_ok(), "{command:?}");
+        }
+    }
 }
 
 #[test]

@@ -2,17 +2,15 @@
 
 use std::process::ExitCode;
 
+use casemate_health::observation::{Observation, OpenFault};
+use casemate_health::{Report, Severity};
 use serde_json::{Value, json};
 
 use super::arguments::ConfigFile;
 use super::spelling;
-use crate::backend::Backend;
-use crate::backup::empty_database;
-use crate::error::{Context as _, Exit, Result};
-use crate::health::findings::{self, Severity};
-use crate::health::monitor::Monitor;
-use crate::health::observation::{Observation, Phase};
-use crate::health::{socket, summary};
+use crate::config::Config;
+use crate::error::{Error, Result};
+use crate::health::{offline, socket};
 use crate::shell::Shell;
 
 #[derive(clap::Args)]
@@ -25,42 +23,37 @@ pub(crate) struct Status {
 }
 
 impl Status {
-    /// Exits with 1 if a finding is worse than a warning.
+    /// Exits with 1 if a finding is worse than a warning. If the installation does not open, the
+    /// code is that of any other command.
     pub(super) fn run(self) -> Result<ExitCode> {
-        let seen = self.observe()?;
-        let findings = findings::of(&seen);
-        if self.json {
-            let mut report = json!({ "findings": findings, "state": seen });
-            respell_remedies(&mut report);
-            println!("{report:#}");
-        } else {
-            print!("{}", summary::text(&seen, &findings, &Shell::of(&self.config.path)));
-        }
-        Ok(u8::from(findings.iter().any(|it| it.severity != Severity::Warning)).into())
+        let file = &self.config.path;
+        let config = Config::load(file).inspect_err(|error| self.print_failure(error))?;
+        let (mut seen, exit) = match socket::ask(&config) {
+            Ok(Some(seen)) => (seen, None),
+            Ok(None) => offline::observe(file, &config),
+            Err(error) => (offline::failure(OpenFault::FrontEndSilent, &error), None),
+        };
+        seen.database_files = offline::database_files(&config);
+        let is_severe = self.print(&seen).findings.iter().any(|it| it.severity < Severity::Warning);
+        Ok(exit.map_or_else(|| is_severe.into(), |exit| exit as u8).into())
     }
 
-    fn observe(&self) -> Result<Observation> {
-        let config = Backend::load_config(&self.config.path)?;
-        if let Some(seen) = socket::ask(&config).context("the front end does not answer")? {
-            return Ok(seen);
+    /// Reports a failure that leaves nothing to examine.
+    pub(super) fn print_failure(&self, error: &Error) {
+        self.print(&offline::failure(OpenFault::Other, error));
+    }
+
+    fn print(&self, seen: &Observation) -> Report {
+        let report = Report::of(seen);
+        if self.json {
+            let mut json =
+                json!({ "claims": report.claims, "findings": report.findings, "state": seen });
+            respell_remedies(&mut json);
+            println!("{json:#}");
+        } else {
+            print!("{}", casemate_health::text(seen, &report, &Shell::of(&self.config.path)));
         }
-        let monitor = Monitor::new(&config, Phase::NotRunning);
-        let _backend = match Backend::open_even_if_handed_over(&self.config.path) {
-            Ok(backend) => {
-                monitor.poll_once(&backend);
-                let restore = empty_database::needed_restore(&backend).unwrap_or_default();
-                let hand_over =
-                    backend.installation.hand_over().unwrap_or_default().map(|it| it.stage);
-                monitor.update(|seen| (seen.needed_restore, seen.hand_over) = (restore, hand_over));
-                Some(backend)
-            }
-            Err(error) if matches!(crate::error::exit_of(&error), Exit::Failed) => {
-                monitor.update(|seen| seen.database.failure = Some(error.to_string()));
-                None
-            }
-            Err(error) => return Err(error),
-        };
-        Ok(monitor.observe())
+        report
     }
 }
 

@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use casemate_control_plane::driver::HostState;
 use casemate_database::CacheState;
+use casemate_health::observation::{Members, Observation, is_customers};
+use casemate_health::{Answer, Report};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
@@ -13,8 +15,6 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 use super::monitor::Monitor;
-use super::observation::{Members, Observation, is_customers};
-use super::{agreement, findings, verification};
 
 pub(crate) struct Gauges(pub(crate) Arc<Monitor>);
 
@@ -27,6 +27,7 @@ impl std::fmt::Debug for Gauges {
 impl Collector for Gauges {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result {
         let (seen, out) = (&self.0.observe(), &mut Output(encoder));
+        judgement(seen, out)?;
         [front_end, database, caches, service_clusters, reconciler, pool, backup, checks, events]
             .into_iter()
             .try_for_each(|part| part(seen, out))
@@ -60,9 +61,29 @@ impl Output<'_> {
     }
 }
 
+fn judgement(seen: &Observation, out: &mut Output<'_>) -> Result {
+    let report = Report::of(seen);
+    out.gauge("healthy", "Whether /healthz answers 200", report.is_healthy())?;
+    let claims = report.claims.iter().map(|(claim, it)| (claim.name(), it.answer == Answer::Yes));
+    out.family(("claim", "claim"), "Whether the answer to a claim is yes", claims)?;
+    if seen.checks.is_some() {
+        let overdue = [("keys", "key_check_overdue"), ("read_back", "read_back_overdue")];
+        let overdue = overdue.map(|(check, id)| (check, report.count(id)));
+        out.family(("check_overdue", "check"), "Whether it should have completed again", overdue)?;
+    }
+    if seen.events.iter().any(|it| it.trail.is_some()) {
+        let is_up = report.count("trail_behind") == 0;
+        out.gauge("trail_up", "Whether events are delivered and signed in time", is_up)?;
+    }
+    let (name, help) = ("finding", "The number of findings of each kind");
+    let mut family = out.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
+    casemate_health::rows().try_for_each(|row| {
+        let count = ConstGauge::new(i64::try_from(report.count(row.id)).unwrap_or(i64::MAX));
+        count.encode(family.encode_family(&[("id", row.id), ("severity", row.severity.name())])?)
+    })
+}
+
 fn front_end(seen: &Observation, out: &mut Output<'_>) -> Result {
-    let healthy = findings::is_healthy(&findings::of(seen));
-    out.gauge("healthy", "Whether /healthz answers 200", healthy)?;
     out.family(("version", "version"), "The front end's version", [(&seen.version, 1)])?;
     out.family(("clusters", "state"), "Customers' clusters by state", seen.clusters.clone())?;
     out.family(("hsms", "state"), "Customers' HSMs by state", seen.hsms.clone())?;
@@ -74,9 +95,9 @@ fn front_end(seen: &Observation, out: &mut Output<'_>) -> Result {
     )?;
     out.family(("disk_size_bytes", "disk"), "Capacity", disks().map(|(name, it)| (name, it.size)))?;
     out.gauge("front_ends", "The running front ends", seen.front_ends.len())?;
-    let differing = agreement::differing_settings(seen).len();
+    let differing = seen.differing_settings().len();
     out.gauge("differing_settings", "Shared settings in which they differ", differing)?;
-    let authorities = agreement::authorities(seen).len();
+    let authorities = seen.authorities().len();
     out.gauge("certificate_authorities", "The CAs of their API certificates", authorities)?;
     let missing = seen.missing_names.len();
     out.gauge("certificate_missing_names", "Names that the API certificate lacks", missing)?;
@@ -89,13 +110,17 @@ fn front_end(seen: &Observation, out: &mut Output<'_>) -> Result {
         rotating,
     )?;
     let expiry = ("certificate_expiry_timestamp_seconds", "certificate");
-    out.family(expiry, "When a certificate expires", seen.certificates.clone())
+    let others = seen.other_certificates.iter().map(|(name, it)| (name.clone(), it.end));
+    out.family(
+        expiry,
+        "When a certificate expires",
+        seen.certificates.clone().into_iter().chain(others),
+    )
 }
 
 fn database(seen: &Observation, out: &mut Output<'_>) -> Result {
     let database = &seen.database;
-    let up = database.open && database.failure.is_none() && !database.too_stale;
-    out.gauge("database_up", "Whether reads and writes work", up)?;
+    out.gauge("database_up", "Whether reads and writes work", database.works())?;
     out.gauge("database_warnings", "Weaknesses of the connection", database.warnings.len())?;
     out.counter("database_reconnects", "Replacements of all connections", database.reconnects)?;
     out.counter("database_timeouts", "Statements past their deadline", database.timeouts)?;
@@ -207,6 +232,9 @@ fn backup(seen: &Observation, out: &mut Output<'_>) -> Result {
     let Some(backup) = &seen.backup else { return Ok(()) };
     let second = backup.second_writer.is_some();
     out.gauge("backup_second_writer", "Whether another installation uses the store", second)?;
+    if let Some(oldest) = seen.restorable.oldest {
+        out.gauge("backup_oldest_timestamp_seconds", "The oldest restorable time", oldest / 1000)?;
+    }
     let mut lags = BTreeMap::new();
     for (name, stream) in &backup.streams {
         let lag = lags.entry(if is_customers(name) { "customers" } else { name }).or_insert(0.0);
@@ -229,11 +257,6 @@ fn checks(seen: &Observation, out: &mut Output<'_>) -> Result {
     ];
     let ages = times.into_iter().filter_map(|(check, time)| Some((check, checks.age(time)?)));
     out.family(("check_age_seconds", "check"), "The time since a check last completed", ages)?;
-    let overdue = [
-        ("keys", verification::is_key_check_overdue(seen)),
-        ("read_back", verification::is_read_back_overdue(seen)),
-    ];
-    out.family(("check_overdue", "check"), "Whether it should have completed again", overdue)?;
     let damaged = checks.age(read_back.and_then(|it| it.damage.as_ref()).map(|(time, _)| *time));
     let failed =
         read_back.is_some_and(|it| it.failure.is_some()) || damaged.is_some_and(|it| it < 3600);
@@ -262,16 +285,14 @@ fn events(seen: &Observation, out: &mut Output<'_>) -> Result {
     let archive = &events.archive;
     out.gauge("event_log_up", "Whether events reach the disk", events.log.failure.is_none())?;
     out.gauge("event_log_bytes", "The size of the compressed events", archive.bytes)?;
-    let unshipped = archive.unshipped_since.filter(|_| events.ships);
-    let age = unshipped.map_or(0, |since| seen.age(since));
-    out.gauge("event_log_unshipped_seconds", "How long a file has waited to be shipped", age)?;
-    if let Some(trail) = &events.trail {
-        out.gauge(
-            "trail_up",
-            "Whether events are delivered and signed",
-            trail.failure().is_none(),
-        )?;
-    }
+    let queues = seen.queue_ages();
+    let help = "How long a file has waited to be shipped";
+    out.gauge("event_log_unshipped_seconds", help, queues.event_archive)?;
+    out.family(
+        ("queue_age_seconds", "queue"),
+        "How long the oldest item has waited",
+        queues.by_name(),
+    )?;
     out.counter("events_dropped", "Events that the log lacks", events.log.dropped)?;
     out.counter("history_events_dropped", "Events that the history lacks", events.history_dropped)
 }

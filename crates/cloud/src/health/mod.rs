@@ -1,27 +1,23 @@
-//! What the operator is told.
+//! Collects the evidence that `casemate-health` judges.
 //!
 //! ```text
-//! monitor ─▶ observation ─┬─▶ findings ─▶ /healthz, /readyz, `status`
-//!                         └─▶ gauges ───▶ /metrics
+//! polls, serving, listener, stores ─▶ monitor ─▶ observation ─▶ /healthz, /readyz, gauges, socket
 //! ```
 //!
 //! Background threads do everything that can wait, so the endpoints answer from memory.
 
-mod agreement;
-mod caches;
-mod continuity;
-mod dependencies;
-mod finding;
-pub(crate) mod findings;
+pub(crate) mod calls;
+mod certificates;
+pub(crate) mod drills;
 pub(crate) mod gauges;
-mod headline;
+mod handshake;
+pub(crate) mod listener;
 pub(crate) mod monitor;
-mod network;
-pub(crate) mod observation;
-mod obstacles;
-mod outages;
-mod proxies;
-mod records;
+pub(crate) mod offline;
+pub(crate) mod polls;
+pub(crate) mod restorable;
+pub(crate) mod serving;
 pub(crate) mod socket;
-pub(crate) mod summary;
-mod verification;
+mod sources;
+pub(crate) mod standbys;
+mod stores;

@@ -9,11 +9,11 @@ use std::os::unix::net::{self, UnixListener, UnixStream};
 use std::sync::Arc;
 use std::time::Duration;
 
+use casemate_health::observation::Observation;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 
 use super::monitor::Monitor;
-use super::observation::Observation;
 use crate::config::Config;
 
 const TIMEOUT: Duration = Duration::from_secs(5);

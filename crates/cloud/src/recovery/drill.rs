@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use casemate_backup::Selection;
 use casemate_control_plane::Installation;
-use casemate_database::Database;
 use casemate_recovery::Fact;
 use ipnet::Ipv4Net;
 use tokio::runtime::Runtime;
@@ -13,9 +13,10 @@ use super::restore::{self, Loaded};
 use super::scratch::{self, Scratch, Settings};
 use super::source::{Downloaded, Source};
 use super::{hand_over, keys};
-use crate::backup::{last_drill, table};
+use crate::backup::table;
 use crate::config::Config;
 use crate::error::Result;
+use crate::health::drills;
 
 pub(crate) fn run(
     file: &Path,
@@ -39,18 +40,27 @@ pub(crate) fn run(
         program,
         credentials: None,
     };
-    Scratch::with(&settings, |scratch| {
+    let result = Scratch::with(&settings, |scratch| {
         report.note(format!("Working in {}.", scratch.directory.display()));
         scratch::unrecorded(|| restore_into(scratch, file, source, report))
-    })?;
+    });
+    let failure =
+        result.as_ref().err().map(ToString::to_string).or_else(|| report.outcome().failure());
+    let outcome = failure.map_or_else(|| source.keys(), |it| Err(it.into()));
+    let outcome = outcome.map(|keys| drills::fingerprints(&keys));
     let is_own =
         |it: &Config| Installation::exists(&it.hsms) && source.is_newest_of(it.backup.as_ref());
-    if let Some(config) = production.filter(|it| report.outcome().failure().is_none() && is_own(it))
-        && let Err(error) = record(&config)
+    if let Some(config) = production.filter(is_own) {
+        if let Err(error) = drills::record_drill(&config, &outcome) {
+            report.note(format!("`casemate-cloud status` will not show this drill: {error}."));
+        }
+    } else if let (Ok(keys), Selection { at: None, generation: None, .. }) =
+        (outcome, source.selection())
     {
-        report.note(format!("`casemate-cloud status` will not show this drill: {error}."));
+        let keys = keys.join(" ");
+        report.note(format!("Run `casemate-cloud backup record-drill {keys}` on a front end, so that it knows of this drill."));
     }
-    Ok(())
+    result
 }
 
 fn restore_into(scratch: &Scratch, file: &Path, source: &Source, report: &Report) -> Result<()> {
@@ -70,9 +80,4 @@ fn restore_into(scratch: &Scratch, file: &Path, source: &Source, report: &Report
         report.add(Fact::Loss { stream, what: "it awaits `casemate-cloud restore merge`" });
     }
     Ok(())
-}
-
-fn record(config: &Config) -> Result<()> {
-    let url = config.prepare_database_url()?;
-    Runtime::new()?.block_on(async { last_drill::record(&Database::open(&url).await?).await })
 }

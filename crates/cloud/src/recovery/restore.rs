@@ -82,6 +82,7 @@ impl Request<'_> {
         hand_over::accept(&backend, report)?;
         backend.runtime.block_on(import.finish(&plan.position))?;
         remove(&downloads);
+        crate::health::drills::record_restore(&backend, source.keys());
         self.advise(&backend)?;
         caught_up.warning.inspect(|warning| report.add(Fact::Retired(warning)));
         waiting

@@ -12,7 +12,7 @@ use casemate_aws_wire::limits::BODY_BYTES;
 use casemate_aws_wire::sigv4::{SOURCE_ARN_HEADER, Signature, TARGET_HEADER};
 use casemate_aws_wire::{Code, Error, Input, Output, Protocol, Result};
 use casemate_control_plane::ApiSettings;
-use casemate_iam::{Call, Federation, Gateway, Iam, Origin, RateLimiter, ServiceInfo};
+use casemate_iam::{Call, Effect, Federation, Gateway, Iam, Origin, RateLimiter, ServiceInfo};
 use casemate_service::http::{Content, read_body, response_in};
 use casemate_service::with_request_id;
 use http::request::Parts;
@@ -21,6 +21,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use super::metrics::Metrics;
 use super::{Request, Response};
 use crate::backend::Backend;
+use crate::health::monitor::Monitor;
 
 /// Per client address. Bounds what unauthenticated clients add to the event log.
 const REJECTIONS_RECORDED_PER_SECOND: u32 = 10;
@@ -42,6 +43,7 @@ pub(super) struct Api {
     iam: Arc<Iam>,
     federation: Federation,
     metrics: Arc<Metrics>,
+    monitor: Arc<Monitor>,
     settings: ApiSettings,
     rejections: RateLimiter,
 }
@@ -146,11 +148,16 @@ pub(super) fn unavailable(request: Request, message: &str) -> Response {
 }
 
 impl Api {
-    pub(super) fn new(backend: &Backend, gateway: Arc<Gateway>, metrics: Arc<Metrics>) -> Self {
+    pub(super) fn new(
+        backend: &Backend,
+        gateway: Arc<Gateway>,
+        metrics: Arc<Metrics>,
+        monitor: Arc<Monitor>,
+    ) -> Self {
         let (iam, settings) = (Arc::clone(&backend.iam), backend.config.api_settings());
         let rejections = RateLimiter::new(REJECTIONS_RECORDED_PER_SECOND);
         let federation = Federation::new(Arc::clone(&iam), Arc::clone(&gateway));
-        Self { gateway, iam, federation, metrics, settings, rejections }
+        Self { gateway, iam, federation, metrics, monitor, settings, rejections }
     }
 
     pub(super) async fn handle(&self, request: Request, peer: IpAddr, secure: bool) -> Response {
@@ -230,13 +237,20 @@ impl Api {
             let signed = (signature, route.request, body);
             Box::pin(events.record_rejection(&self.iam, signed, operation, origin, error)).await;
         }
-        let caller = caller?;
+        let caller = caller.inspect_err(|error| self.monitor.reads.count(error.status))?;
         let (service, region) = (route.service.name, signature.region());
         // Clients sign for these global services in us-east-1, wherever they are.
         if !["iam", "sts"].contains(&service) && !self.settings.serves(region) {
             let message = format!("This installation does not serve the region {region}.");
             return Err(Error::new(Code::InvalidSignatureException, message));
         }
-        self.gateway.call(service, &Call::new(&operation, region, &caller, origin, input)).await
+        let result = self
+            .gateway
+            .call(service, &Call::new(&operation, region, &caller, origin, input))
+            .await;
+        let is_read = self.gateway.effect(service, &operation) == Some(Effect::Read);
+        let counter = if is_read { &self.monitor.reads } else { &self.monitor.writes };
+        counter.count(result.as_ref().map_or_else(|error| error.status, |_| 200));
+        result
     }
 }

@@ -1,12 +1,12 @@
 //! `/livez`, `/readyz`, `/healthz` and `/metrics`. They need no credentials, and wait for nothing.
 
+use casemate_health::{Report, Severity};
 use casemate_service::http::OPEN_METRICS;
 use http::Method;
 use serde_json::{Value, json};
 
 use super::metrics::Metrics;
 use super::{Request, Response, response};
-use crate::health::findings::{self, Severity};
 use crate::health::monitor::Monitor;
 
 fn reply(passed: bool, body: &Value) -> Response {
@@ -22,14 +22,15 @@ pub(super) fn answer(request: &Request, monitor: &Monitor, metrics: &Metrics) ->
         "/livez" => response(200, "application/json", "{\"status\":\"ok\"}\n"),
         path @ ("/healthz" | "/readyz") => {
             let seen = monitor.observe();
-            let found = findings::of(&seen);
+            let report = Report::of(&seen);
             // Causes can name hosts and files, so only `status` shows them.
-            let public = found.iter().filter(|finding| finding.severity <= Severity::Degraded);
+            let public =
+                report.findings.iter().filter(|finding| finding.severity <= Severity::Degraded);
             let status =
                 public.map(|it| it.summary.clone()).reduce(|all, it| format!("{all} {it}"));
             let passed = match path {
-                "/healthz" => findings::is_healthy(&found),
-                _ => findings::is_ready(&seen, &found),
+                "/healthz" => report.is_healthy(),
+                _ => report.is_ready(&seen),
             };
             let status = status.as_deref().unwrap_or("ok");
             reply(passed, &json!({ "status": status, "isolation": seen.isolation }))

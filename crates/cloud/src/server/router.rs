@@ -34,15 +34,22 @@ impl Router {
     }
 
     pub(crate) fn admit_calls(&self, backend: &Backend, gateway: &Arc<Gateway>) -> Result<()> {
-        let api = Api::new(backend, Arc::clone(gateway), Arc::clone(&self.metrics));
+        let api = Api::new(
+            backend,
+            Arc::clone(gateway),
+            Arc::clone(&self.metrics),
+            Arc::clone(&self.monitor),
+        );
         let console = console::start(backend, Arc::clone(gateway), Arc::clone(&self.metrics))?;
         self.handlers.set((api, console)).ok().ok_or_else(|| "calls are admitted already".into())
     }
 
     /// Serves a connection beyond the limit, so that a busy front end is not taken for dead.
     pub(super) fn route_probe(&self, request: Request) -> Response {
-        probes::answer(&request, &self.monitor, &self.metrics)
-            .unwrap_or_else(|| api::unavailable(request, "The service has too many connections."))
+        probes::answer(&request, &self.monitor, &self.metrics).unwrap_or_else(|| {
+            self.monitor.reads.count(503);
+            api::unavailable(request, "The service has too many connections.")
+        })
     }
 
     pub(super) async fn route(&self, request: Request, peer: IpAddr, secure: bool) -> Response {

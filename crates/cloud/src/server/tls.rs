@@ -1,5 +1,6 @@
 //! The listener's certificate: the operator's, or one under a generated private CA.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
@@ -31,7 +32,7 @@ pub(crate) struct Certificate {
 struct Loaded {
     acceptor: TlsAcceptor,
     chain: Vec<Vec<u8>>,
-    expiry: i64,
+    validity: Range<i64>,
     authority: String,
 }
 
@@ -77,9 +78,9 @@ impl Certificate {
         self.current().acceptor.clone()
     }
 
-    /// When the leaf certificate expires, in Unix seconds.
-    pub(crate) fn expiry(&self) -> i64 {
-        self.current().expiry
+    /// The period of the chain's certificate that expires first, in Unix seconds.
+    pub(crate) fn validity(&self) -> Range<i64> {
+        self.current().validity.clone()
     }
 
     /// The CA that clients must trust.
@@ -108,10 +109,12 @@ impl Certificate {
 
 fn read(key_file: &Path, chain_file: &Path) -> Result<Loaded> {
     let identity = casemate_keyfile::Reader::default().identity(key_file, chain_file)?;
-    let (expiry, authority) = (tls::expiry(&identity)?, tls::authority(&identity)?);
+    let periods = identity.chain.iter().map(|it| tls::period(it)).collect::<Result<Vec<_>>>()?;
+    let validity = periods.into_iter().min_by_key(|it| it.end).unwrap_or_default();
+    let authority = tls::authority(&identity)?;
     let mut server = tls::server(&identity, WebPkiClientVerifier::no_client_auth())?;
     server.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(Loaded { acceptor: Arc::new(server).into(), chain: identity.chain, expiry, authority })
+    Ok(Loaded { acceptor: Arc::new(server).into(), chain: identity.chain, validity, authority })
 }
 
 /// Generates the certificate if necessary, and checks it.

@@ -40,6 +40,11 @@ pub enum Remedy {
         /// Its name.
         daemon: String,
     },
+    /// Rename a damaged file, so that a restore can replace it.
+    SetAside {
+        /// Its path.
+        file: String,
+    },
 }
 
 impl Remedy {
@@ -87,6 +92,7 @@ impl std::fmt::Display for Remedy {
             Self::AddHost { zone } => write!(out, "add a host in zone {zone}"),
             Self::RepairHost { address } => write!(out, "repair {address}"),
             Self::RepairDaemon { daemon } => write!(out, "repair {daemon}"),
+            Self::SetAside { file } => write!(out, "set {file} aside"),
         }
     }
 }

@@ -1,17 +1,28 @@
 //! The state of the service clusters and of maintenance, for the operator.
 
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::sync::PoisonError;
 
 use casemate_aws_wire::now_millis;
-use serde::Serialize;
+use casemate_sdk::admin::MemberHealth;
+use serde::{Deserialize, Serialize};
 
 use super::Installation;
-use crate::deployment::observation::{Observation, own_status};
+use crate::deployment::observation::{Observation, member_health, member_id, own_status};
 use crate::deployment::record::{Deployment, Phase};
 use crate::deployment::report::BLOCKED;
 use crate::site::error::Result;
 use crate::site::pki::DAEMON_VALIDITY;
+
+/// A member that counts toward its cluster's majority.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Voter {
+    /// On a pool, that of its host.
+    pub address: Ipv4Addr,
+    /// Whether it serves, both by its own account and by the cluster's.
+    pub is_healthy: bool,
+}
 
 /// A service cluster as this front end sees it. Times are Unix milliseconds.
 #[derive(Clone, Debug, Serialize)]
@@ -26,6 +37,10 @@ pub struct ClusterHealth {
     pub hsms_wanted: usize,
     /// The HSMs that serve and are in contact with the majority.
     pub hsms_healthy: usize,
+    /// Empty if no HSM answers.
+    pub voters: Vec<Voter>,
+    /// The daemons that are in the error state.
+    pub failed: Vec<String>,
     /// What is wrong, if anything.
     pub cause: Option<String>,
     /// 0 if no HSM answers.
@@ -105,6 +120,11 @@ impl Installation {
         Ok((record, seen))
     }
 
+    /// Whether the clocks of this process, the database and the HSMs show the same time.
+    pub fn clocks_agree(&self) -> Result<bool> {
+        Ok(self.read_clocks()?.agreed().is_ok())
+    }
+
     /// Answers from memory.
     pub fn maintenance(&self) -> MaintenanceState {
         let leader = !self.lease.left().is_zero();
@@ -129,6 +149,20 @@ impl Installation {
     }
 }
 
+fn voters(record: &Deployment, seen: &Observation) -> Vec<Voter> {
+    let members = seen.view.iter().flat_map(|view| &view.status.hsms).filter(|it| it.votes);
+    let voters = members.map(|member| {
+        let id = Some(member_id(&member.hsm));
+        let daemon = record.instances.iter().find(|it| it.member_id == id);
+        Voter {
+            address: daemon.map_or(Ipv4Addr::UNSPECIFIED, |it| it.provider_ip),
+            is_healthy: member_health(member) == MemberHealth::Healthy
+                && daemon.is_some_and(|it| seen.is_healthy(it)),
+        }
+    });
+    voters.collect()
+}
+
 fn summarize(ready: bool, wanted: usize, record: &Deployment, seen: &Observation) -> ClusterHealth {
     let hsms = || record.instances.iter().filter(|it| !it.slot.witness);
     let own = || hsms().filter_map(|it| own_status(seen.health(it)?));
@@ -150,12 +184,17 @@ fn summarize(ready: bool, wanted: usize, record: &Deployment, seen: &Observation
     let validity = DAEMON_VALIDITY.whole_seconds() * 1_000;
     let starts = record.instances.iter().map(|it| it.started).filter(|it| *it > 0);
     let fullest = own().filter(|it| it.disk_size > 0).min_by_key(|it| it.disk_free);
+    let failed = hsms().filter(|it| {
+        seen.health(it).and_then(own_status).map(member_health) == Some(MemberHealth::Failed)
+    });
     ClusterHealth {
         id: record.id.clone(),
         ready,
         has_majority,
         hsms_wanted: wanted,
         hsms_healthy,
+        voters: voters(record, seen),
+        failed: failed.map(|it| it.name.clone()).collect(),
         cause: (!causes.is_empty()).then(|| causes.join("; ")),
         feature_level: status.map_or(0, |it| it.feature_level),
         certificate_expires: ends.filter(|it| *it > 0).chain(starts.map(|it| it + validity)).min(),

@@ -34,6 +34,10 @@ pub(crate) struct Pool {
     pub(crate) warnings: Vec<String>,
     /// Statements that passed their deadline.
     pub(crate) timeouts: AtomicU64,
+    /// Small writes go on succeeding on a full disk, so only a large one clears this.
+    pub(crate) lack_of_space: Mutex<Option<String>>,
+    /// The error of a statement that met a corrupt page of SQLite's file.
+    pub(crate) corruption: Mutex<Option<String>>,
     target: Target,
     permits: Arc<Semaphore>,
     /// The most recently used is last.
@@ -61,6 +65,8 @@ impl Pool {
             size,
             warnings,
             timeouts: AtomicU64::new(0),
+            lack_of_space: Mutex::default(),
+            corruption: Mutex::default(),
             target,
             permits: Arc::new(Semaphore::new(size)),
             idle: Mutex::default(),
@@ -263,6 +269,12 @@ impl Connection {
                 self.pool.timeouts.fetch_add(1, Ordering::Relaxed);
                 // Whatever silenced this connection has probably silenced the others.
                 lock(&self.pool.idle).clear();
+            }
+            Err(error) if error.is_disk_full() => {
+                *lock(&self.pool.lack_of_space) = Some(error.to_string());
+            }
+            Err(error) if error.is_corrupt() && self.dialect().engine == Engine::Sqlite => {
+                *lock(&self.pool.corruption) = Some(error.to_string());
             }
             Err(_) => {}
         }

@@ -11,7 +11,6 @@ mod keys;
 mod lifecycle;
 mod metadata;
 mod policies;
-mod probe;
 #[cfg(test)]
 mod reference;
 mod regions;

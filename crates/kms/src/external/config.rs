@@ -21,7 +21,8 @@ const TIMEOUT_MS_MAX: u64 = 30_000;
 pub struct EndpointConfig {
     pub(super) url: String,
     addresses: Vec<String>,
-    ca_file: PathBuf,
+    /// The CAs of the proxy's certificate.
+    pub ca_file: PathBuf,
     accounts: Option<Vec<String>>,
     timeout_ms: Option<u64>,
 }
@@ -85,7 +86,15 @@ impl EndpointConfig {
         }
         let tls = Arc::new(trusting(&self.ca_file)?).into();
         let timeout = Duration::from_millis(timeout_ms);
-        Ok(Server { name, addresses, tls, timeout, rotation: Mutex::default() })
+        Ok(Server {
+            name,
+            addresses,
+            tls,
+            timeout,
+            rotation: Mutex::default(),
+            probe_rotation: Mutex::default(),
+            chains: Mutex::default(),
+        })
     }
 }
 

@@ -1,7 +1,7 @@
 //! HTTPS to one endpoint. It resolves no name, follows no redirect and uses no HTTP proxy, so it
 //! reaches only the addresses that the operator has listed.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -36,9 +36,17 @@ pub(super) struct Server {
     /// For a whole call, including the wait for a connection.
     pub(super) timeout: Duration,
     pub(super) rotation: Mutex<Rotation>,
+    /// Apart, because a proxy that passes its health check may still fail other calls.
+    pub(super) probe_rotation: Mutex<Rotation>,
+    /// The certificates that each address last presented.
+    pub(super) chains: Mutex<BTreeMap<SocketAddr, Vec<Vec<u8>>>>,
 }
 
 impl Server {
+    pub(super) fn chains(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, Vec<Vec<u8>>>> {
+        self.chains.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(super) fn rotation(&self) -> MutexGuard<'_, Rotation> {
         self.rotation.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -71,6 +79,8 @@ impl Connection {
         stream.set_nodelay(true).map_err(unreachable)?;
         let stream = server.tls.connect(server.name.clone(), stream).await;
         let stream = stream.map_err(|error| Failure::Tls(error.to_string()))?;
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        server.chains().insert(address, chain.iter().map(|it| it.to_vec()).collect());
         let mut builder = http1::Builder::new();
         builder.max_header_size(XKS_RESPONSE_BYTES_MAX).max_buf_size(XKS_RESPONSE_BYTES_MAX);
         let handshake = builder.handshake(TokioIo::new(stream));
@@ -123,6 +133,7 @@ impl Connections {
     pub(super) async fn send<T>(
         &self,
         request: Request,
+        is_probe: bool,
         check: impl Fn(Reply<'_>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let server = &*self.server;
@@ -131,7 +142,9 @@ impl Connections {
         let Ok(_turn) = timeout_at(deadline.into(), self.calls.acquire()).await else {
             return Err(Failure::TimedOut);
         };
-        let order = server.rotation().order(&server.addresses, Instant::now());
+        let rotation = if is_probe { &server.probe_rotation } else { &server.rotation };
+        let rotation = || rotation.lock().unwrap_or_else(PoisonError::into_inner);
+        let order = rotation().order(&server.addresses, Instant::now());
         let (mut attempts, mut running) = (Vec::new(), FuturesUnordered::new());
         let answer = loop {
             if let Some(&address) = order.get(attempts.len()) {
@@ -158,7 +171,7 @@ impl Connections {
                 answer => break Some(answer),
             }
         };
-        server.rotation().note(&attempts, Instant::now());
+        rotation().note(&attempts, Instant::now());
         answer.unwrap_or_else(|| {
             let closest = attempts.into_iter().max_by_key(|it| it.verdict);
             Err(closest.map_or(Failure::TimedOut, |it| it.failure))

@@ -56,11 +56,12 @@ impl Endpoints {
         url: &str,
         account: &str,
         request: http::Request<Vec<u8>>,
+        is_probe: bool,
         check: impl Fn(Reply<'_>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let endpoint = self.0.iter().find(|it| it.config.permits(url, account));
         let connections = endpoint.ok_or(Failure::NotPermitted)?.connections(account);
-        connections.send(request.map(Full::from), check).await
+        connections.send(request.map(Full::from), is_probe, check).await
     }
 
     /// The last failure of each proxy that fails, by its endpoint and address.
@@ -70,6 +71,18 @@ impl Endpoints {
             let failures = server.rotation().failures(Instant::now());
             for (address, failure) in failures {
                 all.insert(format!("{} at {address}", config.url), failure.to_string());
+            }
+        }
+        all
+    }
+
+    pub(crate) fn certificates(&self) -> BTreeMap<(usize, usize), Vec<Vec<u8>>> {
+        let mut all = BTreeMap::new();
+        for (endpoint, Endpoint { server, .. }) in (1..).zip(&self.0) {
+            for (position, address) in (1..).zip(&server.addresses) {
+                all.extend(
+                    server.chains().get(address).map(|it| ((endpoint, position), it.clone())),
+                );
             }
         }
         all

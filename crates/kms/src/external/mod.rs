@@ -20,5 +20,5 @@ mod summary;
 pub use config::EndpointConfig;
 pub(crate) use config::host;
 pub use endpoints::Endpoints;
-pub(crate) use stores::{External, LoadedStore};
+pub(crate) use stores::{External, LoadedStore, PROBE};
 pub use summary::ExternalKeys;

@@ -18,6 +18,9 @@ use crate::model::external::{ExternalStore, OuterKey};
 use crate::model::key::Key;
 use crate::model::records::ConnectionState;
 
+/// The `kmsOperation` of a periodic health check.
+pub(crate) const PROBE: &str = "KmsHealthCheck";
+
 /// A store whose secret is decrypted at its first use.
 pub(crate) struct LoadedStore {
     record: ExternalStore,
@@ -94,7 +97,8 @@ impl External {
         let Some(host) = host(&proxy.endpoint) else { return Ok(Err(Failure::NotPermitted)) };
         let credential = self.credential(store).await?;
         let target = Target { host, uri_path: &proxy.path, region, credential };
+        let is_probe = metadata.get("kmsOperation").is_some_and(|it| it == PROBE);
         let request = target.request(key_id, call, metadata, Timestamp::now())?;
-        Ok(self.endpoints.send(&proxy.endpoint, account, request, check).await)
+        Ok(self.endpoints.send(&proxy.endpoint, account, request, is_probe, check).await)
     }
 }

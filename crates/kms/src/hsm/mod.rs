@@ -1,5 +1,6 @@
 //! Calls to the service clusters and to the clusters of custom key stores.
 
+pub(crate) mod cluster_state;
 mod clusters;
 pub(crate) mod identity;
 pub(crate) mod keys;

@@ -15,7 +15,7 @@ use casemate_sdk::{AttributeType, Attributes, Client, Refusal, Search};
 pub use self::remarks::Remark;
 use self::remarks::Remarked;
 pub use self::summary::{KeyCheck, LocationCheck};
-use crate::hsm::{Clusters, Pool};
+use crate::hsm::{Clusters, Pool, cluster_state};
 use crate::model::key::Key;
 use crate::model::records::{ConnectionState, Disposal, HsmObject, Location, SCHEMA, Store};
 
@@ -208,6 +208,10 @@ impl Comparison {
             inventory.missing.iter().map(|it| fingerprint(&it.id)).collect();
         let compared = Arc::new(self);
         let list_again = move |client: &Client| {
+            // The first list may be from an HSM that lags.
+            if !cluster_state::confirm(client) {
+                return Ok(None);
+            }
             let mut unknown = Vec::new();
             list(client, |_, entry| {
                 let id = fingerprint(&entry.id);
@@ -216,9 +220,11 @@ impl Comparison {
                     unknown.push(entry);
                 }
             })?;
-            Ok((unknown, missing))
+            Ok(Some((unknown, missing)))
         };
-        match pool.call(location, list_again).await {
+        let unconfirmed =
+            || Error::unavailable("no majority of its HSMs confirms the list of keys");
+        match pool.call(location, list_again).await.and_then(|it| it.ok_or_else(unconfirmed)) {
             Ok((mut unknown, missing)) => {
                 unknown.sort();
                 unknown.dedup();

@@ -1,12 +1,14 @@
-//! `backup drill` and `backup remove-drill`.
+//! `backup drill`, `backup record-drill` and `backup remove-drill`.
 
 use std::path::{Path, PathBuf};
 
 use casemate_recovery::Operation;
 use ipnet::Ipv4Net;
 
+use crate::backend::Backend;
 use crate::commands::outcome;
 use crate::error::Result;
+use crate::health::drills;
 use crate::recovery::source::Source;
 use crate::recovery::{drill, scratch};
 
@@ -29,6 +31,24 @@ impl Drill {
         outcome::run(config_file, Operation::Drill, |report| {
             drill::run(config_file, &self.source, (&parent, self.network.trunc()), report)
         })
+    }
+}
+
+#[derive(clap::Args)]
+pub(crate) struct RecordDrill {
+    /// Those of the recovery keys, as the drill printed them
+    #[arg(required = true)]
+    fingerprints: Vec<String>,
+}
+
+impl RecordDrill {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        let config = Backend::load_config(config_file)?;
+        drills::current_among(&config, &self.fingerprints)?
+            .ok_or("that drill used another recovery key than this installation's current one")?;
+        drills::record_drill(&config, &Ok(self.fingerprints))?;
+        println!("The drill is recorded.");
+        Ok(())
     }
 }
 

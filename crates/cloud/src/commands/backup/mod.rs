@@ -12,6 +12,7 @@ use super::outcome;
 use crate::backend::Backend;
 use crate::backup::recovery_key;
 use crate::error::Result;
+use crate::health::restorable;
 use crate::recovery::extract::{self, Part};
 use crate::recovery::source::Source;
 
@@ -19,6 +20,8 @@ use crate::recovery::source::Source;
 pub(crate) enum Action {
     /// Prove that the backup store restores, without touching the installation
     Drill(drill::Drill),
+    /// Tell `status` of a drill that has passed on another machine
+    RecordDrill(drill::RecordDrill),
     /// Destroy the HSMs and files of a drill or a merge that was killed
     RemoveDrill(drill::RemoveDrill),
     /// Back up all running clusters into files; dump the database first
@@ -31,6 +34,8 @@ pub(crate) enum Action {
     Signer,
     /// Start a new generation, with full backups, as the store's only writer
     Claim,
+    /// End the finding of `status` about older backups that the store has lost
+    AcknowledgeLoss,
 }
 
 #[derive(clap::Args)]
@@ -46,6 +51,7 @@ impl Configured<Action> {
         let config_file = &self.config.path;
         match self.action {
             Action::Drill(drill) => drill.run(config_file),
+            Action::RecordDrill(record) => record.run(config_file),
             Action::RemoveDrill(remove) => remove.run(),
             Action::Export(export) => export.run(config_file),
             Action::ExtractCredentials(extract) => extract.run(config_file, Part::Credentials),
@@ -56,6 +62,7 @@ impl Configured<Action> {
                 Ok(())
             }
             Action::Claim => claim(config_file),
+            Action::AcknowledgeLoss => acknowledge_loss(config_file),
         }
     }
 }
@@ -67,6 +74,15 @@ impl Extract {
             extract::run(config_file, &self.source, (part, &self.directory), report)
         })
     }
+}
+
+fn acknowledge_loss(config_file: &Path) -> Result<()> {
+    let Backend { runtime, database, .. } = &Backend::open(config_file)?;
+    match runtime.block_on(restorable::acknowledge_loss(database))? {
+        true => println!("The loss of older backups is acknowledged."),
+        false => println!("No loss of backups is known."),
+    }
+    Ok(())
 }
 
 fn claim(config_file: &Path) -> Result<()> {

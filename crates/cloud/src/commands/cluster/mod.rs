@@ -4,6 +4,7 @@ mod adopt;
 mod list;
 mod recover;
 mod recoveries;
+mod restart_hsm;
 
 use super::arguments::Configured;
 use crate::error::Result;
@@ -19,6 +20,8 @@ pub(crate) enum Action {
     Recoveries(recoveries::Action),
     /// List or adopt the daemons that the database does not know
     Adopt(adopt::Adopt),
+    /// Restart one HSM with its data, which ends its error state
+    RestartHsm(restart_hsm::RestartHsm),
 }
 
 impl Configured<Action> {
@@ -29,6 +32,7 @@ impl Configured<Action> {
             Action::Recover(recover) => recover.run(config_file),
             Action::Recoveries(action) => action.run(config_file),
             Action::Adopt(adopt) => adopt.run(config_file),
+            Action::RestartHsm(restart) => restart.run(config_file),
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::backend::{Backend, START_TIMEOUT};
 use crate::error::{Context as _, Result};
 use crate::files;
 use crate::front_end::Transport;
-use crate::health::{findings, socket};
+use crate::health::socket;
 
 const SERVICE_HSMS: u8 = 3;
 const POLL: Duration = Duration::from_millis(50);
@@ -54,7 +54,7 @@ fn wait_until_serving(backend: &Backend, mut server: Option<Child>, log: &Path) 
         if TcpStream::connect(backend.config.listen).is_ok()
             && backend.installation.wait_until_ready(Duration::from_secs(2)).is_ok()
             // A running front end of version 0.3 has no status socket.
-            && socket::ask(&backend.config)?.is_none_or(|seen| findings::is_healthy(&findings::of(&seen)))
+            && socket::ask(&backend.config)?.is_none_or(|seen| casemate_health::Report::of(&seen).is_healthy())
         {
             return Ok(());
         }

@@ -5,12 +5,12 @@ mod finish_upgrade;
 mod hand_over;
 mod init;
 mod seal_credentials;
-
-use casemate_control_plane::driver;
+mod stop_hsms;
 
 use super::arguments::Configured;
 use crate::backend::Backend;
 use crate::error::Result;
+use crate::health::standbys;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Action {
@@ -26,6 +26,8 @@ pub(crate) enum Action {
     HandOver(hand_over::HandOver),
     /// Stop all HSMs and keep their data; stop the front ends first
     StopHsms,
+    /// Stop expecting the database's standbys that no longer replicate
+    ForgetStandbys,
 }
 
 impl Configured<Action> {
@@ -37,8 +39,12 @@ impl Configured<Action> {
             Action::SealCredentials(seal) => seal.run(config_file),
             Action::FinishUpgrade => finish_upgrade::run(config_file),
             Action::HandOver(hand_over) => hand_over.run(config_file),
-            Action::StopHsms => {
-                Ok(driver::stop_all(&*Backend::open_even_if_handed_over(config_file)?.driver)?)
+            Action::StopHsms => stop_hsms::run(config_file),
+            Action::ForgetStandbys => {
+                let backend = Backend::open(config_file)?;
+                backend.runtime.block_on(standbys::forget(&backend.database))?;
+                println!("Only the standbys that replicate now are expected.");
+                Ok(())
             }
         }
     }

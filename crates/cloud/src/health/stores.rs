@@ -1,4 +1,4 @@
-//! Services of others that answer, but badly.
+//! Tests that the object stores support conditional writes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,12 +6,10 @@ use std::time::Duration;
 use casemate_backup::Store;
 use casemate_trail::TrailConfig;
 
-use super::finding::{Findings, Severity};
 use super::monitor::Monitor;
-use super::observation::Observation;
 use crate::backend::Backend;
 
-const PASSED_PAUSE: Duration = Duration::from_secs(3600);
+const PASSED_PAUSE: Duration = Duration::from_secs(8 * 3600);
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 
 async fn keep_testing(monitor: Arc<Monitor>, name: &str, store: Store) {
@@ -30,20 +28,12 @@ async fn keep_testing(monitor: Arc<Monitor>, name: &str, store: Store) {
 }
 
 /// Tests the backup store and the trail's store for as long as the process runs.
-pub(super) fn follow_stores(monitor: &Arc<Monitor>, Backend { config, runtime, .. }: &Backend) {
+pub(super) fn follow(monitor: &Arc<Monitor>, Backend { config, runtime, .. }: &Backend) {
     let trail = config.trail.as_ref().map(TrailConfig::store);
     for (name, table) in [("backup", config.backup.as_ref()), ("trail", trail)] {
         // Settings that do not open stop the front end elsewhere.
         if let Some(Ok(store)) = table.map(Store::open) {
             runtime.spawn(keep_testing(Arc::clone(monitor), name, store));
         }
-    }
-}
-
-pub(super) fn judge(seen: &Observation, found: &mut Findings) {
-    for (name, cause) in &seen.unsupported_stores {
-        let summary = format!("The {name} store does not support If-None-Match.");
-        let action = "Use an S3 server with conditional writes, or a directory.";
-        found.add(Severity::Warning, summary, Some(cause), action);
     }
 }

@@ -1,0 +1,44 @@
+//! How far back the store can restore.
+
+use super::Archive;
+use crate::catalog::Catalog;
+use crate::layout::{BACKUPS, Stream};
+use crate::{Result, Store};
+
+/// How many of a chain's last objects are tried before it counts as unusable.
+const HEADERS_MAX: usize = 32;
+
+/// The time of the stream's first full backup that the store still has.
+fn first_backup(catalog: &Catalog, stream: &Stream) -> Result<Option<i64>> {
+    for chain in catalog.chains(stream)? {
+        let listing = catalog.listing(stream, chain)?;
+        let before_gap = Vec::from_iter((0..).map_while(|sequence| listing.get(&sequence)));
+        for object in before_gap.into_iter().rev().take(HEADERS_MAX) {
+            if let Some(base) = catalog.header(object)?.ok().and_then(|it| it.header.base) {
+                return Ok(Some(base.time));
+            }
+        }
+    }
+    Ok(None)
+}
+
+impl Store {
+    /// Whether any installation has written backups here. It verifies nothing.
+    pub async fn has_backups(&self) -> Result<bool> {
+        Ok(!self.folders(BACKUPS).await?.is_empty())
+    }
+}
+
+impl Archive {
+    /// The earliest time at which one generation has a full backup of each of these streams, in
+    /// Unix milliseconds. It verifies headers only.
+    pub fn oldest_time(&self, streams: &[&str]) -> Result<Option<i64>> {
+        for generation in self.catalog.generations()? {
+            let first = |name: &&str| first_backup(&self.catalog, &Stream::new(generation, name));
+            if let Some(times) = streams.iter().map(first).collect::<Result<Option<Vec<_>>>>()? {
+                return Ok(times.into_iter().max());
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,24 @@
+//! `cluster restart-hsm`.
+
+use std::path::Path;
+
+use crate::backend::Backend;
+use crate::error::Result;
+
+#[derive(clap::Args)]
+pub(crate) struct RestartHsm {
+    /// The name of its daemon, as `cluster list` shows it
+    daemon: String,
+}
+
+impl RestartHsm {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        let (backend, daemon) = (Backend::open(config_file)?, &self.daemon);
+        if backend.installation.placements()?.iter().all(|it| it.daemon != *daemon) {
+            return Err(format!("`casemate-cloud cluster list` has no daemon {daemon}").into());
+        }
+        backend.driver.stop(daemon)?;
+        println!("Stopped {daemon}. A running front end starts it again.");
+        Ok(())
+    }
+}

@@ -1,0 +1,32 @@
+//! `installation stop-hsms`.
+
+use std::path::Path;
+
+use casemate_control_plane::driver;
+
+use crate::backend::Backend;
+use crate::error::Result;
+use crate::front_ends;
+use crate::health::socket;
+
+/// A front end's lease outlasts its crash, so the one on this machine is asked instead.
+fn running_front_ends(backend: &Backend) -> Result<Vec<String>> {
+    let own = backend.lease_holder()?;
+    let leases = front_ends::running(backend).unwrap_or_default().into_iter();
+    let mut names = Vec::from_iter(leases.map(|(name, _)| name).filter(|it| *it != own));
+    names.extend((!matches!(socket::ask(&backend.config), Ok(None))).then_some(own));
+    Ok(names)
+}
+
+pub(super) fn run(config_file: &Path) -> Result<()> {
+    let backend = Backend::open_even_if_handed_over(config_file)?;
+    let running = running_front_ends(&backend)?;
+    if !running.is_empty() {
+        tracing::warn!(
+            "a front end is running ({}), so KMS fails until it has started the HSMs again; to \
+             keep them stopped, stop the front ends and repeat this command",
+            running.join(", ")
+        );
+    }
+    Ok(driver::stop_all(&*backend.driver)?)
+}

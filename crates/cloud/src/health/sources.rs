@@ -1,0 +1,57 @@
+//! What the probes need of a [`Backend`].
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+use casemate_backup::StoreConfig;
+use casemate_control_plane::Installation;
+use casemate_database::{Database, Replication};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::runtime::Handle;
+
+use crate::backend::Backend;
+use crate::config::DriverKind;
+use crate::error::Result;
+
+pub(super) struct Sources {
+    pub(super) database: Database,
+    pub(super) installation: Arc<Installation>,
+    pub(super) runtime: Handle,
+    pub(super) store: Option<StoreConfig>,
+    pub(super) driver: DriverKind,
+    pub(super) credentials: PathBuf,
+    pub(super) state_directory: PathBuf,
+    pub(super) events_directory: PathBuf,
+    /// Held while the service clusters are polled, so that an older result never replaces a newer one.
+    pub(super) polling_clusters: Mutex<()>,
+    pub(super) last_replication: Mutex<Option<Replication>>,
+}
+
+impl Sources {
+    pub(super) fn of(Backend { config, database, installation, runtime, .. }: &Backend) -> Self {
+        Self {
+            database: database.clone(),
+            installation: Arc::clone(installation),
+            runtime: runtime.handle().clone(),
+            store: config.backup.clone(),
+            driver: config.driver,
+            credentials: config.hsms.credentials_file(),
+            state_directory: config.hsms.directory.clone(),
+            events_directory: config.events_directory(),
+            polling_clusters: Mutex::default(),
+            last_replication: Mutex::default(),
+        }
+    }
+
+    /// A note in JSON. One that is malformed counts as absent.
+    pub(super) fn note<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>> {
+        let text = self.runtime.block_on(self.database.note(name))?;
+        Ok(text.and_then(|text| serde_json::from_str(&text).ok()))
+    }
+
+    pub(super) fn set_note(&self, name: &str, value: &impl Serialize) -> Result<()> {
+        let text = serde_json::to_string(value)?;
+        Ok(self.runtime.block_on(self.database.set_note(name, Some(&text)))?)
+    }
+}

@@ -1,0 +1,53 @@
+//! Attributes each finding to the one that explains it, so that one cause is shown once.
+
+use std::net::Ipv4Addr;
+
+use casemate_control_plane::Remedy;
+
+use crate::finding::{Finding, Subject};
+use crate::observation::Observation;
+
+fn host_explains(seen: &Observation, address: Ipv4Addr, effect: &Finding) -> bool {
+    let find = |address| seen.hosts_down().find(|it| it.address == address);
+    // A command can end the effect sooner than the host's repair.
+    let Some(host) = find(address).filter(|_| !effect.has_command()) else { return false };
+    let mut daemons = seen.stranded.iter().filter(|it| it.address == address);
+    match &effect.subject {
+        None => false,
+        // The hosts of one machine fail together, and the first stands for all.
+        Some(Subject::Host(other)) => find(*other).is_some_and(|it| {
+            address < *other && it.machine.is_some() && it.machine == host.machine
+        }),
+        Some(Subject::SpareHosts) => true,
+        Some(Subject::Daemon(name)) => daemons.any(|it| it.daemon == *name),
+        Some(Subject::Cluster(id)) => {
+            daemons.any(|it| it.cluster == *id)
+                || effect.remedy.contains(&Remedy::AddHost { zone: host.zone })
+        }
+    }
+}
+
+fn explains(seen: &Observation, cause: &Finding, effect: &Finding) -> bool {
+    match (&cause.subject, &effect.subject) {
+        (Some(Subject::Host(address)), _) => host_explains(seen, *address, effect),
+        (Some(own), Some(other)) => own == other,
+        _ => true,
+    }
+}
+
+/// Sets `follows_from` to the first cause in each finding's chain of explanations.
+pub(crate) fn fold(seen: &Observation, findings: &mut [Finding]) {
+    let causes = findings.iter().enumerate().filter(|(_, it)| !it.row.explains.is_empty());
+    let causes = Vec::from_iter(causes);
+    let parents = Vec::from_iter(findings.iter().map(|effect| {
+        let candidates = causes.iter().filter(|(_, cause)| {
+            cause.row.effects().any(|id| id == effect.id) && explains(seen, cause, effect)
+        });
+        // A finding about the same cluster has the more exact repair.
+        candidates.min_by_key(|(_, it)| it.subject != effect.subject).map(|(index, _)| *index)
+    }));
+    for (index, parent) in parents.iter().enumerate() {
+        let root = std::iter::successors(*parent, |it| parents[*it]).take(parents.len()).last();
+        findings[index].follows_from = root.map(|it| findings[it].summary.clone());
+    }
+}

@@ -1,0 +1,35 @@
+//! Judges the health of a cloud. It has no I/O, clock or threads.
+//!
+//! ```text
+//! observation ─▶ table ─▶ findings ─▶ claims ─▶ text, JSON, gauges
+//!                  └────▶ alert rules, reference page
+//! ```
+//!
+//! A new finding is a row and its rule in one section of `table/`. If it needs a new fact, that is
+//! a member in `observation.rs`, and a probe in `casemate-cloud`.
+#![forbid(unsafe_code)]
+
+mod calls;
+mod claims;
+pub mod evidence;
+mod finding;
+mod folding;
+#[cfg(test)]
+mod generated;
+pub mod observation;
+mod redundancy;
+mod report;
+mod row;
+mod table;
+#[cfg(test)]
+mod tests;
+mod text;
+mod units;
+
+pub use calls::{CallCounts, CallWindow, RecentCalls};
+pub use claims::Verdict;
+pub use finding::Finding;
+pub use report::Report;
+pub use row::{Alert, Answer, Claim, Row, Severity, Step};
+pub use table::rows;
+pub use text::{Prompt, text};

@@ -1,0 +1,81 @@
+//! Whether each part of the installation can do without any one machine.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use casemate_control_plane::Voter;
+
+use crate::evidence::{self, Evidence};
+use crate::observation::{Layout, Observation};
+use crate::row::Answer;
+
+type Objection = Option<(Answer, String)>;
+type Part = fn(&Observation) -> Objection;
+
+/// A part is judged only while its evidence is recent.
+const PARTS: &[(Evidence, Part)] = &[
+    (evidence::MEMBERS, service_clusters),
+    (evidence::STANDBYS, database),
+    (evidence::FRONT_ENDS, front_ends),
+];
+
+pub(crate) fn objection(seen: &Observation) -> Objection {
+    let layout = match seen.layout {
+        Some(Layout::OneMachine) => Some((Answer::No, "all HSMs run on this machine".into())),
+        Some(Layout::Kubernetes) => {
+            Some((Answer::Unknown, "the pods' nodes are not visible".into()))
+        }
+        Some(Layout::Pool) | None => None,
+    };
+    let parts = PARTS.iter().filter(|(evidence, _)| evidence.is_recent(seen));
+    let parts = parts.filter_map(|(_, part)| part(seen));
+    layout.into_iter().chain(parts).min_by_key(|(answer, _)| *answer)
+}
+
+/// A host that names no machine is one of its own.
+fn machine(seen: &Observation, address: Ipv4Addr) -> String {
+    let host = seen.hosts.iter().flatten().find(|it| it.address == address);
+    host.and_then(|it| it.machine.clone()).unwrap_or_else(|| address.to_string())
+}
+
+/// Why the loss of one machine would leave no majority of these voters.
+fn weakness(seen: &Observation, voters: &[Voter]) -> Option<String> {
+    let healthy = voters.iter().filter(|it| it.is_healthy);
+    let machines = Vec::from_iter(healthy.map(|it| machine(seen, it.address)));
+    if machines.len() <= voters.len() / 2 {
+        return Some("has no majority".into());
+    }
+    let is_vital =
+        |lost: &&String| machines.iter().filter(|it| it != lost).count() <= voters.len() / 2;
+    machines.iter().find(is_vital).map(|it| format!("would have no majority without {it}"))
+}
+
+fn service_clusters(seen: &Observation) -> Objection {
+    seen.service_clusters.iter().find_map(|(name, cluster)| match &cluster.members {
+        Some(members) => Some((Answer::No, format!("{name} {}", weakness(seen, &members.voters)?))),
+        None => Some((Answer::Unknown, format!("{name} has not been surveyed"))),
+    })
+}
+
+fn database(seen: &Observation) -> Objection {
+    let Some(standbys) = &seen.standbys else {
+        return Some((Answer::No, "the database is a file on this machine".into()));
+    };
+    let (answer, reason) = match standbys.streaming.len() {
+        0 if standbys.expected.is_empty() => (Answer::Unknown, "the database shows no standby"),
+        0 => (Answer::No, "no standby of the database replicates"),
+        count if count <= standbys.synchronous => {
+            (Answer::No, "commits need every standby that the database has")
+        }
+        _ if standbys.is_progress_hidden => {
+            (Answer::Unknown, "the database shows its standbys' state only to pg_read_all_stats")
+        }
+        _ => return None,
+    };
+    Some((answer, reason.into()))
+}
+
+fn front_ends(seen: &Observation) -> Objection {
+    let hosts = BTreeSet::from_iter(seen.front_ends.keys().filter_map(|it| it.split('/').next()));
+    (hosts.len() < 2).then(|| (Answer::No, "front ends run on fewer than two machines".into()))
+}

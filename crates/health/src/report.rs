@@ -1,0 +1,70 @@
+//! The one judgement from which every output follows.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use crate::claims::{self, Verdict};
+use crate::finding::Finding;
+use crate::observation::Observation;
+use crate::row::{Claim, Severity};
+use crate::{folding, table};
+
+/// How long `/readyz` waits for a service cluster, so that a rolling restart loses no calls.
+const READY_GRACE_SECONDS: i64 = 30;
+
+/// What an observation means.
+#[derive(Debug, Serialize)]
+pub struct Report {
+    /// It has every claim.
+    pub claims: BTreeMap<Claim, Verdict>,
+    /// The most severe come first.
+    pub findings: Vec<Finding>,
+}
+
+impl Report {
+    /// Judges an observation.
+    #[must_use]
+    pub fn of(seen: &Observation) -> Self {
+        let mut findings = table::findings(seen);
+        if let Some(index) = findings.iter().position(|it| it.row.is_exclusive) {
+            findings = vec![findings.swap_remove(index)];
+        }
+        findings.sort_by_key(|finding| finding.severity);
+        folding::fold(seen, &mut findings);
+        let claims = [Claim::Served, Claim::Safe, Claim::Survives];
+        Self {
+            claims: claims.map(|it| (it, claims::verdict(seen, &findings, it))).into(),
+            findings,
+        }
+    }
+
+    /// The number of findings of one row.
+    #[must_use]
+    pub fn count(&self, id: &str) -> usize {
+        debug_assert!(table::rows().any(|row| row.id == id), "{id}");
+        self.findings.iter().filter(|it| it.id == id).count()
+    }
+
+    /// Whether `/healthz` passes.
+    #[must_use]
+    pub fn is_healthy(&self) -> bool {
+        self.findings.iter().all(|finding| finding.severity != Severity::Unavailable)
+    }
+
+    /// Whether a load balancer should send calls here. A fault of a service cluster affects all
+    /// front ends alike, and so is no reason to hide one.
+    #[must_use]
+    pub fn is_ready(&self, seen: &Observation) -> bool {
+        let refusing =
+            seen.events.iter().any(|it| it.refuses_when_full && it.log.failure.is_some());
+        let works = seen.database.open && !seen.database.too_stale && !refusing;
+        self.is_healthy() || works && seen.age(seen.started) >= READY_GRACE_SECONDS
+    }
+
+    /// Whether a finding accounts for failed calls, which then should not outlast it as findings.
+    #[must_use]
+    pub fn explains_failed_calls(&self) -> bool {
+        self.findings.iter().flat_map(|it| it.row.effects()).any(|id| id == "writes_fail")
+    }
+}

@@ -1,0 +1,168 @@
+//! Whether the backup is current, apart from the HSMs, and proven to restore.
+
+use casemate_backup::{FILES, METADATA};
+use casemate_control_plane::Remedy;
+use casemate_control_plane::copies::format_time;
+
+use super::STALLED_BACKUP;
+use crate::finding::Findings;
+use crate::observation::{Backup, Observation, is_customers};
+use crate::row::Alert::{Page, Ticket};
+use crate::row::Answer::{No, NotAll, Unknown};
+use crate::row::Claim::Safe;
+use crate::row::Step::{Run, RunWithKey};
+use crate::row::section;
+use crate::units::behind;
+
+const LAG_SECONDS_MAX: f64 = 300.0;
+const CHECK: &str = "Check the backup store, its credentials and the network to it.";
+const CHECK_DISKS: &str =
+    "Check the backup store and its disks. Then run `casemate-cloud backup drill`.";
+const NAME_RECIPIENTS: &str = "casemate cluster name-recipients RECOVERY_PUBLIC_KEY \
+    --customer-key CUSTOMER_KEY --customer-cert CUSTOMER_CERTIFICATE";
+
+section! {
+    "The backup",
+    NO_BACKUP_STORE("no_backup_store", Warning, Ticket("NoBackupStore", "1h")) {
+        summary: "There is no backup store, so losing this machine's disks loses all keys.",
+        action: "Set `url` in the `[backup]` table.",
+        denies: &[(Safe, No, "there is no backup store")],
+    } example { "backup": null }
+    SECOND_WRITER("second_writer", Critical, Page("SecondWriter", "1m")) {
+        summary: "Another installation writes to the backup store.",
+        action: "Stop one of the two, or give it a store of its own. Then run `casemate-cloud \
+            backup claim` on the other, and merge or discard the stopped one's writes. For tests, \
+            make a copy with `casemate-cloud restore copy`.",
+        denies: &[(Safe, No, "the backup store has a second writer")],
+        choices: &[Run("backup claim")],
+    } example { "backup": { "second_writer": "b" } }
+    BACKUP_FAILS("backup_fails", Critical, Page("BackupBehind", "5m")) {
+        summary: "Backups fail.",
+        action: CHECK,
+        denies: &[(Safe, No, "the backup fails")],
+        explains: &[STALLED_BACKUP, &["read_back_failed", "events_not_archived", "drill_failed"]],
+    } example { "backup": { "failure": "missing", "streams": { "metadata": { "lag_seconds": null } } } }
+    BACKUP_BEHIND("backup_behind", Critical, Page("BackupBehind", "1m")) {
+        summary: "The backup of {the service's data} is {more than 5 minutes behind}.",
+        action: CHECK,
+        denies: &[(Safe, No, "the backup is not current")],
+    } example { "backup": { "streams": { "metadata": { "lag_seconds": 301 } } } }
+    BACKUP_LAGS("backup_lags", Warning, Ticket("BackupBehind", "15m")) {
+        summary: "The backup of {the service's data} is {more than 10 s behind}.",
+        action: CHECK,
+        denies: &[(Safe, Unknown, "the backup may lack the last writes")],
+    } example { "backup": { "streams": { "metadata": { "lag_seconds": 11 } } } }
+    CUSTOMER_BACKUP_LAGS("customer_backup_lags", Warning, Ticket("CustomerBackupBehind", "1h")) {
+        summary: "The backup of {a customer's cluster} is {more than 10 s behind}.",
+        action: "Check that cluster's HSMs and the store.",
+        denies: &[(Safe, Unknown, "the backup of a customer's cluster may lack its last writes")],
+    } example { "backup": { "streams": { "cluster-a": { "lag_seconds": 11 } } } }
+    CLUSTER_WITHOUT_BACKUP("cluster_without_backup", Warning, Ticket("ClusterWithoutBackup", "1h")) {
+        summary: "{A customer's cluster} has no backup.",
+        action: "Ask its owner to name a recovery key.",
+        denies: &[(Safe, NotAll, "a cluster has no backup")],
+    } example { "reconciler": { "without_recipient": ["cluster-a"] } }
+    READ_BACK_OVERDUE("read_back_overdue", Critical, Page("CheckOverdue", "15m")) {
+        summary: "The read-back of the backup is overdue.",
+        action: CHECK_DISKS,
+        denies: &[(Safe, Unknown, "there is no recent read-back of the backup")],
+    } example { "backup": { "read_back": { "completed": 0 } } }
+    READ_BACK_FAILED("read_back_failed", Warning, Ticket("BackupDamaged", "5m")) {
+        summary: "The read-back of the backup failed.",
+        action: CHECK_DISKS,
+        alert_suffix: "or on (job, instance) casemate_cloud_backup_read_back_failed == 1",
+        denies: &[(Safe, No, "the backup cannot be read back")],
+    } example { "backup": { "read_back": { "failure": "changed" } } }
+    BACKUPS_ERASED("backups_erased", Warning, Ticket("BackupsErased", "0s")) {
+        summary: "The backup store has lost older backups.",
+        action: "Remove what deletes them, such as a lifecycle rule of the bucket. Then run \
+            `casemate-cloud backup acknowledge-loss`.",
+        remedy: &[Run("backup acknowledge-loss")],
+    } example { "restorable": { "erased": [0, 5_000] } }
+    STORE_BESIDE_HSMS("store_beside_hsms", Warning, Ticket("StoreBesideHsms", "1h")) {
+        summary: "The backup store is on the HSMs' file system, so one loss or rollback takes both.",
+        action: "Point `backup.url` at another machine.",
+        denies: &[(Safe, No, "the backup shares the HSMs' disk")],
+    } example { "store_beside_hsms": true }
+    STORE_UNSUPPORTED("store_unsupported", Warning, Ticket("StoreUnsupported", "1h")) {
+        summary: "The {backup or trail} store does not support If-None-Match.",
+        action: "Use an S3 server with conditional writes, or a directory.",
+    } example { "unsupported_stores": { "backup": "ignored" } }
+    DRILL_FAILED("drill_failed", Warning, Ticket("DrillNeeded", "1h")) {
+        summary: "The last drill failed.",
+        action: "Fix the cause, and repeat `casemate-cloud backup drill`. If the recovery key is \
+            lost, rotate it now.",
+        denies: &[(Safe, No, "the last drill failed")],
+        remedy: &[RunWithKey("backup drill")],
+    } example { "checks": { "drill_failure": "another key" } }
+    DRILL_MISSING("drill_missing", Warning, Ticket("DrillNeeded", "1d")) {
+        summary: "No drill has passed with the current recovery key.",
+        action: "Run `casemate-cloud backup drill` with your offline copy of the key. If the key is \
+            lost, rotate it now.",
+        denies: &[(Safe, Unknown, "the recovery key is untested")],
+        remedy: &[RunWithKey("backup drill")],
+    } example { "checks": { "is_key_untested": true } }
+}
+
+fn judge(seen: &Observation, found: &mut Findings) {
+    for cluster in seen.reconciler.iter().flat_map(|it| &it.without_recipient) {
+        let command = NAME_RECIPIENTS.split(' ').map(str::to_owned).collect();
+        found
+            .add(&CLUSTER_WITHOUT_BACKUP, &[cluster])
+            .because(Some("Its owner has named no recovery key"))
+            .advise(format!("Ask its owner to run `{NAME_RECIPIENTS}`."))
+            .then(Remedy::AskCustomer { command });
+    }
+    if let Some(backup) = &seen.backup {
+        shipping(backup, found);
+        proofs(seen, backup, found);
+    } else if !seen.is_copy {
+        found.add(&NO_BACKUP_STORE, &[]);
+    }
+    for (name, cause) in &seen.unsupported_stores {
+        found.add(&STORE_UNSUPPORTED, &[name]).because(Some(cause));
+    }
+}
+
+fn shipping(backup: &Backup, found: &mut Findings) {
+    if backup.second_writer.is_some() {
+        found.add_failure(&SECOND_WRITER, backup.second_writer.as_ref());
+    } else if !backup.is_retired {
+        found.add_failure(&BACKUP_FAILS, backup.failure.as_ref());
+    }
+    for (name, stream) in &backup.streams {
+        let row = match is_customers(name) {
+            true if !stream.is_current() => &CUSTOMER_BACKUP_LAGS,
+            false if stream.lag() > LAG_SECONDS_MAX => &BACKUP_BEHIND,
+            false if !stream.is_current() || stream.failure.is_some() => &BACKUP_LAGS,
+            _ => continue,
+        };
+        let finding =
+            found.add(row, &[name, &behind(stream.lag())]).because(stream.failure.as_ref());
+        if name != METADATA && name != FILES {
+            finding.about_cluster(name);
+        }
+    }
+}
+
+fn proofs(seen: &Observation, backup: &Backup, found: &mut Findings) {
+    let failure = backup.read_back.failure.as_ref();
+    if seen.has_settled() && seen.checks.is_some() && !seen.has_recent_read_back() {
+        found.add(&READ_BACK_OVERDUE, &[]).because(failure);
+    } else {
+        found.add_failure(&READ_BACK_FAILED, failure);
+    }
+    if let Some((from, until)) = seen.restorable.erased {
+        let (from, until) = (format_time(from), format_time(until));
+        let cause = format!("no time from {from} to {until} can be restored any more");
+        found.add_failure(&BACKUPS_ERASED, Some(&cause));
+    }
+    if seen.store_beside_hsms {
+        found.add(&STORE_BESIDE_HSMS, &[]);
+    }
+    let Some(checks) = &seen.checks else { return };
+    found.add_failure(&DRILL_FAILED, checks.drill_failure.as_ref());
+    if checks.is_key_untested && checks.drill_failure.is_none() {
+        found.add(&DRILL_MISSING, &[]);
+    }
+}

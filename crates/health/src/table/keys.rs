@@ -1,0 +1,152 @@
+//! Whether every key has its material, and every custom key store answers.
+
+use casemate_kms::{KeyCheck, LocationCheck, StoreHealth};
+
+use super::continuity::{MERGE, has_diverged};
+use crate::finding::Findings;
+use crate::observation::{Observation, Validity};
+use crate::row::Alert::{Page, Ticket};
+use crate::row::Answer::{No, NotAll, Unknown};
+use crate::row::Claim::{Safe, Served};
+use crate::row::Step::{self, Run};
+use crate::row::section;
+use crate::units::duration;
+
+const ACKNOWLEDGE: Step = Run("check keys --acknowledge");
+const MISSING: &str = "key material is missing";
+const NOT_IN_ANY_BACKUP: &str = "No backup has them. Tell the owners of the keys that \
+    `casemate-cloud check keys` lists, then run `casemate-cloud check keys --acknowledge`.";
+const RENEW: &str = "Ask its owner to renew it with `casemate cluster renew-certificate`.";
+
+section! {
+    "Keys and key stores",
+    KEY_CHECK_OVERDUE("key_check_overdue", Critical, Page("CheckOverdue", "15m")) {
+        summary: "The check of the keys is overdue.",
+        action: "Fix the cause, which `casemate-cloud check keys` shows too. Until then, no backup expires.",
+        denies: &[(Safe, Unknown, "there is no recent check of the keys")],
+    } example { "checks": { "keys": { "completed": 9_000_000 } } }
+    MATERIAL_MISSING("material_missing", Critical, Page("KeyMaterialMissing", "0s")) {
+        summary: "{A service cluster} lacks {some} key materials, so their keys fail.",
+        action: "`casemate-cloud check keys` lists them, and `casemate-cloud restore merge` searches \
+            the backups. Until then, no backup expires.",
+        denies: &[(Served, NotAll, MISSING), (Safe, No, MISSING)],
+        explains: &[super::FAILED_CALLS],
+    } example { "checks": { "keys": { "locations": [{ "is_service": true, "missing": 1 }] } } }
+    STORE_MATERIAL_MISSING("store_material_missing", Warning, Ticket("KeysDiffer", "15m")) {
+        summary: "{A custom key store} lacks {some} key materials, so their keys fail.",
+        action: "Tell the store's owner, who can replicate them from a clone of a backup. Then run \
+            `casemate-cloud check keys --acknowledge`.",
+        denies: &[(Served, NotAll, MISSING), (Safe, NotAll, MISSING)],
+    } example { "checks": { "keys": { "locations": [{ "missing": 1 }] } } }
+    MATERIAL_UNKNOWN("material_unknown", Warning, Ticket("KeysDiffer", "15m")) {
+        summary: "{A cluster} has {some} key materials without a record.",
+        action: "The database lost their records, or a front end crashed while it created them. \
+            `casemate-cloud check keys` lists them. Keep them with --acknowledge, or destroy them \
+            with --release.",
+        remedy: &[ACKNOWLEDGE],
+    } example { "checks": { "keys": { "locations": [{ "unknown": 1 }] } } }
+    KEYS_UNCHECKED("keys_unchecked", Warning, Ticket("KeyStoreFails", "1h")) {
+        summary: "The keys of {a custom key store} cannot be checked.",
+        action: "Its owner must repair this custom key store, or disconnect it.",
+        denies: &[(Safe, Unknown, "a custom key store cannot be checked")],
+    } example { "checks": { "keys": { "locations": [{ "failure": "silent", "failed_before": true }] } } }
+    KEY_STORE_DOWN("key_store_down", Critical, Page("KeyStoreDown", "5m")) {
+        summary: "The custom key store {of a tenant} fails, because its HSMs are down.",
+        action: "Bring back the HSMs of its cluster.",
+        denies: &[(Served, NotAll, "a custom key store fails")],
+        explains: &[&["keys_unchecked"]],
+    } example { "key_stores": [{ "cluster": "cluster-a", "is_connected": true, "failure": "silent" }],
+        "stranded": [{ "cluster": "cluster-a", "daemon": "d", "zone": "a", "address": "10.0.0.9" }] }
+    KEY_STORE_FAILS("key_store_fails", Warning, Ticket("KeyStoreFails", "15m")) {
+        summary: "The custom key store {of a tenant} fails.",
+        action: "Tell its owner, who must disconnect it, correct the cause, and connect it again.",
+        denies: &[(Served, NotAll, "a custom key store fails")],
+        explains: &[&["keys_unchecked"]],
+    } example { "key_stores": [{ "failure": "INVALID_CREDENTIALS" }] }
+    KEY_STORE_EXPIRED("key_store_certificate_expired", Warning, Ticket("KeyStoreFails", "15m")) {
+        summary: "The cluster certificate of the custom key store {of a tenant} has expired.",
+        action: RENEW,
+        denies: &[(Served, NotAll, "a custom key store fails")],
+        explains: &[&["keys_unchecked"]],
+    } example { "key_stores": [{ "certificate": [0, 9_999], "failure": "expired" }] }
+    KEY_STORE_EXPIRES("key_store_certificate_expires", Warning, Ticket("CertificateExpires", "1h")) {
+        summary: "The cluster certificate of the custom key store {of a tenant} expires {soon}.",
+        action: RENEW,
+    } example { "key_stores": [{ "certificate": [0, 11_000] }] }
+    XKS_PROXY_FAILS("xks_proxy_fails", Warning, Ticket("XksProxyFails", "15m")) {
+        summary: "The XKS proxy {of an endpoint} fails.",
+        action: "Have its owner repair it, or remove it from `addresses` in `xks_endpoints`. Calls \
+            go to the endpoint's other addresses, if it has any.",
+    } example { "failing_proxies": { "p": "silent" } }
+}
+
+fn judge(seen: &Observation, found: &mut Findings) {
+    if let Some(checks) = &seen.checks {
+        key_check(seen, &checks.keys, found);
+    }
+    for store in &seen.key_stores {
+        key_store(seen, store, found);
+    }
+    for (proxy, cause) in &seen.failing_proxies {
+        found.add(&XKS_PROXY_FAILS, &[proxy]).because(Some(cause));
+    }
+}
+
+fn key_check(seen: &Observation, keys: &KeyCheck, found: &mut Findings) {
+    if seen.has_settled() && !seen.has_recent_key_check() {
+        found.add(&KEY_CHECK_OVERDUE, &[]).because(keys.failure.as_ref());
+    }
+    // An acknowledgement covers all differences, so it is offered only when no merge can help.
+    let is_unsearched = |it: &LocationCheck| it.is_service && it.missing > it.not_found;
+    let may_acknowledge = !has_diverged(seen) && !keys.locations.iter().any(is_unsearched);
+    for check in &keys.locations {
+        let LocationCheck { location, missing, unknown, .. } = check;
+        let example = check.example.as_ref().map(|arn| format!("one of them belongs to {arn}"));
+        if *missing > 0 {
+            let row = if check.is_service { &MATERIAL_MISSING } else { &STORE_MATERIAL_MISSING };
+            let finding =
+                found.add(row, &[location, missing]).because(example).about_cluster(location);
+            if check.is_service && !is_unsearched(check) {
+                finding.advise(NOT_IN_ANY_BACKUP);
+            }
+            if may_acknowledge {
+                finding.then(ACKNOWLEDGE);
+            } else if is_unsearched(check) && !has_diverged(seen) {
+                finding.then(MERGE);
+            }
+        } else if *unknown > 0 && may_acknowledge {
+            found.add(&MATERIAL_UNKNOWN, &[location, unknown]).because(example);
+        }
+        if let Some(cause) = check.failure.as_ref().filter(|_| check.failed_before) {
+            let store = seen.key_stores.iter().find(|it| it.id == *location);
+            let cluster = store.and_then(|it| it.cluster.as_ref()).unwrap_or(location);
+            found.add(&KEYS_UNCHECKED, &[location]).because(Some(cause)).about_cluster(cluster);
+        }
+    }
+}
+
+fn key_store(seen: &Observation, store: &StoreHealth, found: &mut Findings) {
+    let StoreHealth { id, account, failure, .. } = store;
+    let (name, cluster) =
+        (format!("{id} of account {account}"), store.cluster.as_ref().unwrap_or(id));
+    let validity = store.certificate.map(|(start, end)| Validity { start, end });
+    let is_providers = seen.stranded.iter().any(|it| it.cluster == *cluster)
+        || seen.reconciler.iter().flat_map(|it| &it.blocked).any(|it| it.cluster == *cluster);
+    let row = match validity {
+        Some(it) if it.end <= seen.time => &KEY_STORE_EXPIRED,
+        _ if failure.is_some() && store.is_connected && is_providers => &KEY_STORE_DOWN,
+        _ if failure.is_some() => &KEY_STORE_FAILS,
+        Some(it) if it.is_due(seen.time) => {
+            found
+                .add(&KEY_STORE_EXPIRES, &[&name, &format!("in {}", duration(it.end - seen.time))]);
+            return;
+        }
+        _ => return,
+    };
+    let reason = format!("a custom key store of account {account} fails");
+    found
+        .add(row, &[&name])
+        .because(failure.as_ref())
+        .about_cluster(cluster)
+        .stops_only(&reason);
+}

@@ -1,0 +1,63 @@
+//! The table of findings. Each section has its rows, and the rule that raises them.
+
+mod backup;
+mod certificates;
+mod clusters;
+mod continuity;
+mod database;
+mod events;
+mod front_ends;
+mod keys;
+mod maintenance;
+mod opening;
+mod pool;
+mod probes;
+
+use crate::finding::{Finding, Findings};
+use crate::observation::Observation;
+use crate::row::Row;
+
+pub(crate) struct Section {
+    pub(crate) rows: &'static [&'static Row],
+    judge: fn(&Observation, &mut Findings),
+    #[cfg(test)]
+    pub(crate) title: &'static str,
+    #[cfg(test)]
+    pub(crate) examples: &'static [fn() -> serde_json::Value],
+}
+
+/// Findings of one severity are shown in this order, which is that of their repair.
+pub(crate) const SECTIONS: &[Section] = &[
+    opening::SECTION,
+    front_ends::SECTION,
+    database::SECTION,
+    clusters::SECTION,
+    continuity::SECTION,
+    maintenance::SECTION,
+    pool::SECTION,
+    keys::SECTION,
+    backup::SECTION,
+    events::SECTION,
+    certificates::SECTION,
+    probes::SECTION,
+];
+
+const FAILED_CALLS: &[&str] = &["calls_fail", "writes_fail"];
+const STALLED_BACKUP: &[&str] =
+    &["backup_behind", "backup_lags", "customer_backup_lags", "read_back_overdue", "drill_missing"];
+/// The background work that needs the database and a service cluster.
+const STALLED_WORK: &[&str] =
+    &["maintenance_fails", "key_check_overdue", "trail_behind", "queue_behind"];
+
+/// Every kind of finding.
+pub fn rows() -> impl Iterator<Item = &'static Row> {
+    SECTIONS.iter().flat_map(|section| section.rows).copied()
+}
+
+pub(crate) fn findings(seen: &Observation) -> Vec<Finding> {
+    let mut found = Findings::default();
+    for section in SECTIONS {
+        (section.judge)(seen, &mut found);
+    }
+    found.0
+}

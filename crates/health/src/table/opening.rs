@@ -1,0 +1,138 @@
+//! What keeps `status` or a front end from opening the installation.
+
+use casemate_control_plane::{HandOverStage, Remedy};
+
+use crate::finding::{Finding, Findings};
+use crate::observation::{Observation, OpenFault, Phase};
+use crate::row::Alert::{Down, Page};
+use crate::row::Answer::{No, NotAll, Unknown};
+use crate::row::Claim::{Safe, Served};
+use crate::row::Step::{RunWithKey, Start, Stop};
+use crate::row::{Step, section};
+
+const UNPROVEN: &str = "only a restore can tell";
+const RESTORE_CREDENTIALS: &str = "Put the file back from another front end, or run \
+    `casemate-cloud restore merge`, which takes it from the backup store.";
+const RESTORE_DATABASE: &str = "Set it aside, and run `casemate-cloud restore database`. \
+    PostgreSQL needs an empty database for that.";
+
+section! {
+    "Opening the installation",
+    CANNOT_OPEN("cannot_open", Unavailable, Down) {
+        summary: "The installation cannot be opened.",
+        action: "Fix the cause.",
+        denies: &[(Served, Unknown, "nothing was checked"), (Safe, Unknown, "nothing was checked")],
+        is_exclusive: true,
+    } example { "open_failure": { "fault": "other" } }
+    FRONT_END_SILENT("front_end_silent", Unavailable, Down) {
+        summary: "The front end does not answer this command.",
+        action: "Run it as root. If that does not help, restart the front end.",
+        denies: &[(Served, Unknown, "nothing was checked"), (Safe, Unknown, "nothing was checked")],
+        is_exclusive: true,
+    } example { "open_failure": { "fault": "front_end_silent" } }
+    NOT_INSTALLED("not_installed", Unavailable, Down) {
+        summary: "There is no installation yet.",
+        action: "Run `casemate-cloud installation init`. To bring a lost one back instead, name its \
+            store in `backup.url`.",
+        denies: &[(Served, No, "there are none"), (Safe, Unknown, "no backup was found")],
+        is_exclusive: true,
+    } example { "open_failure": { "fault": "not_installed" } }
+    INSTALLATION_LOST("installation_lost", Unavailable, Down) {
+        summary: "This machine has no installation, but the backup store has one.",
+        action: "Mount the disk of `hsms.directory` or, if everything is lost, run \
+            `casemate-cloud restore all`. If other front ends run, copy their credentials.json instead.",
+        denies: &[(Served, No, "the installation is missing"), (Safe, Unknown, UNPROVEN)],
+        is_exclusive: true,
+        remedy: &[RunWithKey("restore all"), Start],
+    } example { "open_failure": { "fault": "installation_lost" } }
+    CREDENTIALS_LOST("credentials_lost", Unavailable, Down) {
+        summary: "The credentials are missing or damaged.",
+        action: RESTORE_CREDENTIALS,
+        denies: &[(Served, No, "the credentials are lost"), (Safe, Unknown, UNPROVEN)],
+        is_exclusive: true,
+    } example { "open_failure": { "fault": "credentials_lost" } }
+    CREDENTIALS_UNREADABLE("credentials_unreadable", Critical, Page("CredentialsUnreadable", "5m")) {
+        summary: "The front end cannot read its credentials, so it would not start again.",
+        action: "Put the file back from another front end. If none has it, stop this one, and \
+            `casemate-cloud status` names the repair.",
+        denies: &[(Safe, Unknown, "the credentials cannot be read")],
+        explains: &[&["backup_behind", "backup_lags"]],
+    } example { "credentials_failure": "missing" }
+    DATABASE_CORRUPT("database_corrupt", Unavailable, Down) {
+        summary: "The database is corrupt.",
+        action: RESTORE_DATABASE,
+        denies: &[(Served, No, "the database is corrupt"), (Safe, Unknown, UNPROVEN)],
+        is_exclusive: true,
+    } example { "phase": "not_running", "database": { "corruption": "malformed" } }
+    DATABASE_DAMAGED("database_damaged", Degraded, Page("DatabaseDown", "1m")) {
+        summary: "Parts of the database are corrupt.",
+        action: RESTORE_DATABASE,
+        denies: &[(Served, NotAll, "the database is corrupt"), (Safe, Unknown, UNPROVEN)],
+        explains: &[&["database_unreachable", "database_read_only"], super::FAILED_CALLS,
+            super::STALLED_BACKUP, super::STALLED_WORK],
+    } example { "database": { "corruption": "malformed" } }
+    HANDED_OVER("handed_over", Unavailable, Down) {
+        summary: "This installation has been handed over.",
+        action: "Restore it on its new machines, or run \
+            `casemate-cloud installation hand-over --cancel` to serve here again.",
+        denies: &[(Served, No, "they were handed over"), (Safe, Unknown, UNPROVEN)],
+        is_exclusive: true,
+    } example { "hand_over": "verified" }
+    HAND_OVER_UNFINISHED("hand_over_unfinished", Unavailable, Down) {
+        summary: "A hand-over is unfinished.",
+        action: "Repeat `casemate-cloud installation hand-over`, or run \
+            `casemate-cloud installation hand-over --cancel` to serve here again.",
+        denies: &[(Served, No, "a hand-over has begun"), (Safe, Unknown, UNPROVEN)],
+        is_exclusive: true,
+    } example { "hand_over": "begun" }
+    DATABASE_EMPTY("database_empty", Unavailable, Down) {
+        summary: "The database is empty, but the backup store has this installation.",
+        action: "Put the database back, or restore it.",
+        denies: &[(Served, No, "the database is empty"), (Safe, Unknown, UNPROVEN)],
+        is_exclusive: true,
+    } example { "needed_restore": { "do": "run", "command": ["casemate-cloud", "restore", "all"] } }
+}
+
+/// Adds the steps that replace damaged files from the backup store.
+fn replace(seen: &Observation, finding: &mut Finding, damaged: &[String], restore: Step) {
+    if seen.backup.is_none() {
+        finding.advise("Put back a copy of your own, because there is no backup store.");
+        return;
+    }
+    finding.then(Stop);
+    for file in damaged {
+        finding.then(Remedy::SetAside { file: file.clone() });
+    }
+    finding.then(restore).then(Start);
+}
+
+fn judge(seen: &Observation, found: &mut Findings) {
+    if let Some(failure) = &seen.open_failure {
+        let row = match failure.fault {
+            OpenFault::Other => &CANNOT_OPEN,
+            OpenFault::FrontEndSilent => &FRONT_END_SILENT,
+            OpenFault::NotInstalled => &NOT_INSTALLED,
+            OpenFault::InstallationLost => &INSTALLATION_LOST,
+            OpenFault::CredentialsLost => &CREDENTIALS_LOST,
+        };
+        let finding = found.add(row, &[]).because(failure.cause.as_ref());
+        if failure.fault == OpenFault::CredentialsLost {
+            replace(seen, finding, failure.damaged_file.as_slice(), RunWithKey("restore merge"));
+        }
+    }
+    found.add_failure(&CREDENTIALS_UNREADABLE, seen.credentials_failure.as_ref());
+    if let Some(cause) = &seen.database.corruption {
+        let row =
+            if seen.phase == Phase::NotRunning { &DATABASE_CORRUPT } else { &DATABASE_DAMAGED };
+        let finding = found.add(row, &[]).because(Some(cause));
+        replace(seen, finding, &seen.database_files, RunWithKey("restore database"));
+    }
+    if let Some(stage) = seen.hand_over {
+        let is_done = stage == HandOverStage::Verified;
+        found.add(if is_done { &HANDED_OVER } else { &HAND_OVER_UNFINISHED }, &[]);
+    }
+    if let Some(restore) = &seen.needed_restore {
+        let action = format!("Put the database back, or run `{restore}`.");
+        found.add(&DATABASE_EMPTY, &[]).advise(action).then(restore.clone()).then(Start);
+    }
+}

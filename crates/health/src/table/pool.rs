@@ -1,0 +1,112 @@
+//! A pool's hosts, security groups and relays.
+
+use casemate_control_plane::Remedy;
+use casemate_control_plane::driver::{HostReport, HostState, NetworkReport, RelayReport};
+
+use crate::finding::{Finding, Findings, Subject};
+use crate::observation::Observation;
+use crate::row::Alert::Ticket;
+use crate::row::section;
+
+const CHECK_RELAY: &str =
+    "Check the relay's service, and that its links are up and have no address.";
+
+section! {
+    "A pool",
+    HOST_FAULT("host_fault", Warning, Ticket("HostUnusable", "10m")) {
+        summary: "The host {of an HSM or a spare} has a fault.",
+        action: "Repair it. If it is gone for good, replace it in `pool.hosts`.",
+        explains: &[&["host_fault", "no_spare_host", "hsm_down", "cluster_not_set_up",
+            "maintenance_fails", "maintenance_blocked", "zone_exposed", "rules_unconfirmed",
+            "customer_backup_lags", "key_store_down"]],
+    } example { "hosts": [{ "address": "10.0.0.9", "zone": "a", "attested": false, "state": "unusable", "fault": "silent" }] }
+    NO_SPARE_HOST("no_spare_host", Warning, Ticket("NoSpareHost", "30m")) {
+        summary: "The pool has no free {host}, so none that fails can be replaced.",
+        action: "Add one to `pool.hosts`.",
+    } example { "hosts": [{ "address": "10.0.0.9", "zone": "a", "attested": false, "state": "running" }] }
+    GROUPS_NOT_ENFORCED("groups_not_enforced", Warning, Ticket("GroupsNotEnforced", "1d")) {
+        summary: "Security groups are not enforced, so any address reaches every HSM.",
+        action: "Have the customers add their rules, and set `pool.security_groups = true`. If \
+            your network filters instead, set it to false.",
+    } example { "network": { "enforced": false } }
+    RULES_UNCONFIRMED("rules_unconfirmed", Critical, Ticket("NetworkFault", "5m")) {
+        summary: "{An HSM} does not have its current network settings.",
+        action: "Fix the cause. They are sent again until it has them.",
+    } example { "network": { "unconfirmed": { "d": "silent" } } }
+    RELAY_FAULT("relay_fault", Critical, Ticket("NetworkFault", "5m")) {
+        summary: "{A relay that is in use, or one of its links,} has a fault.",
+        action: CHECK_RELAY,
+    } example { "network": { "relays": { "a": { "interfaces": 1, "fault": "silent" } } } }
+    IDLE_RELAY_FAULT("idle_relay_fault", Warning, Ticket("NetworkFault", "5m")) {
+        summary: "{An unused relay, or one of its links,} has a fault.",
+        action: CHECK_RELAY,
+    } example { "network": { "relays": { "a": { "links": { "eth1": "down" } } } } }
+}
+
+/// Names the command that frees a host from a daemon that was set aside, optionally in one zone.
+pub(super) fn offer_release(seen: &Observation, zone: Option<char>, finding: &mut Finding) {
+    let is_releasable =
+        |it: &&HostReport| it.set_aside && !it.drained && zone.is_none_or(|zone| it.zone == zone);
+    let host = seen.hosts.iter().flatten().find(is_releasable);
+    let Some(HostReport { address, daemon: Some(daemon), .. }) = host else { return };
+    let release = Remedy::run(&["pool", "release", &address.to_string(), "--daemon", daemon]);
+    finding.action += &format!(
+        " Or, if its cluster has all its keys, destroy a daemon that was set aside: `{release}`."
+    );
+    finding.offers_command = true;
+}
+
+fn judge(seen: &Observation, found: &mut Findings) {
+    if let Some(hosts) = &seen.hosts {
+        judge_hosts(seen, hosts, found);
+    }
+    if let Some(network) = &seen.network {
+        judge_network(seen, network, found);
+    }
+}
+
+fn judge_hosts(seen: &Observation, hosts: &[HostReport], found: &mut Findings) {
+    for HostReport { address, zone, fault, .. } in hosts.iter().filter(|it| it.needs_repair()) {
+        let action = format!(
+            "Repair it. If it is gone for good, replace it in `pool.hosts` with another host in zone {zone}."
+        );
+        let finding = found.add(&HOST_FAULT, &[address]).because(fault.as_ref()).advise(action);
+        finding.about(Subject::Host(*address)).then(Remedy::RepairHost { address: *address });
+    }
+    for (attested, kind) in [(false, "host"), (true, "attested host")] {
+        let of_kind = || hosts.iter().filter(|host| host.attested == attested);
+        if of_kind().next().is_some() && of_kind().all(|host| host.state != HostState::Free) {
+            let members = |zone: &char| of_kind().filter(|host| host.zone == *zone).count();
+            let addition = ('a'..='c').min_by_key(members).map(|zone| Remedy::AddHost { zone });
+            let finding = found.add(&NO_SPARE_HOST, &[&kind]).about(Subject::SpareHosts);
+            finding.remedy.extend(addition);
+            offer_release(seen, None, finding);
+        }
+    }
+}
+
+fn judge_network(seen: &Observation, network: &NetworkReport, found: &mut Findings) {
+    if !network.enforced && !seen.groups_switched_off {
+        found.add(&GROUPS_NOT_ENFORCED, &[]);
+    }
+    for (daemon, cause) in &network.unconfirmed {
+        let finding = found.add(&RULES_UNCONFIRMED, &[daemon]);
+        finding.because(Some(cause)).about(Subject::Daemon(daemon.clone()));
+    }
+    for (zone, RelayReport { address, interfaces, fault, links, .. }) in &network.relays {
+        let row = if *interfaces > 0 { &RELAY_FAULT } else { &IDLE_RELAY_FAULT };
+        let machine = address.map_or_else(|| "a machine in that zone".into(), |it| it.to_string());
+        if fault.is_some() {
+            let action = format!(
+                "Check `systemctl status casemate-relay` on {machine}, or list another relay in `pool.relays`."
+            );
+            let name = format!("The relay of zone {zone}");
+            found.add(row, &[&name]).because(fault.as_ref()).advise(action);
+        }
+        for (link, cause) in links {
+            let action = format!("Make sure that {link} is up on {machine}, and has no address.");
+            let name = format!("The link {link} in zone {zone}");
+            found.add(row, &[&name]).because(Some(cause)).advise(action);
+        }
+    }
+}

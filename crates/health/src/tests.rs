@@ -1,0 +1,313 @@
+//! Tests of the table as a whole, most of them generated from its examples.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use crate::observation::Observation;
+use crate::table::SECTIONS;
+use crate::{Alert, Answer, Claim, Prompt, Report, Row, Severity, evidence, rows};
+
+struct Sudo;
+
+impl Prompt for Sudo {
+    fn command(&self, command: &str) -> String {
+        format!("sudo {command}")
+    }
+
+    fn complete(&self, message: &str) -> String {
+        message.into()
+    }
+
+    fn has_unit(&self) -> bool {
+        true
+    }
+}
+
+fn merge(target: &mut Value, patch: &Value) {
+    match patch.as_object().filter(|_| target.is_object()) {
+        Some(members) => members.iter().for_each(|(name, it)| merge(&mut target[name], it)),
+        None => *target = patch.clone(),
+    }
+}
+
+fn voters(healthy: &[bool]) -> Value {
+    let voter = |(number, it)| json!({ "address": format!("10.0.0.{number}"), "is_healthy": it });
+    (1..).zip(healthy).map(voter).collect()
+}
+
+/// A healthy installation on three machines, with these changes.
+fn observation(patches: &[&Value]) -> Observation {
+    let fresh =
+        BTreeMap::from_iter(evidence::ALL.iter().map(|it| (it.id, json!({ "age_seconds": 1 }))));
+    let announcement = json!({ "authority": "CA", "settings": { "kms": "1" } });
+    let (stream, voters) = (json!({ "lag_seconds": 2 }), voters(&[true; 3]));
+    let mut json = json!({
+        "time": 10_000, "phase": "serving", "layout": "pool", "evidence": fresh,
+        "front_end": "a/1", "front_ends": { "a/1": announcement, "b/1": announcement, "old/1": {} },
+        "database": { "open": true },
+        "standbys": { "streaming": ["b", "c"], "expected": ["b", "c"], "synchronous": 1 },
+        "service_clusters": { "service-1": { "serving": true, "members":
+            { "set_up": true, "has_majority": true, "wanted": 3, "healthy": 3, "voters": voters } } },
+        "reconciler": { "holder": "a", "jobs": [{ "name": "service-1", "last_pass": 9_999 }] },
+        "network": { "enforced": true },
+        "checks": { "time": 10_000_000, "keys": { "completed": 9_990_000 } },
+        "backup": { "read_back": { "completed": 7_000_000 },
+            "streams": { "metadata": stream, "service-1": stream, "cluster-a": stream } },
+        "events": { "log": { "dropped": 0 } },
+        "disks": { "state": { "free": 10, "size": 100 } },
+        "certificates": { "api": 9_000_000 },
+    });
+    patches.iter().for_each(|patch| merge(&mut json, patch));
+    serde_json::from_value(json).unwrap()
+}
+
+fn report(patch: &Value) -> Report {
+    Report::of(&observation(&[patch]))
+}
+
+fn text(patch: &Value) -> String {
+    crate::text(&observation(&[patch]), &report(patch), &Sudo)
+}
+
+fn causes(report: &Report) -> Vec<&str> {
+    report.findings.iter().filter(|it| it.follows_from.is_none()).map(|it| it.id).collect()
+}
+
+fn examples() -> impl Iterator<Item = (&'static Row, Value)> {
+    rows().zip(SECTIONS.iter().flat_map(|it| it.examples).map(|example| example()))
+}
+
+#[test]
+fn a_healthy_installation_has_every_claim_and_nothing_to_do() {
+    let start = "Keys served: yes. Keys safe: yes. Nothing to do.\n\
+                 Survives the loss of any one machine: yes.\n\n";
+    assert!(text(&json!({})).starts_with(start), "{}", text(&json!({})));
+}
+
+#[test]
+fn each_example_has_one_cause_which_denies_the_rows_claims() {
+    for (row, example) in examples() {
+        let report = report(&example);
+        assert_eq!(causes(&report), [row.id]);
+        for (claim, ..) in row.denies {
+            assert_ne!(report.claims[claim].answer, Answer::Yes, "{}", row.id);
+        }
+    }
+}
+
+#[test]
+fn the_text_hides_no_finding_where_two_explanations_meet() {
+    let all = Vec::from_iter(examples().filter(|(row, _)| !row.explains.is_empty()));
+    for (index, (_, one)) in all.iter().enumerate() {
+        for (_, other) in &all[..index] {
+            let seen = observation(&[one, other]);
+            let report = Report::of(&seen);
+            let text = crate::text(&seen, &report, &Sudo);
+            assert!(report.findings.iter().all(|it| text.contains(&it.summary)), "{text}");
+        }
+    }
+}
+
+#[test]
+fn ids_are_unique_and_explanations_have_no_cycle() {
+    let mut left = BTreeMap::from_iter(rows().map(|row| (row.id, row)));
+    assert_eq!(left.len(), rows().count());
+    assert_eq!(rows().flat_map(Row::effects).find(|id| !left.contains_key(id)), None);
+    while !left.is_empty() {
+        let ids = BTreeSet::from_iter(left.keys().copied());
+        left.retain(|own, row| row.effects().any(|id| id != *own && ids.contains(id)));
+        assert!(left.len() < ids.len(), "{ids:?}");
+    }
+}
+
+#[test]
+fn no_warning_pages_and_whatever_stops_calls_denies_that_keys_are_served() {
+    for row in rows() {
+        let is_ticket = matches!(row.alert, Alert::Ticket(..));
+        assert!(is_ticket || row.severity < Severity::Warning, "{}", row.id);
+        if row.severity <= Severity::Degraded || row.effects().any(|it| it == "writes_fail") {
+            assert!(!is_ticket && row.denies.iter().any(|it| it.0 == Claim::Served), "{}", row.id);
+        }
+    }
+}
+
+#[test]
+fn old_or_missing_evidence_makes_exactly_its_claims_unknown() {
+    for evidence in evidence::ALL {
+        let limit = evidence.age_seconds_max;
+        assert!(limit < 60);
+        for (age, is_stale) in [(Some(limit), false), (Some(limit + 1), true), (None, true)] {
+            let report = report(&json!({ "evidence": { evidence.id: { "age_seconds": age } } }));
+            for (claim, verdict) in &report.claims {
+                let is_unknown = is_stale && evidence.claims.contains(claim);
+                assert_eq!(verdict.answer, if is_unknown { Answer::Unknown } else { Answer::Yes });
+            }
+            assert!(report.is_healthy() && report.findings.len() == usize::from(is_stale));
+        }
+    }
+    let nothing = Report::of(&Observation::default());
+    assert!(nothing.claims.values().all(|it| it.answer != Answer::Yes));
+}
+
+#[test]
+fn the_first_line_gives_each_answer_with_its_reason() {
+    let no_commit = json!({ "commit": { "age_seconds": 99 } });
+    for (patch, start) in [
+        (json!({ "backup": null }), "yes. Keys safe: no, there is no backup store. First: There"),
+        (json!({ "phase": "not_running" }), "not by this front end, the service is not running."),
+        (json!({ "database": { "failure": "" }, "evidence": no_commit }), "yes, but writes fail. "),
+        (json!({ "service_clusters": { "service-1": { "serving": false } } }), "no, a service"),
+        (
+            json!({ "service_clusters": { "service-2": { "serving": false } } }),
+            "not all, a service",
+        ),
+        (
+            json!({ "key_stores": [{ "account": "7", "failure": "" }] }),
+            "not all, a custom key store of account 7 fails. Keys safe: yes.",
+        ),
+        (
+            json!({ "started": 9_999, "backup": { "read_back": { "completed": null } } }),
+            "yes. Keys safe: unknown, there is no recent read-back of the backup. Ask again",
+        ),
+    ] {
+        assert!(text(&patch).starts_with(&format!("Keys served: {start}")), "{}", text(&patch));
+    }
+}
+
+#[test]
+fn a_lack_of_redundancy_denies_the_third_claim_without_a_finding() {
+    let host = |number| json!({ "address": format!("10.0.0.{number}"), "zone": "a", "machine": "m", "attested": false, "state": "free" });
+    let cluster = |healthy: &[_]| json!({ "service_clusters": { "service-1": { "members": { "voters": voters(healthy) } } } });
+    let standbys = |names: &[&str], synchronous| json!({ "standbys": { "streaming": names, "expected": names, "synchronous": synchronous } });
+    for (patch, answer) in [
+        (json!({ "layout": "one_machine" }), Answer::No),
+        (json!({ "layout": "kubernetes" }), Answer::Unknown),
+        (json!({ "hosts": [host(1), host(2)] }), Answer::No),
+        (cluster(&[]), Answer::No),
+        (cluster(&[true]), Answer::No),
+        (cluster(&[true, true, false]), Answer::No),
+        (cluster(&[true, true, true, true, false]), Answer::Yes),
+        (json!({ "standbys": null }), Answer::No),
+        (json!({ "standbys": { "is_progress_hidden": true } }), Answer::Unknown),
+        (standbys(&[], 0), Answer::Unknown),
+        (standbys(&["b"], 1), Answer::No),
+        (standbys(&["b"], 0), Answer::Yes),
+    ] {
+        let report = report(&patch);
+        assert_eq!(
+            (report.claims[&Claim::Survives].answer, causes(&report)),
+            (answer, vec![]),
+            "{patch}"
+        );
+    }
+    let one_host =
+        [&json!({ "front_ends": null }), &json!({ "front_ends": { "a/1": {}, "a/2": {} } })];
+    assert_eq!(Report::of(&observation(&one_host)).claims[&Claim::Survives].answer, Answer::No);
+}
+
+#[test]
+fn a_certificates_notice_suits_its_lifetime() {
+    let warns = |lifetime_hours: i64, left_hours: i64| {
+        let end = 10_000 + left_hours * 3600;
+        let start = end - lifetime_hours * 3600;
+        !report(&json!({ "certificates": { "api": end }, "api_certificate_start": start }))
+            .findings
+            .is_empty()
+    };
+    assert!(!warns(24, 8) && warns(24, 4));
+    assert!(!warns(90 * 24, 29 * 24) && warns(90 * 24, 18 * 24));
+    assert!(!warns(3650 * 24, 31 * 24) && warns(3650 * 24, 30 * 24));
+}
+
+fn remedies(patch: &Value) -> Vec<String> {
+    report(patch).findings.iter().flat_map(|it| &it.remedy).map(ToString::to_string).collect()
+}
+
+#[test]
+fn no_remedy_merges_what_a_clone_has_written() {
+    for is_clone in [false, true] {
+        let found =
+            remedies(&json!({ "reconciler": { "lost_writes": "", "were_concurrent": is_clone } }));
+        assert!(matches!(&found[..], [one] if one.ends_with("--dry-run") == is_clone));
+    }
+}
+
+#[test]
+fn differences_are_acknowledged_only_after_a_merge_has_searched() {
+    let after = |not_found| {
+        let missing = json!({ "is_service": true, "missing": 2, "not_found": not_found });
+        remedies(&json!({ "checks": { "keys": { "locations": [missing, { "unknown": 1 }] } } }))
+    };
+    assert_eq!(after(1), ["casemate-cloud restore merge"]);
+    assert_eq!(after(2), ["casemate-cloud check keys --acknowledge"; 2]);
+}
+
+#[test]
+fn a_new_front_end_has_time_to_take_the_lease() {
+    let count = |phase: &str, started: i64| {
+        let patch = json!({ "reconciler": { "holder": null }, "phase": phase, "started": started });
+        report(&patch).count("no_reconciler")
+    };
+    assert_eq!(
+        [count("serving", 9_991), count("serving", 9_990), count("not_running", 10_000)],
+        [0, 1, 1]
+    );
+}
+
+#[test]
+fn only_a_front_ends_own_faults_hide_it_for_long() {
+    let ready = |patches: &[_]| Report::of(&observation(patches)).is_ready(&observation(patches));
+    let down = json!({ "service_clusters": { "service-1": { "serving": false } } });
+    let (new, stale) = (json!({ "started": 9_990 }), json!({ "database": { "too_stale": true } }));
+    let full = json!({ "events": { "log": { "failure": "full" }, "refuses_when_full": true } });
+    assert!(ready(&[&down]) && ready(&[&new]));
+    assert!(!ready(&[&down, &new]) && !ready(&[&stale]) && !ready(&[&full]));
+}
+
+#[test]
+fn a_lost_majority_is_one_fault_with_lines_to_paste() {
+    let recover = ["casemate-cloud", "cluster", "recover", "--recovery-key", "RECOVERY_KEY"];
+    let obstacle = json!({ "cluster": "service-1", "reason": "majority_lost", "message": "",
+        "action": "Recover it. Then wait.",
+        "remedy": [{ "do": "stop_front_ends" }, { "do": "run", "command": recover }] });
+    let job = json!({ "name": "service-1", "last_pass": 9_999, "failure": "", "blocked": true });
+    let patch = json!({
+        "service_clusters": { "service-1": { "serving": false } },
+        "reconciler": { "blocked": [obstacle], "jobs": [job] },
+        "checks": { "keys": { "completed": 0 } },
+        "backup": { "streams": { "metadata": { "lag_seconds": 400 }, "service-1": { "lag_seconds": 400 } } },
+    });
+    assert_eq!(causes(&report(&patch)), ["service_blocked"]);
+    let text = text(&patch);
+    assert!(text.lines().next().unwrap().ends_with("is blocked. Recover it."), "{text}");
+    assert!(
+        text.contains("\nUNAVAILABLE: ")
+            && text.contains("  Run: sudo systemctl stop casemate-cloud\n")
+    );
+    assert!(text.ends_with("  Run: sudo casemate-cloud cluster recover\n"), "{text}");
+}
+
+#[test]
+fn a_dead_machine_is_one_finding_with_its_effects() {
+    let host = |number: u8, zone, version: Option<&str>| {
+        json!({ "address": format!("10.0.0.{number}"), "zone": zone, "machine": zone, "attested": false,
+            "state": if version.is_some() { "running" } else { "unusable" },
+            "version": version, "fault": version.is_none().then_some("it does not answer") })
+    };
+    let obstacle = |cluster, zone| {
+        json!({ "cluster": cluster, "reason": "no_capacity", "message": "", "action": "Add a host.",
+            "remedy": [{ "do": "add_host", "zone": zone }] })
+    };
+    let patch = json!({
+        "hosts": [host(1, "a", Some("1")), host(2, "b", None), host(3, "b", None)],
+        "stranded": [{ "cluster": "service-1", "daemon": "d", "zone": "b", "address": "10.0.0.3" }],
+        "service_clusters": { "service-1": { "members": { "healthy": 2 } } },
+        "reconciler": { "blocked": [obstacle("service-1", "b")],
+            "exposed": [obstacle("cluster-a", "b"), obstacle("cluster-b", "c")] },
+    });
+    assert_eq!(causes(&report(&patch)), ["zone_exposed", "host_fault"]);
+    let text = text(&patch);
+    assert_eq!(text.matches("  Effect: ").count(), 5, "{text}");
+    assert!(text.contains("First: The host 10.0.0.2 has a fault. Repair it.\n"), "{text}");
+}

@@ -1,0 +1,309 @@
+"""`status` says yes only to what it has just proved."""
+
+import contextlib
+import fcntl
+import os
+import re
+import shutil
+import signal
+import time
+from pathlib import Path
+
+import pytest
+from backup_store import drill, store_directory, wait_until_shipped
+from botocore.exceptions import ClientError, SSLError
+from disasters import query, start_with_clock
+from external_stores import connected_store, external_key
+from faulty_proxy import FIRST, URL, faulty_proxy
+from installation import Cloud
+from kms_keys import assert_decrypts, connect, create, create_store, encrypt
+from pki import Pki
+from pool import Host, Pool
+from postgres import USER, Postgres, program
+from processes import BIN, loopback_network, run, wait_for
+from remedies import (
+    CLEAN,
+    finding,
+    paste,
+    production,
+    status,
+    text,
+    wait_for_causes,
+    wait_for_lines,
+    wait_for_text,
+)
+from tenant import ADMIN, refused
+
+slow = pytest.mark.slow
+
+
+def failed_creations(kms, count, **request):
+    failures = 0
+    for _ in range(count):
+        try:
+            create(kms, **request)
+        except ClientError as error:
+            assert error.response["ResponseMetadata"]["HTTPStatusCode"] >= 500
+            failures += 1
+    return failures
+
+
+def test_an_expired_certificate_and_failing_writes_deny_that_keys_are_served():
+    with Cloud() as cloud:
+        account, front_end = cloud.create_account(), cloud.front_end
+        key = create(account.kms)
+        wait_for_text(cloud, "Keys served: yes. ")
+        assert front_end.metrics()['claim{claim="served"}'] == 1
+
+        # No probe knows this cause, and reads are far more frequent.
+        query(cloud, "CREATE TRIGGER fail BEFORE INSERT ON kms_keys BEGIN SELECT RAISE(ABORT, 'no'); END")
+        assert all(encrypt(account.kms, key) for _ in range(70)) and failed_creations(account.kms, 3) == 3
+        wait_for_text(cloud, "Keys served: yes, but writes fail. ")
+        metrics = front_end.metrics()
+        assert (metrics['claim{claim="served"}'], metrics['finding{id="writes_fail",severity="degraded"}'], metrics["healthy"]) == (0, 1, 1)
+
+        pki = Pki(cloud.directory / "pki")
+        files = pki.issue("api", hosts=[front_end.address.split(":")[0]], days=-1)
+        (cloud.directory / "api.pem").write_text("".join(file.read_text() for file in files))
+        cloud.ca = pki.ca
+        front_end.process.send_signal(signal.SIGHUP)
+        wait_for_text(cloud, "Keys served: no, clients reject the API's certificate. ")
+        with pytest.raises(SSLError, match="expired"):
+            account.client("kms").list_keys()
+
+
+@slow
+def test_a_production_installation_has_nothing_to_do_and_its_probes_ship_nothing():
+    with production() as cloud:
+        assert text(cloud).splitlines()[:2] == [CLEAN, "Survives the loss of any one machine: no, all HSMs run on this machine."]
+
+        def objects():
+            wait_until_shipped(cloud)
+            return sorted(store_directory(cloud).glob("backups/*/*/*/*"))
+
+        before = objects()
+        time.sleep(25)
+        assert objects() == before and text(cloud).startswith(CLEAN)
+
+
+@slow
+def test_keys_are_safe_only_after_a_drill_with_the_current_recovery_key(tmp_path):
+    untested = "Keys safe: unknown, the recovery key is untested. "
+    with production(drilled=False) as cloud:
+        wait_for_text(cloud, untested)
+        wait_for_causes(cloud, "drill_missing")
+        assert cloud.command("status").returncode == 0
+        drill(cloud)
+        wait_for_text(cloud, CLEAN)
+
+        new = cloud.directory / "new.key"
+        cloud.command("rotate", "recovery-key", "--new-key", new)
+        cloud.front_end.kill()
+        cloud.front_end.start()
+        wait_until_shipped(cloud)
+        wait_for_text(cloud, untested)
+        assert drill(cloud, check=False).returncode == 1
+        wait_for_text(cloud, "Keys safe: no, the last drill failed. ")
+        assert "another recovery key" in finding(cloud, "The last drill failed")["cause"]
+
+        # A drill on a machine that has only the store and the key.
+        with loopback_network() as network:
+            source = ["--from", cloud.settings["backup"]["url"], "--recovery-key", new]
+            done = run(BIN / "casemate-cloud", "backup", "drill", *source, "--network", f"127.{network}.128.0/17", cwd=tmp_path)
+        (receipt,) = re.findall(r"`casemate-cloud backup record-drill (\w+)`", done.stdout)
+        assert "another recovery key" in cloud.command("backup", "record-drill", receipt[::-1], check=False).stderr
+        cloud.command("backup", "record-drill", receipt)
+        wait_for_text(cloud, CLEAN)
+
+
+@slow
+def test_a_store_that_appears_on_the_hsms_disk_is_not_safe(tmp_path):
+    with Cloud(backup={"url": (tmp_path / "store").as_uri()}) as cloud:
+        wait_for_causes(cloud, "backup_fails")
+        (tmp_path / "store").mkdir()
+        wait_for_text(cloud, "Keys safe: no, the backup shares the HSMs' disk. ")
+
+
+@slow
+def test_erased_backups_stay_a_finding_until_they_are_acknowledged():
+    with production() as cloud:
+
+        def oldest():
+            return wait_for(lambda: re.search(r"oldest restorable time (\d\S+)", text(cloud)))[1]
+
+        first = oldest()
+        drill(cloud, "--at", first)
+        for folder in ("backups", "claims"):
+            (store_directory(cloud) / folder).rename(store_directory(cloud).with_name(folder))
+        wait_for_causes(cloud, "backups_erased")
+        assert first in finding(cloud, "lost older backups")["cause"] and oldest() > first
+        assert drill(cloud, "--at", first, check=False).returncode == 1
+        drill(cloud, "--at", oldest())
+        cloud.front_end.kill()
+        cloud.front_end.start()
+        assert paste(cloud, *wait_for_lines(cloud, "lost older backups")).returncode == 0
+        wait_for_text(cloud, CLEAN)
+
+        # A rule that expires objects by age leaves the newest generation intact.
+        older = sorted(store_directory(cloud).glob("backups/*"))
+        cloud.command("backup", "claim")
+        wait_for(lambda: len(list(store_directory(cloud).glob("backups/*/metadata"))) > len(older))
+        wait_until_shipped(cloud)
+        for generation in older:
+            shutil.rmtree(generation)
+        query(cloud, "UPDATE properties SET value = json_set(value, '$.time', (value ->> 'time') - 8 * 3600000) WHERE name = 'note/backup/oldest'")
+        wait_for_causes(cloud, "backups_erased")
+
+
+@slow
+def test_a_failed_key_store_names_its_tenant_and_is_only_a_warning():
+    with Cloud() as cloud:
+        account = cloud.create_account()
+        cluster = account.create_cluster().bring_up("ab")
+        store = create_store(cluster)
+        assert connect(account.kms, store) == "CONNECTED"
+        create(account.kms, Origin="AWS_CLOUDHSM", CustomKeyStoreId=store)
+        wait_for(lambda: status(cloud)["state"]["key_stores"])
+        assert text(cloud).startswith("Keys served: yes. ")
+        cluster.casemate("user", "change-password", "--username", "kmsuser", "--role", "crypto-user", "--password", "anotherpassword", env=ADMIN)
+        wait_for_text(cloud, f"Keys served: not all, a custom key store of account {account.id} fails. ")
+        wait_for_causes(cloud, "key_store_fails", "no_backup_store")
+        assert cloud.command("status").returncode == 0 and cloud.front_end.health() == (200, "ok")
+        assert account.id not in cloud.front_end.request("GET", "/metrics")[1]
+        account.kms.disconnect_custom_key_store(CustomKeyStoreId=store)
+        wait_for_text(cloud, "Keys served: yes. ")
+
+
+@slow
+def test_a_key_stores_certificate_is_reported_before_and_after_it_expires():
+    with Cloud() as cloud:
+        account = cloud.create_account()
+        cluster = account.create_cluster()
+        cluster.create_ca()
+        cluster.sign = lambda csr: run("openssl", "x509", "-req", "-CA", cluster.ca, "-CAkey", cluster.ca_key, "-days", 10, input=csr).stdout
+        store = create_store(cluster.bring_up("ab"))
+        assert connect(account.kms, store) == "CONNECTED"
+        create(account.kms, Origin="AWS_CLOUDHSM", CustomKeyStoreId=store)
+        assert wait_for(lambda: status(cloud)["state"]["key_stores"]) and not finding(cloud, "certificate")
+        for offset, expected in [("+9d", f"{store} of account {account.id} expires in 23 hours."), ("+11d", "Keys served: not all, a custom key store")]:
+            cloud.front_end.kill()
+            start_with_clock(cloud, offset)
+            wait_for_text(cloud, expected)
+
+
+@slow
+def test_an_idle_external_key_store_is_probed_and_its_proxys_certificate_is_watched(tmp_path):
+    with faulty_proxy(tmp_path) as proxy, Cloud(xks_endpoints=[proxy.endpoint()]) as cloud:
+        account = cloud.create_account()
+        key = external_key(account.kms, connected_store(account.kms, URL, "/idle", FIRST))
+        wait_for(lambda: status(cloud)["state"]["key_stores"])
+        assert text(cloud).startswith("Keys served: yes. ") and not finding(cloud, "certificate")
+        proxy.credentials.clear()
+        wait_for_text(cloud, f"Keys served: not all, a custom key store of account {account.id} fails. ")
+        with refused("KMSInvalidStateException"):
+            encrypt(account.kms, key)
+        cloud.front_end.kill()
+        start_with_clock(cloud, "+25d")
+        for name in ("ca_file", "addresses.1"):
+            wait_for_text(cloud, f"The certificate of xks_endpoints.1.{name} expires in 4 days.")
+
+
+@slow
+def test_the_database_servers_certificate_is_watched(tmp_path):
+    with loopback_network() as network, Postgres(f"127.{network}.2.1") as postgres:
+        pki = Pki(tmp_path / "pki")
+        for file in pki.issue("server", hosts=[postgres.address], days=0.25):
+            copy = Path(shutil.copy(file, f"{postgres.directory}/data"))
+            copy.chmod(0o600)
+            shutil.chown(copy, USER or os.getuid())
+        postgres.set("ssl", "on")
+        with Cloud(database=f"postgres://casemate@{postgres.address}/postgres?sslmode=verify-full&sslrootcert={pki.ca}") as cloud:
+            wait_for_text(cloud, "WARNING: The certificate of PostgreSQL expires in 5 hours.")
+            assert cloud.front_end.metrics()['certificate_expiry_timestamp_seconds{certificate="database.sslrootcert"}'] > time.time()
+
+
+class SmallPostgres(Postgres):
+    """Its directory `small` is a file system of 32 MB, which only the server's own mount namespace has."""
+
+    def start(self):
+        mount = ["unshare", "--map-current-user", "--keep-caps", "--mount", "sh", "-ec", 'mkdir small; mount -t tmpfs -o size=32m tmpfs small; exec "$@"', "sh"]
+        run(*mount, program("pg_ctl"), "start", "-D", "data", "-l", "log", "-o", f"-h '' -k {self.directory} -c fsync=off", user=USER, cwd=self.directory)
+
+    def shell(self, command):
+        self.sql(f"COPY (SELECT WHERE false) TO PROGRAM 'cd ../small && {command}'")
+
+
+@slow
+def test_a_full_disk_of_the_primary_says_that_writes_fail_until_it_has_space():
+    with SmallPostgres() as postgres:
+        postgres.sql(f"CREATE TABLESPACE small LOCATION '{postgres.directory}/small'")
+        postgres.sql("CREATE DATABASE small TABLESPACE small")
+        with Cloud(database=postgres.url.replace("/postgres?", "/small?")) as cloud:
+            kms = cloud.create_account().kms
+            blob = encrypt(kms, create(kms))
+            postgres.shell("cat /dev/zero >filler || true")
+            assert failed_creations(kms, 32) > 8
+            wait_for_text(cloud, "Keys served: yes, but writes fail. ")
+            # Small writes, such as those of leases, succeed meanwhile.
+            time.sleep(12)
+            wait_for_causes(cloud, "database_full", "no_backup_store")
+            assert_decrypts(kms, blob)
+            postgres.shell("rm filler")
+            wait_for_text(cloud, "Keys served: yes. ")
+            assert failed_creations(kms, 32) == 0
+
+
+@slow
+def test_the_third_claim_follows_the_standbys_the_hsms_and_the_front_ends():
+    def survives(answer):
+        wait_for_text(cloud, f"\nSurvives the loss of any one machine: {answer}")
+
+    with Postgres() as primary, Postgres(primary=primary), Postgres(primary=primary) as standby:
+        primary.set("synchronous_standby_names", "ANY 1 (*)")
+        primary.sql("CREATE ROLE plain LOGIN")
+        primary.sql("CREATE DATABASE plain OWNER plain")
+        url = f"postgres:///plain?host={primary.directory}&user=plain"
+        cloud = Pool([Host(zone) for zone in "abc"], front_ends=2, database=url, hsms={"service_hsms": 3})
+        cloud.front_end.rename_host("second")
+        with cloud:
+            survives("unknown, the database shows its standbys' state only to pg_read_all_stats.")
+            assert not finding(cloud, "standbys")
+            primary.sql("GRANT pg_read_all_stats TO plain")
+            survives("yes.")
+            with standby.frozen():
+                survives("no, commits need every standby")
+                assert finding(cloud, "1 of the database's 2 standbys replicate.")["severity"] == "warning"
+            survives("yes.")
+            for part, reason in [(cloud.hosts[0], "service-1 would have no majority without"), (cloud.front_end, "front ends run on fewer")]:
+                part.kill()
+                survives(f"no, {reason}")
+                part.start()
+                survives("yes.")
+
+            standby.kill()
+            cloud.front_end.kill()
+            cloud.front_ends[0].kill()
+            cloud.front_ends[0].start()
+            assert paste(cloud, *wait_for_lines(cloud, "standbys replicate", "Choice")).returncode == 0
+            wait_for(lambda: not finding(cloud, "standbys"))
+            survives("no, commits need every standby")
+
+
+@slow
+def test_a_trail_that_is_behind_without_any_error_is_a_finding(tmp_path):
+    with Cloud(trail={"url": tmp_path.as_uri()}, event_log={"segment_seconds": 1}) as cloud, contextlib.ExitStack() as stack:
+        (queue := cloud.directory / "events/undelivered").mkdir(exist_ok=True)
+        # Front ends take turns by this lock, so the delivery waits as it does for a slow store.
+        stack.callback(os.close, descriptor := os.open(queue, os.O_RDONLY))
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        create(cloud.create_account().kms)
+        waiting = wait_for(lambda: list(queue.glob("*.gz")))
+        wait_for(lambda: cloud.front_end.metrics()['queue_age_seconds{queue="trail"}'] >= 2)
+        assert not finding(cloud, "trail")
+        cloud.front_end.kill()
+        os.utime(waiting[0], (time.time() - 600,) * 2)
+        cloud.front_end.start()
+        wait_for_causes(cloud, "no_backup_store", "trail_behind")
+        assert "has waited for 10 minutes" in finding(cloud, "trail")["cause"] and cloud.front_end.metrics()["trail_up"] == 0
+        stack.close()
+        wait_for_causes(cloud, "no_backup_store")
