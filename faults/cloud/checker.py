@@ -6,6 +6,7 @@ import math
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
+import claim_rules
 from event_rules import changes_missing_from_the_trail, with_events_as_writes, writes_without_events
 from history import (
     METADATA,
@@ -117,7 +118,7 @@ def status_reports_a_missed_recovery_point(history: History) -> Iterator[Finding
                 continue
             # The deletion of a cluster's last HSM ends its chain, and puts its final backup into the database.
             holders = [stream, METADATA] if is_customers and write.acknowledged < emptied else [stream]
-            if any(doubts_backup(sample, it) for it in holders):
+            if sample.claims.get("safe") != "yes" and any(doubts_backup(sample, it) for it in holders):
                 continue
             noticed = sample.time - NOTICE - STATUS_AGE
             intact = (it for holder in holders for it in points.get(holder, []) if it.broken > max(noticed, it.stored))
@@ -147,7 +148,12 @@ def clean_status_survives_a_zone(history: History) -> Iterator[Finding]:
         unsafe = {stream: zones for stream, zones in layouts.items() if len(zones) - max(map(zones.count, zones), default=0) < MAJORITY}
         unsafe_since = {stream: unsafe_since.get(stream, sample.time) for stream in unsafe}
         for stream, zones in unsafe.items():
-            if not sample.findings and sample.time - unsafe_since[stream] > NOTICE + STATUS_AGE:
+            lasted = sample.time - unsafe_since[stream]
+            # Each host is a machine of its own.
+            is_claimed = stream == SERVICE and len(zones) <= MAJORITY and sample.claims.get("survives") == "yes"
+            if is_claimed and lasted > claim_rules.EVIDENCE_AGE and hosts_down_at(history, sample.time - claim_rules.EVIDENCE_AGE) & down:
+                yield Finding(sample.time, "false claim", f"status says that it survives a machine, but {stream} runs on {len(zones)} hosts")
+            if not sample.findings and lasted > NOTICE + STATUS_AGE:
                 yield Finding(sample.time, "zones", f"status is clean, but {stream} runs in the zones [{', '.join(zones)}]")
 
 
@@ -165,6 +171,11 @@ def hosts_down_at(history: History, time: float) -> set[int]:
     return {host for host, down in latest(history.of(HostDown)).items() if down > up.get(host, -math.inf)}
 
 
+def claims_are_true(history: History) -> Iterator[Finding]:
+    for rule in claim_rules.RULES:
+        yield from (Finding(time, "false claim", text) for time, text in rule(history))
+
+
 def the_run_ends_in_order(history: History) -> Iterator[Finding]:
     """Without these, a run could pass because nothing was checked."""
     yield from (Finding(it.time, it.rule, it.text) for it in history.of(Problem))
@@ -177,6 +188,9 @@ def the_run_ends_in_order(history: History) -> Iterator[Finding]:
         yield Finding(math.inf, "incomplete", "there are no writes, or some were never verified")
     if all(it.findings for it in history.of(Sample)):
         yield Finding(math.inf, "incomplete", "status was never clean")
+    for claim in sorted({claim for it in history.of(Sample) for claim in it.claims}):
+        if not claim_rules.saying(history, claim, "yes"):
+            yield Finding(math.inf, "incomplete", f"status never said yes to the claim {claim}")
 
 
 CHECKS: list[Callable[[History], Iterator[Finding]]] = [
@@ -184,6 +198,7 @@ CHECKS: list[Callable[[History], Iterator[Finding]]] = [
     acknowledged_changes_have_events,
     status_reports_a_missed_recovery_point,
     clean_status_survives_a_zone,
+    claims_are_true,
     the_run_ends_in_order,
 ]
 

@@ -183,6 +183,28 @@ class Sample(Event):
     active_hsms: int
     # Whether the customer saw the cluster without any HSM.
     is_empty: bool = False
+    front_end: int = 0
+    # The answer to each claim, and the findings' ids. Releases before 0.7.0 have neither.
+    claims: dict[str, str] = dataclasses.field(default_factory=dict)
+    ids: list[str] = dataclasses.field(default_factory=list)
+
+
+@dataclass(frozen=True)
+class Probed(Event):
+    """A call to one front end that must succeed while keys are served."""
+
+    ended: float
+    front_end: int
+    is_write: bool
+    failure: str | None
+
+
+@dataclass(frozen=True)
+class Outage(Event):
+    """A front end or the database's standby was down."""
+
+    ended: float
+    part: str
 
 
 @dataclass(frozen=True)

@@ -10,11 +10,14 @@ from pathlib import Path
 
 import disk_snapshots
 import rotation
+from claim_rules import EVIDENCE_AGE, SERVED_NOTICE
 from customer import Customer
-from history import METADATA, SERVICE, SNAPSHOT, DiskLost, Problem, Recovery
+from history import METADATA, SERVICE, SNAPSHOT, DiskLost, Outage, Problem, Recovery
 from testbed import ZONES, Testbed, format_time
 
 RESTORE_ATTEMPTS, RESTORE_PAUSE_SECONDS = 6, 5
+# Long enough for a false claim of `status` to be a finding.
+OUTAGE_SECONDS, REFUSAL_SECONDS = EVIDENCE_AGE + 5, SERVED_NOTICE + 10
 
 
 class Abandoned(Exception):
@@ -106,6 +109,24 @@ def kill_front_end(it: Occasion) -> str:
     with it.bed.front_ends_down([index], orderly=False):
         it.bed.pause(it.duration)
     return f"front end {index}"
+
+
+def lose_redundancy(it: Occasion) -> str:
+    bed, part = it.bed, it.chance.choice(["a front end", "the standby", "a service HSM"])
+    if part == "a service HSM":
+        return it.take_down(it.some(it.hosts_of(SERVICE)), OUTAGE_SECONDS + it.duration)
+    with bed.operator, bed.front_ends_down([1], orderly=False) if part == "a front end" else bed.database.standby_frozen():
+        began = time.time()
+        bed.pause(OUTAGE_SECONDS + it.duration)
+        bed.recorder.add(Outage(began, time.time(), part))
+    return part
+
+
+def refuse_writes(it: Occasion) -> str:
+    """The operator waits, so that no dump or standby keeps the fault."""
+    with it.bed.operator, it.bed.database.refusing_changes_of_keys():
+        it.bed.pause(REFUSAL_SECONDS + it.duration)
+    return ""
 
 
 def unmount_trail(it: Occasion) -> str:
@@ -265,6 +286,8 @@ KINDS = {
     "service-rollback": Kind("all disks of the service cluster return to a snapshot", lambda it: roll_back_cluster(it, SERVICE)),
     "new-addresses": Kind("all hosts get new addresses and keep their disks", move_hosts),
     "front-end": Kind("a front end is killed", kill_front_end),
+    "long-outage": Kind("a front end, the standby or a service HSM's host is down for longer than `status` may take to say so", lose_redundancy),
+    "write-errors": Kind("the database refuses every change of a key for more than a minute, and works otherwise", refuse_writes),
     "trail-outage": Kind("the trail's store is unreachable", unmount_trail),
     "event-disk": Kind("the same, and the front ends are replaced without their event log", lose_event_disk),
     "failover": Kind("the database fails over to a lagging standby", fail_over),

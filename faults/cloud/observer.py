@@ -67,7 +67,9 @@ class Observer:
         self.bed.daemons = daemons or self.bed.daemons
         self.views[index] = View(began, status["findings"], cluster)
         is_empty = cluster is not None and not cluster["Hsms"]
-        self.bed.recorder.add(Sample(began, time.time(), list(map(describe, status["findings"])), daemons, active_hsms(cluster), is_empty))
+        claims = {name: it["answer"] for name, it in status.get("claims", {}).items()}
+        ids = [it["id"] for it in status["findings"] if "id" in it]
+        self.bed.recorder.add(Sample(began, time.time(), list(map(describe, status["findings"])), daemons, active_hsms(cluster), is_empty, index, claims, ids))
 
     def daemons(self, hosts: list[dict[str, Any]]) -> list[Daemon]:
         indexes = {host.address: index for index, host in enumerate(self.bed.cloud.hosts)}

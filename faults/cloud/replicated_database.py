@@ -2,6 +2,7 @@
 
 import contextlib
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Self
 
@@ -42,6 +43,19 @@ class ReplicatedDatabase(contextlib.ExitStack):
         self.drop_standby()
         (address,) = set(self.addresses) - {self.primary.address}
         self.standby = Postgres(address, primary=self.primary, **SETTINGS).__enter__()
+
+    def standby_frozen(self) -> contextlib.AbstractContextManager[None]:
+        """Does nothing while replication is stopped for a failover."""
+        assert self.standby
+        return self.standby.frozen() if Path(self.standby.directory, "data/postmaster.pid").exists() else contextlib.nullcontext()
+
+    @contextlib.contextmanager
+    def refusing_changes_of_keys(self) -> Iterator[None]:
+        run("psql", "-Xc", "ALTER TABLE kms_keys ADD CONSTRAINT fault CHECK (false) NOT VALID", self.local_url(NAME))
+        try:
+            yield
+        finally:
+            run("psql", "-Xc", "ALTER TABLE kms_keys DROP CONSTRAINT fault", self.local_url(NAME))
 
     def stop_replication(self) -> float:
         """Returns a time before which the standby has every write."""

@@ -1,6 +1,7 @@
 """One run: rounds of overlapping faults under load, each followed by healing and a verification of every write."""
 
 import contextlib
+import functools
 import random
 import signal
 import sys
@@ -24,6 +25,7 @@ from history import Fault, Finished, Problem, Recorder, Round, Started
 from injection import KINDS, Abandoned, Occasion
 from ledger import Ledger
 from observer import Observer
+from prober import Prober
 from processes import BIN, run
 from schedule import Planned
 from testbed import Testbed
@@ -56,7 +58,9 @@ class Run:
 
     def run(self) -> None:
         """The last round loses everything while `status` is clean, which tests that a restore then has every key."""
-        with self.background(self.observer.run):
+        prober = Prober(self.customer)
+        first, second = (functools.partial(prober.run, index) for index in (0, 1))
+        with self.background(self.observer.run), self.background(first), self.background(second):
             with self.background(ApiLoad(self.customer, self.ledger, self.options.seed).run), self.background(self.tokens.run):
                 self.settle()
                 deadline = time.monotonic() + self.options.minutes * 60

@@ -83,7 +83,10 @@ class Testbed(contextlib.ExitStack):
         hosts, hsms = [Host(zone) for zone in ZONES * HOSTS_PER_ZONE], {"service_hsms": 3, "grace_seconds": GRACE_SECONDS}
         self.trail, self.has_trail = TrailStore(Path(self.enter_context(tempfile.TemporaryDirectory(prefix="casemate-trail-")))), has_trail
         stores = {"backup": backup | self.store.settings} | (self.trail.settings if has_trail else {})
-        self.cloud = self.enter_context(Pool(hosts, front_ends=2, hsms=hsms, database=self.database.url, **stores))
+        self.cloud = Pool(hosts, front_ends=2, hsms=hsms, database=self.database.url, **stores)
+        self.cloud.front_end.rename_host("second")
+        self.enter_context(self.cloud)
+        self.drill_network = f"127.{network}.128.0/17"
         self.callback(self.save_logs)
         # The newest comes first. Only the first `needed_keys` of them may be needed for the newest backup.
         self.recovery_keys: list[Path] = [self.cloud.recovery_key]

@@ -254,3 +254,14 @@ def test_a_seed_repeats_its_schedule_which_soon_has_every_kind(seed: int) -> Non
     assert {it.kind for faults in first[:7] for it in faults} == set(kinds)
     assert all(3 <= len({it.kind for it in faults}) == len(faults) for faults in first)
     assert len(next(schedule.rounds(seed, kinds[:1]))) == 1
+
+
+def test_a_claim_is_judged_whatever_the_findings_say() -> None:
+    def claiming(time: float, **claims: str) -> Sample:
+        return dataclasses.replace(sample(time, findings=["Backups fail."]), claims=claims)
+
+    assert "recovery point" in rules(history(*shipped(METADATA, 95), claiming(120, safe="yes"), verification(200)))
+    assert rules(history(*shipped(METADATA, 95), claiming(120, safe="no"), verification(200))) == {"incomplete"}
+    down = [HostDown(100, 0), claiming(101, survives="yes"), verification(200)]
+    assert rules(history(*down, claiming(129, survives="yes"))) == set()
+    assert rules(history(*down, claiming(132, survives="yes"))) == {"false claim"}
