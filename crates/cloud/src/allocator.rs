@@ -1,4 +1,7 @@
-//! Settings of glibc's allocator.
+//! The allocator, which wipes what it frees, and the settings of glibc's beneath it.
+
+#[global_allocator]
+static ALLOCATOR: casemate_crypto::wipe::Allocator = casemate_crypto::wipe::Allocator;
 
 /// Has large buffers mapped separately, so that freeing one returns its memory.
 ///

@@ -31,6 +31,9 @@ use clap::Parser;
 use crate::config::Config;
 use crate::server::Server;
 
+#[global_allocator]
+static ALLOCATOR: casemate_crypto::wipe::Allocator = casemate_crypto::wipe::Allocator;
+
 const LOG: Log = Log { program: "casemate-gateway", variable: "CASEMATE_GATEWAY_LOG" };
 
 /// Serves a Casemate cluster to KMIP clients, and to AWS KMS as an external key store (XKS) proxy

@@ -18,6 +18,8 @@ pub const RECIPIENT_NAME_BYTES_MAX: usize = 64;
 pub const BACKUPS_MAX: usize = 4;
 /// Milliseconds after which an idle backup may be abandoned in favor of a new one.
 pub const BACKUP_IDLE_MS: u64 = 60_000;
+/// Milliseconds after which an unread backup is dropped with its keys, even if no other backup begins.
+pub const BACKUP_ABANDONED_MS: u64 = 3_600_000;
 /// Log entries that an incremental backup can span: about 10 MiB of memory.
 pub const JOURNAL_ENTRIES_MAX: usize = 200_000;
 /// Rotations of a service cluster's escrow key. Earlier keys are kept for earlier backups.

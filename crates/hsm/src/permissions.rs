@@ -253,6 +253,7 @@ pub const fn action_of(ask: &Ask) -> Action {
         | Ask::CreateObject(_)
         | Ask::CopyObject(_)
         | Ask::ShareObject(_)
+        | Ask::Pinned(_)
         | Ask::DestroyObject(_) => Action::ManageObjects,
         Ask::Sign(_)
         | Ask::Verify(_)

@@ -48,6 +48,9 @@ use configuration::Configuration;
 use probe::Probe;
 use start::StartError;
 
+#[global_allocator]
+static ALLOCATOR: casemate_crypto::wipe::Allocator = casemate_crypto::wipe::Allocator;
+
 const USAGE: &str = "\
 usage: casemate-hsmd [--config FILE] [--witness] [--probe live|ready] [--reseal]
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use base64::display::Base64Display;
+use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 pub(crate) use casemate_aws_wire::{Data, Number, Text, enumeration, input};
 use casemate_aws_wire::{Hidden, Member, Node, Path, Result, SmallText, Tags, validate};
@@ -97,13 +97,26 @@ impl Serialize for Field<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
         match self {
             Self::Str(text) => serializer.serialize_str(text),
-            Self::Bytes(bytes) => {
-                serializer.collect_str(&Base64Display::new(bytes, &BASE64_STANDARD))
-            }
+            Self::Bytes(bytes) => serializer.collect_str(&WipedBase64(bytes)),
             Self::Joined(first, second) => serializer.collect_str(&JoinedBase64(first, second)),
             Self::True => serializer.serialize_bool(true),
             Self::Absent => serializer.serialize_none(),
         }
+    }
+}
+
+/// Unlike `Base64Display`, it leaves no copy on the stack.
+struct WipedBase64<'a>(&'a [u8]);
+
+impl fmt::Display for WipedBase64<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut text = [0; 256];
+        let written = self.0.chunks(text.len() / 4 * 3).try_for_each(|chunk| {
+            let length = BASE64_STANDARD.encode_slice(chunk, &mut text).or(Err(fmt::Error))?;
+            formatter.write_str(str::from_utf8(&text[..length]).or(Err(fmt::Error))?)
+        });
+        casemate_crypto::wipe::bytes(&mut text);
+        written
     }
 }
 
@@ -117,9 +130,7 @@ impl fmt::Display for JoinedBase64<'_> {
         let mut group = [0; 3];
         group.iter_mut().zip(end.iter().chain(start)).for_each(|(slot, byte)| *slot = *byte);
         let parts = [before, &group[..end.len() + start.len()], after];
-        parts
-            .into_iter()
-            .try_for_each(|it| Base64Display::new(it, &BASE64_STANDARD).fmt(formatter))
+        parts.into_iter().try_for_each(|it| WipedBase64(it).fmt(formatter))
     }
 }
 

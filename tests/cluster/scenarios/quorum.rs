@@ -133,8 +133,26 @@ fn one_admin_cannot_reach_a_key_and_tokens_survive_the_leader() {
     cluster.dev(&["start", &lost.to_string()]).unwrap();
     wait_for_convergence(&cluster, &[1, 2, 3]);
 
+    a_handle_of_another_object_with_the_same_number_is_refused(&owner, &guarded);
     an_opening_is_counted_across_the_hsms(&cluster, &guarded, [&owner, &colleague]);
     one_approval_replaces_an_hsm(&mut cluster, [&mallory, &trent]);
+}
+
+/// An application holds such a handle after the cluster was rolled back.
+fn a_handle_of_another_object_with_the_same_number_is_refused(owner: &Approver, key: &Object) {
+    let stale = Object::with_fingerprint(key.reference().unwrap(), !key.fingerprint().unwrap());
+    let (quorum, admin) = (owner.client.quorum(), owner.admin());
+    let is_missing = |key| {
+        let refusals = [
+            refusal(quorum.generate_token(&TokenRequest::new(Service::KeyUsage).for_key(key))),
+            refusal(quorum.open_key(key, "colleague", 1, 1)),
+            refusal(quorum.close_key(key)),
+            refusal(admin.export_key(key, &admin)),
+            owner.client.share(key, "nobody").unwrap_err().refusal(),
+        ];
+        refusals.map(|it| matches!(it, Some(Refusal::KeyHandleInvalid | Refusal::ObjectNotFound)))
+    };
+    assert_eq!([is_missing(&stale), is_missing(key)], [[true; 5], [false; 5]]);
 }
 
 fn an_opening_is_counted_across_the_hsms(cluster: &Cluster, key: &Object, users: [&Approver; 2]) {

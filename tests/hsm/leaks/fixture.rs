@@ -51,7 +51,7 @@ fn key_template(label: &str, class: ObjectClass, key_type: KeyType) -> Template 
 }
 
 /// Returns templates for four types of key, and adds their secret parts to `scanner`.
-fn known_keys(scanner: &mut Scanner) -> Vec<Template> {
+pub(crate) fn known_keys(scanner: &mut Scanner) -> Vec<Template> {
     let (aes, hmac) = (Secret::random(32), Secret::random(64));
     scanner.add("the AES key", aes.expose());
     scanner.add("the HMAC key", hmac.expose());
@@ -209,7 +209,10 @@ pub(crate) fn memory_of(pid: u32) -> io::Result<Vec<u8>> {
         memory.seek(SeekFrom::Start(number(from)))?;
         // Mapped pages beyond the end of a file cannot be read.
         if memory.read_exact(&mut part).is_ok() {
-            all.extend_from_slice(&part);
+            // Most pages were never written, and scanning them would take most of the time.
+            for page in part.chunks(4_096).filter(|page| *page != [0; 4_096]) {
+                all.extend_from_slice(page);
+            }
         }
     }
     Ok(all)

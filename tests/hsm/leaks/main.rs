@@ -21,6 +21,7 @@ mod joining;
 mod relay;
 mod scan;
 mod witness;
+mod zeroization;
 
 use fixture::{Fixture, memory_of};
 use relay::Relay;

@@ -176,7 +176,7 @@ fn connection_starts_with_one_hello_of_matching_version_and_cluster() {
     let mut connection = Connection::tls(&address);
     let hello = ClientHello { protocol_min: 0, protocol_max: 77, ..right.clone() };
     let answer = connection.exchange_hellos(&hello).unwrap();
-    assert_eq!((answer.protocol, answer.error), (2, None));
+    assert_eq!((answer.protocol, answer.error), (3, None));
     // A second hello is parsed as a request, and is malformed.
     connection.send(0, &right.encode_to_vec()).unwrap();
     let (_, answer) = connection.reply();
@@ -204,6 +204,7 @@ fn authenticated_requests_are_rejected_before_login() {
         Ask::AttestKey(Default::default()),
         Ask::ExportReplica(Default::default()),
         Ask::ImportReplica(Vec::new()),
+        Ask::Pinned(Default::default()),
         Ask::CreateUser(Default::default()),
         Ask::ConfirmPassword(String::new()),
         Ask::ChangePassword(Default::default()),

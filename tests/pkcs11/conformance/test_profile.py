@@ -163,3 +163,17 @@ def test_a_search_without_an_array_counts_and_consumes_nothing(aws):
         aws.FindObjects(None, most, count)
         assert count[0] == expected
     assert aws.next() == keys
+
+
+@pytest.mark.parametrize(
+    ("generation", "unapproved"), [("rsa --modulus-size-bits 2048 --public-exponent 65537", ["md5", "sha1"]), ("ec --curve prime256v1", ["sha1"])]
+)
+def test_openssl_gets_no_signature_with_an_unapproved_hash_in_fips_mode(generation, unapproved):
+    label, pin = f"engine-{generation.split()[0]}", os.environ["PIN"]
+    env = os.environ | {"CASEMATE_CONFIG": os.environ["FIPS_CONFIG"], "PKCS11_MODULE_PATH": os.environ["MODULE"]}
+    generate = f"casemate key generate-asymmetric-pair {generation} --public-label {label} --private-label {label}"
+    subprocess.run(generate.split(), env=env | {"CASEMATE_ROLE": "crypto-user", "CASEMATE_PIN": pin}, check=True)
+    request = f"openssl req -new -x509 -subj /CN=x -engine pkcs11 -keyform engine -key pkcs11:object={label};type=private;pin-value={pin}"
+    for digest in ["sha256", *unapproved]:
+        done = subprocess.run([*request.split(), f"-{digest}"], env=env, capture_output=True, text=True, check=False)
+        assert ("BEGIN CERTIFICATE" in done.stdout) == (digest == "sha256"), done.stderr

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use casemate_crypto::self_test::TESTS;
-use casemate_protocol::mechanisms::{Approved, MECHANISMS, MechanismRow};
+use casemate_protocol::mechanisms::{Approved, Functions, MECHANISMS, MechanismRow};
 
 const PAGE: &str = "docs/operate/fips.md";
 const PERMISSIONS: &str = "crates/hsm/src/permissions.rs";
@@ -11,7 +11,6 @@ const PERMISSIONS: &str = "crates/hsm/src/permissions.rs";
 /// The known answers behind each approved mechanism, by its name without `CKM_` and without a hash.
 #[rustfmt::skip]
 const KNOWN_ANSWERS: &[(&[&str], &[&str])] = &[
-    (&[""], &[]),
     (&["HMAC", "HMAC_GENERAL"], &["HMAC"]),
     (&["AES_ECB"], &["AES-ECB"]),
     (&["AES_CBC", "AES_CBC_PAD"], &["AES-CBC"]),
@@ -58,8 +57,11 @@ fn known_answers(row: &MechanismRow) -> Option<Vec<&'static str>> {
     Some(own.iter().copied().chain(family).collect())
 }
 
+/// Digests are computed in the client, outside the module.
 fn approved() -> impl Iterator<Item = &'static MechanismRow> {
-    MECHANISMS.iter().filter(|row| row.approved != Approved::No)
+    MECHANISMS
+        .iter()
+        .filter(|row| row.approved != Approved::No && row.functions != Functions::DIGEST)
 }
 
 #[test]

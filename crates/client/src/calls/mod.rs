@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use casemate_crypto::Wiped;
-use casemate_protocol::messages::{Answer, Ask, PROTOCOL_PINS, Request};
+use casemate_protocol::messages::{Answer, Ask, Request};
 
 use crate::client::{Client, final_error, wipe_password};
 use crate::core::{ATTEMPTS_MAX, Call, CallWatermark, Failure, Kind, Next};
@@ -280,7 +280,7 @@ impl<'a> Calling<'a> {
         let waits = !self.request.seen.is_empty() && client.hsms.are_several_ready();
         self.request.wait_ms = if waits { CATCH_UP_MS } else { 0 };
         self.request.repeated = self.call.is_repeated();
-        if link.hello().protocol < PROTOCOL_PINS
+        if self.request.ask.as_ref().is_some_and(|ask| link.hello().protocol < ask.pins_since())
             && self.request.ask.iter_mut().flat_map(Ask::take_pins).any(|pin| pin.is_some())
         {
             client.unpinned.fetch_add(1, Ordering::Relaxed);

@@ -172,7 +172,7 @@ impl Link {
             }
         }
         reading.input = input;
-        reading.input.drain(..at);
+        casemate_crypto::wipe::drain(&mut reading.input, at);
         Ok(())
     }
 

@@ -218,6 +218,9 @@ fn settings(change: &ChangeSettings) -> String {
         change
             .wrapped_keys_only
             .map(|on| format!("wrapped keys only {}", if on { "on" } else { "off" })),
+        change
+            .approved_digests_only
+            .map(|on| format!("approved digests only {}", if on { "on" } else { "off" })),
     ];
     named.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }

@@ -147,6 +147,8 @@ impl LifecycleChange {
                 state.members.put(join_request::hsm_of(&first)?, *first);
                 state.cluster = Some(Arc::new(cluster));
                 state.level = level;
+                state.approved_digests_only =
+                    state.fips_mode() && state.supports(features::Feature::ApprovedDigestsOnly);
                 state.custody = custody;
             }
             Self::Initialize { certificate, trust_anchor } => {

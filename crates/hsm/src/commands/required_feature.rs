@@ -36,6 +36,11 @@ fn needed_by(change: &Change) -> Option<Feature> {
             Some(Feature::ClusterControls)
         }
         Change::Lifecycle(LifecycleChange::Settings(settings))
+            if settings.approved_digests_only.is_some() =>
+        {
+            Some(Feature::ApprovedDigestsOnly)
+        }
+        Change::Lifecycle(LifecycleChange::Settings(settings))
             if settings.wrapped_keys_only.is_some() =>
         {
             Some(Feature::WrappedKeysOnly)

@@ -73,11 +73,16 @@ pub(crate) fn apply(
     {
         return Err(Error::SettingInvalid);
     }
+    if change.approved_digests_only == Some(true) && !settings.fips_mode {
+        return Err(Error::SettingInvalid);
+    }
     // Escrowed backups contain the current masking key.
     state.masking.wanted |= cluster.settings.join_policy == JoinPolicy::Managed
         && settings.join_policy != JoinPolicy::Managed;
     state.cluster = Some(Arc::new(ClusterState { settings, ..ClusterState::clone(cluster) }));
     state.public_users = change.public_users.or(state.public_users);
     state.wrapped_keys_only = change.wrapped_keys_only.unwrap_or(state.wrapped_keys_only);
+    state.approved_digests_only =
+        change.approved_digests_only.unwrap_or(state.approved_digests_only);
     Ok(Answer::Settings(state.wire_settings()))
 }

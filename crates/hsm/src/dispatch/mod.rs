@@ -228,6 +228,8 @@ impl Reader {
             Ask::DeleteUser(request) => users::delete(context, &request),
             Ask::RestrictUser(request) => restriction::restrict(context, &request),
             Ask::ReviewUser(request) => Ok(restriction::review(context, request)),
+            // `take_pins` has unwrapped every well-formed one.
+            Ask::Pinned(_) => Err(Error::Malformed),
             Ask::Quorum(request) => quorum::handle(context, request),
             Ask::GenerateKey(_)
             | Ask::GenerateKeyPair(_)

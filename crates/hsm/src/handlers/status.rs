@@ -13,6 +13,8 @@ use crate::runtime::context::Context;
 use crate::runtime::daemon_status::{DaemonStatus, Writes};
 use crate::runtime::outcome::Outcome;
 use crate::runtime::reader::Reader;
+use crate::state::State;
+use crate::state::features::Feature;
 use crate::state::members::Hsm;
 use crate::state::provider;
 use crate::{limits, x509};
@@ -222,6 +224,19 @@ fn masking_warning(left: usize) -> Option<String> {
     }
 }
 
+/// A service cluster is exempt, because only KMS uses it, and KMS offers no such hash function.
+fn digest_warning(state: &State) -> Option<String> {
+    let is_service = state.provider.as_ref().is_some_and(|binding| binding.service);
+    let first = if state.supports(Feature::ApprovedDigestsOnly) {
+        ""
+    } else {
+        "raise the feature level, then "
+    };
+    (state.fips_mode() && !state.approved_digests_only && !is_service).then(|| {
+        format!("FIPS mode, but MD5 and SHA-1 digests are still signed: {first}run `casemate cluster settings --approved-digests-only on`")
+    })
+}
+
 pub(crate) fn status(reader: &Reader, now: Time) -> Status {
     let state = reader.state();
     let settings = state.settings();
@@ -244,6 +259,7 @@ pub(crate) fn status(reader: &Reader, now: Time) -> Status {
     if settings.fips_mode && !fips_library {
         warnings.push("FIPS mode, but not the FIPS build".to_owned());
     }
+    warnings.extend(digest_warning(&state));
     let count = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
     let cluster = state.cluster.as_ref();
     let activation = cluster.and_then(|cluster| cluster.activation);

@@ -33,8 +33,8 @@ pub(crate) struct BackupStreams(Mutex<BTreeMap<BackupId, Slot>>);
 impl BackupStreams {
     /// Registers a stream, evicting idle and finished ones if necessary.
     pub(crate) fn keep(&self, id: BackupId, stream: BackupStream, now: Time) -> Result<(), Error> {
+        self.drop_idle(now, limits::BACKUP_IDLE_MS);
         let mut all = lock(&self.0);
-        all.retain(|_, (used, _)| now.ms_since(*used) <= limits::BACKUP_IDLE_MS);
         if all.len() >= limits::BACKUPS_MAX {
             // A finished backup is kept only in case its last reply was lost.
             all.retain(|_, (_, stream)| !stream.try_lock().is_ok_and(|stream| stream.sent.last));
@@ -44,6 +44,10 @@ impl BackupStreams {
         }
         all.insert(id, (now, Arc::new(Mutex::new(stream))));
         Ok(())
+    }
+
+    pub(crate) fn drop_idle(&self, now: Time, idle_ms_max: u64) {
+        lock(&self.0).retain(|_, (used, _)| now.ms_since(*used) <= idle_ms_max);
     }
 
     pub(crate) fn find(&self, id: &[u8], now: Time) -> Result<Arc<Mutex<BackupStream>>, Error> {
@@ -104,9 +108,11 @@ impl BackupStream {
         let (record, last) = match self.pieces.next() {
             Some(plaintext) => (self.seal(number, &plaintext)?, false),
             None => {
-                // Releases the state.
+                let end = self.end(number.saturating_sub(1))?;
+                // Releases the state and the keys. Only the last record can be requested again.
                 self.pieces = Box::new(std::iter::empty());
-                (self.end(number.saturating_sub(1))?, true)
+                (self.key, self.cluster_key) = (Secret::from_slice(&[]), Secret::from_slice(&[]));
+                (end, true)
             }
         };
         self.next = self.next.saturating_add(1);

@@ -13,6 +13,7 @@ use super::login_attempts::Attempts;
 use super::shared::Shared;
 use super::state_hash::StateHashCache;
 use crate::entropy::{Entropy, Time};
+use crate::limits;
 use crate::sealing::keyring::Keyring;
 use crate::state::State;
 use crate::state::members::MemberAddress;
@@ -54,6 +55,12 @@ impl Reader {
 
     pub(crate) fn open_keys(&self) -> &OpenKeys {
         &self.shared().open_keys
+    }
+
+    /// Wipes the session keys that were not used since the previous call, and the keys of abandoned backups.
+    pub fn wipe_idle_keys(&self, now: Time) {
+        self.open_keys().close_idle_sessions();
+        self.shared().backups.drop_idle(now, limits::BACKUP_ABANDONED_MS);
     }
 
     /// Returns this HSM's identity and addresses.

@@ -102,6 +102,8 @@ pub(crate) enum Feature {
     PausedWrites,
     /// The `wrapped_keys_only` setting.
     WrappedKeysOnly,
+    /// The `approved_digests_only` setting, which a new cluster in FIPS mode starts with.
+    ApprovedDigestsOnly,
 }
 
 impl Feature {
@@ -136,6 +138,7 @@ impl Feature {
             Self::RestrictedUsers | Self::MutablePublicObjects | Self::IdleLogIns => 4,
             Self::PasswordOverlaps | Self::PausedWrites => 5,
             Self::WrappedKeysOnly => 5,
+            Self::ApprovedDigestsOnly => 6,
         }
     }
 }

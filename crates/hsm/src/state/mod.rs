@@ -71,6 +71,8 @@ pub(crate) struct State {
     pub(crate) public_users: Option<bool>,
     /// Whether secret and private keys enter and leave only wrapped.
     pub(crate) wrapped_keys_only: bool,
+    /// Whether FIPS mode refuses to sign a digest that shows an unapproved hash function.
+    pub(crate) approved_digests_only: bool,
     /// The installation that hosts the cluster, if one does.
     pub(crate) provider: Option<Arc<Binding>>,
     /// Present under attested custody.
@@ -135,6 +137,7 @@ impl State {
         WireSettings {
             public_users: self.has_public_users(),
             wrapped_keys_only: self.wrapped_keys_only,
+            approved_digests_only: self.approved_digests_only,
             ..self.settings().to_wire()
         }
     }

@@ -56,6 +56,16 @@ mod number {
     pub(super) const MTLS: u32 = 130;
     pub(super) const PUBLIC_USERS: u32 = 131;
     pub(super) const WRAPPED_KEYS_ONLY: u32 = 132;
+    pub(super) const APPROVED_DIGESTS_ONLY: u32 = 133;
+}
+
+/// Encodes a setting whose part is absent while it is off.
+fn switch(on: bool) -> impl Fn(&mut Writer) {
+    move |writer| {
+        if on {
+            writer.u8(1);
+        }
+    }
 }
 
 impl State {
@@ -95,11 +105,8 @@ impl State {
                 writer.u8(u8::from(public));
             }
         });
-        part(number::WRAPPED_KEYS_ONLY, &|writer| {
-            if self.wrapped_keys_only {
-                writer.u8(1);
-            }
-        });
+        part(number::WRAPPED_KEYS_ONLY, &switch(self.wrapped_keys_only));
+        part(number::APPROVED_DIGESTS_ONLY, &switch(self.approved_digests_only));
         part(number::FORGOTTEN_LOG_INS, &|writer| {
             if self.log_ins_forgotten_until > Time(0) {
                 writer.u64(self.log_ins_forgotten_until.0);
@@ -170,6 +177,7 @@ impl State {
                 }
                 (number::PUBLIC_USERS, _) => self.public_users = Some(part.u8()? == 1),
                 (number::WRAPPED_KEYS_ONLY, _) => self.wrapped_keys_only = part.u8()? == 1,
+                (number::APPROVED_DIGESTS_ONLY, _) => self.approved_digests_only = part.u8()? == 1,
                 (number::FORGOTTEN_LOG_INS, _) => self.log_ins_forgotten_until = Time(part.u64()?),
                 (number::MASKING, _) => self.masking = Masking::decode(&mut part)?,
                 (number::INTERNAL_COMMANDS, _) => {

@@ -9,13 +9,14 @@ use casemate_protocol::{Attribute, AttributeType, Error, Mechanism, Role, Templa
 use super::one_hsm::{Connection, Hsm, describe, expect_error};
 use crate::limits;
 use crate::runtime::key_use_counts::ReportScope;
+use crate::state::objects::object::Object;
 use crate::state::settings::Settings;
 
 fn mechanism(mechanism: Mechanism, parameter: Option<Parameter>) -> Option<MechanismUse> {
     Some(MechanismUse { mechanism: mechanism.number(), parameter })
 }
 
-/// A crypto user with one AES token key.
+/// A crypto user with one AES key.
 struct Fixture {
     hsm: Hsm,
     user: Connection,
@@ -24,11 +25,15 @@ struct Fixture {
 
 impl Fixture {
     fn new(fips_mode: bool) -> Self {
+        Self::with_key(fips_mode, true)
+    }
+
+    fn with_key(fips_mode: bool, token: bool) -> Self {
         let settings = Settings { fips_mode, password_rounds: 10, ..Settings::default() };
         let mut hsm = Hsm::active_with(settings);
         let mut user = hsm.log_in("app", Role::CryptoUser);
         let template = Template::default()
-            .with(Attribute::flag(AttributeType::Token, true))
+            .with(Attribute::flag(AttributeType::Token, token))
             .with(Attribute::number(AttributeType::ValueLen, 32));
         let (template, by) = (Some(template), mechanism(Mechanism::AesKeyGen, None));
         let made = user.ask(&mut hsm, Ask::GenerateKey(GenerateKey { mechanism: by, template }));
@@ -119,4 +124,20 @@ fn hsm_that_cannot_commit_its_count_stops_encrypting() {
     expect_error(fixture.encrypt(), Error::MajorityNeeded);
     fixture.report();
     fixture.encrypts();
+}
+
+#[test]
+fn a_session_key_that_was_wiped_while_idle_still_works_and_keeps_its_count() {
+    let mut fixture = Fixture::with_key(true, false);
+    fixture.encrypts();
+    let sealed = fixture.key.session.to_vec();
+    let id = Object::new(ObjectNumber(0), true, sealed.clone()).unwrap().header().id;
+    let cached = fixture.hsm.reader.open_keys().session(id, &sealed).unwrap();
+    cached.gcm_count().add(limits::GCM_ALONE_MAX - 2);
+    for _ in 0..2 {
+        fixture.hsm.reader.wipe_idle_keys(fixture.hsm.now);
+    }
+    assert!(cached.opened().is_none());
+    fixture.encrypts();
+    expect_error(fixture.encrypt(), Error::InvocationLimit);
 }

@@ -35,6 +35,7 @@ use crate::state::users::guesses::Guesses;
 use crate::state::users::verifier::Verifier;
 use crate::state::{State, features};
 
+mod approved_digests;
 mod audit_retention;
 mod certificate_renewal;
 mod confused_deputy;

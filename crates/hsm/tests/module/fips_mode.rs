@@ -5,9 +5,9 @@ use bytes::Bytes;
 use casemate_hsm::Settings;
 use casemate_protocol::mechanisms::{Functions, MECHANISMS, MechanismRow, ParameterForm};
 use casemate_protocol::messages::{
-    Answer, Ask, CbcData, Counter, CounterKdf, CounterKdfField, DeriveKey, Ecdh, Eddsa, Envelope,
-    Gcm, GenerateKey, GenerateKeyPair, Hkdf, MadeObject, MechanismUse, Oaep, ObjectReference,
-    Operation, Parameter, Pbkdf2, Pss, RsaAes, UnwrapKey, Verify, WrapKey,
+    Answer, Ask, CbcData, ChangeSettings, Counter, CounterKdf, CounterKdfField, DeriveKey, Ecdh,
+    Eddsa, Envelope, Gcm, GenerateKey, GenerateKeyPair, Hkdf, MadeObject, MechanismUse, Oaep,
+    ObjectReference, Operation, Parameter, Pbkdf2, Pss, RsaAes, UnwrapKey, Verify, WrapKey,
 };
 use casemate_protocol::{
     Attribute, AttributeType, Curve, Error, Hash, KeyType, Mechanism, ObjectClass, Role, Template,
@@ -505,4 +505,51 @@ fn unapproved_keys_are_not_used() {
         let key = user.import(KeyType::GenericSecret, &[7; 13], SECRET_USES);
         user.sign(&key, Mechanism::Sha256Hmac, None, b"message")
     });
+}
+
+fn digest_info(oid: &[u8], parameters: &[u8], digest_bytes: usize) -> Vec<u8> {
+    let der =
+        |tag, content: &[u8]| [&[tag, u8::try_from(content.len()).unwrap()], content].concat();
+    let algorithm = der(0x30, &[&der(6, oid), parameters].concat());
+    der(0x30, &[algorithm, der(4, &vec![7; digest_bytes])].concat())
+}
+
+#[test]
+fn unapproved_digests_are_verified_but_not_signed() {
+    let hashes: [(&str, &[u8], usize, bool); 8] = [
+        ("MD5", b"\x2a\x86\x48\x86\xf7\x0d\x02\x05", 16, false),
+        ("SHA-1", b"\x2b\x0e\x03\x02\x1a", 20, false),
+        ("RIPEMD-160", b"\x2b\x24\x03\x02\x01", 20, false),
+        ("SM3", b"\x2a\x81\x1c\xcf\x55\x01\x83\x11", 32, false),
+        ("SHA-256", b"\x60\x86\x48\x01\x65\x03\x04\x02\x01", 32, true),
+        ("SHA-224", b"\x60\x86\x48\x01\x65\x03\x04\x02\x04", 28, true),
+        ("SHA-512/256", b"\x60\x86\x48\x01\x65\x03\x04\x02\x06", 32, true),
+        ("SHA3-512", b"\x60\x86\x48\x01\x65\x03\x04\x02\x0a", 64, true),
+    ];
+    let mut cases = vec![("TLS 1.0", Mechanism::RsaPkcs, vec![7; 36], false)];
+    for (name, oid, bytes, approved) in hashes {
+        cases.push((name, Mechanism::RsaPkcs, digest_info(oid, &[5, 0], bytes), approved));
+        cases.push((name, Mechanism::RsaPkcs, digest_info(oid, &[], bytes), approved));
+        cases.push((name, Mechanism::Ecdsa, vec![7; bytes], bytes > 20));
+    }
+    let mut user = User::new(true);
+    let mut admin = user.hsm.log_in("admin", Role::Admin);
+    let mut switch = |user: &mut User, on| {
+        let change = ChangeSettings { approved_digests_only: Some(on), ..Default::default() };
+        assert!(matches!(
+            admin.ask(&mut user.hsm, Ask::ChangeSettings(change)),
+            Answer::Settings(_)
+        ));
+    };
+    for (name, by, data, approved) in cases {
+        let keys = user.keys(by.row().key_types[0]);
+        let refusal = (!approved).then_some(Error::MechanismNotApproved(by.number()));
+        assert_eq!(user.sign(&keys.private, by, None, &data).err(), refusal, "{name} {by:?}");
+        switch(&mut user, false);
+        let signature = user.sign(&keys.private, by, None, &data).unwrap().bytes;
+        switch(&mut user, true);
+        let (key, mechanism, data) = (Some(keys.public), mechanism(by, None), data.into());
+        let operation = Some(Operation { key, mechanism, data, ..Operation::default() });
+        assert_eq!(user.ask(Ask::Verify(Verify { operation, signature })).err(), None, "{name}");
+    }
 }

@@ -126,7 +126,11 @@ impl Service {
             }
             match operation {
                 Ok(Some(Operation::Zeroize(_))) => zeroize::and_exit(&self.data_directory, send),
-                Ok(Some(operation)) => send(self.progress.answer(peer.ip(), operation))?,
+                Ok(Some(operation)) => {
+                    let reply = self.progress.answer(peer.ip(), operation);
+                    casemate_crypto::wipe::stack();
+                    send(reply)?;
+                }
                 Ok(None) => send(Reply::error(Error::UnknownRequest))?,
                 Err(_) => send(Reply::error(Error::Malformed))?,
             }

@@ -173,12 +173,24 @@ impl Server {
             let thread = std::thread::Builder::new().name(format!("casemate-worker-{number}"));
             threads.push(thread.spawn(move || worker.run()).map_err(ServerError::Thread)?);
         }
+        let (reader, clock) = (shared.reader.clone(), Arc::clone(&shared.clock));
+        let thread = std::thread::Builder::new().name("casemate-wipe".to_owned());
+        thread.spawn(move || wipe_idle_keys(&reader, &clock)).map_err(ServerError::Thread)?;
         let (accepting, all) = (Arc::clone(&shared), inboxes.clone());
         let thread = std::thread::Builder::new().name("casemate-accept".to_owned());
         let accept = move || accept(&self.listener, &accepting, &tls, &all, self.connections_max);
         // Never joined, because nothing interrupts `accept`.
         thread.spawn(accept).map_err(ServerError::Thread)?;
         Ok(Running { shared, inboxes, threads })
+    }
+}
+
+/// Runs on its own thread, so that nothing delays it. A key is wiped at most two intervals after its last use.
+fn wipe_idle_keys(reader: &Reader, clock: &Clock) {
+    const INTERVAL: Duration = Duration::from_secs(3);
+    loop {
+        std::thread::sleep(INTERVAL);
+        reader.wipe_idle_keys(clock.now());
     }
 }
 

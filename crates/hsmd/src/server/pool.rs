@@ -90,6 +90,7 @@ impl Queue {
             let outcome = job();
             let more = self.lock().len() >= BATCH_THRESHOLD;
             advance(outcome, route, if more { Urgency::Batched } else { Urgency::Now });
+            casemate_crypto::wipe::stack();
         }
     }
 }

@@ -117,7 +117,10 @@ pub(crate) fn advance(outcome: Outcome, route: ReplyRoute, urgency: Urgency) {
         Outcome::ConfirmThen(job) => {
             let shared = Arc::clone(&route.shared);
             shared.cluster.confirm(Box::new(move |confirmed| match confirmed {
-                Ok(()) => advance(job(), route, Urgency::Now),
+                Ok(()) => {
+                    advance(job(), route, Urgency::Now);
+                    casemate_crypto::wipe::stack();
+                }
                 Err(error) => route.fail(wire_error(error)),
             }));
         }

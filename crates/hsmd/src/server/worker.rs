@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use casemate_crypto::wipe;
 use casemate_hsm::Answered;
 use mio::{Events, Interest, Poll, Token, Waker};
 
@@ -151,6 +152,8 @@ pub(crate) struct Worker {
     inbox_read: Instant,
     /// Scratch space for bytes on their way into TLS.
     received: Vec<u8>,
+    /// Whether a connection was served or closed since the last [`Self::wipe`].
+    needs_wipe: bool,
 }
 
 impl Worker {
@@ -170,6 +173,7 @@ impl Worker {
             streak: Streak::default(),
             inbox_read: Instant::now(),
             received: vec![0; RECEIVED_BYTES],
+            needs_wipe: false,
         })
     }
 
@@ -206,6 +210,7 @@ impl Worker {
                 return self.end();
             }
             if swept.elapsed() >= SWEEP {
+                self.wipe(swept);
                 swept = Instant::now();
                 self.sweep(swept);
             }
@@ -239,7 +244,10 @@ impl Worker {
     }
 
     /// Serves a connection, and returns the number of requests handled.
+    // Its frame must lie below that of `run`, where `wipe` reaches it.
+    #[inline(never)]
     fn serve(&mut self, number: u64, reading: Reading) -> u64 {
+        self.needs_wipe = true;
         let Some(connection) = self.connections.get_mut(&number) else { return 0 };
         let before = connection.requests();
         if !connection.serve(&self.shared, &self.inbox, &mut self.received, reading) {
@@ -260,7 +268,9 @@ impl Worker {
         taken
     }
 
+    #[inline(never)]
     fn close(&mut self, number: u64) {
+        self.needs_wipe = true;
         if let Some(mut connection) = self.connections.remove(&number) {
             connection.deregister(self.poll.registry());
             self.shared.closed(connection.is_surplus());
@@ -268,6 +278,7 @@ impl Worker {
     }
 
     /// Handles the inbox. Returns whether to exit.
+    #[inline(never)]
     fn read_inbox(&mut self) -> bool {
         let mut end = false;
         let mut answered = Vec::new();
@@ -318,6 +329,14 @@ impl Worker {
         }
         self.connections.insert(number, connection);
         self.serve(number, Reading::ToTheEnd);
+    }
+
+    /// Overwrites what the requests after `since` have left in TLS's buffers and on this thread's stack.
+    fn wipe(&mut self, since: Instant) {
+        if std::mem::take(&mut self.needs_wipe) {
+            self.connections.values_mut().for_each(|connection| connection.wipe_received(since));
+            wipe::stack();
+        }
     }
 
     fn sweep(&mut self, now: Instant) {

@@ -33,6 +33,7 @@ impl Ask {
             | Self::DeleteUser(_)
             | Self::RestrictUser(_)
             | Self::ShareObject(_)
+            | Self::Pinned(_)
             | Self::CopyObject(_)
             | Self::DestroyObject(_)
             | Self::SetAttributes(_) => return true,

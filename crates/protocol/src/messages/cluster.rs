@@ -262,6 +262,9 @@ pub struct Settings {
     /// Whether secret and private keys enter and leave only wrapped.
     #[prost(bool, tag = "62")]
     pub wrapped_keys_only: bool,
+    /// Whether FIPS mode refuses to sign a digest that shows an unapproved hash function.
+    #[prost(bool, tag = "63")]
+    pub approved_digests_only: bool,
 }
 
 /// Changes the settings that are present.
@@ -295,6 +298,9 @@ pub struct ChangeSettings {
     /// Whether secret and private keys enter and leave only wrapped.
     #[prost(bool, optional, tag = "62")]
     pub wrapped_keys_only: Option<bool>,
+    /// Whether FIPS mode refuses to sign a digest that shows an unapproved hash function.
+    #[prost(bool, optional, tag = "63")]
+    pub approved_digests_only: Option<bool>,
 }
 
 /// The TPM measurements that a joining HSM's machine must show.

@@ -67,7 +67,7 @@ pub use parameters::{
     CbcData, Counter, CounterKdf, CounterKdfField, Ecdh, Eddsa, Envelope, Gcm, Hkdf, MechanismUse,
     MlDsa, Oaep, Parameter, Pbkdf2, Pss, RsaAes,
 };
-pub use pin::{PROTOCOL_PINS, Pin, Pins};
+pub use pin::{NumberedAsk, PROTOCOL_PINS, Pin, PinnedRequest, Pins};
 pub use quorum::{
     Approval, ApproverSignature, ChangeUserKeys, HsmReplacement, KeyOpening, LoginChallenge,
     QuorumAsk, QuorumRequest, QuorumSettings, QuorumToken, QuorumTokens, QuorumValue, ShareObject,
@@ -83,7 +83,7 @@ pub use users::{
 pub const PROTOCOL_MIN: u32 = 1;
 
 /// The newest version of the protocol that this build speaks.
-pub const PROTOCOL_MAX: u32 = 2;
+pub const PROTOCOL_MAX: u32 = 3;
 
 /// One request.
 #[derive(Clone, PartialEq, Message)]
@@ -105,7 +105,7 @@ pub struct Request {
     /// The operation.
     #[prost(
         oneof = "Ask",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 26, 30, 31, 32, 33, 34, 35, 36, 37, 38, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 62, 63, 64, 65, 67, 68, 69, 70, 80, 81, 82, 90, 91, 110, 111, 112, 113, 114, 115, 116, 117, 120, 121, 122, 123"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 26, 30, 31, 32, 33, 34, 35, 36, 37, 38, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 62, 63, 64, 65, 67, 68, 69, 70, 80, 81, 82, 90, 91, 92, 110, 111, 112, 113, 114, 115, 116, 117, 120, 121, 122, 123"
     )]
     pub ask: Option<Ask>,
 }
@@ -324,6 +324,9 @@ pub enum Ask {
     /// Answered by [`Answer::MemberEvidence`].
     #[prost(message, tag = "123")]
     AttestMember(AttestMember),
+    /// Answered as the request that it wraps. From protocol version 3.
+    #[prost(message, tag = "92")]
+    Pinned(PinnedRequest),
 }
 
 /// Nothing.

@@ -1,14 +1,20 @@
 //! Ties a reference to one object. Numbers come from a counter, which goes back when a cluster's disks are rolled back.
 //!
 //! From protocol version 2, [`ObjectReference::session`] of a token object may hold `kind (1) ‖ value (8)`. An older
-//! HSM refuses such a request as malformed.
+//! HSM refuses such a request as malformed. From version 3, [`PinnedRequest`] adds a pin to the requests that hold a bare number.
 
 use bytes::Bytes;
+use prost::{Message, Oneof};
 
-use super::{Ask, Hkdf, MechanismUse, ObjectReference, Operation, Parameter, Verify};
+use super::{
+    Ask, ExportReplica, Hkdf, KeyOpening, MechanismUse, ObjectReference, Operation, Parameter,
+    QuorumAsk, QuorumRequest, ReplicaSubject, ShareObject, TokenRequest, Verify,
+};
 
 /// The first version of the protocol that has pins.
 pub const PROTOCOL_PINS: u32 = 2;
+/// The first version that has [`Ask::Pinned`].
+const PROTOCOL_PINNED_REQUESTS: u32 = 3;
 
 const FINGERPRINT: u8 = 1;
 const ID: u8 = 2;
@@ -26,7 +32,73 @@ pub enum Pin {
 /// The numbers and pins of one request.
 pub type Pins = [Option<(u64, Pin)>; 3];
 
+/// A request that names an object by its number, with that object's pin. [`ObjectReference::ask`] builds it.
+#[derive(Clone, PartialEq, Message)]
+pub struct PinnedRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pin: Bytes,
+    #[prost(oneof = "NumberedAsk", tags = "2, 3, 4, 5, 6")]
+    ask: Option<NumberedAsk>,
+}
+
+/// The requests that have a number in place of an [`ObjectReference`].
+#[derive(Clone, PartialEq, Oneof)]
+#[non_exhaustive]
+pub enum NumberedAsk {
+    /// [`Ask::ExportReplica`].
+    #[prost(message, tag = "2")]
+    Export(ExportReplica),
+    /// [`Ask::ShareObject`].
+    #[prost(message, tag = "3")]
+    Share(ShareObject),
+    /// [`QuorumAsk::GenerateToken`].
+    #[prost(message, tag = "4")]
+    GenerateToken(TokenRequest),
+    /// [`QuorumAsk::OpenKey`].
+    #[prost(message, tag = "5")]
+    OpenKey(KeyOpening),
+    /// [`QuorumAsk::CloseKey`].
+    #[prost(uint64, tag = "6")]
+    CloseKey(u64),
+}
+
+impl NumberedAsk {
+    /// Returns the object's number, which is 0 if there is none, and the request without a pin.
+    fn into_parts(self) -> (u64, Ask) {
+        let quorum = |ask| Ask::Quorum(QuorumRequest { ask: Some(ask) });
+        match self {
+            Self::Export(it) => match it.subject {
+                Some(ReplicaSubject::Key(key)) => (key, Ask::ExportReplica(it)),
+                Some(ReplicaSubject::User(_)) | None => (0, Ask::ExportReplica(it)),
+            },
+            Self::Share(it) => (it.object, Ask::ShareObject(it)),
+            Self::GenerateToken(it) => (it.key, quorum(QuorumAsk::GenerateToken(it))),
+            Self::OpenKey(it) => (it.key, quorum(QuorumAsk::OpenKey(it))),
+            Self::CloseKey(key) => (key, quorum(QuorumAsk::CloseKey(key))),
+        }
+    }
+}
+
+impl PinnedRequest {
+    /// Returns `None` if it is malformed.
+    fn parts(&self) -> Option<((u64, Pin), Ask)> {
+        let (number, ask) = self.ask.clone()?.into_parts();
+        let pin = ObjectReference { number, session: self.pin.clone() }.pin()?;
+        Some(((number, pin), ask))
+    }
+}
+
 impl ObjectReference {
+    /// Builds a request from this object's number, and attaches its pin.
+    #[must_use]
+    pub fn ask(self, build: impl FnOnce(u64) -> NumberedAsk) -> Ask {
+        let ask = build(self.number);
+        match self.pin() {
+            Some(_) => Ask::Pinned(PinnedRequest { pin: self.session, ask: Some(ask) }),
+            None => ask.into_parts().1,
+        }
+    }
+
     /// A reference to a token object.
     #[must_use]
     pub fn token(number: u64, pin: Option<Pin>) -> Self {
@@ -62,6 +134,12 @@ fn key_in(mechanism: &mut Option<MechanismUse>) -> Option<&mut ObjectReference> 
 }
 
 impl Ask {
+    /// The first version of the protocol in which this request can have pins.
+    #[must_use]
+    pub const fn pins_since(&self) -> u32 {
+        if matches!(self, Self::Pinned(_)) { PROTOCOL_PINNED_REQUESTS } else { PROTOCOL_PINS }
+    }
+
     /// Removes the pins, which leaves the request as protocol version 1 has it.
     #[expect(clippy::wildcard_enum_match_arm, reason = "an HSM refuses a pin that is left in")]
     pub fn take_pins(&mut self) -> Pins {
@@ -85,6 +163,11 @@ impl Ask {
             }
             Self::DeriveKey(it) | Self::Encapsulate(it) => {
                 [it.base_key.as_mut(), key_in(&mut it.mechanism), None]
+            }
+            Self::Pinned(request) => {
+                let Some((pin, ask)) = request.parts() else { return Pins::default() };
+                *self = ask;
+                return [Some(pin), None, None];
             }
             _ => return Pins::default(),
         };
@@ -116,6 +199,15 @@ mod tests {
         let mut ask = derive(Some(base), Some(other));
         assert_eq!(ask.take_pins(), [Some((1, base)), Some((2, other)), None]);
         assert!(ask == derive(None, None));
+    }
+
+    #[test]
+    fn a_pinned_request_becomes_the_plain_one_for_an_older_hsm() {
+        let close = |pin| ObjectReference::token(5, pin).ask(NumberedAsk::CloseKey);
+        let mut ask = close(Some(Pin::Id(7)));
+        assert!(ask.pins_since() > PROTOCOL_PINS);
+        assert_eq!(ask.take_pins(), [Some((5, Pin::Id(7))), None, None]);
+        assert!(ask == close(None) && matches!(ask, Ask::Quorum(_)));
     }
 
     #[test]

@@ -1,7 +1,9 @@
 //! Copies keys and users between clones: clusters restored from a backup of the same cluster.
 
 use casemate_protocol::Role;
-use casemate_protocol::messages::{Answer, Ask, ExportReplica, NamedUser, ReplicaSubject};
+use casemate_protocol::messages::{
+    Answer, Ask, ExportReplica, NamedUser, NumberedAsk, ReplicaSubject,
+};
 
 use super::connection::Admin;
 use super::error::AdminError;
@@ -19,7 +21,10 @@ impl Admin {
     /// If the clusters are not clones, or the caller may not export the object.
     pub fn export_key(&self, key: &Object, destination: &Self) -> Result<Replica, AdminError> {
         let session = || AdminError::Invalid("a session key cannot be replicated".to_owned());
-        self.export(ReplicaSubject::Key(key.reference().ok_or_else(session)?), destination)
+        let subject = Some(ReplicaSubject::Key(key.reference().ok_or_else(session)?));
+        let request =
+            ExportReplica { destination: self.incarnation_of_clone(destination)?, subject };
+        self.export(key.to_wire().ask(|_| NumberedAsk::Export(request)))
     }
 
     /// Exports a user for `destination`, with their password and their MFA and quorum keys.
@@ -33,7 +38,9 @@ impl Admin {
         destination: &Self,
     ) -> Result<Replica, AdminError> {
         let user = NamedUser { user: name.to_owned(), role: role.number() };
-        self.export(ReplicaSubject::User(user), destination)
+        let (destination, subject) =
+            (self.incarnation_of_clone(destination)?, Some(ReplicaSubject::User(user)));
+        self.export(Ask::ExportReplica(ExportReplica { destination, subject }))
     }
 
     /// Imports a key. If the cluster already has it, returns that key unchanged.
@@ -58,15 +65,17 @@ impl Admin {
         }
     }
 
-    fn export(&self, subject: ReplicaSubject, destination: &Self) -> Result<Replica, AdminError> {
+    fn incarnation_of_clone(&self, destination: &Self) -> Result<Vec<u8>, AdminError> {
         let (source, destination) = (self.raw_status()?, destination.raw_status()?);
         if source.cluster != destination.cluster {
             let cause = "the clusters are not clones: neither descends from a backup of the other";
             return Err(AdminError::Conflict(cause.to_owned()));
         }
-        let request =
-            ExportReplica { destination: destination.incarnation, subject: Some(subject) };
-        match self.call(Ask::ExportReplica(request))? {
+        Ok(destination.incarnation)
+    }
+
+    fn export(&self, ask: Ask) -> Result<Replica, AdminError> {
+        match self.call(ask)? {
             Answer::Replica(replica) => Ok(Replica(replica)),
             _ => Err(AdminError::UNEXPECTED),
         }

@@ -16,6 +16,8 @@ use super::status::ClusterStatus;
 
 /// The feature level that introduced [`Settings::wrapped_keys_only`].
 const WRAPPED_KEYS_LEVEL: u32 = 5;
+/// The feature level that introduced [`Settings::approved_digests_only`].
+const APPROVED_DIGESTS_LEVEL: u32 = 6;
 
 /// The settings in effect. `None` stands for a value that this version does not know.
 #[derive(Clone, Debug)]
@@ -38,6 +40,8 @@ pub struct Settings {
     pub public_users: bool,
     /// Whether secret and private keys enter and leave only wrapped.
     pub wrapped_keys_only: bool,
+    /// Whether FIPS mode refuses to sign a digest that shows an unapproved hash function.
+    pub approved_digests_only: bool,
 }
 
 /// Changes to [`Settings`]; `None` keeps the current value.
@@ -56,6 +60,8 @@ pub struct SettingsChange {
     pub public_objects: Option<bool>,
     /// See [`Settings::wrapped_keys_only`]. Changing it needs feature level 5.
     pub wrapped_keys_only: Option<bool>,
+    /// See [`Settings::approved_digests_only`]. Changing it needs FIPS mode and feature level 6.
+    pub approved_digests_only: Option<bool>,
 }
 
 /// Values of a TPM's SHA-256 PCR bank, by index.
@@ -108,8 +114,10 @@ impl Admin {
     /// If the caller is not an admin, or a value is out of range.
     pub fn change_settings(&self, change: &SettingsChange) -> Result<Settings, AdminError> {
         // An older HSM would ignore the field and report success.
-        if change.wrapped_keys_only.is_some()
-            && self.raw_status()?.feature_level < WRAPPED_KEYS_LEVEL
+        let wrapped_keys = change.wrapped_keys_only.map(|_| WRAPPED_KEYS_LEVEL);
+        let approved_digests = change.approved_digests_only.map(|_| APPROVED_DIGESTS_LEVEL);
+        if let Some(needed) = wrapped_keys.max(approved_digests)
+            && self.raw_status()?.feature_level < needed
         {
             return Err(ClientError::Refused(Error::FeatureLevel).into());
         }
@@ -120,6 +128,7 @@ impl Admin {
             public_users: change.public_users,
             public_objects: change.public_objects,
             wrapped_keys_only: change.wrapped_keys_only,
+            approved_digests_only: change.approved_digests_only,
             ..ChangeSettings::default()
         }))
     }
@@ -165,6 +174,7 @@ impl Admin {
             audit_key_use: settings.audit_key_use,
             public_users: settings.public_users,
             wrapped_keys_only: settings.wrapped_keys_only,
+            approved_digests_only: settings.approved_digests_only,
         })
     }
 }

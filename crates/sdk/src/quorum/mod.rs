@@ -21,7 +21,8 @@ pub(crate) mod second_factor;
 mod token;
 
 use casemate_protocol::messages::{
-    self, Answer, Ask, Empty, QuorumAsk, QuorumRequest, QuorumValue,
+    self, Answer, Ask, Empty, NumberedAsk, ObjectReference, Pin, QuorumAsk, QuorumRequest,
+    QuorumValue,
 };
 pub use casemate_protocol::quorum::{EC_OR_EDWARDS, Service, Statement};
 pub use opening::Opening;
@@ -32,19 +33,20 @@ use crate::{Client, Object, Refusal};
 
 /// The token to generate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TokenRequest(messages::TokenRequest);
+pub struct TokenRequest(messages::TokenRequest, Option<Pin>);
 
 impl TokenRequest {
     /// A token for any one command of a service.
     #[must_use]
     pub fn new(service: Service) -> Self {
-        Self(messages::TokenRequest { service: service.number(), ..Default::default() })
+        Self(messages::TokenRequest { service: service.number(), ..Default::default() }, None)
     }
 
     /// Names the token key, for a key service.
     #[must_use]
     pub fn for_key(self, key: &Object) -> Self {
-        Self(messages::TokenRequest { key: key.reference().unwrap_or_default(), ..self.0 })
+        let key = key.to_wire();
+        Self(messages::TokenRequest { key: key.number, ..self.0 }, key.pin())
     }
 }
 
@@ -92,7 +94,7 @@ impl Quorum<'_> {
     ) -> (T, Option<TokenRequest>) {
         let approvals = tokens.iter().map(Token::to_wire).collect();
         let (result, needed) = self.0.with_approvals(approvals, work);
-        (result, needed.map(TokenRequest))
+        (result, needed.map(|request| TokenRequest(request, None)))
     }
 
     /// Generates a token that only the current user can use, once.
@@ -100,7 +102,8 @@ impl Quorum<'_> {
     /// # Errors
     /// [`Refusal::QuorumTokenLimit`], or if the user has no such key or the wrong role.
     pub fn generate_token(self, request: &TokenRequest) -> Result<Token, AdminError> {
-        match self.call(QuorumAsk::GenerateToken(request.0.clone()))? {
+        let key = ObjectReference::token(request.0.key, request.1);
+        match self.0.call(key.ask(|_| NumberedAsk::GenerateToken(request.0.clone())))? {
             Answer::Statement(statement) => {
                 Token::unsigned(statement).ok_or(AdminError::UNEXPECTED)
             }
@@ -207,12 +210,13 @@ impl Client {
     }
 
     fn set_shared(&self, object: &Object, user: &str, shared: bool) -> crate::Result<()> {
-        // The request has no room for a pin.
+        // An HSM of release 0.6 checks the pin only in this request.
         if object.to_wire().pin().is_some() {
             self.attributes(object, &[crate::AttributeType::Label])?;
         }
-        let object = object.reference().ok_or(Refusal::ShareInvalid)?;
-        let request = messages::ShareObject { object, user: user.to_owned(), shared };
-        self.call(Ask::ShareObject(request)).map(drop)
+        object.reference().ok_or(Refusal::ShareInvalid)?;
+        let user = user.to_owned();
+        let share = |object| NumberedAsk::Share(messages::ShareObject { object, user, shared });
+        self.call(object.to_wire().ask(share)).map(drop)
     }
 }

@@ -1,6 +1,6 @@
 //! Opens a key that has a use quorum to programs that cannot carry tokens.
 
-use casemate_protocol::messages::{Answer, Empty, KeyOpening, QuorumAsk};
+use casemate_protocol::messages::{Answer, Empty, KeyOpening, NumberedAsk, QuorumAsk};
 
 use super::Quorum;
 use crate::Object;
@@ -34,8 +34,9 @@ impl Quorum<'_> {
         operations: u64,
         minutes: u64,
     ) -> Result<(), AdminError> {
-        let (key, user) = (key.reference().unwrap_or_default(), user.to_owned());
-        self.call(QuorumAsk::OpenKey(KeyOpening { key, user, operations, minutes })).map(drop)
+        let user = user.to_owned();
+        let open = |key| NumberedAsk::OpenKey(KeyOpening { key, user, operations, minutes });
+        Ok(self.0.call(key.to_wire().ask(open)).map(drop)?)
     }
 
     /// Ends every opening of a key. Needs no approval.
@@ -43,7 +44,7 @@ impl Quorum<'_> {
     /// # Errors
     /// If the caller is neither the key's owner nor a shared user.
     pub fn close_key(self, key: &Object) -> Result<(), AdminError> {
-        self.call(QuorumAsk::CloseKey(key.reference().unwrap_or_default())).map(drop)
+        Ok(self.0.call(key.to_wire().ask(NumberedAsk::CloseKey)).map(drop)?)
     }
 
     /// Lists the keys that are open to any user.

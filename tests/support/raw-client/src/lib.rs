@@ -89,7 +89,16 @@ impl RawClient {
     /// # Errors
     /// Any TLS or I/O error.
     pub fn tls(address: &str) -> io::Result<Self> {
+        Self::tls_with_key_log(address, Arc::new(rustls::NoKeyLog))
+    }
+
+    /// Like [`Self::tls`], and reports the connection's secrets.
+    ///
+    /// # Errors
+    /// Any TLS or I/O error.
+    pub fn tls_with_key_log(address: &str, key_log: Arc<dyn rustls::KeyLog>) -> io::Result<Self> {
         let mut config = configuration()?.with_no_client_auth();
+        config.key_log = key_log;
         config.resumption = rustls::client::Resumption::disabled();
         let stream = handshake(address, config)?;
         Ok(Self { stream, hello: ServerHello::default(), hellos_exchanged: false, sequence: 1 })

@@ -46,6 +46,9 @@ pub(crate) struct Settings {
     /// Whether secret and private keys enter and leave the cluster only wrapped
     #[arg(long, value_enum, value_name = "ON|OFF")]
     wrapped_keys_only: Option<Switch>,
+    /// In FIPS mode: whether to refuse signatures over digests such as MD5 and SHA-1
+    #[arg(long, value_enum, value_name = "ON|OFF")]
+    approved_digests_only: Option<Switch>,
     #[command(flatten)]
     approval: Approval,
 }
@@ -62,6 +65,8 @@ impl Settings {
         change.public_objects = self.public_objects.map(|switch| switch == Switch::On);
         change.public_users = self.public_users.map(|switch| switch == Switch::On);
         change.wrapped_keys_only = self.wrapped_keys_only.map(|switch| switch == Switch::On);
+        change.approved_digests_only =
+            self.approved_digests_only.map(|switch| switch == Switch::On);
         let (settings, unconfirmed) = if change == SettingsChange::default() {
             (context.anonymous()?.settings()?, Vec::new())
         } else {
@@ -75,11 +80,12 @@ impl Settings {
         let seconds = settings.isolation_limit.as_secs();
         let yes = |flag| if flag { "yes" } else { "no" };
         let text = format!(
-            "majority:         {majority}\nisolation limit:  {seconds} s\njoin policy:      {policy}\npublic objects:   {}\npublic users:     {}\nopen activation:  {}\naudit of key use: {}\nkey transport:    {}",
+            "majority:         {majority}\nisolation limit:  {seconds} s\njoin policy:      {policy}\npublic objects:   {}\npublic users:     {}\nopen activation:  {}\naudit of key use: {}\nsigned digests:   {}\nkey transport:    {}",
             yes(settings.public_objects),
             yes(settings.public_users),
             yes(settings.activation_open),
             if settings.audit_key_use { "on" } else { "off" },
+            if settings.approved_digests_only { "approved only" } else { "any" },
             if settings.wrapped_keys_only { "wrapped only" } else { "wrapped or plaintext" },
         );
         let data = json!({
@@ -91,6 +97,7 @@ impl Settings {
             "activation-open": settings.activation_open,
             "audit-key-use": settings.audit_key_use,
             "wrapped-keys-only": settings.wrapped_keys_only,
+            "approved-digests-only": settings.approved_digests_only,
         });
         Wait::default().report(context, unconfirmed, "what the change forbids", (text, data))
     }

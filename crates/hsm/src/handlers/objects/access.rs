@@ -76,6 +76,14 @@ pub(crate) fn find(
     }
 }
 
+/// Checks the pins of a request whose handler takes an object's number without [`find`].
+pub(crate) fn check_pins(context: &Context<'_>) -> Result<(), Error> {
+    let holds = context.pins.iter().flatten().all(|(number, pin)| {
+        context.state.objects.get(ObjectNumber(*number)).is_some_and(|it| it.satisfies(*pin))
+    });
+    if holds { Ok(()) } else { Err(Error::KeyHandleInvalid) }
+}
+
 fn find_session(context: &Context<'_>, bytes: &[u8]) -> Result<Arc<Object>, Error> {
     let log_in = context.log_in.ok_or(Error::LogInRequired)?;
     let header = session_header(bytes).ok_or(Error::SessionKeyVoid)?;
@@ -121,9 +129,14 @@ pub(crate) fn open(context: &Context<'_>, object: &Arc<Object>) -> Result<Arc<Op
     if let Some(key) = object.opened() {
         return Ok(key);
     }
-    let key = Arc::new(open_uncached(context.keyring, object)?);
+    let is_token = object.number().0 != 0;
+    let key = Arc::new(if is_token {
+        open_uncached(context.keyring, object)?
+    } else {
+        OpenKey::new(&object.header(), material(context, object)?.expose())?
+    });
     object.keep_open(Arc::clone(&key));
-    if object.number().0 != 0 {
+    if is_token {
         context.reader.open_keys().opened(object, &key);
     }
     Ok(key)
@@ -134,7 +147,6 @@ pub(crate) fn open_uncached(keyring: &Keyring, object: &Object) -> Result<OpenKe
     if !object.is_sealed() {
         return OpenKey::new(&object.header(), &[]);
     }
-    // Only token objects get here: `find_session` has already unsealed a session object's key.
     let opened = keyring.open(Purpose::Token, object.bytes());
     let opened = opened.map_err(|_error: SealError| Error::Internal)?;
     if opened.fields != object.header_bytes() {

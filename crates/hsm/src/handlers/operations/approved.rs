@@ -1,12 +1,11 @@
 //! FIPS mode's restrictions on parameters, keys and derived keys.
 //!
 //! The mechanism table says which functions of an algorithm are approved; this module checks what depends on the
-//! individual request. Each rule cites its source, and `docs/operate/fips.md` lists them. One thing cannot be checked:
-//! with `CKM_RSA_PKCS` and `CKM_ECDSA` the client supplies a digest without naming its hash function.
+//! individual request. Each rule cites its source, and `docs/operate/fips.md` lists them.
 
 use casemate_protocol::mechanisms::{Functions, MechanismRow};
 use casemate_protocol::messages::{Parameter, Pbkdf2, Pss};
-use casemate_protocol::{Error, Hash, KeyType};
+use casemate_protocol::{Error, Hash, KeyType, Mechanism};
 
 use super::parameters::hash;
 use crate::state::objects::key::OpenKey;
@@ -22,6 +21,33 @@ const ROUNDS_MIN: u64 = 1_000;
 
 /// Bytes of the shortest MAC (SP 800-107 §5.3.3, SP 800-38B §A.2).
 const MAC_BYTES_MIN: u64 = 4;
+
+/// NIST's arc of hash functions, 2.16.840.1.101.3.4.2. Its members 1 to 12 are SHA-2, SHA-3 and SHAKE.
+const NIST_HASHES: &[u8] = b"\x60\x86\x48\x01\x65\x03\x04\x02";
+const MD5_BYTES: usize = 16;
+const SHA_1_BYTES: usize = 20;
+
+/// Refuses to sign what is recognizably the digest of an unapproved hash function (SP 800-131A §9).
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others name their hash function")]
+pub(super) fn signed_data(mechanism: Mechanism, data: &[u8]) -> Result<(), Error> {
+    let approved = match mechanism {
+        Mechanism::Ecdsa => !matches!(data.len(), MD5_BYTES | SHA_1_BYTES),
+        Mechanism::RsaPkcs => match digest_info_hash(data) {
+            Some(oid) => matches!(oid.strip_prefix(NIST_HASHES), Some([1..=12])),
+            // TLS 1.0 and 1.1 sign both digests without a DigestInfo.
+            None => data.len() != const { MD5_BYTES + SHA_1_BYTES },
+        },
+        _ => true,
+    };
+    if approved { Ok(()) } else { Err(Error::MechanismNotApproved(mechanism.number())) }
+}
+
+/// Returns the OID in a DigestInfo (RFC 8017 §9.2). Every length in one fits a single byte.
+fn digest_info_hash(data: &[u8]) -> Option<&[u8]> {
+    let [0x30, length, content @ ..] = data else { return None };
+    let [0x30, _, 0x06, oid_length, rest @ ..] = content else { return None };
+    rest.get(..usize::from(*oid_length)).filter(|_| content.len() == usize::from(*length))
+}
 
 /// Refuses a parameter that is not approved for this function.
 pub(super) fn parameter(

@@ -94,6 +94,7 @@ pub(crate) fn handle(context: &Context<'_>, ask: Ask) -> Result<Outcome, Error> 
         | Ask::AuditExported(_)
         | Ask::RenewCertificate(_)
         | Ask::Quorum(_)
+        | Ask::Pinned(_)
         | Ask::ShareObject(_)
         | Ask::MtlsPolicy(_)
         | Ask::ChangeMtls(_)

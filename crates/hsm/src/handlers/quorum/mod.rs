@@ -12,6 +12,7 @@ use casemate_protocol::{AttributeType, Error, Role};
 use prost::Message as _;
 
 use super::login::{password, second_factor};
+use super::objects::access;
 use crate::commands::Change;
 use crate::commands::quorum::QuorumChange;
 use crate::commands::quorum::table::{KeyAction, Rule};
@@ -25,6 +26,7 @@ use crate::runtime::outcome::Outcome;
 use crate::state::users::verifier::Verifier;
 
 pub(crate) fn handle(context: &Context<'_>, request: QuorumRequest) -> Result<Outcome, Error> {
+    access::check_pins(context)?;
     let change = match request.ask.ok_or(Error::UnknownRequest)? {
         QuorumAsk::GenerateToken(request) => QuorumChange::Issue(statement(context, request)?),
         QuorumAsk::DeleteTokens(all) => QuorumChange::DeleteTokens { all },

@@ -26,7 +26,7 @@ use crate::state::features::Feature;
 pub(crate) struct GcmCount(AtomicU64);
 
 impl GcmCount {
-    fn get(&self) -> u64 {
+    pub(super) fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 

@@ -277,6 +277,19 @@ impl OpenKeys {
         sessions.objects.get(&id).filter(|object| object.bytes() == bytes).map(Arc::clone)
     }
 
+    /// Wipes the session keys that were not used since the previous call. An HSM does not learn that a client has
+    /// dropped one. A key that has encrypted with AES-GCM stays in its sealed form, for the sake of its count.
+    pub(crate) fn close_idle_sessions(&self) {
+        for shard in &self.session {
+            let mut sessions = shard.lock().unwrap_or_else(PoisonError::into_inner);
+            let Sessions { objects, order } = &mut *sessions;
+            objects.retain(|_, object| !object.close_unless_used() || object.gcm_count().get() > 0);
+            if order.len() > objects.len() {
+                order.retain(|id| objects.contains_key(id));
+            }
+        }
+    }
+
     /// Caches an unsealed session object.
     pub(crate) fn keep_session(&self, id: ObjectId, object: Arc<Object>) {
         let mut sessions = self.shard(id).lock().unwrap_or_else(PoisonError::into_inner);

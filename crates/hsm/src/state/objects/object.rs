@@ -400,8 +400,16 @@ impl Object {
         if self.used.swap(false, Ordering::Relaxed) {
             return false;
         }
-        self.open.store(None);
+        self.close();
         true
+    }
+
+    /// Evicts the unsealed key, which is wiped once no operation uses it.
+    pub(crate) fn close(&self) {
+        // A store costs far more than a load.
+        if self.open.load().is_some() {
+            self.open.store(None);
+        }
     }
 
     pub(crate) fn encode(&self, writer: &mut Writer) {

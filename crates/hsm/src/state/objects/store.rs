@@ -91,6 +91,8 @@ impl Objects {
 
     pub(crate) fn remove(&mut self, number: ObjectNumber) {
         let Some(object) = self.by_number.remove_cow(&number) else { return };
+        // A backup or a snapshot may hold an earlier state, and so the object, for a long time.
+        object.close();
         self.sum.subtract(&object);
         self.journal.record(number);
         let (label, id, class) = index_keys(&object);

@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use bytes::Bytes;
+use casemate_crypto::wipe;
 use casemate_hsm::{Answered, Call, Caller, CallerChange, Leaves, Outcome};
 use casemate_protocol::frame::{self, Frame};
 use casemate_protocol::messages::{Answer, Reply};
@@ -167,6 +168,13 @@ impl Connection {
             Stage::Open(_) => {
                 self.in_flight == 0 && now.duration_since(self.used) > self.limits.idle
             }
+        }
+    }
+
+    /// Overwrites the requests that TLS has decrypted in its buffer, if any arrived after `since`.
+    pub(crate) fn wipe_received(&mut self, since: Instant) {
+        if self.used >= since {
+            drop(self.session.read_tls(&mut wipe::Reader { bytes_max: usize::MAX }));
         }
     }
 
@@ -333,7 +341,7 @@ impl Connection {
             }
         }
         self.input = input;
-        self.input.drain(..at);
+        wipe::drain(&mut self.input, at);
         stays_open
     }
 
