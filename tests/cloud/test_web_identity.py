@@ -9,6 +9,7 @@ import ssl
 import sys
 import time
 from contextlib import closing, suppress
+from datetime import UTC, datetime
 from urllib.parse import urlencode, urlsplit
 
 import boto3
@@ -24,10 +25,11 @@ from postgres import Postgres
 from processes import BIN, run, wait_for
 from shapes import check_response
 from tenant import REGION, policy, refused
+from test_guards import edit
 from visitor import BASE, Visitor, unthrottled
 
 ACTION, AWS, INVALID = "sts:AssumeRoleWithWebIdentity", "https://aws.amazon.com", "InvalidIdentityToken"
-GITHUB = "token.actions.githubusercontent.com"
+GITHUB, GOOGLE = "token.actions.githubusercontent.com", "accounts.google.com"
 BROKEN = {"redirect": "not followed", "foreign": "on another server", "huge": "more than 262144 bytes", "impostor": "not the discovery document"}
 
 
@@ -55,6 +57,8 @@ def cloud(server, directory):
         "shared": {"shared": True},
         "tenants": {"shared": True, "customer_claims": ["tenantId"]},
         "github": {"url": f"https://{GITHUB}", "keys_file": str(directory / "keys.json")},
+        "google": {"url": f"https://{GOOGLE}", "keys_file": str(directory / "keys.json")},
+        "lenient": {"shared": True, "allow_customer_patterns": True},
         "mfa": {"trust_mfa": True, "mfa_acr_values": ["gold"]},
         "slash/": {"keys_url": server.url("main/keys")},
         "file": {"keys_file": str(directory / "keys.json")},
@@ -322,63 +326,104 @@ def test_a_trust_policy_must_name_the_provider_and_sees_the_claims(account, serv
         account.sts.assume_role(RoleArn=trust("main", {"Action": "sts:*"}), RoleSessionName="job")
 
 
-def test_a_role_cannot_trust_every_token_of_a_shared_issuer(server, sts, trust):
-    token = server.token("shared", {"repository": "shop/api"})
-    for statement in [
-        {},
-        when("StringEquals", "ISSUER:aud", AUDIENCE),
-        when("StringLike", "ISSUER:sub", "*"),
-        when("ForAllValues:StringEquals", "ISSUER:typo", "x"),
-    ]:
-        with refused("AccessDenied", "needs a condition"):
-            assume(sts, trust("shared", statement), token)
-    for key, value in [("sub", SUBJECT), ("repository", "shop/api")]:
-        assert outcome(sts, trust("shared", when("StringEquals", f"ISSUER:{key}", value)), token) == "OK"
-
-
 def job(repository):
     """The claims of a GitHub workflow on the main branch."""
     owner, ref = repository.split("/")[0], "refs/heads/main"
     return {"sub": f"repo:{repository}:ref:{ref}", "repository": repository, "repository_owner": owner, "ref": ref, "environment": "live"}
 
 
-def test_a_role_for_a_shared_issuer_must_test_a_claim_that_identifies_the_customer(server, sts, trust):
-    own, other = (server.token("shared", job(it)) for it in ("shop/api", "stranger/api"))
-    for claim, pattern in [("ref", "refs/heads/main"), ("environment", "live"), ("repository", "*/api"), ("sub", "repo:*"), ("sub", "*:ref:refs/heads/main")]:
-        with refused("AccessDenied", "identifies the customer"):
-            assume(sts, trust("shared", when("StringLike", f"ISSUER:{claim}", pattern)), other)
-    with refused("AccessDenied", "identifies the customer"):
-        assume(sts, trust("shared", when("StringLike", "ISSUER:sub", "*shop/api:*")), server.token("shared", job("workshop/api")))
-    for claim, pattern in [("sub", "repo:shop/*"), ("repository", "shop/*"), ("Repository_Owner", "shop")]:
-        role = trust("shared", when("StringLike", f"ISSUER:{claim}", pattern))
-        assert [outcome(sts, role, it) for it in (own, other)] == ["OK", "AccessDenied"]
-    token = server.token("tenants", {"tenantId": "7", "repository": "shop/api"})
-    roles = [trust("tenants", when("StringEquals", f"ISSUER:{claim}", value)) for claim, value in [("tenantId", "7"), ("repository", "shop/api")]]
-    assert [outcome(sts, role, token) for role in roles] == ["OK", "AccessDenied"]
+def test_a_statement_that_does_not_fix_the_customer_is_refused_with_an_example(trust):
+    for statement, example in [
+        ({}, ':sub":"SUBJECT"'),
+        (when("StringLike", "ISSUER:sub", "repo:shop*/app*:*"), ':sub":"repo:NAME/app*:*"'),
+        (when("StringLike", "ISSUER:sub", ["repo:shop/*", "repo:*/api:*"]), ':sub":"repo:NAME/api:*"'),
+        (when("StringLike", "ISSUER:email", "*shop.co.uk"), ':email":"*@DOMAIN"'),
+        (when("StringLike", "ISSUER:email", "etl@shop-*.iam.gserviceaccount.com"), ':email":"etl@DOMAIN"'),
+        (when("StringEquals", "ISSUER:repository_owner", "${sts:RoleSessionName}"), ':repository_owner":"NAME"'),
+        *((when("StringEquals", f"ISSUER:{claim}", "7"), ":sub") for claim in ("aud", "actor_id", "environment")),
+        *((when(it, "ISSUER:enterprise_id", "7"), ":sub") for it in ("StringEqualsIfExists", "ForAllValues:StringEquals", "NumericGreaterThan")),
+        (when("Null", "ISSUER:sub", "false"), ":sub"),
+    ]:
+        with pytest.raises(ClientError, match="MalformedPolicyDocument.*statement 2") as refusal:
+            trust("shared", when("StringEquals", "ISSUER:sub", SUBJECT), statement)
+        assert example in str(refusal.value)
+    with refused("MalformedPolicyDocument"):
+        trust("tenants", when("StringEquals", "ISSUER:repository", "shop/api"))
+    with refused("MalformedPolicyDocument"):
+        trust("lenient", when("StringLike", "ISSUER:sub", "*"))
 
 
-@pytest.mark.parametrize(
-    ("claim", "loose", "exact"),
-    [
-        ("sub", ["repo:shop*", "repo:s*p/api:*", "*shop*", "repo:sh?p/*"], ["repo:shop/a*", "repo:shop/ap?:*"]),
-        ("repository_owner", ["shop*", "*shop"], ["shop"]),
-        ("email", ["*@*", "ana@*", "*example.com", "*@eu.example.*", "*@*.com", "*@eu.example.co?"], ["*@eu.example.com", "*@*.example.com"]),
-        ("hd", ["*example.com", "*.*"], ["*.example.com"]),
-    ],
-)
-def test_a_wildcard_in_the_customers_name_identifies_nobody(server, sts, trust, claim, loose, exact):
-    token = server.token("shared", job("shop/api") | {"email": "ana@eu.example.com", "hd": "eu.example.com"})
-    results = {it: outcome(sts, trust("shared", when("StringLike", f"ISSUER:{claim}", it)), token) for it in loose + exact}
-    assert results == dict.fromkeys(loose, "AccessDenied") | dict.fromkeys(exact, "OK")
+def test_a_statement_that_is_saved_means_what_it_says(server, sts, trust):
+    for issuer, statement in [
+        ("shared", when("StringLike", "ISSUER:sub", "repo:shop/a?i*:*")),
+        ("shared", when("ForAllValues:StringLike", "ISSUER:sub", "repo:shop/*")),
+        ("shared", when("StringEquals", "ISSUER:Repository_Owner", "shop")),
+        ("shared", when("NumericEquals", "ISSUER:repository_id", 4)),
+        ("shared", when("StringLike", "ISSUER:email", "*@shop.co.uk")),
+        ("shared", {"Condition": {"StringLikeIfExists": {"ISSUER:repository": "shop/*"}, "Null": {"ISSUER:repository": "false"}}}),
+        ("shared", {"Condition": {"StringLike": {"ISSUER:sub": "repo:*shop*", "ISSUER:repository_id": "4"}}}),
+        ("tenants", when("StringEquals", "ISSUER:tenantId", "4")),
+        ("lenient", when("StringLike", "ISSUER:sub", "repo:shop*/ap*:*")),
+        ("lenient", when("StringEquals", "ISSUER:actor_id", "4")),
+    ]:
+        role = trust(issuer, statement)
+        for owner, expected in ("shop", "OK"), ("workshop", "AccessDenied"):
+            claims = job(f"{owner}/api") | {"email": f"ana@{owner}.co.uk"} | dict.fromkeys(["repository_id", "tenantId", "actor_id"], len(owner))
+            assert outcome(sts, role, server.token(issuer, claims)) == expected, statement
 
 
-def test_a_public_mail_domain_identifies_nobody(server, sts, trust):
-    token = server.token("shared", {"email": "ana@gmail.com"})
-    roles = [trust("shared", when("StringLike", "ISSUER:email", it)) for it in ("*@gmail.com", "ana@gmail.com")]
-    assert [outcome(sts, role, token) for role in roles] == ["AccessDenied", "OK"]
+def test_a_stored_statement_that_does_not_fix_the_customer_admits_nobody_and_is_listed(cloud, account, server, sts, trust):
+    role = trust("shared", when("StringLike", "ISSUER:sub", "repo:partner/*"), when("StringLike", "ISSUER:sub", "repo:shop/*"))
+    name = role.split("/")[-1]
+    correct = json.dumps(account.iam.get_role(RoleName=name)["Role"]["AssumeRolePolicyDocument"])
+    assert edit(cloud, "iam_entities", f"{account.id}/role/{name}", "$.trust_policy", correct.replace("repo:shop/", "repo:shop"))
+    # This makes the front end read the role again.
+    account.iam.tag_role(RoleName=name, Tags=[{"Key": "a", "Value": "b"}])
+    for repository in "shop/api", "shopper/api":
+        with refused("AccessDenied", "statement 2 of the trust policy"):
+            assume(sts, role, server.token("shared", job(repository)))
+    assert outcome(sts, role, server.token("shared", job("partner/api"))) == "OK"
+    for options in [], ["--before-upgrade"]:
+        done = cloud.command("check", "policies", *options, check=False)
+        assert done.returncode == 1 and f"{role} (trust): anybody" in done.stdout and "allow_customer_patterns" in done.stderr, done.stderr
+    account.iam.update_assume_role_policy(RoleName=name, PolicyDocument=correct)
+    cloud.command("check", "policies", "--before-upgrade")
 
 
-def test_such_a_role_for_a_well_known_issuer_cannot_be_saved(account, server, sts):
+def test_google_needs_no_provider_and_names_a_service_account_by_its_authorized_party(cloud, server, sts):
+    owner, own, other = cloud.create_account(), "100000000000000000001", "100000000000000000002"
+
+    def role(*principals, party=own):
+        statements = ({"Principal": {"Federated": it}, "Action": ACTION} | when("StringEquals", f"{GOOGLE}:aud", party) for it in principals)
+        return owner.iam.create_role(RoleName=secrets.token_hex(6), AssumeRolePolicyDocument=policy(*statements))["Role"]["Arn"]
+
+    def token(subject, **claims):
+        return server.token("", {"iss": f"https://{GOOGLE}", "sub": subject, "azp": subject, "aud": "chosen"} | claims)
+
+    built_in, arn = role(GOOGLE), f"arn:aws:iam::{owner.id}:oidc-provider/{GOOGLE}"
+    tokens = [token(own), token(own, iss=GOOGLE), token(other, aud=own), token(other, aud=own, azp=None), token(own, iss=f"https://{GITHUB}")]
+    assert [outcome(sts, built_in, it) for it in tokens] == ["OK", "OK", "AccessDenied", INVALID, INVALID]
+    assert outcome(sts, role(arn), token(own)) == INVALID
+    owner.iam.create_open_id_connect_provider(Url=f"https://{GOOGLE}", ClientIDList=[own])
+    assert [assume(sts, it, token(own))["Provider"] for it in (built_in, role(arn), role(GOOGLE, arn))] == [GOOGLE, arn, arn]
+    assert [outcome(sts, role(it, party=other), token(other)) for it in (GOOGLE, arn)] == ["OK", INVALID]
+    with refused("MalformedPolicyDocument"):
+        role(GOOGLE, party="1-a.apps.googleusercontent.com")
+
+
+def test_a_cut_off_ends_exactly_the_sessions_before_it(account, server, sts, trust):
+    role, everything = trust(), {"Action": "kms:*", "Resource": "*"}
+    # Most rounds fall within one second.
+    for _ in range(3):
+        before = assume(sts, role, server.token("main"))
+        cut_off = when("DateLessThan", "aws:TokenIssueTime", datetime.now(UTC).isoformat())
+        permit(account, role, everything, everything | {"Effect": "Deny"} | cut_off)
+        account.using(assume(sts, role, server.token("main"))["Credentials"]).kms.list_keys()
+        with refused("AccessDeniedException", "explicit deny"):
+            account.using(before["Credentials"]).kms.list_keys()
+
+
+def test_a_well_known_issuer_is_shared_by_default(account, server, sts):
     provider = account.iam.create_open_id_connect_provider(Url=f"https://{GITHUB}", ClientIDList=[AUDIENCE])["OpenIDConnectProviderArn"]
     allow = {"Principal": {"Federated": provider}, "Action": ACTION}
     own = allow | when("StringLike", f"{GITHUB}:sub", "repo:shop/api:*")
@@ -540,6 +585,7 @@ def test_a_wrong_issuer_table_stops_the_front_end_and_names_the_cause(cloud, dir
         ([url, url], "listed twice"),
         ([url | {"keys_file": "absent.json"}], str(cloud.directory / "absent.json")),
         ([url | {"keys_file": str(directory / "ca.crt")}], "not a JSON Web Key Set"),
+        ([url | {"allow_customer_patterns": True}], "needs `shared = true`"),
         ([url | {"customer_claims": ["a"]}], "needs `shared = true`"),
         ([url | {"keys": "a"}], "unknown field `keys`"),
         ([url | {"console": console}, url | {"url": "https://127.0.0.1:2", "console": console}], "only one issuer"),

@@ -48,14 +48,24 @@ impl Timestamp {
         written.and_then(|_| str::from_utf8(&text).ok()).unwrap_or_default().into()
     }
 
-    /// Reads an ISO 8601 date, or date and time. The default offset is UTC.
+    /// Reads an ISO 8601 date, or date and time. The default offset is UTC. It drops a fraction of a second.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
+        Self::parse_time(text).map(|time| Self(time.unix_timestamp() * 1000))
+    }
+
+    /// Like [`Self::parse`], but exact, in Unix nanoseconds.
+    #[must_use]
+    pub fn parse_nanos(text: &str) -> Option<i128> {
+        Self::parse_time(text).map(OffsetDateTime::unix_timestamp_nanos)
+    }
+
+    fn parse_time(text: &str) -> Option<OffsetDateTime> {
         let format = &Iso8601::PARSING;
         let time = OffsetDateTime::parse(text, format)
             .or_else(|_| PrimitiveDateTime::parse(text, format).map(PrimitiveDateTime::assume_utc))
             .or_else(|_| Date::parse(text, format).map(|date| date.midnight().assume_utc()));
-        time.ok().map(|time| Self(time.unix_timestamp() * 1000))
+        time.ok()
     }
 }
 

@@ -128,6 +128,12 @@ impl Default for Limits {
 }
 
 impl Config {
+    /// The rules of the shared issuers in `oidc_issuers`.
+    pub(crate) fn customer_rules(&self) -> Result<Vec<casemate_oidc::CustomerRule>> {
+        let rules = self.oidc_issuers.iter().filter_map(|it| it.customer_rule().transpose());
+        rules.map(|it| it.exit(Exit::Configuration)).collect()
+    }
+
     pub(crate) fn load(path: &Path) -> Result<Self> {
         if path == Path::new(LOCAL) && !path.exists() {
             return Err(Exit::Configuration.because(format!(

@@ -35,12 +35,17 @@ impl Database {
         }
     }
 
-    pub(crate) async fn open_unfinished(url: &str) -> Result<Self> {
+    /// For reading the database of an earlier release, whose front ends would refuse a migrated one.
+    pub fn open_unmigrated(url: &str) -> Result<Self> {
         let pool = Pool::new(url)?;
         let queues = Queues::new(pool.size);
         let (health, authenticator) = (Health::default(), Authenticator::default());
         let shared = Shared { pool, queues, feed: Feed::new(), health, authenticator };
-        let database = Self { shared: Arc::new(shared) };
+        Ok(Self { shared: Arc::new(shared) })
+    }
+
+    pub(crate) async fn open_unfinished(url: &str) -> Result<Self> {
+        let database = Self::open_unmigrated(url)?;
         database.migrate(&schema::OWN).await?;
         database.migrate(journal::schema(database.engine())).await?;
         database.migrate(&journal::lost::SCHEMA).await?;

@@ -203,6 +203,7 @@ impl<'a> Call<'a> {
             "aws:securetransport" => self.origin.secure.to_string(),
             "aws:currenttime" => self.origin.time.iso8601(),
             "aws:epochtime" => self.origin.time.seconds().to_string(),
+            policy::time::EXACT_CURRENT_TIME => policy::time::exact(self.origin.time),
             "aws:requestedregion" => self.region.into(),
             "aws:resourceaccount" => access.owner.unwrap_or(&self.caller.account).into(),
             _ => self.caller.condition_value(key)?,

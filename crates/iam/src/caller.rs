@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::WebIdentity;
 use crate::directory::Entry;
-use crate::policy::Policy;
+use crate::policy::{Policy, time};
 use crate::records::Entity;
 use crate::suspensions::Suspensions;
 
@@ -80,10 +80,13 @@ pub(crate) struct Mfa {
 }
 
 impl Mfa {
-    /// The value of `aws:MultiFactorAuthAge`. A login at an unknown time counts from 1970, because
+    /// The value of `aws:MultiFactorAuthAge`, rounded up. A login at an unknown time counts from 1970, because
     /// a Deny on an absent key would not apply.
     pub(crate) fn age(self) -> String {
-        (now_millis() / 1000).saturating_sub(self.authenticated.unwrap_or(0)).max(0).to_string()
+        ((now_millis() + 999) / 1000)
+            .saturating_sub(self.authenticated.unwrap_or(0))
+            .max(0)
+            .to_string()
     }
 }
 
@@ -238,6 +241,7 @@ impl Caller {
             }
             "aws:multifactorauthpresent" => session?.mfa.is_some().to_string(),
             "aws:multifactorauthage" => session?.mfa?.age(),
+            time::EXACT_ISSUE_TIME => time::exact(Timestamp(session?.issued)),
             "aws:tokenissuetime" => Timestamp(session?.issued).iso8601(),
             "aws:sourceidentity" => session?.source_identity.clone()?,
             _ => return None,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use reqwest::Url;
 use serde::Deserialize;
 
-use crate::shared;
+use crate::shared::{self, CustomerRule};
 
 /// An issuer that accounts may trust.
 #[derive(Clone, Deserialize)]
@@ -19,6 +19,8 @@ pub struct IssuerConfig {
     pub(crate) bearer_token_file: Option<PathBuf>,
     shared: Option<bool>,
     customer_claims: Option<Vec<String>>,
+    #[serde(default)]
+    allow_customer_patterns: bool,
     #[serde(default)]
     pub(crate) trust_mfa: bool,
     #[serde(default)]
@@ -70,19 +72,19 @@ impl IssuerConfig {
             .ok_or("`url` must have at most 255 ASCII characters, and no space, `?`, `#` or `*`")?)
     }
 
-    pub(crate) fn is_well_known(&self) -> bool {
-        issuer_name(&self.url).is_some_and(|it| shared::ISSUERS.contains(&it))
-    }
-
-    pub(crate) fn is_shared(&self) -> bool {
-        self.shared.unwrap_or_else(|| self.is_well_known())
-    }
-
-    pub(crate) fn customer_claims(&self) -> Result<Vec<String>, String> {
-        match &self.customer_claims {
-            Some(_) if !self.is_shared() => Err("`customer_claims` needs `shared = true`".into()),
-            Some(claims) => Ok(claims.clone()),
-            None => Ok(shared::CUSTOMER_CLAIMS.map(String::from).into()),
+    /// `None` unless the issuer is shared. It reads no file.
+    pub fn customer_rule(&self) -> Result<Option<CustomerRule>, String> {
+        let (issuer, allows_patterns) = (self.name()?, self.allow_customer_patterns);
+        if self.shared.unwrap_or_else(|| shared::ISSUERS.contains(&issuer)) {
+            let default = || shared::CUSTOMER_CLAIMS.map(String::from).into();
+            let claims = self.customer_claims.clone().unwrap_or_else(default);
+            Ok(Some(CustomerRule { issuer: issuer.into(), claims, allows_patterns }))
+        } else if self.customer_claims.is_some() {
+            Err("`customer_claims` needs `shared = true`".into())
+        } else if allows_patterns {
+            Err("`allow_customer_patterns` needs `shared = true`".into())
+        } else {
+            Ok(None)
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::config::{IssuerConfig, https_url, issuer_name};
 use crate::fetch::Server;
 use crate::keys::KeySet;
 use crate::token::Token;
-use crate::{Claims, CodeFlow, invalid_token, no_provider};
+use crate::{Claims, CodeFlow, CustomerRule, GOOGLE, invalid_token, no_provider};
 
 #[derive(Clone)]
 enum KeySource {
@@ -61,11 +61,8 @@ impl KeySource {
 pub struct Issuer {
     /// See [`issuer_name`].
     pub name: String,
-    /// Whether anybody can get its tokens, so that trusting all of them is a mistake.
-    pub shared: bool,
-    /// Whether it is one of the public services that are shared by default.
-    pub well_known: bool,
-    customer_claims: Vec<String>,
+    /// Present if anybody can get its tokens, so that trusting all of them is a mistake.
+    pub customer_rule: Option<CustomerRule>,
     trust_mfa: bool,
     mfa_acr_values: Vec<String>,
     source: KeySource,
@@ -73,12 +70,6 @@ pub struct Issuer {
 }
 
 impl Issuer {
-    /// Whether a claim tells the customers of a shared issuer apart.
-    #[must_use]
-    pub fn identifies_customer(&self, claim: &str) -> bool {
-        claim == "sub" || self.customer_claims.iter().any(|it| it.eq_ignore_ascii_case(claim))
-    }
-
     /// Whether the operator trusts it to report a second factor, and this token of it does: by the
     /// method `mfa` of RFC 8176, or by an `acr` that the operator has listed.
     #[must_use]
@@ -108,7 +99,7 @@ impl Issuers {
     }
 
     fn add(&mut self, config: &IssuerConfig) -> std::result::Result<(), String> {
-        let (name, shared) = (config.name()?.to_owned(), config.is_shared());
+        let name = config.name()?.to_owned();
         if self.by_name.contains_key(&name) {
             return Err(format!("{} is listed twice", config.url));
         }
@@ -125,9 +116,7 @@ impl Issuers {
         let (source, keys) = (KeySource::new(config)?, Cache::new(&config.url));
         let issuer = Issuer {
             name: name.clone(),
-            shared,
-            well_known: config.is_well_known(),
-            customer_claims: config.customer_claims()?,
+            customer_rule: config.customer_rule()?,
             trust_mfa,
             mfa_acr_values,
             source,
@@ -143,6 +132,11 @@ impl Issuers {
         self.by_name.get(issuer_name(url)?)
     }
 
+    /// The rules of the shared issuers.
+    pub fn customer_rules(&self) -> impl Iterator<Item = &CustomerRule> {
+        self.by_name.values().filter_map(|issuer| issuer.customer_rule.as_ref())
+    }
+
     /// The issuer through which people sign in to the console.
     #[must_use]
     pub const fn console(&self) -> Option<&CodeFlow> {
@@ -153,7 +147,9 @@ impl Issuers {
     pub async fn verify(&self, token: &str, now: Timestamp) -> Result<(&Issuer, Claims)> {
         let token = Token::parse(token)?;
         let url = token.issuer()?;
-        let issuer = self.find(url).ok_or_else(|| no_provider(url))?;
+        // Google also issues tokens that name it without the scheme.
+        let issuer = if url == GOOGLE { self.by_name.get(url) } else { self.find(url) };
+        let issuer = issuer.ok_or_else(|| no_provider(url))?;
         let load = || issuer.source.clone().load();
         if issuer.keys.get(Instant::now(), |keys| token.is_signed_by(keys), load).await?.is_none() {
             return Err(invalid_token(

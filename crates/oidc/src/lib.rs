@@ -28,7 +28,7 @@ pub use claims::Claims;
 pub use code_flow::{Attempt, CodeFlow};
 pub use config::{IssuerConfig, issuer_name};
 pub use issuers::{Issuer, Issuers};
-pub use shared::claims_of_other_customers;
+pub use shared::{CustomerRule, GOOGLE, is_service_account};
 
 /// The error for a token that is malformed, forged or meant for somebody else.
 pub fn invalid_token(message: impl Into<String>) -> Error {

@@ -1,8 +1,11 @@
-//! Issuers that give a token to anybody, and the claims that tell their customers apart.
+//! Issuers that give a token to anybody, and the rule by which a condition names one of their customers.
+
+/// The name of Google's issuer, which is also its principal in a trust policy.
+pub const GOOGLE: &str = "accounts.google.com";
 
 /// Those that AWS lists as shared and identifies by `sub`, and Google.
 pub(crate) const ISSUERS: [&str; 12] = [
-    "accounts.google.com",
+    GOOGLE,
     "agent.buildkite.com",
     "app.terraform.io",
     "gitlab.com",
@@ -50,91 +53,176 @@ pub(crate) const CUSTOMER_CLAIMS: [&str; 24] = [
     "tid",
 ];
 
-/// What precedes the customer's name in a structured subject.
-const PREFIXES: [&str; 5] = ["account:", "organization:", "owner:", "project_path:", "repo:"];
+/// Who started a workflow on GitHub. That can be a stranger's workflow, as by a comment on an issue.
+const ACTOR_CLAIMS: [&str; 2] = ["actor", "actor_id"];
 
-/// Anybody can get an address in these domains of the well-known issuers.
-const PUBLIC_DOMAINS: [&str; 2] = ["gmail.com", "googlemail.com"];
-/// How many characters of a name are varied. Each costs one evaluation of the trust policy.
-const VARIED_MAX: usize = 64;
+/// What precedes the customer's name in a structured value, besides the name of a customer claim.
+const LABELS: [&str; 5] = ["account", "organization", "owner", "project_path", "repo"];
 
-/// Other names that a wildcard would confuse with `name`. A `*` in or beside it matches the first,
-/// which begins and ends like it. A `?` matches one of the rest, which differ in one character.
-fn similar_names(name: &str, other: &str) -> Vec<String> {
-    let changed = name.char_indices().take(VARIED_MAX).map(|(at, old)| {
-        [&name[..at], if old == '~' { "!" } else { "~" }, &name[at + old.len_utf8()..]].concat()
-    });
-    std::iter::once([name, other, name].concat()).chain(changed).collect()
-}
+/// Anybody can get an address in these domains.
+const PUBLIC_DOMAINS: [&str; 8] = [
+    "gmail.com",
+    "googlemail.com",
+    "hotmail.com",
+    "icloud.com",
+    "live.com",
+    "outlook.com",
+    "proton.me",
+    "yahoo.com",
+];
 
-/// Only the last two labels vary, because subdomains belong to the same customer.
-fn similar_domains(domain: &str, other: &str) -> Vec<String> {
-    let start = domain.rmatch_indices('.').nth(1).map_or(0, |(dot, _)| dot + 1);
-    let (subdomains, registered) = domain.split_at(start);
-    similar_names(registered, other).iter().map(|it| [subdomains, it].concat()).collect()
-}
+const SERVICE_ACCOUNTS: &str = ".gserviceaccount.com";
+const WILDCARDS: [char; 2] = ['*', '?'];
 
-fn similar_addresses(user: &str, domain: &str, other: &str) -> Vec<String> {
-    let mut addresses: Vec<_> =
-        similar_domains(domain, other).iter().map(|it| format!("{user}@{it}")).collect();
-    if PUBLIC_DOMAINS.iter().any(|it| it.eq_ignore_ascii_case(domain)) {
-        addresses.extend(similar_names(user, other).iter().map(|it| format!("{it}@{domain}")));
-    }
-    addresses
-}
-
-/// The values that the customer claim `claim` would have for other customers, who imitate `value`
-/// as closely as an issuer allows. There is at least one. `other` is text that no policy contains.
+/// Whether this is the id or the address of one of Google's service accounts. An OAuth client's id
+/// is not: it is in the token of everybody who signs in to that client.
 #[must_use]
-pub fn claims_of_other_customers(claim: &str, value: &str, other: &str) -> Vec<String> {
-    match (claim, value.rsplit_once('@')) {
-        ("email", Some((user, domain))) => return similar_addresses(user, domain, other),
-        ("hd", _) => return similar_domains(value, other),
-        _ => {}
+pub fn is_service_account(party: &str) -> bool {
+    party.bytes().all(|it| it.is_ascii_digit()) || party.ends_with(SERVICE_ACCOUNTS)
+}
+
+/// Only `PROJECT.iam` belongs to one project. Google's own domains hold an account of each.
+fn is_one_customers(domain: &str) -> bool {
+    let domain = domain.to_ascii_lowercase();
+    let is_project = |it: &str| it.ends_with(".iam") && !it.starts_with("gcp-sa-");
+    !domain.contains(WILDCARDS)
+        && !PUBLIC_DOMAINS.contains(&domain.as_str())
+        && domain.strip_suffix(SERVICE_ACCOUNTS).is_none_or(is_project)
+}
+
+/// What a trust policy must say about the customer of one shared issuer.
+#[derive(Clone)]
+pub struct CustomerRule {
+    /// See [`issuer_name`](crate::issuer_name).
+    pub issuer: String,
+    pub(crate) claims: Vec<String>,
+    pub(crate) allows_patterns: bool,
+}
+
+impl CustomerRule {
+    fn lists(&self, claim: &str) -> bool {
+        self.claims.iter().any(|it| it.eq_ignore_ascii_case(claim))
     }
-    let structured = PREFIXES.iter().find_map(|it| Some((*it, value.strip_prefix(it)?)));
-    let (prefix, rest) = structured.unwrap_or(("", value));
-    let (name, below) = rest.split_at(rest.find(['/', ':']).unwrap_or(rest.len()));
-    let is_whole = below.is_empty() && claim != "sub";
-    if structured.is_none() && !below.starts_with('/') && !is_whole {
-        // In a URL or an opaque subject, the customer can be anywhere.
-        return vec![other.into()];
+
+    /// Whether it is enough that a token's `claim`, in lower case, matches `pattern`.
+    #[must_use]
+    pub fn is_met_by(&self, claim: &str, pattern: &str) -> bool {
+        let is_party = self.issuer == GOOGLE && matches!(claim, "aud" | "azp");
+        let names_customer = claim == "sub" || self.lists(claim);
+        if self.allows_patterns {
+            let counts = names_customer || is_party || ACTOR_CLAIMS.contains(&claim);
+            counts && !pattern.trim_matches(WILDCARDS).is_empty()
+        } else if is_party && !names_customer {
+            is_service_account(pattern) && self.fixes_customer("email", pattern)
+        } else {
+            names_customer && self.fixes_customer(claim, pattern)
+        }
     }
-    // In `NAME@ID`, either part can identify the customer, so both differ.
-    let (name, id) = match name.split_once('@') {
-        Some((name, id)) => (name, format!("@{id}{other}{id}")),
-        None => (name, String::new()),
-    };
-    similar_names(name, other).iter().map(|it| [prefix, it, &id, below].concat()).collect()
+
+    /// Whether the customer's whole name, with the character that delimits it, is free of wildcards.
+    fn fixes_customer(&self, claim: &str, pattern: &str) -> bool {
+        let Some((start, _)) = pattern.split_once(WILDCARDS) else { return true };
+        let has_name = |text: &str, ends: &[char]| text.find(ends).is_some_and(|at| at > 0);
+        match (claim, start.split_once(':')) {
+            ("email", _) => pattern.rsplit_once('@').is_some_and(|(_, it)| is_one_customers(it)),
+            (_, Some((label, rest))) => {
+                (LABELS.contains(&label) || self.lists(label)) && has_name(rest, &['/', ':', '@'])
+            }
+            // In a subject of an unknown form, the customer can be anywhere.
+            ("sub", None) => false,
+            (_, None) => has_name(start, &['/']),
+        }
+    }
+
+    /// A claim and a pattern that meet the rule. If possible, they correct one of the `given` ones.
+    #[must_use]
+    pub fn example<'a>(
+        &self,
+        given: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> (&'a str, String) {
+        let corrected = given.into_iter().filter(|(claim, it)| !self.is_met_by(claim, it));
+        let mut corrected = corrected.filter_map(|(claim, it)| Some((claim, correct(claim, it)?)));
+        corrected.find(|(claim, it)| self.is_met_by(claim, it)).unwrap_or_else(|| {
+            let subject = match self.issuer.as_str() {
+                "token.actions.githubusercontent.com" => "repo:OWNER/*",
+                "gitlab.com" => "project_path:GROUP/*",
+                "agent.buildkite.com" | "app.terraform.io" => "organization:NAME:*",
+                _ => "SUBJECT",
+            };
+            ("sub", subject.into())
+        })
+    }
+}
+
+/// Puts a placeholder where the customer's name belongs. A guess could be a stranger's name.
+fn correct(claim: &str, pattern: &str) -> Option<String> {
+    let (label, rest) = pattern.split_at(pattern.find(':').map_or(0, |at| at + 1));
+    let below = rest.find(['/', ':']).map(|at| &rest[at..]);
+    Some(match claim {
+        "email" => format!("{}@DOMAIN", pattern.split_once('@').map_or("*", |(user, _)| user)),
+        "sub" => format!("{label}NAME{}", below?),
+        _ => format!("{label}NAME{}", below.unwrap_or_default()),
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::claims_of_other_customers;
+    use super::*;
 
+    fn rule(allows_patterns: bool) -> CustomerRule {
+        let claims = CUSTOMER_CLAIMS.map(String::from).into();
+        CustomerRule { issuer: GOOGLE.into(), claims, allows_patterns }
+    }
+
+    /// Replaces each part of each value by each wildcard.
     #[test]
-    fn another_customer_differs_only_in_the_customers_name() {
-        for (claim, value, expected) in [
-            ("sub", "repo:shop/api:ref:refs/heads/main", "repo:shop-shop/api:ref:refs/heads/main"),
-            ("sub", "repo:shop@1/api@2:pull_request", "repo:shop-shop@1-1/api@2:pull_request"),
-            ("sub", "organization:shop:pipeline:api", "organization:shop-shop:pipeline:api"),
-            ("sub", "repo:shop", "repo:shop-shop"),
-            ("sub", "1234", "-"),
-            ("sub", "system:serviceaccount:shop:api", "-"),
-            ("sub", "spiffe://example.com/shop", "-"),
-            ("repository", "shop/api", "shop-shop/api"),
-            ("repository_owner", "shop", "shop-shop"),
-            ("email", "ana@example.com", "ana@example.com-example.com"),
-            ("hd", "eu.example.com", "eu.example.com-example.com"),
+    fn a_wildcard_is_accepted_exactly_outside_the_customers_name() {
+        let rule = rule(false);
+        for (claim, before, fixed, after) in [
+            ("sub", "", "repo:shop/", "api:ref:refs/heads/main"),
+            ("sub", "", "repo:shop@", "1/api@2:pull_request"),
+            ("sub", "", "repository_owner_id:12:", "environment:live"),
+            ("sub", "", "organization:shop:", "pipeline:api"),
+            ("sub", "", "org/12/project/3", ""),
+            ("sub", "", "spiffe://example.com/shop", ""),
+            ("repository", "", "shop/", "api"),
+            ("repository_owner", "", "shop", ""),
+            ("hd", "", "shop.co.uk", ""),
+            ("aud", "", "1234", ""),
+            ("email", "ana", "@shop.co.uk", ""),
+            ("email", "etl", "@shop-1.iam.gserviceaccount.com", ""),
+            ("email", "", "ana@Gmail.com", ""),
+            ("email", "", "12-compute@developer.gserviceaccount.com", ""),
+            ("email", "", "service-12@gcp-sa-pubsub.iam.gserviceaccount.com", ""),
         ] {
-            assert_eq!(claims_of_other_customers(claim, value, "-")[0], expected);
+            let value = [before, fixed, after].concat();
+            assert!(rule.is_met_by(claim, &value), "{value}");
+            let parts =
+                (0..value.len()).flat_map(|at| (at + 1..=value.len()).map(move |it| at..it));
+            for (part, wildcard) in parts.flat_map(|it| [(it.clone(), "*"), (it, "?")]) {
+                let pattern = [&value[..part.start], wildcard, &value[part.end..]].concat();
+                let is_outside =
+                    part.end <= before.len() || part.start >= value.len() - after.len();
+                assert_eq!(rule.is_met_by(claim, &pattern), is_outside, "{claim} {pattern}");
+                let (claim, example) = rule.example([(claim, pattern.as_str())]);
+                assert!(rule.is_met_by(claim, &example), "{pattern}: {example}");
+            }
         }
     }
 
     #[test]
-    fn each_character_varies_and_so_does_the_user_of_a_public_domain() {
-        assert_eq!(claims_of_other_customers("repository", "é~/a", "-")[1..], ["~~/a", "é!/a"]);
-        let addresses = claims_of_other_customers("email", "ana@gmail.com", "-");
-        assert!(addresses.contains(&"ana-ana@gmail.com".into()));
+    fn the_operator_can_allow_patterns_but_not_everybody() {
+        for (claim, pattern, allowed) in [
+            ("sub", "repo:shop*/app*:*", true),
+            ("email", "*@*.example.com", true),
+            ("actor_id", "7", true),
+            ("aud", "1-a.apps.googleusercontent.com", true),
+            ("sub", "?*", false),
+            ("ref", "refs/heads/main", false),
+            ("oaud", "1234", false),
+        ] {
+            let results = [false, true].map(|it| rule(it).is_met_by(claim, pattern));
+            assert_eq!(results, [false, allowed], "{claim} {pattern}");
+        }
     }
 }

@@ -11,7 +11,7 @@ use super::input::{
 use super::names::check_policy_path;
 use super::request::{Conditions, Outcome, Request, conflict};
 use super::{versions, view};
-use crate::federation::check_new_trust;
+use crate::federation::OpenTrust;
 use crate::limits::{ENTITIES_PER_KIND, TRUST_POLICY_SIZE};
 use crate::policy::{Policy, PolicyKind};
 use crate::records::{AccessKey, Entity, Kind};
@@ -138,7 +138,12 @@ fn plural(kind: Kind) -> String {
 async fn set_trust_policy(request: &Request<'_>, role: &mut Entity, document: &str) -> Result<()> {
     let document = check_document(document, PolicyKind::Trust, TRUST_POLICY_SIZE)?;
     let policy = Policy::parse(&document, PolicyKind::Trust).map_err(Error::internal)?;
-    check_new_trust(request.iam.issuers(), &policy)?;
+    if let Some(open) = OpenTrust::find(&policy, request.iam.issuers().customer_rules()).first() {
+        return Err(Error::new(
+            Code::MalformedPolicyDocument,
+            format!("The policy is malformed: {open}."),
+        ));
+    }
     let named = Vec::from_iter(policy.principals());
     role.trusted_ids = principals::bind(&request.iam.database, &named).await?;
     role.trust_policy = Some(document);

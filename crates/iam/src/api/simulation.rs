@@ -10,6 +10,7 @@ use super::input::check_document_size;
 use super::request::{Conditions, Outcome, Request, missing};
 use crate::Caller;
 use crate::limits::INLINE_SIZE;
+use crate::policy::time::{EXACT_CURRENT_TIME, EXACT_ISSUE_TIME};
 use crate::policy::{
     Access, Budget, Denial, Policy, PolicyKind, PrincipalIds, ResourcePolicy, decide, same_key,
     tag_values,
@@ -92,6 +93,10 @@ fn evaluate(
     let absent = Mutex::new(BTreeSet::new());
     let entries = input.context_entries.as_deref().unwrap_or_default();
     let context = |key: &str| {
+        // A simulation has only the times that its request gives.
+        if matches!(key, EXACT_CURRENT_TIME | EXACT_ISSUE_TIME) {
+            return Vec::new();
+        }
         budget.spend(entries.len() * key.len() * 4);
         let given = entries.iter().find(|entry| same_key(&entry.context_key_name, key));
         let values = match (given, key.strip_prefix("aws:principaltag/")) {

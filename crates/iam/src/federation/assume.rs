@@ -6,7 +6,7 @@ use casemate_aws_wire::{Error, Result, members};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{WebIdentity, shared_issuers};
+use super::{OpenTrust, WebIdentity};
 use crate::caller::Mfa;
 use crate::directory::Directory;
 use crate::policy::{Access, Denial, Policy, PolicyKind, ResourcePolicy};
@@ -78,23 +78,32 @@ pub(super) fn authorize<'a>(
             ambiguous.get_or_init(|| claim.to_owned());
             Vec::new()
         }),
-        (None, "aws:federatedprovider") => vec![identity.provider.arn()],
+        (None, "aws:federatedprovider") => vec![identity.provider.clone()],
         (None, "aws:multifactorauthpresent") => vec![identity.mfa.is_some().to_string()],
         (None, "aws:multifactorauthage") => Vec::from_iter(identity.mfa.map(Mfa::age)),
         (None, "sts:roleauthorizedbyidp") => vec![named_by_issuer.to_string()],
         (None, _) => session_context(key, role, &session),
     };
-    let policy = ResourcePolicy::Required(&trust, &role.trusted_ids);
-    let access = Access { policy, context: &context, ..Access::new(ACTION, arn) };
     let actions = [
         Some(ACTION),
         (!session.tags.is_empty()).then_some("sts:TagSession"),
         session.source_identity.is_some().then_some("sts:SetSourceIdentity"),
     ];
-    for action in actions.into_iter().flatten() {
-        if call.authorize(&Access { action, ..access }).is_err() {
-            return Err(not_authorized(action));
-        }
+    let first_refused = |trust: &Policy| {
+        let policy = ResourcePolicy::Required(trust, &role.trusted_ids);
+        let access = |action| Access { policy, context: &context, ..Access::new(action, arn) };
+        actions.into_iter().flatten().find(|action| call.authorize(&access(action)).is_err())
+    };
+    if let Some(action) = first_refused(&trust) {
+        return Err(not_authorized(action));
+    }
+    // Only a caller whom the policy would admit as it is written learns of this reason.
+    let open = OpenTrust::find(&trust, &identity.customer_rule);
+    if let Some(first) = open.first()
+        && let Some(action) =
+            first_refused(&trust.without(|at| open.iter().any(|it| it.statement == at)))
+    {
+        return Err(not_authorized(&format!("{action}: {}.", first.reason())));
     }
     if let Some(claim) = ambiguous.get() {
         return Err(Error::access_denied(format!(
@@ -102,7 +111,6 @@ pub(super) fn authorize<'a>(
              ways, with different values."
         )));
     }
-    shared_issuers::check_use(call, identity, &access)?;
     Ok((role, session))
 }
 
@@ -117,7 +125,7 @@ pub(crate) async fn assume_role_with_web_identity(
     let identity = identity(call)?;
     let result = json!({
         "SubjectFromWebIdentityToken": identity.claims.subject(),
-        "Provider": identity.provider.arn(),
+        "Provider": identity.provider,
         "Audience": identity.audience(),
     });
     let terms =

@@ -6,13 +6,14 @@
 use std::sync::Arc;
 
 use casemate_aws_wire::{Arn, Code, Error, Input, Output, Protocol, Result, validate};
-use casemate_oidc::{Attempt, CodeFlow, Issuers, no_provider};
+use casemate_oidc::{Attempt, CodeFlow, GOOGLE, Issuers};
 use serde_json::{Value, json};
 
 use super::assume::{Request, authorize};
 use super::identity::{WebIdentity, unknown_caller};
 use super::providers::Provider;
 use crate::limits::{TOKEN_REFUSALS_RECORDED_PER_SECOND, TOKENS_PER_SECOND};
+use crate::policy::{Policy, PolicyKind};
 use crate::{Call, Caller, Gateway, Iam, Origin, RateLimiter};
 
 const OPERATION: &str = "AssumeRoleWithWebIdentity";
@@ -97,7 +98,7 @@ impl Federation {
         issuer
             .check(attempt, &identity.claims)
             .inspect_err(|it| self.record_rejection(origin, it))?;
-        let directory = self.iam.directory(&identity.provider.account).await?;
+        let directory = self.iam.directory(&identity.account).await?;
         let seconds = directory.find(role).and_then(|role| role.max_session_seconds);
         let body = json!({
             "RoleArn": role,
@@ -123,11 +124,19 @@ impl Federation {
                 account.ok_or_else(|| Error::validation("RoleArn is not a role's ARN."))?;
             let (issuer, claims) = self.iam.issuers().verify(token, origin.time).await?;
             let provider = self.iam.database.get(&Provider::key(account, &issuer.name)).await?;
-            let provider =
-                provider.ok_or_else(|| no_provider(claims.text("iss").unwrap_or_default()))?;
-            WebIdentity::new(provider, claims, issuer, origin.time)
+            let trust =
+                if issuer.name == GOOGLE { self.trust_policy(account, role).await? } else { None };
+            WebIdentity::new((account, provider, trust.as_ref()), claims, issuer, origin.time)
         };
         identity.await.inspect_err(|error| self.record_rejection(origin, error))
+    }
+
+    async fn trust_policy(&self, account: &str, role: &str) -> Result<Option<Policy>> {
+        let directory = self.iam.directory(account).await?;
+        let document = directory.find(role).and_then(|role| role.trust_policy.as_ref());
+        document
+            .map(|it| Policy::parse(it, PolicyKind::Trust).map_err(Error::internal))
+            .transpose()
     }
 
     async fn call(&self, caller: &Caller, input: Input<'_>, origin: &Origin<'_>) -> Result<Output> {

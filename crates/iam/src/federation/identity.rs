@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use casemate_aws_wire::{Error, Result, Tags, Timestamp, add_tags};
-use casemate_oidc::{Claims, Issuer, invalid_token};
+use casemate_oidc::{
+    Claims, CustomerRule, GOOGLE, Issuer, invalid_token, is_service_account, no_provider,
+};
 use serde_json::Value;
 
 use super::providers::Provider;
 use crate::api::input::check_name;
 use crate::caller::Mfa;
-use crate::policy::same_key;
+use crate::policy::{Policy, same_key};
 use crate::sts::SOURCE_IDENTITY_LENGTH;
 use crate::{Caller, CallerKind, Session};
 
@@ -36,35 +38,59 @@ const STANDARD_CLAIMS: [&str; 9] = [
 
 /// The holder of a verified token, as one account knows them.
 pub struct WebIdentity {
-    pub(super) provider: Provider,
+    pub(super) account: String,
+    /// The start of its condition keys.
+    issuer: String,
+    /// What a trust policy calls the provider: its ARN, or Google's name.
+    pub(super) provider: String,
     pub(super) claims: Claims,
-    /// Those of the token's audiences that the provider lists. There is at least one.
+    /// Those of the token's audiences that the provider accepts. There is at least one.
     audiences: Vec<String>,
-    /// If the issuer is shared, the token's claims that identify the customer, in lower case.
-    pub(super) customer_claims: Option<Vec<String>>,
+    pub(super) customer_rule: Option<CustomerRule>,
     pub(super) mfa: Option<Mfa>,
 }
 
+/// As at AWS, the authorized party takes the place of the audience.
+fn audiences(claims: &Claims, issuer: &Issuer) -> Vec<String> {
+    if claims.text("azp").is_some() {
+        return claims.values("azp");
+    }
+    // A token's holder chooses its `aud`, which therefore must not pass for a service account.
+    let mut audiences = claims.values("aud");
+    audiences.retain(|it| issuer.name != GOOGLE || !is_service_account(it));
+    audiences
+}
+
 impl WebIdentity {
+    /// `own` is the account's provider. As at AWS, a role's `trust` can instead name Google, for any audience.
     pub(super) fn new(
-        provider: Provider,
+        (account, own, trust): (&str, Option<Provider>, Option<&Policy>),
         claims: Claims,
         issuer: &Issuer,
         now: Timestamp,
     ) -> Result<Self> {
-        // As at AWS, the authorized party takes the place of the audience.
-        let mut audiences = claims.values(if claims.text("azp").is_some() { "azp" } else { "aud" });
-        audiences.retain(|audience| provider.client_ids.contains(audience));
+        let trusted = trust.map(Policy::external_trusts).unwrap_or_default();
+        let names = |principal: &str| trusted.iter().any(|it| it.principal == principal);
+        let is_built_in = issuer.name == GOOGLE && names(GOOGLE);
+        let mut audiences = audiences(&claims, issuer);
+        let applies = |own: &Provider| {
+            names(&own.arn()) && audiences.iter().any(|it| own.client_ids.contains(it))
+        };
+        let (provider, name) = match own.filter(|it| !is_built_in || applies(it)) {
+            Some(own) => {
+                audiences.retain(|audience| own.client_ids.contains(audience));
+                (own.arn(), own.name)
+            }
+            None if is_built_in => (GOOGLE.into(), GOOGLE.into()),
+            None => return Err(no_provider(claims.text("iss").unwrap_or_default())),
+        };
         if audiences.is_empty() {
             return Err(invalid_token("Incorrect token audience"));
         }
         let authenticated = claims.authentication_time(now);
         let mfa = issuer.confirms_mfa(&claims).then_some(Mfa { authenticated });
-        let customer_claims = issuer.shared.then(|| {
-            let names = claims.all().keys().map(|name| name.to_lowercase());
-            names.filter(|name| issuer.identifies_customer(name)).collect()
-        });
-        Ok(Self { provider, claims, audiences, customer_claims, mfa })
+        let (account, customer_rule) = (account.into(), issuer.customer_rule.clone());
+        Ok(Self { account, issuer: name, provider, claims, audiences, customer_rule, mfa })
     }
 
     pub(super) fn audience(&self) -> &str {
@@ -72,13 +98,13 @@ impl WebIdentity {
     }
 
     pub(super) fn into_caller(self) -> Caller {
-        let (arn, subject) = (self.provider.arn(), self.claims.subject());
+        let (arn, subject) = (self.provider.clone(), self.claims.subject());
         let caller = Caller {
             principal_arn: arn.clone(),
             user_id: format!("{arn}:{}:{subject}", self.audience()),
             user_name: Some(subject.into()),
             arn,
-            ..unknown_caller(&self.provider.account)
+            ..unknown_caller(&self.account)
         };
         Caller { web_identity: Some(Arc::new(self)), ..caller }
     }
@@ -96,9 +122,8 @@ impl WebIdentity {
 
     /// The claim that a condition key names. The key is in lower case.
     pub(super) fn claim_of<'k>(&self, key: &'k str) -> Option<&'k str> {
-        let (issuer, rest) = key.split_at_checked(self.provider.name.len())?;
-        let claim =
-            rest.strip_prefix(':').filter(|_| issuer.eq_ignore_ascii_case(&self.provider.name));
+        let (issuer, rest) = key.split_at_checked(self.issuer.len())?;
+        let claim = rest.strip_prefix(':').filter(|_| issuer.eq_ignore_ascii_case(&self.issuer));
         // `HOST:8443:sub` belongs to the issuer on that port.
         claim.filter(|claim| !claim.starts_with(|symbol: char| symbol.is_ascii_digit()))
     }
@@ -158,11 +183,11 @@ impl WebIdentity {
             }
         };
         let (tags, transitive_tags) = self.tags().map_err(|error| invalid_token(error.message))?;
-        let prefix = self.provider.name.to_ascii_lowercase();
+        let prefix = self.issuer.to_ascii_lowercase();
         let keys = ["amr", "aud", "sub"]
             .map(|it| (format!("{prefix}:{it}"), self.claim_values(it).unwrap_or_default()));
         let mut web_identity_keys = BTreeMap::from(keys);
-        web_identity_keys.insert("aws:federatedprovider".into(), vec![self.provider.arn()]);
+        web_identity_keys.insert("aws:federatedprovider".into(), vec![self.provider.clone()]);
         Ok(Session {
             name: name.into(),
             source_identity: self.name_claim(SOURCE_IDENTITY)?.map(Into::into),

@@ -18,4 +18,4 @@ pub(crate) use assume::assume_role_with_web_identity;
 pub use entry::Federation;
 pub use identity::WebIdentity;
 pub(crate) use providers::{Provider, SCHEMA};
-pub(crate) use shared_issuers::check_new_trust;
+pub use shared_issuers::OpenTrust;

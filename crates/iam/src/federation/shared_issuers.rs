@@ -1,67 +1,72 @@
 //! Keeps a role from trusting the other customers of a shared issuer.
 
-use std::collections::BTreeMap;
+use std::fmt;
 
-use casemate_aws_wire::{Code, Error, Result, ids};
-use casemate_oidc::{Issuers, claims_of_other_customers};
+use casemate_oidc::{CustomerRule, GOOGLE};
+use serde_json::json;
 
-use super::WebIdentity;
-use crate::Call;
-use crate::policy::{Access, Denial, Policy};
+use crate::policy::{ExternalTrust, Policy, Requirement};
 
-fn requirement(issuer: &str) -> String {
-    format!(
-        "anybody can get a token from {issuer}, so the trust policy needs a condition on \
-         {issuer}:sub or another claim that identifies the customer, with no wildcard in the \
-         customer's name."
-    )
+/// The claims without which no token is accepted.
+const ALWAYS_PRESENT: [&str; 2] = ["aud", "sub"];
+
+/// An Allow for a shared issuer that does not fix the customer. It cannot be saved, and admits nobody.
+pub struct OpenTrust {
+    /// The statement's position, from 1.
+    pub(super) statement: usize,
+    issuer: String,
+    /// A condition that would do.
+    example: String,
 }
 
-/// As at AWS, each Allow for a well-known issuer must test a customer claim before it is saved.
-pub(crate) fn check_new_trust(issuers: &Issuers, policy: &Policy) -> Result<()> {
-    for (arn, keys) in policy.trusted_externals() {
-        let Some((_, name)) = arn.split_once(":oidc-provider/") else { continue };
-        let issuer = issuers.find(&format!("https://{name}"));
-        let Some(issuer) = issuer.filter(|it| it.shared && it.well_known) else { continue };
-        let mut claims = keys.iter().filter_map(|key| key.strip_prefix(name)?.strip_prefix(':'));
-        if !claims.any(|claim| issuer.identifies_customer(claim)) {
-            let message = format!("The policy is malformed: {}", requirement(name));
-            return Err(Error::new(Code::MalformedPolicyDocument, message));
-        }
+impl OpenTrust {
+    /// Finds all of them in a trust policy.
+    pub fn find<'a>(
+        policy: &Policy,
+        rules: impl IntoIterator<Item = &'a CustomerRule>,
+    ) -> Vec<Self> {
+        let trusts = policy.external_trusts();
+        let of_rule = |rule| trusts.iter().filter_map(move |trust| Self::of(trust, rule));
+        rules.into_iter().flat_map(of_rule).collect()
     }
-    Ok(())
-}
 
-/// Fails if the policy would also allow the request of another customer who imitates this token.
-pub(super) fn check_use(
-    call: &Call<'_>,
-    identity: &WebIdentity,
-    access: &Access<'_>,
-) -> Result<()> {
-    let Some(customer_claims) = &identity.customer_claims else { return Ok(()) };
-    let other = ids::uuid();
-    let imitate = |claim: &str| -> Vec<Vec<String>> {
-        let values = identity.claim_values(claim).unwrap_or_default();
-        values.iter().map(|value| claims_of_other_customers(claim, value, &other)).collect()
-    };
-    let imitations: BTreeMap<_, _> =
-        customer_claims.iter().map(|claim| (claim.as_str(), imitate(claim))).collect();
-    let is_admitted = |customer: usize| {
-        let context = |key: &str| -> Vec<String> {
-            match identity.claim_of(key).and_then(|claim| imitations.get(claim)) {
-                Some(values) => values.iter().map(|it| it[customer % it.len()].clone()).collect(),
-                None => (access.context)(key),
-            }
+    fn of(trust: &ExternalTrust<'_>, rule: &CustomerRule) -> Option<Self> {
+        let issuer = match trust.principal {
+            GOOGLE => GOOGLE,
+            arn => arn.split_once(":oidc-provider/")?.1,
         };
-        let decision = call.decide(&Access { context: &context, ..*access });
-        matches!(decision, Ok(()) | Err(Denial::TooComplex))
-    };
-    let customers = imitations.values().flatten().map(Vec::len).max().unwrap_or(1);
-    if (0..customers).any(is_admitted) {
-        let (action, requirement) = (access.action, requirement(&identity.provider.name));
-        return Err(Error::access_denied(format!(
-            "Not authorized to perform {action}: {requirement}"
-        )));
+        if issuer.strip_suffix('/').unwrap_or(issuer) != rule.issuer {
+            return None;
+        }
+        let prefix = format!("{}:", issuer.to_ascii_lowercase());
+        let on_claims =
+            || trust.requirements.iter().filter_map(|it| Some((it.key.strip_prefix(&prefix)?, it)));
+        let fixes_customer = |(claim, requirement): (&str, &Requirement<'_>)| {
+            (requirement.needs_key || ALWAYS_PRESENT.contains(&claim))
+                && requirement.patterns.iter().all(|it| rule.is_met_by(claim, it))
+        };
+        if on_claims().any(fixes_customer) {
+            return None;
+        }
+        let given = on_claims()
+            .flat_map(|(claim, it)| it.patterns.iter().map(move |it| (claim, it.as_str())));
+        let (claim, pattern) = rule.example(given);
+        let example = json!({ "StringLike": { format!("{issuer}:{claim}"): pattern } }).to_string();
+        Some(Self { statement: trust.statement, issuer: issuer.into(), example })
     }
-    Ok(())
+
+    /// Quotes nothing of the policy, so a stranger may read it.
+    pub(super) fn reason(&self) -> String {
+        let Self { statement, issuer, .. } = self;
+        format!(
+            "anybody can get a token from {issuer}, so statement {statement} of the trust policy \
+             needs a condition that always requires the customer's whole name or id, without a wildcard in it"
+        )
+    }
+}
+
+impl fmt::Display for OpenTrust {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}, such as {}", self.reason(), self.example)
+    }
 }

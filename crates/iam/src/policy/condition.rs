@@ -3,14 +3,18 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::net::IpAddr;
+use std::rc::Rc;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use casemate_aws_wire::Timestamp;
 use ipnet::IpNet;
 
 use super::Budget;
 use super::evaluation::{Evaluation, lists_names, selects_by_name};
 use super::pattern::{self, Template, Token, Unresolved};
+use super::time::{Date, EXACT_CURRENT_TIME, EXACT_ISSUE_TIME};
+
+/// From 2^53, neighboring integers compare as equal.
+const EXACT_INTEGERS_END: f64 = 9_007_199_254_740_992.0;
 
 /// The condition keys whose values are ARNs of this installation.
 const ARN_KEYS: [&str; 7] = [
@@ -28,7 +32,7 @@ const ARN_KEYS: [&str; 7] = [
 enum Test {
     Text(fn(&[Token], &str, &Budget) -> bool, Template),
     Number(fn(Ordering) -> bool, f64),
-    Date(fn(Ordering) -> bool, i64),
+    Date(fn(Ordering) -> bool, Date),
     Bool(bool),
     Binary(Vec<u8>),
     Address(IpNet),
@@ -65,10 +69,6 @@ fn arn_like(expected: &[Token], actual: &str, budget: &Budget) -> bool {
 
 fn number(text: &str) -> Option<f64> {
     text.parse().ok().filter(|number: &f64| number.is_finite())
-}
-
-fn date(text: &str) -> Option<i64> {
-    text.parse().ok().or_else(|| Timestamp::parse(text).map(Timestamp::seconds))
 }
 
 fn boolean(text: &str) -> Option<bool> {
@@ -109,7 +109,7 @@ impl Test {
             "IpAddress" | "NotIpAddress" => network(value).map(Self::Address),
             _ => match (ordered("Numeric"), ordered("Date")) {
                 (Some(order), _) => number(value).map(|bound| Self::Number(order, bound)),
-                (_, Some(order)) => date(value).map(|bound| Self::Date(order, bound)),
+                (_, Some(order)) => Date::parse(value).map(|bound| Self::Date(order, bound)),
                 _ => return Err(format!("{operator} is not a condition operator")),
             },
         };
@@ -121,7 +121,7 @@ impl Test {
         &self,
         values: &[String],
         passed: &mut [bool],
-        fold: bool,
+        (fold, in_doubt): (bool, bool),
         request: &Evaluation<'_>,
     ) -> Result<(), Unresolved> {
         let budget = request.budget;
@@ -136,12 +136,12 @@ impl Test {
             if !budget.spend(2) {
                 break;
             }
-            *passed = *passed || self.accepts(&expected, actual, budget);
+            *passed = *passed || self.accepts(&expected, actual, in_doubt, budget);
         }
         Ok(())
     }
 
-    fn accepts(&self, expected: &[Token], actual: &str, budget: &Budget) -> bool {
+    fn accepts(&self, expected: &[Token], actual: &str, in_doubt: bool, budget: &Budget) -> bool {
         match self {
             Self::Text(compare, _) => compare(expected, actual, budget),
             // The other tests parse the value.
@@ -150,7 +150,8 @@ impl Test {
                 number(actual).and_then(|actual| actual.partial_cmp(bound)).is_some_and(order)
             }
             Self::Date(order, bound) => {
-                budget.spend(512) && date(actual).is_some_and(|actual| order(actual.cmp(bound)))
+                budget.spend(512)
+                    && Date::parse(actual).is_some_and(|it| it.satisfies(*order, *bound, in_doubt))
             }
             Self::Bool(expected) => boolean(actual) == Some(*expected),
             Self::Binary(expected) => BASE64_STANDARD.decode(actual).as_ref() == Ok(expected),
@@ -167,6 +168,16 @@ enum Quantifier {
     NoValue,
     /// The `Null` operator, which tests whether the key is absent.
     Absence,
+}
+
+/// A key whose value must match one of some patterns.
+pub(crate) struct Requirement<'a> {
+    /// In lower case.
+    pub(crate) key: &'a str,
+    /// With `*` in place of each variable.
+    pub(crate) patterns: Vec<String>,
+    /// Whether the statement fails for a request without the key.
+    pub(crate) needs_key: bool,
 }
 
 /// One operator applied to one key.
@@ -219,11 +230,39 @@ impl Condition {
         ARN_KEYS.contains(&self.key.as_str()).then(|| self.patterns()).into_iter().flatten()
     }
 
-    /// The key, if its value must match a text that is more than wildcards.
-    pub(super) fn restricted_key(&self) -> Option<&str> {
-        let has_literal = |it: &Vec<Token>| it.iter().any(|it| matches!(it, Token::Literal(_)));
-        let restricts = self.patterns().filter(has_literal).count() == self.tests.len();
-        (restricts && !self.negated).then_some(&self.key)
+    /// Whether it fails for a request without its key.
+    fn needs_key(&self) -> bool {
+        match self.quantifier {
+            Quantifier::AnyValue => !self.if_exists,
+            Quantifier::Absence => self.tests.iter().all(|test| matches!(test, Test::Bool(false))),
+            Quantifier::AllValues | Quantifier::NoValue => false,
+        }
+    }
+
+    /// `None` unless it demands a match or an equal number. `all` are the conditions of its statement.
+    pub(super) fn requirement(&self, all: &[Self]) -> Option<Requirement<'_>> {
+        let pattern = |test: &Test| match test {
+            _ if self.negated => None,
+            Test::Text(_, it) => Some(it.outline().into_iter().map(Token::symbol).collect()),
+            Test::Number(order, it) if !order(Ordering::Less) && !order(Ordering::Greater) => {
+                (it.abs() < EXACT_INTEGERS_END).then(|| it.to_string())
+            }
+            _ => None,
+        };
+        let patterns = self.tests.iter().map(pattern).collect::<Option<_>>()?;
+        let needs_key = all.iter().any(|it| it.key == self.key && it.needs_key());
+        Some(Requirement { key: &self.key, patterns, needs_key })
+    }
+
+    fn values(&self, request: &Evaluation<'_>) -> Rc<[String]> {
+        let exact = match (self.tests.first(), self.key.as_str()) {
+            (Some(Test::Date(..)), "aws:tokenissuetime") => Some(EXACT_ISSUE_TIME),
+            (Some(Test::Date(..)), "aws:currenttime" | "aws:epochtime")
+            | (Some(Test::Number(..)), "aws:epochtime") => Some(EXACT_CURRENT_TIME),
+            _ => None,
+        };
+        let exact = exact.map(|key| request.values(key)).filter(|values| !values.is_empty());
+        exact.unwrap_or_else(|| request.values(&self.key))
     }
 
     /// Whether only a caller whose `aws:PrincipalArn` matches one of the values satisfies this.
@@ -236,8 +275,9 @@ impl Condition {
     /// Where the case of a name allows several readings, any of them satisfies the condition of
     /// a Deny, and all must satisfy that of an Allow.
     pub(super) fn is_satisfied(&self, request: &Evaluation<'_>, denies: bool) -> bool {
-        let values = request.values(&self.key);
-        let holds = |values: &[String], fold| self.holds(values, fold, request).unwrap_or(denies);
+        let values = self.values(request);
+        let holds =
+            |values: &[String], fold| self.holds(values, (fold, denies), request).unwrap_or(denies);
         if values.len() > 1 && selects_by_name(&self.key) {
             let decisive = values.chunks(1).any(|value| holds(value, false) == denies);
             return decisive == denies;
@@ -253,7 +293,12 @@ impl Condition {
     }
 
     /// `None` if a variable is ambiguous.
-    fn holds(&self, values: &[String], fold: bool, request: &Evaluation<'_>) -> Option<bool> {
+    fn holds(
+        &self,
+        values: &[String],
+        (fold, denies): (bool, bool),
+        request: &Evaluation<'_>,
+    ) -> Option<bool> {
         let values = match self.quantifier {
             Quantifier::Absence => &[values.is_empty().to_string()],
             Quantifier::AnyValue if values.is_empty() => return Some(self.if_exists),
@@ -262,7 +307,9 @@ impl Condition {
         };
         let mut passed = vec![false; values.len()];
         for test in self.tests.iter().take_while(|_| request.budget.spend(8)) {
-            if test.mark(values, &mut passed, fold, request) == Err(Unresolved::Ambiguous) {
+            if test.mark(values, &mut passed, (fold, denies != self.negated), request)
+                == Err(Unresolved::Ambiguous)
+            {
                 return None;
             }
         }

@@ -1,8 +1,10 @@
 //! Policy documents, and which of their statements apply to a request.
 
+use std::rc::Rc;
+
 use casemate_aws_wire::Arn;
 
-use super::condition::Condition;
+use super::condition::{Condition, Requirement};
 use super::evaluation::Evaluation;
 use super::pattern::{self, Template, Token, Unresolved};
 use super::principal::{Principal, PrincipalMatch};
@@ -212,6 +214,14 @@ pub(super) struct Verdict {
     pub(super) denied_by: Option<String>,
 }
 
+/// A service or an identity provider that an Allow names, and what that statement requires.
+pub(crate) struct ExternalTrust<'a> {
+    /// The statement's position, from 1.
+    pub(crate) statement: usize,
+    pub(crate) principal: &'a str,
+    pub(crate) requirements: Rc<[Requirement<'a>]>,
+}
+
 /// A parsed policy.
 #[derive(Debug)]
 pub struct Policy {
@@ -274,13 +284,25 @@ impl Policy {
         patterns.filter_map(|it| DeadArn::of(&it)).collect()
     }
 
-    /// Each service or identity provider of each Allow, with the condition keys that it restricts.
-    pub(crate) fn trusted_externals(&self) -> impl Iterator<Item = (&str, Vec<&str>)> {
-        self.statements.iter().filter(|statement| !statement.denies).flat_map(|statement| {
-            let keys: Vec<_> =
-                statement.conditions.iter().filter_map(Condition::restricted_key).collect();
-            statement.external_principals().map(move |name| (name, keys.clone()))
-        })
+    /// Each service or identity provider of each Allow.
+    pub(crate) fn external_trusts(&self) -> Vec<ExternalTrust<'_>> {
+        let mut trusts = Vec::new();
+        for (statement, allow) in (1..).zip(&self.statements).filter(|(_, it)| !it.denies) {
+            let all = &allow.conditions;
+            let requirements: Rc<[_]> = all.iter().filter_map(|it| it.requirement(all)).collect();
+            trusts.extend(allow.external_principals().map(|principal| ExternalTrust {
+                statement,
+                principal,
+                requirements: Rc::clone(&requirements),
+            }));
+        }
+        trusts
+    }
+
+    /// Removes the statements at the selected positions, which count from 1.
+    pub(crate) fn without(self, is_removed: impl Fn(usize) -> bool) -> Self {
+        let kept = (1..).zip(self.statements).filter(|(position, _)| !is_removed(*position));
+        Self { name: self.name, statements: kept.map(|(_, statement)| statement).collect() }
     }
 
     /// Sets the name by which denials refer to the policy.

@@ -13,11 +13,14 @@ mod principal;
 mod syntax;
 #[cfg(test)]
 mod tests;
+pub(crate) mod time;
 
 pub use budget::Budget;
+pub(crate) use condition::Requirement;
 pub use dead_arns::DeadArn;
 pub use decision::{Access, ResourcePolicy, check_denies, decide};
 pub use denial::{Denial, PolicyType};
+pub(crate) use document::ExternalTrust;
 pub use document::{MalformedPolicy, Policy, PolicyKind};
 pub use ids::PrincipalIds;
 pub use pattern::Wildcard;

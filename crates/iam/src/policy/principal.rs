@@ -1,6 +1,7 @@
 //! The `Principal` element.
 
 use casemate_aws_wire::{Arn, validate};
+use casemate_oidc::GOOGLE;
 
 use super::PrincipalIds;
 use super::syntax::Node;
@@ -32,6 +33,12 @@ pub enum PrincipalMatch {
     Role,
     /// It names this very user or session.
     Exact,
+}
+
+/// Google's name also covers the tokens that come through an account's own provider for it.
+fn is_provider_of(name: &str, caller: &Caller) -> bool {
+    let issuer = caller.arn.split_once(":oidc-provider/").map(|(_, it)| it.trim_end_matches('/'));
+    name == caller.arn || (name == GOOGLE && issuer == Some(GOOGLE))
 }
 
 impl Principal {
@@ -85,7 +92,9 @@ impl Principal {
         match self {
             Self::Everyone => PrincipalMatch::Role,
             _ if caller.kind == CallerKind::WebIdentity => match self {
-                Self::External(provider) if *provider == caller.arn => PrincipalMatch::Exact,
+                Self::External(provider) if is_provider_of(provider, caller) => {
+                    PrincipalMatch::Exact
+                }
                 Self::External(provider) if provider == "*" => PrincipalMatch::Role,
                 _ => PrincipalMatch::None,
             },

@@ -324,3 +324,27 @@ proptest! {
         assert!(decide(&caller, &access).is_err());
     }
 }
+
+#[test]
+fn rounding_a_time_never_favors_access() {
+    let time = |fraction| format!("2030-01-02T00:00:00{fraction}Z");
+    for (operator, bound, actual, allow_applies, deny_applies) in [
+        ("DateLessThan", ".5", ".4", true, true),
+        ("DateLessThan", ".5", ".6", false, false),
+        ("DateLessThan", ".400001", ".4", true, true),
+        ("DateGreaterThanEquals", ".5", ".4", false, false),
+        ("DateLessThan", "", ".4", false, false),
+        ("DateLessThanEquals", "", ".4", false, true),
+        ("DateGreaterThan", "", ".4", false, true),
+        ("DateEquals", "", ".4", false, true),
+        ("DateNotEquals", "", ".4", false, true),
+    ] {
+        let condition = json!({ operator: { "x:k": time(bound) } });
+        let context = |_: &str| vec![time(actual)];
+        let access = Access { context: &context, ..Access::new("kms:Decrypt", "*") };
+        let allowing = session(&[json!({ "Condition": condition })]);
+        let denying = session(&[json!({}), json!({ "Effect": "Deny", "Condition": condition })]);
+        let applied = (decide(&allowing, &access).is_ok(), decide(&denying, &access).is_err());
+        assert_eq!(applied, (allow_applies, deny_applies), "{operator} {bound} {actual}");
+    }
+}

@@ -79,7 +79,9 @@ pub(super) async fn parameters(request: &Request<'_>, input: Parameters) -> Resu
 
 pub(super) async fn import(request: &Request<'_>, input: Import) -> Result<Output> {
     let model = input.expiration_model.unwrap_or(ExpirationModel::Expires);
-    let seconds = input.valid_to.map(|time| time.seconds().to_string());
+    // Rounded up, so that no material outlasts the limit in a policy.
+    let seconds =
+        input.valid_to.map(|time| Timestamp(time.0.saturating_add(999)).seconds().to_string());
     let mut conditions = vec![("kms:expirationmodel", model.name())];
     conditions.extend(seconds.as_deref().map(|seconds| ("kms:validto", seconds)));
     let key = request.key_with(&input.key_id, Permission::with(&conditions)).await?;

@@ -14,8 +14,8 @@ pub(crate) enum Action {
     Keys(keys::CheckKeys),
     /// List the database's records that are not authentic
     Records(records::CheckRecords),
-    /// List the ARNs in tenants' policies that can never match
-    Policies,
+    /// List the ARNs and trust statements in tenants' policies that can never match
+    Policies(policies::CheckPolicies),
     /// Check the trail's signatures, and name each changed, missing or inserted file
     Trail(trail::CheckTrail),
 }
@@ -26,7 +26,7 @@ impl Configured<Action> {
         match self.action {
             Action::Keys(check) => check.run(config_file),
             Action::Records(check) => check.run(config_file),
-            Action::Policies => policies::run(config_file),
+            Action::Policies(check) => check.run(config_file),
             Action::Trail(check) => check.run(config_file),
         }
     }
