@@ -39,3 +39,15 @@ def workspace(directory, account, configuration):
 
     tofu("init", f"-plugin-dir={directory / 'mirror'}")
     return tofu
+
+
+def edit_every_resource(directory, tofu, edits):
+    """Applies the arguments that `edits` has for each resource, and then the original ones. Each time, the next plan must be empty."""
+    resources = {it.split("[")[0] for it in tofu("state", "list").split() if not it.startswith("data.")}
+    assert resources == edits.keys()
+    blocks = ('resource "{}" "{}" {{\n{}\n}}\n'.format(*name.split("."), "\n".join(lines)) for name, lines in edits.items())
+    for override in "".join(blocks), "":
+        (directory / "override.tf").write_text(override)
+        applied = tofu("apply", "-auto-approve")
+        assert not override or [it for it in resources if f"# {it}" not in applied] == []
+        assert "No changes" in tofu("plan", "-detailed-exitcode")

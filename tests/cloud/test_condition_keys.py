@@ -216,9 +216,11 @@ def test_ec2(owner, user):
     group = ec2.create_security_group(GroupName="target", Description="x", VpcId=vpc)["GroupId"]
     interface = ec2.create_network_interface(SubnetId=subnet["SubnetId"])["NetworkInterface"]["NetworkInterfaceId"]
     ids = {"vpc": vpc, "subnet": subnet["SubnetId"], "security-group": group, "network-interface": interface}
+    (rule,) = ec2.describe_security_group_rules(Filters=[{"Name": "group-id", "Values": [group]}])["SecurityGroupRules"]
+    ids["security-group-rule"] = rule["SecurityGroupRuleId"]
     ec2.create_tags(Resources=list(ids.values()), Tags=TAGS)
     members = {"VpcId": vpc, "SubnetId": subnet["SubnetId"], "GroupId": group, "Description": "x", "Attribute": "enableDnsSupport"}
-    members |= {"NetworkInterfaceId": interface, "Groups": [group]}
+    members |= {"NetworkInterfaceId": interface, "Groups": [group], "SecurityGroupRules": [{"SecurityGroupRuleId": rule["SecurityGroupRuleId"]}]}
     members |= {"Tags": TAGS, "TagSpecifications": [{"ResourceType": "vpc", "Tags": TAGS}], "EnableDnsHostnames": {"Value": True}}
     values = {
         "ec2:Attribute": "EnableDnsHostnames",
@@ -238,6 +240,7 @@ def test_ec2(owner, user):
     variants = {(name, kind): [(name, {"Resources": [it]}, {})] for name in ("CreateTags", "DeleteTags") for kind, it in ids.items()} | {
         "CreateNetworkInterface": [("CreateNetworkInterface", {}, {"ec2:NetworkInterfaceID": "*"})],
         "ModifyNetworkInterfaceAttribute": [("ModifyNetworkInterfaceAttribute", {"Description": None}, {"ec2:Attribute": "Groups"})],
+        "ModifySubnetAttribute": [("ModifySubnetAttribute", {"MapPublicIpOnLaunch": {"Value": True}}, {"ec2:Attribute": "MapPublicIpOnLaunch"})],
         ("CreateVpc", "vpc"): [("CreateVpc", {}, {"ec2:VpcID": "*"})],
         ("CreateSubnet", "subnet"): [("CreateSubnet", {}, {"ec2:SubnetID": "*"})],
         ("CreateSecurityGroup", "security-group"): [("CreateSecurityGroup", {}, {"ec2:SecurityGroupID": "*"})],

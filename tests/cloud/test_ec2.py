@@ -66,3 +66,39 @@ def test_security_group_rules(account, other_account):
     with refused("InvalidPermission.NotFound"):
         ec2.revoke_security_group_ingress(GroupId=group, IpPermissions=[rule])
     ec2.delete_security_group(GroupId=clients)
+
+
+def test_a_rule_is_changed_in_place(account, other_account):
+    ec2, tags = account.ec2, [{"Key": "team", "Value": "web"}]
+    group = ec2.create_security_group(GroupName="edited", Description="x", VpcId=ec2.create_vpc(CidrBlock="10.9.0.0/16")["Vpc"]["VpcId"])["GroupId"]
+    wide = {"IpProtocol": "-1", "IpRanges": [{"CidrIp": "0.0.0.0/0"}], "Ipv6Ranges": [{"CidrIpv6": "::/0"}]}
+    tagged = [{"ResourceType": "security-group-rule", "Tags": tags}]
+    v4, v6 = ec2.authorize_security_group_ingress(GroupId=group, IpPermissions=[wide], TagSpecifications=tagged)["SecurityGroupRules"]
+    ids = [it["SecurityGroupRuleId"] for it in (v4, v6)]
+    assert (v6["CidrIpv6"], v6["Tags"]) == ("::/0", tags)
+
+    def read():
+        return [ec2.describe_security_group_rules(SecurityGroupRuleIds=[it])["SecurityGroupRules"][0] for it in ids]
+
+    def modify(content, caller=ec2, rule=ids[0]):
+        caller.modify_security_group_rules(GroupId=group, SecurityGroupRules=[{"SecurityGroupRuleId": rule, "SecurityGroupRule": content}])
+
+    narrow = {"IpProtocol": "tcp", "FromPort": 2223, "ToPort": 2223, "CidrIpv4": "10.9.1.0/24", "Description": "web"}
+    modify(narrow)
+    for code, attempt in [
+        ("InvalidPermission.Duplicate", lambda: modify(narrow, rule=ids[1])),
+        ("InvalidParameterValue", lambda: modify(narrow | {"CidrIpv6": "::/0"})),
+        ("InvalidGroup.NotFound", lambda: modify({"IpProtocol": "-1", "ReferencedGroupId": "sg-0"})),
+        ("InvalidGroup.NotFound", lambda: modify(narrow, other_account.ec2)),
+        ("InvalidSecurityGroupRuleId.NotFound", lambda: modify(narrow, rule="sgr-0")),
+        ("InvalidSecurityGroupRuleId.NotFound", lambda: other_account.ec2.delete_tags(Resources=ids)),
+        ("TagLimitExceeded", lambda: ec2.create_tags(Resources=ids, Tags=[{"Key": f"{it:0120}", "Value": "x" * 250} for it in range(49)])),
+    ]:
+        with refused(code):
+            attempt()
+    assert read() == [v4 | narrow, v6]
+    ec2.delete_tags(Resources=ids)
+    ec2.update_security_group_rule_descriptions_ingress(GroupId=group, SecurityGroupRuleDescriptions=[{"SecurityGroupRuleId": ids[0]}])
+    described = [{"IpProtocol": "-1", "Ipv6Ranges": [{"CidrIpv6": "::/0", "Description": "new"}]}]
+    ec2.update_security_group_rule_descriptions_ingress(GroupId=group, IpPermissions=described)
+    assert [(it.get("Description"), it["Tags"]) for it in read()] == [(None, []), ("new", [])]

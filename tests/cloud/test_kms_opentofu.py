@@ -5,12 +5,21 @@ import shutil
 
 import pytest
 from kms_keys import assert_decrypts, connect, encrypt, state
-from opentofu import documented, workspace
+from opentofu import documented, edit_every_resource, workspace
 from tenant import ADMIN
+
+TAGS = 'tags = { stage = "edited" }'
+EDITS = {
+    "aws_kms_key.orders": [TAGS, 'description = "edited"', "rotation_period_in_days = 100"],
+    "aws_kms_alias.orders": ['name = "alias/edited"'],
+    "aws_iam_user.shop": [TAGS],
+    "aws_kms_grant.shop": ['operations = ["Decrypt"]'],
+    "aws_kms_custom_key_store.own": ['custom_key_store_name = "edited"'],
+}
 
 
 @pytest.mark.slow
-def test_apply_plan_and_destroy(sqlite_cloud, tmp_path):
+def test_apply_edit_plan_and_destroy(sqlite_cloud, tmp_path):
     account = sqlite_cloud.create_account()
     kms, cluster = account.kms, account.create_cluster().bring_up("ab")
     cluster.casemate("user", "create", "--username", "kmsuser", "--role", "crypto-user", "--password", "kmspassword", env=ADMIN)
@@ -28,6 +37,7 @@ def test_apply_plan_and_destroy(sqlite_cloud, tmp_path):
     assert "No changes" in tofu("plan", "-detailed-exitcode")
 
     kms.disconnect_custom_key_store(CustomKeyStoreId=store)
+    edit_every_resource(tmp_path, tofu, EDITS)
     tofu("destroy", "-auto-approve")
     assert state(kms, key) == "PendingDeletion"
     assert kms.list_grants(KeyId=key)["Grants"] == kms.list_aliases(KeyId=key)["Aliases"] == []

@@ -130,8 +130,16 @@ def machines_join_and_leave_groups():
         named = {"NetworkInterfaceId": created["NetworkInterface"]["NetworkInterfaceId"]}
         ingress = {"GroupId": own, "IpPermissions": [{"IpProtocol": "-1", "UserIdGroupPairs": [{"GroupId": clients}]}]}
         egress = {"GroupId": clients, "IpPermissions": [{"IpProtocol": "-1", "IpRanges": [{"CidrIp": "0.0.0.0/0"}]}]}
+        rules = ec2.describe_security_group_rules(Filters=[{"Name": "group-id", "Values": [own]}])["SecurityGroupRules"]
+        (rule,) = (it["SecurityGroupRuleId"] for it in rules if not it["IsEgress"])
+
+        def modified(**peer):
+            return {"GroupId": own, "SecurityGroupRules": [{"SecurityGroupRuleId": rule, "SecurityGroupRule": {"IpProtocol": "-1"} | peer}]}
+
         wait_for(lambda: machine.reaches(hsm))
         for change, request, admitted in [
+            (ec2.modify_security_group_rules, modified(CidrIpv6="::/0"), False),
+            (ec2.modify_security_group_rules, modified(ReferencedGroupId=own), True),
             (ec2.modify_network_interface_attribute, named | {"Groups": [clients]}, False),
             (ec2.authorize_security_group_ingress, ingress, True),
             (ec2.revoke_security_group_egress, egress, False),

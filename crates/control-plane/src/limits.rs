@@ -17,6 +17,8 @@ pub(crate) const INTERFACES_PER_REGION: usize = 1000;
 pub(crate) const GROUPS_PER_INTERFACE: usize = 5;
 /// Rules per security group and direction.
 pub(crate) const RULES_PER_DIRECTION: usize = 60;
+/// Bytes in the tags of all rules of one security group.
+pub(crate) const RULE_TAG_BYTES_PER_GROUP: usize = 32 * 1024;
 /// Bytes of the resources that one EC2 `CreateTags` or `DeleteTags` call changes, before and after
 /// added up.
 pub(crate) const TAGGED_BYTES: usize = 2 * 1024 * 1024;

@@ -105,6 +105,7 @@ impl Change {
             ("ec2", "vpc", "vpc")
             | ("ec2", "subnet", "subnet")
             | ("ec2", "security-group", "sg")
+            | ("ec2", "security-group-rule", "sgr")
             | ("ec2", "network-interface", "eni") => self.ec2(id),
             ("iam", "user", _) => self.iam("User", "Name", name),
             ("iam", "role", _) => self.iam("Role", "Name", name),

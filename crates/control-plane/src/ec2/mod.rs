@@ -7,6 +7,7 @@ mod interfaces;
 mod listing;
 mod request;
 mod resources;
+mod rule_changes;
 mod rules;
 mod subnets;
 mod tags;
@@ -73,9 +74,13 @@ const OPERATIONS: &[Operation<Handler>] = operations! {
     DescribeVpcAttribute          Read  vpcs::describe_attribute;
     DescribeVpcs                  Read  describe::vpcs;
     ModifyNetworkInterfaceAttribute Write interfaces::modify_attribute;
+    ModifySecurityGroupRules      Write rule_changes::modify;
+    ModifySubnetAttribute         Write subnets::modify_attribute;
     ModifyVpcAttribute            Write vpcs::modify_attribute;
     RevokeSecurityGroupEgress     Write rules::revoke::<true>;
     RevokeSecurityGroupIngress    Write rules::revoke::<false>;
+    UpdateSecurityGroupRuleDescriptionsEgress  Write rule_changes::describe::<true>;
+    UpdateSecurityGroupRuleDescriptionsIngress Write rule_changes::describe::<false>;
 };
 
 #[cfg(test)]

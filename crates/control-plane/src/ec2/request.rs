@@ -13,7 +13,7 @@ use super::Ec2;
 use super::input::{Tag, required};
 use super::resources::{Conditions, Resource};
 use crate::model::regional_scope;
-use crate::network::{Cidr, NetworkInterface, SecurityGroup, Subnet, Vpc};
+use crate::network::{Cidr, NetworkInterface, Rule, SecurityGroup, Subnet, Vpc};
 use crate::settings::ApiSettings;
 
 pub(super) fn parse_cidr(text: &str) -> Result<Cidr> {
@@ -111,12 +111,37 @@ impl<'a> Request<'a> {
 
     /// Authorizes the creation of an `R` and returns its tags.
     pub(super) fn authorize_new<R: Resource>(&self) -> Result<Tags> {
-        let (arn, mut keys) = (self.arn::<R>("*"), vec![(R::ID_KEY.into(), "*".into())]);
-        self.authorize(self.call.operation, &arn, &Tags::new(), &keys)?;
+        self.authorize_creation(&self.arn::<R>("*"), vec![(R::ID_KEY.into(), "*".into())])
+    }
+
+    fn rule_arn(&self, id: &str) -> String {
+        let (region, account) = (self.call.region, &self.call.caller.account);
+        format!("arn:aws:ec2:{region}:{account}:security-group-rule/{id}")
+    }
+
+    /// Returns the tags of new rules. As at AWS, only a call that tags them needs a permission for the rules.
+    pub(super) fn authorize_new_rules(&self) -> Result<Tags> {
+        if self.tags.as_ref().is_none_or(Tags::is_empty) {
+            return Ok(Tags::new());
+        }
+        self.authorize_creation(&self.rule_arn("*"), Vec::new())
+    }
+
+    /// Authorizes the call on one of `rules`, which are the caller's.
+    pub(super) fn owned_rule<'r>(&self, rules: &'r mut [Rule], id: &str) -> Result<&'r mut Rule> {
+        let found = rules.iter_mut().find(|rule| rule.id == id);
+        let tags = found.as_ref().map(|rule| rule.tags.clone()).unwrap_or_default();
+        self.authorize(self.call.operation, &self.rule_arn(id), &tags, &Vec::new())?;
+        let message = || format!("The security group rule ID '{id}' does not exist");
+        found.ok_or_else(|| Error::new(Code::InvalidSecurityGroupRuleIdNotFound, message()))
+    }
+
+    fn authorize_creation(&self, arn: &str, mut keys: Conditions) -> Result<Tags> {
+        self.authorize(self.call.operation, arn, &Tags::new(), &keys)?;
         let tags = self.tags.clone().unwrap_or_default();
         if !tags.is_empty() {
             keys.push(("ec2:createaction".into(), self.call.operation.into()));
-            self.authorize("CreateTags", &arn, &Tags::new(), &keys)?;
+            self.authorize("CreateTags", arn, &Tags::new(), &keys)?;
         }
         Ok(tags)
     }

@@ -2,18 +2,21 @@
 
 use casemate_aws_wire::{Code, Error, Hidden, Member, Node, Path, Result, input, validate};
 use casemate_database::Transaction;
+use ipnet::Ipv6Net;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::input::{List, Nothing, required};
+use super::input::{List, Nothing, TagSpecification, required};
 use super::request::{Request, parse_cidr};
 use super::resources::Resource as _;
 use super::{groups, view};
-use crate::limits::RULES_PER_DIRECTION;
+use crate::limits::{RULE_TAG_BYTES_PER_GROUP, RULES_PER_DIRECTION};
 use crate::network::{Peer, Rule, SecurityGroup, Traffic};
 
 input! {
     struct Range { cidr_ip: Option<String>, description: Option<String> }
+    struct Ipv6Range { cidr_ipv6: Option<String>, description: Option<String> }
+    struct Described { pub(super) security_group_rule_id: Option<String>, pub(super) description: Option<String> }
     struct Pair { group_id: Option<String>, group_name: Option<String>, description: Option<String> }
     struct Permission {
         ip_protocol: Option<String>,
@@ -23,7 +26,7 @@ input! {
         groups: List<Pair>,
         cidr_ip: Option<String>,
         description: Option<String>,
-        ipv6_ranges: Hidden<List<Nothing>>,
+        ipv6_ranges: List<Ipv6Range>,
         prefix_list_ids: Hidden<List<Nothing>>,
     }
 }
@@ -36,6 +39,8 @@ pub(super) struct Rules {
     group: groups::Named,
     ip_permissions: List<Permission>,
     security_group_rule_id: List<String>,
+    pub(super) security_group_rule_description: List<Described>,
+    tag_specification: List<TagSpecification>,
     #[serde(flatten)]
     flat: Permission,
 }
@@ -47,13 +52,29 @@ impl Member for Rules {
             group: groups::Named { group_id, group_name },
             ip_permissions: node.take("ip_permissions", path)?,
             security_group_rule_id: node.take("security_group_rule_id", path)?,
+            security_group_rule_description: node.take("security_group_rule_description", path)?,
+            tag_specification: node.take("tag_specification", path)?,
             flat: Permission::read(node, path)?,
         })
     }
 }
 
-fn parse_traffic(permission: &Permission) -> Result<Traffic> {
-    let text = required("IpProtocol", permission.ip_protocol.as_ref())?;
+pub(super) fn parse_ipv6_block(text: &str) -> Result<Peer> {
+    let invalid = || Error::validation(format!("'{text}' is not a valid IPv6 CIDR block."));
+    text.parse().ok().map(|block: Ipv6Net| Peer::Ipv6Block(block.trunc())).ok_or_else(invalid)
+}
+
+pub(super) fn parse_description(text: Option<&str>) -> Result<Option<String>> {
+    validate::length("description", text.map_or(0, str::len), 0..=255)?;
+    Ok(text.map(str::to_owned))
+}
+
+pub(super) fn parse_traffic(
+    protocol: Option<&String>,
+    from: Option<i64>,
+    to: Option<i64>,
+) -> Result<Traffic> {
+    let text = required("IpProtocol", protocol)?;
     let name = text.to_ascii_lowercase().replace("all", "-1");
     let invalid = || Error::validation(format!("The value '{text:.64}' of IpProtocol is invalid."));
     let protocol = match view::PROTOCOLS.iter().find(|(known, _)| *known == name) {
@@ -61,12 +82,15 @@ fn parse_traffic(permission: &Permission) -> Result<Traffic> {
         None => Some(text.parse().ok().ok_or_else(invalid)?),
     };
     let port = |port: Option<i64>| i32::try_from(port?).ok();
-    let ports = port(permission.from_port).zip(port(permission.to_port));
+    let ports = port(from).zip(port(to));
     let valid = match protocol {
         Some(Traffic::TCP | Traffic::UDP) => {
             ports.is_some_and(|(from, to)| [0, from, to, 65535].is_sorted())
         }
-        Some(Traffic::ICMP) => matches!(ports, Some((-1..=255, -1..=255))),
+        Some(Traffic::ICMP_V6) if ports.is_none_or(|it| it == (-1, -1)) => {
+            return Ok(Traffic { protocol, ports: None });
+        }
+        Some(Traffic::ICMP | Traffic::ICMP_V6) => matches!(ports, Some((-1..=255, -1..=255))),
         _ => return Ok(Traffic { protocol, ports: None }),
     };
     validate::require("fromPort, toPort", valid, "be a valid range for the protocol")?;
@@ -79,12 +103,17 @@ fn parse_permission(
     groups: &[&SecurityGroup],
     egress: bool,
 ) -> Result<Vec<Rule>> {
-    let traffic = parse_traffic(permission)?;
+    let traffic =
+        parse_traffic(permission.ip_protocol.as_ref(), permission.from_port, permission.to_port)?;
     let ranges = permission.ip_ranges.iter().map(|it| (it.cidr_ip.as_ref(), &it.description));
     let flat = permission.cidr_ip.as_ref().map(|block| (Some(block), &permission.description));
     let mut peers = Vec::new();
     for (block, description) in ranges.chain(flat) {
         peers.push((Peer::Block(parse_cidr(required("CidrIp", block)?)?), description.as_deref()));
+    }
+    for range in permission.ipv6_ranges.iter() {
+        let block = parse_ipv6_block(required("CidrIpv6", range.cidr_ipv6.as_ref())?)?;
+        peers.push((block, range.description.as_deref()));
     }
     for pair in permission.groups.iter() {
         let name = required("GroupName", pair.group_id.as_ref().or(pair.group_name.as_ref()))?;
@@ -93,13 +122,15 @@ fn parse_permission(
         peers.push((Peer::Group(group.id.clone()), pair.description.as_deref()));
     }
     let rules = peers.into_iter().map(|(peer, description)| {
-        validate::length("description", description.map_or(0, str::len), 0..=255)?;
-        Ok(Rule { description: description.map(str::to_owned), ..Rule::new(egress, traffic, peer) })
+        Ok(Rule {
+            description: parse_description(description)?,
+            ..Rule::new(egress, traffic, peer)
+        })
     });
     rules.collect()
 }
 
-async fn requested(
+pub(super) async fn requested(
     request: &Request<'_>,
     store: &mut Transaction,
     input: &Rules,
@@ -116,9 +147,45 @@ async fn requested(
     Ok((group, rules))
 }
 
-fn position(group: &SecurityGroup, wanted: &Rule) -> Option<usize> {
+pub(super) fn position(group: &SecurityGroup, wanted: &Rule) -> Option<usize> {
     let key = (wanted.egress, wanted.traffic, &wanted.peer);
     group.rules.iter().position(|rule| (rule.egress, rule.traffic, &rule.peer) == key)
+}
+
+pub(super) fn missing(code: Code) -> Error {
+    Error::new(code, "The rule does not exist in this security group.")
+}
+
+pub(super) fn invalid_peer() -> Error {
+    Error::validation("A rule's peer must be one IPv4 block, IPv6 block or security group.")
+}
+
+/// Stores a group whose rules were added or changed, if they are within its limits.
+pub(super) async fn save(store: &mut Transaction, group: &SecurityGroup) -> Result<()> {
+    let egress = group.rules.iter().filter(|rule| rule.egress).count();
+    if egress.max(group.rules.len() - egress) > RULES_PER_DIRECTION {
+        let message = format!("A group has at most {RULES_PER_DIRECTION} rules in each direction.");
+        return Err(Error::new(Code::RulesPerSecurityGroupLimitExceeded, message));
+    }
+    let tags = group.rules.iter().flat_map(|rule| &rule.tags);
+    if tags.map(|(key, value)| key.len() + value.len()).sum::<usize>() > RULE_TAG_BYTES_PER_GROUP {
+        let message =
+            format!("The tags of a group's rules have at most {RULE_TAG_BYTES_PER_GROUP} bytes.");
+        return Err(Error::new(Code::TagLimitExceeded, message));
+    }
+    Ok(store.put(group).await?)
+}
+
+/// Adds a rule that the group does not have yet, and that the driver can enforce.
+pub(super) fn insert(request: &Request<'_>, group: &mut SecurityGroup, rule: Rule) -> Result<()> {
+    if let Some(reason) = request.settings.objection(&rule) {
+        return Err(Error::new(Code::InvalidParameterValue, reason));
+    }
+    if position(group, &rule).is_some() {
+        return Err(Error::new(Code::InvalidPermissionDuplicate, "The rule already exists."));
+    }
+    group.rules.push(rule);
+    Ok(())
 }
 
 pub(super) async fn authorize<const EGRESS: bool>(
@@ -127,27 +194,17 @@ pub(super) async fn authorize<const EGRESS: bool>(
     input: &Rules,
 ) -> Result<Value> {
     let (mut group, rules) = requested(request, store, input, EGRESS).await?;
-    let is_unsupported =
-        |it: &Permission| !it.ipv6_ranges.0.is_empty() || !it.prefix_list_ids.0.is_empty();
-    let unsupported = input.ip_permissions.iter().any(is_unsupported);
-    if rules.is_empty() || unsupported {
-        return Err(Error::validation("A rule's peer must be an IPv4 block or a security group."));
+    let tags = request.with_tags(input.tag_specification.tags())?.authorize_new_rules()?;
+    if rules.is_empty() || input.ip_permissions.iter().any(|it| !it.prefix_list_ids.0.is_empty()) {
+        return Err(invalid_peer());
     }
-    if let Some(reason) = rules.iter().find_map(|rule| request.settings.objection(rule)) {
-        return Err(Error::new(Code::InvalidParameterValue, reason));
+    let before = group.rules.len();
+    // One more than the limit is enough for `save` to refuse them.
+    for rule in rules.into_iter().take(RULES_PER_DIRECTION + 1) {
+        insert(request, &mut group, Rule { tags: tags.clone(), ..rule })?;
     }
-    let added: Vec<_> = rules.iter().map(|rule| view::rule(&group, rule)).collect();
-    for rule in rules {
-        if position(&group, &rule).is_some() {
-            return Err(Error::new(Code::InvalidPermissionDuplicate, "The rule already exists."));
-        }
-        group.rules.push(rule);
-    }
-    if group.rules.iter().filter(|rule| rule.egress == EGRESS).count() > RULES_PER_DIRECTION {
-        let message = format!("A group has at most {RULES_PER_DIRECTION} rules in each direction.");
-        return Err(Error::new(Code::RulesPerSecurityGroupLimitExceeded, message));
-    }
-    store.put(&group).await?;
+    save(store, &group).await?;
+    let added = Vec::from_iter(group.rules[before..].iter().map(|rule| view::rule(&group, rule)));
     Ok(json!({ "return": true, "securityGroupRuleSet": added }))
 }
 
@@ -157,7 +214,6 @@ pub(super) async fn revoke<const EGRESS: bool>(
     input: &Rules,
 ) -> Result<()> {
     let (mut group, mut rules) = requested(request, store, input, EGRESS).await?;
-    let missing = |code| Error::new(code, "The rule does not exist in this security group.");
     for id in input.security_group_rule_id.iter() {
         let rule = group.rules.iter().find(|rule| rule.id == *id && rule.egress == EGRESS);
         rules.push(rule.ok_or_else(|| missing(Code::InvalidSecurityGroupRuleIdNotFound))?.clone());

@@ -4,7 +4,7 @@ use casemate_aws_wire::{Code, Error, Result, input};
 use casemate_database::Transaction;
 use serde_json::{Value, json};
 
-use super::input::{List, TagSpecification};
+use super::input::{List, TagSpecification, required};
 use super::request::{Request, new_block, require_unused};
 use super::view;
 use crate::limits::SUBNETS_PER_VPC;
@@ -20,6 +20,8 @@ input! {
         availability_zone_id: Option<String>,
         tag_specification: List<TagSpecification>,
     }
+    struct Switch { value: Option<bool> }
+    struct ModifyAttribute { subnet_id: Option<String>, map_public_ip_on_launch: Option<Switch> }
     struct Named { subnet_id: Option<String> }
 }
 
@@ -77,4 +79,22 @@ pub(super) async fn delete(
     }
     network::release_gateway(store, &id).await?;
     Ok(store.delete::<Subnet>(&id).await?)
+}
+
+pub(super) async fn modify_attribute(
+    request: &Request<'_>,
+    store: &mut Transaction,
+    input: &ModifyAttribute,
+) -> Result<()> {
+    let id = required("SubnetId", input.subnet_id.as_ref())?;
+    let value = input.map_public_ip_on_launch.as_ref().and_then(|switch| switch.value);
+    let keys = value.map(|value| {
+        vec![
+            ("ec2:attribute".into(), "MapPublicIpOnLaunch".into()),
+            ("ec2:attribute/mappubliciponlaunch".into(), value.to_string()),
+        ]
+    });
+    let subnet: Subnet = request.owned_with(id, store.get(id).await?, keys.unwrap_or_default())?;
+    let unsupported = || Error::new(Code::Unsupported, "Only MapPublicIpOnLaunch can be changed.");
+    Ok(store.put(&Subnet { maps_public_ip: value.ok_or_else(unsupported)?, ..subnet }).await?)
 }

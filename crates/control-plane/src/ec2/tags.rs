@@ -6,6 +6,7 @@ use casemate_database::Transaction;
 use super::input::{List, Tag};
 use super::request::Request;
 use super::resources::Resource;
+use super::rules;
 use crate::limits::TAGGED_BYTES;
 use crate::network::{NetworkInterface, SecurityGroup, Subnet, Vpc};
 
@@ -40,6 +41,7 @@ pub(super) async fn change<const DELETE: bool>(
             Some("vpc") => change_one::<Vpc>(&request, store, id, edit).await?,
             Some("subnet") => change_one::<Subnet>(&request, store, id, edit).await?,
             Some("sg") => change_one::<SecurityGroup>(&request, store, id, edit).await?,
+            Some("sgr") => change_rule(&request, store, id, edit).await?,
             Some("eni") => change_one::<NetworkInterface>(&request, store, id, edit).await?,
             _ => return Err(Error::new(Code::InvalidID, format!("The ID '{id}' is not valid"))),
         }
@@ -58,4 +60,22 @@ async fn change_one<R: Resource>(
     let mut record: R = request.owned(id, store.get(id).await?)?;
     *record.tags() = edit(record.tags().clone())?;
     Ok(store.put(&record).await?)
+}
+
+async fn change_rule(
+    request: &Request<'_>,
+    store: &mut Transaction,
+    id: &str,
+    edit: impl FnOnce(Tags) -> Result<Tags>,
+) -> Result<()> {
+    let groups = request.groups().await?;
+    let Some(cached) = groups.records().find(|it| it.rules.iter().any(|rule| rule.id == id)) else {
+        return request.owned_rule(&mut [], id).map(drop);
+    };
+    // This call may have changed another of its rules already.
+    let group = store.get::<SecurityGroup>(&cached.id).await?;
+    let mut group = group.ok_or_else(|| SecurityGroup::not_found(&cached.id))?;
+    let rule = request.owned_rule(&mut group.rules, id)?;
+    rule.tags = edit(rule.tags.clone())?;
+    rules::save(store, &group).await
 }

@@ -8,9 +8,10 @@ use serde_json::{Value, json};
 
 use crate::network::{NetworkInterface, Peer, Rule, SecurityGroup, Subnet, Traffic, Vpc};
 
-pub(super) const PROTOCOLS: [(&str, Option<u8>); 4] = [
+pub(super) const PROTOCOLS: [(&str, Option<u8>); 5] = [
     ("-1", None),
     ("icmp", Some(Traffic::ICMP)),
+    ("icmpv6", Some(Traffic::ICMP_V6)),
     ("tcp", Some(Traffic::TCP)),
     ("udp", Some(Traffic::UDP)),
 ];
@@ -69,7 +70,7 @@ pub(super) fn subnet(subnet: &Subnet, interfaces: &[NetworkInterface]) -> Value 
         "availabilityZoneId": zone_id(&subnet.zone),
         "availableIpAddressCount": usable.saturating_sub(used),
         "defaultForAz": subnet.is_default,
-        "mapPublicIpOnLaunch": false,
+        "mapPublicIpOnLaunch": subnet.maps_public_ip,
         "tagSet": tags(&subnet.tags),
     })
 }
@@ -85,23 +86,29 @@ fn protocol(traffic: Traffic) -> String {
 fn permissions(group: &SecurityGroup, egress: bool) -> Vec<Value> {
     let rules = || group.rules.iter().filter(move |rule| rule.egress == egress);
     let permission = |traffic: Traffic| {
-        let (mut ranges, mut groups) = (Vec::new(), Vec::new());
+        let (mut ranges, mut ipv6_ranges, mut groups) = (Vec::new(), Vec::new(), Vec::new());
         for Rule { peer, description, .. } in rules().filter(|rule| rule.traffic == traffic) {
             match peer {
                 Peer::Block(cidr) => {
                     ranges.push(json!({ "cidrIp": cidr, "description": description }));
+                }
+                Peer::Ipv6Block(block) => {
+                    ipv6_ranges
+                        .push(json!({ "cidrIpv6": block.to_string(), "description": description }));
                 }
                 Peer::Group(id) => groups.push(
                     json!({ "groupId": id, "userId": group.account, "description": description }),
                 ),
             }
         }
-        let (from, to) = traffic.ports.unzip();
+        let any_type = (traffic.protocol == Some(Traffic::ICMP_V6)).then_some((-1, -1));
+        let (from, to) = traffic.ports.or(any_type).unzip();
         json!({
             "ipProtocol": protocol(traffic),
             "fromPort": from,
             "toPort": to,
             "ipRanges": ranges,
+            "ipv6Ranges": ipv6_ranges,
             "groups": groups,
         })
     };
@@ -128,6 +135,7 @@ pub(super) fn rule(group: &SecurityGroup, rule: &Rule) -> Value {
     let (from, to) = rule.traffic.ports.unwrap_or((-1, -1));
     let (member, peer) = match &rule.peer {
         Peer::Block(cidr) => ("cidrIpv4", json!(cidr)),
+        Peer::Ipv6Block(block) => ("cidrIpv6", json!(block.to_string())),
         Peer::Group(id) => {
             ("referencedGroupInfo", json!({ "groupId": id, "userId": group.account }))
         }
@@ -142,6 +150,7 @@ pub(super) fn rule(group: &SecurityGroup, rule: &Rule) -> Value {
         "toPort": to,
         member: peer,
         "description": rule.description,
+        "tagSet": tags(&rule.tags),
     })
 }
 

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use casemate_aws_wire::{Tags, ids};
 use casemate_database::Record;
 use casemate_relay::Link;
-use ipnet::Ipv4Net;
+use ipnet::{Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 
 use crate::model::{regional_record, regional_scope};
@@ -95,6 +95,9 @@ pub struct Subnet {
     /// Where the operator has bound it, on a pool of hosts.
     #[serde(default, rename = "relay_link", skip_serializing_if = "Option::is_none")]
     pub link: Option<Link>,
+    /// `MapPublicIpOnLaunch`, which has no effect.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub maps_public_ip: bool,
     /// The customer's tags.
     pub tags: Tags,
 }
@@ -110,6 +113,7 @@ impl Subnet {
             cidr,
             is_default: false,
             link: None,
+            maps_public_ip: false,
             tags: Tags::new(),
         }
     }
@@ -185,11 +189,21 @@ pub struct Rule {
     pub peer: Peer,
     /// The customer's description.
     pub description: Option<String>,
+    /// The customer's tags.
+    #[serde(default, skip_serializing_if = "Tags::is_empty")]
+    pub tags: Tags,
 }
 
 impl Rule {
     pub(crate) fn new(egress: bool, traffic: Traffic, peer: Peer) -> Self {
-        Self { id: ids::hex("sgr-", 17), egress, traffic, peer, description: None }
+        Self {
+            id: ids::hex("sgr-", 17),
+            egress,
+            traffic,
+            peer,
+            description: None,
+            tags: Tags::new(),
+        }
     }
 }
 
@@ -211,6 +225,8 @@ impl Traffic {
     pub const TCP: u8 = 6;
     /// The protocol number of UDP.
     pub const UDP: u8 = 17;
+    /// The protocol number of ICMPv6.
+    pub const ICMP_V6: u8 = 58;
     /// AWS's port range for CloudHSM.
     pub(crate) const HSM_PORTS: Self =
         Self { protocol: Some(Self::TCP), ports: Some((2223, 2225)) };
@@ -223,11 +239,40 @@ impl Traffic {
 
 /// The other end of the traffic that a rule allows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredPeer", into = "StoredPeer")]
 pub enum Peer {
     /// These addresses.
     Block(Cidr),
     /// The members of this security group.
     Group(String),
+    /// Nothing in a VPC has an IPv6 address, so this matches no traffic.
+    Ipv6Block(Ipv6Net),
+}
+
+/// An IPv6 block takes the place of a group's id, so that release 0.6 reads it as a group without members.
+#[derive(Serialize, Deserialize)]
+enum StoredPeer {
+    Block(Cidr),
+    Group(String),
+}
+
+impl From<StoredPeer> for Peer {
+    fn from(peer: StoredPeer) -> Self {
+        match peer {
+            StoredPeer::Block(block) => Self::Block(block),
+            StoredPeer::Group(id) => id.parse().map_or(Self::Group(id), Self::Ipv6Block),
+        }
+    }
+}
+
+impl From<Peer> for StoredPeer {
+    fn from(peer: Peer) -> Self {
+        match peer {
+            Peer::Block(block) => Self::Block(block),
+            Peer::Group(id) => Self::Group(id),
+            Peer::Ipv6Block(block) => Self::Group(block.to_string()),
+        }
+    }
 }
 
 impl Peer {

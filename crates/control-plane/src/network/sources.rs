@@ -44,6 +44,7 @@ pub(crate) fn admitted_sources(
     for peer in groups.iter().filter(|it| it.id == target).flat_map(|it| it.client_peers(false)) {
         match peer {
             Peer::Block(block) => ranges.push(range_of(block.0)),
+            Peer::Ipv6Block(_) => {}
             Peer::Group(id) => {
                 let members = machines.iter().filter(|it| it.groups.contains(id));
                 ranges.extend(members.map(|it| range_of(it.address.into())));
@@ -53,6 +54,7 @@ pub(crate) fn admitted_sources(
     let is_hsm = |peer: &Peer| match peer {
         Peer::Block(block) => block.0.contains(&hsm),
         Peer::Group(id) => id == target,
+        Peer::Ipv6Block(_) => false,
     };
     let exits = groups.iter().filter(|it| it.client_peers(true).any(is_hsm));
     let (exits, mut ranges) =

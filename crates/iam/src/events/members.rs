@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 /// Members of results that no event may have.
 const SECRETS: [&str; 4] = ["SecretAccessKey", "SessionToken", "GrantToken", "ImportToken"];
 /// Query parameters that are numbers or Booleans. For `Name.Value`, `Name` is listed.
-const NOT_TEXT: [&str; 13] = [
+const NOT_TEXT: [&str; 14] = [
     "AmazonProvidedIpv6CidrBlock",
     "DryRun",
     "DurationSeconds",
@@ -16,6 +16,7 @@ const NOT_TEXT: [&str; 13] = [
     "EnableDnsSupport",
     "EnableNetworkAddressUsageMetrics",
     "FromPort",
+    "MapPublicIpOnLaunch",
     "MaxItems",
     "MaxResults",
     "MaxSessionDuration",

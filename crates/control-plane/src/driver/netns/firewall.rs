@@ -48,10 +48,11 @@ pub(super) fn router_chains(interfaces: &[NetworkInterface], groups: &[SecurityG
     )
 }
 
-/// `None` if the peer is a group without members.
+/// `None` if the peer has no address in the VPC.
 fn peer_addresses(rule: &Rule, interfaces: &[NetworkInterface]) -> Option<String> {
     match &rule.peer {
         Peer::Block(cidr) => Some(cidr.0.to_string()),
+        Peer::Ipv6Block(_) => None,
         Peer::Group(id) => {
             let members = interfaces.iter().filter(|interface| interface.groups.contains(id));
             let addresses: Vec<_> = members.map(|member| member.address.to_string()).collect();
@@ -63,7 +64,9 @@ fn peer_addresses(rule: &Rule, interfaces: &[NetworkInterface]) -> Option<String
 fn traffic_match(traffic: Traffic) -> String {
     match (traffic.protocol, traffic.ports) {
         (None, _) => String::new(),
-        (Some(protocol), None | Some((-1, _))) => format!("meta l4proto {protocol}"),
+        (Some(protocol), None | Some((-1, _))) | (Some(protocol @ Traffic::ICMP_V6), _) => {
+            format!("meta l4proto {protocol}")
+        }
         (Some(Traffic::ICMP), Some((kind, -1))) => format!("icmp type {kind}"),
         (Some(Traffic::ICMP), Some((kind, code))) => format!("icmp type {kind} icmp code {code}"),
         (Some(protocol), Some((from, to))) => {
