@@ -3,8 +3,10 @@
 import contextlib
 import json
 import re
+import select
 import shlex
 import shutil
+import socket
 import ssl
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -34,7 +36,8 @@ def follow_page(customer):
         assert place in ("on=tenant", "on=operator", "on=machine")
         script += shlex.join([*customer.member.exec, *shell, block]) + "\n" if place == "on=machine" else block
     env = {"LINK": customer.link, "CASEMATE_CLOUD_CONFIG": str(customer.site.front_end.config), "CASEMATE_CONFIG": str(cluster.config)}
-    assert "hello from the HSM" in run(*shell, script, cwd=cluster.directory, env=customer.account.environment | env, timeout=600).stdout
+    output = run(*shell, script, cwd=cluster.directory, env=customer.account.environment | env, timeout=600).stdout
+    assert "hello from the HSM" in output and output.count(" answers\n") == 3, output
     cluster.id, cluster.wrapper = customer.account.hsm.describe_clusters()["Clusters"][0]["ClusterId"], customer.member.exec
     return cluster
 
@@ -90,6 +93,30 @@ def login_sources(cluster):
     return {it["source"] for it in entries if it.get("operation") == "accept-password"}
 
 
+def assert_a_missing_gateway_is_noticed(site, customer, cluster):
+    bind = ["pool", "bind", cluster.describe()["SubnetMapping"]["us-east-1b"], "--link", customer.link]
+    assert "warning: without --gateway" in site.command(*bind).stderr
+    check = re.findall(r"```sh on=machine\n(.*?)```", PAGE, re.DOTALL)[-1]
+    wait_for(lambda: not customer.member.reaches(HSMS[1]))
+    assert re.findall(r"(\S+) is UNREACHABLE", run(*customer.member.exec, "sh", "-c", check).stdout) == [HSMS[1]]
+    assert "--gateway" not in site.command(*bind, "--gateway", "10.1.2.1").stderr
+    wait_for(lambda: customer.member.reaches(HSMS[1]))
+
+
+def datagrams_that_arrive(zone, customer):
+    """A machine without an address sends from 0.0.0.0, as a DHCP client does. Linux exempts that from `rp_filter`."""
+    machine = customer.machine("10.1.1.99")
+    machine.ip("address flush dev own")
+    sender, listener = (it.within(lambda: socket.socket(type=socket.SOCK_DGRAM)) for it in (machine, zone))
+    with sender, listener:
+        listener.bind(("", 6767))
+        sender.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)
+        sender.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b"own")
+        for destination in "255.255.255.255", "224.0.0.1":
+            sender.sendto(destination.encode(), (destination, 6767))
+        return [listener.recv(99) for _ in range(2) if select.select([listener], [], [], 1)[0]]
+
+
 def assert_isolated(site, customer):
     member, zone = customer.member, site.zones["a"]
     assert not any(member.connect(HSMS[0], port) for port in (2224, 2225, 2226))
@@ -111,13 +138,14 @@ def two_customers_follow_the_page_and_lose_a_zone():
     # While one customer's third HSM joins, that cluster's witness still has a host in zone c.
     with Site([Host(zone) for zone in "aaabbbcccc"], hsms={"service_hsms": 3}) as site:
         wait_for(lambda: [it["state"] for it in site.report().values()].count("running") == 3, site.report)
-        customers = [Customer(site), Customer(site)]
+        customers = [Customer(site).add_router() for _ in range(2)]
         with ThreadPoolExecutor() as threads:
             clusters = list(threads.map(follow_page, customers))
         for customer, cluster in zip(customers, clusters, strict=True):
             assert [(it["EniIp"], it["EniId"][:4]) for it in cluster.describe()["Hsms"]] == [(it, "eni-") for it in HSMS]
             assert login_sources(cluster) == {"10.1.1.20"}
             assert_isolated(site, customer)
+        assert_a_missing_gateway_is_noticed(site, customers[0], clusters[0])
         # The same addresses lead to another cluster.
         clusters[0].wrapper = customers[1].member.exec
         assert "certificate" in clusters[0].casemate("cluster", "status", env=ADMIN, check=False).stderr
@@ -152,6 +180,15 @@ def a_relay_keeps_customers_apart_and_reports_its_links():
         (address,) = {it.create_hsm("b")["EniIp"] for it in clusters}
         wait_for(lambda: first.member.reaches(address) and second.member.reaches(address))
         assert "still has the HSM" in site.command("pool", "unbind", first.account.subnets[1], check=False).stderr
+
+        assert datagrams_that_arrive(zone, first) == []
+        # Control: on a link that is not bound, both arrive.
+        trunk = Customer(site)
+        assert len(datagrams_that_arrive(zone, trunk)) == 2
+        zone.ip(f"link add link {trunk.link} name upper type macvlan")
+        trunk.bind_subnets()
+        site.wait_for_finding("it carries the device upper")
+        zone.ip("link delete upper")
 
         held = [first.member.connect(address) for _ in range(20)]
         assert second.member.reaches(address)

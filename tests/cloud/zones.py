@@ -61,18 +61,22 @@ class Machine:
         self.ip(f"address add {self.address}/24 dev eth0", "link set eth0 up")
         return self
 
-    def connect(self, address, port=2223, source=None):
-        """Returns a TCP connection, or `None`."""
+    def within(self, create):
+        """Calls `create` in the machine's network."""
 
         def work():
             with open(f"/run/netns/{self.name}") as namespace:
                 assert ctypes.CDLL(None).setns(namespace.fileno(), 0) == 0
-            with contextlib.suppress(OSError):
-                return socket.create_connection((address, port), 2, source and (source, 0))
-            return None
+            return create()
 
         with ThreadPoolExecutor(1) as thread:
             return thread.submit(work).result()
+
+    def connect(self, address, port=2223, source=None):
+        """Returns a TCP connection, or `None`."""
+        with contextlib.suppress(OSError):
+            return self.within(lambda: socket.create_connection((address, port), 2, source and (source, 0)))
+        return None
 
     def reaches(self, address, **options):
         return answers(self.connect(address, **options))
@@ -157,6 +161,15 @@ class Customer:
         self.site.hypervisor.ip(f"link add link {self.link} name own netns {machine.name} type macvlan mode bridge")
         machine.ip(f"address add {address}/16 dev own", "link set own up")
         return machine
+
+    def add_router(self):
+        """Afterwards `member` reaches the other subnets only through it."""
+        router = self.machine("10.1.1.1")
+        router.ip("address flush dev own", *(f"address add 10.1.{number}.1/24 dev own" for number in (1, 2, 3)))
+        run(*router.exec, "sysctl", "net.ipv4.ip_forward=1", "net.ipv4.conf.all.send_redirects=0", "net.ipv4.conf.own.send_redirects=0")
+        self.member.ip("address flush dev own", f"address add {self.member.address}/24 dev own", "route add 10.1.0.0/16 via 10.1.1.1")
+        run(*self.member.exec, "sysctl", "net.ipv4.conf.own.arp_ignore=2")
+        return self
 
     def bind_subnets(self):
         ec2 = self.account.ec2

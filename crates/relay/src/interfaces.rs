@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io;
 use std::net::Ipv4Addr;
+use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -14,6 +15,8 @@ use crate::table::{Attachment, Faults, LinkName, Table};
 
 /// File descriptors for everything but connections.
 const FILES_RESERVED: usize = 768;
+/// How often a link's filter is installed again, in case another program has removed it.
+const FILTER_INTERVAL: Duration = Duration::from_secs(60);
 
 struct Interface {
     attachment: Attachment,
@@ -28,6 +31,8 @@ pub(crate) struct Interfaces {
     files_max: usize,
     runtime: Handle,
     serving: BTreeMap<String, Interface>,
+    /// When each link's filter was installed, by the device's index.
+    filtered: BTreeMap<usize, Instant>,
 }
 
 /// Each interface's connections, so that all of them and one more interface fit the file limit.
@@ -35,7 +40,11 @@ fn share(files_max: usize, interfaces: usize) -> usize {
     (files_max.saturating_sub(FILES_RESERVED) / 2 / (interfaces + 1)).max(1)
 }
 
-fn check<'a>(link: &LinkName, device: Option<&'a Device>) -> Result<&'a Device, String> {
+fn check<'a>(
+    link: &LinkName,
+    device: Option<&'a Device>,
+    filtered: &mut BTreeMap<usize, Instant>,
+) -> Result<&'a Device, String> {
     let device = device.ok_or("it does not exist")?;
     if let Some(address) = device.address {
         return Err(format!(
@@ -43,6 +52,10 @@ fn check<'a>(link: &LinkName, device: Option<&'a Device>) -> Result<&'a Device, 
         ));
     }
     links::isolate(link).map_err(|error| error.to_string())?;
+    if let Entry::Vacant(entry) = filtered.entry(device.index) {
+        links::filter(link).map_err(|error| error.to_string())?;
+        entry.insert(Instant::now());
+    }
     Ok(device)
 }
 
@@ -53,14 +66,26 @@ impl Interfaces {
         files_max: usize,
         runtime: Handle,
     ) -> Self {
-        Self { source, connections_max, files_max, runtime, serving: BTreeMap::new() }
+        Self {
+            source,
+            connections_max,
+            files_max,
+            runtime,
+            serving: BTreeMap::new(),
+            filtered: BTreeMap::new(),
+        }
     }
 
     /// An interface that serves goes on through a fault of its link, as long as the link exists.
     pub(crate) fn apply(&mut self, table: &Table) -> io::Result<Faults> {
         let (devices, mut faults, mut usable) = (links::devices()?, Faults::new(), BTreeMap::new());
+        // Only one is renewed at a time, so that many links do not delay a new table.
+        let oldest = self.filtered.iter().map(|(index, time)| (*time, *index)).min();
+        if let Some((_, index)) = oldest.filter(|(time, _)| time.elapsed() >= FILTER_INTERVAL) {
+            self.filtered.remove(&index);
+        }
         for link in &table.links {
-            let checked = check(link, devices.get(link.as_str()));
+            let checked = check(link, devices.get(link.as_str()), &mut self.filtered);
             usable.extend(checked.as_ref().map(|device| (link, device.index)));
             let fault =
                 checked.map_or_else(Some, |it| (!it.is_running).then(|| "it is down".into()));

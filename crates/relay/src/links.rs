@@ -8,6 +8,7 @@ use std::process::Command;
 
 use nix::net::if_::InterfaceFlags;
 use nix::sched::{CloneFlags, setns, unshare};
+use serde::Deserialize;
 
 use crate::table::{Attachment, CLIENT_PORT, LinkName};
 
@@ -18,6 +19,17 @@ const ISOLATION: [(&str, &str, &str); 4] = [
     ("ipv4", "rp_filter", "1"),
     ("ipv4", "forwarding", "0"),
     ("ipv6", "disable_ipv6", "1"),
+];
+
+/// A classic BPF program, which sees a link's frames before its macvlans do. It passes only ARP, and unicast frames
+/// for other MAC addresses than the link's own, which the machine's IP stack ignores.
+const FILTER: [&str; 6] = [
+    "32 0 0 4294963204", // Load the packet type.
+    "21 3 0 3",          // If it is PACKET_OTHERHOST, pass.
+    "32 0 0 4294963200", // Load the protocol.
+    "21 1 0 2054",       // If it is ARP, pass.
+    "6 0 0 2",           // Drop: TC_ACT_SHOT.
+    "6 0 0 4294967295",  // Pass on to any further filter: TC_ACT_UNSPEC.
 ];
 
 /// A network device of the relay's machine.
@@ -56,24 +68,62 @@ fn set(family: &str, device: &str, key: &str, value: &str) -> io::Result<()> {
     }
 }
 
-/// Makes this machine drop whatever a customer sends to it over a link that has no address.
+/// Keeps this machine from answering or routing on a link that has no address.
 pub(crate) fn isolate(link: &LinkName) -> io::Result<()> {
     ISOLATION
         .iter()
         .try_for_each(|(family, key, value)| set(family, link.as_str(), key, value))
 }
 
-fn ip(arguments: &str) -> io::Result<()> {
-    let failed = |cause: &str| io::Error::other(format!("ip {arguments}: {}", cause.trim()));
-    let output = Command::new("ip")
-        .args(arguments.split(' '))
+/// Drops the frames that the settings of [`isolate`] let through, such as broadcasts from 0.0.0.0.
+pub(crate) fn filter(link: &LinkName) -> io::Result<()> {
+    let all: Vec<Stacking> = serde_json::from_slice(&run("ip", "-json link show", None)?)?;
+    if let Some(upper) = upper_device(link.as_str(), &all) {
+        return Err(io::Error::other(format!(
+            "it carries the device {upper}, through which the customer could reach this machine"
+        )));
+    }
+    // It fails if the link has such a queue already. Any other cause also fails the next command.
+    drop(run("tc", &format!("qdisc add dev {link} clsact"), None));
+    let replace = format!(
+        "filter replace dev {link} ingress pref 1 handle 1 protocol all bpf direct-action bytecode"
+    );
+    run("tc", &replace, Some(&format!("{},{}", FILTER.len(), FILTER.join(",")))).map(drop)
+}
+
+/// A device's relation to the others in its namespace, as `ip -json link` prints it.
+#[derive(Deserialize)]
+struct Stacking {
+    ifname: String,
+    /// The device below it, or the other end of a veth pair.
+    link: Option<String>,
+    /// Its bridge or bond.
+    master: Option<String>,
+}
+
+/// A VLAN, bridge or other device that receives frames through `name`. The filter would cut it off.
+fn upper_device<'a>(name: &str, all: &'a [Stacking]) -> Option<&'a String> {
+    let own = all.iter().find(|it| it.ifname == name)?;
+    let mut linked = all.iter().filter(|it| it.link.as_deref() == Some(name)).map(|it| &it.ifname);
+    own.master.as_ref().or_else(|| linked.find(|it| own.link.as_ref() != Some(it)))
+}
+
+/// Runs a program of iproute2, and returns its output. Only `last` may contain spaces.
+fn run(program: &str, arguments: &str, last: Option<&str>) -> io::Result<Vec<u8>> {
+    let failed = |cause: &str| io::Error::other(format!("{program} {arguments}: {}", cause.trim()));
+    let output = Command::new(program)
+        .args(arguments.split(' ').chain(last))
         .output()
         .map_err(|error| failed(&error.to_string()))?;
     if output.status.success() {
-        Ok(())
+        Ok(output.stdout)
     } else {
         Err(failed(&String::from_utf8_lossy(&output.stderr)))
     }
+}
+
+fn ip(arguments: &str) -> io::Result<()> {
+    run("ip", arguments, None).map(drop)
 }
 
 /// Uses a thread of its own, so that nothing else ever runs in a customer's network.

@@ -114,6 +114,12 @@ impl Action {
                     "New HSMs of account {account} in {zone} get addresses of {} on {link}.",
                     cidr.0
                 );
+                if gateway.is_none() {
+                    eprintln!(
+                        "warning: without --gateway, these HSMs cannot answer a client behind a router, \
+                         as one in another subnet usually is"
+                    );
+                }
             }
             Self::Unbind { subnet } => {
                 Backend::open(config_file)?.installation.bind_subnet(&subnet, None)?;
