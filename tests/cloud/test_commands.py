@@ -132,8 +132,13 @@ def test_root_on_an_installed_host_needs_no_option_and_leaves_the_files_to_the_s
             (daemon,) = running(installed)
             status = Path(f"/proc/{daemon}/status").read_text()
             assert f"Uid:\t{SERVICE_USER}\t{SERVICE_USER}\t{SERVICE_USER}" in status and re.search(r"CapPrm:\t0+\n", status)
+            assert "0" not in " ".join(re.findall(r"^(?:Gid|Groups):(.*)", status, re.MULTILINE)).split()
+
+        def assert_only_root_reads(key):
+            assert (key.stat().st_uid, key.stat().st_mode & 0o077) == (0, 0)
 
         assert as_root("casemate-cloud installation init").returncode == 0
+        assert_only_root_reads(cloud.recovery_key)
         assert_the_service_owns_everything()
         front_end.start()
         kms = cloud.create_account().kms
@@ -149,17 +154,26 @@ def test_root_on_an_installed_host_needs_no_option_and_leaves_the_files_to_the_s
         assert victim.read_text() == "intact"
         link.unlink()
 
-        for command in "backup export --output .", "backup extract-credentials extracted", "rotate credentials --new-key next.key":
+        # In a sticky directory such as /dev/shm, only its owner can rename a file.
+        (public := host / "shm").mkdir()
+        public.chmod(0o1777)
+        for command in "backup export --output .", "backup extract-credentials extracted", f"rotate credentials --new-key {public}/next.key":
             done = as_root(f"casemate-cloud {command}")
             assert done.returncode == 0, done.stderr
         assert list(cloud.directory.glob("service-1*.backup")) and (cloud.directory / "extracted/credentials.json").exists()
-        (cloud.directory / "next.key").rename(cloud.recovery_key)
+        assert_only_root_reads(public / "next.key")
+        shutil.move(public / "next.key", cloud.recovery_key)
         wait_until_shipped(cloud)
 
         kill_everything(installed)
         shutil.rmtree(state)
         assert "`casemate-cloud restore all`" in as_root("casemate-cloud status").stderr
+        # An operator who creates the directory by hand may leave its group as it is.
+        state.mkdir(exist_ok=True)
+        os.chown(state, SERVICE_USER, 0)
         assert as_root("casemate-cloud restore all").returncode == 0
         assert_the_service_owns_everything()
         front_end.start()
         assert_decrypts(kms, blob)
+        assert as_root(f"casemate-cloud rotate recovery-key --new-key {public}/last.key").returncode == 0
+        assert_only_root_reads(public / "last.key")

@@ -20,6 +20,9 @@ const PACKAGED: &str = "casemate-cloud";
 const DIRECTORY_MODE: u32 = 0o711;
 const CAP_DAC_OVERRIDE: u32 = 1 << 1;
 const CAP_DAC_READ_SEARCH: u32 = 1 << 2;
+const CAP_SETUID: u32 = 1 << 7;
+/// `nogroup`, which owns no file.
+const NO_GROUP: u32 = 65_534;
 
 /// The capabilities that this process has kept for [`Access::OperatorsFiles`].
 static KEPT: OnceLock<u32> = OnceLock::new();
@@ -64,17 +67,30 @@ fn owner(config_file: &Path, config: &Config) -> Result<Option<(Uid, Gid)>> {
             .context(directory.display())?;
     }
     let found = directory.metadata().ok().filter(|it| it.uid() != 0);
-    Ok(found.map(|it| (it.uid().into(), it.gid().into())))
+    Ok(found.map(|it| (it.uid().into(), group_of(&it))))
+}
+
+/// The directory's group, unless that is root's, as it is after `chown USER`.
+fn group_of(directory: &fs::Metadata) -> Gid {
+    let primary = User::from_uid(directory.uid().into()).ok().flatten().map(|it| it.gid.as_raw());
+    [directory.gid()]
+        .into_iter()
+        .chain(primary)
+        .find(|it| *it != 0)
+        .unwrap_or(NO_GROUP)
+        .into()
 }
 
 /// Gives up root for good. Call it before any thread starts.
 pub(crate) fn assume(config_file: &Path, config: &Config, access: Access) -> Result<()> {
     let Some((user, group)) = owner(config_file, config)? else { return Ok(()) };
     let change = || -> Result<()> {
-        match User::from_uid(user)? {
-            Some(account) => unistd::initgroups(&CString::new(account.name)?, group)?,
-            None => unistd::setgroups(&[])?,
-        }
+        let mut groups = match User::from_uid(user)? {
+            Some(account) => unistd::getgrouplist(&CString::new(account.name)?, group)?,
+            None => Vec::new(),
+        };
+        groups.retain(|it| it.as_raw() != 0);
+        unistd::setgroups(&groups)?;
         unistd::setgid(group)?;
         prctl::set_keepcaps(access == Access::OperatorsFiles)?;
         unistd::setuid(user)?;
@@ -87,9 +103,10 @@ pub(crate) fn assume(config_file: &Path, config: &Config, access: Access) -> Res
 }
 
 fn keep_only_file_access() -> nix::Result<()> {
-    let keep = |kept| set_capabilities(kept & !CAP_DAC_OVERRIDE, kept).map(|()| kept);
+    let keep = |kept| set_capabilities(kept & CAP_DAC_READ_SEARCH, kept).map(|()| kept);
+    let needed = CAP_DAC_OVERRIDE | CAP_SETUID;
     // In a container, root usually lacks `CAP_DAC_READ_SEARCH`.
-    let kept = keep(CAP_DAC_OVERRIDE | CAP_DAC_READ_SEARCH).or_else(|_| keep(CAP_DAC_OVERRIDE))?;
+    let kept = keep(needed | CAP_DAC_READ_SEARCH).or_else(|_| keep(needed))?;
     KEPT.get_or_init(|| kept);
     Ok(())
 }
@@ -102,8 +119,25 @@ pub(crate) fn with_operators_files<T>(work: impl FnOnce() -> Result<T>) -> Resul
     let Some(&kept) = KEPT.get() else { return work() };
     set_capabilities(kept, kept)?;
     let result = work();
-    set_capabilities(kept & !CAP_DAC_OVERRIDE, kept)?;
+    set_capabilities(kept & CAP_DAC_READ_SEARCH, kept)?;
     result
+}
+
+/// Like [`with_operators_files`], but new files belong to root from the start, so the service can never open them.
+pub(crate) fn with_roots_files<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
+    if KEPT.get().is_none() {
+        return work();
+    }
+    with_operators_files(|| {
+        let service = unistd::setfsuid(unistd::ROOT);
+        // setfsuid(2) reports no error, so a second call reads the result of the first.
+        if !unistd::setfsuid(unistd::ROOT).is_root() {
+            return Err("cannot create files as root".into());
+        }
+        let result = work();
+        unistd::setfsuid(service);
+        result
+    })
 }
 
 /// Applies to this thread, and to those that it starts.

@@ -10,7 +10,7 @@ use casemate_control_plane::{BackupKeys, HostingConfig, Installation};
 use casemate_sdk::admin::backup::{KeyShare, RecoveryKey};
 
 use crate::error::{Context as _, Error, Result};
-use crate::service_user::with_operators_files;
+use crate::service_user::{with_operators_files, with_roots_files};
 
 /// Readers of PEM ignore text outside a block.
 const SIGNER_LINE: &str = "Backup signer:";
@@ -28,14 +28,24 @@ pub(crate) fn identity_of(keys: &BackupKeys) -> Identity {
 
 /// Creates an installation's credentials and its recovery key.
 pub(crate) fn init(config: &HostingConfig, file: &Path, fips_mode: bool) -> Result<()> {
-    with_operators_files(|| Ok(Installation::init(config, file, fips_mode)?))?;
+    if file.extension().is_none_or(|extension| extension != "key") {
+        return Err("the recovery key's file name must end in .key".into());
+    }
+    let key = RecoveryKey::generate()?;
+    let commit = with_operators_files(|| Ok(Installation::init(config, &key, fips_mode)?))?;
+    create(&key, file)?;
+    with_operators_files(|| Ok(commit()?))?;
     add_signer(file, &Installation::backup_keys(config)?)
 }
 
 /// Writes a new key to `file`, whose name ends in `.key`, and its public key beside it.
 pub(crate) fn write(key: &RecoveryKey, file: &Path, keys: &BackupKeys) -> Result<()> {
-    with_operators_files(|| Ok(key.write(&file.with_extension(""), 1, 1, &[])?))?;
+    create(key, file)?;
     add_signer(file, keys)
+}
+
+fn create(key: &RecoveryKey, file: &Path) -> Result<()> {
+    with_roots_files(|| Ok(key.write(&file.with_extension(""), 1, 1, &[]).map(drop)?))
 }
 
 fn add_signer(file: &Path, keys: &BackupKeys) -> Result<()> {

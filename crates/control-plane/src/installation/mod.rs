@@ -21,7 +21,6 @@ mod tenant_access;
 mod trail_key;
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use casemate_database::{Database, LastKnown, Migration, Schema};
@@ -68,9 +67,13 @@ impl Installation {
         config.credentials_file().exists()
     }
 
-    /// Writes the credentials, the public roots and the recovery key, whose file name must end in
-    /// `.key`. The first reconciler then creates the service cluster.
-    pub fn init(config: &HostingConfig, recovery_key_file: &Path, fips_mode: bool) -> Result<()> {
+    /// Writes the public roots, and returns the step that writes the credentials. Store the recovery
+    /// key before that step. The first reconciler then creates the service cluster.
+    pub fn init(
+        config: &HostingConfig,
+        recovery: &RecoveryKey,
+        fips_mode: bool,
+    ) -> Result<impl FnOnce() -> Result<()>> {
         config.check().map_err(invalid)?;
         if Self::exists(config) {
             return Err(HostingError::AlreadyInitialized);
@@ -82,15 +85,10 @@ impl Installation {
                 config.credentials_file().display()
             )));
         }
-        if recovery_key_file.extension().is_none_or(|extension| extension != "key") {
-            return Err(invalid("the recovery key's file name must end in .key"));
-        }
-        let recovery = RecoveryKey::generate()?;
         let mut credentials = Credentials::generate(&recovery.recipient("operator").key)?;
         credentials.fips_mode = fips_mode;
         credentials.publish_roots(&config.directory)?;
-        recovery.write(&recovery_key_file.with_extension(""), 1, 1, &[])?;
-        credentials.write(&config.credentials_file())
+        Ok(move || credentials.write(&config.credentials_file()))
     }
 
     /// Adds a new installation CA to the credentials. Restarted front ends roll it out.

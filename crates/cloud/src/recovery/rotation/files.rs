@@ -14,7 +14,7 @@ use nix::unistd::{AccessFlags, access};
 use crate::backup::recovery_key;
 use crate::error::{Context as _, Result};
 use crate::recovery::report::Report;
-use crate::service_user::with_operators_files;
+use crate::service_user::{with_operators_files, with_roots_files};
 
 /// The public key comes first, because the private key's name marks the end.
 const EXTENSIONS: [&str; 2] = ["pub", "key"];
@@ -97,7 +97,7 @@ fn begin(credentials: &mut CredentialsFile, file: Option<&Path>) -> Result<()> {
         return Err(format!("{private} is the current recovery key: move it away").into());
     }
     for unused in EXTENSIONS.map(|it| pending(&file, it)).iter().filter(|it| it.exists()) {
-        with_operators_files(|| fs::remove_file(unused).context(unused.display()))?;
+        with_roots_files(|| fs::remove_file(unused).context(unused.display()))?;
     }
     credentials.begin_rotation(&key.recipient("operator").key, &file)?;
     recovery_key::write(&key, &private, &credentials.backup_keys()?)?;
@@ -122,7 +122,7 @@ pub(super) fn name_key(hsms: &HostingConfig, report: &Report) -> Result<()> {
         if from.exists() && to.exists() {
             return Err(format!("{} is in the way of {}", to.display(), from.display()).into());
         } else if from.exists() {
-            with_operators_files(|| rename_within_directory(&from, &to)).context(to.display())?;
+            with_roots_files(|| rename_within_directory(&from, &to)).context(to.display())?;
         }
     }
     report.note(format!("Wrote the new recovery key to {}. New backups need it.", file.display()));

@@ -13,8 +13,7 @@
         files:
           - path: "{{ casemate_lent }}/{{ item | basename }}"
             content: "{{ lookup('file', item, rstrip=false) }}"
-            group: casemate-cloud
-            mode: "0640"
+            mode: "0600"
       loop: "{{ casemate_keys }}"
 
     - name: Run casemate-cloud {{ casemate_command.split()[:2] | join(' ') }}
