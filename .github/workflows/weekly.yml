@@ -39,3 +39,17 @@ jobs:
           fetch-depth: 0
       - uses: ./.github/actions/setup
       - run: make test-all PARTS='${{ matrix.parts }}'
+  # It is no stage, because it needs the internet and can fail without any change to the source.
+  advisories:
+    timeout-minutes: 60
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Check the dependencies against RustSec's advisories
+        run: |
+          deny=$(tests/support/setup/cargo-tool cargo-deny 0.20.2 --no-default-features)
+          "$deny" --all-features check advisories
