@@ -13,7 +13,7 @@ use casemate_protocol::{
     Attribute, AttributeType, Curve, KeyType, Mechanism, ObjectClass, Role, Template, statements,
 };
 use casemate_raw_client::RawClient;
-use casemate_sdk::admin::RecoveryKey;
+use casemate_sdk::admin::backup::RecoveryKey;
 use casemate_tests::{ADMIN_PASSWORD, Build, Cluster, USER_PASSWORD, until};
 use nix::unistd::geteuid;
 use prost::Message as _;
